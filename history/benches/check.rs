@@ -28,7 +28,7 @@ fn main() {
                         );
                         match kind {
                             "stale" => make_stale(&mut history),
-                            "mutated" => (0..4).for_each(|more| mutate(&mut history, seed * 10 + more)),
+                            "mutated" => (0..4).for_each(|offset| mutate(&mut history, seed * 10 + offset)),
                             _ => {}
                         }
                         let start = Instant::now();

@@ -31,7 +31,7 @@ fn main() -> Result<(), Box<dyn Error>> {
         Checked::Keys(imported, _, report) => {
             let (checked_ms, search_ms) = (started.elapsed().as_millis(), u128::from(report.elapsed_ms));
             // `ordeal check` also reports the weaker guarantees.
-            std::hint::black_box(ordeal_history::promises(&imported.loaded.history, &report));
+            std::hint::black_box(ordeal_history::check_guarantees(&imported.loaded.history, &report));
             let guarantees_ms = started.elapsed().as_millis() - checked_ms;
             println!("{}", report.sentence());
             println!(
@@ -44,8 +44,8 @@ fn main() -> Result<(), Box<dyn Error>> {
     report("check", started, UsageWho::RUSAGE_SELF)
 }
 
-fn report(name: &str, started: Instant, who: UsageWho) -> Result<(), Box<dyn Error>> {
-    let usage = getrusage(who)?;
+fn report(name: &str, started: Instant, scope: UsageWho) -> Result<(), Box<dyn Error>> {
+    let usage = getrusage(scope)?;
     let [user_ms, system_ms] = [usage.user_time(), usage.system_time()].map(|time| time.num_milliseconds());
     let (wall_ms, peak_mib) = (started.elapsed().as_millis(), usage.max_rss() / 1024);
     println!("{name}: {wall_ms} ms wall, {user_ms} ms user, {system_ms} ms system, peak {peak_mib} MiB");

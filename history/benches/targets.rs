@@ -13,10 +13,10 @@ use std::time::{Duration, Instant};
 
 use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::time::{TimeVal, TimeValLike};
+use ordeal_history::check::online::Online;
 use ordeal_history::formats::{Format, Record, Writer, load};
 use ordeal_history::linear::{Decision, Entry, Keyed, Limits, decide};
-use ordeal_history::model::KeyModel;
-use ordeal_history::online::Online;
+use ordeal_history::models::key::KeyModel;
 use ordeal_history::{
     Answer, Budget, Call, Certificate, Claim, ClientId, Event, Header, History, OpId, Operation, Outcome,
     Value, Verdict, check, verdict,

@@ -188,7 +188,7 @@ impl HistoryBuilder {
                 self.operations.push(operation);
             }
             Event::Return { op, time_ns, outcome, node } => {
-                let at = self.place(op).ok_or(HistoryError::ReturnWithoutCall(op))?;
+                let at = self.index_of(op).ok_or(HistoryError::ReturnWithoutCall(op))?;
                 let operation = &mut self.operations[at];
                 if operation.returned.is_some() {
                     return Err(HistoryError::SecondReturn(op));
@@ -210,13 +210,13 @@ impl HistoryBuilder {
 
     /// Replaces the key and the call of a pending operation.
     pub(crate) fn amend(&mut self, op: OpId, key: Arc<str>, call: Call) {
-        if let Some(at) = self.place(op) {
+        if let Some(at) = self.index_of(op) {
             (self.operations[at].key, self.operations[at].call) = (key, call);
         }
     }
 
     /// Returns the index of an operation. Ids are usually consecutive, so that no search is needed.
-    fn place(&self, op: OpId) -> Option<usize> {
+    fn index_of(&self, op: OpId) -> Option<usize> {
         let first = self.operations.first()?.id;
         let guess = usize::try_from(op.0.checked_sub(first.0)?).ok()?;
         match self.operations.get(guess) {

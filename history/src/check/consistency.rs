@@ -6,8 +6,8 @@ use std::fmt;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[non_exhaustive]
 pub enum Consistency {
-    /// Reads may be stale. No acknowledged write is missing at the end, replicas converge, and nothing refused,
-    /// invented or doubled appears.
+    /// Reads may be stale. No acknowledged write is missing at the end, replicas converge, and no refused,
+    /// phantom or duplicated write appears.
     Durable,
     /// All clients see one order of the operations, which keeps the order of each client.
     Sequential,

@@ -39,8 +39,8 @@ pub(crate) fn decide(views: &[View<'_>], limits: &Limits<'_>) -> (Decision, u64)
     let (decision, steps) = by_time(views, limits);
     match &decision {
         Decision::Order(order) if !program_order::is_respected(views, order) => {
-            let (decision, more) = program_order::decide(views, limits);
-            (decision, steps + more)
+            let (decision, extra_steps) = program_order::decide(views, limits);
+            (decision, steps + extra_steps)
         }
         Decision::Order(_) | Decision::NoOrder(_) | Decision::GaveUp(..) => (decision, steps),
     }
@@ -63,14 +63,14 @@ pub(crate) fn by_time(views: &[View<'_>], limits: &Limits<'_>) -> (Decision, u64
 }
 
 /// Whether the operations are transactions on a tag.
-pub(crate) fn is_tied(operations: &[&Operation]) -> bool {
+pub(crate) fn has_txns(operations: &[&Operation]) -> bool {
     operations.iter().any(|operation| matches!(operation.call, Call::Txn(_)))
 }
 
 fn search(views: &[View<'_>], limits: &Limits<'_>) -> (Decision, u64) {
     let (entries, positions) = entries(views);
-    let is_tied = views.iter().any(|view| matches!(view.operation.call, Call::Txn(_)));
-    let (decision, steps) = match is_tied {
+    let has_txns = views.iter().any(|view| matches!(view.operation.call, Call::Txn(_)));
+    let (decision, steps) = match has_txns {
         true => linear::decide(&TxnModel::default(), &entries, limits),
         false => search_key(&entries, limits),
     };
@@ -87,8 +87,8 @@ fn search_key(trace: &linear::Trace<KeyModel>, limits: &Limits<'_>) -> (linear::
     let share = Limits { steps: limits.steps / GENERAL_SHARE, ..*limits };
     match decision {
         linear::Decision::GaveUp(Limit::Steps | Limit::Memory, _) if is_stalled => match general(&share) {
-            (linear::Decision::GaveUp(..), more) => (decision, steps + more),
-            (decided, more) => (decided, steps + more),
+            (linear::Decision::GaveUp(..), extra_steps) => (decision, steps + extra_steps),
+            (decided, extra_steps) => (decided, steps + extra_steps),
         },
         _ => (decision, steps),
     }

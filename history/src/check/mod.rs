@@ -47,7 +47,7 @@ pub use maelstrom::{SetStatistics, Strictness, Violation};
 pub use pipeline::{CheckError, Checked, Pipeline};
 pub use promises::check_durability;
 
-use crate::check::decide::{Decision, Evidence, decide, is_tied};
+use crate::check::decide::{Decision, Evidence, decide, has_txns};
 use crate::check::problem::at_the_end;
 use crate::check::report::{Anomaly, Counts, KeyReport, Report, Verdict};
 use crate::check::verify::confirm;
@@ -102,9 +102,9 @@ pub fn check_until(
     checker.has_claims = counts.claims > 0;
     checker.search(&mut keys);
     checker.limit_explanations(&keys);
-    let judged: Vec<(KeyReport, Vec<Anomaly>)> =
+    let checked: Vec<(KeyReport, Vec<Anomaly>)> =
         keys.par_iter().map(|key| guarded(key, || checker.conclude(key))).collect();
-    let (keys, anomalies): (Vec<KeyReport>, Vec<Vec<Anomaly>>) = judged.into_iter().unzip();
+    let (keys, anomalies): (Vec<KeyReport>, Vec<Vec<Anomaly>>) = checked.into_iter().unzip();
     let mut anomalies: Vec<Anomaly> = anomalies.into_iter().flatten().collect();
     anomalies.sort_by_cached_key(Anomaly::rank);
     let verdict = Verdict::of_keys(keys.iter().map(|key| key.verdict));
@@ -265,8 +265,8 @@ impl<'a> Checker<'a> {
     }
 
     fn decide(&self, key: &Key<'_>, steps: u64) -> (Found, u64) {
-        if let Some(why) = explain::txn::undecidable(&key.operations) {
-            return (Found::GaveUp(why), 0);
+        if let Some(reason) = explain::txn::undecidable(&key.operations) {
+            return (Found::GaveUp(reason), 0);
         }
         // The first round always runs in full, so that the report on easy keys does not depend on timing.
         let cutoff = self.violated_at.get().filter(|_| steps > FIRST_ROUND_STEPS);
@@ -281,16 +281,16 @@ impl<'a> Checker<'a> {
                 }
             },
             Decision::NoOrder(evidence) => Found::NoOrder(evidence),
-            Decision::GaveUp(Limit::Steps, ..) => self.evident(key, &limits),
-            Decision::GaveUp(limit, placed, of) => {
-                let why = match limit {
+            Decision::GaveUp(Limit::Steps, ..) => self.check_without_search(key, &limits),
+            Decision::GaveUp(limit, placed, required) => {
+                let reason = match limit {
                     Limit::Time if deadline < self.deadline => "was stopped by a violation on another key",
                     Limit::Time | Limit::Steps => "ran out of time",
                     Limit::Memory => "ran out of memory",
                     Limit::Stopped => "was cancelled",
                 };
                 Found::GaveUp(format!(
-                    "the search {why} after {steps} steps, with {placed} of {of} operations in order"
+                    "the search {reason} after {steps} steps, with {placed} of {required} operations in order"
                 ))
             }
         };
@@ -302,7 +302,7 @@ impl<'a> Checker<'a> {
     }
 
     /// Looks for a violation that needs no search, for about as long as the last round took.
-    fn evident(&self, key: &Key<'_>, limits: &Limits<'_>) -> Found {
+    fn check_without_search(&self, key: &Key<'_>, limits: &Limits<'_>) -> Found {
         let results = limits.steps.saturating_mul(VISITS_PER_STEP) / key.operations.len().max(1) as u64;
         match explain::scan(&key.operations, usize::try_from(results).unwrap_or(usize::MAX), limits) {
             None if self.broken_claims(key).is_empty() => Found::Nothing,
@@ -312,7 +312,7 @@ impl<'a> Checker<'a> {
 
     /// Returns the anomalies that do not depend on an order of the values.
     fn broken_claims(&self, key: &Key<'_>) -> Vec<Anomaly> {
-        if is_tied(&key.operations) {
+        if has_txns(&key.operations) {
             explain::broken_txns(&key.operations)
         } else if self.has_claims {
             versions::broken(&key.operations)
@@ -339,7 +339,7 @@ impl<'a> Checker<'a> {
             Found::GaveUp(_) | Found::Nothing => Verdict::Unknown,
         };
         let note = match &key.found {
-            Found::GaveUp(why) => Some(why.clone()),
+            Found::GaveUp(reason) => Some(reason.clone()),
             Found::Order(_) | Found::NoOrder(_) | Found::Anomalous(_) | Found::Nothing => None,
         };
         (KeyReport { certificate, ..key.report(verdict, note) }, anomalies)

@@ -174,7 +174,7 @@ impl<'a> Objects<'a> {
         let counts = Counts { operations, ok, unknown: operations - ok, ..Counts::default() };
         let mut analysis = worst(problems)?.unwrap_or_else(valid);
         if !objects.values().flatten().any(|op| observed::by_op(op, model)) {
-            analysis.doubt(NOTHING_OBSERVED);
+            analysis.mark_unknown(NOTHING_OBSERVED);
         }
         Ok(Analysis { counts, keys: objects.len(), warnings, ..analysis })
     }
@@ -272,12 +272,13 @@ impl<'a> Objects<'a> {
     /// Returns the result for a bank with a read that no state explains, whatever the order.
     fn impossible_balances(&self, ops: &[&'a Op], accounts: usize) -> Option<Analysis> {
         let reads = ops.iter().filter(|op| op.function == Function::Read);
-        let mut flaws = reads.filter_map(|op| Some((op, decode::flaw_of_balances(op.ok()?, accounts)?)));
-        let (op, (kind, flaw)) = flaws.next()?;
+        let mut defects = reads.filter_map(|op| Some((op, decode::validate_balances(op.ok()?, accounts)?)));
+        let (op, (kind, defect)) = defects.next()?;
         let time = moment(self.caveats.written_ns(op.invoked_ns.unwrap_or_default()));
-        let sentence = printable(&format!("the read #{} (c{} at {time}) returned {flaw}", op.id, op.client));
+        let sentence =
+            printable(&format!("the read #{} (c{} at {time}) returned {defect}", op.id, op.client));
         let described = format!("{kind}: {sentence}");
-        let count = 1 + flaws.filter(|(_, (other, _))| *other == kind).count();
+        let count = 1 + defects.filter(|(_, (other, _))| *other == kind).count();
         Some(Analysis {
             counterexample: vec![op.id],
             violations: vec![Violation { kind, sentence, operations: vec![op.id], count }],
@@ -325,7 +326,7 @@ impl<'a> Objects<'a> {
         let entries = trace.iter().map(|entry| {
             (&entry.op, entry.called, entry.returned.as_ref().map(|(time_ns, ret)| (*time_ns, ret)))
         });
-        if let Some(at) = txn::unfounded(entries) {
+        if let Some(at) = txn::find_unknown_version(entries) {
             let reason = format!("#{} compares with a version that no earlier reply returned", ops[at].id);
             return Ok(Found::Unknown(reason).problem(&ops, self.caveats));
         }

@@ -37,7 +37,7 @@ pub(super) fn by_op(op: &Op, model: &ModelKind) -> bool {
 
 impl Analysis {
     /// Turns a valid verdict into an unknown one.
-    pub(super) fn doubt(&mut self, reason: &str) {
+    pub(super) fn mark_unknown(&mut self, reason: &str) {
         if self.verdict == Verdict::Valid {
             (self.verdict, self.sentence, self.isolation) =
                 (Verdict::Unknown, format!("unknown: {reason}"), None);
@@ -47,7 +47,7 @@ impl Analysis {
 
 impl Report {
     /// Turns a valid verdict into an unknown one, for every key.
-    pub(super) fn doubt(&mut self, reason: &str) {
+    pub(super) fn mark_unknown(&mut self, reason: &str) {
         if self.verdict == Verdict::Valid {
             self.verdict = Verdict::Unknown;
             for key in &mut self.keys {

@@ -71,7 +71,7 @@ struct Present {
 
 #[derive(Debug)]
 struct Key {
-    is_left_out: bool,
+    is_skipped: bool,
     values: FxHashMap<Value, Written>,
     /// The values that the key certainly held.
     present: Vec<Present>,
@@ -87,7 +87,7 @@ struct Key {
 impl Key {
     fn new() -> Self {
         Key {
-            is_left_out: false,
+            is_skipped: false,
             values: FxHashMap::default(),
             present: Vec::new(),
             first_present: None,
@@ -106,7 +106,7 @@ impl Online {
             Event::Invoke { op, key, call, time_ns, .. } => {
                 let state = self.keys.entry(Arc::clone(key)).or_insert_with(Key::new);
                 state.invoke(*op, call, *time_ns);
-                if !state.is_left_out {
+                if !state.is_skipped {
                     let open = Open { key: Arc::clone(key), called: *time_ns, call: call.clone() };
                     self.open.insert(*op, open);
                 }
@@ -116,7 +116,7 @@ impl Online {
                 let Open { key, called, call } = self.open.remove(op)?;
                 let state = self.keys.get_mut(&key)?;
                 state.open.remove(&(called, *op));
-                if state.is_left_out {
+                if state.is_skipped {
                     return None;
                 }
                 let violation = state.returned(*op, &call, called, *time_ns, outcome);
@@ -129,7 +129,7 @@ impl Online {
     /// Returns the keys that this checker skips, in ascending order.
     #[must_use]
     pub fn left_out(&self) -> Vec<Arc<str>> {
-        let left_out = self.keys.iter().filter(|(_, key)| key.is_left_out);
+        let left_out = self.keys.iter().filter(|(_, key)| key.is_skipped);
         let mut keys: Vec<Arc<str>> = left_out.map(|(key, _)| Arc::clone(key)).collect();
         keys.sort_unstable();
         keys
@@ -147,7 +147,7 @@ type Violation = (&'static str, Option<OpId>);
 
 impl Key {
     fn invoke(&mut self, op: OpId, call: &Call, called: u64) {
-        if self.is_left_out {
+        if self.is_skipped {
             return;
         }
         match call {
@@ -156,20 +156,20 @@ impl Key {
                 let written = Written { op, called, index: None, is_failed: false };
                 // A pruned value can no longer be read validly, so it cannot be confused with this one.
                 if self.values.insert(value.clone(), written).is_some() {
-                    self.leave_out();
+                    self.skip();
                 }
             }
             // A successful one makes the checker skip the key, when it returns or when its value is read.
             Call::Cas { new, .. } => drop(self.maybe_written.insert(op, new.clone())),
-            Call::Append(_) | Call::Delete | Call::Txn(_) => self.leave_out(),
+            Call::Append(_) | Call::Delete | Call::Txn(_) => self.skip(),
         }
-        if !self.is_left_out {
+        if !self.is_skipped {
             self.open.insert((called, op));
         }
     }
 
-    fn leave_out(&mut self) {
-        *self = Key { is_left_out: true, ..Key::new() };
+    fn skip(&mut self) {
+        *self = Key { is_skipped: true, ..Key::new() };
     }
 
     fn returned(
@@ -196,7 +196,7 @@ impl Key {
             (_, Outcome::Ok(Answer::CasFailedAbsent, _)) => None,
             // A compare-and-set that succeeded, may have succeeded, or failed without reporting a value.
             (_, _) => {
-                self.leave_out();
+                self.skip();
                 return None;
             }
         };
@@ -223,7 +223,7 @@ impl Key {
     /// Records that the key held a value at some time between `called` and `returned`.
     fn observe(&mut self, value: &Value, op: OpId, called: u64, returned: u64) -> Option<Violation> {
         if !self.values.contains_key(value) && self.maybe_written.values().any(|new| new == value) {
-            self.leave_out();
+            self.skip();
             return None;
         }
         let Some(written) = self.values.get_mut(value) else {

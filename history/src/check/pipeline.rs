@@ -144,7 +144,7 @@ impl Pipeline {
         let mut report = super::check(history, &self.budget, progress);
         caveats.apply(history, &mut report);
         if !observed::in_history(history) {
-            report.doubt(NOTHING_OBSERVED);
+            report.mark_unknown(NOTHING_OBSERVED);
         }
         if report.verdict == Verdict::Invalid {
             imported.loaded.warnings.extend(self.initial_hint(initial_candidates(history, &report)));
@@ -246,9 +246,9 @@ impl Pipeline {
         if analysis.verdict == Verdict::Invalid {
             analysis.warnings.extend(self.initial_hint(candidates));
         } else if let Some(reason) = remarks.caveats.incompleteness() {
-            analysis.doubt(&reason);
+            analysis.mark_unknown(&reason);
         } else if analysis.counts.ok == 0 {
-            analysis.doubt(NOTHING_OBSERVED);
+            analysis.mark_unknown(NOTHING_OBSERVED);
         }
         if !self.keys.is_empty() && (self.model.is_transactional() || self.model == ModelKind::Etcd) {
             analysis.warnings.push("transactions tie the keys together, so all keys were checked".to_owned());
@@ -319,7 +319,7 @@ impl Pipeline {
         };
         let mut analysis = promises::check(history, promise, final_reads, Some(&self.budget));
         if let Some(reason) = caveats.incompleteness() {
-            analysis.doubt(&reason);
+            analysis.mark_unknown(&reason);
         }
         if caveats.has_initial_writes {
             // Those writes also shift the ids. Keys that were not selected have them too.
@@ -395,14 +395,14 @@ fn initial_candidates(history: &History, report: &Report) -> Vec<String> {
         {
             values.push(value);
         }
-        if display::left_behind(operation).is_some() {
+        if display::value_after(operation).is_some() {
             *write_ns = operation.answered_ns().unwrap_or(u64::MAX).min(*write_ns);
         }
     }
     values.into_iter().filter(|_| is_involved).map(Value::to_string).collect()
 }
 
-/// Returns the first value that nobody wrote, as the candidate for an initial value.
+/// Returns the first value that was never written, as the candidate for an initial value.
 fn unwritten_value(history: &History, analysis: &Analysis) -> Vec<String> {
     let phantom = analysis.violations.iter().find(|violation| violation.kind == "phantom");
     let culprit = phantom.and_then(|phantom| history.operation(OpId(phantom.operations[0])));
@@ -451,6 +451,6 @@ impl Caveats {
             format!(" that found {}", excerpts.found(value.map(Value::as_str)))
         });
         let end = operation.answered_ns().map_or_else(|| "an unknown time".to_owned(), time);
-        format!("{}{seen} ({} to {end})", excerpts.deed(operation), time(operation.invoked_ns))
+        format!("{}{seen} ({} to {end})", excerpts.describe_call(operation), time(operation.invoked_ns))
     }
 }

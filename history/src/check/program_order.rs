@@ -75,12 +75,12 @@ pub(crate) fn decide(views: &[View<'_>], limits: &Limits<'_>) -> (Decision, u64)
     if matches!(decision, Decision::Order(_)) {
         return (decision, steps);
     }
-    let is_tied = views.iter().any(|view| matches!(view.operation.call, Call::Txn(_)));
-    let (decision, more) = match is_tied {
+    let has_txns = views.iter().any(|view| matches!(view.operation.call, Call::Txn(_)));
+    let (decision, extra_steps) = match has_txns {
         true => search::<TxnModel>(views, &predecessors, limits),
         false => search::<KeyModel>(views, &predecessors, limits),
     };
-    (decision, steps + more)
+    (decision, steps + extra_steps)
 }
 
 /// Returns for each operation the one of the same client that completed exactly at its invocation, if any.

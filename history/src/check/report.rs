@@ -27,12 +27,12 @@ pub enum Verdict {
 impl Verdict {
     /// Combines the verdicts of a history's keys.
     pub(crate) fn of_keys(keys: impl Iterator<Item = Verdict>) -> Verdict {
-        let badness = |verdict: &Verdict| match verdict {
+        let severity = |verdict: &Verdict| match verdict {
             Verdict::Valid => 0,
             Verdict::Unknown => 1,
             Verdict::Invalid => 2,
         };
-        keys.max_by_key(badness).unwrap_or(Verdict::Valid)
+        keys.max_by_key(severity).unwrap_or(Verdict::Valid)
     }
 }
 
@@ -260,9 +260,9 @@ impl Report {
     #[must_use]
     pub fn around(&self, history: &History, anomaly: &Anomaly, n: usize) -> Vec<OpId> {
         let mut chosen: BTreeSet<OpId> = anomaly.operations.iter().copied().take(n).collect();
-        let matter: Vec<&Operation> =
+        let relevant: Vec<&Operation> =
             anomaly.operations.iter().filter_map(|&id| history.operation(id)).collect();
-        let start_ns = matter.iter().map(|operation| operation.invoked_ns).min().unwrap_or(anomaly.at_ns);
+        let start_ns = relevant.iter().map(|operation| operation.invoked_ns).min().unwrap_or(anomaly.at_ns);
         let mut others: Vec<&Operation> = history
             .operations
             .iter()

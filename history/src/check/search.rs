@@ -142,8 +142,12 @@ fn suspects(culprit: &Op, ops: &[&Op]) -> Vec<String> {
     let is_earlier = |op: &Op| op.ok().is_some() && op.returned_ns < culprit.invoked_ns;
     let mut added =
         ops.iter().filter(|op| op.function == Function::Add && is_earlier(op)).map(|op| &op.argument);
-    let stray = elements.iter().find(|element| !supplied.contains(element));
-    stray.into_iter().chain(added.find(|element| !returned.contains(element))).map(Form::to_string).collect()
+    let unexpected = elements.iter().find(|element| !supplied.contains(element));
+    unexpected
+        .into_iter()
+        .chain(added.find(|element| !returned.contains(element)))
+        .map(Form::to_string)
+        .collect()
 }
 
 /// `#7: process 3 called :dequeue at 1.200 s and got 5 at 1.210 s`.

@@ -355,8 +355,8 @@ mod tests {
     #[test]
     fn directories_of_dead_processes_are_removed() {
         let dir = tempfile::tempdir().expect("a directory");
-        let of = |process: u32| dir.path().join(format!("{PREFIX}{process}-x"));
-        let (gone, own) = (of(u32::MAX), of(std::process::id()));
+        let dir_of = |process: u32| dir.path().join(format!("{PREFIX}{process}-x"));
+        let (gone, own) = (dir_of(u32::MAX), dir_of(std::process::id()));
         for directory in [&gone, &own] {
             std::fs::create_dir_all(directory.join("part-1")).expect("a directory");
         }

@@ -68,7 +68,7 @@ impl From<InputError> for CheckError {
 fn analyze(txns: &Transactions, is_observed: bool, pipeline: &Pipeline) -> Result<Analysis, InputError> {
     let mut analysis = check_isolation(txns, pipeline)?;
     if !is_observed {
-        analysis.doubt(NOTHING_OBSERVED);
+        analysis.mark_unknown(NOTHING_OBSERVED);
     }
     Ok(analysis)
 }

@@ -34,11 +34,11 @@ pub(crate) fn confirm(operations: &[&Operation], order: &[usize]) -> Result<(), 
         if !program_order.take(operation, operation.answered_ns()) {
             return Err(format!("{id} violates its client's program order"));
         }
-        let is_right = match &operation.call {
+        let is_valid = match &operation.call {
             Call::Txn(txn) => tag.execute(txn, operation.answer()),
             call => execute(&mut value, call, operation.answer()),
         };
-        if !is_right {
+        if !is_valid {
             return Err(format!("{id} has the wrong result"));
         }
     }
@@ -69,7 +69,7 @@ fn execute<'a>(value: &mut Option<Cow<'a, str>>, call: &'a Call, answer: Option<
         }
         Call::Cas { expected, new } => {
             let is_expected = expected.as_deref() == value.as_deref();
-            let is_right = match answer {
+            let is_valid = match answer {
                 Some(Answer::CasDone) => is_expected,
                 Some(Answer::CasFailed(None)) => !is_expected,
                 Some(Answer::CasFailed(Some(found))) => !is_expected && Some(&**found) == value.as_deref(),
@@ -80,7 +80,7 @@ fn execute<'a>(value: &mut Option<Cow<'a, str>>, call: &'a Call, answer: Option<
             if is_expected {
                 *value = Some(Cow::Borrowed(new));
             }
-            is_right
+            is_valid
         }
         Call::Txn(_) => false,
     }
@@ -205,7 +205,7 @@ mod tests {
             for call in &calls {
                 for answer in answers.iter().map(Some).chain([None]) {
                     let mut model = KeyModel { value: before.clone() };
-                    let is_right = match answer {
+                    let is_valid = match answer {
                         Some(answer) => model.is_valid_step(call, answer),
                         None => {
                             model.invoke(call);
@@ -213,8 +213,8 @@ mod tests {
                         }
                     };
                     let mut value = before.as_deref().map(Cow::Borrowed);
-                    assert_eq!(execute(&mut value, call, answer), is_right, "{before:?} {call:?} {answer:?}");
-                    if is_right {
+                    assert_eq!(execute(&mut value, call, answer), is_valid, "{before:?} {call:?} {answer:?}");
+                    if is_valid {
                         assert_eq!(value.as_deref(), model.value.as_deref(), "{before:?} {call:?}");
                     }
                 }

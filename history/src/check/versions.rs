@@ -4,7 +4,9 @@
 use std::collections::{HashMap, HashSet};
 
 use crate::check::report::{Anomaly, AnomalyKind, lateness};
-use crate::display::{Excerpts, deed, from_node, left_behind, moment, observed, sight, span};
+use crate::display::{
+    Excerpts, describe_call, describe_observation, from_node, moment, observed, span, value_after,
+};
 use crate::operation::{Answer, Call, Claim, OpId, Operation, Version, Versions};
 
 /// The most anomalies reported per key. One lost write often causes many, and the first few explain it.
@@ -107,7 +109,7 @@ fn replaced_newer<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
         let replaced = claims(write).replaced.filter(|&replaced| replaced >= made)?;
         let sentence = format!(
             "{} created version {made}, which is not newer than the version {replaced} that it replaced",
-            deed(write)
+            describe_call(write)
         );
         Some((write, Vec::new(), sentence))
     });
@@ -120,8 +122,11 @@ fn duplicate_version<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
     let violations = pairs.map(|pair| {
         let [(made, write), (_, next)] = [pair[0], pair[1]];
         let excerpts = Excerpts::of(&[write, next]);
-        let sentence =
-            format!("{} and {} both created version {made}", excerpts.deed(write), excerpts.deed(next));
+        let sentence = format!(
+            "{} and {} both created version {made}",
+            excerpts.describe_call(write),
+            excerpts.describe_call(next)
+        );
         (next, vec![write], sentence)
     });
     violations.collect()
@@ -148,15 +153,15 @@ fn out_of_chain<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
         let excerpts = Excerpts::of(&[write, next, sibling.unwrap_or(write)]);
         let found = match (replaced, sibling.filter(|sibling| sibling.id != write.id)) {
             (Some(replaced), Some(sibling)) => {
-                format!("replaced the older version {replaced}, as did {}", excerpts.deed(sibling))
+                format!("replaced the older version {replaced}, as did {}", excerpts.describe_call(sibling))
             }
             (Some(replaced), None) => format!("replaced the older version {replaced}"),
             (None, _) => "found the key absent".to_owned(),
         };
         let sentence = format!(
             "{} was acknowledged as version {made}, but {}, which created version {next_made}, {found}",
-            excerpts.deed(write),
-            excerpts.deed(next),
+            excerpts.describe_call(write),
+            excerpts.describe_call(next),
         );
         broken.push((next, vec![write], sentence));
     }
@@ -172,7 +177,11 @@ fn unknown_version<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
     let named = replaced.chain(chain.reads.iter().map(|&(seen, read)| (seen, read, false)));
     let unknown = named.filter(|(version, by, _)| !is_made(*version) && !can_be_made(by));
     let violations = unknown.map(|(version, by, is_write)| {
-        let clause = if is_write { format!("{} replaced", deed(by)) } else { format!("{} as", sight(by)) };
+        let clause = if is_write {
+            format!("{} replaced", describe_call(by))
+        } else {
+            format!("{} as", describe_observation(by))
+        };
         (by, Vec::new(), format!("{clause} version {version}, which no write can have created"))
     });
     violations.collect()
@@ -188,7 +197,7 @@ fn value_mismatch<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
             let other = *first.entry(seen).or_insert(read);
             return (observed(other) != Some(value)).then(|| {
                 let excerpts = Excerpts::of(&[other, read]);
-                let (one, two) = (excerpts.sight(other), excerpts.sight(read));
+                let (one, two) = (excerpts.describe_observation(other), excerpts.describe_observation(read));
                 (read, vec![other], format!("{one} and {two}, both as version {seen}"))
             });
         };
@@ -201,8 +210,8 @@ fn value_mismatch<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
         };
         (!fits).then(|| {
             let excerpts = Excerpts::of(&[read, write]);
-            let (sight, deed) = (excerpts.sight(read), excerpts.deed(write));
-            (read, vec![write], format!("{sight} as version {seen}, but {deed} created that version"))
+            let (observation, call) = (excerpts.describe_observation(read), excerpts.describe_call(write));
+            (read, vec![write], format!("{observation} as version {seen}, but {call} created that version"))
         })
     });
     broken.collect()
@@ -225,7 +234,7 @@ fn stale_reads<'a>(chain: &Chain<'a>) -> Vec<Violation<'a>> {
         let excerpts = Excerpts::of(&[read, write]);
         let sentence = format!(
             "{} as version {seen}, {} after version {made} ({}) had been acknowledged to {}",
-            excerpts.sight(read),
+            excerpts.describe_observation(read),
             span(late_ns),
             content(write, &excerpts),
             write.client,
@@ -270,8 +279,8 @@ fn regressions<'a>(chain: &Chain<'a>) -> impl Iterator<Item = (Violation<'a>, bo
             newest = newest.filter(|&(newest, _)| newest >= version).or(Some((version, earlier)));
         }
         let Some((known, earlier)) = newest else { continue };
-        let is_right = if is_write { version > known } else { version >= known };
-        if !is_right {
+        let is_valid = if is_write { version > known } else { version >= known };
+        if !is_valid {
             let sentence = describe_regression(operation, version, is_write, earlier, known);
             broken.push(((operation, vec![earlier], sentence), is_write));
         }
@@ -289,9 +298,9 @@ fn describe_regression(
     let excerpts = Excerpts::of(&[operation, earlier]);
     let clause = if is_write {
         let (at, node) = (moment(operation.invoked_ns), from_node(operation));
-        format!("{} at {at}{node} created version {version}", excerpts.deed(operation))
+        format!("{} at {at}{node} created version {version}", excerpts.describe_call(operation))
     } else {
-        format!("{} as version {version}", excerpts.sight(operation))
+        format!("{} as version {version}", excerpts.describe_observation(operation))
     };
     let returned = moment(earlier.answered_ns().unwrap_or_default());
     let (content, client) = (content(earlier, &excerpts), earlier.client);
@@ -300,7 +309,7 @@ fn describe_regression(
 
 /// Describes the version that an operation reported by the value that it wrote, or else by the one that it read.
 fn content(operation: &Operation, excerpts: &Excerpts<'_>) -> String {
-    match (&operation.call, left_behind(operation).or(observed(operation))) {
+    match (&operation.call, value_after(operation).or(observed(operation))) {
         (Call::Append(text), _) => format!("the append of {}", excerpts.quoted(text)),
         (Call::Delete, _) => "a delete".to_owned(),
         (_, Some(Some(value))) => excerpts.quoted(value),

@@ -11,7 +11,7 @@ const DIFFERENCES_MAX: usize = 3;
 /// The most named elements that are kept of one value.
 const NAMED_MAX: usize = 40;
 /// The most values of a single element, such as the argument of an append, that are looked for in the others.
-const SOUGHT_MAX: usize = 4;
+const NEEDLES_MAX: usize = 4;
 /// A longer text is not treated as one element.
 const ELEMENT_BYTES_MAX: usize = 64;
 /// The furthest that a cut moves in order to fall between two elements.
@@ -22,17 +22,17 @@ const REACH_CHARS: usize = 12;
 pub struct Excerpts<'a> {
     excerpts: HashMap<&'a str, String>,
     named: HashSet<String>,
-    sought: Vec<&'a str>,
+    needles: Vec<&'a str>,
     chars_max: usize,
 }
 
 impl<'a> Excerpts<'a> {
     /// Shortens those of `values` that have more than `chars_max` characters. An element stays visible if it
-    /// occurs in `explanation` or is itself one of the first values, even if that takes more room.
+    /// occurs in `explanation` or is itself one of the first values, even if that takes more space.
     #[must_use]
     pub fn new(values: impl IntoIterator<Item = &'a str>, explanation: &str, chars_max: usize) -> Self {
         let named = elements(explanation).map(|(_, element)| element.to_owned()).collect();
-        let mut this = Excerpts { excerpts: HashMap::new(), named, sought: Vec::new(), chars_max };
+        let mut this = Excerpts { excerpts: HashMap::new(), named, needles: Vec::new(), chars_max };
         let mut values = Vec::from_iter(values);
         let is_long = |value: &&str| value.chars().nth(chars_max).is_some();
         if !values.iter().any(is_long) {
@@ -41,16 +41,16 @@ impl<'a> Excerpts<'a> {
         let single = values.iter().map(|value| value.trim_matches(is_separator));
         let single =
             single.filter(|it| (1..=ELEMENT_BYTES_MAX).contains(&it.len()) && !it.contains(is_separator));
-        this.sought.extend(single.take(SOUGHT_MAX));
-        this.named.extend(this.sought.iter().map(|&element| element.to_owned()));
+        this.needles.extend(single.take(NEEDLES_MAX));
+        this.named.extend(this.needles.iter().map(|&element| element.to_owned()));
         values.sort_unstable();
         values.dedup();
-        let mut alike: HashMap<String, Vec<&str>> = HashMap::new();
+        let mut by_excerpt: HashMap<String, Vec<&str>> = HashMap::new();
         for value in values.iter().copied().filter(is_long) {
-            let places = differences(value, &values).into_iter().rev().take(DIFFERENCES_MAX);
-            alike.entry(join(value, this.kept(value, places), false)).or_default().push(value);
+            let positions = differences(value, &values).into_iter().rev().take(DIFFERENCES_MAX);
+            by_excerpt.entry(join(value, this.kept(value, positions), false)).or_default().push(value);
         }
-        for (excerpt, group) in alike {
+        for (excerpt, group) in by_excerpt {
             for &value in &group {
                 // With the lengths of the gaps, an excerpt also shows where each of its parts lies.
                 let exact = || join(value, this.kept(value, differences(value, &group).into_iter()), true);
@@ -67,7 +67,7 @@ impl<'a> Excerpts<'a> {
         match (self.excerpts.get(value), value.chars().count().saturating_sub(self.chars_max)) {
             (Some(excerpt), _) => excerpt.clone(),
             (None, 0) => value.to_owned(),
-            (None, surplus) => std::iter::once('…').chain(value.chars().skip(surplus + 1)).collect(),
+            (None, excess) => std::iter::once('…').chain(value.chars().skip(excess + 1)).collect(),
         }
     }
 
@@ -98,7 +98,7 @@ impl<'a> Excerpts<'a> {
             let named = named.filter(|(_, it)| *counts.entry(it).and_modify(|n| *n += 1).or_insert(1) <= 2);
             kept.extend(named.take(NAMED_MAX).map(whole));
         }
-        kept.extend(self.sought.iter().flat_map(|sought| neighbours(value, sought)).flatten().map(whole));
+        kept.extend(self.needles.iter().flat_map(|needles| neighbours(value, needles)).flatten().map(whole));
         let last_chars = self.chars_max / if kept.is_empty() { 2 } else { 8 };
         let first_end = value.char_indices().nth(self.chars_max / 8).map_or(0, |(at, _)| at);
         let last_start = value.char_indices().nth_back(last_chars).map_or(0, |(at, _)| at);
@@ -122,17 +122,17 @@ fn elements(text: &str) -> impl Iterator<Item = (usize, &str)> {
 
 /// If `value` lacks an element, returns those that sort next to it, where a reader would look for it. Only
 /// elements with the same stem count, such as `c7-` for `c7-12`.
-fn neighbours<'a>(value: &'a str, sought: &str) -> [Option<(usize, &'a str)>; 2] {
+fn neighbours<'a>(value: &'a str, needles: &str) -> [Option<(usize, &'a str)>; 2] {
     fn rank(element: &str) -> (&str, usize, &str) {
         (element.trim_end_matches(|char: char| char.is_ascii_digit()), element.len(), element)
     }
-    let sought = rank(sought);
-    let related = || elements(value).filter(|(_, element)| rank(element).0 == sought.0);
-    let below = related().filter(|(_, it)| rank(it) <= sought).max_by_key(|(_, it)| rank(it));
-    if below.is_some_and(|(_, it)| rank(it) == sought) {
+    let needles = rank(needles);
+    let related = || elements(value).filter(|(_, element)| rank(element).0 == needles.0);
+    let below = related().filter(|(_, it)| rank(it) <= needles).max_by_key(|(_, it)| rank(it));
+    if below.is_some_and(|(_, it)| rank(it) == needles) {
         return [None; 2];
     }
-    [below, related().filter(|(_, it)| rank(it) > sought).min_by_key(|(_, it)| rank(it))]
+    [below, related().filter(|(_, it)| rank(it) > needles).min_by_key(|(_, it)| rank(it))]
 }
 
 /// Returns the byte offsets at which `value` first departs from each of the others.
@@ -198,14 +198,14 @@ mod tests {
 
     #[test]
     fn the_element_that_matters_stays_visible() {
-        let (all, lacking) = (list(100..200), list((100..200).filter(|number| *number != 150)));
+        let (all, incomplete) = (list(100..200), list((100..200).filter(|number| *number != 150)));
         let twice = list((100..170).chain([120]).chain(170..200));
         let log = format!("[{}]", Vec::from_iter((10..40).map(|at| format!("[{at} 5{at}]"))).join(" "));
         let cases: [(&[&str], &str, &str); 8] = [
             (&[&all], "", "[100 … 195 196 197 198 199]"),
-            (&[&all, &lacking], "", "[100 … 149 150 … 198 199]"),
-            (&[&lacking, &all], "", "[100 … 149 151 … 198 199]"),
-            (&[&lacking, "150"], "", "[100 … 149 151 … 198 199]"),
+            (&[&all, &incomplete], "", "[100 … 149 150 … 198 199]"),
+            (&[&incomplete, &all], "", "[100 … 149 151 … 198 199]"),
+            (&[&incomplete, "150"], "", "[100 … 149 151 … 198 199]"),
             (&[&log, "525"], "", "[[10 510] … [25 525] … [39 539]]"),
             (&[&all, "170"], "", "[100 … 170 … 198 199]"),
             (&[&all], "the read has 133, which was never added", "[100 … 133 … 198 199]"),

@@ -122,9 +122,9 @@ pub(crate) fn from_node(operation: &Operation) -> String {
     operation.node.as_ref().map_or_else(String::new, |node| format!(" from {node}"))
 }
 
-/// Like [`Excerpts::deed`], for the only operation whose values a sentence quotes.
-pub(crate) fn deed(operation: &Operation) -> String {
-    Excerpts::of(&[operation]).deed(operation)
+/// Like [`Excerpts::describe_call`], for the only operation whose values a sentence quotes.
+pub(crate) fn describe_call(operation: &Operation) -> String {
+    Excerpts::of(&[operation]).describe_call(operation)
 }
 
 /// Returns the value that a completed operation observed: `Some(None)` for an absent key, and `None` if it
@@ -141,7 +141,7 @@ pub(crate) fn observed(operation: &Operation) -> Option<Option<&Value>> {
 
 /// Returns the value after an operation takes effect: `Some(None)` for an absent key, and `None` if it is
 /// unchanged or depends on the previous value.
-pub(crate) fn left_behind(operation: &Operation) -> Option<Option<&Value>> {
+pub(crate) fn value_after(operation: &Operation) -> Option<Option<&Value>> {
     match (&operation.call, operation.answer()) {
         (Call::Write(value), _) | (Call::Cas { new: value, .. }, None | Some(Answer::CasDone)) => {
             Some(Some(value))
@@ -151,9 +151,9 @@ pub(crate) fn left_behind(operation: &Operation) -> Option<Option<&Value>> {
     }
 }
 
-/// Like [`Excerpts::sight`], for the only operation whose values a sentence quotes.
-pub(crate) fn sight(operation: &Operation) -> String {
-    Excerpts::of(&[operation]).sight(operation)
+/// Like [`Excerpts::describe_observation`], for the only operation whose values a sentence quotes.
+pub(crate) fn describe_observation(operation: &Operation) -> String {
+    Excerpts::of(&[operation]).describe_observation(operation)
 }
 
 impl<'a> Excerpts<'a> {
@@ -182,7 +182,7 @@ impl<'a> Excerpts<'a> {
     }
 
     /// Describes an operation as a noun phrase: `the write of "a" by c3`.
-    pub(crate) fn deed(&self, operation: &Operation) -> String {
+    pub(crate) fn describe_call(&self, operation: &Operation) -> String {
         let client = operation.client;
         match &operation.call {
             Call::Read => format!("the read by {client}"),
@@ -198,12 +198,12 @@ impl<'a> Excerpts<'a> {
     }
 
     /// Describes an observation: `c4 read "a" at 12.550 s from n2`.
-    pub(crate) fn sight(&self, operation: &Operation) -> String {
+    pub(crate) fn describe_observation(&self, operation: &Operation) -> String {
         let (client, at, node) = (operation.client, moment(operation.invoked_ns), from_node(operation));
         let seen = observed(operation).map(|seen| seen.map(Value::as_str));
-        let cas = |what: String| format!("a compare-and-set by {client} {what}");
+        let cas = |detail: String| format!("a compare-and-set by {client} {detail}");
         let clause = match (&operation.call, seen) {
-            (Call::Txn(_), _) => return txn::sight(operation, self),
+            (Call::Txn(_), _) => return txn::describe_observation(operation, self),
             (Call::Cas { new, .. }, Some(seen)) if operation.answer() == Some(&Answer::CasDone) => match seen
             {
                 Some(old) => format!("{client} replaced {} with {}", self.quoted(old), self.quoted(new)),
@@ -215,7 +215,7 @@ impl<'a> Excerpts<'a> {
             }
             (Call::Cas { expected: None, .. }, None) => cas("found the key present".to_owned()),
             (_, Some(seen)) => format!("{client} read {}", self.shown(seen)),
-            (_, None) => format!("{} took effect", self.deed(operation)),
+            (_, None) => format!("{} took effect", self.describe_call(operation)),
         };
         format!("{clause} at {at}{node}")
     }

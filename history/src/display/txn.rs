@@ -6,12 +6,16 @@ use crate::display::{Excerpts, SHOWN_CHARS_MAX, from_node, moment};
 use crate::models::{Compare, OpResult, Test, TxnOp};
 use crate::operation::{Answer, Call, KeyTxn, KeyTxnRet, Operation, Value};
 
+// Names of earlier releases.
+#[doc(hidden)]
+pub use self::describe_txn as asked;
+
 /// A longer part of a transaction is shown by its first items and those on the keys that are named.
 const SHOWN_MAX: usize = 8;
 
 /// Describes a transaction: `if a0 = "50", a1 has version 1.42: put a0 "45", get a1; else get a0`.
 #[must_use]
-pub fn asked(txn: &KeyTxn) -> String {
+pub fn describe_txn(txn: &KeyTxn) -> String {
     asked_with(txn, &Excerpts::new(values(txn, None), "", SHOWN_CHARS_MAX))
 }
 
@@ -21,7 +25,7 @@ pub fn answered(txn: &KeyTxn, ret: &KeyTxnRet) -> String {
     answered_with(txn, ret, &Excerpts::new(values_read(ret), "", SHOWN_CHARS_MAX))
 }
 
-/// Like [`asked`], for a transaction that is shown together with others.
+/// Like [`describe_txn`], for a transaction that is shown together with others.
 #[must_use]
 pub fn asked_with(txn: &KeyTxn, excerpts: &Excerpts<'_>) -> String {
     let branch = |ops: &[TxnOp<Value, Value>]| {
@@ -127,9 +131,9 @@ fn listed<'a>(items: impl Iterator<Item = (&'a Value, String)>, excerpts: &Excer
 }
 
 /// Describes an observation: `c4 read a0 = "40", a1 = "57" at 12.550 s from n2`.
-pub(crate) fn sight(operation: &Operation, excerpts: &Excerpts<'_>) -> String {
+pub(crate) fn describe_observation(operation: &Operation, excerpts: &Excerpts<'_>) -> String {
     let (client, at, node) = (operation.client, moment(operation.invoked_ns), from_node(operation));
-    let Call::Txn(txn) = &operation.call else { return excerpts.sight(operation) };
+    let Call::Txn(txn) = &operation.call else { return excerpts.describe_observation(operation) };
     let subject =
         || format!("transaction {} ({}) by {client} at {at}{node}", operation.id, asked_with(txn, excerpts));
     let Some(Answer::Txn(ret)) = operation.answer() else { return format!("{} took effect", subject()) };
@@ -166,9 +170,9 @@ pub(crate) fn unmet(
         }
     };
     if ret.succeeded {
-        let wrong = txn.compares.iter().find(|compare| !holds(compare))?;
-        let actual = state(&wrong.key, current.get(&wrong.key).copied(), excerpts);
-        return Some(format!("requires that {}, but {actual}", describe_compare(wrong, excerpts)));
+        let failed = txn.compares.iter().find(|compare| !holds(compare))?;
+        let actual = state(&failed.key, current.get(&failed.key).copied(), excerpts);
+        return Some(format!("requires that {}, but {actual}", describe_compare(failed, excerpts)));
     }
     let is_met = txn.compares.iter().all(|compare| holds(&compare));
     is_met.then(|| format!("failed its comparison, although {}", describe_compares(txn, excerpts)))

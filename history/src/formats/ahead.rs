@@ -51,7 +51,7 @@ const CHUNKS_AHEAD: usize = 8;
 
 const BATCH_LINES: usize = 1024;
 
-/// What the parser tells the caller's thread.
+/// A message from the parser to the caller's thread.
 enum Message {
     Lines(Vec<Line>),
     /// This chunk is used up, and another may be read.

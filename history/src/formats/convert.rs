@@ -30,17 +30,17 @@ pub struct Converted {
     pub warnings: Vec<String>,
 }
 
-/// Writes all records of a reader, merged by time with the faults in `beside`.
+/// Writes all records of a reader, merged by time with the faults in `extra_faults`.
 ///
 /// # Errors
 /// If reading or writing fails. The new file is then incomplete.
 pub fn convert(
     reader: &mut Reader,
-    beside: Vec<FaultNote>,
+    extra_faults: Vec<FaultNote>,
     writer: Writer,
 ) -> Result<Converted, FormatError> {
     let mut converted =
-        write_records(std::iter::from_fn(|| reader.next_record().transpose()), beside, writer)?;
+        write_records(std::iter::from_fn(|| reader.next_record().transpose()), extra_faults, writer)?;
     converted.warnings.splice(..0, reader.warnings());
     Ok(converted)
 }
@@ -79,7 +79,7 @@ impl Conversion<'_> {
             let is_key_value = match self.model {
                 _ if matches!(from, Format::Ordeal | Format::Binary) => true,
                 Some(model) => model.is_key_value(),
-                None if rules.layout.beyond_keys => false,
+                None if rules.layout.has_non_key_value_ops => false,
                 None => {
                     !(self.to.is_jepsen() && (from == Format::Etcd || is_transactional || rules.is_versioned))
                 }

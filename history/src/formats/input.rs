@@ -64,7 +64,7 @@ impl Input {
     /// # Errors
     /// If the file is unreadable or its format unknown.
     pub fn is_key_value(&self) -> Result<bool, FormatError> {
-        Ok(!self.rules()?.layout.beyond_keys)
+        Ok(!self.rules()?.layout.has_non_key_value_ops)
     }
 
     /// Reads a whole key-value history.

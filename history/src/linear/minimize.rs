@@ -148,9 +148,9 @@ fn prefix_until<M: Model>(trace: &Trace<M>, end: u64) -> Counterexample {
 fn drop_unobserved<M: Model>(counterexample: &mut Counterexample, trace: &Trace<M>) {
     let mut entries = counterexample.trace::<M>(trace);
     loop {
-        let place = counterexample.open.iter().position(|&at| M::is_out_of_sight(&trace[at].op, &entries));
-        let Some(place) = place else { return };
-        counterexample.open.remove(place);
-        entries.remove(counterexample.answered.len() + place);
+        let index = counterexample.open.iter().position(|&at| M::is_out_of_sight(&trace[at].op, &entries));
+        let Some(index) = index else { return };
+        counterexample.open.remove(index);
+        entries.remove(counterexample.answered.len() + index);
     }
 }

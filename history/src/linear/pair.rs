@@ -38,7 +38,7 @@ pub(super) fn decide_as_pair<M: Model>(mut one: Search<'_, M>) -> (Decision, u64
             (Some(decided @ (Decision::Order(_) | Decision::NoOrder(_))), _)
             | (_, Some(decided @ (Decision::Order(_) | Decision::NoOrder(_)))) => return (decided, steps),
             // Give up only when both have: until then, the other one may still decide.
-            (Some(given_up), Some(_)) => return (given_up, steps),
+            (Some(gave_up), Some(_)) => return (gave_up, steps),
             undecided => (first, second) = undecided,
         }
     }

@@ -91,8 +91,8 @@ impl<'a, M: Model> Plan<'a, M> {
                 self.calls.push(number);
             } else if !self.classes[class].is_pure {
                 let member = (self.levels.len(), number);
-                let place = *optional_of.entry(class).or_insert(self.optional.len());
-                match self.optional.get_mut(place) {
+                let index = *optional_of.entry(class).or_insert(self.optional.len());
+                match self.optional.get_mut(index) {
                     Some(optional) => optional.members.push(member),
                     None => self.optional.push(Optional { members: vec![member] }),
                 }

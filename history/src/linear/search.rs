@@ -383,18 +383,18 @@ impl<'a, M: Model> Search<'a, M> {
         // Each step with its final position. Absorbed operations move before the last blind one.
         let mut placed: Vec<(usize, bool, usize)> = Vec::with_capacity(steps.len());
         let mut last_blind = 0;
-        for (place, &step) in steps.iter().enumerate() {
+        for (index, &step) in steps.iter().enumerate() {
             let operation = step & !ABSORBED;
             if step & ABSORBED != 0 {
                 placed.push((last_blind, false, operation as usize));
             } else {
-                placed.push((place, true, operation as usize));
+                placed.push((index, true, operation as usize));
                 if is_blind(operation) {
-                    last_blind = place;
+                    last_blind = index;
                 }
             }
         }
-        placed.sort_by_key(|&(place, is_own, _)| (place, is_own));
+        placed.sort_by_key(|&(index, is_own, _)| (index, is_own));
         placed.into_iter().map(|(.., operation)| operation).collect()
     }
 }

@@ -87,11 +87,11 @@ where
     }
 
     fn on_return(&mut self, thread: T, ret: S::Ret) -> Result<&mut Self, String> {
-        let Some(place) = self.open.iter().position(|(other, _)| *other == thread) else {
+        let Some(index) = self.open.iter().position(|(other, _)| *other == thread) else {
             self.is_well_formed = false;
             return Err(format!("{thread:?} returned {ret:?} without a pending operation"));
         };
-        let (_, at) = self.open.remove(place);
+        let (_, at) = self.open.remove(index);
         self.clock += 1;
         self.entries[at].returned = Some((self.clock, ret));
         Ok(self)

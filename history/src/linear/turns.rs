@@ -3,7 +3,7 @@
 /// Concatenates the groups, each sorted by invocation time. The error is a pair that violates real time: the
 /// second returned before the first was invoked. `returned` must be `u64::MAX` for an operation that never
 /// returned.
-pub(crate) fn in_turn(
+pub(crate) fn merge_groups(
     groups: Vec<Vec<u32>>,
     called: impl Fn(u32) -> u64,
     returned: impl Fn(u32) -> u64,

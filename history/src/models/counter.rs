@@ -63,10 +63,10 @@ impl Model for Counter {
             CounterOp::Read => None,
         });
         let amount = amounts.clone().next().unwrap_or(1);
-        let is_usual = amount > 0 && amounts.clone().all(|other| other == amount);
+        let is_uniform = amount > 0 && amounts.clone().all(|other| other == amount);
         // Without overflow, a sum determines the number of adds.
-        let most = i64::try_from(amounts.count()).ok()?.checked_mul(amount)?.checked_add(self.0)?;
-        (is_usual && self.0 >= 0).then(|| Steps::of(self.0, amount, most, trace)?.in_order())
+        let sum_max = i64::try_from(amounts.count()).ok()?.checked_mul(amount)?.checked_add(self.0)?;
+        (is_uniform && self.0 >= 0).then(|| Steps::of(self.0, amount, sum_max, trace)?.in_order())
     }
 }
 
@@ -89,7 +89,7 @@ struct Steps<'a> {
 
 impl<'a> Steps<'a> {
     /// Fails with the index of a read whose sum is unreachable.
-    fn of(initial: i64, amount: i64, most: i64, trace: &'a [EntryOf]) -> Result<Self, usize> {
+    fn of(initial: i64, amount: i64, sum_max: i64, trace: &'a [EntryOf]) -> Result<Self, usize> {
         let mut reads: Vec<Vec<usize>> = vec![Vec::new()];
         for (at, entry) in trace.iter().enumerate() {
             let sum = match (entry.op, &entry.returned) {
@@ -97,7 +97,7 @@ impl<'a> Steps<'a> {
                 (CounterOp::Read, Some((_, CounterRet::Sum(sum)))) => *sum,
                 (_, Some(_)) => return Err(at),
             };
-            let added = sum.checked_sub(initial).filter(|added| sum <= most && added % amount == 0);
+            let added = sum.checked_sub(initial).filter(|added| sum <= sum_max && added % amount == 0);
             let count = added.and_then(|added| usize::try_from(added / amount).ok()).ok_or(at)?;
             reads.resize(reads.len().max(count + 1), Vec::new());
             reads[count].push(at);

@@ -135,15 +135,15 @@ impl Etcd {
             }
             Request::Txn { guards, .. } => {
                 response.failed = !guards.iter().all(|guard| self.holds(guard));
-                let lacks_lease = |action: &Action| match action {
+                let is_lease_missing = |action: &Action| match action {
                     Action::Put { lease, .. } => *lease != 0 && !self.leases.contains(lease),
                     _ => false,
                 };
-                if request.branch(response.failed).iter().any(lacks_lease) {
+                if request.branch(response.failed).iter().any(is_lease_missing) {
                     return refused(Refusal::Other);
                 }
                 for action in request.branch(response.failed) {
-                    response.results.push(self.act(action, &mut is_changed));
+                    response.results.push(self.apply_action(action, &mut is_changed));
                 }
             }
         }
@@ -151,7 +151,7 @@ impl Etcd {
         Response { revision: Some(self.revision), ..response }
     }
 
-    fn act(&mut self, action: &Action, is_changed: &mut bool) -> RangeResult {
+    fn apply_action(&mut self, action: &Action, is_changed: &mut bool) -> RangeResult {
         let mut result = RangeResult::default();
         match action {
             Action::Get(range) => result = self.range(range),

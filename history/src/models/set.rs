@@ -6,7 +6,7 @@ use std::hash::Hash;
 
 use stateright::semantics::SequentialSpec;
 
-use crate::linear::turns::in_turn;
+use crate::linear::turns::merge_groups;
 use crate::linear::{Entry, Model, Trace, step_of_spec};
 
 /// The elements.
@@ -114,11 +114,11 @@ fn by_size<V: Ord + Hash>(trace: &[EntryOf<V>], adds: &HashMap<&V, u32>) -> Resu
     let mut before: &[V] = &[];
     for (all, at) in reads {
         let mut known = before.iter().peekable();
-        let news = all.iter().filter(|element| known.next_if_eq(element).is_none());
-        let news: Option<Vec<u32>> = news.map(|element| adds.get(element).copied()).collect();
-        let news = news.filter(|_| known.next().is_none()).ok_or(at as usize)?;
-        news.iter().for_each(|&add| is_shown[add as usize] = true);
-        groups.extend([news, vec![at]]);
+        let added = all.iter().filter(|element| known.next_if_eq(element).is_none());
+        let added: Option<Vec<u32>> = added.map(|element| adds.get(element).copied()).collect();
+        let added = added.filter(|_| known.next().is_none()).ok_or(at as usize)?;
+        added.iter().for_each(|&add| is_shown[add as usize] = true);
+        groups.extend([added, vec![at]]);
         before = all;
     }
     let is_unseen = |at: &u32| {
@@ -128,6 +128,6 @@ fn by_size<V: Ord + Hash>(trace: &[EntryOf<V>], adds: &HashMap<&V, u32>) -> Resu
     groups.push((0..).take(trace.len()).filter(is_unseen).collect());
     let called = |at: u32| trace[at as usize].called;
     let returned = |at: u32| trace[at as usize].returned.as_ref().map_or(u64::MAX, |(time, _)| *time);
-    let order = in_turn(groups, called, returned).map_err(|(_, late)| late as usize)?;
+    let order = merge_groups(groups, called, returned).map_err(|(_, late)| late as usize)?;
     Ok(order.into_iter().map(|at| at as usize).collect())
 }

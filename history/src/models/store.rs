@@ -275,7 +275,7 @@ impl<K: Ord + Clone + Debug, V: Clone + Eq + Appendable + Debug> SequentialSpec 
     /// Executes a transaction and reports all versions.
     fn invoke(&mut self, txn: &Txn<K, V>) -> TxnRet<V> {
         let succeeded = self.succeeds(txn);
-        let told = txn.branch(succeeded).iter().map(|op| match op {
+        let results = txn.branch(succeeded).iter().map(|op| match op {
             TxnOp::Get(key) => {
                 OpResult::Value(self.keys.get(key).map(|cell| (cell.value.clone(), cell.version)))
             }
@@ -294,8 +294,8 @@ impl<K: Ord + Clone + Debug, V: Clone + Eq + Appendable + Debug> SequentialSpec 
                 OpResult::Made(None)
             }
         });
-        let told = told.collect();
-        TxnRet { succeeded, told }
+        let results = results.collect();
+        TxnRet { succeeded, told: results }
     }
 
     /// Whether the result is valid for a store that chose the reported versions.
@@ -414,8 +414,8 @@ mod tests {
         Txn { compares, then, or_else }
     }
 
-    fn done(succeeded: bool, told: Vec<OpResult<u32>>) -> TxnRet<u32> {
-        TxnRet { succeeded, told }
+    fn done(succeeded: bool, results: Vec<OpResult<u32>>) -> TxnRet<u32> {
+        TxnRet { succeeded, told: results }
     }
 
     #[test]
@@ -469,9 +469,17 @@ mod tests {
 
     #[test]
     fn transactions_that_share_keys_are_grouped() {
-        let of = |keys: &[&'static str]| txn(vec![], keys.iter().map(|key| Op::Get(key)).collect(), vec![]);
-        let txns =
-            [of(&["a"]), of(&["b"]), of(&["c", "d"]), of(&["a", "c"]), of(&["e"]), of(&["d"]), of(&[])];
+        let reading =
+            |keys: &[&'static str]| txn(vec![], keys.iter().map(|key| Op::Get(key)).collect(), vec![]);
+        let txns = [
+            reading(&["a"]),
+            reading(&["b"]),
+            reading(&["c", "d"]),
+            reading(&["a", "c"]),
+            reading(&["e"]),
+            reading(&["d"]),
+            reading(&[]),
+        ];
         assert_eq!(independent_groups(&txns), [vec![0, 2, 3, 5], vec![1], vec![4], vec![6]]);
     }
 }

@@ -152,21 +152,21 @@ pub fn after(txn: &KeyTxn, ret: &KeyTxnRet) -> BTreeMap<Value, Seen> {
 
 /// Returns an unguarded transaction that writes the given state, and its result.
 pub(crate) fn as_blind_write(state: &BTreeMap<Value, Seen>) -> (Call, Answer) {
-    let (mut then, mut told) = (Vec::new(), Vec::new());
+    let (mut then, mut results) = (Vec::new(), Vec::new());
     for (key, seen) in state {
         match seen {
             Some((value, version)) => {
                 then.push(TxnOp::Put(key.clone(), value.clone()));
-                told.push(OpResult::Made(*version));
+                results.push(OpResult::Made(*version));
             }
             None => {
                 then.push(TxnOp::Delete(key.clone()));
-                told.push(OpResult::Made(None));
+                results.push(OpResult::Made(None));
             }
         }
     }
     let txn = Txn { compares: Vec::new(), then, or_else: Vec::new() };
-    (Call::Txn(Box::new(txn)), Answer::Txn(Box::new(KeyTxnRet { succeeded: true, told })))
+    (Call::Txn(Box::new(txn)), Answer::Txn(Box::new(KeyTxnRet { succeeded: true, told: results })))
 }
 
 /// Removes version guards, which are meaningless once the result that reported the version is dropped.

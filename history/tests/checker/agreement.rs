@@ -5,7 +5,7 @@ use std::sync::atomic::AtomicBool;
 use std::time::{Duration, Instant};
 
 use ordeal_history::linear::{self, Entry, Limits, all_orders, replay};
-use ordeal_history::model::KeyModel;
+use ordeal_history::models::key::KeyModel;
 use ordeal_history::{
     AnomalyKind, Answer, Budget, Call, Certificate, History, OpId, Report, Verdict, check, verdict,
 };
@@ -80,7 +80,7 @@ fn round(mix: Mix, operations: u64, seeds: std::ops::Range<u64>, (oracle, think_
         let mut history = valid(&config, seed);
         let is_mutated = !seed.is_multiple_of(4);
         if is_mutated {
-            (0..1 + seed % 3).for_each(|more| mutate(&mut history, seed * 10 + more));
+            (0..1 + seed % 3).for_each(|offset| mutate(&mut history, seed * 10 + offset));
         }
         let expected = if oracle(&history) { Verdict::Valid } else { Verdict::Invalid };
         assert!(
@@ -171,7 +171,7 @@ fn fast_paths_and_the_search_agree_on_longer_histories() {
                 pause_max: 1 + seed % 9,
                 think_time_min: 1,
             };
-            let mut history = valid_or_not(&config, seed);
+            let mut history = maybe_mutated(&config, seed);
             if seed.is_multiple_of(5) {
                 make_stale(&mut history);
             }
@@ -199,7 +199,7 @@ fn fast_paths_and_the_search_agree_on_longer_histories() {
     }
 }
 
-fn valid_or_not(config: &Config, seed: u64) -> History {
+fn maybe_mutated(config: &Config, seed: u64) -> History {
     let mut history = valid(config, seed);
     if !seed.is_multiple_of(3) {
         mutate(&mut history, seed);

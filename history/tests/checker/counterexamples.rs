@@ -4,10 +4,10 @@
 use std::sync::Arc;
 
 use ordeal_history::linear::all_orders;
-use ordeal_history::model::KeyModel;
+use ordeal_history::models::key::KeyModel;
 use ordeal_history::{
-    Answer, Budget, Call, Certificate, Claim, ClientId, History, Impasse, OpId, Operation, Outcome, Value,
-    Verdict, check, impasse,
+    Answer, Budget, Call, Certificate, Claim, ClientId, Frontier, History, OpId, Operation, Outcome, Value,
+    Verdict, check, frontier,
 };
 
 /// Builds sequential operations of one microsecond each. Results are correct unless a test changes `value`.
@@ -63,7 +63,7 @@ impl Builder {
 
     /// Asserts that the history is invalid, with a core of at most `max_len` operations that brute force
     /// confirms.
-    fn core(self, max_len: usize) -> (Certificate, Impasse) {
+    fn core(self, max_len: usize) -> (Certificate, Frontier) {
         let history = History { operations: self.operations };
         let report = check(&history, &Budget::default(), &|_| {});
         assert_eq!(report.verdict, Verdict::Invalid);
@@ -72,10 +72,10 @@ impl Builder {
         assert!(core.len() <= max_len, "{certificate:?}");
         let entries: Vec<_> = core.iter().map(|(_, entry)| entry.clone()).collect();
         assert!(!all_orders(&KeyModel::default(), &entries), "{certificate:?}");
-        let impasse = impasse(&history, &certificate).expect("a small core has an explanation");
-        assert_eq!(impasse.order.len() + impasse.blocked.len(), core.len(), "{impasse:?}");
-        assert!(!impasse.blocked.is_empty());
-        (certificate, impasse)
+        let frontier = frontier(&history, &certificate).expect("a small core has an explanation");
+        assert_eq!(frontier.order.len() + frontier.blocked.len(), core.len(), "{frontier:?}");
+        assert!(!frontier.blocked.is_empty());
+        (certificate, frontier)
     }
 }
 
@@ -93,11 +93,11 @@ fn a_core_of_appends_keeps_only_the_relevant_words() {
     let mut lost = long_appends();
     lost.value = lost.value.replace("w150,", "");
     lost.read();
-    let (certificate, impasse) = lost.core(3);
+    let (certificate, frontier) = lost.core(3);
     assert_eq!(certificate.words(), [Value::from("w150,")]);
-    assert_eq!(impasse.words, certificate.words());
+    assert_eq!(frontier.words, certificate.words());
     // The history is linearizable up to the last read.
-    assert_eq!(impasse.prefix, Some((600, OpId(600))));
+    assert_eq!(frontier.prefix, Some((600, OpId(600))));
 
     let mut reordered = long_appends();
     reordered.value = reordered.value.replace("w7,w8,", "w8,w7,");
@@ -132,9 +132,9 @@ fn irrelevant_values_are_removed_from_a_core() {
         }
     }
     // The core has the two writes, and reads that show their order.
-    let (certificate, impasse) = builder.core(5);
+    let (certificate, frontier) = builder.core(5);
     assert!(certificate.words().is_empty());
-    let why = &impasse.blocked.last().expect("the read").why;
+    let why = &frontier.blocked.last().expect("the read").why;
     assert!(why.contains("read \"a\""), "{why}");
 }
 
@@ -152,8 +152,8 @@ fn a_core_omits_the_irrelevant_prefix() {
             }
         }
     }
-    let (_, impasse) = builder.core(4);
-    let why = &impasse.blocked.last().expect("the read").why;
+    let (_, frontier) = builder.core(4);
+    let why = &frontier.blocked.last().expect("the read").why;
     assert!(why.contains("read \"a\""), "{why}");
 }
 
@@ -182,9 +182,12 @@ fn a_key_too_long_to_search_has_a_core_near_the_violation() {
     sets.read();
     sets.value = "v19999".to_owned();
     (20_000..20_100).for_each(|number| sets.cas(&format!("v{number}")));
-    let (certificate, impasse) = sets.core(2);
+    let (certificate, frontier) = sets.core(2);
     assert_eq!(certificate.base(), Some(OpId(19_999)), "{certificate:?}");
-    assert!(impasse.blocked[0].why.contains("read \"v19997\", but the key holds \"v19999\""), "{impasse:?}");
+    assert!(
+        frontier.blocked[0].why.contains("read \"v19997\", but the key holds \"v19999\""),
+        "{frontier:?}"
+    );
 
     let mut busy = Builder::new();
     (0..20_000).for_each(|number| busy.cas(&format!("v{number}")));

@@ -4,7 +4,7 @@ use std::fmt::Write;
 use std::time::Duration;
 
 use ordeal_history::check::Proof;
-use ordeal_history::model::KeyModel;
+use ordeal_history::models::key::KeyModel;
 use ordeal_history::{
     AnomalyKind, Answer, Budget, Call, Claim, ClientId, History, OpId, Operation, Outcome, Report, Value,
     Verdict, check,

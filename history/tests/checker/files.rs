@@ -209,8 +209,8 @@ fn malformed_lines_are_refused_with_line_and_column() {
         "{\"return\":{\"op\":0,\"time_ns\":2,\"ok\":\"done\",\"made\":\"4\"}}\n",
         "line 2, column 53: `4` is not a version, expected one like `1.42`",
     );
-    let wrong = CALL.replace("}}}", "}},\"crc\":\"00000000\"}");
-    let (message, hint) = error_of(&wrong);
+    let bad_checksum = CALL.replace("}}}", "}},\"crc\":\"00000000\"}");
+    let (message, hint) = error_of(&bad_checksum);
     assert!(
         message.starts_with("line 2, column 83: the line is damaged: its checksum is 00000000, expected "),
         "{message}"

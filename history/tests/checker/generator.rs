@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ordeal_history::model::KeyModel;
+use ordeal_history::models::key::KeyModel;
 use ordeal_history::{Answer, Call, Claim, ClientId, History, OpId, Operation, Outcome, Value};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64;

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 
 use ordeal_history::{
-    Answer, Budget, Call, Claim, ClientId, History, Kept, OpId, Operation, Outcome, Promises, Value, check,
-    promises,
+    Answer, Budget, Call, Claim, ClientId, GuaranteeStatus, Guarantees, History, OpId, Operation, Outcome,
+    Value, check, check_guarantees,
 };
 
 /// Checks sequential operations, each written as `client kind value`: `w` writes, `r` reads and `a` appends.
-fn check_script(script: &[&str]) -> Promises {
+fn check_script(script: &[&str]) -> Guarantees {
     let operations = script.iter().enumerate().map(|(at, line)| {
         let words: Vec<&str> = line.split(' ').collect();
         let value = (words[2] != "-").then(|| Value::from(words[2]));
@@ -31,30 +31,30 @@ fn check_script(script: &[&str]) -> Promises {
     });
     let history = History { operations: operations.collect() };
     let report = check(&history, &Budget::default(), &|_| {});
-    promises(&history, &report)
+    check_guarantees(&history, &report)
 }
 
 /// Asserts the verdicts on sequential consistency, monotonic reads, monotonic writes and read-your-writes.
-fn verdicts(script: &[&str], expected: [Kept; 4]) -> Promises {
-    let promises = check_script(script);
-    let found: Vec<Kept> = promises.verdicts.iter().map(|report| report.verdict).collect();
-    assert_eq!(found, expected, "{script:?}: {promises:#?}");
-    promises
+fn verdicts(script: &[&str], expected: [GuaranteeStatus; 4]) -> Guarantees {
+    let guarantees = check_script(script);
+    let found: Vec<GuaranteeStatus> = guarantees.verdicts.iter().map(|report| report.verdict).collect();
+    assert_eq!(found, expected, "{script:?}: {guarantees:#?}");
+    guarantees
 }
 
-const K: Kept = Kept::Kept;
-const B: Kept = Kept::Broken;
+const K: GuaranteeStatus = GuaranteeStatus::Kept;
+const B: GuaranteeStatus = GuaranteeStatus::Broken;
 
 #[test]
 fn linearizability_implies_all_guarantees() {
-    let promises = verdicts(&["1 w a", "2 r a", "2 w b", "1 r b"], [K; 4]);
-    assert_eq!((promises.staleness.reads, promises.staleness.stale), (2, 0));
+    let guarantees = verdicts(&["1 w a", "2 r a", "2 w b", "1 r b"], [K; 4]);
+    assert_eq!((guarantees.staleness.reads, guarantees.staleness.stale), (2, 0));
 }
 
 #[test]
 fn a_stale_read_by_another_client_violates_only_linearizability() {
-    let promises = verdicts(&["1 w a", "1 w b", "1 w c", "2 r a"], [K; 4]);
-    let staleness = promises.staleness;
+    let guarantees = verdicts(&["1 w a", "1 w b", "1 w c", "2 r a"], [K; 4]);
+    let staleness = guarantees.staleness;
     assert_eq!((staleness.stale, staleness.worst_writes, staleness.worst_ns), (1, 2, 1_500_000));
     assert!(staleness.worst.is_some_and(|worst| worst.contains("2 newer writes")));
     let list = verdicts(&["1 a a,", "1 a b,", "2 r a,", "3 r a,b,"], [K; 4]).staleness;
@@ -64,8 +64,8 @@ fn a_stale_read_by_another_client_violates_only_linearizability() {
 #[test]
 fn reading_an_older_value_violates_monotonic_reads() {
     // The order b, a contradicts real time, but respects each client's program order.
-    let promises = verdicts(&["1 w a", "2 w b", "3 r b", "3 r a"], [K, B, K, K]);
-    assert!(promises.verdicts[1].first.as_ref().is_some_and(|first| first.starts_with("c3 read \"a\"")));
+    let guarantees = verdicts(&["1 w a", "2 w b", "3 r b", "3 r a"], [K, B, K, K]);
+    assert!(guarantees.verdicts[1].first.as_ref().is_some_and(|first| first.starts_with("c3 read \"a\"")));
     // If one client wrote both, its writes were also observed out of order.
     verdicts(&["1 w a", "1 w b", "3 r b", "3 r a"], [B, B, B, K]);
     verdicts(&["1 w a", "3 r a", "3 r -"], [B, B, K, K]);
@@ -92,7 +92,7 @@ fn conflicting_write_orders_violate_sequential_consistency() {
 
 #[test]
 fn ambiguous_values_yield_unknown() {
-    let u = Kept::Unknown;
+    let u = GuaranteeStatus::Unknown;
     // An empty append cannot be observed.
     verdicts(&["1 a ", "2 r -"], [u; 4]);
     verdicts(&["1 w a", "1 w b", "1 w a", "1 w c", "2 r b"], [u; 4]);

@@ -1,7 +1,7 @@
 //! The online checker agrees with the final check, and reports a violation at the first return that proves
 //! it.
 
-use ordeal_history::online::Online;
+use ordeal_history::check::online::Online;
 use ordeal_history::{Budget, Event, History, Verdict, check};
 
 use crate::generator::{Config, Mix, make_stale, mutate, valid};
@@ -62,7 +62,7 @@ fn a_violation_is_found_at_the_first_return_that_proves_it() {
         };
         let mut history = valid(&config, seed);
         if !seed.is_multiple_of(3) {
-            (0..3).for_each(|more| mutate(&mut history, seed * 10 + more));
+            (0..3).for_each(|offset| mutate(&mut history, seed * 10 + offset));
         }
         let events = events_of(&history);
         let mut online = Online::default();

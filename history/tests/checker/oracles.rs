@@ -1,6 +1,6 @@
 //! Two slow and simple reference checkers for small histories of one key.
 
-use ordeal_history::model::KeyModel;
+use ordeal_history::models::key::KeyModel;
 use ordeal_history::{History, Operation};
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
 
@@ -49,7 +49,7 @@ fn extends(model: &KeyModel, remaining: &[&Operation]) -> bool {
                 && other.answered_ns().is_some_and(|ns| ns <= operation.invoked_ns)
         };
         let is_next = Some(operation.invoked_ns) <= first_return_ns && !remaining.iter().any(is_own);
-        let is_right = match operation.answer() {
+        let is_legal = match operation.answer() {
             Some(answer) => model.is_valid_step(&operation.call, answer),
             None => {
                 model.invoke(&operation.call);
@@ -57,6 +57,6 @@ fn extends(model: &KeyModel, remaining: &[&Operation]) -> bool {
             }
         };
         let rest: Vec<&Operation> = [&remaining[..at], &remaining[at + 1..]].concat();
-        is_next && is_right && extends(&model, &rest)
+        is_next && is_legal && extends(&model, &rest)
     })
 }

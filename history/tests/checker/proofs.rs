@@ -19,27 +19,27 @@ fn a_proof_ends_at_the_culprit_and_a_stale_read_cites_its_write() {
         let mut history = valid(&config, seed);
         drop_replies(&mut history, 1, seed);
         make_stale(&mut history);
-        (0..3).for_each(|more| mutate(&mut history, seed * 10 + more));
+        (0..3).for_each(|offset| mutate(&mut history, seed * 10 + offset));
         let report = check(&history, &Budget::default(), &|_| {});
         let Some(anomaly) = report.anomalies.first() else { continue };
         anomalies += 1;
         let operation = |&id: &OpId| history.operation(id).unwrap();
         let culprit = operation(&anomaly.operations[0]);
         if let (AnomalyKind::StaleRead, Some(Answer::Value(Some(seen)))) = (anomaly.kind, culprit.answer()) {
-            let wrote_it = |id| match &operation(id).call {
+            let wrote_value = |id| match &operation(id).call {
                 Call::Write(value) | Call::Append(value) | Call::Cas { new: value, .. } => {
                     seen.ends_with(&**value)
                 }
                 _ => false,
             };
-            assert!(anomaly.operations.iter().any(wrote_it), "{anomaly:?}");
+            assert!(anomaly.operations.iter().any(wrote_value), "{anomaly:?}");
             stale += 1;
         }
         if let Some(proof) = Proof::of(&history, &anomaly.operations, &report.keys[0].certificate) {
             assert!(proof.core.contains(&culprit.id), "{anomaly:?} {proof:?}");
-            if let Some(impasse) = proof.impasse {
-                assert_eq!(impasse.blocked[0].operation, culprit.id);
-                assert!(impasse.prefix.is_none_or(|(_, first)| first == culprit.id));
+            if let Some(frontier) = proof.impasse {
+                assert_eq!(frontier.blocked[0].operation, culprit.id);
+                assert!(frontier.prefix.is_none_or(|(_, first)| first == culprit.id));
             }
             proofs += 1;
         }

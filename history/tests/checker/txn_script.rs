@@ -9,7 +9,7 @@
 
 use std::sync::Arc;
 
-use ordeal_history::models::{Compare, Test, Told, Txn, TxnOp};
+use ordeal_history::models::{Compare, OpResult, Test, Txn, TxnOp};
 use ordeal_history::{
     AnomalyKind, Answer, Budget, Call, Claim, ClientId, History, KeyTxn, KeyTxnRet, OpId, Operation, Outcome,
     Report, Value, Verdict, Version, check,
@@ -84,12 +84,12 @@ fn ret(reply: &str) -> KeyTxnRet {
     let mut words = reply.split_whitespace();
     let succeeded = words.next().expect("yes or no") == "yes";
     let version = |text: &str| (text != "-").then(|| text.parse::<Version>().expect("a version"));
-    let told = words.map(|word| match word.split_once('@') {
-        Some(("", made)) => Told::Made(version(made)),
-        Some((seen, version_of)) => Told::Value(Some((seen.into(), version(version_of)))),
-        None => Told::Value(value(word).map(|value| (value, None))),
+    let results = words.map(|word| match word.split_once('@') {
+        Some(("", made)) => OpResult::Made(version(made)),
+        Some((seen, version_of)) => OpResult::Value(Some((seen.into(), version(version_of)))),
+        None => OpResult::Value(value(word).map(|value| (value, None))),
     });
-    KeyTxnRet { succeeded, told: told.collect() }
+    KeyTxnRet { succeeded, told: results.collect() }
 }
 
 /// Checks a script.

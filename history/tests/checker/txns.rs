@@ -1,8 +1,8 @@
 //! Scripted transaction histories: each anomaly is classified and has a short counterexample.
 
 use ordeal_history::linear::all_orders;
-use ordeal_history::txn_model::TxnModel;
-use ordeal_history::{AnomalyKind, Certificate, Impasse, Report, Verdict, impasse};
+use ordeal_history::models::tagged::TxnModel;
+use ordeal_history::{AnomalyKind, Certificate, Frontier, Report, Verdict, frontier};
 
 use crate::txn_script::{assert_anomaly, assert_valid, check_script, history};
 
@@ -135,7 +135,7 @@ fn a_guard_on_an_unreported_version_yields_unknown() {
 }
 
 /// Verifies the core of the only key. Returns its completed and open operations, and its explanation.
-fn core(script: &str, report: &Report) -> (Vec<u64>, Vec<u64>, Impasse) {
+fn core(script: &str, report: &Report) -> (Vec<u64>, Vec<u64>, Frontier) {
     let (history, certificate) = (history(script), &report.keys[0].certificate);
     let (answered, open) = certificate.few().unwrap_or_else(|| panic!("no core: {report:#?}"));
     let entries = certificate.core(&history).expect("the operations exist");
@@ -145,7 +145,7 @@ fn core(script: &str, report: &Report) -> (Vec<u64>, Vec<u64>, Impasse) {
     (
         numbers(answered),
         numbers(open),
-        impasse(&history, certificate).expect("a small core has an explanation"),
+        frontier(&history, certificate).expect("a small core has an explanation"),
     )
 }
 
@@ -164,12 +164,12 @@ fn the_core_starts_at_a_result_that_reveals_all_keys() {
     script += "c3 5000-5010 then a b → yes 11 11\n";
     let report = check_script(&script);
     assert_eq!(report.verdict, Verdict::Invalid);
-    let (answered, open, impasse) = core(&script, &report);
+    let (answered, open, frontier) = core(&script, &report);
     assert!(matches!(report.keys[0].certificate, Certificate::CoreBehind(..)), "{report:#?}");
     assert_eq!((answered, open), (vec![39, 41], vec![]));
-    assert_eq!(impasse.base.map(|op| op.0), Some(39));
-    assert_eq!(impasse.value, "a = \"10\", b = \"11\"");
-    assert_eq!(impasse.blocked[0].why, "read a = \"11\", but a = \"10\"");
+    assert_eq!(frontier.base.map(|op| op.0), Some(39));
+    assert_eq!(frontier.value, "a = \"10\", b = \"11\"");
+    assert_eq!(frontier.blocked[0].why, "read a = \"11\", but a = \"10\"");
 }
 
 #[test]
@@ -180,7 +180,7 @@ fn the_core_ignores_version_guards() {
     );
     let report = check_script(&script);
     assert_eq!(report.verdict, Verdict::Invalid);
-    let (answered, open, impasse) = core(&script, &report);
+    let (answered, open, frontier) = core(&script, &report);
     assert_eq!((answered, open), (vec![1, 2], vec![]));
-    assert_eq!(impasse.blocked[0].why, "requires that a = \"10\", but a = \"7\"");
+    assert_eq!(frontier.blocked[0].why, "requires that a = \"10\", but a = \"7\"");
 }

@@ -5,8 +5,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ordeal_history::linear::{Entry, all_orders, replay};
-use ordeal_history::models::{Compare, SequentialSpec, Store, Test, Told, Txn, TxnOp};
-use ordeal_history::txn_model::TxnModel;
+use ordeal_history::models::tagged::TxnModel;
+use ordeal_history::models::{Compare, OpResult, SequentialSpec, Store, Test, Txn, TxnOp};
 use ordeal_history::{
     Answer, Budget, Call, Certificate, Claim, ClientId, History, KeyEntry, KeyTxn, KeyTxnRet, OpId,
     Operation, Outcome, Report, Value, Verdict, Version, check,
@@ -122,9 +122,9 @@ impl Simulation {
         let Call::Txn(txn) = &self.history[at].call else { panic!("a transaction") };
         for (op, result) in txn.branch(ret.succeeded).iter().zip(&mut ret.told) {
             let version = match result {
-                Told::Value(Some((_, version))) => version,
-                Told::Made(version) => version,
-                Told::Value(None) => continue,
+                OpResult::Value(Some((_, version))) => version,
+                OpResult::Made(version) => version,
+                OpResult::Value(None) => continue,
             };
             match version {
                 Some(version) if config.has_versions => self.reported.push((op.key().clone(), *version)),
@@ -147,18 +147,20 @@ fn corrupt(rng: &mut Pcg64, history: &mut History) {
     };
     if rng.random_bool(0.3) {
         ret.succeeded = !ret.succeeded;
-        let told = txn.branch(ret.succeeded).iter().map(|op| match op {
-            TxnOp::Get(_) => Told::Value(rng.random_bool(0.7).then(|| (value(rng), None))),
-            TxnOp::Put(..) | TxnOp::Append(..) | TxnOp::Delete(_) => Told::Made(None),
+        let results = txn.branch(ret.succeeded).iter().map(|op| match op {
+            TxnOp::Get(_) => OpResult::Value(rng.random_bool(0.7).then(|| (value(rng), None))),
+            TxnOp::Put(..) | TxnOp::Append(..) | TxnOp::Delete(_) => OpResult::Made(None),
         });
-        ret.told = told.collect();
+        ret.told = results.collect();
         return;
     }
     for result in &mut ret.told {
         match result {
-            Told::Value(Some((seen, _))) if rng.random_bool(0.5) => *seen = value(rng),
-            Told::Value(None) if rng.random_bool(0.3) => *result = Told::Value(Some((value(rng), None))),
-            Told::Value(_) | Told::Made(_) => {}
+            OpResult::Value(Some((seen, _))) if rng.random_bool(0.5) => *seen = value(rng),
+            OpResult::Value(None) if rng.random_bool(0.3) => {
+                *result = OpResult::Value(Some((value(rng), None)))
+            }
+            OpResult::Value(_) | OpResult::Made(_) => {}
         }
     }
 }

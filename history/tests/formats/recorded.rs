@@ -47,14 +47,14 @@ fn check(options: &str, script: &str) -> Result<Analysis, String> {
 
 /// Each case has options, a script, and the kind of the first violation, the verdict or `error`.
 fn expect(cases: &[(&str, &str, &str)]) {
-    let wrong = cases.iter().filter_map(|&(options, script, expected)| {
+    let mismatches = cases.iter().filter_map(|&(options, script, expected)| {
         let result = check(options, script);
         let found = result.as_ref().map_or("error".to_owned(), |analysis| {
             analysis.violations.first().map_or(analysis.verdict.to_string(), |first| first.kind.to_owned())
         });
         (found != expected).then(|| format!("{options}: {script}: {:?}", result.map(|it| it.sentence)))
     });
-    assert_eq!(wrong.collect::<Vec<_>>(), [""; 0]);
+    assert_eq!(mismatches.collect::<Vec<_>>(), [""; 0]);
 }
 
 #[test]

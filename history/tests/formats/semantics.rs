@@ -106,11 +106,11 @@ fn knossos_has_one_register_and_the_order_of_its_lines() {
 #[test]
 fn missing_timestamps_cause_a_warning() {
     for (format, text) in SAMPLES {
-        let lacks_times =
+        let has_no_times =
             matches!(text, samples::KNOSSOS | samples::TEXT | samples::LOG | samples::KV | samples::VERSIONS);
         let warnings = read(text).expect("a good file").loaded.warnings;
         let warns = warnings.iter().any(|warning| warning.contains("lines without a time"));
-        assert_eq!(warns, lacks_times, "{format}: {warnings:?}");
+        assert_eq!(warns, has_no_times, "{format}: {warnings:?}");
     }
 }
 

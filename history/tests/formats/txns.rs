@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
+use ordeal_history::check::objects::{Object, check_object};
 use ordeal_history::formats::{Format, Reader, Record, Writer, collect, convert};
-use ordeal_history::models::{Compare, Test, Told, Txn, TxnOp};
-use ordeal_history::objects::{Object, check_object};
+use ordeal_history::models::{Compare, OpResult, Test, Txn, TxnOp};
 use ordeal_history::{
     Answer, Budget, Call, Claim, ClientId, Event, Header, KeyTxnRet, OpId, Outcome, Value, Verdict, Version,
 };
@@ -46,17 +46,17 @@ prop_compose! {
         values in proptest::collection::vec(proptest::option::of((text(), proptest::option::of(version()))), 4),
     ) -> (Call, Answer) {
         let txn = Txn { compares, then, or_else };
-        let told = txn.branch(succeeded).iter().zip(values).map(|(op, value)| match op {
-            TxnOp::Get(_) => Told::Value(value),
-            _ => Told::Made(value.and_then(|(_, version)| version)),
+        let results = txn.branch(succeeded).iter().zip(values).map(|(op, value)| match op {
+            TxnOp::Get(_) => OpResult::Value(value),
+            _ => OpResult::Made(value.and_then(|(_, version)| version)),
         });
-        let ret = KeyTxnRet { succeeded, told: told.collect() };
+        let ret = KeyTxnRet { succeeded, told: results.collect() };
         (Call::Txn(Box::new(txn)), Answer::Txn(Box::new(ret)))
     }
 }
 
 fn records(all: Vec<(Call, Answer)>) -> Vec<Record> {
-    let of = |(number, (call, answer)): (u64, (Call, Answer))| {
+    let to_events = |(number, (call, answer)): (u64, (Call, Answer))| {
         let (op, client, key) = (OpId(number), ClientId(3), "{b3}".into());
         let outcome = Outcome::Ok(answer, Claim::default());
         [
@@ -64,7 +64,7 @@ fn records(all: Vec<(Call, Answer)>) -> Vec<Record> {
             Record::Event(Event::Return { op, time_ns: number * 10 + 5, outcome, node: None }),
         ]
     };
-    (0..).zip(all).flat_map(of).collect()
+    (0..).zip(all).flat_map(to_events).collect()
 }
 
 fn write(path: &Path, records: &[Record], format: Format) {
@@ -107,15 +107,15 @@ fn lost() -> Vec<Record> {
     let put = |new: &str, made: u64| {
         let compares = vec![Compare { key: text("a"), test: Test::IsNot(Some(text("x"))) }];
         let then = vec![TxnOp::Put(text("a"), text(new)), TxnOp::Append(text("log"), text("w"))];
-        let told = vec![Told::Made(version(made)), Told::Made(version(made))];
-        (Txn { compares, then, or_else: vec![TxnOp::Delete(text("b"))] }, told)
+        let results = vec![OpResult::Made(version(made)), OpResult::Made(version(made))];
+        (Txn { compares, then, or_else: vec![TxnOp::Delete(text("b"))] }, results)
     };
     let get = (
         Txn { compares: vec![], then: vec![TxnOp::Get(text("a"))], or_else: vec![] },
-        vec![Told::Value(Some((text("1"), version(1))))],
+        vec![OpResult::Value(Some((text("1"), version(1))))],
     );
-    let all = [put("1", 1), put("2", 2), get].into_iter().map(|(txn, told)| {
-        (Call::Txn(Box::new(txn)), Answer::Txn(Box::new(KeyTxnRet { succeeded: true, told })))
+    let all = [put("1", 1), put("2", 2), get].into_iter().map(|(txn, results)| {
+        (Call::Txn(Box::new(txn)), Answer::Txn(Box::new(KeyTxnRet { succeeded: true, told: results })))
     });
     records(all.collect())
 }

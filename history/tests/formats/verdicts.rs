@@ -65,8 +65,8 @@ fn expect(content: &str, options: &str, verdict: Verdict, message: &str) {
 
 /// Checks a script whose `@` is replaced by a right and by a wrong value.
 #[track_caller]
-fn check(options: &str, script: &str, right: &str, wrong: &str) {
-    for (script, verdict) in [(script.replace('@', right), Valid), (script.replace('@', wrong), Invalid)] {
+fn check(options: &str, script: &str, valid: &str, invalid: &str) {
+    for (script, verdict) in [(script.replace('@', valid), Valid), (script.replace('@', invalid), Invalid)] {
         let dir = tempfile::tempdir().expect("a directory");
         let (source, output) = (dir.path().join("a"), &dir.path().join("b"));
         for line in [text, log, edn] {

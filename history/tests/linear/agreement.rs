@@ -8,7 +8,7 @@ use ordeal_history::linear::{
     Decision, Entry, Keyed, Limits, Model, Nondeterministic, Possible, Spec, Tester, all_orders, decide,
     minimize, replay,
 };
-use ordeal_history::model::KeyModel;
+use ordeal_history::models::key::KeyModel;
 use ordeal_history::models::*;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64;
@@ -37,7 +37,7 @@ fn is_linearizable<M: Generate>(trace: &TraceOf<M>) -> bool {
     match with_limits(|limits| decide(&M::initial(), trace, limits).0) {
         Decision::Order(order) => {
             replay(&M::initial(), trace, &order)
-                .unwrap_or_else(|wrong| panic!("{wrong}: {order:?} of {trace:#?}"));
+                .unwrap_or_else(|error| panic!("{error}: {order:?} of {trace:#?}"));
             true
         }
         Decision::NoOrder(_) => false,

@@ -4,7 +4,7 @@
 use std::fmt::Debug;
 
 use ordeal_history::linear::{Entry, Model};
-use ordeal_history::model::KeyModel;
+use ordeal_history::models::key::KeyModel;
 use ordeal_history::models::*;
 use ordeal_history::{Answer, Call, Value, Version};
 use rand::RngExt;
@@ -356,14 +356,14 @@ impl Generate for Store<u8, u8> {
         let version =
             |rng: &mut Pcg64| reports_versions.then(|| Version { epoch: 0, index: rng.random_range(1..5) });
         let ops = if succeeded { &txn.then } else { &txn.or_else };
-        let told = ops.iter().map(|op| match op {
+        let results = ops.iter().map(|op| match op {
             TxnOp::Get(_) => {
-                Told::Value(rng.random_bool(0.7).then(|| (rng.random_range(0..2), version(rng))))
+                OpResult::Value(rng.random_bool(0.7).then(|| (rng.random_range(0..2), version(rng))))
             }
-            TxnOp::Put(..) | TxnOp::Append(..) => Told::Made(version(rng)),
-            TxnOp::Delete(_) => Told::Made(None),
+            TxnOp::Put(..) | TxnOp::Append(..) => OpResult::Made(version(rng)),
+            TxnOp::Delete(_) => OpResult::Made(None),
         });
-        let told = told.collect();
-        TxnRet { succeeded, told }
+        let results = results.collect();
+        TxnRet { succeeded, told: results }
     }
 }

@@ -1,7 +1,7 @@
 //! Handwritten cases for the models, and for the model-independent parts of the search.
 
 use ordeal_history::linear::{Decision, Entry, Keyed, all_orders, decide, decide_in_parts, replay};
-use ordeal_history::model::KeyModel;
+use ordeal_history::models::key::KeyModel;
 use ordeal_history::models::*;
 use ordeal_history::{Answer, Call};
 use stateright::semantics::SequentialSpec;
@@ -83,14 +83,14 @@ fn replay_rejects_invalid_orders() {
         entry(RegisterOp::Read, 20, Some((30, RegisterRet::Value(1)))),
         entry(RegisterOp::Write(2), 5, None),
     ];
-    let wrong = |order: &[usize]| replay(&Register(0), &trace, order).unwrap_err();
+    let replay_error = |order: &[usize]| replay(&Register(0), &trace, order).unwrap_err();
     assert_eq!(replay(&Register(0), &trace, &[0, 1]), Ok(()));
     assert_eq!(replay(&Register(0), &trace, &[2, 0, 1]), Ok(()));
-    assert_eq!(wrong(&[0, 2, 1]), "operation 1 has the wrong result");
-    assert_eq!(wrong(&[1, 0]), "operation 1 has the wrong result");
-    assert_eq!(wrong(&[0]), "operation 1 is missing");
-    assert_eq!(wrong(&[0, 0, 1]), "operation 0 appears twice in the order");
-    assert_eq!(wrong(&[0, 1, 7]), "there is no operation 7");
+    assert_eq!(replay_error(&[0, 2, 1]), "operation 1 has the wrong result");
+    assert_eq!(replay_error(&[1, 0]), "operation 1 has the wrong result");
+    assert_eq!(replay_error(&[0]), "operation 1 is missing");
+    assert_eq!(replay_error(&[0, 0, 1]), "operation 0 appears twice in the order");
+    assert_eq!(replay_error(&[0, 1, 7]), "there is no operation 7");
     let late = [trace[1].clone(), entry(RegisterOp::Write(1), 40, None)];
     assert_eq!(
         replay(&Register(0), &late, &[1, 0]).unwrap_err(),

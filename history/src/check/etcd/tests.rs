@@ -87,8 +87,8 @@ fn simulate(seed: u64, length: u64, values: u32, timeout: f64, rollback: f64) ->
         let state = store.0.last().unwrap();
         let op = request(rng, state.revision, values);
         // etcd answers a put with a missing lease with an error.
-        let lacks_lease = state.step(&Request::Grant(1), None).as_ref() != Some(state);
-        if lacks_lease && op.actions().any(|action| matches!(action, Action::Put { lease: 1, .. })) {
+        let is_lease_missing = state.step(&Request::Grant(1), None).as_ref() != Some(state);
+        if is_lease_missing && op.actions().any(|action| matches!(action, Action::Put { lease: 1, .. })) {
             continue;
         }
         let is_lost = rng.random_bool(timeout);

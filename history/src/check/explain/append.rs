@@ -5,7 +5,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use crate::check::explain::register::Classification;
 use crate::check::report::AnomalyKind;
-use crate::display::{Excerpts, SHOWN_CHARS_MAX, deed, from_node, moment, quoted, span, times};
+use crate::display::{Excerpts, SHOWN_CHARS_MAX, describe_call, from_node, moment, quoted, span, times};
 use crate::operation::{Answer, Call, Operation, Value};
 
 /// Classifies the read `culprit`, if it matches a known pattern.
@@ -128,8 +128,13 @@ fn words_read(operation: &Operation) -> Option<Vec<&str>> {
 }
 
 /// Describes a read by what matters of its result: `c4 read a value with "x," at 12.550 s from n2`.
-fn read(operation: &Operation, what: &str) -> String {
-    format!("{} read {what} at {}{}", operation.client, moment(operation.invoked_ns), from_node(operation))
+fn read(operation: &Operation, description: &str) -> String {
+    format!(
+        "{} read {description} at {}{}",
+        operation.client,
+        moment(operation.invoked_ns),
+        from_node(operation)
+    )
 }
 
 fn read_with(operation: &Operation, word: &str) -> String {
@@ -162,7 +167,7 @@ fn invalid_word<'a>(
             let sentence = format!(
                 "failed write visible on {key}: {}, but {} at {at} had failed",
                 read_with(culprit, word),
-                deed(append)
+                describe_call(append)
             );
             Some((AnomalyKind::FailedWriteVisible, sentence, vec![append]))
         }
@@ -170,7 +175,7 @@ fn invalid_word<'a>(
             let sentence = format!(
                 "read from the future of {key}: {}, but {} was invoked at {}, {} after the read returned",
                 read_with(culprit, word),
-                deed(append),
+                describe_call(append),
                 moment(append.invoked_ns),
                 span(append.invoked_ns - returned_ns),
             );
@@ -244,8 +249,8 @@ fn contradicts_real_time<'a>(
                 "reordered append on {}: {}, but {} had returned before {} was invoked at {}",
                 culprit.key,
                 read(culprit, &format!("a value with {order}")),
-                excerpts.deed(append),
-                excerpts.deed(before),
+                excerpts.describe_call(append),
+                excerpts.describe_call(before),
                 moment(before.invoked_ns),
             );
             return Some((AnomalyKind::ReorderedAppend, sentence, vec![append, before]));
@@ -269,11 +274,11 @@ fn contradicts_another_read<'a>(
         let key = &culprit.key;
         if same < words.len() && same < others.len() {
             let excerpts = Excerpts::new([others[same], words[same]], "", SHOWN_CHARS_MAX);
-            let place = same + 1;
+            let index = same + 1;
             let sentence = format!(
                 "reordered append on {key}: {}, but {}",
-                read(other, &format!("{} as element {place}", excerpts.quoted(others[same]))),
-                read(culprit, &format!("{} as element {place}", excerpts.quoted(words[same]))),
+                read(other, &format!("{} as element {index}", excerpts.quoted(others[same]))),
+                read(culprit, &format!("{} as element {index}", excerpts.quoted(words[same]))),
             );
             return Some((AnomalyKind::ReorderedAppend, sentence, vec![other]));
         }

@@ -260,8 +260,8 @@ impl Explain for TxnModel {
             return "is not a transaction".to_owned();
         };
         let (current, excerpts) = (self.entries().collect(), &terms.excerpts);
-        if let Some(wrong) = display::txn::unmet(txn, ret, &current, excerpts) {
-            return wrong;
+        if let Some(mismatch) = display::txn::unmet(txn, ret, &current, excerpts) {
+            return mismatch;
         }
         let seen = before(txn, ret);
         let is_other = |(key, seen): &(&Value, &Seen)| {

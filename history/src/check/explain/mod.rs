@@ -9,10 +9,10 @@ pub(crate) mod txn;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use crate::check::decide::{Decision, Evidence, decide, is_tied};
+use crate::check::decide::{Decision, Evidence, decide, has_txns};
 use crate::check::problem::prefix_views;
 use crate::check::report::{Anomaly, AnomalyKind, lateness};
-use crate::display::{Excerpts, counted, left_behind, observed};
+use crate::display::{Excerpts, counted, observed, value_after};
 use crate::linear::Limits;
 use crate::operation::{Call, Operation};
 
@@ -32,7 +32,7 @@ pub(crate) fn explain(operations: &[&Operation], evidence: &Evidence, limits: &L
     let culprit = stuck.filter(|_| operations.len() > SEARCHED_MAX).or_else(first).or(stuck).or(named);
     culprit
         .and_then(|culprit| classify(operations, culprit))
-        .or_else(|| results_in_time(operations, limits).find_map(|other| classify(operations, other)))
+        .or_else(|| results_until_deadline(operations, limits).find_map(|other| classify(operations, other)))
         .unwrap_or_else(|| unclassified(operations, culprit))
 }
 
@@ -40,7 +40,7 @@ pub(crate) fn explain(operations: &[&Operation], evidence: &Evidence, limits: &L
 /// time, so it stops at the deadline.
 pub(crate) fn scan(operations: &[&Operation], results: usize, limits: &Limits<'_>) -> Option<Anomaly> {
     let has_appends = operations.iter().any(|operation| matches!(operation.call, Call::Append(_)));
-    results_in_time(operations, limits).take(results).find_map(|culprit| {
+    results_until_deadline(operations, limits).take(results).find_map(|culprit| {
         classify(operations, culprit).or_else(|| {
             let (kind, sentence, others) =
                 has_appends.then(|| append::uncomposable(operations, culprit))??;
@@ -66,7 +66,7 @@ pub(crate) fn cite_source(operations: &[&Operation], anomaly: &mut Anomaly) {
 }
 
 /// Returns the completed operations in order, until the deadline.
-fn results_in_time<'a>(
+fn results_until_deadline<'a>(
     operations: &[&'a Operation],
     limits: &Limits<'_>,
 ) -> impl Iterator<Item = &'a Operation> {
@@ -114,7 +114,7 @@ pub(crate) fn first_unexplained<'a>(
 }
 
 fn classify(operations: &[&Operation], culprit: &Operation) -> Option<Anomaly> {
-    if is_tied(operations) {
+    if has_txns(operations) {
         let (kind, sentence, others) = txn::classify(operations, culprit)?;
         return Some(anomaly(kind, sentence, culprit, &others));
     }
@@ -166,7 +166,7 @@ fn unclassified(operations: &[&Operation], culprit: Option<&Operation>) -> Anoma
     let mut others: Vec<&Operation> = operations
         .iter()
         .copied()
-        .filter(|operation| operation.id != culprit.id && seen.is_some() && left_behind(operation) == seen)
+        .filter(|operation| operation.id != culprit.id && seen.is_some() && value_after(operation) == seen)
         .take(CONTEXT_MAX - 1)
         .collect();
     let is_write = |operation: &Operation| !matches!(operation.call, Call::Read) && !operation.is_failed();
@@ -178,7 +178,7 @@ fn unclassified(operations: &[&Operation], culprit: Option<&Operation>) -> Anoma
         .max_by_key(|operation| operation.answered_ns());
     let is_new = |operation: &&Operation| others.iter().all(|other| other.id != operation.id);
     others.extend(acknowledged.filter(is_new));
-    let sight = Excerpts::of(&[others.as_slice(), &[culprit]].concat()).sight(culprit);
-    let sentence = format!("no order of the {count} on {} explains that {sight}", culprit.key);
+    let observation = Excerpts::of(&[others.as_slice(), &[culprit]].concat()).describe_observation(culprit);
+    let sentence = format!("no order of the {count} on {} explains that {observation}", culprit.key);
     anomaly(AnomalyKind::NotLinearizable, sentence, culprit, &others)
 }

@@ -10,11 +10,11 @@ use std::sync::atomic::AtomicBool;
 
 use super::frontier::{self, CORE_MAX, Frontier};
 use super::{SEARCHED_MAX, append, register};
-use crate::check::decide::{Decision, decide, is_tied, recorded};
+use crate::check::decide::{Decision, decide, has_txns, recorded};
 use crate::check::problem::at_the_end;
 use crate::check::witness::reduce::only_words;
 use crate::check::witness::{Certificate, KeyEntry, core_of};
-use crate::display::{left_behind, observed};
+use crate::display::{observed, value_after};
 use crate::history::History;
 use crate::linear::{Entry, Model};
 use crate::models::key::KeyModel;
@@ -56,9 +56,9 @@ impl Proof {
             .or_else(|| of_certificate(history, certificate, culprit.id))
             .or_else(|| of_prefix(false))
             .or_else(|| of_prefix(true))?;
-        if let Some(impasse) = proof.impasse.as_mut().filter(|_| operations.len() <= SEARCHED_MAX) {
+        if let Some(found) = proof.impasse.as_mut().filter(|_| operations.len() <= SEARCHED_MAX) {
             let guess = operations.iter().position(|op| op.id == culprit.id);
-            impasse.prefix = frontier::prefix(&operations, guess).filter(|&(_, first)| first == culprit.id);
+            found.prefix = frontier::prefix(&operations, guess).filter(|&(_, first)| first == culprit.id);
         }
         Some(proof)
     }
@@ -87,15 +87,15 @@ impl Proof {
 
 fn of_certificate(history: &History, certificate: &Certificate, culprit: OpId) -> Option<Proof> {
     let mut proof = Proof::new(history, certificate.core(history)?, certificate.words(), culprit)?;
-    if let Some(impasse) = &mut proof.impasse {
-        impasse.base = certificate.base();
+    if let Some(frontier) = &mut proof.impasse {
+        frontier.base = certificate.base();
     }
     Some(proof)
 }
 
 /// Builds a proof from the named operations and the writers of what they observed.
 fn of_named(history: &History, operations: &[&Operation], named: &[&Operation]) -> Option<Proof> {
-    if is_tied(named) {
+    if has_txns(named) {
         return None;
     }
     let verified = |core, words: &[Value]| {
@@ -119,7 +119,7 @@ fn of_named(history: &History, operations: &[&Operation], named: &[&Operation]) 
 /// that the culprit contradicts.
 fn register_core(operations: &[&Operation], named: &[&Operation], keep_cas: bool) -> Vec<(OpId, KeyEntry)> {
     let as_write = |op: &Operation| {
-        let call = left_behind(op)?.map_or(Call::Delete, |value| Call::Write(value.clone()));
+        let call = value_after(op)?.map_or(Call::Delete, |value| Call::Write(value.clone()));
         let returned = op.answered_ns().map(|ns| (ns, Answer::Done));
         Some((op.id, Entry { op: call, called: op.invoked_ns, returned }))
     };

@@ -2,7 +2,8 @@
 
 use crate::check::report::AnomalyKind;
 use crate::display::{
-    Excerpts, SHOWN_CHARS_MAX, call_name, deed, from_node, left_behind, moment, observed, sight, span, values,
+    Excerpts, SHOWN_CHARS_MAX, call_name, describe_call, describe_observation, from_node, moment, observed,
+    span, value_after, values,
 };
 use crate::operation::{Answer, Call, Operation, Value};
 
@@ -21,7 +22,7 @@ pub(crate) fn classify<'a>(
     let sources = Sources::of(operations, culprit, value);
     sources
         .missing(operations, value)
-        .or_else(|| used_twice(operations, culprit, value))
+        .or_else(|| value_used_twice(operations, culprit, value))
         .or_else(|| stale(operations, culprit, value, &sources))
         .or_else(|| non_monotonic(operations, culprit, value, &sources))
 }
@@ -37,7 +38,7 @@ pub(super) fn possible_sources<'a>(
     let Some(value) = observed(observer) else { return Vec::new() };
     let overwrites = others.iter().filter(|other| {
         other.answered_ns().is_some_and(|ns| ns < observer.invoked_ns)
-            && left_behind(other).or(observed(other)).is_some_and(|state| state != value)
+            && value_after(other).or(observed(other)).is_some_and(|state| state != value)
     });
     let overwritten_ns = overwrites.map(|other| other.invoked_ns).max().unwrap_or(0);
     let end_ns = |source: &Operation| source.answered_ns().unwrap_or(u64::MAX);
@@ -61,7 +62,7 @@ fn contradicts_itself(culprit: &Operation) -> Option<Classification<'_>> {
         let sentence = format!(
             "wrong compare-and-set of {}: {} at {}{} failed, although it found {}",
             culprit.key,
-            deed(culprit),
+            describe_call(culprit),
             moment(culprit.invoked_ns),
             from_node(culprit),
             if found.is_some() { "the expected value" } else { "the key absent" },
@@ -87,7 +88,7 @@ impl<'a> Sources<'a> {
         let (before, after) = operations
             .iter()
             .filter(|operation| {
-                !operation.is_failed() && operation.id != culprit.id && left_behind(operation) == Some(value)
+                !operation.is_failed() && operation.id != culprit.id && value_after(operation) == Some(value)
             })
             .partition(|operation| operation.invoked_ns <= returned_ns);
         Sources { culprit, before, after, is_initial: value.is_none() }
@@ -108,12 +109,12 @@ impl<'a> Sources<'a> {
         if self.is_initial || !self.before.is_empty() {
             return None;
         }
-        let (key, sight) = (&self.culprit.key, sight(self.culprit));
+        let (key, observation) = (&self.culprit.key, describe_observation(self.culprit));
         if let Some(&write) = self.after.first() {
             let returned_ns = self.culprit.answered_ns().unwrap_or_default();
             let sentence = format!(
-                "read from the future of {key}: {sight}, but {} was invoked at {}, {} after the {} returned",
-                deed(write),
+                "read from the future of {key}: {observation}, but {} was invoked at {}, {} after the {} returned",
+                describe_call(write),
                 moment(write.invoked_ns),
                 span(write.invoked_ns - returned_ns),
                 call_name(&self.culprit.call),
@@ -122,17 +123,17 @@ impl<'a> Sources<'a> {
         }
         let failed = operations
             .iter()
-            .find(|operation| operation.is_failed() && left_behind(operation) == Some(value));
+            .find(|operation| operation.is_failed() && value_after(operation) == Some(value));
         if let Some(&write) = failed {
             let sentence = format!(
-                "failed write visible on {key}: {sight}, but {} at {} had failed",
-                deed(write),
+                "failed write visible on {key}: {observation}, but {} at {} had failed",
+                describe_call(write),
                 moment(write.invoked_ns),
             );
             return Some((AnomalyKind::FailedWriteVisible, sentence, vec![write]));
         }
         // A value that is nearly one of those written is shown where it departs from them.
-        let written = operations.iter().filter_map(|operation| left_behind(operation).flatten());
+        let written = operations.iter().filter_map(|operation| value_after(operation).flatten());
         let value = value?.as_str();
         let common = |other: &&Value| other.bytes().zip(value.bytes()).take_while(|(a, b)| a == b).count();
         let shown = values(self.culprit).into_iter().chain(written.max_by_key(common).map(Value::as_str));
@@ -142,30 +143,32 @@ impl<'a> Sources<'a> {
         } else {
             "that".to_owned()
         };
-        let sentence =
-            format!("phantom on {key}: {}, but {subject} was never written", excerpts.sight(self.culprit));
+        let sentence = format!(
+            "phantom on {key}: {}, but {subject} was never written",
+            excerpts.describe_observation(self.culprit)
+        );
         Some((AnomalyKind::Phantom, sentence, Vec::new()))
     }
 }
 
 /// Two compare-and-sets replaced a value that was written only once.
-fn used_twice<'a>(
+fn value_used_twice<'a>(
     operations: &[&'a Operation],
     culprit: &'a Operation,
     value: Option<&Value>,
 ) -> Option<Classification<'a>> {
     let Some(Answer::CasDone) = culprit.answer() else { return None };
-    let writes_it = |operation: &Operation| left_behind(operation) == Some(value);
+    let writes_value = |operation: &Operation| value_after(operation) == Some(value);
     let sources =
-        operations.iter().filter(|operation| !operation.is_failed() && writes_it(operation)).count();
-    if writes_it(culprit) || sources + usize::from(value.is_none()) != 1 {
+        operations.iter().filter(|operation| !operation.is_failed() && writes_value(operation)).count();
+    if writes_value(culprit) || sources + usize::from(value.is_none()) != 1 {
         return None;
     }
     let &other = operations.iter().find(|other| {
         other.id != culprit.id
             && other.answer() == Some(&Answer::CasDone)
             && observed(other) == Some(value)
-            && !writes_it(other)
+            && !writes_value(other)
     })?;
     let excerpts = Excerpts::of(&[other, culprit]);
     let reason = match value {
@@ -175,8 +178,8 @@ fn used_twice<'a>(
     let sentence = format!(
         "lost update of {}: {} and {} both succeeded, at {} and {}, but {reason}",
         culprit.key,
-        excerpts.deed(other),
-        excerpts.deed(culprit),
+        excerpts.describe_call(other),
+        excerpts.describe_call(culprit),
         moment(other.invoked_ns),
         moment(culprit.invoked_ns),
     );
@@ -194,7 +197,7 @@ fn stale<'a>(
     let follows_sources = |write: &Operation| write.invoked_ns > sources_last_ns || sources.before.is_empty();
     let overwrites = operations.iter().filter_map(|&write| {
         let acknowledged_ns = write.answered_ns().filter(|&ns| ns < culprit.invoked_ns)?;
-        let is_other = left_behind(write).is_some_and(|written| written != value);
+        let is_other = value_after(write).is_some_and(|written| written != value);
         (is_other && follows_sources(write)).then_some((acknowledged_ns, write))
     });
     let (acknowledged_ns, write) = overwrites.min_by_key(|&(ns, write)| (ns, write.id))?;
@@ -206,15 +209,15 @@ fn stale<'a>(
         | None => AnomalyKind::StaleRead,
     };
     let excerpts = Excerpts::of(&[culprit, write]);
-    let what = match left_behind(write).flatten() {
+    let description = match value_after(write).flatten() {
         Some(written) => format!("{} had been acknowledged to {}", excerpts.quoted(written), write.client),
         None => format!("a delete had been acknowledged to {}", write.client),
     };
     let sentence = format!(
-        "{} of {}: {}, {} after {what}",
+        "{} of {}: {}, {} after {description}",
         kind.words(),
         culprit.key,
-        excerpts.sight(culprit),
+        excerpts.describe_observation(culprit),
         span(culprit.invoked_ns - acknowledged_ns),
     );
     let writer = sources.before.iter().max_by_key(|source| source.answered_ns());
@@ -249,7 +252,7 @@ fn non_monotonic<'a>(
             && other.answered_ns().is_some_and(|ns| ns < culprit.invoked_ns)
     })?;
     let excerpts = Excerpts::of(&[newer, culprit]);
-    let (earlier, later) = (excerpts.sight(newer), excerpts.sight(culprit));
+    let (earlier, later) = (excerpts.describe_observation(newer), excerpts.describe_observation(culprit));
     let sentence = format!("non-monotonic read of {}: {earlier}, and later {later}", culprit.key);
     Some((AnomalyKind::NonMonotonicRead, sentence, [newer].into_iter().chain(first).collect()))
 }

@@ -24,7 +24,7 @@ pub(crate) fn undecidable(operations: &[&Operation]) -> Option<String> {
         return Some(format!("{} mixes transactions with other operations", first.0.key));
     }
     let trace = txns.iter().filter(|(operation, _)| !operation.is_failed());
-    let at = txn::unfounded(trace.clone().map(|&(operation, txn)| {
+    let at = txn::find_unknown_version(trace.clone().map(|&(operation, txn)| {
         let ret = operation.answered_ns().zip(ret_of(operation));
         (txn, operation.invoked_ns, ret)
     }))?;
@@ -146,7 +146,7 @@ impl<'a> Facts<'a> {
             .or_else(|| self.torn(culprit, &seen))
             .or_else(|| self.phantom(culprit, &seen))
             .or_else(|| self.duplicate_version(culprit, txn, ret))
-            .or_else(|| self.used_twice(culprit, txn, ret))
+            .or_else(|| self.version_used_twice(culprit, txn, ret))
             .or_else(|| self.stale(culprit, txn, ret, &seen))
     }
 
@@ -166,7 +166,7 @@ impl<'a> Facts<'a> {
         let sentence = format!(
             "wrong total on {}: {}, so the accounts sum to {sum} instead of {}{read}",
             culprit.key,
-            sight(culprit, &accounts),
+            describe_observation(culprit, &accounts),
             bank.total,
         );
         Some((AnomalyKind::WrongTotal, sentence, torn.map(|read| read.writer).into_iter().collect()))
@@ -176,8 +176,8 @@ impl<'a> Facts<'a> {
     fn torn(&self, culprit: &'a Operation, seen: &BTreeMap<Value, Seen>) -> Option<Classification<'a>> {
         let read = self.torn_read(seen)?;
         let keys = format!("{} {}", read.seen, read.missed);
-        let sight = Excerpts::naming(&[culprit, read.writer], &keys).sight(culprit);
-        let sentence = format!("torn transaction on {}: {sight}, so {}", culprit.key, read.describe());
+        let observation = Excerpts::naming(&[culprit, read.writer], &keys).describe_observation(culprit);
+        let sentence = format!("torn transaction on {}: {observation}, so {}", culprit.key, read.describe());
         Some((AnomalyKind::TornTransaction, sentence, vec![read.writer]))
     }
 
@@ -207,7 +207,7 @@ impl<'a> Facts<'a> {
         let sentence = format!(
             "phantom on {}: {}, but {} was never written to {key}",
             culprit.key,
-            excerpts.sight(culprit),
+            excerpts.describe_observation(culprit),
             excerpts.quoted(value),
         );
         Some((AnomalyKind::Phantom, sentence, Vec::new()))
@@ -225,7 +225,7 @@ impl<'a> Facts<'a> {
                 "{} on {}: {}, but both it and transaction {} by {} created version {version} of {key}",
                 AnomalyKind::BrokenClaim,
                 culprit.key,
-                sight(culprit, key),
+                describe_observation(culprit, key),
                 other.id,
                 other.client,
             );
@@ -234,7 +234,7 @@ impl<'a> Facts<'a> {
     }
 
     /// Two transactions compared the same version successfully, and both overwrote it.
-    fn used_twice(
+    fn version_used_twice(
         &self,
         culprit: &'a Operation,
         txn: &KeyTxn,
@@ -245,7 +245,7 @@ impl<'a> Facts<'a> {
             let sentence = format!(
                 "wrong transaction on {}: {}, but transaction {} by {} also overwrote version {version} of {key}",
                 culprit.key,
-                sight(culprit, key),
+                describe_observation(culprit, key),
                 other.id,
                 other.client,
             );
@@ -281,15 +281,15 @@ impl<'a> Facts<'a> {
                 true => AnomalyKind::WrongTransaction,
                 false => AnomalyKind::StaleRead,
             };
-            let saw = match version {
+            let observation = match version {
                 ABSENT => format!("it found {key} absent"),
                 _ => format!("it saw version {version} of {key}"),
             };
             let sentence = format!(
-                "{} on {}: {}; {saw}, {} after transaction {} by {} had been acknowledged with version {newer}",
+                "{} on {}: {}; {observation}, {} after transaction {} by {} had been acknowledged with version {newer}",
                 kind.words(),
                 culprit.key,
-                Excerpts::naming(&[culprit, other], key).sight(culprit),
+                Excerpts::naming(&[culprit, other], key).describe_observation(culprit),
                 span(culprit.invoked_ns - ns),
                 other.id,
                 other.client,
@@ -301,8 +301,8 @@ impl<'a> Facts<'a> {
 }
 
 /// Describes the result of a transaction, without leaving out any of `keys`.
-fn sight(operation: &Operation, keys: &str) -> String {
-    Excerpts::naming(&[operation], keys).sight(operation)
+fn describe_observation(operation: &Operation, keys: &str) -> String {
+    Excerpts::naming(&[operation], keys).describe_observation(operation)
 }
 
 fn txn_writes(txn: &KeyTxn) -> bool {
@@ -346,7 +346,7 @@ fn contradicts_itself<'a>(
     ret: &KeyTxnRet,
     seen: &BTreeMap<Value, Seen>,
 ) -> Option<Classification<'a>> {
-    let met = |Compare { key, test }: &Compare<Value, Value>| {
+    let holds = |Compare { key, test }: &Compare<Value, Value>| {
         let seen = seen.get(key)?;
         let value = seen.as_ref().map(|(value, _)| value);
         match test {
@@ -358,17 +358,17 @@ fn contradicts_itself<'a>(
             },
         }
     };
-    let is_wrong = match ret.succeeded {
-        true => txn.compares.iter().any(|compare| met(compare) == Some(false)),
-        false => txn.compares.iter().all(|compare| met(compare) == Some(true)),
+    let is_mismatch = match ret.succeeded {
+        true => txn.compares.iter().any(|compare| holds(compare) == Some(false)),
+        false => txn.compares.iter().all(|compare| holds(compare) == Some(true)),
     };
-    is_wrong.then(|| {
-        let wrong = txn.compares.iter().filter(|compare| met(compare) == Some(!ret.succeeded));
-        let keys = Vec::from_iter(wrong.map(|compare| compare.key.as_str())).join(" ");
+    is_mismatch.then(|| {
+        let mismatched = txn.compares.iter().filter(|compare| holds(compare) == Some(!ret.succeeded));
+        let keys = Vec::from_iter(mismatched.map(|compare| compare.key.as_str())).join(" ");
         let sentence = format!(
             "wrong transaction on {}: {}, but by its own reads the comparison should have {}",
             culprit.key,
-            sight(culprit, &keys),
+            describe_observation(culprit, &keys),
             if ret.succeeded { "failed" } else { "held" },
         );
         (AnomalyKind::WrongTransaction, sentence, Vec::new())
@@ -395,8 +395,10 @@ impl<'a> Bank<'a> {
             let is_opening = txn.compares.iter().all(|compare| compare.test == Test::Is(None));
             if is_opening {
                 let opened = Bank { total: sum, accounts };
-                let of_these = |compare: &Compare<Value, Value>| opened.accounts.contains(&compare.key);
-                if txn.compares.is_empty() || !txn.compares.iter().all(of_these) || opened.accounts.len() < 2
+                let is_account = |compare: &Compare<Value, Value>| opened.accounts.contains(&compare.key);
+                if txn.compares.is_empty()
+                    || !txn.compares.iter().all(is_account)
+                    || opened.accounts.len() < 2
                 {
                     return None;
                 }

@@ -6,7 +6,7 @@
 
 use super::Fast;
 use crate::check::problem::View;
-use crate::linear::turns::in_turn;
+use crate::linear::turns::merge_groups;
 use crate::operation::{Answer, Call};
 
 /// An appended text and the position of its append.
@@ -96,7 +96,7 @@ fn split_value(value: &str, texts: &[Text<'_>]) -> Option<(Vec<u32>, Vec<usize>)
 fn check_real_time(views: &[View<'_>], groups: Vec<Vec<u32>>) -> Fast {
     let called = |at: u32| views[at as usize].operation.invoked_ns;
     let returned = |at: u32| views[at as usize].answer().map_or(u64::MAX, |(ns, _)| ns);
-    match in_turn(groups, called, returned) {
+    match merge_groups(groups, called, returned) {
         Ok(order) => Fast::Order(order),
         Err((before, at)) => Fast::NoOrder(vec![before, at]),
     }

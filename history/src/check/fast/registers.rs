@@ -456,7 +456,7 @@ impl<'a> Key<'a> {
         let mut whole = Vec::with_capacity(count + placed.len());
         let mut placed = placed.into_iter().peekable();
         for gap in 0..=count {
-            while let Some((_, at)) = placed.next_if(|(of, _)| *of == gap) {
+            while let Some((_, at)) = placed.next_if(|(other, _)| *other == gap) {
                 whole.push(at);
             }
             whole.extend(order.get(gap));

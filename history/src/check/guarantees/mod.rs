@@ -79,7 +79,7 @@ pub struct GuaranteeReport {
     /// The guarantee.
     pub promise: Guarantee,
     /// Whether it held on all keys.
-    pub verdict: Kept,
+    pub verdict: GuaranteeStatus,
     /// The number of violations. For sequential consistency, the number of keys that violate it.
     pub broken: usize,
     /// A description of the first violation.
@@ -181,9 +181,9 @@ impl Tally {
             };
             if anomaly.kind == AnomalyKind::NonMonotonicRead && client(0).is_some() && client(0) == client(1)
             {
-                let of = |description: String| (0, Arc::clone(&anomaly.key), description);
+                let violation = |description: String| (0, Arc::clone(&anomaly.key), description);
                 let first = self.broken.entry(Guarantee::MonotonicReads);
-                first.or_insert_with(|| of(anomaly.sentence.clone())).0 += 1;
+                first.or_insert_with(|| violation(anomaly.sentence.clone())).0 += 1;
             }
         }
         // Unlike linearizability, sequential consistency of each key does not imply that of the whole store.

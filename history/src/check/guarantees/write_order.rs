@@ -4,7 +4,7 @@ use rayon::prelude::*;
 use rustc_hash::FxHashMap;
 
 use crate::check::guarantees::{Guarantee, GuaranteeStatus};
-use crate::display::{Excerpts, deed, moment, observed, sight, span};
+use crate::display::{Excerpts, describe_call, describe_observation, moment, observed, span};
 use crate::operation::{Answer, Call, ClientId, Operation, Value};
 
 /// The most newer writes that are counted for one stale read.
@@ -264,8 +264,10 @@ impl WriteOrder<'_> {
             } else if let Some(&value) = self.accesses[at].last() {
                 let is_newer = written.is_none_or(|(newest, _)| self.is_older(newest, value));
                 if self.is_ordered && !is_newer {
-                    let description =
-                        format!("{} took effect before an earlier write of {client}", deed(operation));
+                    let description = format!(
+                        "{} took effect before an earlier write of {client}",
+                        describe_call(operation)
+                    );
                     broken.push((client, Guarantee::MonotonicWrites, description));
                 } else {
                     *written = Some((value, at));
@@ -280,12 +282,12 @@ impl WriteOrder<'_> {
     fn after(&self, read: &Operation, earlier: &Operation) -> String {
         let excerpts = Excerpts::of(&[read, earlier]);
         let description = match earlier.call {
-            Call::Read => excerpts.sight(earlier),
+            Call::Read => excerpts.describe_observation(earlier),
             Call::Write(_) | Call::Append(_) | Call::Cas { .. } | Call::Delete | Call::Txn(_) => {
-                format!("{} at {}", excerpts.deed(earlier), moment(earlier.invoked_ns))
+                format!("{} at {}", excerpts.describe_call(earlier), moment(earlier.invoked_ns))
             }
         };
-        format!("{} on {}, after {description}", excerpts.sight(read), read.key)
+        format!("{} on {}, after {description}", excerpts.describe_observation(read), read.key)
     }
 
     /// Returns the reads that miss a write acknowledged before their invocation.
@@ -296,8 +298,8 @@ impl WriteOrder<'_> {
             by_call.sort_by_key(|&write| self.writes[write].called_ns);
         }
         let mut first_from = vec![u64::MAX; by_call.len() + 1];
-        for (place, &write) in by_call.iter().enumerate().rev() {
-            first_from[place] = first_from[place + 1].min(self.writes[write].answered_ns.unwrap_or(u64::MAX));
+        for (index, &write) in by_call.iter().enumerate().rev() {
+            first_from[index] = first_from[index + 1].min(self.writes[write].answered_ns.unwrap_or(u64::MAX));
         }
         let calls_ns: Vec<u64> = by_call.iter().map(|&write| self.writes[write].called_ns).collect();
         let mut stale = Vec::new();
@@ -322,7 +324,7 @@ impl WriteOrder<'_> {
             };
             let sentence = format!(
                 "{} on {}, {} after {missed} had been acknowledged",
-                sight(read),
+                describe_observation(read),
                 read.key,
                 span(late_ns)
             );

@@ -77,9 +77,9 @@ impl Finder<'_> {
                 continue;
             }
             *explained = class != Class::GSingle;
-            let is_spent =
+            let is_exhausted =
                 paths.steps > STEPS_MAX + self.graph.edges.len() || candidates.len() >= CANDIDATES_MAX;
-            if is_spent && (has_example || !must_decide) {
+            if is_exhausted && (has_example || !must_decide) {
                 continue;
             }
             let counts = |edge: u32| edge != NONE && self.graph.edges[edge as usize].to < self.txns;

@@ -110,7 +110,7 @@ fn index_writes(
             let write =
                 Write { op, previous: last.replace(value), is_final: own.peek().is_none(), found: None };
             // A client may retry an aborted write with the same value.
-            let rival = match writes.get(&value).map(|other| header(other.op)) {
+            let duplicate = match writes.get(&value).map(|other| header(other.op)) {
                 Some(other) if other.status != Status::Aborted => format!("#{} wrote too", other.id),
                 _ if key.is_register && txns.initial == Some(value) => "is the initial value".to_owned(),
                 _ => {
@@ -121,7 +121,7 @@ fn index_writes(
             if header(op).status != Status::Aborted {
                 let (id, key, value) = (header(op).id, txns.name(key.name), txns.name(value));
                 return Err(InputError::RepeatedValue(format!(
-                    "#{id} wrote {value} to key {key}, which {rival}"
+                    "#{id} wrote {value} to key {key}, which {duplicate}"
                 )));
             }
         }
@@ -227,7 +227,7 @@ impl Analysis<'_> {
 
     /// Checks that each element was appended once, by a committed transaction, in that transaction's order.
     fn check_elements(&mut self, list: usize, elements: &[Atom], first_read: impl Fn(usize) -> OpIndex) {
-        let is_here = |write: &Write| write.found.is_some_and(|(other, _)| other == list);
+        let is_in_list = |write: &Write| write.found.is_some_and(|(other, _)| other == list);
         let mut aborted = None;
         for (position, value) in elements.iter().enumerate() {
             let read = || first_read(position);
@@ -236,7 +236,7 @@ impl Analysis<'_> {
                 continue;
             };
             let Write { op: write, previous, .. } = *entry;
-            if is_here(entry) {
+            if is_in_list(entry) {
                 self.report(Finding::Duplicate { read: read(), write });
                 continue;
             }
@@ -249,7 +249,9 @@ impl Analysis<'_> {
             if let Some(aborted) = aborted.take() {
                 self.report(Finding::DirtyUpdate { read: read(), aborted, write });
             }
-            if let Some(skipped) = previous.map(|value| self.writes[&value]).filter(|write| !is_here(write)) {
+            if let Some(skipped) =
+                previous.map(|value| self.writes[&value]).filter(|write| !is_in_list(write))
+            {
                 self.report(Finding::Reordered { read: read(), writes: [skipped.op, write] });
             }
         }
@@ -267,8 +269,8 @@ impl Analysis<'_> {
             if let Some(value) = txns.op(op).written() {
                 appended.push(value);
                 let position = self.writes[&value].found.map_or(usize::MAX, |(_, position)| position);
-                let saw_it = |&read: &OpIndex| txns.elements(read).get(position) == Some(&value);
-                if let Some(read) = longest_read.filter(saw_it) {
+                let contains_value = |&read: &OpIndex| txns.elements(read).get(position) == Some(&value);
+                if let Some(read) = longest_read.filter(contains_value) {
                     self.report(Finding::Future { read, write: op });
                 }
                 continue;

@@ -86,7 +86,7 @@ pub(super) fn check_with(
     for &model in &models {
         let budget = Budget { time: budget.time.saturating_sub(started.elapsed()), ..*budget };
         let result = match strictness {
-            Strictness::Maelstrom => Ok(checker.evident(model)),
+            Strictness::Maelstrom => Ok(checker.maelstrom_examples(model)),
             Strictness::Standard | Strictness::Strict => checker.violations(model, &budget),
         };
         match result {
@@ -214,7 +214,7 @@ impl<'a> Checker<'a> {
     }
 
     /// Returns the counterexamples to `model` that Maelstrom would find too.
-    fn evident(&self, model: ConsistencyModel) -> Vec<Example> {
+    fn maelstrom_examples(&self, model: ConsistencyModel) -> Vec<Example> {
         let misses_cycles =
             model.suspect_cycles() == Class::G0 && self.txns.keys.iter().all(|key| !key.is_list);
         let is_missed = |example: &Example| misses_cycles && matches!(example.kind, Kind::Cycle(..));

@@ -121,7 +121,7 @@ impl<'a> Writes<'a> {
         let lists = (0..).zip(&txns.keys).map(|(at, key)| {
             let elements = key.lists.first().into_iter().flatten();
             let appends: Vec<OpIndex> = elements.map(|&element| by_value[&(at, element)]).collect();
-            (0..).zip(&appends).for_each(|(place, &append)| position[append as usize] = place);
+            (0..).zip(&appends).for_each(|(rank, &append)| position[append as usize] = rank);
             appends
         });
         let lists = lists.collect();

@@ -147,21 +147,21 @@ fn check_end(log: &Sequence, binding: &[(&Witness, (i64, &[Event]))], noun: &str
     let mut ends: Vec<[Option<&Witness>; 2]> = vec![[None; 2]; log.values.len()];
     for (read, (from, events)) in binding {
         events.iter().filter_map(|(_, id)| *id).for_each(|id| ends[id.index()][0] = Some(read));
-        for ((_, item), [having, lacking]) in log.values.iter().zip(&mut ends) {
+        for ((_, item), [present, absent]) in log.values.iter().zip(&mut ends) {
             let is_due =
                 item.claim.is_some_and(|(offset, claim)| offset >= *from && log.at(claim).precedes(read));
-            if is_due && having.is_none_or(|other| other.id != read.id) {
-                *lacking = Some(read);
+            if is_due && present.is_none_or(|other| other.id != read.id) {
+                *absent = Some(read);
             }
         }
     }
-    for ((id, item), [having, lacking]) in log.values.iter().zip(ends) {
-        let (Some(read), Some((offset, claim)), Some((append, _))) = (lacking, item.claim, item.write) else {
+    for ((id, item), [present, absent]) in log.values.iter().zip(ends) {
+        let (Some(read), Some((offset, claim)), Some((append, _))) = (absent, item.claim, item.write) else {
             continue;
         };
         let (append, claim) = (log.at(append), log.at(claim));
         let message = || format!("{} at offset {offset}, appended by {append}", log.values.name(id));
-        match having {
+        match present {
             Some(other) => findings.violation("divergent replicas", &[read, other, append, claim], || {
                 format!("the {noun} {read} lacks {}, but {other} has it", message())
             }),

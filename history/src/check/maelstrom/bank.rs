@@ -77,17 +77,19 @@ impl Banks {
         let (index, mut read) = (bank.reads.len(), Balances { accounts: 0, total: Some(0) });
         each_balance(result, |account, balance| {
             let id = bank.accounts.id(account);
-            let known = &mut bank.accounts[id];
-            match known.reads.last_mut() {
+            let entry = &mut bank.accounts[id];
+            match entry.reads.last_mut() {
                 Some(reads) if reads.end >= index => reads.end = index + 1,
-                Some(_) => known.reads.push(index..index + 1),
+                Some(_) => entry.reads.push(index..index + 1),
                 None => {
-                    *known =
+                    *entry =
                         Account { name: name(account), reads: std::iter::once(index..index + 1).collect() }
                 }
             }
             let balance = (!balance.is_nil()).then(|| integer(balance)).transpose()?;
-            let has = |what: &str| format!("the read {at} has {what} in the account {}", brief(&known.name));
+            let has = |description: &str| {
+                format!("the read {at} has {description} in the account {}", brief(&entry.name))
+            };
             match balance {
                 None => findings.violation("missing balance", &[&at], || has("nil")),
                 Some(balance) if balance < 0 && !self.allows_negative => {
@@ -185,7 +187,7 @@ impl Bank {
         if opening.0.is_empty() {
             return Err("an open needs the accounts and their balances".to_owned());
         }
-        if self.opening.as_ref().is_some_and(|known| *known != opening) {
+        if self.opening.as_ref().is_some_and(|entry| *entry != opening) {
             return Err("two opens of one bank differ in their accounts or their total".to_owned());
         }
         self.opening = Some(opening);

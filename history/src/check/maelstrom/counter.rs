@@ -64,15 +64,15 @@ impl Rules for Bounds {
         // The negative and the positive sum of the adds that may take effect between the start of `first` and
         // the end of `last`.
         let open = |first: &Witness, last: &Witness| {
-            let (begun, done) = (attempted.before(last.returned_ns), acknowledged.before(first.invoked_ns));
-            (begun[0] - done[0])..=(begun[1] - done[1])
+            let (invoked, done) = (attempted.before(last.returned_ns), acknowledged.before(first.invoked_ns));
+            (invoked[0] - done[0])..=(invoked[1] - done[1])
         };
         let bounds = |read: &Witness| {
             let (sum, open) = (acknowledged.before(read.invoked_ns).iter().sum::<i128>(), open(read, read));
             (sum + open.start())..=(sum + open.end())
         };
         let binding = finals.binding(counter.reads());
-        // Under real time, a last read that nobody marked as final is a read like any other.
+        // Under real time, a last read that is not marked as final is a read like any other.
         let is_end_known = finals.marking != Marking::LastRead || promise < Consistency::Linearizable;
         for (read, value) in counter.reads() {
             let (bounds, [low, high]) = (bounds(read), attempted.before(read.returned_ns));
@@ -153,14 +153,14 @@ impl Rules for Sums {
             }
         }
         let Some((first, first_value)) = binding.first() else {
-            return Coverage { observed: 0, doubt: Some(NO_FINAL_READ) };
+            return Coverage { observed: 0, unknown_reason: Some(NO_FINAL_READ) };
         };
         let (certain, open): (Vec<_>, Vec<_>) = counter.adds.iter().partition(|(add, _)| add.precedes(first));
         let sum = certain.iter().map(|(_, delta)| delta).sum();
         let Some(ranges) = possible_sums(sum, open.iter().map(|(_, delta)| *delta)) else {
             return Coverage {
                 observed: 0,
-                doubt: Some("the adds with unknown outcomes allow too many sums"),
+                unknown_reason: Some("the adds with unknown outcomes allow too many sums"),
             };
         };
         let expectation = |value: i128| {

@@ -47,19 +47,18 @@ pub(super) struct Coverage {
     /// The number of things that were checked, such as elements or reads.
     pub(super) observed: usize,
     /// The reason why the verdict is unknown unless there is a violation.
-    pub(super) doubt: Option<&'static str>,
+    pub(super) unknown_reason: Option<&'static str>,
 }
 
 impl Coverage {
     pub(super) fn of(observed: usize) -> Coverage {
-        Coverage { observed, doubt: None }
+        Coverage { observed, unknown_reason: None }
     }
 
-    /// Doubts the verdict if writes lack a final read. Only real time gives the other reads the power to show
-    /// a loss.
+    /// Marks the verdict unknown if writes lack a final read. Only real time lets the other reads show a loss.
     pub(super) fn requiring_final_read(self, is_missing: bool, promise: Consistency) -> Coverage {
-        let is_doubtful = is_missing && promise < Consistency::Linearizable;
-        Coverage { doubt: is_doubtful.then_some(NO_FINAL_READ), ..self }
+        let is_inconclusive = is_missing && promise < Consistency::Linearizable;
+        Coverage { unknown_reason: is_inconclusive.then_some(NO_FINAL_READ), ..self }
     }
 }
 
@@ -106,12 +105,13 @@ impl<R: Rules> Checker for Keyed<R> {
             (None, None) => Marking::LastRead,
         };
         let finals = Finals { marking, has_sticky_processes: self.has_sticky_processes };
-        let (keys, mut observed, mut doubt) = (self.objects.len(), 0, None);
+        let (keys, mut observed, mut unknown_reason) = (self.objects.len(), 0, None);
         for (name, object) in std::mem::take(&mut self.objects).into_rows() {
             findings.key = name;
             let coverage = self.rules.finish(object, finals, findings);
             observed += coverage.observed;
-            doubt = doubt.or_else(|| Some(on_key(findings.key.as_deref(), coverage.doubt?.to_owned())));
+            unknown_reason = unknown_reason
+                .or_else(|| Some(on_key(findings.key.as_deref(), coverage.unknown_reason?.to_owned())));
         }
         findings.key = None;
         for violations in [&mut findings.violations, &mut findings.strict] {
@@ -119,8 +119,8 @@ impl<R: Rules> Checker for Keyed<R> {
                 R::KINDS.iter().position(|kind| *kind == violation.kind).expect("every kind is ranked")
             });
         }
-        let mut analysis = match doubt {
-            Some(doubt) => Analysis::new(Verdict::Unknown, &doubt),
+        let mut analysis = match unknown_reason {
+            Some(unknown_reason) => Analysis::new(Verdict::Unknown, &unknown_reason),
             None if observed == 0 => Analysis::new(Verdict::Unknown, R::UNOBSERVED),
             None => {
                 let mut reason = self.rules.summary(keys, observed);

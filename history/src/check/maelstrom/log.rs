@@ -150,20 +150,21 @@ impl Logs {
         self.logs.entry(key.to_owned()).or_insert_with(|| Log { key: brief(key), ..Log::default() })
     }
 
-    /// Takes the result of a poll. `asked` holds the offsets that it asked for, if they were recorded.
+    /// Takes the result of a poll. `requested` holds the offsets that it asked for, if they were recorded.
     fn poll(
         &mut self,
-        asked: Option<&Form>,
+        requested: Option<&Form>,
         result: &Form,
         at: &Rc<Witness>,
         findings: &mut Findings,
     ) -> Result<(), String> {
         self.has_poll = true;
-        let asked: Option<HashMap<String, &Form>> = asked.map(by_key).transpose()?.map(Iterator::collect);
+        let requested: Option<HashMap<String, &Form>> =
+            requested.map(by_key).transpose()?.map(Iterator::collect);
         for (key, pairs) in by_key(result)? {
-            let from = asked.as_ref().and_then(|asked| asked.get(&key)?.integer());
+            let from = requested.as_ref().and_then(|requested| requested.get(&key)?.integer());
             let last = self.polled.get(&at.client).and_then(|polled| polled.get(&key));
-            let mut last = last.filter(|_| asked.is_none() || from.is_some()).cloned();
+            let mut last = last.filter(|_| requested.is_none() || from.is_some()).cloned();
             let log = self.log(&key);
             for pair in pairs.parts().unwrap_or_default() {
                 let (position, message) = pair.pair().ok_or("a poll returns pairs of offset and message")?;
@@ -270,12 +271,12 @@ impl Log {
     fn check_step(
         &mut self,
         last: Option<&Position>,
-        asked: Option<i64>,
+        requested: Option<i64>,
         offset: i64,
         at: &Rc<Witness>,
         findings: &mut Findings,
     ) {
-        let Some(from) = last.map(|(last, _)| last.saturating_add(1)).or(asked) else { return };
+        let Some(from) = last.map(|(last, _)| last.saturating_add(1)).or(requested) else { return };
         let returned = || format!("the poll {at} returned offset {offset} of key {}", self.key);
         match last {
             _ if offset == from => {}
@@ -315,13 +316,14 @@ impl Log {
         let last =
             self.entries.iter().rev().find_map(|(offset, entry)| Some((*offset, entry.polled.as_ref()?)));
         for (&offset, entry) in &self.entries {
-            let what = || format!("message {} at offset {offset} of key {}", brief(&entry.message), self.key);
+            let subject =
+                || format!("message {} at offset {offset} of key {}", brief(&entry.message), self.key);
             match (&entry.polled, &entry.acknowledged, self.sends.get(&entry.message)) {
                 (Some(poll), _, None) => findings.strict("phantom message", &[poll], || {
-                    format!("{poll} polled {}, which was never sent", what())
+                    format!("{poll} polled {}, which was never sent", subject())
                 }),
                 (Some(poll), _, Some((Status::Failed, send))) => {
-                    let sentence = || format!("{poll} polled {}, although its send {send} failed", what());
+                    let sentence = || format!("{poll} polled {}, although its send {send} failed", subject());
                     findings.violation("failed send visible", &[poll, send], sentence);
                 }
                 (None, Some(send), _) => match (last, &self.final_poll) {
@@ -329,7 +331,7 @@ impl Log {
                         findings.violation("lost message", &[send, poll], || {
                             format!(
                                 "{}, sent by {send}, was never polled, but {poll} polled offset {later}",
-                                what()
+                                subject()
                             )
                         });
                     }
@@ -338,12 +340,12 @@ impl Log {
                         findings.violation("unseen message", &[send, poll], || {
                             format!(
                                 "{}, sent by {send}, was still not polled after the final poll {poll}",
-                                what()
+                                subject()
                             )
                         });
                     }
                     (_, None) => findings.violation("unseen message", &[send], || {
-                        format!("{}, sent by {send}, was never polled", what())
+                        format!("{}, sent by {send}, was never polled", subject())
                     }),
                 },
                 _ => {}
@@ -362,15 +364,16 @@ impl Log {
                     && Some(commit.invoked_ns) > since_ns
                     && commit.returned_ns < at.invoked_ns
             };
-            let what = || {
+            let subject = || {
                 let listed = listed.map_or("no offset".to_owned(), |offset| format!("offset {offset}"));
                 format!("{at} listed {listed} for key {}", self.key)
             };
             if listed.is_some() && since_ns.is_none() {
-                findings.strict("phantom commit", &[at], || format!("{}, which was never committed", what()));
+                findings
+                    .strict("phantom commit", &[at], || format!("{}, which was never committed", subject()));
             } else if let Some((offset, commit)) = self.commits.iter().find(supersedes) {
                 findings.strict("stale commit", &[at, commit], || {
-                    format!("{}, after {commit} had committed {offset}", what())
+                    format!("{}, after {commit} had committed {offset}", subject())
                 });
             }
         }

@@ -79,7 +79,10 @@ impl Rules for Queues {
 
     fn finish(&mut self, queue: Queue, _: Finals, findings: &mut Findings) -> Coverage {
         queue.check_arrivals(findings);
-        Coverage { observed: queue.arrivals.len(), doubt: queue.check_losses(self.has_acks, findings) }
+        Coverage {
+            observed: queue.arrivals.len(),
+            unknown_reason: queue.check_losses(self.has_acks, findings),
+        }
     }
 
     fn summary(&self, queues: usize, messages: usize) -> String {
@@ -156,8 +159,8 @@ impl Queue {
         let Some(drain) = &self.drain else {
             return Some("no drain succeeded, so the missing messages may still be queued");
         };
-        let excuses = if has_acks { 0 } else { self.unknown_dequeues };
-        if missing.len() <= excuses {
+        let losses_allowed = if has_acks { 0 } else { self.unknown_dequeues };
+        if missing.len() <= losses_allowed {
             findings.permit("unanswered dequeue", missing.len());
             return None;
         }
@@ -165,18 +168,18 @@ impl Queue {
             return Some("a drain with an unknown outcome may have taken the missing messages");
         }
         missing.retain(|(_, enqueue)| enqueue.precedes(drain));
-        if missing.len() <= excuses {
+        if missing.len() <= losses_allowed {
             return Some("the missing messages may have been enqueued after the last drain");
         }
-        for (id, enqueue) in &missing[excuses..] {
+        for (id, enqueue) in &missing[losses_allowed..] {
             findings.violation("lost message", &[enqueue, drain], || {
                 let name = self.messages.name(*id);
                 let lost =
                     format!("{name}, enqueued by {enqueue}, was neither dequeued nor in the drain {drain}");
-                match excuses {
+                match losses_allowed {
                     0 => lost,
                     _ => format!(
-                        "{lost}; unanswered dequeues explain only {excuses} of {} missing",
+                        "{lost}; unanswered dequeues explain only {losses_allowed} of {} missing",
                         missing.len()
                     ),
                 }

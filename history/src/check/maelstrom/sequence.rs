@@ -145,7 +145,7 @@ impl Sequence {
         let entry = self.entries.len();
         self.entries.push(Entry { at, action: Action::Read { from, events: Box::default() } });
         events.iter().for_each(|event| self.claim(terms, *event, entry, findings));
-        if let Some(detail) = disorder(terms, from, &events) {
+        if let Some(detail) = describe_reordering(terms, from, &events) {
             let at = self.at(entry);
             findings
                 .violation(terms.unordered, &[at], || format!("the {} {at} returned {detail}", terms.read));
@@ -283,7 +283,7 @@ impl Entry {
 }
 
 /// Describes the first event that is before the start of its read or not after its predecessor.
-fn disorder(terms: &Terms, from: i64, events: &[Event]) -> Option<String> {
+fn describe_reordering(terms: &Terms, from: i64, events: &[Event]) -> Option<String> {
     let (noun, (first, _)) = (terms.position, events.first()?);
     if *first < from {
         return Some(format!("{noun} {first}, although it asked for those from {from} on"));

@@ -71,7 +71,7 @@ struct Element {
     /// The first acknowledged remove that began after the add was acknowledged.
     removed: Option<usize>,
     /// The first completion that proves that it was added.
-    known: Option<usize>,
+    confirmed: Option<usize>,
     /// The first and the last completed read that had it.
     first_read: Option<usize>,
     last_read: Option<usize>,
@@ -165,43 +165,44 @@ impl Sets {
         let mut members = Members::new(set.elements.len());
         for (read, ids) in binding {
             members.select(ids);
-            for ((id, element), [having, lacking]) in set.elements.iter().zip(&mut ends) {
+            for ((id, element), [present, absent]) in set.elements.iter().zip(&mut ends) {
                 if members.contains(id) {
-                    *having = Some(read);
-                } else if element.known.is_some_and(|known| set.at(known).precedes(read))
-                    && lacking.is_none_or(|other| read.returned_ns < other.returned_ns)
+                    *present = Some(read);
+                } else if element.confirmed.is_some_and(|confirmed| set.at(confirmed).precedes(read))
+                    && absent.is_none_or(|other| read.returned_ns < other.returned_ns)
                 {
-                    *lacking = Some(read);
+                    *absent = Some(read);
                 }
             }
         }
         let mut is_lost = vec![false; set.elements.len()];
-        for ((id, element), [having, lacking]) in set.elements.iter().zip(ends) {
-            let (Some(add), Some(known)) = (element.add.or(element.failed_add), element.known) else {
+        for ((id, element), [present, absent]) in set.elements.iter().zip(ends) {
+            let (Some(add), Some(confirmed)) = (element.add.or(element.failed_add), element.confirmed) else {
                 continue;
             };
-            let (add, known, name) = (set.at(add), set.at(known), || set.elements.name(id));
+            let (add, confirmed, name) = (set.at(add), set.at(confirmed), || set.elements.name(id));
             let removed = element.removed.filter(|_| !element.is_added_twice).map(|remove| set.at(remove));
-            if let Some((read, remove)) = having.zip(removed).filter(|(read, remove)| remove.precedes(read)) {
+            if let Some((read, remove)) = present.zip(removed).filter(|(read, remove)| remove.precedes(read))
+            {
                 findings.violation("resurrected element", &[read, remove], || {
                     format!("the {noun} {read} has {}, although {remove} had removed it", name())
                 });
                 continue;
             }
-            let Some(read) = lacking else { continue };
+            let Some(read) = absent else { continue };
             let may_be_removed = set.may_be_removed(id, read);
             is_lost[id.index()] = !may_be_removed;
-            match having.filter(|_| !self.is_maelstrom) {
+            match present.filter(|_| !self.is_maelstrom) {
                 Some(other) if !may_be_removed || (read.precedes(other) && !element.is_added_twice) => {
-                    findings.violation("divergent replicas", &[read, other, add, known], || {
+                    findings.violation("divergent replicas", &[read, other, add, confirmed], || {
                         format!("the {noun} {read} lacks {}, added by {add}, but {other} has it", name())
                     });
                 }
                 _ if may_be_removed => {}
-                _ => findings.violation("lost element", &[add, known, read], || {
-                    let proof = match known.id == add.id {
+                _ => findings.violation("lost element", &[add, confirmed, read], || {
+                    let proof = match confirmed.id == add.id {
                         true => "was acknowledged".to_owned(),
-                        false => format!("was read by {known}"),
+                        false => format!("was read by {confirmed}"),
                     };
                     format!("{}, added by {add}, {proof}, but the {noun} {read} lacks it", name())
                 }),
@@ -273,7 +274,7 @@ impl Rules for Sets {
                 for value in values {
                     let id = set.elements.id(value);
                     let element = &mut set.elements[id];
-                    element.known.get_or_insert(entry);
+                    element.confirmed.get_or_insert(entry);
                     element.first_read.get_or_insert(entry);
                     if element.last_read.replace(entry) == Some(entry) {
                         let sentence =
@@ -304,11 +305,12 @@ impl Rules for Sets {
         let last_read = set.reads().map(|(read, _)| read).max_by_key(|read| read.invoked_ns);
         let (mut observed, mut is_written) = (0, false);
         for (_, element) in set.elements.iter() {
-            let Some(known) = element.known.filter(|_| element.add.or(element.failed_add).is_some()) else {
+            let Some(confirmed) = element.confirmed.filter(|_| element.add.or(element.failed_add).is_some())
+            else {
                 continue;
             };
             is_written = true;
-            let is_read_later = last_read.is_some_and(|read| set.at(known).precedes(read));
+            let is_read_later = last_read.is_some_and(|read| set.at(confirmed).precedes(read));
             observed += usize::from(is_read_later || element.first_read.is_some());
             self.reused += usize::from(element.is_added_twice && element.remove.is_some());
         }
@@ -372,7 +374,7 @@ impl Set {
         } else {
             element.is_added_twice |= element.add.is_some();
             element.add = first;
-            element.known = element.known.or(op.ok().map(|_| entry));
+            element.confirmed = element.confirmed.or(op.ok().map(|_| entry));
         }
         id
     }
@@ -468,7 +470,7 @@ impl Set {
         let (read, proof) = (self.at(miss.read), self.at(miss.proof));
         let later_add = miss.later_add.map(|add| self.at(add));
         findings.violation(kind, &[read, proof, later_add.unwrap_or(read)], || {
-            let deed = match (&self.entries[miss.proof].action, miss.is_present) {
+            let action = match (&self.entries[miss.proof].action, miss.is_present) {
                 (Action::Add(..), _) => "added",
                 (Action::Remove(..), _) => "removed",
                 (Action::Read { .. }, false) => "read",
@@ -478,7 +480,7 @@ impl Set {
             let dated = later_add.map_or_else(String::new, |add| {
                 format!(" the add {add} began, and the read has that add's element")
             });
-            format!("the read {read} {verb} {name}, which {proof} had {deed} before{dated}")
+            format!("the read {read} {verb} {name}, which {proof} had {action} before{dated}")
         });
     }
 
@@ -539,28 +541,28 @@ impl Set {
             let is_added = element.add.or(element.failed_add).is_some();
             is_added && element.first_read.is_some() && element.remove.is_none() && !is_lost[id.index()]
         });
-        let mut unmissed = Vec::from_iter(stable.filter_map(|(id, it)| Some((id, self.at(it.known?)))));
-        statistics.stable += unmissed.len();
+        let mut not_missed = Vec::from_iter(stable.filter_map(|(id, it)| Some((id, self.at(it.confirmed?)))));
+        statistics.stable += not_missed.len();
         let mut reads = Vec::from_iter(self.reads());
         reads.sort_by_key(|(read, _)| read.invoked_ns);
         let mut members = Members::new(self.elements.len());
         for (read, ids) in reads.into_iter().rev() {
             members.select(ids);
-            for (_, known) in unmissed.extract_if(.., |(id, _)| !members.contains(*id)) {
-                statistics.stale += usize::from(known.precedes(read));
+            for (_, confirmed) in not_missed.extract_if(.., |(id, _)| !members.contains(*id)) {
+                statistics.stale += usize::from(confirmed.precedes(read));
                 statistics
                     .stable_latencies_ms
-                    .push(read.invoked_ns.saturating_sub(known.returned_ns) / 1_000_000);
+                    .push(read.invoked_ns.saturating_sub(confirmed.returned_ns) / 1_000_000);
             }
         }
-        statistics.stable_latencies_ms.extend(unmissed.iter().map(|_| 0));
+        statistics.stable_latencies_ms.extend(not_missed.iter().map(|_| 0));
     }
 }
 
 impl View {
     fn learn_present(&mut self, id: Id, proof: usize) {
-        if let (known @ None, None) = &mut self.proofs[id.index()] {
-            *known = Some(proof);
+        if let (confirmed @ None, None) = &mut self.proofs[id.index()] {
+            *confirmed = Some(proof);
             self.learned.push(id);
             self.live.push(id);
         }

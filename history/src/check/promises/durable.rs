@@ -9,7 +9,7 @@ use std::collections::BTreeMap;
 
 use rustc_hash::{FxHashMap, FxHashSet};
 
-use super::findings::{Findings, Kind, sight};
+use super::findings::{Findings, Kind, describe_observation};
 use super::key::{Key, NEVER, Observation, Origin, Parse, Role, TextId, UpdateId, shifted};
 use crate::check::explain::append::composable_prefix;
 use crate::display::{Excerpts, SHOWN_CHARS_MAX, from_node, moment, quoted};
@@ -127,34 +127,44 @@ impl<'a> Checker<'a> {
 
     fn check_observation(&mut self, seen: &'a Observation<'a>) {
         let (key, culprit) = (self.key, seen.operation);
-        let what = |excerpts: &Excerpts<'_>| format!("on {}, {}", key.name, sight(key, seen, excerpts));
+        let describe = |excerpts: &Excerpts<'_>| {
+            format!("on {}, {}", key.name, describe_observation(key, seen, excerpts))
+        };
         match &key.texts[seen.text].origin {
             Origin::Unobserved | Origin::Ambiguous => {}
-            Origin::Invented => {
+            Origin::Phantom => {
                 self.findings.violation(Kind::Phantom, [culprit], || {
-                    format!("{}, which nobody wrote", what(&where_invented(key, seen)))
+                    format!("{}, which nobody wrote", describe(&phantom_excerpts(key, seen)))
                 });
             }
             Origin::Refused(refused) => {
                 self.findings.violation(Kind::FailedWriteVisible, [culprit, *refused], || {
                     let excerpts = Excerpts::of(&[culprit, refused]);
-                    format!("{}, although {} had failed", what(&excerpts), excerpts.deed(refused))
+                    format!(
+                        "{}, although {} had failed",
+                        describe(&excerpts),
+                        excerpts.describe_call(refused)
+                    )
                 });
             }
-            Origin::Doubled(piece) => {
+            Origin::Duplicated(piece) => {
                 let text = &key.texts[*piece];
                 let appends = text.appenders.iter().filter_map(|&id| key.updates[id].operation);
                 self.findings.violation(Kind::DuplicateAppend, [culprit].into_iter().chain(appends), || {
                     let piece = text.text.unwrap_or_default();
-                    let what = what(&Excerpts::naming(&[culprit], piece));
-                    format!("{what}, which holds {} more often than it was appended", quoted(piece))
+                    let describe = describe(&Excerpts::naming(&[culprit], piece));
+                    format!("{describe}, which holds {} more often than it was appended", quoted(piece))
                 });
             }
             Origin::Parses(parses) if possible_parses(key, seen).next().is_none() => {
                 let source = self.operation(parses[0].newest);
                 self.findings.violation(Kind::FutureRead, [culprit, source], || {
                     let (excerpts, time) = (Excerpts::of(&[culprit, source]), moment(source.invoked_ns));
-                    format!("{}, before {} began at {time}", what(&excerpts), excerpts.deed(source))
+                    format!(
+                        "{}, before {} began at {time}",
+                        describe(&excerpts),
+                        excerpts.describe_call(source)
+                    )
                 });
             }
             Origin::Parses(_) => match (self.missed(seen), seen.role) {
@@ -162,7 +172,10 @@ impl<'a> Checker<'a> {
                 (Some(_), Role::Read) => self.findings.permit("stale read"),
                 (Some(_), Role::Comparison) => self.findings.permit("stale comparison"),
                 (Some(update), Role::Replaced) => self.report_lost(update, seen, |excerpts| {
-                    format!("but afterwards {}, as if it had never happened", sight(key, seen, excerpts))
+                    format!(
+                        "but afterwards {}, as if it had never happened",
+                        describe_observation(key, seen, excerpts)
+                    )
                 }),
             },
         }
@@ -186,7 +199,7 @@ impl<'a> Checker<'a> {
             if (first..key.updates.len()).find(is_earlier).is_none_or(|update| self.lost.insert(update)) {
                 self.findings.violation(Kind::LostWrite, [later, earlier], || {
                     let excerpts = Excerpts::of(&[earlier, later]);
-                    let (one, other) = (excerpts.deed(earlier), excerpts.deed(later));
+                    let (one, other) = (excerpts.describe_call(earlier), excerpts.describe_call(later));
                     format!("on {}, {one} and {other} both succeeded, so one of them was lost", key.name)
                 });
             }
@@ -197,10 +210,10 @@ impl<'a> Checker<'a> {
         let key = self.key;
         let Some(last) = replicas.last().map(|replica| replica.read) else { return };
         let missing: Vec<Vec<UpdateId>> = replicas.iter().map(|replica| self.missing(replica.read)).collect();
-        let lacks = |index: usize, update: &UpdateId| missing[index].binary_search(update).is_ok();
+        let is_missing = |index: usize, update: &UpdateId| missing[index].binary_search(update).is_ok();
         let differing = || (0..replicas.len()).filter(|&index| replicas[index].read.text != last.text);
         for update in &missing[replicas.len() - 1] {
-            if differing().all(|index| lacks(index, update)) {
+            if differing().all(|index| is_missing(index, update)) {
                 self.report_lost(*update, last, |excerpts| {
                     let (node, time) = (from_node(last.operation), moment(last.operation.invoked_ns));
                     let read = format!("the final read{node} at {time}");
@@ -217,14 +230,14 @@ impl<'a> Checker<'a> {
         let pairs = (0..replicas.len()).flat_map(|one| (0..replicas.len()).map(move |other| (one, other)));
         let pairs: Vec<(usize, usize)> =
             pairs.filter(|&(one, other)| replicas[one].read.text != replicas[other].read.text).collect();
-        let behind = pairs.iter().find_map(|&(one, other)| {
-            Some((one, other, Some(*missing[one].iter().find(|update| !lacks(other, update))?)))
+        let lagging = pairs.iter().find_map(|&(one, other)| {
+            Some((one, other, Some(*missing[one].iter().find(|update| !is_missing(other, update))?)))
         });
         let unexplained = pairs.iter().find(|&&(one, other)| {
             !self.may_follow(&replicas[one], &replicas[other])
                 && !self.may_follow(&replicas[other], &replicas[one])
         });
-        let Some((one, other, update)) = behind.or(unexplained.map(|&(one, other)| (one, other, None)))
+        let Some((one, other, update)) = lagging.or(unexplained.map(|&(one, other)| (one, other, None)))
         else {
             return;
         };
@@ -236,13 +249,14 @@ impl<'a> Checker<'a> {
             || {
                 let excerpts =
                     Excerpts::of(&[one.operation, other.operation, update.unwrap_or(one.operation)]);
-                let lack = update
-                    .map_or_else(String::new, |update| format!(", which misses {}", excerpts.deed(update)));
+                let difference = update.map_or_else(String::new, |update| {
+                    format!(", which misses {}", excerpts.describe_call(update))
+                });
                 format!(
-                    "the final reads of {} disagree: {}, but {}{lack}",
+                    "the final reads of {} disagree: {}, but {}{difference}",
                     key.name,
-                    sight(key, other, &excerpts),
-                    sight(key, one, &excerpts)
+                    describe_observation(key, other, &excerpts),
+                    describe_observation(key, one, &excerpts)
                 )
             },
         );
@@ -265,12 +279,12 @@ impl<'a> Checker<'a> {
         let proof = std::iter::once_with(|| key.observations.iter().find(is_proof)).flatten();
         let operations = [seen.operation, lost].into_iter().chain(proof.map(|proof| proof.operation));
         self.findings.violation(Kind::LostWrite, operations, || {
-            let when = match lost.answered_ns() {
+            let timing = match lost.answered_ns() {
                 Some(time_ns) => format!("was acknowledged at {}", moment(time_ns)),
                 None => format!("was read at {}", moment(key.updates[id].effective_ns - 1)),
             };
             let excerpts = Excerpts::of(&[seen.operation, lost]);
-            format!("on {}, {} {when}, {}", key.name, excerpts.deed(lost), consequence(&excerpts))
+            format!("on {}, {} {timing}, {}", key.name, excerpts.describe_call(lost), consequence(&excerpts))
         });
     }
 
@@ -391,8 +405,8 @@ impl<'a> Checker<'a> {
     }
 }
 
-/// Shortens a value that nobody wrote around the place from which no updates explain it.
-fn where_invented<'a>(key: &Key<'a>, seen: &Observation<'_>) -> Excerpts<'a> {
+/// Shortens a phantom value around the offset from which no updates explain it.
+fn phantom_excerpts<'a>(key: &Key<'a>, seen: &Observation<'_>) -> Excerpts<'a> {
     let texts = |is_append: bool| {
         let updates = key.updates.iter().filter(|update| update.is_append == is_append);
         Vec::from_iter(updates.filter_map(|update| key.texts[update.text].text))

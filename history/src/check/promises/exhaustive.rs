@@ -13,7 +13,7 @@ use crate::operation::{Call, ClientId, Operation};
 
 /// The most memory for visited states. It also bounds the time, to a few seconds.
 const MEMORY_BYTES_MAX: usize = 256 << 20;
-/// The memory of a visited state besides its lanes and objects.
+/// The memory of a visited state besides its queues and objects.
 const STATE_BYTES: usize = 128;
 
 pub(super) enum Outcome {
@@ -30,7 +30,7 @@ pub(super) fn search(operations: &[Operation], memory_bytes: usize, deadline: In
     let mut longest = (0, Vec::new());
     while let Some(state) = pending.pop() {
         let mut next: Vec<(usize, usize)> =
-            (0..search.lanes.len()).filter_map(|lane| Some((search.next(&state, lane)?, lane))).collect();
+            (0..search.queues.len()).filter_map(|queue| Some((search.next(&state, queue)?, queue))).collect();
         let is_completed = |index: &usize| operations[*index].answer().is_some();
         let required: Vec<usize> = next.iter().map(|(index, _)| *index).filter(is_completed).collect();
         if required.is_empty() {
@@ -44,7 +44,7 @@ pub(super) fn search(operations: &[Operation], memory_bytes: usize, deadline: In
         next.sort_by_key(|(index, _)| {
             std::cmp::Reverse(operations[*index].answered_ns().unwrap_or(u64::MAX))
         });
-        for (index, lane) in next {
+        for (index, queue) in next {
             let Some(object) = search.step(&state, index) else { continue };
             let bytes = STATE_BYTES + object.0.heap_bytes() + object.1.heap_bytes();
             let bytes = bytes + size_of_val(&state.taken[..]) + size_of_val(&state.objects[..]);
@@ -53,7 +53,7 @@ pub(super) fn search(operations: &[Operation], memory_bytes: usize, deadline: In
                 _ => return Outcome::GaveUp,
             }
             let mut state = State::clone(&state);
-            state.taken[lane] += 1;
+            state.taken[queue] += 1;
             state.objects[search.objects[index]] = Rc::new(object);
             let state = Rc::new(search.settle(state));
             if visited.insert(Rc::clone(&state)) {
@@ -69,15 +69,15 @@ type Object = (KeyModel, TxnModel);
 
 #[derive(Clone, PartialEq, Eq, Hash)]
 struct State {
-    /// The number of operations that each lane has taken.
+    /// The number of operations that each queue has taken.
     taken: Vec<usize>,
     objects: Vec<Rc<Object>>,
 }
 
 /// The completed operations of a client, or one operation with an unknown outcome.
-struct Lane {
+struct ClientQueue {
     operations: Vec<usize>,
-    /// Another lane, and the number of operations that it must have taken first.
+    /// Another queue, and the number of operations that it must have taken first.
     after: Option<(usize, usize)>,
 }
 
@@ -85,46 +85,46 @@ struct Search<'a> {
     operations: &'a [Operation],
     /// The object of each operation.
     objects: Vec<usize>,
-    lanes: Vec<Lane>,
+    queues: Vec<ClientQueue>,
 }
 
 impl<'a> Search<'a> {
     fn new(operations: &'a [Operation]) -> (Self, State) {
-        let mut search = Search { operations, objects: Vec::new(), lanes: Vec::new() };
+        let mut search = Search { operations, objects: Vec::new(), queues: Vec::new() };
         let mut state = State { taken: Vec::new(), objects: Vec::new() };
         let mut objects: FxHashMap<&str, usize> = FxHashMap::default();
-        let mut lanes: FxHashMap<ClientId, usize> = FxHashMap::default();
+        let mut queues: FxHashMap<ClientId, usize> = FxHashMap::default();
         for (index, operation) in operations.iter().enumerate() {
             let object = *objects.entry(&operation.key).or_insert_with(|| {
                 state.objects.push(Rc::default());
                 state.objects.len() - 1
             });
             search.objects.push(object);
-            let own = lanes.get(&operation.client).copied();
+            let own = queues.get(&operation.client).copied();
             match (operation.answer(), own) {
                 _ if operation.client == ClientId::INITIAL => {
                     state.objects[object] = Rc::new(search.step(&state, index).unwrap_or_default());
                 }
-                (Some(_), Some(lane)) => search.lanes[lane].operations.push(index),
+                (Some(_), Some(queue)) => search.queues[queue].operations.push(index),
                 (Some(_), None) => {
-                    lanes.insert(operation.client, search.lanes.len());
-                    search.lanes.push(Lane { operations: vec![index], after: None });
+                    queues.insert(operation.client, search.queues.len());
+                    search.queues.push(ClientQueue { operations: vec![index], after: None });
                 }
                 (None, _) if operation.is_failed() || search.is_pure(index) => {}
                 (None, _) => {
-                    let after = own.map(|lane| (lane, search.lanes[lane].operations.len()));
-                    search.lanes.push(Lane { operations: vec![index], after });
+                    let after = own.map(|queue| (queue, search.queues[queue].operations.len()));
+                    search.queues.push(ClientQueue { operations: vec![index], after });
                 }
             }
         }
-        state.taken = vec![0; search.lanes.len()];
+        state.taken = vec![0; search.queues.len()];
         (search, state)
     }
 
-    fn next(&self, state: &State, lane: usize) -> Option<usize> {
-        let Lane { operations, after } = &self.lanes[lane];
+    fn next(&self, state: &State, queue: usize) -> Option<usize> {
+        let ClientQueue { operations, after } = &self.queues[queue];
         let is_ready = after.is_none_or(|(other, count)| state.taken[other] >= count);
-        operations.get(state.taken[lane]).copied().filter(|_| is_ready)
+        operations.get(state.taken[queue]).copied().filter(|_| is_ready)
     }
 
     fn step(&self, state: &State, index: usize) -> Option<Object> {
@@ -145,11 +145,11 @@ impl<'a> Search<'a> {
 
     /// Takes every next operation that fits and changes nothing, since taking it later gains nothing.
     fn settle(&self, mut state: State) -> State {
-        for lane in 0..self.lanes.len() {
-            while let Some(index) = self.next(&state, lane).filter(|&index| self.is_pure(index))
+        for queue in 0..self.queues.len() {
+            while let Some(index) = self.next(&state, queue).filter(|&index| self.is_pure(index))
                 && self.step(&state, index).as_ref() == Some(&*state.objects[self.objects[index]])
             {
-                state.taken[lane] += 1;
+                state.taken[queue] += 1;
             }
         }
         state

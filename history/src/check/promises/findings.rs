@@ -111,7 +111,7 @@ impl Findings {
 }
 
 /// Describes an observation: `c4 read "a" from n2 at 12.550 s`.
-pub(super) fn sight(key: &Key<'_>, seen: &Observation<'_>, excerpts: &Excerpts<'_>) -> String {
+pub(super) fn describe_observation(key: &Key<'_>, seen: &Observation<'_>, excerpts: &Excerpts<'_>) -> String {
     let (operation, value) = (seen.operation, key.texts[seen.text].text);
     let action = match (seen.role, value) {
         (Role::Read, _) => format!("read {}", excerpts.shown(value)),

@@ -103,8 +103,8 @@ pub(super) enum Origin<'a> {
     /// It needs this refused update.
     Refused(&'a Operation),
     /// It holds this piece more often than it was appended.
-    Doubled(TextId),
-    Invented,
+    Duplicated(TextId),
+    Phantom,
 }
 
 /// A value as a base and appended pieces.
@@ -116,7 +116,7 @@ pub(super) struct Parse {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Fate {
+enum UpdateStatus {
     Acknowledged,
     Unknown,
     Refused,
@@ -153,7 +153,7 @@ fn add_txn<'a>(keys: &mut BTreeMap<&'a str, Key<'a>>, operation: &'a Operation, 
     };
     for (is_then, branch) in [(true, &txn.then), (false, &txn.or_else)] {
         let taken = ret.filter(|ret| ret.succeeded == is_then);
-        let fate = if ret.is_some() && taken.is_none() { Fate::Refused } else { fate(operation) };
+        let status = if ret.is_some() && taken.is_none() { UpdateStatus::Refused } else { status(operation) };
         let is_read_only = branch.iter().all(|op| matches!(op, TxnOp::Get(_)));
         let mut written: Vec<&str> = Vec::new();
         for (index, op) in branch.iter().enumerate() {
@@ -175,21 +175,21 @@ fn add_txn<'a>(keys: &mut BTreeMap<&'a str, Key<'a>>, operation: &'a Operation, 
                     }
                     continue;
                 }
-                TxnOp::Put(_, value) => key.write(operation, Some(value), expected, fate),
-                TxnOp::Append(_, piece) => key.append(operation, piece, fate),
-                TxnOp::Delete(_) => key.write(operation, None, expected, fate),
+                TxnOp::Put(_, value) => key.write(operation, Some(value), expected, status),
+                TxnOp::Append(_, piece) => key.append(operation, piece, status),
+                TxnOp::Delete(_) => key.write(operation, None, expected, status),
             }
             written.push(name);
         }
     }
 }
 
-fn fate(operation: &Operation) -> Fate {
+fn status(operation: &Operation) -> UpdateStatus {
     match operation.answer() {
-        Some(Answer::CasFailed(_) | Answer::CasFailedAbsent) => Fate::Refused,
-        Some(_) => Fate::Acknowledged,
-        None if operation.is_failed() => Fate::Refused,
-        None => Fate::Unknown,
+        Some(Answer::CasFailed(_) | Answer::CasFailedAbsent) => UpdateStatus::Refused,
+        Some(_) => UpdateStatus::Acknowledged,
+        None if operation.is_failed() => UpdateStatus::Refused,
+        None => UpdateStatus::Unknown,
     }
 }
 
@@ -257,7 +257,7 @@ impl<'a> Key<'a> {
     }
 
     fn add(&mut self, operation: &'a Operation) {
-        let fate = fate(operation);
+        let status = status(operation);
         match &operation.call {
             Call::Write(value) if operation.client == ClientId::INITIAL && self.updates.len() == 1 => {
                 let text = self.intern(Some(value));
@@ -265,10 +265,12 @@ impl<'a> Key<'a> {
                 self.texts[text].writers.push(INITIAL);
                 self.updates[INITIAL].text = text;
             }
-            Call::Write(value) => self.write(operation, Some(value), None, fate),
-            Call::Delete => self.write(operation, None, None, fate),
-            Call::Cas { expected, new } => self.write(operation, Some(new), Some(expected.as_deref()), fate),
-            Call::Append(piece) => self.append(operation, piece, fate),
+            Call::Write(value) => self.write(operation, Some(value), None, status),
+            Call::Delete => self.write(operation, None, None, status),
+            Call::Cas { expected, new } => {
+                self.write(operation, Some(new), Some(expected.as_deref()), status)
+            }
+            Call::Append(piece) => self.append(operation, piece, status),
             Call::Read | Call::Txn(_) => {}
         }
         match operation.answer() {
@@ -290,52 +292,54 @@ impl<'a> Key<'a> {
         operation: &'a Operation,
         value: Option<&'a str>,
         expected: Option<Option<&'a str>>,
-        fate: Fate,
+        status: UpdateStatus,
     ) {
         let text = self.intern(value);
-        if let Some(expected) = expected.filter(|_| fate == Fate::Acknowledged) {
+        if let Some(expected) = expected.filter(|_| status == UpdateStatus::Acknowledged) {
             let role = if expected == value { Role::Comparison } else { Role::Replaced };
             self.observe(operation, expected, role);
         }
         let expected = expected.map(|expected| self.intern(expected));
-        if fate == Fate::Refused {
+        if status == UpdateStatus::Refused {
             self.texts[text].refused_writer.get_or_insert(operation);
         } else if expected != Some(text) {
             self.texts[text].writers.push(self.updates.len());
-            self.updates.push(Update { expected, ..Update::new(operation, text, fate) });
+            self.updates.push(Update { expected, ..Update::new(operation, text, status) });
         }
     }
 
-    fn append(&mut self, operation: &'a Operation, piece: &'a str, fate: Fate) {
+    fn append(&mut self, operation: &'a Operation, piece: &'a str, status: UpdateStatus) {
         if piece.is_empty() {
             // It can only create the key.
             self.is_approximate = true;
-            let fate = if fate == Fate::Refused { fate } else { Fate::Unknown };
-            return self.write(operation, Some(piece), None, fate);
+            let status = if status == UpdateStatus::Refused { status } else { UpdateStatus::Unknown };
+            return self.write(operation, Some(piece), None, status);
         }
         let text = self.intern(Some(piece));
-        if fate == Fate::Refused {
+        if status == UpdateStatus::Refused {
             self.texts[text].refused_appender.get_or_insert(operation);
         } else {
             self.texts[text].appenders.push(self.updates.len());
-            self.updates.push(Update { is_append: true, ..Update::new(operation, text, fate) });
+            self.updates.push(Update { is_append: true, ..Update::new(operation, text, status) });
         }
     }
 
     /// Parses the observed values, and infers from them when updates took effect.
     fn finish(mut self) -> Self {
         let mut parser = Parser::new(&self);
-        let mut sightings: Vec<(u64, TextId)> =
+        let mut observed: Vec<(u64, TextId)> =
             self.observations.iter().map(|seen| (seen.returned_ns, seen.text)).collect();
-        sightings.sort_unstable();
-        for (time_ns, text) in sightings {
+        observed.sort_unstable();
+        for (time_ns, text) in observed {
             // The value of a compare-and-set proves that the value which it expected has existed.
             let mut next = Some(text);
             while let Some(text) = next.filter(|&text| matches!(self.texts[text].origin, Origin::Unobserved))
             {
                 let origin = parser.origin(&self, text);
                 next = match &origin {
-                    Origin::Parses(parses) => sole(parses).and_then(|parse| self.credit(parse, time_ns)),
+                    Origin::Parses(parses) => {
+                        sole(parses).and_then(|parse| self.mark_effective(parse, time_ns))
+                    }
                     _ => None,
                 };
                 self.texts[text].origin = origin;
@@ -357,7 +361,7 @@ impl<'a> Key<'a> {
     }
 
     /// Records that the parts of a value had taken effect by `time_ns`. Returns the value that its base replaced.
-    fn credit(&mut self, parse: &Parse, time_ns: u64) -> Option<TextId> {
+    fn mark_effective(&mut self, parse: &Parse, time_ns: u64) -> Option<TextId> {
         let writer = self.sole_writer(parse.base);
         for &piece in &parse.pieces {
             if let Some(appender) = self.sole_appender(piece) {
@@ -373,9 +377,9 @@ impl<'a> Key<'a> {
 }
 
 impl<'a> Update<'a> {
-    fn new(operation: &'a Operation, text: TextId, fate: Fate) -> Self {
+    fn new(operation: &'a Operation, text: TextId, status: UpdateStatus) -> Self {
         let acknowledged_ns =
-            operation.answered_ns().filter(|_| fate == Fate::Acknowledged).map_or(NEVER, shifted);
+            operation.answered_ns().filter(|_| status == UpdateStatus::Acknowledged).map_or(NEVER, shifted);
         Update {
             operation: Some(operation),
             text,
@@ -429,14 +433,14 @@ impl Parser {
 
     fn origin<'a>(&mut self, key: &Key<'a>, id: TextId) -> Origin<'a> {
         let Some(splits) = self.splits(key, id) else { return Origin::Ambiguous };
-        let (mut parses, mut flaw) = (Vec::new(), Origin::Invented);
+        let (mut parses, mut failure) = (Vec::new(), Origin::Phantom);
         for (base, pieces) in splits {
             match self.newest(key, base, &pieces) {
                 Ok(newest) => parses.push(Parse { base, pieces, newest }),
-                Err(origin) => flaw = origin,
+                Err(origin) => failure = origin,
             }
         }
-        if parses.is_empty() { flaw } else { Origin::Parses(parses) }
+        if parses.is_empty() { failure } else { Origin::Parses(parses) }
     }
 
     /// Returns all ways to split a value, or `None` if there are too many.
@@ -473,7 +477,7 @@ impl Parser {
 
     /// Returns the last update that a split needs, or the reason why the updates do not suffice.
     fn newest<'a>(&mut self, key: &Key<'a>, base: TextId, pieces: &[TextId]) -> Result<UpdateId, Origin<'a>> {
-        let refused = |operation: Option<&'a Operation>| operation.map_or(Origin::Invented, Origin::Refused);
+        let refused = |operation: Option<&'a Operation>| operation.map_or(Origin::Phantom, Origin::Refused);
         let base = &key.texts[base];
         let first = *base.writers.first().ok_or_else(|| refused(base.refused_writer))?;
         let newest = pieces.iter().try_fold(first, |newest, &piece| {
@@ -482,7 +486,7 @@ impl Parser {
             match text.appenders.get(self.uses[piece] - 1) {
                 Some(&appender) => Ok(newest.max(appender)),
                 None if text.refused_appender.is_some() => Err(refused(text.refused_appender)),
-                None => Err(Origin::Doubled(piece)),
+                None => Err(Origin::Duplicated(piece)),
             }
         });
         pieces.iter().for_each(|&piece| self.uses[piece] = 0);

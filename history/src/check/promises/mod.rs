@@ -49,15 +49,15 @@ pub(super) fn check(
     let started = Instant::now();
     let keys = key::keys(history);
     let checked: Vec<_> = keys.par_iter().map(|key| durable::check(key, final_reads)).collect();
-    let (mut findings, mut unread, mut doubt) = (Findings::default(), Vec::new(), None);
+    let (mut findings, mut unread, mut unknown_reason) = (Findings::default(), Vec::new(), None);
     if !checked.iter().any(|checked| checked.has_final_read) {
-        doubt = Some("no key has a final read, so lost writes would go unnoticed".to_owned());
+        unknown_reason = Some("no key has a final read, so lost writes would go unnoticed".to_owned());
     }
     for (key, checked) in keys.iter().zip(checked) {
         findings.merge(checked.findings);
         unread.extend((!checked.has_final_read && key.updates.len() > 1).then_some(&key.name));
-        if checked.is_ambiguous && doubt.is_none() {
-            doubt =
+        if checked.is_ambiguous && unknown_reason.is_none() {
+            unknown_reason =
                 Some(format!("the values of {} split into appends in too many ways", printable(&key.name)));
         }
     }
@@ -67,13 +67,14 @@ pub(super) fn check(
         Some(budget) if promise == Consistency::Sequential => {
             let half = Budget { time: budget.time / 2, ..*budget };
             if !findings.has_permitted() && super::verdict(history, &half) == Verdict::Valid {
-                doubt = None;
+                unknown_reason = None;
             } else {
                 let rest = Budget { time: budget.time.saturating_sub(started.elapsed()), ..*budget };
-                doubt = sequential::check(history, &keys, &rest, &mut findings).err().or(doubt);
+                unknown_reason =
+                    sequential::check(history, &keys, &rest, &mut findings).err().or(unknown_reason);
             }
         }
-        _ => doubt = doubt.or_else(|| doubt_about_transactions(history, budget)),
+        _ => unknown_reason = unknown_reason.or_else(|| transactions_unknown_reason(history, budget)),
     }
     let counts = counts(history);
     let adjective = if promise == Consistency::Sequential { "sequentially consistent" } else { "durable" };
@@ -88,13 +89,13 @@ pub(super) fn check(
         keys: keys.len(),
         warnings: Vec::from_iter(warning),
         elapsed_ms: u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX),
-        ..findings.conclude(doubt.map_or(Ok(claim), Err))
+        ..findings.conclude(unknown_reason.map_or(Ok(claim), Err))
     }
 }
 
 /// The rules treat the keys of a transaction separately and ignore most guards. So transactions are durable
 /// only if those that write are also linearizable. Returns the reason if that cannot be shown.
-fn doubt_about_transactions(history: &History, budget: Option<&Budget>) -> Option<String> {
+fn transactions_unknown_reason(history: &History, budget: Option<&Budget>) -> Option<String> {
     let txns = || history.operations.iter().filter(|operation| matches!(operation.call, Call::Txn(_)));
     txns().next()?;
     let Some(budget) = budget else {

@@ -44,8 +44,8 @@ pub(super) struct Step {
     /// The last earlier operation of its client that completed.
     pub(super) previous: Option<Node>,
     pub(super) key: usize,
-    pub(super) need: Need,
-    pub(super) makes: Option<VersionId>,
+    pub(super) requirement: Requirement,
+    pub(super) creates: Option<VersionId>,
     pub(super) invoked_ns: u64,
     /// The time by which it had taken effect.
     pub(super) effective_ns: u64,
@@ -53,7 +53,7 @@ pub(super) struct Step {
 
 /// The state in which an operation must find its key.
 #[derive(Clone, Copy, Default, PartialEq, Eq)]
-pub(super) enum Need {
+pub(super) enum Requirement {
     #[default]
     Nothing,
     Version(VersionId),
@@ -156,7 +156,7 @@ struct Scheduler<'a> {
     log: Vec<(Node, usize)>,
     /// The index of each node in the log.
     indexes: Vec<Option<usize>>,
-    /// An update's place in the log, from 1. Any other operation shares that of the last update that it needs.
+    /// An update's index in the log, from 1. Any other operation shares that of the last update that it needs.
     positions: Vec<usize>,
     /// The scheduled versions of each key.
     timelines: Vec<Vec<VersionId>>,
@@ -173,18 +173,21 @@ impl<'a> Scheduler<'a> {
         let (mut dependencies, mut successors) = (Vec::new(), vec![None; versions.len()]);
         for (node, step) in steps.iter().enumerate() {
             dependencies.extend(step.previous.map(|previous| (node, previous)));
-            dependencies.extend(step.makes.map(|made| (end(made), node)));
-            let Need::Version(found) = step.need else { continue };
+            dependencies.extend(step.creates.map(|made| (end(made), node)));
+            let Requirement::Version(found) = step.requirement else { continue };
             dependencies.extend(versions[found].writer.map(|writer| (node, writer)));
-            dependencies.push(if step.makes.is_some() { (node, end(found)) } else { (end(found), node) });
-            if let Some(rival) = step.makes.and_then(|made| successors[found].replace(made)) {
-                return Err(Failure::Fork(node, versions[rival].writer.expect("a successor has a writer")));
+            dependencies.push(if step.creates.is_some() { (node, end(found)) } else { (end(found), node) });
+            if let Some(conflicting) = step.creates.and_then(|made| successors[found].replace(made)) {
+                return Err(Failure::Fork(
+                    node,
+                    versions[conflicting].writer.expect("a successor has a writer"),
+                ));
             }
         }
         if mode == Mode::GuessInRealTime {
             // Each update that took effect adds a moment, which follows it and the previous moment.
             let updates: Vec<Node> =
-                problem.required.iter().copied().filter(|&it| steps[it].makes.is_some()).collect();
+                problem.required.iter().copied().filter(|&it| steps[it].creates.is_some()).collect();
             for (moment, &update) in (nodes..).zip(&updates) {
                 dependencies.push((moment, update));
                 dependencies.extend((moment > nodes).then_some((moment, moment - 1)));
@@ -202,7 +205,10 @@ impl<'a> Scheduler<'a> {
         (0..nodes).for_each(|node| starts[node + 1] += starts[node]);
         let mut chains: Vec<_> = (0..versions.len()).map(|version| (version, version)).collect();
         for (first, version) in versions.iter().enumerate() {
-            if version.writer.is_none_or(|writer| !matches!(steps[writer].need, Need::Version(_))) {
+            if version
+                .writer
+                .is_none_or(|writer| !matches!(steps[writer].requirement, Requirement::Version(_)))
+            {
                 let links = || std::iter::successors(Some(first), |&link| successors[link]);
                 let last = links().last().unwrap_or(first);
                 links().for_each(|link| chains[link] = (first, last));
@@ -272,16 +278,17 @@ impl<'a> Scheduler<'a> {
             }
             self.stack[top].satisfied += 1;
         }
-        let Some(step) = self.problem.steps.get(node).filter(|step| !matches!(step.need, Need::Version(_)))
+        let Some(step) =
+            self.problem.steps.get(node).filter(|step| !matches!(step.requirement, Requirement::Version(_)))
         else {
             return Ok(None);
         };
-        if self.may_guess && step.need != Need::Nothing && self.guess(step).is_none() {
+        if self.may_guess && step.requirement != Requirement::Nothing && self.guess(step).is_none() {
             let writer = self.unscheduled_fits(step).first().and_then(|&it| self.problem.versions[it].writer);
             let writer = writer.ok_or_else(|| Failure::Guesses(vec![(node, self.alternatives(step))]))?;
             return Ok(Some((writer, Wait::Guess)));
         }
-        if step.makes.is_none() {
+        if step.creates.is_none() {
             return Ok(None);
         }
         let (first, last) = self.chains[self.current(step)];
@@ -301,10 +308,10 @@ impl<'a> Scheduler<'a> {
         let Some(&conflict) = watched.find(|&&it| self.conflicts[it].choices.iter().all(holds)) else {
             return Ok(None);
         };
-        let mut rivals = self.conflicts[conflict].choices.iter().filter(|choice| choice.0 == node);
-        let rival = rivals.next().expect("a conflict is watched by its choices").1;
-        self.is_exhaustive &= rivals.next().is_none();
-        Ok(Some((rival, Wait::Conflict(conflict))))
+        let mut competing = self.conflicts[conflict].choices.iter().filter(|choice| choice.0 == node);
+        let conflicting = competing.next().expect("a conflict is watched by its choices").1;
+        self.is_exhaustive &= competing.next().is_none();
+        Ok(Some((conflicting, Wait::Conflict(conflict))))
     }
 
     /// Schedules the node on top of the stack.
@@ -313,16 +320,16 @@ impl<'a> Scheduler<'a> {
         (self.is_on_stack[node], self.indexes[node]) = (false, Some(self.log.len()));
         self.log.push((node, self.cursor));
         let Some(step) = self.problem.steps.get(node) else { return };
-        let found = match step.need {
-            Need::Version(version) => Some(version),
-            Need::Value(_) | Need::OtherThan(_) if self.may_guess => self.guess(step),
+        let found = match step.requirement {
+            Requirement::Version(version) => Some(version),
+            Requirement::Value(_) | Requirement::OtherThan(_) if self.may_guess => self.guess(step),
             _ => None,
         };
-        self.positions[node] = match step.makes {
+        self.positions[node] = match step.creates {
             Some(_) => self.log.len(),
             None => self.earliest_position(step).max(found.map_or(0, |version| self.position_of(version))),
         };
-        if let Some(made) = step.makes {
+        if let Some(made) = step.creates {
             self.timelines[step.key].push(made);
         }
     }
@@ -359,7 +366,7 @@ impl<'a> Scheduler<'a> {
         self.cursor = self.log[latest].1;
         for (node, _) in self.log.drain(latest..) {
             self.indexes[node] = None;
-            if let Some(step) = self.problem.steps.get(node).filter(|step| step.makes.is_some()) {
+            if let Some(step) = self.problem.steps.get(node).filter(|step| step.creates.is_some()) {
                 self.timelines[step.key].pop();
             }
         }
@@ -394,17 +401,17 @@ impl<'a> Scheduler<'a> {
     fn fits(&self, step: &Step, version: VersionId) -> bool {
         let value = self.problem.versions[version].value;
         let is_free =
-            step.makes.is_none() || (self.successors[version].is_none() && step.makes != Some(version));
-        match step.need {
-            Need::Value(wanted) => is_free && value == Some(wanted),
-            Need::OtherThan(unwanted) => value != Some(unwanted),
-            Need::Nothing | Need::Version(_) => false,
+            step.creates.is_none() || (self.successors[version].is_none() && step.creates != Some(version));
+        match step.requirement {
+            Requirement::Value(wanted) => is_free && value == Some(wanted),
+            Requirement::OtherThan(unwanted) => value != Some(unwanted),
+            Requirement::Nothing | Requirement::Version(_) => false,
         }
     }
 
     /// Returns the version that an operation would find now. One that changes nothing may go back in the order.
     fn guess(&self, step: &Step) -> Option<VersionId> {
-        if step.makes.is_some() {
+        if step.creates.is_some() {
             return Some(self.chains[self.current(step)].1).filter(|&last| self.fits(step, last));
         }
         let (timeline, earliest) = (&self.timelines[step.key], self.earliest_position(step));
@@ -429,7 +436,7 @@ impl<'a> Scheduler<'a> {
 
     /// Whether an update is known to have taken effect, or could do so now.
     fn may_happen(&self, step: &Step) -> bool {
-        step.effective_ns != NEVER || step.need == Need::Nothing || self.guess(step).is_some()
+        step.effective_ns != NEVER || step.requirement == Requirement::Nothing || self.guess(step).is_some()
     }
 
     /// Returns the fitting versions nearest to the end of the schedule, past and future ones in turn.

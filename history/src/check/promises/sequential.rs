@@ -15,9 +15,9 @@ use rustc_hash::FxHashMap;
 use super::exhaustive::{self, Outcome};
 use super::findings::{Findings, Kind};
 use super::key::{Key, NEVER, Origin, Role, TextId, shifted};
-use super::schedule::{Failure, Mode, Need, Node, Problem, Step, Version, VersionId, schedule};
+use super::schedule::{Failure, Mode, Node, Problem, Requirement, Step, Version, VersionId, schedule};
 use crate::check::Budget;
-use crate::display::{Excerpts, deed, observed};
+use crate::display::{Excerpts, describe_call, observed};
 use crate::history::History;
 use crate::operation::{Answer, Call, ClientId, OpId, Operation};
 
@@ -65,7 +65,7 @@ pub(super) fn check(
             let nodes = [witness(one), witness(other), one, other];
             let (one, other) = (&operations[one], &operations[other]);
             let excerpts = Excerpts::of(&[one, other]);
-            let (key, one, other) = (&one.key, excerpts.deed(one), excerpts.deed(other));
+            let (key, one, other) = (&one.key, excerpts.describe_call(one), excerpts.describe_call(other));
             return report(
                 &nodes,
                 &format!("on {key}, {one} and {other} were both applied to the same value"),
@@ -115,10 +115,13 @@ fn guess(mut problem: Problem, mode: Mode, deadline: Instant) -> Option<Vec<Node
         let mut untied = Vec::new();
         for index in std::iter::successors(attempt, |&index: &usize| attempts[index].0) {
             let (_, node, version) = attempts[index];
-            untied.push((node, std::mem::replace(&mut problem.steps[node].need, Need::Version(version))));
+            untied.push((
+                node,
+                std::mem::replace(&mut problem.steps[node].requirement, Requirement::Version(version)),
+            ));
         }
         let result = schedule(&problem, mode, deadline);
-        untied.into_iter().for_each(|(node, need)| problem.steps[node].need = need);
+        untied.into_iter().for_each(|(node, requirement)| problem.steps[node].requirement = requirement);
         stalls += 1;
         match result {
             Ok(order) => return Some(order),
@@ -200,8 +203,8 @@ impl<'a> Builder<'a> {
             }
             if let (Answer::CasFailed(None), Some(&(key, index))) = (answer, indexes.get(&*operation.key)) {
                 let step = &mut builder.problem.steps[node];
-                (step.key, step.need) =
-                    (index, key.id(expected.as_deref()).map_or(Need::Nothing, Need::OtherThan));
+                (step.key, step.requirement) =
+                    (index, key.id(expected.as_deref()).map_or(Requirement::Nothing, Requirement::OtherThan));
             }
         }
         let Problem { steps, required, .. } = &mut builder.problem;
@@ -232,44 +235,46 @@ impl<'a> Builder<'a> {
             let writer = update.operation.map(|operation| self.nodes[&operation.id]);
             if let Some(writer) = writer {
                 let step = &mut self.problem.steps[writer];
-                (step.key, step.makes) = (index, Some(self.problem.versions.len()));
+                (step.key, step.creates) = (index, Some(self.problem.versions.len()));
                 // An update that may never have happened is scheduled only if a guess asks for it.
                 step.effective_ns = update.effective_ns;
-                step.need = update.expected.map_or(Need::Nothing, Need::Value);
+                step.requirement = update.expected.map_or(Requirement::Nothing, Requirement::Value);
             }
             self.problem.versions.push(Version { writer, value: (!update.is_append).then_some(update.text) });
         }
         let of_base = |base: TextId| {
-            key.sole_writer(base).map_or(Need::Value(base), |writer| Need::Version(first + writer))
+            key.sole_writer(base)
+                .map_or(Requirement::Value(base), |writer| Requirement::Version(first + writer))
         };
-        let mut needs: Vec<Option<Need>> = vec![None; key.texts.len()];
+        let mut requirements: Vec<Option<Requirement>> = vec![None; key.texts.len()];
         // The first observation of each append.
         let mut witnesses: FxHashMap<VersionId, Node> = FxHashMap::default();
         for seen in &key.observations {
             let (node, Some(parse)) = (self.nodes[&seen.operation.id], key.sole_parse(seen.text)) else {
                 continue;
             };
-            let mut need = needs[seen.text].unwrap_or_else(|| of_base(parse.base));
-            for &piece in parse.pieces.iter().filter(|_| needs[seen.text].is_none()) {
+            let mut requirement = requirements[seen.text].unwrap_or_else(|| of_base(parse.base));
+            for &piece in parse.pieces.iter().filter(|_| requirements[seen.text].is_none()) {
                 let version = first + key.texts[piece].appenders[0];
                 let append = self.problem.versions[version].writer.expect("an append has an operation");
                 let witness = *witnesses.entry(version).or_insert(node);
-                if witness != node && self.problem.steps[append].need != need {
+                if witness != node && self.problem.steps[append].requirement != requirement {
                     return Err(vec![node, witness, append]);
                 }
-                (self.problem.steps[append].need, need) = (need, Need::Version(version));
+                (self.problem.steps[append].requirement, requirement) =
+                    (requirement, Requirement::Version(version));
             }
-            needs[seen.text] = Some(need);
-            if let (Need::Version(version), false) = (need, parse.pieces.is_empty()) {
+            requirements[seen.text] = Some(requirement);
+            if let (Requirement::Version(version), false) = (requirement, parse.pieces.is_empty()) {
                 self.problem.versions[version].value = Some(seen.text);
             }
             let step = &mut self.problem.steps[node];
             assert_eq!(
-                step.makes.is_some(),
+                step.creates.is_some(),
                 seen.role == Role::Replaced,
                 "only a replacement makes a version"
             );
-            (step.key, step.need) = (index, need);
+            (step.key, step.requirement) = (index, requirement);
         }
         Ok(())
     }
@@ -289,7 +294,7 @@ fn is_exact(key: &Key<'_>) -> bool {
 
 /// Returns the writer of the version that an operation found.
 fn source(problem: &Problem, node: Node) -> Option<Node> {
-    let Need::Version(version) = problem.steps[node].need else { return None };
+    let Requirement::Version(version) = problem.steps[node].requirement else { return None };
     problem.versions[version].writer
 }
 
@@ -320,12 +325,16 @@ fn contradiction(operations: &[Operation], nodes: &[Node]) -> String {
     match nodes {
         [one, other, append] => format!(
             "{} was applied to two different values: {}",
-            deed(&operations[*append]),
+            describe_call(&operations[*append]),
             describe(operations, &[*one, *other])
         ),
         _ => {
             let cas = &operations[nodes[0]];
-            format!("on {}, {} failed, although it found the value that it expected", cas.key, deed(cas))
+            format!(
+                "on {}, {} failed, although it found the value that it expected",
+                cas.key,
+                describe_call(cas)
+            )
         }
     }
 }

@@ -7,7 +7,7 @@ pub(crate) mod txn;
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use crate::check::decide::{Decision, Evidence, decide, is_tied, recorded, trace_of};
+use crate::check::decide::{Decision, Evidence, decide, has_txns, recorded, trace_of};
 use crate::check::problem::at_the_end;
 use crate::check::witness::reduce::{
     Groups, Suffix, Words, as_blind_write, minimize_set, only_words, revealed_state, shortest_failing_suffix,
@@ -117,7 +117,7 @@ const STEPS_MAX: u64 = 500_000;
 /// Reduces a non-linearizable key to a core, starting from `evidence` if there is any.
 pub(crate) fn core_of(operations: &[&Operation], evidence: &Evidence, limits: &Limits<'_>) -> Certificate {
     let limits = Limits { steps: limits.steps.min(STEPS_MAX), ..*limits };
-    if is_tied(operations) {
+    if has_txns(operations) {
         return core_of_txns(operations, &limits);
     }
     if operations.iter().any(|operation| matches!(operation.call, Call::Append(_))) {
@@ -155,10 +155,10 @@ fn relevant_operations<'a>(operations: &[&'a Operation], limits: &Limits<'_>) ->
         .flatten();
     let Some(groups) = groups else { return operations.to_vec() };
     let all: Vec<&Operation> = counted().collect();
-    let of = |kept: &BTreeSet<usize>| -> Vec<&'a Operation> {
+    let select = |kept: &BTreeSet<usize>| -> Vec<&'a Operation> {
         groups.kept(kept).into_iter().map(|at| all[at]).collect()
     };
-    of(&minimize_set(groups.count, |kept| fails(&of(kept), limits)))
+    select(&minimize_set(groups.count, |kept| fails(&select(kept), limits)))
 }
 
 /// Finds a core of appends, erasing the words that the violation does not need.
@@ -241,16 +241,15 @@ fn core_near(operations: &[&Operation], evidence: &Evidence, limits: &Limits<'_>
 fn core_around(operations: &[&Operation], suspect: &Operation, limits: &Limits<'_>) -> Option<Certificate> {
     let end = suspect.answered_ns()?;
     let reveals_state = |operation: &&&Operation| {
-        let came_before = operation.answered_ns().is_some_and(|ns| ns < suspect.invoked_ns);
-        came_before
-            && operation.answer().is_some_and(|answer| revealed_state(&operation.call, answer).is_some())
+        let precedes = operation.answered_ns().is_some_and(|ns| ns < suspect.invoked_ns);
+        precedes && operation.answer().is_some_and(|answer| revealed_state(&operation.call, answer).is_some())
     };
     let mut bases: Vec<u64> =
         operations.iter().filter(reveals_state).map(|operation| operation.invoked_ns).collect();
     bases.sort_unstable();
-    let mut back = 1;
+    let mut lookback = 1;
     loop {
-        let from = bases[bases.len().checked_sub(back)?];
+        let from = bases[bases.len().checked_sub(lookback)?];
         let is_near = |operation: &&Operation| {
             operation.invoked_ns <= end && operation.answered_ns().is_none_or(|ns| ns >= from)
         };
@@ -270,7 +269,7 @@ fn core_around(operations: &[&Operation], suspect: &Operation, limits: &Limits<'
         if suffix.fails::<KeyModel>(limits) {
             return core_of_suffix(&near, &positions, &suffix, limits);
         }
-        back *= 4;
+        lookback *= 4;
     }
 }
 
@@ -288,20 +287,20 @@ fn without_values(core: &Counterexample, trace: &[KeyEntry], limits: &Limits<'_>
     let entries = core.trace::<KeyModel>(trace);
     let seen = entries.iter().map(|entry| (&entry.op, entry.returned.as_ref().map(|(_, answer)| answer)));
     let groups = Groups::of(seen).filter(|groups| groups.count > 1)?;
-    let of = |kept: &BTreeSet<usize>| -> Vec<KeyEntry> {
+    let select = |kept: &BTreeSet<usize>| -> Vec<KeyEntry> {
         groups.kept(kept).into_iter().map(|at| entries[at].clone()).collect()
     };
     let initial = KeyModel::default();
     let fails = |trace: &[KeyEntry]| {
         matches!(linear::decide(&initial, trace, limits).0, linear::Decision::NoOrder(_))
     };
-    let kept = minimize_set(groups.count, |kept| fails(&of(kept)));
+    let kept = minimize_set(groups.count, |kept| fails(&select(kept)));
     if kept.len() == groups.count {
         return None;
     }
-    let smaller = minimize(&initial, &of(&kept), limits)?;
-    let back = groups.kept(&kept);
+    let smaller = minimize(&initial, &select(&kept), limits)?;
+    let restored = groups.kept(&kept);
     let whole: Vec<usize> = core.answered.iter().chain(&core.open).copied().collect();
-    let positions = |entries: Vec<usize>| entries.into_iter().map(|entry| whole[back[entry]]).collect();
+    let positions = |entries: Vec<usize>| entries.into_iter().map(|entry| whole[restored[entry]]).collect();
     Some(Counterexample { answered: positions(smaller.answered), open: positions(smaller.open) })
 }

@@ -25,7 +25,7 @@ const WORDS_MAX: usize = 2_000_000;
 /// A partition of operations by the linked values that they observe or write.
 pub(crate) struct Groups {
     /// The group of each operation. `None`: it is removed with any group.
-    of: Vec<Option<usize>>,
+    group_of: Vec<Option<usize>>,
     /// The number of groups.
     pub(crate) count: usize,
 }
@@ -53,17 +53,18 @@ impl Groups {
             let next = names.len();
             *names.entry(root).or_insert(next)
         };
-        let of: Vec<Option<usize>> = values.into_iter().map(|position| position.map(&mut group)).collect();
-        Some(Groups { count: names.len(), of })
+        let group_of: Vec<Option<usize>> =
+            values.into_iter().map(|position| position.map(&mut group)).collect();
+        Some(Groups { count: names.len(), group_of })
     }
 
     /// Returns the positions of the operations in these groups.
     pub(crate) fn kept(&self, groups: &BTreeSet<usize>) -> Vec<usize> {
-        let is_kept = |at: &usize| match self.of[*at] {
+        let is_kept = |at: &usize| match self.group_of[*at] {
             Some(group) => groups.contains(&group),
             None => groups.len() == self.count,
         };
-        (0..self.of.len()).filter(is_kept).collect()
+        (0..self.group_of.len()).filter(is_kept).collect()
     }
 }
 
@@ -200,13 +201,12 @@ pub(crate) fn minimize_set(count: usize, mut fails: impl FnMut(&BTreeSet<usize>)
     let mut trials = 0;
     while size > 0 {
         let parts: Vec<usize> = kept.iter().copied().collect();
-        for portion in parts.chunks(size) {
+        for chunk in parts.chunks(size) {
             if trials == TRIALS_MAX {
                 return kept;
             }
             trials += 1;
-            let fewer: BTreeSet<usize> =
-                kept.iter().copied().filter(|part| !portion.contains(part)).collect();
+            let fewer: BTreeSet<usize> = kept.iter().copied().filter(|part| !chunk.contains(part)).collect();
             if !fewer.is_empty() && fails(&fewer) {
                 kept = fewer;
             }
@@ -222,7 +222,7 @@ pub(crate) struct Words<'a> {
     /// The words, each once.
     words: Vec<&'a str>,
     /// The words that each operation appended or read.
-    of: Vec<Vec<usize>>,
+    words_of: Vec<Vec<usize>>,
 }
 
 impl<'a> Words<'a> {
@@ -233,7 +233,7 @@ impl<'a> Words<'a> {
             Call::Read | Call::Write(_) | Call::Cas { .. } | Call::Delete | Call::Txn(_) => None,
         });
         let separator = first.filter(|separator| [',', ' '].contains(separator))?;
-        let mut all = Words { operations: operations.to_vec(), words: Vec::new(), of: Vec::new() };
+        let mut all = Words { operations: operations.to_vec(), words: Vec::new(), words_of: Vec::new() };
         let mut positions: HashMap<&str, usize> = HashMap::new();
         let mut total = 0;
         for operation in operations {
@@ -256,7 +256,7 @@ impl<'a> Words<'a> {
             if total > WORDS_MAX {
                 return None;
             }
-            all.of.push(words);
+            all.words_of.push(words);
         }
         Some(all)
     }
@@ -274,7 +274,7 @@ impl<'a> Words<'a> {
     /// The operations as if only these words had ever been appended.
     pub(crate) fn only(&self, kept: &BTreeSet<usize>) -> Vec<Operation> {
         let mut reduced = Vec::new();
-        for (operation, words) in self.operations.iter().zip(&self.of) {
+        for (operation, words) in self.operations.iter().zip(&self.words_of) {
             let value: String =
                 words.iter().filter(|word| kept.contains(word)).map(|&word| self.words[word]).collect();
             reduced.extend(erased(operation, value));

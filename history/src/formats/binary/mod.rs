@@ -92,17 +92,17 @@ impl<R: Read> Frames<R> {
             return Ok(Frame::Torn(length as u64));
         }
         let word = |at: usize| u32::from_le_bytes([head[at], head[at + 1], head[at + 2], head[at + 3]]);
-        let wrong = |detail: &str| Err(ParseError::at(Place::Byte(start), detail, HINT));
+        let invalid = |detail: &str| Err(ParseError::at(Place::Byte(start), detail, HINT));
         if word(4) != crc32fast::hash(&head[..4]) {
             // The file may have been extended without the data reaching the disk.
             return match self.zeros_to_the_end()? {
                 Some(more) if head == [0; FRAME_HEAD_BYTES] => Ok(Frame::Torn(length as u64 + more)),
-                Some(_) | None => wrong("the length of a frame is damaged"),
+                Some(_) | None => invalid("the length of a frame is damaged"),
             };
         }
         let payload_length = word(0) as usize;
         if payload_length > PAYLOAD_BYTES_MAX {
-            return wrong("a frame exceeds the maximum length");
+            return invalid("a frame exceeds the maximum length");
         }
         let mut payload = Vec::new();
         let wanted = payload_length as u64;
@@ -117,7 +117,7 @@ impl<R: Read> Frames<R> {
                 Some(more) if payload.last() == Some(&0) || payload.is_empty() => {
                     Ok(Frame::Torn((FRAME_HEAD_BYTES + payload.len()) as u64 + more))
                 }
-                Some(_) | None => wrong("a frame is damaged: its checksum is wrong"),
+                Some(_) | None => invalid("a frame is damaged: its checksum is wrong"),
             };
         }
         self.offset += (FRAME_HEAD_BYTES + payload.len()) as u64;

@@ -335,8 +335,8 @@ impl Recent {
     }
 }
 
-fn unknown(what: &str, found: u8) -> String {
-    format!("invalid {what} tag {found}")
+fn unknown(subject: &str, found: u8) -> String {
+    format!("invalid {subject} tag {found}")
 }
 
 fn byte(bytes: &mut &[u8]) -> Unpacked<u8> {

@@ -29,7 +29,7 @@ pub(crate) struct Layout {
     cas_to_nil: bool,
     keyed_cas_to_nil: bool,
     /// An operation is not one on a single key.
-    pub(crate) beyond_keys: bool,
+    pub(crate) has_non_key_value_ops: bool,
     pub(crate) transactions: bool,
     /// An operation is a converted etcd request.
     pub(crate) etcd: bool,
@@ -93,11 +93,11 @@ impl Layout {
             }
             Txn => {
                 self.transactions = true;
-                self.beyond_keys |= !matches!(value.parts(), Some([_]));
+                self.has_non_key_value_ops |= !matches!(value.parts(), Some([_]));
             }
             Write | Delete => {}
             _ => {
-                self.beyond_keys = true;
+                self.has_non_key_value_ops = true;
                 self.etcd |= line.f.name() == Some("etcd");
             }
         }
@@ -113,7 +113,7 @@ impl Layout {
     }
 
     /// Returns the warning for a history with pairs whose meaning is not certain.
-    pub(super) fn doubt(self) -> Option<&'static str> {
+    pub(super) fn ambiguity(self) -> Option<&'static str> {
         match (self.keyed, self.unkeyed) {
             _ if self.exact || self.versioned => None,
             (_, false) if self.bare_reads => Some(

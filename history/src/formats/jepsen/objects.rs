@@ -109,8 +109,8 @@ pub(crate) fn balances(form: &Form, accounts: usize) -> Result<Vec<u64>, String>
 }
 
 /// Returns the kind and the description of a nil balance or an unexpected account in the result of a read.
-pub(crate) fn flaw_of_balances(form: &Form, accounts: usize) -> Option<(&'static str, String)> {
-    let flaw = |account: &dyn std::fmt::Display, number: Option<usize>, balance: &Form| match number {
+pub(crate) fn validate_balances(form: &Form, accounts: usize) -> Option<(&'static str, String)> {
+    let defect = |account: &dyn std::fmt::Display, number: Option<usize>, balance: &Form| match number {
         Some(number) if number < accounts => {
             balance.is_nil().then(|| ("missing balance", format!("nil for the account {account}")))
         }
@@ -119,13 +119,13 @@ pub(crate) fn flaw_of_balances(form: &Form, accounts: usize) -> Option<(&'static
     match form {
         Form::Nil => Some(("missing balance", "no balances".to_owned())),
         Form::Map(entries) => {
-            entries.iter().find_map(|(account, balance)| flaw(account, account_number(account), balance))
+            entries.iter().find_map(|(account, balance)| defect(account, account_number(account), balance))
         }
         _ => form
             .parts()?
             .iter()
             .enumerate()
-            .find_map(|(number, balance)| flaw(&number, Some(number), balance)),
+            .find_map(|(number, balance)| defect(&number, Some(number), balance)),
     }
 }
 

@@ -168,8 +168,8 @@ impl Matcher {
     }
 
     pub(crate) fn warnings(&self) -> Vec<String> {
-        let doubt =
-            self.rules.layout.doubt().filter(|_| self.has_seen_pair && self.rules.independent.is_none());
+        let ambiguity =
+            self.rules.layout.ambiguity().filter(|_| self.has_seen_pair && self.rules.independent.is_none());
         let names = self.names.iter().filter(|(name, _)| !name.starts_with("nil ")).take(5);
         let names: Vec<String> = names.map(|(name, client)| format!("{name} is c{client}")).collect();
         let warnings = [
@@ -177,7 +177,7 @@ impl Matcher {
             self.clock
                 .contradictions
                 .describe("timestamps contradict the order of the lines, and the verdict follows the lines"),
-            doubt.map(str::to_owned),
+            ambiguity.map(str::to_owned),
             (!names.is_empty())
                 .then(|| format!("named processes are checked as clients: {}", names.join(", "))),
             self.overridden
@@ -471,8 +471,8 @@ impl Occurrences {
         self.first.get_or_insert_with(|| (place, crate::display::shortened(&example(), 120)));
     }
 
-    pub(super) fn describe(&self, what: &str) -> Option<String> {
+    pub(super) fn describe(&self, subject: &str) -> Option<String> {
         let (place, example) = self.first.as_ref()?;
-        Some(format!("{what} ({} in all; first at {place}: {example})", self.count))
+        Some(format!("{subject} ({} in all; first at {place}: {example})", self.count))
     }
 }

@@ -123,9 +123,9 @@ fn json_message(line: &[u8]) -> Option<String> {
 fn parse(text: &[u8], start: Position) -> Parsed<Line> {
     let parser = &mut Parser::resume(text, Syntax::Edn, start);
     let place = parser.place();
-    let next = |parser: &mut Parser<'_>, what: &str| match parser.peek()? {
+    let next = |parser: &mut Parser<'_>, subject: &str| match parser.peek()? {
         Some(_) => parser.form(),
-        None => Err(parser.error(format!("the line ends before its {what}"))),
+        None => Err(parser.error(format!("the line ends before its {subject}"))),
     };
     let rest =
         |parser: &Parser<'_>| String::from_utf8_lossy(text[parser.position.at..].trim_ascii()).into_owned();

@@ -126,7 +126,7 @@ pub(crate) struct TxnDecoder {
 impl TxnDecoder {
     pub(crate) fn new<'a>(ops: &[&'a Op]) -> Self {
         let keys = |function| -> HashSet<String> {
-            let of = |op: &'a Op| {
+            let op_keys = |op: &'a Op| {
                 let Op { argument, .. } = op;
                 let forms = [argument, argument.get("then"), argument.get("else")]
                     .into_iter()
@@ -134,7 +134,7 @@ impl TxnDecoder {
                 let all = forms.flatten().flat_map(MicroOp::of);
                 all.filter(move |micro| micro.function == function).map(move |micro| key_name(op, micro.key))
             };
-            ops.iter().copied().flat_map(of).collect()
+            ops.iter().copied().flat_map(op_keys).collect()
         };
         TxnDecoder { registers: &keys(Function::Write) - &keys(Function::Append) }
     }
@@ -213,26 +213,26 @@ fn compare(op: &Op, form: &Form) -> Result<Compare<Value, Value>, String> {
 
 /// Finds a transaction that compares with a version that no earlier reply returned. The model cannot evaluate
 /// it.
-pub(crate) fn unfounded<'a, K: Hash + Eq + 'a, V: 'a>(
+pub(crate) fn find_unknown_version<'a, K: Hash + Eq + 'a, V: 'a>(
     trace: impl Iterator<Item = (&'a Txn<K, V>, u64, Option<(u64, &'a TxnRet<V>)>)> + Clone,
 ) -> Option<usize> {
-    let mut told_by: HashMap<(&K, Version), u64> = HashMap::new();
+    let mut reported_at: HashMap<(&K, Version), u64> = HashMap::new();
     for (txn, _, returned) in trace.clone() {
         let Some((ns, ret)) = returned else { continue };
-        for (op, told) in txn.branch(ret.succeeded).iter().zip(&ret.told) {
-            let version = match told {
+        for (op, result) in txn.branch(ret.succeeded).iter().zip(&ret.told) {
+            let version = match result {
                 OpResult::Value(seen) => seen.as_ref().and_then(|(_, version)| *version),
                 OpResult::Made(version) => *version,
             };
             if let Some(version) = version {
-                let first = told_by.entry((op.key(), version)).or_insert(ns);
+                let first = reported_at.entry((op.key(), version)).or_insert(ns);
                 *first = (*first).min(ns);
             }
         }
     }
-    let is_told = |key, version, called| told_by.get(&(key, version)).is_some_and(|ns| *ns < called);
+    let is_reported = |key, version, called| reported_at.get(&(key, version)).is_some_and(|ns| *ns < called);
     let mut trace = trace;
-    trace.position(|(txn, called, _)| !txn.versions().all(|(key, version)| is_told(key, version, called)))
+    trace.position(|(txn, called, _)| !txn.versions().all(|(key, version)| is_reported(key, version, called)))
 }
 
 #[cfg(test)]
@@ -244,7 +244,7 @@ mod tests {
     use crate::check::report::Verdict;
 
     /// Checks a history of (process, type, value) lines, given in time order.
-    fn check(lines: &[(u32, &str, &str)], expected: Verdict, words: &str) {
+    fn check(lines: &[(u32, &str, &str)], expected: Verdict, message: &str) {
         let text: String = lines
             .iter()
             .map(|(process, kind, value)| {
@@ -258,7 +258,7 @@ mod tests {
         let report =
             check_object(&path, None, &Object::Txn, &budget).unwrap_or_else(|error| panic!("{error}"));
         assert_eq!(report.verdict, expected, "{text}{}", report.sentence);
-        assert!(report.sentence.contains(words), "{}", report.sentence);
+        assert!(report.sentence.contains(message), "{}", report.sentence);
     }
 
     #[test]
@@ -286,9 +286,9 @@ mod tests {
 
     #[test]
     fn compares_decide_which_branch_is_taken() {
-        let asked = "{:compare [[1 := 5] [2 :!= nil]], :then [[:w 1 7]], :else [[:r 2 nil]]}";
+        let request = "{:compare [[1 := 5] [2 :!= nil]], :then [[:w 1 7]], :else [[:r 2 nil]]}";
         let history = |answer: &'static str| {
-            [(0, "invoke", "[[:w 1 5]]"), (0, "ok", "[[:w 1 5]]"), (1, "invoke", asked), (1, "ok", answer)]
+            [(0, "invoke", "[[:w 1 5]]"), (0, "ok", "[[:w 1 5]]"), (1, "invoke", request), (1, "ok", answer)]
         };
         check(&history("{:succeeded false, :told [[:r 2 nil]]}"), Verdict::Valid, "");
         check(&history("{:succeeded true, :told [[:w 1 7]]}"), Verdict::Invalid, "process 1");
@@ -296,9 +296,9 @@ mod tests {
 
     #[test]
     fn version_comparisons_use_the_versions_of_earlier_replies() {
-        let asked = "{:compare [[1 :version \"1.4\"]], :then [[:d 1]]}";
-        let history = |told: &'static str, answer: &'static str| {
-            [(0, "invoke", "[[:w 1 5]]"), (0, "ok", told), (1, "invoke", asked), (1, "ok", answer)]
+        let request = "{:compare [[1 :version \"1.4\"]], :then [[:d 1]]}";
+        let history = |first_result: &'static str, answer: &'static str| {
+            [(0, "invoke", "[[:w 1 5]]"), (0, "ok", first_result), (1, "invoke", request), (1, "ok", answer)]
         };
         check(&history("[[:w 1 5 \"1.4\"]]", "{:succeeded true, :told [[:d 1]]}"), Verdict::Valid, "");
         check(&history("[[:w 1 5 \"1.4\"]]", "{:succeeded false}"), Verdict::Invalid, "");
@@ -311,12 +311,12 @@ mod tests {
         // A hundred concurrent keys have too many interleavings for a single search.
         let writes = (0..100).map(|key| (key, "invoke", format!("[[:w {key} 1]]")));
         let reads = (0..100).flat_map(|key| {
-            let asked = (100 + key, "invoke", format!("[[:r {key} nil]]"));
-            [asked, (100 + key, "ok", format!("[[:r {key} 1]]"))]
+            let request = (100 + key, "invoke", format!("[[:r {key} nil]]"));
+            [request, (100 + key, "ok", format!("[[:r {key} 1]]"))]
         });
         let lines: Vec<(u32, &str, String)> = writes.chain(reads).collect();
         let lines: Vec<(u32, &str, &str)> =
-            lines.iter().map(|(who, kind, value)| (*who, *kind, value.as_str())).collect();
+            lines.iter().map(|(process, kind, value)| (*process, *kind, value.as_str())).collect();
         check(&lines, Verdict::Valid, "200 ");
     }
 }

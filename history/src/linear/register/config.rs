@@ -14,9 +14,9 @@ pub(super) const NO_STEP: u32 = u32::MAX;
 pub(super) struct Config {
     pub state: State,
     /// The pending operations that must still take effect. Writes are not listed: see `hides_before`.
-    pub owed: Slots,
+    pub required_ops: Slots,
     /// The pending writes and swaps that have taken effect.
-    pub spent: Slots,
+    pub applied: Slots,
     /// Operations invoked before this level were pending at the last write, so they can still be placed just
     /// before it.
     pub hides_before: u32,
@@ -24,8 +24,8 @@ pub(super) struct Config {
     pub follows_write: bool,
     /// The number of operations used from each pool.
     pub used: Rc<[u32]>,
-    /// The total price of those operations.
-    pub price: u64,
+    /// The total cost of those operations.
+    pub cost: u64,
     /// The last step in the trail.
     pub trail: u32,
 }
@@ -35,12 +35,12 @@ impl Config {
     pub fn initial(timeline: &Timeline) -> Config {
         let mut config = Config {
             state: ABSENT,
-            owed: 0,
-            spent: 0,
+            required_ops: 0,
+            applied: 0,
             hides_before: 0,
             follows_write: false,
             used: vec![0; timeline.pools.len()].into(),
-            price: 0,
+            cost: 0,
             trail: NO_STEP,
         };
         config.admit(timeline, 0);
@@ -49,7 +49,7 @@ impl Config {
 
     /// Returns configurations that together dominate all at a level: they owe and have used nothing.
     pub fn any(timeline: &Timeline, level: u32) -> Vec<Config> {
-        let free = Config { owed: 0, hides_before: level + 1, ..Config::initial(timeline) };
+        let free = Config { required_ops: 0, hides_before: level + 1, ..Config::initial(timeline) };
         (0..timeline.states).map(|state| Config { state, ..free.clone() }).collect()
     }
 
@@ -61,13 +61,13 @@ impl Config {
     /// Takes on the operations that are invoked at a level.
     pub fn admit(&mut self, timeline: &Timeline, level: u32) {
         for operation in timeline.calls(level).iter().map(|&at| timeline.operation(at)) {
-            let is_owed = match operation.effect {
+            let is_required = match operation.effect {
                 Effect::Write(_) => false,
                 Effect::Swap(..) => true,
                 effect => !effect.accepts(self.state),
             };
-            if is_owed && operation.deadline != NEVER {
-                self.owed |= operation.bit();
+            if is_required && operation.deadline != NEVER {
+                self.required_ops |= operation.bit();
             }
         }
     }
@@ -75,7 +75,7 @@ impl Config {
     /// Whether every continuation of `other`, which has the same state and owes the same swaps, is also
     /// possible here.
     fn dominates(&self, other: &Config) -> bool {
-        (self.owed & !other.owed) | (self.spent & !other.spent) == 0
+        (self.required_ops & !other.required_ops) | (self.applied & !other.applied) == 0
             && self.hides_before >= other.hides_before
             && self.follows_write <= other.follows_write
             && (Rc::ptr_eq(&self.used, &other.used)
@@ -101,7 +101,7 @@ impl Antichain {
 
     /// Whether a member dominates `config`. Adds the number of comparisons to `work`.
     pub fn covers(&self, config: &Config, swaps: Slots, work: &mut u64) -> bool {
-        let newest = self.newest.get(&(config.state, config.owed & swaps)).copied();
+        let newest = self.newest.get(&(config.state, config.required_ops & swaps)).copied();
         std::iter::successors(newest, |&at| self.older[at as usize]).any(|at| {
             *work += 1;
             self.configs[at as usize].dominates(config)
@@ -109,7 +109,8 @@ impl Antichain {
     }
 
     pub fn push(&mut self, config: Config, swaps: Slots) {
-        self.older.push(self.newest.insert((config.state, config.owed & swaps), index(self.configs.len())));
+        self.older
+            .push(self.newest.insert((config.state, config.required_ops & swaps), index(self.configs.len())));
         self.configs.push(config);
     }
 }

@@ -95,8 +95,8 @@ impl Search<'_> {
             if let Some(last) = self.follow(start, width, narrow)? {
                 return Ok(Some(self.timeline.linearization(&self.trail.changes(last))));
             }
-            let back = CHECKPOINT_LEVELS << self.retries.min(24);
-            start = self.furthest.saturating_sub(back) / CHECKPOINT_LEVELS;
+            let lookback = CHECKPOINT_LEVELS << self.retries.min(24);
+            start = self.furthest.saturating_sub(lookback) / CHECKPOINT_LEVELS;
             start = start.min(timeline::index(self.checkpoints.len() - 1));
             self.retries += 1;
             width = narrow << (self.retries + 1).min(28);

@@ -66,7 +66,7 @@ impl<'a> Sweep<'a> {
         meter.trail_bytes = trail.as_ref().map_or(meter.trail_bytes, |trail| trail.bytes());
         meter.charge(self.configs.len() as u64, 0)?;
         if !self.configs.iter().all(|config| is_done(config, &target)) {
-            let is_thorough = trail.is_none() || width >= THOROUGH_WIDTH;
+            let is_exhaustive = trail.is_none() || width >= EXHAUSTIVE_WIDTH;
             let mut layer = std::mem::take(&mut self.configs);
             self.kept.clear();
             layer.iter().for_each(|config| self.settle(config, &target));
@@ -75,7 +75,7 @@ impl<'a> Sweep<'a> {
             while !layer.is_empty() {
                 for config in layer.drain(..) {
                     let before = self.finished.len() + self.unfinished.len();
-                    self.expand(&config, &target, is_thorough);
+                    self.expand(&config, &target, is_exhaustive);
                     let candidates = self.finished.len() + self.unfinished.len();
                     let held = 2 * (candidates + self.kept.configs.len());
                     meter.charge((1 + candidates - before) as u64, held * Config::bytes(timeline))?;
@@ -98,7 +98,7 @@ impl<'a> Sweep<'a> {
         }
         self.pending.advance();
         for config in &mut self.configs {
-            config.spent &= !target.bit();
+            config.applied &= !target.bit();
             config.admit(timeline, self.pending.level);
         }
         Ok(Outcome::Advanced)
@@ -108,7 +108,7 @@ impl<'a> Sweep<'a> {
     fn settle(&mut self, config: &Config, target: &Operation) {
         let timeline = self.pending.timeline;
         let is_write = matches!(target.effect, Effect::Write(_));
-        if is_done(config, target) || !is_write && config.owed & target.bit() == 0 {
+        if is_done(config, target) || !is_write && config.required_ops & target.bit() == 0 {
             return self.offer(config.clone(), None, target, true);
         }
         if target.called >= config.hides_before || matches!(target.effect, Effect::Swap(..)) {
@@ -116,16 +116,16 @@ impl<'a> Sweep<'a> {
         }
         let early = self.pending.observers_before(config.hides_before);
         let hide = |sweep: &mut Self, mut next: Config, operation, state| {
-            next.owed &= !(early & sweep.pending.satisfied_by(state));
+            next.required_ops &= !(early & sweep.pending.satisfied_by(state));
             sweep.offer(next, Some(Step { operation, is_write: true, is_hidden: true }), target, true);
         };
         self.tried.clear();
         for at in 0..self.pending.changes.len() {
             let (id, operation) = self.pending.changes[at];
             let Effect::Write(state) = operation.effect else { continue };
-            let is_free = config.spent & operation.bit() == 0 && operation.called < config.hides_before;
+            let is_free = config.applied & operation.bit() == 0 && operation.called < config.hides_before;
             if is_free && target.effect.accepts(state) && self.is_first(operation.effect, false) {
-                hide(self, Config { spent: config.spent | operation.bit(), ..config.clone() }, id, state);
+                hide(self, Config { applied: config.applied | operation.bit(), ..config.clone() }, id, state);
                 if is_write {
                     // The target returns first, so this was the target.
                     return;
@@ -143,28 +143,32 @@ impl<'a> Sweep<'a> {
         }
     }
 
-    /// Adds the successors of a configuration by one write or swap. Unless `is_thorough`, an optional
+    /// Adds the successors of a configuration by one write or swap. Unless `is_exhaustive`, an optional
     /// operation is used only if the target needs its result.
-    fn expand(&mut self, config: &Config, target: &Operation, is_thorough: bool) {
+    fn expand(&mut self, config: &Config, target: &Operation, is_exhaustive: bool) {
         let timeline = self.pending.timeline;
         let is_needed = |state| !matches!(target.effect, Effect::Write(_)) && target.effect.accepts(state);
         self.tried.clear();
         for at in 0..self.pending.changes.len() {
             let (id, operation) = self.pending.changes[at];
             let (bit, effect) = (operation.bit(), operation.effect);
-            if config.spent & bit != 0 || !effect.accepts(config.state) {
+            if config.applied & bit != 0 || !effect.accepts(config.state) {
                 continue;
             }
             let is_useful = match effect {
                 Effect::Write(_) if config.follows_write => false,
                 Effect::Write(state) => {
-                    bit == target.bit() || is_needed(state) || self.may_swap(config, state, is_thorough)
+                    bit == target.bit() || is_needed(state) || self.may_swap(config, state, is_exhaustive)
                 }
                 _ => true,
             };
-            // A swap that is not owed cannot stand in for one that is.
-            if is_useful && self.is_first(effect, config.owed & bit != 0) {
-                let next = Config { spent: config.spent | bit, owed: config.owed & !bit, ..config.clone() };
+            // A swap that is not required cannot stand in for one that is.
+            if is_useful && self.is_first(effect, config.required_ops & bit != 0) {
+                let next = Config {
+                    applied: config.applied | bit,
+                    required_ops: config.required_ops & !bit,
+                    ..config.clone()
+                };
                 self.apply(next, id, effect, target);
             }
         }
@@ -173,7 +177,7 @@ impl<'a> Sweep<'a> {
             let pool = &timeline.pools[at as usize];
             let effect = pool.from.map_or(Effect::Write(pool.to), |from| Effect::Swap(from, pool.to));
             let is_useful = is_needed(pool.to)
-                || is_thorough && (pool.from.is_some() || self.may_swap(config, pool.to, true));
+                || is_exhaustive && (pool.from.is_some() || self.may_swap(config, pool.to, true));
             if is_useful
                 && self.tried.iter().all(|&(other, _)| other != effect)
                 && let Some((id, next)) = self.draw(config, at, self.pending.level + 1)
@@ -184,17 +188,17 @@ impl<'a> Sweep<'a> {
     }
 
     /// Whether a swap may follow a write of `state`.
-    fn may_swap(&self, config: &Config, state: State, is_thorough: bool) -> bool {
+    fn may_swap(&self, config: &Config, state: State, is_exhaustive: bool) -> bool {
         let is_next = |(_, operation): &(u32, Operation)| {
-            operation.effect.required() == Some(state) && config.spent & operation.bit() == 0
+            operation.effect.required() == Some(state) && config.applied & operation.bit() == 0
         };
-        (is_thorough && !self.pending.timeline.swap_pools[state as usize].is_empty())
-            || (self.pending.swaps & !config.spent != 0 && self.pending.changes.iter().any(is_next))
+        (is_exhaustive && !self.pending.timeline.swap_pools[state as usize].is_empty())
+            || (self.pending.swaps & !config.applied != 0 && self.pending.changes.iter().any(is_next))
     }
 
-    fn is_first(&mut self, effect: Effect, is_owed: bool) -> bool {
-        let is_first = !self.tried.contains(&(effect, is_owed));
-        self.tried.extend(is_first.then_some((effect, is_owed)));
+    fn is_first(&mut self, effect: Effect, is_required: bool) -> bool {
+        let is_first = !self.tried.contains(&(effect, is_required));
+        self.tried.extend(is_first.then_some((effect, is_required)));
         is_first
     }
 
@@ -205,15 +209,15 @@ impl<'a> Sweep<'a> {
         let is_invoked = |member: &&u32| timeline.operation(**member).called < end;
         let unused = &pool.members[config.used[at as usize] as usize..];
         let &member = unused.first().filter(is_invoked)?;
-        let left = unused.iter().take(PLENTY).take_while(is_invoked).count() as u64;
-        let price = if pool.from.is_none() { WRITE_PRICE } else { SWAP_PRICE };
+        let left = unused.iter().take(POOL_SIZE_CAP).take_while(is_invoked).count() as u64;
+        let cost = if pool.from.is_none() { WRITE_COST } else { SWAP_COST };
         let used = (0..).zip(&*config.used).map(|(pool, &count)| count + u32::from(pool == at)).collect();
-        Some((member, Config { used, price: config.price + price + price / left, ..config.clone() }))
+        Some((member, Config { used, cost: config.cost + cost + cost / left, ..config.clone() }))
     }
 
     fn apply(&mut self, mut next: Config, operation: u32, effect: Effect, target: &Operation) {
         next.state = effect.result().expect("a step changes the state");
-        next.owed &= !self.pending.satisfied_by(next.state);
+        next.required_ops &= !self.pending.satisfied_by(next.state);
         next.follows_write = matches!(effect, Effect::Write(_));
         if next.follows_write {
             next.hides_before = self.pending.level + 1;
@@ -226,7 +230,7 @@ impl<'a> Sweep<'a> {
     fn offer(&mut self, mut config: Config, step: Option<Step>, target: &Operation, is_finished: bool) {
         if is_finished {
             config.follows_write = false;
-            config.spent &= !target.bit();
+            config.applied &= !target.bit();
         }
         let list = if is_finished { &mut self.finished } else { &mut self.unfinished };
         list.push(Candidate { config, step });
@@ -245,9 +249,9 @@ impl<'a> Sweep<'a> {
         let (level, swaps) = (self.pending.level, self.pending.swaps);
         self.ranking.clear();
         self.ranking
-            .extend(candidates.iter().map(|candidate| burden(&candidate.config, level, swaps)).zip(0..));
+            .extend(candidates.iter().map(|candidate| score(&candidate.config, level, swaps)).zip(0..));
         self.ranking.sort_unstable();
-        let mut room = width;
+        let mut capacity = width;
         for &(_, at) in &self.ranking {
             let Candidate { config, step } = &candidates[at as usize];
             let mut comparisons = 0;
@@ -256,16 +260,16 @@ impl<'a> Sweep<'a> {
             if is_covered {
                 continue;
             }
-            if room == 0 {
+            if capacity == 0 {
                 return Ok(false);
             }
-            room -= 1;
+            capacity -= 1;
             let last = match (&mut trail, step) {
                 (Some(trail), Some(step)) => trail.push(*step, level, config.trail),
                 _ => config.trail,
             };
             self.kept.push(Config { trail: last, ..config.clone() }, swaps);
-            if room == 0 && trail.is_some() {
+            if capacity == 0 && trail.is_some() {
                 break;
             }
         }
@@ -355,19 +359,19 @@ impl<'a> Meter<'a> {
 }
 
 /// From this width on, a beam takes every step that an exhaustive sweep takes.
-const THOROUGH_WIDTH: usize = 32;
+const EXHAUSTIVE_WIDTH: usize = 32;
 
 const STEPS_PER_CHECK: u64 = 1024;
 
 /// Comparing two configurations is much cheaper than creating one.
 const COMPARISONS_PER_STEP: u64 = 8;
 
-/// The prices of optional operations, on the scale of [`burden`]. They double for the last one of a pool.
-const WRITE_PRICE: u64 = 160;
-const SWAP_PRICE: u64 = 100;
+/// The costs of optional operations, on the scale of [`score`]. They double for the last one of a pool.
+const WRITE_COST: u64 = 160;
+const SWAP_COST: u64 = 100;
 
-/// Further members of a pool do not lower the price.
-const PLENTY: usize = 8;
+/// Further members of a pool do not lower the cost.
+const POOL_SIZE_CAP: usize = 8;
 
 struct Candidate {
     config: Config,
@@ -384,15 +388,16 @@ struct Step {
 
 fn is_done(config: &Config, target: &Operation) -> bool {
     match target.effect.result() {
-        Some(_) => config.spent & target.bit() != 0,
-        None => config.owed & target.bit() == 0,
+        Some(_) => config.applied & target.bit() != 0,
+        None => config.required_ops & target.bit() == 0,
     }
 }
 
-/// Estimates how hard the future is for a configuration. One that dominates another has no greater burden,
-/// apart from the prices of equal operations.
-fn burden(config: &Config, level: u32, swaps: Slots) -> u64 {
-    let owed = 16 * config.owed.count_ones() + 48 * (config.owed & swaps).count_ones();
+/// Estimates how hard the future is for a configuration. One that dominates another has no greater score,
+/// apart from the costs of equal operations.
+fn score(config: &Config, level: u32, swaps: Slots) -> u64 {
+    let required_ops =
+        16 * config.required_ops.count_ones() + 48 * (config.required_ops & swaps).count_ones();
     let since_write = (level + 1 - config.hides_before).min(16);
-    config.price + u64::from(owed + 16 * (config.spent & !swaps).count_ones() + 2 * since_write)
+    config.cost + u64::from(required_ops + 16 * (config.applied & !swaps).count_ones() + 2 * since_write)
 }

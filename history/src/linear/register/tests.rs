@@ -46,13 +46,13 @@ fn agrees_with_the_general_search() {
     let deadline = Instant::now() + Duration::from_secs(24 * 3600);
     let limits = Limits { steps: u64::MAX, deadline, memory_bytes: 1 << 30, stop: &stop };
     let count = std::env::var("ORDEAL_HISTORIES").map_or(20_000, |count| count.parse().unwrap());
-    let (mut valid, mut evident, mut searched) = (0, 0, 0);
+    let (mut valid, mut refuted_early, mut searched) = (0, 0, 0);
     for seed in 0..count {
         let trace = trace(&mut Pcg64::seed_from_u64(seed), if seed % 4 == 0 { 70 } else { 4 + seed % 23 });
         let is_valid = matches!(linear::decide(&KeyModel::default(), &trace, &limits).0, Decision::Order(_));
         let timeline = Timeline::of(&trace).unwrap();
-        let is_evident = sources::first_unexplained(&timeline).is_some();
-        assert!(!(is_valid && is_evident), "seed {seed}: {trace:?}");
+        let is_refuted_early = sources::first_unexplained(&timeline).is_some();
+        assert!(!(is_valid && is_refuted_early), "seed {seed}: {trace:?}");
         // A beam of one fails often, which exercises the retries.
         match search(&timeline, &limits, 1).decision {
             Decision::Order(order) => replay(&KeyModel::default(), &trace, &order).unwrap(),
@@ -61,10 +61,13 @@ fn agrees_with_the_general_search() {
         }
         assert!(!is_valid || survives_from_every_level(&timeline, &limits), "seed {seed}: {trace:?}");
         valid += u64::from(is_valid);
-        evident += u64::from(is_evident);
-        searched += u64::from(!is_valid && !is_evident);
+        refuted_early += u64::from(is_refuted_early);
+        searched += u64::from(!is_valid && !is_refuted_early);
     }
-    assert!([valid, evident, searched].iter().all(|&kind| kind > count / 30), "{valid} {evident} {searched}");
+    assert!(
+        [valid, refuted_early, searched].iter().all(|&kind| kind > count / 30),
+        "{valid} {refuted_early} {searched}"
+    );
 }
 
 /// Whether no exhaustive sweep refutes the trace, from its start or from every fifth level.

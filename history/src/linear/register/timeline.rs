@@ -278,8 +278,8 @@ impl<'a> Pending<'a> {
         }
         self.toggle(operation);
         if operation.effect.result().is_some() {
-            let place = self.changes.partition_point(|(_, other)| other.deadline < operation.deadline);
-            self.changes.insert(place, (at, *operation));
+            let index = self.changes.partition_point(|(_, other)| other.deadline < operation.deadline);
+            self.changes.insert(index, (at, *operation));
         } else {
             self.observers.push((at, *operation));
         }

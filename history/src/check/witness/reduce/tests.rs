@@ -118,7 +118,7 @@ fn of_words(rng: &mut Pcg64) -> (Call, Option<Answer>) {
 }
 
 fn operations_of(trace: &KeyTrace) -> Vec<Operation> {
-    let of = |(at, entry): (usize, &Entry<Call, Answer>)| Operation {
+    let to_operation = |(at, entry): (usize, &Entry<Call, Answer>)| Operation {
         id: OpId(at as u64),
         client: ClientId(u32::try_from(at).expect("the trace is short")),
         key: "k".into(),
@@ -127,7 +127,7 @@ fn operations_of(trace: &KeyTrace) -> Vec<Operation> {
         returned: entry.returned.clone().map(|(ns, answer)| (ns, Outcome::Ok(answer, Claim::default()))),
         node: None,
     };
-    trace.iter().enumerate().map(of).collect()
+    trace.iter().enumerate().map(to_operation).collect()
 }
 
 #[test]

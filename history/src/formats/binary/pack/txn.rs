@@ -116,7 +116,7 @@ impl Unpacker {
 
     pub(super) fn txn_ret(&mut self, bytes: &mut &[u8]) -> Unpacked<KeyTxnRet> {
         let succeeded = flag(bytes)?;
-        let told = many(bytes, |bytes| match byte(bytes)? {
+        let results = many(bytes, |bytes| match byte(bytes)? {
             0 => Ok(OpResult::Value(match self.optional(bytes)? {
                 Some(value) => Some((value, optional_version(bytes)?)),
                 None => None,
@@ -124,7 +124,7 @@ impl Unpacker {
             1 => Ok(OpResult::Made(optional_version(bytes)?)),
             other => Err(unknown("operation result", other)),
         })?;
-        Ok(KeyTxnRet { succeeded, told })
+        Ok(KeyTxnRet { succeeded, told: results })
     }
 }
 
