@@ -221,7 +221,7 @@ impl Input {
                         .into_iter(),
                 )
             }
-            format => super::ahead::lines(detected.stream, format),
+            format => super::read_ahead::lines(detected.stream, format),
         };
         Ok(Matcher::new(lines, rules))
     }

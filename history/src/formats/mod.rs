@@ -4,7 +4,6 @@
 //! [`load`] collects them, and [`Writer`] writes them. Any input yields records or an error with a position,
 //! never a panic.
 
-mod ahead;
 mod binary;
 mod convert;
 mod detect;
@@ -15,6 +14,7 @@ mod initial;
 mod input;
 pub(crate) mod jepsen;
 pub mod jsonl;
+mod read_ahead;
 mod reader;
 mod record;
 mod source;

@@ -11,7 +11,7 @@ use super::jepsen::key_value::KeyValue;
 use super::jepsen::operations::Matcher;
 use super::jsonl::{Events, Header, Loaded};
 use super::source::{Caveats, Halt, Source};
-use super::{FaultNote, Format, Input, Record, ahead, binary, etcd};
+use super::{FaultNote, Format, Input, Record, binary, etcd, read_ahead};
 use crate::display::printable;
 use crate::history::{HistoryBuilder, HistoryError};
 
@@ -148,7 +148,7 @@ impl Reader {
             Format::Etcd => Box::new(Projection::of(&etcd::read(path, stream)?).map_err(in_file)?),
             _ => {
                 let source = KeyValue::new(
-                    Matcher::new(ahead::lines(stream, format), rules),
+                    Matcher::new(read_ahead::lines(stream, format), rules),
                     format == Format::PorcupineKv,
                 );
                 initial = source.initial(&initial_form);

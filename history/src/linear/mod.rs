@@ -12,6 +12,7 @@ mod brute;
 mod classes;
 mod configs;
 mod expand;
+pub(crate) mod groups;
 mod minimize;
 mod pair;
 mod parts;
@@ -20,7 +21,6 @@ pub(crate) mod register;
 mod search;
 mod states;
 mod tester;
-pub(crate) mod turns;
 
 use std::fmt::Debug;
 use std::hash::Hash;

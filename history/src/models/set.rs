@@ -6,7 +6,7 @@ use std::hash::Hash;
 
 use stateright::semantics::SequentialSpec;
 
-use crate::linear::turns::merge_groups;
+use crate::linear::groups::merge_groups;
 use crate::linear::{Entry, Model, Trace, step_of_spec};
 
 /// The elements.

@@ -6,7 +6,7 @@
 
 use super::Fast;
 use crate::check::problem::View;
-use crate::linear::turns::merge_groups;
+use crate::linear::groups::merge_groups;
 use crate::operation::{Answer, Call};
 
 /// An appended text and the position of its append.

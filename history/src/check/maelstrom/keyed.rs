@@ -55,7 +55,7 @@ impl Coverage {
         Coverage { observed, unknown_reason: None }
     }
 
-    /// Marks the verdict unknown if writes lack a final read. Only real time lets the other reads show a loss.
+    /// Reports unknown if writes lack a final read. Other reads show a loss only under real time.
     pub(super) fn requiring_final_read(self, is_missing: bool, promise: Consistency) -> Coverage {
         let is_inconclusive = is_missing && promise < Consistency::Linearizable;
         Coverage { unknown_reason: is_inconclusive.then_some(NO_FINAL_READ), ..self }

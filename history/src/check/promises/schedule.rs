@@ -156,7 +156,7 @@ struct Scheduler<'a> {
     log: Vec<(Node, usize)>,
     /// The index of each node in the log.
     indexes: Vec<Option<usize>>,
-    /// An update's index in the log, from 1. Any other operation shares that of the last update that it needs.
+    /// An update's index in the log, from 1. Other operations share that of the last update that they need.
     positions: Vec<usize>,
     /// The scheduled versions of each key.
     timelines: Vec<Vec<VersionId>>,
