@@ -320,7 +320,7 @@ fn list(endpoints: &[String], timeout: Duration, printer: &mut Printer<'_>) -> E
 fn rows(group: &GroupStatus) -> impl Iterator<Item = String> {
     group.members.iter().map(|(node, address)| {
         let (voter, old) = (group.voters.contains(node), group.outgoing.contains(node));
-        let message = match (voter, old) {
+        let role = match (voter, old) {
             (true, true) => "voter",
             (true, false) if !group.outgoing.is_empty() => "voter, coming",
             (true, false) => "voter",
@@ -328,6 +328,6 @@ fn rows(group: &GroupStatus) -> impl Iterator<Item = String> {
             (false, false) => "learner",
         };
         let leader_mark = if group.leader == Some(*node) { "  leader" } else { "" };
-        format!("{}  {node}  {address}  {message}{leader_mark}\n", group.group)
+        format!("{}  {node}  {address}  {role}{leader_mark}\n", group.group)
     })
 }

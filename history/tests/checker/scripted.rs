@@ -210,7 +210,7 @@ fn wrong_compare_and_set() {
 }
 
 #[test]
-fn a_compare_and_set_says_what_it_found() {
+fn a_compare_and_set_is_described_with_the_value_it_found() {
     let cases = [
         (
             "c1 0-10 cas - a\nc2 20-30 cas - b",

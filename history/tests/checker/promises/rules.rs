@@ -58,7 +58,7 @@ fn no_acknowledged_update_may_be_missing_at_the_end() {
 }
 
 #[test]
-fn nothing_refused_invented_doubled_or_from_the_future_may_appear() {
+fn refused_phantom_duplicate_and_future_writes_are_violations() {
     assert_outcomes(
         Consistency::Durable,
         &[
@@ -110,7 +110,7 @@ fn stale_results_are_counted() {
 }
 
 #[test]
-fn a_key_without_a_final_read_is_not_vouched_for() {
+fn a_key_without_a_final_read_is_not_reported_valid() {
     let unread = "c1 0-5 x: write a\nc2 1-2 x: read -";
     assert_eq!(outcome(&check_durability(&history(unread), None)), "unknown");
     let analysis = check_durability(&history(&format!("{unread}\nc2 6-7 y: read -")), None);
@@ -118,7 +118,7 @@ fn a_key_without_a_final_read_is_not_vouched_for() {
 }
 
 #[test]
-fn the_gravest_violation_comes_first_with_its_culprit() {
+fn the_most_severe_violation_comes_first_with_its_culprit() {
     let script = "c1 0-1 append a,\nc2 2-3 read z,\nc2 4-5 read - n2";
     let analysis = check_durability(&history(script), None);
     let kinds: Vec<&str> = analysis.violations.iter().map(|violation| violation.kind).collect();
