@@ -22,8 +22,8 @@ const GROUPS: u64 = 8;
 
 fn main() {
     // Cargo also passes `--bench`. The first argument that is not a flag is the directory.
-    let given = std::env::args().skip(1).find(|argument| !argument.starts_with('-'));
-    let parent = given.map_or_else(std::env::temp_dir, Into::into);
+    let configured = std::env::args().skip(1).find(|argument| !argument.starts_with('-'));
+    let parent = configured.map_or_else(std::env::temp_dir, Into::into);
     let dir = tempfile::tempdir_in(&parent).expect("a directory to write to");
     for round in 0..3 {
         let started = Instant::now();

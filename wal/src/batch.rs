@@ -115,7 +115,7 @@ impl Batch {
 
     /// The state of a group, for the first frame of a segment.
     pub(crate) fn state(&mut self, id: u64, group: &Group) {
-        let terms = group.stretches();
+        let terms = group.term_runs();
         self.push_run((kind::STATE, group.flags()), id, (group.term, group.vote, group.first()));
         let at = self.directory.len() - RUN_BYTES;
         put_u32(&mut self.directory, at + 4, word(terms.len()));

@@ -17,12 +17,12 @@ pub(crate) struct Piece {
     /// The term, or [`UNKNOWN`].
     pub(crate) term: u64,
     /// `None` if the entries are lost or corrupt.
-    pub(crate) spot: Option<Spot>,
+    pub(crate) location: Option<Location>,
 }
 
 /// A piece's location: in a run, after its first `skip` entries.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Spot {
+pub(crate) struct Location {
     pub(crate) segment: u64,
     /// Offset of the run's first item in the segment.
     pub(crate) items: u32,
@@ -33,10 +33,10 @@ pub(crate) struct Spot {
     pub(crate) bytes: u32,
 }
 
-/// State that a hole may have destroyed. The doubt lasts until a later frame resolves it or the group is
-/// destroyed.
+/// State that a hole may have destroyed. The uncertainty lasts until a later frame resolves it or the group
+/// is destroyed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
-pub(crate) struct Doubt {
+pub(crate) struct Uncertainty {
     /// Entries after the last known, or a truncation.
     pub(crate) tail: bool,
     /// A term or a vote.
@@ -50,7 +50,7 @@ pub(crate) struct Group {
     pub(crate) vote: u64,
     /// Index and term; 0 when there is none.
     pub(crate) snapshot: (u64, u64),
-    pub(crate) doubt: Doubt,
+    pub(crate) uncertainty: Uncertainty,
     first: u64,
     /// Term of the entry before `first`.
     before: u64,
@@ -60,8 +60,8 @@ pub(crate) struct Group {
 
 impl Default for Group {
     fn default() -> Self {
-        let (doubt, pieces) = (Doubt::default(), VecDeque::new());
-        Group { term: 0, vote: 0, snapshot: (0, 0), doubt, first: 1, before: 0, next: 1, pieces }
+        let (uncertainty, pieces) = (Uncertainty::default(), VecDeque::new());
+        Group { term: 0, vote: 0, snapshot: (0, 0), uncertainty, first: 1, before: 0, next: 1, pieces }
     }
 }
 
@@ -85,7 +85,7 @@ impl Group {
     }
 
     pub(crate) fn flags(&self) -> u8 {
-        u8::from(self.doubt.tail) | u8::from(self.doubt.vote) << 1
+        u8::from(self.uncertainty.tail) | u8::from(self.uncertainty.vote) << 1
     }
 
     /// The term of an entry of the log, or of the one before its first; [`UNKNOWN`] for all others.
@@ -106,14 +106,14 @@ impl Group {
     }
 
     /// (index, term) wherever the term changes.
-    pub(crate) fn stretches(&self) -> Vec<(u64, u64)> {
-        let mut stretches: Vec<(u64, u64)> = Vec::new();
+    pub(crate) fn term_runs(&self) -> Vec<(u64, u64)> {
+        let mut term_runs: Vec<(u64, u64)> = Vec::new();
         for piece in &self.pieces {
-            if stretches.last().is_none_or(|&(_, term)| term != piece.term) {
-                stretches.push((piece.first, piece.term));
+            if term_runs.last().is_none_or(|&(_, term)| term != piece.term) {
+                term_runs.push((piece.first, piece.term));
             }
         }
-        stretches
+        term_runs
     }
 
     /// Appends a piece, replacing any entries from its first index on. If the preceding entry's term is not
@@ -121,7 +121,7 @@ impl Group {
     pub(crate) fn append(&mut self, mut piece: Piece, before: u64, usage: &mut Usage) {
         // Fast path: the piece continues the log.
         if piece.first == self.next
-            && !self.doubt.tail
+            && !self.uncertainty.tail
             && self.pieces.back().is_some_and(|last| last.term == before)
         {
             return self.push(piece, usage);
@@ -130,11 +130,11 @@ impl Group {
             let Some(rest) = piece.from(self.first) else { return };
             piece = rest;
         }
-        let clipped = piece.spot.is_some_and(|spot| spot.skip > 0);
+        let clipped = piece.location.is_some_and(|location| location.skip > 0);
         self.cut(piece.first, usage);
         if self.next < piece.first {
             self.push(
-                Piece { first: self.next, count: piece.first - self.next, term: UNKNOWN, spot: None },
+                Piece { first: self.next, count: piece.first - self.next, term: UNKNOWN, location: None },
                 usage,
             );
         }
@@ -181,7 +181,7 @@ impl Group {
         if ends_log {
             self.forget_entries(usage);
             (self.first, self.next, self.before) = (index + 1, index + 1, term);
-            self.doubt.tail = false;
+            self.uncertainty.tail = false;
         }
     }
 
@@ -200,35 +200,35 @@ impl Group {
 
     /// Marks an entry as corrupt.
     pub(crate) fn damage(&mut self, index: u64, term: u64, usage: &mut Usage) {
-        self.repair(Piece { first: index, count: 1, term, spot: None }, usage);
+        self.repair(Piece { first: index, count: 1, term, location: None }, usage);
     }
 
     /// Applies a segment's state table, which is authoritative: an entry with a different term was replaced
     /// by a lost one. A no-op for a healthy log.
     pub(crate) fn reconcile(&mut self, state: State<'_>, usage: &mut Usage) {
         (self.term, self.vote, self.snapshot) = (state.term, state.vote, state.snapshot);
-        self.doubt = Doubt { tail: state.flags & 1 != 0, vote: state.flags & 2 != 0 };
-        let ours = self.stretches().into_iter();
-        let theirs = state.stretches().map(|(first, _, term)| (first, term));
+        self.uncertainty = Uncertainty { tail: state.flags & 1 != 0, vote: state.flags & 2 != 0 };
+        let ours = self.term_runs().into_iter();
+        let theirs = state.term_runs().map(|(first, _, term)| (first, term));
         if self.first == state.first && self.next == state.last + 1 && ours.eq(theirs) {
             self.before = state.before;
             return;
         }
         let old = std::mem::take(&mut self.pieces);
-        let mut spots = old.iter().peekable();
+        let mut locations = old.iter().peekable();
         let mut pieces = VecDeque::with_capacity(old.len());
-        for (mut first, end, term) in state.stretches() {
+        for (mut first, end, term) in state.term_runs() {
             while first < end {
-                while spots.next_if(|piece| piece.end() <= first).is_some() {}
-                let piece = match spots.peek() {
+                while locations.next_if(|piece| piece.end() <= first).is_some() {}
+                let piece = match locations.peek() {
                     Some(piece) if piece.first <= first => {
                         let found =
                             piece.from(first).and_then(|piece| piece.up_to(end)).expect("they overlap");
-                        Piece { term, spot: found.spot.filter(|_| found.term == term), ..found }
+                        Piece { term, location: found.location.filter(|_| found.term == term), ..found }
                     }
                     next => {
                         let until = next.map_or(end, |next| next.first.min(end));
-                        Piece { first, count: until - first, term, spot: None }
+                        Piece { first, count: until - first, term, location: None }
                     }
                 };
                 first = piece.end();
@@ -243,8 +243,8 @@ impl Group {
 
     /// Notes that frames are missing here. `may_vote`: they may have held a term or a vote.
     pub(crate) fn note_hole(&mut self, may_vote: bool) {
-        self.doubt.tail = true;
-        self.doubt.vote |= may_vote;
+        self.uncertainty.tail = true;
+        self.uncertainty.vote |= may_vote;
     }
 
     /// Releases the space of all entries.
@@ -261,7 +261,7 @@ impl Group {
             return;
         }
         let found = self.term_at(index);
-        self.doubt.tail = false;
+        self.uncertainty.tail = false;
         if found == term || index < self.first {
             return;
         }
@@ -270,16 +270,19 @@ impl Group {
             return self.damage(index, term, usage);
         }
         // The log diverged somewhere between the snapshot and this entry.
-        let sure = self.snapshot.0.clamp(self.first - 1, index - 1);
-        let at = self.split_at(sure + 1, usage);
+        let trusted = self.snapshot.0.clamp(self.first - 1, index - 1);
+        let at = self.split_at(trusted + 1, usage);
         for old in self.pieces.drain(at..) {
             usage.remove(&old);
         }
-        self.next = sure + 1;
-        if sure + 1 < index {
-            self.push(Piece { first: sure + 1, count: index - sure - 1, term: UNKNOWN, spot: None }, usage);
+        self.next = trusted + 1;
+        if trusted + 1 < index {
+            self.push(
+                Piece { first: trusted + 1, count: index - trusted - 1, term: UNKNOWN, location: None },
+                usage,
+            );
         }
-        self.push(Piece { first: index, count: 1, term, spot: None }, usage);
+        self.push(Piece { first: index, count: 1, term, location: None }, usage);
     }
 
     fn cut(&mut self, from: u64, usage: &mut Usage) {
@@ -328,12 +331,12 @@ impl Piece {
     pub(crate) fn from(&self, first: u64) -> Option<Piece> {
         let skipped = first.saturating_sub(self.first);
         let count = self.count.checked_sub(skipped).filter(|&count| count > 0)?;
-        let spot = self.spot.map(|spot| Spot {
-            skip: spot.skip + u32::try_from(skipped).unwrap_or(u32::MAX),
-            bytes: spot.bytes - self.share(spot, skipped),
-            ..spot
+        let location = self.location.map(|location| Location {
+            skip: location.skip + u32::try_from(skipped).unwrap_or(u32::MAX),
+            bytes: location.bytes - self.share(location, skipped),
+            ..location
         });
-        Some(Piece { first: self.first + skipped, count, spot, ..*self })
+        Some(Piece { first: self.first + skipped, count, location, ..*self })
     }
 
     /// The part before `end`, if any.
@@ -342,12 +345,13 @@ impl Piece {
         if count == 0 {
             return None;
         }
-        let spot = self.spot.map(|spot| Spot { bytes: self.share(spot, count), ..spot });
-        Some(Piece { count, spot, ..*self })
+        let location =
+            self.location.map(|location| Location { bytes: self.share(location, count), ..location });
+        Some(Piece { count, location, ..*self })
     }
 
     /// Bytes of the first `count` entries, as if all were of one length.
-    fn share(&self, spot: Spot, count: u64) -> u32 {
-        u32::try_from(u64::from(spot.bytes) * count / self.count).unwrap_or(spot.bytes)
+    fn share(&self, location: Location, count: u64) -> u32 {
+        u32::try_from(u64::from(location.bytes) * count / self.count).unwrap_or(location.bytes)
     }
 }

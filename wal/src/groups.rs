@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use crate::batch::Batch;
 use crate::bytes::word;
-use crate::group::{Group, Piece, Spot};
-use crate::runs::{ITEM_BYTES, RUN_BYTES, Run, Runs, What};
+use crate::group::{Group, Location, Piece};
+use crate::runs::{ITEM_BYTES, RUN_BYTES, Run, RunOp, Runs};
 use crate::usage::Usage;
 
 /// Groups by id, and their use of segments.
@@ -19,7 +19,7 @@ pub(crate) struct Groups {
 
 /// The location of the frame being applied.
 #[derive(Debug, Clone, Copy)]
-pub(crate) struct Site {
+pub(crate) struct FrameLocation {
     pub(crate) segment: u64,
     /// Offset of the directory, and of the contents, in the segment.
     pub(crate) directory: usize,
@@ -28,55 +28,56 @@ pub(crate) struct Site {
 
 impl Groups {
     /// Applies a run of a frame.
-    pub(crate) fn apply(&mut self, run: &Run<'_>, site: Site) {
+    pub(crate) fn apply(&mut self, run: &Run<'_>, frame_location: FrameLocation) {
         let usage = &mut self.usage;
-        match run.what {
-            What::Destroy => {
+        match run.op {
+            RunOp::Destroy => {
                 if let Some(mut group) = self.by_id.remove(&run.group) {
                     group.forget_entries(usage);
                 }
                 return;
             }
-            What::Ignored => return,
+            RunOp::Ignored => return,
             _ => {}
         }
         let group = self.by_id.entry(run.group).or_default();
-        match run.what {
-            What::Entries { first, term, before, items, repair } => {
-                let spot = Spot {
-                    segment: site.segment,
-                    items: word(site.directory + run.at + RUN_BYTES),
-                    contents: word(site.payload + run.payload_at),
+        match run.op {
+            RunOp::Entries { first, term, before, items, repair } => {
+                let location = Location {
+                    segment: frame_location.segment,
+                    items: word(frame_location.directory + run.at + RUN_BYTES),
+                    contents: word(frame_location.payload + run.payload_at),
                     skip: 0,
                     bytes: word(items.count() * ITEM_BYTES + run.payload_bytes),
                 };
-                let piece = Piece { first, count: items.count() as u64, term, spot: Some(spot) };
+                let piece = Piece { first, count: items.count() as u64, term, location: Some(location) };
                 if repair { group.repair(piece, usage) } else { group.append(piece, before, usage) }
             }
-            What::HardState { term, vote } => {
-                (group.term, group.vote, group.doubt.vote) = (term, vote, false);
+            RunOp::HardState { term, vote } => {
+                (group.term, group.vote, group.uncertainty.vote) = (term, vote, false);
             }
-            What::Truncate { from, before } => group.truncate(from, before, usage),
-            What::Snapshot { index, term, ends_log } => group.note_snapshot(index, term, ends_log, usage),
-            What::Compact { first } => group.compact(first, usage),
-            What::State(state) => group.reconcile(state, usage),
-            What::Destroy | What::Ignored => {}
+            RunOp::Truncate { from, before } => group.truncate(from, before, usage),
+            RunOp::Snapshot { index, term, ends_log } => group.note_snapshot(index, term, ends_log, usage),
+            RunOp::Compact { first } => group.compact(first, usage),
+            RunOp::State(state) => group.reconcile(state, usage),
+            RunOp::Destroy | RunOp::Ignored => {}
         }
     }
 
-    /// Applies a batch that will be written at `site`, and fills in the fields that only the log knows.
+    /// Applies a batch that will be written at `frame_location`, and fills in the fields that only the log
+    /// knows.
     ///
     /// # Panics
     /// If entries leave a gap or precede the log's first index.
-    pub(crate) fn apply_batch(&mut self, batch: &mut Batch, site: Site) {
+    pub(crate) fn apply_batch(&mut self, batch: &mut Batch, frame_location: FrameLocation) {
         let mut patches = std::mem::take(&mut self.patches);
         for run in Runs::of(&batch.directory) {
             let mut run = run.expect("a batch is made of whole runs");
             let group = self.by_id.get(&run.group);
             let term_before =
                 |index: u64| group.map_or(u64::from(index != 1) * u64::MAX, |group| group.term_at(index - 1));
-            match &mut run.what {
-                What::Entries { first, before, repair: false, .. } => {
+            match &mut run.op {
+                RunOp::Entries { first, before, repair: false, .. } => {
                     let (lowest, next) = group.map_or((1, 1), |group| (group.first(), group.next()));
                     assert!(
                         (lowest..=next).contains(first),
@@ -86,17 +87,19 @@ impl Groups {
                     *before = term_before(*first);
                     patches.push((run.at, Patch::Before(*before)));
                 }
-                What::Truncate { from, before } if *from > 0 => {
+                RunOp::Truncate { from, before } if *from > 0 => {
                     *before = term_before(*from);
                     patches.push((run.at, Patch::Before(*before)));
                 }
-                What::Snapshot { index, term, ends_log } if Batch::is_undecided(&batch.directory, run.at) => {
+                RunOp::Snapshot { index, term, ends_log }
+                    if Batch::is_undecided(&batch.directory, run.at) =>
+                {
                     *ends_log = !group.is_some_and(|group| group.holds(*index, *term));
                     patches.push((run.at, Patch::EndsLog(*ends_log)));
                 }
                 _ => {}
             }
-            self.apply(&run, site);
+            self.apply(&run, frame_location);
         }
         for (at, patch) in patches.drain(..) {
             match patch {
@@ -115,9 +118,9 @@ impl Groups {
     }
 
     /// The pieces whose location matches, with their groups.
-    pub(crate) fn pieces_where(&self, chosen: impl Fn(&Spot) -> bool) -> Vec<(u64, Piece)> {
+    pub(crate) fn pieces_where(&self, chosen: impl Fn(&Location) -> bool) -> Vec<(u64, Piece)> {
         let all = self.by_id.iter().flat_map(|(&id, group)| group.pieces().map(move |piece| (id, *piece)));
-        all.filter(|(_, piece)| piece.spot.as_ref().is_some_and(&chosen)).collect()
+        all.filter(|(_, piece)| piece.location.as_ref().is_some_and(&chosen)).collect()
     }
 
     /// The state of all groups, for the first frame of a segment.

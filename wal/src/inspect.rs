@@ -12,14 +12,14 @@ use crate::layout::{BLOCK, FRAMES_START, HEADER_BYTES, HeaderFault, SegmentHeade
 use crate::media::{Media, Source};
 use crate::read::read_group;
 use crate::recovered::{GroupState, Recovered};
-use crate::recovery::{self, Asker, number_of, segment_name};
-use crate::runs::{Run, Runs, What, entry_checksum};
+use crate::recovery::{self, ReadMode, number_of, segment_name};
+use crate::runs::{Run, RunOp, Runs, entry_checksum};
 use crate::scan;
 use crate::stride::Stride;
 use crate::window::Window;
 
 /// Scans of a segment with gaps between frames. Gaps in a live log fill, while corruption persists.
-const LOOKS_MAX: usize = 3;
+const SCANS_MAX: usize = 3;
 
 /// A segment or a frame, visited in log order.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -138,7 +138,7 @@ pub fn examine(media: &dyn Media) -> Result<Examined, WalError> {
     // The owner may delete a segment between listing and reading. That is rare, so a few retries suffice.
     let mut tries = 5;
     let survey = loop {
-        match recovery::survey(media, Asker::Onlooker) {
+        match recovery::survey(media, ReadMode::Inspector) {
             Err(WalError::Io { source, .. }) if tries > 0 && source.kind() == io::ErrorKind::NotFound => {
                 tries -= 1;
             }
@@ -179,7 +179,7 @@ pub fn inspect(media: &dyn Media, mut visit: impl FnMut(Seen) -> bool) -> Result
         }
         let Some(header) = header else { continue };
         let mut frames = scan::look_for_frames(&mut window, FRAMES_START, &header);
-        for _ in 0..LOOKS_MAX {
+        for _ in 0..SCANS_MAX {
             let is_gap = |(one, next): (&u64, &u64)| one + 1 != *next;
             if !frames.keys().zip(frames.keys().skip(1)).any(is_gap) {
                 break;
@@ -233,7 +233,7 @@ pub fn entries_of(
     let payload_at = head.offset + HEAD_BYTES + head.directory_bytes;
     let contents = window.at(payload_at, head.payload_bytes);
     for run in Runs::of(&directory).flatten() {
-        let What::Entries { first, term, items, .. } = run.what else { continue };
+        let RunOp::Entries { first, term, items, .. } = run.op else { continue };
         let mut at = run.payload_at;
         for (index, (bytes, checksum)) in (first..).zip(items.iter()) {
             let content = contents.get(at..at.saturating_add(bytes));
@@ -275,24 +275,24 @@ fn fault(fault: HeaderFault) -> String {
 }
 
 fn run_seen(run: &Run<'_>) -> RunSeen {
-    let what = match run.what {
-        What::Entries { first, term, items, repair, .. } => {
+    let what = match run.op {
+        RunOp::Entries { first, term, items, repair, .. } => {
             let end = first + items.count() as u64;
             let word = if repair { "repair" } else { "entries" };
             format!("{word} {first}..{end} @{term}, {} bytes", items.bytes())
         }
-        What::HardState { term, vote } => format!("term {term} vote {vote}"),
-        What::Truncate { from, .. } => format!("truncated from {from}"),
-        What::Snapshot { index, term, ends_log: false } => format!("snapshot {index}@{term}"),
-        What::Snapshot { index, term, ends_log: true } => format!("snapshot {index}@{term}, ends the log"),
-        What::Compact { first } => format!("compacted to {first}"),
-        What::Destroy => "destroyed".to_owned(),
-        What::State(state) => {
+        RunOp::HardState { term, vote } => format!("term {term} vote {vote}"),
+        RunOp::Truncate { from, .. } => format!("truncated from {from}"),
+        RunOp::Snapshot { index, term, ends_log: false } => format!("snapshot {index}@{term}"),
+        RunOp::Snapshot { index, term, ends_log: true } => format!("snapshot {index}@{term}, ends the log"),
+        RunOp::Compact { first } => format!("compacted to {first}"),
+        RunOp::Destroy => "destroyed".to_owned(),
+        RunOp::State(state) => {
             let (first, end, term, vote) = (state.first, state.last + 1, state.term, state.vote);
             let (index, of) = state.snapshot;
             format!("state: entries {first}..{end}, term {term} vote {vote}, snapshot {index}@{of}")
         }
-        What::Ignored => "of a later version".to_owned(),
+        RunOp::Ignored => "of a later version".to_owned(),
     };
     RunSeen { group: run.group, what }
 }

@@ -120,13 +120,13 @@ impl SegmentHeader {
         };
         let (least, most) = SEGMENT_BYTES_RANGE;
         // Later arithmetic relies on these bounds.
-        let sane = (least..=most).contains(&header.length)
+        let is_valid = (least..=most).contains(&header.length)
             && header.previous_segment < header.segment
             && header.oldest <= header.segment
             && (1..=SEQUENCE_MAX).contains(&header.first_frame)
             && header.segment <= SEQUENCE_MAX
             && header.durable <= SEQUENCE_MAX;
-        if sane { Ok(header) } else { Err(damaged("numbers in header")) }
+        if is_valid { Ok(header) } else { Err(damaged("numbers in header")) }
     }
 }
 

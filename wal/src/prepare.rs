@@ -25,14 +25,14 @@ pub(crate) struct Spare {
 
 #[derive(Debug)]
 enum Work {
-    UnderWay(JoinHandle<io::Result<Box<dyn Store>>>),
+    InProgress(JoinHandle<io::Result<Box<dyn Store>>>),
     Done(io::Result<Box<dyn Store>>),
 }
 
 /// The state of a preallocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Progress {
-    UnderWay,
+    InProgress,
     Ready,
     /// There is no space for it now.
     NoSpace,
@@ -42,8 +42,8 @@ pub(crate) enum Progress {
 
 /// Makes a segment now.
 pub(crate) fn prepare(media: &dyn Media, name: &str, length: u64) -> Result<Box<dyn Store>, WalError> {
-    let made = media.create(name, bytes::length(length), &AtomicBool::new(false));
-    made.map_err(space_error("prepare", media.path(name), length))
+    let created = media.create(name, bytes::length(length), &AtomicBool::new(false));
+    created.map_err(space_error("prepare", media.path(name), length))
 }
 
 impl Spare {
@@ -51,14 +51,15 @@ impl Spare {
     /// demand.
     pub(crate) fn start(media: Arc<dyn Media>, name: String, length: u64) -> Option<Spare> {
         let cancelled = Arc::new(AtomicBool::new(false));
-        let (theirs, place, file) = (Arc::clone(&cancelled), Arc::clone(&media), name.clone());
-        let work = move || place.create(&file, bytes::length(length), &theirs);
+        let (thread_cancelled, thread_media, file) =
+            (Arc::clone(&cancelled), Arc::clone(&media), name.clone());
+        let work = move || thread_media.create(&file, bytes::length(length), &thread_cancelled);
         let work = match media.ahead() {
             Ahead::Never => return None,
             Ahead::InOrder => Work::Done(work()),
             Ahead::Thread => {
                 let thread = std::thread::Builder::new().name("wal-prepare".to_owned()).spawn(work).ok()?;
-                Work::UnderWay(thread)
+                Work::InProgress(thread)
             }
         };
         Some(Spare { media, name, length, cancelled, work })
@@ -67,7 +68,7 @@ impl Spare {
     /// The state at the last [`Spare::settled`]. Does not block.
     pub(crate) fn progress(&self) -> Progress {
         match &self.work {
-            Work::UnderWay(_) => Progress::UnderWay,
+            Work::InProgress(_) => Progress::InProgress,
             Work::Done(Ok(_)) => Progress::Ready,
             Work::Done(Err(error)) if Shortage::behind(error).is_some() => Progress::NoSpace,
             Work::Done(Err(_)) => Progress::Failed,
@@ -77,7 +78,7 @@ impl Spare {
     /// Collects the result if the thread has finished.
     pub(crate) fn settled(self) -> Spare {
         let work = match self.work {
-            Work::UnderWay(thread) if thread.is_finished() => Work::Done(join(thread)),
+            Work::InProgress(thread) if thread.is_finished() => Work::Done(join(thread)),
             work => work,
         };
         Spare { work, ..self }
@@ -90,14 +91,14 @@ impl Spare {
     /// Waits for the thread.
     pub(crate) fn finish(self) -> io::Result<Box<dyn Store>> {
         match self.work {
-            Work::UnderWay(thread) => join(thread),
-            Work::Done(made) => made,
+            Work::InProgress(thread) => join(thread),
+            Work::Done(created) => created,
         }
     }
 
     /// The file and its size, if it has `at_least` bytes. Returns `None` after a shortage, which may have
     /// passed.
-    pub(crate) fn made(self, at_least: u64) -> io::Result<Option<(Box<dyn Store>, u64)>> {
+    pub(crate) fn created(self, at_least: u64) -> io::Result<Option<(Box<dyn Store>, u64)>> {
         let length = self.length;
         if length < at_least {
             self.discard();
@@ -105,7 +106,7 @@ impl Spare {
         }
         match self.finish() {
             Err(error) if Shortage::behind(&error).is_some() => Ok(None),
-            made => made.map(|store| Some((store, length))),
+            created => created.map(|store| Some((store, length))),
         }
     }
 

@@ -46,19 +46,19 @@ impl<'a> Reader<'a> {
         piece: &Piece,
         mut visit: impl FnMut(u64, &[u8], u32) -> Result<(), E>,
     ) -> Result<(), E> {
-        let Some(spot) = piece.spot else { return Ok(()) };
+        let Some(location) = piece.location else { return Ok(()) };
         let segment = match &mut self.open {
-            Some(segment) if segment.number == spot.segment => segment,
-            other => other.insert(Segment::open(self.media, spot.segment)?),
+            Some(segment) if segment.number == location.segment => segment,
+            other => other.insert(Segment::open(self.media, location.segment)?),
         };
-        let (items_at, skip) = (length(spot.items.into()), length(spot.skip.into()));
+        let (items_at, skip) = (length(location.items.into()), length(location.skip.into()));
         let count = skip + length(piece.count);
         let items = segment.read(items_at, count * ITEM_BYTES, &mut self.items)?;
         if items.len() != count * ITEM_BYTES {
             return Err(segment.damaged(items_at, "items cut short").into());
         }
         let (skipped, items) = items.split_at(skip * ITEM_BYTES);
-        let mut at = length(spot.contents.into()) + Items::of(skipped).bytes();
+        let mut at = length(location.contents.into()) + Items::of(skipped).bytes();
         let (end, mut ahead) = (at + Items::of(items).bytes(), &[][..]);
         for (index, (bytes, checksum)) in (piece.first..).zip(Items::of(items).iter()) {
             if ahead.len() < bytes {
@@ -87,13 +87,13 @@ impl<'a> Segment<'a> {
     }
 
     /// Reads up to `count` bytes, bounded by the file's size in case the length is corrupt.
-    fn read<'b>(&self, at: usize, count: usize, room: &'b mut Vec<u8>) -> Result<&'b [u8], WalError> {
+    fn read<'b>(&self, at: usize, count: usize, buffer: &'b mut Vec<u8>) -> Result<&'b [u8], WalError> {
         let count = count.min(self.bytes.saturating_sub(at));
-        if room.len() < count {
-            *room = vec![0; count];
+        if buffer.len() < count {
+            *buffer = vec![0; count];
         }
-        let read = self.source.read(at, &mut room[..count]);
-        Ok(&room[..read.map_err(|error| io_error("read", self.path())(error))?])
+        let read = self.source.read(at, &mut buffer[..count]);
+        Ok(&buffer[..read.map_err(|error| io_error("read", self.path())(error))?])
     }
 
     fn damaged(&self, at: usize, what: &'static str) -> WalError {
@@ -125,8 +125,11 @@ pub(crate) fn read_group<E: From<WalError>>(
 pub(crate) fn copies(media: &dyn Media, pieces: &[(u64, Piece)]) -> Result<Vec<Batch>, WalError> {
     let mut batches: Vec<Batch> = Vec::new();
     let mut reader = Reader::new(media);
-    let bytes: usize =
-        pieces.iter().filter_map(|(_, piece)| piece.spot).map(|spot| length(spot.bytes.into())).sum();
+    let bytes: usize = pieces
+        .iter()
+        .filter_map(|(_, piece)| piece.location)
+        .map(|location| length(location.bytes.into()))
+        .sum();
     for (group, piece) in pieces {
         reader.piece(*group, piece, |index, content, checksum| {
             if batches.last().is_none_or(|batch| batch.bytes() + content.len() > MOVE_BYTES) {

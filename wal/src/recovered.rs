@@ -120,7 +120,7 @@ pub enum Loss {
 impl GroupState {
     pub(crate) fn of(group: &Group) -> GroupState {
         let mut faulty: Vec<Faulty> = Vec::new();
-        for piece in group.pieces().filter(|piece| piece.spot.is_none()) {
+        for piece in group.pieces().filter(|piece| piece.location.is_none()) {
             let term = Some(piece.term).filter(|&term| term != UNKNOWN);
             match faulty.last_mut() {
                 Some(last) if last.first + last.count == piece.first && last.term == term => {
@@ -129,8 +129,8 @@ impl GroupState {
                 _ => faulty.push(Faulty { first: piece.first, count: piece.count, term }),
             }
         }
-        let doubt = group.doubt;
-        let amnesia = Amnesia { tail: doubt.tail, vote: doubt.vote };
+        let uncertainty = group.uncertainty;
+        let amnesia = Amnesia { tail: uncertainty.tail, vote: uncertainty.vote };
         GroupState {
             term: group.term,
             vote: group.vote,

@@ -67,28 +67,28 @@ pub(crate) fn unfinished_name(segment: u64) -> String {
 
 /// The kind of reader.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Asker {
+pub(crate) enum ReadMode {
     /// The owning store, which trusts only the disk.
     Owner(u64),
     /// A read-only inspector, which must not sync and accepts cached data.
-    Onlooker,
+    Inspector,
 }
 
 /// Reads the log.
-pub(crate) fn survey(media: &dyn Media, asker: Asker) -> Result<Survey, WalError> {
+pub(crate) fn survey(media: &dyn Media, mode: ReadMode) -> Result<Survey, WalError> {
     let names = media.list().map_err(io_error("list", media.path("")))?;
     let mut segments: Vec<u64> = names.iter().filter_map(|name| number_of(name, ".wal")).collect();
     segments.sort_unstable();
     let had_hole = names.iter().any(|name| name == HOLE);
     let unfinished = names.into_iter().filter(|name| number_of(name, ".tmp").is_some()).collect();
     let mut replay = Replay::default();
-    let mut headers = read_headers(media, &segments, asker, &mut replay)?;
+    let mut headers = read_headers(media, &segments, mode, &mut replay)?;
     let newest = segments.last().copied().unwrap_or(0);
     let mut oldest = 0;
     let mut store_id = None;
     if let Some(header) = headers.get(&newest) {
         store_id = Some(header.store_id);
-        if let Asker::Owner(_) = asker {
+        if let ReadMode::Owner(_) = mode {
             settle_all(media, &headers, header)?;
         }
         let mut scanned = Window::of_parts(source(media, header)?, bytes::length(header.length));
@@ -106,9 +106,9 @@ pub(crate) fn survey(media: &dyn Media, asker: Asker) -> Result<Survey, WalError
     let finds_hole = replay.report.groups_may_be_missing && !had_hole;
     replay.report.groups_may_be_missing |= had_hole;
     let header = SegmentHeader {
-        store_id: match asker {
-            Asker::Owner(store_id) => store_id,
-            Asker::Onlooker => store_id.unwrap_or(0),
+        store_id: match mode {
+            ReadMode::Owner(store_id) => store_id,
+            ReadMode::Inspector => store_id.unwrap_or(0),
         },
         segment: newest + 1,
         salt: 0,
@@ -144,16 +144,16 @@ impl Survey {
         let damage = self.report.damage.iter().filter(|damage| damage.loss != Loss::Nothing);
         let damaged: BTreeSet<u64> = damage.map(|damage| damage.segment).collect();
         let is_unread = |segment: &u64| !self.kept.contains_key(segment) || damaged.contains(segment);
-        let counting = self.segments.iter().copied().filter(|segment| *segment >= self.header.oldest);
-        counting.filter(is_unread).collect()
+        let live_segments = self.segments.iter().copied().filter(|segment| *segment >= self.header.oldest);
+        live_segments.filter(is_unread).collect()
     }
 
     /// The entries that must be rewritten: those not proven durable, and those in a segment without a table.
     pub(crate) fn to_be_copied(&self) -> Vec<(u64, Piece)> {
-        self.groups.pieces_where(|spot| {
+        self.groups.pieces_where(|location| {
             let is_unproven =
-                spot.segment == self.newest && bytes::length(spot.contents.into()) >= self.proven_end;
-            is_unproven || self.without_table.contains(&spot.segment)
+                location.segment == self.newest && bytes::length(location.contents.into()) >= self.proven_end;
+            is_unproven || self.without_table.contains(&location.segment)
         })
     }
 }
@@ -181,7 +181,7 @@ fn read_segments(
             Some((_, next)) if next.previous_segment == segment => (Until::Frame(next.first_frame), length),
             Some(_) => (Until::LastFound, length),
         };
-        let mut window = Window::new(file, length).in_place_of(done);
+        let mut window = Window::new(file, length).reusing(done);
         replay.segment(&mut window, header, until);
         last = Some(segment);
         if next.is_none() {
@@ -224,13 +224,13 @@ fn check_end(
 fn read_headers(
     media: &dyn Media,
     segments: &[u64],
-    asker: Asker,
+    mode: ReadMode,
     replay: &mut Replay,
 ) -> Result<BTreeMap<u64, SegmentHeader>, WalError> {
     let mut headers = BTreeMap::new();
-    let mut expected = match asker {
-        Asker::Owner(store_id) => Some(store_id),
-        Asker::Onlooker => None,
+    let mut expected = match mode {
+        ReadMode::Owner(store_id) => Some(store_id),
+        ReadMode::Inspector => None,
     };
     for &segment in segments {
         let path = media.path(&segment_name(segment));

@@ -18,11 +18,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::bytes;
 use crate::frame::{Copy, HEAD_BYTES};
-use crate::groups::{Groups, Site};
+use crate::groups::{FrameLocation, Groups};
 use crate::layout::{BLOCK, FRAMES_START, SegmentHeader};
 use crate::mutant::mutant;
 use crate::recovered::{Damage, Faulty, Loss, Report, Torn};
-use crate::runs::{Run, Runs, What};
+use crate::runs::{Run, RunOp, Runs};
 use crate::scan::{self, DamagedEntry, Fault, Found};
 use crate::stride::Stride;
 use crate::window::Window;
@@ -97,11 +97,11 @@ impl Replay {
                 Err(fault) => break fault,
             }
         };
-        self.piece_together(window, header, until, fault);
+        self.replay_damaged(window, header, until, fault);
     }
 
     /// The slow path, from the first frame that is not intact.
-    fn piece_together(
+    fn replay_damaged(
         &mut self,
         window: &mut Window,
         header: &SegmentHeader,
@@ -194,15 +194,18 @@ impl Replay {
         }
         let mut entries = Vec::new();
         for run in behind.iter().flat_map(|frame| Runs::of(&frame.directory)).flatten() {
-            match run.what {
-                What::Entries { first, term, items, .. } => {
+            match run.op {
+                RunOp::Entries { first, term, items, .. } => {
                     let faulty = Faulty { first, count: items.count() as u64, term: Some(term) };
                     entries.push((run.group, faulty));
                 }
-                What::HardState { term, .. } if !destroy(&behind, run.group) => {
+                RunOp::HardState { term, .. } if !destroy(&behind, run.group) => {
                     let known = self.groups.by_id.get(&run.group).map_or(0, |group| group.term);
                     if term >= known {
-                        self.apply_run(&run, Site { segment: header.segment, directory: 0, payload: 0 });
+                        self.apply_run(
+                            &run,
+                            FrameLocation { segment: header.segment, directory: 0, payload: 0 },
+                        );
                     }
                 }
                 _ => {}
@@ -234,13 +237,17 @@ impl Replay {
         (header, until): (&SegmentHeader, Until),
     ) {
         let head = &copy.head;
-        let site = Site { segment: head.segment, directory: at + HEAD_BYTES, payload: head.payload_offset() };
+        let frame_location = FrameLocation {
+            segment: head.segment,
+            directory: at + HEAD_BYTES,
+            payload: head.payload_offset(),
+        };
         let is_table = head.sequence == header.first_frame;
         if is_table {
             self.keep_only_listed(copy);
         }
         for run in Runs::of(copy.directory).flatten() {
-            self.apply_run(&run, site);
+            self.apply_run(&run, frame_location);
         }
         if is_table {
             self.hole = None;
@@ -262,15 +269,15 @@ impl Replay {
         }
     }
 
-    fn apply_run(&mut self, run: &Run<'_>, site: Site) {
+    fn apply_run(&mut self, run: &Run<'_>, frame_location: FrameLocation) {
         // A group first seen after a hole may have been created in it.
         if let Some(may_vote) = self.hole
-            && !matches!(run.what, What::Destroy | What::Ignored)
+            && !matches!(run.op, RunOp::Destroy | RunOp::Ignored)
             && !self.groups.by_id.contains_key(&run.group)
         {
             self.groups.by_id.entry(run.group).or_default().note_hole(may_vote);
         }
-        self.groups.apply(run, site);
+        self.groups.apply(run, frame_location);
     }
 
     /// Drops the groups that a table omits. They were destroyed in a hole or in an unproven frame.
@@ -306,5 +313,5 @@ impl Replay {
 /// Whether one of the frames destroys the group, which voids its votes in them.
 fn destroy(frames: &[&Found], group: u64) -> bool {
     let mut runs = frames.iter().flat_map(|frame| Runs::of(&frame.directory)).flatten();
-    runs.any(|run| run.group == group && run.what == What::Destroy)
+    runs.any(|run| run.group == group && run.op == RunOp::Destroy)
 }

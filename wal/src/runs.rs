@@ -13,7 +13,7 @@
 //!  6 creation           reserved: replica ids come with the repair of members that forgot
 //!  7 destruction        0                0              0
 //!  8 repair             as entries, inside of the log: nothing behind them is removed
-//!  9 state              term             vote           first to stay           see `State`; flags 1, 2: see `Doubt`
+//!  9 state              term             vote           first to stay           see `State`; flags 1, 2: see `Uncertainty`
 //!  128 and above        may be ignored   -              bytes of payload        count × 8 bytes
 //! ```
 //!
@@ -52,7 +52,7 @@ pub(crate) const ENDS_LOG: u8 = 1;
 
 /// A run's operation.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(crate) enum What<'a> {
+pub(crate) enum RunOp<'a> {
     Entries {
         first: u64,
         term: u64,
@@ -86,7 +86,7 @@ pub(crate) enum What<'a> {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Run<'a> {
     pub(crate) group: u64,
-    pub(crate) what: What<'a>,
+    pub(crate) op: RunOp<'a>,
     /// Where the descriptor starts in the directory.
     pub(crate) at: usize,
     /// Where its first entry's content starts in the payload.
@@ -143,7 +143,7 @@ pub(crate) struct State<'a> {
 
 impl<'a> State<'a> {
     /// (first index, index after the last, term) of each stretch of one term; ascending, without gaps.
-    pub(crate) fn stretches(self) -> impl Iterator<Item = (u64, u64, u64)> + use<'a> {
+    pub(crate) fn term_runs(self) -> impl Iterator<Item = (u64, u64, u64)> + use<'a> {
         let count = self.terms.len() / 16;
         (0..count).map(move |step| {
             let number = |at| u64_at(self.terms, at).unwrap_or_default();
@@ -152,9 +152,9 @@ impl<'a> State<'a> {
         })
     }
 
-    fn is_sane(self) -> bool {
+    fn is_valid(self) -> bool {
         let mut next = self.first;
-        let joined = self.stretches().all(|(first, end, _)| {
+        let joined = self.term_runs().all(|(first, end, _)| {
             let fits = first == next && end > first;
             next = end;
             fits
@@ -194,7 +194,7 @@ impl<'a> Runs<'a> {
         };
         let words = rest.get(RUN_BYTES..RUN_BYTES.saturating_add(words)).ok_or("words of run cut short")?;
         let (mut payload, mut last) = (0, a);
-        let what = match kind {
+        let op = match kind {
             kind::ENTRIES | kind::REPAIR => {
                 let items = Items::of(words);
                 payload = items.bytes();
@@ -202,17 +202,17 @@ impl<'a> Runs<'a> {
                     return Err("entries of run");
                 }
                 last = a.saturating_add(count as u64 - 1);
-                What::Entries { first: a, term: b, before: c, items, repair: kind == kind::REPAIR }
+                RunOp::Entries { first: a, term: b, before: c, items, repair: kind == kind::REPAIR }
             }
-            kind::HARD_STATE => What::HardState { term: a, vote: b },
-            kind::TRUNCATE => What::Truncate { from: a, before: c },
-            kind::SNAPSHOT => What::Snapshot { index: a, term: b, ends_log: flags & ENDS_LOG != 0 },
-            kind::COMPACT => What::Compact { first: a },
-            kind::DESTROY => What::Destroy,
-            kind::STATE => What::State(state(words, flags, (a, b, c))?),
+            kind::HARD_STATE => RunOp::HardState { term: a, vote: b },
+            kind::TRUNCATE => RunOp::Truncate { from: a, before: c },
+            kind::SNAPSHOT => RunOp::Snapshot { index: a, term: b, ends_log: flags & ENDS_LOG != 0 },
+            kind::COMPACT => RunOp::Compact { first: a },
+            kind::DESTROY => RunOp::Destroy,
+            kind::STATE => RunOp::State(state(words, flags, (a, b, c))?),
             kind::IGNORABLE.. => {
                 payload = length(c);
-                What::Ignored
+                RunOp::Ignored
             }
             _ => return Err("kind of run"),
         };
@@ -221,7 +221,7 @@ impl<'a> Runs<'a> {
         if indexed && last > INDEX_MAX {
             return Err("index of run");
         }
-        let run = Run { group, what, at, payload_at: self.payload_at, payload_bytes: payload };
+        let run = Run { group, op, at, payload_at: self.payload_at, payload_bytes: payload };
         self.at += RUN_BYTES + words.len();
         self.payload_at = self.payload_at.saturating_add(payload);
         Ok(run)
@@ -254,7 +254,7 @@ fn state(words: &[u8], flags: u8, (term, vote, first): (u64, u64, u64)) -> Resul
     let terms = words.get(8 * STATE_WORDS..).unwrap_or_default();
     let snapshot = (number(8), number(16));
     let state = State { term, vote, first, last, snapshot, before: number(24), flags, terms };
-    if state.is_sane() { Ok(state) } else { Err("terms of state") }
+    if state.is_valid() { Ok(state) } else { Err("terms of state") }
 }
 
 /// Checks that a directory consists of valid runs that account for exactly `payload_bytes`.
@@ -307,7 +307,7 @@ mod tests {
             assert_eq!(fault(&batch), expected, "two entries from {first} on");
         }
         let (mut usage, mut entries, mut empty) = (Usage::default(), Group::default(), Group::default());
-        let piece = Piece { first: INDEX_MAX - 1, count: 2, term: 1, spot: None };
+        let piece = Piece { first: INDEX_MAX - 1, count: 2, term: 1, location: None };
         entries.append(piece, UNKNOWN, &mut usage);
         empty.note_snapshot(INDEX_MAX, 1, true, &mut usage);
         for group in [entries, empty] {

@@ -7,7 +7,7 @@ use crate::bytes::{is_zero, length};
 use crate::frame::{self, Copy, HEAD_BYTES, Head, MAGIC, MIRROR_STEP};
 use crate::layout::{BLOCK, FRAMES_START, SegmentHeader};
 use crate::mutant::mutant;
-use crate::runs::{Runs, What, entry_checksum};
+use crate::runs::{RunOp, Runs, entry_checksum};
 use crate::stride::Stride;
 use crate::window::Window;
 
@@ -98,9 +98,9 @@ pub(crate) struct DamagedEntry {
 pub(crate) fn damaged_entries(copy: &Copy<'_>, contents: &[u8], stride: &mut Stride) -> Vec<DamagedEntry> {
     let mut damaged = Vec::new();
     for run in Runs::of(copy.directory).flatten() {
-        let What::Entries { first, term, items, .. } = run.what else { continue };
+        let RunOp::Entries { first, term, items, .. } = run.op else { continue };
         let mut at = run.payload_at;
-        if stride.all_whole((run.group, first, term), items, contents.get(at..).unwrap_or_default()) {
+        if stride.all_intact((run.group, first, term), items, contents.get(at..).unwrap_or_default()) {
             continue;
         }
         for (index, (length, checksum)) in (first..).zip(items.iter()) {
@@ -121,14 +121,14 @@ pub(crate) fn damaged_entries(copy: &Copy<'_>, contents: &[u8], stride: &mut Str
 /// A hashing budget for candidate copies. Client data could otherwise make every eight bytes claim to be a
 /// segment-sized copy.
 #[derive(Debug)]
-struct Claims {
+struct HashBudget {
     bytes_left: usize,
 }
 
-impl Claims {
-    fn on(segment: &SegmentHeader) -> Claims {
+impl HashBudget {
+    fn on(segment: &SegmentHeader) -> HashBudget {
         // Real heads and mirrors need less than one segment; allow three more for false candidates.
-        Claims { bytes_left: 4 * length(segment.length) }
+        HashBudget { bytes_left: 4 * length(segment.length) }
     }
 
     /// The copy at `at`, if any. Copies that end within their block are exempt from the budget, costing at
@@ -166,13 +166,13 @@ pub(crate) fn look_for_copies(
     segment: &SegmentHeader,
     mut visit: impl FnMut(&Copy<'_>, usize),
 ) -> usize {
-    let (mut end, mut claims) = (at, Claims::on(segment));
+    let (mut end, mut budget) = (at, HashBudget::on(segment));
     while at < window.length() {
         let mut step = BLOCK;
         let is_blank_block = is_zero(window.at(at, BLOCK));
         if is_blank_block {
             // Prepared, and not written to yet.
-        } else if let Some(copy) = claims.copy_at(window, at, segment)
+        } else if let Some(copy) = budget.copy_at(window, at, segment)
             && copy.head.offset == at
         {
             visit(&copy, at);
@@ -180,7 +180,7 @@ pub(crate) fn look_for_copies(
             step = copy.head.bytes.max(BLOCK);
         } else {
             for mirror in mirror_places(window.at(at, BLOCK), at) {
-                if let Some(copy) = claims.mirror_at(window, mirror, segment) {
+                if let Some(copy) = budget.mirror_at(window, mirror, segment) {
                     visit(&copy, mirror);
                 }
             }
@@ -244,8 +244,8 @@ pub(crate) fn evidence(window: &mut Window, segment: &SegmentHeader) -> Evidence
 /// The highest frame proven durable by a frame that a misdirected write placed inside `frame`.
 pub(crate) fn proof_inside(window: &mut Window, frame: &Found, segment: &SegmentHeader) -> u64 {
     let blocks = (frame.head.offset..frame.head.offset + frame.head.bytes).step_by(BLOCK).skip(1);
-    let mut claims = Claims::on(segment);
-    blocks.filter_map(|at| Some(claims.copy_at(window, at, segment)?.head.durable)).max().unwrap_or(0)
+    let mut budget = HashBudget::on(segment);
+    blocks.filter_map(|at| Some(budget.copy_at(window, at, segment)?.head.durable)).max().unwrap_or(0)
 }
 
 /// Whether nothing was written from `at` on.

@@ -9,7 +9,7 @@ use crate::layout::{BLOCK, FRAMES_START, SEGMENT_BYTES_RANGE};
 
 /// The segment size for `batches` plus a frame of `needed` bytes. Fails above the maximum, which recovery
 /// would treat as corruption.
-pub(crate) fn room(batches: &[Batch], needed: usize) -> Result<u64, WalError> {
+pub(crate) fn required_length(batches: &[Batch], needed: usize) -> Result<u64, WalError> {
     let of = |batch: &Batch| frame_bytes(batch.directory.len(), batch.payload.len(), Mirror::Apart);
     let used = (FRAMES_START + needed + batches.iter().map(of).sum::<usize>()) as u64;
     let (least, most) = SEGMENT_BYTES_RANGE;
@@ -50,7 +50,7 @@ mod tests {
         let most = length(SEGMENT_BYTES_RANGE.1);
         // Checks the segment length chosen for `needed` bytes.
         let check = |needed: usize, expected: Option<usize>| {
-            assert_eq!(room(&[], needed).ok().map(length), expected, "{needed}");
+            assert_eq!(required_length(&[], needed).ok().map(length), expected, "{needed}");
         };
         check(0, Some(8 * BLOCK));
         check(80 * BLOCK, Some(95 * BLOCK)); // 82 with the headers, an eighth of that, two blocks

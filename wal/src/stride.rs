@@ -20,14 +20,14 @@ const FROM: usize = 8;
 pub(crate) struct Stride {
     bytes: usize,
     /// The last other length seen and its count, accumulated across runs.
-    coming: (usize, usize),
+    next_length: (usize, usize),
     /// `M` of each value of each byte of the register.
     tables: Vec<[u32; 256]>,
 }
 
 impl Stride {
     /// Whether all entries match their checksums. On `false`, check them individually.
-    pub(crate) fn all_whole(
+    pub(crate) fn all_intact(
         &mut self,
         (group, first, term): (u64, u64, u64),
         items: Items<'_>,
@@ -35,12 +35,12 @@ impl Stride {
     ) -> bool {
         let Some((bytes, _)) = items.iter().next() else { return false };
         let count = items.count();
-        let is_fit = (1..=BYTES_MAX).contains(&bytes) && items.iter().all(|(other, _)| other == bytes);
-        if !is_fit || !self.is_worth_it(bytes, count) {
+        let is_supported = (1..=BYTES_MAX).contains(&bytes) && items.iter().all(|(other, _)| other == bytes);
+        if !is_supported || !self.is_worthwhile(bytes, count) {
             return false;
         }
         let Some(contents) = contents.get(..count * bytes) else { return false };
-        self.be_of(bytes);
+        self.set_length(bytes);
         let [a, b, c, d] = self.tables.as_slice() else { return false };
         let mut register = u32::MAX;
         for (index, (_, checksum)) in (first..).zip(items.iter()) {
@@ -53,17 +53,17 @@ impl Stride {
     }
 
     /// Whether to batch these entries. Builds new tables if necessary.
-    fn is_worth_it(&mut self, bytes: usize, count: usize) -> bool {
+    fn is_worthwhile(&mut self, bytes: usize, count: usize) -> bool {
         if bytes != self.bytes {
-            if self.coming.0 != bytes {
-                self.coming = (bytes, 0);
+            if self.next_length.0 != bytes {
+                self.next_length = (bytes, 0);
             }
-            self.coming.1 += count;
+            self.next_length.1 += count;
         }
-        count >= FROM && (bytes == self.bytes || self.coming.1 >= NEW_FROM)
+        count >= FROM && (bytes == self.bytes || self.next_length.1 >= NEW_FROM)
     }
 
-    fn be_of(&mut self, bytes: usize) {
+    fn set_length(&mut self, bytes: usize) {
         if bytes == self.bytes {
             return;
         }
@@ -89,7 +89,7 @@ impl Stride {
 mod tests {
     use super::*;
     use crate::batch::Batch;
-    use crate::runs::{Runs, What};
+    use crate::runs::{RunOp, Runs};
 
     /// Builds entries of equal length and returns whether a stride finds them intact after `change`.
     fn check(stride: &mut Stride, bytes: usize, count: u8, change: impl FnOnce(&mut Vec<u8>)) -> bool {
@@ -99,8 +99,8 @@ mod tests {
         }
         change(&mut batch.payload);
         let run = Runs::of(&batch.directory).next().unwrap().unwrap();
-        let What::Entries { first, term, items, .. } = run.what else { panic!("entries") };
-        stride.all_whole((run.group, first, term), items, &batch.payload)
+        let RunOp::Entries { first, term, items, .. } = run.op else { panic!("entries") };
+        stride.all_intact((run.group, first, term), items, &batch.payload)
     }
 
     #[test]
@@ -123,8 +123,8 @@ mod tests {
     #[test]
     fn short_runs_of_one_length_count_together() {
         let mut stride = Stride::default();
-        let are_taken = [32; 3].map(|count| check(&mut stride, 64, count, |_| {}));
-        assert_eq!(are_taken, [false, true, true]);
+        let accepted = [32; 3].map(|count| check(&mut stride, 64, count, |_| {}));
+        assert_eq!(accepted, [false, true, true]);
     }
 
     #[test]

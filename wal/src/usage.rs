@@ -12,21 +12,21 @@ pub(crate) struct Usage {
 
 impl Usage {
     pub(crate) fn add(&mut self, piece: &Piece) {
-        if let Some(spot) = piece.spot {
-            match self.place(spot.segment) {
+        if let Some(location) = piece.location {
+            match self.position(location.segment) {
                 Ok(at) => self.segments[at].1 += 1,
-                Err(at) => self.segments.insert(at, (spot.segment, 1)),
+                Err(at) => self.segments.insert(at, (location.segment, 1)),
             }
-            self.bytes += u64::from(spot.bytes);
+            self.bytes += u64::from(location.bytes);
         }
     }
 
     pub(crate) fn remove(&mut self, piece: &Piece) {
-        let Some(spot) = piece.spot else { return };
-        let at = self.place(spot.segment).expect("removed bytes were added before");
+        let Some(location) = piece.location else { return };
+        let at = self.position(location.segment).expect("removed bytes were added before");
         let (_, pieces) = &mut self.segments[at];
         *pieces -= 1;
-        self.bytes -= u64::from(spot.bytes);
+        self.bytes -= u64::from(location.bytes);
         if *pieces == 0 {
             self.segments.remove(at);
         }
@@ -43,7 +43,7 @@ impl Usage {
     }
 
     /// Finds a segment, with a fast path for the newest.
-    fn place(&self, segment: u64) -> Result<usize, usize> {
+    fn position(&self, segment: u64) -> Result<usize, usize> {
         match self.segments.last() {
             Some(&(newest, _)) if newest == segment => Ok(self.segments.len() - 1),
             _ => self.segments.binary_search_by_key(&segment, |&(segment, _)| segment),

@@ -52,7 +52,7 @@ impl Window {
     }
 
     /// Reuses the buffer of a finished window.
-    pub(crate) fn in_place_of(self, done: Option<Window>) -> Window {
+    pub(crate) fn reusing(self, done: Option<Window>) -> Window {
         Window { bytes: done.map(|done| done.bytes).unwrap_or_default(), filled: 0, ..self }
     }
 
@@ -73,25 +73,25 @@ impl Window {
     /// Moves the window to cover at least `offset..end`, reusing buffered data.
     fn fill(&mut self, offset: usize, end: usize) {
         let start = offset / BLOCK * BLOCK;
-        let reads_on = start == self.start + self.filled && self.length > LONG;
-        let ahead = if reads_on { (2 * self.filled).min(LONG) } else { 0 };
+        let is_sequential = start == self.start + self.filled && self.length > LONG;
+        let ahead = if is_sequential { (2 * self.filled).min(LONG) } else { 0 };
         let filled = to_block(end - start).max(self.chunk).max(ahead).min(self.length - start);
         let here = self.start..self.start + self.filled;
         // Whole blocks, as both start at one, and `filled` ends at one but for the end of the segment.
-        let known = if here.contains(&start) { (here.end - start).min(filled) } else { 0 };
+        let cached = if here.contains(&start) { (here.end - start).min(filled) } else { 0 };
         if self.bytes.len() < filled {
             let old = std::mem::replace(&mut self.bytes, vec![0; filled]);
-            if known > 0 {
-                self.bytes[..known].copy_from_slice(&old[start - here.start..][..known]);
+            if cached > 0 {
+                self.bytes[..cached].copy_from_slice(&old[start - here.start..][..cached]);
             }
-        } else if known > 0 {
-            self.bytes.copy_within(start - here.start..start - here.start + known, 0);
+        } else if cached > 0 {
+            self.bytes.copy_within(start - here.start..start - here.start + cached, 0);
         }
         (self.start, self.filled) = (start, filled);
-        let bytes = &mut self.bytes[known..filled];
-        match self.source.read(start + known, bytes) {
+        let bytes = &mut self.bytes[cached..filled];
+        match self.source.read(start + cached, bytes) {
             Ok(count) if count == bytes.len() => {}
-            Ok(_) | Err(_) => self.fill_by_blocks(start + known, known, filled),
+            Ok(_) | Err(_) => self.fill_by_blocks(start + cached, cached, filled),
         }
     }
 

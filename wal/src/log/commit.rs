@@ -17,7 +17,7 @@ use crate::batch::Batch;
 use crate::bytes::length;
 use crate::error::{WalError, io_error};
 use crate::frame::{Head, Mirror, frame_bytes};
-use crate::groups::Site;
+use crate::groups::FrameLocation;
 use crate::layout::BLOCK;
 use crate::media::Syncer;
 use crate::mutant::mutant;
@@ -88,11 +88,11 @@ impl Wal {
     pub fn begin(&mut self, batch: &mut Batch) -> Result<Option<Begun>, WalError> {
         self.check_poison()?;
         let bytes = self.frame_of(batch)?;
-        let fits_beside = self.under_way == 1
-            && self.has_place(batch, bytes)
+        let may_overlap = self.in_flight == 1
+            && self.fits_segment(batch, bytes)
             && ((self.oldest_needed() <= self.oldest && !self.is_too_long())
                 || mutant("wal-freed-too-early"));
-        if self.under_way > 0 && !fits_beside {
+        if self.in_flight > 0 && !may_overlap {
             return Ok(None);
         }
         let begun = self.store(batch, bytes)?;
@@ -109,10 +109,10 @@ impl Wal {
     /// If an earlier commit has not ended.
     pub fn end(&mut self, Synced { sequence, result }: Synced) -> Result<(), WalError> {
         self.check_poison()?;
-        assert_eq!(sequence, self.next - self.under_way, "commits end in the order in which they began");
+        assert_eq!(sequence, self.next - self.in_flight, "commits end in the order in which they began");
         let result = result.map_err(|error| self.failed("sync", error));
         self.poison_on_error(result)?;
-        self.under_way -= 1;
+        self.in_flight -= 1;
         let freed = self.free_before(self.oldest);
         self.poison_on_error(freed)?;
         self.prepare_ahead();
@@ -138,7 +138,7 @@ impl Wal {
 
     /// Commits a frame, even an empty one.
     pub(super) fn put(&mut self, batch: &mut Batch) -> Result<(), WalError> {
-        assert_eq!(self.under_way, 0, "this commit must not overlap another");
+        assert_eq!(self.in_flight, 0, "this commit must not overlap another");
         let bytes = self.frame_of(batch)?;
         let begun = self.store(batch, bytes)?;
         self.end(begun.sync())
@@ -152,7 +152,7 @@ impl Wal {
     }
 
     /// Whether a frame fits the current segment.
-    fn has_place(&self, batch: &Batch, bytes: usize) -> bool {
+    fn fits_segment(&self, batch: &Batch, bytes: usize) -> bool {
         // Frames without entries may use the reserve, so that votes and compactions work on a full disk.
         let reserve = if batch.entries > 0 { reserve(self.current.length) } else { 0 };
         self.end + bytes + reserve <= length(self.current.length)
@@ -160,33 +160,33 @@ impl Wal {
 
     /// Stores a frame, in a new segment if need be. Nothing of it is durable yet.
     fn store(&mut self, batch: &mut Batch, bytes: usize) -> Result<Begun, WalError> {
-        if !self.has_place(batch, bytes) {
-            self.make_place(bytes)?;
+        if !self.fits_segment(batch, bytes) {
+            self.roll_over_for(bytes)?;
         }
-        let (sequence, offset, durable) = (self.next, self.end, self.next - 1 - self.under_way);
+        let (sequence, offset, durable) = (self.next, self.end, self.next - 1 - self.in_flight);
         let durable = if mutant("wal-proved-too-early") { sequence - 1 } else { durable };
-        if self.under_way == 0 || mutant("wal-freed-too-early") {
+        if self.in_flight == 0 || mutant("wal-freed-too-early") {
             self.advance_oldest();
         }
         let written = self.write_frame(batch, bytes, durable);
         self.poison_on_error(written)?;
-        self.under_way += 1;
+        self.in_flight += 1;
         Ok(Begun { sequence, offset, bytes, syncer: self.file.syncer(sequence) })
     }
 
     /// Rolls over to a new segment with space for `bytes`.
-    fn make_place(&mut self, bytes: usize) -> Result<(), WalError> {
-        let mut turned = self.turn(bytes);
-        let is_full = matches!(turned, Err(WalError::NoSpace { .. }));
+    fn roll_over_for(&mut self, bytes: usize) -> Result<(), WalError> {
+        let mut rolled_over = self.roll_over(bytes);
+        let is_full = matches!(rolled_over, Err(WalError::NoSpace { .. }));
         if is_full && self.oldest_needed() > self.oldest && self.end + BLOCK <= length(self.current.length) {
             // Some segments can be freed as soon as a frame records that.
             self.put(&mut Batch::new())?;
-            turned = self.turn(bytes);
+            rolled_over = self.roll_over(bytes);
         }
-        match turned {
+        match rolled_over {
             // Nothing was written yet.
             Err(error @ (WalError::NoSpace { .. } | WalError::TooLarge { .. })) => Err(error),
-            turned => self.poison_on_error(turned),
+            rolled_over => self.poison_on_error(rolled_over),
         }
     }
 
@@ -211,9 +211,10 @@ impl Wal {
         let payload_at = head.payload_offset();
         let directory = payload_at - head.directory_bytes;
         // Poisons the log if the index update panics halfway.
-        self.half_done = true;
-        self.groups.apply_batch(batch, Site { segment: head.segment, directory, payload: payload_at });
-        self.half_done = false;
+        self.is_updating = true;
+        self.groups
+            .apply_batch(batch, FrameLocation { segment: head.segment, directory, payload: payload_at });
+        self.is_updating = false;
         head.payload_bytes = batch.payload.len();
         let checksum = head.encode(self.current.salt, &batch.directory, &mut self.scratch);
         let written = self.file.write(head.offset, &head.spans(&self.scratch, &batch.payload));

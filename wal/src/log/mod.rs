@@ -18,15 +18,15 @@ use crate::media::{Directory, Guard, Media, Store};
 use crate::prepare::{Spare, prepare};
 use crate::read::{copies, read_group};
 use crate::recovered::{GroupState, Recovered};
-use crate::recovery::{self, Asker, HOLE, segment_name, unfinished_name};
-use crate::space::{room, twice, within_range};
+use crate::recovery::{self, HOLE, ReadMode, segment_name, unfinished_name};
+use crate::space::{required_length, twice, within_range};
 pub use commit::{Begun, Synced};
 
 /// An open log with a single writer. Dropping it does not sync.
 ///
 /// Invariants:
 /// * `end` is block-aligned, and the current segment is unwritten from there on.
-/// * All frames before `next` are durable except the last `under_way`, which are at most two and in the
+/// * All frames before `next` are durable except the last `in_flight`, which are at most two and in the
 ///   current segment.
 /// * `oldest` is recorded in the current header or a frame, and is constant during a commit. Earlier segments
 ///   are deleted once that record is durable.
@@ -42,7 +42,7 @@ pub struct Wal {
     end: usize,
     next: u64,
     /// Frames stored but not yet known to be durable.
-    under_way: u64,
+    in_flight: u64,
     last_checksum: u32,
     /// The oldest live segment, as last recorded.
     oldest: u64,
@@ -55,7 +55,7 @@ pub struct Wal {
     short: bool,
     poisoned: Option<String>,
     /// Set while the index is updated, so that a panic poisons the log.
-    half_done: bool,
+    is_updating: bool,
     /// Head and directory of the frame being written.
     scratch: Vec<u8>,
     /// Declared last, so that it is released last.
@@ -89,7 +89,7 @@ impl Wal {
             }
             Err(error) => return Err(io_error("lock", media.path("LOCK"))(error)),
         };
-        let survey = recovery::survey(&*media, Asker::Owner(options.store_id))?;
+        let survey = recovery::survey(&*media, ReadMode::Owner(options.store_id))?;
         for name in &survey.unfinished {
             media.remove(name).map_err(io_error("remove", media.path(name)))?;
         }
@@ -105,7 +105,7 @@ impl Wal {
             file: store,
             end: FRAMES_START,
             next: header.first_frame,
-            under_way: 0,
+            in_flight: 0,
             last_checksum: header.previous_checksum,
             oldest: 0,
             marked: true,
@@ -113,7 +113,7 @@ impl Wal {
             spare: None,
             short: false,
             poisoned: None,
-            half_done: false,
+            is_updating: false,
             scratch: Vec::new(),
             groups: survey.groups,
             current: header,
@@ -135,7 +135,7 @@ impl Wal {
     /// As [`Wal::commit`], and [`WalError::Damaged`] if an entry to relocate is corrupt.
     pub fn reclaim(&mut self) -> Result<(), WalError> {
         self.check_poison()?;
-        if self.under_way > 0 || !self.is_too_long() {
+        if self.in_flight > 0 || !self.is_too_long() {
             return Ok(());
         }
         self.free_oldest()
@@ -151,10 +151,13 @@ impl Wal {
         // Relocation may add segments, which must not prolong the loop.
         for _ in 0..self.kept.len() {
             let Some(&(oldest, length)) = self.kept.front() else { break };
-            let pieces = self.groups.pieces_where(|spot| spot.segment == oldest);
-            let live: u64 =
-                pieces.iter().filter_map(|(_, piece)| piece.spot).map(|spot| u64::from(spot.bytes)).sum();
-            if self.under_way > 0 || live > length / 16 {
+            let pieces = self.groups.pieces_where(|location| location.segment == oldest);
+            let live: u64 = pieces
+                .iter()
+                .filter_map(|(_, piece)| piece.location)
+                .map(|location| u64::from(location.bytes))
+                .sum();
+            if self.in_flight > 0 || live > length / 16 {
                 break;
             }
             self.free_oldest()?;
@@ -166,7 +169,7 @@ impl Wal {
     fn free_oldest(&mut self) -> Result<(), WalError> {
         if self.oldest_needed() == self.oldest && self.oldest < self.current.segment {
             let oldest = self.oldest;
-            let moved: Vec<(u64, Piece)> = self.groups.pieces_where(|spot| spot.segment == oldest);
+            let moved: Vec<(u64, Piece)> = self.groups.pieces_where(|location| location.segment == oldest);
             let copied = match copies(&*self.media, &moved) {
                 // Nothing changed, so this can be retried.
                 Err(error @ WalError::NoSpace { .. }) => return Err(error),
@@ -262,12 +265,12 @@ impl Wal {
         let is_nearly_full = taken > self.options.total_bytes_max / 4 * 3;
         let blank = self.current.length - self.end as u64 + self.spare.as_ref().map_or(0, Spare::length);
         // Relocate only if at least a fifth of the data is dead.
-        let is_worth_it = taken - blank > live + live / 4;
-        taken > 2 * live + self.options.slack_bytes || (is_nearly_full && is_worth_it)
+        let is_worthwhile = taken - blank > live + live / 4;
+        taken > 2 * live + self.options.slack_bytes || (is_nearly_full && is_worthwhile)
     }
 
     fn check_poison(&self) -> Result<(), WalError> {
-        if self.half_done {
+        if self.is_updating {
             let cause = "an invalid batch was partly applied".to_owned();
             return Err(WalError::Poisoned { cause });
         }
@@ -321,7 +324,7 @@ fn begin(
     header: &SegmentHeader,
     batches: &[Batch],
 ) -> Result<(SegmentHeader, Box<dyn Store>), WalError> {
-    let length = options.segment_bytes_first.max(room(batches, 0)?);
+    let length = options.segment_bytes_first.max(required_length(batches, 0)?);
     let store = prepare(media, &unfinished_name(header.segment), length)?;
     Ok((SegmentHeader { salt: media.salt(), length, ..*header }, store))
 }

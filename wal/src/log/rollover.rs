@@ -12,7 +12,7 @@ use crate::media::{Ahead, Span, Store};
 use crate::mutant::mutant;
 use crate::prepare::{Progress, Spare, prepare};
 use crate::recovery::{segment_name, unfinished_name};
-use crate::space::{room, twice};
+use crate::space::{required_length, twice};
 
 impl Wal {
     /// Whether the next segment is ready or expected to be. When this first turns false, half of the current
@@ -29,9 +29,9 @@ impl Wal {
     }
 
     /// Rolls over to a segment with space for its table and a frame of `needed` bytes.
-    pub(super) fn turn(&mut self, needed: usize) -> Result<(), WalError> {
+    pub(super) fn roll_over(&mut self, needed: usize) -> Result<(), WalError> {
         let batches = vec![self.groups.table()];
-        let at_least = room(&batches, needed)?;
+        let at_least = required_length(&batches, needed)?;
         let (store, length) = self.take_prepared(at_least)?;
         let header = SegmentHeader {
             segment: self.current.segment + 1,
@@ -86,18 +86,19 @@ impl Wal {
     fn take_prepared(&mut self, at_least: u64) -> Result<(Box<dyn Store>, u64), WalError> {
         let name = unfinished_name(self.current.segment + 1);
         if let Some(spare) = self.spare.take()
-            && let Some(made) = spare.made(at_least).map_err(io_error("prepare", self.media.path(&name)))?
+            && let Some(created) =
+                spare.created(at_least).map_err(io_error("prepare", self.media.path(&name)))?
         {
-            return Ok(made);
+            return Ok(created);
         }
         let (usual, short) = (self.next_length.max(at_least), self.options.segment_bytes_first.max(at_least));
-        match self.make(&name, usual) {
-            Err(WalError::NoSpace { .. }) if short < usual => self.make(&name, short),
-            made => made,
+        match self.create_segment(&name, usual) {
+            Err(WalError::NoSpace { .. }) if short < usual => self.create_segment(&name, short),
+            created => created,
         }
     }
 
-    fn make(&self, name: &str, length: u64) -> Result<(Box<dyn Store>, u64), WalError> {
+    fn create_segment(&self, name: &str, length: u64) -> Result<(Box<dyn Store>, u64), WalError> {
         let limit = self.options.total_bytes_max;
         if self.disk_bytes() + length > limit {
             let shortage = Shortage::Limit(limit);
@@ -124,7 +125,7 @@ impl Wal {
 
     /// Checks the preallocation, and tries a smaller segment if it did not fit.
     fn check_spare(&mut self) -> Result<(), WalError> {
-        if let Some(spare) = self.spare.take_if(|spare| spare.progress() == Progress::UnderWay) {
+        if let Some(spare) = self.spare.take_if(|spare| spare.progress() == Progress::InProgress) {
             self.spare = Some(spare.settled());
         }
         match self.spare.as_ref().map(Spare::progress) {
@@ -141,7 +142,7 @@ impl Wal {
                 });
                 return self.poison_on_error(failed);
             }
-            Some(Progress::UnderWay) | None => {}
+            Some(Progress::InProgress) | None => {}
         }
         Ok(())
     }

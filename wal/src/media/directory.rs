@@ -22,10 +22,10 @@ use crate::recovery::number_of;
 /// Marks a directory written without syncs. Opening it with syncs first flushes the whole file system.
 const UNSYNCED: &str = "UNSYNCED";
 
-/// Preallocation syncs in portions, so that a concurrent commit does not wait for a whole segment.
+/// Preallocation syncs in chunks, so that a concurrent commit does not wait for a whole segment.
 const SYNC_EVERY: usize = 64 * BLOCK;
 /// Segments up to this size are synced in one go, because a writer is waiting for them.
-const AT_ONCE: usize = 256 * BLOCK;
+const SINGLE_SYNC_BYTES: usize = 256 * BLOCK;
 
 /// Stores of at least this size use a system call instead of the mapping. Page faults make the mapping cost
 /// 3.5 µs per block against 1.6 µs (ext4). The two are equal for one block, and without syncs there are no
@@ -84,8 +84,8 @@ impl Directory {
                 return Err(io::ErrorKind::Interrupted.into());
             }
             file.write_all_at(&[0; BLOCK], offset as u64)?;
-            let portion = bytes > AT_ONCE && (offset + BLOCK).is_multiple_of(SYNC_EVERY);
-            if self.sync == SyncMode::Always && portion {
+            let is_sync_point = bytes > SINGLE_SYNC_BYTES && (offset + BLOCK).is_multiple_of(SYNC_EVERY);
+            if self.sync == SyncMode::Always && is_sync_point {
                 file.sync_data()?;
             }
         }
@@ -139,11 +139,11 @@ impl Media for Directory {
             let file = File::options().read(true).write(true).open(&path)?;
             Ok(Arc::new(Synced { backing: map(&file, bytes, Advice::Random)?.ok_or(file), sync: self.sync }))
         };
-        let made = self.zeros(&path, bytes, cancelled).and_then(|file| {
+        let created = self.zeros(&path, bytes, cancelled).and_then(|file| {
             let (mapping, syncers) = (map(&file, bytes, ahead)?, [synced()?, synced()?]);
             Ok(Mapped { mapping, file, syncers, sync: self.sync })
         });
-        match made {
+        match created {
             Ok(mapped) => Ok(Box::new(mapped)),
             Err(error) => {
                 // Free the space. If this fails, the next open removes the file.
@@ -156,8 +156,8 @@ impl Media for Directory {
     fn open(&self, name: &str) -> io::Result<Box<dyn Source>> {
         let file = File::open(self.path.join(name))?;
         // The shared lock keeps the contents intact if the file is removed, unless removal has already begun.
-        let is_going = matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
-        if is_going || file.metadata()?.nlink() == 0 {
+        let is_being_removed = matches!(file.try_lock_shared(), Err(TryLockError::WouldBlock));
+        if is_being_removed || file.metadata()?.nlink() == 0 {
             return Err(io::ErrorKind::NotFound.into());
         }
         Ok(Box::new(Read { file, sync: self.sync }))

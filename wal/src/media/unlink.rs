@@ -27,7 +27,7 @@ const WAITING_MAX: usize = 32;
 static WAITING: AtomicUsize = AtomicUsize::new(0);
 
 /// Serializes the steps of all files, including their sleeps.
-static TURN: Mutex<()> = Mutex::new(());
+static STEP_LOCK: Mutex<()> = Mutex::new(());
 
 /// Removes a file's name now and frees its space in the background. The file must not be mapped.
 ///
@@ -74,7 +74,7 @@ fn shrink(file: &File) -> io::Result<()> {
     }
     let mut bytes = found.len();
     while bytes > 0 {
-        let _turn = TURN.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = STEP_LOCK.lock().unwrap_or_else(PoisonError::into_inner);
         let begun = Instant::now();
         bytes = bytes.saturating_sub(STEP_BYTES);
         file.set_len(bytes)?;

@@ -36,8 +36,8 @@ pub fn content(group: u64, index: u64, term: u64, bytes: usize) -> Vec<u8> {
 /// The number of random cases: `ORDEAL_WAL_CASES` if set, otherwise `usual`.
 #[cfg(not(miri))]
 pub fn cases(usual: u64) -> u64 {
-    let given = std::env::var("ORDEAL_WAL_CASES").ok();
-    given.map_or(usual, |cases| cases.parse().expect("ORDEAL_WAL_CASES is a number"))
+    let configured = std::env::var("ORDEAL_WAL_CASES").ok();
+    configured.map_or(usual, |cases| cases.parse().expect("ORDEAL_WAL_CASES is a number"))
 }
 
 /// Selects a smaller test size under Miri, which is a thousand times slower.

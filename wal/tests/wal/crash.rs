@@ -43,9 +43,9 @@ fn run_until(script: &Script, stop: u64) -> (Memory, usize) {
 }
 
 /// Recovers a crashed disk and compares it with the acknowledged commits. The next two may also be present.
-fn check(disk: &Memory, script: &Script, acknowledged: usize, what: &str) -> usize {
-    let (wal, recovered) = open(disk).unwrap_or_else(|error| panic!("{what}: {error}"));
-    check_recovered(&wal, &recovered, script, acknowledged, what)
+fn check(disk: &Memory, script: &Script, acknowledged: usize, label: &str) -> usize {
+    let (wal, recovered) = open(disk).unwrap_or_else(|error| panic!("{label}: {error}"));
+    check_recovered(&wal, &recovered, script, acknowledged, label)
 }
 
 /// Compares the recovered state with the acknowledged commits, and returns how many commits it holds.
@@ -54,16 +54,16 @@ fn check_recovered(
     recovered: &Recovered,
     script: &Script,
     acknowledged: usize,
-    what: &str,
+    label: &str,
 ) -> usize {
-    assert!(recovered.report.is_clean(), "{what}: {:?}", recovered.report);
+    assert!(recovered.report.is_clean(), "{label}: {:?}", recovered.report);
     let found = observe(wal, recovered);
     let pending = &script.models[acknowledged..script.models.len().min(acknowledged + 3)];
     let mut held = (0..pending.len()).filter(|&held| found == pending[held]);
     let mut held_but_votes =
         (0..pending.len()).filter(|&held| differs_in_votes_only(&found, &pending[held..]));
     let held = held.next().or_else(|| held_but_votes.next());
-    assert!(held.is_some(), "{what}: the state matches neither the acknowledged nor the pending commits");
+    assert!(held.is_some(), "{label}: the state matches neither the acknowledged nor the pending commits");
     acknowledged + held.unwrap_or(0)
 }
 
@@ -127,8 +127,8 @@ fn all_crashes(script: &Script, rng: &mut Rng, samples: u64) -> u64 {
         // A process crash without power loss: all written data is visible.
         check(&disk.copy(), script, acknowledged, &format!("killed before {stop}"));
         for tear in [Tear::Sector, Tear::Block] {
-            cases += each_crash(&disk, tear, rng, samples, |crashed, what| {
-                check(crashed, script, acknowledged, &format!("stop {stop}, {what}"));
+            cases += each_crash(&disk, tear, rng, samples, |crashed, label| {
+                check(crashed, script, acknowledged, &format!("stop {stop}, {label}"));
             });
         }
     }

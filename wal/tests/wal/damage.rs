@@ -78,13 +78,13 @@ impl Sample {
 }
 
 /// Opens a damaged log and checks that every loss is reported. Returns whether any damage was detected.
-pub fn check(disk: &Memory, expected: &Model, what: &str) -> bool {
+pub fn check(disk: &Memory, expected: &Model, label: &str) -> bool {
     match open(disk) {
         Err(WalError::Damaged { .. }) => true,
-        Err(error) => panic!("{what}: {error}"),
+        Err(error) => panic!("{label}: {error}"),
         Ok((wal, recovered)) => {
             let lost = losses(&observe(&wal, &recovered), &recovered, expected);
-            assert!(lost.is_empty(), "{what}: lost silently: {lost:?}; {:?}", recovered.report);
+            assert!(lost.is_empty(), "{label}: lost silently: {lost:?}; {:?}", recovered.report);
             !recovered.report.is_clean()
         }
     }
@@ -134,9 +134,9 @@ fn compare(
     }
     let tail = amnesia.is_some_and(|amnesia| amnesia.tail);
     for (index, entry) in &expected.entries {
-        let there = found.entries.get(index);
-        if there != Some(entry) && !faulty.contains(index) && !tail {
-            lost.push(format!("entry {index} of {id}: {there:?}"));
+        let actual = found.entries.get(index);
+        if actual != Some(entry) && !faulty.contains(index) && !tail {
+            lost.push(format!("entry {index} of {id}: {actual:?}"));
         }
     }
     for (index, entry) in &found.entries {

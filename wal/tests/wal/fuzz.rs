@@ -19,8 +19,8 @@ const CASES: u64 = 1_500;
 #[test]
 fn recovery_of_mutated_logs_never_panics_and_is_repeatable() {
     let number = |name: &str| {
-        let given = std::env::var(name).ok();
-        given.map(|text| text.parse::<u64>().unwrap_or_else(|_| panic!("{name} is a number")))
+        let configured = std::env::var(name).ok();
+        configured.map(|text| text.parse::<u64>().unwrap_or_else(|_| panic!("{name} is a number")))
     };
     let seed = number("ORDEAL_WAL_FUZZ_SEED").unwrap_or(1);
     let until =
