@@ -26,7 +26,7 @@ const SHARDS: u32 = 64;
 type Baseline = BTreeMap<Vec<u8>, (Vec<u8>, Version)>;
 
 fn main() {
-    let numbers: Vec<usize> = std::env::args().filter_map(|word| word.parse().ok()).collect();
+    let numbers: Vec<usize> = std::env::args().filter_map(|argument| argument.parse().ok()).collect();
     let count = numbers.first().copied().unwrap_or(1_000_000);
     let value = vec![7; numbers.get(1).copied().unwrap_or(100)];
     let mut keys: Vec<Vec<u8>> = (0..count).map(|number| format!("key-{number}").into_bytes()).collect();
@@ -42,12 +42,12 @@ fn maps(keys: &[Vec<u8>], value: &[u8]) {
     let mut baseline = vec![Baseline::new(); SHARDS as usize];
     let mut parts: Vec<Parts> = vec![Parts::default(); SHARDS as usize];
     let shard_index = |key: &[u8]| shard_of(key, SHARDS).0 as usize;
-    for what in ["put new", "overwrite", "overwrite"] {
+    for label in ["put new", "overwrite", "overwrite"] {
         let one = each(keys, |key| {
             drop(baseline[shard_index(key)].insert(key.clone(), (value.to_vec(), version)));
         });
         let other = each(keys, |key| drop(parts[shard_index(key)].put(Item::new(key, value, version))));
-        report(what, one, other);
+        report(label, one, other);
     }
     let one =
         each(keys, |key| assert!(black_box(baseline[shard_index(key)].get(key)).is_some(), "the key exists"));
@@ -105,13 +105,13 @@ fn machine(keys: &[Vec<u8>], value: &[u8]) {
     assert!(restored == machine, "the states differ");
 }
 
-fn each<T>(of: &[T], what: impl FnMut(&T)) -> Duration {
+fn each<T>(of: &[T], label: impl FnMut(&T)) -> Duration {
     let started = Instant::now();
-    of.iter().for_each(what);
+    of.iter().for_each(label);
     started.elapsed() / u32::try_from(of.len().max(1)).expect("a count of keys")
 }
 
-fn report(what: &str, baseline: Duration, parts: Duration) {
+fn report(label: &str, baseline: Duration, parts: Duration) {
     let ratio = parts.as_secs_f64() / baseline.as_secs_f64();
-    println!("{what}: BTreeMap {baseline:.0?}, parts {parts:.0?}, ratio {ratio:.2}");
+    println!("{label}: BTreeMap {baseline:.0?}, parts {parts:.0?}, ratio {ratio:.2}");
 }

@@ -23,7 +23,7 @@ use crate::engine::config::{SNAPSHOT_BYTES, SNAPSHOT_ENTRIES};
 use crate::inspect;
 use crate::server::{Server, ServerError};
 use crate::stderr;
-use crate::storage::{KnownPeers, Mishap, StorageError, shell_quoted};
+use crate::storage::{KnownPeers, OperatorError, StorageError, shell_quoted};
 
 /// The node failed while it ran: a failed sync, a failed event loop.
 const EXIT_FAILED: u8 = 1;
@@ -223,7 +223,9 @@ fn start(args: StartArgs) -> ExitCode {
             let hint = format!("start it with its original data directory; otherwise {replaced}");
             fail(&error.to_string(), &hint, EXIT_SET_UP)
         }
-        Err(ServerError::Storage(error)) if !matches!(error.mishap(), None | Some(Mishap::Gone)) => {
+        Err(ServerError::Storage(error))
+            if !matches!(error.operator_error(), None | Some(OperatorError::Gone)) =>
+        {
             refuse(&config, &error)
         }
         Err(error) => fail(&error.to_string(), &error.hint(), EXIT_FAILED),
@@ -233,11 +235,11 @@ fn start(args: StartArgs) -> ExitCode {
 /// Reports a data directory with which the node must not vote.
 fn refuse(config: &NodeConfig, error: &StorageError) -> ExitCode {
     let replaced = replacement(config, newest_peer(config));
-    let hint = match (error, error.mishap()) {
+    let hint = match (error, error.operator_error()) {
         (StorageError::Unreadable { .. }, _) => {
             format!("check its disk and mounts, then restart it; if that fails, {replaced}")
         }
-        (_, Some(Mishap::InitialState { .. })) => {
+        (_, Some(OperatorError::InitialState { .. })) => {
             format!("{}; or, to keep the data of the others, {replaced}", error.hint())
         }
         (_, Some(_)) => format!("{}; otherwise {replaced}", error.hint()),
@@ -262,7 +264,7 @@ hint: if older files of this node were put back, stop it; {}",
 
 /// The highest id among this node and the peers that it has met.
 fn newest_peer(config: &NodeConfig) -> NodeId {
-    KnownPeers::of(&config.dir).ok().and_then(|met| met.newest()).unwrap_or(config.node)
+    KnownPeers::of(&config.dir).ok().and_then(|peers| peers.newest()).unwrap_or(config.node)
 }
 
 impl StartArgs {
@@ -308,8 +310,8 @@ fn replacement(config: &NodeConfig, newest: NodeId) -> String {
     let endpoints = if others.is_empty() { "$ORDEAL_ENDPOINTS".to_owned() } else { others.join(",") };
     let last = members.keys().copied().max().unwrap_or(*node).max(newest);
     // Offset by position, so that nodes replaced at the same time get different ids.
-    let place = u32::try_from(members.range(..node).count()).unwrap_or(0);
-    let (new, address) = (NodeId(last.0 + 1 + place), members.get(node).unwrap_or(listen));
+    let position = u32::try_from(members.range(..node).count()).unwrap_or(0);
+    let (new, address) = (NodeId(last.0 + 1 + position), members.get(node).unwrap_or(listen));
     let dir = shell_quoted(format!("{}-{new}", config.dir.display()).as_ref());
     let heartbeat = config.heartbeat.as_millis();
     let election_timeout = config.election_timeout.as_millis();
@@ -397,9 +399,9 @@ mod tests {
         });
         let config = NodeConfig::new(NodeId(2), ClusterId(0xc0_ffee), "data/2".into(), members.collect());
         let config = NodeConfig { listen: config.members[&NodeId(2)], groups: 3, ..config };
-        let words = |newest| replacement(&config, NodeId(newest)).replace("\\\n", "");
-        assert!(words(7).contains("kv member add n9="), "n7 is known only from its handshake");
-        let hint = words(2);
+        let hint_for = |newest| replacement(&config, NodeId(newest)).replace("\\\n", "");
+        assert!(hint_for(7).contains("kv member add n9="), "n7 is known only from its handshake");
+        let hint = hint_for(2);
         let lines: Vec<&str> = hint.lines().skip(1).map(str::trim).collect();
         let [remove, start, add] = lines[..] else { panic!("three commands: {hint}") };
         let endpoints = "--endpoints 127.0.0.1:7101,127.0.0.1:7103";

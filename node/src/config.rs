@@ -146,8 +146,8 @@ impl NodeConfig {
         range("--shards", u64::from(self.shards), 1, u64::from(SHARDS_MAX))?;
         if let Some(replicas) = self.replicas {
             // A joining node may list only itself.
-            let most = if self.join { MEMBERS_MAX as u64 } else { self.members.len() as u64 };
-            range("--replicas", u64::from(replicas), 1, most)?;
+            let max = if self.join { MEMBERS_MAX as u64 } else { self.members.len() as u64 };
+            range("--replicas", u64::from(replicas), 1, max)?;
         }
         if let Some(changes) = self.kept_changes {
             range("--kept-changes", u64::from(changes), 1, u64::from(KEPT_CHANGES_MAX))?;
@@ -157,8 +157,8 @@ impl NodeConfig {
         let (heartbeat, election) = (ticks(self.heartbeat), ticks(self.election_timeout));
         range("--heartbeat in ticks of 10 ms", u64::from(heartbeat), 1, 1_000)?;
         // Three heartbeats, so that one lost heartbeat causes no election.
-        let least = 3 * u64::from(heartbeat);
-        range("--election-timeout in ticks of 10 ms", u64::from(election), least, 10_000)?;
+        let min = 3 * u64::from(heartbeat);
+        range("--election-timeout in ticks of 10 ms", u64::from(election), min, 10_000)?;
         if self.leases {
             // A heartbeat must be able to renew the lease before it expires.
             let lease = lease_ticks(election).unwrap_or(0);
@@ -266,11 +266,11 @@ fn ticks(time: Duration) -> u32 {
     u32::try_from(time.as_millis() / TICK.as_millis()).unwrap_or(u32::MAX)
 }
 
-fn range(what: &'static str, found: u64, least: u64, most: u64) -> Result<(), ConfigError> {
-    if (least..=most).contains(&found) {
+fn range(what: &'static str, found: u64, min: u64, max: u64) -> Result<(), ConfigError> {
+    if (min..=max).contains(&found) {
         return Ok(());
     }
-    let expected = if most == u64::MAX { format!("at least {least}") } else { format!("{least} to {most}") };
+    let expected = if max == u64::MAX { format!("at least {min}") } else { format!("{min} to {max}") };
     Err(ConfigError::Range { what, found: found.to_string(), expected })
 }
 

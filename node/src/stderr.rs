@@ -7,7 +7,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use tracing_subscriber::EnvFilter;
 
 /// Bytes that a writable pipe accepts without blocking.
-const AT_ONCE: usize = 4096;
+const WRITE_BYTES_MAX: usize = 4096;
 
 /// Starts logging at the level in `ORDEAL_LOG`.
 pub(crate) fn log() {
@@ -15,7 +15,7 @@ pub(crate) fn log() {
     let colour = io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
     let log = tracing_subscriber::fmt()
         .with_env_filter(filter)
-        .with_writer(|| Unawaited(io::stderr().lock()))
+        .with_writer(|| NonBlocking(io::stderr().lock()))
         .with_ansi(colour)
         // Reporting a failed write to stderr on stderr would panic, as on a full disk.
         .log_internal_errors(false);
@@ -24,15 +24,15 @@ pub(crate) fn log() {
 }
 
 /// A writer that drops data instead of blocking.
-struct Unawaited<W>(W);
+struct NonBlocking<W>(W);
 
-impl<W: Write + AsFd> Write for Unawaited<W> {
+impl<W: Write + AsFd> Write for NonBlocking<W> {
     fn write(&mut self, text: &[u8]) -> io::Result<usize> {
-        let mut asked = [PollFd::new(self.0.as_fd(), PollFlags::POLLOUT)];
-        if poll(&mut asked, PollTimeout::ZERO) == Ok(0) {
+        let mut poll_fds = [PollFd::new(self.0.as_fd(), PollFlags::POLLOUT)];
+        if poll(&mut poll_fds, PollTimeout::ZERO) == Ok(0) {
             return Ok(text.len());
         }
-        self.0.write(&text[..text.len().min(AT_ONCE)])
+        self.0.write(&text[..text.len().min(WRITE_BYTES_MAX)])
     }
 
     fn flush(&mut self) -> io::Result<()> {
@@ -49,11 +49,11 @@ mod tests {
     #[test]
     fn logging_does_not_block_on_an_unread_pipe() {
         let (mut read, write) = io::pipe().unwrap();
-        let mut log = Unawaited(write);
+        let mut log = NonBlocking(write);
         // More than any pipe holds.
         (0..10_000).for_each(|_| log.write_all(&[b'x'; 500]).unwrap());
         let mut some = vec![0; 64 << 10];
-        read.read_exact(&mut some[..AT_ONCE]).unwrap();
+        read.read_exact(&mut some[..WRITE_BYTES_MAX]).unwrap();
         drop(log);
         read.read_to_end(&mut some).unwrap();
         assert!(some.len() > 64 << 10, "the output that fitted was written");

@@ -406,8 +406,8 @@ fn another_nodes_directory_is_rejected_and_left_unchanged() {
     for other in [Identity { node: NodeId(2), ..OURS }, Identity { cluster: ClusterId(0xdead_beef), ..OURS }]
     {
         let error = Storage::open(dir.path(), &other, options()).unwrap_err();
-        let words = "belongs to cluster 0000000000c0ffee node n1, not to cluster";
-        assert!(error.to_string().contains(words), "{error}");
+        let text = "belongs to cluster 0000000000c0ffee node n1, not to cluster";
+        assert!(error.to_string().contains(text), "{error}");
         assert!(error.hint().contains("--dir"));
     }
     assert_eq!(open(dir.path()).1, BTreeMap::new());
@@ -421,8 +421,8 @@ fn a_directory_in_use_and_a_full_disk_are_distinguished() {
     assert!(matches!(error, StorageError::Locked { .. }), "{error}");
 
     let other = tempfile::tempdir().unwrap();
-    let greedy = Options { free_bytes_min: u64::MAX, ..options() };
-    let error = Storage::open(other.path(), &OURS, greedy).unwrap_err();
+    let needs_all_space = Options { free_bytes_min: u64::MAX, ..options() };
+    let error = Storage::open(other.path(), &OURS, needs_all_space).unwrap_err();
     assert!(matches!(error, StorageError::NoSpace { .. }), "{error}");
     assert!(error.hint().contains("df -h"));
 }
@@ -449,10 +449,10 @@ fn a_node_without_its_log_does_not_start_as_a_new_one() {
 #[test]
 fn a_hole_is_remembered_across_restarts() {
     let dir = tempfile::tempdir().unwrap();
-    let roomy = || Options { segment_bytes_first: 1 << 20, segment_bytes_max: 1 << 20, ..options() };
-    let (mut storage, _) = Storage::open(dir.path(), &OURS, roomy()).unwrap();
-    let wrote = |group: u32, index: u64, term: u64, words: &str| {
-        let entry = Entry { id: LogId::new(index, term), payload: Payload::Command(words.as_bytes().into()) };
+    let large_segments = || Options { segment_bytes_first: 1 << 20, segment_bytes_max: 1 << 20, ..options() };
+    let (mut storage, _) = Storage::open(dir.path(), &OURS, large_segments()).unwrap();
+    let wrote = |group: u32, index: u64, term: u64, text: &str| {
+        let entry = Entry { id: LogId::new(index, term), payload: Payload::Command(text.as_bytes().into()) };
         let persist = Persist {
             ticket: Ticket(index),
             hard_state: Some(HardState { term, vote: None }),
@@ -472,15 +472,15 @@ fn a_hole_is_remembered_across_restarts() {
     drop(storage);
     let path = dir.path().join("wal/0000000000000001.wal");
     let mut bytes = fs::read(&path).unwrap();
-    let block_of = |words: &str| {
-        let words = words.as_bytes();
-        bytes.windows(words.len()).position(|window| window == words).expect("it is in the log") / 4096
+    let block_of = |text: &str| {
+        let text = text.as_bytes();
+        bytes.windows(text.len()).position(|window| window == text).expect("it is in the log") / 4096
     };
     let lost = block_of("the first") + 1..block_of("the last");
     bytes[lost.start * 4096..lost.end * 4096].fill(0);
     fs::write(path, bytes).unwrap();
     for _start in 0..3 {
-        let error = Storage::open(dir.path(), &OURS, roomy()).unwrap_err();
+        let error = Storage::open(dir.path(), &OURS, large_segments()).unwrap_err();
         assert!(matches!(error, StorageError::Holes { .. }), "{error}");
     }
 }

@@ -104,13 +104,17 @@ pub(super) fn backup(args: &BackupArgs) -> ExitCode {
         Err(error) => return fail(&error.to_string(), "give data directories of one cluster", EXIT_SET_UP),
     };
     let missing: Vec<String> = salvage.missing().iter().map(ToString::to_string).collect();
-    let lacking =
+    let missing_list =
         (!missing.is_empty()).then(|| format!("none of the directories holds {}", missing.join(" ")));
-    for warning in salvage.warnings.iter().chain(lacking.iter().filter(|_| args.allow_missing)) {
+    for warning in salvage.warnings.iter().chain(missing_list.iter().filter(|_| args.allow_missing)) {
         let _unread = writeln!(io::stderr(), "warning: {warning}");
     }
-    if let Some(lacking) = lacking.filter(|_| !args.allow_missing) {
-        return fail(&lacking, "give more directories, or --allow-missing to lose those shards", EXIT_SET_UP);
+    if let Some(missing_list) = missing_list.filter(|_| !args.allow_missing) {
+        return fail(
+            &missing_list,
+            "give more directories, or --allow-missing to lose those shards",
+            EXIT_SET_UP,
+        );
     }
     match backup::create(&args.file, |out| salvage.write(out)) {
         Ok(keys) if backup::is_stdout(&args.file) => {

@@ -20,7 +20,7 @@ pub(super) fn balance(targets: &mut [GroupId], owners: &[Owner], staying: &BTree
     let quotas = quotas(targets, owners, staying);
     let counts = count(targets.iter().copied());
     let has = |group: GroupId| counts.get(&group).copied().unwrap_or_default();
-    let mut lacks: BTreeMap<GroupId, usize> =
+    let mut deficits: BTreeMap<GroupId, usize> =
         quotas.iter().map(|(&group, &quota)| (group, quota.saturating_sub(has(group)))).collect();
 
     let mut free: Vec<usize> = (0..targets.len()).filter(|&at| !staying.contains(&targets[at])).collect();
@@ -28,7 +28,7 @@ pub(super) fn balance(targets: &mut [GroupId], owners: &[Owner], staying: &BTree
         let mut own: Vec<usize> = (0..targets.len()).filter(|&at| targets[at] == group).collect();
         own.sort_by_key(|&at| {
             let owner = owners[at].group;
-            let needed = lacks.get(&owner).is_some_and(|&lack| lack > 0);
+            let needed = deficits.get(&owner).is_some_and(|&deficit| deficit > 0);
             (!needed, owner == group, at)
         });
         free.extend(own.into_iter().take(has(group).saturating_sub(quota)));
@@ -37,17 +37,17 @@ pub(super) fn balance(targets: &mut [GroupId], owners: &[Owner], staying: &BTree
 
     free.retain(|&at| {
         let owner = owners[at].group;
-        let needed = lacks.get_mut(&owner).filter(|lack| **lack > 0);
-        let away = needed.is_none();
-        if let Some(lack) = needed {
-            *lack -= 1;
+        let needed = deficits.get_mut(&owner).filter(|deficit| **deficit > 0);
+        let is_surplus = needed.is_none();
+        if let Some(deficit) = needed {
+            *deficit -= 1;
             targets[at] = owner;
         }
-        away
+        is_surplus
     });
-    let takers = lacks.into_iter().flat_map(|(group, lack)| std::iter::repeat_n(group, lack));
+    let recipients = deficits.into_iter().flat_map(|(group, deficit)| std::iter::repeat_n(group, deficit));
     let mut taken = 0;
-    for (&at, group) in free.iter().zip(takers) {
+    for (&at, group) in free.iter().zip(recipients) {
         targets[at] = group;
         taken += 1;
     }

@@ -1,6 +1,6 @@
 //! The controller's state at one configuration number, and the step to the next.
 //!
-//! Invariants, checked by [`State::flaw`]:
+//! Invariants, checked by [`State::violation`]:
 //! * Every shard's owner is an existing group, and its target is a group that is not leaving.
 //! * A shard without an open migration is at its target.
 //! * An open migration leads from the owner to another existing group. It is *unwanted* if that is not the
@@ -23,7 +23,7 @@ pub(super) struct State {
     /// The intended owner of each shard.
     pub(super) targets: Vec<GroupId>,
     /// The number of the last admin change.
-    pub(super) asked: u64,
+    pub(super) last_admin_change: u64,
     /// The next migration id.
     pub(super) next_move: MoveId,
 }
@@ -69,7 +69,7 @@ impl ShardState {
     }
 
     /// Whether `group` owns the shard or is receiving it.
-    pub(super) fn concerns(&self, group: GroupId) -> bool {
+    pub(super) fn involves(&self, group: GroupId) -> bool {
         self.owner.group == group || self.open.is_some_and(|open| open.to == group)
     }
 }
@@ -90,7 +90,7 @@ impl State {
             moves: BTreeMap::new(),
         };
         let targets = (0..shards).map(group_of).collect();
-        State { configuration, targets, asked: NUMBER_FIRST, next_move: MoveId(1) }
+        State { configuration, targets, last_admin_change: NUMBER_FIRST, next_move: MoveId(1) }
     }
 
     /// A shard's state, if it exists.
@@ -108,12 +108,15 @@ impl State {
 
     /// Takes the step to the next number.
     pub(super) fn take(&mut self, step: &Step) {
-        assert!(self.leads_on(step), "a step applies to the configuration that it was computed from");
+        assert!(
+            self.is_valid_successor(step),
+            "a step applies to the configuration that it was computed from"
+        );
         let configuration = &mut self.configuration;
         configuration.number += 1;
         configuration.cause = step.cause.clone();
         if let Cause::Asked { .. } = step.cause {
-            self.asked = configuration.number;
+            self.last_admin_change = configuration.number;
         }
         for (&group, info) in &step.groups {
             match info {
@@ -136,7 +139,7 @@ impl State {
 
     /// Whether `step` is a valid successor: its shards exist, owners and epochs change only by an open
     /// migration, and new migrations have the next ids.
-    pub(super) fn leads_on(&self, step: &Step) -> bool {
+    pub(super) fn is_valid_successor(&self, step: &Step) -> bool {
         let mut next_move = self.next_move;
         step.shards.iter().all(|(&shard, after)| {
             let Some(before) = self.shard(shard) else { return false };
@@ -152,12 +155,12 @@ impl State {
     }
 
     /// Returns the first violated invariant, if any.
-    pub(super) fn flaw(&self) -> Option<&'static str> {
+    pub(super) fn violation(&self) -> Option<&'static str> {
         let Configuration { groups, owners, moves, .. } = &self.configuration;
         let staying = self.staying();
         let all: Vec<ShardState> = (0..).map(ShardId).map_while(|shard| self.shard(shard)).collect();
         // An initial group reports its members once it has a leader.
-        let sound = |info: &GroupInfo| match info.members.len() {
+        let is_valid = |info: &GroupInfo| match info.members.len() {
             0 => info.at == 0,
             members => members <= MEMBERS_MAX,
         };
@@ -172,8 +175,8 @@ impl State {
                     && open.id < self.next_move
             })
         };
-        let kept = |group: GroupId| staying.contains(&group) || all.iter().any(|shard| shard.concerns(group));
-        let promises = [
+        let kept = |group: GroupId| staying.contains(&group) || all.iter().any(|shard| shard.involves(group));
+        let invariants = [
             (all.len() == self.targets.len(), "not every shard has a target"),
             (moves.keys().all(|shard| (shard.0 as usize) < owners.len()), "an unknown shard is migrating"),
             (
@@ -191,10 +194,13 @@ impl State {
             (!staying.is_empty(), "every group is leaving"),
             (groups.len() <= GROUPS_MAX as usize, "there are too many groups"),
             (!groups.contains_key(&GroupId(0)), "the controller is not a data group"),
-            (groups.values().all(sound), "a group has no members, or too many"),
+            (groups.values().all(is_valid), "a group has no members, or too many"),
             (groups.keys().all(|&group| kept(group)), "a leaving group has no shards left"),
-            (self.asked <= self.configuration.number, "an administrator's change is in the future"),
+            (
+                self.last_admin_change <= self.configuration.number,
+                "an administrator's change is in the future",
+            ),
         ];
-        promises.into_iter().find(|(kept, _)| !kept).map(|(_, flaw)| flaw)
+        invariants.into_iter().find(|(kept, _)| !kept).map(|(_, violation)| violation)
     }
 }

@@ -18,7 +18,7 @@ impl State {
         match change {
             AdminChange::Join(joining) => {
                 step.groups = self.joined(joining)?;
-                self.share_out(&step, &mut targets);
+                self.rebalance(&step, &mut targets);
             }
             AdminChange::Create { groups, directories } => {
                 let members: BTreeSet<&NodeId> = groups.values().flat_map(BTreeMap::keys).collect();
@@ -26,43 +26,44 @@ impl State {
                 if !members.into_iter().eq(directories.keys()) {
                     return Err(RejectReason::Directories);
                 }
-                self.share_out(&step, &mut targets);
+                self.rebalance(&step, &mut targets);
             }
             AdminChange::Leave(leaving) => {
                 step.groups = self.left(leaving)?;
-                self.share_out(&step, &mut targets);
+                self.rebalance(&step, &mut targets);
             }
             &AdminChange::Move { shard, to } => {
-                self.known(shard)?;
+                self.shard_state(shard)?;
                 targets[shard.0 as usize] = self.stays(to)?;
             }
             &AdminChange::CancelMove { shard } => {
-                let before = self.known(shard)?;
+                let before = self.shard_state(shard)?;
                 before.open.ok_or(RejectReason::NotMoving { shard })?;
                 targets[shard.0 as usize] = self.stays(before.owner.group)?;
             }
         }
         let mut next_move = self.next_move;
         for (shard, target) in (0..).map(ShardId).zip(targets) {
-            let before = self.known(shard)?;
+            let before = self.shard_state(shard)?;
             let after = ShardState { target, ..before }.settle(&mut next_move);
             if before != after {
                 step.shards.insert(shard, after);
             }
         }
-        self.dismiss(&mut step);
+        self.remove_drained_groups(&mut step);
         Ok(step)
     }
 
     /// The step for a membership report.
     pub(super) fn members(&self, group: GroupId, at: u64, members: &Members) -> Result<Step, RejectReason> {
-        let known = self.group(group)?;
-        if at <= known.at {
-            return Err(RejectReason::MembersOutdated { group, at: known.at });
+        let existing = self.group(group)?;
+        if at <= existing.at {
+            return Err(RejectReason::MembersOutdated { group, at: existing.at });
         }
-        fit(group, members)?;
+        validate_members(group, members)?;
         let mut step = Step::new(Cause::Members { group, at });
-        step.groups.insert(group, Some(GroupInfo { members: members.clone(), at, leaving: known.leaving }));
+        step.groups
+            .insert(group, Some(GroupInfo { members: members.clone(), at, leaving: existing.leaving }));
         Ok(step)
     }
 
@@ -76,7 +77,7 @@ impl State {
         }
         let mut step = Step::new(Cause::MoveEnded { shard, id, end });
         step.shards.insert(shard, now.settle(&mut self.next_move.clone()));
-        self.dismiss(&mut step);
+        self.remove_drained_groups(&mut step);
         Some(step)
     }
 
@@ -84,7 +85,7 @@ impl State {
         self.configuration.groups.get(&group).ok_or(RejectReason::GroupUnknown { group })
     }
 
-    fn known(&self, shard: ShardId) -> Result<ShardState, RejectReason> {
+    fn shard_state(&self, shard: ShardId) -> Result<ShardState, RejectReason> {
         let shards = u32::try_from(self.targets.len()).expect("at most SHARDS_MAX");
         self.shard(shard).ok_or(RejectReason::ShardUnknown { shard, shards })
     }
@@ -109,16 +110,16 @@ impl State {
             if groups.get(&group).is_some_and(|info| !info.leaving) {
                 return Err(RejectReason::GroupThere { group });
             }
-            fit(group, members)?;
+            validate_members(group, members)?;
             if let Some((&node, _)) = members.iter().find(|(_, address)| address.is_empty()) {
                 return Err(bad_address(group, node, 0));
             }
         }
         // For a rejoining group, only the new members count.
-        let there = groups.iter().filter(|(group, _)| !joining.contains_key(group));
-        let there = there.map(|(&group, info)| (group, &info.members));
+        let existing = groups.iter().filter(|(group, _)| !joining.contains_key(group));
+        let existing = existing.map(|(&group, info)| (group, &info.members));
         let all: Vec<(GroupId, &Members)> =
-            there.chain(joining.iter().map(|(&group, m)| (group, m))).collect();
+            existing.chain(joining.iter().map(|(&group, m)| (group, m))).collect();
         if all.len() > GROUPS_MAX as usize {
             return Err(RejectReason::TooManyGroups { limit: GROUPS_MAX });
         }
@@ -149,7 +150,7 @@ impl State {
         Ok(groups)
     }
 
-    fn share_out(&self, step: &Step, targets: &mut [GroupId]) {
+    fn rebalance(&self, step: &Step, targets: &mut [GroupId]) {
         let mut staying = self.staying();
         for (&group, info) in &step.groups {
             match info {
@@ -161,7 +162,7 @@ impl State {
     }
 
     /// Removes leaving groups that have nothing left after this step.
-    fn dismiss(&self, step: &mut Step) {
+    fn remove_drained_groups(&self, step: &mut Step) {
         let now = &self.configuration;
         let leaving = |(&group, info): (&GroupId, &GroupInfo)| {
             let info = step.groups.get(&group).unwrap_or(&None).as_ref().unwrap_or(info);
@@ -169,10 +170,10 @@ impl State {
         };
         let leaving: Vec<GroupId> = now.groups.iter().filter_map(leaving).collect();
         for group in leaving {
-            let stays_so = |shard: ShardId| !step.shards.contains_key(&shard);
-            let owns = now.shards().any(|(shard, owner)| owner.group == group && stays_so(shard));
-            let gets = now.moves.iter().any(|(&shard, open)| open.to == group && stays_so(shard));
-            if !owns && !gets && !step.shards.values().any(|shard| shard.concerns(group)) {
+            let is_unchanged = |shard: ShardId| !step.shards.contains_key(&shard);
+            let owns = now.shards().any(|(shard, owner)| owner.group == group && is_unchanged(shard));
+            let is_receiving = now.moves.iter().any(|(&shard, open)| open.to == group && is_unchanged(shard));
+            if !owns && !is_receiving && !step.shards.values().any(|shard| shard.involves(group)) {
                 step.groups.insert(group, None);
             }
         }
@@ -180,7 +181,7 @@ impl State {
 }
 
 /// Validates a group's members. A group's own report may have empty addresses, from an old log.
-fn fit(group: GroupId, members: &Members) -> Result<(), RejectReason> {
+fn validate_members(group: GroupId, members: &Members) -> Result<(), RejectReason> {
     if !(1..=MEMBERS_MAX).contains(&members.len()) || members.contains_key(&NodeId(0)) {
         let members = members.len() as u64;
         return Err(RejectReason::Members { group, members, limit: MEMBERS_MAX as u64 });

@@ -1,7 +1,7 @@
-//! Every past configuration, stored as *eras*: a checkpoint and the steps after it. A query replays at most
-//! one era.
+//! Every past configuration, stored as *segments*: a checkpoint and the steps after it. A query replays at
+//! most one segment.
 //!
-//! Clones share the eras, and the last one is copied on write.
+//! Clones share the segments, and the last one is copied on write.
 
 use std::sync::Arc;
 
@@ -17,13 +17,13 @@ pub const HISTORY_BYTES_MAX: usize = 64 << 20;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct History {
     /// In ascending order; never empty.
-    eras: Vec<Arc<Era>>,
+    segments: Vec<Arc<Segment>>,
     /// Length of all steps, encoded.
     bytes: usize,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct Era {
+struct Segment {
     first: State,
     /// Each leads to the next number.
     steps: Vec<Step>,
@@ -34,18 +34,18 @@ struct Era {
 
 impl History {
     pub(super) fn new(first: State) -> Self {
-        History { eras: vec![Era::new(first)], bytes: 0 }
+        History { segments: vec![Segment::new(first)], bytes: 0 }
     }
 
     /// Adds the step that led to the state `after`; `bytes` is its length.
     pub(super) fn push(&mut self, step: Step, bytes: usize, after: &State) {
-        let era = Arc::make_mut(self.eras.last_mut().expect("the history is never empty"));
-        let groups: usize = step.groups.values().map(|info| info.as_ref().map_or(1, things)).sum();
-        era.left = era.left.saturating_sub(1 + step.shards.len() + groups);
-        era.steps.push(step);
+        let segment = Arc::make_mut(self.segments.last_mut().expect("the history is never empty"));
+        let groups: usize = step.groups.values().map(|info| info.as_ref().map_or(1, record_count)).sum();
+        segment.left = segment.left.saturating_sub(1 + step.shards.len() + groups);
+        segment.steps.push(step);
         self.bytes += bytes;
-        if era.left == 0 {
-            self.eras.push(Era::new(after.clone()));
+        if segment.left == 0 {
+            self.segments.push(Segment::new(after.clone()));
         }
     }
 
@@ -56,41 +56,41 @@ impl History {
 
     /// The configuration with this number, if it exists.
     pub(super) fn query(&self, number: u64) -> Option<Configuration> {
-        let after = self.eras.partition_point(|era| era.first() <= number);
-        let era = self.eras[..after].last()?;
-        let steps = usize::try_from(number - era.first()).ok()?;
-        let mut state = era.first.clone();
-        era.steps.get(..steps)?.iter().for_each(|step| state.take(step));
+        let after = self.segments.partition_point(|segment| segment.first() <= number);
+        let segment = self.segments[..after].last()?;
+        let steps = usize::try_from(number - segment.first()).ok()?;
+        let mut state = segment.first.clone();
+        segment.steps.get(..steps)?.iter().for_each(|step| state.take(step));
         Some(state.configuration)
     }
 
     /// Searches the causes, newest first, and returns the match with its configuration number.
     pub(super) fn find_map<'a, T>(&'a self, of: impl Fn(&'a Cause) -> Option<T>) -> Option<(u64, T)> {
-        let mut causes = self.eras.iter().rev().flat_map(|era| {
-            let steps = era.steps.iter().enumerate().rev();
-            steps.map(|(at, step)| (era.first() + 1 + at as u64, &step.cause))
+        let mut causes = self.segments.iter().rev().flat_map(|segment| {
+            let steps = segment.steps.iter().enumerate().rev();
+            steps.map(|(at, step)| (segment.first() + 1 + at as u64, &step.cause))
         });
         causes.find_map(|(number, cause)| Some((number, of(cause)?)))
     }
 
     /// All steps, from the first number on.
     pub(super) fn steps(&self) -> impl Iterator<Item = &Step> {
-        self.eras.iter().flat_map(|era| &era.steps)
+        self.segments.iter().flat_map(|segment| &segment.steps)
     }
 
     /// The initial configuration.
     pub(super) fn first(&self) -> &Configuration {
-        let first = &self.eras[0].first.configuration;
+        let first = &self.segments[0].first.configuration;
         assert!(first.number == NUMBER_FIRST, "the first era starts at the first configuration");
         first
     }
 }
 
-impl Era {
+impl Segment {
     fn new(first: State) -> Arc<Self> {
-        let groups: usize = first.configuration.groups.values().map(things).sum();
+        let groups: usize = first.configuration.groups.values().map(record_count).sum();
         let left = first.targets.len() + groups;
-        Arc::new(Era { first, steps: Vec::new(), left })
+        Arc::new(Segment { first, steps: Vec::new(), left })
     }
 
     fn first(&self) -> u64 {
@@ -98,7 +98,7 @@ impl Era {
     }
 }
 
-fn things(info: &GroupInfo) -> usize {
+fn record_count(info: &GroupInfo) -> usize {
     1 + info.members.len()
 }
 
@@ -109,7 +109,7 @@ impl History {
         self.bytes = bytes;
     }
 
-    pub(super) fn eras(&self) -> usize {
-        self.eras.len()
+    pub(super) fn segments(&self) -> usize {
+        self.segments.len()
     }
 }

@@ -51,8 +51,8 @@ impl Machine {
     #[must_use]
     pub fn new(shards: u32, groups: &BTreeMap<GroupId, Members>) -> Self {
         let machine = Self::begin(State::first(shards, groups));
-        let flaw = machine.state.flaw();
-        assert!(flaw.is_none(), "the first configuration is invalid: {}", flaw.unwrap_or_default());
+        let violation = machine.state.violation();
+        assert!(violation.is_none(), "the first configuration is invalid: {}", violation.unwrap_or_default());
         machine
     }
 
@@ -134,24 +134,24 @@ impl Machine {
             return Err(if done == change { Decision::Done { number } } else { taken });
         }
         let current = self.state.configuration.number;
-        if !(self.state.asked..=current).contains(&base) {
+        if !(self.state.last_admin_change..=current).contains(&base) {
             return Err(Decision::Conflict { current });
         }
         if self.history.is_full() {
             return Err(Decision::Refused(RejectReason::HistoryFull { limit: HISTORY_BYTES_MAX as u64 }));
         }
-        self.are_new(change).map_err(Decision::Refused)?;
+        self.check_ids_unused(change).map_err(Decision::Refused)?;
         self.state.admin(id, change).map_err(Decision::Refused)
     }
 
     /// Rejects the reuse of a group id, since two bootstraps of one group could have disjoint quorums.
-    pub(super) fn are_new(&self, change: &AdminChange) -> Result<(), RejectReason> {
+    pub(super) fn check_ids_unused(&self, change: &AdminChange) -> Result<(), RejectReason> {
         let AdminChange::Create { groups, .. } = change else { return Ok(()) };
         let first = &self.history.first().groups;
-        let was_there = |group: &&GroupId| first.contains_key(group) || self.created.contains_key(group);
-        let there = |group: &GroupId| self.latest().groups.get(group).is_some_and(|info| !info.leaving);
-        match groups.keys().find(was_there) {
-            Some(&group) if there(&group) => Err(RejectReason::GroupThere { group }),
+        let existed = |group: &&GroupId| first.contains_key(group) || self.created.contains_key(group);
+        let exists = |group: &GroupId| self.latest().groups.get(group).is_some_and(|info| !info.leaving);
+        match groups.keys().find(existed) {
+            Some(&group) if exists(&group) => Err(RejectReason::GroupThere { group }),
             Some(_) if mutant("groups-made-twice") => Ok(()),
             Some(&group) => Err(RejectReason::GroupWasThere { group }),
             None if first.len() + self.created.len() + groups.len() > GROUPS_MAX as usize => {
@@ -169,7 +169,9 @@ impl Machine {
         let newest = reason == RejectReason::MembersOutdated { group, at };
         let done = newest.then(|| {
             self.history.find_map(|cause| match cause {
-                Cause::Members { group: of, at: known } => ((of, known) == (&group, &at)).then_some(()),
+                Cause::Members { group: of, at: reported_at } => {
+                    ((of, reported_at) == (&group, &at)).then_some(())
+                }
                 Cause::Created | Cause::Asked { .. } | Cause::MoveEnded { .. } => None,
             })
         });
@@ -188,7 +190,7 @@ impl Machine {
             Cause::MoveEnded { .. } | Cause::Created | Cause::Members { .. } | Cause::Asked { .. } => None,
         });
         Err(match ended {
-            Some((number, how)) if how == end => Decision::Done { number },
+            Some((number, outcome)) if outcome == end => Decision::Done { number },
             Some((number, _)) => Decision::Refused(RejectReason::MoveEndedOtherwise { id, number }),
             None => Decision::Refused(RejectReason::MoveUnknown { shard, id }),
         })

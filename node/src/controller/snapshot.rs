@@ -73,12 +73,12 @@ impl Machine {
     }
 
     /// Whether a step is a valid successor and reuses no group id.
-    fn may_take(&self, step: &Step) -> bool {
-        let makes_again = match &step.cause {
-            Cause::Asked { change, .. } => self.are_new(change).is_err(),
+    fn accepts_step(&self, step: &Step) -> bool {
+        let reuses_id = match &step.cause {
+            Cause::Asked { change, .. } => self.check_ids_unused(change).is_err(),
             Cause::Created | Cause::Members { .. } | Cause::MoveEnded { .. } => false,
         };
-        !makes_again && self.state.leads_on(step)
+        !reuses_id && self.state.is_valid_successor(step)
     }
 
     /// Restores a state from untrusted bytes.
@@ -101,7 +101,7 @@ impl Machine {
             let before = bytes.len() - rest.len();
             match pull(&mut rest, bytes.len())? {
                 Record::Head { .. } => return Err(SnapshotError::Nonsense("duplicate header")),
-                Record::Step(step) if machine.may_take(&step) => drop(machine.take(step.into_owned())),
+                Record::Step(step) if machine.accepts_step(&step) => drop(machine.take(step.into_owned())),
                 Record::Step(_) => return Err(SnapshotError::Nonsense("invalid step")),
                 Record::End { checksum, .. } if checksum != digest::checksum(0, &bytes[..before]) => {
                     return Err(SnapshotError::Nonsense("checksum mismatch"));
@@ -115,8 +115,8 @@ impl Machine {
                 Record::End { .. } => {
                     return machine
                         .state
-                        .flaw()
-                        .map_or(Ok(machine), |flaw| Err(SnapshotError::Nonsense(flaw)));
+                        .violation()
+                        .map_or(Ok(machine), |violation| Err(SnapshotError::Nonsense(violation)));
                 }
             }
         }
@@ -129,7 +129,9 @@ fn restore_first(shards: u32, groups: BTreeMap<GroupId, Cow<'_, Members>>) -> Re
     }
     let groups = groups.into_iter().map(|(group, members)| (group, members.into_owned())).collect();
     let first = State::first(shards, &groups);
-    first.flaw().map_or_else(|| Ok(Machine::begin(first)), |flaw| Err(SnapshotError::Nonsense(flaw)))
+    first
+        .violation()
+        .map_or_else(|| Ok(Machine::begin(first)), |violation| Err(SnapshotError::Nonsense(violation)))
 }
 
 fn pull(rest: &mut &[u8], bytes: usize) -> Result<Record<'static>, SnapshotError> {

@@ -55,7 +55,7 @@ pub(super) fn admin(machine: &mut Machine, id: u64, base: u64, change: AdminChan
 }
 
 /// Applies an admin change based on the newest configuration, and asserts that it succeeds.
-pub(super) fn ask(machine: &mut Machine, change: AdminChange) -> u64 {
+pub(super) fn apply_admin(machine: &mut Machine, change: AdminChange) -> u64 {
     let number = machine.latest().number;
     let decision = admin(machine, 1_000 + number, number, change);
     assert_eq!(decision, Decision::Done { number: number + 1 });
@@ -106,19 +106,19 @@ fn a_new_cluster_spreads_its_shards_over_its_groups() {
 #[test]
 fn joins_and_leaves_rebalance_the_shards() {
     let mut machine = controller(10, [1]);
-    ask(&mut machine, join([2]));
+    apply_admin(&mut machine, join([2]));
     assert_eq!(counts(machine.latest()), [(1, 10), (2, 0)], "ownership changes only when a move ends");
     assert_eq!(machine.latest().moves.len(), 5, "the moves open immediately");
     settle(&mut machine);
     assert_eq!(counts(machine.latest()), [(1, 5), (2, 5)]);
-    ask(&mut machine, join([3]));
+    apply_admin(&mut machine, join([3]));
     settle(&mut machine);
     assert_eq!(counts(machine.latest()), [(1, 4), (2, 3), (3, 3)]);
-    ask(&mut machine, leave([1]));
+    apply_admin(&mut machine, leave([1]));
     assert!(machine.latest().groups[&GroupId(1)].leaving, "a leaving group stays while it owns shards");
     settle(&mut machine);
     assert_eq!(counts(machine.latest()), [(2, 5), (3, 5)]);
-    ask(&mut machine, leave([2]));
+    apply_admin(&mut machine, leave([2]));
     settle(&mut machine);
     assert_eq!(counts(machine.latest()), [(3, 10)]);
 }
@@ -128,14 +128,14 @@ fn joins_and_leaves_rebalance_the_shards() {
 fn several_groups_join_or_leave_in_one_step_with_the_fewest_moves() {
     let mut machine = controller(64, [1, 2, 3]);
     let before = machine.latest().owners.clone();
-    let number = ask(&mut machine, join([4, 5, 6, 7, 8]));
+    let number = apply_admin(&mut machine, join([4, 5, 6, 7, 8]));
     assert_eq!(machine.latest().number, number, "one step");
     settle(&mut machine);
     let after = machine.latest().owners.clone();
     assert!(counts(machine.latest()).iter().all(|&(_, count)| count == 8));
     let kept = before.iter().zip(&after).filter(|(before, after)| before == after).count();
     assert_eq!(kept, 24, "8 from each existing group");
-    ask(&mut machine, leave([4, 5, 6, 7, 8]));
+    apply_admin(&mut machine, leave([4, 5, 6, 7, 8]));
     assert_eq!(machine.latest().moves.len(), 40, "only the leaving groups' shards move");
     settle(&mut machine);
     assert_eq!(counts(machine.latest()), [(1, 22), (2, 21), (3, 21)]);
@@ -146,18 +146,18 @@ fn several_groups_join_or_leave_in_one_step_with_the_fewest_moves() {
 fn an_explicit_move_reassigns_a_shard() {
     let mut machine = controller(10, [1, 2]);
     for shard in 0..10 {
-        ask(&mut machine, move_to(shard, if shard < 5 { 1 } else { 2 }));
+        apply_admin(&mut machine, move_to(shard, if shard < 5 { 1 } else { 2 }));
     }
     settle(&mut machine);
     let owners: Vec<u32> = machine.latest().owners.iter().map(|owner| owner.group.0).collect();
     assert_eq!(owners, [1, 1, 1, 1, 1, 2, 2, 2, 2, 2]);
-    ask(&mut machine, move_to(0, 2));
+    apply_admin(&mut machine, move_to(0, 2));
     settle(&mut machine);
     assert_eq!(counts(machine.latest()), [(1, 4), (2, 6)]);
     // A move to the current owner creates a configuration but opens no move.
-    ask(&mut machine, move_to(0, 2));
+    apply_admin(&mut machine, move_to(0, 2));
     assert!(machine.latest().moves.is_empty());
-    ask(&mut machine, join([3]));
+    apply_admin(&mut machine, join([3]));
     settle(&mut machine);
     assert_eq!(counts(machine.latest()), [(1, 3), (2, 4), (3, 3)]);
 }
@@ -170,7 +170,7 @@ fn a_numbered_configuration_is_immutable() {
     for round in 0..60 {
         let changes = [join([3, 4]), move_to(round % 4, 1 + round % 4), leave([3, 4])];
         for change in changes {
-            ask(&mut machine, change);
+            apply_admin(&mut machine, change);
             seen.push(machine.latest().clone());
             while let Some((&shard, &Move { id, .. })) = machine.latest().moves.first_key_value() {
                 end(&mut machine, shard, id, MoveEnd::Adopted);
@@ -178,7 +178,7 @@ fn a_numbered_configuration_is_immutable() {
             }
         }
     }
-    assert!(machine.history.eras() > 20, "the history spans many eras");
+    assert!(machine.history.segments() > 20, "the history spans many segments");
     let restored = Machine::restore(&machine.snapshot()).expect("our own");
     for machine in [&machine, &restored, &machine.clone()] {
         for (number, configuration) in (1..).zip(&seen) {
@@ -218,7 +218,7 @@ fn concurrent_admin_changes_are_not_lost() {
 #[test]
 fn a_change_conflicts_only_with_unseen_admin_changes() {
     let mut machine = controller(4, [1]);
-    let base = ask(&mut machine, join([2]));
+    let base = apply_admin(&mut machine, join([2]));
     settle(&mut machine);
     assert!(machine.latest().number > base, "moves have ended");
     let report = Command::GroupMembers { group: GroupId(1), at: 9, members: members(5) };
@@ -241,7 +241,7 @@ fn a_retry_gets_the_original_result() {
     let (change, done) = (join([2]), Decision::Done { number: 2 });
     assert_eq!(admin(&mut machine, 42, 1, change.clone()), done);
     settle(&mut machine);
-    ask(&mut machine, leave([2]));
+    apply_admin(&mut machine, leave([2]));
     settle(&mut machine);
     let mut restored = Machine::restore(&machine.snapshot()).expect("our own");
     for machine in [&mut machine, &mut restored] {
@@ -263,7 +263,7 @@ fn a_retry_gets_the_original_result() {
 fn a_move_ends_once() {
     let mut machine = controller(2, [1, 2]);
     let shard = ShardId(0);
-    ask(&mut machine, move_to(0, 2));
+    apply_admin(&mut machine, move_to(0, 2));
     let (from, to) = (GroupId(1), GroupId(2));
     let open = Move { id: MoveId(1), from, to, epoch: 1, unwanted: false };
     assert_eq!(machine.latest().moves, [(shard, open)].into());
@@ -282,7 +282,7 @@ fn a_move_ends_once() {
         assert_eq!(end(&mut machine, shard, id, MoveEnd::Adopted), unknown);
     }
     // A late end of an old move must not end a later move of the same shard.
-    ask(&mut machine, move_to(0, 1));
+    apply_admin(&mut machine, move_to(0, 1));
     assert_eq!(end(&mut machine, shard, MoveId(1), MoveEnd::Adopted), done);
     assert_eq!(machine.latest().moves[&shard].id, MoveId(2));
 }
@@ -293,7 +293,7 @@ fn a_returning_shard_gets_a_new_epoch() {
     let mut machine = controller(1, [1, 2]);
     for epoch in 2..10 {
         let to = 1 + u32::from(machine.latest().owners[0].group == GroupId(1));
-        ask(&mut machine, move_to(0, to));
+        apply_admin(&mut machine, move_to(0, to));
         settle(&mut machine);
         assert_eq!(machine.latest().owners, [Owner { group: GroupId(to), epoch }]);
     }
@@ -302,7 +302,7 @@ fn a_returning_shard_gets_a_new_epoch() {
 #[test]
 fn a_cancelled_move_reopens_while_its_target_stands() {
     let mut machine = controller(2, [1, 2]);
-    ask(&mut machine, move_to(0, 2));
+    apply_admin(&mut machine, move_to(0, 2));
     assert!(matches!(end(&mut machine, ShardId(0), MoveId(1), MoveEnd::Cancelled), Decision::Done { .. }));
     let again = machine.latest().moves[&ShardId(0)];
     assert_eq!((again.id, again.to, again.epoch), (MoveId(2), GroupId(2), 1));
@@ -310,20 +310,20 @@ fn a_cancelled_move_reopens_while_its_target_stands() {
 
 #[test]
 fn a_cancelled_move_leaves_the_shard_where_it_is_or_brings_it_back() {
-    for (how, left) in [(MoveEnd::Cancelled, 0), (MoveEnd::Adopted, 1)] {
+    for (outcome, left) in [(MoveEnd::Cancelled, 0), (MoveEnd::Adopted, 1)] {
         let mut machine = controller(2, [1, 2]);
-        ask(&mut machine, move_to(0, 2));
-        ask(&mut machine, cancel(0));
+        apply_admin(&mut machine, move_to(0, 2));
+        apply_admin(&mut machine, cancel(0));
         let open = machine.latest().moves[&ShardId(0)];
         assert!(open.unwanted && open.id == MoveId(1), "the donor cancels it if it still can");
-        end(&mut machine, ShardId(0), MoveId(1), how);
+        end(&mut machine, ShardId(0), MoveId(1), outcome);
         assert_eq!(machine.latest().moves.len(), left);
         settle(&mut machine);
         assert_eq!(machine.latest().owners[0].group, GroupId(1));
         assert_eq!(refused(&mut machine, cancel(0)), RejectReason::NotMoving { shard: ShardId(0) });
     }
     let mut machine = controller(2, [1, 2]);
-    ask(&mut machine, leave([1]));
+    apply_admin(&mut machine, leave([1]));
     let leaving = RejectReason::GroupLeaving { group: GroupId(1) };
     assert_eq!(refused(&mut machine, cancel(0)), leaving, "no shard stays with a leaving group");
 }
@@ -331,11 +331,11 @@ fn a_cancelled_move_leaves_the_shard_where_it_is_or_brings_it_back() {
 #[test]
 fn a_move_continues_when_its_target_is_restored() {
     let mut machine = controller(2, [1, 2, 3]);
-    ask(&mut machine, move_to(0, 2));
-    ask(&mut machine, move_to(0, 3));
+    apply_admin(&mut machine, move_to(0, 2));
+    apply_admin(&mut machine, move_to(0, 3));
     let open = machine.latest().moves[&ShardId(0)];
     assert!(open.unwanted && open.to == GroupId(2), "one open move per shard");
-    ask(&mut machine, move_to(0, 2));
+    apply_admin(&mut machine, move_to(0, 2));
     assert_eq!(machine.latest().moves[&ShardId(0)], Move { unwanted: false, ..open });
 }
 
@@ -343,16 +343,16 @@ fn a_move_continues_when_its_target_is_restored() {
 #[test]
 fn a_group_leaves_before_its_shards_arrive_and_rejoins() {
     let mut machine = controller(4, [1, 2]);
-    ask(&mut machine, join([3]));
-    let coming = machine.latest().moves.clone();
-    ask(&mut machine, leave([3]));
+    apply_admin(&mut machine, join([3]));
+    let arriving = machine.latest().moves.clone();
+    apply_admin(&mut machine, leave([3]));
     let unwanted = |machine: &Machine| machine.latest().moves.values().filter(|open| open.unwanted).count();
-    assert_eq!((unwanted(&machine), coming.len()), (1, 1));
+    assert_eq!((unwanted(&machine), arriving.len()), (1, 1));
     assert!(machine.latest().groups.contains_key(&GroupId(3)), "while a move to it is open");
-    ask(&mut machine, join([3]));
-    assert_eq!(machine.latest().moves, coming, "the same move continues");
-    ask(&mut machine, leave([3]));
-    let (&shard, open) = coming.first_key_value().expect("one");
+    apply_admin(&mut machine, join([3]));
+    assert_eq!(machine.latest().moves, arriving, "the same move continues");
+    apply_admin(&mut machine, leave([3]));
+    let (&shard, open) = arriving.first_key_value().expect("one");
     end(&mut machine, shard, open.id, MoveEnd::Cancelled);
     assert!(machine.latest().moves.is_empty());
     assert_eq!(machine.staying(), [1, 2].map(GroupId).into());
@@ -360,7 +360,7 @@ fn a_group_leaves_before_its_shards_arrive_and_rejoins() {
         !machine.latest().groups.contains_key(&GroupId(3)),
         "the group is removed when its last move ends"
     );
-    ask(&mut machine, join([3]));
+    apply_admin(&mut machine, join([3]));
     assert_eq!(machine.latest().moves.len(), 1);
 }
 
@@ -369,8 +369,8 @@ fn a_group_leaves_before_its_shards_arrive_and_rejoins() {
 #[test]
 fn shards_that_have_not_left_yet_stay() {
     let mut machine = controller(64, [1, 2]);
-    ask(&mut machine, join([3, 4]));
-    ask(&mut machine, leave([3, 4]));
+    apply_admin(&mut machine, join([3, 4]));
+    apply_admin(&mut machine, leave([3, 4]));
     assert!(machine.latest().moves.values().all(|open| open.unwanted));
     for (shard, open) in machine.latest().moves.clone() {
         end(&mut machine, shard, open.id, MoveEnd::Cancelled);
@@ -384,20 +384,21 @@ fn shards_that_have_not_left_yet_stay() {
 fn a_group_reports_its_members() {
     let mut machine = controller(4, [1, 2]);
     let group = GroupId(1);
-    let mut say = |at, of| apply(&mut machine, &Command::GroupMembers { group, at, members: members(of) });
+    let mut report_members =
+        |at, of| apply(&mut machine, &Command::GroupMembers { group, at, members: members(of) });
     let outdated = |at| Decision::Refused(RejectReason::MembersOutdated { group, at });
-    assert_eq!(say(0, 5), outdated(0), "the initial members are known");
-    assert_eq!(say(7, 5), Decision::Done { number: 2 });
-    assert_eq!(say(9, 6), Decision::Done { number: 3 });
-    assert_eq!(say(9, 6), Decision::Done { number: 3 }, "once");
-    assert_eq!(say(7, 5), outdated(9), "an older report is ignored");
+    assert_eq!(report_members(0, 5), outdated(0), "the initial members are known");
+    assert_eq!(report_members(7, 5), Decision::Done { number: 2 });
+    assert_eq!(report_members(9, 6), Decision::Done { number: 3 });
+    assert_eq!(report_members(9, 6), Decision::Done { number: 3 }, "once");
+    assert_eq!(report_members(7, 5), outdated(9), "an older report is ignored");
     assert_eq!(machine.latest().groups[&group].members, members(6));
     let unknown = Command::GroupMembers { group: GroupId(9), at: 1, members: members(9) };
     let decision = apply(&mut machine, &unknown);
     assert_eq!(decision, Decision::Refused(RejectReason::GroupUnknown { group: GroupId(9) }));
     // The group leaves and is recreated on other nodes, so its log restarts too.
-    ask(&mut machine, leave([1]));
-    ask(&mut machine, AdminChange::Join([(group, members(8))].into()));
+    apply_admin(&mut machine, leave([1]));
+    apply_admin(&mut machine, AdminChange::Join([(group, members(8))].into()));
     let info = &machine.latest().groups[&group];
     assert_eq!((&info.members, info.at, info.leaving), (&members(8), 0, false));
     let report = Command::GroupMembers { group, at: 7, members: members(5) };
@@ -409,12 +410,12 @@ fn a_group_reports_its_members() {
 #[test]
 fn there_may_be_more_groups_than_shards() {
     let mut machine = controller(2, [1, 2, 3]);
-    ask(&mut machine, join([4]));
+    apply_admin(&mut machine, join([4]));
     assert!(machine.latest().moves.is_empty());
-    ask(&mut machine, leave([1]));
+    apply_admin(&mut machine, leave([1]));
     settle(&mut machine);
     assert_eq!(counts(machine.latest()), [(2, 1), (3, 1), (4, 0)]);
-    ask(&mut machine, leave([4]));
+    apply_admin(&mut machine, leave([4]));
     assert!(!machine.latest().groups.contains_key(&GroupId(4)), "a group without shards leaves immediately");
 }
 

@@ -15,9 +15,9 @@ use super::tests_balance::fewest;
 use super::*;
 
 #[derive(Debug, Clone)]
-enum Act {
+enum Action {
     /// An admin change, possibly based on an older configuration.
-    Ask {
+    Admin {
         late: u64,
         change: AdminChange,
     },
@@ -28,7 +28,7 @@ enum Act {
     },
     /// Ends the open move at this position.
     End {
-        place: usize,
+        position: usize,
         end: MoveEnd,
     },
     /// Ends an arbitrary move, open or not.
@@ -38,15 +38,15 @@ enum Act {
         end: MoveEnd,
     },
     /// Retries the command at this position.
-    Again {
-        place: usize,
+    Retry {
+        position: usize,
     },
     Skip,
     /// The second replica is restored from a snapshot.
     Restore,
 }
 
-fn act() -> impl Strategy<Value = Act> {
+fn action() -> impl Strategy<Value = Action> {
     let some = || prop::collection::btree_set(0..8_u32, 0..4);
     let change = prop_oneof![
         4 => some().prop_map(|of| AdminChange::Join(groups_of(of))),
@@ -55,17 +55,17 @@ fn act() -> impl Strategy<Value = Act> {
         3 => (0..9_u32, 0..8_u32).prop_map(|(shard, to)| AdminChange::Move { shard: ShardId(shard), to: GroupId(to) }),
         2 => (0..9_u32).prop_map(|shard| AdminChange::CancelMove { shard: ShardId(shard) }),
     ];
-    let how = || prop_oneof![2 => Just(MoveEnd::Adopted), 1 => Just(MoveEnd::Cancelled)];
+    let outcome = || prop_oneof![2 => Just(MoveEnd::Adopted), 1 => Just(MoveEnd::Cancelled)];
     let report = (0..8_u32, 0..20_u64, 0..4_u32);
     prop_oneof![
         6 => (prop_oneof![4 => Just(0), 1 => 0..6_u64, 1 => Just(u64::MAX)], change)
-            .prop_map(|(late, change)| Act::Ask { late, change }),
-        1 => report.prop_map(|(group, at, of)| Act::Members { group, at, members: one_of(of) }),
-        8 => (0..8_usize, how()).prop_map(|(place, end)| Act::End { place, end }),
-        1 => (0..9_u32, 0..30_u64, how()).prop_map(|(shard, id, end)| Act::EndAny { shard, id, end }),
-        2 => (0..1_000_usize).prop_map(|place| Act::Again { place }),
-        1 => Just(Act::Skip),
-        1 => Just(Act::Restore),
+            .prop_map(|(late, change)| Action::Admin { late, change }),
+        1 => report.prop_map(|(group, at, of)| Action::Members { group, at, members: one_of(of) }),
+        8 => (0..8_usize, outcome()).prop_map(|(position, end)| Action::End { position, end }),
+        1 => (0..9_u32, 0..30_u64, outcome()).prop_map(|(shard, id, end)| Action::EndAny { shard, id, end }),
+        2 => (0..1_000_usize).prop_map(|position| Action::Retry { position }),
+        1 => Just(Action::Skip),
+        1 => Just(Action::Restore),
     ]
 }
 
@@ -105,15 +105,15 @@ impl World {
         World { other: machine.clone(), machine, seen, done: Vec::new(), moves: BTreeSet::new() }
     }
 
-    fn act(&mut self, act: Act) {
+    fn action(&mut self, action: Action) {
         let number = self.machine.latest().number;
         let id = CommandId(self.machine.applied());
-        match act {
-            Act::Ask { late, change } => {
+        match action {
+            Action::Admin { late, change } => {
                 let base = number.saturating_sub(late);
-                let asked =
+                let admin_changes =
                     (1..).zip(&self.seen).filter(|(_, seen)| matches!(seen.cause, Cause::Asked { .. }));
-                let newest = asked.map(|(number, _)| number).last().unwrap_or(1);
+                let newest = admin_changes.map(|(number, _)| number).last().unwrap_or(1);
                 let decision = self.apply(&Command::Admin { id, base, change }.encode());
                 let conflict = matches!(decision, Decision::Conflict { .. });
                 assert_eq!(
@@ -122,29 +122,29 @@ impl World {
                     "a conflict occurs exactly when there is a newer admin change"
                 );
             }
-            Act::Members { group, at, members } => {
+            Action::Members { group, at, members } => {
                 let group = GroupId(group);
                 self.apply(&Command::GroupMembers { group, at, members }.encode());
             }
-            Act::End { place, end } => {
+            Action::End { position, end } => {
                 let open =
-                    self.machine.latest().moves.iter().nth(place).map(|(&shard, open)| (shard, open.id));
+                    self.machine.latest().moves.iter().nth(position).map(|(&shard, open)| (shard, open.id));
                 if let Some((shard, id)) = open {
                     let decision = self.apply(&Command::MoveEnd { shard, id, end }.encode());
                     assert_eq!(decision, Decision::Done { number: number + 1 }, "an open move ends");
                 }
             }
-            Act::EndAny { shard, id, end } => {
+            Action::EndAny { shard, id, end } => {
                 self.apply(&Command::MoveEnd { shard: ShardId(shard), id: MoveId(id), end }.encode());
             }
-            Act::Again { place } => self.again(place),
-            Act::Skip => {
+            Action::Retry { position } => self.again(position),
+            Action::Skip => {
                 let (index, digest) = (self.machine.applied() + 1, self.machine.digest());
                 self.machine.skip(index);
                 self.other.skip(index);
                 assert_eq!(self.machine.digest(), digest);
             }
-            Act::Restore => {
+            Action::Restore => {
                 self.other = Machine::restore(&self.machine.snapshot()).expect("our own");
                 assert_eq!(self.other, self.machine);
             }
@@ -152,8 +152,8 @@ impl World {
     }
 
     /// Checks that a retried admin command or move end gets its original result.
-    fn again(&mut self, place: usize) {
-        let Some((bytes, first)) = self.done.get(place % self.done.len().max(1)).cloned() else { return };
+    fn again(&mut self, position: usize) {
+        let Some((bytes, first)) = self.done.get(position % self.done.len().max(1)).cloned() else { return };
         match Command::decode(&bytes).expect("the command decoded before") {
             Command::GroupMembers { .. } => {}
             Command::Admin { .. } | Command::MoveEnd { .. } => assert_eq!(self.apply(&bytes), first),
@@ -166,7 +166,7 @@ impl World {
         let decision = self.machine.apply(index, bytes);
         assert_eq!(self.other.apply(index, bytes), decision, "the replicas agree");
         assert_eq!(self.other.digest(), self.machine.digest(), "the replicas agree");
-        assert_eq!(self.machine.state.flaw(), None);
+        assert_eq!(self.machine.state.violation(), None);
         assert_eq!(self.machine.applied(), index);
         let next = before.latest().number + 1;
         if decision == (Decision::Done { number: next }) {
@@ -264,10 +264,10 @@ proptest! {
     fn random_commands_preserve_the_invariants(
         shards in 1..9_u32,
         groups in 1..4_u32,
-        acts in prop::collection::vec(act(), 1..100),
+        acts in prop::collection::vec(action(), 1..100),
     ) {
         let mut world = World::new(shards, groups);
-        acts.into_iter().for_each(|act| world.act(act));
+        acts.into_iter().for_each(|action| world.action(action));
         world.check_end();
     }
 }

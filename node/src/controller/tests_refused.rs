@@ -6,15 +6,15 @@ use ordeal_client::wire::{
 };
 
 use super::tests::{
-    admin, ask, cancel, controller, counts, create, join, leave, members, move_to, refused, settle,
+    admin, apply_admin, cancel, controller, counts, create, join, leave, members, move_to, refused, settle,
 };
 use super::*;
 
 #[test]
 fn invalid_changes_are_rejected() {
     let mut machine = controller(4, [1, 2]);
-    ask(&mut machine, join([3]));
-    ask(&mut machine, leave([2]));
+    apply_admin(&mut machine, join([3]));
+    apply_admin(&mut machine, leave([2]));
     let one = |group, members: Members| AdminChange::Join([(GroupId(group), members)].into());
     let member = |node, address: &str| -> Members { [(NodeId(node), address.to_owned())].into() };
     let (long, n9) = ("x".repeat(ADDRESS_BYTES_MAX + 1), NodeId(9));
@@ -22,7 +22,8 @@ fn invalid_changes_are_rejected() {
         let limit = ADDRESS_BYTES_MAX as u64;
         RejectReason::Address { group: GroupId(9), node: NodeId(40), bytes, limit }
     };
-    let odd = |members| RejectReason::Members { group: GroupId(9), members, limit: MEMBERS_MAX as u64 };
+    let invalid_members =
+        |members| RejectReason::Members { group: GroupId(9), members, limit: MEMBERS_MAX as u64 };
     let many = (1..).map(|node| (NodeId(node), "x:1".to_owned())).take(MEMBERS_MAX + 1).collect();
     let two = |group, other| RejectReason::TwoAddresses {
         node: n9,
@@ -32,18 +33,18 @@ fn invalid_changes_are_rejected() {
         elsewhere: "n9.test:4000".to_owned(),
     };
     let both = [(GroupId(8), member(40, "a:1")), (GroupId(9), member(40, "b:1"))].into();
-    let there = |group| RejectReason::GroupThere { group: GroupId(group) };
+    let exists = |group| RejectReason::GroupThere { group: GroupId(group) };
     let unknown = |group| RejectReason::GroupUnknown { group: GroupId(group) };
     let leaving = RejectReason::GroupLeaving { group: GroupId(2) };
-    let far = RejectReason::ShardUnknown { shard: ShardId(4), shards: 4 };
+    let unknown_shard = RejectReason::ShardUnknown { shard: ShardId(4), shards: 4 };
     let cases = [
         (join([]), RejectReason::NoGroup),
-        (join([1]), there(1)),
-        (join([9, 3]), there(3)),
+        (join([1]), exists(1)),
+        (join([9, 3]), exists(3)),
         (one(0, members(9)), RejectReason::Controller),
-        (one(9, Members::new()), odd(0)),
-        (one(9, many), odd(MEMBERS_MAX as u64 + 1)),
-        (one(9, member(0, "a:1")), odd(1)),
+        (one(9, Members::new()), invalid_members(0)),
+        (one(9, many), invalid_members(MEMBERS_MAX as u64 + 1)),
+        (one(9, member(0, "a:1")), invalid_members(1)),
         (one(9, member(40, "")), address(0)),
         (one(9, member(40, &long)), address(ADDRESS_BYTES_MAX as u64 + 1)),
         (one(9, member(9, "elsewhere:1")), two(9, 3)),
@@ -51,11 +52,11 @@ fn invalid_changes_are_rejected() {
         (leave([9]), unknown(9)),
         (leave([2]), leaving.clone()),
         (leave([1, 3]), RejectReason::LastGroup),
-        (move_to(4, 1), far.clone()),
+        (move_to(4, 1), unknown_shard.clone()),
         (move_to(0, 9), unknown(9)),
         (move_to(0, 2), leaving),
         (move_to(0, 0), unknown(0)),
-        (cancel(4), far),
+        (cancel(4), unknown_shard),
     ];
     for (change, expected) in cases {
         assert_eq!(refused(&mut machine, change.clone()), expected, "{change:?}");
@@ -63,17 +64,17 @@ fn invalid_changes_are_rejected() {
     let refused = refused(&mut machine, AdminChange::Join(both));
     assert!(matches!(refused, RejectReason::TwoAddresses { node: NodeId(40), .. }), "{refused}");
     // A node may belong to several groups under one address, and a rejoining group may have new addresses.
-    ask(&mut machine, one(9, members(3)));
-    ask(&mut machine, one(2, member(4, "elsewhere:1")));
+    apply_admin(&mut machine, one(9, members(3)));
+    apply_admin(&mut machine, one(2, member(4, "elsewhere:1")));
 }
 
 /// A group id is never reused, including the ids of initial groups and of groups that have left.
 #[test]
 fn a_group_is_created_only_once() {
     let mut machine = controller(8, [1, 2]);
-    let there = |group| RejectReason::GroupThere { group: GroupId(group) };
-    let was_there = |group| RejectReason::GroupWasThere { group: GroupId(group) };
-    ask(&mut machine, create([3, 4]));
+    let exists = |group| RejectReason::GroupThere { group: GroupId(group) };
+    let existed = |group| RejectReason::GroupWasThere { group: GroupId(group) };
+    apply_admin(&mut machine, create([3, 4]));
     assert_eq!(counts(machine.latest()), [(1, 4), (2, 4), (3, 0), (4, 0)]);
     settle(&mut machine);
     assert_eq!(counts(machine.latest()), [(1, 2), (2, 2), (3, 2), (4, 2)]);
@@ -84,22 +85,22 @@ fn a_group_is_created_only_once() {
     for (change, expected) in [
         (create([]), RejectReason::NoGroup),
         (zero, RejectReason::Controller),
-        (create([1]), there(1)),
-        (create([3]), there(3)),
-        (create([5, 4]), there(4)),
+        (create([1]), exists(1)),
+        (create([3]), exists(3)),
+        (create([5, 4]), exists(4)),
     ] {
         assert_eq!(refused(&mut machine, change.clone()), expected, "{change:?}");
     }
-    ask(&mut machine, leave([2, 4]));
-    assert_eq!(refused(&mut machine, create([4])), was_there(4), "while it leaves");
+    apply_admin(&mut machine, leave([2, 4]));
+    assert_eq!(refused(&mut machine, create([4])), existed(4), "while it leaves");
     settle(&mut machine);
     let restored = Machine::restore(&machine.snapshot()).expect("our own");
     assert_eq!(restored.created(), machine.created());
     for mut machine in [machine, restored] {
-        assert_eq!(refused(&mut machine, create([4])), was_there(4));
-        assert_eq!(refused(&mut machine, create([2])), was_there(2));
+        assert_eq!(refused(&mut machine, create([4])), existed(4));
+        assert_eq!(refused(&mut machine, create([2])), existed(2));
         assert_eq!(machine.created().len(), 2);
-        ask(&mut machine, join([2, 4]));
+        apply_admin(&mut machine, join([2, 4]));
     }
 }
 
@@ -107,9 +108,9 @@ fn a_group_is_created_only_once() {
 #[test]
 fn groups_that_left_count_towards_the_creation_limit() {
     let mut machine = controller(4, [1]);
-    ask(&mut machine, create(2..=GROUPS_MAX));
+    apply_admin(&mut machine, create(2..=GROUPS_MAX));
     settle(&mut machine);
-    ask(&mut machine, leave(2..=GROUPS_MAX));
+    apply_admin(&mut machine, leave(2..=GROUPS_MAX));
     settle(&mut machine);
     let limit = RejectReason::TooManyGroups { limit: GROUPS_MAX };
     assert_eq!(refused(&mut machine, create([GROUPS_MAX + 1])), limit);
@@ -120,14 +121,14 @@ fn the_number_of_groups_is_limited() {
     let mut machine = controller(4, [1]);
     let limit = RejectReason::TooManyGroups { limit: GROUPS_MAX };
     assert_eq!(refused(&mut machine, join(2..=GROUPS_MAX + 1)), limit);
-    ask(&mut machine, join(2..=GROUPS_MAX));
+    apply_admin(&mut machine, join(2..=GROUPS_MAX));
     assert_eq!(refused(&mut machine, join([GROUPS_MAX + 1])), limit);
 }
 
 #[test]
 fn a_full_history_rejects_admin_changes_but_still_ends_moves() {
     let mut machine = controller(4, [1]);
-    ask(&mut machine, join([2]));
+    apply_admin(&mut machine, join([2]));
     machine.history.fill(HISTORY_BYTES_MAX);
     let full = RejectReason::HistoryFull { limit: HISTORY_BYTES_MAX as u64 };
     assert_eq!(refused(&mut machine, join([3])), full);

@@ -5,35 +5,37 @@ use ordeal_client::wire::{
     MoveEnd, MoveId, NodeId, SHARDS_MAX, ShardId,
 };
 
-use super::tests::{admin, apply, ask, controller, create, end, join, leave, members, move_to, settle};
+use super::tests::{
+    admin, apply, apply_admin, controller, create, end, join, leave, members, move_to, settle,
+};
 use super::*;
 
 /// Returns a machine with joined, leaving and departed groups, changed members, and completed, cancelled,
 /// open and obsolete moves.
 fn example() -> Machine {
     let mut machine = controller(5, [1, 2]);
-    ask(&mut machine, join([3]));
+    apply_admin(&mut machine, join([3]));
     end(&mut machine, ShardId(0), MoveId(1), MoveEnd::Cancelled);
     settle(&mut machine);
-    ask(&mut machine, leave([2]));
+    apply_admin(&mut machine, leave([2]));
     apply(&mut machine, &Command::GroupMembers { group: GroupId(1), at: 4, members: members(6) });
     let (&shard, open) = machine.latest().moves.first_key_value().expect("one");
     let other = if open.to == GroupId(1) { 3 } else { 1 };
-    ask(&mut machine, move_to(shard.0, other));
-    ask(&mut machine, create([7]));
+    apply_admin(&mut machine, move_to(shard.0, other));
+    apply_admin(&mut machine, create([7]));
     machine.skip(machine.applied() + 1);
     machine
 }
 
 fn commands() -> [Command; 7] {
     let (id, base, shard) = (CommandId(u64::MAX), 300, ShardId(4));
-    let asked = |change| Command::Admin { id, base, change };
+    let admin_command = |change| Command::Admin { id, base, change };
     [
-        asked(join([1, 2])),
-        asked(create([5])),
-        asked(leave([3, 4])),
-        asked(move_to(3, 2)),
-        asked(AdminChange::CancelMove { shard }),
+        admin_command(join([1, 2])),
+        admin_command(create([5])),
+        admin_command(leave([3, 4])),
+        admin_command(move_to(3, 2)),
+        admin_command(AdminChange::CancelMove { shard }),
         Command::GroupMembers { group: GroupId(2), at: 7, members: members(2) },
         Command::MoveEnd { shard, id: MoveId(9), end: MoveEnd::Adopted },
     ]
@@ -57,19 +59,19 @@ fn commands_round_trip_and_other_bytes_are_rejected() {
 /// Existing logs must stay readable. Changing these bytes requires a new version.
 #[test]
 fn the_version_1_encoding_is_stable() {
-    let asked = |change| Command::Admin { id: CommandId(7), base: 5, change }.encode();
+    let admin_command = |change| Command::Admin { id: CommandId(7), base: 5, change }.encode();
     let member: Members = [(NodeId(4), "a:1".to_owned())].into();
     assert_eq!(
-        *asked(AdminChange::Join([(GroupId(2), member.clone())].into())),
+        *admin_command(AdminChange::Join([(GroupId(2), member.clone())].into())),
         *b"\x01\0\x07\x05\0\x01\x02\x01\x04\x03a:1"
     );
-    assert_eq!(*asked(leave([2, 3])), *b"\x01\0\x07\x05\x01\x02\x02\x03");
-    assert_eq!(*asked(move_to(3, 2)), *b"\x01\0\x07\x05\x02\x03\x02");
-    assert_eq!(*asked(AdminChange::CancelMove { shard: ShardId(3) }), *b"\x01\0\x07\x05\x03\x03");
+    assert_eq!(*admin_command(leave([2, 3])), *b"\x01\0\x07\x05\x01\x02\x02\x03");
+    assert_eq!(*admin_command(move_to(3, 2)), *b"\x01\0\x07\x05\x02\x03\x02");
+    assert_eq!(*admin_command(AdminChange::CancelMove { shard: ShardId(3) }), *b"\x01\0\x07\x05\x03\x03");
     let groups = [(GroupId(2), member.clone())].into();
     let directories = [(NodeId(4), DirectoryId(6))].into();
     assert_eq!(
-        *asked(AdminChange::Create { groups, directories }),
+        *admin_command(AdminChange::Create { groups, directories }),
         *b"\x01\0\x07\x05\x04\x01\x02\x01\x04\x03a:1\x01\x04\x06"
     );
     let report = Command::GroupMembers { group: GroupId(2), at: 9, members: member };
@@ -141,8 +143,8 @@ fn the_effects_of_version_1_commands_are_stable() {
         }
         let open: Vec<_> = machine.latest().moves.iter().map(|(&shard, open)| (shard, open.id)).collect();
         for (shard, id) in open {
-            let how = if id.0 % 3 == 0 { MoveEnd::Cancelled } else { MoveEnd::Adopted };
-            end(&mut machine, shard, id, how);
+            let outcome = if id.0 % 3 == 0 { MoveEnd::Cancelled } else { MoveEnd::Adopted };
+            end(&mut machine, shard, id, outcome);
         }
     }
     assert_eq!((machine.latest().number, machine.digest()), (157, 10_543_800_358_894_645_366));
@@ -154,7 +156,7 @@ fn a_configuration_costs_only_its_delta() {
     let mut machine = controller(SHARDS_MAX, 1..=8);
     let before = machine.snapshot().len();
     for round in 0..100 {
-        ask(&mut machine, move_to(round, 1 + (round + 1) % 8));
+        apply_admin(&mut machine, move_to(round, 1 + (round + 1) % 8));
         let (&shard, open) = machine.latest().moves.first_key_value().expect("one");
         let id = open.id;
         end(&mut machine, shard, id, MoveEnd::Adopted);

@@ -27,7 +27,7 @@ impl Backoff {
     }
 
     /// Resets the backoff after a success.
-    pub(super) fn forget(&mut self) {
+    pub(super) fn reset(&mut self) {
         self.last = 0;
     }
 }

@@ -24,11 +24,11 @@ const CHECK_TICKS: u64 = 10;
 /// Interval between snapshots to free space.
 const COMPACT_TICKS: u64 = 50;
 /// Age of the disk alarm at which leadership moves to a node that may have space.
-const HAND_OVER_TICKS: u64 = 20;
+const TRANSFER_TICKS: u64 = 20;
 /// Age of the disk alarm at which histories are trimmed, which may end a lagging watch.
 const TRIM_TICKS: u64 = 300;
 /// Divides the budgets of logs and histories while memory is short.
-const TIGHT_SHARE: u64 = 8;
+const LOW_MEMORY_DIVISOR: u64 = 8;
 /// Smallest gain that is worth a snapshot, and the space to leave beside one.
 const SLACK_BYTES: u64 = 256 << 10;
 
@@ -62,7 +62,7 @@ pub(super) struct Capacity {
     disk_available: Option<u64>,
     memory_available: Option<u64>,
     /// Whether writes wait for disk space, which a snapshot in progress may be occupying.
-    pub(super) lacks_disk: bool,
+    pub(super) waits_for_disk: bool,
     /// The tick at which the disk alarm was raised.
     low_since: Option<u64>,
 }
@@ -118,7 +118,7 @@ impl Engine {
 
     /// Whether the disk has been nearly full for long enough to give up leadership.
     pub(super) fn is_low_on_disk(&self) -> bool {
-        self.is_low_for(HAND_OVER_TICKS)
+        self.is_low_for(TRANSFER_TICKS)
     }
 
     /// The reply to a usage request.
@@ -153,15 +153,15 @@ impl Engine {
         if !self.ticks.is_multiple_of(CHECK_TICKS) {
             return;
         }
-        let (room, mut is_tight) = (self.memory_for_snapshots(), self.spare_memory() == 0);
+        let (snapshot_memory, mut is_low_on_memory) = (self.memory_for_snapshots(), self.spare_memory() == 0);
         for group in self.groups.iter_mut() {
-            group.may_hold_snapshot = group.snapshot_estimate() <= room;
-            is_tight |= group.raft.needs_state() && !group.may_hold_snapshot;
+            group.may_hold_snapshot = group.snapshot_estimate() <= snapshot_memory;
+            is_low_on_memory |= group.raft.needs_state() && !group.may_hold_snapshot;
         }
-        if is_tight {
+        if is_low_on_memory {
             self.note_shortage();
         }
-        let share = if is_tight { TIGHT_SHARE } else { 1 };
+        let share = if is_low_on_memory { LOW_MEMORY_DIVISOR } else { 1 };
         let budget = Budget {
             history_bytes: budget.history_bytes / share,
             backlog_bytes: budget.backlog_bytes / share,
@@ -194,7 +194,8 @@ impl Engine {
         key: &[u8],
         op: Op<'_>,
     ) -> Result<u64, RefusalReason> {
-        let is_leader = self.groups.get(group).is_some_and(|member| member.raft.standing().1 == Role::Leader);
+        let is_leader =
+            self.groups.get(group).is_some_and(|member| member.raft.brief_status().1 == Role::Leader);
         if !is_leader || only_deletes(op) {
             return Ok(0);
         }
@@ -225,10 +226,10 @@ impl Engine {
     fn check_disk(&mut self, budget: Budget, footprint: Footprint) -> Option<u64> {
         let available = self.capacity.disk_available.unwrap_or(u64::MAX);
         let spare = available.checked_sub(footprint.snapshot_bytes + budget.disk_margin_bytes);
-        self.capacity.lacks_disk = spare.is_none();
+        self.capacity.waits_for_disk = spare.is_none();
         if spare.is_some() {
             self.capacity.low_since = None;
-        } else if !self.groups.iter().any(|group| group.taking) {
+        } else if !self.groups.iter().any(|group| group.taking_snapshot) {
             // A snapshot that is being written occupies its space only briefly.
             self.capacity.low_since.get_or_insert(self.ticks);
         }
@@ -268,11 +269,11 @@ impl Group {
 
     fn backlog_bytes(&self) -> u64 {
         // A follower's entries may await a leader for long, and must not stop the other groups.
-        let moves_on = self.raft.standing().1 == Role::Leader
+        let makes_progress = self.raft.brief_status().1 == Role::Leader
             || self.raft.has_more_to_apply()
             || self.restoring.is_some();
-        let unapplied = if moves_on { self.unapplied_bytes() } else { 0 };
-        unapplied + if self.taking { self.bytes_since } else { 0 }
+        let unapplied = if makes_progress { self.unapplied_bytes() } else { 0 };
+        unapplied + if self.taking_snapshot { self.bytes_since } else { 0 }
     }
 
     fn unapplied_bytes(&self) -> u64 {
@@ -286,7 +287,8 @@ impl Group {
         let covered = self.raft.status().snapshot.index;
         let old = self.snapshot_bytes + self.raft.bytes_after(covered);
         let is_worthwhile = self.applied.index > covered && old > new + new / 16 + SLACK_BYTES;
-        if is_worthwhile && new + SLACK_BYTES <= available && !self.taking && self.no_space.is_over() {
+        if is_worthwhile && new + SLACK_BYTES <= available && !self.taking_snapshot && self.no_space.is_over()
+        {
             (self.frees_space, self.is_quiet) = (true, false);
         }
     }

@@ -37,11 +37,11 @@ struct Watch {
 
 /// The watches on one group's shards.
 #[derive(Debug, Default)]
-pub(super) struct OfGroup {
+pub(super) struct GroupWatches {
     /// In arrival order.
     watches: Vec<Watch>,
     /// The applied index at the last check; `None` if a watch is unchecked.
-    looked: Option<Index>,
+    checked_index: Option<Index>,
 }
 
 /// Node-wide watch accounting.
@@ -86,8 +86,8 @@ impl Engine {
                 check_length("key", key, KEY_BYTES_MAX)?;
                 let own = shard_of(key, self.config.shards);
                 if own != shard {
-                    let words = format!("the watched key is in shard {own}, not {shard}");
-                    return Err(Reply::Refused(RefusalReason::Unfit(words)));
+                    let text = format!("the watched key is in shard {own}, not {shard}");
+                    return Err(Reply::Refused(RefusalReason::Unfit(text)));
                 }
             }
             Interest::Prefix(prefix) => check_length("prefix", prefix, KEY_BYTES_MAX)?,
@@ -95,18 +95,18 @@ impl Engine {
         if shard.0 >= self.config.shards {
             return Err(Reply::Refused(RefusalReason::WrongGroup { shard }));
         }
-        if !self.waiters.has_room(client) || self.watches.count >= WATCHES_MAX {
+        if !self.waiters.has_capacity(client) || self.watches.count >= WATCHES_MAX {
             return Err(Reply::Refused(RefusalReason::Busy));
         }
         let group = self.serving(shard);
-        if let Some(refusal) = self.not_led(group) {
+        if let Some(refusal) = self.refusal_unless_leader(group) {
             return Err(refusal);
         }
         let machine = self.groups[group].state.data().expect("the group is a data group");
         if let Some(mark) = behind.filter(|_| self.watches.checks_positions)
             && machine.position(shard).is_ok_and(|now| mark.version > now)
         {
-            return self.ask(
+            return self.start_read(
                 group,
                 Raft::read,
                 Waiter { client, request, awaited: Awaited::Position { shard, mark } },
@@ -114,19 +114,19 @@ impl Engine {
         }
         let token = self.waiters.add(Waiter { client, request, awaited: Awaited::Changes });
         let until = self.moves.ticks() + WATCH_TICKS;
-        let of_group = &mut self.groups[group].watchers;
-        of_group.watches.push(Watch { token, until, shard, of, behind });
-        of_group.looked = None;
+        let group_watches = &mut self.groups[group].watchers;
+        group_watches.watches.push(Watch { token, until, shard, of, behind });
+        group_watches.checked_index = None;
         self.watches.count += 1;
         Ok(())
     }
 
     /// Sends newly applied changes to watchers. Returns whether it sent any.
-    pub(super) fn tell_watchers(&mut self) -> bool {
+    pub(super) fn notify_watchers(&mut self) -> bool {
         let mut any = false;
-        for place in 0..self.groups.len() {
-            let Group { id, applied, ref watchers, .. } = *self.groups.at(place);
-            if !watchers.watches.is_empty() && watchers.looked != Some(applied.index) {
+        for position in 0..self.groups.len() {
+            let Group { id, applied, ref watchers, .. } = *self.groups.at(position);
+            if !watchers.watches.is_empty() && watchers.checked_index != Some(applied.index) {
                 any |= self.poll_watches(id, false);
             }
         }
@@ -136,8 +136,8 @@ impl Engine {
     /// Answers watches that timed out or whose group is now led elsewhere.
     pub(super) fn tick_watches(&mut self) {
         self.watches.sent_bytes = 0;
-        for place in 0..self.groups.len() {
-            let Group { id, ref watchers, .. } = *self.groups.at(place);
+        for position in 0..self.groups.len() {
+            let Group { id, ref watchers, .. } = *self.groups.at(position);
             if !watchers.watches.is_empty() {
                 self.poll_watches(id, true);
             }
@@ -146,7 +146,7 @@ impl Engine {
 
     fn poll_watches(&mut self, group: GroupId, is_tick: bool) -> bool {
         let mut watches = std::mem::take(&mut self.groups[group].watchers.watches);
-        let (before, refusal) = (watches.len(), self.not_led(group));
+        let (before, refusal) = (watches.len(), self.refusal_unless_leader(group));
         watches.retain_mut(|watch| {
             // The client has disconnected.
             if !self.waiters.is_waiting(watch.token) {
@@ -158,10 +158,10 @@ impl Engine {
             self.answer(group, &waiter, reply);
             false
         });
-        let (gone, member) = (before - watches.len(), &mut self.groups[group]);
-        self.watches.count -= gone;
-        member.watchers = OfGroup { watches, looked: Some(member.applied.index) };
-        gone > 0
+        let (removed, member) = (before - watches.len(), &mut self.groups[group]);
+        self.watches.count -= removed;
+        member.watchers = GroupWatches { watches, checked_index: Some(member.applied.index) };
+        removed > 0
     }
 
     /// The reply to a watch, or `None` if it keeps waiting.
@@ -185,7 +185,7 @@ impl Engine {
     }
 
     /// The refusal to send if this node does not lead the group.
-    fn not_led(&self, group: GroupId) -> Option<Reply> {
+    fn refusal_unless_leader(&self, group: GroupId) -> Option<Reply> {
         let Some(member) = self.groups.get(group) else { return Some(self.moves.elsewhere(group)) };
         let status = member.raft.status();
         if status.role == Role::Leader {

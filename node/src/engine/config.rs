@@ -23,7 +23,7 @@ const CONTROLLER_VOTERS: usize = 5;
 
 /// Log retained for a catching-up follower, as a multiple of `snapshot_bytes`. Writes continue during the
 /// seconds that a large snapshot takes to transfer and load.
-const CATCHING_UP_TIMES: u64 = 4;
+const CATCH_UP_LOG_FACTOR: u64 = 4;
 
 /// Settings of a node. [`EngineConfig::new`] fills in the defaults for ticks of 10 ms.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -146,12 +146,14 @@ impl EngineConfig {
         };
         let turn = nodes.iter().cycle().skip(at % nodes.len().max(1)).take(voters.min(nodes.len()));
         let voters: BTreeSet<NodeId> = turn.copied().collect();
-        let learns = group == CONTROLLER;
+        let has_learners = group == CONTROLLER;
         let address = |&node: &NodeId| (node, self.members[&node].clone());
-        let of =
-            |which: &dyn Fn(&NodeId) -> bool| nodes.iter().filter(|node| which(node)).map(address).collect();
+        let of = |predicate: &dyn Fn(&NodeId) -> bool| {
+            nodes.iter().filter(|node| predicate(node)).map(address).collect()
+        };
         let first = Membership::of_voters(of(&|node| voters.contains(node)));
-        let first = if learns { first.with_learners(of(&|node| !voters.contains(node))) } else { first };
+        let first =
+            if has_learners { first.with_learners(of(&|node| !voters.contains(node))) } else { first };
         if first.addresses().contains_key(&self.node) { first } else { Membership::default() }
     }
 
@@ -194,7 +196,7 @@ impl EngineConfig {
     }
 
     /// The number of shares of the per-turn apply limit: one per group.
-    pub(super) fn portions(&self) -> usize {
+    pub(super) fn apply_batches(&self) -> usize {
         1 + self.groups.len()
     }
 
@@ -216,8 +218,8 @@ impl EngineConfig {
             chunk_bytes: self.chunk_bytes,
             held_bytes: usize::try_from(self.held_bytes).unwrap_or(usize::MAX),
             append_bytes_max: self.append_bytes_max,
-            apply_bytes_max: (self.apply_bytes_max / self.portions()).max(1),
-            catching_up_bytes_max: self.snapshot_bytes.saturating_mul(CATCHING_UP_TIMES),
+            apply_bytes_max: (self.apply_bytes_max / self.apply_batches()).max(1),
+            catching_up_bytes_max: self.snapshot_bytes.saturating_mul(CATCH_UP_LOG_FACTOR),
             // Keep no more log than triggers a snapshot.
             trailing_bytes: self.snapshot_bytes.min(defaults.trailing_bytes),
             ..defaults

@@ -25,9 +25,9 @@ use crate::raft::{Membership, Recovered, Role};
 impl Engine {
     /// Creates the groups that the controller lists and this node lacks, and bootstraps those of which it is
     /// an initial member.
-    pub(super) fn make_groups(&mut self) {
+    pub(super) fn create_groups(&mut self) {
         let controller = self.groups[CONTROLLER].state.controller().expect("the controller's");
-        let mut to_begin: Vec<(GroupId, Option<Membership>)> = Vec::new();
+        let mut to_bootstrap: Vec<(GroupId, Option<Membership>)> = Vec::new();
         for (&group, created) in controller.created() {
             let first = match created.directories.get(&self.config.node) {
                 Some(&directory) if directory == self.config.directory => {
@@ -42,9 +42,9 @@ impl Engine {
                 Some(_) => continue,
                 None => None,
             };
-            to_begin.push((group, first));
+            to_bootstrap.push((group, first));
         }
-        for (group, first) in to_begin {
+        for (group, first) in to_bootstrap {
             if self.groups.get(group).is_none() {
                 let member = Group::new(&self.config, group, Recovered::default(), self.ticks);
                 self.groups.insert(member.expect("an empty log is always valid"));
@@ -59,8 +59,8 @@ impl Engine {
 
     /// On the controller's leader, checks that an admin command names existing nodes and groups. Everything
     /// else is validated when it is applied.
-    pub(super) fn check_places(&self, change: &AdminChange) -> Result<(), Reply> {
-        let unfit = |words: String| Err(Reply::Refused(RefusalReason::Unfit(words)));
+    pub(super) fn check_placement(&self, change: &AdminChange) -> Result<(), Reply> {
+        let invalid = |text: String| Err(Reply::Refused(RefusalReason::Unfit(text)));
         let controller = &self.groups[CONTROLLER];
         if controller.raft.status().role != Role::Leader {
             return Ok(());
@@ -71,15 +71,15 @@ impl Engine {
         match change {
             AdminChange::Join(groups) => match groups.keys().find(|&&group| self.groups.get(group).is_none())
             {
-                Some(group) => unfit(format!("{group} has never existed")),
+                Some(group) => invalid(format!("{group} has never existed")),
                 None => Ok(()),
             },
             AdminChange::Create { groups, .. } => {
-                let known = controller.raft.membership();
-                let is_known = |node: &&NodeId| known.addresses().contains_key(node);
+                let membership = controller.raft.membership();
+                let is_known = |node: &&NodeId| membership.addresses().contains_key(node);
                 let mut named = groups.values().flat_map(|members| members.keys());
                 match named.find(|node| !is_known(node)) {
-                    Some(node) => unfit(format!("{node} is not a member of the cluster")),
+                    Some(node) => invalid(format!("{node} is not a member of the cluster")),
                     None => Ok(()),
                 }
             }

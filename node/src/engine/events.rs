@@ -37,20 +37,20 @@ pub(super) struct EventContext<'a> {
 
 impl Group {
     /// Processes the pending Raft events in order.
-    pub(super) fn happen(&mut self, node: &mut EventContext<'_>) {
+    pub(super) fn process_events(&mut self, node: &mut EventContext<'_>) {
         let mut events = std::mem::take(&mut self.ready.events);
         for some in events.chunks(AHEAD) {
             self.look_ahead(some);
-            some.iter().for_each(|event| self.happened(event, node));
+            some.iter().for_each(|event| self.process_event(event, node));
         }
         events.clear();
         self.ready.events = events;
         if self.raft.has_more_to_apply() {
-            node.turn.applied_a_portion(node.config);
+            node.turn.count_full_batch(node.config);
         }
     }
 
-    fn happened(&mut self, event: &Event, node: &mut EventContext<'_>) {
+    fn process_event(&mut self, event: &Event, node: &mut EventContext<'_>) {
         match *event {
             Event::Apply(ref entry) => self.apply(entry, node),
             // The snapshot that was loaded at start-up.
@@ -109,8 +109,8 @@ impl Group {
                 match machine.query(number.unwrap_or(newest)) {
                     Some(configuration) => Reply::Configuration(Box::new(configuration)),
                     None => {
-                        let words = format!("there is no such configuration, the newest is {newest}");
-                        Reply::Refused(RefusalReason::Unfit(words))
+                        let text = format!("there is no such configuration, the newest is {newest}");
+                        Reply::Refused(RefusalReason::Unfit(text))
                     }
                 }
             }
@@ -128,7 +128,7 @@ impl Group {
             }
             Payload::Command(command) => self.state.apply(index, command),
         };
-        self.look |= moves;
+        self.mover_due |= moves;
         if let Some(leftover) = leftover {
             node.outputs.push_back(Output::Discard(leftover));
         }

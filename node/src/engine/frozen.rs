@@ -21,7 +21,7 @@ impl Engine {
     pub(super) fn answer(&mut self, group: GroupId, waiter: &Waiter, reply: Reply) {
         let &Waiter { client, request, awaited: _ } = waiter;
         match reply {
-            Reply::Refused(RefusalReason::Frozen { shard }) if self.waiters.has_room(client) => {
+            Reply::Refused(RefusalReason::Frozen { shard }) if self.waiters.has_capacity(client) => {
                 let token = self.waiters.add(Waiter { client, request, awaited: Awaited::Owner });
                 let until = self.moves.ticks() + HELD_TICKS;
                 self.frozen.0.entry((group, shard)).or_default().push((until, token));
@@ -37,9 +37,9 @@ impl Engine {
         }
         let now = self.moves.ticks();
         for ((group, shard), waiting) in std::mem::take(&mut self.frozen.0) {
-            let verdict = self.handed_over(group, shard);
+            let refusal = self.refusal_after_freeze(group, shard);
             for (until, token) in waiting {
-                let reason = match &verdict {
+                let reason = match &refusal {
                     Some(reason) => reason.clone(),
                     None if until <= now => RefusalReason::Frozen { shard },
                     None => {
@@ -55,7 +55,7 @@ impl Engine {
     }
 
     /// The refusal for a shard that was frozen, or `None` while the handover is undecided.
-    fn handed_over(&self, group: GroupId, shard: ShardId) -> Option<RefusalReason> {
+    fn refusal_after_freeze(&self, group: GroupId, shard: ShardId) -> Option<RefusalReason> {
         let member = &self.groups[group];
         match member.state.data()?.stage(shard) {
             Stage::Frozen { epoch, id, to } => {

@@ -8,12 +8,12 @@ use ordeal_client::wire::{
 };
 
 use super::backoff::Backoff;
-use super::changes::OfGroup;
+use super::changes::GroupWatches;
 use super::config::{EngineConfig, EngineError};
 use super::io::{Output, Restored};
 use super::state::State;
+use super::tracked::Tracked;
 use super::waiters::{Waiter, Waiters};
-use super::watched::Watched;
 use super::writes::Writes;
 use crate::mover::Mover;
 use crate::mutant::mutant;
@@ -31,7 +31,7 @@ use crate::shard::moving::Stage;
 #[derive(Debug)]
 pub(super) struct Group {
     pub(super) id: GroupId,
-    pub(super) raft: Watched,
+    pub(super) raft: Tracked,
     pub(super) state: State,
     /// The last entry whose effect is in `state`.
     pub(super) applied: LogId,
@@ -45,7 +45,7 @@ pub(super) struct Group {
     /// The last log index at start-up.
     pub(super) recovered: Index,
     /// Whether a snapshot is being taken.
-    pub(super) taking: bool,
+    pub(super) taking_snapshot: bool,
     /// Whether a snapshot is requested because the disk or the memory is nearly full.
     pub(super) frees_space: bool,
     /// Whether the next one is due already.
@@ -68,8 +68,8 @@ pub(super) struct Group {
     /// The leader's migration driver, with the term that it belongs to.
     pub(super) mover: Option<(Term, Mover)>,
     /// Whether the mover should re-examine the state.
-    pub(super) look: bool,
-    pub(super) watchers: OfGroup,
+    pub(super) mover_due: bool,
+    pub(super) watchers: GroupWatches,
 }
 
 impl Group {
@@ -95,13 +95,13 @@ impl Group {
         Ok(Group {
             id,
             recovered: recovered.entries.last().map_or(0, |entry| entry.id.index),
-            raft: Watched::new(Raft::new(config.raft(id, ticks), recovered)),
+            raft: Tracked::new(Raft::new(config.raft(id, ticks), recovered)),
             state,
             applied,
             snapshot: applied,
             snapshot_bytes,
             bytes_since: 0,
-            taking: false,
+            taking_snapshot: false,
             frees_space: false,
             is_late: false,
             no_space: Backoff::default(),
@@ -114,9 +114,9 @@ impl Group {
             held: VecDeque::new(),
             ready: Ready::default(),
             mover: None,
-            look: true,
+            mover_due: true,
             may_hold_snapshot: true,
-            watchers: OfGroup::default(),
+            watchers: GroupWatches::default(),
         })
     }
 
@@ -126,7 +126,7 @@ impl Group {
         if let Some((_, mover)) = &mut self.mover {
             mover.tick(self.applied.index, self.raft.status().last.index);
         }
-        self.look = true;
+        self.mover_due = true;
     }
 
     /// This write and all before it are durable.
@@ -139,13 +139,13 @@ impl Group {
     }
 
     /// Whether the group may have output.
-    pub(super) fn may_wish(&self) -> bool {
-        !self.is_quiet || self.raft.is_touched()
+    pub(super) fn may_have_output(&self) -> bool {
+        !self.is_quiet || self.raft.is_dirty()
     }
 
-    /// Emits messages, writes and background jobs, leaving events for [`Group::happen`]. Returns false if
-    /// there was neither output nor an event.
-    pub(super) fn give_out(
+    /// Emits messages, writes and background jobs, leaving events for [`Group::process_events`]. Returns
+    /// false if there was neither output nor an event.
+    pub(super) fn emit_output(
         &mut self,
         config: &EngineConfig,
         outputs: &mut VecDeque<Output>,
@@ -193,9 +193,10 @@ impl Group {
 
     /// Builds a `NotLeader` refusal with a leader hint.
     pub(super) fn not_leader(&self, config: &EngineConfig, leader: Option<NodeId>) -> Reply {
-        let known = self.raft.membership().addresses();
-        let address =
-            |node| known.get(&node).map(|logged: &String| (node, config.address(node, logged).to_owned()));
+        let addresses = self.raft.membership().addresses();
+        let address = |node| {
+            addresses.get(&node).map(|logged: &String| (node, config.address(node, logged).to_owned()))
+        };
         Reply::Refused(RefusalReason::NotLeader { group: self.id, leader: leader.and_then(address) })
     }
 
@@ -254,14 +255,14 @@ impl Group {
 
     /// Whether this node leads it, and has applied all that was committed before.
     pub(super) fn leads(&self) -> bool {
-        let (term, role, ..) = self.raft.standing();
+        let (term, role, ..) = self.raft.brief_status();
         role == Role::Leader && self.applied.term == term
     }
 
     /// Ensures that the mover belongs to the current term, so that no soft state survives from an earlier
     /// one.
     pub(super) fn mover(&mut self) {
-        let (term, ..) = self.raft.standing();
+        let (term, ..) = self.raft.brief_status();
         if self.mover.as_ref().is_none_or(|&(of, _)| of != term) {
             self.mover = Some((term, Mover::new(self.id)));
         }
@@ -305,7 +306,7 @@ impl Group {
             self.state = *state;
         }
         self.applied = last;
-        self.look = true;
+        self.mover_due = true;
         self.covered_by_snapshot(bytes);
         self.raft.installed(last);
         std::iter::from_fn(|| waiters.take_upto(self.id, last.index)).collect()

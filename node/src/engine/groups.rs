@@ -17,9 +17,9 @@ pub(super) struct Groups {
 impl Groups {
     /// Adds a new group.
     pub(super) fn insert(&mut self, group: Group) {
-        let place = self.ids.binary_search(&group.id).expect_err("a group is created only once");
-        self.ids.insert(place, group.id);
-        self.members.insert(place, group);
+        let position = self.ids.binary_search(&group.id).expect_err("a group is created only once");
+        self.ids.insert(position, group.id);
+        self.members.insert(position, group);
     }
 
     #[inline]
@@ -44,8 +44,8 @@ impl Groups {
     }
 
     /// The group at a position below [`Groups::len`], for loops that cannot hold an iterator.
-    pub(super) fn at(&mut self, place: usize) -> &mut Group {
-        &mut self.members[place]
+    pub(super) fn at(&mut self, position: usize) -> &mut Group {
+        &mut self.members[position]
     }
 }
 

@@ -1,7 +1,7 @@
 //! Bounds the memory that other nodes can make this one use: a leader's entries and snapshots, and a donor's shards.
 //!
 //! A message that does not fit is dropped before Raft or the mover sees it. Both tolerate lost messages, so the
-//! sender repeats it, and the group proceeds at the pace of a majority that has room.
+//! sender repeats it, and the group proceeds at the pace of a majority that has capacity.
 //!
 //! An engine without a [`Budget`] accepts everything.
 
@@ -16,7 +16,7 @@ use super::node::Engine;
 use crate::mover;
 use crate::raft::{Message, Payload};
 use crate::shard::KEY_OVERHEAD_BYTES;
-use crate::shard::moving::{Fate, Stage};
+use crate::shard::moving::{MigrationOutcome, Stage};
 
 /// Backoff, from 1 s to 30 s, after an import was abandoned. The controller repeats the migration.
 const IMPORT_TICKS: RangeInclusive<u32> = 100..=3_000;
@@ -66,8 +66,9 @@ impl Engine {
             }
             // The old state, the snapshot and the new state exist at once.
             Message::InstallSnapshot { total_bytes, offset: 0, .. } => {
-                let room = budget.state_bytes.saturating_sub(self.footprint().data_bytes);
-                let fits = self.fits(total_bytes.saturating_mul(2), room.min(self.memory_for_snapshots()));
+                let available = budget.state_bytes.saturating_sub(self.footprint().data_bytes);
+                let fits =
+                    self.fits(total_bytes.saturating_mul(2), available.min(self.memory_for_snapshots()));
                 // An earlier transfer may be what occupies the memory.
                 if !fits && let Some(member) = self.groups.get_mut(group) {
                     member.raft.abandon_snapshot();
@@ -99,9 +100,11 @@ impl Engine {
                 Some(Ask { shard, id, epoch })
             }
             (Offer { .. }, Stage::Arriving { id: open, .. }) if open == id => Some(message),
-            (&Offer { epoch, .. }, _) if machine.fate(shard, id, epoch) == Fate::Open => {
+            (&Offer { epoch, .. }, _)
+                if machine.migration_outcome(shard, id, epoch) == MigrationOutcome::Open =>
+            {
                 if !self.lacks_memory() {
-                    self.intake.imports.forget();
+                    self.intake.imports.reset();
                 }
                 // Shards that do not fit together may fit one by one.
                 let waits = !self.intake.imports.is_over() || (self.lacks_memory() && machine.has_arrivals());
@@ -119,7 +122,8 @@ impl Engine {
         }
         let member = self.groups.get(group)?;
         // Waiting helps only while this node is working the log off. Entries that await a commit may need more.
-        let is_working = member.taking || member.restoring.is_some() || member.raft.has_more_to_apply();
+        let is_working =
+            member.taking_snapshot || member.restoring.is_some() || member.raft.has_more_to_apply();
         let log = budget.backlog_bytes.checked_sub(self.backlog_bytes());
         let log = if is_working { log? } else { log.unwrap_or(0) };
         let (footprint, limit) = (self.footprint(), budget.state_bytes / 2);

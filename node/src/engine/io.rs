@@ -193,8 +193,13 @@ impl SnapshotJob {
     }
 
     /// Streams the serialized state to `take`.
-    pub fn give_state(&self, take: &mut dyn FnMut(&[u8])) {
+    pub fn stream_state(&self, take: &mut dyn FnMut(&[u8])) {
         self.state.snapshot_in_pieces(take);
+    }
+
+    #[doc(hidden)]
+    pub fn give_state(&self, take: &mut dyn FnMut(&[u8])) {
+        self.stream_state(take);
     }
 
     /// The result after `bytes` of state were streamed to disk.

@@ -13,7 +13,7 @@ use super::groups::Groups;
 use super::io::{ClientKey, Output};
 use super::node::Engine;
 use super::waiters::{Awaited, Waiter};
-use crate::raft::{Change, ChangeError, Changing, Membership, Raft, TransferError};
+use crate::raft::{Change, ChangeError, ChangeStatus, Membership, Raft, TransferError};
 
 /// The union of all groups' members, as last reported.
 #[derive(Debug)]
@@ -35,7 +35,7 @@ impl Members {
     fn are_current(&self, groups: &Groups) -> bool {
         let mut pairs = self.of.iter().zip(groups.iter());
         self.of.len() == groups.len()
-            && pairs.all(|(known, group)| Arc::ptr_eq(known, group.raft.membership()))
+            && pairs.all(|(existing, group)| Arc::ptr_eq(existing, group.raft.membership()))
     }
 }
 
@@ -48,7 +48,7 @@ impl Engine {
 
     /// Uses `address` for a node in place of the one in the log, until the log names another.
     pub(crate) fn relocate(&mut self, node: NodeId, address: &str) {
-        if self.members.addresses.get(&node).is_none_or(|known| known != address) {
+        if self.members.addresses.get(&node).is_none_or(|existing| existing != address) {
             let logged = logged_address(&self.groups, node).unwrap_or_default();
             self.config.moved.insert(node, (logged, address.to_owned()));
             self.refresh_members();
@@ -57,12 +57,18 @@ impl Engine {
 
     /// Whether a leadership transfer is in progress. One lasts at most an election timeout.
     #[must_use]
+    pub fn is_transferring(&self) -> bool {
+        self.groups.iter().any(|group| group.raft.is_transferring())
+    }
+
+    #[doc(hidden)]
+    #[must_use]
     pub fn hands_over(&self) -> bool {
-        self.groups.iter().any(|group| group.raft.is_handing_over())
+        self.is_transferring()
     }
 
     /// Reports the members if they changed, and returns whether they did.
-    pub(super) fn tell_members(&mut self) -> bool {
+    pub(super) fn report_members(&mut self) -> bool {
         if self.members.are_current(&self.groups) {
             return false;
         }
@@ -85,10 +91,10 @@ impl Engine {
     }
 
     /// Transfers each leadership to the most up-to-date voter.
-    pub(super) fn hand_over(&mut self) {
+    pub(super) fn transfer_leaderships(&mut self) {
         for group in self.groups.iter_mut() {
             // Fails on a follower or without a transferee; either is fine.
-            let _not_mine = group.raft.transfer(None);
+            let _not_leader = group.raft.transfer(None);
         }
     }
 
@@ -110,13 +116,17 @@ impl Engine {
             MemberChange::Remove { node } => Change::Remove { node },
         };
         Err(match member.raft.change_members(&change) {
-            Ok(Changing::Done) => {
-                return self.ask(group, Raft::read, Waiter { client, request, awaited: Awaited::Members });
+            Ok(ChangeStatus::Done) => {
+                return self.start_read(
+                    group,
+                    Raft::read,
+                    Waiter { client, request, awaited: Awaited::Members },
+                );
             }
-            Ok(Changing::UnderWay) => Reply::Members { done: false },
+            Ok(ChangeStatus::UnderWay) => Reply::Members { done: false },
             Err(ChangeError::NotLeader { leader }) => member.not_leader(&self.config, leader),
             Err(ChangeError::Busy) => Reply::Refused(RefusalReason::MembersBusy),
-            Err(ChangeError::Unfit(unfit)) => Reply::Refused(RefusalReason::Unfit(unfit.to_string())),
+            Err(ChangeError::Unfit(invalid)) => Reply::Refused(RefusalReason::Unfit(invalid.to_string())),
         })
     }
 

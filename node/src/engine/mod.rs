@@ -6,7 +6,7 @@
 //!
 //! * [`io`], [`config`]: inputs, outputs and settings.
 //! * [`node`]: dispatch and the order of outputs; `turn`: work limits per turn.
-//! * `group`, `groups`, `state`, `watched`: replicas and their state machines; `created`: new groups.
+//! * `group`, `groups`, `state`, `tracked`: replicas and their state machines; `created`: new groups.
 //! * `requests`, `waiters`, `events`: a client request from arrival to reply; `changes`: key watches.
 //! * `members`: membership changes and leadership transfer.
 //! * `moves`, `frozen`: shard routing and migration.
@@ -33,9 +33,9 @@ mod seed;
 mod snapshot;
 mod space;
 mod state;
+mod tracked;
 mod turn;
 mod waiters;
-mod watched;
 mod writes;
 
 #[cfg(test)]

@@ -69,20 +69,20 @@ impl Moves {
     pub(super) fn elsewhere(&self, group: GroupId) -> Reply {
         let members = self.configuration.groups.get(&group).map(|info| &info.members);
         let leader = self
-            .whom_to_write(group)
+            .destination_for(group)
             .zip(members)
             .and_then(|(node, members)| Some((node, members.get(&node)?.clone())));
         Reply::Refused(RefusalReason::NotLeader { group, leader })
     }
 
     /// The destination for a group's messages: the recent sender, or else its members round-robin.
-    fn whom_to_write(&self, group: GroupId) -> Option<NodeId> {
+    fn destination_for(&self, group: GroupId) -> Option<NodeId> {
         let members = &self.configuration.groups.get(&group)?.members;
-        let lately =
+        let is_recent =
             |&&(node, at): &&(NodeId, u64)| members.contains_key(&node) && self.ticks - at < LEADER_TICKS;
-        let known = self.leaders.get(&group).filter(lately).map(|&(node, _)| node);
+        let recent_sender = self.leaders.get(&group).filter(is_recent).map(|&(node, _)| node);
         let turn = usize::try_from(self.ticks / MEMBERS_TICKS).unwrap_or(0) % members.len().max(1);
-        known.or_else(|| members.keys().nth(turn).copied())
+        recent_sender.or_else(|| members.keys().nth(turn).copied())
     }
 }
 
@@ -108,18 +108,18 @@ impl Engine {
     }
 
     /// The known members of each group.
-    pub(super) fn places(&self) -> Vec<(GroupId, Vec<NodeId>)> {
-        let mut places: BTreeMap<GroupId, Vec<NodeId>> = BTreeMap::new();
+    pub(super) fn group_members(&self) -> Vec<(GroupId, Vec<NodeId>)> {
+        let mut group_members: BTreeMap<GroupId, Vec<NodeId>> = BTreeMap::new();
         for (&group, info) in &self.moves.configuration.groups {
-            places.insert(group, info.members.keys().copied().collect());
+            group_members.insert(group, info.members.keys().copied().collect());
         }
         for member in self.groups.iter() {
             let members: Vec<NodeId> = member.raft.membership().members().collect();
             if !members.is_empty() {
-                places.insert(member.id, members);
+                group_members.insert(member.id, members);
             }
         }
-        places.into_iter().collect()
+        group_members.into_iter().collect()
     }
 
     /// The group to try for a shard: the local owner with the latest epoch, unless the controller knows a
@@ -130,13 +130,13 @@ impl Engine {
 
     /// The owner of a shard, as far as this node knows.
     pub(super) fn owner(&self, shard: ShardId) -> Owner {
-        let told = self.moves.configuration.owner(shard).expect("the shard was validated");
-        self.newest_owner(shard, told)
+        let configured = self.moves.configuration.owner(shard).expect("the shard was validated");
+        self.newest_owner(shard, configured)
     }
 
-    fn newest_owner(&self, shard: ShardId, told: Owner) -> Owner {
+    fn newest_owner(&self, shard: ShardId, configured: Owner) -> Owner {
         let here = |member: &Group| Some(Owner { group: member.id, epoch: member.epoch(shard)? });
-        self.groups.iter().filter_map(here).fold(told, Owner::max_epoch)
+        self.groups.iter().filter_map(here).fold(configured, Owner::max_epoch)
     }
 
     /// Waits for a configuration after this one.
@@ -145,10 +145,10 @@ impl Engine {
         if newest.number > after {
             return Err(Reply::Configuration(Box::new(newest.clone())));
         }
-        if !self.waiters.has_room(client) || self.moves.watchers.len() >= WATCHES_MAX {
+        if !self.waiters.has_capacity(client) || self.moves.watchers.len() >= WATCHES_MAX {
             return Err(Reply::Refused(RefusalReason::Busy));
         }
-        let token = self.waiters.add(Waiter { client, request, awaited: Awaited::News });
+        let token = self.waiters.add(Waiter { client, request, awaited: Awaited::NewConfiguration });
         self.moves.watchers.push_back((self.moves.ticks + WATCH_TICKS, token));
         Ok(())
     }
@@ -174,14 +174,14 @@ impl Engine {
     /// Runs the movers whose inputs changed. Returns whether any did work.
     pub(super) fn drive_moves(&mut self) -> bool {
         let mut any = self.follow_controller();
-        for place in 0..self.groups.len() {
-            let member = self.groups.at(place);
-            let (group, is_due) = (member.id, std::mem::take(&mut member.look));
-            any |= is_due && group != CONTROLLER && self.look(group);
+        for position in 0..self.groups.len() {
+            let member = self.groups.at(position);
+            let (group, is_due) = (member.id, std::mem::take(&mut member.mover_due));
+            any |= is_due && group != CONTROLLER && self.run_mover(group);
         }
-        while let Some((group, letter)) = self.moves.envelopes.pop_front() {
+        while let Some((group, envelope)) = self.moves.envelopes.pop_front() {
             any = true;
-            self.hear(group, letter);
+            self.deliver_envelope(group, envelope);
         }
         any
     }
@@ -194,8 +194,8 @@ impl Engine {
         }
         assert!(newest.number > self.moves.configuration.number, "numbers grow");
         self.moves.configuration = Arc::new(newest.clone());
-        self.make_groups();
-        self.groups.iter_mut().for_each(|member| member.look = true);
+        self.create_groups();
+        self.groups.iter_mut().for_each(|member| member.mover_due = true);
         for (_, token) in std::mem::take(&mut self.moves.watchers) {
             self.notify_watcher(token);
         }
@@ -204,60 +204,60 @@ impl Engine {
     }
 
     /// Runs a group's mover if this node leads the group.
-    fn look(&mut self, group: GroupId) -> bool {
+    fn run_mover(&mut self, group: GroupId) -> bool {
         let member = &mut self.groups[group];
         if !member.leads() {
             member.mover = None;
             return false;
         }
         member.mover();
-        let told = self.report_members_to_controller(group);
+        let reported = self.report_members_to_controller(group);
         let member = &mut self.groups[group];
         let machine = member.state.data().expect("the group is a data group");
         let configuration = &self.moves.configuration;
-        let concerned = configuration.moves.values().any(|open| open.from == group || open.to == group);
-        if !concerned && machine.on_their_way().next().is_none() {
-            return told;
+        let is_involved = configuration.moves.values().any(|open| open.from == group || open.to == group);
+        if !is_involved && machine.migrating_shards().next().is_none() {
+            return reported;
         }
         let (_, mover) = member.mover.as_mut().expect("the mover was just created");
-        mover.look(machine, configuration);
-        self.run_mover_actions(group) || told
+        mover.reconcile(machine, configuration);
+        self.run_mover_actions(group) || reported
     }
 
     /// Handles a migration message. A follower forwards it to its leader, at most once.
-    pub(super) fn letter(&mut self, from: NodeId, group: GroupId, letter: Envelope) {
-        if self.moves.configuration.groups.contains_key(&letter.from) {
-            self.moves.leaders.insert(letter.from, (letter.writer, self.moves.ticks));
+    pub(super) fn on_envelope(&mut self, from: NodeId, group: GroupId, envelope: Envelope) {
+        if self.moves.configuration.groups.contains_key(&envelope.from) {
+            self.moves.leaders.insert(envelope.from, (envelope.writer, self.moves.ticks));
         }
         let Some(member) = self.groups.get(group) else { return };
         if member.leads() {
-            self.accept_envelope(group, letter);
-        } else if letter.writer == from
+            self.accept_envelope(group, envelope);
+        } else if envelope.writer == from
             && let Some(to) = member.raft.status().leader.filter(|&to| to != self.config.node)
         {
-            self.outputs.push_back(Output::Letter { to, group, letter: Box::new(letter) });
+            self.outputs.push_back(Output::Letter { to, group, letter: Box::new(envelope) });
         }
     }
 
-    fn accept_envelope(&mut self, group: GroupId, letter: Envelope) {
+    fn accept_envelope(&mut self, group: GroupId, envelope: Envelope) {
         // A dropped message is retransmitted.
         if self.moves.envelopes.len() < ENVELOPES_MAX {
-            self.moves.envelopes.push_back((group, letter));
+            self.moves.envelopes.push_back((group, envelope));
         }
     }
 
-    fn hear(&mut self, group: GroupId, letter: Envelope) {
+    fn deliver_envelope(&mut self, group: GroupId, envelope: Envelope) {
         if !self.groups[group].leads() || group == CONTROLLER {
             return;
         }
-        let Some(message) = self.admit_import(group, letter.message) else { return };
+        let Some(message) = self.admit_import(group, envelope.message) else { return };
         let member = &mut self.groups[group];
         member.mover();
         let (_, mover) = member.mover.as_mut().expect("the mover was just created");
         let machine = member.state.data().expect("the group is a data group");
-        mover.hear(machine, letter.from, message);
+        mover.handle(machine, envelope.from, message);
         // The message may have enabled the next step.
-        mover.look(machine, &self.moves.configuration);
+        mover.reconcile(machine, &self.moves.configuration);
         self.run_mover_actions(group);
     }
 
@@ -269,13 +269,13 @@ impl Engine {
         for action in actions {
             match action {
                 Action::Propose(command) => {
-                    if self.has_room_for(group, &command) {
+                    if self.has_space_for(group, &command) {
                         let member = &mut self.groups[group];
                         // A refused step is proposed again later.
                         let _busy = member.raft.propose(command);
                     }
                 }
-                Action::Tell(to, message) => self.write_to(group, to, message),
+                Action::Tell(to, message) => self.send_to_group(group, to, message),
                 Action::Ended { shard, id, end } => {
                     self.send_to_controller(&Command::MoveEnd { shard, id, end });
                 }
@@ -284,17 +284,17 @@ impl Engine {
         any
     }
 
-    fn write_to(&mut self, from: GroupId, to: GroupId, message: Message) {
-        let letter = Envelope { from, writer: self.config.node, message };
+    fn send_to_group(&mut self, from: GroupId, to: GroupId, message: Message) {
+        let envelope = Envelope { from, writer: self.config.node, message };
         let here = self.groups.get(to).filter(|member| !member.raft.membership().is_empty());
         if here.is_some_and(Group::leads) {
-            return self.accept_envelope(to, letter);
+            return self.accept_envelope(to, envelope);
         }
         let leader = here.and_then(|member| member.raft.status().leader);
         if let Some(node) =
-            leader.or_else(|| self.moves.whom_to_write(to)).filter(|&to| to != self.config.node)
+            leader.or_else(|| self.moves.destination_for(to)).filter(|&to| to != self.config.node)
         {
-            self.outputs.push_back(Output::Letter { to: node, group: to, letter: Box::new(letter) });
+            self.outputs.push_back(Output::Letter { to: node, group: to, letter: Box::new(envelope) });
         }
     }
 
@@ -306,10 +306,10 @@ impl Engine {
         let member = &self.groups[group];
         let at = member.applied.index;
         let membership = member.raft.membership_at(at);
-        let known = self.moves.configuration.groups.get(&group);
+        let recent_sender = self.moves.configuration.groups.get(&group);
         let members =
             membership.addresses().iter().map(|(&node, logged)| (node, self.config.address(node, logged)));
-        let is_new = known.is_some_and(|info| {
+        let is_new = recent_sender.is_some_and(|info| {
             info.at < at && members.clone().ne(info.members.iter().map(|(&node, address)| (node, &**address)))
         });
         if is_new && !membership.is_joint() {
@@ -341,9 +341,9 @@ impl Engine {
             }
             Ok(Command::Admin { .. }) | Err(_) => false,
         };
-        let has_room = self.has_room_for(CONTROLLER, command);
+        let has_capacity = self.has_space_for(CONTROLLER, command);
         let controller = &mut self.groups[CONTROLLER];
-        if is_new && has_room && controller.leads() {
+        if is_new && has_capacity && controller.leads() {
             // The sender repeats a refused command.
             let _busy = controller.raft.propose(Arc::clone(command));
         }

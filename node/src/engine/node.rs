@@ -24,7 +24,7 @@ use crate::mutant::mutant;
 use crate::raft::{self, Index, Membership, Message, Persist, Recovered, Term, Ticket};
 
 /// This many events take about 20 µs, longer than flushing the messages queued before them.
-const EVENTS_MANY: usize = 16;
+const FLUSH_FIRST_EVENTS: usize = 16;
 
 /// A whole node, sans-I/O.
 #[derive(Debug)]
@@ -45,7 +45,7 @@ pub struct Engine {
     /// Replies from groups, not yet moved to `outputs`.
     replies: VecDeque<(GroupId, Waiter, Reply)>,
     /// Whether the groups' output has been collected, so that their events come next.
-    is_gathered: bool,
+    is_collected: bool,
     /// Whether the last turn left something over.
     has_more: bool,
     /// Ticks since this node started.
@@ -92,13 +92,13 @@ impl Engine {
             pins: Pins::default(),
             turn: Turn::default(),
             replies: VecDeque::new(),
-            is_gathered: false,
+            is_collected: false,
             has_more: false,
             ticks: 0,
             batches: 0,
             outstanding: VecDeque::new(),
         };
-        engine.make_groups();
+        engine.create_groups();
         Ok(engine)
     }
 
@@ -120,7 +120,7 @@ impl Engine {
                 }
             }
             Input::Peer { from, group, message } => self.peer(from, group, message),
-            Input::Letter { from, group, letter } => self.letter(from, group, *letter),
+            Input::Letter { from, group, letter: envelope } => self.on_envelope(from, group, *envelope),
             Input::Control(command) => self.control(&command),
             Input::TicksLost => {
                 for group in self.groups.iter_mut() {
@@ -140,11 +140,11 @@ impl Engine {
             Input::Request { from, request } => self.request(from, request),
             Input::ClientGone(client) => self.waiters.client_gone(client),
             Input::Persisted(ticket) => self.persisted(ticket),
-            Input::HandOver => self.hand_over(),
+            Input::HandOver => self.transfer_leaderships(),
             Input::DiskFull => self.disk_full(),
-            Input::DiskHasRoom => self.disk_has_room(),
+            Input::DiskHasRoom => self.disk_has_space(),
             Input::SnapshotGivenUp(group) => {
-                self.groups[group].snapshot_given_up();
+                self.groups[group].snapshot_abandoned();
             }
             Input::SnapshotTaken(taken) => {
                 self.groups[taken.group].snapshot_taken(taken);
@@ -163,7 +163,7 @@ impl Engine {
 
     /// The next thing to do, in order, or `None` when the turn is over.
     pub fn poll(&mut self) -> Option<Output> {
-        while self.outputs.is_empty() && self.go_on() {}
+        while self.outputs.is_empty() && self.run_next_phase() {}
         if self.outputs.is_empty() {
             self.has_more = std::mem::take(&mut self.turn).is_over;
         }
@@ -173,9 +173,15 @@ impl Engine {
     /// Whether the next [`Engine::poll`] will apply many entries, so that queued messages should be flushed
     /// first.
     #[must_use]
-    pub fn applies_much_next(&self) -> bool {
+    pub fn has_large_apply_pending(&self) -> bool {
         self.outputs.is_empty()
-            && self.groups.iter().map(|group| group.ready.events.len()).sum::<usize>() >= EVENTS_MANY
+            && self.groups.iter().map(|group| group.ready.events.len()).sum::<usize>() >= FLUSH_FIRST_EVENTS
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn applies_much_next(&self) -> bool {
+        self.has_large_apply_pending()
     }
 
     /// Whether the last turn ended before all was done: then the next one needs no input.
@@ -187,8 +193,14 @@ impl Engine {
     /// Whether a group's next snapshot is due before its current one has finished, or writes wait for the
     /// space that it occupies.
     #[must_use]
+    pub fn has_urgent_snapshot(&self) -> bool {
+        self.capacity.waits_for_disk || self.groups.iter().any(|group| group.is_late || group.frees_space)
+    }
+
+    #[doc(hidden)]
+    #[must_use]
     pub fn hurries_snapshots(&self) -> bool {
-        self.capacity.lacks_disk || self.groups.iter().any(|group| group.is_late || group.frees_space)
+        self.has_urgent_snapshot()
     }
 
     /// The handshake reply for new connections.
@@ -200,7 +212,7 @@ impl Engine {
             members: self.members().iter().map(|(&node, address)| (node, address.clone())).collect(),
             layout: self.config.layout(),
             owners: self.owners(),
-            groups: self.places(),
+            groups: self.group_members(),
         }
     }
 
@@ -238,8 +250,13 @@ impl Engine {
     /// Term, role, commit index and applied index of the local replica. Cheap enough to call every turn.
     #[must_use]
     #[inline]
+    pub fn brief_status(&self, group: GroupId) -> Option<(Term, raft::Role, Index, Index)> {
+        self.groups.get(group).map(|group| group.raft.brief_status())
+    }
+
+    #[doc(hidden)]
     pub fn standing(&self, group: GroupId) -> Option<(Term, raft::Role, Index, Index)> {
-        self.groups.get(group).map(|group| group.raft.standing())
+        self.brief_status(group)
     }
 
     /// The latest configuration in the local replica's log.
@@ -273,13 +290,13 @@ impl Engine {
         self.tick_intake();
         self.tick_space();
         self.pins.tick();
-        let is_beat = self.ticks.is_multiple_of(u64::from(self.config.heartbeat_ticks));
-        if is_beat && !self.groups.iter().any(|group| group.raft.wants_silence()) {
-            let mut counting: Vec<NodeId> =
-                self.groups.iter().flat_map(|group| group.raft.counting_on_us()).collect();
-            counting.sort_unstable();
-            counting.dedup();
-            self.outputs.extend(counting.into_iter().map(|to| Output::Beat { to }));
+        let is_heartbeat_tick = self.ticks.is_multiple_of(u64::from(self.config.heartbeat_ticks));
+        if is_heartbeat_tick && !self.groups.iter().any(|group| group.raft.suppresses_node_heartbeats()) {
+            let mut dependents: Vec<NodeId> =
+                self.groups.iter().flat_map(|group| group.raft.heartbeat_dependents()).collect();
+            dependents.sort_unstable();
+            dependents.dedup();
+            self.outputs.extend(dependents.into_iter().map(|to| Output::Beat { to }));
         }
     }
 
@@ -302,11 +319,11 @@ impl Engine {
 
     /// Runs the next phase of a turn: collect output, process events, then follow up. Returns false when
     /// done.
-    fn go_on(&mut self) -> bool {
-        if std::mem::take(&mut self.is_gathered) {
-            self.happen();
+    fn run_next_phase(&mut self) -> bool {
+        if std::mem::take(&mut self.is_collected) {
+            self.process_events();
             // After each batch, because a whole turn may produce more changes than a shard retains.
-            self.tell_watchers();
+            self.notify_watchers();
             if self.turn.is_over {
                 self.follow_up();
             }
@@ -315,16 +332,16 @@ impl Engine {
         if self.turn.is_over {
             return false;
         }
-        self.is_gathered = self.gather();
-        self.is_gathered || self.follow_up()
+        self.is_collected = self.collect_output();
+        self.is_collected || self.follow_up()
     }
 
     /// Collects each group's messages, and their writes as one batch. Returns false if there was nothing.
-    fn gather(&mut self) -> bool {
+    fn collect_output(&mut self) -> bool {
         let mut writes: Vec<(GroupId, Persist)> = Vec::new();
-        let mut any = self.tell_members();
-        for member in self.groups.iter_mut().filter(|member| member.may_wish()) {
-            any |= member.give_out(&self.config, &mut self.outputs, &mut writes);
+        let mut any = self.report_members();
+        for member in self.groups.iter_mut().filter(|member| member.may_have_output()) {
+            any |= member.emit_output(&self.config, &mut self.outputs, &mut writes);
         }
         if !writes.is_empty() {
             self.batches += 1;
@@ -336,11 +353,11 @@ impl Engine {
     }
 
     /// Processes all groups' events and replies to the waiters.
-    fn happen(&mut self) {
+    fn process_events(&mut self) {
         let Engine { config, waiters, turn, outputs, replies, groups, pins, .. } = self;
         let mut node = EventContext { config, waiters, turn, outputs, pins, replies };
         for member in groups.iter_mut().filter(|member| !member.ready.events.is_empty()) {
-            member.happen(&mut node);
+            member.process_events(&mut node);
         }
         while let Some((group, waiter, reply)) = self.replies.pop_front() {
             self.answer(group, &waiter, reply);
@@ -349,7 +366,7 @@ impl Engine {
 
     /// Notifies watchers and drives migrations. Returns false if there was nothing to do.
     fn follow_up(&mut self) -> bool {
-        let mut any = self.tell_watchers();
+        let mut any = self.notify_watchers();
         any |= self.drive_moves();
         self.thaw();
         any

@@ -117,7 +117,7 @@ impl Engine {
         base: u64,
         change: AdminChange,
     ) -> Result<(), Reply> {
-        self.check_places(&change)?;
+        self.check_placement(&change)?;
         let command = controller::Command::Admin { id, base, change }.encode();
         // Every replica must apply every entry, so an undecodable command must not enter the log.
         controller::Command::decode(&command)
@@ -132,7 +132,7 @@ impl Engine {
         request: u64,
         command: Arc<[u8]>,
     ) -> Result<(), Reply> {
-        if !self.waiters.has_room(client) {
+        if !self.waiters.has_capacity(client) {
             return Err(Reply::Refused(RefusalReason::Busy));
         }
         if let Some(refusal) = self.groups.get(group).and_then(|group| self.refusal_when_full(&group.raft)) {
@@ -151,12 +151,12 @@ impl Engine {
     fn read(&mut self, client: ClientKey, request: u64, key: Vec<u8>, level: ReadLevel) -> Result<(), Reply> {
         check_length("key", &key, KEY_BYTES_MAX)?;
         let group = self.serving(shard_of(&key, self.config.shards));
-        let ask: fn(&mut Raft, u64) -> Result<(), ProposeError> = match level {
+        let start: fn(&mut Raft, u64) -> Result<(), ProposeError> = match level {
             ReadLevel::Stale => return Err(self.read_stale(group, &key)),
             ReadLevel::Linearizable => Raft::read,
             ReadLevel::Follower => Raft::read_here,
         };
-        self.ask(group, ask, Waiter { client, request, awaited: Awaited::Read { key } })
+        self.start_read(group, start, Waiter { client, request, awaited: Awaited::Read { key } })
     }
 
     fn read_stale(&mut self, group: GroupId, key: &[u8]) -> Reply {
@@ -170,21 +170,21 @@ impl Engine {
 
     fn query(&mut self, client: ClientKey, request: u64, number: Option<u64>) -> Result<(), Reply> {
         let awaited = Awaited::Configuration { number };
-        self.ask(CONTROLLER, Raft::read_here, Waiter { client, request, awaited })
+        self.start_read(CONTROLLER, Raft::read_here, Waiter { client, request, awaited })
     }
 
-    pub(super) fn ask(
+    pub(super) fn start_read(
         &mut self,
         group: GroupId,
-        ask: fn(&mut Raft, u64) -> Result<(), ProposeError>,
+        start: fn(&mut Raft, u64) -> Result<(), ProposeError>,
         waiter: Waiter,
     ) -> Result<(), Reply> {
-        if !self.waiters.has_room(waiter.client) {
+        if !self.waiters.has_capacity(waiter.client) {
             return Err(Reply::Refused(RefusalReason::Busy));
         }
         let member = self.groups.get_mut(group).ok_or_else(|| self.moves.elsewhere(group))?;
         let token = self.waiters.add(waiter);
-        ask(&mut member.raft, token).map_err(|error| {
+        start(&mut member.raft, token).map_err(|error| {
             self.waiters.take(token);
             self.not_proposed(group, error)
         })
@@ -208,14 +208,14 @@ impl Engine {
 
 /// Checks that `bytes` encode a single-shard transaction whose first key is `key`.
 fn check_txn(bytes: &[u8], key: &[u8], shards: u32) -> Result<(), Reply> {
-    let unfit = |words: String| Reply::Refused(RefusalReason::Unfit(words));
-    let txn = Txn::from_bytes(bytes).map_err(|error| unfit(error.to_string()))?;
-    txn.shard(shards).map_err(|error| unfit(error.to_string()))?;
+    let invalid = |text: String| Reply::Refused(RefusalReason::Unfit(text));
+    let txn = Txn::from_bytes(bytes).map_err(|error| invalid(error.to_string()))?;
+    txn.shard(shards).map_err(|error| invalid(error.to_string()))?;
     let is_first = txn.keys().next() == Some(key);
     if is_first {
         Ok(())
     } else {
-        Err(unfit("the request's key must be the transaction's first key".to_owned()))
+        Err(invalid("the request's key must be the transaction's first key".to_owned()))
     }
 }
 

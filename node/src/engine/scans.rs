@@ -76,6 +76,6 @@ impl Engine {
             return Err(reply);
         }
         let group = self.serving(scan.shard);
-        self.ask(group, Raft::read, Waiter { client, request, awaited: Awaited::Page(scan) })
+        self.start_read(group, Raft::read, Waiter { client, request, awaited: Awaited::Page(scan) })
     }
 }

@@ -18,7 +18,7 @@ const QUIESCED_SHARE: u64 = 16;
 const BUSY_SHARE: u64 = 4;
 
 /// Multiplies the thresholds during an import, to avoid repeated snapshots of a growing, incomplete shard.
-const ARRIVING_TIMES: u64 = 8;
+const IMPORT_THRESHOLD_FACTOR: u64 = 8;
 
 /// The raised thresholds last 3 s beyond the last import, so that a snapshot does not delay the next shard's
 /// handover.
@@ -39,19 +39,19 @@ impl Group {
     }
 
     pub(super) fn snapshot_when_due(&mut self, config: &EngineConfig) -> Option<SnapshotJob> {
-        let times = if self.settling > 0 { ARRIVING_TIMES } else { 1 };
+        let factor = if self.settling > 0 { IMPORT_THRESHOLD_FACTOR } else { 1 };
         let entries = self.applied.index - self.snapshot.index;
-        let long = entries > config.snapshot_entries.saturating_mul(times)
-            || self.bytes_since > config.snapshot_bytes.saturating_mul(times);
+        let long = entries > config.snapshot_entries.saturating_mul(factor)
+            || self.bytes_since > config.snapshot_bytes.saturating_mul(factor);
         // Wait until the log has grown in proportion to the state, so that a large state is not rewritten for
         // a few entries. The log stays bounded.
         let due = long && self.bytes_since >= self.snapshot_bytes / BUSY_SHARE;
-        self.is_late = self.taking && due;
+        self.is_late = self.taking_snapshot && due;
         // An idle group takes a snapshot earlier, to shorten a restart.
-        let idle = self.raft.is_at_rest()
+        let idle = self.raft.is_quiesced()
             && self.bytes_since > QUIESCED_BYTES.max(self.snapshot_bytes / QUIESCED_SHARE);
         let needed = self.raft.needs_state() && self.no_space.is_over() && self.may_hold_snapshot;
-        if self.taking || self.restoring.is_some() || !(due || idle || needed || self.frees_space) {
+        if self.taking_snapshot || self.restoring.is_some() || !(due || idle || needed || self.frees_space) {
             return None;
         }
         if self.applied.index < self.recovered && self.raft.has_more_to_apply() {
@@ -62,7 +62,7 @@ impl Group {
             return None; // a snapshot needs a configuration
         }
         let about_bytes = self.snapshot_bytes + self.bytes_since;
-        (self.taking, self.frees_space) = (true, false);
+        (self.taking_snapshot, self.frees_space) = (true, false);
         self.covered_by_snapshot(self.snapshot_bytes);
         let (group, last, state) = (self.id, self.applied, Box::new(self.state.clone()));
         let is_long = about_bytes > config.held_bytes && !needed;
@@ -74,8 +74,8 @@ impl Group {
     /// Handles a finished snapshot. It has no effect if a received snapshot has superseded it.
     pub(super) fn snapshot_taken(&mut self, taken: TakenSnapshot) {
         let TakenSnapshot { group: _, snapshot, bytes } = taken;
-        assert!(self.taking, "{}: a snapshot finished without being requested", self.id);
-        (self.taking, self.is_quiet) = (false, false);
+        assert!(self.taking_snapshot, "{}: a snapshot finished without being requested", self.id);
+        (self.taking_snapshot, self.is_quiet) = (false, false);
         self.no_space = Backoff::default();
         if snapshot.last == self.snapshot {
             self.snapshot_bytes = bytes;
@@ -85,9 +85,9 @@ impl Group {
 
     /// Handles a snapshot that ran out of space. It is retried at the next threshold, or after a backoff if a
     /// follower needs it.
-    pub(super) fn snapshot_given_up(&mut self) {
-        assert!(self.taking, "{}: a snapshot was abandoned without being requested", self.id);
-        (self.taking, self.is_quiet) = (false, false);
+    pub(super) fn snapshot_abandoned(&mut self) {
+        assert!(self.taking_snapshot, "{}: a snapshot was abandoned without being requested", self.id);
+        (self.taking_snapshot, self.is_quiet) = (false, false);
         self.no_space.begin(NO_SPACE_TICKS);
     }
 

@@ -14,7 +14,7 @@ use crate::raft::{Raft, Role};
 
 /// Backoff between leadership transfers on a full disk, from 30 s to an hour. Each costs a term and reserved
 /// space, and is useless if all disks are full.
-const HAND_OVER_TICKS: RangeInclusive<u32> = 3_000..=360_000;
+const TRANSFER_TICKS: RangeInclusive<u32> = 3_000..=360_000;
 
 /// Larger migration steps carry shard data and wait for space. Smaller ones may be needed to unfreeze a
 /// shard.
@@ -25,7 +25,7 @@ const STEP_BYTES_MAX: usize = 1 << 10;
 pub(super) struct Space {
     pub(super) is_full: bool,
     /// Until leadership may be handed over again.
-    rest: Backoff,
+    transfer_backoff: Backoff,
 }
 
 impl Engine {
@@ -33,7 +33,7 @@ impl Engine {
     pub(super) fn disk_full(&mut self) {
         self.space.is_full = true;
         self.share_space();
-        self.hand_over_when_full();
+        self.transfer_when_full();
     }
 
     /// On a full disk, gives each group its share of the remaining space.
@@ -42,15 +42,15 @@ impl Engine {
             // Followers accept a little more than leaders do, so that the leader refuses a write instead of
             // waiting for them.
             let bytes = self.config.full_append_bytes / self.groups.len().max(1);
-            let untold = self.groups.iter_mut().filter(|group| !group.raft.refuses_entries());
-            untold.for_each(|group| group.raft.refuse_entries_beyond(bytes));
+            let accepting = self.groups.iter_mut().filter(|group| !group.raft.refuses_entries());
+            accepting.for_each(|group| group.raft.refuse_entries_beyond(bytes));
         }
     }
 
     /// There is space again.
-    pub(super) fn disk_has_room(&mut self) {
+    pub(super) fn disk_has_space(&mut self) {
         self.space.is_full = false;
-        self.space.rest.forget();
+        self.space.transfer_backoff.reset();
         for group in self.groups.iter_mut() {
             if !mutant("entries-refused-after-full-disk") {
                 group.raft.accept_entries();
@@ -61,9 +61,9 @@ impl Engine {
 
     /// Advances time by one tick.
     pub(super) fn tick_space(&mut self) {
-        self.space.rest.tick();
+        self.space.transfer_backoff.tick();
         if self.space.is_full || self.is_low_on_disk() {
-            self.hand_over_when_full();
+            self.transfer_when_full();
         }
     }
 
@@ -75,7 +75,7 @@ impl Engine {
 
     /// Whether a migration step may be proposed. A full disk allows only small steps, one at a time, since
     /// each takes a block and may never commit.
-    pub(super) fn has_room_for(&self, group: GroupId, step: &[u8]) -> bool {
+    pub(super) fn has_space_for(&self, group: GroupId, step: &[u8]) -> bool {
         let raft = &self.groups[group].raft;
         let status = raft.status();
         let is_alone = status.commit == status.last.index;
@@ -83,11 +83,11 @@ impl Engine {
         (self.refusal_when_full(raft).is_none() && !is_short) || (step.len() <= STEP_BYTES_MAX && is_alone)
     }
 
-    fn hand_over_when_full(&mut self) {
+    fn transfer_when_full(&mut self) {
         let leads = self.groups.iter().any(|group| group.raft.status().role == Role::Leader);
-        if leads && self.space.rest.is_over() {
-            self.space.rest.begin(HAND_OVER_TICKS);
-            self.hand_over();
+        if leads && self.space.transfer_backoff.is_over() {
+            self.space.transfer_backoff.begin(TRANSFER_TICKS);
+            self.transfer_leaderships();
         }
     }
 }

@@ -72,11 +72,11 @@ impl State {
         })
     }
 
-    /// Serializes the state, preallocating `about` bytes.
-    pub(super) fn snapshot(&self, about: usize) -> Vec<u8> {
+    /// Serializes the state, preallocating `capacity` bytes.
+    pub(super) fn snapshot(&self, capacity: usize) -> Vec<u8> {
         match self {
             State::Controller(machine) => machine.snapshot(),
-            State::Data(machine) => machine.snapshot_of_about(about),
+            State::Data(machine) => machine.snapshot_with_capacity(capacity),
         }
     }
 

@@ -15,16 +15,16 @@ const READ_BYTES_MAX: usize = 16 << 20;
 pub(super) struct Turn {
     read_bytes: usize,
     /// Full batches of entries applied by any group.
-    portions: usize,
+    apply_batches: usize,
     /// Whether the limit was reached with entries remaining.
     pub(super) is_over: bool,
 }
 
 impl Turn {
     /// Counts a full batch. A group may use the shares that others leave.
-    pub(super) fn applied_a_portion(&mut self, config: &EngineConfig) {
-        self.portions += 1;
-        self.is_over |= self.portions >= config.portions();
+    pub(super) fn count_full_batch(&mut self, config: &EngineConfig) {
+        self.apply_batches += 1;
+        self.is_over |= self.apply_batches >= config.apply_batches();
     }
 
     /// Performs a read if the turn's byte limit allows.

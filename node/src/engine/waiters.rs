@@ -42,7 +42,7 @@ pub(super) enum Awaited {
     /// Confirmation of leadership after a completed membership change.
     Members,
     /// A newer configuration.
-    News,
+    NewConfiguration,
     /// Changes of keys.
     Changes,
     /// The new owner of a frozen shard.
@@ -64,14 +64,14 @@ pub(super) struct Waiters {
 
 impl Waiters {
     /// Whether the limits allow another request from `client`.
-    pub(super) fn has_room(&self, client: ClientKey) -> bool {
+    pub(super) fn has_capacity(&self, client: ClientKey) -> bool {
         let of_client = self.by_client.get(&client).copied().unwrap_or(0);
         self.all.len() < WAITING_MAX && of_client < CLIENT_WAITING_MAX
     }
 
     /// Adds a waiter, which the limits must allow, and returns its token.
     pub(super) fn add(&mut self, waiter: Waiter) -> u64 {
-        assert!(self.has_room(waiter.client), "capacity is checked before a request is accepted");
+        assert!(self.has_capacity(waiter.client), "capacity is checked before a request is accepted");
         self.tokens += 1;
         let token = self.tokens;
         if let Awaited::Entry { group, id } = waiter.awaited {
@@ -126,8 +126,8 @@ impl Waiters {
     /// Removes the waiters of earlier terms, and those of `term` unless the node leads. Their outcome is
     /// unknown.
     pub(super) fn take_outdated(&mut self, group: GroupId, term: Term, leads: bool) -> Vec<Waiter> {
-        let of_group = self.by_entry.range((group, 0, 0)..=(group, Index::MAX, Term::MAX));
-        let outdated = of_group.filter(|&(&(_, _, of), _)| of < term || (of == term && !leads));
+        let group_watches = self.by_entry.range((group, 0, 0)..=(group, Index::MAX, Term::MAX));
+        let outdated = group_watches.filter(|&(&(_, _, of), _)| of < term || (of == term && !leads));
         let chosen: Vec<u64> = outdated.map(|(_, &token)| token).collect();
         chosen.into_iter().filter_map(|token| self.take(token)).collect()
     }

@@ -21,28 +21,28 @@ pub(super) fn of(group: u64, id: LogId, content: &[u8]) -> Result<String, String
         Payload::Membership(membership) => Ok(format!("membership {membership}")),
         Payload::Command(command) if group == u64::from(CONTROLLER.0) => {
             let command = controller::Command::decode(&command).map_err(|error| error.to_string())?;
-            Ok(order_in_words(&command))
+            Ok(describe_controller_command(&command))
         }
         Payload::Command(command) => {
             let command = Command::decode(&command).map_err(|error| error.to_string())?;
-            Ok(command_in_words(&command))
+            Ok(describe_command(&command))
         }
     }
 }
 
 /// A command to the controller.
-fn order_in_words(command: &controller::Command) -> String {
+fn describe_controller_command(command: &controller::Command) -> String {
     let of = |groups: Vec<&GroupId>| groups.iter().map(|group| format!(" {group}")).collect::<String>();
     match command {
         controller::Command::Admin { id: _, base, change } => {
-            let what = match change {
+            let description = match change {
                 AdminChange::Join(groups) => format!("join of{}", of(groups.keys().collect())),
                 AdminChange::Create { groups, .. } => format!("creation of{}", of(groups.keys().collect())),
                 AdminChange::Leave(groups) => format!("leave of{}", of(groups.iter().collect())),
                 AdminChange::Move { shard, to } => format!("move of {shard} to {to}"),
                 AdminChange::CancelMove { shard } => format!("the move of {shard} cancelled"),
             };
-            format!("{what}, based on configuration {base}")
+            format!("{description}, based on configuration {base}")
         }
         controller::Command::GroupMembers { group, at, members } => {
             format!("{group} has {} members as of its entry {at}", members.len())
@@ -56,31 +56,31 @@ fn order_in_words(command: &controller::Command) -> String {
     }
 }
 
-fn command_in_words(command: &Command<'_>) -> String {
+fn describe_command(command: &Command<'_>) -> String {
     match *command {
         Command::OpenSession { shard } => format!("open a session in {shard}"),
         Command::Write { shard, session, sequence, settled: _, key, op } => {
             let key = quoted(key);
-            let what = match op {
+            let description = match op {
                 Op::Put(value) => format!("put {key} = {}", quoted(value)),
                 Op::Append(tail) => format!("append to {key}: {}", quoted(tail)),
                 Op::Delete => format!("delete {key}"),
-                Op::Txn(bytes) => txn_in_words(bytes),
+                Op::Txn(bytes) => describe_txn(bytes),
                 Op::Cas { expected, new } => {
                     let expected = expected.map_or_else(|| "absent".to_owned(), quoted);
                     format!("compare {key} with {expected} and set {}", quoted(new))
                 }
             };
-            format!("{what} in {shard}, write {sequence} of session {}", session.0)
+            format!("{description} in {shard}, write {sequence} of session {}", session.0)
         }
         Command::Move { shard, id, step } => match command.trimmed_to() {
             Some(bytes) => format!("trim the watch history of {shard} to {bytes} bytes"),
-            None => format!("move {id} of {shard}: {}", step_in_words(step)),
+            None => format!("move {id} of {shard}: {}", describe_step(step)),
         },
     }
 }
 
-fn txn_in_words(bytes: &[u8]) -> String {
+fn describe_txn(bytes: &[u8]) -> String {
     match Txn::from_bytes(bytes) {
         Ok(Txn { compares, then, otherwise }) => {
             let (compares, then, otherwise) = (compares.len(), then.len(), otherwise.len());
@@ -92,7 +92,7 @@ fn txn_in_words(bytes: &[u8]) -> String {
     }
 }
 
-fn step_in_words(step: Step<'_>) -> String {
+fn describe_step(step: Step<'_>) -> String {
     match step {
         Step::ExportBegin { epoch, to } => format!("export to {to} begins in epoch {epoch}"),
         Step::Freeze => "frozen".to_owned(),
@@ -125,7 +125,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn commands_are_described_in_words() {
+    fn commands_are_described() {
         let write = |op| Command::Write {
             shard: ShardId(7),
             session: SessionId(12),
@@ -144,18 +144,18 @@ mod tests {
                 "compare \"x\" with absent and set \"2\" in s7, write 3 of session 12",
             ),
         ] {
-            assert_eq!(command_in_words(&command), expected);
+            assert_eq!(describe_command(&command), expected);
             // In the log, a one-byte tag precedes the command.
             let content = [&[1], &command.encode()[..]].concat();
             assert_eq!(of(1, LogId::new(1, 1), &content), Ok(expected.to_owned()));
         }
         assert_eq!(of(1, LogId::new(1, 1), &[0]), Ok("no-op of a new leader".to_owned()));
-        let order = controller::Command::Admin {
+        let admin = controller::Command::Admin {
             id: CommandId(1),
             base: 3,
             change: AdminChange::Move { shard: ShardId(7), to: GroupId(2) },
         };
-        let content = [&[1], &order.encode()[..]].concat();
+        let content = [&[1], &admin.encode()[..]].concat();
         let expected = "move of s7 to g2, based on configuration 3";
         assert_eq!(of(0, LogId::new(1, 1), &content), Ok(expected.to_owned()));
         assert!(quoted(&[b'x'; 1_000]).ends_with("xx\"… (1000 bytes)"));
@@ -163,8 +163,8 @@ mod tests {
 
     #[test]
     fn foreign_bytes_are_reported_as_undecodable() {
-        for strange in [&[][..], &[9, 9, 9], &[1, 200, 1, 2]] {
-            assert!(of(1, LogId::new(1, 1), strange).is_err(), "{strange:?}");
+        for invalid in [&[][..], &[9, 9, 9], &[1, 200, 1, 2]] {
+            assert!(of(1, LogId::new(1, 1), invalid).is_err(), "{invalid:?}");
         }
     }
 }

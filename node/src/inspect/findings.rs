@@ -25,7 +25,7 @@ pub(super) struct Findings {
     /// The last frames, if they were asked for.
     pub(super) frames: VecDeque<Frame>,
     /// With `--verify`: corrupt redundant copies and undecodable entries.
-    pub(super) verified: Option<Vec<Suspect>>,
+    pub(super) verified: Option<Vec<Problem>>,
     /// The highest frame proven durable, and the highest recorded oldest segment.
     durable: u64,
     oldest: u64,
@@ -33,7 +33,7 @@ pub(super) struct Findings {
 
 /// A problem found in a frame.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Suspect {
+pub(super) struct Problem {
     segment: u64,
     pub(super) frame: u64,
     pub(super) what: String,
@@ -75,7 +75,7 @@ pub(super) struct Entry {
     pub(super) id: LogId,
     pub(super) bytes: u64,
     /// The entry's description, or the decoding error.
-    pub(super) words: Result<String, String>,
+    pub(super) description: Result<String, String>,
 }
 
 /// Why the inspection failed.
@@ -84,7 +84,7 @@ pub(super) enum InspectError {
     #[error("{}: {what}", dir.display())]
     NoLog { dir: PathBuf, what: String },
     #[error("{group} is not in the log in {}", dir.display())]
-    NoGroup { dir: PathBuf, group: GroupId, known: String },
+    NoGroup { dir: PathBuf, group: GroupId, existing: String },
     #[error(transparent)]
     Log(#[from] WalError),
 }
@@ -102,7 +102,7 @@ impl InspectError {
                  ordeal-cluster/n1"
                     .to_owned()
             }
-            InspectError::NoGroup { known, .. } => format!("it has {known}"),
+            InspectError::NoGroup { existing, .. } => format!("it has {existing}"),
             InspectError::Log(WalError::Version { .. } | WalError::Flags { .. }) => {
                 "use the build that wrote it, or a newer one".to_owned()
             }
@@ -145,10 +145,10 @@ impl Findings {
             (findings.segments, findings.frames) = (Vec::new(), VecDeque::new());
             findings.read_frames(&media, args.last)?;
             let again = findings.verified.take().unwrap_or_default().into_iter();
-            let counts = |suspect: &Suspect| {
-                suspect.frame <= findings.durable && !findings.is_void(suspect.segment, suspect.frame)
+            let counts = |problem: &Problem| {
+                problem.frame <= findings.durable && !findings.is_void(problem.segment, problem.frame)
             };
-            let again = again.filter(|suspect| first.contains(suspect) && counts(suspect));
+            let again = again.filter(|problem| first.contains(problem) && counts(problem));
             findings.verified = Some(again.collect());
         }
         Ok(findings)
@@ -168,7 +168,7 @@ impl Findings {
     /// Whether any durable data is corrupt.
     pub(super) fn is_damaged(&self) -> bool {
         let found = self.verified.as_ref().is_some_and(|found| !found.is_empty());
-        found || !self.recovered.report.is_clean() || self.groups().any(|(_, state)| is_hurt(state))
+        found || !self.recovered.report.is_clean() || self.groups().any(|(_, state)| has_losses(state))
     }
 
     fn check_group(&self) -> Result<(), InspectError> {
@@ -177,9 +177,9 @@ impl Findings {
             return Ok(());
         }
         let groups = self.recovered.groups.keys().filter(|id| u32::try_from(**id).is_ok());
-        let known: Vec<String> = groups.map(|id| format!("g{id}")).collect();
-        let known = if known.is_empty() { "no groups yet".to_owned() } else { known.join(" ") };
-        Err(InspectError::NoGroup { dir: self.dir.clone(), group, known })
+        let existing: Vec<String> = groups.map(|id| format!("g{id}")).collect();
+        let existing = if existing.is_empty() { "no groups yet".to_owned() } else { existing.join(" ") };
+        Err(InspectError::NoGroup { dir: self.dir.clone(), group, existing })
     }
 
     fn read_frames(&mut self, media: &dyn Media, last: usize) -> Result<(), InspectError> {
@@ -233,25 +233,25 @@ impl Findings {
         }
         (self.durable, self.oldest) = (self.durable.max(seen.durable), self.oldest.max(seen.oldest));
         if let Some(found) = &mut self.verified {
-            let place = format!("segment {} at {}: frame {}", seen.segment, seen.offset, seen.sequence);
-            let suspect = |what: String| Suspect {
+            let location = format!("segment {} at {}: frame {}", seen.segment, seen.offset, seen.sequence);
+            let problem = |what: String| Problem {
                 segment: seen.segment,
                 frame: seen.sequence,
-                what: format!("{place}: {what}"),
+                what: format!("{location}: {what}"),
             };
             if seen.mirror_is_damaged {
-                found.push(suspect("its second copy cannot be read".to_owned()));
+                found.push(problem("its second copy cannot be read".to_owned()));
             }
             for entry in entries(media, &seen)? {
                 // Recovery has already reported corrupt entries.
                 let is_damaged = seen.damaged.contains(&(entry.group, entry.id.index));
-                if let (Err(what), false) = (entry.words, is_damaged) {
-                    found.push(suspect(format!("entry {} of g{}: {what}", entry.id, entry.group)));
+                if let (Err(what), false) = (entry.description, is_damaged) {
+                    found.push(problem(format!("entry {} of g{}: {what}", entry.id, entry.group)));
                 }
             }
         }
-        let is_asked_for = seen.runs.iter().any(|run| self.shows(run.group)) || self.only.is_none();
-        if last > 0 && is_asked_for {
+        let is_selected = seen.runs.iter().any(|run| self.shows(run.group)) || self.only.is_none();
+        if last > 0 && is_selected {
             if self.frames.len() == last {
                 self.frames.pop_front();
             }
@@ -273,7 +273,7 @@ impl Segment {
 }
 
 /// Whether a group has lost anything, or may have.
-fn is_hurt(state: &GroupState) -> bool {
+fn has_losses(state: &GroupState) -> bool {
     !state.faulty.is_empty() || state.amnesia.is_some()
 }
 
@@ -282,11 +282,11 @@ fn entries(media: &dyn Media, frame: &FrameSeen) -> Result<Vec<Entry>, WalError>
     let mut entries = Vec::new();
     ordeal_wal::entries_of(media, frame, |entry| {
         let id = LogId::new(entry.index, entry.term);
-        let words = match entry.content {
+        let description = match entry.content {
             Some(content) => describe::of(entry.group, id, content),
             None => Err("damaged".to_owned()),
         };
-        entries.push(Entry { group: entry.group, id, bytes: entry.bytes, words });
+        entries.push(Entry { group: entry.group, id, bytes: entry.bytes, description });
     })?;
     Ok(entries)
 }

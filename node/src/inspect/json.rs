@@ -124,8 +124,8 @@ fn of_frame(frame: &Frame, findings: &Findings) -> Value {
             "index": entry.id.index,
             "term": entry.id.term,
             "bytes": entry.bytes,
-            "says": entry.words.as_ref().ok(),
-            "fault": entry.words.as_ref().err(),
+            "says": entry.description.as_ref().ok(),
+            "fault": entry.description.as_ref().err(),
         })
     });
     json!({

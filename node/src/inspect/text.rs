@@ -78,16 +78,16 @@ fn groups(findings: &Findings, out: &mut impl Write) -> io::Result<()> {
 
 /// Summarizes a group's losses.
 fn losses(state: &GroupState) -> String {
-    let mut words: Vec<String> = state.faulty.iter().map(slots).collect();
+    let mut description: Vec<String> = state.faulty.iter().map(slots).collect();
     if let Some(amnesia) = state.amnesia {
         let what = match (amnesia.tail, amnesia.vote) {
             (true, true) => "its last entries and a vote",
             (_, true) => "a vote",
             _ => "its last entries",
         };
-        words.push(format!("may have forgotten {what}"));
+        description.push(format!("may have forgotten {what}"));
     }
-    words.join("; ")
+    description.join("; ")
 }
 
 fn slots(faulty: &Faulty) -> String {
@@ -101,10 +101,10 @@ fn slots(faulty: &Faulty) -> String {
 fn health(findings: &Findings, out: &mut impl Write) -> io::Result<()> {
     let report = &findings.recovered.report;
     if let Some(torn) = &report.torn {
-        writeln!(out, "{}", torn_in_words(torn))?;
+        writeln!(out, "{}", describe_torn(torn))?;
     }
     for damage in &report.damage {
-        writeln!(out, "damage: {}", damage_in_words(damage))?;
+        writeln!(out, "damage: {}", describe_damage(damage))?;
     }
     for found in findings.verified.iter().flatten() {
         writeln!(out, "damage: {}", found.what)?;
@@ -113,14 +113,14 @@ fn health(findings: &Findings, out: &mut impl Write) -> io::Result<()> {
         writeln!(out, "damage: entire groups may have been lost")?;
     }
     if !findings.is_damaged() {
-        let how = if findings.verified.is_some() { "verified, every copy" } else { "no damage" };
-        writeln!(out, "{how}: all acknowledged data is present")?;
+        let summary = if findings.verified.is_some() { "verified, every copy" } else { "no damage" };
+        writeln!(out, "{summary}: all acknowledged data is present")?;
     }
     Ok(())
 }
 
 /// A torn tail, such as `torn tail: …, never acknowledged`.
-fn torn_in_words(torn: &Torn) -> String {
+fn describe_torn(torn: &Torn) -> String {
     let held: Vec<String> = torn
         .entries
         .iter()
@@ -131,7 +131,7 @@ fn torn_in_words(torn: &Torn) -> String {
 }
 
 /// Describes a corruption and its consequence.
-fn damage_in_words(damage: &Damage) -> String {
+fn describe_damage(damage: &Damage) -> String {
     let loss = match damage.loss {
         Loss::Nothing => "nothing is lost, a second copy is intact".to_owned(),
         Loss::Entry { group, index } => format!("entry {index} of g{group} is lost"),
@@ -143,17 +143,17 @@ fn damage_in_words(damage: &Damage) -> String {
 
 fn show_frame(frame: &Frame, findings: &Findings, out: &mut impl Write) -> io::Result<()> {
     let seen = &frame.seen;
-    let mut remarks = String::new();
-    for (so, remark) in [
+    let mut notes = String::new();
+    for (so, note) in [
         (seen.head_is_damaged, ", read from its second copy"),
         (frame.is_void, ", void: a torn tail from an earlier start"),
         (seen.runs.is_empty(), ", a mark: proves those before it durable"),
     ] {
-        remarks.push_str(if so { remark } else { "" });
+        notes.push_str(if so { note } else { "" });
     }
     writeln!(
         out,
-        "frame {} in segment {} at {}: {}, durable up to {}{remarks}",
+        "frame {} in segment {} at {}: {}, durable up to {}{notes}",
         seen.sequence,
         seen.segment,
         seen.offset,
@@ -164,11 +164,11 @@ fn show_frame(frame: &Frame, findings: &Findings, out: &mut impl Write) -> io::R
         writeln!(out, "  {run}")?;
     }
     for entry in &frame.entries {
-        let words = match &entry.words {
-            Ok(words) => words.clone(),
+        let description = match &entry.description {
+            Ok(description) => description.clone(),
             Err(what) => format!("cannot be decoded: {what}"),
         };
-        writeln!(out, "    g{} {}  {words}", entry.group, entry.id)?;
+        writeln!(out, "    g{} {}  {description}", entry.group, entry.id)?;
     }
     Ok(())
 }

@@ -4,7 +4,7 @@
 /// Combines words into one hash with the splitmix64 finalizer.
 #[must_use]
 pub fn mix(words: &[u64]) -> u64 {
-    words.iter().fold(0x9e37_79b9_7f4a_7c15, |state, &word| stir(state ^ stir(word)))
+    words.iter().fold(0x9e37_79b9_7f4a_7c15, |state, &word| scramble(state ^ scramble(word)))
 }
 
 /// The checksum of some bytes. Continues from `before`, so that an append costs only what it adds.
@@ -19,14 +19,14 @@ pub fn checksum(before: u32, bytes: &[u8]) -> u32 {
 #[must_use]
 pub fn hash(bytes: &[u8]) -> u64 {
     let (words, tail) = bytes.as_chunks::<8>();
-    let length = stir(bytes.len() as u64);
-    let state = words.iter().fold(length, |state, word| stir(state ^ u64::from_le_bytes(*word)));
+    let length = scramble(bytes.len() as u64);
+    let state = words.iter().fold(length, |state, word| scramble(state ^ u64::from_le_bytes(*word)));
     let mut last = [0; 8];
     last[..tail.len()].copy_from_slice(tail);
-    stir(state ^ u64::from_le_bytes(last))
+    scramble(state ^ u64::from_le_bytes(last))
 }
 
-fn stir(word: u64) -> u64 {
+fn scramble(word: u64) -> u64 {
     let word = word.wrapping_add(0x9e37_79b9_7f4a_7c15);
     let word = (word ^ (word >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
     let word = (word ^ (word >> 27)).wrapping_mul(0x94d0_49bb_1331_11eb);
@@ -40,8 +40,8 @@ mod tests {
     #[test]
     fn order_and_number_of_words_matter() {
         let digests = [mix(&[]), mix(&[0]), mix(&[0, 0]), mix(&[1, 2]), mix(&[2, 1])];
-        for (place, digest) in digests.iter().enumerate() {
-            assert!(!digests[..place].contains(digest), "digest {place} is a duplicate");
+        for (position, digest) in digests.iter().enumerate() {
+            assert!(!digests[..position].contains(digest), "digest {position} is a duplicate");
         }
     }
 

@@ -15,10 +15,10 @@ use super::digest;
 use super::item::Item;
 
 /// Default retention over all shards: 10 s at 25,000 writes per second, ample for a failover.
-const CHANGES_OF_ALL: u32 = 1 << 18;
+const TOTAL_CHANGES: u32 = 1 << 18;
 
 /// Byte budget per retained change, for a total of 128 MiB.
-const BYTES_A_CHANGE: usize = 512;
+const BUDGET_BYTES_PER_CHANGE: usize = 512;
 
 /// Memory overhead charged per change.
 const CHANGE_BYTES: usize = 80;
@@ -40,14 +40,14 @@ impl Kept {
     /// The default: an equal share for each of `shards`, with a minimum.
     #[must_use]
     pub fn of(shards: u32) -> Kept {
-        Kept::changes((CHANGES_OF_ALL / shards.max(1)).clamp(64, 8_192))
+        Kept::changes((TOTAL_CHANGES / shards.max(1)).clamp(64, 8_192))
     }
 
     /// Limits for `changes` changes of typical size.
     #[must_use]
     pub fn changes(changes: u32) -> Kept {
         let changes = changes as usize;
-        Kept { changes, bytes: changes * BYTES_A_CHANGE }
+        Kept { changes, bytes: changes * BUDGET_BYTES_PER_CHANGE }
     }
 }
 
@@ -116,7 +116,7 @@ struct Part {
 pub struct History {
     parts: VecDeque<Arc<Part>>,
     /// Expired changes at the start of the first part, which are freed with it.
-    forgotten: usize,
+    expired: usize,
     count: usize,
     bytes: usize,
     floor: Mark,
@@ -130,7 +130,7 @@ impl History {
     #[must_use]
     pub fn new(limits: Kept) -> Self {
         let parts = VecDeque::new();
-        History { parts, forgotten: 0, count: 0, bytes: 0, floor: Mark::BEGINNING, digest: 0, limits }
+        History { parts, expired: 0, count: 0, bytes: 0, floor: Mark::BEGINNING, digest: 0, limits }
     }
 
     /// Records a write or deletion. `of_item` is the item's digest.
@@ -195,15 +195,15 @@ impl History {
 
     /// The changes after a mark, in order.
     pub fn behind(&self, mark: Mark) -> impl Iterator<Item = &Event> {
-        let told = |part: &Arc<Part>| part.events.last().is_some_and(|last| last.mark() <= mark);
+        let is_delivered = |part: &Arc<Part>| part.events.last().is_some_and(|last| last.mark() <= mark);
         // Fast path: watchers are usually up to date.
-        let from = if self.parts.back().is_some_and(told) {
+        let from = if self.parts.back().is_some_and(is_delivered) {
             self.parts.len()
         } else {
-            self.parts.partition_point(told)
+            self.parts.partition_point(is_delivered)
         };
         self.parts.range(from..).enumerate().flat_map(move |(at, part)| {
-            let kept = &part.events[if from + at == 0 { self.forgotten } else { 0 }..];
+            let kept = &part.events[if from + at == 0 { self.expired } else { 0 }..];
             if at == 0 { &kept[kept.partition_point(|event| event.mark() <= mark)..] } else { kept }
         })
     }
@@ -211,13 +211,13 @@ impl History {
     /// Digest of the changes and the floor.
     #[must_use]
     pub fn digest(&self) -> u64 {
-        let Mark { version: Version { epoch, index }, told } = self.floor;
-        digest::mix(&[14, epoch, index, u64::from(told), self.digest])
+        let Mark { version: Version { epoch, index }, told: delivered } = self.floor;
+        digest::mix(&[14, epoch, index, u64::from(delivered), self.digest])
     }
 
     fn evict(&mut self, limits: Kept) {
         while self.count > 1 && (self.count > limits.changes || self.bytes > limits.bytes) {
-            let (oldest, next) = (self.oldest().expect("one of several"), self.oldest_but(1));
+            let (oldest, next) = (self.oldest().expect("one of several"), self.oldest_skipping(1));
             self.floor = oldest.behind(next);
             self.forget();
         }
@@ -228,12 +228,12 @@ impl History {
     }
 
     fn oldest(&self) -> Option<&Event> {
-        self.oldest_but(0)
+        self.oldest_skipping(0)
     }
 
     /// The oldest change after skipping `others`, which is 0 or 1.
-    fn oldest_but(&self, others: usize) -> Option<&Event> {
-        let here = self.parts.front()?.events.get(self.forgotten + others);
+    fn oldest_skipping(&self, others: usize) -> Option<&Event> {
+        let here = self.parts.front()?.events.get(self.expired + others);
         here.or_else(|| self.parts.get(1)?.events.first())
     }
 
@@ -244,10 +244,10 @@ impl History {
         self.count -= 1;
         self.bytes -= bytes;
         self.digest = self.digest.wrapping_sub(digest);
-        self.forgotten += 1;
-        if self.forgotten == self.parts[0].events.len() {
+        self.expired += 1;
+        if self.expired == self.parts[0].events.len() {
             self.parts.pop_front();
-            self.forgotten = 0;
+            self.expired = 0;
         }
     }
 }

@@ -163,9 +163,9 @@ fn written(mut rest: &[u8]) -> Option<(Written<'_>, &[u8])> {
     let value_bytes = u32::from_le_bytes(take(&mut rest)?);
     let epoch = u64::from_le_bytes(take(&mut rest)?);
     let index = u64::from_le_bytes(take(&mut rest)?);
-    let (key, behind) = rest.split_at_checked(key_bytes as usize)?;
-    let (value, behind) = behind.split_at_checked(value_bytes as usize)?;
-    Some((Written { key, value, version: Version { epoch, index } }, behind))
+    let (key, tail) = rest.split_at_checked(key_bytes as usize)?;
+    let (value, tail) = tail.split_at_checked(value_bytes as usize)?;
+    Some((Written { key, value, version: Version { epoch, index } }, tail))
 }
 
 /// Concatenates with one allocation.
@@ -191,8 +191,8 @@ impl PartialEq for Item {
 impl Eq for Item {}
 
 fn take<const N: usize>(rest: &mut &[u8]) -> Option<[u8; N]> {
-    let (head, behind) = rest.split_first_chunk()?;
-    *rest = behind;
+    let (head, tail) = rest.split_first_chunk()?;
+    *rest = tail;
     Some(*head)
 }
 

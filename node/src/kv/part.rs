@@ -17,7 +17,7 @@ pub const PART_ITEMS_MAX: usize = 63;
 
 /// Items by key.
 ///
-/// Invariants: each item has one slot, with its tag; slots ascend strictly by [`order`].
+/// Invariants: each item has one slot, with its tag; slots ascend strictly by [`sort_key`].
 #[derive(Debug)]
 pub(super) struct Part {
     slots: Vec<Slot>,
@@ -27,11 +27,11 @@ pub(super) struct Part {
 #[derive(Debug, Clone, Copy)]
 struct Slot {
     tag: u32,
-    place: u32,
+    position: u32,
 }
 
 /// The sort key.
-pub(super) fn order(key: &[u8]) -> (u64, &[u8]) {
+pub(super) fn sort_key(key: &[u8]) -> (u64, &[u8]) {
     (digest::hash(key), key)
 }
 
@@ -55,7 +55,7 @@ impl Part {
         let mut at = self.below(tag);
         // Nearly always one step or none.
         while let Some(other) = self.tagged(at, tag).map(Item::key) {
-            match if other == key { Ordering::Equal } else { order(other).cmp(&order(key)) } {
+            match if other == key { Ordering::Equal } else { sort_key(other).cmp(&sort_key(key)) } {
                 Ordering::Less => at += 1,
                 Ordering::Equal => return Ok(at),
                 Ordering::Greater => break,
@@ -74,31 +74,31 @@ impl Part {
     }
 
     pub(super) fn item(&self, at: usize) -> &Item {
-        &self.items[self.slots[at].place as usize]
+        &self.items[self.slots[at].position as usize]
     }
 
     /// The items from this one on, in order, with their tags.
     pub(super) fn from(&self, at: usize) -> impl Iterator<Item = (u32, &Item)> {
-        self.slots[at..].iter().map(|slot| (slot.tag, &self.items[slot.place as usize]))
+        self.slots[at..].iter().map(|slot| (slot.tag, &self.items[slot.position as usize]))
     }
 
     /// Inserts an item at the position returned by [`Part::find`].
     pub(super) fn insert(&mut self, at: usize, tag: u32, item: Item) {
-        let place = u32::try_from(self.items.len()).expect("the count is bounded by memory");
-        self.slots.insert(at, Slot { tag, place });
+        let position = u32::try_from(self.items.len()).expect("the count is bounded by memory");
+        self.slots.insert(at, Slot { tag, position });
         self.items.push(item);
     }
 
     /// Replaces the item with the same key.
     pub(super) fn replace(&mut self, at: usize, item: Item) -> Item {
-        std::mem::replace(&mut self.items[self.slots[at].place as usize], item)
+        std::mem::replace(&mut self.items[self.slots[at].position as usize], item)
     }
 
     /// Removes an item by swapping in the last one.
     pub(super) fn remove(&mut self, at: usize) -> Item {
-        let (freed, last) = (self.slots.remove(at).place, self.items.len() - 1);
-        if let Some(moved) = self.slots.iter_mut().find(|slot| slot.place as usize == last) {
-            moved.place = freed;
+        let (freed, last) = (self.slots.remove(at).position, self.items.len() - 1);
+        if let Some(moved) = self.slots.iter_mut().find(|slot| slot.position as usize == last) {
+            moved.position = freed;
         }
         self.items.swap_remove(freed as usize)
     }
@@ -110,7 +110,7 @@ impl Part {
         let mut items: Vec<Option<Item>> = self.items.drain(..).map(Some).collect();
         let slots: Vec<Slot> = self.slots.drain(..).collect();
         let mut in_order =
-            slots.iter().filter_map(|slot| Some((slot.tag, items[slot.place as usize].take()?)));
+            slots.iter().filter_map(|slot| Some((slot.tag, items[slot.position as usize].take()?)));
         self.extend(in_order.by_ref().take(middle));
         Some(in_order.collect())
     }

@@ -18,7 +18,7 @@
 use std::sync::Arc;
 
 use super::item::Item;
-use super::part::{PART_ITEMS_MAX, Part, order, tag};
+use super::part::{PART_ITEMS_MAX, Part, sort_key, tag};
 
 /// A smaller part is merged with a neighbour if the result is not full.
 const PART_ITEMS_MIN: usize = PART_ITEMS_MAX / 4;
@@ -69,7 +69,7 @@ impl Parts {
     #[must_use]
     pub fn find(&self, key: &[u8]) -> Option<&Item> {
         let tag = tag(key);
-        let body = &self.parts.get(self.place(tag))?.body;
+        let body = &self.parts.get(self.position(tag))?.body;
         body.find(tag, key).ok().map(|at| body.item(at))
     }
 
@@ -83,7 +83,7 @@ impl Parts {
     pub fn after(&self, key: Option<&[u8]>) -> impl Iterator<Item = &Item> {
         let (part, at) = key.map_or((0, 0), |key| {
             let tag = tag(key);
-            let part = self.place(tag);
+            let part = self.position(tag);
             let found = self.parts.get(part).map(|part| part.body.find(tag, key));
             (part, found.map_or(0, |found| found.map_or_else(|at| at, |at| at + 1)))
         });
@@ -98,7 +98,7 @@ impl Parts {
         let tag = tag(item.key());
         if let Some(Shared { body, .. }) = self.parts.last_mut() {
             let (last, before) = (body.tag(body.len() - 1), body.item(body.len() - 1));
-            if last > tag || (last == tag && order(before.key()) >= order(item.key())) {
+            if last > tag || (last == tag && sort_key(before.key()) >= sort_key(item.key())) {
                 return false;
             }
             if body.len() < PART_ITEMS_FILLED || last == tag {
@@ -115,8 +115,8 @@ impl Parts {
     /// Inserts an item and returns the one that it replaces.
     pub fn put(&mut self, item: Item) -> Option<Item> {
         let tag = tag(item.key());
-        let place = self.place(tag);
-        let Some(part) = self.parts.get_mut(place) else {
+        let position = self.position(tag);
+        let Some(part) = self.parts.get_mut(position) else {
             self.begin_part(tag, item);
             return None;
         };
@@ -134,7 +134,7 @@ impl Parts {
                 if body.len() > PART_ITEMS_MAX
                     && let Some(upper) = body.split()
                 {
-                    self.parts.insert(place + 1, Shared::of(upper));
+                    self.parts.insert(position + 1, Shared::of(upper));
                 }
                 None
             }
@@ -144,27 +144,27 @@ impl Parts {
     /// Removes an item.
     pub fn remove(&mut self, key: &[u8]) -> Option<Item> {
         let tag = tag(key);
-        let place = self.place(tag);
-        let part = self.parts.get_mut(place)?;
+        let position = self.position(tag);
+        let part = self.parts.get_mut(position)?;
         let at = part.body.find(tag, key).ok()?;
         let body = Arc::make_mut(&mut part.body);
         let removed = body.remove(at);
         self.count -= 1;
         self.bytes -= removed.run_bytes();
         if body.len() == 0 {
-            self.parts.remove(place);
+            self.parts.remove(position);
         } else if body.len() < PART_ITEMS_MIN {
-            self.join(place);
+            self.join(position);
         }
         Some(removed)
     }
 
     /// The part that a tag belongs to, if there is any part.
-    fn place(&self, tag: u32) -> usize {
+    fn position(&self, tag: u32) -> usize {
         let count = self.parts.len();
         // Hashes are uniform, so interpolation lands within a step or two.
-        let about = (u64::from(tag) * count as u64) >> 32;
-        let mut at = usize::try_from(about).expect("a fraction of a length fits in usize");
+        let estimate = (u64::from(tag) * count as u64) >> 32;
+        let mut at = usize::try_from(estimate).expect("a fraction of a length fits in usize");
         while at > 0 && self.parts[at].low > tag {
             at -= 1;
         }
@@ -182,8 +182,8 @@ impl Parts {
 
     /// Merges a small part with a neighbour if they fit. Copies the items, so that a few survivors do not pin
     /// whole runs.
-    fn join(&mut self, place: usize) {
-        let left = place.saturating_sub(1);
+    fn join(&mut self, position: usize) {
+        let left = position.saturating_sub(1);
         let pair = left..(left + 2).min(self.parts.len());
         let count: usize = self.parts[pair.clone()].iter().map(|part| part.body.len()).sum();
         if pair.len() < 2 || count > PART_ITEMS_FILLED {
@@ -199,7 +199,7 @@ impl Parts {
 /// that the cache misses overlap. The result is meaningless and only defeats the optimizer.
 pub fn look_ahead<'a>(keys: impl Iterator<Item = (&'a Parts, &'a [u8])>) -> u64 {
     let tagged: Vec<(&Parts, u32)> = keys.map(|(parts, key)| (parts, tag(key))).collect();
-    let body = |&(parts, tag): &(&'a Parts, u32)| Some((&*parts.parts.get(parts.place(tag))?.body, tag));
+    let body = |&(parts, tag): &(&'a Parts, u32)| Some((&*parts.parts.get(parts.position(tag))?.body, tag));
     let bodies: Vec<(&Part, u32)> = tagged.iter().filter_map(body).collect();
     let lengths: u64 = bodies.iter().map(|(body, _)| body.len() as u64).sum();
     // One access per cache line.
@@ -250,7 +250,10 @@ mod tests {
         }
         let places = || parts.parts.iter().flat_map(|part| part.body.from(0));
         assert!(places().all(|(its, item)| its == tag(item.key())), "the tags match the keys");
-        assert!(places().is_sorted_by(|one, next| order(one.1.key()) < order(next.1.key())), "in order");
+        assert!(
+            places().is_sorted_by(|one, next| sort_key(one.1.key()) < sort_key(next.1.key())),
+            "in order"
+        );
         assert!(parts.after(None).eq(parts.iter()), "without a start key, all items are returned");
         for (at, part) in parts.parts.iter().enumerate() {
             assert!((1..=PART_ITEMS_MAX).contains(&part.body.len()), "a part is within its size limit");
@@ -272,8 +275,8 @@ mod tests {
             } else {
                 assert_eq!(parts.remove(&key.to_be_bytes()), model.remove(&key));
             }
-            let asked: u32 = rng.random_range(0..1_000);
-            assert_eq!(parts.find(&asked.to_be_bytes()), model.get(&asked));
+            let probe: u32 = rng.random_range(0..1_000);
+            assert_eq!(parts.find(&probe.to_be_bytes()), model.get(&probe));
             if round % 500 == 0 {
                 check(parts, model);
             }
@@ -315,8 +318,8 @@ mod tests {
         let parts = filled((0..1_000).filter(|key| key % 3 == 0));
         for key in 0..1_000u32 {
             let key = key.to_be_bytes();
-            let place = |key: &[u8]| (digest::hash(key), key.to_vec());
-            let expected = parts.iter().filter(|item| place(item.key()) > place(&key));
+            let position = |key: &[u8]| (digest::hash(key), key.to_vec());
+            let expected = parts.iter().filter(|item| position(item.key()) > position(&key));
             assert!(parts.after(Some(&key)).eq(expected), "behind {key:?}");
         }
         assert_eq!(Parts::default().after(Some(b"k")).count(), 0);

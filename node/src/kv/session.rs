@@ -11,7 +11,7 @@
 //! A *moment* is a shard's logical time, derived from the log index. Invariants:
 //! * There are at most [`SESSIONS_MAX`] sessions, caching at most [`REMEMBERED_BYTES_MAX`] bytes.
 //! * A session caches only replies within its window, each once. `settled` never decreases.
-//! * `order` holds each session once, under the moment of its last or an earlier use.
+//! * `lru` holds each session once, under the moment of its last or an earlier use.
 //! * Sessions open and expire by moments alone, so all replicas agree.
 //! * Expiry is strictly least recently used: the table holds every session used since some moment.
 
@@ -22,6 +22,9 @@ use std::sync::Arc;
 use ordeal_client::wire::{Reply, SESSION_WINDOW_MAX, SessionId, encode};
 
 use super::digest;
+
+#[doc(hidden)]
+pub use SequenceStatus as Turn;
 
 /// Maximum sessions per shard. Opening another expires the least recently used, whose client must open a new
 /// one. 10,000 clients with eight writes in flight take 13 MB.
@@ -35,7 +38,7 @@ pub const REMEMBERED_BYTES_MAX: usize = 64 << 20;
 pub const REPLY_BYTES: usize = 160;
 
 /// Lower bound used when shrinking a session's reply buffer.
-const REPLIES_USUAL: usize = 4;
+const REPLIES_CAPACITY_MIN: usize = 4;
 
 /// The deduplication fields of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -113,41 +116,46 @@ impl Session {
     /// Whether `sequence` is within the window and has no cached reply.
     #[must_use]
     pub fn takes(&self, sequence: u64) -> bool {
-        self.is_open(sequence) && self.place(sequence).is_err()
+        self.is_open(sequence) && self.position(sequence).is_err()
     }
 
     /// Caches a reply.
     pub fn remember(&mut self, sequence: u64, reply: Reply) {
         assert!(self.is_open(sequence), "cached replies are within the window");
-        let place = self.place(sequence).expect_err("a reply is cached only once");
-        let (bytes, digest) = weigh(sequence, &reply);
+        let position = self.position(sequence).expect_err("a reply is cached only once");
+        let (bytes, digest) = size_and_digest(sequence, &reply);
         self.bytes += bytes;
         self.digest = self.digest.wrapping_add(digest);
-        self.replies.insert(place, Remembered { sequence, reply, bytes, digest });
+        self.replies.insert(position, Remembered { sequence, reply, bytes, digest });
     }
 
     /// Advances the session to a donor's newer state during migration. Replies are added separately.
-    pub fn become_later(&mut self, settled: u64, used: u64) {
+    pub fn advance_to(&mut self, settled: u64, used: u64) {
         self.used = self.used.max(used);
         self.settle(settled);
+    }
+
+    #[doc(hidden)]
+    pub fn become_later(&mut self, settled: u64, used: u64) {
+        self.advance_to(settled, used);
     }
 
     /// Drops the replies up to `settled`.
     fn settle(&mut self, settled: u64) {
         self.settled = self.settled.max(settled);
-        while let Some(forgotten) = self.replies.pop_front_if(|oldest| oldest.sequence <= self.settled) {
-            self.bytes -= forgotten.bytes;
-            self.digest = self.digest.wrapping_sub(forgotten.digest);
+        while let Some(expired) = self.replies.pop_front_if(|oldest| oldest.sequence <= self.settled) {
+            self.bytes -= expired.bytes;
+            self.digest = self.digest.wrapping_sub(expired.digest);
         }
         // Shrink, so that memory follows the current size rather than the peak.
-        let room = 2 * self.replies.len().max(REPLIES_USUAL);
-        if self.replies.capacity() > 2 * room {
-            self.replies.shrink_to(room);
+        let capacity = 2 * self.replies.len().max(REPLIES_CAPACITY_MIN);
+        if self.replies.capacity() > 2 * capacity {
+            self.replies.shrink_to(capacity);
         }
     }
 
     /// Binary search with a fast path for appending.
-    fn place(&self, sequence: u64) -> Result<usize, usize> {
+    fn position(&self, sequence: u64) -> Result<usize, usize> {
         if self.replies.back().is_none_or(|newest| newest.sequence < sequence) {
             return Err(self.replies.len());
         }
@@ -158,22 +166,22 @@ impl Session {
         sequence > self.settled && sequence - self.settled <= SESSION_WINDOW_MAX
     }
 
-    fn turn(&self, Claim { session: _, sequence, settled }: Claim) -> Turn {
+    fn turn(&self, Claim { session: _, sequence, settled }: Claim) -> SequenceStatus {
         let settled = self.settled.max(settled);
         if sequence <= settled {
-            return Turn::Past;
+            return SequenceStatus::Past;
         }
-        match self.place(sequence) {
-            Ok(place) => Turn::Again(self.replies[place].reply.clone()),
-            Err(_) if sequence - settled <= SESSION_WINDOW_MAX => Turn::Fresh,
-            Err(_) => Turn::Ahead,
+        match self.position(sequence) {
+            Ok(position) => SequenceStatus::Again(self.replies[position].reply.clone()),
+            Err(_) if sequence - settled <= SESSION_WINDOW_MAX => SequenceStatus::Fresh,
+            Err(_) => SequenceStatus::Ahead,
         }
     }
 }
 
 /// The classification of a sequence number.
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Turn {
+pub enum SequenceStatus {
     /// New: apply the write, then pass the reply to [`Sessions::note`].
     Fresh,
     /// A retry, with the cached reply.
@@ -201,7 +209,7 @@ pub struct Sessions {
     /// Copy-on-write, so that cloning the table does not copy the replies.
     sessions: BTreeMap<SessionId, Arc<Session>>,
     /// Lazy LRU order. A session is moved to its true position only when it reaches the front.
-    order: BTreeMap<u64, SessionId>,
+    lru: BTreeMap<u64, SessionId>,
     remembered_bytes: usize,
     digest: u64,
     limits: Limits,
@@ -217,7 +225,7 @@ impl Sessions {
     /// Creates an empty table. All replicas must use the same limits.
     #[must_use]
     pub fn with_limits(limits: Limits) -> Self {
-        Sessions { sessions: BTreeMap::new(), order: BTreeMap::new(), remembered_bytes: 0, digest: 0, limits }
+        Sessions { sessions: BTreeMap::new(), lru: BTreeMap::new(), remembered_bytes: 0, digest: 0, limits }
     }
 
     /// Opens a session whose id is `moment`.
@@ -234,11 +242,12 @@ impl Sessions {
 
     /// Classifies a write.
     #[must_use]
-    pub fn turn(&self, claim: Claim) -> Turn {
-        self.get(claim.session).map_or(Turn::Unknown, |session| session.turn(claim))
+    pub fn turn(&self, claim: Claim) -> SequenceStatus {
+        self.get(claim.session).map_or(SequenceStatus::Unknown, |session| session.turn(claim))
     }
 
-    /// Records a use of the session and caches the reply to a [`Turn::Fresh`] write. Never creates a session.
+    /// Records a use of the session and caches the reply to a [`SequenceStatus::Fresh`] write. Never creates
+    /// a session.
     pub fn note(&mut self, claim: Claim, moment: u64, fresh: Option<&Reply>) {
         let Some(session) = self.sessions.get_mut(&claim.session) else {
             return assert!(fresh.is_none(), "a new write belongs to an existing session");
@@ -263,7 +272,7 @@ impl Sessions {
         self.digest = self.digest.wrapping_add(session.counted);
         self.remembered_bytes += session.bytes;
         assert!(
-            self.order.insert(session.used, id).is_none(),
+            self.lru.insert(session.used, id).is_none(),
             "each moment identifies one entry and one session"
         );
         assert!(self.sessions.insert(id, Arc::new(session)).is_none(), "session ids are unique");
@@ -272,10 +281,10 @@ impl Sessions {
     /// Whether a restored session can be added: its id and last use are unique, and it fits the limits.
     #[must_use]
     pub fn takes(&self, id: SessionId, session: &Session) -> bool {
-        let same_use = self.order.contains_key(&session.used);
-        let room = self.sessions.len() < self.limits.sessions
+        let same_use = self.lru.contains_key(&session.used);
+        let capacity = self.sessions.len() < self.limits.sessions
             && self.remembered_bytes + session.bytes <= self.limits.remembered_bytes;
-        room && !same_use && !self.sessions.contains_key(&id)
+        capacity && !same_use && !self.sessions.contains_key(&id)
     }
 
     /// A session.
@@ -323,10 +332,10 @@ impl Sessions {
         while self.sessions.len() > self.limits.sessions
             || self.remembered_bytes > self.limits.remembered_bytes
         {
-            let (placed, id) = self.order.pop_first().expect("a table beyond its limit is not empty");
+            let (placed, id) = self.lru.pop_first().expect("a table beyond its limit is not empty");
             let last_use = self.sessions.get(&id).expect("every session in the LRU order exists").used;
             if last_use > placed {
-                let other = self.order.insert(last_use, id);
+                let other = self.lru.insert(last_use, id);
                 assert!(other.is_none(), "each moment identifies one entry and one session");
                 continue;
             }
@@ -337,7 +346,7 @@ impl Sessions {
     }
 }
 
-/// Ignores `order`, which is lazy and may differ between equal tables.
+/// Ignores `lru`, which is lazy and may differ between equal tables.
 impl PartialEq for Sessions {
     fn eq(&self, other: &Sessions) -> bool {
         (self.digest, self.remembered_bytes, self.limits)
@@ -349,7 +358,7 @@ impl PartialEq for Sessions {
 impl Eq for Sessions {}
 
 /// Returns a reply's accounted size and digest. The common `Written` reply avoids encoding.
-fn weigh(sequence: u64, reply: &Reply) -> (usize, u64) {
+fn size_and_digest(sequence: u64, reply: &Reply) -> (usize, u64) {
     match reply {
         Reply::Written { made, replaced } => {
             let (epoch, index) = replaced.map_or((0, 0), |version| (version.epoch, version.index));

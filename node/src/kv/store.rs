@@ -11,7 +11,7 @@ use super::digest;
 use super::history::{Event, History, Kept};
 use super::item::Item;
 use super::parts::Parts;
-use super::session::{Claim, Session, Sessions, Turn};
+use super::session::{Claim, SequenceStatus, Session, Sessions};
 use crate::mutant::mutant;
 
 /// A [`WriteOp`] that borrows from its encoded command.
@@ -79,8 +79,13 @@ impl Kv {
     }
 
     /// Rebases logical time after a migration, so that `index` maps to `last + 1`.
-    pub fn go_on_from(&mut self, last: u64, index: u64) {
+    pub fn rebase_time(&mut self, last: u64, index: u64) {
         self.moments = last.wrapping_add(1).wrapping_sub(index);
+    }
+
+    #[doc(hidden)]
+    pub fn go_on_from(&mut self, last: u64, index: u64) {
+        self.rebase_time(last, index);
     }
 
     /// The offset from log index to moment.
@@ -110,18 +115,24 @@ impl Kv {
         command: &Arc<[u8]>,
     ) -> Reply {
         let turn = self.sessions.turn(claim);
-        let is_fresh = matches!(turn, Turn::Fresh);
+        let is_fresh = matches!(turn, SequenceStatus::Fresh);
         let reply = match turn {
-            Turn::Unknown => Reply::Refused(RefusalReason::SessionUnknown),
-            Turn::Again(_) if mutant("retry-applied-twice") => self.effect(version, key, op, command),
-            Turn::Past if mutant("late-duplicate-applied") => self.effect(version, key, op, command),
-            Turn::Past => Reply::Refused(RefusalReason::SequencePast),
-            Turn::Ahead => Reply::Refused(RefusalReason::WindowFull { limit: SESSION_WINDOW_MAX }),
-            Turn::Again(Reply::CasFailed { found }) if mutant("retried-cas-reported-as-success") => {
+            SequenceStatus::Unknown => Reply::Refused(RefusalReason::SessionUnknown),
+            SequenceStatus::Again(_) if mutant("retry-applied-twice") => {
+                self.effect(version, key, op, command)
+            }
+            SequenceStatus::Past if mutant("late-duplicate-applied") => {
+                self.effect(version, key, op, command)
+            }
+            SequenceStatus::Past => Reply::Refused(RefusalReason::SequencePast),
+            SequenceStatus::Ahead => Reply::Refused(RefusalReason::WindowFull { limit: SESSION_WINDOW_MAX }),
+            SequenceStatus::Again(Reply::CasFailed { found })
+                if mutant("retried-cas-reported-as-success") =>
+            {
                 Reply::Written { made: version, replaced: found.map(|(_, version)| version) }
             }
-            Turn::Again(reply) => reply,
-            Turn::Fresh => self.effect(version, key, op, command),
+            SequenceStatus::Again(reply) => reply,
+            SequenceStatus::Fresh => self.effect(version, key, op, command),
         };
         self.sessions.note(claim, self.moment(version.index), is_fresh.then_some(&reply));
         reply

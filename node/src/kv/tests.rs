@@ -2,7 +2,7 @@
 
 use ordeal_client::wire::{RefusalReason, Reply, SessionId, VALUE_BYTES_MAX, Version, WriteOp};
 
-use super::session::Turn;
+use super::session::SequenceStatus;
 use super::*;
 
 /// One write in a test table: session, sequence, key, operation.
@@ -54,8 +54,8 @@ fn check(steps: impl IntoIterator<Item = (Step, Reply)>) -> Kv {
     let mut kv = Kv::new(Kept::of(1));
     assert_eq!([kv.open_session(1), kv.open_session(2)], [SessionId(1), SessionId(2)]);
     for (index, (step, expected)) in (3..).zip(steps) {
-        let words = format!("entry {index}: {step:?}");
-        assert_eq!(write(&mut kv, index, step), expected, "{words}");
+        let label = format!("entry {index}: {step:?}");
+        assert_eq!(write(&mut kv, index, step), expected, "{label}");
     }
     kv
 }
@@ -168,9 +168,9 @@ fn cached_replies_are_bounded_by_expiring_the_oldest_session() {
 fn a_write_attempt_refreshes_its_session() {
     let mut sessions = session::Sessions::default();
     let claim = Claim { session: sessions.open(1), sequence: 1, settled: 0 };
-    assert_eq!(sessions.turn(claim), Turn::Fresh);
+    assert_eq!(sessions.turn(claim), SequenceStatus::Fresh);
     sessions.note(claim, 5, Some(&Reply::Unknown));
-    assert_eq!(sessions.turn(claim), Turn::Again(Reply::Unknown));
+    assert_eq!(sessions.turn(claim), SequenceStatus::Again(Reply::Unknown));
     sessions.note(claim, 7, None);
     assert_eq!(sessions.iter().next().map(|(_, session)| session.used()), Some(7));
 }

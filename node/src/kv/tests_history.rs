@@ -11,8 +11,8 @@ fn version(index: u64) -> Version {
     Version { epoch: 1, index }
 }
 
-fn mark(index: u64, told: u32) -> Mark {
-    Mark { version: version(index), told }
+fn mark(index: u64, delivered: u32) -> Mark {
+    Mark { version: version(index), told: delivered }
 }
 
 fn event(index: u64, part: u32, bytes: usize) -> Event {
@@ -123,8 +123,8 @@ fn the_retained_history_does_not_depend_on_how_it_was_built() {
 #[test]
 fn changes_out_of_order_or_below_the_floor_are_rejected() {
     let mut history = history(SMALL, [5, 6]);
-    for wrong in [event(5, 1, 1), event(6, 1, 1), event(4, 9, 1)] {
-        assert!(!history.push(wrong));
+    for invalid in [event(5, 1, 1), event(6, 1, 1), event(4, 9, 1)] {
+        assert!(!history.push(invalid));
     }
     history.cut(Mark::behind(version(9)));
     assert!(marks(&history, Mark::BEGINNING).is_empty() && !history.push(event(9, 7, 1)));

@@ -182,18 +182,20 @@ impl Model {
     }
 
     fn write(&mut self, index: u64, session: u64, sequence: u64, settled: u64, op: &WriteOp) -> Reply {
-        let Some(at) = self.sessions.iter().position(|known| known.id == session) else { return UNKNOWN };
-        let known = &mut self.sessions[at];
-        known.used = index;
-        known.settled = known.settled.max(settled);
-        known.answers.retain(|(answered, _)| *answered > known.settled);
-        if sequence <= known.settled {
+        let Some(at) = self.sessions.iter().position(|existing| existing.id == session) else {
+            return UNKNOWN;
+        };
+        let existing = &mut self.sessions[at];
+        existing.used = index;
+        existing.settled = existing.settled.max(settled);
+        existing.answers.retain(|(answered, _)| *answered > existing.settled);
+        if sequence <= existing.settled {
             return PAST;
         }
-        if let Some((_, answer)) = known.answers.iter().find(|(answered, _)| *answered == sequence) {
+        if let Some((_, answer)) = existing.answers.iter().find(|(answered, _)| *answered == sequence) {
             return answer.clone();
         }
-        if sequence - known.settled > SESSION_WINDOW_MAX {
+        if sequence - existing.settled > SESSION_WINDOW_MAX {
             return FULL;
         }
         let replaced = self.value.as_ref().map(|(_, index)| version(*index));
@@ -251,7 +253,7 @@ fn rebuilt(kv: &Kv) -> Kv {
 }
 
 #[derive(Debug, Clone)]
-enum Act {
+enum Action {
     Open,
     /// A write by one of the most recently opened sessions.
     Write {
@@ -262,7 +264,7 @@ enum Act {
     },
 }
 
-fn act() -> impl Strategy<Value = Act> {
+fn action() -> impl Strategy<Value = Action> {
     let sequence = prop_oneof![6 => 0..8_u64, 1 => SESSION_WINDOW_MAX - 1..SESSION_WINDOW_MAX + 4];
     let op = prop_oneof![
         6 => "[a-z]".prop_map(|tail| WriteOp::Append(tail.into())),
@@ -272,24 +274,24 @@ fn act() -> impl Strategy<Value = Act> {
     let lag = prop_oneof![5 => 1..6_u64, 1 => Just(0), 1 => Just(u64::MAX)];
     let write = (0..5_usize, sequence, lag, op);
     prop_oneof![
-        1 => Just(Act::Open),
-        6 => write.prop_map(|(session, sequence, lag, op)| Act::Write { session, sequence, lag, op }),
+        1 => Just(Action::Open),
+        6 => write.prop_map(|(session, sequence, lag, op)| Action::Write { session, sequence, lag, op }),
     ]
 }
 
 proptest! {
     #[test]
-    fn random_requests_match_the_reference_model(acts in prop::collection::vec(act(), 1..120)) {
+    fn random_requests_match_the_reference_model(actions in prop::collection::vec(action(), 1..120)) {
         let (mut kv, mut model) = (Kv::with_limits(LIMITS), Model::default());
         let mut opened = Vec::new();
-        for (index, act) in (1..).zip(acts) {
-            match act {
-                Act::Open => {
+        for (index, action) in (1..).zip(actions) {
+            match action {
+                Action::Open => {
                     prop_assert_eq!(kv.open_session(index), SessionId(index));
                     model.open(index);
                     opened.push(index);
                 }
-                Act::Write { session, sequence, lag, op } => {
+                Action::Write { session, sequence, lag, op } => {
                     // Choose a recent session, or one that never existed.
                     let session = opened.iter().rev().nth(session).copied().unwrap_or(1_000);
                     let settled = sequence.saturating_sub(lag);

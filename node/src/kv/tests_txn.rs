@@ -34,7 +34,7 @@ fn value(value: &str) -> Operand {
     Operand::Value(Some(value.into()))
 }
 
-fn does(then: Vec<TxnOp>) -> Txn {
+fn unconditional(then: Vec<TxnOp>) -> Txn {
     Txn { then, ..Txn::default() }
 }
 
@@ -65,7 +65,7 @@ fn written(replaced: Option<u64>) -> TxnResult {
 fn operations_run_in_order_and_each_has_a_result() {
     let mut kv = example();
     let list = vec![get("a"), append("a", "y"), get("a"), put("b", "z"), delete("c"), get("c"), get("b")];
-    let reply = transact(&mut kv, 3, 2, &does(list));
+    let reply = transact(&mut kv, 3, 2, &unconditional(list));
     let results = vec![
         found("x", 2),
         written(Some(2)),
@@ -99,10 +99,10 @@ fn comparisons_choose_the_branch() {
         (compare("b", Relation::Equal, value("")), false),
     ];
     for (compare, expected) in rows {
-        let words = format!("{compare:?}");
+        let label = format!("{compare:?}");
         let txn = Txn { compares: vec![compare], then: vec![put("t", "")], otherwise: vec![put("o", "")] };
         let mut kv = example();
-        let Reply::Txn { succeeded, .. } = transact(&mut kv, 3, 2, &txn) else { panic!("{words}") };
+        let Reply::Txn { succeeded, .. } = transact(&mut kv, 3, 2, &txn) else { panic!("{label}") };
         assert_eq!(
             (succeeded, kv.read(b"t").is_some(), kv.read(b"o").is_some()),
             (expected, expected, !expected)
@@ -119,7 +119,7 @@ fn comparisons_choose_the_branch() {
 #[test]
 fn a_transaction_applies_once() {
     let mut kv = example();
-    let txn = does(vec![append("a", "y"), get("a")]);
+    let txn = unconditional(vec![append("a", "y"), get("a")]);
     let first = transact(&mut kv, 3, 2, &txn);
     let digest = kv.digest();
     assert_eq!(transact(&mut kv, 4, 2, &txn), first);
@@ -137,13 +137,13 @@ fn an_oversized_transaction_is_rejected_atomically() {
         };
         assert_eq!((what.as_str(), reported), (of, limit as u64));
     };
-    let reply = transact(&mut kv, 3, 2, &does(vec![put("b", "z"), append("a", &long)]));
+    let reply = transact(&mut kv, 3, 2, &unconditional(vec![put("b", "z"), append("a", &long)]));
     refused(reply, "value", VALUE_BYTES_MAX);
     assert_eq!((kv.read(b"b"), kv.keys()), (None, 1), "earlier operations have no effect either");
-    transact(&mut kv, 4, 3, &does(vec![put("b", &long)]));
-    let answer = does(vec![get("b"), get("b"), get("b")]);
+    transact(&mut kv, 4, 3, &unconditional(vec![put("b", &long)]));
+    let answer = unconditional(vec![get("b"), get("b"), get("b")]);
     refused(transact(&mut kv, 5, 4, &answer), "answer", TXN_ANSWER_BYTES_MAX);
-    let emptied = does(vec![delete("b"), get("b"), get("b"), get("b")]);
+    let emptied = unconditional(vec![delete("b"), get("b"), get("b"), get("b")]);
     assert!(
         matches!(transact(&mut kv, 6, 5, &emptied), Reply::Txn { .. }),
         "a deleted value counts as empty"

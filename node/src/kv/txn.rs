@@ -16,15 +16,15 @@ impl Kv {
         if let Err(refusal) = self.lengths(list) {
             return Reply::Refused(refusal);
         }
-        let results = list.iter().map(|op| self.do_one(version, op)).collect();
+        let results = list.iter().map(|op| self.apply_txn_op(version, op)).collect();
         Reply::Txn { succeeded, made: version, results }
     }
 
     fn holds(&self, compare: &Compare) -> bool {
-        let there = self.item(&compare.key);
+        let current = self.item(&compare.key);
         match &compare.with {
-            Operand::Value(given) => compare.relation.holds(&there.map(Item::value), &given.as_deref()),
-            Operand::Version(given) => compare.relation.holds(&there.map(Item::version), given),
+            Operand::Value(operand) => compare.relation.holds(&current.map(Item::value), &operand.as_deref()),
+            Operand::Version(operand) => compare.relation.holds(&current.map(Item::version), operand),
         }
     }
 
@@ -46,11 +46,11 @@ impl Kv {
                 TxnOp::Delete { .. } => _ = written.insert(key, 0),
             }
         }
-        within("value", written.values().copied().max().unwrap_or(0), VALUE_BYTES_MAX)?;
-        within("answer", answered, TXN_ANSWER_BYTES_MAX)
+        check_length("value", written.values().copied().max().unwrap_or(0), VALUE_BYTES_MAX)?;
+        check_length("answer", answered, TXN_ANSWER_BYTES_MAX)
     }
 
-    fn do_one(&mut self, version: Version, op: &TxnOp) -> TxnResult {
+    fn apply_txn_op(&mut self, version: Version, op: &TxnOp) -> TxnResult {
         let replaced = match op {
             TxnOp::Get { key } => return TxnResult::Value(self.read(key)),
             TxnOp::Put { key, value } => self.set(Item::new(key, value, version)),
@@ -64,7 +64,7 @@ impl Kv {
     }
 }
 
-fn within(what: &str, bytes: usize, limit: usize) -> Result<(), RefusalReason> {
+fn check_length(what: &str, bytes: usize, limit: usize) -> Result<(), RefusalReason> {
     if bytes <= limit {
         return Ok(());
     }

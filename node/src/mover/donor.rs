@@ -5,14 +5,14 @@ use std::collections::{BTreeMap, VecDeque};
 
 use ordeal_client::wire::{Configuration, GroupId, Move, MoveEnd, MoveId, ShardId};
 
-use super::message::{Message, Way};
+use super::message::{ChunkRange, Message};
 use super::{
-    ASK_TICKS, Action, CATCH_UP_TICKS, CHUNK_BYTES, CHUNKS_MAX, EXPORTS_MAX, FORSAKEN_TICKS, LEFT_MAX,
-    LOST_TRIES_MAX, Mover, NOTED_MAX, RESEND_TICKS, Throttled,
+    Action, CATCH_UP_TICKS, CHUNK_BYTES, CHUNKS_MAX, DECISION_TIMEOUT_TICKS, DIRTY_MAX, EXPORTS_MAX,
+    FREEZE_CHANGES_MAX, IMPORT_TIMEOUT_TICKS, Mover, RESEND_TICKS, RESENDS_BEFORE_BACKOFF, Throttled,
 };
 use crate::mutant::mutant;
 use crate::shard::Machine;
-use crate::shard::moving::{Cursor, Fate, Stage, Step};
+use crate::shard::moving::{Cursor, MigrationOutcome, Stage, Step};
 
 /// Soft state of one export.
 #[derive(Debug)]
@@ -21,20 +21,20 @@ pub(super) struct Sending {
     /// The recipient's position, if known.
     at: Option<Cursor>,
     /// End positions of the chunks in flight, in order.
-    under_way: VecDeque<Cursor>,
+    in_flight: VecDeque<Cursor>,
     /// Whether the final chunk has been sent.
     sealed: bool,
     /// The recipient's last reported position. `progressed_at` is when it changed.
     reported: Option<Cursor>,
     progressed_at: u64,
     /// When the recipient last replied.
-    heard: u64,
+    replied_at: u64,
     /// When sending last started or restarted.
-    tried: u64,
+    sent_at: u64,
     /// Retransmissions since the last progress.
-    lost_tries: u32,
+    resends: u32,
     /// The dirty count when no reply was last outstanding.
-    noted: usize,
+    dirty_count: usize,
     /// Set once the scan is done and only changes remain.
     catching_up: Option<CatchingUp>,
     /// When the shard was frozen.
@@ -42,12 +42,12 @@ pub(super) struct Sending {
 }
 
 /// An export counts as converging if it would catch up within this many periods (a minute).
-const PATIENCE: u64 = 60;
+const CONVERGENCE_PERIODS: u64 = 60;
 
 /// Tracks whether the backlog of changes is shrinking.
 #[derive(Debug, Clone, Copy)]
 struct CatchingUp {
-    looked: u64,
+    updated_at: u64,
     /// The backlog in log entries at the last check.
     behind: u64,
     /// How often the freeze threshold has doubled.
@@ -58,62 +58,62 @@ struct CatchingUp {
 
 impl CatchingUp {
     /// Doubles the freeze threshold if writes arrive as fast as they are sent.
-    fn look(&mut self, now: u64, behind: u64) {
-        if now - self.looked >= CATCH_UP_TICKS {
-            let closer_by = self.behind.saturating_sub(behind);
-            let is_closer = closer_by > 0 && behind / closer_by <= PATIENCE;
+    fn update(&mut self, now: u64, behind: u64) {
+        if now - self.updated_at >= CATCH_UP_TICKS {
+            let gained = self.behind.saturating_sub(behind);
+            let is_closer = gained > 0 && behind / gained <= CONVERGENCE_PERIODS;
             let doubled = (self.doubled + u32::from(!is_closer)).min(16);
-            *self = CatchingUp { looked: now, behind, doubled, ..*self };
+            *self = CatchingUp { updated_at: now, behind, doubled, ..*self };
         }
     }
 }
 
 impl Sending {
-    fn new(id: MoveId, now: u64, noted: usize) -> Self {
+    fn new(id: MoveId, now: u64, dirty_count: usize) -> Self {
         Sending {
             id,
             at: None,
-            under_way: VecDeque::new(),
+            in_flight: VecDeque::new(),
             sealed: false,
             reported: None,
             progressed_at: now,
-            heard: now,
-            tried: now,
-            lost_tries: 0,
-            noted,
+            replied_at: now,
+            sent_at: now,
+            resends: 0,
+            dirty_count,
             catching_up: None,
             frozen: None,
         }
     }
 
     /// Resumes from `at`, or from the position that the recipient reports next.
-    fn go_on_from(&mut self, at: Option<Cursor>) {
+    fn resume_from(&mut self, at: Option<Cursor>) {
         self.at = at;
-        self.under_way.clear();
+        self.in_flight.clear();
         self.sealed = false;
     }
 
     /// Records the recipient's position.
     fn is_at(&mut self, cursor: Cursor, now: u64) {
-        self.heard = now;
+        self.replied_at = now;
         if self.reported.as_ref() != Some(&cursor) {
             self.reported = Some(cursor.clone());
-            (self.progressed_at, self.lost_tries) = (now, 0);
+            (self.progressed_at, self.resends) = (now, 0);
         }
-        if let Some(arrived) = self.under_way.iter().position(|to| *to == cursor) {
-            self.under_way.drain(..=arrived);
+        if let Some(arrived) = self.in_flight.iter().position(|to| *to == cursor) {
+            self.in_flight.drain(..=arrived);
             self.at = Some(cursor);
         } else if self.at.as_ref() != Some(&cursor) {
             // An unexpected position: chunks were lost, or another leader sent some.
-            self.go_on_from(Some(cursor));
-            self.tried = now;
+            self.resume_from(Some(cursor));
+            self.sent_at = now;
         }
     }
 
     /// Whether the retransmission timeout has expired.
     fn is_lost(&self, now: u64) -> bool {
-        let doubled = self.lost_tries.saturating_sub(LOST_TRIES_MAX).min(6);
-        self.at.is_some() && now - self.progressed_at.max(self.tried) >= RESEND_TICKS << doubled
+        let doubled = self.resends.saturating_sub(RESENDS_BEFORE_BACKOFF).min(6);
+        self.at.is_some() && now - self.progressed_at.max(self.sent_at) >= RESEND_TICKS << doubled
     }
 }
 
@@ -141,10 +141,10 @@ impl Capacity {
 impl Mover {
     pub(super) fn poll_exports(&mut self, machine: &Machine, configuration: &Configuration) {
         let own = self.group;
-        let mut leaving: Vec<ShardId> = machine.on_their_way().collect();
-        let mut room = self.room(machine, &leaving);
+        let mut leaving: Vec<ShardId> = machine.migrating_shards().collect();
+        let mut capacity = self.capacity(machine, &leaving);
         for (&shard, open) in configuration.moves.iter().filter(|(_, open)| open.from == own) {
-            self.act_on_open_move(machine, shard, *open, &mut room);
+            self.act_on_open_move(machine, shard, *open, &mut capacity);
         }
         self.sending.retain(|shard, _| leaving.contains(shard));
         // Rotate for fairness, because the first export may use the whole budget.
@@ -157,8 +157,9 @@ impl Mover {
             let newest = configuration.moves.get(&shard).map(|open| (open.id, open.unwanted));
             match machine.stage(shard) {
                 Stage::Leaving { epoch, id, to } => {
-                    let is_over = newest.is_none_or(|(open, unwanted)| open > id || (open == id && unwanted));
-                    if is_over || self.notes_too_much(machine, shard) {
+                    let is_finished =
+                        newest.is_none_or(|(open, unwanted)| open > id || (open == id && unwanted));
+                    if is_finished || self.has_too_many_dirty(machine, shard) {
                         self.propose_once(shard, id, Throttled::ExportCancel, Step::ExportCancel);
                     } else {
                         self.send(machine, Leaving { shard, id, to, epoch, frozen: false });
@@ -177,7 +178,7 @@ impl Mover {
     }
 
     /// Acts on a migration from this group that the controller has opened.
-    fn act_on_open_move(&mut self, machine: &Machine, shard: ShardId, open: Move, room: &mut Capacity) {
+    fn act_on_open_move(&mut self, machine: &Machine, shard: ShardId, open: Move, capacity: &mut Capacity) {
         let Move { id, to, epoch, unwanted, .. } = open;
         match machine.stage(shard) {
             Stage::Owned { epoch: now } if now == epoch => {
@@ -185,7 +186,7 @@ impl Mover {
                     self.ended(shard, id, MoveEnd::Cancelled);
                 } else if unwanted {
                     self.propose_once(shard, id, Throttled::ExportCancel, Step::ExportCancel);
-                } else if room.takes(to) {
+                } else if capacity.takes(to) {
                     self.propose_once(shard, id, Throttled::ExportBegin, Step::ExportBegin { epoch, to });
                 }
             }
@@ -201,35 +202,35 @@ impl Mover {
 
     /// The capacity left by running and just proposed exports. A stalled export counts only against its own
     /// recipient.
-    fn room(&self, machine: &Machine, on_their_way: &[ShardId]) -> Capacity {
+    fn capacity(&self, machine: &Machine, migrating_shards: &[ShardId]) -> Capacity {
         let proposed = self.throttled.iter().filter(|((shard, action), _)| {
             *action == Throttled::ExportBegin && matches!(machine.stage(*shard), Stage::Owned { .. })
         });
         let mut taken = proposed.count();
         let mut leaving: BTreeMap<GroupId, usize> = BTreeMap::new();
-        for &shard in on_their_way {
+        for &shard in migrating_shards {
             if let Stage::Leaving { to, .. } | Stage::Frozen { to, .. } = machine.stage(shard) {
                 *leaving.entry(to).or_default() += 1;
-                taken += usize::from(self.goes_on(shard));
+                taken += usize::from(self.is_progressing(shard));
             }
         }
         Capacity { left: EXPORTS_MAX.saturating_sub(taken), leaving }
     }
 
     /// Whether the recipient has made progress recently.
-    fn goes_on(&self, shard: ShardId) -> bool {
-        self.sending.get(&shard).is_none_or(|sending| self.now - sending.progressed_at < FORSAKEN_TICKS)
+    fn is_progressing(&self, shard: ShardId) -> bool {
+        self.sending.get(&shard).is_none_or(|sending| self.now - sending.progressed_at < IMPORT_TIMEOUT_TICKS)
     }
 
     /// Whether the dirty set has grown too much since the recipient stalled. Earlier growth is ignored, so
     /// that a short outage does not cancel a long copy.
-    fn notes_too_much(&self, machine: &Machine, shard: ShardId) -> bool {
-        let before = self.sending.get(&shard).map_or(0, |sending| sending.noted);
-        machine.noted(shard).saturating_sub(before) > NOTED_MAX && !self.goes_on(shard)
+    fn has_too_many_dirty(&self, machine: &Machine, shard: ShardId) -> bool {
+        let before = self.sending.get(&shard).map_or(0, |sending| sending.dirty_count);
+        machine.noted(shard).saturating_sub(before) > DIRTY_MAX && !self.is_progressing(shard)
     }
 
     pub(super) fn ended(&mut self, shard: ShardId, id: MoveId, end: MoveEnd) {
-        if self.is_time_to(shard, id, Throttled::Ended) {
+        if self.throttle_allows(shard, id, Throttled::Ended) {
             self.actions.push(Action::Ended { shard, id, end });
         }
     }
@@ -241,10 +242,10 @@ impl Mover {
         machine: &Machine,
         from: GroupId,
         (shard, id): (ShardId, MoveId),
-        fate: Fate,
+        outcome: MigrationOutcome,
         cursor: Option<Cursor>,
     ) {
-        if mutant("moves-deleted-by-shard") && fate == Fate::Adopted {
+        if mutant("moves-deleted-by-shard") && outcome == MigrationOutcome::Adopted {
             return self.propose_once(shard, id, Throttled::ExportDone, Step::ExportDone);
         }
         let (frozen, of, to) = match machine.stage(shard) {
@@ -255,20 +256,24 @@ impl Mover {
         if (of, to) != (id, from) {
             return;
         }
-        match (fate, frozen) {
-            (Fate::Adopted, true) => self.propose_once(shard, id, Throttled::ExportDone, Step::ExportDone),
-            (Fate::Refused, true) => self.propose_once(shard, id, Throttled::Unfreeze, Step::Unfreeze),
-            (Fate::Refused, false) => {
+        match (outcome, frozen) {
+            (MigrationOutcome::Adopted, true) => {
+                self.propose_once(shard, id, Throttled::ExportDone, Step::ExportDone)
+            }
+            (MigrationOutcome::Refused, true) => {
+                self.propose_once(shard, id, Throttled::Unfreeze, Step::Unfreeze)
+            }
+            (MigrationOutcome::Refused, false) => {
                 self.propose_once(shard, id, Throttled::ExportCancel, Step::ExportCancel);
             }
-            (Fate::Adopted, false) => {}
-            (Fate::Open, _) => {
+            (MigrationOutcome::Adopted, false) => {}
+            (MigrationOutcome::Open, _) => {
                 let now = self.now;
                 let sending = self.sending.get_mut(&shard).filter(|sending| sending.id == id);
                 if let (Some(sending), Some(cursor)) = (sending, cursor) {
                     sending.is_at(cursor, now);
                     if sending.progressed_at == now {
-                        sending.noted = machine.noted(shard);
+                        sending.dirty_count = machine.noted(shard);
                     }
                 }
             }
@@ -292,35 +297,39 @@ impl Mover {
         }
         if frozen && sending.frozen.is_none() {
             // Clients are now waiting, so reset the backoff.
-            (sending.frozen, sending.lost_tries) = (Some(now), 0);
+            (sending.frozen, sending.resends) = (Some(now), 0);
         }
         let silent = sending.frozen.map_or(0, |since| now - since.max(sending.progressed_at));
-        if silent >= ASK_TICKS {
-            if self.is_time_to(shard, id, Throttled::Ask) {
+        if silent >= DECISION_TIMEOUT_TICKS {
+            if self.throttle_allows(shard, id, Throttled::Ask) {
                 self.send_message(to, Message::Ask { shard, id, epoch: epoch + 1 });
             }
             return;
         }
-        if now - sending.heard >= CATCH_UP_TICKS {
+        if now - sending.replied_at >= CATCH_UP_TICKS {
             // Reset the freeze threshold after an outage, so that the backlog is sent before freezing.
             sending.catching_up = None;
         }
         if sending.is_lost(now) {
-            sending.lost_tries += 1;
-            sending.go_on_from(None);
+            sending.resends += 1;
+            sending.resume_from(None);
         }
         let Some(at) = sending.at.clone() else {
-            if self.is_time_to(shard, id, Throttled::Offer) {
+            if self.throttle_allows(shard, id, Throttled::Offer) {
                 self.send_message(to, Message::Offer { shard, id, epoch: epoch + 1 });
             }
             return;
         };
         if let (false, Cursor::Changes { upto, .. }) = (frozen, &at) {
             let behind = machine.applied().saturating_sub(*upto);
-            let catching_up =
-                sending.catching_up.get_or_insert(CatchingUp { looked: now, behind, doubled: 0, counted: 0 });
-            catching_up.look(now, behind);
-            let limit = LEFT_MAX << catching_up.doubled;
+            let catching_up = sending.catching_up.get_or_insert(CatchingUp {
+                updated_at: now,
+                behind,
+                doubled: 0,
+                counted: 0,
+            });
+            catching_up.update(now, behind);
+            let limit = FREEZE_CHANGES_MAX << catching_up.doubled;
             // Counting a large backlog is slow, so do it once per tick.
             let counts = catching_up.doubled == 0 || catching_up.counted < now;
             catching_up.counted = now;
@@ -330,9 +339,9 @@ impl Mover {
         }
         while self.send_part(machine, leaving, &at) {}
         let sending = self.sending.get_mut(&shard).expect("made above");
-        if sending.under_way.is_empty() {
+        if sending.in_flight.is_empty() {
             // Other exports used the budget; the recipient is not to blame.
-            sending.noted = machine.noted(shard);
+            sending.dirty_count = machine.noted(shard);
         }
     }
 
@@ -340,13 +349,13 @@ impl Mover {
     fn send_part(&mut self, machine: &Machine, leaving: Leaving, at: &Cursor) -> bool {
         let Leaving { shard, id, to, epoch: _, frozen } = leaving;
         let sending = self.sending.get_mut(&shard).expect("initialised before anything is sent");
-        let from = sending.under_way.back().unwrap_or(at);
+        let from = sending.in_flight.back().unwrap_or(at);
         let allowed = match from {
             Cursor::Items { .. } | Cursor::Sessions { .. } => self.budget.min(self.copies),
             Cursor::Changes { .. } => self.budget,
         };
         let allowed = if frozen { CHUNK_BYTES } else { allowed };
-        if sending.sealed || sending.under_way.len() >= CHUNKS_MAX || allowed == 0 {
+        if sending.sealed || sending.in_flight.len() >= CHUNKS_MAX || allowed == 0 {
             return false;
         }
         let chunk =
@@ -357,15 +366,15 @@ impl Mover {
             return false;
         }
         sending.sealed = seal.is_some();
-        sending.under_way.push_back(chunk.to.clone());
+        sending.in_flight.push_back(chunk.to.clone());
         self.budget = self.budget.saturating_sub(chunk.bytes.len());
         self.copies = self.copies.saturating_sub(chunk.bytes.len());
-        let (way, bytes) = (Way { from: chunk.from, to: chunk.to }, chunk.bytes);
+        let (range, bytes) = (ChunkRange { from: chunk.from, to: chunk.to }, chunk.bytes);
         self.send_message(
             to,
             match seal {
-                Some(seal) => Message::Last { shard, id, way, bytes, seal },
-                None => Message::Part { shard, id, way, bytes },
+                Some(seal) => Message::Last { shard, id, way: range, bytes, seal },
+                None => Message::Part { shard, id, way: range, bytes },
             },
         );
         true
@@ -390,9 +399,9 @@ mod tests {
     #[test]
     fn a_converging_copy_gets_more_time() {
         let doubled_after = |left: fn(u64) -> u64| {
-            let mut chase = CatchingUp { looked: 0, behind: left(0), doubled: 0, counted: 0 };
-            (1..=10).for_each(|period| chase.look(period * CATCH_UP_TICKS, left(period)));
-            chase.doubled
+            let mut catching_up = CatchingUp { updated_at: 0, behind: left(0), doubled: 0, counted: 0 };
+            (1..=10).for_each(|period| catching_up.update(period * CATCH_UP_TICKS, left(period)));
+            catching_up.doubled
         };
         assert_eq!(doubled_after(|period| 4_000_000 >> period), 0);
         assert_eq!(doubled_after(|period| 2_000_000 - 100_000 * period), 0, "half a minute on a slow link");

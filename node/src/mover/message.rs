@@ -3,14 +3,16 @@
 use ordeal_client::wire::{GroupId, MoveId, NodeId, ShardId};
 use serde::{Deserialize, Serialize};
 
-use crate::shard::moving::{Cursor, Fate, Seal};
+use crate::shard::moving::{Cursor, MigrationOutcome, Seal};
 
+#[doc(hidden)]
+pub use ChunkRange as Way;
 #[doc(hidden)]
 pub use Envelope as Letter;
 
 /// The range that a chunk covers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Way {
+pub struct ChunkRange {
     /// Where it begins.
     pub from: Cursor,
     /// Where it ends.
@@ -61,7 +63,7 @@ pub enum Message {
         /// The migration.
         id: MoveId,
         /// The chunk's range.
-        way: Way,
+        way: ChunkRange,
         /// Its bytes.
         #[serde(with = "serde_bytes")]
         bytes: Vec<u8>,
@@ -73,7 +75,7 @@ pub enum Message {
         /// The migration.
         id: MoveId,
         /// The chunk's range.
-        way: Way,
+        way: ChunkRange,
         /// Its bytes.
         #[serde(with = "serde_bytes")]
         bytes: Vec<u8>,
@@ -96,7 +98,7 @@ pub enum Message {
         /// The migration.
         id: MoveId,
         /// The decision in its log.
-        fate: Fate,
+        fate: MigrationOutcome,
         /// The import's position, while it is open.
         cursor: Option<Cursor>,
     },

@@ -35,11 +35,25 @@ use recipient::Receiving;
 #[doc(hidden)]
 pub use Action as Wish;
 #[doc(hidden)]
+pub use BACKLOG_MAX as CROWD;
+#[doc(hidden)]
 pub use CHUNK_BYTES as PARCEL_BYTES;
 #[doc(hidden)]
 pub use CHUNKS_MAX as PARCELS_MAX;
 #[doc(hidden)]
+pub use DECISION_TIMEOUT_TICKS as ASK_TICKS;
+#[doc(hidden)]
+pub use DIRTY_MAX as NOTED_MAX;
+#[doc(hidden)]
 pub use Envelope as Letter;
+#[doc(hidden)]
+pub use FREEZE_CHANGES_MAX as LEFT_MAX;
+#[doc(hidden)]
+pub use IMPORT_TIMEOUT_TICKS as FORSAKEN_TICKS;
+#[doc(hidden)]
+pub use RESENDS_BEFORE_BACKOFF as LOST_TRIES_MAX;
+#[doc(hidden)]
+pub use RETRY_TICKS as AGAIN_TICKS;
 
 /// Maximum concurrent exports per group, not counting stalled ones; also the maximum per recipient.
 pub const EXPORTS_MAX: usize = 4;
@@ -56,35 +70,35 @@ pub const TICK_BYTES: usize = 160 << 10;
 
 /// Exports yield to clients when this many entries await commit, a sign of saturation on any hardware. 5,000
 /// writes per second at 2 ms per commit leave only 10 waiting.
-pub const CROWD: u64 = 16;
+pub const BACKLOG_MAX: u64 = 16;
 
 /// Bytes per tick while yielding. Changes to copied keys are exempt, or the export might never finish.
 pub const YIELDING_BYTES: usize = TICK_BYTES / 8;
 
 /// A shard is frozen when at most this many changes remain. Sending them takes less time than a commit.
-pub const LEFT_MAX: usize = 64;
+pub const FREEZE_CHANGES_MAX: usize = 64;
 
 /// Period after which the freeze threshold may double, so that an export always finishes.
 pub const CATCH_UP_TICKS: u64 = 100;
 
 /// Delay before an ineffective proposal or message is repeated.
-pub const AGAIN_TICKS: u64 = 10;
+pub const RETRY_TICKS: u64 = 10;
 
 /// Time without progress after which chunks are resent from the recipient's position.
 pub const RESEND_TICKS: u64 = 5;
 
 /// Retransmissions before exponential backoff starts, up to a factor of 64 (3.2 s).
-pub const LOST_TRIES_MAX: u32 = 3;
+pub const RESENDS_BEFORE_BACKOFF: u32 = 3;
 
 /// Time without progress after which the donor of a frozen shard demands a decision.
-pub const ASK_TICKS: u64 = 15;
+pub const DECISION_TIMEOUT_TICKS: u64 = 15;
 
 /// An import that the controller does not list is abandoned after its donor is silent for this long.
-pub const FORSAKEN_TICKS: u64 = 500;
+pub const IMPORT_TIMEOUT_TICKS: u64 = 500;
 
 /// Limit on dirty keys and sessions while the recipient is stalled, about 16 MB. Beyond it, the migration is
 /// cancelled.
-pub const NOTED_MAX: usize = 1 << 17;
+pub const DIRTY_MAX: usize = 1 << 17;
 
 /// An action that the mover requests.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -166,32 +180,42 @@ impl Mover {
         self.log_end = log_end;
         let waiting = log_end - applied;
         self.waiting = waiting.clamp(self.waiting.saturating_sub(1), self.waiting + 1);
-        self.copies = if self.waiting < CROWD { TICK_BYTES } else { YIELDING_BYTES };
+        self.copies = if self.waiting < BACKLOG_MAX { TICK_BYTES } else { YIELDING_BYTES };
     }
 
     /// Reconciles the shards' stages with the configuration. Call it after a tick, an apply or a new
     /// configuration.
-    pub fn look(&mut self, machine: &Machine, configuration: &Configuration) {
+    pub fn reconcile(&mut self, machine: &Machine, configuration: &Configuration) {
         self.poll_exports(machine, configuration);
         self.poll_imports(machine, configuration);
-        self.throttled.retain(|_, (_, at)| *at + AGAIN_TICKS > self.now);
+        self.throttled.retain(|_, (_, at)| *at + RETRY_TICKS > self.now);
+    }
+
+    #[doc(hidden)]
+    pub fn look(&mut self, machine: &Machine, configuration: &Configuration) {
+        self.reconcile(machine, configuration);
     }
 
     /// Handles a message. For an open migration, only the other participating group is accepted.
-    pub fn hear(&mut self, machine: &Machine, from: GroupId, message: Message) {
+    pub fn handle(&mut self, machine: &Machine, from: GroupId, message: Message) {
         match message {
             Message::Offer { shard, id, epoch } => self.offered(machine, from, shard, id, epoch),
-            Message::Part { shard, id, way, bytes } => {
-                self.part(machine, from, (shard, id), way, &bytes, None);
+            Message::Part { shard, id, way: range, bytes } => {
+                self.part(machine, from, (shard, id), range, &bytes, None);
             }
-            Message::Last { shard, id, way, bytes, seal } => {
-                self.part(machine, from, (shard, id), way, &bytes, Some(seal));
+            Message::Last { shard, id, way: range, bytes, seal } => {
+                self.part(machine, from, (shard, id), range, &bytes, Some(seal));
             }
-            Message::Ask { shard, id, epoch } => self.asked(machine, from, shard, id, epoch),
-            Message::Progress { shard, id, fate, cursor } => {
-                self.progress(machine, from, (shard, id), fate, cursor);
+            Message::Ask { shard, id, epoch } => self.on_decision_request(machine, from, shard, id, epoch),
+            Message::Progress { shard, id, fate: outcome, cursor } => {
+                self.progress(machine, from, (shard, id), outcome, cursor);
             }
         }
+    }
+
+    #[doc(hidden)]
+    pub fn hear(&mut self, machine: &Machine, from: GroupId, message: Message) {
+        self.handle(machine, from, message);
     }
 
     /// Whether the recipient recently reported that it adopted this frozen shard.
@@ -220,15 +244,15 @@ impl Mover {
 
     /// Proposes a step, unless it was proposed recently.
     fn propose_once(&mut self, shard: ShardId, id: MoveId, action: Throttled, step: Step<'_>) {
-        if self.is_time_to(shard, id, action) {
+        if self.throttle_allows(shard, id, action) {
             self.propose(shard, id, step);
         }
     }
 
     /// Whether the rate limit allows the action. If so, records it.
-    fn is_time_to(&mut self, shard: ShardId, id: MoveId, action: Throttled) -> bool {
+    fn throttle_allows(&mut self, shard: ShardId, id: MoveId, action: Throttled) -> bool {
         let last = self.throttled.get(&(shard, action));
-        if last.is_some_and(|&(of, at)| of == id && at + AGAIN_TICKS > self.now) {
+        if last.is_some_and(|&(of, at)| of == id && at + RETRY_TICKS > self.now) {
             return false;
         }
         self.throttled.insert((shard, action), (id, self.now));

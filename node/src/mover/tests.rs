@@ -8,7 +8,7 @@ use ordeal_client::wire::{AdminChange, CommandId, GroupId, Members, NodeId, Sess
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg32;
 
-use super::tests_invariants::{Seen, is_settled};
+use super::tests_invariants::{Seen, assert_settled};
 use super::*;
 use crate::controller;
 use crate::kv::Op;
@@ -24,13 +24,13 @@ struct Layout {
     /// One in this many messages is lost or duplicated. `None` disables message faults.
     fault_one_in: Option<u32>,
     /// Bytes per shard that are never rewritten and only lengthen a migration.
-    ballast: usize,
+    static_bytes: usize,
     /// Out of this many ticks, one has a join, a leave or a cancelled move, and four have a shard move.
     admin_period: u32,
 }
 
 /// Small enough that every shard meets every fault.
-const SMALL: Layout = Layout { shards: 4, groups: 3, fault_one_in: None, ballast: 0, admin_period: 400 };
+const SMALL: Layout = Layout { shards: 4, groups: 3, fault_one_in: None, static_bytes: 0, admin_period: 400 };
 
 /// Ticks allowed for all open moves to end once faults stop. Covers several consecutive silence timeouts.
 const SETTLE_TICKS: u64 = 2_000;
@@ -45,7 +45,7 @@ pub(super) struct Group {
     /// Proposed commands, each with the tick at which it applies.
     proposed: Vec<(u64, Arc<[u8]>)>,
     /// The number of the configuration that its leader knows.
-    knows: u64,
+    known_configuration: u64,
 }
 
 struct World {
@@ -69,19 +69,19 @@ fn keys(shards: u32, shard: ShardId, count: usize) -> impl Iterator<Item = Vec<u
 
 /// A group that owns these shards, and holds their ballast under a key that no client writes to.
 fn group(layout: Layout, id: GroupId, owned: &[ShardId]) -> Group {
-    let Layout { shards, ballast, .. } = layout;
+    let Layout { shards, static_bytes, .. } = layout;
     let mut machine = Machine::new(shards, owned.iter().copied());
-    for &shard in owned.iter().filter(|_| ballast > 0) {
+    for &shard in owned.iter().filter(|_| static_bytes > 0) {
         let session = SessionId(machine.applied() + 1);
         machine.apply(session.0, &Command::OpenSession { shard }.encode());
-        let value = vec![7; ballast / 2];
+        let value = vec![7; static_bytes / 2];
         for (sequence, key) in (1..).zip(keys(shards, shard, KEYS + 2).skip(KEYS)) {
             let (settled, op) = (sequence - 1, Op::Put(&value));
             let write = Command::Write { shard, session, sequence, settled, key: &key, op };
             machine.apply(machine.applied() + 1, &write.encode());
         }
     }
-    Group { machine, mover: Mover::new(id), proposed: Vec::new(), knows: 1 }
+    Group { machine, mover: Mover::new(id), proposed: Vec::new(), known_configuration: 1 }
 }
 
 impl World {
@@ -137,7 +137,7 @@ impl World {
         self.messages = left;
         for (_, to, from, message) in due {
             let group = self.groups.get_mut(&to).expect("a group");
-            group.mover.hear(&group.machine, from, message);
+            group.mover.handle(&group.machine, from, message);
         }
         let ids: Vec<GroupId> = self.groups.keys().copied().collect();
         for id in ids {
@@ -146,14 +146,15 @@ impl World {
             }
             self.log_of(id);
             let latest = self.controller.latest().number;
-            let hears = self.layout.fault_one_in.is_none() || self.one_in(5);
+            let is_notified = self.layout.fault_one_in.is_none() || self.one_in(5);
             let group = self.groups.get_mut(&id).expect("a group");
-            group.knows = if hears { latest } else { group.knows };
-            let known = self.controller.query(group.knows).expect("the configuration exists");
-            group.mover.look(&group.machine, &known);
+            group.known_configuration = if is_notified { latest } else { group.known_configuration };
+            let configuration =
+                self.controller.query(group.known_configuration).expect("the configuration exists");
+            group.mover.reconcile(&group.machine, &configuration);
             let actions: Vec<Action> = group.mover.actions().collect();
             self.is_bounded(id, &actions);
-            actions.into_iter().for_each(|action| self.fulfil(id, action));
+            actions.into_iter().for_each(|action| self.execute(id, action));
         }
         self.seen.tick(now, &self.groups, self.controller.latest());
     }
@@ -165,7 +166,7 @@ impl World {
         let behind = self.rng.random_range(0..3);
         let group = self.groups.get_mut(&id).expect("a group");
         group.mover = Mover::new(id);
-        group.knows = group.knows.saturating_sub(behind).max(1);
+        group.known_configuration = group.known_configuration.saturating_sub(behind).max(1);
         if !keep {
             group.proposed.clear();
         }
@@ -212,11 +213,11 @@ impl World {
         assert!(parts.values().all(|&parts| parts <= CHUNKS_MAX), "{parts:?}");
         let leaves =
             |shard: &ShardId| matches!(machine.stage(*shard), Stage::Leaving { .. } | Stage::Frozen { .. });
-        let leaving = machine.on_their_way().filter(leaves).count();
+        let leaving = machine.migrating_shards().filter(leaves).count();
         assert!(leaving <= EXPORTS_MAX || self.layout.fault_one_in.is_some(), "{leaving} shards leave {id}");
     }
 
-    fn fulfil(&mut self, id: GroupId, action: Action) {
+    fn execute(&mut self, id: GroupId, action: Action) {
         match action {
             Action::Propose(command) => {
                 let at = self.now + 1;
@@ -255,7 +256,7 @@ impl World {
                 // Pick a random group, like a client with a stale shard map.
                 let to = GroupId(self.rng.random_range(1..=groups));
                 let machine = &mut self.groups.get_mut(&to).expect("a group").machine;
-                self.clients.ask(which, machine, &mut self.rng);
+                self.clients.send_request(which, machine, &mut self.rng);
             }
         }
         let shard = ShardId(self.rng.random_range(0..shards));
@@ -266,9 +267,9 @@ impl World {
             5 => self.admin(AdminChange::Leave([group].into())),
             6 => {
                 let members = self.controller.latest().groups.get(&group).map(|info| info.members.clone());
-                let known =
+                let configuration =
                     members.unwrap_or_else(|| Members::from([(NodeId(group.0), "127.0.0.1:1".to_owned())]));
-                self.admin(AdminChange::Join([(group, known)].into()));
+                self.admin(AdminChange::Join([(group, configuration)].into()));
             }
             _ => {}
         }
@@ -280,9 +281,9 @@ impl World {
         for _ in 0..SETTLE_TICKS {
             self.tick();
         }
-        is_settled(&self.groups, self.controller.latest());
+        assert_settled(&self.groups, self.controller.latest());
         for group in self.groups.values_mut() {
-            self.clients.ask_again(&mut group.machine);
+            self.clients.retry_all(&mut group.machine);
         }
     }
 
@@ -315,8 +316,8 @@ fn every_move_ends_and_every_write_applies_once_despite_message_loss() {
 /// chunks.
 #[test]
 fn many_shards_move_between_groups_that_join_and_leave() {
-    let ballast = CHUNK_BYTES + CHUNK_BYTES / 2;
-    let large = Layout { shards: 16, groups: 4, fault_one_in: None, ballast, admin_period: 120 };
+    let static_bytes = CHUNK_BYTES + CHUNK_BYTES / 2;
+    let large = Layout { shards: 16, groups: 4, fault_one_in: None, static_bytes, admin_period: 120 };
     let has_faults = [Some(10), Some(50), None].into_iter().cycle();
     let worlds = (0..6)
         .zip(has_faults)

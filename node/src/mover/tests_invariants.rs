@@ -7,7 +7,7 @@ use ordeal_client::wire::{Configuration, GroupId, MoveId, ShardId};
 
 use super::tests::Group;
 use crate::shard::Command;
-use crate::shard::moving::{Fate, Stage, Step};
+use crate::shard::moving::{MigrationOutcome, Stage, Step};
 use crate::shard::tests_clients::Clients;
 
 /// The observations that the invariants are checked against.
@@ -16,7 +16,7 @@ pub(super) struct Seen {
     /// The latest epoch known to each group and to the controller.
     epochs: BTreeMap<(Option<GroupId>, ShardId), u64>,
     /// The recipient's decision on an open migration.
-    decided: BTreeMap<(ShardId, MoveId), Fate>,
+    decided: BTreeMap<(ShardId, MoveId), MigrationOutcome>,
     /// The tick at which each frozen shard was frozen.
     frozen: BTreeMap<ShardId, u64>,
     pub(super) longest_frozen: u64,
@@ -41,12 +41,19 @@ impl Seen {
             }
             // The donor deletes the shard only after its adoption.
             (Stage::Frozen { id, to, .. }, Stage::Away { epoch, to: by }) => {
-                assert_eq!((groups[to].machine.fate(shard, *id, *epoch), by), (Fate::Adopted, to));
+                assert_eq!(
+                    (groups[to].machine.migration_outcome(shard, *id, *epoch), by),
+                    (MigrationOutcome::Adopted, to)
+                );
             }
             // The donor unfreezes only after a refusal.
             (Stage::Frozen { epoch, id, to }, Stage::Owned { epoch: now }) => {
-                let fate = groups[to].machine.fate(shard, *id, epoch + 1);
-                assert_eq!((fate, now), (Fate::Refused, epoch), "{shard} is served by {group} again");
+                let outcome = groups[to].machine.migration_outcome(shard, *id, epoch + 1);
+                assert_eq!(
+                    (outcome, now),
+                    (MigrationOutcome::Refused, epoch),
+                    "{shard} is served by {group} again"
+                );
             }
             (Stage::Owned { epoch } | Stage::Leaving { epoch, .. }, now) => {
                 assert!(
@@ -64,24 +71,24 @@ impl Seen {
             }
             (Stage::Frozen { .. } | Stage::Arriving { .. }, _) => {}
         }
-        self.one_serves(groups, shard);
-        if let Some(epoch) = known(&after) {
-            self.never_falls(Some(group), shard, epoch);
+        self.check_single_server(groups, shard);
+        if let Some(epoch) = latest_epoch(&after) {
+            self.check_epoch_monotonic(Some(group), shard, epoch);
         }
     }
 
     /// At most one group serves a shard, and it has the latest epoch.
-    fn one_serves(&self, groups: &BTreeMap<GroupId, Group>, shard: ShardId) {
+    fn check_single_server(&self, groups: &BTreeMap<GroupId, Group>, shard: ShardId) {
         let stages: Vec<Stage> = groups.values().map(|group| group.machine.stage(shard)).collect();
         let serving: Vec<u64> = stages.iter().filter_map(serves).collect();
-        let newest = stages.iter().filter_map(known).max();
+        let newest = stages.iter().filter_map(latest_epoch).max();
         assert!(
             serving.is_empty() || serving == newest.as_slice(),
             "{shard} is served in {serving:?} of {newest:?}"
         );
     }
 
-    fn never_falls(&mut self, observer: Option<GroupId>, shard: ShardId, epoch: u64) {
+    fn check_epoch_monotonic(&mut self, observer: Option<GroupId>, shard: ShardId, epoch: u64) {
         let newest = self.epochs.entry((observer, shard)).or_insert(epoch);
         assert!(epoch >= *newest, "{shard} fell from epoch {newest} to {epoch}, as {observer:?} knows it");
         *newest = epoch;
@@ -90,9 +97,9 @@ impl Seen {
     /// Checks the invariants after a tick.
     pub(super) fn tick(&mut self, now: u64, groups: &BTreeMap<GroupId, Group>, latest: &Configuration) {
         for (shard, owner) in latest.shards() {
-            self.never_falls(None, shard, owner.epoch);
+            self.check_epoch_monotonic(None, shard, owner.epoch);
             let stages: Vec<Stage> = groups.values().map(|group| group.machine.stage(shard)).collect();
-            let newest = stages.iter().filter_map(known).max();
+            let newest = stages.iter().filter_map(latest_epoch).max();
             assert!(
                 newest >= Some(owner.epoch),
                 "the controller knows {shard} in {owner:?}, groups in {newest:?}"
@@ -107,16 +114,20 @@ impl Seen {
         }
         self.decided.retain(|(shard, id), _| latest.moves.get(shard).is_some_and(|open| open.id == *id));
         for (&shard, open) in &latest.moves {
-            let fate = groups[&open.to].machine.fate(shard, open.id, open.epoch + 1);
-            let first = *self.decided.entry((shard, open.id)).or_insert(fate);
-            assert!(first == fate || first == Fate::Open, "{} was {first:?}, and is {fate:?}", open.id);
-            self.decided.insert((shard, open.id), fate);
+            let outcome = groups[&open.to].machine.migration_outcome(shard, open.id, open.epoch + 1);
+            let first = *self.decided.entry((shard, open.id)).or_insert(outcome);
+            assert!(
+                first == outcome || first == MigrationOutcome::Open,
+                "{} was {first:?}, and is {outcome:?}",
+                open.id
+            );
+            self.decided.insert((shard, open.id), outcome);
         }
     }
 }
 
 /// Every migration has ended without leftovers, and ownership matches the controller's.
-pub(super) fn is_settled(groups: &BTreeMap<GroupId, Group>, latest: &Configuration) {
+pub(super) fn assert_settled(groups: &BTreeMap<GroupId, Group>, latest: &Configuration) {
     assert!(latest.moves.is_empty(), "moves do not end: {:?}", latest.moves);
     for (shard, owner) in latest.shards() {
         for (&id, group) in groups {
@@ -140,7 +151,7 @@ fn serves(stage: &Stage) -> Option<u64> {
 }
 
 /// Returns the latest ownership epoch that the stage records.
-fn known(stage: &Stage) -> Option<u64> {
+fn latest_epoch(stage: &Stage) -> Option<u64> {
     match *stage {
         Stage::Owned { epoch }
         | Stage::Leaving { epoch, .. }

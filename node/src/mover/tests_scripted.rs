@@ -2,11 +2,11 @@
 
 use ordeal_client::wire::{AdminChange, CommandId, Mark, Members, NodeId, SessionId, Version, shard_of};
 
-use super::message::Way;
+use super::message::ChunkRange;
 use super::*;
 use crate::controller;
 use crate::kv::Op;
-use crate::shard::moving::{Cursor, Fate, Stage};
+use crate::shard::moving::{Cursor, MigrationOutcome, Stage};
 
 const SHARDS: u32 = 4;
 /// The shard that the first move migrates.
@@ -89,10 +89,10 @@ impl Side {
     }
 
     /// Polls the mover and applies its proposals until there are none. Returns the other actions.
-    pub(super) fn look(&mut self) -> Vec<Action> {
+    pub(super) fn reconcile(&mut self) -> Vec<Action> {
         let mut others = Vec::new();
         loop {
-            self.mover.look(&self.machine, self.controller.latest());
+            self.mover.reconcile(&self.machine, self.controller.latest());
             let actions: Vec<Action> = self.mover.actions().collect();
             let before = self.machine.applied();
             for action in actions {
@@ -107,9 +107,9 @@ impl Side {
         }
     }
 
-    pub(super) fn hear(&mut self, from: GroupId, message: Message) -> Vec<Action> {
-        self.mover.hear(&self.machine, from, message);
-        self.look()
+    pub(super) fn handle(&mut self, from: GroupId, message: Message) -> Vec<Action> {
+        self.mover.handle(&self.machine, from, message);
+        self.reconcile()
     }
 
     /// Advances `ticks` ticks and returns the mover's actions.
@@ -117,7 +117,7 @@ impl Side {
         let tick = |_| {
             let applied = self.machine.applied();
             self.mover.tick(applied, applied + self.waiting);
-            self.look()
+            self.reconcile()
         };
         (0..ticks).flat_map(tick).collect()
     }
@@ -131,12 +131,12 @@ pub(super) fn offer() -> Message {
     Message::Offer { shard: SHARD, id: MOVE, epoch: 2 }
 }
 
-fn ask() -> Message {
+fn decision_request() -> Message {
     Message::Ask { shard: SHARD, id: MOVE, epoch: 2 }
 }
 
-pub(super) fn progress(fate: Fate, cursor: Option<Cursor>) -> Message {
-    Message::Progress { shard: SHARD, id: MOVE, fate, cursor }
+pub(super) fn progress(outcome: MigrationOutcome, cursor: Option<Cursor>) -> Message {
+    Message::Progress { shard: SHARD, id: MOVE, fate: outcome, cursor }
 }
 
 /// The action that sends `message` to the recipient.
@@ -145,8 +145,8 @@ fn sends(message: Message) -> Action {
 }
 
 /// The action that sends the recipient's reply.
-fn answers(fate: Fate, cursor: Option<Cursor>) -> Action {
-    Action::Tell(DONOR, progress(fate, cursor))
+fn progress_reply(outcome: MigrationOutcome, cursor: Option<Cursor>) -> Action {
+    Action::Tell(DONOR, progress(outcome, cursor))
 }
 
 /// The action that reports the end of the move to the controller.
@@ -155,45 +155,48 @@ fn ended(end: MoveEnd) -> Action {
 }
 
 /// Returns the ranges of the chunks that the actions send.
-fn ways(actions: &[Action]) -> Vec<Way> {
-    let way = |action: &Action| match action {
-        Action::Tell(_, Message::Part { way, .. } | Message::Last { way, .. }) => Some(way.clone()),
+fn ranges(actions: &[Action]) -> Vec<ChunkRange> {
+    let range = |action: &Action| match action {
+        Action::Tell(_, Message::Part { way: range, .. } | Message::Last { way: range, .. }) => {
+            Some(range.clone())
+        }
         Action::Tell(_, Message::Offer { .. } | Message::Ask { .. } | Message::Progress { .. })
         | Action::Propose(_)
         | Action::Ended { .. } => None,
     };
-    actions.iter().filter_map(way).collect()
+    actions.iter().filter_map(range).collect()
 }
 
 /// Returns a donor that is exporting to a recipient whose cursor is at the start.
-pub(super) fn sending(keys: u64) -> (Side, Vec<Way>) {
+pub(super) fn sending(keys: u64) -> (Side, Vec<ChunkRange>) {
     let mut donor = Side::donor(keys);
-    assert_eq!(donor.look(), [sends(offer())]);
-    let sent = donor.hear(RECIPIENT, progress(Fate::Open, Some(Cursor::START)));
-    (donor, ways(&sent))
+    assert_eq!(donor.reconcile(), [sends(offer())]);
+    let sent = donor.handle(RECIPIENT, progress(MigrationOutcome::Open, Some(Cursor::START)));
+    (donor, ranges(&sent))
 }
 
 #[test]
 fn the_donor_accepts_replies_only_from_the_recipient() {
     for frozen in [false, true] {
         let mut donor = Side::donor(2);
-        donor.look();
+        donor.reconcile();
         if frozen {
             donor.step(Step::Freeze);
         }
         let stage = donor.stage();
-        for fate in [Fate::Adopted, Fate::Refused, Fate::Open] {
+        for outcome in [MigrationOutcome::Adopted, MigrationOutcome::Refused, MigrationOutcome::Open] {
             for sender in [OTHER, DONOR] {
-                assert_eq!(donor.hear(sender, progress(fate, Some(Cursor::START))), [], "{fate:?}");
-                assert_eq!(donor.stage(), stage, "{sender} says {fate:?}");
+                assert_eq!(donor.handle(sender, progress(outcome, Some(Cursor::START))), [], "{outcome:?}");
+                assert_eq!(donor.stage(), stage, "{sender} says {outcome:?}");
             }
         }
-        let of_another = Message::Progress { shard: SHARD, id: MoveId(2), fate: Fate::Refused, cursor: None };
+        let of_another =
+            Message::Progress { shard: SHARD, id: MoveId(2), fate: MigrationOutcome::Refused, cursor: None };
         let before = donor.machine.applied();
-        donor.hear(RECIPIENT, of_another);
+        donor.handle(RECIPIENT, of_another);
         assert_eq!(donor.machine.applied(), before, "a message about another move causes no proposal");
-        assert_ne!(donor.hear(RECIPIENT, progress(Fate::Open, Some(Cursor::START))), []);
-        donor.hear(RECIPIENT, progress(Fate::Refused, None));
+        assert_ne!(donor.handle(RECIPIENT, progress(MigrationOutcome::Open, Some(Cursor::START))), []);
+        donor.handle(RECIPIENT, progress(MigrationOutcome::Refused, None));
         assert_eq!(donor.stage(), Stage::Owned { epoch: 1 });
     }
 }
@@ -201,17 +204,23 @@ fn the_donor_accepts_replies_only_from_the_recipient() {
 #[test]
 fn the_recipient_accepts_messages_only_from_the_donor() {
     let mut recipient = Side::recipient();
-    assert_eq!(recipient.hear(DONOR, offer()), [answers(Fate::Open, Some(Cursor::START))]);
+    assert_eq!(
+        recipient.handle(DONOR, offer()),
+        [progress_reply(MigrationOutcome::Open, Some(Cursor::START))]
+    );
     let stage = recipient.stage();
     let (_, sent) = sending(1);
-    let nonsense = || Message::Part { shard: SHARD, id: MOVE, way: sent[0].clone(), bytes: vec![7] };
-    for message in [offer(), ask(), nonsense()] {
-        assert_eq!(recipient.hear(OTHER, message), []);
+    let invalid = || Message::Part { shard: SHARD, id: MOVE, way: sent[0].clone(), bytes: vec![7] };
+    for message in [offer(), decision_request(), invalid()] {
+        assert_eq!(recipient.handle(OTHER, message), []);
         assert_eq!(recipient.stage(), stage);
     }
-    assert_eq!(recipient.hear(DONOR, offer()), [answers(Fate::Open, Some(Cursor::START))]);
-    recipient.hear(DONOR, nonsense());
-    assert_eq!(recipient.machine.fate(SHARD, MOVE, 2), Fate::Refused);
+    assert_eq!(
+        recipient.handle(DONOR, offer()),
+        [progress_reply(MigrationOutcome::Open, Some(Cursor::START))]
+    );
+    recipient.handle(DONOR, invalid());
+    assert_eq!(recipient.machine.migration_outcome(SHARD, MOVE, 2), MigrationOutcome::Refused);
 }
 
 /// The donor cannot distinguish a lost chunk from one that arrived but never committed.
@@ -219,30 +228,34 @@ fn the_recipient_accepts_messages_only_from_the_donor() {
 fn lost_chunks_are_resent_from_the_recipients_cursor() {
     let (mut donor, sent) = sending(CHUNKS_MAX as u64);
     assert_eq!(sent.len(), TICK_BYTES / CHUNK_BYTES);
-    assert_eq!(ways(&again(&mut donor)), sent);
+    assert_eq!(ranges(&again(&mut donor)), sent);
 }
 
 /// After chunks are lost, the donor asks for the recipient's cursor and resumes from it.
 pub(super) fn again(donor: &mut Side) -> Vec<Action> {
-    assert!(donor.pass(AGAIN_TICKS).contains(&sends(offer())), "the donor asks for the cursor");
-    donor.hear(RECIPIENT, progress(Fate::Open, Some(Cursor::START)))
+    assert!(donor.pass(RETRY_TICKS).contains(&sends(offer())), "the donor asks for the cursor");
+    donor.handle(RECIPIENT, progress(MigrationOutcome::Open, Some(Cursor::START)))
 }
 
 #[test]
 fn an_uncommitted_or_early_chunk_is_requested_again() {
     let (mut donor, mut recipient) = (Side::donor(2), Side::recipient());
-    donor.look();
-    recipient.hear(DONOR, offer());
+    donor.reconcile();
+    recipient.handle(DONOR, offer());
     let here = || Some(Cursor::START);
-    let sent = donor.hear(RECIPIENT, progress(Fate::Open, here()));
+    let sent = donor.handle(RECIPIENT, progress(MigrationOutcome::Open, here()));
     let [Action::Tell(_, part), next, ..] = &sent[..] else { panic!("chunks are sent") };
-    recipient.mover.hear(&recipient.machine, DONOR, part.clone());
+    recipient.mover.handle(&recipient.machine, DONOR, part.clone());
     assert!(matches!(recipient.mover.actions().next(), Some(Action::Propose(_))), "a deposed leader");
-    assert_eq!(recipient.pass(AGAIN_TICKS), [answers(Fate::Open, here())]);
-    let second = ways(std::slice::from_ref(next)).remove(0);
+    assert_eq!(recipient.pass(RETRY_TICKS), [progress_reply(MigrationOutcome::Open, here())]);
+    let second = ranges(std::slice::from_ref(next)).remove(0);
     let early = Message::Part { shard: SHARD, id: MOVE, way: second, bytes: Vec::new() };
-    assert_eq!(recipient.hear(DONOR, early), [answers(Fate::Open, here())], "the chunk is out of order");
-    recipient.hear(DONOR, part.clone());
+    assert_eq!(
+        recipient.handle(DONOR, early),
+        [progress_reply(MigrationOutcome::Open, here())],
+        "the chunk is out of order"
+    );
+    recipient.handle(DONOR, part.clone());
     assert!(matches!(recipient.stage(), Stage::Arriving { cursor, .. } if cursor != Cursor::START));
 }
 
@@ -251,29 +264,29 @@ fn chunks_in_flight_and_bytes_per_tick_are_limited() {
     let values = 2 * CHUNKS_MAX as u64;
     let (mut donor, mut sent) = sending(values);
     assert_eq!(sent.len(), TICK_BYTES / CHUNK_BYTES);
-    sent.extend(ways(&donor.pass(RESEND_TICKS - 1)));
+    sent.extend(ranges(&donor.pass(RESEND_TICKS - 1)));
     assert_eq!(sent.len(), CHUNKS_MAX);
-    let first = progress(Fate::Open, Some(sent[0].to.clone()));
-    sent.extend(ways(&donor.hear(RECIPIENT, first)));
+    let first = progress(MigrationOutcome::Open, Some(sent[0].to.clone()));
+    sent.extend(ranges(&donor.handle(RECIPIENT, first)));
     assert_eq!(sent.len(), CHUNKS_MAX + 1, "one has arrived");
     assert!(sent.windows(2).all(|two| two[0].to == two[1].from), "the chunks are consecutive");
     // A frozen shard does not wait for its turn.
     let mut frozen = Side::donor(values);
     frozen.step(Step::ExportBegin { epoch: 1, to: RECIPIENT });
     frozen.step(Step::Freeze);
-    let sent = frozen.hear(RECIPIENT, progress(Fate::Open, Some(Cursor::START)));
-    assert_eq!(ways(&sent), [], "its leader has offered nothing yet");
-    let sent = frozen.hear(RECIPIENT, progress(Fate::Open, Some(Cursor::START)));
-    assert_eq!(ways(&sent).len(), CHUNKS_MAX);
+    let sent = frozen.handle(RECIPIENT, progress(MigrationOutcome::Open, Some(Cursor::START)));
+    assert_eq!(ranges(&sent), [], "its leader has offered nothing yet");
+    let sent = frozen.handle(RECIPIENT, progress(MigrationOutcome::Open, Some(Cursor::START)));
+    assert_eq!(ranges(&sent).len(), CHUNKS_MAX);
 }
 
 #[test]
 fn a_donor_with_many_pending_entries_copies_more_slowly() {
-    let bytes_beside = |waiting| {
+    let bytes_with_backlog = |waiting| {
         let mut donor = Side { waiting, ..Side::donor(0) };
         (1..=400).for_each(|number| donor.put(number, 1 << 10));
         donor.pass(100);
-        let sent = donor.hear(RECIPIENT, progress(Fate::Open, Some(Cursor::START)));
+        let sent = donor.handle(RECIPIENT, progress(MigrationOutcome::Open, Some(Cursor::START)));
         let bytes = sent.iter().filter_map(|action| match action {
             Action::Tell(_, Message::Part { bytes, .. }) => Some(bytes.len()),
             Action::Tell(..) | Action::Propose(_) | Action::Ended { .. } => None,
@@ -281,8 +294,8 @@ fn a_donor_with_many_pending_entries_copies_more_slowly() {
         bytes.sum::<usize>()
     };
     let item = 2 << 10;
-    for (waiting, bytes) in [(0, TICK_BYTES), (CROWD - 1, TICK_BYTES), (CROWD, YIELDING_BYTES)] {
-        let sent = bytes_beside(waiting);
+    for (waiting, bytes) in [(0, TICK_BYTES), (BACKLOG_MAX - 1, TICK_BYTES), (BACKLOG_MAX, YIELDING_BYTES)] {
+        let sent = bytes_with_backlog(waiting);
         assert!(
             (bytes - item..bytes + item).contains(&sent),
             "{sent} bytes while {waiting} wait, not {bytes}"
@@ -292,34 +305,34 @@ fn a_donor_with_many_pending_entries_copies_more_slowly() {
 
 /// Acknowledges all changes up to `index`.
 pub(super) fn upto(index: u64) -> Message {
-    let told = Mark::behind(Version { epoch: 1, index });
-    progress(Fate::Open, Some(Cursor::Changes { upto: index, part: None, told }))
+    let watch_mark = Mark::behind(Version { epoch: 1, index });
+    progress(MigrationOutcome::Open, Some(Cursor::Changes { upto: index, part: None, told: watch_mark }))
 }
 
 #[test]
 fn a_shard_freezes_when_little_remains_to_send() {
     let (mut donor, sent) = sending(1);
     let frozen = |donor: &Side| matches!(donor.stage(), Stage::Frozen { .. });
-    donor.hear(RECIPIENT, progress(Fate::Open, Some(sent[0].to.clone())));
+    donor.handle(RECIPIENT, progress(MigrationOutcome::Open, Some(sent[0].to.clone())));
     assert!(!frozen(&donor), "keys and sessions have not arrived yet");
     // Each write counts twice: as a dirty key and as a change in the history.
-    let writes = LEFT_MAX as u64 / 2;
+    let writes = FREEZE_CHANGES_MAX as u64 / 2;
     (2..2 + writes).for_each(|number| donor.put(number, 1));
     let begun = donor.machine.applied() - writes;
-    donor.hear(RECIPIENT, upto(begun));
+    donor.handle(RECIPIENT, upto(begun));
     assert!(!frozen(&donor), "one change too many, and their session");
     let mut slow = donor.machine.clone();
-    donor.hear(RECIPIENT, upto(begun + 1));
+    donor.handle(RECIPIENT, upto(begun + 1));
     assert!(frozen(&donor));
     std::mem::swap(&mut donor.machine, &mut slow);
     donor.mover = Mover::new(DONOR);
-    donor.look();
+    donor.reconcile();
     for _ in 0..CATCH_UP_TICKS {
         assert!(!frozen(&donor));
-        donor.hear(RECIPIENT, upto(begun));
+        donor.handle(RECIPIENT, upto(begun));
         donor.pass(1);
     }
-    donor.hear(RECIPIENT, upto(begun));
+    donor.handle(RECIPIENT, upto(begun));
     assert!(frozen(&donor), "the move must end even under constant writes");
 }
 
@@ -329,38 +342,43 @@ fn one_large_value_delays_the_freeze() {
     let (mut donor, _) = sending(1);
     let before = donor.machine.applied();
     donor.put(2, TICK_BYTES);
-    donor.hear(RECIPIENT, upto(before));
+    donor.handle(RECIPIENT, upto(before));
     assert!(matches!(donor.stage(), Stage::Leaving { .. }));
-    donor.hear(RECIPIENT, upto(before + 1));
+    donor.handle(RECIPIENT, upto(before + 1));
     assert!(matches!(donor.stage(), Stage::Frozen { .. }));
 }
 
 #[test]
 fn a_silent_recipient_of_a_frozen_shard_is_asked_and_decides() {
     let mut donor = Side::donor(1);
-    donor.look();
+    donor.reconcile();
     donor.step(Step::Freeze);
-    donor.look();
-    assert!(!donor.pass(ASK_TICKS - 1).contains(&sends(ask())));
-    assert!(donor.pass(1).contains(&sends(ask())));
-    assert!(donor.pass(AGAIN_TICKS).contains(&sends(ask())), "the message may be lost");
+    donor.reconcile();
+    assert!(!donor.pass(DECISION_TIMEOUT_TICKS - 1).contains(&sends(decision_request())));
+    assert!(donor.pass(1).contains(&sends(decision_request())));
+    assert!(donor.pass(RETRY_TICKS).contains(&sends(decision_request())), "the message may be lost");
     assert!(matches!(donor.stage(), Stage::Frozen { .. }), "a timeout never decides the outcome");
     let mut adopted = donor.machine.clone();
-    assert_eq!(donor.hear(RECIPIENT, progress(Fate::Refused, None)), [ended(MoveEnd::Cancelled)]);
+    assert_eq!(
+        donor.handle(RECIPIENT, progress(MigrationOutcome::Refused, None)),
+        [ended(MoveEnd::Cancelled)]
+    );
     assert_eq!(donor.stage(), Stage::Owned { epoch: 1 });
     std::mem::swap(&mut donor.machine, &mut adopted);
     donor.mover = Mover::new(DONOR);
-    assert!(donor.hear(RECIPIENT, progress(Fate::Adopted, None)).contains(&ended(MoveEnd::Adopted)));
+    assert!(
+        donor.handle(RECIPIENT, progress(MigrationOutcome::Adopted, None)).contains(&ended(MoveEnd::Adopted))
+    );
     assert_eq!(donor.stage(), Stage::Away { epoch: 2, to: RECIPIENT });
 }
 
 #[test]
 fn the_controller_can_resolve_a_frozen_shard() {
     let mut donor = Side::donor(1);
-    donor.look();
+    donor.reconcile();
     donor.step(Step::Freeze);
     donor.controller_ends(MoveEnd::Adopted);
-    donor.look();
+    donor.reconcile();
     assert_eq!(donor.stage(), Stage::Away { epoch: 2, to: RECIPIENT });
 }
 
@@ -369,10 +387,17 @@ fn a_recipient_asked_to_decide_refuses_an_incomplete_shard() {
     for arriving in [false, true] {
         let mut recipient = Side::recipient();
         if arriving {
-            recipient.hear(DONOR, offer());
+            recipient.handle(DONOR, offer());
         }
-        assert_eq!(recipient.hear(DONOR, ask()), [answers(Fate::Refused, None)]);
-        assert_eq!(recipient.hear(DONOR, offer()), [answers(Fate::Refused, None)], "for good");
+        assert_eq!(
+            recipient.handle(DONOR, decision_request()),
+            [progress_reply(MigrationOutcome::Refused, None)]
+        );
+        assert_eq!(
+            recipient.handle(DONOR, offer()),
+            [progress_reply(MigrationOutcome::Refused, None)],
+            "for good"
+        );
     }
 }
 
@@ -381,13 +406,13 @@ fn an_obsolete_move_is_cancelled() {
     for begun in [false, true] {
         let mut donor = Side::donor(1);
         if begun {
-            donor.look();
+            donor.reconcile();
         }
         donor.admin(AdminChange::Move { shard: SHARD, to: DONOR });
         assert!(donor.controller.latest().moves[&SHARD].unwanted);
-        assert_eq!(donor.look(), [ended(MoveEnd::Cancelled)]);
+        assert_eq!(donor.reconcile(), [ended(MoveEnd::Cancelled)]);
         assert_eq!(donor.stage(), Stage::Owned { epoch: 1 });
-        assert!(donor.pass(AGAIN_TICKS).contains(&ended(MoveEnd::Cancelled)), "the message may be lost");
+        assert!(donor.pass(RETRY_TICKS).contains(&ended(MoveEnd::Cancelled)), "the message may be lost");
     }
 }
 
@@ -395,23 +420,23 @@ fn an_obsolete_move_is_cancelled() {
 #[test]
 fn a_new_leader_resumes_the_move() {
     let (mut donor, mut recipient) = (Side::donor(1), Side::recipient());
-    donor.look();
+    donor.reconcile();
     donor.depose();
-    assert_eq!(donor.look(), [sends(offer())]);
-    recipient.hear(DONOR, offer());
+    assert_eq!(donor.reconcile(), [sends(offer())]);
+    recipient.handle(DONOR, offer());
     recipient.depose();
-    assert_eq!(recipient.look(), [answers(Fate::Open, Some(Cursor::START))]);
+    assert_eq!(recipient.reconcile(), [progress_reply(MigrationOutcome::Open, Some(Cursor::START))]);
     donor.step(Step::Freeze);
     donor.depose();
-    assert_eq!(donor.look(), [sends(offer())]);
-    assert!(donor.pass(ASK_TICKS).contains(&sends(ask())));
+    assert_eq!(donor.reconcile(), [sends(offer())]);
+    assert!(donor.pass(DECISION_TIMEOUT_TICKS).contains(&sends(decision_request())));
     donor.depose();
-    donor.look();
+    donor.reconcile();
     let mut cursor = Cursor::START;
     while let Stage::Arriving { .. } = recipient.stage() {
-        for action in donor.hear(RECIPIENT, progress(Fate::Open, Some(cursor.clone()))) {
+        for action in donor.handle(RECIPIENT, progress(MigrationOutcome::Open, Some(cursor.clone()))) {
             let Action::Tell(RECIPIENT, message) = action else { panic!("{action:?}") };
-            recipient.hear(DONOR, message);
+            recipient.handle(DONOR, message);
         }
         if let Stage::Arriving { cursor: now, .. } = recipient.stage() {
             assert_ne!(now, cursor, "the move makes progress");
@@ -419,22 +444,29 @@ fn a_new_leader_resumes_the_move() {
         }
     }
     recipient.depose();
-    assert_eq!(recipient.look(), [ended(MoveEnd::Adopted), answers(Fate::Adopted, None)]);
-    let way = Way { from: Cursor::START, to: Cursor::START };
-    let late = Message::Part { shard: SHARD, id: MOVE, way, bytes: Vec::new() };
+    assert_eq!(
+        recipient.reconcile(),
+        [ended(MoveEnd::Adopted), progress_reply(MigrationOutcome::Adopted, None)]
+    );
+    let range = ChunkRange { from: Cursor::START, to: Cursor::START };
+    let late = Message::Part { shard: SHARD, id: MOVE, way: range, bytes: Vec::new() };
     recipient.controller_ends(MoveEnd::Adopted);
-    recipient.pass(AGAIN_TICKS);
-    assert_eq!(recipient.hear(DONOR, late), [answers(Fate::Adopted, None)], "its donor may not know");
-    donor.hear(RECIPIENT, progress(Fate::Adopted, None));
+    recipient.pass(RETRY_TICKS);
+    assert_eq!(
+        recipient.handle(DONOR, late),
+        [progress_reply(MigrationOutcome::Adopted, None)],
+        "its donor may not know"
+    );
+    donor.handle(RECIPIENT, progress(MigrationOutcome::Adopted, None));
     donor.depose();
-    assert_eq!(donor.look(), [ended(MoveEnd::Adopted)]);
+    assert_eq!(donor.reconcile(), [ended(MoveEnd::Adopted)]);
 }
 
 #[test]
 fn an_incomplete_import_is_abandoned_when_the_controller_ends_the_move() {
     let mut recipient = Side::recipient();
-    recipient.hear(DONOR, offer());
-    recipient.pass(FORSAKEN_TICKS);
+    recipient.handle(DONOR, offer());
+    recipient.pass(IMPORT_TIMEOUT_TICKS);
     assert!(matches!(recipient.stage(), Stage::Arriving { .. }), "the move is open");
     recipient.controller_ends(MoveEnd::Cancelled);
     recipient.pass(1);
@@ -445,11 +477,11 @@ fn an_incomplete_import_is_abandoned_when_the_controller_ends_the_move() {
 #[test]
 fn a_recipient_abandons_an_unlisted_move_when_the_donor_is_silent() {
     let mut recipient = Side::recipient();
-    recipient.hear(DONOR, offer());
+    recipient.handle(DONOR, offer());
     recipient.controller_ends(MoveEnd::Cancelled);
     recipient.depose();
-    recipient.hear(DONOR, offer());
-    recipient.pass(FORSAKEN_TICKS - 1);
+    recipient.handle(DONOR, offer());
+    recipient.pass(IMPORT_TIMEOUT_TICKS - 1);
     assert!(matches!(recipient.stage(), Stage::Arriving { .. }), "the donor was heard from");
     recipient.pass(1);
     assert_eq!(recipient.stage(), Stage::Absent);
@@ -470,15 +502,15 @@ fn concurrent_exports_are_limited() {
     let mut mover = Mover::new(GroupId(1));
     for _ in 0..50 {
         mover.tick(0, 0);
-        mover.look(&machine, controller.latest());
+        mover.reconcile(&machine, controller.latest());
         for action in mover.actions().collect::<Vec<_>>() {
             if let Action::Propose(command) = action {
                 machine.apply(machine.applied() + 1, &command);
             }
         }
-        assert!(machine.on_their_way().count() <= EXPORTS_MAX);
+        assert!(machine.migrating_shards().count() <= EXPORTS_MAX);
     }
-    assert_eq!(machine.on_their_way().count(), EXPORTS_MAX);
+    assert_eq!(machine.migrating_shards().count(), EXPORTS_MAX);
 }
 
 /// Proposing invalid bytes from a peer would stop every replica.
@@ -486,12 +518,12 @@ fn concurrent_exports_are_limited() {
 fn invalid_or_mismatched_chunks_are_not_proposed() {
     let (mut donor, sent) = sending(2);
     let Action::Tell(_, Message::Part { bytes, .. }) = again(&mut donor).remove(0) else { panic!("a part") };
-    let other = Way { to: Cursor::Sessions { after: None }, ..sent[0].clone() };
-    for (way, bytes) in [(sent[0].clone(), b"nonsense".to_vec()), (other, bytes)] {
+    let other = ChunkRange { to: Cursor::Sessions { after: None }, ..sent[0].clone() };
+    for (range, bytes) in [(sent[0].clone(), b"nonsense".to_vec()), (other, bytes)] {
         let mut recipient = Side::recipient();
-        recipient.hear(DONOR, offer());
-        recipient.hear(DONOR, Message::Part { shard: SHARD, id: MOVE, way, bytes });
+        recipient.handle(DONOR, offer());
+        recipient.handle(DONOR, Message::Part { shard: SHARD, id: MOVE, way: range, bytes });
         assert_eq!(recipient.stage(), Stage::Absent);
-        assert_eq!(recipient.machine.fate(SHARD, MOVE, 2), Fate::Refused);
+        assert_eq!(recipient.machine.migration_outcome(SHARD, MOVE, 2), MigrationOutcome::Refused);
     }
 }

@@ -5,7 +5,7 @@ use ordeal_client::wire::{AdminChange, Members, NodeId};
 use super::tests_scripted::{DONOR, OTHER, RECIPIENT, Side, again, offer, progress, sending, upto};
 use super::*;
 use crate::controller;
-use crate::shard::moving::{Cursor, Fate, Stage};
+use crate::shard::moving::{Cursor, MigrationOutcome, Stage};
 
 /// The first of three groups, which own every third shard.
 fn donor_of(own: &[ShardId]) -> Side {
@@ -24,11 +24,11 @@ fn donor_of(own: &[ShardId]) -> Side {
 #[test]
 fn a_stalled_recipient_does_not_block_other_exports() {
     for is_silent in [true, false] {
-        leaves_beside_others_that_wait(is_silent);
+        check_export_beside_stalled_ones(is_silent);
     }
 }
 
-fn leaves_beside_others_that_wait(is_silent: bool) {
+fn check_export_beside_stalled_ones(is_silent: bool) {
     let own: Vec<ShardId> = (0..).step_by(3).map(ShardId).take(EXPORTS_MAX + 1).collect();
     let (&last, others) = own.split_last().expect("some");
     let mut donor = donor_of(&own);
@@ -41,17 +41,17 @@ fn leaves_beside_others_that_wait(is_silent: bool) {
             donor.pass(1);
             for &shard in others.iter().filter(|_| !is_silent) {
                 if let Stage::Leaving { id, .. } | Stage::Frozen { id, .. } = donor.machine.stage(shard) {
-                    donor.hear(
+                    donor.handle(
                         OTHER,
-                        Message::Progress { shard, id, fate: Fate::Open, cursor: cursor.clone() },
+                        Message::Progress { shard, id, fate: MigrationOutcome::Open, cursor: cursor.clone() },
                     );
                 }
             }
         }
     };
-    pass(&mut donor, FORSAKEN_TICKS - 1);
+    pass(&mut donor, IMPORT_TIMEOUT_TICKS - 1);
     assert!(!leaves(&donor), "the concurrency limit holds");
-    pass(&mut donor, AGAIN_TICKS);
+    pass(&mut donor, RETRY_TICKS);
     assert!(leaves(&donor), "the other exports make no progress");
 }
 
@@ -61,8 +61,8 @@ fn few_exports_start_for_an_unreachable_recipient() {
     let own: Vec<ShardId> = (0..).step_by(3).map(ShardId).take(3 * EXPORTS_MAX).collect();
     let mut donor = donor_of(&own);
     own.iter().for_each(|&shard| donor.admin(AdminChange::Move { shard, to: OTHER }));
-    donor.pass(3 * FORSAKEN_TICKS);
-    assert_eq!(donor.machine.on_their_way().count(), EXPORTS_MAX);
+    donor.pass(3 * IMPORT_TIMEOUT_TICKS);
+    assert_eq!(donor.machine.migrating_shards().count(), EXPORTS_MAX);
 }
 
 /// One shard's chunks could otherwise use the whole send budget.
@@ -71,7 +71,7 @@ fn exports_take_turns() {
     let own: Vec<ShardId> = (0..).step_by(3).map(ShardId).take(EXPORTS_MAX).collect();
     let mut donor = donor_of(&own);
     own.iter().for_each(|&shard| donor.admin(AdminChange::Move { shard, to: OTHER }));
-    let firsts = (0..AGAIN_TICKS * EXPORTS_MAX as u64).filter_map(|_| {
+    let firsts = (0..RETRY_TICKS * EXPORTS_MAX as u64).filter_map(|_| {
         donor.pass(1).into_iter().find_map(|action| match action {
             Action::Tell(_, Message::Offer { shard, .. }) => Some(shard),
             _ => None,
@@ -87,10 +87,10 @@ fn writes_during_a_recipient_outage_are_sent_before_the_freeze() {
     let (mut donor, _) = sending(1);
     let begun = donor.machine.applied();
     (2..100).for_each(|number| donor.put(number, 1));
-    donor.hear(RECIPIENT, upto(begun));
+    donor.handle(RECIPIENT, upto(begun));
     donor.pass(17 * CATCH_UP_TICKS);
     (100..5_000).for_each(|number| donor.put(number, 1));
-    donor.hear(RECIPIENT, upto(begun));
+    donor.handle(RECIPIENT, upto(begun));
     assert!(matches!(donor.stage(), Stage::Leaving { .. }));
 }
 
@@ -100,8 +100,8 @@ fn writes_during_a_recipient_outage_are_sent_before_the_freeze() {
 fn dirty_keys_are_bounded_while_the_recipient_is_unreachable() {
     let (mut donor, _) = sending(1);
     // Their session is dirty too.
-    (2..2 + NOTED_MAX as u64).for_each(|number| donor.put(number, 1));
-    donor.pass(FORSAKEN_TICKS - 1);
+    (2..2 + DIRTY_MAX as u64).for_each(|number| donor.put(number, 1));
+    donor.pass(IMPORT_TIMEOUT_TICKS - 1);
     assert!(matches!(donor.stage(), Stage::Leaving { .. }), "the recipient may still return");
     let actions = donor.pass(1);
     assert!(actions.iter().any(|action| matches!(action, Action::Ended { end: MoveEnd::Cancelled, .. })));
@@ -113,9 +113,9 @@ fn dirty_keys_are_bounded_while_the_recipient_is_unreachable() {
 fn a_long_copy_outlasts_a_silence() {
     let (mut donor, _) = sending(1);
     let begun = donor.machine.applied();
-    (2..3 + NOTED_MAX as u64).for_each(|number| donor.put(number, 1));
-    donor.hear(RECIPIENT, upto(begun));
-    donor.pass(2 * FORSAKEN_TICKS);
+    (2..3 + DIRTY_MAX as u64).for_each(|number| donor.put(number, 1));
+    donor.handle(RECIPIENT, upto(begun));
+    donor.pass(2 * IMPORT_TIMEOUT_TICKS);
     assert!(matches!(donor.stage(), Stage::Leaving { .. }));
 }
 
@@ -127,7 +127,7 @@ fn the_donor_backs_off_from_a_recipient_with_a_full_disk() {
     for _tick in 0..1_000 {
         let mut actions = donor.pass(1);
         if actions.iter().any(|action| matches!(action, Action::Tell(_, Message::Offer { .. }))) {
-            actions.extend(donor.hear(RECIPIENT, progress(Fate::Open, Some(Cursor::START))));
+            actions.extend(donor.handle(RECIPIENT, progress(MigrationOutcome::Open, Some(Cursor::START))));
         }
         let bytes = actions.iter().map(|action| match action {
             Action::Tell(_, Message::Part { bytes, .. }) => bytes.len(),
@@ -143,13 +143,13 @@ fn the_donor_backs_off_from_a_recipient_with_a_full_disk() {
 fn a_chunk_awaiting_commit_is_not_proposed_again() {
     let Action::Tell(_, part) = again(&mut sending(1).0).remove(0) else { panic!("a part") };
     let mut recipient = Side::recipient();
-    recipient.hear(DONOR, offer());
+    recipient.handle(DONOR, offer());
     let proposes = |recipient: &mut Side| {
-        recipient.mover.hear(&recipient.machine, DONOR, part.clone());
+        recipient.mover.handle(&recipient.machine, DONOR, part.clone());
         recipient.mover.actions().any(|action| matches!(action, Action::Propose(_)))
     };
     assert!(proposes(&mut recipient));
     recipient.waiting = 1;
-    recipient.pass(3 * AGAIN_TICKS);
+    recipient.pass(3 * RETRY_TICKS);
     assert!(!proposes(&mut recipient), "the chunk is already in the log");
 }

@@ -10,7 +10,7 @@ use std::sync::Arc;
 
 use ordeal_client::wire::NodeId;
 
-use super::membership::{Change, Membership, Unfit};
+use super::membership::{Change, InvalidChange, Membership};
 use super::progress::{Mode, Progress};
 use super::{Entry, Index, Payload, Raft, State};
 use crate::mutant::mutant;
@@ -44,19 +44,19 @@ impl Memberships {
     pub(super) fn insert(&mut self, entry: &Entry) {
         let Payload::Membership(membership) = &entry.payload else { return };
         let index = entry.id.index;
-        let place = self.later.partition_point(|(at, _)| *at < index);
+        let position = self.later.partition_point(|(at, _)| *at < index);
         if index > self.base.0 {
             self.later.retain(|(at, _)| *at != index); // learned from the snapshot of another
-            self.later.insert(place, (index, Arc::clone(membership)));
+            self.later.insert(position, (index, Arc::clone(membership)));
         }
     }
 
     /// Records the configuration at a committed `index`, learned from a peer's snapshot. It supersedes any
     /// lost configuration before it.
     pub(super) fn learn(&mut self, index: Index, membership: Arc<Membership>) {
-        let place = self.later.partition_point(|(at, _)| *at < index);
-        if index > self.base.0 && self.later.get(place).is_none_or(|(at, _)| *at > index) {
-            self.later.insert(place, (index, membership));
+        let position = self.later.partition_point(|(at, _)| *at < index);
+        if index > self.base.0 && self.later.get(position).is_none_or(|(at, _)| *at > index) {
+            self.later.insert(position, (index, membership));
         }
     }
 
@@ -92,20 +92,24 @@ impl Memberships {
 
     /// The configuration in effect at `index`, which is not before the newest snapshot.
     pub(super) fn at(&self, index: Index) -> &Arc<Membership> {
-        let place = self.later.partition_point(|(at, _)| *at <= index);
-        place.checked_sub(1).and_then(|place| self.later.get(place)).map_or(&self.base.1, |(_, known)| known)
+        let position = self.later.partition_point(|(at, _)| *at <= index);
+        position
+            .checked_sub(1)
+            .and_then(|position| self.later.get(position))
+            .map_or(&self.base.1, |(_, membership)| membership)
     }
 
     /// The configuration in effect at `commit`, followed by the uncommitted ones.
     fn since(&self, commit: Index) -> impl Iterator<Item = &Membership> {
-        let undecided = self.later.iter().filter(move |(at, _)| *at > commit).map(|(_, known)| &**known);
+        let undecided =
+            self.later.iter().filter(move |(at, _)| *at > commit).map(|(_, membership)| &**membership);
         std::iter::once(&**self.at(commit)).chain(undecided)
     }
 }
 
 /// The progress of a membership change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Changing {
+pub enum ChangeStatus {
     /// The change is committed.
     Done,
     /// The change is in progress. Repeat the request to poll it.
@@ -127,7 +131,7 @@ pub enum ChangeError {
     Busy,
     /// The change is invalid.
     #[error(transparent)]
-    Unfit(#[from] Unfit),
+    Unfit(#[from] InvalidChange),
 }
 
 impl Raft {
@@ -137,40 +141,41 @@ impl Raft {
         self.memberships.latest()
     }
 
-    /// Requests a membership change on the leader. Idempotent: repeat it until it returns [`Changing::Done`].
+    /// Requests a membership change on the leader. Idempotent: repeat it until it returns
+    /// [`ChangeStatus::Done`].
     ///
     /// # Errors
     /// See [`ChangeError`]. Nothing was appended.
-    pub fn change_members(&mut self, change: &Change) -> Result<Changing, ChangeError> {
+    pub fn change_members(&mut self, change: &Change) -> Result<ChangeStatus, ChangeError> {
         if !matches!(self.state, State::Leader(_)) {
             return Err(ChangeError::NotLeader { leader: self.leader_heard() });
         }
         let latest = Arc::clone(self.membership());
         let settled = self.memberships.latest_index() <= self.commit && !latest.is_joint();
         if latest.fulfils(change) {
-            return Ok(if settled { Changing::Done } else { Changing::UnderWay });
+            return Ok(if settled { ChangeStatus::Done } else { ChangeStatus::UnderWay });
         }
-        if latest.prepares(change) {
-            return Ok(Changing::UnderWay);
+        if latest.is_in_progress(change) {
+            return Ok(ChangeStatus::UnderWay);
         }
         // Wait for a commit in our own term. An earlier leader may have started a change that we have not
         // seen, whose quorum need not overlap ours (Ongaro on raft-dev, 2015-07-10).
-        if !settled || !self.committed_own_term() || self.is_handing_over() {
+        if !settled || !self.committed_own_term() || self.is_transferring() {
             return Err(ChangeError::Busy);
         }
         let next = latest.begin(change)?;
-        if matches!(change, Change::Remove { .. }) && !self.hears_majority_of(&next) {
+        if matches!(change, Change::Remove { .. }) && !self.can_reach_quorum_of(&next) {
             return Err(ChangeError::Busy);
         }
         self.append_membership(next);
         self.finish();
-        Ok(Changing::UnderWay)
+        Ok(ChangeStatus::UnderWay)
     }
 
     /// Whether a quorum of `next` is reachable. Without one, the change could be neither committed nor
     /// undone.
-    fn hears_majority_of(&self, next: &Membership) -> bool {
-        next.has_majority(|node| node == self.config.id || self.answers(node))
+    fn can_reach_quorum_of(&self, next: &Membership) -> bool {
+        next.has_majority(|node| node == self.config.id || self.is_responsive(node))
     }
 
     /// Takes the next step of a change once the previous one is committed.
@@ -249,8 +254,8 @@ impl Raft {
     /// until the C_new entry is committed" (thesis §4.2.2). It must also know the latest configuration
     /// (`repair`, rule 5).
     pub(super) fn may_campaign(&self) -> bool {
-        let voted = self.memberships.since(self.commit).any(|known| known.is_voter(self.config.id));
-        voted && self.knows_members()
+        let voted = self.memberships.since(self.commit).any(|membership| membership.is_voter(self.config.id));
+        voted && self.knows_membership()
     }
 
     /// All voters except this replica.

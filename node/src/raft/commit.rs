@@ -27,8 +27,8 @@ impl Raft {
             }
         });
         let mut matched = leader.followers.values().map(|follower| follower.match_index);
-        let on_two = mutant("commit-on-first-ack") && matched.any(|index| index >= durable);
-        let reached = if on_two { durable } else { reached };
+        let on_first_ack = mutant("commit-on-first-ack") && matched.any(|index| index >= durable);
+        let reached = if on_first_ack { durable } else { reached };
         // Never commit an entry of an earlier term by counting replicas (§5.4.2, Figure 8).
         if reached > self.commit
             && (self.log.term_at(reached) == Some(self.hard_state.term) || mutant("old-term-commit"))

@@ -73,7 +73,7 @@ impl Config {
             ticks_before: 0,
             tells_commits: false,
             election_ticks: 25, // 250 ms: 5 × heartbeat
-            stall_ticks: 25,    // an election timeout, as for a leader that nobody hears
+            stall_ticks: 25,    // an election timeout, as for an unreachable leader
             seed,
             append_bytes_max: 1 << 20, // a quarter of a frame
             inflight_max: 64,

@@ -34,17 +34,17 @@ pub(super) enum Origin {
 pub(super) struct Durability {
     ticket: Ticket,
     /// Writes in progress, by ascending ticket.
-    under_way: VecDeque<Write>,
+    in_flight: VecDeque<Write>,
     /// Ticks spent waiting since the last completed write.
     waiting_ticks: u32,
     /// Bytes pending for all groups that share the disk.
     shared: u64,
     /// Term and vote as last handed to the driver.
-    hard_state_handed: HardState,
+    hard_state_issued: HardState,
     /// Term and vote on the disk.
     hard_state: HardState,
     /// Last index handed to the driver.
-    handed: Index,
+    issued: Index,
     /// Last index on disk.
     durable: Index,
     gaps: BTreeSet<Index>,
@@ -74,12 +74,12 @@ impl Durability {
         let last = log.last().index;
         Durability {
             ticket: Ticket(0),
-            under_way: VecDeque::new(),
+            in_flight: VecDeque::new(),
             waiting_ticks: 0,
             shared: 0,
-            hard_state_handed: hard_state,
+            hard_state_issued: hard_state,
             hard_state,
-            handed: last,
+            issued: last,
             durable: last,
             gaps: log.lost().map(|id| id.index).collect(),
             repairs: BTreeSet::new(),
@@ -112,14 +112,14 @@ impl Durability {
 
     /// Records a truncation at `index`.
     pub(super) fn truncated_from(&mut self, index: Index) {
-        if self.handed >= index {
-            self.handed = index - 1;
+        if self.issued >= index {
+            self.issued = index - 1;
             self.truncate_from = Some(self.truncate_from.map_or(index, |from| from.min(index)));
         }
         self.durable = self.durable.min(index - 1);
         self.gaps.split_off(&index);
         self.repairs.split_off(&index);
-        for write in &mut self.under_way {
+        for write in &mut self.in_flight {
             write.upto = write.upto.min(index - 1);
         }
     }
@@ -129,7 +129,7 @@ impl Durability {
         let last = snapshot.last.index;
         self.repairs = self.repairs.split_off(&(last + 1));
         // Entries that the snapshot covers no longer need to be written.
-        self.handed = self.handed.max(last);
+        self.issued = self.issued.max(last);
         self.snapshot = Some((snapshot, Origin::Received));
     }
 
@@ -138,13 +138,13 @@ impl Durability {
         let last = snapshot.last.index;
         self.gaps.clear();
         self.repairs.clear();
-        for write in &mut self.under_way {
+        for write in &mut self.in_flight {
             write.upto = 0;
         }
         self.durable = 0;
         // If the disk holds the snapshot's last entry, it would keep the suffix that we discarded.
-        self.truncate_from = (self.handed > last || self.truncate_from.is_some()).then_some(last + 1);
-        self.handed = last;
+        self.truncate_from = (self.issued > last || self.truncate_from.is_some()).then_some(last + 1);
+        self.issued = last;
         self.snapshot = Some((snapshot, Origin::Received));
     }
 
@@ -155,8 +155,8 @@ impl Durability {
 
     /// Index of the newest snapshot that is not durable yet, or 0.
     pub(super) fn newest_snapshot_index(&self) -> Index {
-        let under_way = self.under_way.iter().filter_map(|write| write.snapshot.as_ref());
-        under_way.chain(&self.snapshot).map(|(snapshot, _)| snapshot.last.index).max().unwrap_or(0)
+        let in_flight = self.in_flight.iter().filter_map(|write| write.snapshot.as_ref());
+        in_flight.chain(&self.snapshot).map(|(snapshot, _)| snapshot.last.index).max().unwrap_or(0)
     }
 
     /// Whether the next write includes a snapshot.
@@ -168,8 +168,8 @@ impl Durability {
     pub(super) fn has_work(&self, hard_state: HardState, log: &Log) -> bool {
         let quiet = self.snapshot.is_none() && self.truncate_from.is_none() && self.repairs.is_empty();
         !quiet
-            || hard_state != self.hard_state_handed
-            || self.handed != log.last().index
+            || hard_state != self.hard_state_issued
+            || self.issued != log.last().index
             || log.first() > self.first
     }
 
@@ -184,12 +184,12 @@ impl Durability {
         if !self.has_work(hard_state, log) {
             return None;
         }
-        let changed = hard_state != self.hard_state_handed;
+        let changed = hard_state != self.hard_state_issued;
         let last = log.last().index;
         self.ticket.0 += 1;
         let snapshot = self.snapshot.take();
         let repairs = std::mem::take(&mut self.repairs);
-        let again = |&index: &Index| log.entry(index).expect("entries to rewrite are in memory");
+        let read_entry = |&index: &Index| log.entry(index).expect("entries to rewrite are in memory");
         let kept_from = snapshot
             .as_ref()
             .map_or(0, |(snapshot, _)| log.trailing_from(snapshot.last.index, config).min(needed_from));
@@ -201,20 +201,20 @@ impl Durability {
             hard_state: changed.then_some(HardState { vote, ..hard_state }),
             snapshot: snapshot.as_ref().map(|(snapshot, _)| snapshot.clone()),
             truncate_from: self.truncate_from.take(),
-            entries: log.slice(self.handed + 1, last, usize::MAX),
-            repairs: repairs.iter().map(again).collect(),
+            entries: log.slice(self.issued + 1, last, usize::MAX),
+            repairs: repairs.iter().map(read_entry).collect(),
             first: self.first,
         };
-        assert!(self.handed + persist.entries.len() as u64 == last, "a write has no gaps");
+        assert!(self.issued + persist.entries.len() as u64 == last, "a write has no gaps");
         let state = persist.snapshot.as_ref().and_then(|snapshot| snapshot.data.as_ref());
-        let (bytes, aside) = (log.bytes_after(self.handed), state.map_or(0, |state| state.len() as u64));
-        self.hard_state_handed = hard_state;
-        self.handed = last;
-        if self.under_way.is_empty() {
+        let (bytes, aside) = (log.bytes_after(self.issued), state.map_or(0, |state| state.len() as u64));
+        self.hard_state_issued = hard_state;
+        self.issued = last;
+        if self.in_flight.is_empty() {
             self.waiting_ticks = 0;
         }
         let (ticket, upto) = (self.ticket, last);
-        self.under_way.push_back(Write { ticket, hard_state, upto, bytes, aside, repairs, snapshot });
+        self.in_flight.push_back(Write { ticket, hard_state, upto, bytes, aside, repairs, snapshot });
         Some(persist)
     }
 
@@ -222,8 +222,8 @@ impl Durability {
     pub(super) fn persisted(&mut self, ticket: Ticket) -> Option<(Snapshot, Origin)> {
         assert!(ticket <= self.ticket, "write {ticket:?} is durable, but the last was {:?}", self.ticket);
         let mut newest = None;
-        while self.under_way.front().is_some_and(|write| write.ticket <= ticket) {
-            let Some(write) = self.under_way.pop_front() else { break };
+        while self.in_flight.front().is_some_and(|write| write.ticket <= ticket) {
+            let Some(write) = self.in_flight.pop_front() else { break };
             self.waiting_ticks = 0;
             self.hard_state = write.hard_state;
             self.durable = self.durable.max(write.upto);
@@ -240,22 +240,22 @@ impl Durability {
 
     /// Advances time by one tick.
     pub(super) fn tick(&mut self) {
-        if !self.under_way.is_empty() {
+        if !self.in_flight.is_empty() {
             self.waiting_ticks = self.waiting_ticks.saturating_add(1);
         }
     }
 
     /// Bytes being written to the WAL. Snapshot files are excluded, because they block no other group.
     fn writing(&self) -> u64 {
-        self.under_way.iter().map(|write| write.bytes).sum()
+        self.in_flight.iter().map(|write| write.bytes).sum()
     }
 
     /// Whether no write has completed for `stall_ticks`, plus an allowance for the pending bytes.
     pub(super) fn stalled(&self, stall_ticks: u32) -> bool {
-        if self.waiting_ticks < stall_ticks || self.under_way.is_empty() {
+        if self.waiting_ticks < stall_ticks || self.in_flight.is_empty() {
             return false;
         }
-        let aside: u64 = self.under_way.iter().map(|write| write.aside).sum();
+        let aside: u64 = self.in_flight.iter().map(|write| write.aside).sum();
         let extra =
             u32::try_from((self.writing().max(self.shared) + aside) / BYTES_PER_TICK).unwrap_or(u32::MAX);
         self.waiting_ticks >= stall_ticks.saturating_add(extra)
@@ -264,12 +264,12 @@ impl Durability {
     /// Asserts that the indexes are consistent with each other and with the log.
     pub(super) fn check(&self, last: Index) {
         assert!(
-            self.durable <= self.handed,
+            self.durable <= self.issued,
             "durable index {} is beyond the issued index {}",
             self.durable,
-            self.handed
+            self.issued
         );
-        assert!(self.handed <= last, "issued index {} is beyond the log's end {last}", self.handed);
+        assert!(self.issued <= last, "issued index {} is beyond the log's end {last}", self.issued);
     }
 }
 

@@ -36,16 +36,16 @@ impl Raft {
         self.timer.since_candidate = self.timer.since_candidate.saturating_add(1);
         self.timer.elapsed = self.timer.elapsed.saturating_add(1);
         // A replica with lost entries lets intact replicas campaign first (`repair`, rule 4).
-        let patience = if self.lacks_entries() { 2 * self.config.election_ticks } else { 0 };
-        let is_over = self.timer.elapsed >= self.timer.timeout.max(self.timer.not_before) + patience;
-        let is_beat = self.timer.elapsed.is_multiple_of(self.config.heartbeat_ticks);
-        if (!is_over && !is_beat) || !self.may_campaign_now() {
+        let extra_ticks = if self.has_lost_entries() { 2 * self.config.election_ticks } else { 0 };
+        let timed_out = self.timer.elapsed >= self.timer.timeout.max(self.timer.not_before) + extra_ticks;
+        let is_heartbeat_tick = self.timer.elapsed.is_multiple_of(self.config.heartbeat_ticks);
+        if (!timed_out && !is_heartbeat_tick) || !self.may_campaign_now() {
             return;
         }
-        if is_over {
+        if timed_out {
             self.become_pre_candidate();
         } else {
-            self.ask_again();
+            self.resend_vote_requests();
         }
     }
 
@@ -75,22 +75,22 @@ impl Raft {
         handed_over: bool,
     ) {
         if term < self.hard_state.term {
-            return self.answer_vote(from, term, pre, false);
+            return self.send_vote_reply(from, term, pre, false);
         }
-        if (self.hears_a_leader() || self.is_promised()) && !handed_over {
+        if (self.has_live_leader() || self.is_promised()) && !handed_over {
             return; // "within the minimum election timeout of hearing from a current leader" (thesis §4.2.3)
         }
         if last.term > term {
             return; // malformed: an entry from a future term
         }
         if pre {
-            let free = term > self.hard_state.term || self.may_vote_for(from);
+            let can_vote = term > self.hard_state.term || self.may_vote_for(from);
             // With a stalled disk, the real vote would never be sent.
-            let granted = free && self.is_up_to_date(last) && !self.disk_stalls();
+            let granted = can_vote && self.is_up_to_date(last) && !self.disk_stalls();
             if granted {
-                self.give_way(from, last);
+                self.yield_to(from, last);
             }
-            return self.answer_vote(from, term, pre, granted);
+            return self.send_vote_reply(from, term, pre, granted);
         }
         if term > self.hard_state.term {
             self.become_follower(term, None);
@@ -101,7 +101,7 @@ impl Raft {
             self.reset_timer();
             self.timer.since_candidate = 0;
         }
-        self.answer_vote(from, term, pre, granted);
+        self.send_vote_reply(from, term, pre, granted);
     }
 
     /// The election restriction (§5.4.1): whether a log that ends at `last` is at least as up to date as
@@ -122,7 +122,7 @@ impl Raft {
         self.hard_state.vote.is_none_or(|vote| vote == candidate) || mutant("vote-twice")
     }
 
-    fn hears_a_leader(&self) -> bool {
+    fn has_live_leader(&self) -> bool {
         match self.state {
             State::Leader(_) => true, // else CheckQuorum would have ended it
             State::Follower | State::PreCandidate(_) | State::Candidate(_) => {
@@ -131,9 +131,9 @@ impl Raft {
         }
     }
 
-    fn answer_vote(&mut self, to: NodeId, asked: Term, pre: bool, granted: bool) {
-        let term = if pre && granted { asked } else { self.hard_state.term };
-        let reply = Message::RequestVoteReply { term, asked, pre, granted };
+    fn send_vote_reply(&mut self, to: NodeId, request_term: Term, pre: bool, granted: bool) {
+        let term = if pre && granted { request_term } else { self.hard_state.term };
+        let reply = Message::RequestVoteReply { term, asked: request_term, pre, granted };
         if granted && !pre && !mutant("vote-not-awaited") {
             self.output.send_after_persist(to, reply);
         } else {
@@ -146,25 +146,27 @@ impl Raft {
         &mut self,
         from: NodeId,
         term: Term,
-        asked: Term,
+        request_term: Term,
         pre: bool,
         granted: bool,
     ) {
         if !self.membership().is_voter(from) {
             return;
         }
-        let would_be = pre && granted;
-        if !would_be && term > self.hard_state.term {
+        let is_pre_vote_grant = pre && granted;
+        if !is_pre_vote_grant && term > self.hard_state.term {
             return self.become_follower(term, None);
         }
         let own = self.hard_state.term;
         match &mut self.state {
-            State::PreCandidate(votes) if pre && Some(asked) == own.checked_add(1) => {
+            State::PreCandidate(votes) if pre && Some(request_term) == own.checked_add(1) => {
                 votes.record(from, granted);
             }
-            State::Candidate(votes) if !pre && asked == own && term == own => votes.record(from, granted),
+            State::Candidate(votes) if !pre && request_term == own && term == own => {
+                votes.record(from, granted)
+            }
             State::Candidate(votes) if mutant("stale-vote-reply") && !pre => votes.record(from, granted),
-            State::Candidate(votes) if mutant("pre-vote-counted") && asked == own => {
+            State::Candidate(votes) if mutant("pre-vote-counted") && request_term == own => {
                 votes.record(from, granted);
             }
             State::Follower | State::PreCandidate(_) | State::Candidate(_) | State::Leader(_) => return,
@@ -198,21 +200,21 @@ impl Raft {
         self.leader = None;
         self.wake();
         self.state = State::PreCandidate(Votes::of(self.config.id));
-        self.ask_pre_votes(term);
+        self.request_pre_votes(term);
         self.count_votes();
     }
 
     /// Repeats the vote requests at every heartbeat interval (§5.5). A request may have been lost, or ignored
     /// by a voter that had heard from the leader more recently.
-    fn ask_again(&mut self) {
+    fn resend_vote_requests(&mut self) {
         match (&self.state, self.hard_state.term.checked_add(1)) {
-            (State::PreCandidate(_), Some(next)) => self.ask_pre_votes(next),
-            (State::Candidate(_), _) => self.ask_votes(Campaign::Timeout),
+            (State::PreCandidate(_), Some(next)) => self.request_pre_votes(next),
+            (State::Candidate(_), _) => self.request_votes(Campaign::Timeout),
             (State::PreCandidate(_) | State::Follower | State::Leader(_), _) => {}
         }
     }
 
-    fn ask_pre_votes(&mut self, term: Term) {
+    fn request_pre_votes(&mut self, term: Term) {
         let last = self.log.last();
         for to in self.other_voters() {
             let request = Message::RequestVote { term, last, pre: true, handed_over: false };
@@ -220,7 +222,7 @@ impl Raft {
         }
     }
 
-    fn ask_votes(&mut self, campaign: Campaign) {
+    fn request_votes(&mut self, campaign: Campaign) {
         let (term, last, handed_over) =
             (self.hard_state.term, self.log.last(), matches!(campaign, Campaign::Transfer));
         for to in self.other_voters() {
@@ -237,7 +239,7 @@ impl Raft {
         self.reset_timer();
         self.leader = None;
         self.state = State::Candidate(Votes::of(self.config.id));
-        self.ask_votes(campaign);
+        self.request_votes(campaign);
     }
 
     /// Restarts the timer, because the vote requests are only sent now.
@@ -253,27 +255,27 @@ impl Raft {
 
     fn become_leader(&mut self) {
         assert!(self.durability.holds(self.hard_state), "became leader before its own vote was durable");
-        let repairing = self.lacks_entries().then(Repairing::default);
+        let repairing = self.has_lost_entries().then(Repairing::default);
         // A repairing leader appends no no-op, so it probes with its last entry.
         let next_index = self.log.last().index + u64::from(repairing.is_none());
         let others = self.membership().members().filter(|&node| node != self.config.id);
         let followers = others.map(|node| (node, Progress::new(next_index))).collect();
         let (reads, lease) = (Reads::default(), Lease::default());
-        let whole = repairing.is_none();
+        let is_intact = repairing.is_none();
         let announced_commit = self.commit;
         self.state = State::Leader(Leader {
             followers,
             announced_commit,
             reads,
             lease,
-            handover: None,
+            pending_transfer: None,
             repairing,
             needs_state: None,
         });
         self.leader = Some(self.config.id);
         self.partial = None;
         // "each leader commits a blank no-op entry into the log at the start of its term" (§8)
-        if whole {
+        if is_intact {
             self.append_as_leader(Payload::Noop);
         }
     }
@@ -312,19 +314,19 @@ impl Raft {
     pub(super) fn accept_leader(&mut self, from: NodeId, term: Term) -> bool {
         assert!(term >= self.hard_state.term, "stale leaders are rejected earlier");
         if term == self.hard_state.term {
-            let known = self.leader.is_some_and(|leader| leader != from);
-            if known || matches!(self.state, State::Leader(_)) {
+            let has_other_leader = self.leader.is_some_and(|leader| leader != from);
+            if has_other_leader || matches!(self.state, State::Leader(_)) {
                 return false; // a term has one leader (Election Safety, Figure 3)
             }
         }
         self.become_follower(term, Some(from));
-        self.leader_is_there();
+        self.record_leader_contact();
         self.timer.since_promise = 0;
         true
     }
 
     /// Resets the election timer after contact with the leader.
-    pub(super) fn leader_is_there(&mut self) {
+    pub(super) fn record_leader_contact(&mut self) {
         (self.timer.elapsed, self.timer.not_before) = (0, 0);
         self.timer.since_leader = 0;
     }

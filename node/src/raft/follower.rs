@@ -36,7 +36,7 @@ impl Raft {
         if !(is_stale || self.accept_leader(from, term)) || !self.agrees_with_committed(previous, &entries) {
             return;
         }
-        if self.lacks_state() {
+        if self.has_lost_state() {
             return; // acknowledge nothing until the snapshot is repaired (`repair`, rule 2)
         }
         // "2. Reply false if log doesn't contain an entry at prevLogIndex whose term matches prevLogTerm"
@@ -83,7 +83,7 @@ impl Raft {
                 lost.push(entry);
                 continue;
             }
-            if !self.lacks(&entry)
+            if !self.is_missing(&entry)
                 || (mutant("conflict-not-truncated") && entry.id.index <= self.log.last().index)
             {
                 continue;
@@ -97,7 +97,7 @@ impl Raft {
         self.refill(lost);
     }
 
-    fn lacks(&self, entry: &Entry) -> bool {
+    fn is_missing(&self, entry: &Entry) -> bool {
         entry.id.index > self.commit && !self.log.holds(entry.id)
     }
 
@@ -105,28 +105,28 @@ impl Raft {
     /// block. Appends over the limit and snapshots are dropped without a reply. A new leader's no-op is still
     /// accepted, because reads wait for it.
     pub fn refuse_entries_beyond(&mut self, bytes: usize) {
-        self.room_bytes = Some(bytes);
+        self.available_bytes = Some(bytes);
     }
 
     /// Whether [`Raft::refuse_entries_beyond`] is in effect.
     #[must_use]
     pub fn refuses_entries(&self) -> bool {
-        self.room_bytes.is_some()
+        self.available_bytes.is_some()
     }
 
     /// Lifts the limit set by [`Raft::refuse_entries_beyond`].
     pub fn accept_entries(&mut self) {
-        self.room_bytes = None;
+        self.available_bytes = None;
     }
 
     /// Reserves disk space for the new or repaired commands in `entries`. Returns false if they do not fit.
     pub(super) fn reserve_space(&mut self, entries: &[Entry]) -> bool {
-        let Some(room_bytes) = self.room_bytes else { return true };
+        let Some(available_bytes) = self.available_bytes else { return true };
         let commands = entries.iter().filter(|entry| matches!(entry.payload, Payload::Command(_)));
-        let lacking = commands.filter(|entry| self.lacks(entry) || self.log.is_lost(entry.id));
-        let needed: usize = lacking.map(|entry| entry.payload.len().max(1)).sum();
-        let left = room_bytes.checked_sub(needed.next_multiple_of(BLOCK_BYTES));
-        self.room_bytes = Some(left.unwrap_or(room_bytes));
+        let missing = commands.filter(|entry| self.is_missing(entry) || self.log.is_lost(entry.id));
+        let needed: usize = missing.map(|entry| entry.payload.len().max(1)).sum();
+        let left = available_bytes.checked_sub(needed.next_multiple_of(BLOCK_BYTES));
+        self.available_bytes = Some(left.unwrap_or(available_bytes));
         left.is_some()
     }
 
@@ -153,7 +153,14 @@ impl Raft {
     }
 
     /// Handles a heartbeat. The leader has already capped `commit` at our match index.
-    pub(super) fn on_heartbeat(&mut self, from: NodeId, term: Term, commit: Index, round: u64, rest: bool) {
+    pub(super) fn on_heartbeat(
+        &mut self,
+        from: NodeId,
+        term: Term,
+        commit: Index,
+        round: u64,
+        quiesce: bool,
+    ) {
         if term < self.hard_state.term {
             if mutant("stale-leader-not-answered") {
                 return;
@@ -167,9 +174,9 @@ impl Raft {
             return;
         }
         self.commit_upto(commit.min(self.log.last().index));
-        let rest = rest && self.agrees_to_quiesce();
+        let quiesce = quiesce && self.agrees_to_quiesce();
         let promise = self.promise_ticks();
-        self.send_in_term(from, Message::HeartbeatReply { term, round, rest, promise });
+        self.send_in_term(from, Message::HeartbeatReply { term, round, rest: quiesce, promise });
     }
 
     /// Sends a message that depends only on the current term, as soon as that term is durable. Drops it if it
@@ -192,8 +199,8 @@ fn last_of_request(term: Term, previous: LogId, entries: &[Entry]) -> Option<Ind
     }
     for entry in entries {
         let follows = entry.id.index == last.index + 1 && entry.id.term >= last.term.max(1);
-        let unsound = matches!(&entry.payload, Payload::Membership(membership) if !membership.is_sound());
-        if !follows || unsound || entry.id.term > term || entry.id.index > INDEX_MAX {
+        let is_invalid = matches!(&entry.payload, Payload::Membership(membership) if !membership.is_sound());
+        if !follows || is_invalid || entry.id.term > term || entry.id.index > INDEX_MAX {
             return None;
         }
         last = entry.id;

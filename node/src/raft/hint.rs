@@ -19,16 +19,16 @@ const HINT_TICKS_MAX: u32 = 3;
 
 /// Election timeouts for which a large message may substitute for heartbeats. 10 s is enough to send the
 /// largest value to several followers at 1 MB/s.
-const LONG_MESSAGE_TIMES: u32 = 40;
+const LONG_MESSAGE_TIMEOUTS: u32 = 40;
 
 /// Clients are redirected only to a leader heard within this many heartbeats.
-pub(super) const HEARD_BEATS: u32 = 2;
+pub(super) const LIVE_LEADER_HEARTBEATS: u32 = 2;
 
 impl Raft {
     /// Returns the leader if it was heard recently, so that clients are not redirected to a silent one.
     #[must_use]
     pub fn leader_heard(&self) -> Option<NodeId> {
-        let fresh = self.timer.since_leader <= HEARD_BEATS * self.config.heartbeat_ticks;
+        let fresh = self.timer.since_leader <= LIVE_LEADER_HEARTBEATS * self.config.heartbeat_ticks;
         self.leader.filter(|_| fresh)
     }
 
@@ -56,16 +56,16 @@ impl Raft {
     /// leader campaigns after a few ticks, unless it saw a candidate within half an election timeout, which
     /// keeps flapping links from causing a storm of requests.
     pub fn peer_reachable(&mut self, node: NodeId) {
-        self.ask_for_lost(node);
+        self.send_fetch(node);
         match self.state {
             State::Follower
                 if self.leader.is_none()
                     && self.membership().is_voter(node)
-                    && self.timer.since_candidate >= self.way_ticks() =>
+                    && self.timer.since_candidate >= self.yield_ticks() =>
             {
                 self.campaign_soon();
             }
-            State::Leader(_) => self.send_again(node),
+            State::Leader(_) => self.resend(node),
             State::Follower | State::PreCandidate(_) | State::Candidate(_) => {}
         }
         self.finish();
@@ -75,23 +75,25 @@ impl Raft {
     /// as contact. Followers accept that only for a limited time, because the bytes may belong to another
     /// group.
     pub fn long_message(&mut self, node: NodeId) {
-        let patience = LONG_MESSAGE_TIMES.saturating_mul(self.config.election_ticks);
+        let timeout_ticks = LONG_MESSAGE_TIMEOUTS.saturating_mul(self.config.election_ticks);
         // The connection closed, so these may be the buffered bytes of a dead process.
         let may_be_dead = self.timer.since_leader == u32::MAX;
-        if matches!(self.state, State::Leader(_)) || (!may_be_dead && self.timer.since_promise < patience) {
-            self.sign_of_life(node);
+        if matches!(self.state, State::Leader(_))
+            || (!may_be_dead && self.timer.since_promise < timeout_ticks)
+        {
+            self.record_contact(node);
         }
     }
 
     /// Records contact with `node`.
-    pub(super) fn sign_of_life(&mut self, node: NodeId) {
+    pub(super) fn record_contact(&mut self, node: NodeId) {
         match &mut self.state {
             State::Leader(leader) => {
                 if let Some(follower) = leader.followers.get_mut(&node) {
-                    follower.heard();
+                    follower.record_message();
                 }
             }
-            State::Follower if self.leader == Some(node) => self.leader_is_there(),
+            State::Follower if self.leader == Some(node) => self.record_leader_contact(),
             State::Follower | State::PreCandidate(_) | State::Candidate(_) => {}
         }
         self.finish();
@@ -104,17 +106,17 @@ impl Raft {
     }
 
     /// How long to yield: enough for two slow syncs, but less than a full timeout in case the candidate dies.
-    fn way_ticks(&self) -> u32 {
+    fn yield_ticks(&self) -> u32 {
         self.config.election_ticks / 2
     }
 
     /// Delays our own campaign by half an election timeout in favour of `candidate`. Of two simultaneous
     /// pre-candidates, the one with the newer log or else the larger id continues. The total delay is capped
     /// at two election timeouts.
-    pub(super) fn give_way(&mut self, candidate: NodeId, last: LogId) {
+    pub(super) fn yield_to(&mut self, candidate: NodeId, last: LogId) {
         match self.state {
             State::PreCandidate(_)
-                if (last, candidate) < (self.log.last(), self.config.id) && !self.lacks_entries() =>
+                if (last, candidate) < (self.log.last(), self.config.id) && !self.has_lost_entries() =>
             {
                 return;
             }
@@ -126,7 +128,7 @@ impl Raft {
             State::Candidate(_) | State::Leader(_) => return,
         }
         self.timer.since_candidate = 0;
-        let later = self.timer.elapsed.saturating_add(self.way_ticks());
+        let later = self.timer.elapsed.saturating_add(self.yield_ticks());
         self.timer.not_before = later.min(2 * self.config.election_ticks);
     }
 }

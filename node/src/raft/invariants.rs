@@ -6,16 +6,16 @@ use super::{Config, Raft, Role, State};
 /// Asserts that the settings are consistent.
 pub(super) fn check_config(config: &Config) {
     let (id, first) = (config.id, &config.bootstrap);
-    let known = first.addresses().contains_key(&id);
-    assert!(first.is_empty() || known, "{id} is not among the initial members {first}");
+    let is_member = first.addresses().contains_key(&id);
+    assert!(first.is_empty() || is_member, "{id} is not among the initial members {first}");
     assert!(first.is_empty() || (first.is_sound() && !first.is_joint()), "unsound: {first}");
     assert!(config.heartbeat_ticks >= 1, "a heartbeat takes at least a tick");
     assert!(
         config.election_ticks >= 3 * config.heartbeat_ticks,
         "the election timeout is at least 3 heartbeats"
     );
-    let rest = config.rest_after_ticks.unwrap_or(u32::MAX);
-    assert!(rest >= config.heartbeat_ticks, "quiescing takes at least one heartbeat");
+    let quiesce_after_ticks = config.rest_after_ticks.unwrap_or(u32::MAX);
+    assert!(quiesce_after_ticks >= config.heartbeat_ticks, "quiescing takes at least one heartbeat");
     let longest = super::lease_ticks(config.election_ticks);
     assert!(config.lease_ticks <= longest, "a lease of {:?} ticks, at most {longest:?}", config.lease_ticks);
     assert!(config.inflight_max >= 1, "inflight_max must be positive");
@@ -42,13 +42,13 @@ impl Raft {
             let id = self.config.id;
             assert!(self.leader == Some(id), "{id} leads, but believes that {:?} is the leader", self.leader);
             assert!(self.hard_state.vote == Some(id), "{id} leads, but voted for {:?}", self.hard_state.vote);
-            let began = last.term == term;
+            let has_own_term_entry = last.term == term;
             assert!(
-                began || self.is_repairing(),
+                has_own_term_entry || self.is_repairing(),
                 "a leader of term {term} without a no-op, its log ends at {last}"
             );
             assert!(
-                self.is_repairing() == self.lacks_entries(),
+                self.is_repairing() == self.has_lost_entries(),
                 "a leader repairs exactly the entries that it has lost"
             );
             let members = self.membership().addresses();
@@ -62,9 +62,12 @@ impl Raft {
                 assert!(next <= last.index + 1, "{to} is sent {next}, but the log ends at {last}");
             }
         }
-        let rests_with =
+        let agrees_with_leader =
             self.role() == Role::Leader || (self.role() == Role::Follower && self.leader.is_some());
-        assert!(!self.is_at_rest() || (rests_with && self.commit == last.index), "quiesced with work to do");
+        assert!(
+            !self.is_quiesced() || (agrees_with_leader && self.commit == last.index),
+            "quiesced with work to do"
+        );
         assert!(
             self.role() == Role::Leader || self.leader != Some(self.config.id),
             "{} follows itself",

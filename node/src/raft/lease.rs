@@ -43,7 +43,7 @@ pub fn lease_ticks(election_ticks: u32) -> Option<u32> {
 #[derive(Debug, Clone, Default)]
 pub(super) struct Lease {
     /// Recent unconfirmed heartbeats as (first round of the tick, tick).
-    beats: VecDeque<(u64, u64)>,
+    heartbeats: VecDeque<(u64, u64)>,
     /// The send time of the latest heartbeat that a majority acknowledged.
     from: Option<u64>,
     /// Disables the lease for the rest of the term.
@@ -53,24 +53,24 @@ pub(super) struct Lease {
 impl Lease {
     /// Records that `round` was sent.
     pub(super) fn sent(&mut self, round: u64, now: u64, lease_ticks: u32) {
-        while self.beats.front().is_some_and(|(_, tick)| now - tick >= u64::from(lease_ticks)) {
-            self.beats.pop_front();
+        while self.heartbeats.front().is_some_and(|(_, tick)| now - tick >= u64::from(lease_ticks)) {
+            self.heartbeats.pop_front();
         }
-        if self.beats.back().is_none_or(|(_, tick)| *tick < now) {
-            self.beats.push_back((round, now));
+        if self.heartbeats.back().is_none_or(|(_, tick)| *tick < now) {
+            self.heartbeats.push_back((round, now));
         }
     }
 
     /// Records that a majority acknowledged `round`.
     pub(super) fn confirmed(&mut self, round: u64) {
-        while let Some((_, tick)) = self.beats.pop_front_if(|(first, _)| *first <= round) {
+        while let Some((_, tick)) = self.heartbeats.pop_front_if(|(first, _)| *first <= round) {
             self.from = Some(tick);
         }
     }
 
     /// Invalidates all heartbeats sent so far.
     fn forget(&mut self) {
-        self.beats.clear();
+        self.heartbeats.clear();
         self.from = None;
     }
 }
@@ -81,11 +81,11 @@ impl Raft {
         let (State::Leader(leader), Some(ticks)) = (&self.state, self.config.lease_ticks) else {
             return false;
         };
-        let heard = leader.followers.values().filter(|follower| follower.acked_round > 0);
-        let shortest = heard.map(|follower| lease_ticks(follower.promise_ticks).unwrap_or(0)).min();
+        let acked = leader.followers.values().filter(|follower| follower.acked_round > 0);
+        let shortest = acked.map(|follower| lease_ticks(follower.promise_ticks).unwrap_or(0)).min();
         let ticks = shortest.map_or(ticks, |shortest| shortest.min(ticks));
-        let young = |from| self.now - from < u64::from(ticks);
-        leader.lease.from.is_some_and(young) && !leader.lease.given_up
+        let is_recent = |from| self.now - from < u64::from(ticks);
+        leader.lease.from.is_some_and(is_recent) && !leader.lease.given_up
     }
 
     /// Reports that more time has passed than the ticks show, as after a pause. Invalidates the lease.

@@ -123,7 +123,7 @@ impl Log {
         self.lost.contains(&index)
     }
 
-    /// Restores a lost entry. Call [`Log::weigh_from`] after the last one.
+    /// Restores a lost entry. Call [`Log::recompute_weights_from`] after the last one.
     pub(super) fn fill(&mut self, entry: Entry) {
         assert!(self.is_lost(entry.id), "{} is not lost", entry.id);
         self.lost.remove(&entry.id.index);
@@ -132,7 +132,7 @@ impl Log {
     }
 
     /// Recomputes the cumulative weights from `index` on.
-    pub(super) fn weigh_from(&mut self, index: Index) {
+    pub(super) fn recompute_weights_from(&mut self, index: Index) {
         let mut bytes_end = self.bytes_upto(index - 1);
         for slot in self.slots.range_mut(to_usize(index - self.base.index - 1)..) {
             bytes_end += weight_of(slot.payload.as_ref());
@@ -309,7 +309,7 @@ mod tests {
         assert!(log.is_lost(LogId::new(13, 2)) && !log.is_lost(LogId::new(13, 1)));
         let payload = Payload::Command(Arc::from(&b"four"[..]));
         log.fill(Entry { id: LogId::new(13, 2), payload });
-        log.weigh_from(13);
+        log.recompute_weights_from(13);
         assert_eq!((log.bytes_after(12), log.first_lost()), (36 + 32 + 32, Some(15)));
         log.truncate_from(15);
         assert_eq!((log.lost_count(), log.slice(12, 15, 1000).len()), (0, 3));

@@ -14,6 +14,9 @@ use ordeal_client::wire::NodeId;
 pub use ordeal_client::wire::{ADDRESS_BYTES_MAX, MEMBERS_MAX};
 use serde::{Deserialize, Serialize};
 
+#[doc(hidden)]
+pub use InvalidChange as Unfit;
+
 /// The members of a group. Empty on a joining node that has not yet heard from the group.
 ///
 /// Invariants unless empty, checked by [`Membership::is_sound`]:
@@ -58,7 +61,7 @@ pub enum Change {
 
 /// Why a change is invalid in the current configuration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
-pub enum Unfit {
+pub enum InvalidChange {
     /// The last voter cannot be removed.
     #[error("{0} is the last voter")]
     LastVoter(NodeId),
@@ -174,7 +177,7 @@ impl Membership {
     }
 
     /// Whether `change` has started and will continue automatically.
-    pub(super) fn prepares(&self, change: &Change) -> bool {
+    pub(super) fn is_in_progress(&self, change: &Change) -> bool {
         match change {
             Change::Add { node, address } => {
                 self.learners.get(node) == Some(&true) && self.is_at(*node, address)
@@ -184,7 +187,7 @@ impl Membership {
     }
 
     /// The configuration that begins a change, from a stable one.
-    pub(super) fn begin(&self, change: &Change) -> Result<Membership, Unfit> {
+    pub(super) fn begin(&self, change: &Change) -> Result<Membership, InvalidChange> {
         assert!(!self.is_joint(), "one change at a time");
         let mut next = self.clone();
         match change {
@@ -193,22 +196,22 @@ impl Membership {
                 if !self.voters.contains(node) {
                     next.learners.insert(*node, promote);
                 } else if !promote {
-                    return Err(Unfit::IsVoter(*node));
+                    return Err(InvalidChange::IsVoter(*node));
                 }
                 next.addresses.insert(*node, address.clone());
                 if *node == NodeId(0) {
-                    return Err(Unfit::Zero);
+                    return Err(InvalidChange::Zero);
                 } else if address.len() > ADDRESS_BYTES_MAX {
-                    return Err(Unfit::Address);
+                    return Err(InvalidChange::Address);
                 } else if next.addresses.len() > MEMBERS_MAX {
-                    return Err(Unfit::TooMany);
+                    return Err(InvalidChange::TooMany);
                 }
             }
             Change::Remove { node } if self.voters.contains(node) => {
                 next.outgoing = std::mem::take(&mut next.voters);
                 next.voters = next.outgoing.iter().copied().filter(|voter| voter != node).collect();
                 if next.voters.is_empty() {
-                    return Err(Unfit::LastVoter(*node));
+                    return Err(InvalidChange::LastVoter(*node));
                 }
             }
             Change::Remove { node } => {
@@ -224,8 +227,8 @@ impl Membership {
         assert!(!self.is_joint(), "one change at a time");
         let mut next = Membership { outgoing: self.voters.clone(), ..self.clone() };
         for node in learners {
-            let waited = next.learners.remove(node);
-            assert!(waited == Some(true), "{node} is not a learner awaiting promotion");
+            let was_learner = next.learners.remove(node);
+            assert!(was_learner == Some(true), "{node} is not a learner awaiting promotion");
             next.voters.insert(*node);
         }
         next
@@ -235,8 +238,8 @@ impl Membership {
     pub(super) fn leaving_joint(&self) -> Membership {
         assert!(self.is_joint(), "only a joint configuration can be left");
         let mut next = Membership { outgoing: BTreeSet::new(), ..self.clone() };
-        let stay: BTreeSet<NodeId> = next.all_ids().collect();
-        next.addresses.retain(|node, _| stay.contains(node));
+        let remaining: BTreeSet<NodeId> = next.all_ids().collect();
+        next.addresses.retain(|node, _| remaining.contains(node));
         next
     }
 
@@ -245,7 +248,7 @@ impl Membership {
     }
 
     fn is_at(&self, node: NodeId, address: &str) -> bool {
-        self.addresses.get(&node).is_some_and(|known| known == address)
+        self.addresses.get(&node).is_some_and(|existing| existing == address)
     }
 }
 
@@ -299,7 +302,7 @@ mod tests {
     fn a_voter_is_added_through_a_learner_and_a_joint_configuration() {
         let learning = of(&[1, 2]).begin(&add(3)).unwrap();
         assert_eq!(learning.to_string(), "n1 n2, learners n3");
-        assert!(learning.prepares(&add(3)) && !learning.fulfils(&add(3)) && learning.is_sound());
+        assert!(learning.is_in_progress(&add(3)) && !learning.fulfils(&add(3)) && learning.is_sound());
         let joint = learning.promoting(&[NodeId(3)]);
         assert_eq!(joint.to_string(), "n1 n2 n3 (from n1 n2)");
         assert!(joint.fulfils(&add(3)) && joint.is_sound());
@@ -327,13 +330,13 @@ mod tests {
     #[test]
     fn an_invalid_change_is_rejected() {
         let learner = Change::AddLearner { node: NodeId(1), address: String::new() };
-        assert_eq!(of(&[1]).begin(&learner), Err(Unfit::IsVoter(NodeId(1))));
-        assert_eq!(of(&[1]).begin(&remove(1)), Err(Unfit::LastVoter(NodeId(1))));
-        assert_eq!(of(&[1]).begin(&add(0)), Err(Unfit::Zero));
-        let far = Change::Add { node: NodeId(2), address: "x".repeat(ADDRESS_BYTES_MAX + 1) };
-        assert_eq!(of(&[1]).begin(&far), Err(Unfit::Address));
+        assert_eq!(of(&[1]).begin(&learner), Err(InvalidChange::IsVoter(NodeId(1))));
+        assert_eq!(of(&[1]).begin(&remove(1)), Err(InvalidChange::LastVoter(NodeId(1))));
+        assert_eq!(of(&[1]).begin(&add(0)), Err(InvalidChange::Zero));
+        let long_address = Change::Add { node: NodeId(2), address: "x".repeat(ADDRESS_BYTES_MAX + 1) };
+        assert_eq!(of(&[1]).begin(&long_address), Err(InvalidChange::Address));
         let many: Vec<u32> = (1..=15).collect();
-        assert_eq!(of(&many).begin(&add(16)), Err(Unfit::TooMany));
+        assert_eq!(of(&many).begin(&add(16)), Err(InvalidChange::TooMany));
         assert!(of(&many).begin(&add(15)).is_ok(), "an existing member does not count against the limit");
     }
 
@@ -347,8 +350,8 @@ mod tests {
         let mut stray_address = sound;
         stray_address.addresses.insert(NodeId(7), String::new());
         let many = (1..=16).collect::<Vec<u32>>();
-        for wrong in [both, nowhere, stray_address, of(&[]), of(&[0]), of(&many)] {
-            assert!(!wrong.is_sound(), "{wrong}");
+        for invalid in [both, nowhere, stray_address, of(&[]), of(&[0]), of(&many)] {
+            assert!(!invalid.is_sound(), "{invalid}");
         }
     }
 }

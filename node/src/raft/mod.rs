@@ -45,15 +45,20 @@ mod shared_bytes;
 mod snapshot;
 mod transfer;
 
-pub use changes::{ChangeError, Changing};
+pub use changes::{ChangeError, ChangeStatus};
 pub use config::{Config, Lost, Recovered};
 pub use lease::{LATE_TICKS_MAX, lease_ticks};
 pub use log_id::{Entry, Index, LogId, Payload, Snapshot, Term};
-pub use membership::{ADDRESS_BYTES_MAX, Change, MEMBERS_MAX, Membership, Unfit};
+pub use membership::{ADDRESS_BYTES_MAX, Change, InvalidChange, MEMBERS_MAX, Membership};
 pub use message::{AppendResult, Message};
 pub use progress::{FollowerMode, FollowerStatus};
 pub use ready::{Event, HardState, Persist, ProposeError, Ready, Role, Status, Ticket};
 pub use transfer::TransferError;
+
+#[doc(hidden)]
+pub use ChangeStatus as Changing;
+#[doc(hidden)]
+pub use InvalidChange as Unfit;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -73,7 +78,7 @@ use read_index::FollowerReads;
 use reads::{Confirmed, Reader, Reads};
 use repair::{Repair, Repairing};
 use snapshot::Partial;
-use transfer::Handover;
+use transfer::Transfer;
 
 use crate::mutant::mutant;
 
@@ -102,7 +107,7 @@ pub struct Raft {
     /// The snapshot being installed.
     installing: Option<LogId>,
     timer: Timer,
-    rest: Quiescence,
+    quiescence: Quiescence,
     repair: Repair,
     /// Ticks since the start.
     now: u64,
@@ -110,9 +115,9 @@ pub struct Raft {
     /// Number of the last heartbeat broadcast. Never reset, so that an old reply cannot confirm a later read.
     round: u64,
     confirmed_reads: Confirmed,
-    asking: FollowerReads,
+    follower_reads: FollowerReads,
     /// Remaining bytes for commands while the disk is nearly full.
-    room_bytes: Option<usize>,
+    available_bytes: Option<usize>,
     output: Output,
 }
 
@@ -133,7 +138,7 @@ struct Leader {
     announced_commit: Index,
     reads: Reads,
     lease: Lease,
-    handover: Option<Handover>,
+    pending_transfer: Option<Transfer>,
     /// Set while the leader has lost entries and leads only to recover them.
     repairing: Option<Repairing>,
     /// A follower needs a snapshot through this index, and none is in memory.
@@ -175,13 +180,13 @@ impl Raft {
             None => &config.bootstrap,
         };
         let mut memberships = Memberships::new(covered.index, Arc::clone(first));
-        let (log, write_again) = snapshot::recovered_log(covered, entries, &lost);
+        let (log, needs_rewrite) = snapshot::recovered_log(covered, entries, &lost);
         (log.first()..=log.last().index)
             .filter_map(|index| log.entry(index))
             .filter(|_| !mutant("membership-lost-on-restart"))
             .for_each(|e| memberships.append(&e));
         let mut durability = Durability::new(hard_state, &log);
-        if let Some(snapshot) = snapshot.clone().filter(|_| write_again) {
+        if let Some(snapshot) = snapshot.clone().filter(|_| needs_rewrite) {
             durability.taken(snapshot);
         }
         let mut raft = Raft {
@@ -205,15 +210,15 @@ impl Raft {
                 since_candidate: u32::MAX,
                 since_promise: 0,
             },
-            rest: Quiescence::default(),
+            quiescence: Quiescence::default(),
             repair: Repair::of(&lost, state_lost),
             now: 0,
             // Members share the seed of their group: each draws from a stream of its own.
             rng: Pcg32::new(config.seed, u64::from(config.id.0)),
             round: 0,
             confirmed_reads: Confirmed::default(),
-            asking: FollowerReads::new(config.incarnation),
-            room_bytes: None,
+            follower_reads: FollowerReads::new(config.incarnation),
+            available_bytes: None,
             output: Output::new(hard_state.term),
             config,
         };
@@ -237,18 +242,18 @@ impl Raft {
             Message::RequestVote { term, last, pre, handed_over } => {
                 self.on_request_vote(from, term, last, pre, handed_over);
             }
-            Message::RequestVoteReply { term, asked, pre, granted } => {
-                self.on_request_vote_reply(from, term, asked, pre, granted);
+            Message::RequestVoteReply { term, asked: request_term, pre, granted } => {
+                self.on_request_vote_reply(from, term, request_term, pre, granted);
             }
             Message::AppendEntries { term, previous, entries, commit } => {
                 self.on_append_entries(from, term, previous, entries, commit);
             }
             Message::AppendEntriesReply { term, result } => self.on_append_entries_reply(from, term, result),
-            Message::Heartbeat { term, commit, round, rest } => {
-                self.on_heartbeat(from, term, commit, round, rest);
+            Message::Heartbeat { term, commit, round, rest: quiesce } => {
+                self.on_heartbeat(from, term, commit, round, quiesce);
             }
-            Message::HeartbeatReply { term, round, rest, promise } => {
-                self.on_heartbeat_reply(from, term, round, rest, promise);
+            Message::HeartbeatReply { term, round, rest: quiesce, promise } => {
+                self.on_heartbeat_reply(from, term, round, quiesce, promise);
             }
             Message::InstallSnapshot { term, last, membership, total_bytes, offset, data } => {
                 let part = snapshot::Part { last, membership, total_bytes, offset, data };
@@ -293,7 +298,7 @@ impl Raft {
     /// appended.
     pub fn propose(&mut self, command: Arc<[u8]>) -> Result<LogId, ProposeError> {
         self.as_leader()?;
-        self.keeps_leading()?;
+        self.check_keeps_leading()?;
         if self.log.bytes_after(self.commit) > self.config.uncommitted_bytes_max as u64 {
             return Err(ProposeError::Busy);
         }
@@ -308,11 +313,11 @@ impl Raft {
     /// If this is not the leader, or too many reads are pending. No event follows.
     pub fn read(&mut self, token: u64) -> Result<(), ProposeError> {
         self.as_leader()?;
-        if mutant("quiesced-read-unconfirmed") && self.is_at_rest() {
+        if mutant("quiesced-read-unconfirmed") && self.is_quiesced() {
             self.output.emit(Event::ReadReady { token });
             return Ok(());
         }
-        self.queue_read(Reader::Here(token))?;
+        self.queue_read(Reader::Local(token))?;
         self.wake();
         self.finish();
         Ok(())
@@ -391,18 +396,18 @@ impl Raft {
         assert!(ready.is_empty(), "a request completes before the next is issued");
         if matches!(self.state, State::Leader(_)) {
             self.advance_membership();
-            self.hand_over_when_ready();
+            self.transfer_when_ready();
             self.start_round_if_due();
             self.replicate();
             self.announce_commit();
         }
-        self.ask_leader_if_due();
+        self.request_read_index_if_due();
         self.take_events(&mut ready.events);
         let needed_from = if self.durability.has_snapshot() { self.needed_from() } else { Index::MAX };
         if let Some(persist) = self.durability.take(self.hard_state, &self.log, &self.config, needed_from) {
             ready.persist = Some(persist);
         }
-        self.output.hand_out(ready);
+        self.output.drain_into(ready);
         self.finish();
     }
 
@@ -415,10 +420,16 @@ impl Raft {
 
     /// Whether a tick may have produced work for [`Raft::ready`]. Always true on a leader.
     #[must_use]
-    pub fn has_news(&self) -> bool {
+    pub fn may_have_ready(&self) -> bool {
         matches!(self.state, State::Leader(_))
             || !self.output.is_empty()
             || self.durability.has_work(self.hard_state, &self.log)
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn has_news(&self) -> bool {
+        self.may_have_ready()
     }
 
     /// Returns the replica's status.
@@ -433,16 +444,22 @@ impl Raft {
             first: self.log.first(),
             last: self.log.last(),
             snapshot: self.snapshot.as_ref().map_or(LogId::ZERO, |snapshot| snapshot.last),
-            lost: self.log.lost_count() + usize::from(self.lacks_state()),
+            lost: self.log.lost_count() + usize::from(self.has_lost_state()),
             log_bytes: self.log.command_bytes(),
-            at_rest: self.is_at_rest(),
+            at_rest: self.is_quiesced(),
         }
     }
 
     /// Term, role, commit index and applied index.
     #[must_use]
-    pub fn standing(&self) -> (Term, Role, Index, Index) {
+    pub fn brief_status(&self) -> (Term, Role, Index, Index) {
         (self.hard_state.term, self.role(), self.commit, self.applied)
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn standing(&self) -> (Term, Role, Index, Index) {
+        self.brief_status()
     }
 
     /// Returns each follower's progress. Empty unless this replica leads.
@@ -466,11 +483,11 @@ impl Raft {
     }
 
     fn as_leader(&mut self) -> Result<&mut Leader, ProposeError> {
-        let heard = self.leader_heard();
+        let live_leader = self.leader_heard();
         match &mut self.state {
             State::Leader(leader) => Ok(leader),
             State::Follower | State::PreCandidate(_) | State::Candidate(_) => {
-                Err(ProposeError::NotLeader { leader: heard })
+                Err(ProposeError::NotLeader { leader: live_leader })
             }
         }
     }

@@ -54,7 +54,7 @@ impl Output {
 
     /// Moves everything into `ready`. These events follow the applied entries, so the driver sees a term's
     /// applied entries before it learns that the term ended.
-    pub(super) fn hand_out(&mut self, ready: &mut Ready) {
+    pub(super) fn drain_into(&mut self, ready: &mut Ready) {
         std::mem::swap(&mut self.send_now, &mut ready.send_now);
         std::mem::swap(&mut self.send_after_persist, &mut ready.send_after_persist);
         if !self.events.is_empty() {

@@ -35,7 +35,7 @@ pub(super) struct Progress {
     /// Highest heartbeat round that it answered.
     pub(super) acked_round: u64,
     /// Highest round in which it agreed to quiesce.
-    pub(super) rested_round: u64,
+    pub(super) quiesce_round: u64,
     /// How long it withholds its vote after a heartbeat (see `lease`).
     pub(super) promise_ticks: u32,
 }
@@ -69,9 +69,10 @@ pub(super) struct Window {
 
 impl Window {
     /// Bytes available for another append, or `None` if the window is full.
-    fn room(&self, config: &Config) -> Option<u64> {
-        let room = (config.inflight_bytes_max as u64).checked_sub(self.bytes)?;
-        (self.appends.len() < config.inflight_max && (room > 0 || self.appends.is_empty())).then_some(room)
+    fn available_bytes(&self, config: &Config) -> Option<u64> {
+        let available_bytes = (config.inflight_bytes_max as u64).checked_sub(self.bytes)?;
+        (self.appends.len() < config.inflight_max && (available_bytes > 0 || self.appends.is_empty()))
+            .then_some(available_bytes)
     }
 
     fn push(&mut self, upto: Index, bytes: u64) {
@@ -137,12 +138,12 @@ impl Progress {
     }
 
     /// Records a message from the follower.
-    pub(super) fn heard(&mut self) {
+    pub(super) fn record_message(&mut self) {
         (self.silent_ticks, self.closed) = (0, false);
     }
 
     /// Whether the follower appears reachable.
-    pub(super) fn answers(&self, config: &Config) -> bool {
+    pub(super) fn is_responsive(&self, config: &Config) -> bool {
         !self.closed && self.silent_ticks < config.election_ticks
     }
 
@@ -159,7 +160,7 @@ impl Progress {
             stuck_ticks: 0,
             state_lost: 0,
             acked_round: 0,
-            rested_round: 0,
+            quiesce_round: 0,
             promise_ticks: 0,
         }
     }
@@ -173,13 +174,15 @@ impl Progress {
     }
 
     /// Bytes available for the next append, or `None` if none may be sent.
-    pub(super) fn room(&self, config: &Config) -> Option<usize> {
-        let room = match &self.mode {
+    pub(super) fn available_bytes(&self, config: &Config) -> Option<usize> {
+        let available_bytes = match &self.mode {
             Mode::Probe { waiting } => (!waiting).then_some(u64::MAX),
-            Mode::Replicate { inflight } => inflight.room(config),
+            Mode::Replicate { inflight } => inflight.available_bytes(config),
             Mode::Snapshot(_) => None,
         };
-        room.map(|room| usize::try_from(room).unwrap_or(usize::MAX).min(config.append_bytes_max))
+        available_bytes.map(|available_bytes| {
+            usize::try_from(available_bytes).unwrap_or(usize::MAX).min(config.append_bytes_max)
+        })
     }
 
     /// Records a sent append.
@@ -253,7 +256,7 @@ impl Progress {
     }
 
     /// Whether a conflict at `previous` refers to a current append rather than a stale one.
-    pub(super) fn concerns(&self, previous: Index) -> bool {
+    pub(super) fn is_current_conflict(&self, previous: Index) -> bool {
         match &self.mode {
             Mode::Probe { .. } => previous == self.next_index - 1,
             Mode::Replicate { .. } => previous > self.match_index && previous < self.next_index,
@@ -262,7 +265,7 @@ impl Progress {
     }
 
     /// Whether an answer is awaited.
-    pub(super) fn waits(&self) -> bool {
+    pub(super) fn awaits_reply(&self) -> bool {
         match &self.mode {
             Mode::Probe { waiting } => *waiting,
             Mode::Replicate { inflight } => !inflight.appends.is_empty(),
@@ -278,7 +281,7 @@ impl Progress {
             Mode::Probe { .. } | Mode::Replicate { .. } => self.match_index < last,
         };
         self.stuck_ticks = if is_stuck { self.stuck_ticks.saturating_add(1) } else { 0 };
-        if self.waits() {
+        if self.awaits_reply() {
             self.stalled_ticks = self.stalled_ticks.saturating_add(1);
         }
     }

@@ -7,12 +7,12 @@
 //!
 //! Liveness: without node heartbeats, timers expire as usual. If they continue although the leader has
 //! stepped down, that replica is awake. It follows a new leader, or its pre-vote wakes the others, or its
-//! disk is stalled and its node stops sending heartbeats ([`Raft::wants_silence`]). Safety is unaffected:
-//! votes and commits do not change, and a lease expires long before its group quiesces.
+//! disk is stalled and its node stops sending heartbeats ([`Raft::suppresses_node_heartbeats`]). Safety is
+//! unaffected: votes and commits do not change, and a lease expires long before its group quiesces.
 
 use ordeal_client::wire::NodeId;
 
-use super::hint::HEARD_BEATS;
+use super::hint::LIVE_LEADER_HEARTBEATS;
 use super::{Message, Raft, State};
 
 /// A replica's quiescence state.
@@ -22,22 +22,28 @@ pub(super) struct Quiescence {
     idle_ticks: u32,
     /// The round in which the leader first proposed to quiesce.
     proposed: Option<u64>,
-    at_rest: bool,
+    quiesced: bool,
     /// Whether it stepped down from leading a quiesced group because its disk stalled.
-    gave_up: bool,
+    stepped_down: bool,
 }
 
 impl Raft {
     /// Whether this replica is quiesced and relies on [`Raft::node_alive`].
     #[must_use]
+    pub fn is_quiesced(&self) -> bool {
+        self.quiescence.quiesced
+    }
+
+    #[doc(hidden)]
+    #[must_use]
     pub fn is_at_rest(&self) -> bool {
-        self.rest.at_rest
+        self.is_quiesced()
     }
 
     /// The peers that depend on our node heartbeats while this group is quiesced.
     #[must_use]
-    pub fn counting_on_us(&self) -> Vec<NodeId> {
-        if !self.rest.at_rest {
+    pub fn heartbeat_dependents(&self) -> Vec<NodeId> {
+        if !self.quiescence.quiesced {
             return Vec::new();
         }
         match &self.state {
@@ -47,42 +53,54 @@ impl Raft {
         }
     }
 
+    #[doc(hidden)]
+    #[must_use]
+    pub fn counting_on_us(&self) -> Vec<NodeId> {
+        self.heartbeat_dependents()
+    }
+
     /// Whether node heartbeats must stop, because they would hide that this leader stepped down with a
     /// stalled disk.
     #[must_use]
+    pub fn suppresses_node_heartbeats(&self) -> bool {
+        self.quiescence.stepped_down && self.leader.is_none() && self.disk_stalls()
+    }
+
+    #[doc(hidden)]
+    #[must_use]
     pub fn wants_silence(&self) -> bool {
-        self.rest.gave_up && self.leader.is_none() && self.disk_stalls()
+        self.suppresses_node_heartbeats()
     }
 
     /// Steps down because the disk stalled. Quiesced followers are not notified.
-    pub(super) fn give_up(&mut self) {
-        let gave_up = self.rest.at_rest;
+    pub(super) fn step_down_stalled(&mut self) {
+        let stepped_down = self.quiescence.quiesced;
         self.become_follower(self.hard_state.term, None);
-        self.rest.gave_up = gave_up;
+        self.quiescence.stepped_down = stepped_down;
     }
 
     /// Handles a node-level heartbeat from `node`.
     pub fn node_alive(&mut self, node: NodeId) {
-        if self.rest.at_rest {
-            self.sign_of_life(node);
+        if self.quiescence.quiesced {
+            self.record_contact(node);
         }
     }
 
-    /// Leaves quiescence. `gave_up` stays set until another leader is known, because a follower can send us a
-    /// read request without waking itself.
+    /// Leaves quiescence. `stepped_down` stays set until another leader is known, because a follower can send
+    /// us a read request without waking itself.
     pub(super) fn wake(&mut self) {
-        let gave_up = self.rest.gave_up && self.leader.is_none();
-        self.rest = Quiescence { gave_up, ..Quiescence::default() };
+        let stepped_down = self.quiescence.stepped_down && self.leader.is_none();
+        self.quiescence = Quiescence { stepped_down, ..Quiescence::default() };
     }
 
     /// Wakes for any message except those of the quiescence protocol and the endless requests of a removed
     /// node.
     pub(super) fn wake_for(&mut self, from: NodeId, message: &Message) {
-        let is_restful =
+        let keeps_quiesced =
             matches!(message, Message::Heartbeat { rest: true, .. } | Message::HeartbeatReply { .. });
-        let is_vain = matches!(message, Message::RequestVote { .. } | Message::Fetch { .. })
+        let is_ignored = matches!(message, Message::RequestVote { .. } | Message::Fetch { .. })
             && !self.membership().addresses().contains_key(&from);
-        if !is_restful && !is_vain {
+        if !keeps_quiesced && !is_ignored {
             self.wake();
         }
     }
@@ -93,7 +111,7 @@ impl Raft {
             return;
         }
         if self.has_nothing_to_do() {
-            self.rest.idle_ticks = self.rest.idle_ticks.saturating_add(1);
+            self.quiescence.idle_ticks = self.quiescence.idle_ticks.saturating_add(1);
             self.quiesce_when_agreed();
         } else {
             self.wake();
@@ -102,9 +120,9 @@ impl Raft {
 
     /// Whether heartbeat round `round` should propose quiescence.
     pub(super) fn proposes_quiesce(&mut self, round: u64) -> bool {
-        let due = self.config.rest_after_ticks.is_some_and(|ticks| self.rest.idle_ticks >= ticks);
+        let due = self.config.rest_after_ticks.is_some_and(|ticks| self.quiescence.idle_ticks >= ticks);
         if due {
-            self.rest.proposed.get_or_insert(round);
+            self.quiescence.proposed.get_or_insert(round);
         }
         due
     }
@@ -112,39 +130,43 @@ impl Raft {
     /// Quiesces a follower if its whole log is committed and durable.
     pub(super) fn agrees_to_quiesce(&mut self) -> bool {
         let last = self.log.last().index;
-        self.rest.at_rest = self.commit == last && self.durability.durable() == last;
-        self.rest.at_rest
+        self.quiescence.quiesced = self.commit == last && self.durability.durable() == last;
+        self.quiescence.quiesced
     }
 
     /// Handles a follower's response. An awake follower needs heartbeats, so it wakes the leader.
-    pub(super) fn on_quiesce_reply(&mut self, from: NodeId, round: u64, rest: bool) {
-        if !rest && self.rest.at_rest {
+    pub(super) fn on_quiesce_reply(&mut self, from: NodeId, round: u64, quiesce: bool) {
+        if !quiesce && self.quiescence.quiesced {
             self.wake();
         }
         let State::Leader(leader) = &mut self.state else { return };
-        if let Some(follower) = leader.followers.get_mut(&from).filter(|_| rest) {
-            follower.rested_round = follower.rested_round.max(round);
+        if let Some(follower) = leader.followers.get_mut(&from).filter(|_| quiesce) {
+            follower.quiesce_round = follower.quiesce_round.max(round);
         }
         self.quiesce_when_agreed();
     }
 
     fn quiesce_when_agreed(&mut self) {
-        let (State::Leader(leader), Some(proposed)) = (&self.state, self.rest.proposed) else { return };
-        self.rest.at_rest = leader.followers.values().all(|follower| follower.rested_round >= proposed);
+        let (State::Leader(leader), Some(proposed)) = (&self.state, self.quiescence.proposed) else { return };
+        self.quiescence.quiesced =
+            leader.followers.values().all(|follower| follower.quiesce_round >= proposed);
     }
 
     /// Whether all followers are responsive and up to date, and nothing is pending.
     fn has_nothing_to_do(&self) -> bool {
         let State::Leader(leader) = &self.state else { return false };
         let last = self.log.last().index;
-        let patience = HEARD_BEATS * self.config.heartbeat_ticks;
+        let silence_ticks_max = LIVE_LEADER_HEARTBEATS * self.config.heartbeat_ticks;
         let decided = self.commit == last && self.applied == last && self.durability.durable() == last;
-        let asked = leader.reads.count() + self.confirmed_reads.count() > 0 || leader.handover.is_some();
+        let has_requests =
+            leader.reads.count() + self.confirmed_reads.count() > 0 || leader.pending_transfer.is_some();
         decided
-            && !asked
+            && !has_requests
             && !self.membership().is_joint()
             && leader.followers.values().all(|follower| {
-                follower.match_index == last && !follower.waits() && follower.silent_ticks <= patience
+                follower.match_index == last
+                    && !follower.awaits_reply()
+                    && follower.silent_ticks <= silence_ticks_max
             })
     }
 }

@@ -21,13 +21,13 @@ pub(super) struct FollowerReads {
     /// Number of the last request.
     number: u64,
     /// (Number of the read's first request, token), in order.
-    asked: VecDeque<(u64, u64)>,
+    in_flight: VecDeque<(u64, u64)>,
     /// Reads for the next request.
     next: Vec<u64>,
     /// Ticks since the request left.
     elapsed: u32,
     /// Ticks since the leader answered, or the first request was made.
-    unanswered: u32,
+    silent_ticks: u32,
     /// The leader that these reads wait for.
     leader: Option<NodeId>,
 }
@@ -37,16 +37,16 @@ impl FollowerReads {
     pub(super) fn new(incarnation: u64) -> Self {
         FollowerReads {
             number: incarnation,
-            asked: VecDeque::new(),
+            in_flight: VecDeque::new(),
             next: Vec::new(),
             elapsed: 0,
-            unanswered: 0,
+            silent_ticks: 0,
             leader: None,
         }
     }
 
     fn count(&self) -> usize {
-        self.asked.len() + self.next.len()
+        self.in_flight.len() + self.next.len()
     }
 }
 
@@ -58,45 +58,49 @@ impl Raft {
     /// If no leader is known, or too many reads are pending. No event follows.
     pub fn read_here(&mut self, token: u64) -> Result<(), ProposeError> {
         let (State::Follower, Some(leader)) = (&self.state, self.leader) else { return self.read(token) };
-        if self.asking.count() + self.confirmed_reads.count() >= self.config.reads_max {
+        if self.follower_reads.count() + self.confirmed_reads.count() >= self.config.reads_max {
             return Err(ProposeError::Busy);
         }
-        self.asking.leader = Some(leader);
-        self.asking.next.push(token);
+        self.follower_reads.leader = Some(leader);
+        self.follower_reads.next.push(token);
         self.finish();
         Ok(())
     }
 
     /// Sends a request for the queued reads, unless one is in flight.
-    pub(super) fn ask_leader_if_due(&mut self) {
-        let FollowerReads { asked, next, leader: Some(leader), .. } = &self.asking else { return };
-        if asked.is_empty() && !next.is_empty() {
+    pub(super) fn request_read_index_if_due(&mut self) {
+        let FollowerReads { in_flight, next, leader: Some(leader), .. } = &self.follower_reads else {
+            return;
+        };
+        if in_flight.is_empty() && !next.is_empty() {
             let to = *leader;
-            self.asking.unanswered = 0;
+            self.follower_reads.silent_ticks = 0;
             self.send_read_index(to);
         }
     }
 
     /// Sends a new request that covers all pending reads.
     fn send_read_index(&mut self, to: NodeId) {
-        let number = self.asking.number.wrapping_add(1);
-        (self.asking.number, self.asking.elapsed) = (number, 0);
-        self.asking.asked.extend(self.asking.next.drain(..).map(|token| (number, token)));
-        let message = Message::ReadIndex { term: self.hard_state.term, number: self.asking.number };
+        let number = self.follower_reads.number.wrapping_add(1);
+        (self.follower_reads.number, self.follower_reads.elapsed) = (number, 0);
+        self.follower_reads.in_flight.extend(self.follower_reads.next.drain(..).map(|token| (number, token)));
+        let message = Message::ReadIndex { term: self.hard_state.term, number: self.follower_reads.number };
         self.output.send_now(to, message);
     }
 
     /// Retries an unanswered request under a new number. Fails the reads after an election timeout.
     pub(super) fn tick_reads(&mut self) {
-        let FollowerReads { asked, leader: Some(leader), elapsed, unanswered, .. } = &mut self.asking else {
+        let FollowerReads { in_flight, leader: Some(leader), elapsed, silent_ticks, .. } =
+            &mut self.follower_reads
+        else {
             return;
         };
-        if asked.is_empty() {
+        if in_flight.is_empty() {
             return;
         }
-        (*elapsed, *unanswered) = (*elapsed + 1, *unanswered + 1);
-        if *unanswered >= self.config.election_ticks {
-            return self.fail_asked_reads();
+        (*elapsed, *silent_ticks) = (*elapsed + 1, *silent_ticks + 1);
+        if *silent_ticks >= self.config.election_ticks {
+            return self.fail_follower_reads();
         }
         // A reply takes at most two round trips, so one heartbeat interval is enough.
         if *elapsed >= self.config.heartbeat_ticks {
@@ -107,16 +111,16 @@ impl Raft {
 
     /// Fails the pending reads if the leader has changed.
     pub(super) fn fail_reads_of_old_leader(&mut self) {
-        if self.asking.leader.is_none() || self.asking.leader == self.leader {
+        if self.follower_reads.leader.is_none() || self.follower_reads.leader == self.leader {
             return;
         }
-        self.fail_asked_reads();
+        self.fail_follower_reads();
     }
 
-    fn fail_asked_reads(&mut self) {
-        self.asking.leader = None;
-        let asked = self.asking.asked.drain(..).map(|(_, token)| token);
-        for token in asked.chain(self.asking.next.drain(..)) {
+    fn fail_follower_reads(&mut self) {
+        self.follower_reads.leader = None;
+        let in_flight = self.follower_reads.in_flight.drain(..).map(|(_, token)| token);
+        for token in in_flight.chain(self.follower_reads.next.drain(..)) {
             self.output.emit(Event::ReadFailed { token });
         }
     }
@@ -146,14 +150,14 @@ impl Raft {
         }
         self.commit_upto(commit.min(self.log.last().index));
         // Compare by age, because numbers wrap. A number from before a restart appears older than all others.
-        let newest = self.asking.number;
+        let newest = self.follower_reads.number;
         let age = |number: u64| newest.wrapping_sub(number);
-        if self.asking.asked.front().is_none_or(|&(first, _)| age(first) < age(number)) {
+        if self.follower_reads.in_flight.front().is_none_or(|&(first, _)| age(first) < age(number)) {
             return;
         }
-        self.asking.unanswered = 0;
+        self.follower_reads.silent_ticks = 0;
         while let Some((_, token)) =
-            self.asking.asked.pop_front_if(|&mut (first, _)| age(first) >= age(number))
+            self.follower_reads.in_flight.pop_front_if(|&mut (first, _)| age(first) >= age(number))
         {
             let index = if mutant("follower-read-own-commit") { self.commit } else { index };
             self.confirmed_reads.push(index, token);

@@ -19,7 +19,7 @@ use crate::mutant::mutant;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Reader {
     /// A local read, with its token.
-    Here(u64),
+    Local(u64),
     /// A follower's read index request, with its number.
     Member(NodeId, u64),
 }
@@ -28,7 +28,7 @@ impl Reader {
     /// The token of a local read. Followers time out their own reads.
     fn token(self) -> Option<u64> {
         match self {
-            Reader::Here(token) => Some(token),
+            Reader::Local(token) => Some(token),
             Reader::Member(..) => None,
         }
     }
@@ -65,10 +65,10 @@ impl Reads {
         all.filter_map(Reader::token).collect()
     }
 
-    /// Advances time. Returns the early reads once they have waited for `patience` ticks.
-    fn tick(&mut self, patience: u32) -> Vec<Reader> {
+    /// Advances time. Returns the early reads once they have waited for `timeout_ticks`.
+    fn tick(&mut self, timeout_ticks: u32) -> Vec<Reader> {
         self.early_ticks = if self.early.is_empty() { 0 } else { self.early_ticks + 1 };
-        if self.early_ticks < patience {
+        if self.early_ticks < timeout_ticks {
             return Vec::new();
         }
         self.early_ticks = 0;
@@ -103,10 +103,10 @@ impl Confirmed {
         Some(token)
     }
 
-    /// Advances time. Returns all reads if none has completed for `patience` ticks.
-    fn tick(&mut self, patience: u32) -> VecDeque<(Index, u64)> {
+    /// Advances time. Returns all reads if none has completed for `timeout_ticks`.
+    fn tick(&mut self, timeout_ticks: u32) -> VecDeque<(Index, u64)> {
         self.waiting_ticks = if self.reads.is_empty() { 0 } else { self.waiting_ticks + 1 };
-        if self.waiting_ticks < patience {
+        if self.waiting_ticks < timeout_ticks {
             return VecDeque::new();
         }
         self.waiting_ticks = 0;
@@ -185,12 +185,12 @@ impl Raft {
     /// Fails reads that are stuck because nothing is being applied or committed, as with a stalled or full
     /// disk, so that clients can try elsewhere.
     pub(super) fn tick_waiting_reads(&mut self) {
-        let patience = 2 * self.config.election_ticks;
-        for (_, token) in self.confirmed_reads.tick(patience) {
+        let timeout_ticks = 2 * self.config.election_ticks;
+        for (_, token) in self.confirmed_reads.tick(timeout_ticks) {
             self.output.emit(Event::ReadFailed { token });
         }
         let State::Leader(leader) = &mut self.state else { return };
-        for token in leader.reads.tick(patience).into_iter().filter_map(Reader::token) {
+        for token in leader.reads.tick(timeout_ticks).into_iter().filter_map(Reader::token) {
             self.output.emit(Event::ReadFailed { token });
         }
     }
@@ -200,7 +200,7 @@ impl Raft {
         let State::Leader(leader) = &mut self.state else { return };
         while let Some(read) = leader.reads.waiting.pop_front_if(|read| read.round <= round) {
             match read.reader {
-                Reader::Here(token) => self.confirmed_reads.push(read.index, token),
+                Reader::Local(token) => self.confirmed_reads.push(read.index, token),
                 Reader::Member(to, number) => {
                     // Include the commit index, so that the follower need not wait for a heartbeat.
                     let commit = leader.followers.get(&to).map_or(0, |f| f.match_index.min(commit));

@@ -52,7 +52,7 @@ use std::sync::Arc;
 use ordeal_client::wire::NodeId;
 
 use super::log::weight;
-use super::transfer::Handover;
+use super::transfer::Transfer;
 use super::{Config, Entry, Index, Leader, LogId, Lost, Membership, Message, Payload, Raft, State, Term};
 
 /// Maximum ids per request. The next request follows as soon as a reply repairs something.
@@ -62,9 +62,9 @@ pub(super) const FETCH_MAX: usize = 256;
 #[derive(Debug, Clone, Default)]
 pub(super) struct Repair {
     /// Ticks since the last `Fetch` broadcast.
-    asked_ticks: u32,
+    since_fetch_ticks: u32,
     /// Indexes of lost entries that may be configurations. Some may since have been repaired or truncated.
-    doubtful: BTreeSet<Index>,
+    possible_memberships: BTreeSet<Index>,
     /// The last entry of a snapshot that is damaged.
     state: Option<LogId>,
 }
@@ -80,19 +80,20 @@ pub(super) struct Repairing {
 
 impl Repair {
     pub(super) fn of(lost: &[Lost], state: Option<LogId>) -> Repair {
-        let doubtful = lost.iter().filter(|lost| lost.may_be_membership).map(|lost| lost.id.index);
-        Repair { asked_ticks: 0, doubtful: doubtful.collect(), state }
+        let possible_memberships =
+            lost.iter().filter(|lost| lost.may_be_membership).map(|lost| lost.id.index);
+        Repair { since_fetch_ticks: 0, possible_memberships: possible_memberships.collect(), state }
     }
 }
 
 impl Raft {
     /// Whether any entry or the snapshot is lost.
-    pub(super) fn lacks_entries(&self) -> bool {
-        self.log.first_lost().is_some() || self.lacks_state()
+    pub(super) fn has_lost_entries(&self) -> bool {
+        self.log.first_lost().is_some() || self.has_lost_state()
     }
 
     /// Whether the snapshot is corrupt.
-    pub(super) fn lacks_state(&self) -> bool {
+    pub(super) fn has_lost_state(&self) -> bool {
         self.repair.state.is_some()
     }
 
@@ -102,7 +103,7 @@ impl Raft {
     }
 
     /// Records that the leader has replaced the corrupt snapshot.
-    pub(super) fn state_is_back(&mut self) {
+    pub(super) fn mark_state_repaired(&mut self) {
         self.repair.state = None;
     }
 
@@ -112,30 +113,30 @@ impl Raft {
     }
 
     /// Whether the latest configuration of the log is known (rule 5).
-    pub(super) fn knows_members(&self) -> bool {
-        let behind = self.repair.doubtful.range(self.memberships.latest_index() + 1..);
-        !self.lacks_state() && !behind.into_iter().any(|&index| self.log.is_lost_at(index))
+    pub(super) fn knows_membership(&self) -> bool {
+        let behind = self.repair.possible_memberships.range(self.memberships.latest_index() + 1..);
+        !self.has_lost_state() && !behind.into_iter().any(|&index| self.log.is_lost_at(index))
     }
 
     /// Broadcasts `Fetch` every heartbeat interval, or every election timeout while the disk is full.
     pub(super) fn tick_repair(&mut self) {
-        if !self.lacks_entries() {
+        if !self.has_lost_entries() {
             return;
         }
         let Config { heartbeat_ticks, election_ticks, .. } = self.config;
         let pause_ticks = if self.refuses_entries() { election_ticks } else { heartbeat_ticks };
-        self.repair.asked_ticks += 1;
-        if self.repair.asked_ticks >= pause_ticks {
-            self.repair.asked_ticks = 0;
+        self.repair.since_fetch_ticks += 1;
+        if self.repair.since_fetch_ticks >= pause_ticks {
+            self.repair.since_fetch_ticks = 0;
             // The leader may have been added by a lost configuration entry.
-            let known: BTreeSet<NodeId> = self.membership().members().chain(self.leader).collect();
-            known.into_iter().for_each(|node| self.ask_for_lost(node));
+            let peers: BTreeSet<NodeId> = self.membership().members().chain(self.leader).collect();
+            peers.into_iter().for_each(|node| self.send_fetch(node));
         }
     }
 
     /// Asks `to` for the first lost entries, if there are any.
-    pub(super) fn ask_for_lost(&mut self, to: NodeId) {
-        if self.lacks_entries() && to != self.config.id {
+    pub(super) fn send_fetch(&mut self, to: NodeId) {
+        if self.has_lost_entries() && to != self.config.id {
             let ids = self.log.lost().take(FETCH_MAX).collect();
             let (term, state) = (self.hard_state.term, self.repair.state);
             self.output.send_now(to, Message::Fetch { term, ids, state });
@@ -164,12 +165,12 @@ impl Raft {
                 }
             }
             State::Leader(_) | State::Follower | State::PreCandidate(_) | State::Candidate(_) => {
-                self.answer_fetch(from, ids);
+                self.reply_to_fetch(from, ids);
             }
         }
     }
 
-    fn answer_fetch(&mut self, to: NodeId, ids: &[LogId]) {
+    fn reply_to_fetch(&mut self, to: NodeId, ids: &[LogId]) {
         let (mut entries, mut absent, mut bytes) = (Vec::new(), Vec::new(), 0);
         // Compacted entries were committed and lost ones may have been, so neither kind is reported absent.
         for &id in ids.iter().filter(|id| id.index > self.log.base().index) {
@@ -182,8 +183,8 @@ impl Raft {
                 }
             }
         }
-        let is_cut = ids.iter().any(|id| id.index <= self.log.base().index);
-        let snapshot = self.snapshot.as_ref().filter(|_| is_cut);
+        let is_compacted = ids.iter().any(|id| id.index <= self.log.base().index);
+        let snapshot = self.snapshot.as_ref().filter(|_| is_compacted);
         let covered = snapshot.map(|snapshot| (snapshot.last, Arc::clone(&snapshot.membership)));
         if !entries.is_empty() || !absent.is_empty() || covered.is_some() {
             let term = self.hard_state.term;
@@ -205,13 +206,13 @@ impl Raft {
         // are fetched again.
         let entries = if self.reserve_space(&entries) { entries } else { Vec::new() };
         if self.refill(entries) && absent.is_empty() {
-            self.ask_for_lost(from);
+            self.send_fetch(from);
         }
         if let Some((last, membership)) = covered
             && membership.is_sound()
             && self.log.holds(last)
             && !self.is_repairing()
-            && self.lacks_entries()
+            && self.has_lost_entries()
         {
             self.commit_upto(last.index);
             self.memberships.learn(last.index, membership);
@@ -231,8 +232,8 @@ impl Raft {
             }
         }
         let Some(first) = first else { return false };
-        self.log.weigh_from(first);
-        let all = !self.lacks_entries();
+        self.log.recompute_weights_from(first);
+        let all = !self.has_lost_entries();
         if let State::Leader(Leader { repairing: repairing @ Some(_), .. }) = &mut self.state {
             *repairing = (!all).then(|| Repairing { idle_ticks: 0, ..repairing.take().unwrap_or_default() });
             self.follow_membership();
@@ -272,10 +273,11 @@ impl Raft {
             return self.become_follower(self.hard_state.term, None);
         }
         // After two heartbeat intervals, any available copy would have arrived.
-        if leader.handover.is_none() && repairing.idle_ticks >= 2 * self.config.heartbeat_ticks {
+        if leader.pending_transfer.is_none() && repairing.idle_ticks >= 2 * self.config.heartbeat_ticks {
             let mut voters = self.memberships.latest().voters().iter().filter(|&&voter| voter != own);
-            let whole = |voter: &&NodeId| leader.followers.get(voter).is_some_and(|f| f.match_index == last);
-            leader.handover = voters.find(whole).map(|&to| Handover::new(to));
+            let is_up_to_date =
+                |voter: &&NodeId| leader.followers.get(voter).is_some_and(|f| f.match_index == last);
+            leader.pending_transfer = voters.find(is_up_to_date).map(|&to| Transfer::new(to));
         }
     }
 }

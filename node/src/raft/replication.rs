@@ -15,27 +15,27 @@ impl Raft {
     /// successful round of heartbeats to a majority of its cluster" (thesis §6.2). A leader with a stalled
     /// disk also steps down, since its heartbeats would only prevent an election.
     pub(super) fn tick_leader(&mut self) {
-        self.tick_handover();
+        self.tick_transfer();
         self.tick_repairing();
-        let (own, patience) = (self.config.id, self.config.election_ticks);
+        let (own, timeout_ticks) = (self.config.id, self.config.election_ticks);
         let State::Leader(leader) = &mut self.state else { return };
         // Use the driver's tick count, so that all of a node's groups send heartbeats together.
-        let beat =
+        let heartbeat_due =
             (self.config.ticks_before + self.now).is_multiple_of(u64::from(self.config.heartbeat_ticks));
         let last = self.log.last().index;
         leader.followers.values_mut().for_each(|follower| follower.tick(last));
         let followers = &leader.followers;
-        let heard = self.memberships.latest().has_majority(|node| {
-            node == own || followers.get(&node).is_some_and(|follower| follower.silent_ticks < patience)
+        let has_quorum = self.memberships.latest().has_majority(|node| {
+            node == own || followers.get(&node).is_some_and(|follower| follower.silent_ticks < timeout_ticks)
         });
-        if !heard {
+        if !has_quorum {
             return self.become_follower(self.hard_state.term, None);
         }
         if self.disk_stalls() {
-            return self.give_up();
+            return self.step_down_stalled();
         }
         self.tick_quiesce();
-        if beat && !self.is_at_rest() {
+        if heartbeat_due && !self.is_quiesced() {
             self.broadcast_heartbeat();
             self.confirm_reads(); // a sole voter confirms its own round
         }
@@ -59,7 +59,7 @@ impl Raft {
         leader.needs_state = None;
         for (&to, follower) in &mut leader.followers {
             while follower.next_index <= last {
-                let Some(room) = follower.room(&self.config) else { break };
+                let Some(capacity_bytes) = follower.available_bytes(&self.config) else { break };
                 let previous = follower.next_index - 1;
                 let lost = follower.state_lost;
                 let Some(term) = self.log.term_at(previous).filter(|_| lost == 0) else {
@@ -78,7 +78,7 @@ impl Raft {
                     self.output.send_now(to, part);
                     break;
                 };
-                let entries = self.log.slice(follower.next_index, last, room);
+                let entries = self.log.slice(follower.next_index, last, capacity_bytes);
                 if entries.is_empty() {
                     break; // it is lost here as well
                 }
@@ -115,7 +115,7 @@ impl Raft {
                 }
             }
             AppendResult::Conflict { previous, hint } => {
-                if hint.index < previous.saturating_add(1) && follower.concerns(previous) {
+                if hint.index < previous.saturating_add(1) && follower.is_current_conflict(previous) {
                     if previous == follower.match_index {
                         // The follower has lost acknowledged entries, or this reply is stale. In the second
                         // case the next probe restores the match.
@@ -145,7 +145,7 @@ impl Raft {
         }
         let State::Leader(leader) = &mut self.state else { return false };
         let Some(follower) = leader.followers.get_mut(&from) else { return false };
-        follower.heard();
+        follower.record_message();
         true
     }
 
@@ -153,7 +153,7 @@ impl Raft {
     /// 2), each broadcast with a number of its own. Never a commit index beyond what the follower is known to
     /// hold.
     pub(super) fn broadcast_heartbeat(&mut self) {
-        let rest = self.proposes_quiesce(self.round + 1);
+        let quiesce = self.proposes_quiesce(self.round + 1);
         let State::Leader(leader) = &mut self.state else { return };
         self.round += 1;
         leader.lease.sent(self.round, self.now, self.config.lease_ticks.unwrap_or(0));
@@ -161,7 +161,8 @@ impl Raft {
             let matched =
                 if mutant("heartbeat-commit-unbounded") { self.commit } else { follower.match_index };
             let commit = self.commit.min(matched);
-            let message = Message::Heartbeat { term: self.hard_state.term, commit, round: self.round, rest };
+            let message =
+                Message::Heartbeat { term: self.hard_state.term, commit, round: self.round, rest: quiesce };
             self.output.send_now(to, message);
         }
     }
@@ -178,10 +179,10 @@ impl Raft {
     }
 
     /// Retransmits whatever is in flight to a follower.
-    pub(super) fn send_again(&mut self, to: NodeId) {
-        let (newest, patience) = (self.snapshot_index(), STUCK_TIMEOUTS * self.config.election_ticks);
+    pub(super) fn resend(&mut self, to: NodeId) {
+        let (newest, timeout_ticks) = (self.snapshot_index(), STUCK_TIMEOUTS * self.config.election_ticks);
         let State::Leader(leader) = &mut self.state else { return };
-        let Some(follower) = leader.followers.get_mut(&to).filter(|follower| follower.waits()) else {
+        let Some(follower) = leader.followers.get_mut(&to).filter(|follower| follower.awaits_reply()) else {
             return;
         };
         follower.stalled_ticks = 0;
@@ -190,7 +191,7 @@ impl Raft {
             Mode::Replicate { .. } => follower.probe(follower.match_index + 1),
             // The follower may lack the memory for this snapshot, and a newer one may be smaller.
             Mode::Snapshot(transfer)
-                if follower.stuck_ticks >= patience && transfer.snapshot.last.index < newest =>
+                if follower.stuck_ticks >= timeout_ticks && transfer.snapshot.last.index < newest =>
             {
                 follower.probe(follower.next_index);
             }
@@ -207,7 +208,7 @@ impl Raft {
         from: NodeId,
         term: Term,
         round: u64,
-        rest: bool,
+        quiesce: bool,
         promise: u32,
     ) {
         if !self.accept_follower(from, term) || round > self.round {
@@ -220,9 +221,9 @@ impl Raft {
             (follower.acked_round, follower.promise_ticks) = (round, promise);
         }
         if follower.stalled_ticks >= self.config.election_ticks {
-            self.send_again(from);
+            self.resend(from);
         }
         self.confirm_reads();
-        self.on_quiesce_reply(from, round, rest);
+        self.on_quiesce_reply(from, round, quiesce);
     }
 }

@@ -120,7 +120,7 @@ impl Raft {
             return;
         }
         if term < self.hard_state.term {
-            return self.answer_part(from, last, 0);
+            return self.reply_to_chunk(from, last, 0);
         }
         if !self.accept_leader(from, term) {
             return;
@@ -141,7 +141,7 @@ impl Raft {
             let reply = Message::InstallSnapshotReply { term, last, received: total_bytes, installed: true };
             return self.output.send_after_persist(from, reply);
         }
-        if self.room_bytes.is_none() {
+        if self.available_bytes.is_none() {
             self.collect(from, part);
         }
     }
@@ -155,23 +155,23 @@ impl Raft {
         if current.is_none_or(|partial| partial.last != last || partial.total_bytes != total_bytes) {
             self.partial = None;
             if offset > 0 {
-                return self.answer_part(from, last, 0);
+                return self.reply_to_chunk(from, last, 0);
             }
         }
         let new = || Partial { from, last, membership, total_bytes, data: Vec::new() };
         let partial = self.partial.get_or_insert_with(new);
         if partial.data.len() as u64 == offset || mutant("snapshot-offset-ignored") {
             // Growing by doubling would take up to three times the memory. The size may be nonsense, however.
-            let rest = usize::try_from(total_bytes - offset).unwrap_or(usize::MAX);
-            let _grows_instead = partial.data.try_reserve_exact(rest);
+            let remaining = usize::try_from(total_bytes - offset).unwrap_or(usize::MAX);
+            let _grows_instead = partial.data.try_reserve_exact(remaining);
             partial.data.extend_from_slice(&data);
         }
         let received = partial.data.len() as u64;
         if received < total_bytes {
-            return self.answer_part(from, last, received);
+            return self.reply_to_chunk(from, last, received);
         }
         let Some(Partial { data, membership, .. }) = self.partial.take() else { return };
-        self.state_is_back();
+        self.mark_state_repaired();
         let snapshot = Snapshot { last, membership, data: Some(data.into()) };
         if self.log.holds(last) {
             self.cover_log(snapshot);
@@ -188,7 +188,7 @@ impl Raft {
         self.partial = None;
     }
 
-    fn answer_part(&mut self, to: NodeId, last: LogId, received: u64) {
+    fn reply_to_chunk(&mut self, to: NodeId, last: LogId, received: u64) {
         let term = self.hard_state.term;
         let reply = Message::InstallSnapshotReply { term, last, received, installed: false };
         self.output.send_now(to, reply);
@@ -247,8 +247,9 @@ impl Raft {
         if self.config.catching_up_bytes_max > 0 {
             self.compact_through(self.snapshot_index());
         }
-        let takes = |follower: &Progress| matches!(follower.mode, Mode::Snapshot(_));
-        let is_wanted = matches!(&self.state, State::Leader(l) if l.needs_state.is_some() || l.followers.values().any(takes));
+        let is_receiving = |follower: &Progress| matches!(follower.mode, Mode::Snapshot(_));
+        let is_wanted = matches!(&self.state, State::Leader(l)
+            if l.needs_state.is_some() || l.followers.values().any(is_receiving));
         if let Some(snapshot) = self.snapshot.as_mut().filter(|_| !is_wanted) {
             snapshot.data.take_if(|state| state.len() > self.config.held_bytes);
         }
@@ -262,14 +263,14 @@ impl Raft {
         if self.refuses_entries() {
             return Index::MAX;
         }
-        let patience = self.config.election_ticks;
-        let takes = |follower: &&Progress| {
-            follower.silent_ticks < patience && follower.stuck_ticks < STUCK_TIMEOUTS * patience
+        let timeout_ticks = self.config.election_ticks;
+        let is_receiving = |follower: &&Progress| {
+            follower.silent_ticks < timeout_ticks && follower.stuck_ticks < STUCK_TIMEOUTS * timeout_ticks
         };
         let is_kept = |&index: &Index| {
             index >= self.log.first() && self.log.bytes_after(index - 1) <= self.config.catching_up_bytes_max
         };
-        let needed = leader.followers.values().filter(takes).map(Progress::needs_from).filter(is_kept);
+        let needed = leader.followers.values().filter(is_receiving).map(Progress::needs_from).filter(is_kept);
         needed.min().unwrap_or(Index::MAX)
     }
 
@@ -277,10 +278,11 @@ impl Raft {
     /// with its data, to [`compact`](Raft::compact).
     #[must_use]
     pub fn needs_state(&self) -> bool {
-        let State::Leader(Leader { needs_state: Some(reach), .. }) = &self.state else { return false };
+        let State::Leader(Leader { needs_state: Some(needed_index), .. }) = &self.state else { return false };
         // A snapshot that was just supplied is sent by the next `ready`.
-        let is_here = |snapshot: &Snapshot| snapshot.data.is_some() && snapshot.last.index >= *reach;
-        !self.snapshot.as_ref().is_some_and(is_here)
+        let is_in_memory =
+            |snapshot: &Snapshot| snapshot.data.is_some() && snapshot.last.index >= *needed_index;
+        !self.snapshot.as_ref().is_some_and(is_in_memory)
             && self.durability.newest_snapshot_index() <= self.snapshot_index()
     }
 

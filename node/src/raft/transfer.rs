@@ -11,15 +11,15 @@ use crate::mutant::mutant;
 
 /// A transfer in progress.
 #[derive(Debug, Clone)]
-pub(super) struct Handover {
+pub(super) struct Transfer {
     to: NodeId,
-    asked: bool,
+    sent_timeout_now: bool,
     elapsed: u32,
 }
 
-impl Handover {
+impl Transfer {
     pub(super) fn new(to: NodeId) -> Self {
-        Handover { to, asked: false, elapsed: 0 }
+        Transfer { to, sent_timeout_now: false, elapsed: 0 }
     }
 }
 
@@ -52,35 +52,40 @@ impl Raft {
             return Ok(own);
         }
         let transferee = match to {
-            Some(node) => {
-                Some(node).filter(|&node| self.membership().voters().contains(&node) && self.answers(node))
-            }
+            Some(node) => Some(node)
+                .filter(|&node| self.membership().voters().contains(&node) && self.is_responsive(node)),
             None => self.best_transferee(),
         };
         let to = transferee.ok_or(TransferError::NoHeir)?;
         let State::Leader(leader) = &mut self.state else { return Err(TransferError::NoHeir) };
-        if leader.handover.as_ref().is_none_or(|handover| handover.to != to) {
-            leader.handover = Some(Handover::new(to));
+        if leader.pending_transfer.as_ref().is_none_or(|pending_transfer| pending_transfer.to != to) {
+            leader.pending_transfer = Some(Transfer::new(to));
             self.wake();
         }
         self.finish();
         Ok(to)
     }
 
-    pub(super) fn answers(&self, node: NodeId) -> bool {
+    pub(super) fn is_responsive(&self, node: NodeId) -> bool {
         let State::Leader(leader) = &self.state else { return false };
-        leader.followers.get(&node).is_some_and(|follower| follower.answers(&self.config))
+        leader.followers.get(&node).is_some_and(|follower| follower.is_responsive(&self.config))
     }
 
     /// Whether a leadership transfer is in progress.
     #[must_use]
+    pub fn is_transferring(&self) -> bool {
+        matches!(&self.state, State::Leader(leader) if leader.pending_transfer.is_some())
+    }
+
+    #[doc(hidden)]
+    #[must_use]
     pub fn is_handing_over(&self) -> bool {
-        matches!(&self.state, State::Leader(leader) if leader.handover.is_some())
+        self.is_transferring()
     }
 
     /// Refuses proposals during a transfer, so that the transferee can catch up, and during repair.
-    pub(super) fn keeps_leading(&self) -> Result<(), ProposeError> {
-        if self.is_handing_over() || self.is_repairing() { Err(ProposeError::Busy) } else { Ok(()) }
+    pub(super) fn check_keeps_leading(&self) -> Result<(), ProposeError> {
+        if self.is_transferring() || self.is_repairing() { Err(ProposeError::Busy) } else { Ok(()) }
     }
 
     /// The reachable voter of the new configuration with the highest match index.
@@ -88,20 +93,24 @@ impl Raft {
         let State::Leader(leader) = &self.state else { return None };
         let voters = self.membership().voters();
         let transferees = leader.followers.iter().filter(|(node, follower)| {
-            voters.contains(node) && follower.match_index > 0 && follower.answers(&self.config)
+            voters.contains(node) && follower.match_index > 0 && follower.is_responsive(&self.config)
         });
         transferees.max_by_key(|(_, follower)| follower.match_index).map(|(&node, _)| node)
     }
 
     /// "The prior leader fully updates the target server's log … then sends a TimeoutNow request to the
     /// target server" (thesis §3.10).
-    pub(super) fn hand_over_when_ready(&mut self) {
+    pub(super) fn transfer_when_ready(&mut self) {
         let last = self.log.last().index;
         let State::Leader(leader) = &mut self.state else { return };
-        let Some(handover) = leader.handover.as_mut().filter(|handover| !handover.asked) else { return };
-        let transferee = handover.to;
+        let Some(pending_transfer) =
+            leader.pending_transfer.as_mut().filter(|pending_transfer| !pending_transfer.sent_timeout_now)
+        else {
+            return;
+        };
+        let transferee = pending_transfer.to;
         if leader.followers.get(&transferee).is_some_and(|follower| follower.match_index == last) {
-            handover.asked = true;
+            pending_transfer.sent_timeout_now = true;
             self.send_timeout_now(transferee);
         }
     }
@@ -113,21 +122,21 @@ impl Raft {
 
     /// "If leadership transfer does not complete after about an election timeout, the prior leader aborts the
     /// transfer and resumes accepting client requests" (thesis §3.10).
-    pub(super) fn tick_handover(&mut self) {
-        let patience = self.config.election_ticks;
+    pub(super) fn tick_transfer(&mut self) {
+        let timeout_ticks = self.config.election_ticks;
         let State::Leader(leader) = &mut self.state else { return };
-        leader.handover = leader.handover.take().and_then(|handover| {
-            let elapsed = handover.elapsed + 1;
-            (elapsed < patience || mutant("transfer-never-aborted"))
-                .then_some(Handover { elapsed, ..handover })
+        leader.pending_transfer = leader.pending_transfer.take().and_then(|pending_transfer| {
+            let elapsed = pending_transfer.elapsed + 1;
+            (elapsed < timeout_ticks || mutant("transfer-never-aborted"))
+                .then_some(Transfer { elapsed, ..pending_transfer })
         });
     }
 
     /// Handles `TimeoutNow`. Ignored if it is stale or this replica cannot lead.
     pub(super) fn on_timeout_now(&mut self, from: NodeId, term: Term) {
-        let ours = term == self.hard_state.term && self.leader.is_none_or(|leader| leader == from);
-        let able = self.may_campaign() && !self.disk_stalls() && !self.lacks_entries();
-        if ours && !matches!(self.state, State::Leader(_)) && able {
+        let is_from_leader = term == self.hard_state.term && self.leader.is_none_or(|leader| leader == from);
+        let is_eligible = self.may_campaign() && !self.disk_stalls() && !self.has_lost_entries();
+        if is_from_leader && !matches!(self.state, State::Leader(_)) && is_eligible {
             self.campaign_as_transferee();
         }
     }

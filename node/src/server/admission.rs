@@ -12,7 +12,7 @@ use tracing::warn;
 use super::limits::clients_max;
 use super::link::LocalNode;
 use super::log_once::LogOnce;
-use crate::storage::{Identity, InitialState, KnownPeers, Ledger, Origin, StorageError};
+use crate::storage::{Identity, InitialState, KnownPeers, MarkRegistry, Origin, StorageError};
 
 /// The state needed to answer a handshake.
 #[derive(Debug)]
@@ -26,7 +26,7 @@ pub(super) struct Admission {
     /// The state from which this node began.
     pub initial: InitialState,
     /// The marks of the other nodes.
-    pub ledger: Ledger,
+    pub marks: MarkRegistry,
     /// The other nodes.
     pub known_peers: KnownPeers,
     /// A fatal error from persisting a peer's identity.
@@ -50,13 +50,13 @@ impl Admission {
         known_peers: KnownPeers,
     ) -> Admission {
         let (connected, copies) = (BTreeMap::new(), LogOnce::default());
-        let (founders, initial, ledger) = (local.founders.clone(), local.initial, local.ledger.clone());
+        let (founders, initial, marks) = (local.founders.clone(), local.initial, local.marks.clone());
         Admission {
             us,
             welcome,
             founders,
             initial,
-            ledger,
+            marks,
             known_peers,
             failure: None,
             outdated_by: None,
@@ -86,10 +86,10 @@ impl Admission {
             // Accept non-members too, since they may have a newer configuration (thesis §4.1).
             Role::Peer { from, to, directory, layout } if to == self.us.node && from != to => {
                 // A node that joined later has no initial members to compare.
-                let both_began = !hello.founders.is_empty() && !self.founders.is_empty();
+                let both_bootstrapped = !hello.founders.is_empty() && !self.founders.is_empty();
                 if layout != self.us.layout {
                     Err(HandshakeRefusal::Layout { ours: self.us.layout })
-                } else if both_began && hello.founders != self.founders {
+                } else if both_bootstrapped && hello.founders != self.founders {
                     Err(HandshakeRefusal::Founders { ours: self.founders.clone() })
                 } else if initial.conflicts_with(self.initial) {
                     // Before its directory is recorded, so that it can return with the right state.
@@ -174,7 +174,7 @@ impl Admission {
 }
 
 /// Refuses an invalid address before it enters a log. The message truncates it to fit a frame.
-pub(super) fn unfit(body: &RequestBody) -> Option<RefusalReason> {
+pub(super) fn check_addresses(body: &RequestBody) -> Option<RefusalReason> {
     let addresses: Vec<&String> = match body {
         RequestBody::ChangeMembers {
             change: MemberChange::Add { address, .. } | MemberChange::AddLearner { address, .. },
@@ -185,6 +185,6 @@ pub(super) fn unfit(body: &RequestBody) -> Option<RefusalReason> {
         } => groups.values().flat_map(|members| members.values()).collect(),
         _ => return None,
     };
-    let wrong = addresses.into_iter().find(|address| address.parse::<SocketAddr>().is_err())?;
-    Some(RefusalReason::Unfit(format!("`{wrong:.64}` is not an address like 127.0.0.1:7101")))
+    let invalid = addresses.into_iter().find(|address| address.parse::<SocketAddr>().is_err())?;
+    Some(RefusalReason::Unfit(format!("`{invalid:.64}` is not an address like 127.0.0.1:7101")))
 }

@@ -99,10 +99,10 @@ pub(super) struct Connection {
     closing: bool,
     ended: bool,
     /// Bytes read before the first message.
-    strange_bytes: usize,
+    handshake_bytes: usize,
     greeted: bool,
     /// Whether any byte came or went since [`Connection::is_stuck`] was asked.
-    has_moved: bool,
+    made_progress: bool,
 }
 
 impl Connection {
@@ -126,9 +126,9 @@ impl Connection {
             readable: false,
             closing: false,
             ended: false,
-            strange_bytes: 0,
+            handshake_bytes: 0,
             greeted: false,
-            has_moved: false,
+            made_progress: false,
         })
     }
 
@@ -186,8 +186,8 @@ impl Connection {
     pub(super) fn read_turn(&mut self, scratch: &mut [u8; READ_BYTES]) -> Result<(), End> {
         let mut budget = READ_BYTES_PER_TURN;
         while self.readable && self.inbox.is_empty() && budget > 0 {
-            let room = if self.greeted { READ_BYTES } else { HELLO_BYTES_MAX };
-            match self.stream.read(&mut scratch[..room]) {
+            let read_limit = if self.greeted { READ_BYTES } else { HELLO_BYTES_MAX };
+            match self.stream.read(&mut scratch[..read_limit]) {
                 Ok(0) => {
                     self.readable = false;
                     self.ended = true;
@@ -195,8 +195,8 @@ impl Connection {
                 Ok(bytes) => {
                     budget = budget.saturating_sub(bytes);
                     // A short read drained the socket; further data raises a new event.
-                    self.readable = bytes == room || self.closing || !self.stream.is_drained();
-                    self.take_in(&scratch[..bytes])?;
+                    self.readable = bytes == read_limit || self.closing || !self.stream.is_drained();
+                    self.receive_bytes(&scratch[..bytes])?;
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => self.readable = false,
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -213,11 +213,11 @@ impl Connection {
 
     /// Whether a read or write is pending and has made no progress since the last call.
     pub(super) fn is_stuck(&mut self) -> bool {
-        !std::mem::take(&mut self.has_moved) && (self.is_receiving() || self.waiting_bytes() > 0)
+        !std::mem::take(&mut self.made_progress) && (self.is_receiving() || self.waiting_bytes() > 0)
     }
 
     /// Shrinks the buffers after a burst.
-    pub(super) fn rest(&mut self) {
+    pub(super) fn release_buffers(&mut self) {
         self.reader.rest();
     }
 
@@ -266,7 +266,7 @@ impl Connection {
                 Ok(0) => return Err(io::Error::from(io::ErrorKind::WriteZero).into()),
                 Ok(bytes) => {
                     self.outbox.sent(bytes);
-                    self.has_moved = true;
+                    self.made_progress = true;
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(()),
                 Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
@@ -289,16 +289,16 @@ impl Connection {
         drop(self.stream);
     }
 
-    fn take_in(&mut self, bytes: &[u8]) -> Result<(), End> {
-        self.has_moved = true;
+    fn receive_bytes(&mut self, bytes: &[u8]) -> Result<(), End> {
+        self.made_progress = true;
         self.reader.feed(bytes);
         while let Some(messages) = self.reader.next_frame()? {
             self.greeted = true;
             self.inbox.extend(messages);
         }
         if !self.greeted {
-            self.strange_bytes += bytes.len();
-            if self.strange_bytes >= HELLO_BYTES_MAX {
+            self.handshake_bytes += bytes.len();
+            if self.handshake_bytes >= HELLO_BYTES_MAX {
                 return Err(End::NoHello);
             }
         }

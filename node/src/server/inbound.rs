@@ -9,8 +9,8 @@ use serde_bytes::ByteBuf;
 use super::connection::{Connection, End};
 use super::incoming::Event;
 use super::limits::{
-    CLIENT_OUT_BYTES_MAX, CLIENT_OUT_BYTES_PAUSE, CLIENT_STUCK_MAX, COMING_EVERY, HANDSHAKE_TIMEOUT,
-    PEER_SILENCE_MAX, REQUESTS_PER_TURN,
+    CLIENT_OUT_BYTES_MAX, CLIENT_OUT_BYTES_PAUSE, CLIENT_STUCK_MAX, HANDSHAKE_TIMEOUT, PEER_SILENCE_MAX,
+    PROGRESS_INTERVAL, REQUESTS_PER_TURN,
 };
 use crate::engine::ClientKey;
 use crate::raft;
@@ -127,11 +127,15 @@ impl Inbound {
             }
             if header.kind == Kind::Beat {
                 body::<()>(&header)?;
-                events.push(Event::Beat(from));
+                events.push(Event::NodeHeartbeat(from));
                 continue;
             }
             if header.kind == Kind::Move {
-                events.push(Event::Letter { from, group: header.group, letter: Box::new(body(&header)?) });
+                events.push(Event::Migration {
+                    from,
+                    group: header.group,
+                    envelope: Box::new(body(&header)?),
+                });
                 continue;
             }
             if header.kind == Kind::Control {
@@ -142,13 +146,13 @@ impl Inbound {
             if (header.kind as u8) < Kind::RequestVote as u8 {
                 return Err(End::Kind(header.kind));
             }
-            let of_many = match header.kind {
+            let is_coalesced = match header.kind {
                 Kind::Heartbeats => Some(Kind::Heartbeat),
                 Kind::HeartbeatReplies => Some(Kind::HeartbeatReply),
                 _ => None,
             };
-            if let Some(kind) = of_many {
-                take_beats(from, &header, kind, events)?;
+            if let Some(kind) = is_coalesced {
+                take_heartbeats(from, &header, kind, events)?;
                 continue;
             }
             let message: raft::Message = body(&header)?;
@@ -158,7 +162,7 @@ impl Inbound {
             events.push(Event::Peer { from, group: header.group, message });
         }
         // Acknowledge the progress of a large message, or its sender would time out and start over.
-        if self.connection.is_receiving() && now.saturating_duration_since(self.since) >= COMING_EVERY {
+        if self.connection.is_receiving() && now.saturating_duration_since(self.since) >= PROGRESS_INTERVAL {
             self.since = now;
             self.pong();
             events.push(Event::LongMessage(from));
@@ -177,9 +181,9 @@ pub(super) fn body<T: DeserializeOwned>(message: &Message) -> Result<T, End> {
 }
 
 /// Unpacks the coalesced heartbeats of several groups, rejecting any other message.
-fn take_beats(from: NodeId, header: &Message, kind: Kind, events: &mut Vec<Event>) -> Result<(), End> {
-    let beats: Vec<(GroupId, raft::Message)> = body(header)?;
-    for (group, message) in beats {
+fn take_heartbeats(from: NodeId, header: &Message, kind: Kind, events: &mut Vec<Event>) -> Result<(), End> {
+    let heartbeats: Vec<(GroupId, raft::Message)> = body(header)?;
+    for (group, message) in heartbeats {
         if message.kind() != kind {
             return Err(End::Header { header: header.kind, body: message.kind() });
         }
@@ -199,9 +203,9 @@ mod tests {
     use super::super::limits::READ_BYTES;
     use super::*;
 
-    /// Runs `happen` on a connection `times` times, and returns whether the client is overdue long
+    /// Runs `action` on a connection `times` times, and returns whether the client is overdue long
     /// afterwards.
-    fn is_let_go(times: u32, happen: impl Fn(&mut Inbound, &mut TcpStream, &mut Poll)) -> bool {
+    fn is_dropped(times: u32, action: impl Fn(&mut Inbound, &mut TcpStream, &mut Poll)) -> bool {
         let (listener, mut poll) = (TcpListener::bind("127.0.0.1:0").unwrap(), Poll::new().unwrap());
         let mut theirs = TcpStream::connect(listener.local_addr().unwrap()).unwrap();
         let (ours, remote) = listener.accept().unwrap();
@@ -214,15 +218,15 @@ mod tests {
         );
         let begun = Instant::now();
         let mut inbound = Inbound { role: InboundRole::Client, ..Inbound::new(connection.unwrap(), begun) };
-        (0..3).any(|look| {
-            if look < times {
-                happen(&mut inbound, &mut theirs, &mut poll);
+        (0..3).any(|step| {
+            if step < times {
+                action(&mut inbound, &mut theirs, &mut poll);
             }
-            inbound.is_overdue(begun + look * CLIENT_STUCK_MAX)
+            inbound.is_overdue(begun + step * CLIENT_STUCK_MAX)
         })
     }
 
-    fn a_byte_comes(inbound: &mut Inbound, theirs: &mut TcpStream, poll: &mut Poll) {
+    fn receive_byte(inbound: &mut Inbound, theirs: &mut TcpStream, poll: &mut Poll) {
         theirs.write_all(&[1]).unwrap();
         let mut events = Events::with_capacity(1);
         while !inbound.connection.has_work() {
@@ -232,7 +236,7 @@ mod tests {
         inbound.connection.read_turn(&mut [0; READ_BYTES]).unwrap();
     }
 
-    fn answers_pile_up(inbound: &mut Inbound, _: &mut TcpStream, _: &mut Poll) {
+    fn queue_replies(inbound: &mut Inbound, _: &mut TcpStream, _: &mut Poll) {
         let answer = ByteBuf::from(vec![0; 1 << 20]);
         while inbound.connection.waiting_bytes() == 0 {
             assert!(inbound.connection.send(Kind::Reply, GroupId(0), &answer, CLIENT_OUT_BYTES_MAX));
@@ -242,12 +246,12 @@ mod tests {
 
     #[test]
     fn a_stuck_client_is_dropped_but_an_idle_or_slow_one_is_not() {
-        assert!(is_let_go(1, a_byte_comes), "in the middle of a frame");
-        assert!(is_let_go(1, answers_pile_up), "the client does not read");
-        assert!(!is_let_go(0, a_byte_comes), "idle");
-        assert!(!is_let_go(3, a_byte_comes), "slow");
-        let is_held = is_let_go(1, |inbound, theirs, poll| {
-            a_byte_comes(inbound, theirs, poll);
+        assert!(is_dropped(1, receive_byte), "in the middle of a frame");
+        assert!(is_dropped(1, queue_replies), "the client does not read");
+        assert!(!is_dropped(0, receive_byte), "idle");
+        assert!(!is_dropped(3, receive_byte), "slow");
+        let is_held = is_dropped(1, |inbound, theirs, poll| {
+            receive_byte(inbound, theirs, poll);
             inbound.ready = true;
         });
         assert!(!is_held, "the server is the one not reading");

@@ -37,11 +37,11 @@ pub(super) enum Event {
     /// A Raft message.
     Peer { from: NodeId, group: GroupId, message: raft::Message },
     /// A migration message.
-    Letter { from: NodeId, group: GroupId, letter: Box<Envelope> },
+    Migration { from: NodeId, group: GroupId, envelope: Box<Envelope> },
     /// A controller command from a group's leader.
     Control(Arc<[u8]>),
     /// A node-level heartbeat.
-    Beat(NodeId),
+    NodeHeartbeat(NodeId),
     /// A large message to or from this peer is in transit.
     LongMessage(NodeId),
     /// The latest mark of a peer's data directory.
@@ -51,7 +51,7 @@ pub(super) enum Event {
     /// A client disconnected.
     ClientGone(ClientKey),
     /// A peer connected and advertised its address.
-    PeerCame { from: NodeId, address: Option<String> },
+    PeerConnected { from: NodeId, address: Option<String> },
     /// A peer closed its connection.
     PeerClosed(NodeId),
     /// A peer's connection ended, from either side.
@@ -125,9 +125,10 @@ impl Incoming {
         events: &mut Vec<Event>,
     ) {
         if self.inbounds.len() >= ACCEPTED_MAX {
-            let is_nobody =
+            let is_unidentified =
                 |inbound: &Inbound| matches!(inbound.role, InboundRole::Unidentified | InboundRole::Leaving);
-            let Some((&oldest, _)) = self.inbounds.iter().find(|(_, inbound)| is_nobody(inbound)) else {
+            let Some((&oldest, _)) = self.inbounds.iter().find(|(_, inbound)| is_unidentified(inbound))
+            else {
                 warn!(%remote, limit = ACCEPTED_MAX, "connection dropped: too many connections");
                 return;
             };
@@ -231,7 +232,7 @@ impl Incoming {
 
     /// Closes connections that have timed out.
     fn sweep(&mut self, registry: &Registry, now: Instant, events: &mut Vec<Event>) {
-        self.inbounds.values_mut().for_each(|inbound| inbound.connection.rest());
+        self.inbounds.values_mut().for_each(|inbound| inbound.connection.release_buffers());
         let overdue = |(&token, inbound): (&usize, &mut Inbound)| inbound.is_overdue(now).then_some(token);
         let tokens: Vec<usize> = self.inbounds.iter_mut().filter_map(overdue).collect();
         for token in tokens {
@@ -251,8 +252,8 @@ impl Incoming {
         // The client may have disconnected.
         let Ok(token) = usize::try_from(to.0) else { return };
         let Some(inbound) = self.inbounds.get_mut(&token) else { return };
-        let mut send = |answer, most| inbound.connection.send(Kind::Reply, GroupId(0), answer, most);
-        let ask_again = match answer.reply {
+        let mut send = |answer, limit| inbound.connection.send(Kind::Reply, GroupId(0), answer, limit);
+        let is_retryable = match answer.reply {
             Reply::Value(_) | Reply::Changes { .. } | Reply::Page(_) => {
                 Some(Reply::Refused(RefusalReason::Busy))
             }
@@ -260,7 +261,7 @@ impl Incoming {
             Reply::CasFailed { .. } | Reply::Txn { .. } => Some(Reply::Unknown),
             _ => None,
         };
-        let is_queued = match ask_again {
+        let is_queued = match is_retryable {
             Some(reply) => {
                 send(answer, CLIENT_VALUES_BYTES_MAX)
                     || send(&Answer { reply, ..*answer }, CLIENT_OUT_BYTES_MAX)
@@ -383,13 +384,13 @@ impl Incoming {
             }
             Role::Peer { from, .. } => {
                 if is_extended {
-                    let mark = self.admission.ledger.mark_of(from);
+                    let mark = self.admission.marks.mark_of(from);
                     let _queued =
                         inbound.connection.send(Kind::Pong, GroupId(0), &mark, CLIENT_OUT_BYTES_MAX);
                 }
                 inbound.role = InboundRole::Peer(from);
                 info!(%remote, peer = %from, "peer connected");
-                events.push(Event::PeerCame { from, address: hello.address });
+                events.push(Event::PeerConnected { from, address: hello.address });
                 if let Some(old) = self.peers.insert(from, token) {
                     self.end(old, &End::Replaced, registry, events);
                 }

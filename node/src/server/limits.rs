@@ -68,7 +68,7 @@ pub const DIAL_TIMEOUT: Duration = Duration::from_millis(500);
 pub const LINKS_MAX: usize = 4 * raft::MEMBERS_MAX;
 
 /// How long a stopping node waits for its leadership transfers.
-pub const HANDOVER_MAX: Duration = Duration::from_secs(1);
+pub const TRANSFER_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Range of the random delay before reconnecting.
 pub const REDIAL_MS: std::ops::Range<u64> = 50..200;
@@ -77,7 +77,7 @@ pub const REDIAL_MS: std::ops::Range<u64> = 50..200;
 pub const PING_AFTER: Duration = Duration::from_millis(250);
 
 /// Interval at which both sides report the progress of a large message, which blocks heartbeats.
-pub const COMING_EVERY: Duration = Duration::from_millis(25);
+pub const PROGRESS_INTERVAL: Duration = Duration::from_millis(25);
 
 /// Reconnect after a ping is unanswered for this long. After a partition, TCP's own backoff could take
 /// minutes.

@@ -25,7 +25,7 @@ use tracing::{info, warn};
 use super::connection::{Connection, End};
 use super::limits::{DIAL_TIMEOUT, PEER_OUT_BYTES_MAX, PING_AFTER, PONG_TIMEOUT, READ_BYTES};
 use crate::raft;
-use crate::storage::{Identity, InitialState, Ledger, Mark};
+use crate::storage::{Identity, InitialState, Mark, MarkRegistry};
 
 /// This node's side of the handshake.
 #[derive(Debug)]
@@ -38,7 +38,7 @@ pub(super) struct LocalNode {
     /// The initial members.
     pub(super) founders: Vec<NodeId>,
     pub(super) initial: InitialState,
-    pub(super) ledger: Ledger,
+    pub(super) marks: MarkRegistry,
 }
 
 /// A link.
@@ -48,14 +48,14 @@ pub(super) struct Link {
     /// Candidate addresses, tried round-robin.
     pub(super) addresses: Vec<SocketAddr>,
     /// Which of them is dialled.
-    pub(super) place: usize,
+    pub(super) position: usize,
     pub(super) phase: Phase,
     /// This turn's heartbeats and replies, which are coalesced into one message.
-    pub(super) beats: Vec<(GroupId, raft::Message)>,
+    pub(super) heartbeats: Vec<(GroupId, raft::Message)>,
     /// The last logged rejection reason.
     pub(super) refused: String,
     /// Whether the peer reported that it is receiving a large message from us.
-    pub(super) is_taking: bool,
+    pub(super) is_receiving: bool,
     /// Messages dropped since the link was last up or full, for the log.
     pub(super) dropped: u64,
 }
@@ -65,7 +65,7 @@ pub(super) struct Link {
 pub(super) enum Phase {
     /// An unused slot.
     Vacant,
-    Resting {
+    Backoff {
         until: Instant,
     },
     Connecting {
@@ -78,28 +78,29 @@ pub(super) enum Phase {
     },
     Up {
         connection: Connection,
-        heard: Instant,
+        heard_at: Instant,
         pinged: Option<Instant>,
     },
 }
 
 impl Link {
     /// Queues this turn's coalesced heartbeats and replies.
-    pub(super) fn send_beats(&mut self) {
-        if self.beats.is_empty() {
+    pub(super) fn send_heartbeats(&mut self) {
+        if self.heartbeats.is_empty() {
             return;
         }
-        let all = std::mem::take(&mut self.beats).into_iter();
-        let (beats, replies): (Vec<_>, Vec<_>) = all.partition(|(_, beat)| beat.kind() == Kind::Heartbeat);
-        self.send_together(Kind::Heartbeats, &beats);
-        self.send_together(Kind::HeartbeatReplies, &replies);
+        let all = std::mem::take(&mut self.heartbeats).into_iter();
+        let (heartbeats, replies): (Vec<_>, Vec<_>) =
+            all.partition(|(_, heartbeat)| heartbeat.kind() == Kind::Heartbeat);
+        self.send_coalesced(Kind::Heartbeats, &heartbeats);
+        self.send_coalesced(Kind::HeartbeatReplies, &replies);
     }
 
-    fn send_together(&mut self, kind: Kind, beats: &[(GroupId, raft::Message)]) {
+    fn send_coalesced(&mut self, kind: Kind, heartbeats: &[(GroupId, raft::Message)]) {
         let Phase::Up { connection, .. } = &mut self.phase else { return };
-        let sent = match beats {
+        let sent = match heartbeats {
             [] => return,
-            [(group, beat)] => connection.send(beat.kind(), *group, beat, PEER_OUT_BYTES_MAX),
+            [(group, heartbeat)] => connection.send(heartbeat.kind(), *group, heartbeat, PEER_OUT_BYTES_MAX),
             several => connection.send(kind, GroupId(0), several, PEER_OUT_BYTES_MAX),
         };
         self.count(sent);
@@ -117,7 +118,7 @@ impl Link {
 
     pub(super) fn connection(&mut self) -> Option<&mut Connection> {
         match &mut self.phase {
-            Phase::Vacant | Phase::Resting { .. } => None,
+            Phase::Vacant | Phase::Backoff { .. } => None,
             Phase::Connecting { connection, .. }
             | Phase::Greeting { connection, .. }
             | Phase::Up { connection, .. } => Some(connection),
@@ -144,7 +145,7 @@ impl Link {
         now: Instant,
     ) -> Result<(), End> {
         match &mut self.phase {
-            Phase::Vacant | Phase::Resting { .. } => Ok(()),
+            Phase::Vacant | Phase::Backoff { .. } => Ok(()),
             Phase::Connecting { connection, since } => {
                 if connection.connected()? {
                     self.greet(us, now);
@@ -163,7 +164,7 @@ impl Link {
                 connection.stream().expect_node(self.to).map_err(foreign)?;
                 check_welcome(us, self.to, &message)?;
                 let remembered = connection.next_message().map(|message| remembered(&message)).transpose()?;
-                if remembered.flatten().is_some_and(|mark| us.ledger.lacks(mark)) {
+                if remembered.flatten().is_some_and(|mark| us.marks.lacks(mark)) {
                     return Err(End::Outdated);
                 }
                 // The peer learns of this start before it gets any vote or acknowledgement.
@@ -171,18 +172,18 @@ impl Link {
                 self.up(now, pinged);
                 Ok(())
             }
-            Phase::Up { connection, heard, pinged } => {
+            Phase::Up { connection, heard_at, pinged } => {
                 connection.read_turn(scratch)?;
                 while let Some(message) = connection.next_message() {
                     if message.kind != Kind::Pong {
                         return Err(End::Kind(message.kind));
                     }
-                    self.is_taking |= pinged.take().is_none();
-                    *heard = now;
+                    self.is_receiving |= pinged.take().is_none();
+                    *heard_at = now;
                 }
                 match *pinged {
                     Some(pinged) => in_time(pinged, PONG_TIMEOUT, now),
-                    None if now.saturating_duration_since(*heard) >= PING_AFTER => {
+                    None if now.saturating_duration_since(*heard_at) >= PING_AFTER => {
                         *pinged = Some(ping(connection, us, now));
                         Ok(())
                     }
@@ -194,7 +195,7 @@ impl Link {
 
     /// Where it is dialled.
     pub(super) fn address(&self) -> SocketAddr {
-        self.addresses[self.place]
+        self.addresses[self.position]
     }
 
     pub(super) fn is_up(&self) -> bool {
@@ -203,7 +204,7 @@ impl Link {
 
     fn greet(&mut self, us: &LocalNode, now: Instant) {
         let LocalNode { identity, directory, address, founders, initial, .. } = us;
-        let phase = std::mem::replace(&mut self.phase, Phase::Resting { until: now });
+        let phase = std::mem::replace(&mut self.phase, Phase::Backoff { until: now });
         let Phase::Connecting { mut connection, since } = phase else {
             unreachable!("only a connecting link sends a hello")
         };
@@ -220,21 +221,21 @@ impl Link {
     }
 
     fn up(&mut self, now: Instant, pinged: Option<Instant>) {
-        let phase = std::mem::replace(&mut self.phase, Phase::Resting { until: now });
+        let phase = std::mem::replace(&mut self.phase, Phase::Backoff { until: now });
         let Phase::Greeting { connection, .. } = phase else {
             unreachable!("only a link in its handshake can come up")
         };
         info!(peer = %self.to, address = %self.address(), dropped = self.dropped, "link up");
         self.dropped = 0;
         self.refused.clear();
-        self.phase = Phase::Up { connection, heard: now, pinged };
+        self.phase = Phase::Up { connection, heard_at: now, pinged };
     }
 }
 
 /// Queues a ping, and returns its time.
 fn ping(connection: &mut Connection, us: &LocalNode, now: Instant) -> Instant {
     // If the queue is full, the ping timeout still applies.
-    let _full = connection.send(Kind::Ping, GroupId(0), &us.ledger.mark(), PEER_OUT_BYTES_MAX);
+    let _full = connection.send(Kind::Ping, GroupId(0), &us.marks.mark(), PEER_OUT_BYTES_MAX);
     now
 }
 

@@ -21,7 +21,7 @@ use super::incoming::Event;
 use super::limits::{LINKS_MAX, PEER_OUT_BYTES_MAX, READ_BYTES, REDIAL_MS};
 use super::link::{Link, LocalNode, Phase};
 use crate::raft;
-use crate::storage::{InitialState, Mishap};
+use crate::storage::{InitialState, OperatorError};
 
 /// All links of a node.
 #[derive(Debug)]
@@ -44,9 +44,9 @@ pub(super) struct Links {
     closed: Vec<NodeId>,
     up: Vec<NodeId>,
     /// Peers that know us with a different data directory, and the highest id that each knows.
-    disowned_by: BTreeMap<NodeId, NodeId>,
+    rejected_by: BTreeMap<NodeId, NodeId>,
     /// Peers that began with another state.
-    unlike: BTreeMap<NodeId, InitialState>,
+    mismatched: BTreeMap<NodeId, InitialState>,
     /// Whether any link has been up.
     was_accepted: bool,
     /// A peer that has seen a later state of our data directory.
@@ -75,30 +75,35 @@ impl Links {
             rng,
             closed: Vec::new(),
             up: Vec::new(),
-            disowned_by: BTreeMap::new(),
-            unlike: BTreeMap::new(),
+            rejected_by: BTreeMap::new(),
+            mismatched: BTreeMap::new(),
             was_accepted: false,
             outdated_by: None,
         }
     }
 
     /// Updates the members.
-    pub(super) fn follow(&mut self, members: &BTreeMap<NodeId, String>, registry: &Registry, now: Instant) {
+    pub(super) fn set_members(
+        &mut self,
+        members: &BTreeMap<NodeId, String>,
+        registry: &Registry,
+        now: Instant,
+    ) {
         self.members.clone_from(members);
         self.members.remove(&self.us.identity.node);
-        self.relink(registry, now);
+        self.sync_links(registry, now);
     }
 
     /// Records that a peer connected to us, and ends the reconnect delay of our link to it.
-    pub(super) fn came(
+    pub(super) fn peer_connected(
         &mut self,
         inbound: NodeId,
         address: Option<String>,
         registry: &Registry,
         now: Instant,
     ) {
-        let link = self.by_node.get(&inbound).and_then(|&place| self.links.get_mut(place));
-        if let Some(Link { phase: Phase::Resting { until }, .. }) = link {
+        let link = self.by_node.get(&inbound).and_then(|&position| self.links.get_mut(position));
+        if let Some(Link { phase: Phase::Backoff { until }, .. }) = link {
             *until = now;
         }
         if let Some(address) =
@@ -106,12 +111,12 @@ impl Links {
         {
             let advertised = address.parse().ok();
             self.inbounds.insert(inbound, address);
-            self.relink(registry, now);
-            let link = self.by_node.get(&inbound).and_then(|&place| self.links.get_mut(place));
-            if let Some(link) = link.filter(|link| matches!(link.phase, Phase::Resting { .. })) {
+            self.sync_links(registry, now);
+            let link = self.by_node.get(&inbound).and_then(|&position| self.links.get_mut(position));
+            if let Some(link) = link.filter(|link| matches!(link.phase, Phase::Backoff { .. })) {
                 // Prefer the address that the peer has just advertised.
-                let place = link.addresses.iter().position(|address| Some(*address) == advertised);
-                link.place = place.unwrap_or(link.place);
+                let position = link.addresses.iter().position(|address| Some(*address) == advertised);
+                link.position = position.unwrap_or(link.position);
             }
         }
     }
@@ -132,19 +137,20 @@ impl Links {
     /// Records that a peer's inbound connection ended.
     pub(super) fn gone(&mut self, inbound: NodeId, registry: &Registry, now: Instant) {
         self.inbounds.remove(&inbound);
-        self.relink(registry, now);
+        self.sync_links(registry, now);
     }
 
     /// Opens and closes links to match the members and connected peers.
-    fn relink(&mut self, registry: &Registry, now: Instant) {
+    fn sync_links(&mut self, registry: &Registry, now: Instant) {
         let mut wanted = self.wanted();
-        for (node, place) in self.by_node.clone() {
-            let link = &mut self.links[place];
-            let known =
+        for (node, position) in self.by_node.clone() {
+            let link = &mut self.links[position];
+            let current =
                 wanted.get(&node).and_then(|wanted| wanted.iter().position(|it| *it == link.address()));
-            if let Some(place) = known {
+            if let Some(position) = current {
                 // If the peer has moved, this link fails and the next attempt uses the new address.
-                (link.place, link.addresses) = (place, wanted.remove(&node).expect("looked up just now"));
+                (link.position, link.addresses) =
+                    (position, wanted.remove(&node).expect("looked up just now"));
                 continue;
             }
             info!(peer = %node, address = %link.address(), "link closed");
@@ -155,26 +161,26 @@ impl Links {
                 connection.close(registry);
             }
             self.by_node.remove(&node);
-            self.disowned_by.remove(&node);
-            self.unlike.remove(&node);
+            self.rejected_by.remove(&node);
+            self.mismatched.remove(&node);
         }
         for (to, addresses) in wanted {
-            let phase = Phase::Resting { until: now };
+            let phase = Phase::Backoff { until: now };
             let link = Link {
                 to,
                 addresses,
-                place: 0,
+                position: 0,
                 phase,
-                beats: Vec::new(),
+                heartbeats: Vec::new(),
                 refused: String::new(),
-                is_taking: false,
+                is_receiving: false,
                 dropped: 0,
             };
             let vacant = self.links.iter().position(|link| matches!(link.phase, Phase::Vacant));
-            let place = match vacant {
-                Some(place) => {
-                    self.links[place] = link;
-                    place
+            let position = match vacant {
+                Some(position) => {
+                    self.links[position] = link;
+                    position
                 }
                 None if self.links.len() < LINKS_MAX => {
                     self.links.push(link);
@@ -185,7 +191,7 @@ impl Links {
                     continue;
                 }
             };
-            self.by_node.insert(to, place);
+            self.by_node.insert(to, position);
         }
     }
 
@@ -208,8 +214,8 @@ impl Links {
 
     /// Records a readiness event.
     pub(super) fn note(&mut self, event: &Readiness) {
-        let place = event.token().0.checked_sub(self.first_token);
-        if let Some(link) = place.and_then(|place| self.links.get_mut(place))
+        let position = event.token().0.checked_sub(self.first_token);
+        if let Some(link) = position.and_then(|position| self.links.get_mut(position))
             && let Some(connection) = link.connection()
         {
             connection.note(event);
@@ -220,15 +226,15 @@ impl Links {
     pub(super) fn send(&mut self, to: NodeId, group: GroupId, message: raft::Message) {
         if matches!(message.kind(), Kind::Heartbeat | Kind::HeartbeatReply) {
             if let Some(link) = self.link_up(to) {
-                link.beats.push((group, message));
+                link.heartbeats.push((group, message));
             }
             return;
         }
-        self.post(to, message.kind(), group, &message);
+        self.send_best_effort(to, message.kind(), group, &message);
     }
 
     /// Queues a non-Raft message, or drops it if the link is down or full. The sender retries.
-    pub(super) fn post(&mut self, to: NodeId, kind: Kind, group: GroupId, body: &impl Serialize) {
+    pub(super) fn send_best_effort(&mut self, to: NodeId, kind: Kind, group: GroupId, body: &impl Serialize) {
         let Some(link) = self.link_up(to) else { return };
         let Phase::Up { connection, .. } = &mut link.phase else { return };
         let sent = connection.send(kind, group, body, PEER_OUT_BYTES_MAX);
@@ -237,7 +243,7 @@ impl Links {
 
     /// The link to a node, if something can be sent over it.
     fn link_up(&mut self, to: NodeId) -> Option<&mut Link> {
-        let Some(link) = self.by_node.get(&to).and_then(|&place| self.links.get_mut(place)) else {
+        let Some(link) = self.by_node.get(&to).and_then(|&position| self.links.get_mut(position)) else {
             // A removed member, or a peer that has disconnected.
             debug!(%to, "message dropped: no link");
             return None;
@@ -250,8 +256,8 @@ impl Links {
     }
 
     /// Sends a node-level heartbeat for the quiesced groups, if the link allows.
-    pub(super) fn beat(&mut self, to: NodeId) {
-        let link = self.by_node.get(&to).and_then(|&place| self.links.get_mut(place));
+    pub(super) fn heartbeat(&mut self, to: NodeId) {
+        let link = self.by_node.get(&to).and_then(|&position| self.links.get_mut(position));
         if let Some(Link { phase: Phase::Up { connection, .. }, .. }) = link {
             let _full = connection.send(Kind::Beat, GroupId(0), &(), PEER_OUT_BYTES_MAX);
         }
@@ -263,40 +269,41 @@ impl Links {
         registry: &Registry,
         scratch: &mut [u8; READ_BYTES],
         now: Instant,
-        came: &mut Vec<Event>,
+        events: &mut Vec<Event>,
     ) {
-        for place in 0..self.links.len() {
-            let link = &mut self.links[place];
+        for position in 0..self.links.len() {
+            let link = &mut self.links[position];
             let was_up = link.is_up();
             if let Err(end) = link.turn(&self.us, scratch, now) {
-                self.end(place, &end, registry, now);
-            } else if std::mem::take(&mut link.is_taking) {
-                came.push(Event::LongMessage(link.to));
+                self.end(position, &end, registry, now);
+            } else if std::mem::take(&mut link.is_receiving) {
+                events.push(Event::LongMessage(link.to));
             } else if link.is_up() && !was_up {
                 self.up.push(link.to);
-                self.disowned_by.remove(&link.to);
-                self.unlike.remove(&link.to);
+                self.rejected_by.remove(&link.to);
+                self.mismatched.remove(&link.to);
                 self.was_accepted = true;
-            } else if let Phase::Resting { until } = link.phase
+            } else if let Phase::Backoff { until } = link.phase
                 && until <= now
-                && let Err(end) = link.dial(self.tls.as_ref(), registry, Token(self.first_token + place), now)
+                && let Err(end) =
+                    link.dial(self.tls.as_ref(), registry, Token(self.first_token + position), now)
             {
-                self.end(place, &end, registry, now);
+                self.end(position, &end, registry, now);
             }
         }
     }
 
     /// Writes queued output.
     pub(super) fn flush(&mut self, registry: &Registry, now: Instant) {
-        for place in 0..self.links.len() {
-            let link = &mut self.links[place];
-            link.send_beats();
+        for position in 0..self.links.len() {
+            let link = &mut self.links[position];
+            link.send_heartbeats();
             let flushed = match &mut link.phase {
                 Phase::Up { connection, .. } | Phase::Greeting { connection, .. } => connection.flush(),
-                Phase::Vacant | Phase::Resting { .. } | Phase::Connecting { .. } => Ok(()),
+                Phase::Vacant | Phase::Backoff { .. } | Phase::Connecting { .. } => Ok(()),
             };
             if let Err(end) = flushed {
-                self.end(place, &end, registry, now);
+                self.end(position, &end, registry, now);
             }
         }
     }
@@ -306,30 +313,30 @@ impl Links {
         std::mem::take(&mut self.closed)
     }
 
-    /// The peers that [`Links::take_up`] would return.
+    /// The peers that [`Links::take_connected`] would return.
     pub(super) fn newly_up(&self) -> &[NodeId] {
         &self.up
     }
 
     /// The peers whose link came up since the last call.
-    pub(super) fn take_up(&mut self) -> Vec<NodeId> {
+    pub(super) fn take_connected(&mut self) -> Vec<NodeId> {
         std::mem::take(&mut self.up)
     }
 
     /// If a majority of peers reject our data directory, returns one of them and the highest id that they
-    /// know. One peer is enough if we started with `nothing`.
-    pub(super) fn disowned_by(&self, nothing: bool) -> Option<(NodeId, NodeId)> {
-        let disowned = nothing || 2 * self.disowned_by.len() > self.by_node.len();
-        let newest = self.disowned_by.values().max().filter(|_| disowned)?;
-        Some((*self.disowned_by.first_key_value()?.0, *newest))
+    /// know. One peer is enough if we started empty.
+    pub(super) fn rejected_by(&self, started_empty: bool) -> Option<(NodeId, NodeId)> {
+        let is_rejected = started_empty || 2 * self.rejected_by.len() > self.by_node.len();
+        let newest = self.rejected_by.values().max().filter(|_| is_rejected)?;
+        Some((*self.rejected_by.first_key_value()?.0, *newest))
     }
 
-    /// Fails if most peers began with another state. One peer is enough if we started with `nothing` and have not
+    /// Fails if most peers began with another state. One peer is enough if we started empty and have not
     /// been accepted by any, so that empty nodes do not outvote a restored one.
-    pub(super) fn check_initial_state(&self, nothing: bool) -> Result<(), Mishap> {
-        let Some((&by, &theirs)) = self.unlike.first_key_value() else { return Ok(()) };
-        if (nothing && !self.was_accepted) || 2 * self.unlike.len() > self.by_node.len() {
-            return Err(Mishap::InitialState { ours: self.us.initial, by, theirs });
+    pub(super) fn check_initial_state(&self, started_empty: bool) -> Result<(), OperatorError> {
+        let Some((&by, &theirs)) = self.mismatched.first_key_value() else { return Ok(()) };
+        if (started_empty && !self.was_accepted) || 2 * self.mismatched.len() > self.by_node.len() {
+            return Err(OperatorError::InitialState { ours: self.us.initial, by, theirs });
         }
         Ok(())
     }
@@ -340,17 +347,17 @@ impl Links {
         has_unreported
             || self.links.iter().any(|link| match &link.phase {
                 Phase::Up { connection, .. } | Phase::Greeting { connection, .. } => connection.has_work(),
-                Phase::Vacant | Phase::Resting { .. } | Phase::Connecting { .. } => false,
+                Phase::Vacant | Phase::Backoff { .. } | Phase::Connecting { .. } => false,
             })
     }
 
-    fn end(&mut self, place: usize, end: &End, registry: &Registry, now: Instant) {
-        let rest = Duration::from_millis(self.rng.random_range(REDIAL_MS));
-        let link = &mut self.links[place];
-        let phase = std::mem::replace(&mut link.phase, Phase::Resting { until: now + rest });
+    fn end(&mut self, position: usize, end: &End, registry: &Registry, now: Instant) {
+        let delay = Duration::from_millis(self.rng.random_range(REDIAL_MS));
+        let link = &mut self.links[position];
+        let phase = std::mem::replace(&mut link.phase, Phase::Backoff { until: now + delay });
         let address = link.address();
         if !matches!(phase, Phase::Up { .. }) {
-            link.place = (link.place + 1) % link.addresses.len();
+            link.position = (link.position + 1) % link.addresses.len();
         }
         match phase {
             Phase::Up { connection, .. } => {
@@ -366,8 +373,8 @@ impl Links {
             }
             Phase::Greeting { connection, .. } => {
                 match end {
-                    End::Disowned { newest } => drop(self.disowned_by.insert(link.to, *newest)),
-                    End::InitialState { theirs } => drop(self.unlike.insert(link.to, *theirs)),
+                    End::Disowned { newest } => drop(self.rejected_by.insert(link.to, *newest)),
+                    End::InitialState { theirs } => drop(self.mismatched.insert(link.to, *theirs)),
                     End::Outdated => self.outdated_by = Some(link.to),
                     _ => {}
                 }
@@ -381,7 +388,7 @@ impl Links {
                 }
                 connection.close(registry);
             }
-            Phase::Vacant | Phase::Resting { .. } => {
+            Phase::Vacant | Phase::Backoff { .. } => {
                 debug!(peer = %link.to, %address, reason = %end, "dial failed");
             }
         }

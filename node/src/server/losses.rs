@@ -20,7 +20,7 @@ pub(super) struct Losses {
 impl Losses {
     /// Starts with the losses found and logged at start-up.
     pub(super) fn found(status: &NodeStatus, now: Instant) -> Losses {
-        Losses { lost: lacking(status), next: now + LOG_INTERVAL }
+        Losses { lost: lost_counts(status), next: now + LOG_INTERVAL }
     }
 
     /// Whether a check is due. Losses arise only at start-up, so never on a healthy node.
@@ -30,7 +30,7 @@ impl Losses {
 
     /// Logs remaining losses and completed repairs.
     pub(super) fn log(&mut self, status: &NodeStatus, now: Instant) {
-        for (group, lost) in self.look(lacking(status), now) {
+        for (group, lost) in self.update(lost_counts(status), now) {
             if lost == 0 {
                 info!(%group, "all lost entries were repaired from peers");
             } else {
@@ -44,14 +44,14 @@ impl Losses {
     }
 
     /// Returns the current count for each previously affected group.
-    fn look(&mut self, lost: BTreeMap<GroupId, u64>, now: Instant) -> Vec<(GroupId, u64)> {
-        let known = std::mem::replace(&mut self.lost, lost);
+    fn update(&mut self, lost: BTreeMap<GroupId, u64>, now: Instant) -> Vec<(GroupId, u64)> {
+        let previous = std::mem::replace(&mut self.lost, lost);
         self.next = now + LOG_INTERVAL;
-        known.into_keys().map(|group| (group, self.lost.get(&group).copied().unwrap_or(0))).collect()
+        previous.into_keys().map(|group| (group, self.lost.get(&group).copied().unwrap_or(0))).collect()
     }
 }
 
-fn lacking(status: &NodeStatus) -> BTreeMap<GroupId, u64> {
+fn lost_counts(status: &NodeStatus) -> BTreeMap<GroupId, u64> {
     let groups = status.groups.iter().filter(|group| group.lost > 0);
     groups.map(|group| (group.group, group.lost)).collect()
 }
@@ -71,10 +71,10 @@ mod tests {
         let mut losses = Losses { lost: lost([(1, 3), (3, 1)]), next: at(10) };
         assert!(!losses.is_due(at(9)));
         assert!(losses.is_due(at(10)));
-        assert_eq!(losses.look(lost([(1, 2)]), at(10)), [(GroupId(1), 2), (GroupId(3), 0)]);
+        assert_eq!(losses.update(lost([(1, 2)]), at(10)), [(GroupId(1), 2), (GroupId(3), 0)]);
         assert!(!losses.is_due(at(19)));
         assert!(losses.is_due(at(25)));
-        assert_eq!(losses.look(lost([]), at(25)), [(GroupId(1), 0)]);
+        assert_eq!(losses.update(lost([]), at(25)), [(GroupId(1), 0)]);
         assert!(
             !losses.is_due(at(100)),
             "nothing is left to report, and a node without losses does not check"

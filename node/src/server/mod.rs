@@ -61,13 +61,13 @@ use crate::raft::Recovered;
 use crate::storage::{
     DirectoryMonitor, Identity, InitialState, Origin, Placement, SpaceMonitor, Storage, StorageError,
 };
-use admission::{Admission, unfit};
+use admission::{Admission, check_addresses};
 use clock::Clock;
 use disk::{Disk, Store};
 use error::loop_error;
 use incoming::{ClientGate, Event, Incoming};
 use leaders::Leaders;
-use limits::{ACCEPT_BACKOFF, ACCEPTS_PER_TURN, HANDOVER_MAX, LINKS_MAX, READ_BYTES};
+use limits::{ACCEPT_BACKOFF, ACCEPTS_PER_TURN, LINKS_MAX, READ_BYTES, TRANSFER_TIMEOUT};
 use link::LocalNode;
 use links::Links;
 use losses::Losses;
@@ -103,9 +103,9 @@ pub struct Server {
     /// Set while the data directory is a copy that the peers have not accepted.
     quarantine: Option<Quarantine>,
     /// Whether the data directory was empty at start-up.
-    began_with_nothing: bool,
+    started_empty: bool,
     /// Whether the engine knows that the disk is full.
-    lacks_space: bool,
+    is_out_of_space: bool,
     /// Whether a shortage of memory has been logged.
     lacks_memory: bool,
     losses: Losses,
@@ -117,7 +117,7 @@ pub struct Server {
     accept_from: Instant,
     scratch: Box<[u8; READ_BYTES]>,
     /// Events received in this turn.
-    came: Vec<Event>,
+    received: Vec<Event>,
 }
 
 impl fmt::Debug for Server {
@@ -177,7 +177,7 @@ impl Server {
 
         let initial = InitialState::open(&config.dir, &us, config.join, &recovered)?;
         let first = first_members(config, &storage)?;
-        let (directory, began_with_nothing) = (storage.directory(), recovered.is_empty());
+        let (directory, started_empty) = (storage.directory(), recovered.is_empty());
         let founders: Vec<NodeId> = first.keys().copied().collect();
         let engine =
             EngineConfig { incarnation: incarnation(), directory, ..tuning.engine(config.engine(first)) };
@@ -207,11 +207,11 @@ impl Server {
             address,
             founders,
             initial,
-            ledger: monitor.ledger().clone(),
+            marks: monitor.marks().clone(),
         };
         let admission = Admission::new(us, origin, engine.welcome(), &local, storage.known_peers()?);
         let mut links = Links::new(local, dial, flags, FIRST_LINK, rng);
-        links.follow(engine.members(), registry, now);
+        links.set_members(engine.members(), registry, now);
         let incoming = Incoming::new(admission, FIRST_LINK + LINKS_MAX, now);
         let waker = Arc::new(waker);
         let snapshots = SnapshotThread::start(storage.snapshots(), Arc::clone(&waker))?;
@@ -225,14 +225,14 @@ impl Server {
             incoming,
             engine,
             disk,
-            began_with_nothing,
+            started_empty,
             snapshots,
             space,
             monitor,
             dir: config.dir.clone(),
             quarantine,
             memory,
-            lacks_space: false,
+            is_out_of_space: false,
             lacks_memory: false,
             losses,
             leaders: Leaders::default(),
@@ -241,7 +241,7 @@ impl Server {
             accepting: true,
             accept_from: now,
             scratch: Box::new([0; READ_BYTES]),
-            came: Vec::new(),
+            received: Vec::new(),
         })
     }
 
@@ -292,17 +292,17 @@ impl Server {
             }
         }
         if self.quarantine.is_none() {
-            self.hand_over(&mut events)?;
+            self.transfer_leaderships(&mut events)?;
         }
         info!("stopped as asked");
         Ok(())
     }
 
     /// Transfers all leaderships before shutdown, which saves an election timeout (thesis §3.10).
-    fn hand_over(&mut self, events: &mut Events) -> Result<(), ServerError> {
-        let until = Instant::now() + HANDOVER_MAX;
+    fn transfer_leaderships(&mut self, events: &mut Events) -> Result<(), ServerError> {
+        let until = Instant::now() + TRANSFER_TIMEOUT;
         self.engine.handle(Input::HandOver);
-        while self.engine.hands_over() && Instant::now() < until {
+        while self.engine.is_transferring() && Instant::now() < until {
             self.turn(events)?;
         }
         Ok(())
@@ -313,7 +313,7 @@ impl Server {
         self.wait(events)?;
         let now = Instant::now();
         self.monitor.failure()?;
-        self.links.turn(self.poll.registry(), &mut self.scratch, now, &mut self.came);
+        self.links.turn(self.poll.registry(), &mut self.scratch, now, &mut self.received);
         self.check_refusals()?;
         let quarantine = self.quarantine.as_mut().expect("the node is quarantined");
         quarantine.log(now);
@@ -323,31 +323,33 @@ impl Server {
             self.monitor.trust();
             (self.quarantine, gate) = (None, ClientGate::Open);
         }
-        self.incoming.set_gate(gate, self.poll.registry(), now, &mut self.came);
-        self.incoming.turn(self.poll.registry(), &mut self.scratch, now, false, &mut self.came);
+        self.incoming.set_gate(gate, self.poll.registry(), now, &mut self.received);
+        self.incoming.turn(self.poll.registry(), &mut self.scratch, now, false, &mut self.received);
         self.incoming.failure()?;
         self.accept(now);
         if self.quarantine.is_some() {
-            self.came.retain(|event| {
-                matches!(event, Event::PeerCame { .. } | Event::PeerGone(_) | Event::Mark { .. })
+            self.received.retain(|event| {
+                matches!(event, Event::PeerConnected { .. } | Event::PeerGone(_) | Event::Mark { .. })
             });
         }
-        self.take_in(now);
+        self.dispatch_events(now);
         let _dropped = self.clock.due(now);
         self.links.flush(self.poll.registry(), now);
-        self.incoming.flush(self.poll.registry(), &mut self.came);
+        self.incoming.flush(self.poll.registry(), &mut self.received);
         Ok(())
     }
 
     /// Fails if the peers' answers show that this node must not take part.
     fn check_refusals(&self) -> Result<(), ServerError> {
         if let Some(by) = self.links.outdated_by.or(self.incoming.outdated_by()) {
-            return Err(self.monitor.condemn(by).into());
+            return Err(self.monitor.mark_outdated(by).into());
         }
-        if let Some((by, newest)) = self.links.disowned_by(self.began_with_nothing) {
+        if let Some((by, newest)) = self.links.rejected_by(self.started_empty) {
             return Err(ServerError::Disowned { by, newest });
         }
-        self.links.check_initial_state(self.began_with_nothing).map_err(|mishap| mishap.at(&self.dir).into())
+        self.links
+            .check_initial_state(self.started_empty)
+            .map_err(|operator_error| operator_error.at(&self.dir).into())
     }
 
     fn turn(&mut self, events: &mut Events) -> Result<(), ServerError> {
@@ -368,15 +370,15 @@ impl Server {
             }
             self.engine.handle(done);
         }
-        self.links.turn(self.poll.registry(), &mut self.scratch, now, &mut self.came);
+        self.links.turn(self.poll.registry(), &mut self.scratch, now, &mut self.received);
         self.check_refusals()?;
         // Backpressure: unread data fills the socket buffers and then blocks the senders.
         let is_full = self.disk.is_full();
-        self.incoming.turn(self.poll.registry(), &mut self.scratch, now, is_full, &mut self.came);
+        self.incoming.turn(self.poll.registry(), &mut self.scratch, now, is_full, &mut self.received);
         self.incoming.failure()?;
         // Accept after reading handshakes, because new connections may evict unidentified ones.
         self.accept(now);
-        self.take_in(now);
+        self.dispatch_events(now);
         // Read the clock after the requests, so that an expired lease cannot confirm a read.
         let due = self.clock.due(Instant::now());
         for _ in 0..due.ticks {
@@ -390,9 +392,9 @@ impl Server {
             self.leaders.log(&self.engine);
             self.engine.set_memory_available(self.memory.available());
         }
-        self.snapshots.hurry(self.engine.hurries_snapshots());
+        self.snapshots.set_urgent(self.engine.has_urgent_snapshot());
         self.links.flush(self.poll.registry(), now);
-        self.incoming.flush(self.poll.registry(), &mut self.came);
+        self.incoming.flush(self.poll.registry(), &mut self.received);
         Ok(())
     }
 
@@ -409,12 +411,12 @@ impl Server {
             (false, true) => info!("the disk alarm has cleared"),
             (true, true) | (false, false) => {}
         }
-        let lacks = self.disk.lacks_space();
-        if lacks == self.lacks_space {
+        let is_full = self.disk.is_out_of_space();
+        if is_full == self.is_out_of_space {
             return;
         }
-        self.lacks_space = lacks;
-        if lacks {
+        self.is_out_of_space = is_full;
+        if is_full {
             warn!("no space for the log, refusing new entries; hint: df -h; ulimit -n -v");
             self.engine.handle(Input::DiskFull);
             self.space.release();
@@ -426,12 +428,12 @@ impl Server {
 
     fn wait(&mut self, events: &mut Events) -> Result<(), ServerError> {
         let now = Instant::now();
-        let left_over = self.links.has_work()
+        let has_pending_work = self.links.has_work()
             || self.incoming.has_work(self.disk.is_full())
             || self.engine.has_more()
-            || !self.came.is_empty()
+            || !self.received.is_empty()
             || (self.accepting && self.accept_from <= now);
-        let timeout = if left_over { Duration::ZERO } else { self.clock.wait(now) };
+        let timeout = if has_pending_work { Duration::ZERO } else { self.clock.wait(now) };
         match self.poll.poll(events, Some(timeout)) {
             Err(error) if error.kind() != io::ErrorKind::Interrupted => {
                 return Err(loop_error("poll")(error));
@@ -466,7 +468,7 @@ impl Server {
         for _ in 0..ACCEPTS_PER_TURN {
             match self.listener.accept() {
                 Ok((stream, remote)) => {
-                    self.incoming.accept(stream, remote, self.poll.registry(), now, &mut self.came);
+                    self.incoming.accept(stream, remote, self.poll.registry(), now, &mut self.received);
                 }
                 Err(error) if error.kind() == io::ErrorKind::WouldBlock => {
                     self.accepting = false;
@@ -485,38 +487,38 @@ impl Server {
     }
 
     /// Passes this turn's events to the engine.
-    fn take_in(&mut self, now: Instant) {
-        for event in std::mem::take(&mut self.came) {
+    fn dispatch_events(&mut self, now: Instant) {
+        for event in std::mem::take(&mut self.received) {
             match event {
                 Event::Peer { from, group, message } => {
                     self.engine.handle(Input::Peer { from, group, message });
                 }
-                Event::Letter { from, group, letter } => {
-                    self.engine.handle(Input::Letter { from, group, letter });
+                Event::Migration { from, group, envelope } => {
+                    self.engine.handle(Input::Letter { from, group, letter: envelope });
                 }
                 Event::Control(command) => self.engine.handle(Input::Control(command)),
-                Event::Mark { from, mark } => self.monitor.ledger().remember(from, mark),
-                Event::Beat(node) => self.engine.handle(Input::Beat(node)),
+                Event::Mark { from, mark } => self.monitor.marks().remember(from, mark),
+                Event::NodeHeartbeat(node) => self.engine.handle(Input::Beat(node)),
                 Event::LongMessage(node) => self.engine.handle(Input::LongMessage(node)),
                 Event::Request { from, request } if request.body == RequestBody::Status => {
                     let uptime_ms = u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX);
                     let status = self.engine.status(uptime_ms, self.disk.log_disk_bytes());
                     let reply = Reply::Status(Box::new(status));
                     let answer = Answer { id: request.id, node: self.engine.welcome().node, reply };
-                    self.incoming.reply(from, &answer, self.poll.registry(), &mut self.came);
+                    self.incoming.reply(from, &answer, self.poll.registry(), &mut self.received);
                 }
-                Event::Request { from, request } => match unfit(&request.body) {
+                Event::Request { from, request } => match check_addresses(&request.body) {
                     Some(reason) => {
                         let reply = Reply::Refused(reason);
                         let answer = Answer { id: request.id, node: self.engine.welcome().node, reply };
-                        self.incoming.reply(from, &answer, self.poll.registry(), &mut self.came);
+                        self.incoming.reply(from, &answer, self.poll.registry(), &mut self.received);
                     }
                     None => self.engine.handle(Input::Request { from, request }),
                 },
                 Event::ClientGone(client) => self.engine.handle(Input::ClientGone(client)),
-                Event::PeerCame { from, address } => {
+                Event::PeerConnected { from, address } => {
                     self.links.set_cluster(self.incoming.cluster());
-                    self.links.came(from, address, self.poll.registry(), now);
+                    self.links.peer_connected(from, address, self.poll.registry(), now);
                     self.note_address(from);
                 }
                 Event::PeerGone(peer) => self.links.gone(peer, self.poll.registry(), now),
@@ -527,7 +529,7 @@ impl Server {
         for peer in self.links.take_closed() {
             self.engine.handle(Input::PeerClosed(peer));
         }
-        for peer in self.links.take_up() {
+        for peer in self.links.take_connected() {
             self.engine.handle(Input::PeerUp(peer));
             self.note_address(peer);
         }
@@ -545,16 +547,18 @@ impl Server {
         while let Some(output) = self.engine.poll() {
             match output {
                 Output::Send { to, group, message } => self.links.send(to, group, message),
-                Output::Letter { to, group, letter } => self.links.post(to, Kind::Move, group, &letter),
-                Output::Control { to, command } => {
-                    self.links.post(to, Kind::Control, CONTROLLER, &Bytes::new(&command));
+                Output::Letter { to, group, letter: envelope } => {
+                    self.links.send_best_effort(to, Kind::Move, group, &envelope)
                 }
-                Output::Beat { to } => self.links.beat(to),
+                Output::Control { to, command } => {
+                    self.links.send_best_effort(to, Kind::Control, CONTROLLER, &Bytes::new(&command));
+                }
+                Output::Beat { to } => self.links.heartbeat(to),
                 Output::Reply { to, answer } => {
-                    self.incoming.reply(to, &answer, self.poll.registry(), &mut self.came);
+                    self.incoming.reply(to, &answer, self.poll.registry(), &mut self.received);
                 }
                 Output::Members(members) => {
-                    self.links.follow(&members, self.poll.registry(), now);
+                    self.links.set_members(&members, self.poll.registry(), now);
                     self.incoming.set_welcome(self.engine.welcome());
                 }
                 Output::Welcome => self.incoming.set_welcome(self.engine.welcome()),
@@ -570,7 +574,7 @@ impl Server {
                 Output::RestoreSnapshot(job) => self.snapshots.restore(job),
                 Output::Discard(leftover) => self.snapshots.discard(leftover),
             }
-            if self.engine.applies_much_next() {
+            if self.engine.has_large_apply_pending() {
                 self.links.flush(self.poll.registry(), now);
             }
         }
@@ -626,7 +630,7 @@ fn first_members(config: &NodeConfig, storage: &Storage) -> Result<BTreeMap<Node
 
 /// Begins the quarantine of a copy, unless it has no peer to wait for.
 fn quarantine(monitor: &DirectoryMonitor, engine: &Engine, now: Instant) -> Option<Quarantine> {
-    let is_copy = monitor.ledger().is_quarantined();
+    let is_copy = monitor.marks().is_quarantined();
     let quarantine = is_copy.then(|| Quarantine::begin(&engine.status(0, 0), now)).flatten();
     if is_copy && quarantine.is_none() {
         monitor.trust();

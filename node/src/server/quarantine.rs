@@ -43,7 +43,7 @@ impl Quarantine {
         self.awaited.is_empty()
     }
 
-    /// What clients are told; `None` while they should rather wait.
+    /// The notice for clients, or `None` while they should wait instead.
     pub(super) fn notice(&self, now: Instant) -> Option<String> {
         (now >= self.began + GRACE).then(|| format!("{}; see its log", self.reason()))
     }

@@ -71,45 +71,45 @@ impl SnapshotThread {
     /// [`ServerError::Loop`] if it cannot be spawned.
     pub(super) fn start(files: Snapshots, waker: Arc<Waker>) -> Result<SnapshotThread, ServerError> {
         let (jobs, theirs) = sync_channel(JOBS_MAX);
-        let (theirs_done, done) = channel();
+        let (done_sender, done) = channel();
         let (ours, waiting) = (files.clone(), Arc::<Waiting>::default());
-        let their_waiting = Arc::clone(&waiting);
+        let worker_waiting = Arc::clone(&waiting);
         let thread = std::thread::Builder::new()
             .name("snapshots".to_owned())
-            .spawn(move || work(&files, &theirs, &their_waiting, &theirs_done, &waker))
+            .spawn(move || work(&files, &theirs, &worker_waiting, &done_sender, &waker))
             .map_err(loop_error("snapshot thread"))?;
         Ok(SnapshotThread { files: ours, jobs: Some(jobs), waiting, done, thread: Some(thread) })
     }
 
     /// Queues a state for serialization.
     pub(super) fn take(&self, job: SnapshotJob) {
-        self.give(Job::Take(Box::new(job)));
+        self.submit(Job::Take(Box::new(job)));
     }
 
     /// Queues a received snapshot for storing.
     pub(super) fn store(&self, job: StoreJob) {
-        self.give(Job::Store(job));
+        self.submit(Job::Store(job));
     }
 
     /// Queues a snapshot for decoding.
     pub(super) fn restore(&self, job: RestoreJob) {
-        self.give(Job::Restore(job));
+        self.submit(Job::Restore(job));
     }
 
     /// Queues data to be dropped.
     pub(super) fn discard(&self, leftover: Leftover) {
         // Over the limit, drop it here, which only delays the loop.
         if self.waiting.leftovers.load(Ordering::Relaxed) < LEFTOVERS_MAX {
-            self.give(Job::Discard(leftover));
+            self.submit(Job::Discard(leftover));
         }
     }
 
     /// Disables throttling while `is_late`.
-    pub(super) fn hurry(&self, is_late: bool) {
+    pub(super) fn set_urgent(&self, is_late: bool) {
         self.waiting.is_late.store(is_late, Ordering::Relaxed);
     }
 
-    fn give(&self, job: Job) {
+    fn submit(&self, job: Job) {
         if let Some(waiting) = self.waiting.of(&job) {
             waiting.fetch_add(1, Ordering::Relaxed);
         }
@@ -141,7 +141,7 @@ fn work(
     let _ = rustix::process::setpriority_process(None, NICE);
     // At most one per group.
     let mut stuck: VecDeque<StoreJob> = VecDeque::new();
-    while let Some(job) = next(jobs, waiting, &mut stuck).filter(|_| !files.is_ending()) {
+    while let Some(job) = next(jobs, waiting, &mut stuck).filter(|_| !files.is_stopping()) {
         let result = match job {
             Job::Take(job) => {
                 let group = job.group();
@@ -183,7 +183,7 @@ fn take(files: &Snapshots, job: SnapshotJob, waiting: &Waiting) -> Result<TakenS
             || waiting.urgent.load(Ordering::Relaxed) > 0 || waiting.is_late.load(Ordering::Relaxed);
         let bytes = files.write_state(job.group(), &job.head(), &is_waiting, |to| {
             let mut written = Ok(());
-            job.give_state(&mut |bytes| {
+            job.stream_state(&mut |bytes| {
                 if written.is_ok() {
                     written = to.write_all(bytes);
                 }

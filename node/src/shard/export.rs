@@ -57,15 +57,15 @@ impl Export {
         Export { id, to, begun, frozen: None, latest: BTreeMap::new(), in_order: BTreeSet::new(), digest: 0 }
     }
 
-    /// Records that the entry at `index` changed `what`.
-    pub(super) fn note(&mut self, index: u64, what: Changed) {
-        self.digest = self.digest.wrapping_add(what.digest(index));
-        if let Some(before) = self.latest.insert(what.clone(), index) {
-            self.digest = self.digest.wrapping_sub(what.digest(before));
-            self.in_order.remove(&(before, what.clone()));
+    /// Records that the entry at `index` changed a key or session.
+    pub(super) fn note(&mut self, index: u64, changed: Changed) {
+        self.digest = self.digest.wrapping_add(changed.digest(index));
+        if let Some(before) = self.latest.insert(changed.clone(), index) {
+            self.digest = self.digest.wrapping_sub(changed.digest(before));
+            self.in_order.remove(&(before, changed.clone()));
         }
         if !mutant("moves-changes-not-sent-again") {
-            self.in_order.insert((index, what));
+            self.in_order.insert((index, changed));
         }
     }
 
@@ -87,9 +87,9 @@ impl Export {
 
     /// How many changes are left to be sent, counted up to a limit; a long value counts for several.
     pub(super) fn left(&self, kv: &Kv, cursor: &Cursor, limit: usize) -> usize {
-        let Cursor::Changes { upto, part, told } = cursor else { return limit };
+        let Cursor::Changes { upto, part, told: watch_mark } = cursor else { return limit };
         let mut left = 0;
-        for event in kv.history().behind(*told) {
+        for event in kv.history().behind(*watch_mark) {
             if left >= limit {
                 break;
             }
@@ -129,24 +129,24 @@ impl Export {
         let to = match from {
             Cursor::Items { after } => packing.items(kv, after.as_deref()),
             Cursor::Sessions { after } => packing.sessions(kv, *after, self.begun),
-            Cursor::Changes { upto, part, told } => {
+            Cursor::Changes { upto, part, told: watch_mark } => {
                 // Start with whichever stream lags more. Near the end, both fit one chunk.
-                let history_first = told.version.index <= *upto || told.version.epoch < epoch;
-                let mut told = *told;
+                let history_first = watch_mark.version.index <= *upto || watch_mark.version.epoch < epoch;
+                let mut watch_mark = *watch_mark;
                 if history_first {
-                    told = packing.history(kv, told);
+                    watch_mark = packing.history(kv, watch_mark);
                 }
                 let (upto, part) = packing.changes(kv, self, *upto, part.as_ref());
                 if !history_first {
-                    told = packing.history(kv, told);
+                    watch_mark = packing.history(kv, watch_mark);
                 }
-                Cursor::Changes { upto, part, told }
+                Cursor::Changes { upto, part, told: watch_mark }
             }
         };
         let mut bytes = Vec::with_capacity(packing.contents.len() + 256);
         let length =
             u32::try_from(packing.contents.len()).expect("a chunk ends with the record that fills it");
-        push(&mut bytes, &Record::Way { from: Cow::Borrowed(from), to: Cow::Borrowed(&to), bytes: length });
+        push(&mut bytes, &Record::Range { from: Cow::Borrowed(from), to: Cow::Borrowed(&to), bytes: length });
         bytes.append(&mut packing.contents);
         Chunk { shard, from: from.clone(), to, bytes }
     }
@@ -211,7 +211,7 @@ impl Packing {
 
     /// Adds a session and its replies after `sequence`. Returns the last one added, unless all fit.
     fn session(&mut self, id: SessionId, session: &Session, sequence: u64) -> Option<u64> {
-        let room = self.bytes_max.saturating_sub(self.contents.len());
+        let available = self.bytes_max.saturating_sub(self.contents.len());
         let mut bytes = 0;
         let mut cut = false;
         let mut last = sequence;
@@ -219,7 +219,7 @@ impl Packing {
             .replies()
             .filter(|&(at, _)| at > sequence)
             .take_while(|&(at, reply)| {
-                cut = bytes > 0 && bytes >= room;
+                cut = bytes > 0 && bytes >= available;
                 bytes += weight(reply);
                 if !cut {
                     last = at;
@@ -233,10 +233,10 @@ impl Packing {
 
     /// Adds retained history after a mark while it fits, and returns the new position.
     fn history(&mut self, kv: &Kv, behind: Mark) -> Mark {
-        let mut told = behind;
+        let mut watch_mark = behind;
         let history = kv.history();
         if self.is_full() || behind >= history.end() {
-            return told;
+            return watch_mark;
         }
         push(&mut self.contents, &Record::History { floor: history.floor() });
         let mut events = history.behind(behind).peekable();
@@ -244,9 +244,9 @@ impl Packing {
             && let Some(event) = events.next()
         {
             push_event(&mut self.contents, event, false);
-            told = event.behind(events.peek().copied());
+            watch_mark = event.behind(events.peek().copied());
         }
-        told
+        watch_mark
     }
 
     /// Adds dirty keys and sessions while they fit, and returns the new position.

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use ordeal_client::wire::{GroupId, Mark, MoveId, SessionId, ShardId, Version, encode, shard_of};
 
 use super::moving::{Cursor, Seal};
-use super::records::{Made, Record, Records, event_of, items_of, keys_of};
+use super::records::{NewValue, Record, Records, event_of, items_of, keys_of};
 use super::snapshot::SnapshotError;
 use crate::kv::{Event, Item, Kept, Kv, Session, digest};
 use crate::mutant::mutant;
@@ -43,7 +43,7 @@ enum Piece<'a> {
     Removed(&'a [u8]),
     Session(SessionId, Session),
     Floor(Mark),
-    Event(&'a [u8], Made<'a>, Version, u32),
+    Event(&'a [u8], NewValue<'a>, Version, u32),
 }
 
 impl Contents {
@@ -68,7 +68,7 @@ impl Contents {
 }
 
 /// Validates a chunk like [`Contents::read`], without copying, and returns its range.
-pub(super) fn way_of(bytes: &[u8], shard: ShardId, shards: u32) -> Result<(Cursor, Cursor), SnapshotError> {
+pub(super) fn range_of(bytes: &[u8], shard: ShardId, shards: u32) -> Result<(Cursor, Cursor), SnapshotError> {
     read_pieces(bytes, shard, shards, |_| Ok(()))
 }
 
@@ -80,7 +80,7 @@ fn read_pieces<'a>(
     mut take: impl FnMut(Piece<'a>) -> Result<(), SnapshotError>,
 ) -> Result<(Cursor, Cursor), SnapshotError> {
     let mut records = Records::new(bytes);
-    let Record::Way { from, to, bytes: length } = records.pull()? else {
+    let Record::Range { from, to, bytes: length } = records.pull()? else {
         return Err(SnapshotError::Nonsense("a chunk does not begin with its range"));
     };
     if records.left() != length as usize {
@@ -107,7 +107,7 @@ fn read_pieces<'a>(
                 Piece::Session(id, session)
             }
             Record::History { floor } => Piece::Floor(floor),
-            Record::Event { made: Made::Standing, .. } => {
+            Record::Event { made: NewValue::Current, .. } => {
                 return Err(SnapshotError::Nonsense("a change without its value"));
             }
             Record::Event { key, made, version, part } => {
@@ -122,7 +122,7 @@ fn read_pieces<'a>(
             | Record::Arriving { .. }
             | Record::Away { .. }
             | Record::Spent { .. }
-            | Record::Way { .. }
+            | Record::Range { .. }
             | Record::End { .. } => return Err(SnapshotError::Nonsense("unexpected record in a chunk")),
         })?;
     }
@@ -163,7 +163,7 @@ impl Import {
         if (self.kv.digest(), self.kv.keys() as u64) != (seal.digest, seal.keys) {
             return None;
         }
-        self.kv.go_on_from(seal.moment, index);
+        self.kv.rebase_time(seal.moment, index);
         Some(self.kv)
     }
 
@@ -181,7 +181,7 @@ impl Import {
             self.sessions.insert(id, now);
             return;
         };
-        staged.become_later(now.settled(), now.used());
+        staged.advance_to(now.settled(), now.used());
         for (sequence, reply) in now.replies() {
             if staged.takes(sequence) {
                 staged.remember(sequence, reply.clone());

@@ -149,11 +149,11 @@ impl Machine {
     /// Prefetches the memory that the commands will touch, since cache misses dominate in a large state. The
     /// result is meaningless and only defeats the optimizer.
     pub fn look_ahead<'a>(&'a self, commands: impl Iterator<Item = &'a [u8]>) -> u64 {
-        let place = |bytes| match Command::decode(bytes) {
+        let position = |bytes| match Command::decode(bytes) {
             Ok(Command::Write { shard, key, .. }) => self.held.get(&shard).map(|held| (held.kv.parts(), key)),
             Ok(Command::OpenSession { .. } | Command::Move { .. }) | Err(_) => None,
         };
-        look_ahead(commands.filter_map(place))
+        look_ahead(commands.filter_map(position))
     }
 
     /// Passes over the entry at `index`, which holds no command.

@@ -27,6 +27,8 @@ use serde::{Deserialize, Serialize};
 
 #[doc(hidden)]
 pub use Chunk as Parcel;
+#[doc(hidden)]
+pub use MigrationOutcome as Fate;
 
 /// A position in a shard's copy. Everything before it has been received.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -185,7 +187,7 @@ pub enum Stage {
 
 /// The recipient's decision on a migration.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Fate {
+pub enum MigrationOutcome {
     /// Undecided.
     Open,
     /// The recipient owns the shard, or did.

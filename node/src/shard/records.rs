@@ -33,7 +33,7 @@ pub(super) enum Record<'a> {
     /// The current shard is being exported. Its `Changed` records follow, by index.
     Leaving { id: MoveId, to: GroupId, begun: u64, frozen: Option<u64> },
     /// A dirty key or session, with the index of its last change.
-    Changed { index: u64, what: Cow<'a, super::export::Changed> },
+    Changed { index: u64, changed: Cow<'a, super::export::Changed> },
     /// Starts the section of a partly imported shard.
     Arriving { shard: ShardId, id: MoveId, epoch: u64, from: GroupId, cursor: Cow<'a, Cursor> },
     /// A shard that has migrated away.
@@ -41,7 +41,7 @@ pub(super) enum Record<'a> {
     /// The shard's latest finished migration.
     Spent { shard: ShardId, id: MoveId },
     /// Starts a chunk, with its range and length.
-    Way { from: Cow<'a, Cursor>, to: Cow<'a, Cursor>, bytes: u32 },
+    Range { from: Cow<'a, Cursor>, to: Cow<'a, Cursor>, bytes: u32 },
     /// A deleted key.
     Removed {
         #[serde(borrow)]
@@ -56,7 +56,7 @@ pub(super) enum Record<'a> {
         #[serde(borrow)]
         key: &'a Bytes,
         #[serde(borrow)]
-        made: Made<'a>,
+        made: NewValue<'a>,
         version: Version,
         part: u32,
     },
@@ -64,11 +64,11 @@ pub(super) enum Record<'a> {
 
 /// The new value in a change.
 #[derive(Serialize, Deserialize)]
-pub(super) enum Made<'a> {
+pub(super) enum NewValue<'a> {
     /// This value.
     Value(#[serde(borrow)] &'a Bytes),
     /// The key's current value, which is not repeated.
-    Standing,
+    Current,
     /// It was removed.
     Nothing,
 }
@@ -125,13 +125,13 @@ pub(super) fn push_session<'a>(
     }
 }
 
-/// Adds a change. `standing` means that it is the key's current value.
-pub(super) fn push_event(sink: &mut impl Sink, event: &Event, standing: bool) {
+/// Adds a change. `is_current` means that it is the key's current value.
+pub(super) fn push_event(sink: &mut impl Sink, event: &Event, is_current: bool) {
     let item = event.item();
-    let made = match standing {
-        true => Made::Standing,
-        false if event.is_removal() => Made::Nothing,
-        false => Made::Value(Bytes::new(item.value())),
+    let made = match is_current {
+        true => NewValue::Current,
+        false if event.is_removal() => NewValue::Nothing,
+        false => NewValue::Value(Bytes::new(item.value())),
     };
     let (key, version, part) = (Bytes::new(item.key()), item.version(), event.mark().told);
     push(sink, &Record::Event { key, made, version, part });
@@ -152,27 +152,27 @@ pub(super) fn push_history(sink: &mut impl Sink, kv: &Kv) {
     for event in history.behind(history.floor()) {
         let changed = event.item();
         recent = &recent[recent.iter().take_while(|(version, _)| *version < changed.version()).count()..];
-        let mut of_its_version = recent.iter().take_while(|(version, _)| *version == changed.version());
-        let stands = !event.is_removal() && of_its_version.any(|(_, item)| item.key() == changed.key());
-        push_event(sink, event, stands);
+        let mut same_version = recent.iter().take_while(|(version, _)| *version == changed.version());
+        let is_current = !event.is_removal() && same_version.any(|(_, item)| item.key() == changed.key());
+        push_event(sink, event, is_current);
     }
 }
 
 /// Decodes a change. Returns `None` if it refers to a current value that does not exist.
 pub(super) fn event_of(
     key: &[u8],
-    made: &Made<'_>,
+    made: &NewValue<'_>,
     version: Version,
     part: u32,
     kv: Option<&Kv>,
 ) -> Option<Event> {
     let item = match made {
-        Made::Value(value) => Item::new(key, value, version),
-        Made::Nothing => Item::new(key, &[], version),
+        NewValue::Value(value) => Item::new(key, value, version),
+        NewValue::Nothing => Item::new(key, &[], version),
         // Copy, so that the history does not pin a whole run.
-        Made::Standing => kv?.item(key).filter(|item| item.version() == version)?.alone(),
+        NewValue::Current => kv?.item(key).filter(|item| item.version() == version)?.alone(),
     };
-    Some(Event::new(item, matches!(made, Made::Nothing), part))
+    Some(Event::new(item, matches!(made, NewValue::Nothing), part))
 }
 
 /// The items of a run.
@@ -244,8 +244,8 @@ impl<'a> Records<'a> {
                 return Err(SnapshotError::Nonsense("a session ends before its replies"));
             };
             if !session.takes(sequence) {
-                let words = "a reply is duplicated or outside its session's window";
-                return Err(SnapshotError::Nonsense(words));
+                let text = "a reply is duplicated or outside its session's window";
+                return Err(SnapshotError::Nonsense(text));
             }
             session.remember(sequence, reply.into_owned());
         }

@@ -52,15 +52,21 @@ impl Machine {
     /// Serializes the whole state.
     #[must_use]
     pub fn snapshot(&self) -> Vec<u8> {
-        self.snapshot_of_about(0)
+        self.snapshot_with_capacity(0)
     }
 
     /// Like [`Machine::snapshot`], preallocating `bytes`.
     #[must_use]
-    pub fn snapshot_of_about(&self, bytes: usize) -> Vec<u8> {
+    pub fn snapshot_with_capacity(&self, bytes: usize) -> Vec<u8> {
         let mut bytes = Vec::with_capacity(bytes);
         self.push_all(&mut bytes);
         bytes
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn snapshot_of_about(&self, bytes: usize) -> Vec<u8> {
+        self.snapshot_with_capacity(bytes)
     }
 
     /// Like [`Machine::snapshot`], streaming the output to `take`.
@@ -162,14 +168,14 @@ impl Machine {
                 leaving.insert(Export::new(id, to, begun)).frozen = frozen;
                 Ok(at)
             }
-            Record::Changed { index, what } => {
+            Record::Changed { index, changed } => {
                 let Some(export) = &mut self.held_at(at)?.leaving else {
                     return Err(SnapshotError::Nonsense("dirty keys for a shard that is not migrating"));
                 };
                 if export.changes().last().is_some_and(|(last, _)| *last > index) {
                     return Err(SnapshotError::Nonsense("changes are out of order"));
                 }
-                export.note(index, what.into_owned());
+                export.note(index, changed.into_owned());
                 Ok(at)
             }
             Record::Away { shard, epoch, to } => {
@@ -202,7 +208,7 @@ impl Machine {
             }
             Record::Head { .. } => Err(SnapshotError::Nonsense("duplicate header")),
             Record::Remembered { .. } => Err(SnapshotError::Nonsense("a reply outside a session")),
-            Record::Way { .. } | Record::Removed { .. } => {
+            Record::Range { .. } | Record::Removed { .. } => {
                 Err(SnapshotError::Nonsense("unexpected migration record"))
             }
             Record::Run { .. } | Record::Session { .. } | Record::End { .. } => {
@@ -216,8 +222,8 @@ impl Machine {
         map: &std::collections::BTreeMap<ShardId, T>,
         shard: ShardId,
     ) -> Result<(), SnapshotError> {
-        let after_all = map.last_key_value().is_none_or(|(&last, _)| last < shard);
-        if after_all && shard.0 < self.shards {
+        let is_in_order = map.last_key_value().is_none_or(|(&last, _)| last < shard);
+        if is_in_order && shard.0 < self.shards {
             return Ok(());
         }
         Err(SnapshotError::Nonsense("its shards are out of order or out of range"))
@@ -309,8 +315,8 @@ fn push_held(sink: &mut impl Sink, shard: ShardId, held: &Held) {
     if let Some(export) = leaving {
         let Export { id, to, begun, frozen, .. } = *export;
         push(sink, &Record::Leaving { id, to, begun, frozen });
-        for (index, what) in export.changes() {
-            push(sink, &Record::Changed { index: *index, what: Cow::Borrowed(what) });
+        for (index, changed) in export.changes() {
+            push(sink, &Record::Changed { index: *index, changed: Cow::Borrowed(changed) });
         }
     }
 }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use ordeal_client::wire::{GroupId, MoveId, MoveStage, MoveStatus, ShardId};
 
 use super::export::Export;
-use super::import::{Contents, Import, way_of};
+use super::import::{Contents, Import, range_of};
 use super::machine::{Away, Held, Leftover, LeftoverOf, Machine};
-use super::moving::{Chunk, Cursor, Fate, Seal, Stage, Step};
+use super::moving::{Chunk, Cursor, MigrationOutcome, Seal, Stage, Step};
 use crate::mutant::mutant;
 
 impl Machine {
@@ -23,21 +23,21 @@ impl Machine {
         match step {
             Step::ExportBegin { epoch, to } => self.export_begin(index, shard, id, epoch, to),
             Step::Freeze => {
-                if let Some(export) = self.leaving_by(shard, id).filter(|export| export.frozen.is_none()) {
+                if let Some(export) = self.export_for(shard, id).filter(|export| export.frozen.is_none()) {
                     export.frozen = Some(index);
                 }
             }
             Step::ExportDone => return self.export_done(shard, id),
             Step::ExportCancel => {
-                if self.leaving_by(shard, id).is_some_and(|export| export.frozen.is_none()) {
-                    self.stay(shard, id);
+                if self.export_for(shard, id).is_some_and(|export| export.frozen.is_none()) {
+                    self.keep_shard(shard, id);
                 } else if matches!(self.stage(shard), Stage::Owned { .. }) {
-                    self.spend(shard, id);
+                    self.mark_finished(shard, id);
                 }
             }
             Step::Unfreeze => {
-                if self.leaving_by(shard, id).is_some_and(|export| export.frozen.is_some()) {
-                    self.stay(shard, id);
+                if self.export_for(shard, id).is_some_and(|export| export.frozen.is_some()) {
+                    self.keep_shard(shard, id);
                 }
             }
             Step::ImportBegin { epoch, from } => return self.import_begin(shard, id, epoch, from),
@@ -70,9 +70,14 @@ impl Machine {
     }
 
     /// The shards being exported or imported.
-    pub fn on_their_way(&self) -> impl Iterator<Item = ShardId> {
+    pub fn migrating_shards(&self) -> impl Iterator<Item = ShardId> {
         let leaving = self.held.iter().filter(|(_, held)| held.leaving.is_some()).map(|(&shard, _)| shard);
         leaving.chain(self.arriving.keys().copied())
+    }
+
+    #[doc(hidden)]
+    pub fn on_their_way(&self) -> impl Iterator<Item = ShardId> {
+        self.migrating_shards()
     }
 
     /// The status of each migration, in shard order.
@@ -91,7 +96,7 @@ impl Machine {
             };
             Some(MoveStatus { shard, id, stage, other, keys })
         };
-        let shards: BTreeSet<ShardId> = self.on_their_way().collect();
+        let shards: BTreeSet<ShardId> = self.migrating_shards().collect();
         shards.into_iter().filter_map(of).collect()
     }
 
@@ -103,14 +108,20 @@ impl Machine {
 
     /// The outcome of an inbound migration that would give this group the shard in `epoch`.
     #[must_use]
-    pub fn fate(&self, shard: ShardId, id: MoveId, epoch: u64) -> Fate {
+    pub fn migration_outcome(&self, shard: ShardId, id: MoveId, epoch: u64) -> MigrationOutcome {
         if self.known_epoch(shard) >= epoch {
-            Fate::Adopted
+            MigrationOutcome::Adopted
         } else if self.is_spent(shard, id) {
-            Fate::Refused
+            MigrationOutcome::Refused
         } else {
-            Fate::Open
+            MigrationOutcome::Open
         }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn fate(&self, shard: ShardId, id: MoveId, epoch: u64) -> MigrationOutcome {
+        self.migration_outcome(shard, id, epoch)
     }
 
     /// Whether the migration has finished in this group.
@@ -123,7 +134,7 @@ impl Machine {
     /// proposed.
     #[must_use]
     pub fn is_valid_chunk(&self, shard: ShardId, from: &Cursor, to: &Cursor, bytes: &[u8]) -> bool {
-        way_of(bytes, shard, self.shards).is_ok_and(|way| (&way.0, &way.1) == (from, to))
+        range_of(bytes, shard, self.shards).is_ok_and(|range| (&range.0, &range.1) == (from, to))
     }
 
     /// The next chunk of an exported shard, of about `bytes_max`.
@@ -186,26 +197,29 @@ impl Machine {
     }
 
     fn export_done(&mut self, shard: ShardId, id: MoveId) -> Option<Leftover> {
-        let export = self.leaving_by(shard, id).filter(|export| export.frozen.is_some());
+        let export = self.export_for(shard, id).filter(|export| export.frozen.is_some());
         let to = export.map(|export| export.to).or(mutant("moves-deleted-by-shard").then_some(GroupId(0)))?;
         let held = self.held.remove(&shard)?;
         self.away.insert(shard, Away { epoch: held.epoch + 1, to });
-        self.spend(shard, id);
+        self.mark_finished(shard, id);
         Some(Leftover(LeftoverOf::Held(held)))
     }
 
     /// Ends the migration and keeps the shard.
-    fn stay(&mut self, shard: ShardId, id: MoveId) {
+    fn keep_shard(&mut self, shard: ShardId, id: MoveId) {
         let held: &mut Held = Arc::make_mut(self.held.get_mut(&shard).expect("the shard is being exported"));
         held.leaving = None;
-        self.spend(shard, id);
+        self.mark_finished(shard, id);
     }
 
     fn import_begin(&mut self, shard: ShardId, id: MoveId, epoch: u64, from: GroupId) -> Option<Leftover> {
         let newer = self.arriving.get(&shard).is_none_or(|import| import.id < id);
         if mutant("moves-installed-twice") && newer {
             self.held.remove(&shard);
-        } else if self.fate(shard, id, epoch) != Fate::Open || self.held.contains_key(&shard) || !newer {
+        } else if self.migration_outcome(shard, id, epoch) != MigrationOutcome::Open
+            || self.held.contains_key(&shard)
+            || !newer
+        {
             return None;
         }
         let before = self.arriving.insert(shard, Arc::new(Import::new(id, epoch, from, self.kept)));
@@ -237,7 +251,7 @@ impl Machine {
             return None;
         }
         let import = Arc::unwrap_or_clone(self.arriving.remove(&shard).expect("checked above"));
-        self.spend(shard, id);
+        self.mark_finished(shard, id);
         let epoch = import.epoch;
         let whole = import.adopt(seal, index);
         if let Some(kv) = whole {
@@ -248,10 +262,10 @@ impl Machine {
     }
 
     fn refuse(&mut self, shard: ShardId, id: MoveId, epoch: u64) -> Option<Leftover> {
-        if self.fate(shard, id, epoch) == Fate::Adopted {
+        if self.migration_outcome(shard, id, epoch) == MigrationOutcome::Adopted {
             return None;
         }
-        self.spend(shard, id);
+        self.mark_finished(shard, id);
         let over = self.arriving.get(&shard).is_some_and(|import| import.id <= id);
         let import = over.then(|| self.arriving.remove(&shard)).flatten()?;
         Some(Leftover(LeftoverOf::Arriving(import)))
@@ -262,7 +276,7 @@ impl Machine {
             .unwrap_or_else(|error| panic!("entry {index} was validated before it was proposed: {error}"))
     }
 
-    fn leaving_by(&mut self, shard: ShardId, id: MoveId) -> Option<&mut Export> {
+    fn export_for(&mut self, shard: ShardId, id: MoveId) -> Option<&mut Export> {
         let held = self.held.get_mut(&shard)?;
         held.leaving.as_ref().filter(|export| export.id == id)?;
         Arc::make_mut(held).leaving.as_mut()
@@ -274,7 +288,7 @@ impl Machine {
         held.max(self.away.get(&shard).map_or(0, |away| away.epoch))
     }
 
-    fn spend(&mut self, shard: ShardId, id: MoveId) {
+    fn mark_finished(&mut self, shard: ShardId, id: MoveId) {
         let spent = self.spent.entry(shard).or_insert(id);
         *spent = id.max(*spent);
     }

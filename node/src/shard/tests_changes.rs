@@ -99,7 +99,7 @@ fn expected() -> Vec<Change> {
         let value = value.map(|value| value.as_bytes().to_vec());
         Change { key: keys[key].clone(), value, mark }
     };
-    let within = |told| Mark { version: Version { epoch: 1, index: 5 }, told };
+    let within = |delivered| Mark { version: Version { epoch: 1, index: 5 }, told: delivered };
     vec![
         change(0, Some("a"), whole(1, 2)),
         change(1, Some("b"), whole(1, 3)),
@@ -139,7 +139,7 @@ fn a_restart_from_a_snapshot_loses_no_change() {
 }
 
 /// Migrates the shard in small chunks.
-fn hand_over(from: &mut Machine, to: &mut Machine, id: u64) {
+fn migrate(from: &mut Machine, to: &mut Machine, id: u64) {
     while let Stage::Arriving { cursor, .. } = to.stage(SHARD) {
         let chunk = from.chunk(SHARD, &cursor, CHUNK_BYTES).expect("the shard is leaving");
         let (bytes, is_last) = (&chunk.bytes, from.left_to_send(SHARD, &chunk.to, 1) == Some(0));
@@ -169,7 +169,7 @@ fn a_watcher_resumes_at_the_next_owner() {
     }
     let before = changes_after(&one, Mark::BEGINNING).changes;
     assert_eq!(before.len(), expected().len() + 3);
-    hand_over(&mut one, &mut two, 1);
+    migrate(&mut one, &mut two, 1);
     assert_eq!(two.stage(SHARD), Stage::Owned { epoch: 2 });
     let frozen = one.changes(SHARD, &ALL, Some(Mark::BEGINNING), usize::MAX);
     assert_eq!(frozen, Err(RefusalReason::Frozen { shard: SHARD }));
@@ -210,7 +210,7 @@ fn changes_evicted_during_a_move_are_reported_as_such_by_the_next_owner() {
         steps(&mut two, 1, &[Step::Parcel { bytes: &chunk.bytes }]);
         write(&mut one, if round == 50 { 9_000 } else { 1 });
     }
-    hand_over(&mut one, &mut two, 1);
+    migrate(&mut one, &mut two, 1);
     assert_eq!(two.stage(SHARD), Stage::Owned { epoch: 2 });
     let compacted = two.changes(SHARD, &ALL, Some(Mark::BEGINNING), usize::MAX);
     let Err(RefusalReason::Compacted { shard: SHARD, oldest }) = compacted else { panic!("{compacted:?}") };

@@ -22,11 +22,11 @@ pub(crate) struct Clients {
     clients: Vec<BTreeMap<ShardId, Session>>,
     /// The maximum number of unsettled writes per session.
     unsettled_max: usize,
-    truth: BTreeMap<Vec<u8>, (Vec<u8>, Version)>,
+    expected_data: BTreeMap<Vec<u8>, (Vec<u8>, Version)>,
     /// Settled writes and their replies.
     late: Vec<(Arc<[u8]>, Reply)>,
     /// Makes values unique.
-    asked: u64,
+    request_count: u64,
 }
 
 /// A client's session in one shard.
@@ -55,7 +55,15 @@ impl Session {
 impl Clients {
     pub(crate) fn new(count: usize, unsettled_max: usize, keys: Vec<Vec<u8>>, shards: u32) -> Self {
         let clients = (0..count).map(|_| BTreeMap::new()).collect();
-        Clients { shards, keys, clients, unsettled_max, truth: BTreeMap::new(), late: Vec::new(), asked: 0 }
+        Clients {
+            shards,
+            keys,
+            clients,
+            unsettled_max,
+            expected_data: BTreeMap::new(),
+            late: Vec::new(),
+            request_count: 0,
+        }
     }
 
     pub(crate) fn count(&self) -> usize {
@@ -63,32 +71,32 @@ impl Clients {
     }
 
     /// Sends one client request to the group.
-    pub(crate) fn ask(&mut self, which: usize, machine: &mut Machine, rng: &mut Pcg32) {
-        self.asked += 1;
+    pub(crate) fn send_request(&mut self, client_index: usize, machine: &mut Machine, rng: &mut Pcg32) {
+        self.request_count += 1;
         if !self.late.is_empty() && rng.random_range(0..8) == 0 {
-            let which = rng.random_range(0..self.late.len());
-            return self.ask_late(which, machine);
+            let client_index = rng.random_range(0..self.late.len());
+            return self.send_late_duplicate(client_index, machine);
         }
         let key = self.keys[rng.random_range(0..self.keys.len())].clone();
         let shard = shard_of(&key, self.shards);
-        if !self.clients[which].contains_key(&shard) {
-            return self.open(which, shard, machine);
+        if !self.clients[client_index].contains_key(&shard) {
+            return self.open(client_index, shard, machine);
         }
-        let sequence = self.sequence(which, &key, rng);
-        self.write(which, shard, sequence, machine);
+        let sequence = self.sequence(client_index, &key, rng);
+        self.write(client_index, shard, sequence, machine);
     }
 
     /// Retries every retryable write and reads every key.
-    pub(crate) fn ask_again(&mut self, machine: &mut Machine) {
-        for which in 0..self.clients.len() {
-            let all = self.clients[which].iter().flat_map(|(&shard, session)| {
+    pub(crate) fn retry_all(&mut self, machine: &mut Machine) {
+        for client_index in 0..self.clients.len() {
+            let all = self.clients[client_index].iter().flat_map(|(&shard, session)| {
                 session.unsettled.keys().map(move |&sequence| (shard, sequence))
             });
             for (shard, sequence) in all.collect::<Vec<_>>() {
-                self.write(which, shard, sequence, machine);
+                self.write(client_index, shard, sequence, machine);
             }
         }
-        (0..self.late.len()).for_each(|which| self.ask_late(which, machine));
+        (0..self.late.len()).for_each(|client_index| self.send_late_duplicate(client_index, machine));
         self.read_all(machine);
     }
 
@@ -100,24 +108,24 @@ impl Clients {
     fn read(&self, key: &[u8], machine: &Machine) {
         let reply = machine.read(key);
         if !is_elsewhere(&reply) {
-            assert_eq!(reply, Reply::Value(self.truth.get(key).cloned()), "{}", key.escape_ascii());
+            assert_eq!(reply, Reply::Value(self.expected_data.get(key).cloned()), "{}", key.escape_ascii());
         }
     }
 
-    fn open(&mut self, which: usize, shard: ShardId, machine: &mut Machine) {
+    fn open(&mut self, client_index: usize, shard: ShardId, machine: &mut Machine) {
         let Reply::SessionOpened(id) = answer(machine, &Command::OpenSession { shard }.encode()) else {
             return;
         };
         let taken = self.clients.iter().filter_map(|client| client.get(&shard)).any(|other| other.id == id);
         assert!(!taken, "the session id belongs to another client");
-        self.clients[which].insert(shard, Session { id, settled: 0, unsettled: BTreeMap::new() });
+        self.clients[client_index].insert(shard, Session { id, settled: 0, unsettled: BTreeMap::new() });
     }
 
     /// Returns the sequence number of a new or retryable write.
-    fn sequence(&mut self, which: usize, key: &[u8], rng: &mut Pcg32) -> u64 {
+    fn sequence(&mut self, client_index: usize, key: &[u8], rng: &mut Pcg32) -> u64 {
         let shard = shard_of(key, self.shards);
         let op = self.op(key, rng);
-        let session = self.clients[which].get_mut(&shard).expect("the session is open");
+        let session = self.clients[client_index].get_mut(&shard).expect("the session is open");
         let is_full = session.unsettled.len() >= self.unsettled_max;
         if is_full || rng.random_range(0..16) == 0 {
             while let Some((&oldest, Write { first: Some(first), .. })) = session.unsettled.first_key_value()
@@ -130,8 +138,8 @@ impl Clients {
         }
         let again = session.unsettled.len();
         if again >= self.unsettled_max || (again > 0 && rng.random_range(0..2) == 0) {
-            let place = rng.random_range(0..again);
-            return *session.unsettled.keys().nth(place).expect("an unsettled write exists");
+            let position = rng.random_range(0..again);
+            return *session.unsettled.keys().nth(position).expect("an unsettled write exists");
         }
         let next = session.unsettled.last_key_value().map_or(session.settled, |(&last, _)| last) + 1;
         session.unsettled.insert(next, Write { key: key.to_vec(), op, first: None });
@@ -139,14 +147,14 @@ impl Clients {
     }
 
     fn op(&self, key: &[u8], rng: &mut Pcg32) -> WriteOp {
-        let new = format!("<{}>", self.asked).into_bytes();
+        let new = format!("<{}>", self.request_count).into_bytes();
         match rng.random_range(0..10) {
             0..3 => WriteOp::Append(new),
             3 => WriteOp::Put(new),
             4..6 => WriteOp::Delete,
             6 => {
-                let there = self.truth.get(key).map(|(value, _)| value.clone());
-                WriteOp::Cas { expected: there.filter(|_| rng.random_range(0..3) > 0), new }
+                let current = self.expected_data.get(key).map(|(value, _)| value.clone());
+                WriteOp::Cas { expected: current.filter(|_| rng.random_range(0..3) > 0), new }
             }
             _ => WriteOp::Txn(self.txn(key, new, rng).to_bytes().expect("a valid transaction")),
         }
@@ -158,10 +166,10 @@ impl Clients {
         let others = self.keys.iter().filter(|other| shard_of(other, self.shards) == shard && *other != key);
         let others: Vec<_> = others.collect();
         let (key, other) = (key.to_vec(), others[rng.random_range(0..others.len())].clone());
-        let there = self.truth.get(&key);
+        let current = self.expected_data.get(&key);
         let with = match rng.random_range(0..4) {
-            0 => Operand::Value(there.map(|(value, _)| value.clone())),
-            1 => Operand::Version(there.map(|(_, version)| *version)),
+            0 => Operand::Value(current.map(|(value, _)| value.clone())),
+            1 => Operand::Version(current.map(|(_, version)| *version)),
             2 => Operand::Value(Some(new.clone())),
             _ => Operand::Version(None),
         };
@@ -178,8 +186,8 @@ impl Clients {
     }
 
     /// Sends or retries a write.
-    fn write(&mut self, which: usize, shard: ShardId, sequence: u64, machine: &mut Machine) {
-        let command = self.clients[which][&shard].command(shard, sequence);
+    fn write(&mut self, client_index: usize, shard: ShardId, sequence: u64, machine: &mut Machine) {
+        let command = self.clients[client_index][&shard].command(shard, sequence);
         let reply = answer(machine, &command);
         if is_elsewhere(&reply) {
             return;
@@ -187,7 +195,7 @@ impl Clients {
         let (Stage::Owned { epoch } | Stage::Leaving { epoch, .. }) = machine.stage(shard) else {
             panic!("a group that does not serve {shard} replied {reply:?}")
         };
-        let session = self.clients[which].get_mut(&shard).expect("the session is open");
+        let session = self.clients[client_index].get_mut(&shard).expect("the session is open");
         let write = session.unsettled.get_mut(&sequence).expect("it is not settled");
         if let Some(first) = &write.first {
             assert_eq!(*first, reply, "a retry gets the original reply");
@@ -195,13 +203,13 @@ impl Clients {
         }
         let made = Version { epoch, index: machine.applied() };
         write.first = Some(reply.clone());
-        let expected = effect(&mut self.truth, &write.key, &write.op, made);
+        let expected = effect(&mut self.expected_data, &write.key, &write.op, made);
         assert_eq!(reply, expected, "the write just took effect on the expected state");
     }
 
     /// Checks that a duplicate of a settled write has no effect.
-    fn ask_late(&mut self, which: usize, machine: &mut Machine) {
-        let (command, first) = &self.late[which];
+    fn send_late_duplicate(&mut self, client_index: usize, machine: &mut Machine) {
+        let (command, first) = &self.late[client_index];
         let reply = answer(machine, command);
         let past = Reply::Refused(RefusalReason::SequencePast);
         assert!(is_elsewhere(&reply) || reply == past || reply == *first, "{reply:?} after {first:?}");
@@ -222,19 +230,19 @@ fn is_elsewhere(reply: &Reply) -> bool {
 
 /// The reference model of a write's effect and reply.
 fn effect(
-    truth: &mut BTreeMap<Vec<u8>, (Vec<u8>, Version)>,
+    expected_data: &mut BTreeMap<Vec<u8>, (Vec<u8>, Version)>,
     key: &[u8],
     op: &WriteOp,
     made: Version,
 ) -> Reply {
-    let found = truth.get(key).cloned();
+    let found = expected_data.get(key).cloned();
     let replaced = found.as_ref().map(|(_, version)| *version);
     assert!(replaced < Some(made), "a key's versions must increase");
     let after = match op {
         WriteOp::Put(value) => value.clone(),
         WriteOp::Append(tail) => [found.map_or(Vec::new(), |(value, _)| value), tail.clone()].concat(),
         WriteOp::Delete => {
-            truth.remove(key);
+            expected_data.remove(key);
             return Reply::Written { made, replaced };
         }
         WriteOp::Cas { expected, new } => {
@@ -244,19 +252,19 @@ fn effect(
             new.clone()
         }
         WriteOp::Txn(bytes) => {
-            return transact(truth, &Txn::from_bytes(bytes).expect("a valid transaction"), made);
+            return transact(expected_data, &Txn::from_bytes(bytes).expect("a valid transaction"), made);
         }
     };
-    truth.insert(key.to_vec(), (after, made));
+    expected_data.insert(key.to_vec(), (after, made));
     Reply::Written { made, replaced }
 }
 
-fn transact(truth: &mut BTreeMap<Vec<u8>, (Vec<u8>, Version)>, txn: &Txn, made: Version) -> Reply {
+fn transact(expected_data: &mut BTreeMap<Vec<u8>, (Vec<u8>, Version)>, txn: &Txn, made: Version) -> Reply {
     let holds = |compare: &Compare| {
-        let there = truth.get(&compare.key);
+        let current = expected_data.get(&compare.key);
         let order = match &compare.with {
-            Operand::Value(given) => there.map(|(value, _)| value).cmp(&given.as_ref()),
-            Operand::Version(given) => there.map(|(_, version)| *version).cmp(given),
+            Operand::Value(operand) => current.map(|(value, _)| value).cmp(&operand.as_ref()),
+            Operand::Version(operand) => current.map(|(_, version)| *version).cmp(operand),
         };
         match compare.relation {
             Relation::Equal => order.is_eq(),
@@ -268,12 +276,12 @@ fn transact(truth: &mut BTreeMap<Vec<u8>, (Vec<u8>, Version)>, txn: &Txn, made: 
     let succeeded = txn.compares.iter().all(holds);
     let mut one = |op: &TxnOp| {
         let write = match op {
-            TxnOp::Get { key } => return TxnResult::Value(truth.get(key).cloned()),
+            TxnOp::Get { key } => return TxnResult::Value(expected_data.get(key).cloned()),
             TxnOp::Put { value, .. } => WriteOp::Put(value.clone()),
             TxnOp::Append { tail, .. } => WriteOp::Append(tail.clone()),
             TxnOp::Delete { .. } => WriteOp::Delete,
         };
-        match effect(truth, op.key(), &write, made) {
+        match effect(expected_data, op.key(), &write, made) {
             Reply::Written { replaced, .. } => TxnResult::Written { replaced },
             other => panic!("{other:?} to a plain write"),
         }

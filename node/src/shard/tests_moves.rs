@@ -4,7 +4,7 @@ use std::sync::Arc;
 
 use ordeal_client::wire::{GroupId, MoveId, RefusalReason, Reply, SessionId, ShardId, Version, shard_of};
 
-use super::moving::{Cursor, Fate, Stage, Step};
+use super::moving::{Cursor, MigrationOutcome, Stage, Step};
 use super::*;
 use crate::kv::{Op, SESSIONS_MAX};
 
@@ -127,7 +127,10 @@ fn a_cancelled_move_never_restarts() {
     steps(&mut one, 1, &[begin, Step::ExportCancel, begin]);
     assert_eq!(one.stage(SHARD), Stage::Owned { epoch: 1 });
     steps(&mut two, 1, &[Step::Refuse { epoch: 2 }, Step::ImportBegin { epoch: 2, from: FROM }]);
-    assert_eq!((two.stage(SHARD), two.fate(SHARD, MoveId(1), 2)), (Stage::Absent, Fate::Refused));
+    assert_eq!(
+        (two.stage(SHARD), two.migration_outcome(SHARD, MoveId(1), 2)),
+        (Stage::Absent, MigrationOutcome::Refused)
+    );
     // The next move starts, and cannot be cancelled once the shard is frozen.
     steps(&mut one, 2, &[begin, Step::Freeze, Step::ExportCancel, Step::Unfreeze]);
     assert_eq!(one.stage(SHARD), Stage::Owned { epoch: 1 });
@@ -170,18 +173,24 @@ fn the_recipient_decides_once() {
     let mut refused = two.clone();
     adopt(&one, &mut two, 1);
     steps(&mut two, 1, &[Step::Refuse { epoch: 2 }]);
-    assert_eq!((two.stage(SHARD), two.fate(SHARD, MoveId(1), 2)), (Stage::Owned { epoch: 2 }, Fate::Adopted));
+    assert_eq!(
+        (two.stage(SHARD), two.migration_outcome(SHARD, MoveId(1), 2)),
+        (Stage::Owned { epoch: 2 }, MigrationOutcome::Adopted)
+    );
     copy(&one, &mut refused, 1);
     let Stage::Arriving { cursor, .. } = refused.stage(SHARD) else { panic!("the shard is arriving") };
     let last = one.chunk(SHARD, &cursor, CHUNK_BYTES).expect("the shard is frozen");
     let seal = one.seal(SHARD).expect("the shard is frozen");
     steps(&mut refused, 1, &[Step::Refuse { epoch: 2 }, Step::Adopt { seal, bytes: &last.bytes }]);
-    assert_eq!((refused.stage(SHARD), refused.fate(SHARD, MoveId(1), 2)), (Stage::Absent, Fate::Refused));
+    assert_eq!(
+        (refused.stage(SHARD), refused.migration_outcome(SHARD, MoveId(1), 2)),
+        (Stage::Absent, MigrationOutcome::Refused)
+    );
 }
 
 #[test]
 fn a_shard_that_differs_from_the_frozen_one_is_refused() {
-    for wrong in 0..4 {
+    for case in 0..4 {
         let (mut one, mut two) = (donor(), recipient());
         steps(&mut one, 1, &[Step::ExportBegin { epoch: 1, to: TO }, Step::Freeze]);
         steps(&mut two, 1, &[Step::ImportBegin { epoch: 2, from: FROM }]);
@@ -189,15 +198,15 @@ fn a_shard_that_differs_from_the_frozen_one_is_refused() {
         let Stage::Arriving { cursor, .. } = two.stage(SHARD) else { panic!("the shard is arriving") };
         let last = one.chunk(SHARD, &cursor, CHUNK_BYTES).expect("the shard is frozen");
         let mut seal = one.seal(SHARD).expect("the shard is frozen");
-        match wrong {
+        match case {
             0 => seal.digest ^= 1,
             1 => seal.keys -= 1,
             2 => seal.oldest_use = u64::MAX,
             _ => {}
         }
         steps(&mut two, 1, &[Step::Adopt { seal, bytes: &last.bytes }]);
-        let fate = if wrong < 3 { Fate::Refused } else { Fate::Adopted };
-        assert_eq!(two.fate(SHARD, MoveId(1), 2), fate, "{wrong}");
+        let outcome = if case < 3 { MigrationOutcome::Refused } else { MigrationOutcome::Adopted };
+        assert_eq!(two.migration_outcome(SHARD, MoveId(1), 2), outcome, "{case}");
     }
 }
 

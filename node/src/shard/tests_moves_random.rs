@@ -4,13 +4,13 @@ use ordeal_client::wire::{GroupId, MoveId};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg32;
 
-use super::moving::{Fate, Stage, Step};
+use super::moving::{MigrationOutcome, Stage, Step};
 use super::tests_clients::Clients;
 use super::tests_moves::{CHUNK_BYTES, Encoded, SHARD, SHARDS, apply, keys, step};
 use super::*;
 
 /// The donor freezes when no more changes than this are left to be sent.
-const LEFT_MAX: usize = 3;
+const FREEZE_CHANGES_MAX: usize = 3;
 
 /// Three groups and every message sent so far, any of which may be delivered at any time.
 struct World {
@@ -30,8 +30,8 @@ struct World {
     epoch: u64,
 }
 
-fn group(place: usize) -> GroupId {
-    GroupId(u32::try_from(place).expect("there are three groups") + 1)
+fn group(position: usize) -> GroupId {
+    GroupId(u32::try_from(position).expect("there are three groups") + 1)
 }
 
 impl World {
@@ -118,11 +118,11 @@ impl World {
         let Some((id, from, to, epoch)) = self.open else { return self.begin() };
         let arrived = self.groups[to].stage(SHARD);
         let stale =
-            self.one_in(3).then(|| self.former.iter().rposition(|(whose, _)| *whose == from)).flatten();
+            self.one_in(3).then(|| self.former.iter().rposition(|(owner, _)| *owner == from)).flatten();
         let seen = stale.map_or(&self.groups[from], |at| &self.former[at].1).clone();
         match seen.stage(SHARD) {
             Stage::Owned { epoch: at } if stale.is_none() && at + 1 == epoch => {
-                self.go_on_from_owned(id, from, to, epoch);
+                self.continue_from_owned(id, from, to, epoch);
             }
             Stage::Leaving { id: of, .. } if of == MoveId(id) => {
                 let Stage::Arriving { id: of, cursor, .. } = arrived else {
@@ -131,18 +131,23 @@ impl World {
                 assert_eq!(of, MoveId(id), "one move at a time");
                 let chunk = seen.chunk(SHARD, &cursor, self.chunk_bytes).expect("the shard is leaving");
                 self.send(to, step(id, Step::Parcel { bytes: &chunk.bytes }));
-                let left = seen.left_to_send(SHARD, &cursor, LEFT_MAX + 1).expect("the shard is leaving");
+                let left =
+                    seen.left_to_send(SHARD, &cursor, FREEZE_CHANGES_MAX + 1).expect("the shard is leaving");
                 if stale.is_none() && self.one_in(20) {
                     self.send(from, step(id, Step::ExportCancel));
-                } else if stale.is_none() && left <= LEFT_MAX {
+                } else if stale.is_none() && left <= FREEZE_CHANGES_MAX {
                     self.send(from, step(id, Step::Freeze));
                 }
             }
             Stage::Frozen { id: of, .. } if of == MoveId(id) => {
-                match self.groups[to].fate(SHARD, MoveId(id), epoch) {
-                    Fate::Adopted if stale.is_none() => self.send(from, step(id, Step::ExportDone)),
-                    Fate::Refused if stale.is_none() => self.send(from, step(id, Step::Unfreeze)),
-                    Fate::Open | Fate::Adopted | Fate::Refused => self.send_the_last(&seen, id, to, epoch),
+                match self.groups[to].migration_outcome(SHARD, MoveId(id), epoch) {
+                    MigrationOutcome::Adopted if stale.is_none() => {
+                        self.send(from, step(id, Step::ExportDone))
+                    }
+                    MigrationOutcome::Refused if stale.is_none() => self.send(from, step(id, Step::Unfreeze)),
+                    MigrationOutcome::Open | MigrationOutcome::Adopted | MigrationOutcome::Refused => {
+                        self.send_the_last(&seen, id, to, epoch)
+                    }
                 }
             }
             Stage::Away { epoch: at, .. } if stale.is_none() && at == epoch => {
@@ -158,12 +163,12 @@ impl World {
     }
 
     /// Continues a move that the donor has not begun or has finished.
-    fn go_on_from_owned(&mut self, id: u64, from: usize, to: usize, epoch: u64) {
+    fn continue_from_owned(&mut self, id: u64, from: usize, to: usize, epoch: u64) {
         self.send(from, step(id, Step::ExportBegin { epoch: epoch - 1, to: group(to) }));
         if matches!(self.groups[from].stage(SHARD), Stage::Owned { .. }) {
             // The move is spent or its messages were lost, so the recipient refuses it.
             self.send(to, step(id, Step::Refuse { epoch }));
-            if self.groups[to].fate(SHARD, MoveId(id), epoch) == Fate::Refused {
+            if self.groups[to].migration_outcome(SHARD, MoveId(id), epoch) == MigrationOutcome::Refused {
                 // Another move can begin only once this one never can.
                 self.deliver(from, &step(id, Step::ExportBegin { epoch: epoch - 1, to: group(to) }));
                 self.deliver(from, &step(id, Step::ExportCancel));
@@ -197,24 +202,24 @@ impl World {
     fn random_step(&mut self) {
         match self.rng.random_range(0..12) {
             0..4 => {
-                let which = self.rng.random_range(0..self.clients.count());
+                let client_index = self.rng.random_range(0..self.clients.count());
                 let to = self.rng.random_range(0..self.groups.len());
-                self.clients.ask(which, &mut self.groups[to], &mut self.rng);
+                self.clients.send_request(client_index, &mut self.groups[to], &mut self.rng);
             }
             4 => {
                 let from = self.rng.random_range(0..self.groups.len());
                 self.clients.read_all(&self.groups[from]);
             }
             5 => {
-                let which = self.rng.random_range(0..self.groups.len());
-                self.former.push((which, self.groups[which].clone()));
-                let restored = Machine::restore(&self.groups[which].snapshot()).expect("our own");
-                assert_eq!(restored, self.groups[which], "a snapshot holds the whole state");
-                self.groups[which] = restored;
+                let client_index = self.rng.random_range(0..self.groups.len());
+                self.former.push((client_index, self.groups[client_index].clone()));
+                let restored = Machine::restore(&self.groups[client_index].snapshot()).expect("our own");
+                assert_eq!(restored, self.groups[client_index], "a snapshot holds the whole state");
+                self.groups[client_index] = restored;
             }
             6 if !self.sent.is_empty() => {
-                let which = self.rng.random_range(0..self.sent.len());
-                let (to, command) = self.sent[which].clone();
+                let client_index = self.rng.random_range(0..self.sent.len());
+                let (to, command) = self.sent[client_index].clone();
                 self.deliver(to, &command);
             }
             _ => self.drive(),

@@ -5,7 +5,7 @@ use ordeal_client::wire::{FRAME_BYTES_MAX, MoveId, RefusalReason, Reply, Session
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg32;
 
-use super::moving::{Cursor, Fate, Part, Stage, Step};
+use super::moving::{Cursor, MigrationOutcome, Part, Stage, Step};
 use super::tests_clients::Clients;
 use super::tests_moves::{
     CHUNK_BYTES, Encoded, FROM, SHARD, SHARDS, TO, answer, append, apply, keys, recipient, step, steps,
@@ -29,10 +29,10 @@ fn concurrent_writes_migrate_with_their_cached_replies() {
         let mut rng = Pcg32::seed_from_u64(seed);
         let (mut one, mut two) = (Machine::new(SHARDS, [SHARD]), recipient());
         let mut clients = Clients::new(3, 40, keys(), SHARDS);
-        let ask = |clients: &mut Clients, machine: &mut Machine, rng: &mut Pcg32| {
-            clients.ask(rng.random_range(0..clients.count()), machine, rng);
+        let send_request = |clients: &mut Clients, machine: &mut Machine, rng: &mut Pcg32| {
+            clients.send_request(rng.random_range(0..clients.count()), machine, rng);
         };
-        (0..200).for_each(|_| ask(&mut clients, &mut one, &mut rng));
+        (0..200).for_each(|_| send_request(&mut clients, &mut one, &mut rng));
         steps(&mut one, 1, &[Step::ExportBegin { epoch: 1, to: TO }]);
         steps(&mut two, 1, &[Step::ImportBegin { epoch: 2, from: FROM }]);
         let bytes_max = CHUNK_BYTES * rng.random_range(1..10);
@@ -42,7 +42,7 @@ fn concurrent_writes_migrate_with_their_cached_replies() {
             if round == freeze {
                 steps(&mut one, 1, &[Step::Freeze]);
             }
-            ask(&mut clients, &mut one, &mut rng);
+            send_request(&mut clients, &mut one, &mut rng);
             let chunk = one.chunk(SHARD, &cursor, bytes_max).expect("the shard is leaving");
             for (count, cut) in cut.iter_mut().zip(is_cut(&chunk.to)) {
                 *count += u32::from(cut);
@@ -54,11 +54,11 @@ fn concurrent_writes_migrate_with_their_cached_replies() {
             steps(&mut two, 1, &[last.unwrap_or(Step::Parcel { bytes })]);
         }
         assert_eq!(two.stage(SHARD), Stage::Owned { epoch: 2 }, "seed {seed}");
-        clients.ask_again(&mut one);
-        clients.ask_again(&mut two);
+        clients.retry_all(&mut one);
+        clients.retry_all(&mut two);
         steps(&mut one, 1, &[Step::ExportDone]);
-        clients.ask_again(&mut one);
-        (0..50).for_each(|_| ask(&mut clients, &mut two, &mut rng));
+        clients.retry_all(&mut one);
+        (0..50).for_each(|_| send_request(&mut clients, &mut two, &mut rng));
     }
     assert!(
         cut[0] > 300 && cut[1] > 1_000 && changed > 2_000,
@@ -104,19 +104,19 @@ fn the_changes_of_one_entry_are_split_across_chunks() {
 /// Two groups and all steps that each has applied.
 struct Two {
     groups: [Machine; 2],
-    heard: [Vec<Encoded>; 2],
+    received: [Vec<Encoded>; 2],
 }
 
 impl Two {
     fn send(&mut self, to: usize, id: u64, one: Step<'_>) {
         let command = step(id, one);
         apply(&mut self.groups[to], &command);
-        self.heard[to].push(command);
+        self.received[to].push(command);
     }
 
     /// Moves the shard to the other group, which will own it in this epoch.
     fn move_to(&mut self, to: usize, id: u64, epoch: u64) {
-        let (from, group) = (1 - to, |place: usize| [FROM, TO][place]);
+        let (from, group) = (1 - to, |position: usize| [FROM, TO][position]);
         self.send(from, id, Step::ExportBegin { epoch: epoch - 1, to: group(to) });
         self.send(to, id, Step::ImportBegin { epoch, from: group(from) });
         self.send(from, id, Step::Freeze);
@@ -132,9 +132,9 @@ impl Two {
 
     /// Replays all earlier steps, in order and individually, and checks that none has an effect.
     fn replay_all(&mut self) {
-        for (machine, heard) in self.groups.iter_mut().zip(&self.heard) {
+        for (machine, received) in self.groups.iter_mut().zip(&self.received) {
             let before = (machine.digest(), machine.stage(SHARD));
-            for command in heard.iter().chain(heard.iter().rev()) {
+            for command in received.iter().chain(received.iter().rev()) {
                 apply(machine, command);
                 assert_eq!(
                     (machine.digest(), machine.stage(SHARD)),
@@ -153,15 +153,15 @@ fn steps_of_a_finished_move_have_no_effect() {
     let mut rng = Pcg32::seed_from_u64(1);
     let mut clients = Clients::new(2, 10, keys(), SHARDS);
     let mut two =
-        Two { groups: [Machine::new(SHARDS, [SHARD]), recipient()], heard: [Vec::new(), Vec::new()] };
+        Two { groups: [Machine::new(SHARDS, [SHARD]), recipient()], received: [Vec::new(), Vec::new()] };
     for id in 1..=4 {
         let to = usize::try_from(id % 2).expect("0 or 1");
-        (0..60).for_each(|_| clients.ask(0, &mut two.groups[1 - to], &mut rng));
+        (0..60).for_each(|_| clients.send_request(0, &mut two.groups[1 - to], &mut rng));
         two.move_to(to, id, id + 1);
         two.replay_all();
-        (0..60).for_each(|_| clients.ask(1, &mut two.groups[to], &mut rng));
+        (0..60).for_each(|_| clients.send_request(1, &mut two.groups[to], &mut rng));
         two.replay_all();
-        two.groups.iter_mut().for_each(|group| clients.ask_again(group));
+        two.groups.iter_mut().for_each(|group| clients.retry_all(group));
     }
 }
 
@@ -171,7 +171,7 @@ fn chunks_apply_in_order_and_nothing_is_served_before_the_last() {
     let (mut one, mut two) = (Machine::new(SHARDS, [SHARD]), recipient());
     let mut clients = Clients::new(1, 40, keys(), SHARDS);
     let mut rng = Pcg32::seed_from_u64(1);
-    (0..100).for_each(|_| clients.ask(0, &mut one, &mut rng));
+    (0..100).for_each(|_| clients.send_request(0, &mut one, &mut rng));
     steps(&mut one, 1, &[Step::ExportBegin { epoch: 1, to: TO }, Step::Freeze]);
     steps(&mut two, 1, &[Step::ImportBegin { epoch: 2, from: FROM }]);
     let (seal, mut at, mut parts) =
@@ -184,7 +184,7 @@ fn chunks_apply_in_order_and_nothing_is_served_before_the_last() {
             break;
         }
     }
-    let wrong = Reply::Refused(RefusalReason::WrongGroup { shard: SHARD });
+    let wrong_group = Reply::Refused(RefusalReason::WrongGroup { shard: SHARD });
     for (number, part) in parts.iter().enumerate() {
         let before = two.digest();
         for other in parts.iter().filter(|other| *other != part) {
@@ -194,12 +194,15 @@ fn chunks_apply_in_order_and_nothing_is_served_before_the_last() {
         steps(&mut two, 1, &[Step::ImportBegin { epoch: 2, from: FROM }]);
         assert_eq!(two.digest(), before, "only chunk {number} is accepted");
         let write = append(1, 100, 0, &keys()[0], "x");
-        assert_eq!([answer(&mut two, &write), two.read(&keys()[0])], [wrong.clone(), wrong.clone()]);
-        assert_eq!(two.fate(SHARD, MoveId(1), 2), Fate::Open);
+        assert_eq!(
+            [answer(&mut two, &write), two.read(&keys()[0])],
+            [wrong_group.clone(), wrong_group.clone()]
+        );
+        assert_eq!(two.migration_outcome(SHARD, MoveId(1), 2), MigrationOutcome::Open);
         let bytes = &part.bytes;
         let is_last = number + 1 == parts.len();
         steps(&mut two, 1, &[if is_last { Step::Adopt { seal, bytes } } else { Step::Parcel { bytes } }]);
     }
     assert_eq!(two.stage(SHARD), Stage::Owned { epoch: 2 });
-    clients.ask_again(&mut two);
+    clients.retry_all(&mut two);
 }

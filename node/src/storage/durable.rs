@@ -13,15 +13,15 @@ use super::error::io_error;
 use crate::mutant::mutant;
 
 /// Suffix of a temporary file.
-pub(super) const ASIDE: &str = ".tmp";
+pub(super) const TEMP_SUFFIX: &str = ".tmp";
 
-/// Large files are written in portions, so that a concurrent WAL sync waits for at most one.
-pub(super) const PORTION: usize = 256 << 10;
+/// Large files are written in chunks, so that a concurrent WAL sync waits for at most one.
+pub(super) const CHUNK_BYTES: usize = 256 << 10;
 
-/// Alignment of a portion's address, offset and length, sufficient for direct I/O on any disk.
+/// Alignment of a chunk's address, offset and length, sufficient for direct I/O on any disk.
 const BLOCK: usize = 64 << 10;
 
-/// After a portion, sleep for this multiple of its write time. That leaves most of the bandwidth to the WAL,
+/// After a chunk, sleep for this multiple of its write time. That leaves most of the bandwidth to the WAL,
 /// even if three nodes share a disk.
 const PAUSE_SHARE: u32 = 8;
 /// Cap on that sleep, which adds at most 8 s per 100 MB.
@@ -45,49 +45,49 @@ pub(super) fn write_throttled<T>(
 ) -> Result<T, StorageError> {
     // Open the directory first, so that running out of descriptors cannot leave an unsynced name.
     let names = File::open(dir).map_err(io_error("open", dir))?;
-    let aside = dir.join(format!("{name}{ASIDE}"));
+    let temp_path = dir.join(format!("{name}{TEMP_SUFFIX}"));
     // A power failure during the rename can leave this as a second name of the file itself.
-    if aside.metadata().is_ok_and(|file| file.nlink() > 1) {
-        fs::remove_file(&aside).map_err(io_error("remove", &aside))?;
+    if temp_path.metadata().is_ok_and(|file| file.nlink() > 1) {
+        fs::remove_file(&temp_path).map_err(io_error("remove", &temp_path))?;
     }
-    let mut file = Portions::new(
-        private_file().truncate(true).open(&aside).map_err(io_error("create", &aside))?,
+    let mut file = ChunkedWriter::new(
+        private_file().truncate(true).open(&temp_path).map_err(io_error("create", &temp_path))?,
         is_waiting,
     );
     let skip_sync = mutant("snapshot-data-not-synced") && name.ends_with(".snap");
-    let written = content(&mut file).and_then(|given| file.end(skip_sync).map(|()| given));
-    let written = written.map_err(io_error("write", &aside));
+    let written = content(&mut file).and_then(|value| file.end(skip_sync).map(|()| value));
+    let written = written.map_err(io_error("write", &temp_path));
     if written.as_ref().is_err_and(StorageError::is_no_space) {
         // Free the space. If this fails, the next start removes the file.
-        let _left = fs::remove_file(&aside);
+        let _left = fs::remove_file(&temp_path);
     }
-    let given = written?;
-    fs::rename(&aside, dir.join(name)).map_err(io_error("rename", &aside))?;
+    let value = written?;
+    fs::rename(&temp_path, dir.join(name)).map_err(io_error("rename", &temp_path))?;
     if !(mutant("snapshot-rename-not-synced") && name.ends_with(".snap")) {
         names.sync_all().map_err(io_error("sync", dir))?;
     }
-    Ok(given)
+    Ok(value)
 }
 
-/// A file that is being written, a portion at a time.
-struct Portions<'a> {
+/// A file that is being written, a chunk at a time.
+struct ChunkedWriter<'a> {
     file: File,
     is_waiting: &'a dyn Fn() -> bool,
-    /// Buffer for one portion, with slack for alignment to [`BLOCK`].
-    room: Vec<u8>,
+    /// Buffer for one chunk, with slack for alignment to [`BLOCK`].
+    buffer: Vec<u8>,
     begin: usize,
     filled: usize,
     /// Bytes in the file already.
     put: u64,
-    /// Whether direct I/O is in use, so that portions need no sync of their own.
+    /// Whether direct I/O is in use, so that chunks need no sync of their own.
     is_direct: bool,
 }
 
-impl<'a> Portions<'a> {
+impl<'a> ChunkedWriter<'a> {
     fn new(file: File, is_waiting: &'a dyn Fn() -> bool) -> Self {
-        let room = vec![0; BLOCK + PORTION];
-        let begin = room.as_ptr().align_offset(BLOCK);
-        Portions { file, is_waiting, room, begin, filled: 0, put: 0, is_direct: false }
+        let buffer = vec![0; BLOCK + CHUNK_BYTES];
+        let begin = buffer.as_ptr().align_offset(BLOCK);
+        ChunkedWriter { file, is_waiting, buffer, begin, filled: 0, put: 0, is_direct: false }
     }
 
     /// Writes the buffer, padded to whole blocks.
@@ -98,7 +98,7 @@ impl<'a> Portions<'a> {
             self.is_direct = fcntl_setfl(&self.file, OFlags::DIRECT).is_ok();
         }
         let begun = Instant::now();
-        self.file.write_all(&self.room[self.begin..][..self.filled.next_multiple_of(BLOCK)])?;
+        self.file.write_all(&self.buffer[self.begin..][..self.filled.next_multiple_of(BLOCK)])?;
         if !self.is_direct {
             self.file.sync_data()?;
         }
@@ -113,7 +113,7 @@ impl<'a> Portions<'a> {
     /// Writes the remainder and syncs. Only a mutant skips the sync.
     fn end(mut self, skip_sync: bool) -> io::Result<()> {
         if self.put == 0 {
-            self.file.write_all(&self.room[self.begin..][..self.filled])?;
+            self.file.write_all(&self.buffer[self.begin..][..self.filled])?;
         } else {
             self.put()?;
             self.file.set_len(self.put)?;
@@ -122,13 +122,13 @@ impl<'a> Portions<'a> {
     }
 }
 
-impl Write for Portions<'_> {
+impl Write for ChunkedWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.filled == PORTION {
+        if self.filled == CHUNK_BYTES {
             self.put()?;
         }
-        let taken = bytes.len().min(PORTION - self.filled);
-        self.room[self.begin + self.filled..][..taken].copy_from_slice(&bytes[..taken]);
+        let taken = bytes.len().min(CHUNK_BYTES - self.filled);
+        self.buffer[self.begin + self.filled..][..taken].copy_from_slice(&bytes[..taken]);
         self.filled += taken;
         Ok(taken)
     }
@@ -156,8 +156,8 @@ pub(super) fn create_dir_durably(dir: &Path) -> Result<(), StorageError> {
     let dir = std::path::absolute(dir).map_err(io_error("find", dir))?;
     let missing: Vec<&Path> = dir.ancestors().take_while(|ancestor| !ancestor.exists()).collect();
     fs::DirBuilder::new().recursive(true).mode(0o700).create(&dir).map_err(io_error("create", &dir))?;
-    for made in missing {
-        if let Some(parent) = made.parent() {
+    for created in missing {
+        if let Some(parent) = created.parent() {
             sync_dir(parent)?;
         }
     }

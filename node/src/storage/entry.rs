@@ -24,7 +24,7 @@ pub(super) fn put(batch: &mut Batch, group: u64, entry: &Entry) {
 }
 
 /// Adds the replacement for a corrupt entry to a batch.
-pub(super) fn put_again(batch: &mut Batch, group: u64, entry: &Entry) {
+pub(super) fn put_repair(batch: &mut Batch, group: u64, entry: &Entry) {
     put_as(Batch::repair, batch, group, entry);
 }
 
@@ -97,8 +97,8 @@ mod tests {
         for cut in 0..membership.len() {
             assert!(decode(id, &membership[..cut]).is_err(), "cut at {cut}");
         }
-        for wrong in [&[][..], &[NOOP, 1], &[3], &[3, 4]] {
-            assert!(decode(id, wrong).is_err(), "{wrong:?}");
+        for invalid in [&[][..], &[NOOP, 1], &[3], &[3, 4]] {
+            assert!(decode(id, invalid).is_err(), "{invalid:?}");
         }
     }
 }

@@ -152,7 +152,7 @@ pub enum StorageError {
 /// An operator's mistake with a data directory. It is the source of a [`StorageError::Io`], because callers match
 /// that enum exhaustively.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum Mishap {
+pub(crate) enum OperatorError {
     #[error("it was moved, deleted or replaced while the node ran")]
     Gone,
     #[error("it went back in time: {by} has seen a later state of it")]
@@ -163,22 +163,22 @@ pub(crate) enum Mishap {
     InitialState { ours: InitialState, by: NodeId, theirs: InitialState },
 }
 
-impl Mishap {
+impl OperatorError {
     pub(crate) fn at(self, path: &Path) -> StorageError {
         io_error("cannot use", path)(io::Error::other(self))
     }
 
     fn hint(&self) -> &'static str {
         match self {
-            Mishap::Gone => {
+            OperatorError::Gone => {
                 "if the directory was only renamed, start the node with the new --dir. A copy that was taken \
                  while the node ran may lack acknowledged writes: replace the node, unless it is the only one"
             }
-            Mishap::Outdated { .. } | Mishap::LogBehind { .. } => {
+            OperatorError::Outdated { .. } | OperatorError::LogBehind { .. } => {
                 "start it with its latest files; if a majority has lost them, rescue the data with `ordeal node \
                  backup`"
             }
-            Mishap::InitialState { .. } => {
+            OperatorError::InitialState { .. } => {
                 "run `ordeal node restore` for every member, with the same backup, an empty --dir and a new \
                  --cluster"
             }
@@ -188,7 +188,7 @@ impl Mishap {
 
 impl StorageError {
     /// The operator's mistake behind this error, if any.
-    pub(crate) fn mishap(&self) -> Option<&Mishap> {
+    pub(crate) fn operator_error(&self) -> Option<&OperatorError> {
         let StorageError::Io { source, .. } = self else { return None };
         source.get_ref()?.downcast_ref()
     }
@@ -213,7 +213,10 @@ impl StorageError {
                 | StorageError::Forgot { .. }
                 | StorageError::Holes { .. }
                 | StorageError::Unreadable { .. }
-        ) || matches!(self.mishap(), Some(Mishap::Outdated { .. } | Mishap::LogBehind { .. }))
+        ) || matches!(
+            self.operator_error(),
+            Some(OperatorError::Outdated { .. } | OperatorError::LogBehind { .. })
+        )
     }
 
     /// A suggested remedy.
@@ -241,9 +244,9 @@ impl StorageError {
             | StorageError::Unreadable { .. }
             | StorageError::Inconsistent { .. } => DAMAGED_HINT.to_owned(),
             StorageError::Log { source } => log_hint(source),
-            StorageError::Io { path, source, .. } => {
-                self.mishap().map_or_else(|| io_hint(path, source), |mishap| mishap.hint().to_owned())
-            }
+            StorageError::Io { path, source, .. } => self
+                .operator_error()
+                .map_or_else(|| io_hint(path, source), |operator_error| operator_error.hint().to_owned()),
         }
     }
 }

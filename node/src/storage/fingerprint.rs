@@ -30,7 +30,7 @@ pub(super) struct Segment {
 
 /// How a file relates to an earlier fingerprint, from the most to the least alike.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Likeness {
+pub(super) enum Similarity {
     Same,
     /// It has the same inode number, but was created at another time.
     Recreated,
@@ -43,14 +43,14 @@ impl Fingerprint {
     }
 
     /// Creation times count only if both are known, since a kernel or sandbox may hide them.
-    pub(super) fn compare(self, other: Fingerprint) -> Likeness {
+    pub(super) fn compare(self, other: Fingerprint) -> Similarity {
         let is_timed = self.created_ns > 0 && other.created_ns > 0;
         if self.inode != other.inode {
-            Likeness::Different
+            Similarity::Different
         } else if is_timed && self.created_ns != other.created_ns {
-            Likeness::Recreated
+            Similarity::Recreated
         } else {
-            Likeness::Same
+            Similarity::Same
         }
     }
 }
@@ -79,9 +79,9 @@ impl Segment {
     }
 
     /// Compares it with the file that now has its name. The log deletes old segments, so a missing one passes.
-    pub(super) fn compare(&self, dir: &Path) -> Likeness {
+    pub(super) fn compare(&self, dir: &Path) -> Similarity {
         let found = Fingerprint::of(&dir.join("wal").join(&self.name));
-        found.map_or(Likeness::Same, |found| self.file.compare(found))
+        found.map_or(Similarity::Same, |found| self.file.compare(found))
     }
 }
 

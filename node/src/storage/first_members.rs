@@ -12,7 +12,7 @@ use super::node_list::NodeList;
 const MEMBERS: NodeList = NodeList { file: "members", title: "ordeal first members" };
 
 /// The initial members, if they have been recorded.
-pub(super) fn known(dir: &Path) -> Result<Option<BTreeMap<NodeId, String>>, StorageError> {
+pub(super) fn recorded(dir: &Path) -> Result<Option<BTreeMap<NodeId, String>>, StorageError> {
     MEMBERS.read(dir)
 }
 
@@ -21,8 +21,8 @@ pub(super) fn remember(
     dir: &Path,
     ours: &BTreeMap<NodeId, String>,
 ) -> Result<BTreeMap<NodeId, String>, StorageError> {
-    if let Some(known) = known(dir)? {
-        return Ok(known);
+    if let Some(recorded) = recorded(dir)? {
+        return Ok(recorded);
     }
     MEMBERS.write(dir, ours)?;
     Ok(ours.clone())

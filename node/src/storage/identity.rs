@@ -33,7 +33,7 @@ pub(super) const FILE: &str = "identity";
 /// The stored value for "a replica on every node".
 const ALL: &str = "all";
 /// The stored value for the default change retention.
-const USUAL: &str = "usual";
+const DEFAULT_RETENTION: &str = "usual";
 const LOCK: &str = "lock";
 const TITLE: &str = "ordeal data directory";
 
@@ -65,7 +65,7 @@ impl fmt::Display for Identity {
 /// Creates the directory if necessary and locks it until the process ends.
 pub(super) fn lock(dir: &Path) -> Result<File, StorageError> {
     create_dir_durably(dir)?;
-    refuse_strange(dir)?;
+    refuse_unrelated_files(dir)?;
     let path = dir.join(LOCK);
     let mut file = private_file().open(&path).map_err(io_error("open", &path))?;
     match file.try_lock() {
@@ -125,7 +125,7 @@ fn read(dir: &Path) -> Result<Option<(Identity, DirectoryId)>, StorageError> {
 }
 
 /// Refuses a non-empty directory without an identity, so that a wrong path is never written to.
-fn refuse_strange(dir: &Path) -> Result<(), StorageError> {
+fn refuse_unrelated_files(dir: &Path) -> Result<(), StorageError> {
     if dir.join(FILE).exists() {
         return Ok(());
     }
@@ -147,7 +147,7 @@ enum ParseError {
 fn render(identity: &Identity, directory: DirectoryId) -> String {
     let Identity { cluster, node, layout: Layout { groups, replicas, shards, kept_changes } } = identity;
     let replicas = replicas.map_or_else(|| ALL.to_owned(), |replicas| replicas.to_string());
-    let kept = kept_changes.map_or_else(|| USUAL.to_owned(), |changes| changes.to_string());
+    let kept = kept_changes.map_or_else(|| DEFAULT_RETENTION.to_owned(), |changes| changes.to_string());
     let body = format!(
         "{TITLE}\nformat {FORMAT}\ncluster {cluster}\nnode {node}\ngroups {groups}\nreplicas {replicas}\nshards {shards}\nkept-changes {kept}\ndirectory {directory}\n"
     );
@@ -176,7 +176,7 @@ fn parse(text: &str) -> Result<(Identity, DirectoryId), ParseError> {
     };
     let shards = field("shards ")?.parse().map_err(|_| ParseError::Damaged)?;
     let kept_changes = match field("kept-changes ")? {
-        USUAL => None,
+        DEFAULT_RETENTION => None,
         number => Some(number.parse().map_err(|_| ParseError::Damaged)?),
     };
     let directory = field("directory ")?.parse().map_err(|_| ParseError::Damaged)?;
@@ -215,8 +215,8 @@ mod tests {
         ];
         for layout in others {
             let error = claim(dir.path(), &Identity { layout, ..OURS }).unwrap_err();
-            let words = format!("was created with --groups 1 --shards 64, not with {layout}");
-            assert!(error.to_string().ends_with(&words), "{error}");
+            let text = format!("was created with --groups 1 --shards 64, not with {layout}");
+            assert!(error.to_string().ends_with(&text), "{error}");
             assert!(error.hint().contains("--groups 1 --shards 64"), "{}", error.hint());
         }
         claim(dir.path(), &OURS).unwrap();

@@ -53,7 +53,7 @@ impl InitialState {
         let state = match ends.map(|id| id.index).max() {
             Some(INDEX_GAP..) => InitialState::SOME_BACKUP,
             Some(_) => InitialState::EMPTY,
-            None if !joins && first_members::known(dir)?.is_none() => InitialState::EMPTY,
+            None if !joins && first_members::recorded(dir)?.is_none() => InitialState::EMPTY,
             None => return Ok(InitialState::UNKNOWN),
         };
         unless_full(state.write(dir, identity.node))?;

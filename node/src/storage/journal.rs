@@ -49,8 +49,8 @@ pub struct Journal<S> {
 }
 
 impl<S: SnapshotFiles> Journal<S> {
-    /// Opens the WAL and returns each group's durable state. Unless the node is `alone`, a corrupt snapshot
-    /// is left for peers to repair.
+    /// Opens the WAL and returns each group's durable state. Unless `is_single_node` is set, a corrupt
+    /// snapshot is left for peers to repair.
     ///
     /// # Errors
     /// If the data belongs to another node, is in use or corrupt, or the disk is full.
@@ -58,16 +58,16 @@ impl<S: SnapshotFiles> Journal<S> {
         media: Arc<dyn Media>,
         options: ordeal_wal::Options,
         snapshots: S,
-        alone: bool,
+        is_single_node: bool,
     ) -> Result<(Journal<S>, BTreeMap<GroupId, Recovered>), StorageError> {
         let dir: PathBuf = media.path("").components().collect();
-        let (mut wal, found) = Wal::open_on(media, options).map_err(found_at_start)?;
+        let (mut wal, found) = Wal::open_on(media, options).map_err(recovery_error)?;
         recovery::log_report(&found.report);
-        let memory = recovery::groups(&dir, &wal, &found, &snapshots, alone);
+        let memory = recovery::groups(&dir, &wal, &found, &snapshots, is_single_node);
         // Every open adds a segment, so reclaim even if recovery failed. The recovery error takes precedence.
-        let tidied = unless_full(wal.reclaim().map_err(StorageError::from));
+        let reclaimed = unless_full(wal.reclaim().map_err(StorageError::from));
         let Memory { groups: recovered, configured } = memory?;
-        tidied?;
+        reclaimed?;
         let kept: Vec<_> = recovered
             .iter()
             .filter_map(|(&group, memory)| Some((group, memory.snapshot.as_ref()?.last)))
@@ -187,11 +187,11 @@ impl<S: SnapshotFiles> Journal<S> {
     /// # Errors
     /// All errors are fatal.
     pub fn make_room(&mut self) -> Result<bool, StorageError> {
-        let has_room = unless_full(self.wal.reclaim().map_err(StorageError::from))
+        let has_space = unless_full(self.wal.reclaim().map_err(StorageError::from))
             .and_then(|()| Ok(self.wal.has_room()?));
-        self.failed |= has_room.is_err();
+        self.failed |= has_space.is_err();
         self.log_repaired();
-        has_room
+        has_space
     }
 
     /// Frees nearly dead segments early, because the disk is nearly full.
@@ -205,11 +205,11 @@ impl<S: SnapshotFiles> Journal<S> {
     fn log_repaired(&mut self) {
         let wal = &self.wal;
         self.damaged.retain(|&group| {
-            let is_whole = wal.group(u64::from(group.0)).is_none_or(|state| state.faulty.is_empty());
-            if is_whole {
+            let is_intact = wal.group(u64::from(group.0)).is_none_or(|state| state.faulty.is_empty());
+            if is_intact {
                 tracing::info!(%group, "all damaged log entries are repaired");
             }
-            !is_whole
+            !is_intact
         });
     }
 
@@ -253,16 +253,16 @@ impl<S: SnapshotFiles> Journal<S> {
         }
         let is_configuration = |entry: &&Entry| matches!(entry.payload, Payload::Membership(_));
         let newest = persist.entries.iter().filter(is_configuration).map(|entry| entry.id.index).max();
-        let known = self.configured.entry(group).or_default();
-        if let Some(index) = newest.filter(|index| index > known) {
-            *known = index;
+        let configured_index = self.configured.entry(group).or_default();
+        if let Some(index) = newest.filter(|index| index > configured_index) {
+            *configured_index = index;
             frame.hard_state(CONFIGURED | id, index, 0);
         }
         for entry in &persist.entries {
             entry::put(frame, id, entry);
         }
         for entry in &persist.repairs {
-            entry::put_again(frame, id, entry);
+            entry::put_repair(frame, id, entry);
         }
         if persist.first > self.wal.first(id) {
             frame.compact(id, persist.first);
@@ -271,7 +271,7 @@ impl<S: SnapshotFiles> Journal<S> {
 }
 
 /// Classifies an error during recovery, where unreadable data may have been acknowledged.
-fn found_at_start(error: WalError) -> StorageError {
+fn recovery_error(error: WalError) -> StorageError {
     match error {
         WalError::Damaged { path, offset, what } => {
             StorageError::Unreadable { path, what: format!("damaged {what} at {offset}") }

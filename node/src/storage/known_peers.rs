@@ -19,7 +19,7 @@ const PEERS: NodeList = NodeList { file: "peers", title: "ordeal data directorie
 #[derive(Debug)]
 pub struct KnownPeers {
     dir: PathBuf,
-    met: BTreeMap<NodeId, DirectoryId>,
+    directories: BTreeMap<NodeId, DirectoryId>,
 }
 
 impl KnownPeers {
@@ -28,20 +28,20 @@ impl KnownPeers {
     /// # Errors
     /// If the file cannot be read.
     pub fn of(dir: &Path) -> Result<Self, StorageError> {
-        let met = match PEERS.read(dir) {
+        let directories = match PEERS.read(dir) {
             Err(error @ StorageError::Damaged { .. }) => {
                 warn!(%error, "discarding the corrupt list of peer directories");
                 None
             }
             read => read?,
         };
-        Ok(KnownPeers { dir: dir.to_owned(), met: met.unwrap_or_default() })
+        Ok(KnownPeers { dir: dir.to_owned(), directories: directories.unwrap_or_default() })
     }
 
     /// The highest id among them.
     #[must_use]
     pub fn newest(&self) -> Option<NodeId> {
-        self.met.keys().next_back().copied()
+        self.directories.keys().next_back().copied()
     }
 
     /// Whether `node` still has the same directory. An unknown node is durably recorded first.
@@ -49,13 +49,13 @@ impl KnownPeers {
     /// # Errors
     /// If it cannot be recorded; the peer must then be rejected.
     pub fn recognize(&mut self, node: NodeId, directory: DirectoryId) -> Result<bool, StorageError> {
-        if let Some(&known) = self.met.get(&node) {
-            return Ok(known == directory);
+        if let Some(&recorded) = self.directories.get(&node) {
+            return Ok(recorded == directory);
         }
-        self.met.insert(node, directory);
-        let written = PEERS.write(&self.dir, &self.met);
+        self.directories.insert(node, directory);
+        let written = PEERS.write(&self.dir, &self.directories);
         if written.is_err() {
-            self.met.remove(&node);
+            self.directories.remove(&node);
         }
         written.map(|()| true)
     }

@@ -61,14 +61,14 @@ use ordeal_wal::{Begun, SyncMode, Synced};
 
 pub(crate) use entry::decode as decode_entry;
 pub use error::StorageError;
-pub(crate) use error::{Mishap, shell_quoted};
+pub(crate) use error::{OperatorError, shell_quoted};
 pub(crate) use history::Mark;
 pub(crate) use identity::of as identity_of;
 pub use identity::{FORMAT, Identity};
 pub(crate) use initial_state::InitialState;
 pub use journal::Journal;
 pub use known_peers::KnownPeers;
-pub(crate) use monitor::{DirectoryMonitor, Ledger};
+pub(crate) use monitor::{DirectoryMonitor, MarkRegistry};
 pub(crate) use offline::{Replica, create_restored, read_replicas};
 pub(crate) use origin::{Origin, Placement};
 pub use snapshots::{SnapshotFiles, Snapshots};
@@ -147,7 +147,7 @@ impl Storage {
         // Our own temporary files may be filling the disk.
         snapshots.remove_unfinished()?;
         media.remove_unfinished().map_err(error::io_error("tidy up", &log))?;
-        let begun = first_members::known(dir)?;
+        let begun = first_members::recorded(dir)?;
         if begun.is_none() {
             check_space(dir, options.free_bytes_min)?;
         } else if check_space(dir, 2 * options.segment_bytes_first).is_err() {
@@ -167,12 +167,12 @@ impl Storage {
             let what = "holds no log, although this node has run before: is its disk mounted?".to_owned();
             return Err(StorageError::Unreadable { path: log, what });
         }
-        let alone = begun.is_some_and(|members| members.len() == 1);
+        let is_single_node = begun.is_some_and(|members| members.len() == 1);
         // Opening the WAL would report the hole again and add a segment at every attempt.
         if dir.join(HOLES).exists() {
             return Err(StorageError::Holes { dir: dir.to_owned() });
         }
-        let opened = Journal::open(media, wal_options, snapshots, alone);
+        let opened = Journal::open(media, wal_options, snapshots, is_single_node);
         if let Err(StorageError::Holes { .. }) = &opened {
             durable::write_durably(dir, HOLES, |_| Ok(()))?;
         }

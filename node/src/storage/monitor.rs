@@ -14,10 +14,10 @@ use std::time::{Duration, Instant};
 use ordeal_client::wire::{DirectoryId, NodeId};
 
 use super::durable::sync_dir;
-use super::error::{Mishap, io_error, unless_full};
-use super::fingerprint::{Fingerprint, Likeness, Segment};
+use super::error::{OperatorError, io_error, unless_full};
+use super::fingerprint::{Fingerprint, Segment, Similarity};
 use super::history::{History, Mark};
-use super::stamp::{self, Stamp, Standing};
+use super::stamp::{self, Stamp, TrustState};
 use super::{StorageError, identity};
 
 const CHECK_EVERY: Duration = Duration::from_millis(50);
@@ -28,14 +28,14 @@ const RENEW_EVERY: Duration = Duration::from_secs(1);
 #[derive(Debug)]
 pub(crate) struct DirectoryMonitor {
     dir: PathBuf,
-    ledger: Ledger,
+    marks: MarkRegistry,
     thread: Option<JoinHandle<()>>,
 }
 
-/// The history and standing of this directory, and the marks of its peers. Changes become durable in the
+/// The history and trust state of this directory, and the marks of its peers. Changes become durable in the
 /// background.
 #[derive(Debug, Clone)]
-pub(crate) struct Ledger(Arc<Shared>);
+pub(crate) struct MarkRegistry(Arc<Shared>);
 
 #[derive(Debug)]
 struct Shared {
@@ -51,7 +51,7 @@ struct Shared {
 struct State {
     /// Always durable, so that no crash can lose a mark that a peer knows.
     history: History,
-    standing: Standing,
+    trust_state: TrustState,
     peers: BTreeMap<NodeId, Mark>,
     failure: Option<StorageError>,
 }
@@ -59,7 +59,7 @@ struct State {
 /// The thread's state.
 struct Worker {
     dir: PathBuf,
-    ledger: Ledger,
+    marks: MarkRegistry,
     nonce: u64,
     /// The stamp as last written, or as it should have been if the disk was full.
     stamp: Stamp,
@@ -79,10 +79,10 @@ impl DirectoryMonitor {
         stamp: Stamp,
         nonce: u64,
     ) -> Result<DirectoryMonitor, StorageError> {
-        let Stamp { history, standing, peers, .. } = stamp.clone();
-        let ledger = Ledger(Arc::new(Shared {
+        let Stamp { history, trust_state, peers, .. } = stamp.clone();
+        let marks = MarkRegistry(Arc::new(Shared {
             directory,
-            state: Mutex::new(State { history, standing, peers, failure: None }),
+            state: Mutex::new(State { history, trust_state, peers, failure: None }),
             is_written: AtomicBool::new(true),
             is_closing: AtomicBool::new(false),
             has_failed: AtomicBool::new(false),
@@ -90,7 +90,7 @@ impl DirectoryMonitor {
         let mut worker = Worker {
             segment: Segment::newest(&dir)?,
             dir: dir.clone(),
-            ledger: ledger.clone(),
+            marks: marks.clone(),
             nonce,
             stamp,
             stamp_file: None,
@@ -100,46 +100,46 @@ impl DirectoryMonitor {
         worker.renew()?;
         let thread = std::thread::Builder::new().name("stamp".to_owned()).spawn(move || worker.work());
         let thread = thread.map_err(io_error("start a thread to monitor", &dir))?;
-        Ok(DirectoryMonitor { dir, ledger, thread: Some(thread) })
+        Ok(DirectoryMonitor { dir, marks, thread: Some(thread) })
     }
 
-    pub(crate) fn ledger(&self) -> &Ledger {
-        &self.ledger
+    pub(crate) fn marks(&self) -> &MarkRegistry {
+        &self.marks
     }
 
     /// Records that the log was written.
     pub(crate) fn note_write(&self) {
-        self.ledger.0.is_written.store(true, Relaxed);
+        self.marks.0.is_written.store(true, Relaxed);
     }
 
     /// Returns the fatal error that ended the thread.
     pub(crate) fn failure(&self) -> Result<(), StorageError> {
-        if !self.ledger.0.has_failed.load(Relaxed) {
+        if !self.marks.0.has_failed.load(Relaxed) {
             return Ok(());
         }
-        self.ledger.state().failure.take().map_or(Ok(()), Err)
+        self.marks.state().failure.take().map_or(Ok(()), Err)
     }
 
     /// Ends the quarantine.
     pub(crate) fn trust(&self) {
-        self.set_standing(Standing::Trusted);
+        self.set_trust_state(TrustState::Trusted);
     }
 
     /// Records that a peer proved the directory outdated, so that it never starts again. Returns that error.
-    pub(crate) fn condemn(&self, by: NodeId) -> StorageError {
-        self.set_standing(Standing::Outdated { by });
-        Mishap::Outdated { by }.at(&self.dir)
+    pub(crate) fn mark_outdated(&self, by: NodeId) -> StorageError {
+        self.set_trust_state(TrustState::Outdated { by });
+        OperatorError::Outdated { by }.at(&self.dir)
     }
 
-    fn set_standing(&self, standing: Standing) {
-        self.ledger.state().standing = standing;
+    fn set_trust_state(&self, trust_state: TrustState) {
+        self.marks.state().trust_state = trust_state;
         self.thread.iter().for_each(|thread| thread.thread().unpark());
     }
 }
 
 impl Drop for DirectoryMonitor {
     fn drop(&mut self) {
-        self.ledger.0.is_closing.store(true, Relaxed);
+        self.marks.0.is_closing.store(true, Relaxed);
         if let Some(thread) = self.thread.take() {
             thread.thread().unpark();
             // The panic has already been reported.
@@ -148,7 +148,7 @@ impl Drop for DirectoryMonitor {
     }
 }
 
-impl Ledger {
+impl MarkRegistry {
     /// The latest durable mark of this directory.
     pub(crate) fn mark(&self) -> Option<Mark> {
         self.state().history.last()
@@ -168,7 +168,7 @@ impl Ledger {
     }
 
     pub(crate) fn is_quarantined(&self) -> bool {
-        matches!(self.state().standing, Standing::Quarantined { .. })
+        matches!(self.state().trust_state, TrustState::Quarantined { .. })
     }
 
     /// Poisoning is ignored, because every update is a single step.
@@ -181,12 +181,12 @@ impl Worker {
     fn work(mut self) {
         loop {
             std::thread::park_timeout(CHECK_EVERY);
-            let is_closing = self.ledger.0.is_closing.load(Relaxed);
+            let is_closing = self.marks.0.is_closing.load(Relaxed);
             let done =
                 self.check().and_then(|()| if self.is_due(is_closing) { self.renew() } else { Ok(()) });
             if let Err(failure) = done {
-                self.ledger.state().failure = Some(failure);
-                return self.ledger.0.has_failed.store(true, Relaxed);
+                self.marks.state().failure = Some(failure);
+                return self.marks.0.has_failed.store(true, Relaxed);
             }
             if is_closing {
                 return;
@@ -196,11 +196,11 @@ impl Worker {
 
     /// Fails if a file that the node depends on is gone or is another file. Other errors prove nothing.
     fn check(&mut self) -> Result<(), StorageError> {
-        let gone = |name: &str| Err(Mishap::Gone.at(&self.dir.join(name)));
+        let gone = |name: &str| Err(OperatorError::Gone.at(&self.dir.join(name)));
         let stamp = self.stamp_file.map(|file| (stamp::FILE, Some(file)));
         for (name, expected) in [(identity::FILE, None), ("snapshots", None)].into_iter().chain(stamp) {
             let is_gone = match self.dir.join(name).metadata() {
-                Ok(file) => expected.is_some_and(|it| it.compare((&file).into()) != Likeness::Same),
+                Ok(file) => expected.is_some_and(|it| it.compare((&file).into()) != Similarity::Same),
                 Err(error) => is_missing(&error),
             };
             if is_gone {
@@ -210,7 +210,7 @@ impl Worker {
         let Ok(newest) = Segment::newest(&self.dir) else { return Ok(()) };
         if let Some(before) = &self.segment {
             let is_behind = newest.as_ref().is_none_or(|newest| newest.name < before.name);
-            if is_behind || before.compare(&self.dir) != Likeness::Same {
+            if is_behind || before.compare(&self.dir) != Similarity::Same {
                 return gone(&format!("wal/{}", before.name));
             }
         }
@@ -218,32 +218,32 @@ impl Worker {
         Ok(())
     }
 
-    /// A new standing or a peer's restart is written at once, and anything else at intervals.
+    /// A new trust state or a peer's restart is written at once, and anything else at intervals.
     fn is_due(&self, is_closing: bool) -> bool {
-        let state = self.ledger.state();
+        let state = self.marks.state();
         let has_restarted = |(peer, mark): (&NodeId, &Mark)| {
-            self.stamp.peers.get(peer).is_none_or(|known| !known.is_of_same_start(*mark))
+            self.stamp.peers.get(peer).is_none_or(|existing| !existing.is_of_same_start(*mark))
         };
-        let is_urgent = state.standing != self.stamp.standing || state.peers.iter().any(has_restarted);
-        let has_news =
-            self.is_overdue || self.ledger.0.is_written.load(Relaxed) || state.peers != self.stamp.peers;
-        is_urgent || (has_news && (is_closing || self.renewed.elapsed() >= RENEW_EVERY))
+        let is_urgent = state.trust_state != self.stamp.trust_state || state.peers.iter().any(has_restarted);
+        let has_changes =
+            self.is_overdue || self.marks.0.is_written.load(Relaxed) || state.peers != self.stamp.peers;
+        is_urgent || (has_changes && (is_closing || self.renewed.elapsed() >= RENEW_EVERY))
     }
 
     fn renew(&mut self) -> Result<(), StorageError> {
         // Otherwise idle nodes would keep renewing their stamps to record each other's renewals.
-        if self.ledger.0.is_written.swap(false, Relaxed) {
-            self.stamp.history.advance(self.ledger.0.directory, self.nonce);
+        if self.marks.0.is_written.swap(false, Relaxed) {
+            self.stamp.history.advance(self.marks.0.directory, self.nonce);
         }
-        let state = self.ledger.state();
-        (self.stamp.standing, self.stamp.peers) = (state.standing, state.peers.clone());
+        let state = self.marks.state();
+        (self.stamp.trust_state, self.stamp.peers) = (state.trust_state, state.peers.clone());
         drop(state);
         let written = self.record_segment().and_then(|()| self.stamp.write(&self.dir));
         (self.renewed, self.is_overdue) = (Instant::now(), written.is_err());
         // A failed write may or may not have replaced the file.
         self.stamp_file = written.is_ok().then_some(self.stamp.file);
         if written.is_ok() {
-            self.ledger.state().history.clone_from(&self.stamp.history);
+            self.marks.state().history.clone_from(&self.stamp.history);
         }
         unless_full(written)
     }

@@ -101,16 +101,16 @@ mod tests {
 
     #[test]
     fn a_file_with_any_changed_byte_is_refused() {
-        let roll = NodeList { file: "list", title: "some nodes" };
+        let node_list = NodeList { file: "list", title: "some nodes" };
         let nodes = [(NodeId(1), "127.0.0.1:7101".to_owned()), (NodeId(2), "[::1]:7102".to_owned())].into();
-        let text = roll.render(&nodes);
-        assert_eq!(roll.parse(&text), Some(nodes));
+        let text = node_list.render(&nodes);
+        assert_eq!(node_list.parse(&text), Some(nodes));
         for at in 0..text.len() {
             let mut bytes = text.clone().into_bytes();
             bytes[at] ^= 1;
             let changed = String::from_utf8(bytes);
-            assert!(changed.is_ok_and(|text| roll.parse::<String>(&text).is_none()), "byte {at}");
-            assert!(roll.parse::<String>(&text[..at]).is_none(), "cut at {at}");
+            assert!(changed.is_ok_and(|text| node_list.parse::<String>(&text).is_none()), "byte {at}");
+            assert!(node_list.parse::<String>(&text[..at]).is_none(), "cut at {at}");
         }
     }
 }

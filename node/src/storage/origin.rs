@@ -27,8 +27,8 @@ use tracing::warn;
 
 use super::durable::write_durably;
 use super::error::{io_error, unless_full};
-use super::fingerprint::{Fingerprint, Likeness, Segment, overlay_layers};
-use super::stamp::{Stamp, Standing};
+use super::fingerprint::{Fingerprint, Segment, Similarity, overlay_layers};
+use super::stamp::{Stamp, TrustState};
 use super::{DirectoryMonitor, Storage, StorageError, identity};
 
 const FILE: &str = "origin";
@@ -61,20 +61,20 @@ pub(crate) enum Placement {
 pub(super) struct Evidence {
     stamp: Option<Stamp>,
     /// How the files compare with those that the node last used.
-    likeness: Likeness,
+    similarity: Similarity,
 }
 
 impl Evidence {
     /// Examines a locked directory.
     pub(super) fn gather(dir: &Path) -> Result<Evidence, StorageError> {
         let stamp = Stamp::read(dir)?;
-        let likeness = match (&stamp, read(dir)?) {
+        let similarity = match (&stamp, read(dir)?) {
             (Some(stamp), _) => stamp.compare(dir)?,
-            (None, Some(_)) if log_looks_copied(dir) => Likeness::Different,
+            (None, Some(_)) if log_looks_copied(dir) => Similarity::Different,
             (None, Some((_, recorded))) => recorded.compare(Fingerprint::of(&dir.join(identity::FILE))?),
-            (None, None) => Likeness::Same,
+            (None, None) => Similarity::Same,
         };
-        Ok(Evidence { stamp, likeness })
+        Ok(Evidence { stamp, similarity })
     }
 }
 
@@ -87,7 +87,7 @@ impl Origin {
         (placement, listen): (Placement, SocketAddr),
         nonce: u64,
     ) -> Result<(Origin, DirectoryMonitor), StorageError> {
-        let (dir, Evidence { stamp, likeness }) = (&storage.dir, &storage.evidence);
+        let (dir, Evidence { stamp, similarity }) = (&storage.dir, &storage.evidence);
         let (stored, layers) = (read(dir)?, overlay_layers(dir));
         let is_in_place =
             stamp.as_ref().map_or(placement == Placement::Exclusive, |stamp| stamp.listen == Some(listen));
@@ -95,33 +95,33 @@ impl Origin {
             && stamp.is_none()
             && placement == Placement::Overlapping
             && identity_looks_copied(dir);
-        let likeness = if is_unrecorded_copy { Likeness::Different } else { *likeness };
+        let similarity = if is_unrecorded_copy { Similarity::Different } else { *similarity };
         let mut stamp = stamp.clone().unwrap_or_default();
         let may_be_copied_up = layers.is_some() && layers != stamp.layers;
-        let mut generation = match (stamp.standing, stored) {
+        let mut generation = match (stamp.trust_state, stored) {
             // The stamp is written first, so it is the newer one.
-            (Standing::Quarantined { generation }, _) => Some(generation),
+            (TrustState::Quarantined { generation }, _) => Some(generation),
             (_, Some((generation, _))) => generation,
             (_, None) => (placement != Placement::Joining).then_some(0),
         };
-        let step = match likeness {
-            Likeness::Same => None,
+        let step = match similarity {
+            Similarity::Same => None,
             // A copy-up keeps the inode number where the kernel can. Elsewhere the peers have to decide.
-            Likeness::Recreated if may_be_copied_up => None,
-            Likeness::Different if may_be_copied_up && is_in_place => Some(0),
-            Likeness::Recreated | Likeness::Different => Some(1),
+            Similarity::Recreated if may_be_copied_up => None,
+            Similarity::Different if may_be_copied_up && is_in_place => Some(0),
+            Similarity::Recreated | Similarity::Different => Some(1),
         };
         if let Some((before, step)) = generation.zip(step) {
             let next = before.wrapping_add(step);
             warn!("this data directory is a copy of one in generation {before}, and is in generation {next}");
-            (generation, stamp.standing) = (Some(next), Standing::Quarantined { generation: next });
+            (generation, stamp.trust_state) = (Some(next), TrustState::Quarantined { generation: next });
         }
         let stamp = Stamp { is_synced: storage.is_synced, layers, listen: Some(listen), ..stamp };
         let monitor = DirectoryMonitor::start(dir.clone(), storage.directory, stamp, nonce)?;
         let origin = Origin { dir: dir.clone(), cluster, generation };
         // Without space for the stamp, the next start comes to the same result.
         let is_stamped =
-            monitor.ledger().mark() != storage.evidence.stamp.as_ref().and_then(|it| it.history.last());
+            monitor.marks().mark() != storage.evidence.stamp.as_ref().and_then(|it| it.history.last());
         if is_stamped && stored != Some((generation, Fingerprint::of(&dir.join(identity::FILE))?)) {
             unless_full(origin.write())?;
         }
@@ -134,10 +134,10 @@ impl Origin {
         let cluster = identity::of(dir)?.cluster;
         let _lock = identity::lock(dir)?;
         let stamp = Stamp::read(dir)?.unwrap_or_default();
-        stamp.check_standing(dir)?;
+        stamp.check_trust_state(dir)?;
         Origin { dir: dir.to_owned(), cluster, generation: Some(generation) }.write()?;
         let (segment, layers) = (Segment::newest(dir)?, overlay_layers(dir));
-        Stamp { segment, layers, standing: Standing::Trusted, ..stamp }.write(dir)
+        Stamp { segment, layers, trust_state: TrustState::Trusted, ..stamp }.write(dir)
     }
 
     /// The generation, or 0 if it has none yet.

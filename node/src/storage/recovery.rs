@@ -43,20 +43,20 @@ pub(super) struct Memory {
     pub(super) configured: BTreeMap<GroupId, Index>,
 }
 
-/// Recovers all groups. A node that is `alone` cannot repair a corrupt snapshot.
+/// Recovers all groups. With `is_single_node` there is no peer to repair a corrupt snapshot.
 pub(super) fn groups(
     dir: &Path,
     wal: &Wal,
     found: &ordeal_wal::Recovered,
     snapshots: &impl SnapshotFiles,
-    alone: bool,
+    is_single_node: bool,
 ) -> Result<Memory, StorageError> {
     let mut memory = Memory { groups: BTreeMap::new(), configured: BTreeMap::new() };
-    let mut doubtful = Vec::new();
+    let mut possible_memberships = Vec::new();
     for (&id, state) in found.groups.range(CONFIGURED..) {
         let group = group_of(dir, id & !CONFIGURED)?;
         memory.configured.insert(group, state.term);
-        doubtful.extend(state.amnesia.map(|_| group));
+        possible_memberships.extend(state.amnesia.map(|_| group));
     }
     for (&id, state) in found.groups.range(..CONFIGURED) {
         let group = group_of(dir, id)?;
@@ -64,11 +64,11 @@ pub(super) fn groups(
             return Err(StorageError::Forgot { dir: dir.to_owned(), group, vote: amnesia.vote });
         }
         let configured = memory.configured.get(&group).copied().unwrap_or(0);
-        let configured = if doubtful.contains(&group) { Index::MAX } else { configured };
+        let configured = if possible_memberships.contains(&group) { Index::MAX } else { configured };
         let lost = lost(dir, group, state, configured)?;
         memory.groups.insert(group, remember(dir, wal, group, state, lost, |last| {
             match snapshots.read(group, last) {
-                Err(StorageError::Unreadable { path, what }) if !alone => {
+                Err(StorageError::Unreadable { path, what }) if !is_single_node => {
                     tracing::error!(%group, path = %path.display(), what, "a snapshot is damaged and will be fetched from another member");
                     Ok(None)
                 }
@@ -162,11 +162,11 @@ fn check(state: &GroupState, snapshot: LogId, ids: &[LogId]) -> Result<(), Strin
     if state.next <= snapshot.index {
         return Err(format!("the log ends before {}, but the snapshot at {snapshot}", state.next));
     }
-    if let Some(wrong) = ids.windows(2).find(|pair| pair[1].term < pair[0].term) {
-        return Err(format!("entry {} follows {}, which has a higher term", wrong[1], wrong[0]));
+    if let Some(invalid) = ids.windows(2).find(|pair| pair[1].term < pair[0].term) {
+        return Err(format!("entry {} follows {}, which has a higher term", invalid[1], invalid[0]));
     }
-    if let Some(wrong) = ids.windows(2).find(|pair| pair[1].index != pair[0].index + 1) {
-        return Err(format!("entry {} follows {}", wrong[1], wrong[0]));
+    if let Some(invalid) = ids.windows(2).find(|pair| pair[1].index != pair[0].index + 1) {
+        return Err(format!("entry {} follows {}", invalid[1], invalid[0]));
     }
     let at_snapshot = ids.iter().find(|id| id.index == snapshot.index);
     if at_snapshot.is_some_and(|id| *id != snapshot) {

@@ -68,7 +68,7 @@ pub trait SnapshotFiles: Clone {
 pub struct Snapshots {
     dir: PathBuf,
     /// Set at shutdown to abort writes in progress.
-    ending: Arc<AtomicBool>,
+    stopping: Arc<AtomicBool>,
 }
 
 impl Snapshots {
@@ -80,7 +80,7 @@ impl Snapshots {
 
     /// Refers to an existing directory, for reading.
     pub(super) fn at(dir: PathBuf) -> Self {
-        Snapshots { dir, ending: Arc::default() }
+        Snapshots { dir, stopping: Arc::default() }
     }
 
     /// Removes temporary files and frees their space at once.
@@ -96,12 +96,12 @@ impl Snapshots {
 
     /// Aborts writes in progress. The next start removes their files.
     pub(crate) fn end(&self) {
-        self.ending.store(true, Ordering::Relaxed);
+        self.stopping.store(true, Ordering::Relaxed);
     }
 
     /// Whether the node is shutting down.
-    pub(crate) fn is_ending(&self) -> bool {
-        self.ending.load(Ordering::Relaxed)
+    pub(crate) fn is_stopping(&self) -> bool {
+        self.stopping.load(Ordering::Relaxed)
     }
 
     /// Durably stores the state that `write` streams, and returns its length. Throttled in favour of the WAL
@@ -118,29 +118,29 @@ impl Snapshots {
     ) -> Result<u64, StorageError> {
         let membership = encode(&head.membership);
         write_throttled(&self.dir, &name(group, head.last), is_waiting, |to| {
-            let mut summed = Summed { to, sum: Hasher::new(), bytes: 0, files: self };
-            summed.write_all(&header(group, head.last, &membership))?;
-            summed.write_all(&membership)?;
-            let before = summed.bytes;
-            write(&mut summed)?;
-            let state = summed.bytes - before;
-            let sum = summed.sum.finalize();
-            summed.to.write_all(&sum.to_le_bytes()).map(|()| state)
+            let mut writer = ChecksumWriter { to, sum: Hasher::new(), bytes: 0, files: self };
+            writer.write_all(&header(group, head.last, &membership))?;
+            writer.write_all(&membership)?;
+            let before = writer.bytes;
+            write(&mut writer)?;
+            let state = writer.bytes - before;
+            let sum = writer.sum.finalize();
+            writer.to.write_all(&sum.to_le_bytes()).map(|()| state)
         })
     }
 }
 
 /// A writer that counts and checksums its bytes.
-struct Summed<'a> {
+struct ChecksumWriter<'a> {
     to: &'a mut dyn Write,
     sum: Hasher,
     bytes: u64,
     files: &'a Snapshots,
 }
 
-impl Write for Summed<'_> {
+impl Write for ChecksumWriter<'_> {
     fn write(&mut self, bytes: &[u8]) -> io::Result<usize> {
-        if self.files.is_ending() {
+        if self.files.is_stopping() {
             return Err(io::Error::other("the node is shutting down"));
         }
         let taken = self.to.write(bytes)?;
@@ -291,7 +291,7 @@ fn header(group: GroupId, last: LogId, membership: &[u8]) -> [u8; HEADER_BYTES] 
 mod tests {
     use ordeal_client::wire::NodeId;
 
-    use super::super::durable::PORTION;
+    use super::super::durable::CHUNK_BYTES;
     use super::*;
 
     fn example() -> Snapshot {
@@ -325,7 +325,8 @@ mod tests {
     fn large_snapshots_of_any_length_round_trip() {
         let dir = tempfile::tempdir().unwrap();
         let snapshots = Snapshots::open(dir.path().to_owned()).unwrap();
-        for (index, bytes) in (1..).zip([PORTION - 40, PORTION, PORTION + 1, 3 * PORTION + 7]) {
+        for (index, bytes) in (1..).zip([CHUNK_BYTES - 40, CHUNK_BYTES, CHUNK_BYTES + 1, 3 * CHUNK_BYTES + 7])
+        {
             for more in 0..2 {
                 let state: Vec<u8> = (0..=250).cycle().take(bytes + more * 37).collect();
                 let last = LogId::new(index, 1 + more as u64);
@@ -344,9 +345,9 @@ mod tests {
         let snapshots = Snapshots::open(dir.path().to_owned()).unwrap();
         let ours = snapshots.clone();
         let stopped = snapshots.write_state(GroupId(1), &example(), &|| false, |to| {
-            to.write_all(&[1; PORTION])?;
+            to.write_all(&[1; CHUNK_BYTES])?;
             ours.end();
-            to.write_all(&[2; PORTION])
+            to.write_all(&[2; CHUNK_BYTES])
         });
         assert!(stopped.unwrap_err().to_string().contains("the node is shutting down"));
         assert!(!dir.path().join("g1-42-5.snap").exists());

@@ -49,11 +49,11 @@ impl SpaceMonitor {
             is_closing: AtomicBool::new(false),
         });
         shared.measure();
-        let theirs = Arc::clone(&shared);
+        let worker = Arc::clone(&shared);
         let thread = std::thread::Builder::new().name("space".to_owned()).spawn(move || {
-            while !theirs.is_closing.load(Relaxed) {
+            while !worker.is_closing.load(Relaxed) {
                 std::thread::park_timeout(MEASURE_EVERY);
-                theirs.measure();
+                worker.measure();
             }
         })?;
         Ok(SpaceMonitor { shared, thread: Some(thread) })

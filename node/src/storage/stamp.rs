@@ -14,9 +14,9 @@ use ordeal_client::wire::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::StorageError;
-use super::durable::{ASIDE, write_durably};
-use super::error::{Mishap, io_error};
-use super::fingerprint::{Fingerprint, Likeness, Segment};
+use super::durable::{TEMP_SUFFIX, write_durably};
+use super::error::{OperatorError, io_error};
+use super::fingerprint::{Fingerprint, Segment, Similarity};
 use super::history::{History, Mark};
 
 pub(super) const FILE: &str = "stamp";
@@ -35,7 +35,8 @@ pub(super) struct Stamp {
     pub(super) layers: Option<u32>,
     /// The `--listen` flag.
     pub(super) listen: Option<SocketAddr>,
-    pub(super) standing: Standing,
+    #[serde(rename = "standing")]
+    pub(super) trust_state: TrustState,
     pub(super) history: History,
     /// The latest mark of each peer.
     pub(super) peers: BTreeMap<NodeId, Mark>,
@@ -44,7 +45,7 @@ pub(super) struct Stamp {
 /// Whether a directory may take part in its cluster.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Standing {
+pub(super) enum TrustState {
     #[default]
     Trusted,
     /// It is a copy, and waits for all other voters to accept it in this generation.
@@ -71,35 +72,35 @@ impl Stamp {
     ///
     /// # Errors
     /// If the directory is known to have gone back in time.
-    pub(super) fn compare(&self, dir: &Path) -> Result<Likeness, StorageError> {
-        self.check_standing(dir)?;
-        let likeness = self.file.compare(Fingerprint::of(&dir.join(FILE))?);
-        let Some(segment) = &self.segment else { return Ok(likeness) };
+    pub(super) fn compare(&self, dir: &Path) -> Result<Similarity, StorageError> {
+        self.check_trust_state(dir)?;
+        let similarity = self.file.compare(Fingerprint::of(&dir.join(FILE))?);
+        let Some(segment) = &self.segment else { return Ok(similarity) };
         match Segment::newest(dir)?.filter(|newest| newest.name < segment.name) {
-            Some(_) if self.is_synced && likeness == Likeness::Same => {
-                Err(Mishap::LogBehind { segment: segment.name.clone() }.at(dir))
+            Some(_) if self.is_synced && similarity == Similarity::Same => {
+                Err(OperatorError::LogBehind { segment: segment.name.clone() }.at(dir))
             }
             // A power failure may remove unsynced segments, but does not recreate the others.
-            Some(newest) if newest.file.created_ns > self.file.created_ns => Ok(Likeness::Different),
-            Some(_) | None => Ok(likeness.max(segment.compare(dir))),
+            Some(newest) if newest.file.created_ns > self.file.created_ns => Ok(Similarity::Different),
+            Some(_) | None => Ok(similarity.max(segment.compare(dir))),
         }
     }
 
     /// Fails if a peer has proved the directory outdated.
-    pub(super) fn check_standing(&self, dir: &Path) -> Result<(), StorageError> {
-        match self.standing {
-            Standing::Outdated { by } => Err(Mishap::Outdated { by }.at(dir)),
-            Standing::Trusted | Standing::Quarantined { .. } => Ok(()),
+    pub(super) fn check_trust_state(&self, dir: &Path) -> Result<(), StorageError> {
+        match self.trust_state {
+            TrustState::Outdated { by } => Err(OperatorError::Outdated { by }.at(dir)),
+            TrustState::Trusted | TrustState::Quarantined { .. } => Ok(()),
         }
     }
 
     /// Durably replaces the file, and records the new one's fingerprint.
     pub(super) fn write(&mut self, dir: &Path) -> Result<(), StorageError> {
-        let aside = dir.join(format!("{FILE}{ASIDE}"));
+        let temp_path = dir.join(format!("{FILE}{TEMP_SUFFIX}"));
         // After a power failure during the rename, this may be a second name of the stamp itself.
-        let _absent = fs::remove_file(&aside);
+        let _absent = fs::remove_file(&temp_path);
         write_durably(dir, FILE, |to| {
-            self.file = Fingerprint::from(&aside.metadata()?);
+            self.file = Fingerprint::from(&temp_path.metadata()?);
             to.write_all(self.render().as_bytes())
         })
     }
@@ -123,7 +124,7 @@ mod tests {
     fn version_1_is_read_and_any_changed_byte_is_refused() {
         let text = include_str!("../../../tests/releases/stamp-1/stamp");
         let stamp = Stamp::parse(text).unwrap();
-        assert_eq!((stamp.standing, stamp.peers.len()), (Standing::Trusted, 2));
+        assert_eq!((stamp.trust_state, stamp.peers.len()), (TrustState::Trusted, 2));
         for at in 0..text.len() {
             let mut bytes = text.as_bytes().to_vec();
             bytes[at] ^= 1;

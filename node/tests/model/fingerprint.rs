@@ -6,7 +6,7 @@
 //! * `config` and `memberships`, which are constant here.
 //! * `ticket`, since writes complete in order.
 //! * `waiting_ticks`, `now`, `lease` and `since_promise`, since disk stalls and leases are off.
-//! * `asked_ticks`, `idle_ticks`, `rng`, `timeout` and `elapsed`, since any timer may fire at any time.
+//! * `since_fetch_ticks`, `idle_ticks`, `rng`, `timeout` and `elapsed`, since any timer may fire at any time.
 //!   `since_leader` is reduced to whether it is within the election timeout.
 //!
 //! Structs, maps and sets hash as sums, so their order is irrelevant. A state's hash is the minimum over the
@@ -32,7 +32,7 @@ const IGNORED: [&[u8]; 13] = [
     b"now",
     b"lease",
     b"since_promise",
-    b"asked_ticks",
+    b"since_fetch_ticks",
     b"idle_ticks",
 ];
 

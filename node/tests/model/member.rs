@@ -168,7 +168,7 @@ impl Member {
     }
 
     /// Whether leader stickiness applies: it heard from a leader within the minimum election timeout.
-    pub fn hears_a_leader(&self) -> bool {
+    pub fn has_live_leader(&self) -> bool {
         let status = self.status();
         status.role != Role::Leader
             && status.leader.is_some()

@@ -180,7 +180,7 @@ impl Model for RaftModel {
                 if may_campaign && history.campaigns < bounds.campaigns_max {
                     actions.push(Action::Campaign(id));
                 }
-                if history.waits < bounds.waits_max && member.hears_a_leader() {
+                if history.waits < bounds.waits_max && member.has_live_leader() {
                     actions.push(Action::Wait(id));
                 }
             }

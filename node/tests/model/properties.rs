@@ -64,10 +64,12 @@ fn reached() -> Vec<Property<RaftModel>> {
             leaders(state).any(|leader| Some(leader.status().term) < newest && leader.has_pending_read())
         }),
         Property::sometimes("a crash loses a write", |_, state: &State| state.history.lost_writes),
-        Property::sometimes("an entry is lost", |_, state: &State| members(state).any(lacks)),
-        Property::sometimes("a member with a lost entry leads", |_, state: &State| leaders(state).any(lacks)),
+        Property::sometimes("an entry is lost", |_, state: &State| members(state).any(has_losses)),
+        Property::sometimes("a member with a lost entry leads", |_, state: &State| {
+            leaders(state).any(has_losses)
+        }),
         Property::sometimes("all entries are repaired", |_, state: &State| {
-            state.history.fetches > 0 && !members(state).any(lacks)
+            state.history.fetches > 0 && !members(state).any(has_losses)
         }),
         Property::sometimes("an entry is discarded", |model: &RaftModel, state: &State| {
             let before = model.disks.iter().zip(members(state));
@@ -82,7 +84,7 @@ fn reached() -> Vec<Property<RaftModel>> {
     ]
 }
 
-fn lacks(member: &Member) -> bool {
+fn has_losses(member: &Member) -> bool {
     member.status().lost > 0
 }
 

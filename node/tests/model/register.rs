@@ -61,8 +61,8 @@ impl Register {
         let before = self.events.len();
         for entry in &member.applied {
             let done = self.awaited.iter().position(|(at, id, _)| (*at, *id) == (member.id, entry.id));
-            if let Some(place) = done {
-                self.events.push(ClientEvent::WriteReturned(self.awaited.remove(place).2));
+            if let Some(position) = done {
+                self.events.push(ClientEvent::WriteReturned(self.awaited.remove(position).2));
             }
         }
         for &(token, seen) in &member.read {

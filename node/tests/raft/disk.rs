@@ -81,11 +81,11 @@ impl Disk {
 
     /// Whether `id` is intact, in the log or in the snapshot.
     pub fn holds(&self, id: LogId) -> bool {
-        !self.lacks(id.index) && self.claims(id)
+        !self.has_lost(id.index) && self.claims(id)
     }
 
     /// Whether the entry at `index` was stored here and is now corrupt.
-    pub fn lacks(&self, index: Index) -> bool {
+    pub fn has_lost(&self, index: Index) -> bool {
         let covered = self.covered().index;
         self.lost.contains(&index)
             || (self.snapshot_damaged && index <= covered && !self.remains_in_log(index))

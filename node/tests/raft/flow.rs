@@ -152,7 +152,7 @@ fn divergent_logs_take_one_round_trip_per_term() {
         net.ticks(3);
         let expected = net.member(1).disk.entries.clone();
         assert_eq!(net.member(2).disk.entries, expected);
-        let answers = net.delivered.iter().filter(|packet| packet.from == n(2)).filter_map(|packet| {
+        let replies = net.delivered.iter().filter(|packet| packet.from == n(2)).filter_map(|packet| {
             match &packet.message {
                 Message::AppendEntriesReply { result, .. } => Some(*result),
                 Message::AppendEntries { .. }
@@ -170,7 +170,7 @@ fn divergent_logs_take_one_round_trip_per_term() {
             }
         });
         let refusals =
-            answers.take_while(|result| matches!(result, AppendResult::Conflict { .. })).count() as u64;
+            replies.take_while(|result| matches!(result, AppendResult::Conflict { .. })).count() as u64;
         let round_trips = refusals + 1;
         assert!(round_trips <= terms + 2, "{round_trips} round trips for {terms} terms");
     }

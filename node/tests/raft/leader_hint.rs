@@ -164,12 +164,12 @@ fn one_of_two_simultaneous_pre_candidates_yields() {
 /// two timeouts for a candidate that cannot win.
 #[test]
 fn granting_a_pre_vote_delays_the_campaign_for_a_bounded_time() {
-    for (asked_after, asked_every, waits) in [(23, 100, 35..=35), (5, 100, 26..=31), (23, 5, 50..=50)] {
+    for (request_after, request_every, waits) in [(23, 100, 35..=35), (5, 100, 26..=31), (23, 5, 50..=50)] {
         for seed in 0..20 {
             let mut member = fresh(seed);
             let waited = (1..=100).find(|tick| {
                 member.tick();
-                if *tick >= asked_after && (tick - asked_after) % asked_every == 0 {
+                if *tick >= request_after && (tick - request_after) % request_every == 0 {
                     member.step(n(2), pre_vote(2, LogId::ZERO));
                 }
                 member.status().role == Role::PreCandidate
@@ -271,8 +271,8 @@ fn flapping_links_cause_no_election_storm() {
             member.step(n(voter), pre_vote_reply(2, false));
         }
     });
-    let asked = member.take_sent().len();
-    assert!(asked <= 2 * 1_000 / 5, "{asked} requests in 1000 ticks");
+    let requests = member.take_sent().len();
+    assert!(requests <= 2 * 1_000 / 5, "{requests} requests in 1000 ticks");
     let mut net = Net::new(3);
     net.elect(1);
     for _ in 0..100 {

@@ -97,11 +97,11 @@ impl Simulation {
                 let next_turn = self.time + self.rng.random_range(10..=max_delay);
                 self.clocks.get_mut(&node_id).expect("a member").next_turn = next_turn;
             }
-            if self.chance(2) {
+            if self.happens(2) {
                 self.net.members.get_mut(&node_id).expect("a member").crash(0, None);
                 self.oracle.restarted(node_id);
             }
-            if self.chance(20) && !self.cut.remove(&node_id) && self.cut.len() < 2 {
+            if self.happens(20) && !self.cut.remove(&node_id) && self.cut.len() < 2 {
                 self.cut.insert(node_id);
                 // Its connections are reset, but it keeps running.
                 for other in self.net.members.values_mut() {
@@ -122,7 +122,7 @@ impl Simulation {
                 self.net.members.get_mut(&node_id).expect("a member").raft.step(from, message);
             }
         }
-        let (write, reset, transfer) = (self.chance(100), self.chance(20), self.chance(20));
+        let (write, reset, transfer) = (self.happens(100), self.happens(20), self.happens(20));
         let member = self.net.members.get_mut(&node_id).expect("a member");
         self.tokens += 1;
         if member.raft.read_here(self.tokens).is_ok() {
@@ -157,14 +157,14 @@ impl Simulation {
         self.oracle.check(&mut self.net, node_id);
         self.net.collect_from(node_id);
         while let Some(packet) = self.net.in_flight.pop_front() {
-            let slow = if self.chance(1_000) { 300 } else { 30 };
+            let slow = if self.happens(1_000) { 300 } else { 30 };
             let arrival = self.time + self.rng.random_range(1..slow);
             self.sent += 1;
             self.arrivals.insert((arrival, self.sent), packet);
         }
     }
 
-    fn chance(&mut self, of_ten_thousand: u32) -> bool {
+    fn happens(&mut self, of_ten_thousand: u32) -> bool {
         self.rng.random_range(0..10_000) < of_ten_thousand
     }
 }

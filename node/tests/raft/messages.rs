@@ -18,8 +18,13 @@ pub fn vote_reply(term: Term, granted: bool) -> Message {
     Message::RequestVoteReply { term, asked: term, pre: false, granted }
 }
 
-pub fn pre_vote_reply(asked: Term, granted: bool) -> Message {
-    Message::RequestVoteReply { term: asked - u64::from(!granted), asked, pre: true, granted }
+pub fn pre_vote_reply(request_term: Term, granted: bool) -> Message {
+    Message::RequestVoteReply {
+        term: request_term - u64::from(!granted),
+        asked: request_term,
+        pre: true,
+        granted,
+    }
 }
 
 pub fn append(term: Term, previous: LogId, entries: Vec<Entry>, commit: Index) -> Message {

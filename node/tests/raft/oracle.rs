@@ -22,7 +22,7 @@ pub struct Oracle {
     /// Configuration of each member, as last seen.
     memberships: BTreeMap<NodeId, Arc<Membership>>,
     /// Commit index of each member, as last seen.
-    known: BTreeMap<NodeId, Index>,
+    last_commits: BTreeMap<NodeId, Index>,
     /// Pending reads: the member and the lowest index that the read may observe.
     reads: BTreeMap<u64, (NodeId, Index)>,
 }
@@ -45,7 +45,7 @@ impl Oracle {
 
     /// Forgets the volatile state of a member that restarted.
     pub fn restarted(&mut self, node_id: NodeId) {
-        self.known.remove(&node_id);
+        self.last_commits.remove(&node_id);
         self.reads.retain(|_, (reader, _)| *reader != node_id);
     }
 
@@ -67,7 +67,7 @@ impl Oracle {
 
     /// Whether any member has known this entry to be committed.
     pub fn is_committed(&self, id: LogId) -> bool {
-        self.committed.get(&id.index).is_some_and(|(known, _)| *known == id)
+        self.committed.get(&id.index).is_some_and(|(last_commits, _)| *last_commits == id)
     }
 
     pub fn terms_with_a_leader(&self) -> usize {
@@ -201,9 +201,9 @@ impl Oracle {
         let status = member.status();
         let now = member.raft.membership();
         let before = self.memberships.insert(node_id, Arc::clone(now)).unwrap_or_else(|| Arc::clone(now));
-        let known = self.known.insert(node_id, status.commit).unwrap_or(0);
-        assert!(known <= status.commit, "the commit index of {node_id} decreased from {known}");
-        for index in known + 1..=status.commit {
+        let last_commits = self.last_commits.insert(node_id, status.commit).unwrap_or(0);
+        assert!(last_commits <= status.commit, "the commit index of {node_id} decreased from {last_commits}");
+        for index in last_commits + 1..=status.commit {
             let Some(id) = member.view.id_at(index) else { continue };
             if let Some((other, _)) = self.committed.get(&index) {
                 assert_eq!(*other, id, "two entries committed at {index}");

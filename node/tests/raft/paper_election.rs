@@ -36,7 +36,7 @@ fn a_higher_term_turns_every_role_into_a_follower() {
     let leader = || Member::lone_leader(1, 1, &[]);
     let makers: [(&str, &dyn Fn() -> Member); 3] =
         [("follower", &follower), ("candidate", &candidate), ("leader", &leader)];
-    for (what, make) in makers {
+    for (label, make) in makers {
         for (message, leads) in [
             (append(9, LogId::ZERO, vec![], 0), true),
             (heartbeat(9, 0, 1), true),
@@ -50,7 +50,7 @@ fn a_higher_term_turns_every_role_into_a_follower() {
             member.step(n(2), message.clone());
             let status = member.status();
             let outcome = (status.role, status.term, status.leader, member.vote());
-            assert_eq!(outcome, (Role::Follower, 9, leads.then(|| n(2)), None), "{what}: {message:?}");
+            assert_eq!(outcome, (Role::Follower, 9, leads.then(|| n(2)), None), "{label}: {message:?}");
         }
     }
 }

@@ -46,9 +46,9 @@ fn reads_locally(member: &mut Member) -> bool {
     member.take_sent();
     member.raft.read(answered as u64).expect("the leader has capacity");
     member.turn();
-    let asked = !rounds(&member.take_sent(), 2).is_empty();
-    assert!(asked != (member.answered.len() > answered), "a read either starts a round or completes");
-    !asked
+    let started_round = !rounds(&member.take_sent(), 2).is_empty();
+    assert!(started_round != (member.answered.len() > answered), "a read either starts a round or completes");
+    !started_round
 }
 
 /// The safety margin covers late ticks, one tick of rounding on each side, and 10% of clock drift.
@@ -251,10 +251,11 @@ fn a_leader_holds_no_lease_after_sending_timeout_now() {
 /// Because the leader has given up its lease, voters may break their promise for the transferee only.
 #[test]
 fn a_promise_does_not_block_a_leadership_transfer() {
-    let ask = |handed_over| Message::RequestVote { term: 2, last: LogId::ZERO, pre: false, handed_over };
+    let vote_request =
+        |handed_over| Message::RequestVote { term: 2, last: LogId::ZERO, pre: false, handed_over };
     for handed_over in [true, false] {
         let mut member = promised(false);
-        member.step(n(2), ask(handed_over));
+        member.step(n(2), vote_request(handed_over));
         assert_eq!(member.vote(), handed_over.then(|| n(2)));
     }
 }

@@ -1,6 +1,8 @@
 //! §6 and thesis chapter 4: membership changes.
 
-use ordeal_node::raft::{Change, ChangeError, Changing, Entry, Membership, Message, Payload, Role, Unfit};
+use ordeal_node::raft::{
+    Change, ChangeError, ChangeStatus, Entry, InvalidChange, Membership, Message, Payload, Role,
+};
 
 use crate::disk::Disk;
 use crate::member::{Member, config, entry, id, n, voters};
@@ -28,7 +30,7 @@ fn leader(count: u32) -> Member {
     member
 }
 
-fn change(member: &mut Member, change: &Change) -> Result<Changing, ChangeError> {
+fn change(member: &mut Member, change: &Change) -> Result<ChangeStatus, ChangeError> {
     let outcome = member.raft.change_members(change);
     member.turn();
     outcome
@@ -43,7 +45,7 @@ fn members(member: &Member) -> String {
 #[test]
 fn the_latest_configuration_in_the_log_is_in_effect() {
     let mut member = leader(3);
-    assert_eq!(change(&mut member, &remove(3)), Ok(Changing::UnderWay));
+    assert_eq!(change(&mut member, &remove(3)), Ok(ChangeStatus::UnderWay));
     assert_eq!((members(&member).as_str(), member.status().commit), ("n1 n2 (from n1 n2 n3)", 1));
     let mut follower = Member::lone(2, 2, &[]);
     follower.step(n(1), append(2, id(0, 0), member.view.entries.clone(), 0));
@@ -83,8 +85,8 @@ fn leaders_need_a_majority_of_both_halves() {
         let mut member = Member::new(config(1, 2), disk());
         assert_eq!(members(&member), "n1 n2 n3 (from n1 n2)");
         member.campaign();
-        let asked: Vec<u32> = member.take_sent().iter().map(|(to, _)| to.0).collect();
-        assert_eq!(asked, [2, 3], "all voters are asked");
+        let recipients: Vec<u32> = member.take_sent().iter().map(|(to, _)| to.0).collect();
+        assert_eq!(recipients, [2, 3], "all voters are asked");
         [2, 3].into_iter().for_each(|other| member.step(n(other), pre_vote_reply(3, true)));
         member.persist_all();
         votes.iter().for_each(|&voter| member.step(n(voter), vote_reply(3, true)));
@@ -117,10 +119,10 @@ fn a_leader_that_hears_only_one_half_steps_down_and_confirms_no_read() {
 fn the_leader_leaves_the_joint_configuration_when_it_is_committed() {
     let mut net = Net::new(3);
     net.elect(1);
-    assert_eq!(change(net.member(1), &remove(3)), Ok(Changing::UnderWay));
+    assert_eq!(change(net.member(1), &remove(3)), Ok(ChangeStatus::UnderWay));
     net.settle();
     assert_eq!((members(net.member(1)), members(net.member(2))), ("n1 n2".to_owned(), "n1 n2".to_owned()));
-    assert_eq!(change(net.member(1), &remove(3)), Ok(Changing::Done));
+    assert_eq!(change(net.member(1), &remove(3)), Ok(ChangeStatus::Done));
     let commit = net.member(1).status().commit;
     net.member(1).propose("x");
     net.settle();
@@ -161,7 +163,7 @@ fn a_new_server_votes_when_it_has_caught_up() {
     change(net.member(1), &add(4)).expect("a change");
     net.ticks(50);
     assert_eq!(members(net.member(1)), "n1 n2 n3, learners n4", "n4 has not replied");
-    assert_eq!(change(net.member(1), &add(4)), Ok(Changing::UnderWay));
+    assert_eq!(change(net.member(1), &add(4)), Ok(ChangeStatus::UnderWay));
     net.isolate(3);
     net.member(1).propose("y");
     net.settle();
@@ -172,7 +174,7 @@ fn a_new_server_votes_when_it_has_caught_up() {
     for number in 1..=4 {
         assert_eq!(members(net.member(number)), "n1 n2 n3 n4");
     }
-    assert_eq!(change(net.member(1), &add(4)), Ok(Changing::Done));
+    assert_eq!(change(net.member(1), &add(4)), Ok(ChangeStatus::Done));
     let machine = net.member(4).machine;
     assert_eq!(machine, net.member(1).machine);
 }
@@ -211,13 +213,13 @@ fn a_learner_stays_one_until_it_is_added_as_a_voter() {
     change(net.member(1), &learner).expect("a change");
     net.ticks(20);
     assert_eq!(members(net.member(2)), "n1, learners n2");
-    assert_eq!(change(net.member(1), &learner), Ok(Changing::Done));
+    assert_eq!(change(net.member(1), &learner), Ok(ChangeStatus::Done));
     let machine = net.member(2).machine;
     assert_eq!(machine, net.member(1).machine, "it receives everything");
     change(net.member(1), &add(2)).expect("a change");
     net.ticks(5);
     assert_eq!(members(net.member(2)), "n1 n2");
-    assert_eq!(change(net.member(1), &learner), Err(ChangeError::Unfit(Unfit::IsVoter(n(2)))));
+    assert_eq!(change(net.member(1), &learner), Err(ChangeError::Unfit(InvalidChange::IsVoter(n(2)))));
 }
 
 /// Only voters' acknowledgements and votes count.
@@ -261,9 +263,9 @@ fn a_leader_that_is_not_in_c_new_steps_down_when_it_is_committed() {
     member.take_sent();
     member.step(n(3), matched(2, 3));
     assert_eq!((member.status().commit, member.status().role), (3, Role::Follower));
-    let asked =
+    let recipients =
         member.take_sent().into_iter().filter(|(_, message)| matches!(message, Message::TimeoutNow { .. }));
-    assert_eq!(asked.count(), 1, "it sends TimeoutNow to one follower");
+    assert_eq!(recipients.count(), 1, "it sends TimeoutNow to one follower");
     (0..100).for_each(|_| member.tick());
     assert_eq!(member.status().role, Role::Follower, "it is no longer a voter");
 }
@@ -307,26 +309,26 @@ fn no_change_before_a_current_term_entry_is_committed() {
     member.step(n(2), matched(2, 1));
     assert_eq!(change(&mut member, &remove(3)), Err(ChangeError::Busy), "an entry of term 1");
     member.step(n(2), matched(2, 2));
-    assert_eq!(change(&mut member, &remove(3)), Ok(Changing::UnderWay));
+    assert_eq!(change(&mut member, &remove(3)), Ok(ChangeStatus::UnderWay));
 }
 
 /// Thesis §4.1 and §6: one change at a time. Repeating a request is idempotent.
 #[test]
 fn one_change_at_a_time() {
     let mut member = leader(3);
-    assert_eq!(change(&mut member, &remove(3)), Ok(Changing::UnderWay));
-    assert_eq!(change(&mut member, &remove(3)), Ok(Changing::UnderWay));
+    assert_eq!(change(&mut member, &remove(3)), Ok(ChangeStatus::UnderWay));
+    assert_eq!(change(&mut member, &remove(3)), Ok(ChangeStatus::UnderWay));
     assert_eq!(change(&mut member, &remove(2)), Err(ChangeError::Busy));
     assert_eq!(change(&mut member, &add(4)), Err(ChangeError::Busy));
     member.flush();
     member.step(n(2), matched(2, 2));
-    assert_eq!(change(&mut member, &remove(3)), Ok(Changing::UnderWay), "C_new is not committed yet");
+    assert_eq!(change(&mut member, &remove(3)), Ok(ChangeStatus::UnderWay), "C_new is not committed yet");
     assert_eq!(change(&mut member, &add(4)), Err(ChangeError::Busy));
     member.flush();
     member.step(n(2), matched(2, 3));
-    assert_eq!(change(&mut member, &remove(3)), Ok(Changing::Done));
-    assert_eq!(change(&mut member, &remove(9)), Ok(Changing::Done), "removing a non-member is a no-op");
-    assert_eq!(change(&mut member, &add(4)), Ok(Changing::UnderWay));
+    assert_eq!(change(&mut member, &remove(3)), Ok(ChangeStatus::Done));
+    assert_eq!(change(&mut member, &remove(9)), Ok(ChangeStatus::Done), "removing a non-member is a no-op");
+    assert_eq!(change(&mut member, &add(4)), Ok(ChangeStatus::UnderWay));
     assert_eq!(member.terms().len(), 4);
     let mut follower = Member::lone(1, 1, &[]);
     assert_eq!(change(&mut follower, &add(4)), Err(ChangeError::NotLeader { leader: None }));
@@ -502,12 +504,12 @@ fn a_removal_that_would_lose_the_quorum_is_refused() {
     net.isolate(3);
     net.ticks(6);
     assert_eq!(net.member(1).raft.change_members(&remove(2)), Err(ChangeError::Busy));
-    assert_eq!(net.member(1).raft.change_members(&remove(3)), Ok(Changing::UnderWay));
+    assert_eq!(net.member(1).raft.change_members(&remove(3)), Ok(ChangeStatus::UnderWay));
     // A voter whose connection has just closed also counts as down.
     let mut net = Net::new(3);
     net.elect(1);
     net.member(1).raft.leader_unreachable(n(3));
     assert_eq!(net.member(1).raft.change_members(&remove(2)), Err(ChangeError::Busy));
     net.tick();
-    assert_eq!(net.member(1).raft.change_members(&remove(2)), Ok(Changing::UnderWay));
+    assert_eq!(net.member(1).raft.change_members(&remove(2)), Ok(ChangeStatus::UnderWay));
 }

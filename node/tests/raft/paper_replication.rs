@@ -184,11 +184,11 @@ fn figure_7_every_follower_converges_on_the_leaders_log() {
         for follower in [2, 3] {
             assert_eq!(net.member(follower).disk.entries, expected, "follower ({name})");
         }
-        let asked = net
+        let requests = net
             .delivered
             .iter()
             .filter(|packet| packet.to == n(2) && matches!(packet.message, Message::AppendEntries { .. }));
-        assert!(asked.count() <= 4, "({name}) took too many requests");
+        assert!(requests.count() <= 4, "({name}) took too many requests");
     }
 }
 

@@ -14,8 +14,8 @@ fn transfer(member: &mut Member, to: Option<u32>) -> Result<u32, TransferError> 
 
 fn timeout_now_targets(member: &mut Member) -> Vec<u32> {
     let sent = member.flush();
-    let asks = sent.iter().filter(|(_, message)| matches!(message, Message::TimeoutNow { .. }));
-    asks.map(|(to, _)| to.0).collect()
+    let requests = sent.iter().filter(|(_, message)| matches!(message, Message::TimeoutNow { .. }));
+    requests.map(|(to, _)| to.0).collect()
 }
 
 /// "1. The prior leader stops accepting new client requests. 2. The prior leader fully updates the target
@@ -119,7 +119,7 @@ fn a_transfer_needs_a_leader_and_an_eligible_voter() {
     let mut leader = Member::lone_leader(1, 2, &[]);
     assert_eq!(transfer(&mut leader, Some(4)), Err(TransferError::NoHeir));
     assert_eq!(transfer(&mut leader, Some(1)), Ok(1), "it leads already");
-    assert!(!leader.raft.is_handing_over());
+    assert!(!leader.raft.is_transferring());
     assert_eq!(
         transfer(&mut leader, None),
         Err(TransferError::NoHeir),

@@ -54,7 +54,7 @@ impl Group {
     }
 
     fn send_node_heartbeats(&mut self, node: u32) {
-        for to in self.net.member(node).raft.counting_on_us() {
+        for to in self.net.member(node).raft.heartbeat_dependents() {
             if self.net.is_connected(n(node), to) {
                 self.net.member(to.0).raft.node_alive(n(node));
             }
@@ -206,7 +206,7 @@ fn a_quiesced_leader_with_a_stalled_disk_is_replaced() {
                 // A follower that is still quiesced forwards the read to the old leader.
                 let _result_is_irrelevant = group.net.member(2).raft.read_here(9);
             }
-            if !group.net.member(1).raft.wants_silence() {
+            if !group.net.member(1).raft.suppresses_node_heartbeats() {
                 [2, 3].iter().for_each(|&to| group.net.member(to).raft.node_alive(n(1)));
             }
         }
@@ -286,7 +286,7 @@ fn a_removed_member_does_not_keep_the_group_awake() {
     group.ticks(50);
     group.net.delivered.clear();
     group.ticks(50);
-    let asks = |packet: &&Packet| matches!(packet.message, Message::RequestVote { .. });
-    assert!(group.net.delivered.iter().filter(asks).count() > 10, "n3 requests votes");
+    let requests = |packet: &&Packet| matches!(packet.message, Message::RequestVote { .. });
+    assert!(group.net.delivered.iter().filter(requests).count() > 10, "n3 requests votes");
     assert!([1, 2].iter().all(|&node| group.net.member(node).status().at_rest));
 }

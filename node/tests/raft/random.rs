@@ -94,7 +94,7 @@ impl Simulation {
         Some(leaders[self.rng.random_range(0..leaders.len())].0)
     }
 
-    fn chance(&mut self, percent: u32) -> bool {
+    fn happens(&mut self, percent: u32) -> bool {
         self.rng.random_range(0..100) < percent
     }
 
@@ -123,7 +123,7 @@ impl Simulation {
             _ => {
                 // With half of the seeds partitions last longer, so that logs diverge by more than one
                 // request.
-                if self.seed % 16 < 8 || self.chance(20) {
+                if self.seed % 16 < 8 || self.happens(20) {
                     self.net.heal();
                 }
                 None
@@ -159,14 +159,15 @@ impl Simulation {
             return None;
         }
         // Delivery is mostly near the sending order, as with TCP, and sometimes arbitrary.
-        let window = if self.chance(20) { self.net.in_flight.len() } else { 4.min(self.net.in_flight.len()) };
+        let window =
+            if self.happens(20) { self.net.in_flight.len() } else { 4.min(self.net.in_flight.len()) };
         let at = self.rng.random_range(0..window);
-        if self.chance(5) {
+        if self.happens(5) {
             self.net.in_flight.remove(at);
             return None;
         }
         let packet =
-            if self.chance(5) { self.net.in_flight.get(at).cloned() } else { self.net.in_flight.remove(at) };
+            if self.happens(5) { self.net.in_flight.get(at).cloned() } else { self.net.in_flight.remove(at) };
         let Packet { from, to, message } = packet?;
         self.net.members.get_mut(&to)?.step(from, message);
         Some(to)
@@ -174,7 +175,7 @@ impl Simulation {
 
     fn persist(&mut self) -> Option<NodeId> {
         let node_id = self.random_member();
-        if self.chance(70) {
+        if self.happens(70) {
             self.net.members.get_mut(&node_id)?.persist_all();
         } else {
             self.net.members.get_mut(&node_id)?.persist();
@@ -195,7 +196,7 @@ impl Simulation {
 
     fn read(&mut self) -> Option<NodeId> {
         let random_member = self.random_member();
-        let (node_id, here) = if self.chance(50) { (random_member, true) } else { (self.leader()?, false) };
+        let (node_id, here) = if self.happens(50) { (random_member, true) } else { (self.leader()?, false) };
         self.tokens += 1;
         let raft = &mut self.net.members.get_mut(&node_id)?.raft;
         let taken = if here { raft.read_here(self.tokens) } else { raft.read(self.tokens) };
@@ -226,7 +227,7 @@ impl Simulation {
 
     fn transfer(&mut self) -> Option<NodeId> {
         let (node_id, transferee) = (self.leader()?, self.random_member());
-        let transferee = self.chance(50).then_some(transferee);
+        let transferee = self.happens(50).then_some(transferee);
         let member = self.net.members.get_mut(&node_id)?;
         let _refused_is_fine = member.raft.transfer(transferee);
         member.turn();
@@ -236,11 +237,11 @@ impl Simulation {
     fn crash(&mut self) -> Option<NodeId> {
         let node_id = self.random_member();
         let survive = self.rng.random_range(0..3);
-        let torn = self.chance(50).then(|| self.rng.random_range(0..3));
+        let torn = self.happens(50).then(|| self.rng.random_range(0..3));
         for _ in 0..if self.damages { self.rng.random_range(0..4) } else { 0 } {
             self.damage(node_id);
         }
-        if self.damages && self.chance(20) {
+        if self.damages && self.happens(20) {
             self.damage_snapshot(node_id);
         }
         let member = self.net.members.get_mut(&node_id)?;
@@ -265,14 +266,15 @@ impl Simulation {
         }
         let mut others =
             self.net.members.iter().filter(|(node, _)| **node != node_id).map(|(_, member)| member);
-        let lost_elsewhere = others.clone().any(|other| other.disk.claims(id) && other.disk.lacks(id.index));
+        let lost_elsewhere =
+            others.clone().any(|other| other.disk.claims(id) && other.disk.has_lost(id.index));
         let is_safe = self.oracle.is_committed(id) && others.any(|other| other.disk.holds(id));
         let voters = self.net.members.len();
         if lost_elsewhere || !(is_safe || (self.seed % 16 < 8 && voters > 2)) {
             return;
         }
         let committed = self.oracle.is_committed(id);
-        let may_be_membership = self.seed % 16 >= 8 && self.chance(50);
+        let may_be_membership = self.seed % 16 >= 8 && self.happens(50);
         let disk = &mut self.net.members.get_mut(&node_id).expect("a member").disk;
         disk.lost.insert(id.index);
         disk.lost_may_be_membership |= may_be_membership;
@@ -287,7 +289,7 @@ impl Simulation {
         let covered = disk.covered().index;
         let mut others = self.net.members.iter().filter(|(node, _)| **node != node_id);
         let is_safe = others.all(|(_, other)| {
-            (1..=covered).all(|index| !other.disk.lacks(index) || disk.remains_in_log(index))
+            (1..=covered).all(|index| !other.disk.has_lost(index) || disk.remains_in_log(index))
         });
         if covered > 0 && is_safe && self.seed % 16 < 8 && self.net.members.len() > 2 {
             self.net.members.get_mut(&node_id).expect("a member").disk.snapshot_damaged = true;

@@ -12,12 +12,12 @@ use ordeal_node::config::NodeConfig;
 use ordeal_node::server::{Server, ServerError};
 use ordeal_node::storage::StorageError;
 
-/// A cluster of one, which must be alive and serving after `speak`.
-fn check(speak: impl FnOnce(&Running)) {
+/// A cluster of one, which must be alive and serving after `exercise`.
+fn check(exercise: impl FnOnce(&Running)) {
     let dir = tempfile::tempdir().unwrap();
     let (config, listener) = cluster(dir.path(), 1).remove(0);
     let node = Running::start(&config, listener);
-    speak(&node);
+    exercise(&node);
     let (mut leader, session) = leader_for(&[node.address], "k");
     assert!(matches!(leader.put(session, 1, "k", b"v"), Reply::Written { .. }));
     assert_eq!(leader.read("k").map(|(value, _)| value), Some(b"v".to_vec()));
@@ -103,23 +103,17 @@ fn a_rejected_hello_gets_a_reason() {
     assert_eq!(refusal(&Hello::new(None, peer)), us);
     let echo = Role::Peer { from: NodeId(1), to: NodeId(1), directory: DirectoryId(1), layout: LAYOUT };
     assert_eq!(refusal(&Hello::new(Some(CLUSTER), echo)), HandshakeRefusal::Node { ours: NodeId(1) });
-    let meant_another =
+    let wrong_target =
         Role::Peer { from: NodeId(1), to: NodeId(2), directory: DirectoryId(1), layout: LAYOUT };
-    assert_eq!(
-        refusal(&Hello::new(Some(CLUSTER), meant_another)),
-        HandshakeRefusal::Node { ours: NodeId(1) }
-    );
+    assert_eq!(refusal(&Hello::new(Some(CLUSTER), wrong_target)), HandshakeRefusal::Node { ours: NodeId(1) });
 
     let layout = Layout { shards: 128, ..LAYOUT };
-    let created_otherwise = Role::Peer { from: NodeId(2), to: NodeId(1), directory: DirectoryId(2), layout };
-    assert_eq!(
-        refusal(&Hello::new(Some(CLUSTER), created_otherwise)),
-        HandshakeRefusal::Layout { ours: LAYOUT }
-    );
+    let other_layout = Role::Peer { from: NodeId(2), to: NodeId(1), directory: DirectoryId(2), layout };
+    assert_eq!(refusal(&Hello::new(Some(CLUSTER), other_layout)), HandshakeRefusal::Layout { ours: LAYOUT });
 
     let founders = vec![NodeId(1), NodeId(2)];
-    let begun_otherwise = Hello { founders, ..Hello::new(Some(CLUSTER), peer) };
-    assert_eq!(refusal(&begun_otherwise), HandshakeRefusal::Founders { ours: vec![NodeId(1)] });
+    let other_members = Hello { founders, ..Hello::new(Some(CLUSTER), peer) };
+    assert_eq!(refusal(&other_members), HandshakeRefusal::Founders { ours: vec![NodeId(1)] });
 
     let magic = Hello { magic: *b"ORACLE\r\n", ..Hello::new(None, Role::Client) };
     assert_eq!(refusal(&magic), HandshakeRefusal::Version { ours: PROTOCOL_VERSION });
@@ -161,7 +155,7 @@ fn a_client_that_never_reads_does_not_block_others() {
     check(|node| {
         let (mut leader, session) = leader_for(&[node.address], "k");
         assert!(matches!(leader.put(session, 1, "k", &[7; 1 << 20]), Reply::Written { .. }));
-        let mut deaf = Wire::client(node.address);
+        let mut unresponsive = Wire::client(node.address);
         let body =
             RequestBody::Read { key: b"k".to_vec(), level: ordeal_client::wire::ReadLevel::Linearizable };
         let frames: Vec<u8> = (1..=500)
@@ -169,7 +163,7 @@ fn a_client_that_never_reads_does_not_block_others() {
                 FrameBuilder::single(Kind::Request, GroupId(0), &Request { id, epoch: 0, body: body.clone() })
             })
             .collect();
-        deaf.send(&frames);
+        unresponsive.send(&frames);
         // Other clients are served while half a gigabyte of replies is outstanding.
         assert!(matches!(leader.put(session, 2, "k", b"small"), Reply::Written { .. }));
     });
@@ -206,15 +200,15 @@ fn await_all(wire: &mut Wire, count: u64, body: impl Fn(u64) -> RequestBody, is_
             assert!(frame.push(Kind::Request, GroupId(0), &request), "requests are short");
         }
         wire.send(&frame.finish());
-        let asked = waiting.len();
-        for _ in 0..asked {
+        let pending = waiting.len();
+        for _ in 0..pending {
             let message = wire.receive().expect("the connection stays open");
             let answer: Answer = decode(&message.body).expect("an answer decodes");
             if is_answer(&answer.reply) {
                 waiting.retain(|&id| id != answer.id);
             }
         }
-        assert!(waiting.len() < asked, "some are answered each time");
+        assert!(waiting.len() < pending, "some are answered each time");
     }
 }
 

@@ -3,7 +3,7 @@
 use std::net::{SocketAddr, TcpListener};
 use std::time::Instant;
 
-use crate::support::{PATIENCE, Running, Wire, cluster, leader_for};
+use crate::support::{Running, TIMEOUT, Wire, cluster, leader_for};
 use ordeal_client::wire::{ReadLevel, RefusalReason, Reply, RequestBody, Version};
 use ordeal_node::config::NodeConfig;
 
@@ -35,7 +35,7 @@ fn three_nodes_elect_a_leader_serve_and_survive_a_restart() {
         if status.groups[1].snapshot > 0 {
             break status;
         }
-        assert!(started.elapsed() < PATIENCE, "a snapshot is taken: {status:?}");
+        assert!(started.elapsed() < TIMEOUT, "a snapshot is taken: {status:?}");
     };
     assert!(status.log_disk_bytes > 0, "the log has a size: {status:?}");
 
@@ -87,7 +87,7 @@ fn read_here(wire: &mut Wire, key: &str) -> Option<(Vec<u8>, Version)> {
         let body = RequestBody::Read { key: key.as_bytes().to_vec(), level: ReadLevel::Follower };
         match wire.request(body) {
             Reply::Value(value) => return value,
-            Reply::Refused(RefusalReason::NotLeader { .. }) if started.elapsed() < PATIENCE => {}
+            Reply::Refused(RefusalReason::NotLeader { .. }) if started.elapsed() < TIMEOUT => {}
             other => panic!("read of {key}: {other:?}"),
         }
     }
@@ -116,7 +116,7 @@ fn two_of_three_make_progress_and_the_third_catches_up_from_a_snapshot() {
             assert_eq!(own.groups[1].digest, status.groups[1].digest, "the same state at the same index");
             break (own.groups[1].applied, own.groups[1].digest);
         }
-        assert!(started.elapsed() < crate::support::PATIENCE, "n3 never caught up: {own:?}");
+        assert!(started.elapsed() < crate::support::TIMEOUT, "n3 never caught up: {own:?}");
     };
     assert!(applied > 1_200 && digest != 0);
     drop(nodes);

@@ -12,7 +12,7 @@ use ordeal_client::wire::{ReadLevel, RefusalReason, Reply, RequestBody, SessionI
 use ordeal_node::config::NodeConfig;
 use ordeal_wal::SyncMode;
 
-use crate::support::{PATIENCE, Running, Wire, cluster, leader_for};
+use crate::support::{Running, TIMEOUT, Wire, cluster, leader_for};
 
 /// Three nodes share it, and each starts only with 32 MiB free.
 const DISK: &str = "size=64m";
@@ -104,7 +104,7 @@ fn a_full_disk_rejects_only_writes_and_recovers_when_space_is_freed() {
             }
             other => panic!("a put on a full disk: {other:?}"),
         }
-        assert!(filled.elapsed() < PATIENCE, "no node reported a full disk");
+        assert!(filled.elapsed() < TIMEOUT, "no node reported a full disk");
     }
     let term = writer.term();
     let refused = Instant::now();
@@ -127,7 +127,7 @@ fn a_full_disk_rejects_only_writes_and_recovers_when_space_is_freed() {
     let freed = Instant::now();
     while !matches!(writer.put(b"after"), Reply::Written { .. }) {
         writer.wire = leader(&addresses);
-        assert!(freed.elapsed() < PATIENCE, "writes did not resume after space was freed");
+        assert!(freed.elapsed() < TIMEOUT, "writes did not resume after space was freed");
     }
     let found = writer.wire.read("k").expect("it was written").0;
     assert_eq!(found, b"after");
@@ -142,7 +142,7 @@ fn leader(addresses: &[SocketAddr]) -> Wire {
         if matches!(read(&mut wire), Reply::Value(_)) {
             return wire;
         }
-        assert!(begun.elapsed() < PATIENCE, "no leader in {PATIENCE:?}");
+        assert!(begun.elapsed() < TIMEOUT, "no leader in {TIMEOUT:?}");
     }
     panic!("no addresses")
 }

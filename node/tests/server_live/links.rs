@@ -4,7 +4,7 @@ use std::io::Write;
 use std::net::{TcpListener, TcpStream};
 use std::time::{Duration, Instant};
 
-use crate::support::{CLUSTER, LAYOUT, PATIENCE, Running, Wire, cluster};
+use crate::support::{CLUSTER, LAYOUT, Running, TIMEOUT, Wire, cluster};
 use ordeal_client::wire::{
     DirectoryId, FrameBuilder, GroupId, Hello, Kind, Layout, MAGIC, Message, NodeId, Owner, Role, Welcome,
     decode,
@@ -21,7 +21,7 @@ fn dialled(listener: &TcpListener, us: u32) -> Wire {
             Ok((stream, _)) => break stream,
             Err(error) => assert_eq!(error.kind(), std::io::ErrorKind::WouldBlock, "{error}"),
         }
-        assert!(started.elapsed() < PATIENCE, "nobody dials");
+        assert!(started.elapsed() < TIMEOUT, "nobody dials");
         std::thread::yield_now();
     };
     stream.set_nonblocking(false).unwrap();
@@ -39,7 +39,7 @@ fn until_disconnected(wire: &mut Wire, mut note: impl FnMut(&Message)) {
     let started = Instant::now();
     while let Some(message) = wire.receive() {
         note(&message);
-        assert!(started.elapsed() < PATIENCE, "the node never disconnected");
+        assert!(started.elapsed() < TIMEOUT, "the node never disconnected");
     }
 }
 
@@ -71,16 +71,16 @@ fn a_silent_peer_is_redialled() {
     let mut silent = dialled(&peer, 2);
     assert!(silent.receive().is_none(), "a peer that sends no welcome is disconnected");
 
-    let mut wrong = dialled(&peer, 2);
-    wrong.send(&welcome(3));
-    assert!(wrong.receive().is_none(), "a peer with the wrong identity is disconnected");
+    let mut wrong_peer = dialled(&peer, 2);
+    wrong_peer.send(&welcome(3));
+    assert!(wrong_peer.receive().is_none(), "a peer with the wrong identity is disconnected");
 
     // On a busy machine the welcome may come too late, and then there is no ping either.
     let pings = (0..20).map(|_| {
-        let mut deaf = dialled(&peer, 2);
-        deaf.send(&welcome(2));
+        let mut unresponsive = dialled(&peer, 2);
+        unresponsive.send(&welcome(2));
         let mut pings = 0;
-        until_disconnected(&mut deaf, |message| pings += usize::from(message.kind == Kind::Ping));
+        until_disconnected(&mut unresponsive, |message| pings += usize::from(message.kind == Kind::Ping));
         pings
     });
     assert_eq!(
@@ -104,8 +104,8 @@ fn a_silent_peer_is_redialled() {
     };
     let mut alive =
         (0..20).find_map(|_| eight_pongs(dialled(&peer, 2))).expect("a responsive peer stays connected");
-    let chatter = FrameBuilder::single(Kind::Welcome, GroupId(0), &());
-    alive.send(&chatter);
+    let unrelated_frame = FrameBuilder::single(Kind::Welcome, GroupId(0), &());
+    alive.send(&unrelated_frame);
     until_disconnected(&mut alive, |_| {});
 }
 
@@ -129,8 +129,8 @@ fn a_closed_leader_connection_triggers_an_election_long_before_the_timeout() {
             Some(CLUSTER),
             Role::Peer { from: NodeId(2), to: NodeId(1), directory: DirectoryId(2), layout: LAYOUT },
         ));
-        let beat = raft::Message::Heartbeat { term: 1, commit: 0, round: 1, rest: false };
-        from_leader.send(&FrameBuilder::single(beat.kind(), GroupId(1), &beat));
+        let heartbeat = raft::Message::Heartbeat { term: 1, commit: 0, round: 1, rest: false };
+        from_leader.send(&FrameBuilder::single(heartbeat.kind(), GroupId(1), &heartbeat));
         while to_leader.receive().expect("an answer").kind != Kind::HeartbeatReply {}
         drop(if closes_its_own { from_leader } else { to_leader });
         // Skip the pre-votes for term 1, which predate the leader.
@@ -142,7 +142,7 @@ fn a_closed_leader_connection_triggers_an_election_long_before_the_timeout() {
 /// fire.
 fn await_pre_vote(wire: &mut Wire, awaited: u64) {
     let started = Instant::now();
-    while started.elapsed() < PATIENCE {
+    while started.elapsed() < TIMEOUT {
         let message = wire.receive().expect("a pre-vote");
         if message.kind == Kind::RequestVote {
             let request: raft::Message = decode(&message.body).expect("a request decodes");
@@ -187,9 +187,9 @@ fn heartbeats_of_many_groups_travel_as_one_message() {
         Role::Peer { from: NodeId(2), to: NodeId(1), directory: DirectoryId(2), layout },
     ));
     let groups = [1, 2, 3].map(GroupId);
-    let beats =
+    let heartbeats =
         groups.map(|group| (group, raft::Message::Heartbeat { term: 1, commit: 0, round: 7, rest: false }));
-    from_leader.send(&FrameBuilder::single(Kind::Heartbeats, GroupId(0), &beats.to_vec()));
+    from_leader.send(&FrameBuilder::single(Kind::Heartbeats, GroupId(0), &heartbeats.to_vec()));
     let answer = loop {
         let message = to_leader.receive().expect("an answer");
         assert_ne!(message.kind, Kind::HeartbeatReply, "heartbeats are not sent individually");
@@ -206,11 +206,11 @@ fn heartbeats_of_many_groups_travel_as_one_message() {
         ))
     );
 
-    let smuggled = vec![(
+    let invalid_batch = vec![(
         GroupId(1),
         raft::Message::RequestVote { term: 9, last: raft::LogId::ZERO, pre: false, handed_over: false },
     )];
-    from_leader.send(&FrameBuilder::single(Kind::Heartbeats, GroupId(0), &smuggled));
+    from_leader.send(&FrameBuilder::single(Kind::Heartbeats, GroupId(0), &invalid_batch));
     until_disconnected(&mut from_leader, |_| {});
 }
 
@@ -227,7 +227,7 @@ fn an_inbound_peer_is_dialled_back_immediately() {
     let mut to_peer = dialled(&peer, 2);
     // On a busy machine most attempts take longer, but without the hint none could be faster than the
     // backoff.
-    let soon = (0..20).any(|_| {
+    let dialled_promptly = (0..20).any(|_| {
         let closed = Instant::now();
         to_peer.stream.shutdown(std::net::Shutdown::Both).unwrap();
         let mut from_peer = Wire::dial(node.address);
@@ -238,7 +238,7 @@ fn an_inbound_peer_is_dialled_back_immediately() {
         to_peer = dialled(&peer, 2);
         closed.elapsed() < BACKOFF_MIN
     });
-    assert!(soon, "all twenty attempts waited for the backoff");
+    assert!(dialled_promptly, "all twenty attempts waited for the backoff");
 }
 
 /// Regression test: a cluster whose addresses changed twice lost its leader, because the log held at most the

@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::support::{PATIENCE, Running, cluster};
+use crate::support::{Running, TIMEOUT, cluster};
 use ordeal_client::wire::{NodeId, ReadLevel, WriteOp};
 use ordeal_client::{Client, ClientConfig, Operation, Pipeline};
 
@@ -17,7 +17,7 @@ fn each_pipelined_append_applies_once_despite_a_leader_failure() {
         .map(|(config, listener)| Running::start(&config, listener))
         .collect();
     let endpoints: Vec<String> = nodes.iter().map(|node| node.address.to_string()).collect();
-    let config = ClientConfig { deadline: PATIENCE, ..ClientConfig::new(endpoints) };
+    let config = ClientConfig { deadline: TIMEOUT, ..ClientConfig::new(endpoints) };
     let mut pipeline = Pipeline::new(config.clone(), 2).expect("a valid configuration");
     for token in 0..WRITES {
         let op = WriteOp::Append(format!("{token};").into_bytes());
@@ -39,7 +39,7 @@ fn each_pipelined_append_applies_once_despite_a_leader_failure() {
                 Err(error) => panic!("write {} failed before any node received it: {error}", over.token),
             }
         }
-        assert!(started.elapsed() < 2 * PATIENCE, "{} of {WRITES} are done", done.len());
+        assert!(started.elapsed() < 2 * TIMEOUT, "{} of {WRITES} are done", done.len());
     }
     let got =
         Client::new(config).expect("as before").get(b"log", ReadLevel::Linearizable).expect("two serve");

@@ -11,7 +11,7 @@ use std::time::Instant;
 use ordeal_client::wire::{GroupStatus, Reply, RequestBody};
 use ordeal_node::config::NodeConfig;
 
-use crate::support::{PATIENCE, Running, Wire, cluster, leader_for};
+use crate::support::{Running, TIMEOUT, Wire, cluster, leader_for};
 
 /// Three stopped nodes whose logs hold values that can be found by their text.
 struct Stopped {
@@ -58,12 +58,12 @@ impl Stopped {
     }
 }
 
-fn flip(wal: &Path, words: &str) -> usize {
+fn flip(wal: &Path, text: &str) -> usize {
     let mut flipped = 0;
     for file in fs::read_dir(wal).unwrap().map(|file| file.unwrap().path()) {
         let mut bytes = fs::read(&file).unwrap();
         let places: Vec<usize> =
-            (0..bytes.len()).filter(|&at| bytes[at..].starts_with(words.as_bytes())).collect();
+            (0..bytes.len()).filter(|&at| bytes[at..].starts_with(text.as_bytes())).collect();
         places.iter().for_each(|&at| bytes[at] ^= 1);
         if !places.is_empty() {
             fs::write(&file, bytes).unwrap();
@@ -93,7 +93,7 @@ fn await_convergence(addresses: &[SocketAddr]) -> u64 {
             );
             return all[0].digest;
         }
-        assert!(started.elapsed() < PATIENCE, "the nodes did not converge: {all:?}");
+        assert!(started.elapsed() < TIMEOUT, "the nodes did not converge: {all:?}");
     }
 }
 
@@ -161,7 +161,7 @@ fn an_entry_lost_on_every_node_is_not_discarded() {
             // The node that led while the others were stopped may have appended one more entry.
             assert!(now.lost == 1 && now.last >= before[at] && now.applied < now.last, "{now:?}");
         }
-        assert!(started.elapsed() < PATIENCE, "no node tried to lead");
+        assert!(started.elapsed() < TIMEOUT, "no node tried to lead");
     }
     drop(nodes);
 }

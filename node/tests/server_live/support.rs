@@ -21,7 +21,7 @@ pub const CLUSTER: ClusterId = ClusterId(0x00c0_ffee);
 pub const LAYOUT: Layout = Layout { groups: 1, replicas: None, shards: 64, kept_changes: None };
 
 /// The timeout for every wait, long enough for a busy machine.
-pub const PATIENCE: Duration = Duration::from_secs(20);
+pub const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A node in a thread.
 pub struct Running {
@@ -87,7 +87,7 @@ impl Wire {
     }
 
     pub fn over(stream: TcpStream) -> Wire {
-        stream.set_read_timeout(Some(PATIENCE)).unwrap();
+        stream.set_read_timeout(Some(TIMEOUT)).unwrap();
         Wire { stream, reader: FrameReader::new(), inbox: Vec::new(), ids: 0 }
     }
 
@@ -115,7 +115,7 @@ impl Wire {
                 Ok(0) => return None,
                 Ok(count) => self.reader.feed(&bytes[..count]),
                 Err(error) if error.kind() == std::io::ErrorKind::ConnectionReset => return None,
-                Err(error) => panic!("nothing arrived in {PATIENCE:?}: {error}"),
+                Err(error) => panic!("nothing arrived in {TIMEOUT:?}: {error}"),
             }
             while let Some(messages) = self.reader.next_frame().expect("the node sends frames") {
                 self.inbox.extend(messages);
@@ -160,7 +160,7 @@ pub fn leader_for(addresses: &[SocketAddr], key: &str) -> (Wire, SessionId) {
             Reply::Refused(RefusalReason::NotLeader { .. } | RefusalReason::Busy) | Reply::Unknown => {}
             other => panic!("a session in {shard}: {other:?}"),
         }
-        assert!(started.elapsed() < PATIENCE, "no leader in {PATIENCE:?}");
+        assert!(started.elapsed() < TIMEOUT, "no leader in {TIMEOUT:?}");
     }
     panic!("no addresses")
 }

@@ -123,8 +123,8 @@ impl Checks {
         for (group, history) in &mut self.groups {
             let group = *group;
             let known = &mut history.members[id.0 as usize];
-            let standing = |before: &Status| (before.term, before.role, before.commit, before.applied);
-            if known.is_some() && known.as_ref().map(standing) == engine.standing(group) {
+            let brief_status = |before: &Status| (before.term, before.role, before.commit, before.applied);
+            if known.is_some() && known.as_ref().map(brief_status) == engine.brief_status(group) {
                 continue;
             }
             // A group that is created during the run may not exist yet.

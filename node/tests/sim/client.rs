@@ -98,7 +98,7 @@ struct Operation {
     deadline_us: u64,
     /// A write's session and sequence number, once assigned. Retries reuse them.
     session: Option<(SessionId, u64)>,
-    asked: Option<NodeId>,
+    pending_at: Option<NodeId>,
     may_be_received: bool,
     hops: u32,
     backoffs: u32,
@@ -154,7 +154,7 @@ impl Client {
             call,
             deadline_us: context.now_us + time_us,
             session: None,
-            asked: None,
+            pending_at: None,
             may_be_received: false,
             hops: 0,
             backoffs: 0,
@@ -177,7 +177,7 @@ impl Client {
     /// Handles the end of an attempt's timeout or of a backoff.
     pub fn wake(&mut self, context: &mut Context<'_>) {
         let Some(open) = &mut self.open else { return };
-        match open.asked.take() {
+        match open.pending_at.take() {
             Some(node) => {
                 self.lost(context, node);
                 self.back_off(context);
@@ -193,9 +193,9 @@ impl Client {
         }
         self.connections.remove(&node);
         if let Some(open) = &mut self.open
-            && open.asked == Some(node)
+            && open.pending_at == Some(node)
         {
-            open.asked = None;
+            open.pending_at = None;
             self.lost(context, node);
             self.back_off(context);
         }
@@ -211,10 +211,10 @@ impl Client {
         reply: Reply,
     ) {
         let current = id == self.number && self.connections.get(&node) == Some(&connection);
-        let Some(open) = self.open.as_mut().filter(|open| current && open.asked == Some(node)) else {
+        let Some(open) = self.open.as_mut().filter(|open| current && open.pending_at == Some(node)) else {
             return;
         };
-        open.asked = None;
+        open.pending_at = None;
         let opening = open.session.is_none() && open.call != Call::Read;
         match reply {
             Reply::SessionOpened(session) => {
@@ -337,7 +337,7 @@ impl Client {
             self.round_robin += 1;
             NodeId(1 + self.round_robin % u32::try_from(context.plan.nodes).expect("a simulation is small"))
         });
-        open.asked = Some(node);
+        open.pending_at = Some(node);
         let connection = *self.connections.entry(node).or_insert_with(|| {
             *context.connections += 1;
             ClientKey(*context.connections)

@@ -21,7 +21,7 @@ use rand::seq::{IndexedRandom, SliceRandom};
 use rand_pcg::Pcg32;
 
 use crate::plan::{Plan, SECOND_US};
-use crate::script::{Act, Fault, Line, Target, When};
+use crate::script::{CrashPoint, Fault, Line, ScriptAction, Target};
 
 /// How a node crashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,7 +70,10 @@ pub fn add_disk_faults(plan: &Plan, lines: &mut Vec<Line>) {
     let kinds: Vec<Kind> =
         kinds.into_iter().filter(|kind| *kind != Kind::Rot || !corruptible.is_empty()).collect();
     if kinds.contains(&Kind::Rot) {
-        lines.retain(|line| !matches!(&line.act, Act::Fault { fault: Fault::Admin { what, .. }, .. } if what.changes_membership()));
+        lines.retain(|line| {
+            !matches!(&line.action, ScriptAction::Fault { fault: Fault::Admin { what, .. }, .. }
+                if what.changes_membership())
+        });
     }
     let mut at_us = SECOND_US;
     while !kinds.is_empty() {
@@ -84,7 +87,7 @@ pub fn add_disk_faults(plan: &Plan, lines: &mut Vec<Line>) {
             Fault::FailDisk { .. } | Fault::Rot { .. } => 0,
             _ => rng.random_range(SECOND_US / 50..=SECOND_US),
         };
-        lines.push(Line { at_us, act: Act::Fault { fault, lasts_us } });
+        lines.push(Line { at_us, action: ScriptAction::Fault { fault, lasts_us } });
     }
 }
 
@@ -106,8 +109,8 @@ pub fn fill_disks(plan: &Plan, lines: &mut Vec<Line>) {
         nodes.truncate(rng.random_range(1..=nodes.len()));
         nodes.sort();
         let lasts_us = rng.random_range(SECOND_US / 10..=5 * SECOND_US);
-        let act = Act::Fault { fault: Fault::Fill { target: Target::Nodes(nodes) }, lasts_us };
-        lines.push(Line { at_us, act });
+        let action = ScriptAction::Fault { fault: Fault::Fill { target: Target::Nodes(nodes) }, lasts_us };
+        lines.push(Line { at_us, action });
     }
 }
 
@@ -125,12 +128,12 @@ fn draw(kind: Kind, nodes: &[NodeId], corruptible: &[NodeId], rng: &mut Pcg32) -
     let after = if rng.random_range(0..4) == 0 { None } else { Some(rng.random_range(0..=8)) };
     let mode = CrashMode { after, power: Some(power) };
     match kind {
-        Kind::Power => Fault::Crash { target: Target::Nodes(some), when: When::Now, mode },
-        Kind::PowerWriting => Fault::Crash { target: Target::Nodes(some), when: When::Writing, mode },
+        Kind::Power => Fault::Crash { target: Target::Nodes(some), when: CrashPoint::Now, mode },
+        Kind::PowerWriting => Fault::Crash { target: Target::Nodes(some), when: CrashPoint::Writing, mode },
         Kind::PowerOfAll => {
             let mut all = nodes.to_vec();
             all.sort();
-            Fault::Crash { target: Target::Nodes(all), when: When::Now, mode }
+            Fault::Crash { target: Target::Nodes(all), when: CrashPoint::Now, mode }
         }
         Kind::Fail => Fault::FailDisk { target: one(nodes, rng), after: rng.random_range(0..=40) },
         Kind::Rot => Fault::Rot { target: one(corruptible, rng) },

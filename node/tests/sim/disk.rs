@@ -42,7 +42,7 @@ pub struct Disk {
     again: Option<(u64, PowerLoss)>,
     marked: bool,
     /// Whether the node has been notified that the disk is full.
-    lacks_space: bool,
+    is_out_of_space: bool,
     /// Whether an upcoming operation is set to fail.
     failing: bool,
     corrupt: bool,
@@ -62,7 +62,7 @@ impl Disk {
             pending: VecDeque::new(),
             again: None,
             marked: true,
-            lacks_space: false,
+            is_out_of_space: false,
             failing: false,
             corrupt: false,
             rng,
@@ -77,8 +77,8 @@ impl Disk {
             self.lose_power(power);
         }
         let (journal, recovered) = self.open()?;
-        let known = [&self.synced, &self.written];
-        let (found, mut kept) = (Shadow::of(&recovered, known), self.synced.clone());
+        let shadows = [&self.synced, &self.written];
+        let (found, mut kept) = (Shadow::of(&recovered, shadows), self.synced.clone());
         let mut lost: &[Batch] = self.pending.make_contiguous();
         while let Some((first, others)) = lost.split_first()
             && !found.matches(&kept, lost)
@@ -95,7 +95,7 @@ impl Disk {
         );
         self.pending.clear();
         (self.synced, self.written) = (found.clone(), found);
-        (self.journal, self.marked, self.lacks_space) = (Some(journal), true, false);
+        (self.journal, self.marked, self.is_out_of_space) = (Some(journal), true, false);
         Ok(recovered)
     }
 
@@ -128,10 +128,10 @@ impl Disk {
 
     /// Returns an input for the engine if the disk has become full or has free space again.
     pub fn poll_space(&mut self) -> Result<Option<Input>, StorageError> {
-        let lacks_space = !self.journal.as_mut().expect("it is up").make_room()?;
-        let changed = lacks_space != self.lacks_space;
-        self.lacks_space = lacks_space;
-        Ok(changed.then_some(if lacks_space { Input::DiskFull } else { Input::DiskHasRoom }))
+        let is_out_of_space = !self.journal.as_mut().expect("it is up").make_room()?;
+        let changed = is_out_of_space != self.is_out_of_space;
+        self.is_out_of_space = is_out_of_space;
+        Ok(changed.then_some(if is_out_of_space { Input::DiskFull } else { Input::DiskHasRoom }))
     }
 
     /// Simulates another process that uses up all free space.
@@ -282,8 +282,10 @@ impl Disk {
     }
 
     fn wipe(&self, name: &str, bytes: &[u8], at: usize, count: usize) {
-        for (place, byte) in bytes.iter().enumerate().skip(at).take(count) {
-            (0..8).filter(|bit| byte >> bit & 1 == 1).for_each(|bit| self.memory.flip(name, 8 * place + bit));
+        for (position, byte) in bytes.iter().enumerate().skip(at).take(count) {
+            (0..8)
+                .filter(|bit| byte >> bit & 1 == 1)
+                .for_each(|bit| self.memory.flip(name, 8 * position + bit));
         }
     }
 }

@@ -6,7 +6,7 @@ use ordeal_node::raft::Role;
 
 use crate::node::REDIAL_US;
 use crate::packet::link_index;
-use crate::script::{AdminRequest, Directions, Fault, Target, When};
+use crate::script::{AdminRequest, CrashPoint, Directions, Fault, Target};
 use crate::world::{Event, World};
 
 /// A connection that belongs to no client, so replies to it are dropped.
@@ -23,7 +23,7 @@ impl World {
         self.trace.record(self.now_us, &[8, target.len() as u64], || format!("fault at {target:?}: {fault}"));
         for &id in &target {
             match &fault {
-                Fault::Crash { when: When::Now, mode, .. } => self.crash(id, *mode),
+                Fault::Crash { when: CrashPoint::Now, mode, .. } => self.crash(id, *mode),
                 Fault::Crash { when, mode, .. } => self.node_mut(id).pending_crash = Some((*when, *mode)),
                 Fault::FailDisk { after, .. } => self.node_mut(id).disk.fail_after(*after),
                 Fault::Fill { .. } => self.node_mut(id).disk.fill(),
@@ -32,7 +32,9 @@ impl World {
                     Err(error) => self.disk_failed(id, &error),
                 },
                 Fault::Pause { .. } => self.node_mut(id).paused += 1,
-                Fault::Cut { ways, .. } => self.change_links(id, &target, *ways, |count| *count += 1),
+                Fault::Cut { directions, .. } => {
+                    self.change_links(id, &target, *directions, |count| *count += 1)
+                }
                 Fault::Stall { .. } => self.node_mut(id).stalled += 1,
                 Fault::Reset { .. } => self.reset(id),
                 Fault::Jump { ticks, .. } => self.jump(id, *ticks),
@@ -57,8 +59,8 @@ impl World {
                         self.resume(id);
                     }
                 }
-                Fault::Cut { ways, .. } => {
-                    self.change_links(id, target, *ways, |count| *count = count.saturating_sub(1));
+                Fault::Cut { directions, .. } => {
+                    self.change_links(id, target, *directions, |count| *count = count.saturating_sub(1));
                 }
                 Fault::Stall { .. } if self.node(id).stalled > 0 => {
                     self.node_mut(id).stalled -= 1;
@@ -147,12 +149,18 @@ impl World {
         }
     }
 
-    fn change_links(&mut self, id: NodeId, side: &[NodeId], ways: Directions, change: impl Fn(&mut u32)) {
+    fn change_links(
+        &mut self,
+        id: NodeId,
+        side: &[NodeId],
+        directions: Directions,
+        change: impl Fn(&mut u32),
+    ) {
         for other in self.plan.node_ids().filter(|other| !side.contains(other)) {
-            if ways != Directions::In {
+            if directions != Directions::In {
                 change(&mut self.cut[link_index(id, other)]);
             }
-            if ways != Directions::Out {
+            if directions != Directions::Out {
                 change(&mut self.cut[link_index(other, id)]);
             }
         }

@@ -15,7 +15,7 @@ use crate::crashes::CrashMode;
 use crate::disk::Disk;
 use crate::packet::{Link, Packet, discriminator, link_index};
 use crate::plan::Plan;
-use crate::script::When;
+use crate::script::CrashPoint;
 use crate::world::{Event, Job, World};
 
 /// The tick length of a perfect clock.
@@ -41,7 +41,7 @@ pub struct Node {
     pub paused: u32,
     pub stalled: u32,
     /// A crash that waits for its trigger.
-    pub pending_crash: Option<(When, CrashMode)>,
+    pub pending_crash: Option<(CrashPoint, CrashMode)>,
     /// Set if corruption prevents it from ever starting again.
     pub dead: bool,
     /// Inputs that arrived while it was paused.
@@ -65,8 +65,8 @@ impl Node {
     /// A node that was never started.
     pub fn new(id: NodeId, plan: &Plan) -> Self {
         let mut rng = Pcg32::new(plan.seed, 100 + u64::from(id.0));
-        let off = TICK_US * plan.drift_permille / 1_000;
-        let tick_us = TICK_US - off + rng.random_range(0..=2 * off);
+        let drift_us = TICK_US * plan.drift_permille / 1_000;
+        let tick_us = TICK_US - drift_us + rng.random_range(0..=2 * drift_us);
         Node {
             engine: None,
             disk: Disk::new(plan.seed, id.0),
@@ -120,7 +120,7 @@ impl World {
         self.checks.started(id);
         self.trace.record(self.now_us, &[3, u64::from(id.0)], || format!("{id} starts"));
         self.schedule(delay_us, Event::Tick { node: id, incarnation });
-        self.turn_soon(id);
+        self.schedule_turn(id);
         for other in self.plan.node_ids().filter(|&other| other != id) {
             self.connect(id, other, 300..=2_000);
             self.connect(other, id, REDIAL_US);
@@ -185,7 +185,7 @@ impl World {
             self.input(id, Input::TicksLost);
         }
         missed.into_iter().for_each(|input| self.input(id, input));
-        self.turn_soon(id);
+        self.schedule_turn(id);
     }
 
     /// Ends a disk stall.
@@ -266,12 +266,12 @@ impl World {
                     .store(*group, snapshot)
                     .expect("the snapshot store fails only when its node crashes");
             }
-            let (number, what) = match &done {
+            let (number, label) = match &done {
                 Input::SnapshotRestored(_) => (13, "restored"),
                 Input::SnapshotStored(_) => (14, "stored"),
                 _ => (12, "took"),
             };
-            self.trace.record(self.now_us, &[number, u64::from(id.0)], || format!("{id} {what} a snapshot"));
+            self.trace.record(self.now_us, &[number, u64::from(id.0)], || format!("{id} {label} a snapshot"));
             self.input(id, done);
         }
     }
@@ -293,12 +293,12 @@ impl World {
                 self.chunks += u64::from(kind == Kind::InstallSnapshot);
                 self.input(to, Input::Peer { from, group, message });
             }
-            Packet::Migration(group, letter) => {
+            Packet::Migration(group, envelope) => {
                 let ids = ids | u64::from(group.0) << 8 | Kind::Move as u64;
-                let about = letter.message.move_id().0;
+                let move_id = envelope.message.move_id().0;
                 self.trace
-                    .record(self.now_us, &[ids, about], || format!("{to} <- {from} {group}: {letter:?}"));
-                self.input(to, Input::Letter { from, group, letter });
+                    .record(self.now_us, &[ids, move_id], || format!("{to} <- {from} {group}: {envelope:?}"));
+                self.input(to, Input::Letter { from, group, letter: envelope });
             }
             Packet::Control(command) => {
                 self.trace.record(self.now_us, &[ids | Kind::Control as u64], || {
@@ -361,11 +361,11 @@ impl World {
         self.node_mut(id).engine = Some(engine);
         self.checks.after_turn(id, &self.nodes);
         if has_more {
-            self.turn_soon(id);
+            self.schedule_turn(id);
         }
         match self.node(id).pending_crash {
-            Some((When::Writing, mode)) if wrote => self.crash(id, mode),
-            Some((When::Voting, mode)) if voted => {
+            Some((CrashPoint::Writing, mode)) if wrote => self.crash(id, mode),
+            Some((CrashPoint::Voting, mode)) if voted => {
                 self.crash(id, mode);
                 let delay_us = self.node_mut(id).rng.random_range(100..=10_000);
                 self.schedule(delay_us, Event::Restart { node: id });
@@ -377,8 +377,8 @@ impl World {
     fn do_output(&mut self, id: NodeId, engine: &Engine, output: Output) {
         match output {
             Output::Send { to, group, message } => self.send(id, to, Packet::Message(group, message)),
-            Output::Letter { to, group, letter } => {
-                self.send(id, to, Packet::Migration(group, letter));
+            Output::Letter { to, group, letter: envelope } => {
+                self.send(id, to, Packet::Migration(group, envelope));
             }
             Output::Control { to, command } => self.send(id, to, Packet::Control(command)),
             Output::Beat { to } => self.send(id, to, Packet::NodeHeartbeat),
@@ -443,10 +443,10 @@ impl World {
             let late = rng.random_range(0..1_000) < plan.late_permille;
             rng.random_range(if late { 5_000..=500_000 } else { usual.clone() })
         };
-        let doubled = rng.random_range(0..1_000) < plan.doubled_permille;
+        let duplicated = rng.random_range(0..1_000) < plan.doubled_permille;
         let lost = rng.random_range(0..1_000) < plan.lost_permille;
-        let (one, other) = (delay(rng), if doubled { delay(rng) } else { 0 });
-        if doubled {
+        let (one, other) = (delay(rng), if duplicated { delay(rng) } else { 0 });
+        if duplicated {
             self.schedule(other, Event::Deliver { link, packet: packet.clone() });
         }
         if !lost {
@@ -475,11 +475,11 @@ impl World {
         }
         let Some(engine) = &mut node.engine else { return };
         engine.handle(input);
-        self.turn_soon(id);
+        self.schedule_turn(id);
     }
 
     /// Schedules a turn, which batches all inputs that arrive until then.
-    fn turn_soon(&mut self, id: NodeId) {
+    fn schedule_turn(&mut self, id: NodeId) {
         let node = self.node_mut(id);
         if !node.turn_due && node.is_awake() {
             node.turn_due = true;

@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use ordeal_client::wire::{GroupId, NodeId};
-use ordeal_node::mover::Letter;
+use ordeal_node::mover::Envelope;
 use ordeal_node::raft::Message;
 
 /// A message between nodes.
@@ -11,7 +11,7 @@ use ordeal_node::raft::Message;
 pub enum Packet {
     Message(GroupId, Message),
     /// A migration message. Boxed because it is rare and large.
-    Migration(GroupId, Box<Letter>),
+    Migration(GroupId, Box<Envelope>),
     Control(Arc<[u8]>),
     /// A node-level heartbeat.
     NodeHeartbeat,

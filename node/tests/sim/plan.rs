@@ -104,8 +104,8 @@ impl Plan {
         let nodes = [1, 3, 3, 3, 4, 5, 5, 5, 5, 5, 5, 5, 5, 5, 6, 7][rng.random_range(0..16)];
         // Swarm testing: each kind of fault is enabled for only some seeds, because one can mask another.
         let mut sometimes = |of_four: u32, most: u64| {
-            let (there, much) = (rng.random_range(0..4) < of_four, rng.random_range(1..=most));
-            if there { much } else { 0 }
+            let (enabled, value) = (rng.random_range(0..4) < of_four, rng.random_range(1..=most));
+            if enabled { value } else { 0 }
         };
         let mut plan = Plan {
             seed,
@@ -205,7 +205,7 @@ impl Plan {
     }
 
     /// Whether clients are idle at this time.
-    pub fn is_lull(&self, at_us: u64) -> bool {
+    pub fn is_idle_period(&self, at_us: u64) -> bool {
         at_us / SECOND_US % 10 < self.lull_seconds
     }
 

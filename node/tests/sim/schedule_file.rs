@@ -9,24 +9,24 @@ use ordeal_harness::plan::{self, Anchor, MembersChange, PlannedFault, ReadLevel,
 
 use crate::crashes::{CrashMode, PowerLoss};
 use crate::plan::Plan;
-use crate::script::{Act, AdminRequest, Directions, Fault, Line, Script, Target, When, calls};
+use crate::script::{AdminRequest, CrashPoint, Directions, Fault, Line, Script, ScriptAction, Target, calls};
 use crate::shards::ShardCommand;
 
 /// Converts a schedule. The error names the first unsupported fault.
 pub fn convert(schedule: &plan::Script) -> Result<(Plan, Script), String> {
-    let asked = schedule.asked.settings(1, kinds(&schedule.faults));
+    let settings = schedule.asked.settings(1, kinds(&schedule.faults));
     let plan = Plan {
-        seed: asked.seed,
-        nodes: asked.nodes.into(),
-        groups: asked.groups.into(),
-        shards: asked.shards.into(),
-        replicas: asked.replicas.map_or(0, u64::from),
-        clients: asked.clients.into(),
-        slots: asked.keys.into(),
-        seconds: asked.time_ms.div_ceil(1_000),
-        deadline_us: asked.op_timeout_ms * 1_000,
-        stale_reads: u64::from(asked.read_level == ReadLevel::Stale),
-        follower_reads: u64::from(asked.read_level == ReadLevel::Follower),
+        seed: settings.seed,
+        nodes: settings.nodes.into(),
+        groups: settings.groups.into(),
+        shards: settings.shards.into(),
+        replicas: settings.replicas.map_or(0, u64::from),
+        clients: settings.clients.into(),
+        slots: settings.keys.into(),
+        seconds: settings.time_ms.div_ceil(1_000),
+        deadline_us: settings.op_timeout_ms * 1_000,
+        stale_reads: u64::from(settings.read_level == ReadLevel::Stale),
+        follower_reads: u64::from(settings.read_level == ReadLevel::Follower),
         sharing: 1,
         snapshot_entries: 1_000,
         trailing_entries: 50,
@@ -53,14 +53,17 @@ fn lines_of(planned: &PlannedFault, plan: &Plan) -> Result<Vec<Line>, String> {
     }
     let (at_us, lasts_us) = (planned.at_ms * 1_000, planned.for_ms * 1_000);
     let nodes = |victims: &Victims| target(victims, plan);
-    let lasting = |fault: Fault| vec![Line { at_us, act: Act::Fault { fault, lasts_us } }];
-    let both =
-        |begin: Act, end: Act| vec![Line { at_us, act: begin }, Line { at_us: at_us + lasts_us, act: end }];
-    let ask =
-        |target: Target, what: AdminRequest| Act::Fault { fault: Fault::Admin { target, what }, lasts_us: 0 };
+    let lasting = |fault: Fault| vec![Line { at_us, action: ScriptAction::Fault { fault, lasts_us } }];
+    let both = |begin: ScriptAction, end: ScriptAction| {
+        vec![Line { at_us, action: begin }, Line { at_us: at_us + lasts_us, action: end }]
+    };
+    let admin_action = |target: Target, what: AdminRequest| ScriptAction::Fault {
+        fault: Fault::Admin { target, what },
+        lasts_us: 0,
+    };
     Ok(match &planned.fault {
         plan::Fault::Kill { victims } => {
-            lasting(Fault::Crash { target: nodes(victims)?, when: When::Now, mode: CrashMode::AT_ONCE })
+            lasting(Fault::Crash { target: nodes(victims)?, when: CrashPoint::Now, mode: CrashMode::AT_ONCE })
         }
         plan::Fault::Pause { victims } => lasting(Fault::Pause { target: nodes(victims)? }),
         plan::Fault::Power { victims, loss } => {
@@ -68,12 +71,12 @@ fn lines_of(planned: &PlannedFault, plan: &Plan) -> Result<Vec<Line>, String> {
             let torn_bytes = u64::try_from(loss.torn.bytes()).expect("a block is small");
             let power = Some(PowerLoss { torn_bytes, keep_percent, again: 0 });
             let mode = CrashMode { after: Some(0), power };
-            lasting(Fault::Crash { target: nodes(victims)?, when: When::Now, mode })
+            lasting(Fault::Crash { target: nodes(victims)?, when: CrashPoint::Now, mode })
         }
         plan::Fault::Disk { victims, trouble: Trouble::Errors { from } } => {
             vec![Line {
                 at_us,
-                act: Act::Fault {
+                action: ScriptAction::Fault {
                     fault: Fault::FailDisk { target: nodes(victims)?, after: from - 1 },
                     lasts_us: 0,
                 },
@@ -82,16 +85,16 @@ fn lines_of(planned: &PlannedFault, plan: &Plan) -> Result<Vec<Line>, String> {
         plan::Fault::Disk { victims, trouble: Trouble::Full } => {
             lasting(Fault::Fill { target: nodes(victims)? })
         }
-        plan::Fault::Cut { victims, ways } => {
-            let ways = match ways {
+        plan::Fault::Cut { victims, ways: directions } => {
+            let directions = match directions {
                 plan::Ways::Out => Directions::Out,
                 plan::Ways::In => Directions::In,
                 plan::Ways::Both => Directions::Both,
             };
-            lasting(Fault::Cut { target: nodes(victims)?, ways })
+            lasting(Fault::Cut { target: nodes(victims)?, directions })
         }
         plan::Fault::Partition { shape, around } => {
-            let (few, ways) = match shape {
+            let (minority, directions) = match shape {
                 Shape::Isolate | Shape::Minority => (1, Directions::Both),
                 Shape::Halves => (around.named().len() / 2, Directions::Both),
                 Shape::Mute => (1, Directions::Out),
@@ -99,25 +102,32 @@ fn lines_of(planned: &PlannedFault, plan: &Plan) -> Result<Vec<Line>, String> {
                 Shape::Bridge | Shape::Ring => return Err(format!("does not support {shape} partitions")),
             };
             let target = match around {
-                Victims::Role { role: Role::Leader, .. } if few <= 1 => Target::Leader,
+                Victims::Role { role: Role::Leader, .. } if minority <= 1 => Target::Leader,
                 Victims::Role { .. } | Victims::Nodes(_) => {
-                    Target::Nodes(around.named().iter().copied().take(few).collect())
+                    Target::Nodes(around.named().iter().copied().take(minority).collect())
                 }
             };
-            lasting(Fault::Cut { target, ways })
+            lasting(Fault::Cut { target, directions })
         }
         plan::Fault::Members { change: MembersChange::Leaves(victims) } => match nodes(victims)? {
             Target::Leader => return Err("removes only named nodes".to_owned()),
-            target @ Target::Nodes(_) => {
-                both(ask(target.clone(), AdminRequest::Remove), ask(target, AdminRequest::Add))
-            }
+            target @ Target::Nodes(_) => both(
+                admin_action(target.clone(), AdminRequest::Remove),
+                admin_action(target, AdminRequest::Add),
+            ),
         },
         plan::Fault::Transfer { order } => {
-            vec![Line { at_us, act: ask(Target::Nodes(order[..1].to_vec()), AdminRequest::Transfer) }]
+            vec![Line {
+                at_us,
+                action: admin_action(Target::Nodes(order[..1].to_vec()), AdminRequest::Transfer),
+            }]
         }
         plan::Fault::JoinLeave { group } => {
             let group = GroupId(*group);
-            both(Act::ShardCommand(ShardCommand::Leave(group)), Act::ShardCommand(ShardCommand::Join(group)))
+            both(
+                ScriptAction::ShardCommand(ShardCommand::Leave(group)),
+                ScriptAction::ShardCommand(ShardCommand::Join(group)),
+            )
         }
         plan::Fault::Members { change: MembersChange::Joins(_) }
         | plan::Fault::MoveShards { .. }

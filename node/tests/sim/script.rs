@@ -34,11 +34,11 @@ pub struct Script(pub Vec<Line>);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Line {
     pub at_us: u64,
-    pub act: Act,
+    pub action: ScriptAction,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
-pub enum Act {
+pub enum ScriptAction {
     /// Once it is idle, a client starts an operation on the current key of a slot.
     Call { client: usize, call: CallKind, slot: usize },
     /// A fault and its duration.
@@ -69,7 +69,7 @@ pub enum Target {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Fault {
     /// A process crash or a power failure.
-    Crash { target: Target, when: When, mode: CrashMode },
+    Crash { target: Target, when: CrashPoint, mode: CrashMode },
     /// A disk write or sync fails, after `after` more operations.
     FailDisk { target: Target, after: u64 },
     /// Another process uses up all free disk space.
@@ -79,7 +79,7 @@ pub enum Fault {
     /// Processes are paused. On resuming, they receive all buffered inputs at once.
     Pause { target: Target },
     /// Links drop all messages.
-    Cut { target: Target, ways: Directions },
+    Cut { target: Target, directions: Directions },
     /// Disks complete no writes.
     Stall { target: Target },
     /// All connections of live nodes are reset, which drops the messages in flight.
@@ -103,7 +103,7 @@ pub enum AdminRequest {
 
 /// When a node crashes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum When {
+pub enum CrashPoint {
     Now,
     /// Right after it submits its next write. Its messages are sent, but the write is not synced.
     Writing,
@@ -190,7 +190,7 @@ fn faults(plan: &Plan) -> Vec<Line> {
             _ => [SECOND_US / 4, SECOND_US, 3 * SECOND_US][rng.random_range(0..3)],
         };
         let lasts_us = rng.random_range(lasts_us / 10..=lasts_us);
-        lines.push(Line { at_us, act: Act::Fault { fault, lasts_us } });
+        lines.push(Line { at_us, action: ScriptAction::Fault { fault, lasts_us } });
     }
 }
 
@@ -198,8 +198,8 @@ fn draw(plan: &Plan, weights: &Weights, rng: &mut Pcg32) -> Fault {
     let mut nodes: Vec<NodeId> = plan.node_ids().collect();
     nodes.shuffle(rng);
     // Usually one node, and sometimes any number up to all.
-    let few = if rng.random_range(0..4) > 0 { 1 } else { rng.random_range(1..=nodes.len()) };
-    nodes.truncate(few);
+    let count = if rng.random_range(0..4) > 0 { 1 } else { rng.random_range(1..=nodes.len()) };
+    nodes.truncate(count);
     nodes.sort();
     let at_leader = rng.random_range(0..10) < weights.leader_of_ten;
     let target = if at_leader { Target::Leader } else { Target::Nodes(nodes) };
@@ -210,17 +210,17 @@ fn draw(plan: &Plan, weights: &Weights, rng: &mut Pcg32) -> Fault {
     };
     let mode = CrashMode { after, power: None };
     match weights.kinds.choose(rng).expect("there is a kind") {
-        Kind::Crash => Fault::Crash { target, when: When::Now, mode },
-        Kind::CrashWriting => Fault::Crash { target, when: When::Writing, mode },
+        Kind::Crash => Fault::Crash { target, when: CrashPoint::Now, mode },
+        Kind::CrashWriting => Fault::Crash { target, when: CrashPoint::Writing, mode },
         // Targets all nodes, since any but the leader may vote next.
         Kind::CrashVoting => {
-            Fault::Crash { target: Target::Nodes(plan.node_ids().collect()), when: When::Voting, mode }
+            Fault::Crash { target: Target::Nodes(plan.node_ids().collect()), when: CrashPoint::Voting, mode }
         }
         Kind::Pause => Fault::Pause { target },
-        Kind::Cut => Fault::Cut { target, ways: Directions::Both },
+        Kind::Cut => Fault::Cut { target, directions: Directions::Both },
         Kind::CutOneWay => Fault::Cut {
             target,
-            ways: if rng.random_range(0..2) == 0 { Directions::Out } else { Directions::In },
+            directions: if rng.random_range(0..2) == 0 { Directions::Out } else { Directions::In },
         },
         Kind::Stall => Fault::Stall { target },
         Kind::Reset => Fault::Reset { target },
@@ -264,9 +264,9 @@ pub fn calls(plan: &Plan) -> Vec<Line> {
                 80..95 => CallKind::Cas,
                 _ => CallKind::Delete,
             };
-            let act = Act::Call { client, call, slot: rng.random_range(0..slots) };
-            if !plan.is_lull(at_us) {
-                lines.push(Line { at_us, act });
+            let action = ScriptAction::Call { client, call, slot: rng.random_range(0..slots) };
+            if !plan.is_idle_period(at_us) {
+                lines.push(Line { at_us, action });
             }
             at_us += rng.random_range(0..=2 * mean_us);
         }
@@ -277,11 +277,11 @@ pub fn calls(plan: &Plan) -> Vec<Line> {
 impl fmt::Display for Line {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{} ", Seconds(self.at_us))?;
-        match &self.act {
-            Act::Call { client, call, slot } => write!(f, "c{client} {} {slot}", call.name()),
-            Act::ShardCommand(command) => write!(f, "{command}"),
-            Act::Fault { fault, lasts_us: 0 } => write!(f, "{fault}"),
-            Act::Fault { fault, lasts_us } => write!(f, "{fault} for {}", Seconds(*lasts_us)),
+        match &self.action {
+            ScriptAction::Call { client, call, slot } => write!(f, "c{client} {} {slot}", call.name()),
+            ScriptAction::ShardCommand(command) => write!(f, "{command}"),
+            ScriptAction::Fault { fault, lasts_us: 0 } => write!(f, "{fault}"),
+            ScriptAction::Fault { fault, lasts_us } => write!(f, "{fault} for {}", Seconds(*lasts_us)),
         }
     }
 }
@@ -350,9 +350,9 @@ impl fmt::Display for Fault {
             Fault::Crash { target, when, mode } => {
                 let what = if mode.power.is_some() { "power" } else { "crash" };
                 let when = match when {
-                    When::Now => "",
-                    When::Writing => " writing",
-                    When::Voting => " voting",
+                    CrashPoint::Now => "",
+                    CrashPoint::Writing => " writing",
+                    CrashPoint::Voting => " voting",
                 };
                 write!(f, "{what} {target}{when} {mode}")
             }
@@ -360,9 +360,9 @@ impl fmt::Display for Fault {
             Fault::Fill { target } => write!(f, "fill {target}"),
             Fault::Rot { target } => write!(f, "rot {target}"),
             Fault::Pause { target } => write!(f, "pause {target}"),
-            Fault::Cut { target, ways: Directions::Out } => write!(f, "cut {target} > rest"),
-            Fault::Cut { target, ways: Directions::In } => write!(f, "cut {target} < rest"),
-            Fault::Cut { target, ways: Directions::Both } => write!(f, "cut {target} <> rest"),
+            Fault::Cut { target, directions: Directions::Out } => write!(f, "cut {target} > rest"),
+            Fault::Cut { target, directions: Directions::In } => write!(f, "cut {target} < rest"),
+            Fault::Cut { target, directions: Directions::Both } => write!(f, "cut {target} <> rest"),
             Fault::Stall { target } => write!(f, "stall {target}"),
             Fault::Reset { target } => write!(f, "reset {target}"),
             Fault::Jump { target, ticks } => write!(f, "jump {target} ticks {ticks}"),
@@ -407,13 +407,13 @@ impl Script {
     /// Adapts the script to a smaller plan, by dropping missing clients and nodes and remapping slots.
     pub fn fit(&self, plan: &Plan) -> Script {
         let mut lines = self.0.clone();
-        lines.retain_mut(|line| match &mut line.act {
-            Act::Call { client, slot, .. } => {
+        lines.retain_mut(|line| match &mut line.action {
+            ScriptAction::Call { client, slot, .. } => {
                 *slot %= usize::try_from(plan.slots).expect("slots are few");
                 (*client as u64) < plan.clients
             }
-            Act::ShardCommand(command) => command.fits(plan),
-            Act::Fault { fault, .. } => match fault.target_mut() {
+            ScriptAction::ShardCommand(command) => command.fits(plan),
+            ScriptAction::Fault { fault, .. } => match fault.target_mut() {
                 Target::Leader => true,
                 Target::Nodes(nodes) => {
                     nodes.retain(|node| u64::from(node.0) <= plan.nodes);

@@ -16,7 +16,9 @@ use ordeal_harness::plan::Script as Schedule;
 use crate::crashes::CrashMode;
 use crate::plan::{Plan, SECOND_US};
 use crate::schedule_file;
-use crate::script::{Act, AdminRequest, CallKind, Directions, Fault, Line, Script, Target, When};
+use crate::script::{
+    AdminRequest, CallKind, CrashPoint, Directions, Fault, Line, Script, ScriptAction, Target,
+};
 use crate::shards::ShardCommand;
 
 /// Formats a plan and its script.
@@ -41,7 +43,7 @@ pub fn parse(text: &str) -> Result<(Plan, Script), String> {
         let read = match words[..] {
             [] => Ok(()),
             ["set", name, value] => set(&mut plan, name, value),
-            [time, ref act @ ..] => line_of(time, act)
+            [time, ref action @ ..] => line_of(time, action)
                 .map(|line| script.0.push(line))
                 .ok_or_else(|| "invalid script line".to_owned()),
         };
@@ -61,10 +63,12 @@ fn check(plan: &Plan, script: &Script) -> Result<(), String> {
             return Err(format!("set {what} must be from 1 to 16"));
         }
     }
-    let known = |line: &Line| match &line.act {
-        Act::Call { client, slot, .. } => (*client as u64) < plan.clients && (*slot as u64) < plan.slots,
-        Act::ShardCommand(command) => command.fits(plan),
-        Act::Fault { fault, .. } => match fault.target() {
+    let known = |line: &Line| match &line.action {
+        ScriptAction::Call { client, slot, .. } => {
+            (*client as u64) < plan.clients && (*slot as u64) < plan.slots
+        }
+        ScriptAction::ShardCommand(command) => command.fits(plan),
+        ScriptAction::Fault { fault, .. } => match fault.target() {
             Target::Leader => true,
             Target::Nodes(nodes) => nodes.iter().all(|node| (1..=plan.nodes).contains(&u64::from(node.0))),
         },
@@ -84,21 +88,25 @@ fn set(plan: &mut Plan, name: &str, value: &str) -> Result<(), String> {
 
 fn line_of(time: &str, words: &[&str]) -> Option<Line> {
     let at_us = microseconds(time)?;
-    let act = match words {
+    let action = match words {
         [client, call, slot]
             if client.strip_prefix('c').is_some_and(|rest| rest.parse::<usize>().is_ok()) =>
         {
-            Act::Call {
+            ScriptAction::Call {
                 client: client.strip_prefix('c')?.parse().ok()?,
                 call: CallKind::ALL.into_iter().find(|kind| kind.name() == *call)?,
                 slot: slot.parse().ok()?,
             }
         }
-        command if ShardCommand::parse(command).is_some() => Act::ShardCommand(ShardCommand::parse(command)?),
-        [fault @ .., "for", lasts] => Act::Fault { fault: fault_of(fault)?, lasts_us: microseconds(lasts)? },
-        fault => Act::Fault { fault: fault_of(fault)?, lasts_us: 0 },
+        command if ShardCommand::parse(command).is_some() => {
+            ScriptAction::ShardCommand(ShardCommand::parse(command)?)
+        }
+        [fault @ .., "for", lasts] => {
+            ScriptAction::Fault { fault: fault_of(fault)?, lasts_us: microseconds(lasts)? }
+        }
+        fault => ScriptAction::Fault { fault: fault_of(fault)?, lasts_us: 0 },
     };
-    Some(Line { at_us, act })
+    Some(Line { at_us, action })
 }
 
 fn fault_of(words: &[&str]) -> Option<Fault> {
@@ -106,9 +114,9 @@ fn fault_of(words: &[&str]) -> Option<Fault> {
         ["crash" | "power", rest @ ..] => {
             let (target, mode) = rest.split_at(rest.iter().position(|word| *word == "after")?);
             let (when, target) = match target {
-                [target @ .., "writing"] => (When::Writing, target),
-                [target @ .., "voting"] => (When::Voting, target),
-                target => (When::Now, target),
+                [target @ .., "writing"] => (CrashPoint::Writing, target),
+                [target @ .., "voting"] => (CrashPoint::Voting, target),
+                target => (CrashPoint::Now, target),
             };
             let mode = CrashMode::parse(mode).filter(|mode| mode.power.is_some() == (words[0] == "power"))?;
             Fault::Crash { target: target_of(target)?, when, mode }
@@ -119,14 +127,14 @@ fn fault_of(words: &[&str]) -> Option<Fault> {
         ["fill", target @ ..] => Fault::Fill { target: target_of(target)? },
         ["rot", target @ ..] => Fault::Rot { target: target_of(target)? },
         ["pause", target @ ..] => Fault::Pause { target: target_of(target)? },
-        ["cut", target @ .., way, "rest"] => {
-            let ways = match *way {
+        ["cut", target @ .., direction, "rest"] => {
+            let directions = match *direction {
                 ">" => Directions::Out,
                 "<" => Directions::In,
                 "<>" => Directions::Both,
                 _ => return None,
             };
-            Fault::Cut { target: target_of(target)?, ways }
+            Fault::Cut { target: target_of(target)?, directions }
         }
         ["stall", target @ ..] => Fault::Stall { target: target_of(target)? },
         ["reset", target @ ..] => Fault::Reset { target: target_of(target)? },

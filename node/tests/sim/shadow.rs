@@ -22,12 +22,12 @@ struct Log {
 }
 
 impl Shadow {
-    /// Builds the model of a recovered disk. Corrupt entries are filled in from `known`, because they keep
+    /// Builds the model of a recovered disk. Corrupt entries are filled in from `shadows`, because they keep
     /// their position and will be repaired.
-    pub fn of(recovered: &BTreeMap<GroupId, Recovered>, known: [&Shadow; 2]) -> Self {
+    pub fn of(recovered: &BTreeMap<GroupId, Recovered>, shadows: [&Shadow; 2]) -> Self {
         let log = |group: &GroupId, found: &Recovered| {
             let lost = found.lost.iter().map(|lost| {
-                let mut logs = known.iter().filter_map(|shadow| shadow.0.get(group));
+                let mut logs = shadows.iter().filter_map(|shadow| shadow.0.get(group));
                 let entry = logs.find_map(|log| log.entry(lost.id.index).filter(|entry| entry.id == lost.id));
                 entry.cloned().unwrap_or_else(|| panic!("disk: {} was never submitted", lost.id))
             });

@@ -19,7 +19,7 @@ use rand_pcg::Pcg32;
 
 use crate::node::Node;
 use crate::plan::{Plan, SECOND_US};
-use crate::script::{Act, Line};
+use crate::script::{Line, ScriptAction};
 use crate::world::World;
 
 /// A connection that belongs to no client, so replies to it are dropped.
@@ -108,7 +108,7 @@ pub fn shard_commands(plan: &Plan) -> Vec<Line> {
             7 => ShardCommand::Leave(group),
             _ => ShardCommand::Join(group),
         };
-        lines.push(Line { at_us, act: Act::ShardCommand(command) });
+        lines.push(Line { at_us, action: ScriptAction::ShardCommand(command) });
     }
 }
 
@@ -124,7 +124,10 @@ fn creations(plan: &Plan) -> Vec<Line> {
             let all: Vec<NodeId> = plan.node_ids().collect();
             let mut nodes: Vec<NodeId> = all.sample(&mut rng, plan.late_members()).copied().collect();
             nodes.sort();
-            lines.push(Line { at_us, act: Act::ShardCommand(ShardCommand::Create { group, nodes }) });
+            lines.push(Line {
+                at_us,
+                action: ScriptAction::ShardCommand(ShardCommand::Create { group, nodes }),
+            });
             at_us += rng.random_range(SECOND_US / 10..=4 * SECOND_US);
         }
     }

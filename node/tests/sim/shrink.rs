@@ -6,7 +6,7 @@
 
 use crate::plan::{Plan, SECOND_US};
 use crate::run::{Failure, simulate};
-use crate::script::{Act, Line, Script};
+use crate::script::{Line, Script, ScriptAction};
 
 /// The most simulations to run. With the longest scripts, that takes a few minutes.
 const RUNS_MAX: u32 = 2_000;
@@ -47,9 +47,9 @@ pub fn shrink(plan: &Plan, script: &Script, failure: &Failure) -> Shrunk {
         let before = (shrunk.plan.clone(), shrunk.script.0.len());
         shrunk.truncate();
         shrunk.simplify_settings();
-        shrunk.remove_lines(|line| matches!(line.act, Act::Fault { .. }));
-        shrunk.remove_lines(|line| matches!(line.act, Act::ShardCommand(_)));
-        shrunk.remove_lines(|line| matches!(line.act, Act::Call { .. }));
+        shrunk.remove_lines(|line| matches!(line.action, ScriptAction::Fault { .. }));
+        shrunk.remove_lines(|line| matches!(line.action, ScriptAction::ShardCommand(_)));
+        shrunk.remove_lines(|line| matches!(line.action, ScriptAction::Call { .. }));
         shrunk.shorten_faults();
         if before == (shrunk.plan.clone(), shrunk.script.0.len()) || shrunk.runs >= RUNS_MAX {
             return shrunk;
@@ -141,7 +141,7 @@ impl Shrunk {
     fn shorten_faults(&mut self) {
         for at in 0..self.script.0.len() {
             let mut script = self.script.clone();
-            let Act::Fault { lasts_us, .. } = &mut script.0[at].act else { continue };
+            let ScriptAction::Fault { lasts_us, .. } = &mut script.0[at].action else { continue };
             let rounded = *lasts_us / 4 / 10_000 * 10_000;
             if rounded == 0 {
                 continue;

@@ -33,7 +33,7 @@ pub struct Watcher {
     epoch: u64,
     round_robin: u32,
     hops: u32,
-    asked: Option<(NodeId, ClientKey)>,
+    pending_at: Option<(NodeId, ClientKey)>,
     /// The number of the current attempt or delay.
     number: u64,
 }
@@ -49,7 +49,7 @@ impl Watcher {
             epoch: 1,
             round_robin: shard.0,
             hops: 0,
-            asked: None,
+            pending_at: None,
             number: 0,
         }
     }
@@ -65,7 +65,7 @@ impl Watcher {
 
     /// Starts watching, or handles the end of an attempt's timeout or of a delay.
     pub fn wake(&mut self, context: &mut Context<'_>) {
-        if let Some((node, connection)) = self.asked.take() {
+        if let Some((node, connection)) = self.pending_at.take() {
             context.actions.push(Action::Hangup { node, connection });
             self.leader = None;
         }
@@ -74,8 +74,8 @@ impl Watcher {
 
     /// Handles a broken connection.
     pub fn broken(&mut self, context: &mut Context<'_>, connection: ClientKey) {
-        if self.asked.is_some_and(|(_, asked)| asked == connection) {
-            self.asked = None;
+        if self.pending_at.is_some_and(|(_, pending_at)| pending_at == connection) {
+            self.pending_at = None;
             self.leader = None;
             self.pause(context, PAUSE_US);
         }
@@ -90,10 +90,10 @@ impl Watcher {
         id: u64,
         reply: Reply,
     ) {
-        if id != self.number || self.asked != Some((node, connection)) {
+        if id != self.number || self.pending_at != Some((node, connection)) {
             return;
         }
-        self.asked = None;
+        self.pending_at = None;
         context.actions.push(Action::Hangup { node, connection });
         match reply {
             Reply::Changes { changes, upto } => {
@@ -158,7 +158,7 @@ impl Watcher {
         *context.connections += 1;
         let connection = ClientKey(*context.connections);
         self.number += 1;
-        self.asked = Some((node, connection));
+        self.pending_at = Some((node, connection));
         let (of, behind) = (Interest::Prefix(Vec::new()), Some(self.position));
         let body = RequestBody::Changes { shard: self.shard, of, behind };
         let request = Request { id: self.number, epoch: self.epoch, body };
@@ -193,7 +193,7 @@ impl Write<'_> {
     }
 
     /// Whether this write can produce `after` from some previous value.
-    fn may_make(&self, after: Option<&[u8]>) -> bool {
+    fn may_produce(&self, after: Option<&[u8]>) -> bool {
         if let Call::Append(tail) = self.call {
             return after.is_some_and(|after| after.ends_with(tail.as_str().as_bytes()));
         }
@@ -286,7 +286,7 @@ fn check_key(key: &str, writes: &[Write<'_>], since: Mark, received: Vec<&Change
     for change in received {
         let fits = |write: &Write<'_>| match before {
             Some((value, _)) => write.of(value) == change.value,
-            None => write.may_make(change.value.as_deref()),
+            None => write.may_produce(change.value.as_deref()),
         };
         let made = change.mark.version;
         let write = match missing.remove(&made) {

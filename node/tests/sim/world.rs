@@ -16,7 +16,7 @@ use crate::node::Node;
 use crate::packet::{Link, NODES_MAX, Packet};
 use crate::plan::{Plan, SECOND_US};
 use crate::queue::Queue;
-use crate::script::{Act, CallKind, Fault, Line, Script};
+use crate::script::{CallKind, Fault, Line, Script, ScriptAction};
 use crate::shards::Owners;
 use crate::trace::Trace;
 use crate::watcher::{self, Watcher};
@@ -331,10 +331,10 @@ impl World {
         if self.final_reads.is_some() {
             return;
         }
-        match line.act {
-            Act::Fault { fault, lasts_us } => self.inject(fault, lasts_us),
-            Act::ShardCommand(command) => self.send_shard_command(&command),
-            Act::Call { client, call, slot } => {
+        match line.action {
+            ScriptAction::Fault { fault, lasts_us } => self.inject(fault, lasts_us),
+            ScriptAction::ShardCommand(command) => self.send_shard_command(&command),
+            ScriptAction::Call { client, call, slot } => {
                 self.calls[client].push_back((call, slot));
                 self.next_call(client);
             }
@@ -353,8 +353,8 @@ impl World {
             },
             None => match self.calls[client].pop_front() {
                 Some((call, slot)) => {
-                    let (key, place) = self.take_slot(slot);
-                    (key, Some(place), call)
+                    let (key, position) = self.take_slot(slot);
+                    (key, Some(position), call)
                 }
                 None => return,
             },
@@ -381,7 +381,7 @@ impl World {
         (key, (at, slot.generation))
     }
 
-    fn with_client(&mut self, client: usize, act: impl FnOnce(&mut Client, &mut Context<'_>)) {
+    fn with_client(&mut self, client: usize, action: impl FnOnce(&mut Client, &mut Context<'_>)) {
         let sharing = usize::try_from(self.plan.sharing).expect("clients are few");
         let mut context = Context {
             sessions: &mut self.sessions[client / sharing],
@@ -393,12 +393,12 @@ impl World {
             operations: &mut self.operations,
             connections: &mut self.connections,
         };
-        act(&mut self.clients[client], &mut context);
+        action(&mut self.clients[client], &mut context);
         let actions = context.actions;
         self.perform(client, actions);
     }
 
-    fn with_watcher(&mut self, watcher: usize, act: impl FnOnce(&mut Watcher, &mut Context<'_>)) {
+    fn with_watcher(&mut self, watcher: usize, action: impl FnOnce(&mut Watcher, &mut Context<'_>)) {
         let client = self.clients.len() + watcher;
         let mut context = Context {
             // Watchers do not write.
@@ -411,7 +411,7 @@ impl World {
             operations: &mut self.operations,
             connections: &mut self.connections,
         };
-        act(&mut self.watchers[watcher], &mut context);
+        action(&mut self.watchers[watcher], &mut context);
         let actions = context.actions;
         self.perform(client, actions);
     }

@@ -39,7 +39,7 @@ fn duplicates_in_the_log_apply_once() {
     let copies = [1, 2, 1, 2, 1].map(|sequence| {
         let op = WriteOp::Append(vec![b'0' + u8::try_from(sequence).expect("small")]);
         let body = RequestBody::Write { session, sequence, settled: 0, key: b"a".to_vec(), op };
-        rig.ask(leader, CLIENT, body)
+        rig.send_request(leader, CLIENT, body)
     });
     rig.settle();
     let replies = copies.map(|id| rig.replies_to(id));
@@ -53,12 +53,12 @@ fn duplicates_in_the_log_apply_once() {
 #[test]
 fn a_follower_replies_with_the_leader_and_its_address() {
     let mut rig = Rig::new(3, 1);
-    let nobody = Reply::Refused(RefusalReason::NotLeader { group: GroupId(1), leader: None });
+    let no_leader = Reply::Refused(RefusalReason::NotLeader { group: GroupId(1), leader: None });
     assert_eq!(
         rig.call(NodeId(1), RequestBody::OpenSession { shard: ShardId(0) }),
-        std::slice::from_ref(&nobody)
+        std::slice::from_ref(&no_leader)
     );
-    assert_eq!(rig.call(NodeId(2), read("a", ReadLevel::Linearizable)), [nobody]);
+    assert_eq!(rig.call(NodeId(2), read("a", ReadLevel::Linearizable)), [no_leader]);
     let leader = rig.elect();
     rig.tick();
     let hint = Some((leader, format!("{leader}.test:4000")));
@@ -120,7 +120,7 @@ fn a_follower_without_a_leader_rejects_new_and_pending_reads() {
     rig.tick();
     let other = NodeId(leader.0 % 3 + 1);
     rig.isolated.insert(other);
-    let waiting = rig.ask(other, CLIENT, read("a", ReadLevel::Follower));
+    let waiting = rig.send_request(other, CLIENT, read("a", ReadLevel::Follower));
     rig.settle();
     assert_eq!(rig.replies_to(waiting), []);
     (0..50).for_each(|_| rig.tick());
@@ -136,7 +136,7 @@ fn a_follower_without_a_leader_rejects_new_and_pending_reads() {
 fn a_read_is_answered_when_a_heartbeat_intervenes() {
     let mut rig = Rig::single(1);
     for ticks in 0..10 {
-        let id = rig.ask(NodeId(1), CLIENT, read("a", ReadLevel::Linearizable));
+        let id = rig.send_request(NodeId(1), CLIENT, read("a", ReadLevel::Linearizable));
         (0..ticks).for_each(|_| rig.engines.get_mut(&NodeId(1)).expect("a node").handle(Input::Tick));
         rig.settle();
         assert_eq!(rig.replies_to(id), [Reply::Value(None)], "after {ticks} ticks");
@@ -150,8 +150,8 @@ fn an_isolated_leader_replies_with_an_unknown_outcome() {
     let leader = rig.elect();
     let session = rig.session(leader, "a");
     rig.isolated.insert(leader);
-    let write = rig.ask(leader, CLIENT, append(session, 1, "a", "x"));
-    let read = rig.ask(leader, CLIENT, read("a", ReadLevel::Linearizable));
+    let write = rig.send_request(leader, CLIENT, append(session, 1, "a", "x"));
+    let read = rig.send_request(leader, CLIENT, read("a", ReadLevel::Linearizable));
     rig.settle();
     assert_eq!(rig.replies_to(write), []);
     for _ in 0..100 {
@@ -171,7 +171,7 @@ fn a_client_never_gets_the_result_of_another_entry() {
     let old = rig.elect();
     let session = rig.session(old, "a");
     rig.isolated.insert(old);
-    let lost = rig.ask(old, CLIENT, append(session, 1, "a", "lost"));
+    let lost = rig.send_request(old, CLIENT, append(session, 1, "a", "lost"));
     let engine = rig.engines.remove(&old).expect("a node");
     rig.isolated.insert(old);
     let new = rig.elect();
@@ -234,16 +234,16 @@ fn waiting_requests_are_bounded_per_client_and_in_total() {
     let clients = WAITING_MAX / CLIENT_WAITING_MAX;
     for client in 0..clients as u64 {
         for _ in 0..CLIENT_WAITING_MAX {
-            rig.ask(leader, ClientKey(client), open());
+            rig.send_request(leader, ClientKey(client), open());
         }
-        let one_more = rig.ask(leader, ClientKey(client), read("a", ReadLevel::Linearizable));
+        let one_more = rig.send_request(leader, ClientKey(client), read("a", ReadLevel::Linearizable));
         rig.settle();
         assert_eq!(rig.replies_to(one_more), [BUSY], "client {client}");
     }
     let extra_client = ClientKey(clients as u64);
-    let refused = rig.ask(leader, extra_client, open());
+    let refused = rig.send_request(leader, extra_client, open());
     rig.engines.get_mut(&leader).expect("a node").handle(Input::ClientGone(ClientKey(0)));
-    let taken = rig.ask(leader, extra_client, open());
+    let taken = rig.send_request(leader, extra_client, open());
     rig.settle();
     assert_eq!(rig.replies_to(refused), [BUSY]);
     assert_eq!(rig.replies_to(taken), [], "a disconnect frees the client's slots");
@@ -254,8 +254,8 @@ fn a_disconnected_client_gets_no_reply() {
     let mut rig = Rig::new(3, 1);
     let leader = rig.elect();
     let session = rig.session(leader, "a");
-    let write = rig.ask(leader, CLIENT, append(session, 1, "a", "x"));
-    let read = rig.ask(leader, CLIENT, read("a", ReadLevel::Linearizable));
+    let write = rig.send_request(leader, CLIENT, append(session, 1, "a", "x"));
+    let read = rig.send_request(leader, CLIENT, read("a", ReadLevel::Linearizable));
     rig.engines.get_mut(&leader).expect("a node").handle(Input::ClientGone(CLIENT));
     rig.settle();
     assert_eq!((rig.replies_to(write), rig.replies_to(read)), (vec![], vec![]));
@@ -298,14 +298,14 @@ fn oversized_or_misrouted_requests_are_rejected_before_the_log() {
     for (request, expected) in cases {
         assert_eq!(rig.call(node, request), [expected]);
     }
-    for (key, bytes, words) in [
+    for (key, bytes, text) in [
         (b"a", in_shards_of(&["a", "b", "c", "d"]), "its keys are in"),
         (b"b", in_shards_of(&["a"]), "the request's key must be the transaction's first key"),
         (b"a", b"no transaction".to_vec(), "does not decode"),
     ] {
         let reply = rig.call(node, write(key, WriteOp::Txn(bytes)));
-        let [Reply::Refused(RefusalReason::Unfit(why))] = &reply[..] else { panic!("{reply:?}") };
-        assert!(why.contains(words), "{why}");
+        let [Reply::Refused(RefusalReason::Unfit(reason))] = &reply[..] else { panic!("{reply:?}") };
+        assert!(reason.contains(text), "{reason}");
     }
     assert_eq!(rig.engines[&node].status(0, 0).groups[1].last, last, "no rejected request reached the log");
     // The maximum size is accepted.
@@ -360,7 +360,8 @@ fn bytes_read_in_one_turn_are_bounded() {
         let op = WriteOp::Put(vec![7; VALUE_BYTES_MAX]);
         rig.call(NodeId(1), RequestBody::Write { session, sequence: 1, settled: 0, key: b"a".to_vec(), op });
         for _turn in 0..2 {
-            let reads: Vec<u64> = (0..40).map(|_| rig.ask(NodeId(1), CLIENT, read("a", level))).collect();
+            let reads: Vec<u64> =
+                (0..40).map(|_| rig.send_request(NodeId(1), CLIENT, read("a", level))).collect();
             rig.settle();
             let replies: Vec<Reply> = reads.into_iter().flat_map(|id| rig.replies_to(id)).collect();
             let refused = replies.iter().filter(|&reply| *reply == BUSY).count();

@@ -54,7 +54,7 @@ fn is_served(rig: &Rig) -> bool {
 }
 
 /// Returns every entry with which the node has bootstrapped the group.
-fn beginnings(rig: &Rig, node: NodeId) -> Vec<Entry> {
+fn bootstrap_entries(rig: &Rig, node: NodeId) -> Vec<Entry> {
     let of_node = rig.batches.iter().filter(|(id, _)| *id == node).flat_map(|(_, batch)| &batch.groups);
     let entries = of_node.filter(|(group, _)| *group == G3).flat_map(|(_, persist)| &persist.entries);
     entries.filter(|entry| entry.id.index == 1).cloned().collect()
@@ -66,12 +66,12 @@ fn heartbeats_of_all_groups_go_out_in_the_same_tick() {
     rig.tick(); // g3 starts between two heartbeats
     create(&mut rig);
     until(&mut rig, is_served);
-    let beats = |(_, output): &(NodeId, Output)| {
+    let heartbeats = |(_, output): &(NodeId, Output)| {
         matches!(output, Output::Send { message: Message::Heartbeat { .. }, .. })
     };
-    let beaten: Vec<bool> = (0..20).map(|_| rig.tick_and_listen().iter().any(beats)).collect();
+    let has_heartbeat: Vec<bool> = (0..20).map(|_| rig.tick_and_collect().iter().any(heartbeats)).collect();
     let period = rig.engines[&N4].config.heartbeat_ticks as usize;
-    assert_eq!(beaten.iter().filter(|&&beat| beat).count(), 20 / period, "{beaten:?}");
+    assert_eq!(has_heartbeat.iter().filter(|&&sent| sent).count(), 20 / period, "{has_heartbeat:?}");
 }
 
 #[test]
@@ -117,7 +117,7 @@ fn a_group_is_created_on_its_nodes_and_receives_shards() {
     admin(&mut rig, 3, base, AdminChange::Join([(G3, members)].into()));
     until(&mut rig, |rig| newest(rig).owners.iter().filter(|owner| owner.group == G3).count() == 2);
     for node in [4, 5, 6] {
-        assert_eq!(beginnings(&rig, NodeId(node)).len(), 1, "n{node} bootstraps once");
+        assert_eq!(bootstrap_entries(&rig, NodeId(node)).len(), 1, "n{node} bootstraps once");
     }
 }
 
@@ -127,14 +127,14 @@ fn all_members_bootstrap_with_the_same_entry() {
     let mut rig = cluster();
     create(&mut rig);
     until(&mut rig, is_served);
-    let first: Vec<Vec<Entry>> = [4, 5, 6].map(|node| beginnings(&rig, NodeId(node))).to_vec();
+    let first: Vec<Vec<Entry>> = [4, 5, 6].map(|node| bootstrap_entries(&rig, NodeId(node))).to_vec();
     assert!(matches!(
         &first[0][..],
         [Entry { id: LogId { index: 1, term: 1 }, payload: Payload::Membership(_) }]
     ));
     assert!(first.iter().all(|entries| *entries == first[0]), "{first:?}");
     assert!(
-        (1..=3).all(|node| beginnings(&rig, NodeId(node)).is_empty()),
+        (1..=3).all(|node| bootstrap_entries(&rig, NodeId(node)).is_empty()),
         "a non-member does not bootstrap the group"
     );
 }
@@ -170,7 +170,7 @@ fn a_lagging_node_creates_the_group_from_a_controller_snapshot() {
         let applied = |node| rig.engines[&NodeId(node)].member(G3).map(|member| member.applied);
         applied(6).is_some() && applied(4) == applied(5) && applied(4) == applied(6)
     });
-    assert_eq!(beginnings(&rig, N6).len(), 1);
+    assert_eq!(bootstrap_entries(&rig, N6).len(), 1);
 }
 
 /// Owned shards are served without the controller, because a group's own log defines its membership.
@@ -194,7 +194,7 @@ fn a_restart_recovers_the_group_without_the_controller() {
     rig.batches.clear();
     until(&mut rig, |rig| leader(rig, G3).is_some());
     assert!(
-        [4, 5, 6].iter().all(|&node| beginnings(&rig, NodeId(node)).is_empty()),
+        [4, 5, 6].iter().all(|&node| bootstrap_entries(&rig, NodeId(node)).is_empty()),
         "the group is not bootstrapped again"
     );
 }
@@ -203,18 +203,19 @@ fn a_restart_recovers_the_group_without_the_controller() {
 #[test]
 fn no_member_votes_before_its_bootstrap_is_durable() {
     let mut rig = cluster();
-    let ask = || Message::RequestVote { term: 2, last: LogId::new(1, 1), pre: false, handed_over: false };
-    let input = || Input::Peer { from: NodeId(5), group: G3, message: ask() };
+    let vote_request =
+        || Message::RequestVote { term: 2, last: LogId::new(1, 1), pre: false, handed_over: false };
+    let input = || Input::Peer { from: NodeId(5), group: G3, message: vote_request() };
     let engine = |rig: &mut Rig, input| rig.engines.get_mut(&N4).expect("a node").handle(input);
     engine(&mut rig, input());
     assert_eq!(rig.turn(N4), [], "the group does not exist yet");
     create(&mut rig);
     until(&mut rig, |rig| rig.engines[&N4].member(G3).is_some());
     // Simulate a crash before the write was durable. The node must bootstrap again with the same entry.
-    let began = rig.batches.iter().position(|(id, batch)| {
+    let bootstrapped = rig.batches.iter().position(|(id, batch)| {
         *id == N4 && batch.groups.iter().any(|(group, persist)| *group == G3 && !persist.entries.is_empty())
     });
-    rig.batches.truncate(began.expect("it began"));
+    rig.batches.truncate(bootstrapped.expect("it began"));
     rig.batches.retain(|(id, _)| *id == N4);
     let mut again = started(settings(4), rig.recovered(N4));
     assert!(again.member(G3).is_none());
@@ -236,15 +237,16 @@ fn a_recreated_directory_does_not_bootstrap_the_group() {
     let number = newest(&rig).number;
     until(&mut rig, |rig| rig.engines[&N4].configuration().number >= number);
     assert!(rig.engines[&N4].member(G3).is_none());
-    let ask = Message::RequestVote { term: 99, last: LogId::new(99, 98), pre: false, handed_over: false };
+    let vote_request =
+        Message::RequestVote { term: 99, last: LogId::new(99, 98), pre: false, handed_over: false };
     rig.engines.get_mut(&N4).expect("a node").handle(Input::Peer {
         from: NodeId(5),
         group: G3,
-        message: ask,
+        message: vote_request,
     });
     assert_eq!(rig.turn(N4), []);
     (0..100).for_each(|_| rig.tick());
-    assert!(beginnings(&rig, N4).is_empty());
+    assert!(bootstrap_entries(&rig, N4).is_empty());
 }
 
 #[test]
@@ -252,21 +254,24 @@ fn an_invalid_request_creates_no_group() {
     let mut rig = cluster();
     let base = newest(&rig).number;
     let at = leader(&rig, CONTROLLER).expect("a leader");
-    let mut ask = |id, change| {
+    let mut vote_request = |id, change| {
         let body = RequestBody::Admin { id: ordeal_client::wire::CommandId(id), base, change };
         rig.call(at, body).pop().expect("an answer")
     };
-    let unfit = |words: &str| Reply::Refused(RefusalReason::Unfit(words.to_owned()));
-    assert_eq!(ask(1, creation(3, [4, 5, 7])), unfit("n7 is not a member of the cluster"));
+    let invalid = |text: &str| Reply::Refused(RefusalReason::Unfit(text.to_owned()));
+    assert_eq!(vote_request(1, creation(3, [4, 5, 7])), invalid("n7 is not a member of the cluster"));
     let members = [(N4, "n4.test:4000".to_owned())].into();
-    assert_eq!(ask(2, AdminChange::Join([(G3, members)].into())), unfit("g3 has never existed"));
+    assert_eq!(vote_request(2, AdminChange::Join([(G3, members)].into())), invalid("g3 has never existed"));
     let refused = |reason| Reply::Decided(Decision::Refused(reason));
-    assert_eq!(ask(3, creation(1, [4, 5, 6])), refused(RejectReason::GroupThere { group: G1 }));
+    assert_eq!(vote_request(3, creation(1, [4, 5, 6])), refused(RejectReason::GroupThere { group: G1 }));
     let AdminChange::Create { groups, mut directories } = creation(3, [4, 5, 6]) else {
         panic!("made above")
     };
     directories.remove(&N4);
-    assert_eq!(ask(4, AdminChange::Create { groups, directories }), refused(RejectReason::Directories));
+    assert_eq!(
+        vote_request(4, AdminChange::Create { groups, directories }),
+        refused(RejectReason::Directories)
+    );
     assert_eq!(newest(&rig).number, base);
     assert!(rig.engines.values().all(|engine| engine.member(G3).is_none()));
 }

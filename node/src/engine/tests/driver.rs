@@ -38,7 +38,8 @@ fn one_turn_is_one_batch_for_all_groups() {
     let mut rig = Rig::single(2);
     let keys = keys_of_two_groups();
     let sessions = [0, 1].map(|group| rig.session(N1, &keys[group]));
-    let requests = [0, 1].map(|group| rig.ask(N1, CLIENT, append(sessions[group], 1, &keys[group], "x")));
+    let requests =
+        [0, 1].map(|group| rig.send_request(N1, CLIENT, append(sessions[group], 1, &keys[group], "x")));
     rig.slow_disks = true;
     let outputs = rig.turn(N1);
     let (ticket, groups) = batch_of(&outputs);
@@ -58,7 +59,7 @@ fn batches_are_pipelined_and_a_later_one_covers_the_earlier() {
     rig.slow_disks = true;
     let mut requests = Vec::new();
     for sequence in 1..=3 {
-        requests.push(rig.ask(N1, CLIENT, append(session, sequence, "a", "x")));
+        requests.push(rig.send_request(N1, CLIENT, append(session, sequence, "a", "x")));
         rig.settle();
     }
     let tickets: Vec<_> = rig.batches.iter().rev().take(3).map(|(_, batch)| batch.ticket).collect();
@@ -83,9 +84,9 @@ fn only_an_issued_batch_can_become_durable() {
 #[test]
 fn a_vote_waits_for_the_disk() {
     let mut rig = Rig::new(3, 1);
-    let ask = |pre| Message::RequestVote { term: 1, last: LogId::ZERO, pre, handed_over: false };
+    let vote_request = |pre| Message::RequestVote { term: 1, last: LogId::ZERO, pre, handed_over: false };
     let input = |message| Input::Peer { from: NodeId(2), group: GroupId(1), message };
-    rig.engines.get_mut(&N1).expect("a node").handle(input(ask(false)));
+    rig.engines.get_mut(&N1).expect("a node").handle(input(vote_request(false)));
     let outputs = rig.turn(N1);
     let (ticket, _) = batch_of(&outputs);
     assert_eq!(outputs.len(), 1, "{outputs:?}");
@@ -221,12 +222,12 @@ fn a_group_keeps_serving_during_a_snapshot_and_takes_one_at_a_time() {
         (0, 1),
         "the log is compacted only after the snapshot is durable"
     );
-    assert!(rig.engines[&N1].hurries_snapshots(), "four more snapshots became due in the meantime");
+    assert!(rig.engines[&N1].has_urgent_snapshot(), "four more snapshots became due in the meantime");
     let taken = job.clone().run();
     rig.jobs.clear();
     rig.engines.get_mut(&N1).expect("a node").handle(Input::SnapshotTaken(taken));
     rig.settle();
-    assert!(!rig.engines[&N1].hurries_snapshots());
+    assert!(!rig.engines[&N1].has_urgent_snapshot());
     let after = status(&rig);
     assert!((11..20).contains(&after.snapshot), "the snapshot holds the state from when it began: {after:?}");
     assert!(after.first > 1, "{after:?}");
@@ -306,8 +307,12 @@ fn a_lagging_follower_gets_a_snapshot_that_is_not_in_memory() {
         );
         rig.isolated.clear();
         (0..100).for_each(|_| rig.tick());
-        let (led, helped) = (status(&rig, leader), status(&rig, late));
-        assert_eq!((helped.applied, helped.digest), (led.last, led.digest), "{held_bytes} bytes are kept");
+        let (led, caught_up) = (status(&rig, leader), status(&rig, late));
+        assert_eq!(
+            (caught_up.applied, caught_up.digest),
+            (led.last, led.digest),
+            "{held_bytes} bytes are kept"
+        );
     }
 }
 
@@ -389,7 +394,7 @@ fn a_turn_applies_a_bounded_amount_and_continues_without_input() {
     settings.apply_bytes_max = 200; // some entries
     rig.engines.insert(N1, started(settings, recovered));
     let applied = |rig: &Rig| rig.engines[&N1].member(GroupId(1)).expect("a member").applied;
-    let mut portions = Vec::new();
+    let mut apply_batches = Vec::new();
     for _turn in 0..1_000 {
         if !rig.engines[&N1].has_more() {
             rig.engines.get_mut(&N1).expect("a node").handle(Input::Tick);
@@ -398,13 +403,13 @@ fn a_turn_applies_a_bounded_amount_and_continues_without_input() {
         for output in rig.turn(N1) {
             rig.do_output(N1, output);
         }
-        portions.extend(Some(applied(&rig) - before).filter(|&count| count > 0));
+        apply_batches.extend(Some(applied(&rig) - before).filter(|&count| count > 0));
     }
     assert!(applied(&rig) >= 22, "everything is eventually applied");
-    assert!(portions.len() > 5 && portions.iter().all(|&count| count <= 5), "{portions:?}");
+    assert!(apply_batches.len() > 5 && apply_batches.iter().all(|&count| count <= 5), "{apply_batches:?}");
     assert!(
-        portions.iter().any(|&count| count > 2),
-        "the other group's half of the budget is used too: {portions:?}"
+        apply_batches.iter().any(|&count| count > 2),
+        "the other group's half of the budget is used too: {apply_batches:?}"
     );
 }
 
@@ -413,15 +418,15 @@ fn the_next_batch_is_issued_before_the_previous_one_is_applied() {
     let mut rig = Rig::single(1);
     let session = rig.session(N1, "a");
     for sequence in 1..=20 {
-        rig.ask(N1, CLIENT, append(session, sequence, "a", "x"));
+        rig.send_request(N1, CLIENT, append(session, sequence, "a", "x"));
     }
     let (ticket, _) = batch_of(&rig.turn(N1));
-    rig.ask(N1, CLIENT, append(session, 21, "a", "x"));
+    rig.send_request(N1, CLIENT, append(session, 21, "a", "x"));
     let engine = rig.engines.get_mut(&N1).expect("a node");
     let before = engine.digest(GroupId(1));
     engine.handle(Input::Persisted(ticket));
     assert!(matches!(engine.poll(), Some(Output::Persist(_))));
-    assert_eq!((engine.digest(GroupId(1)), engine.applies_much_next()), (before, true));
+    assert_eq!((engine.digest(GroupId(1)), engine.has_large_apply_pending()), (before, true));
     assert!(matches!(engine.poll(), Some(Output::Reply { .. })));
     assert_ne!(engine.digest(GroupId(1)), before);
 }

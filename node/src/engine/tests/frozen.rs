@@ -28,13 +28,13 @@ fn frozen() -> (Rig, String, SessionId, NodeId) {
 }
 
 /// Sends one client request of each kind.
-fn ask(rig: &mut Rig, key: &str, session: SessionId, at: NodeId) -> [u64; 3] {
-    let asked = [
+fn send_request(rig: &mut Rig, key: &str, session: SessionId, at: NodeId) -> [u64; 3] {
+    let bodies = [
         append(session, 1, key, "x"),
         read(key, ReadLevel::Linearizable),
         RequestBody::OpenSession { shard: shard(key) },
     ];
-    let ids = asked.map(|body| rig.ask(at, CLIENT, body));
+    let ids = bodies.map(|body| rig.send_request(at, CLIENT, body));
     rig.settle();
     ids
 }
@@ -42,7 +42,7 @@ fn ask(rig: &mut Rig, key: &str, session: SessionId, at: NodeId) -> [u64; 3] {
 #[test]
 fn requests_for_a_frozen_shard_are_redirected_once_it_has_a_new_owner() {
     let (mut rig, key, session, at) = frozen();
-    let ids = ask(&mut rig, &key, session, at);
+    let ids = send_request(&mut rig, &key, session, at);
     for id in ids {
         assert!(rig.replies_to(id).is_empty(), "it waits");
     }
@@ -60,7 +60,7 @@ fn requests_for_a_frozen_shard_time_out_with_a_retryable_error() {
     let (mut rig, key, session, at) = frozen();
     // Keep the recipient from deciding.
     rig.isolated = [4, 5, 6].map(NodeId).into();
-    let ids = ask(&mut rig, &key, session, at);
+    let ids = send_request(&mut rig, &key, session, at);
     (0..9).for_each(|_| rig.tick());
     for id in ids {
         assert!(rig.replies_to(id).is_empty(), "it waits");
@@ -75,7 +75,7 @@ fn requests_for_a_frozen_shard_time_out_with_a_retryable_error() {
 #[test]
 fn a_waiting_client_that_disconnects_gets_no_reply() {
     let (mut rig, key, session, at) = frozen();
-    let ids = ask(&mut rig, &key, session, at);
+    let ids = send_request(&mut rig, &key, session, at);
     rig.engines.get_mut(&at).expect("a node").handle(Input::ClientGone(CLIENT));
     rig.loses_seals = false;
     until(&mut rig, |rig| owner(rig, shard(&key)).0 == G2);

@@ -1,4 +1,4 @@
-//! Followers and migrations stay within a node's budget, and continue once there is room.
+//! Followers and migrations stay within a node's budget, and continue once there is capacity.
 
 use ordeal_client::wire::{AdminChange, GroupId, NodeId, RefusalReason, Reply, RequestBody, WriteOp};
 
@@ -84,7 +84,7 @@ fn near_the_measured_limit_writes_entries_and_snapshots_wait_but_deletes_pass() 
         rig.engines.get_mut(&node).unwrap().set_memory_available(bytes);
         (0..20).for_each(|_| rig.tick());
     };
-    let is_level = |rig: &Rig| rig.engines[&follower].digest(G1) == rig.engines[&leader].digest(G1);
+    let has_converged = |rig: &Rig| rig.engines[&follower].digest(G1) == rig.engines[&leader].digest(G1);
     measure(&mut rig, follower, Some(VALUE_BYTES));
     fill(&mut rig, G1, 5);
     assert_eq!(rig.engines[&follower].usage().data_bytes, 0);
@@ -96,9 +96,9 @@ fn near_the_measured_limit_writes_entries_and_snapshots_wait_but_deletes_pass() 
     delete(&mut rig, G1, 0..1);
 
     measure(&mut rig, leader, None);
-    assert!(!is_level(&rig));
+    assert!(!has_converged(&rig));
     measure(&mut rig, follower, None);
-    until(&mut rig, is_level);
+    until(&mut rig, has_converged);
 }
 
 #[test]

@@ -14,11 +14,11 @@ fn add(node: u32) -> MemberChange {
 }
 
 /// A cluster of `nodes` with two groups, and one more node that is to join.
-fn with_a_newcomer(nodes: u32) -> Rig {
+fn with_joining_node(nodes: u32) -> Rig {
     let mut rig = Rig::new(nodes, 2);
-    let mut newcomer = config(nodes + 1, nodes, 2);
-    newcomer.members = BTreeMap::new();
-    rig.engines.insert(NodeId(nodes + 1), started(newcomer, BTreeMap::new()));
+    let mut joining = config(nodes + 1, nodes, 2);
+    joining.members = BTreeMap::new();
+    rig.engines.insert(NodeId(nodes + 1), started(joining, BTreeMap::new()));
     rig.tick();
     rig
 }
@@ -46,7 +46,7 @@ fn change(rig: &mut Rig, group: GroupId, change: &MemberChange) {
 
 #[test]
 fn a_node_joins_and_another_leaves() {
-    let mut rig = with_a_newcomer(3);
+    let mut rig = with_joining_node(3);
     assert!(rig.engines[&NodeId(4)].members().is_empty());
     for group in GROUPS {
         change(&mut rig, group, &add(4));
@@ -77,7 +77,7 @@ fn a_stopping_node_transfers_its_leaderships() {
     rig.settle();
     let new = leader(&rig, group).expect("no tick was needed");
     assert_ne!(new, old);
-    assert!(!rig.engines[&old].hands_over());
+    assert!(!rig.engines[&old].is_transferring());
     let reply = rig.call(new, RequestBody::Transfer { group, to: Some(old) });
     assert_eq!(reply, [Reply::Transferring { to: old }]);
     assert_eq!(leader(&rig, group), Some(old));
@@ -104,7 +104,7 @@ fn invalid_membership_changes_are_rejected_with_a_reason() {
         "the member already exists"
     );
     let session = rig.session(one, "k");
-    let id = rig.ask(one, CLIENT, append(session, 1, "k", "v"));
+    let id = rig.send_request(one, CLIENT, append(session, 1, "k", "v"));
     rig.settle();
     assert_eq!(rig.replies_to(id).len(), 1, "the group keeps serving");
 }
@@ -113,14 +113,14 @@ fn invalid_membership_changes_are_rejected_with_a_reason() {
 fn an_isolated_leader_does_not_confirm_the_membership() {
     let mut rig = Rig::new(3, 1);
     let leader = rig.elect();
-    let is_there = RequestBody::ChangeMembers { group: GroupId(1), change: add(2) };
-    assert_eq!(rig.call(leader, is_there.clone()), [Reply::Members { done: true }]);
+    let add_existing = RequestBody::ChangeMembers { group: GroupId(1), change: add(2) };
+    assert_eq!(rig.call(leader, add_existing.clone()), [Reply::Members { done: true }]);
     rig.isolated.insert(leader);
-    let asked = rig.ask(leader, CLIENT, is_there);
+    let request_id = rig.send_request(leader, CLIENT, add_existing);
     rig.settle();
-    assert_eq!(rig.replies_to(asked), [], "the majority may have changed the membership");
+    assert_eq!(rig.replies_to(request_id), [], "the majority may have changed the membership");
     (0..60).for_each(|_| rig.tick());
-    let replies = rig.replies_to(asked);
+    let replies = rig.replies_to(request_id);
     assert!(matches!(replies[..], [Reply::Refused(RefusalReason::NotLeader { .. })]), "{replies:?}");
 }
 

@@ -272,7 +272,7 @@ fn configurations_are_queried_by_number_and_watched() {
     let mut rig = cluster();
     let at = NodeId(2);
     let base = newest(&rig).number;
-    let watching = rig.ask(at, CLIENT, RequestBody::Watch { after: base });
+    let watching = rig.send_request(at, CLIENT, RequestBody::Watch { after: base });
     rig.settle();
     assert!(rig.replies_to(watching).is_empty(), "nothing is newer yet");
     let (from, _) = owner(&rig, ShardId(0));
@@ -284,18 +284,18 @@ fn configurations_are_queried_by_number_and_watched() {
 
     until(&mut rig, |rig| newest(rig).moves.is_empty());
     let number = newest(&rig).number;
-    let mut ask = |number| {
-        let id = rig.ask(at, CLIENT, RequestBody::Configuration { number });
+    let mut send_request = |number| {
+        let id = rig.send_request(at, CLIENT, RequestBody::Configuration { number });
         for _ in 0..20 {
             rig.tick();
         }
         rig.replies_to(id)
     };
-    let old = ask(Some(base));
+    let old = send_request(Some(base));
     assert!(matches!(&old[..], [Reply::Configuration(of)] if of.number == base && of.moves.is_empty()));
-    let now = ask(None);
+    let now = send_request(None);
     assert!(matches!(&now[..], [Reply::Configuration(of)] if of.number == number), "{now:?}");
-    let none = ask(Some(number + 1));
+    let none = send_request(Some(number + 1));
     assert!(matches!(&none[..], [Reply::Refused(RefusalReason::Unfit(_))]), "{none:?}");
 }
 
@@ -303,7 +303,7 @@ fn configurations_are_queried_by_number_and_watched() {
 fn an_idle_configuration_watch_is_answered_after_a_second() {
     let mut rig = cluster();
     let base = newest(&rig).number;
-    let watching = rig.ask(NodeId(1), CLIENT, RequestBody::Watch { after: base });
+    let watching = rig.send_request(NodeId(1), CLIENT, RequestBody::Watch { after: base });
     (0..100).for_each(|_| rig.tick());
     let reported = rig.replies_to(watching);
     assert!(matches!(&reported[..], [Reply::Configuration(same)] if same.number == base), "{reported:?}");

@@ -16,14 +16,14 @@ fn a_node_sends_one_heartbeat_for_all_quiesced_groups() {
     assert!(rig.is_quiesced(), "idle groups quiesce");
     let mut heartbeats: BTreeMap<NodeId, usize> = BTreeMap::new();
     for _ in 0..100 {
-        for (from, output) in rig.tick_and_listen() {
+        for (from, output) in rig.tick_and_collect() {
             assert!(matches!(output, Output::Beat { .. }), "{output:?}");
             *heartbeats.entry(from).or_default() += 1;
         }
     }
     // Heartbeats flow between each leader and its two followers, so no node has more than two peers to send
     // to.
-    assert!(heartbeats.values().all(|&beats| beats <= 2 * 100 / 5), "{heartbeats:?}");
+    assert!(heartbeats.values().all(|&count| count <= 2 * 100 / 5), "{heartbeats:?}");
     assert!(heartbeats.values().sum::<usize>() >= 4 * 100 / 5, "{heartbeats:?}");
     assert!(rig.is_quiesced());
 }

@@ -96,17 +96,17 @@ impl Rig {
     }
 
     /// Ticks all nodes and returns their outputs.
-    pub(super) fn tick_and_listen(&mut self) -> Vec<(NodeId, Output)> {
+    pub(super) fn tick_and_collect(&mut self) -> Vec<(NodeId, Output)> {
         self.engines.values_mut().for_each(|engine| engine.handle(Input::Tick));
-        let mut heard = Vec::new();
+        let mut outputs = Vec::new();
         for id in self.engines.keys().copied().collect::<Vec<_>>() {
-            heard.extend(self.turn(id).into_iter().map(|output| (id, output)));
+            outputs.extend(self.turn(id).into_iter().map(|output| (id, output)));
         }
-        for (id, output) in heard.clone() {
+        for (id, output) in outputs.clone() {
             self.do_output(id, output);
         }
         self.settle();
-        heard
+        outputs
     }
 
     /// Whether every group is quiesced on every node.
@@ -116,7 +116,7 @@ impl Rig {
     }
 
     /// Sends a request without running a turn, and returns its id.
-    pub(super) fn ask(&mut self, to: NodeId, from: ClientKey, body: RequestBody) -> u64 {
+    pub(super) fn send_request(&mut self, to: NodeId, from: ClientKey, body: RequestBody) -> u64 {
         self.requests += 1;
         let request = Request { id: self.requests, epoch: self.epoch, body };
         self.engines.get_mut(&to).expect("a node").handle(Input::Request { from, request });
@@ -125,7 +125,7 @@ impl Rig {
 
     /// Sends a request and runs the cluster until it is idle.
     pub(super) fn call(&mut self, to: NodeId, body: RequestBody) -> Vec<Reply> {
-        let id = self.ask(to, CLIENT, body);
+        let id = self.send_request(to, CLIENT, body);
         self.settle();
         self.replies_to(id)
     }
@@ -178,12 +178,12 @@ impl Rig {
                     receiver.handle(Input::Peer { from: id, group, message });
                 }
             }
-            Output::Letter { letter, .. }
-                if self.loses_seals && matches!(letter.message, Message::Last { .. }) => {}
-            Output::Letter { to, group, letter } => {
+            Output::Letter { letter: envelope, .. }
+                if self.loses_seals && matches!(envelope.message, Message::Last { .. }) => {}
+            Output::Letter { to, group, letter: envelope } => {
                 if !self.isolated.contains(&id) && !self.isolated.contains(&to) {
                     let receiver = self.engines.get_mut(&to).expect("a node");
-                    receiver.handle(Input::Letter { from: id, group, letter });
+                    receiver.handle(Input::Letter { from: id, group, letter: envelope });
                 }
             }
             Output::Control { to, command } => {
@@ -256,9 +256,9 @@ pub(super) fn shard(key: &str) -> ShardId {
 
 /// A key of each group, when there are two.
 pub(super) fn keys_of_two_groups() -> [String; 2] {
-    [0, 1].map(|rest| {
+    [0, 1].map(|remainder| {
         let mut keys = (0..).map(|number| format!("key-{number}"));
-        keys.find(|key| shard(key).0 % 2 == rest).expect("some key hashes to the group")
+        keys.find(|key| shard(key).0 % 2 == remainder).expect("some key hashes to the group")
     })
 }
 

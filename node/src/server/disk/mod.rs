@@ -1,6 +1,6 @@
 //! Group commit on background threads. A thread takes all queued batches, appends them, syncs once and
 //! reports the last ticket. Nothing waits for a batch to fill. If syncs are slow, a second thread starts
-//! halfway through the first one's sync (`turns.rs`).
+//! halfway through the first one's sync (`sync_slots.rs`).
 //!
 //! ```text
 //!   loop ── Batch ──▶ queue ──▶ thread: append all, one sync ──▶ ticket, wake-up ──▶ loop: Input::Persisted
@@ -11,9 +11,9 @@
 //!
 //! The event loop keeps running during a sync. A failed write or sync ends the threads, and then the process.
 
+mod sync_slots;
 #[cfg(test)]
 mod tests;
-mod turns;
 mod worker;
 
 use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
@@ -22,7 +22,7 @@ use std::thread::JoinHandle;
 
 use mio::Waker;
 
-use self::turns::Turns;
+use self::sync_slots::SyncSlots;
 use self::worker::Worker;
 use super::error::{ServerError, loop_error};
 use super::limits::DISK_QUEUE_BYTES_MAX;
@@ -69,19 +69,19 @@ pub(super) struct Disk {
 struct Shared {
     queue: Mutex<Queue>,
     /// One wake-up signal per thread.
-    bells: [Condvar; THREADS],
+    wakeups: [Condvar; THREADS],
     /// Bytes of the batches that are not durable yet.
     waiting_bytes: AtomicUsize,
     /// Number of the newest durable batch.
     durable: AtomicU64,
     log_bytes: AtomicU64,
-    lacks_space: AtomicBool,
+    is_out_of_space: AtomicBool,
 }
 
 #[derive(Debug, Default)]
 struct Queue {
     waiting: Vec<Batch>,
-    turns: Turns,
+    sync_slots: SyncSlots,
     /// Threads that wait for something to do.
     idle: [bool; THREADS],
     /// The last frame is proved durable, or there is none.
@@ -100,11 +100,11 @@ impl Disk {
     pub(super) fn start<S: Store>(store: S, waker: &Arc<Waker>) -> Result<Disk, ServerError> {
         let shared = Arc::new(Shared {
             queue: Mutex::new(Queue { is_marked: true, ..Queue::default() }),
-            bells: Default::default(),
+            wakeups: Default::default(),
             waiting_bytes: AtomicUsize::new(0),
             durable: AtomicU64::new(0),
             log_bytes: AtomicU64::new(store.log_disk_bytes()),
-            lacks_space: AtomicBool::new(false),
+            is_out_of_space: AtomicBool::new(false),
         });
         let store = Arc::new(Mutex::new(Some(store)));
         let mut disk = Disk { shared, threads: Vec::new(), reported: BatchTicket(0) };
@@ -122,7 +122,7 @@ impl Disk {
         self.shared.waiting_bytes.fetch_add(weight(&batch), Ordering::Relaxed);
         let mut queue = self.shared.queue();
         queue.waiting.push(batch);
-        self.shared.ring_one(&queue);
+        self.shared.notify_one(&queue);
     }
 
     /// Whether the queue is full, so that the loop must apply backpressure.
@@ -149,8 +149,8 @@ impl Disk {
     }
 
     /// Whether the disk was full at the last check.
-    pub(super) fn lacks_space(&self) -> bool {
-        self.shared.lacks_space.load(Ordering::Relaxed)
+    pub(super) fn is_out_of_space(&self) -> bool {
+        self.shared.is_out_of_space.load(Ordering::Relaxed)
     }
 
     /// Bytes of the log on the disk, as of the last sync.
@@ -176,21 +176,21 @@ impl Shared {
     }
 
     /// Wakes an idle thread if a sync may start soon. A thread that finishes a sync checks by itself.
-    fn ring_one(&self, queue: &Queue) {
-        if queue.turns.are_open()
+    fn notify_one(&self, queue: &Queue) {
+        if queue.sync_slots.has_free_slot()
             && let Some(idle) = queue.idle.iter().position(|&idle| idle)
         {
-            self.bells[idle].notify_one();
+            self.wakeups[idle].notify_one();
         }
     }
 
-    fn ring_all(&self) {
-        self.bells.iter().for_each(Condvar::notify_one);
+    fn notify_all(&self) {
+        self.wakeups.iter().for_each(Condvar::notify_one);
     }
 
     fn close(&self) {
         self.queue().closing = true;
-        self.ring_all();
+        self.notify_all();
     }
 }
 

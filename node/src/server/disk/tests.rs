@@ -14,11 +14,11 @@ use crate::raft::{Entry, LogId, Payload, Persist, Ticket};
 
 /// A store that reports each write to the test and blocks until the test supplies the result.
 struct Gate {
-    given: Sender<Given>,
+    requests: Sender<WriteRequest>,
     marks: Arc<AtomicUsize>,
-    room: Arc<AtomicBool>,
+    has_space: Arc<AtomicBool>,
     /// While set, the store is busy reclaiming space.
-    tidying: Arc<AtomicBool>,
+    reclaiming: Arc<AtomicBool>,
     /// While set, syncs must not overlap.
     alone: Arc<AtomicBool>,
     /// The number of syncs begun. They must end in the same order.
@@ -27,15 +27,15 @@ struct Gate {
 }
 
 /// A write's tickets and the channel for its result.
-struct Given(Vec<u64>, Sender<bool>);
+struct WriteRequest(Vec<u64>, Sender<bool>);
 
 struct Pending(u64, Receiver<bool>);
 
 impl Gate {
-    fn give(&self, batches: &[Batch]) -> Receiver<bool> {
+    fn submit(&self, batches: &[Batch]) -> Receiver<bool> {
         let (answer, answered) = channel();
         let tickets = batches.iter().map(|batch| batch.ticket.0).collect();
-        self.given.send(Given(tickets, answer)).expect("the test listens");
+        self.requests.send(WriteRequest(tickets, answer)).expect("the test listens");
         answered
     }
 }
@@ -57,7 +57,7 @@ impl Store for Gate {
             return Ok(None);
         }
         self.begun += 1;
-        Ok(Some(Pending(self.begun, self.give(batches))))
+        Ok(Some(Pending(self.begun, self.submit(batches))))
     }
 
     /// Takes long enough for the disk to count as slow.
@@ -78,7 +78,7 @@ impl Store for Gate {
 
     fn persist_all(&mut self, batches: &[Batch]) -> Result<(), StorageError> {
         assert_eq!(self.begun, self.ended, "no other sync is in progress");
-        answered(self.give(batches).recv())
+        answered(self.submit(batches).recv())
     }
 
     fn mark(&mut self) -> Result<(), StorageError> {
@@ -87,10 +87,10 @@ impl Store for Gate {
     }
 
     fn make_room(&mut self) -> Result<bool, StorageError> {
-        while self.tidying.load(Ordering::Relaxed) {
+        while self.reclaiming.load(Ordering::Relaxed) {
             std::thread::yield_now();
         }
-        Ok(self.room.load(Ordering::Relaxed))
+        Ok(self.has_space.load(Ordering::Relaxed))
     }
 
     fn log_disk_bytes(&self) -> u64 {
@@ -100,10 +100,10 @@ impl Store for Gate {
 
 struct Rig {
     disk: Disk,
-    given: Receiver<Given>,
+    requests: Receiver<WriteRequest>,
     marks: Arc<AtomicUsize>,
-    room: Arc<AtomicBool>,
-    tidying: Arc<AtomicBool>,
+    has_space: Arc<AtomicBool>,
+    reclaiming: Arc<AtomicBool>,
     alone: Arc<AtomicBool>,
     poll: Poll,
     /// Kept alive as in the server, because dropping the last waker loses a pending wake-up.
@@ -114,20 +114,20 @@ impl Rig {
     fn new() -> Rig {
         let poll = Poll::new().unwrap();
         let waker = Arc::new(Waker::new(poll.registry(), Token(0)).unwrap());
-        let (given_to, given) = channel();
-        let (marks, room) = (Arc::default(), Arc::new(AtomicBool::new(true)));
-        let (tidying, alone): (Arc<AtomicBool>, Arc<AtomicBool>) = Default::default();
+        let (request_sender, requests) = channel();
+        let (marks, has_space) = (Arc::default(), Arc::new(AtomicBool::new(true)));
+        let (reclaiming, alone): (Arc<AtomicBool>, Arc<AtomicBool>) = Default::default();
         let gate = Gate {
-            given: given_to,
+            requests: request_sender,
             marks: Arc::clone(&marks),
-            room: Arc::clone(&room),
-            tidying: Arc::clone(&tidying),
+            has_space: Arc::clone(&has_space),
+            reclaiming: Arc::clone(&reclaiming),
             alone: Arc::clone(&alone),
             begun: 0,
             ended: 0,
         };
         let disk = Disk::start(gate, &waker).unwrap();
-        Rig { disk, given, marks, room, tidying, alone, poll, _waker: waker }
+        Rig { disk, requests, marks, has_space, reclaiming, alone, poll, _waker: waker }
     }
 
     fn write(&self, ticket: u64, bytes: usize) {
@@ -146,8 +146,8 @@ impl Rig {
 
     /// Waits until a thread takes these tickets, and returns the sender for their result.
     fn taken(&self, tickets: &[u64]) -> Sender<bool> {
-        let Given(taken, answer) =
-            self.given.recv_timeout(Duration::from_secs(60)).expect("a thread takes the queued batches");
+        let WriteRequest(taken, answer) =
+            self.requests.recv_timeout(Duration::from_secs(60)).expect("a thread takes the queued batches");
         assert_eq!(taken, tickets);
         answer
     }
@@ -193,16 +193,16 @@ fn batches_queued_during_a_sync_share_the_next_one() {
 }
 
 /// Keeps the store busy until dropped. A failing test must release it too, because the threads are joined.
-struct Tidying(Arc<AtomicBool>);
+struct Reclaiming(Arc<AtomicBool>);
 
-impl Tidying {
-    fn begin(flag: &Arc<AtomicBool>) -> Tidying {
+impl Reclaiming {
+    fn begin(flag: &Arc<AtomicBool>) -> Reclaiming {
         flag.store(true, Ordering::Relaxed);
-        Tidying(Arc::clone(flag))
+        Reclaiming(Arc::clone(flag))
     }
 }
 
-impl Drop for Tidying {
+impl Drop for Reclaiming {
     fn drop(&mut self) {
         self.0.store(false, Ordering::Relaxed);
     }
@@ -214,7 +214,7 @@ fn durability_is_reported_before_space_is_reclaimed() {
     for alone in [false, true] {
         let mut rig = Rig::new();
         rig.alone.store(alone, Ordering::Relaxed);
-        let _tidying = Tidying::begin(&rig.tidying);
+        let _reclaiming = Reclaiming::begin(&rig.reclaiming);
         rig.write(1, 10);
         rig.taken(&[1]).send(true).unwrap();
         assert_eq!(rig.poll_result().unwrap(), BatchTicket(1));
@@ -296,7 +296,7 @@ fn a_failed_sync_stops_the_threads_and_is_not_retried() {
         let error = rig.poll_result().unwrap_err();
         assert!(error.to_string().starts_with("sync data/1: "), "{error}");
         fourth.into_iter().for_each(|fourth| fourth.send(true).unwrap());
-        assert!(rig.given.recv().is_err(), "the store was dropped without another call");
+        assert!(rig.requests.recv().is_err(), "the store was dropped without another call");
         assert_eq!(rig.disk.shared.durable.load(Ordering::Relaxed), if slow { 2 } else { 0 });
     }
 }
@@ -306,7 +306,7 @@ fn a_full_disk_and_its_recovery_are_both_reported() {
     let mut rig = Rig::new();
     let mut ticket = 0;
     for full in [true, false] {
-        rig.room.store(!full, Ordering::Relaxed);
+        rig.has_space.store(!full, Ordering::Relaxed);
         if full {
             ticket += 1;
             rig.write(ticket, 10);
@@ -315,7 +315,7 @@ fn a_full_disk_and_its_recovery_are_both_reported() {
         }
         // Free space is detected without a write.
         let mut events = Events::with_capacity(8);
-        while rig.disk.lacks_space() != full {
+        while rig.disk.is_out_of_space() != full {
             rig.poll.poll(&mut events, Some(Duration::from_secs(60))).unwrap();
             assert!(!events.is_empty(), "detecting free space wakes the loop");
         }

@@ -28,11 +28,11 @@ struct Work {
 }
 
 /// Why something was not done.
-enum Undone {
+enum WorkError {
     /// There is no space for it now.
     Full,
     /// The disk has failed or is closed: it is time to end.
-    Over,
+    Stopped,
 }
 
 impl<S: Store> Worker<S> {
@@ -51,13 +51,13 @@ impl<S: Store> Worker<S> {
     fn mark_last(&self) {
         let mut queue = self.shared.queue();
         // A failed commit never ends.
-        if queue.is_marked || queue.turns.under_way() > 0 {
+        if queue.is_marked || queue.sync_slots.in_flight() > 0 {
             return;
         }
         queue.is_marked = true;
         drop(queue);
-        // `ask` reports a failure to the loop.
-        let _marked = self.ask(S::mark);
+        // `with_store` reports a failure to the loop.
+        let _marked = self.with_store(S::mark);
     }
 
     /// Waits for work: the queued batches, or a mark after an idle period. Returns `None` at shutdown.
@@ -65,11 +65,11 @@ impl<S: Store> Worker<S> {
         let mut queue = self.shared.queue();
         while !queue.closing {
             let delay = if queue.waiting.is_empty() {
-                self.patience(&queue)
+                self.idle_timeout(&queue)
             } else {
-                queue.turns.delay(Instant::now())
+                queue.sync_slots.delay(Instant::now())
             };
-            let turn = queue.turns.next();
+            let turn = queue.sync_slots.next();
             let mut is_over = delay == Some(Duration::ZERO);
             if !is_over {
                 queue.idle[self.number] = true;
@@ -77,21 +77,21 @@ impl<S: Store> Worker<S> {
                 queue.idle[self.number] = false;
             }
             // Unless the other thread has started a commit since.
-            if is_over && turn == queue.turns.next() && !queue.closing {
+            if is_over && turn == queue.sync_slots.next() && !queue.closing {
                 let batches = std::mem::take(&mut queue.waiting);
-                return Some(Work { turn: queue.turns.begin(), batches });
+                return Some(Work { turn: queue.sync_slots.begin(), batches });
             }
         }
         None
     }
 
     /// How long an idle thread waits before maintenance; `None` if there is none for it to do.
-    fn patience(&self, queue: &Queue) -> Option<Duration> {
-        let lacks_space = self.shared.lacks_space.load(Ordering::Relaxed);
+    fn idle_timeout(&self, queue: &Queue) -> Option<Duration> {
+        let is_out_of_space = self.shared.is_out_of_space.load(Ordering::Relaxed);
         match queue.is_marked {
-            _ if queue.turns.under_way() > 0 => None,
+            _ if queue.sync_slots.in_flight() > 0 => None,
             false => Some(DISK_IDLE),
-            true => Some(DISK_FULL_BACKOFF).filter(|_| lacks_space),
+            true => Some(DISK_FULL_BACKOFF).filter(|_| is_out_of_space),
         }
     }
 
@@ -101,52 +101,55 @@ impl<S: Store> Worker<S> {
         queue: MutexGuard<'a, Queue>,
         delay: Option<Duration>,
     ) -> (MutexGuard<'a, Queue>, bool) {
-        let bell = &self.shared.bells[self.number];
+        let wakeup = &self.shared.wakeups[self.number];
         let Some(delay) = delay else {
-            return (bell.wait(queue).unwrap_or_else(PoisonError::into_inner), false);
+            return (wakeup.wait(queue).unwrap_or_else(PoisonError::into_inner), false);
         };
-        let (queue, waited) = bell.wait_timeout(queue, delay).unwrap_or_else(PoisonError::into_inner);
+        let (queue, waited) = wakeup.wait_timeout(queue, delay).unwrap_or_else(PoisonError::into_inner);
         (queue, waited.timed_out())
     }
 
     /// Makes batches durable and reports them after all earlier ones.
-    fn write(&self, work: &Work) -> Result<(), Undone> {
+    fn write(&self, work: &Work) -> Result<(), WorkError> {
         let Work { turn, batches } = work;
-        let begun = if batches.is_empty() { None } else { self.ask(|store| store.begin(batches))? };
+        let begun = if batches.is_empty() { None } else { self.with_store(|store| store.begin(batches))? };
         let mut took = None;
         if let Some(begun) = begun {
             let since = Instant::now();
             self.note_syncing(since);
             let synced = S::sync(begun);
             took = Some(since.elapsed());
-            self.await_others(*turn)?;
-            self.ask(|store| store.end(synced))?;
+            self.await_earlier(*turn)?;
+            self.with_store(|store| store.end(synced))?;
         } else {
-            self.await_others(*turn)?;
-            self.write_alone(batches)?;
+            self.await_earlier(*turn)?;
+            self.write_exclusive(batches)?;
         }
         if let Some(newest) = batches.last() {
             self.shared.waiting_bytes.fetch_sub(batches.iter().map(weight).sum(), Ordering::Relaxed);
             self.shared.durable.store(newest.ticket.0, Ordering::Release);
             self.wake();
         }
-        let (has_room, log_bytes) = self.ask(|store| Ok((store.make_room()?, store.log_disk_bytes())))?;
+        let (has_space, log_bytes) =
+            self.with_store(|store| Ok((store.make_room()?, store.log_disk_bytes())))?;
         self.shared.log_bytes.store(log_bytes, Ordering::Relaxed);
-        self.note_space(has_room);
+        self.note_space(has_space);
         self.end_turn(took, batches.is_empty());
         Ok(())
     }
 
     /// Makes batches durable, waiting for space if necessary. Without batches, marks the last frame.
-    fn write_alone(&self, batches: &[Batch]) -> Result<(), Undone> {
+    fn write_exclusive(&self, batches: &[Batch]) -> Result<(), WorkError> {
         loop {
             let done =
-                self.ask(|store| if batches.is_empty() { store.mark() } else { store.persist_all(batches) });
+                self.with_store(
+                    |store| if batches.is_empty() { store.mark() } else { store.persist_all(batches) },
+                );
             match done {
-                Err(Undone::Full) => {
+                Err(WorkError::Full) => {
                     self.note_space(false);
                     if self.wait(self.shared.queue(), Some(DISK_FULL_BACKOFF)).0.closing {
-                        return Err(Undone::Over);
+                        return Err(WorkError::Stopped);
                     }
                 }
                 done => return done,
@@ -155,18 +158,21 @@ impl<S: Store> Worker<S> {
     }
 
     /// Calls the store. A failure drops the store and is reported to the loop.
-    fn ask<T>(&self, what: impl FnOnce(&mut S) -> Result<T, StorageError>) -> Result<T, Undone> {
-        let mut place = self.store.lock().unwrap_or_else(PoisonError::into_inner);
+    fn with_store<T>(
+        &self,
+        operation: impl FnOnce(&mut S) -> Result<T, StorageError>,
+    ) -> Result<T, WorkError> {
+        let mut guard = self.store.lock().unwrap_or_else(PoisonError::into_inner);
         // Take the store out, so that a panic also drops it.
-        let mut store = place.take().ok_or(Undone::Over)?;
-        match what(&mut store) {
+        let mut store = guard.take().ok_or(WorkError::Stopped)?;
+        match operation(&mut store) {
             Err(failure) if !failure.is_no_space() => {
                 self.shared.queue().failure = Some(failure);
-                Err(Undone::Over)
+                Err(WorkError::Stopped)
             }
             answer => {
-                *place = Some(store);
-                answer.map_err(|_| Undone::Full)
+                *guard = Some(store);
+                answer.map_err(|_| WorkError::Full)
             }
         }
     }
@@ -174,18 +180,18 @@ impl<S: Store> Worker<S> {
     /// Allows another sync to overlap this one.
     fn note_syncing(&self, since: Instant) {
         let mut queue = self.shared.queue();
-        queue.turns.note_syncing(since);
+        queue.sync_slots.note_syncing(since);
         if !queue.waiting.is_empty() {
-            self.shared.ring_one(&queue);
+            self.shared.notify_one(&queue);
         }
     }
 
     /// Waits until all earlier commits have ended.
-    fn await_others(&self, turn: u64) -> Result<(), Undone> {
+    fn await_earlier(&self, turn: u64) -> Result<(), WorkError> {
         let mut queue = self.shared.queue();
-        while !queue.turns.is_first(turn) {
+        while !queue.sync_slots.is_first(turn) {
             if queue.ended {
-                return Err(Undone::Over);
+                return Err(WorkError::Stopped);
             }
             (queue, _) = self.wait(queue, None);
         }
@@ -194,16 +200,16 @@ impl<S: Store> Worker<S> {
 
     fn end_turn(&self, took: Option<Duration>, is_marked: bool) {
         let mut queue = self.shared.queue();
-        queue.turns.end(took);
+        queue.sync_slots.end(took);
         queue.is_marked = is_marked;
-        if queue.turns.under_way() > 0 {
+        if queue.sync_slots.in_flight() > 0 {
             // The other thread may be waiting for this commit.
-            self.shared.ring_all();
+            self.shared.notify_all();
         }
     }
 
-    fn note_space(&self, has_room: bool) {
-        if self.shared.lacks_space.swap(!has_room, Ordering::Relaxed) == has_room {
+    fn note_space(&self, has_space: bool) {
+        if self.shared.is_out_of_space.swap(!has_space, Ordering::Relaxed) == has_space {
             self.wake();
         }
     }

@@ -31,12 +31,12 @@ pub fn kind(message: &Message) -> &'static str {
 
 /// `n1 > n2: append 3@2 after 2@1, commit 1, term 2`.
 pub fn packet(Packet { from, to, message }: &Packet) -> String {
-    let what = match message {
+    let name = match message {
         Message::RequestVote { last, handed_over, .. } => {
             format!(" for a log up to {last}{}", if *handed_over { ", handed over" } else { "" })
         }
-        Message::RequestVoteReply { asked, granted, .. } => {
-            format!(" {} to term {asked}", if *granted { "yes" } else { "no" })
+        Message::RequestVoteReply { asked: request_term, granted, .. } => {
+            format!(" {} to term {request_term}", if *granted { "yes" } else { "no" })
         }
         Message::AppendEntries { previous, entries, commit, .. } => {
             format!(" {} after {previous}, commit {commit}", list(entries))
@@ -47,11 +47,11 @@ pub fn packet(Packet { from, to, message }: &Packet) -> String {
         Message::AppendEntriesReply { result: AppendResult::Conflict { previous, hint }, .. } => {
             format!(" at {previous}, have {hint}")
         }
-        Message::Heartbeat { commit, round, rest, .. } => {
-            format!(" {round}, commit {commit}{}", if *rest { ", rest" } else { "" })
+        Message::Heartbeat { commit, round, rest: quiesce, .. } => {
+            format!(" {round}, commit {commit}{}", if *quiesce { ", rest" } else { "" })
         }
-        Message::HeartbeatReply { round, rest, .. } => {
-            format!(" {round}{}", if *rest { ", rests" } else { "" })
+        Message::HeartbeatReply { round, rest: quiesce, .. } => {
+            format!(" {round}{}", if *quiesce { ", rests" } else { "" })
         }
         Message::InstallSnapshot { last, offset, data, total_bytes, .. } => {
             format!(" of {last}, bytes {offset} to {} of {total_bytes}", offset + data.len() as u64)
@@ -68,7 +68,7 @@ pub fn packet(Packet { from, to, message }: &Packet) -> String {
             format!(" {}{absent}", list(entries))
         }
     };
-    format!("{from} > {to}: {}{what}, term {}", kind(message), message.term())
+    format!("{from} > {to}: {}{name}, term {}", kind(message), message.term())
 }
 
 /// Formats entries by id, and configuration entries with their members.

@@ -15,7 +15,7 @@ use super::super::limits::SLOW_SYNC;
 
 /// The syncs of a node, counted. At most two are in progress.
 #[derive(Debug, Default)]
-pub(super) struct Turns {
+pub(super) struct SyncSlots {
     begun: u64,
     ended: u64,
     /// When the latest sync started; `None` before that, or if it must not be overlapped.
@@ -24,23 +24,25 @@ pub(super) struct Turns {
     took: [Duration; 2],
 }
 
-impl Turns {
+impl SyncSlots {
     /// Time until a sync may start, or `None` if one must end first.
     pub(super) fn delay(&self, now: Instant) -> Option<Duration> {
         match self.syncing_since {
-            _ if self.under_way() == 0 => Some(Duration::ZERO),
-            Some(since) if self.are_open() => Some((self.usual() / 2).saturating_sub(now - since)),
+            _ if self.in_flight() == 0 => Some(Duration::ZERO),
+            Some(since) if self.has_free_slot() => {
+                Some((self.typical_duration() / 2).saturating_sub(now - since))
+            }
             Some(_) | None => None,
         }
     }
 
     /// Whether one may begin before another has ended.
-    pub(super) fn are_open(&self) -> bool {
-        let has_place_beside = || self.syncing_since.is_some() && self.usual() >= SLOW_SYNC;
-        self.under_way() == 0 || (self.under_way() == 1 && has_place_beside())
+    pub(super) fn has_free_slot(&self) -> bool {
+        let may_overlap = || self.syncing_since.is_some() && self.typical_duration() >= SLOW_SYNC;
+        self.in_flight() == 0 || (self.in_flight() == 1 && may_overlap())
     }
 
-    pub(super) fn under_way(&self) -> u64 {
+    pub(super) fn in_flight(&self) -> u64 {
         self.begun - self.ended
     }
 
@@ -75,7 +77,7 @@ impl Turns {
     }
 
     /// The typical sync time, ignoring a single outlier.
-    fn usual(&self) -> Duration {
+    fn typical_duration(&self) -> Duration {
         self.took[0].min(self.took[1])
     }
 }
@@ -87,32 +89,32 @@ mod tests {
     const MS: Duration = Duration::from_millis(1);
 
     /// Returns the state after two syncs of the given durations, with a third in progress.
-    fn after(took: [Duration; 2], begun: Instant) -> Turns {
-        let mut turns = Turns::default();
+    fn after(took: [Duration; 2], begun: Instant) -> SyncSlots {
+        let mut sync_slots = SyncSlots::default();
         for took in took {
-            assert_eq!(turns.delay(begun), Some(Duration::ZERO), "nothing is held back");
-            turns.begin();
-            turns.end(Some(took));
+            assert_eq!(sync_slots.delay(begun), Some(Duration::ZERO), "nothing is held back");
+            sync_slots.begin();
+            sync_slots.end(Some(took));
         }
-        turns.begin();
-        assert_eq!(turns.delay(begun), None, "the write has not reached the disk yet");
-        turns.note_syncing(begun);
-        turns
+        sync_slots.begin();
+        assert_eq!(sync_slots.delay(begun), None, "the write has not reached the disk yet");
+        sync_slots.note_syncing(begun);
+        sync_slots
     }
 
     #[test]
     fn a_second_sync_starts_halfway_through_a_slow_one() {
         let now = Instant::now();
-        let mut turns = after([4 * MS, 6 * MS], now);
-        assert_eq!(turns.delay(now + MS), Some(MS));
-        assert_eq!(turns.delay(now + 3 * MS), Some(Duration::ZERO));
-        let second = turns.begin();
-        turns.note_syncing(now + 3 * MS);
-        assert_eq!(turns.delay(now + 9 * MS), None, "at most two syncs overlap");
-        assert!(!turns.is_first(second));
-        turns.end(None);
-        assert!(turns.is_first(second));
-        assert_eq!(turns.delay(now + 5 * MS), Some(Duration::ZERO), "and so on");
+        let mut sync_slots = after([4 * MS, 6 * MS], now);
+        assert_eq!(sync_slots.delay(now + MS), Some(MS));
+        assert_eq!(sync_slots.delay(now + 3 * MS), Some(Duration::ZERO));
+        let second = sync_slots.begin();
+        sync_slots.note_syncing(now + 3 * MS);
+        assert_eq!(sync_slots.delay(now + 9 * MS), None, "at most two syncs overlap");
+        assert!(!sync_slots.is_first(second));
+        sync_slots.end(None);
+        assert!(sync_slots.is_first(second));
+        assert_eq!(sync_slots.delay(now + 5 * MS), Some(Duration::ZERO), "and so on");
     }
 
     #[test]

@@ -6,41 +6,41 @@ use crate::raft::{Raft, Ready};
 
 /// A replica with a dirty flag, which every mutable access sets.
 ///
-/// Invariant: while `touched` is false, [`Raft::ready`] would return nothing.
+/// Invariant: while `dirty` is false, [`Raft::ready`] would return nothing.
 #[derive(Debug)]
-pub(super) struct Watched {
+pub(super) struct Tracked {
     raft: Raft,
-    touched: bool,
+    dirty: bool,
 }
 
-impl Watched {
+impl Tracked {
     /// Wraps a replica, initially dirty.
-    pub(super) fn new(raft: Raft) -> Watched {
-        Watched { raft, touched: true }
+    pub(super) fn new(raft: Raft) -> Tracked {
+        Tracked { raft, dirty: true }
     }
 
     /// Ticks the replica, marking it dirty only if that produced work. `writing` is the node's pending bytes.
     pub(super) fn tick(&mut self, writing: u64) {
         self.raft.disk_is_writing(writing);
         self.raft.tick();
-        self.touched |= self.raft.has_news();
+        self.dirty |= self.raft.may_have_ready();
     }
 
     /// Whether the replica may have output.
-    pub(super) fn is_touched(&self) -> bool {
-        self.touched
+    pub(super) fn is_dirty(&self) -> bool {
+        self.dirty
     }
 
     /// Calls [`Raft::fill`] if the replica is dirty.
     pub(super) fn fill(&mut self, ready: &mut Ready) {
-        if self.touched {
+        if self.dirty {
             self.raft.fill(ready);
-            self.touched = self.raft.has_more();
+            self.dirty = self.raft.has_more();
         }
     }
 }
 
-impl Deref for Watched {
+impl Deref for Tracked {
     type Target = Raft;
 
     fn deref(&self) -> &Raft {
@@ -48,9 +48,9 @@ impl Deref for Watched {
     }
 }
 
-impl DerefMut for Watched {
+impl DerefMut for Tracked {
     fn deref_mut(&mut self) -> &mut Raft {
-        self.touched = true;
+        self.dirty = true;
         &mut self.raft
     }
 }
