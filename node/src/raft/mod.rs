@@ -1,21 +1,79 @@
-//! One replica of a Raft group, sans-I/O. The driver feeds in messages, ticks and completed writes, and
-//! carries out the resulting [`Ready`]. Commands are opaque bytes.
+//! One replica of a Raft group: leader election, log replication, snapshots and membership changes.
 //!
 //! Section numbers refer to the extended version of "In Search of an Understandable Consensus Algorithm" by
 //! Ongaro and Ousterhout. "Thesis" is Ongaro's "Consensus: Bridging Theory and Practice".
 //!
-//! ```text
-//! election     §5.2, §5.4.1, thesis §9.6     reads       §8, thesis §6.4
-//! replication  §5.3, leader side             read_index  follower reads
-//! follower     §5.3, follower side           lease       thesis §6.4.1
-//! commit       §5.3, §5.4.2                  snapshot    §7
-//! durability   Figure 2, persistent state    log         in-memory entries
-//! membership   §6, configurations            progress    per-follower state
-//! changes      §6, joint consensus           quorum      majorities
-//! transfer     thesis §3.10                  hint        connection events
-//! quiesce      idle groups                   repair      recovery from corruption
-//! bootstrap    groups created at run time    invariants  Figure 3
-//! ```
+//! # A core without I/O
+//!
+//! [`Raft`] is a deterministic state machine in the style of etcd's raft library. It opens no socket, writes
+//! no file, reads no clock and starts no thread, and its only randomness comes from the seed in its
+//! [`Config`]. The caller, which we call the *driver*, passes in everything that happens and performs all the
+//! work that results. The server, the simulator and the model checker therefore run the same code, and the
+//! same inputs always produce the same outputs. Commands are opaque bytes, so the module knows nothing of
+//! keys or shards.
+//!
+//! # Driving a replica
+//!
+//! The driver creates a replica with [`Raft::new`] from the state that it [`Recovered`] from disk. It then
+//! calls [`Raft::tick`] at a fixed interval, [`Raft::step`] for each message from a peer, and
+//! [`Raft::propose`] or [`Raft::read`] for each client request. These calls only change memory. After a batch
+//! of them, the driver calls [`Raft::ready`] until it returns `None`. Each [`Ready`] holds messages to send,
+//! at most one write to make durable, and events for the state machine.
+//!
+//! A write takes this path through a group of three:
+//!
+//! 1. The leader's driver calls [`Raft::propose`], which appends an entry in memory and returns its
+//!    [`LogId`].
+//! 2. The next [`Ready`] has the entry in [`Ready::persist`] and the `AppendEntries` messages in
+//!    [`Ready::send_now`]. The leader thus writes to its own disk while it replicates (thesis §10.2.1).
+//! 3. Each follower's driver passes the message to [`Raft::step`] and writes the entry. The acknowledgement
+//!    does not leave before that write is durable, which is the purpose of [`Ready::send_after_persist`].
+//! 4. Every driver reports its finished write by passing the write's [`Ticket`] to [`Raft::persisted`]. It
+//!    need not wait for the disk in the meantime: several writes may be in flight at once.
+//! 5. The leader commits the entry when a majority has it on disk. Once the entry is also durable locally, a
+//!    [`Ready`] delivers it as [`Event::Apply`], and the driver applies it and replies to the client.
+//!
+//! The driver also owns the state machine's snapshots. It passes each one that it takes to [`Raft::compact`],
+//! which shortens the log. When a snapshot arrives from the leader, the driver gets [`Event::Install`] and
+//! calls [`Raft::installed`] after loading it.
+//!
+//! # The paper's algorithm
+//!
+//! This file defines the replica's state and its entry points. Most other files add the methods for one
+//! topic.
+//!
+//! * `election` runs elections (§5.2) and refuses votes to candidates with an outdated log (§5.4.1).
+//! * `replication` is the leader's side of log replication (§5.3), and `follower` is the other side.
+//!   `progress` holds the leader's view of each follower and limits the entries in flight to it.
+//! * `commit` advances the commit index (§5.3, §5.4.2) and delivers committed entries.
+//! * `log` holds the entries in memory, and `durability` tracks which of them, and which vote, are on disk.
+//! * `changes` changes the members by joint consensus (§6). A new node first catches up as a learner, which
+//!   has no vote. [`membership`] defines a configuration, and `quorum` computes its majorities.
+//! * `snapshot` compacts the log and sends snapshots in chunks to followers that lag too far (§7).
+//! * `reads` serves linearizable reads without a log entry. The leader confirms with a round of heartbeats
+//!   that it still leads (§8; ReadIndex in thesis §6.4).
+//! * `invariants` asserts the safety properties that one replica can check (Figure 3) after every call.
+//! * [`config`], [`log_id`], [`message`] and [`ready`] define the types that the driver sees.
+//!
+//! # Additions to the paper
+//!
+//! * **Stable leadership** (`election`). A node asks for pre-votes before it raises its term, and a node that
+//!   has a live leader ignores vote requests, so a node that returns from a partition does not depose the
+//!   leader. A leader that cannot reach a majority, or whose disk stalls, steps down.
+//! * **Faster failover** (`hint`). When the connection to the leader closes, a follower campaigns within a
+//!   few ticks instead of waiting for its election timeout.
+//! * **Leadership transfer** (`transfer`, thesis §3.10). A leader can bring a follower up to date and make it
+//!   campaign at once, for example before a shutdown.
+//! * **Follower reads** (`read_index`). A follower gets a confirmed commit index from the leader and serves
+//!   the read itself once it has applied that index.
+//! * **Leader leases** (`lease`, thesis §6.4.1). A leader can skip the heartbeat round of a read while no
+//!   other leader can have been elected. This relies on bounded clock drift, so it is off by default.
+//! * **Quiescence** (`quiesce`). An idle group stops sending heartbeats and relies on one heartbeat between
+//!   each pair of nodes, so that a node can host many groups.
+//! * **Repair** (`repair`). A replica that finds a corrupt entry or snapshot on its disk fetches a copy from
+//!   its peers. Truncating the log instead could lose an acknowledged write.
+//! * **Groups created at run time** (`bootstrap`). All initial members of a new group append the same first
+//!   entry, which lists them.
 
 pub mod config;
 pub mod log_id;
