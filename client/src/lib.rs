@@ -54,3 +54,7 @@ pub use watch::{Watch, WatchEvent, WatchPosition};
 pub use WatchEvent as Told;
 #[doc(hidden)]
 pub use WatchPosition as Behind;
+
+#[cfg(doctest)]
+#[doc = include_str!("../../docs/client.md")]
+struct ClientGuide;

@@ -105,7 +105,7 @@ fn a_long_history_needs_no_more_memory_than_a_short_one() {
         }
     }
     let (Some(before), Some(after)) = (before, peak_bytes()) else {
-        eprintln!("skipped: this system does not report peak memory");
+        test_support::skip("this system does not report peak memory");
         return;
     };
     eprintln!("memory: {} MB before, {} MB at most", before >> 20, after >> 20);

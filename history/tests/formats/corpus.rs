@@ -8,13 +8,13 @@ use std::time::Duration;
 use ordeal_history::formats::{Format, Imported, load};
 use ordeal_history::{Answer, Budget, Call, History, Verdict, check};
 
-/// Returns a directory of the corpus. If it is missing, prints that the test is skipped.
+/// Returns a directory of the corpus. If it is missing, the test is skipped.
 fn directory(name: &str) -> Option<PathBuf> {
     let default = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/data");
     let corpus = std::env::var_os("ORDEAL_CORPUS").map_or(default, PathBuf::from);
     let directory = corpus.join(name);
     if !directory.is_dir() {
-        eprintln!("skipped: no recorded histories in {}", directory.display());
+        test_support::skip_without_corpus(&format!("no recorded histories in {}", directory.display()));
         return None;
     }
     Some(directory)

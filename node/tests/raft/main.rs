@@ -1,5 +1,5 @@
 //! Raft tests: one per rule of the paper, golden scripts and random schedules. E1 to E20 are the known
-//! pitfalls listed in docs/raft-rules.md.
+//! pitfalls listed in README.md.
 
 mod disk;
 mod member;

@@ -81,7 +81,7 @@ fn start(dir: &Path) -> Vec<Running> {
 fn a_full_disk_rejects_only_writes_and_recovers_when_space_is_freed() {
     let dir = tempfile::tempdir().unwrap();
     let Some(disk) = Small::new(&dir.path().join("small")) else {
-        eprintln!("skipped: mounting a small file system needs root");
+        test_support::skip("mounting a small file system needs root");
         return;
     };
     let nodes = start(&dir.path().join("small"));

@@ -44,7 +44,9 @@ fn on_private_disk(kind: &'static str, mebibytes: u64, make: &[&'static str], op
     });
     match counted.join() {
         Ok(Ok(())) => {}
-        Ok(Err(reason)) => println!("skipped: cannot create a private {kind} file system: {reason}"),
+        Ok(Err(reason)) => {
+            test_support::skip(&format!("cannot create a private {kind} file system: {reason}"))
+        }
         Err(panic) => std::panic::resume_unwind(panic),
     }
 }

@@ -86,12 +86,12 @@ fn a_full_disk_is_an_error_and_never_a_signal() {
         .arg(this);
     command.args(["--exact", "os_errors::a_full_disk_is_an_error_and_never_a_signal", "--nocapture"]);
     let Ok(output) = command.env(SMALL_DISK, dir.path()).output() else {
-        eprintln!("skipped: mounting a small file system needs the `unshare` command");
+        test_support::skip("mounting a small file system needs the `unshare` command");
         return;
     };
     let stderr = String::from_utf8_lossy(&output.stderr);
     if output.status.code() == Some(77) || stderr.starts_with("unshare:") {
-        eprintln!("skipped: cannot mount a small file system: {stderr}");
+        test_support::skip(&format!("cannot mount a small file system: {stderr}"));
         return;
     }
     assert!(output.status.success(), "{:?}: {stderr}", output.status);
