@@ -33,7 +33,7 @@ use clap::{Args, Subcommand};
 use crate::doctor::{self, DoctorArgs};
 use crate::exit::Cause;
 use crate::local_cluster::ClusterArgs;
-use crate::manual;
+use crate::local_cluster;
 use crate::run::progress::{explain, say};
 
 /// The commands of the harness.
