@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use ordeal_client::wire::NodeId;
 use ordeal_harness::cluster::{Action, Cluster, NodeState};
-use ordeal_harness::lab::disk::{self, DiskFault, Disks, Loss};
+use ordeal_harness::lab::disk::{DiskFault, Disks, Loss};
 use ordeal_harness::lab::{self, LabKind};
 use ordeal_harness::latch::Latch;
 use test_support::Need;

@@ -10,7 +10,7 @@ use nix::sched::{CloneFlags, setns};
 use ordeal_client::wire::NodeId;
 use ordeal_harness::cluster::{Action, Cluster};
 use ordeal_harness::lab::net::impairment::{Impairment, PacketRecord};
-use ordeal_harness::lab::{self, Keep, Lab, LabKind, Link, NetChoice, all_links};
+use ordeal_harness::lab::{self, Keep, Lab, LabKind, Link, all_links};
 use test_support::Need;
 
 use super::{cluster, link, nodes, set, skip_if, wait_until};

@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 
 use nix::mount::{MsFlags, mount};
 use ordeal_harness::doctor::{State, doctor};
-use ordeal_harness::lab::{self, KernelLab, LabKind, NetChoice};
+use ordeal_harness::lab::{KernelLab, LabKind};
 use test_support::Need;
 
 use super::nodes;

@@ -4,7 +4,7 @@ use std::process::Command;
 
 use test_support::{Need, require};
 
-use super::{Detached, has};
+use super::Detached;
 use crate::shards::json;
 use crate::{ORDEAL, done, ordeal, soon};
 

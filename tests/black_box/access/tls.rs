@@ -13,7 +13,7 @@ use rcgen::{CertificateParams, DnType, Issuer, KeyPair};
 use test_support::{Need, require};
 
 use super::http::curl;
-use super::{Detached, has};
+use super::Detached;
 use crate::shards::json;
 use crate::{Guarded, done, ordeal};
 
