@@ -10,7 +10,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use mimalloc::MiMalloc;
 use ordeal_client::cli::KvArgs;
 use ordeal_harness::cli::{ExtraCommand, HarnessCommand};
-use ordeal_harness::lab::exec::LabExecArgs;
+use ordeal_harness::lab::sandbox::exec::LabExecArgs;
 use ordeal_mapreduce::cli::MrArgs;
 use ordeal_node::cli::NodeArgs;
 
@@ -79,7 +79,7 @@ fn main() -> ExitCode {
         Command::Node(args) => ordeal_node::cli::run(args),
         Command::Completions(args) => completions::completions(&args, cli()),
         Command::Man(args) => completions::man(&args, cli()),
-        Command::LabExec(args) => ordeal_harness::lab::exec::run(args),
+        Command::LabExec(args) => ordeal_harness::lab::sandbox::exec::run(args),
     }
 }
 

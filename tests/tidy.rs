@@ -162,8 +162,8 @@ const IMPURE_WORDS: [&str; 12] = [
 
 #[test]
 fn crate_dependencies_follow_the_architecture() {
-    let offences = edges_of_manifests(&manifests());
-    assert!(offences.is_empty(), "{offences:#?}");
+    let violations = edges_of_manifests(&manifests());
+    assert!(violations.is_empty(), "{violations:#?}");
     let violation = [("wal".to_owned(), "[dependencies]\nordeal-node.workspace = true\n".to_owned())];
     assert_eq!(edges_of_manifests(&violation).len(), 1, "a forbidden edge must be seen");
 }
@@ -171,44 +171,44 @@ fn crate_dependencies_follow_the_architecture() {
 #[test]
 fn node_takes_only_the_wire_of_client_and_modules_keep_their_edges() {
     let sources = sources();
-    let offences = [
-        module_offences(&sources, "node/src/", NODE_MODULES),
-        module_offences(&sources, "harness/src/", HARNESS_MODULES),
-        module_offences(&sources, "harness/core/src/", HARNESS_MODULES),
-        wire_offences(&sources),
+    let violations = [
+        module_violations(&sources, "node/src/", NODE_MODULES),
+        module_violations(&sources, "harness/src/", HARNESS_MODULES),
+        module_violations(&sources, "harness/core/src/", HARNESS_MODULES),
+        wire_violations(&sources),
     ];
-    assert!(offences.iter().all(Vec::is_empty), "{offences:#?}");
+    assert!(violations.iter().all(Vec::is_empty), "{violations:#?}");
     let violation =
         [source("node/src/raft/x.rs", "use crate::storage::Storage;\nuse ordeal_client::Client;\n")];
-    assert_eq!(module_offences(&violation, "node/src/", NODE_MODULES).len(), 1);
-    assert_eq!(wire_offences(&violation).len(), 1);
+    assert_eq!(module_violations(&violation, "node/src/", NODE_MODULES).len(), 1);
+    assert_eq!(wire_violations(&violation).len(), 1);
 }
 
 #[test]
 fn sans_io_modules_do_no_io() {
-    let offences = impure_offences(&sources());
-    assert!(offences.is_empty(), "{offences:#?}");
+    let violations = impure_violations(&sources());
+    assert!(violations.is_empty(), "{violations:#?}");
     let violation = [source("node/src/kv/x.rs", "use std::collections::HashMap;\n")];
-    assert_eq!(impure_offences(&violation).len(), 1);
+    assert_eq!(impure_violations(&violation).len(), 1);
 }
 
 #[test]
 fn every_file_has_a_module_header() {
-    let offences = shape_offences(&sources());
-    assert!(offences.is_empty(), "{offences:#?}");
-    assert_eq!(shape_offences(&[source("a.rs", "//! x\n"), source("b.rs", "use x;\n")]).len(), 1);
+    let violations = shape_violations(&sources());
+    assert!(violations.is_empty(), "{violations:#?}");
+    assert_eq!(shape_violations(&[source("a.rs", "//! x\n"), source("b.rs", "use x;\n")]).len(), 1);
 }
 
 #[test]
 fn nothing_is_silenced_unfinished_or_unsafe() {
-    let offences = word_offences(&sources());
-    assert!(offences.is_empty(), "{offences:#?}");
+    let violations = word_violations(&sources());
+    assert!(violations.is_empty(), "{violations:#?}");
     let violation = ["#[al\u{6c}ow(dead_code)]", "tod\u{6f}!()", "unsaf\u{65} { }", "use bincod\u{65}::x;"];
     for text in violation {
-        assert_eq!(word_offences(&[source("node/src/x.rs", text)]).len(), 1, "{text}");
+        assert_eq!(word_violations(&[source("node/src/x.rs", text)]).len(), 1, "{text}");
     }
     let waits = "std::thread::sl\u{65}ep(x)";
-    assert_eq!(word_offences(&[source("node/tests/x.rs", waits)]).len(), 1, "{waits}");
+    assert_eq!(word_violations(&[source("node/tests/x.rs", waits)]).len(), 1, "{waits}");
 }
 
 #[test]
@@ -220,7 +220,7 @@ fn the_readme_names_the_two_commands() {
 }
 
 fn edges_of_manifests(manifests: &[(String, String)]) -> Vec<String> {
-    let mut offences = Vec::new();
+    let mut violations = Vec::new();
     for (package, manifest) in manifests {
         let allowed = |table: &[(&str, &[&str])], name: &str| {
             table.iter().any(|(from, to)| from == package && to.contains(&name))
@@ -234,21 +234,21 @@ fn edges_of_manifests(manifests: &[(String, String)]) -> Vec<String> {
             else {
                 continue;
             };
-            let fine = match section {
+            let is_allowed = match section {
                 "[dependencies]" => allowed(&CRATE_EDGES, name),
                 "[dev-dependencies]" => allowed(&CRATE_EDGES, name) || allowed(&DEV_EDGES, name),
                 _ => true,
             };
-            if !fine {
-                offences.push(format!("{package} must not depend on {name} ({section})"));
+            if !is_allowed {
+                violations.push(format!("{package} must not depend on {name} ({section})"));
             }
         }
     }
-    offences
+    violations
 }
 
-fn module_offences(sources: &[Source], base: &str, modules: &[(&str, &[&str])]) -> Vec<String> {
-    let mut offences = Vec::new();
+fn module_violations(sources: &[Source], base: &str, modules: &[(&str, &[&str])]) -> Vec<String> {
+    let mut violations = Vec::new();
     for source in sources {
         let Some(inside) = source.path.strip_prefix(base) else { continue };
         let module = inside.split(['/', '.']).next().unwrap_or_default();
@@ -256,23 +256,24 @@ fn module_offences(sources: &[Source], base: &str, modules: &[(&str, &[&str])]) 
             continue;
         }
         let Some((_, allowed)) = modules.iter().find(|(name, _)| *name == module) else {
-            offences.push(format!("{}: module {module} is not in the plan of tests/tidy.rs", source.path));
+            violations.push(format!("{}: module {module} is not in the plan of tests/tidy.rs", source.path));
             continue;
         };
         for (number, line) in code_lines(source) {
             for (_, rest) in line.match_indices("crate::").map(|(at, word)| (at, &line[at + word.len()..])) {
                 let target: String = rest.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
-                let known = modules.iter().any(|(name, _)| *name == target);
-                if known && target != module && target != "node_id" && !allowed.contains(&target.as_str()) {
-                    offences.push(format!("{}:{number}: {module} must not import {target}", source.path));
+                let is_listed = modules.iter().any(|(name, _)| *name == target);
+                if is_listed && target != module && target != "node_id" && !allowed.contains(&target.as_str())
+                {
+                    violations.push(format!("{}:{number}: {module} must not import {target}", source.path));
                 }
             }
         }
     }
-    offences
+    violations
 }
 
-fn wire_offences(sources: &[Source]) -> Vec<String> {
+fn wire_violations(sources: &[Source]) -> Vec<String> {
     let in_node = sources.iter().filter(|source| source.path.starts_with("node/src/"));
     in_node
         .flat_map(|source| {
@@ -289,59 +290,59 @@ fn wire_offences(sources: &[Source]) -> Vec<String> {
         .collect()
 }
 
-fn impure_offences(sources: &[Source]) -> Vec<String> {
-    let mut offences = Vec::new();
+fn impure_violations(sources: &[Source]) -> Vec<String> {
+    let mut violations = Vec::new();
     for source in sources {
         if !PURE_MODULES.iter().any(|module| source.path.starts_with(&format!("node/src/{module}/"))) {
             continue;
         }
         for (number, line) in code_lines(source) {
             for word in IMPURE_WORDS.iter().filter(|word| line.contains(**word)) {
-                offences.push(format!("{}:{number}: a pure module names {word}", source.path));
+                violations.push(format!("{}:{number}: a pure module names {word}", source.path));
             }
         }
     }
-    offences
+    violations
 }
 
-fn shape_offences(sources: &[Source]) -> Vec<String> {
-    let mut offences = Vec::new();
+fn shape_violations(sources: &[Source]) -> Vec<String> {
+    let mut violations = Vec::new();
     for source in sources {
         if !source.text.starts_with("//!") {
-            offences.push(format!("{}: does not say with //! what it is for", source.path));
+            violations.push(format!("{}: does not say with //! what it is for", source.path));
         }
     }
-    offences
+    violations
 }
 
-fn word_offences(sources: &[Source]) -> Vec<String> {
-    // Spelled in parts, so that this file is no offence itself.
+fn word_violations(sources: &[Source]) -> Vec<String> {
+    // Spelled in parts, so that this file does not violate the rule itself.
     let silenced = [concat!("#[al", "low("), concat!("#![al", "low("), concat!("#[ig", "nore")];
     let unfinished = [concat!("tod", "o!("), concat!("unimple", "mented!("), concat!("FIX", "ME")];
-    let dangerous = concat!("unsa", "fe ");
+    let unsafe_keyword = concat!("unsa", "fe ");
     let codec = concat!("binc", "ode::");
     let wait = concat!("thread::sl", "eep");
-    let mut offences = Vec::new();
+    let mut violations = Vec::new();
     for source in sources {
         for (number, line) in code_lines(source) {
-            let mut offend = |what: &str| offences.push(format!("{}:{number}: {what}", source.path));
+            let mut report = |what: &str| violations.push(format!("{}:{number}: {what}", source.path));
             for word in silenced.iter().chain(&unfinished) {
                 if line.contains(word) {
-                    offend(word);
+                    report(word);
                 }
             }
-            if line.contains(dangerous) && source.path != "wal/src/mmap.rs" {
-                offend("only wal/src/mmap.rs may");
+            if line.contains(unsafe_keyword) && source.path != "wal/src/mmap.rs" {
+                report("only wal/src/mmap.rs may");
             }
             if line.contains(codec) && source.path != "client/src/wire/codec.rs" {
-                offend("only client/src/wire/codec.rs names the codec");
+                report("only client/src/wire/codec.rs names the codec");
             }
             if line.contains(wait) && source.path.contains("tests/") {
-                offend("a test waits for a condition, not for time");
+                report("a test waits for a condition, not for time");
             }
         }
     }
-    offences
+    violations
 }
 
 /// Lines that are not comments, numbered from 1.

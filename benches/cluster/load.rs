@@ -37,27 +37,28 @@ impl Load {
         stop: &AtomicBool,
     ) -> Vec<Instant> {
         let mut pipeline = Pipeline::new(config, 1).expect("a client");
-        let (mut answers, since, mut begun) = (Vec::new(), Instant::now(), 0);
+        let (mut answers, since, mut submitted) = (Vec::new(), Instant::now(), 0);
         while !stop.load(Ordering::Relaxed) || pipeline.under_way() > 0 {
-            while !stop.load(Ordering::Relaxed) && self.wants(begun, since, pipeline.under_way()) {
-                let operation = Operation::Write { key: key(begun), op: WriteOp::Put(vec![7; BYTES]) };
-                pipeline.submit(begun, operation).expect("room");
-                begun += 1;
+            while !stop.load(Ordering::Relaxed) && self.should_submit(submitted, since, pipeline.under_way())
+            {
+                let operation = Operation::Write { key: key(submitted), op: WriteOp::Put(vec![7; BYTES]) };
+                pipeline.submit(submitted, operation).expect("the pipeline has capacity");
+                submitted += 1;
             }
             pipeline.turn(Duration::from_micros(500)).expect("sockets");
-            while let Some(done) = pipeline.done() {
-                done.outcome.expect("no write fails");
+            while let Some(completion) = pipeline.done() {
+                completion.outcome.expect("no write fails");
                 answers.push(Instant::now());
             }
         }
         answers
     }
 
-    /// Whether another write is due, given that `begun` writes have started since `since`.
-    fn wants(self, begun: u64, since: Instant, pending: usize) -> bool {
+    /// Whether another write is due, given that `submitted` writes have started since `since`.
+    fn should_submit(self, submitted: u64, since: Instant, pending: usize) -> bool {
         match self {
             Load::Offered(rate) => {
-                pending < OFFERED_MAX && (begun as f64) < since.elapsed().as_secs_f64() * f64::from(rate)
+                pending < OFFERED_MAX && (submitted as f64) < since.elapsed().as_secs_f64() * f64::from(rate)
             }
             Load::Full(concurrency) => pending < concurrency,
         }

@@ -33,20 +33,20 @@ const ENTRIES: u64 = 1_000_000;
 const RESTARTS: usize = 5;
 /// The default of `ordeal node start`.
 const ELECTION_TIMEOUT: Duration = Duration::from_millis(250);
-const PATIENCE: Duration = Duration::from_secs(60);
+const TIMEOUT: Duration = Duration::from_secs(60);
 
 fn main() {
     // cargo passes `--bench`. Arguments other than flags select the benchmarks.
-    let asked: Vec<String> = std::env::args().skip(1).filter(|word| !word.starts_with('-')).collect();
-    let wants = |what: &str| asked.is_empty() || asked.iter().any(|word| word == what);
-    if wants("put") {
+    let filters: Vec<String> = std::env::args().skip(1).filter(|filter| !filter.starts_with('-')).collect();
+    let is_selected = |name: &str| filters.is_empty() || filters.iter().any(|filter| filter == name);
+    if is_selected("put") {
         put();
     }
-    if wants("kill") {
+    if is_selected("kill") {
         let times = failover(Signal::SIGKILL);
         println!("kill -9 of the leader, next put done: {}  (target: 100 ms at the median)", summary(&times));
     }
-    if wants("silent") {
+    if is_selected("silent") {
         let times = failover(Signal::SIGSTOP);
         let ratio = quantile(&times, 50).as_secs_f64() / ELECTION_TIMEOUT.as_secs_f64();
         println!(
@@ -54,20 +54,20 @@ fn main() {
             summary(&times)
         );
     }
-    if wants("moves") {
-        let sizes: Vec<u64> = asked.iter().filter_map(|word| word.parse().ok()).collect();
+    if is_selected("moves") {
+        let sizes: Vec<u64> = filters.iter().filter_map(|filter| filter.parse().ok()).collect();
         moves::moves(&sizes);
     }
-    if wants("groups") {
+    if is_selected("groups") {
         groups::groups();
     }
-    if wants("others") {
+    if is_selected("others") {
         others::others();
     }
-    if wants("scans") {
+    if is_selected("scans") {
         scans::scans();
     }
-    if wants("restart") {
+    if is_selected("restart") {
         restart();
     }
 }
@@ -94,8 +94,8 @@ fn put() {
             bare.sync_data().expect("a disk");
         }));
     }
-    let promised = 2 * quantile(&syncs, 50) + Duration::from_micros(300);
-    let ratio = quantile(&puts, 50).as_secs_f64() / promised.as_secs_f64();
+    let target = 2 * quantile(&syncs, 50) + Duration::from_micros(300);
+    let ratio = quantile(&puts, 50).as_secs_f64() / target.as_secs_f64();
     println!("a put of 256 bytes: {}", summary(&puts));
     println!("a bare sync of 4 KiB: {}", summary(&syncs));
     println!("the put takes {ratio:.2} of two syncs and 300 µs, at the median");
@@ -133,44 +133,44 @@ fn restart() {
     // Each restart replays the same log, because no node runs long enough to finish another snapshot.
     (0..RESTARTS).for_each(|_| restart_all(&mut cluster, "killed under load"));
     restart_one(&mut cluster, "killed under load");
-    cluster.rested();
+    cluster.wait_until_quiesced();
     (0..RESTARTS).for_each(|_| restart_all(&mut cluster, "quiesced"));
     restart_one(&mut cluster, "quiesced");
     println!("afterwards: {}", cluster.footprint());
 }
 
-fn restart_all(cluster: &mut Cluster, how: &str) {
+fn restart_all(cluster: &mut Cluster, label: &str) {
     cluster.end();
     let started = Instant::now();
-    cluster.nodes = (0..NODES).map(|place| cluster.spawn(place)).collect();
+    cluster.nodes = (0..NODES).map(|index| cluster.spawn(index)).collect();
     cluster.nodes.iter_mut().for_each(ready);
     let (up, cpu) = (started.elapsed(), cluster.cpu());
     cluster.client().put(b"key", b"value").expect("a put");
     let serving = started.elapsed();
     println!(
-        "restart of all, {how}: ready after {up:.1?} ({cpu}), serving after {serving:.1?} ({})",
+        "restart of all, {label}: ready after {up:.1?} ({cpu}), serving after {serving:.1?} ({})",
         cluster.cpu()
     );
 }
 
 /// Restarts a follower several times, and measures how long it takes to catch up with its leader.
-fn restart_one(cluster: &mut Cluster, how: &str) {
-    let place = (cluster.settled() + 1) % NODES;
+fn restart_one(cluster: &mut Cluster, label: &str) {
+    let index = (cluster.settled() + 1) % NODES;
     for _ in 0..RESTARTS {
-        let node = &mut cluster.nodes[place];
+        let node = &mut cluster.nodes[index];
         drop(node.kill().and_then(|()| node.wait()));
         let started = Instant::now();
-        cluster.nodes[place] = cluster.node(place);
+        cluster.nodes[index] = cluster.node(index);
         let up = started.elapsed();
         cluster.settled();
-        let (level, cpu) = (started.elapsed(), cpu_of(&cluster.nodes[place]));
-        println!("restart of one, {how}: ready after {up:.1?}, caught up after {level:.1?} ({cpu})");
+        let (caught_up, cpu) = (started.elapsed(), cpu_of(&cluster.nodes[index]));
+        println!("restart of one, {label}: ready after {up:.1?}, caught up after {caught_up:.1?} ({cpu})");
     }
 }
 
-fn timed(what: impl FnOnce()) -> Duration {
+fn timed(name: impl FnOnce()) -> Duration {
     let started = Instant::now();
-    what();
+    name();
     started.elapsed()
 }
 

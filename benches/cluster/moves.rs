@@ -10,7 +10,7 @@ use ordeal_client::{Client, ClientConfig};
 
 use super::load::Load;
 use super::nodes::Cluster;
-use super::{PATIENCE, summary};
+use super::{TIMEOUT, summary};
 
 const SHARDS: u32 = 2;
 /// Shard sizes in MB, each with its number of migrations.
@@ -21,7 +21,7 @@ const LOAD: Load = Load::Offered(1_000);
 /// The number of keys that are overwritten in turn.
 const KEYS: u64 = 500;
 /// The pause between migrations, so that they do not overlap.
-const REST: Duration = Duration::from_millis(50);
+const PAUSE: Duration = Duration::from_millis(50);
 
 /// Runs the cases with these shard sizes in MB, or all if none are given.
 pub fn moves(sizes: &[u64]) {
@@ -32,50 +32,50 @@ pub fn moves(sizes: &[u64]) {
         let entries = megabytes * 1_000_000 / FILL_BYTES as u64;
         cluster.put_many(1, 64, entries, |number| key(KEYS + number), FILL_BYTES);
         let stop = AtomicBool::new(false);
-        let config = ClientConfig { deadline: PATIENCE, ..ClientConfig::new(cluster.endpoints()) };
+        let config = ClientConfig { deadline: TIMEOUT, ..ClientConfig::new(cluster.endpoints()) };
         let (answers, windows) = std::thread::scope(|scope| {
             let writer = scope.spawn(|| LOAD.write(config, |number| key(number % KEYS), &stop));
             let mut windows = Vec::new();
-            let mut rest = 4 * REST;
+            let mut rest = 4 * PAUSE;
             for _ in 0..rounds {
                 std::thread::park_timeout(rest);
-                let (from, to) = one_move(&mut administrator);
+                let (from, to) = migrate_shard(&mut administrator);
                 windows.push((from, to));
                 // An equally long period without a migration, as the baseline.
-                rest = 2 * REST + (to - from);
+                rest = 2 * PAUSE + (to - from);
             }
             stop.store(true, Ordering::Relaxed);
             (writer.join().expect("the writer"), windows)
         });
-        let silence = |(from, to): (Instant, Instant)| {
+        let longest_gap = |(from, to): (Instant, Instant)| {
             let within = answers.iter().copied().filter(|at| (from..=to).contains(at));
             let times: Vec<Instant> = [from].into_iter().chain(within).chain([to]).collect();
             times.windows(2).map(|pair| pair[1] - pair[0]).max().unwrap_or_default()
         };
-        let silences = |windows: &[(Instant, Instant)]| {
-            summary(&windows.iter().copied().map(silence).collect::<Vec<_>>())
+        let gaps = |windows: &[(Instant, Instant)]| {
+            summary(&windows.iter().copied().map(longest_gap).collect::<Vec<_>>())
         };
         let took: Vec<Duration> = windows.iter().map(|&(from, to)| to - from).collect();
-        let moves: Vec<_> = windows.iter().map(|&(from, to)| (from, to + REST)).collect();
-        let calm: Vec<_> = windows.windows(2).map(|pair| (pair[0].1 + REST, pair[1].0)).collect();
+        let moves: Vec<_> = windows.iter().map(|&(from, to)| (from, to + PAUSE)).collect();
+        let baseline: Vec<_> = windows.windows(2).map(|pair| (pair[0].1 + PAUSE, pair[1].0)).collect();
         let ends: Vec<_> =
-            windows.iter().map(|&(_, to)| (to.checked_sub(REST).unwrap_or(to), to + REST)).collect();
-        let [copying, quiet] = [&windows, &calm]
+            windows.iter().map(|&(_, to)| (to.checked_sub(PAUSE).unwrap_or(to), to + PAUSE)).collect();
+        let [copying, quiet] = [&windows, &baseline]
             .map(|windows| windows.iter().flat_map(|&(from, to)| pieces(from, to)).collect::<Vec<_>>());
         println!("{megabytes} MB, {rounds} moves, {} writes, none failed", answers.len());
         println!("  migration time            {}", summary(&took));
-        println!("  longest gap at handover   {}  (target: p50 10 ms, p99 50 ms)", silences(&ends));
-        println!("  same window, copying      {}", silences(&copying));
-        println!("  same window, baseline     {}", silences(&quiet));
-        println!("  longest gap in migration  {}", silences(&moves));
-        println!("  same window, baseline     {}", silences(&calm));
+        println!("  longest gap at handover   {}  (target: p50 10 ms, p99 50 ms)", gaps(&ends));
+        println!("  same window, copying      {}", gaps(&copying));
+        println!("  same window, baseline     {}", gaps(&quiet));
+        println!("  longest gap in migration  {}", gaps(&moves));
+        println!("  same window, baseline     {}", gaps(&baseline));
     }
 }
 
 /// Splits a period into windows as long as the one measured around a handover.
 fn pieces(from: Instant, to: Instant) -> impl Iterator<Item = (Instant, Instant)> {
-    let ends = std::iter::successors(Some(from), |at| Some(*at + 2 * REST));
-    ends.map(|at| (at, at + 2 * REST)).take_while(move |piece| piece.1 <= to)
+    let ends = std::iter::successors(Some(from), |at| Some(*at + 2 * PAUSE));
+    ends.map(|at| (at, at + 2 * PAUSE)).take_while(move |piece| piece.1 <= to)
 }
 
 /// Returns a key of the first shard.
@@ -92,16 +92,16 @@ pub fn tag(shard: ShardId, shards: u32) -> String {
 
 /// Migrates the first shard to the other group. Returns the times of the command and of the controller's
 /// confirmation.
-pub fn one_move(administrator: &mut Client) -> (Instant, Instant) {
+pub fn migrate_shard(administrator: &mut Client) -> (Instant, Instant) {
     let mut now = administrator.configuration(None).expect("a configuration");
     let owner = now.owner(ShardId(0)).expect("the shard");
     let to = if owner.group == GroupId(1) { GroupId(2) } else { GroupId(1) };
     let change = AdminChange::Move { shard: ShardId(0), to };
-    let begun = Instant::now();
+    let started = Instant::now();
     let decided = administrator.reshape(CommandId::new(), now.number, &change).expect("a decision");
     assert!(matches!(decided, Decision::Done { .. }), "{decided:?}");
     while now.owner(ShardId(0)).is_none_or(|owner| owner.group != to) {
         now = administrator.watch(now.number).expect("news");
     }
-    (begun, Instant::now())
+    (started, Instant::now())
 }

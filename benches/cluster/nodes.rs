@@ -9,11 +9,11 @@ use std::time::{Duration, Instant};
 use ordeal_client::wire::{GroupStatus, NodeStatus, RoleName, WriteOp};
 use ordeal_client::{CONTROLLER, Client, ClientConfig, Operation, Pipeline, status};
 
-use super::PATIENCE;
+use super::TIMEOUT;
 
 pub const NODES: usize = 3;
 /// The most log entries after the snapshot of a quiesced group.
-const REST_ENTRIES: u64 = 100_000;
+const QUIESCED_ENTRIES_MAX: u64 = 100_000;
 
 /// Three node processes, killed on drop.
 pub struct Cluster {
@@ -31,26 +31,26 @@ impl Cluster {
         let free = || TcpListener::bind("127.0.0.1:0").and_then(|listener| listener.local_addr());
         let addresses = (0..NODES).map(|_| free().expect("a free port")).collect();
         let mut cluster = Cluster { dir, addresses, nodes: Vec::new(), flags };
-        cluster.nodes = (0..NODES).map(|place| cluster.node(place)).collect();
+        cluster.nodes = (0..NODES).map(|index| cluster.node(index)).collect();
         cluster.settled();
         cluster
     }
 
-    pub fn node(&self, place: usize) -> Child {
-        let mut node = self.spawn(place);
+    pub fn node(&self, index: usize) -> Child {
+        let mut node = self.spawn(index);
         ready(&mut node);
         node
     }
 
-    pub fn spawn(&self, place: usize) -> Child {
-        let name = |place: usize| format!("n{}", place + 1);
+    pub fn spawn(&self, index: usize) -> Child {
+        let name = |index: usize| format!("n{}", index + 1);
         let mut command = Command::new(env!("CARGO_BIN_EXE_ordeal"));
-        command.args(["node", "start", "--cluster", "00000000000bec4e", "--id", &name(place)]);
+        command.args(["node", "start", "--cluster", "00000000000bec4e", "--id", &name(index)]);
         command.args(self.flags);
-        command.args(["--listen", &self.addresses[place].to_string()]);
-        command.arg("--dir").arg(self.dir.path().join(name(place)));
-        for (place, address) in self.addresses.iter().enumerate() {
-            command.args(["--member", &format!("{}={address}", name(place))]);
+        command.args(["--listen", &self.addresses[index].to_string()]);
+        command.arg("--dir").arg(self.dir.path().join(name(index)));
+        for (index, address) in self.addresses.iter().enumerate() {
+            command.args(["--member", &format!("{}={address}", name(index))]);
         }
         command.env("ORDEAL_LOG", "error").stdout(Stdio::piped()).spawn().expect("the node starts")
     }
@@ -60,7 +60,7 @@ impl Cluster {
     }
 
     pub fn client(&self) -> Client {
-        let config = ClientConfig { deadline: PATIENCE, ..ClientConfig::new(self.endpoints()) };
+        let config = ClientConfig { deadline: TIMEOUT, ..ClientConfig::new(self.endpoints()) };
         Client::new(config).expect("a client")
     }
 
@@ -68,25 +68,25 @@ impl Cluster {
     pub fn put_many(
         &self,
         connections: usize,
-        at_a_time: usize,
+        in_flight: usize,
         entries: u64,
         key: impl Fn(u64) -> Vec<u8>,
         bytes: usize,
     ) {
         // A long deadline tolerates elections on a busy machine.
-        let config = ClientConfig { deadline: PATIENCE, ..ClientConfig::new(self.endpoints()) };
+        let config = ClientConfig { deadline: TIMEOUT, ..ClientConfig::new(self.endpoints()) };
         let mut pipeline = Pipeline::new(config, connections).expect("a client");
-        let (mut begun, mut ended) = (0, 0);
-        while ended < entries {
-            while begun < entries && pipeline.under_way() < at_a_time {
-                let (key, op) = (key(begun), WriteOp::Put(vec![7; bytes]));
-                pipeline.submit(begun, Operation::Write { key, op }).expect("room");
-                begun += 1;
+        let (mut submitted, mut completed) = (0, 0);
+        while completed < entries {
+            while submitted < entries && pipeline.under_way() < in_flight {
+                let (key, op) = (key(submitted), WriteOp::Put(vec![7; bytes]));
+                pipeline.submit(submitted, Operation::Write { key, op }).expect("the pipeline has capacity");
+                submitted += 1;
             }
             pipeline.turn(Duration::from_millis(10)).expect("sockets");
-            while let Some(done) = pipeline.done() {
-                done.outcome.expect("a put");
-                ended += 1;
+            while let Some(completion) = pipeline.done() {
+                completion.outcome.expect("a put");
+                completed += 1;
             }
         }
     }
@@ -95,33 +95,33 @@ impl Cluster {
     pub fn settled(&self) -> usize {
         let started = Instant::now();
         loop {
-            let ask = |address: &SocketAddr| status(&address.to_string(), PATIENCE).ok();
-            let all: Vec<NodeStatus> = self.addresses.iter().filter_map(ask).collect();
+            let query_status = |address: &SocketAddr| status(&address.to_string(), TIMEOUT).ok();
+            let all: Vec<NodeStatus> = self.addresses.iter().filter_map(query_status).collect();
             let groups: Vec<_> = all.iter().filter_map(data).collect();
             let leader = groups.iter().position(|group| group.role == RoleName::Leader);
-            let level = |leader: usize| {
+            let is_caught_up = |leader: usize| {
                 groups
                     .iter()
                     .all(|group| group.term == groups[leader].term && group.applied == groups[leader].last)
             };
-            if let Some(leader) = leader.filter(|&leader| groups.len() == NODES && level(leader)) {
+            if let Some(leader) = leader.filter(|&leader| groups.len() == NODES && is_caught_up(leader)) {
                 return leader;
             }
-            assert!(started.elapsed() < PATIENCE, "the nodes do not agree on a leader");
+            assert!(started.elapsed() < TIMEOUT, "the nodes do not agree on a leader");
             std::thread::park_timeout(Duration::from_millis(5));
         }
     }
 
     /// Waits until the cluster is quiesced and few entries follow the snapshots.
-    pub fn rested(&self) {
+    pub fn wait_until_quiesced(&self) {
         let started = Instant::now();
-        let rests = |address: &SocketAddr| {
-            let node = status(&address.to_string(), PATIENCE).ok();
+        let is_quiesced = |address: &SocketAddr| {
+            let node = status(&address.to_string(), TIMEOUT).ok();
             let group = node.as_ref().and_then(data);
-            group.is_some_and(|group| group.at_rest && group.applied < group.snapshot + REST_ENTRIES)
+            group.is_some_and(|group| group.at_rest && group.applied < group.snapshot + QUIESCED_ENTRIES_MAX)
         };
-        while !self.addresses.iter().all(rests) {
-            assert!(started.elapsed() < PATIENCE, "the group does not quiesce");
+        while !self.addresses.iter().all(is_quiesced) {
+            assert!(started.elapsed() < TIMEOUT, "the group does not quiesce");
             std::thread::park_timeout(Duration::from_millis(5));
         }
     }
@@ -137,8 +137,10 @@ impl Cluster {
 
     /// Returns the memory and disk usage of the first node.
     pub fn footprint(&self) -> String {
-        let of = std::fs::read_to_string(format!("/proc/{}/status", self.nodes[0].id())).unwrap_or_default();
-        let memory = of.lines().find(|line| line.starts_with("VmRSS")).unwrap_or("VmRSS unknown").to_owned();
+        let status =
+            std::fs::read_to_string(format!("/proc/{}/status", self.nodes[0].id())).unwrap_or_default();
+        let memory =
+            status.lines().find(|line| line.starts_with("VmRSS")).unwrap_or("VmRSS unknown").to_owned();
         let disk = bytes_below(&self.dir.path().join("n1")) >> 20;
         format!("{}, {disk} MiB on disk", memory.split_whitespace().collect::<Vec<_>>().join(" "))
     }

@@ -7,19 +7,19 @@ use std::time::{Duration, Instant};
 use ordeal_client::ClientConfig;
 use ordeal_client::wire::ShardId;
 
-use super::PATIENCE;
+use super::TIMEOUT;
 use super::load::Load;
-use super::moves::{one_move, tag};
+use super::moves::{migrate_shard, tag};
 use super::nodes::Cluster;
 
 /// The number of migrations, each paired with a baseline period.
 const ROUNDS: usize = 6;
 const SHARDS: u32 = 4;
 const FILL: (u64, usize) = (10_000, 10_000);
-const CALM: Duration = Duration::from_secs(10);
+const BASELINE_TIME: Duration = Duration::from_secs(10);
 /// The time after a migration that still counts towards it. It covers the remaining work, mainly the
 /// recipient's snapshot.
-const AFTERWARDS: Duration = Duration::from_secs(8);
+const AFTER_MOVE_TIME: Duration = Duration::from_secs(8);
 
 const LOADS: [Load; 2] = [Load::Offered(5_000), Load::Full(64)];
 
@@ -39,17 +39,17 @@ fn measure(load: Load) {
         format!("{{{}}}{}", tags[1 + turn], number % 1_000).into_bytes()
     };
     let stop = AtomicBool::new(false);
-    let config = ClientConfig { deadline: PATIENCE, ..ClientConfig::new(cluster.endpoints()) };
+    let config = ClientConfig { deadline: TIMEOUT, ..ClientConfig::new(cluster.endpoints()) };
     let (answers, windows) = std::thread::scope(|scope| {
         let writer = scope.spawn(|| load.write(config, key, &stop));
-        std::thread::park_timeout(AFTERWARDS);
+        std::thread::park_timeout(AFTER_MOVE_TIME);
         let windows: Vec<[(Instant, Instant); 2]> = (0..ROUNDS)
             .map(|_| {
-                let calm = Instant::now();
-                std::thread::park_timeout(CALM);
-                let (begun, _) = one_move(&mut administrator);
-                std::thread::park_timeout(AFTERWARDS);
-                [(calm, begun), (begun, Instant::now())]
+                let baseline_start = Instant::now();
+                std::thread::park_timeout(BASELINE_TIME);
+                let (move_start, _) = migrate_shard(&mut administrator);
+                std::thread::park_timeout(AFTER_MOVE_TIME);
+                [(baseline_start, move_start), (move_start, Instant::now())]
             })
             .collect();
         stop.store(true, Ordering::Relaxed);
@@ -61,8 +61,8 @@ fn measure(load: Load) {
     };
     println!("other shards, {}, during and just after a 100 MB migration", load.name());
     let mut sums = [0.0; 2];
-    for [calm, moving] in windows {
-        let [before, during] = [calm, moving].map(rate);
+    for [baseline_start, moving] in windows {
+        let [before, during] = [baseline_start, moving].map(rate);
         sums = [sums[0] + before, sums[1] + during];
         let (took, ratio) = (moving.1 - moving.0, during / before);
         println!("  {before:.0} writes/s, then {during:.0} for {took:.1?}: {ratio:.2}");

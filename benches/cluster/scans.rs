@@ -14,14 +14,14 @@ pub fn scans() {
         let key = |number: u64| format!("key-{}", written + number).into_bytes();
         cluster.put_many(4, 1_000, keys - written, key, 100);
         written = keys;
-        for words in [["list", "--values"], ["backup", file.to_str().expect("a UTF-8 path")]] {
+        for args in [["list", "--values"], ["backup", file.to_str().expect("a UTF-8 path")]] {
             let mut command = Command::new(env!("CARGO_BIN_EXE_ordeal"));
-            command.arg("kv").args(words).env("ORDEAL_ENDPOINTS", cluster.endpoints().join(","));
+            command.arg("kv").args(args).env("ORDEAL_ENDPOINTS", cluster.endpoints().join(","));
             let started = Instant::now();
             let peak_kib = peak_memory_kib(command.stdout(Stdio::null()));
             println!(
                 "kv {} of {keys} keys: {:.2?}, peak client memory {peak_kib} KiB",
-                words[0],
+                args[0],
                 started.elapsed()
             );
         }

@@ -17,9 +17,9 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use ordeal_client::wire::{NodeId, ReadLevel};
-use ordeal_harness::plan::{Asked, FaultKind, Settings};
+use ordeal_harness::plan::{FaultKind, Overrides, Settings};
 use ordeal_harness::system::{ClientSetup, NodeView, Place, System, SystemClient};
-use ordeal_harness::workload::{KeyPool, Lanes, LanesConfig};
+use ordeal_harness::workload::{KeyPool, Workers, WorkersConfig};
 use ordeal_history::{Answer, Call, Claim, Header, Outcome, Recorder};
 
 const CLIENTS: u32 = 32;
@@ -80,12 +80,12 @@ fn main() -> anyhow::Result<()> {
     let listener = TcpListener::bind("127.0.0.1:0")?;
     let address = listener.local_addr()?;
     std::thread::spawn(move || serve(&listener));
-    let requested = Asked { clients: Some(CLIENTS), rate: Some(100_000), ..Asked::default() };
+    let requested = Overrides { clients: Some(CLIENTS), rate: Some(100_000), ..Overrides::default() };
     let settings: Settings = requested.settings(1, Vec::<FaultKind>::new());
     let dir = tempfile::tempdir()?;
     let recorder = Arc::new(Recorder::create(&dir.path().join("history.jsonl"), &Header::default())?);
     let keys = Arc::new(KeyPool::new(settings.clients, settings.keys, settings.workload));
-    let config = LanesConfig {
+    let config = WorkersConfig {
         settings,
         members: BTreeMap::from([(NodeId(1), address.to_string())]),
         read_level: ReadLevel::Linearizable,
@@ -93,12 +93,12 @@ fn main() -> anyhow::Result<()> {
         recorder,
         keys,
     };
-    let lanes = Lanes::start(&config)?;
+    let workers = Workers::start(&config)?;
     let start = Instant::now();
     std::thread::sleep(TIME);
-    let (completed, failed, unknown) = lanes.tally().counts();
+    let (completed, failed, unknown) = workers.tally().counts();
     let rate = completed as f64 / start.elapsed().as_secs_f64();
-    lanes.stop()?;
+    workers.stop()?;
     let bytes = std::fs::metadata(dir.path().join("history.jsonl"))?.len();
     println!(
         "{rate:.0} operations per second, {failed} failed, {unknown} unknown; {} MB recorded",

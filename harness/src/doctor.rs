@@ -181,10 +181,10 @@ fn check(what: &str, otherwise: State, result: anyhow::Result<String>) -> Check 
 
 fn loopback() -> anyhow::Result<String> {
     let listener = TcpListener::bind((Ipv4Addr::LOCALHOST, 0)).context("listen on 127.0.0.1")?;
-    let mut near = TcpStream::connect(listener.local_addr()?).context("connect to 127.0.0.1")?;
-    let (mut far, _) = listener.accept().context("accept on 127.0.0.1")?;
-    near.write_all(b"?").context("write to 127.0.0.1")?;
-    far.read_exact(&mut [0]).context("read from 127.0.0.1")?;
+    let mut client = TcpStream::connect(listener.local_addr()?).context("connect to 127.0.0.1")?;
+    let (mut server, _) = listener.accept().context("accept on 127.0.0.1")?;
+    client.write_all(b"?").context("write to 127.0.0.1")?;
+    server.read_exact(&mut [0]).context("read from 127.0.0.1")?;
     Ok("a connection to 127.0.0.1 carries bytes".to_owned())
 }
 
@@ -334,10 +334,10 @@ mod tests {
             State::Missing,
             Err(anyhow::anyhow!("not there\nhint: apt-get install iproute2")),
         );
-        let fine = check("loopback", State::Broken, Ok("works".to_owned()));
+        let passed = check("loopback", State::Broken, Ok("works".to_owned()));
         let mut report = Report {
             version: 1,
-            checks: vec![fine, failed],
+            checks: vec![passed, failed],
             net: LabKind::Proxy,
             why: "no ip".to_owned(),
             can_run: true,

@@ -106,7 +106,7 @@ impl Test {
         Test { ordeal: Some(executable.into()), ..self }
     }
 
-    /// Runs the test. A violation is no error: the summary then has the exit code 10.
+    /// Runs the test. A violation is not an error: the summary then has the exit code 10.
     ///
     /// Call it on the test's own thread. The test's code before this call also runs in child processes, so it
     /// must make the same calls each time.
@@ -117,7 +117,7 @@ impl Test {
         let call = RESULTS.with_borrow(Vec::len) + 1;
         let result = match Request::received() {
             Some(request) if request.call == call => std::process::exit(self.serve(request).into()),
-            Some(request) => self.recall(&request, call),
+            Some(request) => self.read_cached(&request, call),
             None => self.launch(call, None).map_err(|error| explain(&error)),
         };
         RESULTS.with_borrow_mut(|results| results.push(result.clone()));
@@ -125,10 +125,10 @@ impl Test {
     }
 
     /// Returns the result of a call before the requested one, and runs it only if that result is not known.
-    fn recall(self, request: &Request, call: usize) -> Result<Summary, String> {
+    fn read_cached(self, request: &Request, call: usize) -> Result<Summary, String> {
         let path = request.dir.join(format!("{call}.json"));
-        let known = std::fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
-        known.unwrap_or_else(|| {
+        let cached = std::fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        cached.unwrap_or_else(|| {
             let result = self.launch(call, Some(&request.helper)).map_err(|error| explain(&error));
             // If this fails, the next process only has to run the call again.
             let _ = std::fs::write(path, serde_json::to_vec(&result).unwrap_or_default());

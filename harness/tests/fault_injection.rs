@@ -16,7 +16,7 @@ fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     match args[..] {
-        ["lab-exec", ..] => ExitCode::from(lab::exec::execute(std::env::args_os().skip(2))),
+        ["lab-exec", ..] => ExitCode::from(lab::sandbox::exec::execute(std::env::args_os().skip(2))),
         ["node", ..] => test_node::main(&args[1..]),
         ["case", name] => {
             runner::die_with_parent();

@@ -13,18 +13,18 @@ use std::sync::Arc;
 
 use clap::Parser;
 use fake_store::{Bug, FakeStore};
+use ordeal_harness::artifacts::{Event, RunState, RunVerdict, Stop, Store, Summary, Wait, spans};
 use ordeal_harness::cli::HarnessCommand;
 use ordeal_harness::lab::{self, Choice, LabKind, NetChoice};
 use ordeal_harness::latch::Latch;
 use ordeal_harness::plan::{FaultKind, ReadLevel, Settings, WorkloadKind};
 use ordeal_harness::report::text;
-use ordeal_harness::run::again::Again;
 use ordeal_harness::run::interrupt::Interrupt;
-use ordeal_harness::run::screen::Screen;
-use ordeal_harness::run::{Order, execute_in};
-use ordeal_harness::scenario::{Commission, find, perform};
-use ordeal_harness::store::{Event, RunState, RunVerdict, Stop, Store, Summary, Wait, spans};
-use ordeal_harness::verdict::{Known, conclude};
+use ordeal_harness::run::progress::Screen;
+use ordeal_harness::run::replay::Replay;
+use ordeal_harness::run::{RunConfig, execute_in};
+use ordeal_harness::scenario::{ScenarioContext, find, perform};
+use ordeal_harness::verdict::{RunFacts, conclude};
 use ordeal_history::Budget;
 
 /// The harness's command line.
@@ -87,11 +87,12 @@ fn main() -> ExitCode {
     let args: Vec<String> = std::env::args().skip(1).collect();
     let args: Vec<&str> = args.iter().map(String::as_str).collect();
     match args[..] {
-        ["lab-exec", ..] => ExitCode::from(lab::exec::execute(std::env::args_os().skip(2))),
+        ["lab-exec", ..] => ExitCode::from(lab::sandbox::exec::execute(std::env::args_os().skip(2))),
         ["node", ..] => fake_store::main(&args[1..]),
         ["case", name] => {
             runner::die_with_parent();
-            let (_, case) = CASES.into_iter().find(|(known, _)| *known == name).expect("a known case");
+            let (_, case) =
+                CASES.into_iter().find(|(case_name, _)| *case_name == name).expect("a known case");
             case();
             ExitCode::SUCCESS
         }
@@ -100,15 +101,15 @@ fn main() -> ExitCode {
 }
 
 /// Returns a configuration in which the harness injects no faults.
-fn without_faults(store: &Path, time_ms: u64) -> Order {
+fn without_faults(store: &Path, time_ms: u64) -> RunConfig {
     let mut config = config(store, WorkloadKind::Register);
     config.settings.faults = vec![];
     config.settings.time_ms = time_ms;
     config
 }
 
-fn config(store: &Path, workload: WorkloadKind) -> Order {
-    Order {
+fn config(store: &Path, workload: WorkloadKind) -> RunConfig {
+    RunConfig {
         settings: Settings {
             seed: 7,
             nodes: 3,
@@ -138,7 +139,7 @@ fn config(store: &Path, workload: WorkloadKind) -> Order {
     }
 }
 
-fn run_fake(config: &Order, bug: Bug) -> Summary {
+fn run_fake(config: &RunConfig, bug: Bug) -> Summary {
     execute_in(config, proxy(), Arc::new(FakeStore::new(bug))).expect("the run can begin")
 }
 
@@ -147,7 +148,7 @@ fn proxy() -> Choice {
 }
 
 /// Checks the artifacts that every run leaves, and returns its report.
-fn check_stored(config: &Order, summary: &Summary) -> String {
+fn check_stored(config: &RunConfig, summary: &Summary) -> String {
     let run = Store::at(&config.store).find("latest").expect("latest leads to the run");
     assert_eq!(run.state().unwrap(), RunState::Judged(Box::new(summary.clone())));
     assert_eq!(run.read_plan().unwrap().settings, config.settings);
@@ -235,7 +236,7 @@ fn last_reads() {
 fn crash() {
     let dir = tempfile::tempdir().unwrap();
     let config = without_faults(dir.path(), 20_000);
-    let summary = run_fake(&config, Bug::CrashesSoon);
+    let summary = run_fake(&config, Bug::CrashesEarly);
     assert_eq!((summary.verdict, summary.exit), (RunVerdict::Valid, 12), "{summary:#?}");
     assert!(summary.findings[0].what.contains("n2 exited unexpectedly"), "{:?}", summary.findings);
     assert!(summary.clients_ms < 15_000, "a crash ends the run early");
@@ -275,12 +276,12 @@ fn requirement() {
     // A summary from an older version does not record the required number of operations.
     let run = Store::at(dir.path()).find("latest").unwrap();
     run.write_summary(&Summary { require_ops: None, ..summary }).unwrap();
-    let error = Again::of(&run, proxy()).expect_err("the requirement is unknown").to_string();
+    let error = Replay::of(&run, proxy()).expect_err("the requirement is unknown").to_string();
     assert!(error.contains("did not record --require-ops") && error.contains("hint: "), "{error}");
 }
 
 /// Returns a configuration with one kill and enough time to recover.
-fn with_kills(store: &Path, require: &[&str]) -> Order {
+fn with_kills(store: &Path, require: &[&str]) -> RunConfig {
     let mut config = config(store, WorkloadKind::Register);
     config.settings.faults = vec![FaultKind::Kill];
     config.settings.time_ms = 6_000;
@@ -289,7 +290,7 @@ fn with_kills(store: &Path, require: &[&str]) -> Order {
 }
 
 /// Returns the exit code of `ordeal check` for the latest run.
-fn check_again(store: &Path) -> ExitCode {
+fn recheck(store: &Path) -> ExitCode {
     let run = Store::at(store).find("latest").expect("latest leads to the run");
     let args = ["ordeal", "check", run.path().to_str().expect("a UTF-8 path")];
     Cli::try_parse_from(args).expect("valid flags").command.execute()
@@ -302,9 +303,9 @@ fn slow_recovery() {
     let summary = run_fake(&config, Bug::SlowRecovery);
     assert_eq!((summary.verdict, summary.exit), (RunVerdict::Valid, 15), "{summary:#?}");
     let [finding] = &summary.findings[..] else { panic!("{:?}", summary.findings) };
-    let says = |part: &str| assert!(finding.what.contains(part), "{part}: {}", finding.what);
-    says("recover<300ms is violated: it took ");
-    says(" from the end of kill n");
+    let assert_mentions = |part: &str| assert!(finding.what.contains(part), "{part}: {}", finding.what);
+    assert_mentions("recover<300ms is violated: it took ");
+    assert_mentions(" from the end of kill n");
     let [worst] = &summary.availability.as_ref().expect("it is measured").worst[..] else {
         panic!("one kind")
     };
@@ -312,7 +313,7 @@ fn slow_recovery() {
     assert!(ns(worst.absence.gap) >= ns(worst.absence.recover), "{worst:?}");
     assert!(worst.absence.lost_permille > Some(0), "{worst:?}");
     assert!(check_stored(&config, &summary).contains("<h2>Availability</h2>"));
-    assert_eq!(check_again(dir.path()), ExitCode::from(15), "the requirement is stored");
+    assert_eq!(recheck(dir.path()), ExitCode::from(15), "the requirement is stored");
 }
 
 fn fast_recovery() {
@@ -323,11 +324,11 @@ fn fast_recovery() {
     assert_eq!(summary.warnings, Vec::<String>::new(), "all of it was measured");
     assert_eq!(summary.availability.as_ref().map(|all| all.faults_count), Some(1), "{summary:#?}");
     check_stored(&config, &summary);
-    assert_eq!(check_again(dir.path()), ExitCode::SUCCESS);
+    assert_eq!(recheck(dir.path()), ExitCode::SUCCESS);
 }
 
 /// Runs until the first violation, if there is one.
-fn until_violation(store: &Path, bug: Bug) -> (Order, Summary) {
+fn until_violation(store: &Path, bug: Bug) -> (RunConfig, Summary) {
     let mut config = config(store, WorkloadKind::Register);
     config.settings.time_ms = 10_000;
     config.settings.faults = vec![];
@@ -389,7 +390,7 @@ fn unconfirmed() {
     let stop = Stop { op: 0, other: None, key, what, returned_ns: ns, found_ns: ns, frozen_ns: ns };
     let line = serde_json::to_string(&Event::Stopped { stop }).unwrap() + "\n";
     OpenOptions::new().append(true).open(run.events()).unwrap().write_all(line.as_bytes()).unwrap();
-    let summary = conclude(&run, Known::default(), &Budget::default(), &|_| {}).unwrap().summary;
+    let summary = conclude(&run, RunFacts::default(), &Budget::default(), &|_| {}).unwrap().summary;
     assert_eq!((summary.verdict, summary.exit), (RunVerdict::Valid, 16), "{summary:#?}");
     assert!(summary.findings[0].what.starts_with("a bug in Ordeal: "), "{:?}", summary.findings);
     assert!(text::result(&summary).contains("a bug in Ordeal: the run was stopped for #0 on "));
@@ -397,7 +398,7 @@ fn unconfirmed() {
 
 fn run_scenario_in(store: &Path, name: &str, bug: Bug) -> Summary {
     let stop = Arc::new(Latch::new());
-    let commission = Commission {
+    let context = ScenarioContext {
         seed: 7,
         store,
         system: Arc::new(FakeStore::new(bug)),
@@ -406,7 +407,7 @@ fn run_scenario_in(store: &Path, name: &str, bug: Bug) -> Summary {
         stop: &stop,
         screen: &Screen::new(),
     };
-    perform(find(name).expect("a known scenario"), &commission).expect("it can begin")
+    perform(find(name).expect("a known scenario"), &context).expect("it can begin")
 }
 
 fn run_scenario(name: &str, bug: Bug) -> Summary {

@@ -126,7 +126,7 @@ impl<'a> Scorer<'a> {
         for trial in &trials {
             let mutant = mutants.iter().find(|mutant| mutant.name == trial.mutant);
             ensure!(
-                mutant.is_none_or(|mutant| trial.args == args.of_run(mutant, trial.round)),
+                mutant.is_none_or(|mutant| trial.args == args.run_flags(mutant, trial.round)),
                 "{name} was recorded with other seeds or run arguments\nhint: choose another --out"
             );
         }
@@ -177,7 +177,7 @@ impl<'a> Scorer<'a> {
     fn execute(&self, mutant: &Mutant, round: u32, dir: &Path) -> Result<Trial> {
         fs::create_dir_all(dir)?;
         let (stdout, stderr) = (dir.join("stdout"), dir.join("stderr"));
-        let args = self.args.of_run(mutant, round);
+        let args = self.args.run_flags(mutant, round);
         let mut command = Command::new(&self.harness);
         command.args(["run", "--json", "--store"]).arg(dir).args(&args).env(VARIABLE, mutant.selector());
         command.stdin(Stdio::null()).stdout(File::create(&stdout)?).stderr(File::create(&stderr)?);
@@ -211,7 +211,7 @@ impl<'a> Scorer<'a> {
 
 impl ScoreArgs {
     /// The arguments of one `ordeal run`. A flag given by the user replaces the mutant's, unless it is repeatable.
-    fn of_run(&self, mutant: &Mutant, round: u32) -> Vec<String> {
+    fn run_flags(&self, mutant: &Mutant, round: u32) -> Vec<String> {
         let seed = self.first_seed.wrapping_add(mutant.position + SEED_STRIDE * u64::from(round));
         let is_replaced = |flag: &str| {
             let name = flag.split('=').next();

@@ -286,8 +286,8 @@ impl fmt::Display for Score {
     }
 }
 
-fn share(part: usize, whole: usize) -> String {
-    format!("{part} of {whole} ({:.0}%)", 100.0 * part as f64 / whole.max(1) as f64)
+fn share(part: usize, total: usize) -> String {
+    format!("{part} of {total} ({:.0}%)", 100.0 * part as f64 / total.max(1) as f64)
 }
 
 fn median(mut values: Vec<f64>) -> Option<f64> {

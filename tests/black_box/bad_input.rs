@@ -6,7 +6,7 @@ use std::net::TcpListener;
 use std::path::Path;
 use std::process::{Command, Stdio};
 
-use super::{Guarded, ORDEAL, done, ordeal};
+use super::{ChildGuard, ORDEAL, execute, ordeal};
 
 const HEADER: &str = "{\"ordeal-history\":1,\"model\":\"key-value\"}\n";
 const WRITE: &str = "{\"invoke\":{\"op\":0,\"client\":1,\"key\":\"k\",\"time_ns\":1000,\"call\":{\"write\":\"a\"}}}\n\
@@ -25,7 +25,7 @@ fn invalid_flags_are_usage_errors() {
         &["node", "start", "--id", "1"],
         &["frobnicate"],
     ] {
-        let result = done(&mut ordeal(args)).exits(2);
+        let result = execute(&mut ordeal(args)).exits(2);
         assert!(result.stdout.is_empty(), "{args:?} prints no result");
         assert!(result.stderr.starts_with("error: "), "{args:?}: {}", result.stderr);
     }
@@ -37,7 +37,7 @@ fn history_files() {
     let check = |name: &str, content: String| {
         let path = dir.path().join(name);
         std::fs::write(&path, content).expect("write a history");
-        done(ordeal(["check"]).arg(path))
+        execute(ordeal(["check"]).arg(path))
     };
     let good = format!(
         "{HEADER}{WRITE}{READ}{{\"return\":{{\"op\":1,\"time_ns\":4000,\"ok\":{{\"value\":\"a\"}}}}}}\n"
@@ -49,12 +49,14 @@ fn history_files() {
     // Without the reply to its only read, the history observes nothing.
     let torn = check("torn", good[..good.len() - 9].to_owned()).exits(11);
     assert!(torn.stderr.contains("torn ("), "a torn end is a warning: {}", torn.stderr);
-    check("damaged", good.replacen("\"client\":1", "\"client\"1", 1)).exits(3).explains("line 2");
+    check("damaged", good.replacen("\"client\":1", "\"client\"1", 1)).exits(3).reports_error("line 2");
     let uncalled = format!("{HEADER}{{\"return\":{{\"op\":7,\"time_ns\":2000,\"ok\":\"done\"}}}}\n");
-    check("uncalled", uncalled).exits(3).explains("uncalled");
-    check("empty", String::new()).exits(3).explains("empty");
-    check("picture", "\u{89}PNG\r\n".to_owned()).exits(3).explains("picture");
-    done(ordeal(["check", "missing.jsonl"]).current_dir(dir.path())).exits(3).explains("missing.jsonl");
+    check("uncalled", uncalled).exits(3).reports_error("uncalled");
+    check("empty", String::new()).exits(3).reports_error("empty");
+    check("picture", "\u{89}PNG\r\n".to_owned()).exits(3).reports_error("picture");
+    execute(ordeal(["check", "missing.jsonl"]).current_dir(dir.path()))
+        .exits(3)
+        .reports_error("missing.jsonl");
 }
 
 fn node(dir: &Path, cluster: &str, listen: &str) -> Command {
@@ -64,8 +66,8 @@ fn node(dir: &Path, cluster: &str, listen: &str) -> Command {
 }
 
 /// Starts a node and returns it with its first line of output.
-fn started(command: &mut Command) -> (Guarded, String) {
-    let mut child = Guarded(command.stdout(Stdio::piped()).spawn().expect("a node"));
+fn started(command: &mut Command) -> (ChildGuard, String) {
+    let mut child = ChildGuard(command.stdout(Stdio::piped()).spawn().expect("a node"));
     let mut ready = String::new();
     BufReader::new(child.0.stdout.take().expect("its output")).read_line(&mut ready).expect("its first line");
     (child, ready)
@@ -78,7 +80,7 @@ fn a_node_keeps_running_if_its_stderr_cannot_be_written() {
     let full = File::options().write(true).open("/dev/full").expect("open /dev/full");
     let (_child, ready) = started(node(dir.path(), "00000000000000aa", "127.0.0.1:0").stderr(full));
     let address = ready.trim_end().rsplit(' ').next().expect("its address");
-    done(&mut ordeal(["kv", "put", "k", "v", "--timeout", "20s", "--endpoints", address])).exits(0);
+    execute(&mut ordeal(["kv", "put", "k", "v", "--timeout", "20s", "--endpoints", address])).exits(0);
 }
 
 #[test]
@@ -88,10 +90,12 @@ fn a_data_directory_of_another_cluster_is_refused() {
     let listen = taken.local_addr().expect("its address").to_string();
     let (child, ready) = started(&mut node(dir.path(), "00000000000000aa", "127.0.0.1:0"));
     assert!(ready.starts_with("ready n1 127.0.0.1:"), "{ready}");
-    done(&mut node(dir.path(), "00000000000000aa", "127.0.0.1:0")).exits(13).explains("data");
+    execute(&mut node(dir.path(), "00000000000000aa", "127.0.0.1:0")).exits(13).reports_error("data");
     drop(child);
-    done(&mut node(dir.path(), "00000000000000bb", "127.0.0.1:0")).exits(13).explains("00000000000000aa");
-    done(&mut node(&dir.path().join("new"), "00000000000000aa", &listen)).exits(13).explains(&listen);
+    execute(&mut node(dir.path(), "00000000000000bb", "127.0.0.1:0"))
+        .exits(13)
+        .reports_error("00000000000000aa");
+    execute(&mut node(&dir.path().join("new"), "00000000000000aa", &listen)).exits(13).reports_error(&listen);
 }
 
 #[test]
@@ -108,22 +112,23 @@ fn a_full_disk_is_reported_before_anything_starts() {
         test_support::skip("mounting a small disk needs user namespaces");
         return;
     }
-    done(&mut inside).exits(13).explains("runs");
+    execute(&mut inside).exits(13).reports_error("runs");
     let full = format!(
         "mount -t tmpfs -o size=128k tmpfs {dir} && exec {ORDEAL} node start --id n1 --cluster 00000000000000aa \
          --listen 127.0.0.1:0 --member n1=127.0.0.1:7101 --dir {dir}/n1",
         dir = dir.path().display()
     );
-    done(Command::new("unshare").args(["-r", "-m", "sh", "-c", &full])).exits(13).explains("n1");
+    execute(Command::new("unshare").args(["-r", "-m", "sh", "-c", &full])).exits(13).reports_error("n1");
 }
 
 #[test]
 fn kv_without_a_cluster() {
-    done(&mut ordeal(["kv", "get", "k"])).exits(2).explains("endpoint");
+    execute(&mut ordeal(["kv", "get", "k"])).exits(2).reports_error("endpoint");
     let unused_address =
         TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("its address").to_string();
     let result =
-        done(&mut ordeal(["kv", "get", "k", "--timeout", "300ms", "--endpoints", &unused_address])).exits(5);
+        execute(&mut ordeal(["kv", "get", "k", "--timeout", "300ms", "--endpoints", &unused_address]))
+            .exits(5);
     assert!(result.stderr.contains(&unused_address), "{}", result.stderr);
 }
 
@@ -133,7 +138,7 @@ fn a_rejected_cluster_leaves_nothing_behind() {
     let dir = tempfile::tempdir().expect("a directory");
     for invalid in [["--replicas", "5"], ["--node-bin", "/nowhere/ordeal"]] {
         let args = [&["cluster", "up", "--nodes", "3"], &invalid[..]].concat();
-        done(ordeal(args).current_dir(dir.path())).exits(13).explains(invalid[0]);
+        execute(ordeal(args).current_dir(dir.path())).exits(13).reports_error(invalid[0]);
         assert!(!dir.path().join("ordeal-cluster/cluster.json").exists(), "{invalid:?}");
     }
 }
@@ -141,5 +146,5 @@ fn a_rejected_cluster_leaves_nothing_behind() {
 #[test]
 fn cluster_commands_without_a_cluster() {
     let dir = tempfile::tempdir().expect("a directory");
-    done(ordeal(["cluster", "status"]).current_dir(dir.path())).exits(13).explains("ordeal-cluster");
+    execute(ordeal(["cluster", "status"]).current_dir(dir.path())).exits(13).reports_error("ordeal-cluster");
 }

@@ -8,12 +8,12 @@ use serde_json::Value;
 
 use super::example::Example;
 use super::report::{Browser, attribute};
-use super::{ORDEAL, done, json, ordeal};
+use super::{ORDEAL, execute, json, ordeal};
 
 const SECRET: &str = "s3cr3t-of-the-tester";
 
 /// Makes the example's server log markup, control characters, invalid UTF-8 and private text, and write a log file.
-const TALKATIVE: &str = r#"import sys, helper
+const VERBOSE_SERVER: &str = r#"import sys, helper
 sys.stdout.buffer.write(b"</script><img src=x id=injected> \x1b[2J\x07\xff ``` \xe2\x80\xae\n")
 print("key", os.environ.get("MY_API_KEY"), "in", os.getcwd(), "of /home/someone/bin")
 if os.path.exists("log"):
@@ -30,7 +30,7 @@ fn example(start: &str) -> Option<Example> {
 
 fn unpack(archive: &str) -> tempfile::TempDir {
     let (dir, archive) = (tempfile::tempdir().unwrap(), Path::new(env!("CARGO_MANIFEST_DIR")).join(archive));
-    done(Command::new("tar").arg("-xJf").arg(archive).current_dir(&dir)).exits(0);
+    execute(Command::new("tar").arg("-xJf").arg(archive).current_dir(&dir)).exits(0);
     dir
 }
 
@@ -67,24 +67,25 @@ fn click(browser: &Browser, page: &Path, text: &str) -> String {
 #[test]
 fn the_write_that_zookeeper_lost_is_traced_without_stamps() {
     let dir = unpack("tests/cases/zookeeper-lost-write.tar.xz");
-    let here = |args: &[&str]| done(ordeal(args).current_dir(&dir));
-    let text = here(&["check", "run"]).exits(10).stdout;
+    let run_here = |args: &[&str]| execute(ordeal(args).current_dir(&dir));
+    let text = run_here(&["check", "run"]).exits(10).stdout;
     assert!(text.lines().last().unwrap().contains("is absent from the final read"), "{text}");
-    let diagnosis = &json(&here(&["check", "run", "--json"]).exits(10).stdout)["diagnosis"];
+    let diagnosis = &json(&run_here(&["check", "run", "--json"]).exits(10).stdout)["diagnosis"];
     assert_eq!(diagnosis["effect"], "lost");
     assert_eq!(roles(diagnosis), ["written", "last seen", "first missed", "final read"]);
 
-    let logs =
-        here(&["logs", "run", "--node", "3", "--grep", "Truncating l.g"]).exits(0).says("without times");
+    let logs = run_here(&["logs", "run", "--node", "3", "--grep", "Truncating l.g"])
+        .exits(0)
+        .stderr_has("without times");
     assert!(logs.stdout.starts_with("?  n3  ") && logs.stdout.lines().count() == 1, "{}", logs.stdout);
-    let around = here(&["logs", "run", "--around", "#6501"]).exits(0).stdout;
+    let around = run_here(&["logs", "run", "--around", "#6501"]).exits(0).stdout;
     assert!(around.contains("35.984 s  --  #6501 invoked") && around.contains("leader: n2"), "{around}");
-    here(&["logs", "run", "--around", "99999"]).exits(2).explains("no operation");
-    here(&["logs", "run", "--node", "n4"]).exits(2).explains("n4");
-    here(&["logs", "run", "--grep", "("]).exits(2);
-    here(&["logs", "missing"]).exits(3).explains("missing");
+    run_here(&["logs", "run", "--around", "99999"]).exits(2).reports_error("no operation");
+    run_here(&["logs", "run", "--node", "n4"]).exits(2).reports_error("n4");
+    run_here(&["logs", "run", "--grep", "("]).exits(2);
+    run_here(&["logs", "missing"]).exits(3).reports_error("missing");
 
-    here(&["report", "run"]).exits(0);
+    run_here(&["report", "run"]).exits(0);
     let Some(browser) = Browser::new() else { return };
     let dom = click(&browser, &dir.path().join("run/report.html"), "Truncating log");
     assert!(attribute::<String>(&dom, "chosen").ends_with("leader 0x500000034"));
@@ -93,14 +94,14 @@ fn the_write_that_zookeeper_lost_is_traced_without_stamps() {
 
 #[test]
 fn a_lost_write_leads_to_its_log_line_and_to_an_export_that_reproduces() {
-    let Some(example) = example(TALKATIVE) else { return };
+    let Some(example) = example(VERBOSE_SERVER) else { return };
     example.edit("system.toml", "fails_over", "log_files = [\"server-*.out\"]\nfails_over");
     example.edit("system.toml", "[ready]", "env = { DB_PASSWORD = \"hunter-two\" }\n[ready]");
     example.write("helper.py", "");
     example.write("notes.txt", "not for the export");
     let settings = "set system system.toml\nset set fsync=off\nset workload append\nset nodes 1\nset time 4s";
     example.write("faults", &format!("{settings}\n1.5 power n1 for 0.2\n"));
-    let run = |line: &str| done(example.command(line).env("MY_API_KEY", SECRET));
+    let run = |line: &str| execute(example.command(line).env("MY_API_KEY", SECRET));
     let summary = json(&run("run --schedule faults --json").exits(10).stdout);
     let diagnosis = &summary["diagnosis"];
     assert_eq!(
@@ -114,9 +115,9 @@ fn a_lost_write_leads_to_its_log_line_and_to_an_export_that_reproduces() {
     let logs = run("logs").exits(0).stdout;
     let times =
         Vec::from_iter(logs.lines().map(|line| line.split(" s  ").next().unwrap().parse::<f64>().unwrap()));
-    let order = ["  n1  listening", "  --  fault: power", "  n1  <b>discarding"]
+    let positions = ["  n1  listening", "  --  fault: power", "  n1  <b>discarding"]
         .map(|text| logs.find(text).expect(text));
-    assert!(times.is_sorted() && order.is_sorted() && is_plain(&logs), "{logs}");
+    assert!(times.is_sorted() && positions.is_sorted() && is_plain(&logs), "{logs}");
     assert!(fs::read(example.0.path().join("ordeal-runs/latest/nodes/n1/log")).unwrap().contains(&0xff));
     assert!(is_plain(&run("show").exits(0).stdout));
     if let Some(browser) = Browser::new() {
@@ -130,11 +131,11 @@ fn a_lost_write_leads_to_its_log_line_and_to_an_export_that_reproduces() {
 
     let replayed = example.json("replay --times 1", 10);
     assert_eq!((&replayed["kind"], &replayed["same"]), (&"lost write".into(), &1.into()), "{replayed}");
-    let elsewhere = tempfile::tempdir().unwrap();
-    let out = elsewhere.path().join("bug");
+    let other_dir = tempfile::tempdir().unwrap();
+    let out = other_dir.path().join("bug");
     let export = format!("export -o {}", out.display());
-    run(&export).exits(0).says("DB_PASSWORD");
-    run(&export).exits(2).explains("already exists");
+    run(&export).exits(0).stderr_has("DB_PASSWORD");
+    run(&export).exits(2).reports_error("already exists");
     let report = fs::read_to_string(out.join("README.md")).unwrap();
     assert!(
         report.contains("in 1 of 1") && report.contains("fsync = \"off\"") && is_plain(&report),
@@ -144,10 +145,10 @@ fn a_lost_write_leads_to_its_log_line_and_to_an_export_that_reproduces() {
     for private in
         [SECRET, "hunter-two", "/home/someone", example.0.path().to_str().unwrap(), "not for the export"]
     {
-        done(Command::new("grep").args(["-rlF", private]).arg(&out)).exits(1);
+        execute(Command::new("grep").args(["-rlF", private]).arg(&out)).exits(1);
     }
 
-    // The same exit code with another kind of anomaly is no reproduction.
+    // The same exit code with another kind of anomaly is not a reproduction.
     example.edit("ordeal-runs/latest/diagnosis.json", "\"lost write\"", "\"phantom\"");
     let replayed = example.json("replay --times 1", 10);
     assert_eq!((&replayed["same"], &replayed["replays"]), (&0.into(), &1.into()), "{replayed}");
@@ -159,7 +160,7 @@ fn a_lost_write_leads_to_its_log_line_and_to_an_export_that_reproduces() {
 
     drop(example);
     let again =
-        done(ordeal(["run", "--json", "--schedule", "bug/schedule"]).current_dir(&elsewhere)).exits(10);
+        execute(ordeal(["run", "--json", "--schedule", "bug/schedule"]).current_dir(&other_dir)).exits(10);
     assert_eq!(json(&again.stdout)["diagnosis"]["effect"], "lost");
 }
 
@@ -182,7 +183,7 @@ print(resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss)";
             .args(line.split(' '))
             .current_dir(&example.0)
             .env_remove("ORDEAL_STORE");
-        let peak_kib: u64 = done(&mut command).exits(0).stdout.trim().parse().unwrap();
+        let peak_kib: u64 = execute(&mut command).exits(0).stdout.trim().parse().unwrap();
         assert!(peak_kib < 200 << 10, "{line}: {peak_kib} KiB");
     }
     let logs = example.run("logs").exits(0).stdout;
@@ -206,9 +207,9 @@ fn power_losses_alone_are_not_reported_as_disk_faults() {
 #[test]
 fn a_run_with_version_1_of_log_times_diagnosis_and_reproduction_opens() {
     let dir = unpack("tests/releases/diagnosis-1/run.tar.xz");
-    let here = |args: &[&str]| done(ordeal(args).current_dir(&dir)).exits(0).stdout;
-    assert!(here(&["logs", "run", "--grep", "listening"]).starts_with("0."));
-    assert_eq!(json(&here(&["show", "run", "--json"]))["diagnosis"]["effect"], "lost");
-    here(&["export", "run", "-o", "bug"]);
+    let run_here = |args: &[&str]| execute(ordeal(args).current_dir(&dir)).exits(0).stdout;
+    assert!(run_here(&["logs", "run", "--grep", "listening"]).starts_with("0."));
+    assert_eq!(json(&run_here(&["show", "run", "--json"]))["diagnosis"]["effect"], "lost");
+    run_here(&["export", "run", "-o", "bug"]);
     assert!(fs::read_to_string(dir.path().join("bug/README.md")).unwrap().contains("in 2 of 2"));
 }

@@ -7,12 +7,12 @@ use std::process::Stdio;
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 
-use super::{Guarded, done, ordeal, processes_of, soon};
+use super::{ChildGuard, execute, ordeal, processes_of, wait_until};
 
 /// Returns the network namespaces of those processes that can be inspected.
 fn namespaces_of(processes: &[(i32, String)]) -> Vec<std::path::PathBuf> {
-    let of = |pid: &i32| std::fs::read_link(format!("/proc/{pid}/ns/net")).ok();
-    processes.iter().filter_map(|(pid, _)| of(pid)).collect()
+    let namespace_of = |pid: &i32| std::fs::read_link(format!("/proc/{pid}/ns/net")).ok();
+    processes.iter().filter_map(|(pid, _)| namespace_of(pid)).collect()
 }
 
 fn all_namespaces() -> Vec<std::path::PathBuf> {
@@ -26,13 +26,13 @@ fn killed_in_mid_run(net: &str) {
     let mut command =
         ordeal(["run", "--time", "60s", "--nodes", "3", "--seed", "5", "--net", net, "--store"]);
     let child = command.arg(&store).stderr(Stdio::piped()).stdout(Stdio::null()).spawn();
-    let mut child = Guarded(child.expect("a run"));
+    let mut child = ChildGuard(child.expect("a run"));
     let stderr = BufReader::new(child.0.stderr.take().expect("its stderr"));
     // Once operations are counted, the clients and faults have started.
     let working = stderr.lines().map_while(Result::ok).any(|line| line.contains("operations completed"));
     assert!(working, "the clients start");
     // A node may be down at this moment.
-    soon("there are a harness and three nodes", || processes_of(&store).len() >= 4);
+    wait_until("there are a harness and three nodes", || processes_of(&store).len() >= 4);
     let processes = processes_of(&store);
     let outside = std::fs::read_link("/proc/self/ns/net").expect("our namespace");
     let inside: Vec<_> =
@@ -41,8 +41,8 @@ fn killed_in_mid_run(net: &str) {
     kill(Pid::from_raw(i32::try_from(child.0.id()).expect("a pid")), Signal::SIGKILL).expect("kill -9");
     child.0.wait().expect("reap");
 
-    soon("all of its processes are gone", || processes_of(&store).is_empty());
-    soon("all of its namespaces are gone", || {
+    wait_until("all of its processes are gone", || processes_of(&store).is_empty());
+    wait_until("all of its namespaces are gone", || {
         !all_namespaces().iter().any(|namespace| inside.contains(namespace))
     });
     check_partial_run(&store);
@@ -50,10 +50,10 @@ fn killed_in_mid_run(net: &str) {
 
 fn check_partial_run(store: &Path) {
     // An exiting process loses its command line in /proc shortly before its locks are released.
-    soon("the run counts as interrupted", || {
-        done(ordeal(["show", "latest", "--store"]).arg(store)).exits(0).stdout.contains("interrupted")
+    wait_until("the run counts as interrupted", || {
+        execute(ordeal(["show", "latest", "--store"]).arg(store)).exits(0).stdout.contains("interrupted")
     });
-    let checked = done(ordeal(["check", "latest", "--store"]).arg(store)).exits(0).stdout;
+    let checked = execute(ordeal(["check", "latest", "--store"]).arg(store)).exits(0).stdout;
     assert!(checked.contains("valid"), "{checked}");
 }
 

@@ -127,7 +127,7 @@ fn a_short_run_names_the_kinds_that_it_never_injected_and_keeps_the_given_failov
     let sentence = format!("valid: {} completed operations", summary["operations"]["completed"]);
     assert!(summary["sentence"].as_str().unwrap().to_lowercase().starts_with(&sentence), "{summary}");
     assert!(example.read("ordeal-runs/latest/report.html").contains("never injected"));
-    example.run("run --first figure-9 --dry-run").exits(2).explains("figure-9");
+    example.run("run --first figure-9 --dry-run").exits(2).reports_error("figure-9");
 }
 
 #[test]

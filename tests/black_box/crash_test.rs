@@ -9,7 +9,7 @@ use nix::unistd::Pid;
 use serde_json::Value;
 
 use super::example::Example;
-use super::{Guarded, ORDEAL, done, processes_of, soon};
+use super::{ChildGuard, ORDEAL, execute, processes_of, wait_until};
 
 const SQLITE: &str = "python3 -c 'import sqlite3'";
 /// The timeout matters only to a server that never recovers, so a busy machine cannot fail a test.
@@ -131,9 +131,9 @@ fn a_server_that_writes_no_file_is_not_called_valid() {
 fn an_interrupt_leaves_a_result_and_no_process() {
     let Some(example) = example_if(SQLITE) else { return };
     let mut command = example.command(&format!("{SMALL} --system . --time 10m"));
-    let mut child = Guarded(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("a test"));
+    let mut child = ChildGuard(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().expect("a test"));
     let dir = example.0.path().join("ordeal-runs/crash-tests/latest");
-    soon("the recording has ended", || dir.join("server.log").exists());
+    wait_until("the recording has ended", || dir.join("server.log").exists());
     kill(Pid::from_raw(child.0.id().cast_signed()), Signal::SIGINT).expect("a signal");
     assert_eq!(child.0.wait().expect("an exit").code(), Some(130));
     assert!(dir.join("result.json").exists() && !dir.join("scratch").exists());
@@ -143,10 +143,10 @@ fn an_interrupt_leaves_a_result_and_no_process() {
 #[test]
 fn bad_input_and_a_missing_fuse_are_explained() {
     let Some(example) = example_if(SQLITE) else { return };
-    example.run("crash-test --system absent.toml").exits(3).explains("absent.toml");
-    example.run("crash-test --system . --set synchronous=MAYBE").exits(2).explains("synchronous");
-    example.run("crash-test --system . --workload lock").exits(2).explains("lock");
-    example.run("crash-test --recheck .").exits(3).explains("--recheck");
+    example.run("crash-test --system absent.toml").exits(3).reports_error("absent.toml");
+    example.run("crash-test --system . --set synchronous=MAYBE").exits(2).reports_error("synchronous");
+    example.run("crash-test --system . --workload lock").exits(2).reports_error("lock");
+    example.run("crash-test --recheck .").exits(3).reports_error("--recheck");
     example.run("crash-test --states 0").exits(2);
     let mut command = Command::new("unshare");
     command.args([
@@ -157,7 +157,7 @@ fn bad_input_and_a_missing_fuse_are_explained() {
         "mount --bind /dev/null /dev/fuse && exec \"$0\" crash-test",
         ORDEAL,
     ]);
-    done(command.current_dir(example.0.path())).exits(13).explains("FUSE");
+    execute(command.current_dir(example.0.path())).exits(13).reports_error("FUSE");
     example.edit("system.toml", "max_nodes = 1", "min_nodes = 3");
-    example.run("crash-test --system .").exits(2).explains("3 nodes");
+    example.run("crash-test --system .").exits(2).reports_error("3 nodes");
 }

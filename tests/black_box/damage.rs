@@ -7,7 +7,7 @@ use std::process::Stdio;
 
 use super::members::{Cluster, ports, start};
 use super::shards::json;
-use super::{Done, ORDEAL, are_level, ordeal, processes_of, soon};
+use super::{CommandOutput, ORDEAL, have_converged, ordeal, processes_of, wait_until};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::Value;
@@ -49,8 +49,8 @@ impl Fixture {
 
     fn put(&self, numbers: std::ops::Range<usize>) {
         for number in numbers {
-            let words = ["put", &format!("key {number}"), &value(number), "--timeout", "20s"];
-            self.cluster.kv(&words).exits(0);
+            let args = ["put", &format!("key {number}"), &value(number), "--timeout", "20s"];
+            self.cluster.kv(&args).exits(0);
         }
     }
 
@@ -72,15 +72,15 @@ impl Fixture {
     fn wait_until_converged(&self, nodes: &[&str]) {
         let status = || self.cluster.kv(&["status", "--json"]).stdout;
         // Two groups, and the controller.
-        soon("all nodes converge", || are_level(&status(), nodes.len(), 3));
+        wait_until("all nodes converge", || have_converged(&status(), nodes.len(), 3));
     }
 
     /// Waits until a node's log ends with a frame that only marks the previous one as durable.
     fn wait_until_marked_durable(&self, id: usize) {
-        let mut look = ordeal(["node", "inspect", "wal", "--json", "--last", "1"]);
-        let look = look.arg(self.dir_of(id));
-        soon("the log is idle", || {
-            let log = super::done(look).exits(0).stdout;
+        let mut inspect = ordeal(["node", "inspect", "wal", "--json", "--last", "1"]);
+        let inspect = inspect.arg(self.dir_of(id));
+        wait_until("the log is idle", || {
+            let log = super::execute(inspect).exits(0).stdout;
             log.lines().last().map(json).is_some_and(|line| line["runs"] == Value::Array(vec![]))
         });
     }
@@ -101,22 +101,22 @@ fn segments(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
     all
 }
 
-fn offsets_of(bytes: &[u8], words: &str) -> Vec<usize> {
-    let first = words.as_bytes()[0];
+fn offsets_of(bytes: &[u8], needle: &str) -> Vec<usize> {
+    let first = needle.as_bytes()[0];
     let starts = bytes.iter().enumerate().filter(|&(_, &byte)| byte == first).map(|(at, _)| at);
-    starts.filter(|&at| bytes[at..].starts_with(words.as_bytes())).collect()
+    starts.filter(|&at| bytes[at..].starts_with(needle.as_bytes())).collect()
 }
 
 /// Flips a bit in every copy of a value.
-fn flip(dir: &Path, words: &str) {
+fn flip(dir: &Path, needle: &str) {
     let mut flipped = 0;
     for (path, mut bytes) in segments(dir) {
-        let places = offsets_of(&bytes, words);
-        places.iter().for_each(|&at| bytes[at] ^= 1);
-        flipped += places.len();
+        let offsets = offsets_of(&bytes, needle);
+        offsets.iter().for_each(|&at| bytes[at] ^= 1);
+        flipped += offsets.len();
         fs::write(path, bytes).expect("a segment to write to");
     }
-    assert!(flipped > 0, "`{words}` is in the log");
+    assert!(flipped > 0, "`{needle}` is in the log");
 }
 
 /// Wipes all blocks from the one that holds the first of two values to the one that holds the second.
@@ -145,11 +145,11 @@ fn corrupt_entries_are_repaired_from_peers() {
     fixture.wait_until_converged(&["n1", "n2", "n3"]);
     let log = fixture.log_of(2);
     assert!(log.contains("log entries are damaged and will be fetched from other members"), "{log}");
-    let alone = format!("127.0.0.1:{}", fixture.ports[1]);
+    let single_endpoint = format!("127.0.0.1:{}", fixture.ports[1]);
     for number in [3, 17, 18, 31, 44] {
         let key = format!("key {number}");
-        let words = ["kv", "get", &key, "--read-level", "stale", "--endpoints", &alone];
-        assert_eq!(super::done(&mut ordeal(words)).exits(0).stdout, format!("{}\n", value(number)));
+        let args = ["kv", "get", &key, "--read-level", "stale", "--endpoints", &single_endpoint];
+        assert_eq!(super::execute(&mut ordeal(args)).exits(0).stdout, format!("{}\n", value(number)));
     }
     // The repair is durable: the next start finds no damage.
     fixture.kill(1);
@@ -167,9 +167,9 @@ impl Drop for ProcessGuard<'_> {
     fn drop(&mut self) {
         for (pid, _) in processes_of(self.0) {
             // It may be gone already.
-            let _gone = kill(Pid::from_raw(pid), Signal::SIGKILL);
+            let _killed = kill(Pid::from_raw(pid), Signal::SIGKILL);
         }
-        soon("all of its processes are gone", || processes_of(self.0).is_empty());
+        wait_until("all of its processes are gone", || processes_of(self.0).is_empty());
     }
 }
 
@@ -181,18 +181,20 @@ fn refused(fixture: &Fixture, id: usize, reason: &str) -> String {
     command.args(["--groups", "2", "--dir"]).arg(fixture.dir_of(id)).args(&fixture.flags);
     let piped = command.stdin(Stdio::null()).stdout(Stdio::null()).stderr(Stdio::piped());
     let mut node = piped.spawn().expect("the binary starts");
-    soon("it refuses", || node.try_wait().expect("a child").is_some());
+    wait_until("it refuses", || node.try_wait().expect("a child").is_some());
     let end = node.wait_with_output().expect("its output");
     let stderr = String::from_utf8_lossy(&end.stderr).into_owned();
-    let done = Done { code: end.status.code(), stdout: String::new(), stderr }.exits(13).explains(reason);
-    let (_, hint) = done.stderr.split_once("hint: ").expect("a hint");
-    let (words, commands) = hint.split_once('\n').expect("commands");
-    assert!(words.contains("it must not vote again under its id"), "{words}");
+    let output = CommandOutput { code: end.status.code(), stdout: String::new(), stderr }
+        .exits(13)
+        .reports_error(reason);
+    let (_, hint) = output.stderr.split_once("hint: ").expect("a hint");
+    let (args, commands) = hint.split_once('\n').expect("commands");
+    assert!(args.contains("it must not vote again under its id"), "{args}");
     commands.to_owned()
 }
 
 /// Runs commands in a shell that has `ordeal` on its path.
-pub(super) fn paste(dir: &Path, commands: &str) {
+pub(super) fn run_printed_commands(dir: &Path, commands: &str) {
     let path = std::env::var("PATH").unwrap_or_default();
     let bin = Path::new(ORDEAL).parent().expect("a directory");
     let log = fs::File::create(dir.join("shell.log")).expect("a log");
@@ -213,7 +215,7 @@ fn assert_replaced(fixture: &mut Fixture, reason: &str, values: usize) {
     let dir = fixture.cluster.dir.path().to_owned();
     let _all = ProcessGuard(&dir);
     let commands = refused(fixture, 2, reason);
-    paste(&dir, &commands);
+    run_printed_commands(&dir, &commands);
     assert_eq!(fixture.cluster.listed("voters"), [r#"["n1","n3","n5"]"#; 3], "{commands}");
     fixture.put(values..values + 5);
     fixture.wait_until_converged(&["n1", "n3", "n5"]);
@@ -267,7 +269,7 @@ fn a_corrupt_snapshot_is_repaired_from_peers() {
     fixture.start(2);
     fixture.wait_until_converged(&["n1", "n2", "n3"]);
     let kept = || fs::read_dir(fixture.dir_of(2).join("snapshots")).expect("snapshots").flatten();
-    soon("the corrupt snapshots are removed", || {
+    wait_until("the corrupt snapshots are removed", || {
         kept().all(|file| file.path().extension().is_none_or(|end| end != "damaged"))
     });
     let log = fixture.log_of(2);

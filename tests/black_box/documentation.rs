@@ -9,7 +9,7 @@ use test_support::{Need, require};
 use super::access::kill_all;
 use super::example::Example;
 use super::local_cluster::can_delay;
-use super::{Guarded, ORDEAL, done, ordeal};
+use super::{ChildGuard, ORDEAL, execute, ordeal};
 
 /// Runs the `sh` blocks of a page in one shell, in an empty directory, except the lines that `skips` selects.
 /// A line must succeed unless it ends in `# exits with CODE`. Returns the number of lines that found a violation.
@@ -24,11 +24,11 @@ fn follow(page: &str, skips: impl Fn(&str) -> bool) -> usize {
     // Detached processes are recognized by this path in their command lines.
     let bin = dir.0.path().join("bin");
     std::fs::create_dir(&bin).unwrap();
-    done(Command::new("cp").arg(ORDEAL).arg(&bin)).exits(0);
+    execute(Command::new("cp").arg(ORDEAL).arg(&bin)).exits(0);
     let mut command = Command::new("sh");
     command.env_clear().env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH").unwrap()));
     let mut shell =
-        Guarded(command.current_dir(&dir.0).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
+        ChildGuard(command.current_dir(&dir.0).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
     let (mut input, mut codes) =
         (shell.0.stdin.take().unwrap(), BufReader::new(shell.0.stdout.take().unwrap()).lines());
 
@@ -79,21 +79,21 @@ fn the_cluster_pages_work_as_written() {
 
 #[test]
 fn bash_completes_commands_and_flags() {
-    let script = done(&mut ordeal(["completions", "bash"])).exits(0).stdout;
+    let script = execute(&mut ordeal(["completions", "bash"])).exits(0).stdout;
     let complete =
         "COMP_WORDS=(ordeal cluster up --det); COMP_CWORD=3; _ordeal ordeal --det up; echo $COMPREPLY";
     let file = tempfile::NamedTempFile::new().unwrap();
     std::fs::write(&file, script + complete).unwrap();
-    assert_eq!(done(Command::new("bash").arg(file.path())).exits(0).stdout, "--detach\n");
+    assert_eq!(execute(Command::new("bash").arg(file.path())).exits(0).stdout, "--detach\n");
 }
 
 #[test]
 fn every_command_has_a_man_page() {
     let dir = tempfile::tempdir().unwrap();
-    done(ordeal(["man"]).arg(dir.path().join("man1"))).exits(0);
+    execute(ordeal(["man"]).arg(dir.path().join("man1"))).exits(0);
     for (page, text) in [("ordeal", "nightly"), ("ordeal-run", "faults"), ("ordeal-kv-get", "Exit codes")] {
         let roff = std::fs::read_to_string(dir.path().join(format!("man1/{page}.1"))).unwrap();
         assert!(roff.contains(&format!(".TH {page} 1")) && roff.contains(text), "{roff}");
     }
-    done(&mut ordeal(["man", "/dev/null/man1"])).exits(13).explains("/dev/null/man1");
+    execute(&mut ordeal(["man", "/dev/null/man1"])).exits(13).reports_error("/dev/null/man1");
 }

@@ -7,7 +7,7 @@ use serde_json::Value;
 use tempfile::TempDir;
 use test_support::{Need, require};
 
-use super::{Done, done, json, ordeal};
+use super::{CommandOutput, execute, json, ordeal};
 
 /// A directory that holds the example system.
 pub(super) struct Example(pub(super) TempDir);
@@ -50,8 +50,8 @@ impl Example {
         command
     }
 
-    pub(super) fn run(&self, line: &str) -> Done {
-        done(&mut self.command(line))
+    pub(super) fn run(&self, line: &str) -> CommandOutput {
+        execute(&mut self.command(line))
     }
 
     pub(super) fn read(&self, file: &str) -> String {

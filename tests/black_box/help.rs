@@ -1,6 +1,6 @@
 //! Every `--help` has two examples, and none of them is a usage error.
 
-use super::{done, ordeal};
+use super::{execute, ordeal};
 
 #[test]
 fn every_help_has_two_examples_that_work() {
@@ -8,7 +8,7 @@ fn every_help_has_two_examples_that_work() {
     let mut seen = 0;
     let mut open = vec![Vec::new()];
     while let Some(path) = open.pop() {
-        let help = done(ordeal(path.iter().map(String::as_str).chain(["--help"])).env("COLUMNS", "200"))
+        let help = execute(ordeal(path.iter().map(String::as_str).chain(["--help"])).env("COLUMNS", "200"))
             .exits(0)
             .stdout;
         let children = subcommands(&help);
@@ -63,7 +63,7 @@ fn assert_accepted(example: &str, dir: &std::path::Path) {
     }
     let mut command = ordeal(&words);
     command.current_dir(dir).env("ORDEAL_ENDPOINTS", "127.0.0.1:9").stdin(std::process::Stdio::null());
-    let result = done(&mut command);
+    let result = execute(&mut command);
     let is_usage = result.code == Some(2) && result.stderr.contains("Usage:");
     assert!(!is_usage, "`{example}` is not a valid command:\n{}", result.stderr);
     assert!(!result.stderr.contains("panicked"), "`{example}`:\n{}", result.stderr);

@@ -4,7 +4,7 @@ use std::io::Write;
 use std::path::Path;
 use std::process::Stdio;
 
-use super::{Done, Guarded, done, ordeal, soon};
+use super::{ChildGuard, CommandOutput, execute, ordeal, wait_until};
 
 pub(super) const HEADER: &str = "{\"ordeal-history\":1,\"model\":\"key-value\"}\n";
 
@@ -46,8 +46,8 @@ impl Files {
         std::fs::write(self.path().join(name), text).expect("write a file");
     }
 
-    fn ordeal(&self, line: &str) -> Done {
-        done(ordeal(line.split_whitespace()).current_dir(self.path()))
+    fn ordeal(&self, line: &str) -> CommandOutput {
+        execute(ordeal(line.split_whitespace()).current_dir(self.path()))
     }
 }
 
@@ -71,7 +71,7 @@ fn several_files_have_a_line_each_and_the_worst_exit_code() {
     check("empty.jsonl good.jsonl", 11, "2 files: 1 valid, 1 without a known outcome");
     check("damaged.jsonl good.jsonl missing.jsonl", 3, "3 files: 1 valid, 2 missing or damaged");
     check("damaged.jsonl bad.jsonl", 10, "2 files: 1 not linearizable, 1 missing or damaged");
-    let damaged = files.ordeal("check good.jsonl damaged.jsonl").exits(3).explains("damaged.jsonl");
+    let damaged = files.ordeal("check good.jsonl damaged.jsonl").exits(3).reports_error("damaged.jsonl");
     assert!(damaged.stderr.contains("line "), "{}", damaged.stderr);
     let json = files.ordeal("check --json good.jsonl bad.jsonl damaged.jsonl").exits(10).stdout;
     let lines: Vec<serde_json::Value> =
@@ -87,18 +87,18 @@ fn selected_keys_are_checked_and_a_missing_key_gets_suggestions() {
     files.ordeal("check bad.jsonl").exits(10);
     assert!(files.ordeal("check bad.jsonl --key k1").exits(0).stdout.contains("2 operations on 1 key "));
     files.ordeal("check bad.jsonl --key k1 --key k2").exits(10);
-    let missing = files.ordeal("check bad.jsonl --key k3").exits(2).explains("k3");
+    let missing = files.ordeal("check bad.jsonl --key k3").exits(2).reports_error("k3");
     assert!(missing.stderr.contains("hint: it has k1, k2"), "{}", missing.stderr);
-    files.ordeal("show bad.jsonl --key k3").exits(2).explains("k3");
+    files.ordeal("show bad.jsonl --key k3").exits(2).reports_error("k3");
 }
 
 #[test]
 fn operations_must_match_the_model() {
     let files = Files::new();
     files.ordeal("check good.jsonl --model register").exits(0);
-    files.ordeal("check good.jsonl --model append").exits(3).explains("operation #1");
-    files.ordeal("check good.jsonl --model queue").exits(3).explains("good.jsonl");
-    files.ordeal("check good.jsonl --model queue -c serializable").exits(2).explains("queue");
+    files.ordeal("check good.jsonl --model append").exits(3).reports_error("operation #1");
+    files.ordeal("check good.jsonl --model queue").exits(3).reports_error("good.jsonl");
+    files.ordeal("check good.jsonl --model queue -c serializable").exits(2).reports_error("queue");
     let unknown = files.ordeal("check good.jsonl --model stack").exits(2);
     assert!(unknown.stderr.contains("cas-register"), "{}", unknown.stderr);
 }
@@ -118,8 +118,8 @@ fn sets_counters_queues_locks_and_banks_come_from_jepsen() {
         files.put("thing.edn", &edn(lines));
         files.ordeal(&format!("check thing.edn --model {model}")).exits(code)
     };
-    let op = |f: &'static str, asked: &'static str, answered: &'static str| {
-        [(0, "invoke", f, asked), (0, "ok", f, answered)]
+    let op = |f: &'static str, argument: &'static str, result: &'static str| {
+        [(0, "invoke", f, argument), (0, "ok", f, result)]
     };
     let two = |one: [(u32, &'static str, &'static str, &'static str); 2], other| [one, other].concat();
     check("set", &two(op("add", "3", "3"), op("read", "nil", "#{3}")), 0);
@@ -127,8 +127,8 @@ fn sets_counters_queues_locks_and_banks_come_from_jepsen() {
     check("counter", &two(op("add", "3", "3"), op("read", "nil", "3")), 0);
     check("counter", &two(op("add", "3", "3"), op("read", "nil", "4")), 10);
     check("queue", &two(op("enqueue", "3", "3"), op("dequeue", "nil", "3")), 0);
-    let told = check("queue", &two(op("enqueue", "3", "3"), op("dequeue", "nil", "nil")), 10).stdout;
-    assert!(told.contains("process 0 called :enqueue 3 at 0.000 s"), "{told}");
+    let report = check("queue", &two(op("enqueue", "3", "3"), op("dequeue", "nil", "nil")), 10).stdout;
+    assert!(report.contains("process 0 called :enqueue 3 at 0.000 s"), "{report}");
     check("lock", &two(op("acquire", "nil", "nil"), op("release", "nil", "nil")), 0);
     check("lock", &two(op("acquire", "nil", "7"), op("acquire", "nil", "8")), 10);
     let transfer = op("transfer", "{:from 0, :to 1, :amount 4}", "nil");
@@ -139,9 +139,9 @@ fn sets_counters_queues_locks_and_banks_come_from_jepsen() {
     check("queue", &[crash.as_slice(), &op("dequeue", "nil", "3")].concat(), 0);
     let failure = [(1, "invoke", "enqueue", "3"), (1, "fail", "enqueue", "3")];
     check("queue", &[failure.as_slice(), &op("dequeue", "nil", "3")].concat(), 10);
-    check("queue", &op("push", "3", "3"), 3).explains("line 2");
-    check("queue", &[(0, "ok", "enqueue", "3")], 3).explains("line 1");
-    check("queue", &[], 3).explains("thing.edn");
+    check("queue", &op("push", "3", "3"), 3).reports_error("line 2");
+    check("queue", &[(0, "ok", "enqueue", "3")], 3).reports_error("line 1");
+    check("queue", &[], 3).reports_error("thing.edn");
 }
 
 #[test]
@@ -162,8 +162,8 @@ fn operations_are_shown_as_a_table() {
     assert_eq!(json.lines().count(), 3);
     assert!(files.ordeal("show good.jsonl").exits(0).stdout.contains("k2 (3), k1 (2)"));
     assert!(files.ordeal("show good.jsonl --key k2 --limit 1").exits(0).stdout.contains("… and 2 more"));
-    files.ordeal("show damaged.jsonl --failing").exits(3).explains("line ");
-    files.ordeal("show missing.jsonl --failing").exits(3).explains("missing.jsonl");
+    files.ordeal("show damaged.jsonl --failing").exits(3).reports_error("line ");
+    files.ordeal("show missing.jsonl --failing").exits(3).reports_error("missing.jsonl");
     assert!(files.ordeal("show good.jsonl --around soon").exits(2).stderr.contains("--around"));
     files.ordeal("show good.jsonl --failing --key k1").exits(2);
 }
@@ -206,8 +206,8 @@ fn a_history_is_checked_from_a_pipe() {
         let mut child = command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().expect("it starts");
         child.stdin.take().expect("a pipe").write_all(history.as_bytes()).expect("it reads");
         let output = child.wait_with_output().expect("it ends");
-        let told = String::from_utf8_lossy(&output.stdout).into_owned();
-        assert!(output.status.success() && told.starts_with("valid: 1 operation"), "{name}: {told}");
+        let report = String::from_utf8_lossy(&output.stdout).into_owned();
+        assert!(output.status.success() && report.starts_with("valid: 1 operation"), "{name}: {report}");
     }
 }
 
@@ -220,12 +220,12 @@ fn an_interrupted_conversion_leaves_no_partial_file() {
     nix::unistd::mkfifo(&pipe, nix::sys::stat::Mode::S_IRWXU).expect("a pipe");
     let mut command = ordeal(["convert", "--to", "ordeal"]);
     let child = command.arg(dir.join("good.jsonl")).arg(&pipe).env("TMPDIR", dir).spawn();
-    let mut child = Guarded(child.expect("it starts"));
+    let mut child = ChildGuard(child.expect("it starts"));
     let parts = || {
         let names = std::fs::read_dir(dir).expect("it is there").flatten().map(|entry| entry.file_name());
         names.filter(|name| name.to_string_lossy().ends_with(".part")).count()
     };
-    soon("it waits for a reader", || parts() == 1);
+    wait_until("it waits for a reader", || parts() == 1);
     let pid = nix::unistd::Pid::from_raw(child.0.id().cast_signed());
     nix::sys::signal::kill(pid, nix::sys::signal::Signal::SIGINT).expect("it lives");
     assert_eq!(child.0.wait().expect("it ends").code(), Some(130));
@@ -236,6 +236,6 @@ fn an_interrupted_conversion_leaves_no_partial_file() {
 fn an_output_that_cannot_be_written_is_named() {
     let files = Files::new();
     let mut command = ordeal(["convert", "good.jsonl", "nowhere/out.edn"]);
-    let told = done(command.current_dir(files.0.path())).exits(13).stderr;
-    assert!(told.starts_with("error: nowhere/out.edn: cannot be written"), "{told}");
+    let report = execute(command.current_dir(files.0.path())).exits(13).stderr;
+    assert!(report.starts_with("error: nowhere/out.edn: cannot be written"), "{report}");
 }

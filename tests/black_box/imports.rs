@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use super::{Done, done, json, ordeal};
+use super::{CommandOutput, execute, json, ordeal};
 
 fn root() -> &'static Path {
     Path::new(env!("CARGO_MANIFEST_DIR"))
@@ -14,9 +14,9 @@ fn case(name: &str) -> PathBuf {
     root().join("tests/cases").join(name)
 }
 
-fn run(command: &str, file: &Path, args: &str) -> Done {
+fn run(command: &str, file: &Path, args: &str) -> CommandOutput {
     println!("ordeal {command} {} {args}", file.display());
-    done(ordeal([command]).arg(file).args(args.split_whitespace()))
+    execute(ordeal([command]).arg(file).args(args.split_whitespace()))
 }
 
 fn rows(table: &Path) -> Vec<Vec<String>> {
@@ -49,7 +49,7 @@ fn a_lossy_conversion_is_never_valid() {
     let dir = tempfile::tempdir().expect("a directory");
     let copy = dir.path().join("copy.jsonl");
     for name in ["etcd-list-a.json", "etcd-condition-a.json", "sniff-versions-a.edn"] {
-        run("convert", &case(name), &format!("{} --force", copy.display())).exits(0).says("left out");
+        run("convert", &case(name), &format!("{} --force", copy.display())).exits(0).stderr_has("left out");
         assert!(run("check", &copy, "").exits(11).stdout.contains("left out"));
     }
 }
@@ -70,7 +70,7 @@ fn elle_output_is_one_array_of_micro_operations() {
 #[test]
 fn timestamps_that_contradict_the_lines_are_quoted_as_written() {
     let file = case("time-order-a.json");
-    run("check", &file, "").exits(0).says("4000000000");
+    run("check", &file, "").exits(0).stderr_has("4000000000");
     let rows = run("show", &file, "--key register --json").exits(0).stdout;
     assert_eq!(json(rows.lines().last().expect("three rows"))["invoked_ns"], 4_000_000_000_u64);
 }
@@ -86,7 +86,7 @@ fn control_characters_never_reach_the_terminal() {
         ("show", "--limit 9"),
     ];
     for (command, args) in commands {
-        let Done { stdout, stderr, .. } = run(command, &case("terminal-escape.json"), args);
+        let CommandOutput { stdout, stderr, .. } = run(command, &case("terminal-escape.json"), args);
         let output = stdout + &stderr;
         assert!(output.contains("RED") && !output.contains(['\x1b', '\x07']), "{output:?}");
     }
@@ -94,11 +94,11 @@ fn control_characters_never_reach_the_terminal() {
 
 #[test]
 fn hints_name_the_flag_or_file_to_use() {
-    run("check", &case("initial-a.edn"), "").exits(10).says("--initial 0");
-    run("check", &case("drain-a.edn"), "").exits(3).says("--model queue");
+    run("check", &case("initial-a.edn"), "").exits(10).stderr_has("--initial 0");
+    run("check", &case("drain-a.edn"), "").exits(3).stderr_has("--model queue");
     let dir = tempfile::tempdir().expect("a directory");
     fs::write(dir.path().join("test.jepsen"), b"JEPSEN\0\0\0\x01").expect("a file");
-    run("check", dir.path(), "").exits(3).explains("test.jepsen").says("history.edn");
+    run("check", dir.path(), "").exits(3).reports_error("test.jepsen").stderr_has("history.edn");
 }
 
 #[test]
@@ -125,7 +125,7 @@ fn public_histories_get_the_verdicts_of_their_own_checkers() {
     let Some(corpus) = std::env::var_os("ORDEAL_PEER_CORPUS").map(PathBuf::from) else {
         return test_support::skip_without_corpus("ORDEAL_PEER_CORPUS is not set");
     };
-    let mut wrong = Vec::new();
+    let mut mismatches = Vec::new();
     for row in rows(&corpus.join("EXPECTED.tsv")) {
         let code = match &row[3] {
             // Elle overlooks that this file reads a value that was never written.
@@ -146,7 +146,7 @@ fn public_histories_get_the_verdicts_of_their_own_checkers() {
         };
         let (mut file, dir) = (corpus.join(&row[0]), tempfile::tempdir().expect("a directory"));
         if row[0].ends_with(".tar.gz") {
-            done(
+            execute(
                 Command::new("tar")
                     .arg("-xf")
                     .arg(&file)
@@ -157,10 +157,10 @@ fn public_histories_get_the_verdicts_of_their_own_checkers() {
             file = dir.path().to_owned();
         }
         let result = run("check", &file, &args);
-        wrong.extend(
+        mismatches.extend(
             (result.code != Some(code))
                 .then(|| format!("{} {args}: {}{}", row[0], result.stdout, result.stderr)),
         );
     }
-    assert!(wrong.is_empty(), "{}", wrong.join("\n"));
+    assert!(mismatches.is_empty(), "{}", mismatches.join("\n"));
 }

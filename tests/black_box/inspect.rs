@@ -7,15 +7,15 @@ use std::process::Stdio;
 
 use serde_json::Value;
 
-use super::local_cluster::ManualCluster;
-use super::{Done, done, ordeal};
+use super::local_cluster::ForegroundCluster;
+use super::{CommandOutput, execute, ordeal};
 
-fn inspect(dir: &Path, words: &[&str]) -> Done {
-    done(ordeal(["node", "inspect", "wal"]).arg(dir).args(words))
+fn inspect(dir: &Path, args: &[&str]) -> CommandOutput {
+    execute(ordeal(["node", "inspect", "wal"]).arg(dir).args(args))
 }
 
 /// Returns the `--json` lines of one kind.
-fn lines(result: &Done, what: &str) -> Vec<Value> {
+fn lines(result: &CommandOutput, what: &str) -> Vec<Value> {
     let lines =
         result.stdout.lines().map(|line| serde_json::from_str::<Value>(line).expect("a line of JSON"));
     lines.inspect(|line| assert_eq!(line["v"], 1, "{line}")).filter(|line| line["what"] == what).collect()
@@ -49,22 +49,22 @@ fn contents(dir: &Path) -> Vec<(PathBuf, Vec<u8>)> {
 
 #[test]
 fn the_log_is_inspected_while_running_and_after_shutdown() {
-    let cluster = ManualCluster::up("proxy");
+    let cluster = ForegroundCluster::up("proxy");
     cluster.kv(&["put", "greeting", "hello"]).exits(0);
     cluster.wait_until_converged();
     let mut bench =
         ordeal(["kv", "bench", "--clients", "8", "--reads", "0", "--time", "2s", "--warm-up", "0s"]);
     let busy = bench.env("ORDEAL_ENDPOINTS", cluster.endpoints()).stdout(Stdio::null()).spawn();
-    let mut busy = super::Guarded(busy.expect("a load"));
+    let mut busy = super::ChildGuard(busy.expect("a load"));
     let dirs: Vec<PathBuf> = (1..=3).map(|node| cluster.dir().join(format!("n{node}/data"))).collect();
-    let mut looks = 0;
-    while looks < 6 || busy.0.try_wait().expect("its state").is_none() {
-        let found = inspect(&dirs[looks % 3], &["--json", "--verify", "--last", "2"]).exits(0);
+    let mut inspections = 0;
+    while inspections < 6 || busy.0.try_wait().expect("its state").is_none() {
+        let found = inspect(&dirs[inspections % 3], &["--json", "--verify", "--last", "2"]).exits(0);
         assert_eq!(lines(&found, "log")[0]["damaged"], false, "{}", found.stdout);
         let frames: Vec<u64> =
             lines(&found, "frame").iter().filter_map(|frame| frame["frame"].as_u64()).collect();
         assert!(matches!(frames[..], [one, two] if two == one + 1), "the last two frames: {frames:?}");
-        looks += 1;
+        inspections += 1;
     }
     assert!(busy.0.wait().expect("it ends").success());
     cluster.kv(&["cas", "greeting", "good bye", "--expect", "hello"]).exits(0);
@@ -82,12 +82,12 @@ fn the_log_is_inspected_while_running_and_after_shutdown() {
     }
     assert_eq!(lines(&inspect(&dirs[0], &["--group", "g1", "--json"]).exits(0), "group").len(), 1);
     assert!(contents(&dirs[0]) == before, "nothing is written");
-    inspect(&dirs[0], &["--group", "g77"]).exits(3).explains("g77");
+    inspect(&dirs[0], &["--group", "g77"]).exits(3).reports_error("g77");
 }
 
 #[test]
 fn a_damaged_log_is_reported_and_left_unchanged() {
-    let cluster = ManualCluster::up("proxy");
+    let cluster = ForegroundCluster::up("proxy");
     for number in 0..20 {
         cluster.kv(&["put", &format!("key{number}"), "a value that can be found again"]).exits(0);
     }
@@ -95,21 +95,21 @@ fn a_damaged_log_is_reported_and_left_unchanged() {
     cluster.wait_until_converged();
     let dir = cluster.down();
     let path = segments(&data).pop().expect("a segment");
-    let whole = fs::read(&path).expect("a segment");
+    let intact = fs::read(&path).expect("a segment");
     let needle = b"key3";
-    let at = whole.windows(needle.len()).position(|bytes| bytes == needle);
+    let at = intact.windows(needle.len()).position(|bytes| bytes == needle);
     let at = at.unwrap_or_else(|| panic!("no third key in the newest of {:?}", segments(&data)));
     let damage = |at: usize, with: &[u8]| {
-        let mut bytes = whole.clone();
+        let mut bytes = intact.clone();
         bytes[at..at + with.len()].copy_from_slice(with);
         fs::write(&path, bytes).expect("write");
     };
     damage(at, b"kez3");
     let before = contents(&data);
     let found = inspect(&data, &["--json", "--last", "100"]).exits(10);
-    let told = &lines(&found, "damage")[0];
-    assert_eq!((&told["loss"], &told["group"]), (&"entry".into(), &1.into()), "{told}");
-    let index = told["index"].as_u64().expect("an index");
+    let reported = &lines(&found, "damage")[0];
+    assert_eq!((&reported["loss"], &reported["group"]), (&"entry".into(), &1.into()), "{reported}");
+    let index = reported["index"].as_u64().expect("an index");
     assert_eq!(lines(&found, "group").last().expect("g1")["faulty"][0]["first"], index);
     let frames = lines(&found, "frame");
     let entries = frames.iter().flat_map(|frame| frame["entries"].as_array().cloned().unwrap_or_default());
@@ -133,8 +133,8 @@ fn a_damaged_log_is_reported_and_left_unchanged() {
 
     // Without both copies of its header, the contents of the newest segment are unknown.
     damage(0, &[0; 8192]);
-    inspect(&data, &[]).exits(10).explains("header");
-    damage(0, &whole[..1]);
+    inspect(&data, &[]).exits(10).reports_error("header");
+    damage(0, &intact[..1]);
     inspect(&data, &["--verify"]).exits(0);
     drop(dir);
 }
@@ -142,8 +142,8 @@ fn a_damaged_log_is_reported_and_left_unchanged() {
 #[test]
 fn a_missing_or_unsupported_log_is_an_error() {
     let dir = tempfile::tempdir().expect("a directory");
-    inspect(dir.path(), &[]).exits(3).explains("no log");
-    inspect(&dir.path().join("missing"), &[]).exits(3).explains("missing");
+    inspect(dir.path(), &[]).exits(3).reports_error("no log");
+    inspect(&dir.path().join("missing"), &[]).exits(3).reports_error("missing");
     inspect(dir.path(), &["--group", "1"]).exits(2);
     // A future format: an intact header with another version.
     let mut header = [0; 128];
@@ -152,7 +152,7 @@ fn a_missing_or_unsupported_log_is_an_error() {
     let checksum = crc32(&header[..124]);
     header[124..].copy_from_slice(&checksum.to_le_bytes());
     fs::write(dir.path().join("0000000000000001.wal"), header).expect("write");
-    inspect(dir.path(), &[]).exits(3).explains("version 99");
+    inspect(dir.path(), &[]).exits(3).reports_error("version 99");
 }
 
 #[test]
@@ -160,13 +160,14 @@ fn a_closed_pipe_is_not_an_error() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut node = ordeal(["node", "start", "--id", "n1", "--cluster", "00000000000000aa"]);
     node.args(["--listen", "127.0.0.1:0", "--member", "n1=127.0.0.1:7101", "--dir"]).arg(dir.path());
-    let mut node = super::Guarded(node.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("a node"));
+    let mut node =
+        super::ChildGuard(node.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().expect("a node"));
     let mut ready = String::new();
     BufReader::new(node.0.stdout.take().expect("its output")).read_line(&mut ready).expect("a line");
-    let mut look = ordeal(["node", "inspect", "wal"]);
-    let mut look = look.arg(dir.path()).stdout(Stdio::piped()).spawn().expect("it starts");
-    drop(look.stdout.take());
-    assert!(look.wait().expect("it ends").success());
+    let mut command = ordeal(["node", "inspect", "wal"]);
+    let mut command = command.arg(dir.path()).stdout(Stdio::piped()).spawn().expect("it starts");
+    drop(command.stdout.take());
+    assert!(command.wait().expect("it ends").success());
 }
 
 /// CRC-32 (IEEE), bit by bit.

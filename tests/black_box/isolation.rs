@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use serde_json::json as value;
 
 use super::report::{Browser, attribute};
-use super::{done, json, ordeal};
+use super::{execute, json, ordeal};
 
 /// Returns the first code block in this language from the manual page.
 fn documented(language: &str) -> &'static str {
@@ -17,16 +17,17 @@ fn documented(language: &str) -> &'static str {
 #[test]
 fn the_documented_write_skew_is_explained_and_drawn() {
     let dir = tempfile::tempdir().unwrap();
-    let here = |line: &str| done(ordeal(line.split(' ')).args(["--model", "list-append"]).current_dir(&dir));
+    let run_here =
+        |line: &str| execute(ordeal(line.split(' ')).args(["--model", "list-append"]).current_dir(&dir));
     fs::write(dir.path().join("skew.edn"), documented("edn")).unwrap();
-    here("check skew.edn --consistency-models snapshot-isolation").exits(0);
-    here("check skew.edn --consistency-models snapshot").exits(2).says("snapshot-isolation");
-    let output = here("check skew.edn --consistency-models serializable").exits(10).stdout;
+    run_here("check skew.edn --consistency-models snapshot-isolation").exits(0);
+    run_here("check skew.edn --consistency-models snapshot").exits(2).stderr_has("snapshot-isolation");
+    let output = run_here("check skew.edn --consistency-models serializable").exits(10).stdout;
     assert!(documented("text").lines().all(|line| output.contains(line)), "{output}");
 
     let Some(browser) = Browser::new() else { return };
     fs::write(dir.path().join("skew.edn"), documented("edn").replace(":x", "\"</script><hr>\"")).unwrap();
-    here("report skew.edn").exits(0);
+    run_here("report skew.edn").exits(0);
     let dom = browser.inspect(&dir.path().join("report.html"));
     assert_eq!(dom.matches("class=\"edge rw\"").count(), 2);
     assert_eq!(attribute::<String>(&dom, "highlighted").split(' ').count(), 2);
@@ -36,31 +37,35 @@ fn the_documented_write_skew_is_explained_and_drawn() {
 #[test]
 fn a_list_append_run_keeps_its_consistency_models() {
     let dir = tempfile::tempdir().unwrap();
-    let here = |line: &str| done(ordeal(line.split(' ')).current_dir(&dir));
-    here("run --workload register --consistency-models serializable")
+    let run_here = |line: &str| execute(ordeal(line.split(' ')).current_dir(&dir));
+    run_here("run --workload register --consistency-models serializable")
         .exits(2)
-        .explains("register")
-        .says("list-append");
+        .reports_error("register")
+        .stderr_has("list-append");
     let words = "run --workload list-append --consistency-models snapshot-isolation --strategy uniform";
-    let summary =
-        json(&here(&format!("{words} --faults none --nodes 3 --time 2s --rate 300 --json")).exits(0).stdout);
+    let summary = json(
+        &run_here(&format!("{words} --faults none --nodes 3 --time 2s --rate 300 --json")).exits(0).stdout,
+    );
     assert!(summary["sentence"].as_str().unwrap().contains("satisfies snapshot-isolation"), "{summary}");
     let run = summary["dir"].as_str().unwrap();
-    let replayed = json(&here("replay latest --times 1 --json").exits(0).stdout);
-    let shown = json(&here(&format!("show {} --json", replayed["runs"][0].as_str().unwrap())).stdout);
+    let replayed = json(&run_here("replay latest --times 1 --json").exits(0).stdout);
+    let shown = json(&run_here(&format!("show {} --json", replayed["runs"][0].as_str().unwrap())).stdout);
     assert!(shown.to_string().contains("satisfies snapshot-isolation"), "{shown}");
 
     // A write skew satisfies the stored model, and a lost update does not.
     add_conflict(Path::new(run), 1_000_000, ["a", "b"]);
-    here(&format!("check {run}")).exits(0);
+    run_here(&format!("check {run}")).exits(0);
     assert!(
-        here(&format!("check {run} --consistency-models serializable")).exits(10).stdout.contains("G2-item")
+        run_here(&format!("check {run} --consistency-models serializable"))
+            .exits(10)
+            .stdout
+            .contains("G2-item")
     );
     add_conflict(Path::new(run), 2_000_000, ["c", "c"]);
-    assert!(here(&format!("check {run}")).exits(10).stdout.contains("lost-update"));
-    assert!(here(&format!("show {run} --failing")).stdout.contains("lost-update"));
+    assert!(run_here(&format!("check {run}")).exits(10).stdout.contains("lost-update"));
+    assert!(run_here(&format!("show {run} --failing")).stdout.contains("lost-update"));
     fs::remove_file(Path::new(run).join("verdict.json")).unwrap();
-    here(&format!("report {run} --again")).exits(0);
+    run_here(&format!("report {run} --again")).exits(0);
     let page = fs::read_to_string(Path::new(run).join("report.html")).unwrap();
     assert!(
         page.contains("violates snapshot-isolation (lost-update)")
@@ -101,8 +106,9 @@ fn the_samples_of_elle_get_their_verdicts() {
     ];
     for (file, level, anomaly) in cases {
         let model = if file.contains("rw-register") { "rw-register" } else { "list-append" };
-        let result =
-            done(ordeal(["check", "--model", model, "--consistency-models", level]).arg(corpus.join(file)));
+        let result = execute(
+            ordeal(["check", "--model", model, "--consistency-models", level]).arg(corpus.join(file)),
+        );
         let output = result.exits(if anomaly.is_some() { 10 } else { 0 }).stdout;
         assert!(output.contains(anomaly.unwrap_or("satisfies")), "{file}: {output}");
     }

@@ -1,4 +1,4 @@
-//! A manual cluster (`ordeal cluster up`), controlled by concurrent commands.
+//! A local cluster (`ordeal cluster up`), controlled by concurrent commands.
 
 use std::fs::File;
 use std::io::{BufRead, BufReader};
@@ -8,41 +8,41 @@ use std::process::Stdio;
 use test_support::{Need, require};
 
 use super::shards::json;
-use super::{Done, Guarded, are_level, done, ordeal, processes_of, soon};
+use super::{ChildGuard, CommandOutput, execute, have_converged, ordeal, processes_of, wait_until};
 
-pub(super) struct ManualCluster {
-    child: Guarded,
+pub(super) struct ForegroundCluster {
+    child: ChildGuard,
     dir: tempfile::TempDir,
     endpoints: String,
 }
 
-impl ManualCluster {
-    pub(super) fn up(net: &str) -> ManualCluster {
+impl ForegroundCluster {
+    pub(super) fn up(net: &str) -> ForegroundCluster {
         let dir = tempfile::tempdir().expect("a directory");
-        ManualCluster::up_in(dir, net, &[])
+        ForegroundCluster::up_in(dir, net, &[])
     }
 
-    fn up_in(dir: tempfile::TempDir, net: &str, flags: &[&str]) -> ManualCluster {
+    fn up_in(dir: tempfile::TempDir, net: &str, flags: &[&str]) -> ForegroundCluster {
         let mut command = ordeal(["cluster", "up", "--net", net, "--dir"]);
         let child = command.arg(dir.path()).args(flags).stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
-        let mut child = Guarded(child.expect("up"));
+        let mut child = ChildGuard(child.expect("up"));
         let mut lines =
             BufReader::new(child.0.stdout.take().expect("its output")).lines().map_while(Result::ok);
         let export = lines.find_map(|line| Some(line.strip_prefix("export ORDEAL_ENDPOINTS=")?.to_owned()));
-        ManualCluster { child, dir, endpoints: export.expect("the endpoints") }
+        ForegroundCluster { child, dir, endpoints: export.expect("the endpoints") }
     }
 
-    pub(super) fn kv(&self, words: &[&str]) -> Done {
-        done(ordeal(["kv"]).args(words).env("ORDEAL_ENDPOINTS", &self.endpoints))
+    pub(super) fn kv(&self, args: &[&str]) -> CommandOutput {
+        execute(ordeal(["kv"]).args(args).env("ORDEAL_ENDPOINTS", &self.endpoints))
     }
 
     /// Runs `kv` with a long timeout, because a busy machine may stall for seconds.
-    fn kv_with_long_timeout(&self, words: &[&str]) -> Done {
-        self.kv(&[words, &["--timeout", "20s"]].concat())
+    fn kv_with_long_timeout(&self, args: &[&str]) -> CommandOutput {
+        self.kv(&[args, &["--timeout", "20s"]].concat())
     }
 
-    fn cluster(&self, words: &[&str]) -> Done {
-        done(ordeal(["cluster"]).args(words).env("ORDEAL_CLUSTER", self.dir.path()))
+    fn cluster(&self, args: &[&str]) -> CommandOutput {
+        execute(ordeal(["cluster"]).args(args).env("ORDEAL_CLUSTER", self.dir.path()))
     }
 
     /// Returns the directory of the nodes' data.
@@ -56,20 +56,20 @@ impl ManualCluster {
 
     /// Waits until all nodes have applied all writes. One node may lag behind the majority.
     pub(super) fn wait_until_converged(&self) {
-        soon("all nodes converge", || are_level(&self.kv(&["status", "--json"]).stdout, 3, 2));
+        wait_until("all nodes converge", || have_converged(&self.kv(&["status", "--json"]).stdout, 3, 2));
     }
 
     pub(super) fn down(mut self) -> tempfile::TempDir {
         self.cluster(&["down"]).exits(0);
         let status = self.child.0.wait().expect("it ends");
         assert!(status.success(), "{status}");
-        soon("all of its processes are gone", || processes_of(self.dir.path()).is_empty());
+        wait_until("all of its processes are gone", || processes_of(self.dir.path()).is_empty());
         self.dir
     }
 }
 
 fn survives_faults_and_a_restart(net: &str) {
-    let cluster = ManualCluster::up(net);
+    let cluster = ForegroundCluster::up(net);
     huge_pages_are_disabled(cluster.dir());
     cluster.kv_with_long_timeout(&["put", "greeting", "hello"]).exits(0);
     assert_eq!(cluster.kv_with_long_timeout(&["get", "greeting"]).exits(0).stdout, "hello\n");
@@ -103,29 +103,29 @@ fn survives_faults_and_a_restart(net: &str) {
         .exits(1);
     let keys =
         ["--then", "get a", "--then", "get b", "--then", "get c", "--then", "get d", "--then", "get e"];
-    cluster.kv(&[&["txn", "--timeout", "60s"], &keys[..]].concat()).exits(5).explains("{tag}");
+    cluster.kv(&[&["txn", "--timeout", "60s"], &keys[..]].concat()).exits(5).reports_error("{tag}");
     assert_eq!(cluster.cluster(&["heal"]).exits(0).stdout.contains("clear packet faults"), can_delay);
     assert!(!cluster.cluster(&["status"]).exits(0).stdout.contains("in force"));
-    cluster.cluster(&["kill", "n7"]).exits(13).explains("n7");
-    cluster.cluster(&["partition", "n1"]).exits(13).explains("cuts nothing");
-    let again = ManualCluster::up_in(cluster.down(), net, &[]);
-    assert_eq!(again.kv_with_long_timeout(&["get", "greeting"]).exits(0).stdout, "hello world\n");
-    assert_eq!(again.kv_with_long_timeout(&["get", "other"]).exits(0).stdout, "2\n");
-    again.kv_with_long_timeout(&["get", "nothing"]).exits(1);
-    again.kv(&["status"]).exits(0);
-    a_second_cluster_is_refused(again.dir.path());
-    again.down();
+    cluster.cluster(&["kill", "n7"]).exits(13).reports_error("n7");
+    cluster.cluster(&["partition", "n1"]).exits(13).reports_error("cuts nothing");
+    let restarted = ForegroundCluster::up_in(cluster.down(), net, &[]);
+    assert_eq!(restarted.kv_with_long_timeout(&["get", "greeting"]).exits(0).stdout, "hello world\n");
+    assert_eq!(restarted.kv_with_long_timeout(&["get", "other"]).exits(0).stdout, "2\n");
+    restarted.kv_with_long_timeout(&["get", "nothing"]).exits(1);
+    restarted.kv(&["status"]).exits(0);
+    a_second_cluster_is_refused(restarted.dir.path());
+    restarted.down();
 }
 
 /// Output that cannot be written counts as undelivered: a watch ends, with a resume position before that
 /// change.
 fn unwritten_output_counts_as_undelivered(endpoints: &str) {
     let full = || File::options().write(true).open("/dev/full").expect("/dev/full exists");
-    let into_full = |words: &[&str]| {
+    let into_full = |args: &[&str]| {
         let command = &mut ordeal(["kv"]);
-        done(command.args(words).env("ORDEAL_ENDPOINTS", endpoints).stdout(full()))
+        execute(command.args(args).env("ORDEAL_ENDPOINTS", endpoints).stdout(full()))
             .exits(4)
-            .explains("standard output")
+            .reports_error("standard output")
     };
     let watched = into_full(&["watch", "greeting", "--from", "0.0"]).stderr;
     assert!(watched.contains("resume with --from 0.0\n"), "{watched}");
@@ -150,7 +150,7 @@ pub(super) fn can_delay(net: &str) -> bool {
 }
 
 fn a_second_cluster_is_refused(dir: &Path) {
-    done(ordeal(["cluster", "up", "--dir"]).arg(dir)).exits(13).explains("runs in");
+    execute(ordeal(["cluster", "up", "--dir"]).arg(dir)).exits(13).reports_error("runs in");
 }
 
 #[test]
@@ -163,16 +163,17 @@ fn works_with_the_proxy_backend() {
     survives_faults_and_a_restart("proxy");
 }
 
-/// Only its members know a group that has left, and a manual cluster gets new addresses at each start.
+/// Only its members know a group that has left, and a local cluster gets new addresses at each start.
 #[test]
 fn a_group_that_left_is_not_forgotten() {
     let dir = tempfile::tempdir().expect("a directory");
-    let cluster = ManualCluster::up_in(dir, "proxy", &["--nodes", "6", "--groups", "2", "--replicas", "3"]);
+    let cluster =
+        ForegroundCluster::up_in(dir, "proxy", &["--nodes", "6", "--groups", "2", "--replicas", "3"]);
     cluster.kv_with_long_timeout(&["groups", "leave", "g2"]).exits(0);
     let removed = cluster.kv_with_long_timeout(&["member", "remove", "n6"]).exits(0).stdout;
     assert!(removed.contains("g2: n6 is not a member"), "{removed}");
-    let again = ManualCluster::up_in(cluster.down(), "proxy", &[]);
-    again.kv_with_long_timeout(&["groups", "join", "g2"]).exits(0);
-    again.kv_with_long_timeout(&["groups", "join", "g3=n1,n2,n3"]).exits(0);
-    again.down();
+    let restarted = ForegroundCluster::up_in(cluster.down(), "proxy", &[]);
+    restarted.kv_with_long_timeout(&["groups", "join", "g2"]).exits(0);
+    restarted.kv_with_long_timeout(&["groups", "join", "g3=n1,n2,n3"]).exits(0);
+    restarted.down();
 }

@@ -1,4 +1,4 @@
-//! Black-box tests of the binary: real runs, bad input, manual clusters and cleanup.
+//! Black-box tests of the binary: real runs, bad input, local clusters and cleanup.
 //!
 //! A test that needs namespaces, root or a server asks `test_support` for it, and never Ordeal itself.
 
@@ -50,9 +50,9 @@ use shards::json;
 const ORDEAL: &str = env!("CARGO_BIN_EXE_ordeal");
 
 /// Returns an `ordeal` command that ignores the caller's `ORDEAL_*` settings.
-fn ordeal<S: AsRef<OsStr>>(words: impl IntoIterator<Item = S>) -> Command {
+fn ordeal<S: AsRef<OsStr>>(args: impl IntoIterator<Item = S>) -> Command {
     let mut command = Command::new(ORDEAL);
-    command.args(words);
+    command.args(args);
     for name in ["ENDPOINTS", "STORE", "CLUSTER", "LOG", "CACERT", "CERT", "KEY"] {
         command.env_remove(format!("ORDEAL_{name}"));
     }
@@ -60,35 +60,35 @@ fn ordeal<S: AsRef<OsStr>>(words: impl IntoIterator<Item = S>) -> Command {
 }
 
 /// The result of a command. Its assertions print the output when they fail.
-struct Done {
+struct CommandOutput {
     code: Option<i32>,
     stdout: String,
     stderr: String,
 }
 
-fn done(command: &mut Command) -> Done {
+fn execute(command: &mut Command) -> CommandOutput {
     let Output { status, stdout, stderr } = command.output().expect("the binary starts");
     let text = |bytes: Vec<u8>| String::from_utf8_lossy(&bytes).into_owned();
-    Done { code: status.code(), stdout: text(stdout), stderr: text(stderr) }
+    CommandOutput { code: status.code(), stdout: text(stdout), stderr: text(stderr) }
 }
 
-impl Done {
+impl CommandOutput {
     #[track_caller]
-    fn exits(self, code: i32) -> Done {
+    fn exits(self, code: i32) -> CommandOutput {
         assert_eq!(self.code, Some(code), "stdout:\n{}\nstderr:\n{}", self.stdout, self.stderr);
         self
     }
 
-    /// Asserts that stderr contains `words`.
+    /// Asserts that stderr contains `text`.
     #[track_caller]
-    fn says(self, words: &str) -> Done {
-        assert!(self.stderr.contains(words), "`{}` does not say `{words}`", self.stderr);
+    fn stderr_has(self, text: &str) -> CommandOutput {
+        assert!(self.stderr.contains(text), "`{}` does not contain `{text}`", self.stderr);
         self
     }
 
     /// Asserts that stderr has a hint and exactly one error line, which contains `names`.
     #[track_caller]
-    fn explains(self, names: &str) -> Done {
+    fn reports_error(self, names: &str) -> CommandOutput {
         let errors: Vec<&str> = self.stderr.lines().filter(|line| line.starts_with("error: ")).collect();
         assert_eq!(errors.len(), 1, "one clear line:\n{}", self.stderr);
         assert!(errors[0].contains(names), "`{}` does not name `{names}`", errors[0]);
@@ -99,20 +99,20 @@ impl Done {
 }
 
 /// A child process that is killed on drop.
-struct Guarded(Child);
+struct ChildGuard(Child);
 
-impl Drop for Guarded {
+impl Drop for ChildGuard {
     fn drop(&mut self) {
         // It may already have exited and been reaped.
-        let _gone = self.0.kill();
+        let _killed = self.0.kill();
         let _reaped = self.0.wait();
     }
 }
 
 /// Polls until a condition holds, for at most 30 s.
-fn soon(what: &str, mut so: impl FnMut() -> bool) {
+fn wait_until(what: &str, mut condition: impl FnMut() -> bool) {
     let deadline = Instant::now() + Duration::from_secs(30);
-    while !so() {
+    while !condition() {
         assert!(Instant::now() < deadline, "not within 30 s: {what}");
         std::thread::park_timeout(Duration::from_millis(5));
     }
@@ -120,19 +120,19 @@ fn soon(what: &str, mut so: impl FnMut() -> bool) {
 
 /// Whether the output of `kv status --json` shows that, in each of `groups` groups, `nodes` nodes have no
 /// lost entries and have the same applied index and digest.
-fn are_level(status: &str, nodes: usize, groups: usize) -> bool {
+fn have_converged(status: &str, nodes: usize, groups: usize) -> bool {
     let mut states: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for line in status.lines().map(json) {
         for group in line["groups"].as_array().into_iter().flatten() {
-            let whole = group["lost"] == 0 && group["applied"] == group["last"];
-            let state = format!("{whole} {} {}", group["applied"], group["digest"]);
+            let is_complete = group["lost"] == 0 && group["applied"] == group["last"];
+            let state = format!("{is_complete} {} {}", group["applied"], group["digest"]);
             states.entry(group["group"].to_string()).or_default().push(state);
         }
     }
-    let level = |all: &Vec<String>| {
+    let is_converged = |all: &Vec<String>| {
         all.len() == nodes && all[0].starts_with("true") && all.iter().all(|state| *state == all[0])
     };
-    states.len() == groups && states.values().all(level)
+    states.len() == groups && states.values().all(is_converged)
 }
 
 /// Returns the processes whose command line contains `marker`, a path unique to the test.

@@ -10,7 +10,7 @@ use std::sync::atomic::{AtomicU16, Ordering};
 use ordeal_client::wire::{FrameReader, FrameWriter, GroupId, Hello, Kind, Role};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 
-use super::{Done, Guarded, done, ordeal, soon};
+use super::{ChildGuard, CommandOutput, execute, ordeal, wait_until};
 
 /// Returns free ports below the ephemeral range, so that they stay free until they are bound and across
 /// restarts.
@@ -22,7 +22,7 @@ pub(super) fn ports<const N: usize>() -> [u16; N] {
     std::array::from_fn(|_| std::iter::repeat_with(next).find(is_free).expect("a free port"))
 }
 
-pub(super) fn start(dir: &Path, id: usize, port: u16, flags: &[String]) -> Guarded {
+pub(super) fn start(dir: &Path, id: usize, port: u16, flags: &[String]) -> ChildGuard {
     let mut command = ordeal(["node", "start", "--cluster", "00c0ffee00c0ffee", "--sync", "never"]);
     command.args(["--id", &format!("n{id}"), "--listen", &format!("127.0.0.1:{port}")]);
     if !flags.iter().any(|flag| flag == "--groups") {
@@ -30,21 +30,21 @@ pub(super) fn start(dir: &Path, id: usize, port: u16, flags: &[String]) -> Guard
     }
     command.arg("--dir").arg(dir.join(id.to_string())).args(flags);
     let log = std::fs::File::create(dir.join(format!("{id}.log"))).expect("a log");
-    let mut node = Guarded(command.stdout(Stdio::piped()).stderr(log).spawn().expect("a node"));
+    let mut node = ChildGuard(command.stdout(Stdio::piped()).stderr(log).spawn().expect("a node"));
     let ready = BufReader::new(node.0.stdout.take().expect("its output")).lines().next();
     assert!(ready.is_some_and(|line| line.expect("a line").starts_with("ready")), "n{id} is ready");
     node
 }
 
 pub(super) struct Cluster {
-    pub(super) nodes: BTreeMap<usize, Guarded>,
+    pub(super) nodes: BTreeMap<usize, ChildGuard>,
     pub(super) endpoints: String,
     pub(super) dir: tempfile::TempDir,
 }
 
 impl Cluster {
-    pub(super) fn kv(&self, words: &[&str]) -> Done {
-        done(ordeal(["kv"]).args(words).env("ORDEAL_ENDPOINTS", &self.endpoints))
+    pub(super) fn kv(&self, args: &[&str]) -> CommandOutput {
+        execute(ordeal(["kv"]).args(args).env("ORDEAL_ENDPOINTS", &self.endpoints))
     }
 
     /// Returns a field of each group in `member list --json`.
@@ -74,36 +74,34 @@ fn a_node_joins_the_leader_is_removed_and_nothing_is_lost() {
     cluster.put_many(0, 20);
 
     let flags = ["--join".to_owned(), "--member".to_owned(), address(4)];
-    let newcomer = start(cluster.dir.path(), 4, ports[3], &flags);
-    cluster.nodes.insert(4, newcomer);
+    let new_node = start(cluster.dir.path(), 4, ports[3], &flags);
+    cluster.nodes.insert(4, new_node);
     let added = cluster.kv(&["member", "add", &address(4)]).exits(0).stdout;
     assert_eq!(added, "g0: n4 is a voter\ng1: n4 is a voter\ng2: n4 is a voter\n");
     cluster.kv(&["member", "add", &address(4)]).exits(0);
     assert_eq!(cluster.listed("voters"), [r#"["n1","n2","n3","n4"]"#; 3]);
-    let newcomer = format!("127.0.0.1:{}", ports[3]);
-    soon("n4 has everything", || {
-        let words = ["kv", "get", "key 19", "--read-level", "stale", "--endpoints", &newcomer];
-        done(&mut ordeal(words)).stdout == "19\n"
+    let new_node = format!("127.0.0.1:{}", ports[3]);
+    wait_until("n4 has everything", || {
+        let args = ["kv", "get", "key 19", "--read-level", "stale", "--endpoints", &new_node];
+        execute(&mut ordeal(args)).stdout == "19\n"
     });
     // A client that knows only the new node discovers the whole cluster.
-    let through = done(&mut ordeal(["kv", "get", "key 0", "--endpoints", &newcomer]));
-    assert_eq!(through.exits(0).stdout, "0\n");
+    let via_new_node = execute(&mut ordeal(["kv", "get", "key 0", "--endpoints", &new_node]));
+    assert_eq!(via_new_node.exits(0).stdout, "0\n");
 
-    let led = cluster.kv(&["transfer", "--to", "n2", "--group", "g1"]).exits(0).stdout;
-    assert_eq!(led, "g1: n2 leads\n");
+    let transferred = cluster.kv(&["transfer", "--to", "n2", "--group", "g1"]).exits(0).stdout;
+    assert_eq!(transferred, "g1: n2 leads\n");
     assert_eq!(cluster.listed("leader")[1], r#""n2""#);
-    cluster.endpoints = format!("{},{newcomer}", cluster.endpoints);
-    for gone in [2, 1] {
-        let removed = cluster.kv(&["member", "remove", &format!("n{gone}")]).exits(0).stdout;
+    cluster.endpoints = format!("{},{new_node}", cluster.endpoints);
+    for old in [2, 1] {
+        let removed = cluster.kv(&["member", "remove", &format!("n{old}")]).exits(0).stdout;
         assert_eq!(
             removed,
-            format!(
-                "g1: n{gone} is not a member\ng2: n{gone} is not a member\ng0: n{gone} is not a member\n"
-            )
+            format!("g1: n{old} is not a member\ng2: n{old} is not a member\ng0: n{old} is not a member\n")
         );
-        cluster.put_many(20 * gone, 20 * gone + 20);
-        drop(cluster.nodes.remove(&gone));
-        cluster.kv(&["put", "after", &gone.to_string(), "--timeout", "20s"]).exits(0);
+        cluster.put_many(20 * old, 20 * old + 20);
+        drop(cluster.nodes.remove(&old));
+        cluster.kv(&["put", "after", &old.to_string(), "--timeout", "20s"]).exits(0);
     }
     assert_eq!(cluster.listed("voters"), [r#"["n3","n4"]"#; 3]);
 
@@ -122,8 +120,8 @@ fn a_node_joins_the_leader_is_removed_and_nothing_is_lost() {
     assert_eq!(cluster.listed("voters"), [r#"["n3","n4"]"#; 3]);
     let refused = cluster.kv(&["member", "add", "n5=127.0.0.1:9", "--learner"]).exits(0).stdout;
     assert_eq!(refused, "g0: n5 is a learner\ng1: n5 is a learner\ng2: n5 is a learner\n");
-    cluster.kv(&["member", "add", "n3=127.0.0.1:9", "--learner"]).exits(5).explains("n3 is a voter");
-    cluster.kv(&["transfer", "--to", "n5"]).exits(5).explains("no reachable voter");
+    cluster.kv(&["member", "add", "n3=127.0.0.1:9", "--learner"]).exits(5).reports_error("n3 is a voter");
+    cluster.kv(&["transfer", "--to", "n5"]).exits(5).reports_error("no reachable voter");
 }
 
 #[test]
@@ -139,7 +137,7 @@ fn clients_cannot_exhaust_the_descriptors_that_peers_need() {
     assert!((10..80).contains(&clients.len()), "{} were accepted", clients.len());
 
     let _second = start(dir.path(), 2, ports[1], &members);
-    soon("the two commit something", || {
+    wait_until("the two commit something", || {
         let status =
             ordeal_client::status(&format!("127.0.0.1:{}", ports[1]), std::time::Duration::from_secs(5));
         status.is_ok_and(|status| status.groups.iter().all(|group| group.commit > 0))

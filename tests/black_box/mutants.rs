@@ -1,11 +1,11 @@
 //! Mutant selection and `ordeal mutants`. Most of these tests need `--features mutants`.
 
-use super::{done, ordeal};
+use super::{execute, ordeal};
 
 #[test]
 fn a_mutant_that_the_build_lacks_is_an_error() {
     let name = if cfg!(feature = "mutants") { "no-such-bug" } else { "vote-twice" };
-    done(ordeal(["run", "--dry-run"]).env("ORDEAL_MUTANT", name)).exits(2).explains("ORDEAL_MUTANT");
+    execute(ordeal(["run", "--dry-run"]).env("ORDEAL_MUTANT", name)).exits(2).reports_error("ORDEAL_MUTANT");
 }
 
 #[cfg(feature = "mutants")]
@@ -16,7 +16,7 @@ mod enabled {
 
     use serde_json::json;
 
-    use crate::{Done, done, json, ordeal};
+    use crate::{CommandOutput, execute, json, ordeal};
 
     #[test]
     fn the_catalogue_matches_the_call_sites() {
@@ -34,7 +34,7 @@ mod enabled {
                 );
             }
         }
-        let list = json(&done(&mut ordeal(["mutants", "list", "--json"])).exits(0).stdout);
+        let list = json(&execute(&mut ordeal(["mutants", "list", "--json"])).exits(0).stdout);
         for mutant in list["mutants"].as_array().unwrap() {
             assert!(used.remove(mutant["name"].as_str().unwrap()), "no call site, or listed twice: {mutant}");
             assert_eq!(
@@ -47,7 +47,7 @@ mod enabled {
     }
 
     /// Scores a fake harness: `sh run ...` executes the script `run` in `dir`.
-    fn score(dir: &Path, args: &str) -> Done {
+    fn score(dir: &Path, args: &str) -> CommandOutput {
         let script = r#"
             echo "$ORDEAL_MUTANT $*" >> calls
             end() { echo "{\"verdict\":\"$1\"}"; exit $2; }
@@ -61,7 +61,7 @@ mod enabled {
                 *) end valid 0;;
             esac"#;
         fs::write(dir.join("run"), script).unwrap();
-        done(ordeal(["mutants", "score", "--harness=sh", "--json"]).args(args.split(' ')).current_dir(dir))
+        execute(ordeal(["mutants", "score", "--harness=sh", "--json"]).args(args.split(' ')).current_dir(dir))
     }
 
     #[test]
@@ -71,8 +71,8 @@ mod enabled {
         assert_eq!(first["bugs"], json!({"state": 1, "crash": 1, "passed": 1, "unknown": 1, "error": 1}));
         assert_eq!(first["caught"], 2);
 
-        score(dir.path(), "vote-*").exits(13).explains("runs.jsonl");
-        score(dir.path(), "vote-* --resume -- --nodes=3").exits(13).explains("runs.jsonl");
+        score(dir.path(), "vote-*").exits(13).reports_error("runs.jsonl");
+        score(dir.path(), "vote-* --resume -- --nodes=3").exits(13).reports_error("runs.jsonl");
         let second = json(&score(dir.path(), "vote-* --resume --budget=1h").exits(0).stdout);
         assert_eq!((&second["bugs"], &second["caught"]), (&first["bugs"], &json!(4)));
         assert_eq!(fs::read_to_string(dir.path().join("calls")).unwrap().lines().count(), 5 + 3 * 2);

@@ -11,7 +11,7 @@ use nix::unistd::Pid;
 use serde_json::{Value, json};
 
 use super::report::Browser;
-use super::{Done, Guarded, ORDEAL, done, json, ordeal, processes_of, soon};
+use super::{ChildGuard, CommandOutput, ORDEAL, execute, json, ordeal, processes_of, wait_until};
 
 const MARKUP: &str = "</pre><img src=x> ]]> & 'a'";
 const PROFILE: &str = "[[profile]]\nname = 'quick'\nargs = ['--net=proxy', '--schedule=faults']\n";
@@ -65,14 +65,14 @@ impl Fixture {
         command
     }
 
-    fn run(&self, line: &str) -> Done {
-        done(&mut self.command(line))
+    fn run(&self, line: &str) -> CommandOutput {
+        execute(&mut self.command(line))
     }
 
     /// Starts a command, and waits until `is_ready` accepts its log.
-    fn start(&self, line: &str, is_ready: impl Fn(&str) -> bool) -> Guarded {
+    fn start(&self, line: &str, is_ready: impl Fn(&str) -> bool) -> ChildGuard {
         let log = File::create(self.path("log")).unwrap();
-        let mut child = Guarded(self.command(line).stdout(Stdio::null()).stderr(log).spawn().unwrap());
+        let mut child = ChildGuard(self.command(line).stdout(Stdio::null()).stderr(log).spawn().unwrap());
         let deadline = Instant::now() + Duration::from_secs(300);
         while !is_ready(&self.read("log")) {
             assert!(
@@ -108,7 +108,7 @@ impl Fixture {
     }
 }
 
-fn terminate(mut child: Guarded) -> Option<i32> {
+fn terminate(mut child: ChildGuard) -> Option<i32> {
     kill(Pid::from_raw(child.0.id().cast_signed()), Signal::SIGTERM).unwrap();
     child.0.wait().unwrap().code()
 }
@@ -157,8 +157,8 @@ fn shards_merge_to_their_sum_and_node_output_stays_text() {
     for name in ["SLURM_ARRAY_TASK_ID", "BUILDKITE_PARALLEL_JOB", "CI_NODE_INDEX"] {
         second.env_remove(name);
     }
-    done(&mut second).exits(2).explains("not a task of a Slurm array");
-    let b = json(&done(second.envs([("CI_NODE_INDEX", "2"), ("CI_NODE_TOTAL", "2")])).exits(12).stdout);
+    execute(&mut second).exits(2).reports_error("not a task of a Slurm array");
+    let b = json(&execute(second.envs([("CI_NODE_INDEX", "2"), ("CI_NODE_TOTAL", "2")])).exits(12).stdout);
     assert_eq!((&a["exit"], &fixture.report("nightly merge a --store all")["exit"]), (&json!(0), &json!(13)));
     let merged = fixture.report("nightly merge a b b --store all");
     assert_fields(&merged, &json!({"exit": 12, "shards": 2}));
@@ -208,14 +208,14 @@ fn a_night_survives_a_second_nightly_and_kill_9() {
     let fixture = Fixture::new("canary = []");
     let line = format!("{NIGHT} --store s");
     let night = fixture.start(&line, |log| log.matches("passed").count() >= 2);
-    fixture.run(&line).exits(13).explains("in use");
+    fixture.run(&line).exits(13).reports_error("in use");
     drop(night);
-    soon("the runs die with nightly", || processes_of(&fixture.path("s")).is_empty());
+    wait_until("the runs die with nightly", || processes_of(&fixture.path("s")).is_empty());
     let before = fixture.report("nightly merge s --store s")["passed"].as_u64();
     assert!(before >= Some(1));
 
     fs::create_dir(fixture.path("s/work/mine")).unwrap();
-    fixture.run("nightly --store s --resume --shard 1/2").exits(2).explains("shard");
+    fixture.run("nightly --store s --resume --shard 1/2").exits(2).reports_error("shard");
     assert_eq!(
         terminate(fixture.start("nightly --store s --resume", |log| log.contains("passed"))),
         Some(130)
@@ -254,7 +254,7 @@ fn a_hung_run_is_killed_and_is_not_a_violation() {
     let report = fixture.report(&format!("{NIGHT} --node-bin stuck --fail-fast"));
     assert_fields(&report, &json!({"exit": 13, "inconclusive": 1, "failed": 0}));
     assert!(report["groups"][0]["signature"].as_str().unwrap().contains("hung"));
-    soon("its node is gone", || processes_of(&fixture.path("stuck")).is_empty());
+    wait_until("its node is gone", || processes_of(&fixture.path("stuck")).is_empty());
 }
 
 #[test]
@@ -274,13 +274,13 @@ fn bad_input_and_a_full_disk_leave_earlier_results_intact() {
     for (text, cause) in [("\nweight = ", "line 2"), ("profile = [{name='a', args=['--nods=3']}]", "--nods")]
     {
         fixture.write("bad.toml", text);
-        fixture.run("nightly --store s --config bad.toml").exits(3).explains(cause);
+        fixture.run("nightly --store s --config bad.toml").exits(3).reports_error(cause);
     }
-    fixture.run("nightly --store s --resume").exits(2).explains("no unfinished night");
-    fixture.run("nightly --store s --system etcd").exits(2).explains("etcd");
-    fixture.run("nightly merge . --store s").exits(3).explains("not a nightly store");
+    fixture.run("nightly --store s --resume").exits(2).reports_error("no unfinished night");
+    fixture.run("nightly --store s --system etcd").exits(2).reports_error("etcd");
+    fixture.run("nightly merge . --store s").exits(3).reports_error("not a nightly store");
     fixture.write("index.html", "mine");
-    fixture.run("nightly --store .").exits(13).explains("index.html");
+    fixture.run("nightly --store .").exits(13).reports_error("index.html");
     assert_eq!((fixture.read("s/report.json"), fixture.list("s/nights").len()), (before, 1));
 
     let in_namespace = |script: &str| {
@@ -295,7 +295,7 @@ fn bad_input_and_a_full_disk_leave_earlier_results_intact() {
     fixture.node("filler", &format!("head -c 80m /dev/zero > {:?}", fixture.path("disk/filler")));
     let night = format!("\"$0\" {NIGHT} --store disk/s --node-bin filler");
     let script = format!("cp -r s disk && {night}; code=$?; cp -r disk/s after; exit $code");
-    done(&mut in_namespace(&script)).exits(13).says("hint: free some");
+    execute(&mut in_namespace(&script)).exits(13).stderr_has("hint: free some");
     let after = fixture.report("nightly merge after --store after");
     assert_eq!(after["nights"][1], json(&fixture.read("s/report.json"))["nights"][0]);
     assert_eq!(after["groups"], json!([]), "a full disk is not the system's failure");
@@ -334,7 +334,7 @@ fn an_upgrade_replaces_every_node_and_so_does_its_replay() {
     // On a busy disk, a sync can take longer than the election timeout.
     let line = "run --upgrade-from old --node-bin new --net proxy --nodes 3 --rate 300 --time 2s \
                 --node-arg=--sync=never";
-    fixture.run(&format!("{line} --strategy uniform")).exits(2).explains("--upgrade-from");
+    fixture.run(&format!("{line} --strategy uniform")).exits(2).reports_error("--upgrade-from");
     fixture.run(&format!("{line} --faults kill")).exits(0);
     fixture.run("replay --times 1 --net proxy").exits(0);
     let runs = Vec::from_iter(fixture.list("ordeal-runs").into_iter().filter(|run| !run.is_symlink()));
@@ -346,5 +346,5 @@ fn an_upgrade_replaces_every_node_and_so_does_its_replay() {
         assert_eq!(versions, ["old", "new"], "{}", path.display());
     }
     fixture.node("new", "mkdir \"$0.once\" && exit 1");
-    fixture.run(&format!("{line} --faults none")).exits(12).says("the upgrade did not finish");
+    fixture.run(&format!("{line} --faults none")).exits(12).stderr_has("the upgrade did not finish");
 }

@@ -4,12 +4,12 @@ use std::process::Command;
 
 use test_support::{Need, require};
 
-use super::{Done, ORDEAL, done, json, ordeal};
+use super::{CommandOutput, ORDEAL, execute, json, ordeal};
 
-fn run(faults: &str, seed: &str, more: &[&str]) -> Done {
+fn run(faults: &str, seed: &str, more: &[&str]) -> CommandOutput {
     let dir = tempfile::tempdir().expect("a directory");
     let args = ["run", "--nodes", "3", "--time", "10s", "--faults", faults, "--seed", seed];
-    done(ordeal(args.into_iter().chain(more.iter().copied())).current_dir(dir.path()))
+    execute(ordeal(args.into_iter().chain(more.iter().copied())).current_dir(dir.path()))
 }
 
 #[test]
@@ -37,13 +37,15 @@ fn disk_faults_are_left_out_if_fuse_cannot_be_mounted() {
     if !without_fuse(&["true"]).status().is_ok_and(|status| status.success()) {
         return test_support::skip("hiding /dev/fuse needs that device and user namespaces");
     }
-    let report = json(&done(&mut without_fuse(&[ORDEAL, "doctor", "--json"])).exits(0).stdout);
+    let report = json(&execute(&mut without_fuse(&[ORDEAL, "doctor", "--json"])).exits(0).stdout);
     let fuse = report["checks"].as_array().expect("checks").iter().find(|check| check["what"] == "fuse");
     assert_eq!(fuse.expect("a FUSE check")["state"], "missing", "{report}");
-    let plan = json(&done(&mut without_fuse(&[ORDEAL, "run", "--dry-run", "--json"])).exits(0).stdout);
+    let plan = json(&execute(&mut without_fuse(&[ORDEAL, "run", "--dry-run", "--json"])).exits(0).stdout);
     let kinds = plan["settings"]["faults"].as_array().expect("fault kinds");
     assert!(kinds.contains(&"kill".into()) && !kinds.contains(&"power".into()), "{kinds:?}");
-    done(&mut without_fuse(&[ORDEAL, "run", "--dry-run", "--faults", "power"])).exits(2).explains("power");
+    execute(&mut without_fuse(&[ORDEAL, "run", "--dry-run", "--faults", "power"]))
+        .exits(2)
+        .reports_error("power");
 }
 
 #[test]

@@ -6,7 +6,7 @@ use std::process::Command;
 use std::str::FromStr;
 
 use super::histories::{HEADER, history};
-use super::{done, json, ordeal};
+use super::{execute, json, ordeal};
 
 /// Finds Chromium through `CHROMIUM` or `PATH`.
 fn chromium() -> Option<PathBuf> {
@@ -50,8 +50,8 @@ impl Browser {
         command.args(nix::unistd::geteuid().is_root().then_some("--no-sandbox"));
         command.arg(format!("--user-data-dir={}", self.path("profile").display()));
         command.args(flags).arg(format!("file://{}{hash}", page.display()));
-        let done = done(command.env("HOME", self.dir.path()));
-        done.exits(0).stdout
+        let output = execute(command.env("HOME", self.dir.path()));
+        output.exits(0).stdout
     }
 
     /// Returns the DOM after the page's script has run.
@@ -87,15 +87,15 @@ impl Browser {
     fn report(&self, text: &str) -> PathBuf {
         let (file, page) = (self.path("history.jsonl"), self.path("picture.html"));
         std::fs::write(&file, text).expect("write a history");
-        done(ordeal(["report"]).arg(&file).arg("-o").arg(&page)).exits(0);
+        execute(ordeal(["report"]).arg(&file).arg("-o").arg(&page)).exits(0);
         page
     }
 
     /// Returns the number of colours in a screenshot, and the share of the most frequent one.
     fn colours(&self, page: &Path) -> (u32, f64) {
-        let (shot, look) = (self.path("shot.png"), self.path("look.html"));
-        self.run(&[&format!("--screenshot={}", shot.display())], page, "");
-        let pixels = base64(&std::fs::read(&shot).expect("the screenshot"));
+        let (screenshot, viewer) = (self.path("shot.png"), self.path("look.html"));
+        self.run(&[&format!("--screenshot={}", screenshot.display())], page, "");
+        let pixels = base64(&std::fs::read(&screenshot).expect("the screenshot"));
         let script = "addEventListener('load', () => { const c = document.createElement('canvas'); \
             const i = document.querySelector('img'); c.width = i.width; c.height = i.height; const p = c.getContext('2d'); \
             p.drawImage(i, 0, 0); const d = new Uint32Array(p.getImageData(0, 0, c.width, c.height).data.buffer); \
@@ -103,21 +103,21 @@ impl Browser {
             document.body.dataset.colours = n.size; document.body.dataset.most = Math.max(...n.values()) / d.length; });";
         let html =
             format!("<body><img src=\"data:image/png;base64,{pixels}\"><script>{script}</script></body>");
-        std::fs::write(&look, html).expect("write a page");
-        let dom = self.dom(&look, "");
+        std::fs::write(&viewer, html).expect("write a page");
+        let dom = self.dom(&viewer, "");
         (attribute(&dom, "colours"), attribute(&dom, "most"))
     }
 }
 
 fn base64(bytes: &[u8]) -> String {
-    const LETTERS: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
+    const ALPHABET: &[u8] = b"ABCDEFGHIJKLMNOPQRSTUVWXYZabcdefghijklmnopqrstuvwxyz0123456789+/";
     let mut text = String::new();
     for three in bytes.chunks(3) {
         let joined =
             three.iter().fold(0_u32, |all, &byte| all << 8 | u32::from(byte)) << (8 * (3 - three.len()));
-        for place in 0..4 {
-            let letter = LETTERS[(joined >> (18 - 6 * place)) as usize & 63];
-            text.push(if place > three.len() { '=' } else { char::from(letter) });
+        for index in 0..4 {
+            let digit = ALPHABET[(joined >> (18 - 6 * index)) as usize & 63];
+            text.push(if index > three.len() { '=' } else { char::from(digit) });
         }
     }
     text
@@ -158,7 +158,7 @@ fn headline_proof_and_highlights_of_a_run_agree() {
         let words =
             "run --read-level stale --faults partition --seed 4 --time 5s --rate 400 --json --strategy";
         let summary =
-            json(&done(ordeal(words.split(' ')).arg(strategy).current_dir(&browser.dir)).exits(10).stdout);
+            json(&execute(ordeal(words.split(' ')).arg(strategy).current_dir(&browser.dir)).exits(10).stdout);
         let run = Path::new(summary["dir"].as_str().unwrap());
         let anomaly = &summary["anomalies"][0];
         assert_eq!(summary["sentence"], anomaly["sentence"]);
@@ -190,7 +190,7 @@ fn without_a_script_the_counterexample_is_a_table() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = dir.path().join("bad.jsonl");
     std::fs::write(&file, history("{\"value\":\"b\"}")).expect("write a history");
-    done(ordeal(["report"]).arg(&file)).exits(0);
+    execute(ordeal(["report"]).arg(&file)).exits(0);
     let page = std::fs::read_to_string(dir.path().join("report.html")).expect("beside the file");
     let still = page.split("<script").next().unwrap_or_default().to_owned()
         + page.rsplit("</script>").next().unwrap_or_default();
@@ -224,15 +224,15 @@ fn a_hundred_thousand_operations_load() {
 #[test]
 fn reports_refuse_bad_input_and_existing_output() {
     let dir = tempfile::tempdir().expect("a directory");
-    let here = |line: &str| done(ordeal(line.split_whitespace()).current_dir(dir.path()));
+    let run_here = |line: &str| execute(ordeal(line.split_whitespace()).current_dir(dir.path()));
     std::fs::write(dir.path().join("good.jsonl"), history("{\"value\":\"c\"}")).expect("write a history");
     std::fs::write(dir.path().join("damaged.jsonl"), "{\"ordeal").expect("write a file");
-    assert!(here("report good.jsonl").exits(0).stdout.ends_with("report.html\n"));
-    here("report good.jsonl").exits(2).explains("report.html");
-    here("report good.jsonl --again").exits(0);
-    here("report damaged.jsonl -o x.html").exits(3).explains("damaged.jsonl");
-    here("report missing.jsonl -o x.html").exits(3).explains("missing.jsonl");
-    here("report missing.jsonl").exits(3).explains("missing.jsonl");
-    here("report good.jsonl -o nowhere/x.html").exits(13).explains("nowhere");
+    assert!(run_here("report good.jsonl").exits(0).stdout.ends_with("report.html\n"));
+    run_here("report good.jsonl").exits(2).reports_error("report.html");
+    run_here("report good.jsonl --again").exits(0);
+    run_here("report damaged.jsonl -o x.html").exits(3).reports_error("damaged.jsonl");
+    run_here("report missing.jsonl -o x.html").exits(3).reports_error("missing.jsonl");
+    run_here("report missing.jsonl").exits(3).reports_error("missing.jsonl");
+    run_here("report good.jsonl -o nowhere/x.html").exits(13).reports_error("nowhere");
     assert!(!dir.path().join("x.html").exists());
 }

@@ -2,9 +2,9 @@
 
 use std::path::Path;
 
-use super::{Done, done, ordeal};
+use super::{CommandOutput, execute, ordeal};
 
-fn json(result: &Done) -> serde_json::Value {
+fn json(result: &CommandOutput) -> serde_json::Value {
     serde_json::from_str(&result.stdout).expect("one line of JSON")
 }
 
@@ -12,10 +12,10 @@ fn json(result: &Done) -> serde_json::Value {
 #[test]
 fn a_schedule_is_run_and_stored_with_its_resolved_targets() {
     let dir = tempfile::tempdir().expect("a directory");
-    let here = |args: &[&str]| done(ordeal(args).current_dir(dir.path()));
+    let run_here = |args: &[&str]| execute(ordeal(args).current_dir(dir.path()));
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/both_worlds.schedule");
     let file = file.to_str().expect("a UTF-8 path");
-    let summary = json(&here(&["run", "--schedule", file, "--json"]).exits(0));
+    let summary = json(&run_here(&["run", "--schedule", file, "--json"]).exits(0));
     let verified: u64 = summary["faults"]
         .as_array()
         .expect("counts")
@@ -27,14 +27,14 @@ fn a_schedule_is_run_and_stored_with_its_resolved_targets() {
     let lines: Vec<&str> = left.lines().filter(|line| line.contains(" on answer ")).collect();
     assert_eq!(lines.len(), 6, "{left}");
     assert!(lines[0].contains(": kill leader n"), "the leader is named: {left}");
-    here(&["run", "--schedule", "ordeal-runs/latest/schedule", "--dry-run"]).exits(0);
+    run_here(&["run", "--schedule", "ordeal-runs/latest/schedule", "--dry-run"]).exits(0);
     let invalid = dir.path().join("wrong");
     std::fs::write(&invalid, "set nodes 3\n1.0 kill n9x for 1\n").expect("a file");
-    let refused = here(&["run", "--schedule", "wrong"]).exits(3);
-    refused.explains("wrong: line 2: word 3: `n9x`, expected a node like n3");
-    here(&["run", "--schedule", "nowhere"]).exits(3).explains("nowhere");
+    let refused = run_here(&["run", "--schedule", "wrong"]).exits(3);
+    refused.reports_error("wrong: line 2: word 3: `n9x`, expected a node like n3");
+    run_here(&["run", "--schedule", "nowhere"]).exits(3).reports_error("nowhere");
     std::fs::write(&invalid, "1.0 kill n9 for 1\n").expect("a file");
-    here(&["run", "--schedule", "wrong"]).exits(2).explains("cannot target n9");
+    run_here(&["run", "--schedule", "wrong"]).exits(2).reports_error("cannot target n9");
 }
 
 /// A node that cannot open files waits, as on a full disk. If it exited instead, the exit code would be 12.
@@ -43,7 +43,7 @@ fn nodes_survive_running_out_of_descriptors() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/descriptors.schedule");
     let args = ["run", "--schedule", file.to_str().expect("a UTF-8 path"), "--json"];
-    let summary = json(&done(ordeal(args).current_dir(dir.path())).exits(0));
+    let summary = json(&execute(ordeal(args).current_dir(dir.path())).exits(0));
     assert_eq!(summary["faults"][0]["verified"], 3, "{summary}");
 }
 
@@ -51,28 +51,34 @@ fn nodes_survive_running_out_of_descriptors() {
 #[test]
 fn a_failing_run_is_replayed_and_shrunk() {
     let dir = tempfile::tempdir().expect("a directory");
-    let here = |args: &[&str]| done(ordeal(args).current_dir(dir.path()));
+    let run_here = |args: &[&str]| execute(ordeal(args).current_dir(dir.path()));
     let args = ["run", "--read-level", "stale", "--faults", "partition,pause", "--time", "4s", "--json"];
     let first = json(
-        &here(&[&args[..], &["--seed", "4", "--nodes", "3", "--workload", "register"]].concat()).exits(10),
+        &run_here(&[&args[..], &["--seed", "4", "--nodes", "3", "--workload", "register"]].concat())
+            .exits(10),
     );
     let run = first["run"].as_str().expect("its name");
-    let replayed = json(&here(&["replay", run, "--times", "2", "--json"]).exits(10));
+    let replayed = json(&run_here(&["replay", run, "--times", "2", "--json"]).exits(10));
     assert_eq!((&replayed["code"], &replayed["replays"]), (&10.into(), &2.into()), "{replayed}");
     assert_eq!(replayed["runs"].as_array().map(Vec::len), Some(2), "each is a stored run: {replayed}");
     let latest = std::fs::read_link(dir.path().join("ordeal-runs/latest")).expect("a link");
     assert_eq!(latest.to_str(), Some(run), "`latest` still names the original run");
-    let short = here(&["shrink", run, "--budget", "30s"]).exits(0);
-    assert!(short.stdout.contains(" faults ") && short.stdout.contains(" replays"), "{}", short.stdout);
+    let shrink_output = run_here(&["shrink", run, "--budget", "30s"]).exits(0);
+    assert!(
+        shrink_output.stdout.contains(" faults ") && shrink_output.stdout.contains(" replays"),
+        "{}",
+        shrink_output.stdout
+    );
     let shrunk = format!("ordeal-runs/{run}/shrunk");
-    let plan = json(&here(&["run", "--schedule", &shrunk, "--dry-run", "--json"]).exits(0));
+    let plan = json(&run_here(&["run", "--schedule", &shrunk, "--dry-run", "--json"]).exits(0));
     let before = first["coverage"]["episodes"].as_array().expect("episodes").len() as u64;
     let left = plan["faults"].as_array().expect("faults").len() as u64;
     assert!(left < before, "{left} of {before} are left: {plan}");
     assert_eq!(plan["settings"]["read_level"], "stale");
-    let valid = json(&here(&["run", "--faults", "none", "--time", "1s", "--nodes", "1", "--json"]).exits(0));
+    let valid =
+        json(&run_here(&["run", "--faults", "none", "--time", "1s", "--nodes", "1", "--json"]).exits(0));
     let valid = valid["run"].as_str().expect("its name");
-    here(&["shrink", valid]).exits(3).explains("did not fail");
+    run_here(&["shrink", valid]).exits(3).reports_error("did not fail");
 }
 
 #[test]
@@ -80,21 +86,21 @@ fn repeat_fills_the_time_with_rounds_of_a_schedule() {
     let dir = tempfile::tempdir().expect("a directory");
     std::fs::write(dir.path().join("faults"), "set repeat true\nset time 10s\n1 kill n1 for 1\n")
         .expect("a file");
-    let here = |args: &[&str]| done(ordeal(args).current_dir(dir.path()));
-    let plan = json(&here(&["run", "--schedule", "faults", "--dry-run", "--json"]).exits(0));
+    let run_here = |args: &[&str]| execute(ordeal(args).current_dir(dir.path()));
+    let plan = json(&run_here(&["run", "--schedule", "faults", "--dry-run", "--json"]).exits(0));
     let starts =
         Vec::from_iter(plan["faults"].as_array().expect("faults").iter().map(|fault| &fault["at_ms"]));
     assert_eq!(starts, [1_000, 4_000, 7_000]);
-    here(&["run", "--repeat", "--dry-run"]).exits(2).explains("--repeat");
+    run_here(&["run", "--repeat", "--dry-run"]).exits(2).reports_error("--repeat");
 }
 
 #[test]
 fn replays_inherit_the_requirements_of_their_run() {
     let dir = tempfile::tempdir().expect("a directory");
-    let here = |args: &[&str]| done(ordeal(args).current_dir(dir.path()));
+    let run_here = |args: &[&str]| execute(ordeal(args).current_dir(dir.path()));
     let args = ["run", "--faults", "none", "--time", "1s", "--nodes", "1", "--require-ops", "1000000"];
-    here(&args).exits(14);
-    let replayed = json(&here(&["replay", "latest", "--times", "1", "--json"]).exits(14));
+    run_here(&args).exits(14);
+    let replayed = json(&run_here(&["replay", "latest", "--times", "1", "--json"]).exits(14));
     assert_eq!((&replayed["same"], &replayed["replays"]), (&1.into(), &1.into()), "{replayed}");
-    here(&["shrink", "latest"]).exits(3).explains("completed too few operations");
+    run_here(&["shrink", "latest"]).exits(3).reports_error("completed too few operations");
 }

@@ -7,7 +7,7 @@ use std::process::Stdio;
 use test_support::{Need, require};
 
 use super::example::Example;
-use super::{Guarded, done, json, processes_of, soon};
+use super::{ChildGuard, execute, json, processes_of, wait_until};
 
 #[test]
 fn every_preset_starts_and_answers_its_workloads() {
@@ -57,7 +57,7 @@ fn the_schedules_of_known_bugs_are_accepted() {
     for (bug, need) in [(20418, Need::PacketFaults), (14370, Need::SimulatedDisks)] {
         if require(&[need]) {
             let path = format!("{}/examples/etcd-{bug}.schedule", env!("CARGO_MANIFEST_DIR"));
-            done(example.command("run --dry-run --schedule").arg(path)).exits(0);
+            execute(example.command("run --dry-run --schedule").arg(path)).exits(0);
         }
     }
 }
@@ -89,7 +89,7 @@ fn mistakes_in_the_file_and_the_flags_are_named() {
     ] {
         let example = Example::new();
         example.edit("system.toml", from, to);
-        example.run("run --system system.toml").exits(3).explains(named);
+        example.run("run --system system.toml").exits(3).reports_error(named);
     }
     let example = Example::new();
     for (line, code, named) in [
@@ -103,7 +103,7 @@ fn mistakes_in_the_file_and_the_flags_are_named() {
         ("run --system etcd --set bin=./absent", 13, "./absent"),
         ("system init .", 13, "exists"),
     ] {
-        example.run(line).exits(code).explains(named);
+        example.run(line).exits(code).reports_error(named);
     }
 }
 
@@ -123,7 +123,12 @@ fn a_failed_start_shows_its_cause_and_log_and_leaves_no_process() {
         if to == "^never" {
             example.edit("system.toml", "workloads", "start_timeout = \"5s\"\nworkloads");
         }
-        example.run("run --system . --nodes 1 --faults none").exits(13).says(cause).says(log).says("hint: ");
+        example
+            .run("run --system . --nodes 1 --faults none")
+            .exits(13)
+            .stderr_has(cause)
+            .stderr_has(log)
+            .stderr_has("hint: ");
         assert_eq!(processes_of(example.0.path()), []);
     }
 }
@@ -132,7 +137,10 @@ fn a_failed_start_shows_its_cause_and_log_and_leaves_no_process() {
 fn a_crash_pattern_fails_the_run() {
     let Some(example) = Example::needing("system.toml") else { return };
     example.edit("system.toml", "workloads", "crash_patterns = [\"as prim\"]\nworkloads");
-    example.run("run --system . --nodes 1 --clients 1 --faults none --time 1s").exits(12).says("as primary");
+    example
+        .run("run --system . --nodes 1 --clients 1 --faults none --time 1s")
+        .exits(12)
+        .stderr_has("as primary");
 }
 
 #[test]
@@ -160,8 +168,8 @@ fn faults_reach_a_daemonized_child() {
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn();
-    let _up = Guarded(up.expect("the cluster starts"));
-    soon("the cluster is up", || example.run("cluster status").code == Some(0));
+    let _up = ChildGuard(up.expect("the cluster starts"));
+    wait_until("the cluster is up", || example.run("cluster status").code == Some(0));
     let stopped = || -> Vec<bool> {
         let status = |(pid, _)| fs::read_to_string(format!("/proc/{pid}/status")).ok();
         let servers = processes_of(&example.0.path().join("server.py")).into_iter();
@@ -232,7 +240,7 @@ command = ["python3", "setup.py", "{{ node_count }}", { each_node = ["-n", "{% i
     let checked = example.run("system check .").exits(0).stdout;
     assert!(checked.lines().any(|line| line.split_whitespace().eq(["ok", "leader", "n1"])), "{checked}");
     assert_eq!(example.read("args"), "['3', '-n', '-n', 'n2', '-n', 'n3']");
-    example.run("run --system . --nodes 1").exits(2).explains("at least 2");
+    example.run("run --system . --nodes 1").exits(2).reports_error("at least 2");
 }
 
 #[test]

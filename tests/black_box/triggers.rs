@@ -180,10 +180,10 @@ fn a_trigger_that_cannot_fire_is_refused_and_one_that_did_not_is_reported() {
         ("set nodes 3\non start on n7: kill", "cannot wait for n7"),
     ] {
         example.write("schedule", schedule);
-        example.run("run --schedule schedule --dry-run").exits(2).explains(reason);
+        example.run("run --schedule schedule --dry-run").exits(2).reports_error(reason);
     }
     example.write("schedule", "after sync: kill");
-    example.run("run --schedule schedule --net proxy").exits(2).explains("simulated disk");
+    example.run("run --schedule schedule --net proxy").exits(2).reports_error("simulated disk");
 
     example.write(
         "schedule",
@@ -224,7 +224,7 @@ fn composed_episodes_are_stored_as_steps_and_remembered() {
     assert!(strikes() > first);
 
     example.write("memory.json", "{\"version\":");
-    example.run("run --memory memory.json").exits(3).explains("memory.json");
+    example.run("run --memory memory.json").exits(3).reports_error("memory.json");
     assert_eq!(example.read("memory.json"), "{\"version\":");
 }
 

@@ -8,22 +8,22 @@ use nix::unistd::Pid;
 use serde_json::Value;
 
 use super::members::Cluster;
-use super::shards::{Six, json};
-use super::{Guarded, ordeal};
+use super::shards::{SixNodes, json};
+use super::{ChildGuard, ordeal};
 
 /// An established watch, which reports every later write.
 struct Watch {
-    child: Guarded,
+    child: ChildGuard,
     lines: Lines<BufReader<ChildStdout>>,
     /// The start position, from the first line of output.
     from: String,
 }
 
 impl Watch {
-    fn begin(cluster: &Cluster, words: &[&str]) -> Watch {
+    fn start(cluster: &Cluster, args: &[&str]) -> Watch {
         let mut command = ordeal(["kv", "watch", "--json"]);
-        command.args(words).env("ORDEAL_ENDPOINTS", &cluster.endpoints).stdout(Stdio::piped());
-        let mut child = Guarded(command.stderr(Stdio::null()).spawn().expect("it starts"));
+        command.args(args).env("ORDEAL_ENDPOINTS", &cluster.endpoints).stdout(Stdio::piped());
+        let mut child = ChildGuard(command.stderr(Stdio::null()).spawn().expect("it starts"));
         let mut lines = BufReader::new(child.0.stdout.take().expect("its output")).lines();
         let first = json(&lines.next().expect("a first line").expect("a line"));
         assert_eq!(first["what"], "begun", "{first}");
@@ -50,8 +50,8 @@ impl Watch {
 /// Writes a number to a key, and returns the key, value and version that a watch must report.
 fn put(cluster: &Cluster, key: &str, number: usize) -> [String; 3] {
     let value = number.to_string();
-    let done = json(&cluster.kv(&["put", key, &value, "--json", "--timeout", "20s"]).exits(0).stdout);
-    [key.to_owned(), value, done["made"].as_str().expect("a version").to_owned()]
+    let output = json(&cluster.kv(&["put", key, &value, "--json", "--timeout", "20s"]).exits(0).stdout);
+    [key.to_owned(), value, output["made"].as_str().expect("a version").to_owned()]
 }
 
 fn reported(changes: &[Value]) -> Vec<[String; 3]> {
@@ -72,9 +72,9 @@ fn owner_of(cluster: &Cluster, shard: &str) -> (usize, &'static str) {
 
 #[test]
 fn changes_arrive_once_and_in_order_across_kills_and_migrations() {
-    let mut six = Six::with_groups(2);
-    let mut tagged = Watch::begin(&six.cluster, &["--prefix", "{t}"]);
-    let mut all = Watch::begin(&six.cluster, &["--prefix", ""]);
+    let mut six = SixNodes::with_groups(2);
+    let mut tagged = Watch::start(&six.cluster, &["--prefix", "{t}"]);
+    let mut all = Watch::start(&six.cluster, &["--prefix", ""]);
     assert!(!tagged.from.contains('=') && all.from.starts_with("s0="), "one shard, and all of them");
     let mut expected = vec![put(&six.cluster, "{t}a", 0)];
     let first = tagged.take(1);
@@ -83,7 +83,7 @@ fn changes_arrive_once_and_in_order_across_kills_and_migrations() {
     for round in 0..3 {
         let (leader, other) = owner_of(&six.cluster, &shard);
         if round == 1 {
-            six.die_and_start(&[leader]);
+            six.kill_and_restart(&[leader]);
         } else {
             drop(six.cluster.nodes.remove(&leader));
         }
@@ -94,11 +94,11 @@ fn changes_arrive_once_and_in_order_across_kills_and_migrations() {
         );
         six.cluster.kv(&["put", "elsewhere", "1", "--timeout", "20s"]).exits(0);
         six.cluster.kv(&["shards", "move", &shard, other, "--timeout", "60s"]).exits(0);
-        six.start_the_dead();
+        six.restart_stopped();
     }
     let changes = tagged.take(expected.len() - 1);
     assert_eq!(reported(&changes), expected[1..]);
-    let (more, place) = tagged.end();
+    let (more, position) = tagged.end();
     assert!(more.is_empty(), "delivered twice: {more:?}");
     let everything = all.take(expected.len() + 3);
     let (more, _) = all.end();
@@ -109,9 +109,9 @@ fn changes_arrive_once_and_in_order_across_kills_and_migrations() {
 
     // A new watch can resume from any change, and from the final position.
     let from = changes[40]["from"].as_str().expect("a place");
-    let mut later = Watch::begin(&six.cluster, &["--prefix", "{t}", "--from", from]);
+    let mut later = Watch::start(&six.cluster, &["--prefix", "{t}", "--from", from]);
     assert_eq!(reported(&later.take(expected.len() - 42)), expected[42..]);
-    let mut last = Watch::begin(&six.cluster, &["{t}a", "--from", &place]);
+    let mut last = Watch::start(&six.cluster, &["{t}a", "--from", &position]);
     six.cluster.kv(&["delete", "{t}b", "--timeout", "20s"]).exits(0);
     six.cluster.kv(&["delete", "{t}a", "--timeout", "20s"]).exits(0);
     let removed = last.take(1);
@@ -120,18 +120,18 @@ fn changes_arrive_once_and_in_order_across_kills_and_migrations() {
 
 #[test]
 fn invalid_watches_are_refused_with_a_reason() {
-    let six = Six::with_groups(1);
-    let kv = |words: &[&str]| six.cluster.kv(&[&["watch"], words].concat());
-    kv(&["--prefix", "a", "--from", "1.42"]).exits(2).explains("the keys span 8");
-    kv(&["--prefix", "a", "--from", "s0=1.42"]).exits(2).explains("no position is given for s1");
+    let six = SixNodes::with_groups(1);
+    let kv = |args: &[&str]| six.cluster.kv(&[&["watch"], args].concat());
+    kv(&["--prefix", "a", "--from", "1.42"]).exits(2).reports_error("the keys span 8");
+    kv(&["--prefix", "a", "--from", "s0=1.42"]).exits(2).reports_error("no position is given for s1");
     kv(&["a", "--from", "yesterday"]).exits(2);
     kv(&["a", "--prefix", "a"]).exits(2);
     kv(&[]).exits(2);
-    kv(&[&"k".repeat(5_000)]).exits(5).says("key or prefix of 5000 bytes");
+    kv(&[&"k".repeat(5_000)]).exits(5).stderr_has("key or prefix of 5000 bytes");
     // Changes that are no longer retained.
     let value = "x".repeat(100_000);
     for _ in 0..50 {
         six.cluster.kv(&["put", "a", &value, "--timeout", "20s"]).exits(0);
     }
-    kv(&["a", "--from", "0.0"]).exits(5).explains("are no longer retained");
+    kv(&["a", "--from", "0.0"]).exits(5).reports_error("are no longer retained");
 }

@@ -1,4 +1,4 @@
-//! The general workloads, the promises that they are checked against, and the user's own workloads.
+//! The general workloads, the consistency models that they are checked against, and the user's own workloads.
 
 use std::fs;
 use std::path::Path;
@@ -6,13 +6,13 @@ use std::path::Path;
 use serde_json::Value;
 use tempfile::TempDir;
 
-use super::{Done, done, json, ordeal};
+use super::{CommandOutput, execute, json, ordeal};
 
 /// A directory with a copy of the ticket service, which also holds the runs.
-struct Bench(TempDir);
+struct Fixture(TempDir);
 
-impl Bench {
-    fn new() -> Bench {
+impl Fixture {
+    fn new() -> Fixture {
         let dir = tempfile::tempdir().unwrap();
         for entry in
             fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/tickets")).unwrap().flatten()
@@ -21,11 +21,11 @@ impl Bench {
                 fs::copy(entry.path(), dir.path().join(entry.file_name())).unwrap();
             }
         }
-        Bench(dir)
+        Fixture(dir)
     }
 
-    fn run(&self, line: &str) -> Done {
-        done(ordeal(line.split(' ')).current_dir(self.0.path()))
+    fn run(&self, line: &str) -> CommandOutput {
+        execute(ordeal(line.split(' ')).current_dir(self.0.path()))
     }
 
     #[track_caller]
@@ -40,13 +40,13 @@ impl Bench {
 
 #[test]
 fn every_workload_is_valid_on_the_store_and_keeps_its_name() {
-    let bench = Bench::new();
+    let fixture = Fixture::new();
     for name in ["set", "log", "queue", "counter", "ids", "lock", "watch", "listing", "rw-register"] {
-        let summary = bench.json(&format!("run --workload {name} --faults kill --time 1s --seed 1"), 0);
+        let summary = fixture.json(&format!("run --workload {name} --faults kill --time 1s --seed 1"), 0);
         assert_eq!(summary["settings"]["workload"], name);
-        assert_eq!(bench.json("check latest", 0)["verdict"], "valid");
+        assert_eq!(fixture.json("check latest", 0)["verdict"], "valid");
         assert_eq!(
-            bench.json("run --schedule ordeal-runs/latest/schedule --dry-run", 0)["settings"]["workload"],
+            fixture.json("run --schedule ordeal-runs/latest/schedule --dry-run", 0)["settings"]["workload"],
             name
         );
     }
@@ -54,27 +54,27 @@ fn every_workload_is_valid_on_the_store_and_keeps_its_name() {
 
 #[test]
 fn the_default_mix_uses_the_whole_api_and_reads_every_node() {
-    let bench = Bench::new();
-    let summary = bench.json("run --faults none --nodes 3 --time 3s --seed 1", 0);
+    let fixture = Fixture::new();
+    let summary = fixture.json("run --faults none --nodes 3 --time 3s --seed 1", 0);
     for part in ["mixed", "listing", "watch"] {
         assert!(summary["workload"]["result"]["completed"][part].as_u64() > Some(10), "{summary}");
     }
     assert_eq!(summary["warnings"], serde_json::json!([]));
-    let history = bench.latest("history.jsonl");
+    let history = fixture.latest("history.jsonl");
     assert!(["delete", "once0", "large0"].iter().all(|word| history.contains(word)));
     assert!(history.lines().all(|line| line.len() < 5_000), "large values are recorded as tokens");
 }
 
 #[test]
 fn durable_permits_stale_reads_but_no_loss() {
-    let bench = Bench::new();
-    let stale = bench
+    let fixture = Fixture::new();
+    let stale = fixture
         .json("run --read-level stale --faults partition --time 4s --seed 4 --consistency-models durable", 0);
     assert!(stale["workload"]["result"]["permitted"]["stale read"].as_u64() > Some(0), "{stale}");
-    bench.run("check latest").exits(0);
-    bench.run("check latest -c linearizable").exits(10);
+    fixture.run("check latest").exits(0);
+    fixture.run("check latest -c linearizable").exits(10);
     fs::write(
-        bench.0.path().join("power"),
+        fixture.0.path().join("power"),
         "episode restart-all\n".repeat(3) + "set faults power\nset time 4s\n",
     )
     .unwrap();
@@ -82,36 +82,39 @@ fn durable_permits_stale_reads_but_no_loss() {
         let line = format!(
             "run --schedule power --node-arg=--sync=never --workload {workload} --consistency-models durable"
         );
-        let lost = bench.json(&format!("{line} --seed 1 --node-arg=--snapshot-entries=100000"), 10);
+        let lost = fixture.json(&format!("{line} --seed 1 --node-arg=--snapshot-entries=100000"), 10);
         assert!(lost["anomalies"][0]["operations"][0].is_u64(), "{lost}");
-        assert!(bench.run("show latest --failing").exits(0).stdout.contains('▶'));
+        assert!(fixture.run("show latest --failing").exits(0).stdout.contains('▶'));
     }
 }
 
 #[test]
-fn a_promise_that_does_not_fit_the_workload_is_refused() {
-    let bench = Bench::new();
+fn a_consistency_model_that_does_not_fit_the_workload_is_refused() {
+    let fixture = Fixture::new();
     for flags in ["lock --consistency-models durable", "set --consistency-models serializable"] {
-        bench.run(&format!("run --dry-run --workload {flags}")).exits(2).explains("--consistency-models");
+        fixture
+            .run(&format!("run --dry-run --workload {flags}"))
+            .exits(2)
+            .reports_error("--consistency-models");
     }
-    bench.run("run --dry-run --workload sets").exits(2).explains("sets");
+    fixture.run("run --dry-run --workload sets").exits(2).reports_error("sets");
 }
 
 #[test]
-fn a_python_generator_and_checker_find_a_planted_bug() {
-    let bench = Bench::new();
-    bench.run("system check system.toml").exits(0);
+fn a_python_generator_and_checker_find_an_injected_bug() {
+    let fixture = Fixture::new();
+    fixture.run("system check system.toml").exits(0);
     let run = "run --system system.toml --faults partition --time 5s --seed 1";
-    bench.json(run, 0);
-    let summary = bench.json(&format!("{run} --set fallback=on"), 10);
+    fixture.json(run, 0);
+    let summary = fixture.json(&format!("{run} --set fallback=on"), 10);
     assert_eq!(summary["anomalies"][0]["operations"].as_array().map(Vec::len), Some(2), "{summary}");
-    assert!(bench.latest("report.html").contains("handed out twice"));
-    bench.run("check latest").exits(10);
-    bench.run("replay latest --times 1").exits(10);
-    bench.run("shrink latest --budget 12s").exits(0);
-    assert!(bench.latest("shrunk").contains("set workload tickets"));
+    assert!(fixture.latest("report.html").contains("handed out twice"));
+    fixture.run("check latest").exits(10);
+    fixture.run("replay latest --times 1").exits(10);
+    fixture.run("shrink latest --budget 12s").exits(0);
+    assert!(fixture.latest("shrunk").contains("set workload tickets"));
     let night = "nightly --system system.toml --set fallback=on --profile network --budget 2m --run-time 5s --fail-fast";
-    assert_eq!(bench.json(night, 10)["groups"][0]["code"], 10);
+    assert_eq!(fixture.json(night, 10)["groups"][0]["code"], 10);
 }
 
 #[test]
@@ -134,13 +137,13 @@ fn a_broken_generator_or_checker_gives_an_error_and_keeps_the_history() {
             "the checker names",
         ),
     ] {
-        let bench = Bench::new();
-        fs::write(bench.0.path().join(file), script).unwrap();
+        let fixture = Fixture::new();
+        fs::write(fixture.0.path().join(file), script).unwrap();
         let summary =
-            bench.json("run --system system.toml --faults none --nodes 1 --time 2s --check-time 3s", 13);
+            fixture.json("run --system system.toml --faults none --nodes 1 --time 2s --check-time 3s", 13);
         assert!(summary["findings"].to_string().contains(expected), "{summary}");
         assert_eq!(summary["verdict"], "not_judged", "{summary}");
-        assert!(bench.latest("history.jsonl").lines().count() > 5);
+        assert!(fixture.latest("history.jsonl").lines().count() > 5);
     }
 }
 
@@ -153,14 +156,14 @@ fn the_commands_reach_the_workload_of_a_rust_test() {
         command
     };
     let of_test = |line: &str, name: &str| {
-        done(in_store(line).arg("--test-bin").arg(&executable).args(["--test", name]))
+        execute(in_store(line).arg("--test-bin").arg(&executable).args(["--test", name]))
     };
     let summary = json(&of_test("run --json", "tickets::the_fallback_is_not").exits(10).stdout);
     assert_eq!(summary["settings"]["workload"], "linearizable-tickets");
     assert_eq!(
-        json(&done(&mut in_store("check latest --json")).exits(10).stdout)["warnings"],
+        json(&execute(&mut in_store("check latest --json")).exits(10).stdout)["warnings"],
         serde_json::json!([])
     );
-    assert_eq!(json(&done(&mut in_store("replay latest --times 1 --json")).exits(10).stdout)["same"], 1);
-    of_test("run", "tickets::missing").exits(13).explains("tickets::missing");
+    assert_eq!(json(&execute(&mut in_store("replay latest --times 1 --json")).exits(10).stdout)["same"], 1);
+    of_test("run", "tickets::missing").exits(13).reports_error("tickets::missing");
 }

@@ -46,15 +46,15 @@ impl Settings {
 }
 
 /// The measured latencies and failures.
-pub struct Sheet {
+pub struct Stats {
     pub latency_us: Histogram<u32>,
     pub failed: u64,
     pub time: Duration,
 }
 
-impl Sheet {
-    pub fn new() -> Sheet {
-        Sheet { latency_us: Histogram::new(3).expect("three digits"), failed: 0, time: Duration::ZERO }
+impl Stats {
+    pub fn new() -> Stats {
+        Stats { latency_us: Histogram::new(3).expect("three digits"), failed: 0, time: Duration::ZERO }
     }
 
     pub fn record(&mut self, took: Duration) {
@@ -75,7 +75,7 @@ impl Sheet {
 
 /// Runs the clients, spread over the connections. All connect to the leader, which is etcd's best case
 /// because followers forward requests.
-pub async fn run(settings: Settings) -> Result<Sheet, Error> {
+pub async fn run(settings: Settings) -> Result<Stats, Error> {
     let leader = leader(&settings.endpoints).await?;
     let mut connections = Vec::new();
     for _ in 0..settings.connections.min(settings.clients) {
@@ -84,7 +84,7 @@ pub async fn run(settings: Settings) -> Result<Sheet, Error> {
     if settings.reads {
         fill(&settings, &connections).await?;
     }
-    let sheet = Rc::new(RefCell::new(Sheet::new()));
+    let stats = Rc::new(RefCell::new(Stats::new()));
     let from = Instant::now() + settings.warm_up;
     let end = from + settings.time;
     let tasks: Vec<_> = (0..settings.clients)
@@ -96,7 +96,7 @@ pub async fn run(settings: Settings) -> Result<Sheet, Error> {
                 connection,
                 seed,
                 (from, end),
-                Rc::clone(&sheet),
+                Rc::clone(&stats),
             ))
         })
         .collect();
@@ -104,7 +104,7 @@ pub async fn run(settings: Settings) -> Result<Sheet, Error> {
         task.await?;
     }
     drop(connections);
-    Ok(sheet.replace(Sheet::new()))
+    Ok(stats.replace(Stats::new()))
 }
 
 async fn leader(endpoints: &[String]) -> Result<&String, Error> {
@@ -121,17 +121,17 @@ async fn client(
     connection: Connection,
     seed: u64,
     (from, end): (Instant, Instant),
-    sheet: Rc<RefCell<Sheet>>,
+    stats: Rc<RefCell<Stats>>,
 ) {
     let value = vec![b'v'; settings.value_bytes];
-    let mut chance = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
+    let mut rng_state = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1;
     loop {
-        chance ^= chance << 13;
-        chance ^= chance >> 7;
-        chance ^= chance << 17;
-        let key = format!("bench-{}", chance % settings.keys);
-        let begun = Instant::now();
-        if begun >= end {
+        rng_state ^= rng_state << 13;
+        rng_state ^= rng_state >> 7;
+        rng_state ^= rng_state << 17;
+        let key = format!("bench-{}", rng_state % settings.keys);
+        let op_start = Instant::now();
+        if op_start >= end {
             return;
         }
         let outcome = if settings.reads {
@@ -139,17 +139,17 @@ async fn client(
         } else {
             connection.put(key.as_bytes(), &value).await
         };
-        if begun >= from {
+        if op_start >= from {
             let now = Instant::now();
-            let mut sheet = sheet.borrow_mut();
-            sheet.time = now - from;
+            let mut stats = stats.borrow_mut();
+            stats.time = now - from;
             match outcome {
-                Ok(()) => sheet.record(now - begun),
+                Ok(()) => stats.record(now - op_start),
                 Err(error) => {
-                    if sheet.failed == 0 {
+                    if stats.failed == 0 {
                         eprintln!("request failed: {error}");
                     }
-                    sheet.failed += 1;
+                    stats.failed += 1;
                 }
             }
         }

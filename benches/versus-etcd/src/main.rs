@@ -42,8 +42,8 @@ fn run(args: impl Iterator<Item = String>) -> Result<String, Box<dyn std::error:
     }
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
     let settings = load::Settings::from(&flags)?;
-    let sheet = runtime.block_on(tokio::task::LocalSet::new().run_until(load::run(settings)))?;
-    Ok(line(&json!({ "v": 1, "command": "bench", "system": "etcd", "both": sheet.json() })))
+    let stats = runtime.block_on(tokio::task::LocalSet::new().run_until(load::run(settings)))?;
+    Ok(line(&json!({ "v": 1, "command": "bench", "system": "etcd", "both": stats.json() })))
 }
 
 fn line(value: &Value) -> String {

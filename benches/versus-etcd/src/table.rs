@@ -29,17 +29,17 @@ pub fn of(path: &str) -> Result<String, Box<dyn Error>> {
         }
         let other = rows.iter().find(|row| row.0 == "etcd" && row.1 == *reads && row.2 == *clients);
         let Some((.., etcd)) = other else { continue };
-        let of = |value: &Value, name: &str| value["both"][name].as_f64().unwrap_or(f64::NAN);
+        let metric = |value: &Value, name: &str| value["both"][name].as_f64().unwrap_or(f64::NAN);
         let what = if reads == "1" { "linearizable get" } else { "put" };
-        let (theirs, ours) = (of(etcd, "per_second"), of(value, "per_second"));
+        let (theirs, ours) = (metric(etcd, "per_second"), metric(value, "per_second"));
         table += &format!("| {what} | {clients} | {theirs:.0} | {ours:.0} | {:.1} |", ours / theirs);
         for name in ["p50_us", "p99_us"] {
-            let (theirs, ours) = (of(etcd, name) / 1e3, of(value, name) / 1e3);
+            let (theirs, ours) = (metric(etcd, name) / 1e3, metric(value, name) / 1e3);
             table += &format!(" {theirs:.2} | {ours:.2} | {:.1} |", theirs / ours);
         }
         table += "\n";
         for (system, value) in [("etcd", etcd), ("ordeal", value)] {
-            let lost = of(value, "failed") + value["both"]["unknown"].as_f64().unwrap_or(0.0);
+            let lost = metric(value, "failed") + value["both"]["unknown"].as_f64().unwrap_or(0.0);
             if lost > 0.0 {
                 table += &format!("\n{system}: {lost} requests in the row above failed or timed out\n\n");
             }

@@ -4,7 +4,7 @@ use clap::Args;
 use serde::Serialize;
 
 use super::output::print;
-use super::{Done, Failure};
+use super::{CommandResult, Failure};
 use crate::exit::Cause;
 use crate::scenario::{Scenario, catalog};
 
@@ -52,7 +52,7 @@ impl From<&'static Scenario> for Row {
     }
 }
 
-pub(super) fn execute(args: &CatalogArgs) -> Done {
+pub(super) fn execute(args: &CatalogArgs) -> CommandResult {
     if args.json {
         let lines: Result<Vec<String>, _> =
             catalog().map(|scenario| serde_json::to_string(&Row::from(scenario))).collect();

@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::input::{HistoryArgs, Subject, warn};
 use super::outfile::{is_stdout, write_atomically};
 use super::output::{print, print_json};
-use super::{Done, Failure};
+use super::{CommandResult, Failure};
 use crate::artifacts::FaultSpan;
 use crate::exit::Cause;
 use crate::run::progress::say;
@@ -65,7 +65,7 @@ struct ConversionSummary<'a> {
     warnings: &'a [String],
 }
 
-pub(super) fn execute(args: &ConvertArgs) -> Done {
+pub(super) fn execute(args: &ConvertArgs) -> CommandResult {
     let to = target(args)?;
     let subject = args.history.open(&args.input)?;
     let from = subject.pipeline.input.detected_format().map_err(Failure::of(Cause::BadInput))?;
@@ -151,14 +151,14 @@ fn notes(span: &FaultSpan) -> Vec<FaultNote> {
     let name = edn_text(&span.name);
     let began =
         [note(span.asked_ns(), "start", "nil".to_owned()), note(span.verified_ns(), "start", name.clone())];
-    let asked = span.undone.iter().map(|evidence| evidence.asked_ns).min();
-    let ended = asked.zip(span.undone_ns()).map(|(asked_ns, undone_ns)| {
+    let requested_ns = span.undone.iter().map(|evidence| evidence.asked_ns).min();
+    let ended = requested_ns.zip(span.undone_ns()).map(|(asked_ns, undone_ns)| {
         [note(asked_ns, "stop", "nil".to_owned()), note(undone_ns, "stop", name)]
     });
     began.into_iter().chain(ended.into_iter().flatten()).collect()
 }
 
-fn print_summary(args: &ConvertArgs, from: Format, to: Format, totals: &Converted) -> Done {
+fn print_summary(args: &ConvertArgs, from: Format, to: Format, totals: &Converted) -> CommandResult {
     let Converted { operations, returns, faults, warnings } = totals;
     let file = args.output.display().to_string();
     if args.json {

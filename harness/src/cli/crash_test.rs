@@ -11,7 +11,7 @@ use ordeal_history::Budget;
 use ordeal_history::check::isolation::ConsistencyModel;
 
 use super::output::{print, print_json};
-use super::{Done, Failure, StoreArgs, time};
+use super::{CommandResult, Failure, StoreArgs, time};
 use crate::exit::Cause;
 use crate::lab::{self, LabKind, NetChoice};
 use crate::plan::{Options, Overrides, Script};
@@ -83,7 +83,7 @@ pub struct CrashTestArgs {
     /// Concurrent clients [default: the system file's, or 4]
     #[arg(long, value_name = "N", help_heading = "Workload")]
     clients: Option<u32>,
-    /// The system's promise, as for `ordeal run`. Acknowledged writes must be durable under all of them
+    /// The system's consistency model, as for `ordeal run`. Acknowledged writes must be durable under all of them
     #[arg(long, value_name = "MODELS", value_delimiter = ',', help_heading = "Workload")]
     consistency_models: Vec<ConsistencyModel>,
     /// Executable of the node [default: this one]
@@ -104,12 +104,12 @@ pub struct CrashTestArgs {
     json: bool,
 }
 
-pub(super) fn execute(args: &CrashTestArgs) -> Done {
-    let (asked, options) = match &args.recheck {
-        Some(dir) => args.kept_settings(dir)?,
+pub(super) fn execute(args: &CrashTestArgs) -> CommandResult {
+    let (overrides, options) = match &args.recheck {
+        Some(dir) => args.stored_settings(dir)?,
         None => args.new_settings()?,
     };
-    let config = args.config(&asked, options)?;
+    let config = args.config(&overrides, options)?;
     let kept = args.recheck.as_deref().map(|dir| KeptImage::read(&config, dir).map_err(not_an_image(dir)));
     let kept = kept.transpose()?;
     if let Entry::Elsewhere(code) = enter_sandbox().map_err(Failure::of(Cause::SetUp))? {
@@ -127,18 +127,18 @@ impl CrashTestArgs {
     /// Returns the flags in the form that `ordeal run` has.
     fn flags(&self) -> Result<(Overrides, Options), Failure> {
         let workload = self.workload.as_ref().map(|name| Options::read_either("workload", name)).transpose();
-        let (mut asked, mut options) =
+        let (mut overrides, mut options) =
             workload.map_err(|error| Failure::of(Cause::Usage)(anyhow!(error)))?.unwrap_or_default();
-        (asked.nodes, asked.clients) = (Some(1), self.clients);
-        (asked.node_bin, asked.node_args) = (self.node_bin.clone(), self.node_args.clone());
+        (overrides.nodes, overrides.clients) = (Some(1), self.clients);
+        (overrides.node_bin, overrides.node_args) = (self.node_bin.clone(), self.node_args.clone());
         (options.system, options.set) = (self.system.clone(), self.set.clone());
         options.consistency_models.clone_from(&self.consistency_models);
-        Ok((asked, options))
+        Ok((overrides, options))
     }
 
     fn new_settings(&self) -> Result<(Overrides, Options), Failure> {
-        let (mut asked, mut options) = self.flags()?;
-        let seed = *asked.seed.insert(self.seed.unwrap_or_else(fresh_seed));
+        let (mut overrides, mut options) = self.flags()?;
+        let seed = *overrides.seed.insert(self.seed.unwrap_or_else(fresh_seed));
         if let Some(name) = &self.system {
             let system = super::system::load(name, &options.set)?;
             if let Some(nodes @ 2..) = system.summary().min_nodes {
@@ -148,45 +148,45 @@ impl CrashTestArgs {
             }
             options.set.splice(..0, setup::draw_parameters(&system, &options.set, seed));
         }
-        let (mut asked, options) = apply_file(asked, options)?;
-        asked.clients.get_or_insert(CLIENTS_DEFAULT);
-        asked.rate.get_or_insert(RATE_DEFAULT);
-        asked.op_timeout.get_or_insert(OP_TIMEOUT_DEFAULT);
-        Ok((setup::aimed_defaults(asked, &options, seed), options))
+        let (mut overrides, options) = apply_file(overrides, options)?;
+        overrides.clients.get_or_insert(CLIENTS_DEFAULT);
+        overrides.rate.get_or_insert(RATE_DEFAULT);
+        overrides.op_timeout.get_or_insert(OP_TIMEOUT_DEFAULT);
+        Ok((setup::aimed_defaults(overrides, &options, seed), options))
     }
 
     /// Reads the settings of a kept image. Flags override them, so that a fix can be tried.
-    fn kept_settings(&self, dir: &Path) -> Result<(Overrides, Options), Failure> {
+    fn stored_settings(&self, dir: &Path) -> Result<(Overrides, Options), Failure> {
         let read = || anyhow::Ok(Script::with_options(&std::fs::read_to_string(dir.join(SETTINGS))?)?);
         let (script, mut kept) = read().context(SETTINGS).map_err(not_an_image(dir))?;
         // The copy of the system file has the parameters that were in effect.
         (kept.system, kept.set) =
             (kept.system.map(|_| dir.join(FILE_NAME).display().to_string()), Vec::new());
-        let (asked, options) = setup::layer(self.flags()?, (script.asked, kept));
-        apply_file(asked, options)
+        let (overrides, options) = setup::layer(self.flags()?, (script.asked, kept));
+        apply_file(overrides, options)
     }
 
-    fn config(&self, asked: &Overrides, options: Options) -> Result<Config, Failure> {
-        let settings = asked.settings(0, Vec::new());
+    fn config(&self, overrides: &Overrides, options: Options) -> Result<Config, Failure> {
+        let settings = overrides.settings(0, Vec::new());
         settings.check().map_err(Failure::of(Cause::Usage))?;
-        let order = RunConfig {
+        let run_config = RunConfig {
             settings: settings.clone(),
             written: None,
             left_out: Vec::new(),
             store: self.store.store.clone(),
             net: NetChoice::Auto,
-            node_bin: super::run::node_bin(asked)?,
-            node_args: asked.node_args.clone(),
+            node_bin: super::run::node_bin(overrides)?,
+            node_args: overrides.node_args.clone(),
             budget: Budget::default(),
             require_ops: None,
             require: Vec::new(),
             stop_at_violation: false,
             pcap: false,
         };
-        let node_bin = asked.node_bin.as_ref().map(|_| order.node_bin.clone());
+        let node_bin = overrides.node_bin.as_ref().map(|_| run_config.node_bin.clone());
         Ok(Config {
-            system: setup::system(&order, &options).map_err(Failure::of(Cause::SetUp))?,
-            settings_text: options.schedule(&Overrides { node_bin, ..asked.clone() }),
+            system: setup::system(&run_config, &options).map_err(Failure::of(Cause::SetUp))?,
+            settings_text: options.schedule(&Overrides { node_bin, ..overrides.clone() }),
             settings,
             options,
             faults: self.faults.clone(),
@@ -200,13 +200,13 @@ impl CrashTestArgs {
     }
 }
 
-fn apply_file(asked: Overrides, options: Options) -> Result<(Overrides, Options), Failure> {
+fn apply_file(overrides: Overrides, options: Options) -> Result<(Overrides, Options), Failure> {
     let system = options.system.as_ref().map(|name| super::system::load(name, &options.set)).transpose()?;
-    let (asked, mut options) =
-        setup::apply_file(system.as_ref(), asked, options).map_err(Failure::of(Cause::Usage))?;
+    let (overrides, mut options) =
+        setup::apply_file(system.as_ref(), overrides, options).map_err(Failure::of(Cause::Usage))?;
     // A system file's strategy is about faults between nodes.
     options.strategy = None;
-    Ok((asked, options))
+    Ok((overrides, options))
 }
 
 fn enter_sandbox() -> anyhow::Result<Entry> {
@@ -218,8 +218,8 @@ fn enter_sandbox() -> anyhow::Result<Entry> {
             "crash-test needs namespaces: {}\n{hint}",
             choice.why
         );
-        if let Some(why) = lab::disk::refused(choice.kind) {
-            anyhow::bail!("crash-test needs FUSE: {why}\n{hint}");
+        if let Some(reason) = lab::disk::refused(choice.kind) {
+            anyhow::bail!("crash-test needs FUSE: {reason}\n{hint}");
         }
     }
     enter(NetChoice::Kernel)

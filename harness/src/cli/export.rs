@@ -9,7 +9,7 @@ use clap::Args;
 use ordeal_history::display::shell_word;
 
 use super::output::print;
-use super::{Done, Failure, StoreArgs};
+use super::{CommandResult, Failure, StoreArgs};
 use crate::artifacts::{LATEST, RunDir, RunState, Store, Summary};
 use crate::exit::Cause;
 use crate::export::{Export, SCHEDULE};
@@ -45,7 +45,7 @@ pub struct ExportArgs {
     store: StoreArgs,
 }
 
-pub(super) fn execute(args: &ExportArgs) -> Done {
+pub(super) fn execute(args: &ExportArgs) -> CommandResult {
     let run = Store::at(&args.store.store).find(&args.run).map_err(Failure::of(Cause::BadInput))?;
     let (summary, out) = (failed(&run).map_err(Failure::of(Cause::BadInput))?, &args.output);
     if out.symlink_metadata().is_ok() && !fs::read_dir(out).is_ok_and(|mut entries| entries.next().is_none())
@@ -69,7 +69,7 @@ pub(super) fn execute(args: &ExportArgs) -> Done {
     }
     // An export that fails leaves nothing behind.
     let context = || format!("write {}", out.display());
-    let part = stage(out).with_context(context).map_err(Failure::of(Cause::SetUp))?;
+    let part = create_staging_dir(out).with_context(context).map_err(Failure::of(Cause::SetUp))?;
     let notes = export.write(part.path(), &command, &args.include).map_err(|error| {
         let is_output = error.chain().count() == 1 && error.is::<std::io::Error>();
         Failure { cause: if is_output { Cause::SetUp } else { Cause::BadInput }, error }
@@ -93,7 +93,7 @@ fn failed(run: &RunDir) -> anyhow::Result<Summary> {
 }
 
 /// Creates a temporary directory on the file system of `out`.
-fn stage(out: &Path) -> std::io::Result<tempfile::TempDir> {
+fn create_staging_dir(out: &Path) -> std::io::Result<tempfile::TempDir> {
     let parent = if out.is_dir() { out.to_owned() } else { std::path::absolute(out)?.with_file_name("") };
     fs::create_dir_all(&parent)?;
     tempfile::Builder::new()

@@ -31,7 +31,7 @@ pub(super) struct HistoryArgs {
     /// The model of the system; `ordeal check --help` lists them [default: key-value]
     #[arg(short, long, value_name = "MODEL")]
     pub(super) model: Option<ModelKind>,
-    /// What the system promises: linearizable, sequential or durable, or for transactions an isolation level
+    /// The consistency model: linearizable, sequential or durable, or for transactions an isolation level
     /// [default: linearizable; strict-serializable]
     #[arg(short, long, value_name = "LEVEL,…", value_delimiter = ',')]
     consistency_models: Vec<ConsistencyModel>,
@@ -149,20 +149,23 @@ impl HistoryArgs {
     /// Returns the history of a run to work on: its workload's, unless only another one has a violation.
     fn history_of(&self, run: &RunDir, budget: &Budget) -> anyhow::Result<RunHistory> {
         let mut all = histories::of_run(run, budget)?;
-        let is_blamed = matches!(run.state(), Ok(RunState::Judged(summary)) if !summary.anomalies.is_empty())
+        let has_anomalies = matches!(run.state(), Ok(RunState::Judged(summary)) if !summary.anomalies.is_empty())
             && run
                 .read_workload()?
                 .and_then(|record| record.result)
                 .is_some_and(|result| result.history == 0);
         if !self.consistency_models.is_empty() {
-            let takes_them = all
+            let accepts_levels = all
                 .iter_mut()
                 .enumerate()
                 .filter(|(at, it)| *at == 0 || !it.recording.consistency_models.is_empty());
-            takes_them
+            accepts_levels
                 .for_each(|(_, it)| it.recording.consistency_models.clone_from(&self.consistency_models));
         }
-        if self.model.is_none() && self.key.is_empty() && !(is_blamed && self.consistency_models.is_empty()) {
+        if self.model.is_none()
+            && self.key.is_empty()
+            && !(has_anomalies && self.consistency_models.is_empty())
+        {
             for at in 1..all.len() {
                 if let Some(Ok(Checked::Other(analysis))) = all[at].pipeline()?.map(|it| it.run(&|_| {}))
                     && analysis.verdict == Verdict::Invalid
@@ -199,12 +202,12 @@ impl Subject {
         if self.runs_checker && file.exists() {
             super::system::load(&file.to_string_lossy(), &[])?;
         }
-        let again = self.runs_checker.then(|| history.check_own()).flatten();
-        let again = again.transpose().map_err(Failure::of(Cause::SetUp))?;
-        let is_stale = self.runs_checker && again.is_none();
+        let rechecked = self.runs_checker.then(|| history.check_own()).flatten();
+        let rechecked = rechecked.transpose().map_err(Failure::of(Cause::SetUp))?;
+        let is_stale = self.runs_checker && rechecked.is_none();
         let stored = || run.read_workload().ok()??.result?.own;
         let mut analysis =
-            history.own_analysis(again.or_else(stored)).map_err(Failure::of(Cause::BadInput))?;
+            history.own_analysis(rechecked.or_else(stored)).map_err(Failure::of(Cause::BadInput))?;
         analysis.warnings.extend(
             is_stale.then(|| "the workload's checker is missing; this is its stored answer".to_owned()),
         );
@@ -222,8 +225,8 @@ impl Subject {
         let text = error.to_string().lines().map(printable).collect::<Vec<_>>().join("\n");
         let (cause, error) = match error {
             CheckError::Format(error) => (Cause::BadInput, error.into()),
-            CheckError::NoSuchKey { key, known } => {
-                let hint = near(&key, &known.iter().map(String::as_str).collect());
+            CheckError::NoSuchKey { key, known: keys } => {
+                let hint = suggest_keys(&key, &keys.iter().map(String::as_str).collect());
                 (Cause::Usage, anyhow!("{name}: {text}\nhint: {hint}"))
             }
             CheckError::Options(_) => (Cause::Usage, anyhow!("--model {model}: {text}")),
@@ -270,30 +273,30 @@ fn buffered(stream: &Path) -> io::Result<PathBuf> {
 }
 
 /// The number of keys that a hint suggests.
-const NEAR_MAX: usize = 5;
+const SUGGESTIONS_MAX: usize = 5;
 
 /// The number of characters compared. A longer name that differs only later is unlikely to be a typo.
 const COMPARED_CHARS_MAX: usize = 64;
 
-fn near(missing: &str, known: &BTreeSet<&str>) -> String {
-    let mut names: Vec<(usize, &str)> = known.iter().map(|name| (distance(missing, name), *name)).collect();
+fn suggest_keys(missing: &str, keys: &BTreeSet<&str>) -> String {
+    let mut names: Vec<(usize, &str)> = keys.iter().map(|name| (distance(missing, name), *name)).collect();
     names.sort_unstable();
-    let shown: Vec<String> = names.iter().take(NEAR_MAX).map(|(_, name)| shell_word(name)).collect();
+    let shown: Vec<String> = names.iter().take(SUGGESTIONS_MAX).map(|(_, name)| shell_word(name)).collect();
     match names.len() {
         0 => "the history has no keys: leave out --key".to_owned(),
-        all if all <= NEAR_MAX => format!("it has {}", shown.join(", ")),
+        all if all <= SUGGESTIONS_MAX => format!("it has {}", shown.join(", ")),
         all => format!("the closest keys are {}, of {all} in all", shown.join(", ")),
     }
 }
 
 /// Returns the Levenshtein distance.
-fn distance(one: &str, other: &str) -> usize {
+fn distance(left: &str, other: &str) -> usize {
     let other: Vec<char> = other.chars().take(COMPARED_CHARS_MAX).collect();
     let mut row: Vec<usize> = (0..=other.len()).collect();
-    for (at, letter) in one.chars().take(COMPARED_CHARS_MAX).enumerate() {
+    for (at, character) in left.chars().take(COMPARED_CHARS_MAX).enumerate() {
         let mut diagonal = std::mem::replace(&mut row[0], at + 1);
         for (column, found) in other.iter().enumerate() {
-            let changed = diagonal + usize::from(letter != *found);
+            let changed = diagonal + usize::from(character != *found);
             diagonal = row[column + 1];
             row[column + 1] = changed.min(diagonal + 1).min(row[column] + 1);
         }
@@ -309,8 +312,8 @@ mod tests {
     fn models_have_names() {
         assert_eq!("kv".parse(), Ok(ModelKind::KeyValue));
         assert_eq!("bank=5,0".parse(), Ok(ModelKind::Bank(vec![5, 0])));
-        for wrong in ["", "bank=", "bank=1,x", "queue=3", "stack"] {
-            assert!(wrong.parse::<ModelKind>().unwrap_err().contains("cas-register"), "{wrong}");
+        for invalid in ["", "bank=", "bank=1,x", "queue=3", "stack"] {
+            assert!(invalid.parse::<ModelKind>().unwrap_err().contains("cas-register"), "{invalid}");
         }
     }
 
@@ -318,9 +321,13 @@ mod tests {
     fn the_closest_keys_come_first() {
         assert_eq!((distance("k1", "k1"), distance("k1", "k12"), distance("", "abc")), (0, 1, 3));
         assert_eq!(distance("kitten", "sitting"), 3);
-        let known = BTreeSet::from(["k1", "k2", "k3", "k4", "k5", "k12", "other"]);
-        assert!(near("k11", &known).starts_with("the closest keys are k1, k12, "), "{}", near("k11", &known));
-        assert_eq!(near("x", &BTreeSet::from(["a", "b"])), "it has a, b");
-        assert_eq!(near("7", &BTreeSet::from(["\"7\"", "it's"])), r#"it has '"7"', 'it'\''s'"#);
+        let keys = BTreeSet::from(["k1", "k2", "k3", "k4", "k5", "k12", "other"]);
+        assert!(
+            suggest_keys("k11", &keys).starts_with("the closest keys are k1, k12, "),
+            "{}",
+            suggest_keys("k11", &keys)
+        );
+        assert_eq!(suggest_keys("x", &BTreeSet::from(["a", "b"])), "it has a, b");
+        assert_eq!(suggest_keys("7", &BTreeSet::from(["\"7\"", "it's"])), r#"it has '"7"', 'it'\''s'"#);
     }
 }

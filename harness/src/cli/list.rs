@@ -4,7 +4,7 @@ use clap::Args;
 use serde::Serialize;
 
 use super::output::print;
-use super::{Done, Failure, StoreArgs};
+use super::{CommandResult, Failure, StoreArgs};
 use crate::artifacts::{RunDir, RunState, RunVerdict, Store};
 use crate::exit::Cause;
 use crate::plan::seconds;
@@ -36,7 +36,7 @@ struct Row {
     verdict: String,
 }
 
-pub(super) fn execute(args: &ListArgs) -> Done {
+pub(super) fn execute(args: &ListArgs) -> CommandResult {
     let runs = Store::at(&args.store.store).runs().map_err(Failure::of(Cause::BadInput))?;
     if runs.is_empty() {
         say(&format!("no runs in {}\nhint: `ordeal run` makes one", args.store.store.display()));

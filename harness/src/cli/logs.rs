@@ -10,7 +10,7 @@ use ordeal_history::display::printable;
 use ordeal_history::{Budget, OpId};
 use regex_lite::Regex;
 
-use super::{Done, Failure, StoreArgs, time};
+use super::{CommandResult, Failure, StoreArgs, time};
 use crate::artifacts::{LATEST, LogLine, RunDir, Store};
 use crate::exit::Cause;
 use crate::report::{call_text, result_text};
@@ -70,7 +70,7 @@ struct JsonLine<'a> {
     line: &'a LogLine,
 }
 
-pub(super) fn execute(args: &LogsArgs) -> Done {
+pub(super) fn execute(args: &LogsArgs) -> CommandResult {
     let run = Store::at(&args.store.store).find(&args.run).map_err(Failure::of(Cause::BadInput))?;
     if run.events().exists() {
         run.read_events().map_err(Failure::of(Cause::BadInput))?;
@@ -81,8 +81,8 @@ pub(super) fn execute(args: &LogsArgs) -> Done {
         Some(Around::Time(at_ns)) => (Vec::new(), Some((at_ns, at_ns))),
         Some(Around::Operation(id)) => {
             let lines = operation_lines(&run, id)?;
-            let ends = lines[0].at_ns.zip(lines[lines.len() - 1].at_ns);
-            (lines, ends)
+            let bounds = lines[0].at_ns.zip(lines[lines.len() - 1].at_ns);
+            (lines, bounds)
         }
     };
     if run.logged_nodes().is_empty() {
@@ -131,18 +131,18 @@ fn parse_around(text: &str) -> Result<Around, String> {
 }
 
 /// Returns the names of the nodes that `--node` asks for. A number stands for the node with that number.
-fn chosen_nodes(run: &RunDir, asked: &[String]) -> anyhow::Result<Vec<String>> {
-    let known = run.logged_nodes();
-    let name = |asked: &String| {
-        let name = if asked.parse::<u32>().is_ok() { format!("n{asked}") } else { asked.clone() };
-        let nodes = if known.is_empty() { "none".to_owned() } else { printable(&known.join(", ")) };
+fn chosen_nodes(run: &RunDir, requested: &[String]) -> anyhow::Result<Vec<String>> {
+    let logged = run.logged_nodes();
+    let name = |requested: &String| {
+        let name = if requested.parse::<u32>().is_ok() { format!("n{requested}") } else { requested.clone() };
+        let nodes = if logged.is_empty() { "none".to_owned() } else { printable(&logged.join(", ")) };
         ensure!(
-            known.contains(&name),
-            "--node {asked:?}: no such node\nhint: the nodes with a log are {nodes}"
+            logged.contains(&name),
+            "--node {requested:?}: no such node\nhint: the nodes with a log are {nodes}"
         );
         Ok(name)
     };
-    asked.iter().map(name).collect()
+    requested.iter().map(name).collect()
 }
 
 /// Returns the invocation and any completion of an operation, in the history that decided the verdict.
@@ -156,10 +156,10 @@ fn operation_lines(run: &RunDir, id: u64) -> Result<Vec<LogLine>, Failure> {
                 (op.invoked_ns, call, op.returned.as_ref().map(|it| it.0), result_text(op, VALUE_CHARS))
             }));
         }
-        let short = |text: &str| ordeal_history::display::shortened(text, VALUE_CHARS);
+        let shorten = |text: &str| ordeal_history::display::shortened(text, VALUE_CHARS);
         anyhow::Ok(history.rows()?.into_iter().find(|row| row.id == id).map(|row| {
-            let call = format!("c{}: {} {}", row.client, row.function, short(&row.argument));
-            (row.invoked_ns, call, row.returned_ns, format!("{:?} {}", row.status, short(&row.result)))
+            let call = format!("c{}: {} {}", row.client, row.function, shorten(&row.argument));
+            (row.invoked_ns, call, row.returned_ns, format!("{:?} {}", row.status, shorten(&row.result)))
         }))
     };
     let Some((invoked_ns, call, returned_ns, result)) = find().map_err(Failure::of(Cause::BadInput))? else {

@@ -10,7 +10,7 @@ use clap::{Args, Parser, Subcommand, ValueEnum, value_parser};
 use ordeal_history::display::shell_word;
 
 use super::run::{self, RunArgs};
-use super::{Done, Failure, StoreArgs};
+use super::{CommandResult, Failure, StoreArgs};
 use crate::exit::Cause;
 use crate::plan::maelstrom::{CLIENTS_MAX, NODES_MAX, Nemesis, Parameters, SYSTEM, node_name, number};
 use crate::plan::{FaultKind, KEYS_MAX, WorkloadKind};
@@ -124,7 +124,7 @@ struct RunLine {
     args: RunArgs,
 }
 
-pub(super) fn execute(MaelstromArgs { command: Command::Test(args) }: &MaelstromArgs) -> Done {
+pub(super) fn execute(MaelstromArgs { command: Command::Test(args) }: &MaelstromArgs) -> CommandResult {
     let flags = args.flags()?;
     for number in 0..args.test_count {
         let seed = args.seed.map(|seed| format!("--seed={}", seed.wrapping_add(number)));

@@ -32,8 +32,8 @@ use clap::{Args, Subcommand};
 
 use crate::doctor::{self, DoctorArgs};
 use crate::exit::Cause;
-use crate::local_cluster::ClusterArgs;
 use crate::local_cluster;
+use crate::local_cluster::ClusterArgs;
 use crate::run::progress::{explain, say};
 
 /// The commands of the harness.
@@ -73,7 +73,7 @@ impl HarnessCommand {
     /// Runs the command and returns its exit code.
     #[must_use]
     pub fn execute(self) -> ExitCode {
-        let done = match self {
+        let result = match self {
             HarnessCommand::Run(args) => run::execute(&args),
             HarnessCommand::Nightly(args) => nightly::execute(&args),
             HarnessCommand::Maelstrom(args) => maelstrom::execute(&args),
@@ -91,7 +91,7 @@ impl HarnessCommand {
             HarnessCommand::System(args) => system::execute(&args),
             HarnessCommand::Doctor(args) => Ok(doctor::run(&args)),
         };
-        exit_code(done)
+        exit_code(result)
     }
 }
 
@@ -119,8 +119,8 @@ impl ExtraCommand {
     }
 }
 
-fn exit_code(done: Done) -> ExitCode {
-    done.unwrap_or_else(|failure| {
+fn exit_code(result: CommandResult) -> ExitCode {
+    result.unwrap_or_else(|failure| {
         say(&format!("error: {}", explain(&failure.error)));
         ExitCode::from(failure.cause.code())
     })
@@ -140,7 +140,7 @@ impl Failure {
     }
 }
 
-type Done = Result<ExitCode, Failure>;
+type CommandResult = Result<ExitCode, Failure>;
 
 /// The `--store` flag.
 #[derive(Debug, Clone, Args)]

@@ -7,7 +7,7 @@ use anyhow::{Context, anyhow, ensure};
 use clap::{Args, Subcommand};
 
 use super::output::{print, print_json};
-use super::{Done, Failure};
+use super::{CommandResult, Failure};
 use crate::exit::Cause;
 use crate::nightly::config::{Config, Settings, Time, parse_size};
 use crate::nightly::record::{Record, State};
@@ -111,7 +111,7 @@ struct Target {
     /// Run only this workload [default: all that the system has; lin-kv for a Maelstrom node]
     #[arg(long, value_name = "NAME")]
     workload: Option<String>,
-    /// What the system promises, as for `ordeal run`. Workloads that cannot be checked against it are skipped
+    /// The system's consistency model, as for `ordeal run`. Workloads that cannot be checked against it are skipped
     #[arg(long, value_name = "MODELS")]
     consistency_models: Option<String>,
     /// The strategy of every run, as for `ordeal run` [default: that of each profile]
@@ -150,7 +150,7 @@ struct Output {
     json: bool,
 }
 
-pub(super) fn execute(args: &NightlyArgs) -> Done {
+pub(super) fn execute(args: &NightlyArgs) -> CommandResult {
     if let Some(Command::Merge { dirs, output }) = &args.command {
         return merge(dirs, output);
     }
@@ -170,7 +170,7 @@ pub(super) fn execute(args: &NightlyArgs) -> Done {
     args.output.publish(&store, &Report::new(&store, &records, false))
 }
 
-fn merge(dirs: &[PathBuf], output: &Output) -> Done {
+fn merge(dirs: &[PathBuf], output: &Output) -> CommandResult {
     let mut sources = Vec::new();
     for dir in dirs {
         let records = read_records(dir).map_err(Failure::of(Cause::BadInput))?;
@@ -256,7 +256,9 @@ impl NightlyArgs {
                 names.join(", ")
             );
         }
-        profiles.retain(|of| of.weight > 0.0 && (self.profile.is_empty() || self.profile.contains(&of.name)));
+        profiles.retain(|profile| {
+            profile.weight > 0.0 && (self.profile.is_empty() || self.profile.contains(&profile.name))
+        });
         ensure!(!profiles.is_empty(), "every selected profile has weight 0\n{CONFIG_HINT}");
         Ok(())
     }
@@ -315,7 +317,7 @@ impl Target {
         if self.workload.is_some() {
             config.profiles.retain(|profile| profile.args.iter().all(|arg| !arg.starts_with("--workload")));
         }
-        // The canary is a violation of the default promise, with the default workload and strategy.
+        // The canary is a violation of the default consistency model, with the default workload and strategy.
         if self.workload.is_some() || self.consistency_models.is_some() || self.strategy.is_some() {
             config.canary = Some(Vec::new());
         }
@@ -369,7 +371,7 @@ impl Output {
         Ok((store, records))
     }
 
-    fn publish(&self, store: &Store, report: &Report) -> Done {
+    fn publish(&self, store: &Store, report: &Report) -> CommandResult {
         let mut exit = report.exit();
         if let Err(error) =
             report.write(store).and(self.with_junit(|path| std::fs::write(path, report.junit())))

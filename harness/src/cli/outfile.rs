@@ -19,28 +19,29 @@ pub(super) fn write_atomically<T>(
     output: &Path,
     write: impl FnOnce(&Path) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let not_written = |error: io::Error| {
+    let write_error = |error: io::Error| {
         let error = anyhow::anyhow!("{}: {error}\nhint: check the path", output.display());
         Failure { cause: Cause::SetUp, error }
     };
-    let destination = Destination::of(output).map_err(not_written)?;
-    let part = destination.part();
-    remove_on_signal(&part).map_err(not_written)?;
-    let written = write(&part).and_then(|done| destination.commit(&part).map(|()| done).map_err(not_written));
+    let destination = Destination::of(output).map_err(write_error)?;
+    let temp_path = destination.temp_path();
+    remove_on_signal(&temp_path).map_err(write_error)?;
+    let written = write(&temp_path)
+        .and_then(|value| destination.commit(&temp_path).map(|()| value).map_err(write_error));
     if written.is_err() {
         // Leave no partial file behind.
-        let _ = remove_file(&part);
+        let _ = remove_file(&temp_path);
     }
     written
 }
 
 /// Removes the partial file on SIGINT or SIGTERM.
-fn remove_on_signal(part: &Path) -> io::Result<()> {
+fn remove_on_signal(temp_path: &Path) -> io::Result<()> {
     let mut signals = Signals::new([SIGINT, SIGTERM])?;
-    let part = part.to_owned();
+    let temp_path = temp_path.to_owned();
     let wait = move || {
         if signals.forever().next().is_some() {
-            let _ = remove_file(part);
+            let _ = remove_file(temp_path);
             std::process::exit(i32::from(Cause::Interrupted.code()));
         }
     };
@@ -75,7 +76,7 @@ impl Destination {
 
     /// Returns the temporary path: next to a file, so that it can be renamed, and otherwise in the temporary
     /// directory.
-    fn part(&self) -> PathBuf {
+    fn temp_path(&self) -> PathBuf {
         let (dir, name) = match self {
             Destination::File(path) => (path.parent().map(Path::to_owned), path.file_name()),
             Destination::Stream(_) | Destination::Stdout => (Some(std::env::temp_dir()), None),
@@ -84,15 +85,15 @@ impl Destination {
         dir.unwrap_or_default().join(format!(".{name}.{}.part", std::process::id()))
     }
 
-    fn commit(&self, part: &Path) -> io::Result<()> {
+    fn commit(&self, temp_path: &Path) -> io::Result<()> {
         let mut stream: Box<dyn Write> = match self {
-            Destination::File(path) => return rename(part, path),
+            Destination::File(path) => return rename(temp_path, path),
             Destination::Stream(path) => Box::new(OpenOptions::new().write(true).open(path)?),
             Destination::Stdout => Box::new(io::stdout().lock()),
         };
-        match io::copy(&mut File::open(part)?, &mut stream).and_then(|_| stream.flush()) {
+        match io::copy(&mut File::open(temp_path)?, &mut stream).and_then(|_| stream.flush()) {
             Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
-            Ok(()) | Err(_) => remove_file(part),
+            Ok(()) | Err(_) => remove_file(temp_path),
         }
     }
 }

@@ -6,11 +6,11 @@ use std::process::ExitCode;
 use ordeal_history::display::printable;
 use serde::Serialize;
 
-use super::{Done, Failure};
+use super::{CommandResult, Failure};
 use crate::exit::Cause;
 
 /// Prints a result and returns `code` as the exit code.
-pub(super) fn print(text: &str, code: u8) -> Done {
+pub(super) fn print(text: &str, code: u8) -> CommandResult {
     // Keys, values and node names come from files and servers.
     let text = text.split('\n').map(printable).collect::<Vec<_>>().join("\n");
     let mut stdout = io::stdout().lock();
@@ -24,7 +24,7 @@ pub(super) fn print(text: &str, code: u8) -> Done {
 }
 
 /// Like [`print()`], as one line of JSON.
-pub(super) fn print_json<T: Serialize>(value: &T, code: u8) -> Done {
+pub(super) fn print_json<T: Serialize>(value: &T, code: u8) -> CommandResult {
     let text = serde_json::to_string(value).map_err(Failure::of(Cause::SetUp))?;
     print(&format!("{text}\n"), code)
 }

@@ -4,7 +4,7 @@ use clap::Args;
 use serde::Serialize;
 
 use super::output::{print, print_json};
-use super::{Done, Failure, StoreArgs};
+use super::{CommandResult, Failure, StoreArgs};
 use crate::artifacts::{LATEST, Reproduction, RunDir, Store, Summary};
 use crate::exit::{Cause, code_of};
 use crate::lab::NetChoice;
@@ -69,43 +69,43 @@ struct Outcome {
     runs: Vec<String>,
 }
 
-pub(super) fn execute(args: &ReplayArgs) -> Done {
+pub(super) fn execute(args: &ReplayArgs) -> CommandResult {
     let store = Store::at(&args.store.store);
-    let (run, again) = load(&store, &args.run, args.net)?;
+    let (run, original) = load(&store, &args.run, args.net)?;
     let latest = store.latest();
-    let mut pool = Pool::new(&again, args.net, args.store.store.clone(), args.jobs)
+    let mut pool = Pool::new(&original, args.net, args.store.store.clone(), args.jobs)
         .map_err(Failure::of(Cause::SetUp))?;
-    let (mut measured, mut summaries, mut broken) = (Reproduction::default(), Vec::new(), None);
+    let (mut measured, mut summaries, mut fatal_error) = (Reproduction::default(), Vec::new(), None);
     for number in 1..=args.times {
-        let upcoming = vec![again.script.clone(); ((args.times - number) as usize).min(pool.jobs)];
-        let (summary, took) = match pool.play(&again.script, &upcoming) {
-            Ok(played) => played,
+        let upcoming = vec![original.script.clone(); ((args.times - number) as usize).min(pool.jobs)];
+        let (summary, took) = match pool.run_replay(&original.script, &upcoming) {
+            Ok(result) => result,
             Err(error) => {
-                broken = Some(error.context(format!("replay {number} of {}", args.times)));
+                fatal_error = Some(error.context(format!("replay {number} of {}", args.times)));
                 break;
             }
         };
-        let (is_over, is_same) = (has(&summary, Cause::Interrupted.code()), again.is_same(&summary));
-        let other = if !is_same && summary.exit == again.code { " (another kind of failure)" } else { "" };
+        let (is_finished, is_same) = (has(&summary, Cause::Interrupted.code()), original.is_same(&summary));
+        let other = if !is_same && summary.exit == original.code { " (another kind of failure)" } else { "" };
         say(&format!("replay {number} of {}{other}: {}", args.times, describe(&summary)));
-        if is_same || !(is_over || again.says_nothing(&summary)) {
+        if is_same || !(is_finished || original.is_inconclusive(&summary)) {
             measured.note(is_same, took.as_millis().try_into().unwrap_or(u64::MAX));
         }
         summaries.push(summary);
-        if is_over || pool.is_interrupted() {
+        if is_finished || pool.is_interrupted() {
             break;
         }
     }
     let is_interrupted = pool.is_interrupted();
     drop(pool);
     // Keep `latest` pointing at the original run, which the user may shrink or show next.
-    let pointed = latest.iter().try_for_each(|run| store.point_latest(run));
-    if let Err(error) = pointed.and_then(|()| run.add_reproduction(&run.schedule(), measured)) {
+    let linked = latest.iter().try_for_each(|run| store.point_latest(run));
+    if let Err(error) = linked.and_then(|()| run.add_reproduction(&run.schedule(), measured)) {
         say(&format!("warning: {error}"));
     }
     let stopped_by =
-        if is_interrupted { Some(Cause::Interrupted) } else { broken.as_ref().map(|_| Cause::SetUp) };
-    match broken.filter(|_| !is_interrupted) {
+        if is_interrupted { Some(Cause::Interrupted) } else { fatal_error.as_ref().map(|_| Cause::SetUp) };
+    match fatal_error.filter(|_| !is_interrupted) {
         Some(error) if summaries.is_empty() => return Err(Failure { cause: Cause::SetUp, error }),
         // Still report the earlier replays.
         Some(error) => say(&format!("{error:#}")),
@@ -119,7 +119,7 @@ pub(super) fn execute(args: &ReplayArgs) -> Done {
         Cause::BY_RANK.into_iter().filter(|cause| codes.contains(&cause.code())).collect();
     let exit = code_of(&causes);
     if !args.json {
-        let (failure, per_minute) = (again.failure(), measured.per_minute());
+        let (failure, per_minute) = (original.failure(), measured.per_minute());
         return print(
             &format!("{}: {failure} reproduced in {rate}, {per_minute:.1} times a minute\n", run.name()),
             exit,
@@ -129,8 +129,8 @@ pub(super) fn execute(args: &ReplayArgs) -> Done {
     let outcome = Outcome {
         version: 1,
         run: run.name(),
-        code: again.code,
-        kind: again.kind,
+        code: original.code,
+        kind: original.kind,
         per_minute: measured.per_minute(),
         same: rate.failed,
         replays: rate.plays,

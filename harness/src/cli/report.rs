@@ -13,7 +13,7 @@ use ordeal_history::check::Checked;
 use super::input::{HistoryArgs, is_history, stream};
 use super::outfile::{is_stdout, write_atomically};
 use super::output::print;
-use super::{Done, Failure, time};
+use super::{CommandResult, Failure, time};
 use crate::artifacts::{LATEST, RunDir, RunState, Store};
 use crate::exit::Cause;
 use crate::report::{CheckedHistory, GENERATOR, analysis_page, html_around, html_of_file};
@@ -29,7 +29,7 @@ const HEAD_BYTES: u64 = 512;
         print the path of the newest run's report.html\n  \
     ordeal report latest --open\n      \
         open it in a browser\n  \
-    ordeal report history.edn -o picture.html\n      \
+    ordeal report history.edn -o timeline.html\n      \
         check and draw a history file; without -o, as report.html next to it\n\n\
     Exit codes: 0 the report exists (whatever its verdict), 3 the run or file is missing or damaged, 2 the output already exists.")]
 pub struct ReportArgs {
@@ -52,7 +52,7 @@ pub struct ReportArgs {
     history: HistoryArgs,
 }
 
-pub(super) fn execute(args: &ReportArgs) -> Done {
+pub(super) fn execute(args: &ReportArgs) -> CommandResult {
     if is_history(&args.run) || args.history.is_custom() {
         return execute_file(args);
     }
@@ -75,7 +75,7 @@ pub(super) fn execute(args: &ReportArgs) -> Done {
 }
 
 /// Checks a history file and writes its report.
-fn execute_file(args: &ReportArgs) -> Done {
+fn execute_file(args: &ReportArgs) -> CommandResult {
     let file = Path::new(if stream(&args.run).is_some() { "" } else { &args.run });
     let output = args.output.clone().unwrap_or_else(|| file.with_file_name("report.html"));
     if output.exists() && !args.again && args.output.is_none() {
@@ -139,8 +139,8 @@ fn make(run: &RunDir, around_ns: Option<u64>) -> anyhow::Result<()> {
         RunState::Interrupted => {
             let what = "the harness exited before the final check; this verdict covers what it had recorded";
             let causes = vec![(Cause::Interrupted, what.to_owned())];
-            let known = RunFacts { causes, system: "not recorded".to_owned(), ..RunFacts::default() };
-            conclude(run, known, &Budget::default(), &|_| {})?
+            let facts = RunFacts { causes, system: "not recorded".to_owned(), ..RunFacts::default() };
+            conclude(run, facts, &Budget::default(), &|_| {})?
         }
         RunState::Running => {
             bail!("run {} is still in progress\nhint: wait for it, or use `ordeal show`", run.name())

@@ -13,14 +13,14 @@ use ordeal_history::check::isolation::ConsistencyModel;
 
 use super::output::{print, print_json};
 use super::scenarios::{self, ScenarioOptions};
-use super::{Done, Failure, StoreArgs, time};
+use super::{CommandResult, Failure, StoreArgs, time};
 use crate::artifacts::Requirement;
 use crate::exit::Cause;
 use crate::lab::NetChoice;
 use crate::lab::sandbox::host;
 use crate::plan::maelstrom::Parameters;
 use crate::plan::{
-    Asked, FaultKind, FaultSet, Options, PlannedFault, Script, Strategy, WorkloadKind, check_written_for,
+    FaultKind, FaultSet, Options, Overrides, PlannedFault, Script, Strategy, WorkloadKind, check_written_for,
     has_episodes, kinds, repeated, swarm,
 };
 use crate::report::text;
@@ -28,7 +28,7 @@ use crate::rng::fresh_seed;
 use crate::run::nemesis::{check_triggers, episodes};
 use crate::run::progress::say;
 use crate::run::replay::delegate;
-use crate::run::{Ended, Order, execute_with, setup};
+use crate::run::{Ended, RunConfig, execute_with, setup};
 use crate::system::ExternalSystem;
 
 /// The flags that conflict with `--scenario`, because a scenario defines these settings itself.
@@ -86,7 +86,7 @@ const SCENARIO_CONFLICTS: &[&str] = &[
     If several apply, the first of 10, 16, 12, 130, 13, 14, 15, 11 is used.")]
 pub struct RunArgs {
     #[command(flatten, next_help_heading = "Cluster and workload")]
-    asked: super::workload::Named,
+    settings: super::workload::Named,
     #[command(flatten, next_help_heading = "Faults")]
     options: Options,
     /// Fault kinds: all, none, swarm (a subset chosen by the seed), or a comma-separated list of kill, pause,
@@ -140,7 +140,7 @@ pub struct RunArgs {
     verbose: bool,
 }
 
-pub(super) fn execute(args: &RunArgs) -> Done {
+pub(super) fn execute(args: &RunArgs) -> CommandResult {
     if !args.scenario.is_empty() {
         let options = args.scenario_options()?;
         return if args.dry_run { scenarios::dry_run(&options) } else { scenarios::run(&options) };
@@ -150,11 +150,11 @@ pub(super) fn execute(args: &RunArgs) -> Done {
     if let Some(code) = delegate(&all).map_err(Failure::of(Cause::SetUp))? {
         return Ok(ExitCode::from(code));
     }
-    let (order, options) = args.order()?;
+    let (config, options) = args.config()?;
     if args.dry_run {
-        let plan = order.plan();
-        let Asked { node_bin, node_args, .. } = order.asked();
-        let node = Asked { node_bin, node_args, ..Asked::default() };
+        let plan = config.plan();
+        let Overrides { node_bin, node_args, .. } = config.asked();
+        let node = Overrides { node_bin, node_args, ..Overrides::default() };
         let mut json = serde_json::json!(plan);
         options.workload.iter().for_each(|name| json["settings"]["workload"] = name.as_str().into());
         return if args.json {
@@ -163,7 +163,7 @@ pub(super) fn execute(args: &RunArgs) -> Done {
             print(&options.schedule(&format!("{node}{plan}\n")), 0)
         };
     }
-    match execute_with(&order, &options).map_err(Failure::of(Cause::SetUp))? {
+    match execute_with(&config, &options).map_err(Failure::of(Cause::SetUp))? {
         Ended::Elsewhere(code) => Ok(ExitCode::from(code)),
         Ended::Here(summary) if args.json => print_json(&summary.run_dir().covered(&summary), summary.exit),
         Ended::Here(summary) if args.verbose => print(&text::result(&summary), summary.exit),
@@ -176,10 +176,10 @@ impl RunArgs {
         RunArgs { store: store.clone(), ..self }
     }
 
-    pub(super) fn order(&self) -> Result<(Order, Options), Failure> {
-        let (asked, mut options, mut written) = self.merged()?;
+    pub(super) fn config(&self) -> Result<(RunConfig, Options), Failure> {
+        let (overrides, mut options, mut written) = self.merged()?;
         let external = load_system(&options)?;
-        let mut settings = asked.settings(0, Vec::new());
+        let mut settings = overrides.settings(0, Vec::new());
         settings.check().map_err(Failure::of(Cause::Usage))?;
         let wanted = match &written {
             Some(faults) if has_episodes(faults) => options.episode_faults.clone().unwrap_or(FaultSet::All),
@@ -209,7 +209,7 @@ impl RunArgs {
         let kill_points = external.as_ref().is_some_and(|system| setup::needs_kill_points(system, self.net));
         let actions = external.map(|system| system.summary().actions).unwrap_or_default();
         if written.is_none() && options.is_aimed() && !is_uniform {
-            // An action is no fault kind, so a list of kinds does not include it.
+            // An action is not a fault kind, so a list of kinds does not include it.
             let drawn = if let FaultSet::Named(_) = wanted { &[] } else { &actions[..] };
             written = Some(episodes::draw(&settings, &options, drawn, kill_points));
         }
@@ -227,21 +227,21 @@ impl RunArgs {
                 if self.dry_run { Memories::read(path).map(drop) } else { Memories::update(path, |_| {}) };
             checked.map_err(Failure::of(Cause::BadInput))?;
         }
-        let order = Order {
+        let config = RunConfig {
             settings,
             written,
             left_out,
             store: self.store.store.clone(),
             net: self.net,
-            node_bin: node_bin(&asked)?,
-            node_args: asked.node_args,
+            node_bin: node_bin(&overrides)?,
+            node_args: overrides.node_args,
             budget: self.budget(),
             require_ops: self.require_ops,
             require: self.require.clone(),
             stop_at_violation: self.stop_at_violation,
             pcap: self.pcap,
         };
-        Ok((order, options))
+        Ok((config, options))
     }
 
     fn check_flags(
@@ -283,31 +283,31 @@ impl RunArgs {
     }
 
     /// Merges the flags, the schedule file and the strategy's defaults, in that order of precedence.
-    fn merged(&self) -> Result<(Asked, Options, Option<Vec<PlannedFault>>), Failure> {
+    fn merged(&self) -> Result<(Overrides, Options, Option<Vec<PlannedFault>>), Failure> {
         let (script, stored) = self.schedule.as_deref().map(read_schedule).transpose()?.unzip();
         let (mut written, set) =
             script.map(|script| (self.truncate_to_time(script.faults), script.asked)).unzip();
-        let mut flags = (self.asked.overrides.clone(), self.options.clone());
-        flags.1.workload.clone_from(&self.asked.workload);
-        let (mut asked, mut options) =
+        let mut flags = (self.settings.overrides.clone(), self.options.clone());
+        flags.1.workload.clone_from(&self.settings.workload);
+        let (mut overrides, mut options) =
             setup::layer(flags, (set.unwrap_or_default(), stored.unwrap_or_default()));
         if self.stop_at_violation {
-            asked.workload.get_or_insert(WorkloadKind::Register);
+            overrides.workload.get_or_insert(WorkloadKind::Register);
         }
-        let seed = *asked.seed.get_or_insert_with(fresh_seed);
+        let seed = *overrides.seed.get_or_insert_with(fresh_seed);
         if let (Some(system), None) = (load_system(&options)?, &self.schedule) {
             options.set.splice(..0, setup::draw_parameters(&system, &options.set, seed));
         }
-        (asked, options) = match options.is_maelstrom() {
-            true => setup::apply_maelstrom(asked, options),
-            false => setup::apply_file(load_system(&options)?.as_ref(), asked, options),
+        (overrides, options) = match options.is_maelstrom() {
+            true => setup::apply_maelstrom(overrides, options),
+            false => setup::apply_file(load_system(&options)?.as_ref(), overrides, options),
         }
         .map_err(Failure::of(Cause::Usage))?;
         // The run stores the rounds that it executed.
         if options.repeat.take() == Some(true) {
             let hint = "--repeat repeats the faults of a schedule\nhint: add --schedule FILE";
             let faults = written.as_mut().context(hint).map_err(Failure::of(Cause::Usage))?;
-            *faults = repeated(faults, asked.settings(0, Vec::new()).time_ms);
+            *faults = repeated(faults, overrides.settings(0, Vec::new()).time_ms);
         }
         let is_uniform = match &written {
             Some(faults) => !has_episodes(faults),
@@ -316,20 +316,20 @@ impl RunArgs {
         };
         options.strategy.get_or_insert(if is_uniform { Strategy::Uniform } else { Strategy::Aimed });
         if is_uniform {
-            warn_if_longer(written.as_deref().unwrap_or_default(), &asked);
+            warn_if_longer(written.as_deref().unwrap_or_default(), &overrides);
         }
 
         setup::resolve_upgrade(&mut options, written.as_deref().unwrap_or_default())
             .map_err(Failure::of(Cause::Usage))?;
         if options.is_aimed() {
-            asked = setup::aimed_defaults(asked, &options, seed);
+            overrides = setup::aimed_defaults(overrides, &options, seed);
         }
-        Ok((asked, options, written))
+        Ok((overrides, options, written))
     }
 
     /// Drops the faults that start after `--time`, and shortens those that end after it.
     fn truncate_to_time(&self, mut faults: Vec<PlannedFault>) -> Vec<PlannedFault> {
-        let Some(time) = self.asked.overrides.time else { return faults };
+        let Some(time) = self.settings.overrides.time else { return faults };
         let time_ms = u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
         let all = faults.len();
         faults.retain(|planned| planned.at_ms < time_ms);
@@ -348,10 +348,10 @@ impl RunArgs {
     fn scenario_options(&self) -> Result<ScenarioOptions, Failure> {
         Ok(ScenarioOptions {
             scenarios: scenarios::named(&self.scenario)?,
-            seed: self.asked.overrides.seed.unwrap_or_else(fresh_seed),
+            seed: self.settings.overrides.seed.unwrap_or_else(fresh_seed),
             store: self.store.store.clone(),
-            node_bin: node_bin(&self.asked.overrides)?,
-            node_args: self.asked.overrides.node_args.clone(),
+            node_bin: node_bin(&self.settings.overrides)?,
+            node_args: self.settings.overrides.node_args.clone(),
             budget: self.budget(),
             json: self.json,
         })
@@ -363,9 +363,9 @@ impl RunArgs {
 }
 
 /// Warns if the faults outlast the run. A recorded schedule may do so slightly; one with a typo, by hours.
-fn warn_if_longer(faults: &[PlannedFault], asked: &Asked) {
+fn warn_if_longer(faults: &[PlannedFault], overrides: &Overrides) {
     let last_ms = faults.iter().map(PlannedFault::until_ms).max().unwrap_or(0);
-    if let Some(time) = asked.time.filter(|time| Duration::from_millis(last_ms) > *time) {
+    if let Some(time) = overrides.time.filter(|time| Duration::from_millis(last_ms) > *time) {
         let last = Duration::from_millis(last_ms);
         say(&format!("the faults of the schedule last for {last:.1?}, longer than the run's {time:.1?}"));
     }
@@ -380,8 +380,8 @@ fn load_system(options: &Options) -> Result<Option<ExternalSystem>, Failure> {
         .transpose()
 }
 
-pub(super) fn node_bin(asked: &Asked) -> Result<PathBuf, Failure> {
-    match &asked.node_bin {
+pub(super) fn node_bin(overrides: &Overrides) -> Result<PathBuf, Failure> {
+    match &overrides.node_bin {
         Some(path) => path.canonicalize().map_err(|error| Failure {
             cause: Cause::SetUp,
             error: anyhow::anyhow!("--node-bin {}: {error}\nhint: name an executable file", path.display()),
@@ -400,25 +400,27 @@ fn read_schedule(path: &Path) -> Result<(Script, Options), Failure> {
 }
 
 fn parse_schedule(path: &Path) -> Result<(Script, Options), Failure> {
-    let wrong = |what: String| Failure {
+    let usage_error = |what: String| Failure {
         cause: Cause::BadInput,
         error: anyhow::anyhow!("schedule {}: {what}", path.display()),
     };
     let hint = "hint: `ordeal run --dry-run` prints a schedule to start from";
-    let unread = |error: std::io::Error| wrong(format!("{error}\n{hint}"));
+    let read_error = |error: std::io::Error| usage_error(format!("{error}\n{hint}"));
     // With the kernel backend this program re-executes itself and reads the file again, which a pipe does not
     // allow.
-    if !std::fs::metadata(path).map_err(unread)?.is_file() {
+    if !std::fs::metadata(path).map_err(read_error)?.is_file() {
         let hint = "hint: write it to a file first, and use `--schedule faults.txt`";
-        return Err(wrong(format!("not a regular file, but it must be read more than once\n{hint}")));
+        return Err(usage_error(format!("not a regular file, but it must be read more than once\n{hint}")));
     }
-    let text = std::fs::read_to_string(path).map_err(unread)?;
-    let (mut script, mut options) = Script::with_options(&text).map_err(|error| wrong(error.to_string()))?;
+    let text = std::fs::read_to_string(path).map_err(read_error)?;
+    let (mut script, mut options) =
+        Script::with_options(&text).map_err(|error| usage_error(error.to_string()))?;
     // A file that is not in the working directory may be beside the schedule, as in an export.
-    let beside = |name: &Path| Some(path.with_file_name(name)).filter(|it| !name.exists() && it.exists());
-    script.asked.node_bin = script.asked.node_bin.map(|name| beside(&name).unwrap_or(name));
+    let next_to_schedule =
+        |name: &Path| Some(path.with_file_name(name)).filter(|it| !name.exists() && it.exists());
+    script.asked.node_bin = script.asked.node_bin.map(|name| next_to_schedule(&name).unwrap_or(name));
     if let Some(name) = options.system.as_mut().filter(|name| name.contains(['/', '.']))
-        && let Some(found) = beside(Path::new(name))
+        && let Some(found) = next_to_schedule(Path::new(name))
     {
         *name = found.display().to_string();
     }

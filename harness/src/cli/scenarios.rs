@@ -9,7 +9,7 @@ use ordeal_history::Budget;
 
 use super::catalog::line;
 use super::output::{print, print_json};
-use super::{Done, Failure};
+use super::{CommandResult, Failure};
 use crate::artifacts::Summary;
 use crate::exit::Cause;
 use crate::latch::Latch;
@@ -53,16 +53,16 @@ pub(super) fn named(names: &[String]) -> Result<Vec<&'static Scenario>, Failure>
 }
 
 /// Prints the scenarios for `--dry-run`.
-pub(super) fn dry_run(options: &ScenarioOptions) -> Done {
+pub(super) fn dry_run(options: &ScenarioOptions) -> CommandResult {
     print(&options.scenarios.iter().map(|scenario| line(scenario)).collect::<String>(), 0)
 }
 
 /// Runs each scenario in its own run directory, and exits with the most severe code.
-pub(super) fn run(options: &ScenarioOptions) -> Done {
+pub(super) fn run(options: &ScenarioOptions) -> CommandResult {
     let stop = Arc::new(Latch::new());
     let interrupt = Interrupt::watch(Arc::clone(&stop)).map_err(Failure::of(Cause::SetUp))?;
     let screen = Screen::new();
-    let (mut summaries, mut broken) = (Vec::new(), 0);
+    let (mut summaries, mut set_up_errors) = (Vec::new(), 0);
     for scenario in &options.scenarios {
         if stop.is_set() {
             break;
@@ -86,13 +86,13 @@ pub(super) fn run(options: &ScenarioOptions) -> Done {
             // The other scenarios still run and are reported.
             Err(error) => {
                 screen.say(&format!("  {}: exit code {}: {error:#}", scenario.name, Cause::SetUp.code()));
-                broken += 1;
+                set_up_errors += 1;
             }
         }
     }
     screen.clear();
     let mut exits: Vec<u8> = summaries.iter().map(|summary| summary.exit).collect();
-    exits.extend(std::iter::repeat_n(Cause::SetUp.code(), broken));
+    exits.extend(std::iter::repeat_n(Cause::SetUp.code(), set_up_errors));
     let skipped = options.scenarios.len() - exits.len();
     let exit = worst(&exits, skipped);
     if options.json {

@@ -12,7 +12,7 @@ use serde::Serialize;
 
 use super::input::{HistoryArgs, Subject, is_history, warn};
 use super::output::{print, print_json};
-use super::{Done, Failure, time};
+use super::{CommandResult, Failure, time};
 use crate::artifacts::{Event, LATEST, Operations, RunDir, RunState, Store, spans};
 use crate::exit::Cause;
 use crate::plan::Plan;
@@ -80,7 +80,7 @@ struct Unfinished<'a> {
     warnings: Vec<String>,
 }
 
-pub(super) fn execute(args: &ShowArgs) -> Done {
+pub(super) fn execute(args: &ShowArgs) -> CommandResult {
     if args.failing || args.history.is_custom() || args.around.is_some() || is_history(&args.what) {
         let view = View { args, subject: args.history.open(&args.what)? };
         return if args.failing { view.counterexamples() } else { view.operations() };
@@ -110,7 +110,13 @@ fn head(run: &RunDir, plan: &Plan, events: &[Event]) -> String {
 }
 
 /// Shows what a run without a verdict has recorded so far.
-fn show_unfinished(args: &ShowArgs, run: &RunDir, plan: &Plan, events: &[Event], state: &str) -> Done {
+fn show_unfinished(
+    args: &ShowArgs,
+    run: &RunDir,
+    plan: &Plan,
+    events: &[Event],
+    state: &str,
+) -> CommandResult {
     let (history, warnings) = match run.history().exists() {
         true => recorded(run).map_err(Failure::of(Cause::BadInput))?,
         false => Default::default(),
@@ -145,8 +151,10 @@ struct Row {
     returned_ns: Option<u64>,
     client: u32,
     key: String,
-    asked: String,
-    answered: String,
+    #[serde(rename = "asked")]
+    argument: String,
+    #[serde(rename = "answered")]
+    result: String,
     node: Option<String>,
     faults: Vec<String>,
     /// Whether the headline names it.
@@ -161,7 +169,7 @@ struct View<'a> {
 }
 
 impl View<'_> {
-    fn operations(&self) -> Done {
+    fn operations(&self) -> CommandResult {
         let pipeline = &self.subject.pipeline;
         if pipeline.model.is_key_value()
             && pipeline.input.is_key_value().map_err(Failure::of(Cause::BadInput))?
@@ -169,7 +177,7 @@ impl View<'_> {
             let (imported, caveats) = pipeline.load().map_err(|error| self.subject.failure(error))?;
             warn(&imported.loaded.warnings);
             let chars = self.value_chars();
-            let row = |op| of_key_value(op, call_text(op, chars), result_text(op, chars), &caveats);
+            let row = |op| key_value_row(op, call_text(op, chars), result_text(op, chars), &caveats);
             return self.list(imported.loaded.history.operations.iter().map(row));
         }
         let timeline = self.subject.timeline(&[])?;
@@ -180,10 +188,10 @@ impl View<'_> {
         let is_selected =
             |row: &display::Row| pipeline.keys.is_empty() || row.keys.iter().any(|key| pipeline.selects(key));
         let cut = |text: &str| shortened(text, 2 * self.value_chars());
-        self.list(timeline.rows.iter().filter(|row| is_selected(row)).map(|row| of_other(row, cut)))
+        self.list(timeline.rows.iter().filter(|row| is_selected(row)).map(|row| generic_row(row, cut)))
     }
 
-    fn list(&self, rows: impl Iterator<Item = display::Row>) -> Done {
+    fn list(&self, rows: impl Iterator<Item = display::Row>) -> CommandResult {
         let args = self.args;
         if args.history.key.is_empty() && args.around.is_none() && args.limit.is_none() {
             return self.overview(rows);
@@ -202,7 +210,7 @@ impl View<'_> {
         print(&text, 0)
     }
 
-    fn overview(&self, rows: impl Iterator<Item = display::Row>) -> Done {
+    fn overview(&self, rows: impl Iterator<Item = display::Row>) -> CommandResult {
         let (mut operations, mut clients, mut keys) =
             (Operations::default(), BTreeSet::new(), BTreeMap::new());
         let (mut from_ns, mut until_ns) = (u64::MAX, 0);
@@ -250,7 +258,7 @@ impl View<'_> {
         print(&lines.concat(), 0)
     }
 
-    fn counterexamples(&self) -> Done {
+    fn counterexamples(&self) -> CommandResult {
         let prose = |text: String| if self.args.json { String::new() } else { printable(&text) + "\n" };
         let mut text = String::new();
         let verdict = match self.subject.check()? {
@@ -262,7 +270,7 @@ impl View<'_> {
                 let all = failing(&anomalies, &report, history);
                 for one in all.iter().take(FAILING_MAX) {
                     let rows = one.table(history, self.value_chars()).into_iter();
-                    let rows = rows.map(|(op, call, result)| of_key_value(op, call, result, &caveats));
+                    let rows = rows.map(|(op, call, result)| key_value_row(op, call, result, &caveats));
                     text.extend([one.sentence.clone(), String::new()].map(prose));
                     text += &self.table(rows, &one.operations, &one.open)?;
                     text.extend(
@@ -323,7 +331,7 @@ impl View<'_> {
         let excerpts = Excerpts::new(values, &analysis.sentence, chars_max);
         let anomaly = analysis.isolation.as_ref().and_then(|report| report.anomalies.first());
         let finished = |row: &display::Row| {
-            let mut finished = of_other(row, |text| excerpts.cut(text));
+            let mut finished = generic_row(row, |text| excerpts.cut(text));
             // Only the isolation checker knows which parts of a transaction its anomaly involves.
             let txn = anomaly.and_then(|anomaly| anomaly.transactions.iter().find(|txn| txn.id == row.id));
             if let Some(txn) = txn.filter(|_| row.status == Status::Ok && row.result.len() > chars_max) {
@@ -364,8 +372,8 @@ impl View<'_> {
                 returned_ns: row.returned_ns,
                 client: row.client,
                 key: row.keys.join(" "),
-                asked: row.argument,
-                answered: row.result,
+                argument: row.argument,
+                result: row.result,
                 node: row.node,
                 faults: faults.map(|span| span.name.clone()).collect(),
                 named: named.contains(&row.id),
@@ -386,7 +394,7 @@ impl View<'_> {
 }
 
 /// Returns a row whose `argument` and `result` are the finished cells of the table.
-fn of_key_value(op: &Operation, call: String, result: String, caveats: &Caveats) -> display::Row {
+fn key_value_row(op: &Operation, call: String, result: String, caveats: &Caveats) -> display::Row {
     display::Row {
         id: op.id.0,
         client: op.client.0,
@@ -406,7 +414,7 @@ fn of_key_value(op: &Operation, call: String, result: String, caveats: &Caveats)
 }
 
 /// The same for an operation of any other model, whose values `cut` shortens.
-fn of_other(row: &display::Row, cut: impl Fn(&str) -> String) -> display::Row {
+fn generic_row(row: &display::Row, cut: impl Fn(&str) -> String) -> display::Row {
     let sign = match row.status {
         Status::Ok if row.result.is_empty() => "✓",
         Status::Ok => "=",
@@ -450,8 +458,8 @@ impl Row {
             ClientId(self.client).to_string(),
             format!("#{}", self.operation),
             printable(&self.key),
-            printable(&self.asked),
-            printable(&self.answered),
+            printable(&self.argument),
+            printable(&self.result),
             printable(self.node.as_deref().unwrap_or("-")),
             faults,
         ]

@@ -8,7 +8,7 @@ use clap::Args;
 use ordeal_history::display::{counted, shell_word};
 
 use super::output::print;
-use super::{Done, Failure, StoreArgs, time};
+use super::{CommandResult, Failure, StoreArgs, time};
 use crate::artifacts::{LATEST, Reproduction, Requirement, RunDir, Store, Summary};
 use crate::exit::Cause;
 use crate::lab::NetChoice;
@@ -55,7 +55,7 @@ const LINES_SHOWN: usize = 5;
 
 /// An [`Oracle`] that executes each schedule as a real run.
 struct Replayer<'a> {
-    again: &'a Replay,
+    original: &'a Replay,
     pool: Pool<'a>,
     /// The run being shrunk, and the options of the schedule that it gets.
     run: &'a RunDir,
@@ -66,20 +66,20 @@ struct Replayer<'a> {
     /// The replays of each schedule, by its text.
     measured: BTreeMap<String, Reproduction>,
     until: Instant,
-    plays: u32,
+    replay_count: u32,
     /// The error that ended the search.
-    broken: Option<anyhow::Error>,
+    fatal_error: Option<anyhow::Error>,
 }
 
-pub(super) fn execute(args: &ShrinkArgs) -> Done {
+pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
     let until = Instant::now() + args.budget;
-    let (run, mut again) = super::replay::load(&Store::at(&args.store.store), &args.run, args.net)?;
-    if again.code == 0 {
+    let (run, mut original) = super::replay::load(&Store::at(&args.store.store), &args.run, args.net)?;
+    if original.code == 0 {
         let error =
             anyhow::anyhow!("run {} did not fail\nhint: `ordeal list` shows those that did", run.name());
         return Err(Failure { cause: Cause::BadInput, error });
     }
-    if again.code == Cause::Requirement.code() {
+    if original.code == Cause::Requirement.code() {
         let error = anyhow::anyhow!(
             "run {} completed too few operations, and a shorter run would complete even fewer\n\
              hint: `ordeal replay {0}` shows how often that happens",
@@ -88,19 +88,20 @@ pub(super) fn execute(args: &ShrinkArgs) -> Done {
         return Err(Failure { cause: Cause::BadInput, error });
     }
     // A change of members or shards cannot simply be made again.
-    let faults = &again.script.faults;
+    let faults = &original.script.faults;
     if !has_episodes(faults) && kinds(faults).iter().any(|kind| kind.is_change() || kind.is_of_groups()) {
-        again.window_ms = None;
+        original.window_ms = None;
     }
-    again.options.repeat = again.window_ms.map(|_| true);
+    original.options.repeat = original.window_ms.map(|_| true);
     let mut options = run.read_options().map_err(Failure::of(Cause::BadInput))?;
-    options.repeat = again.options.repeat;
+    options.repeat = original.options.repeat;
     let replays = run.path().join("replays");
-    let pool = Pool::new(&again, args.net, replays.clone(), args.jobs).map_err(Failure::of(Cause::SetUp))?;
-    say(&format!("looking for {} with {} replays at a time", again.failure(), pool.jobs));
-    let (last_failed, upcoming, measured, broken) = Default::default();
+    let pool =
+        Pool::new(&original, args.net, replays.clone(), args.jobs).map_err(Failure::of(Cause::SetUp))?;
+    say(&format!("looking for {} with {} replays at a time", original.failure(), pool.jobs));
+    let (last_failed, upcoming, measured, fatal_error) = Default::default();
     let mut replayer = Replayer {
-        again: &again,
+        original: &original,
         pool,
         run: &run,
         options,
@@ -108,29 +109,29 @@ pub(super) fn execute(args: &ShrinkArgs) -> Done {
         upcoming,
         measured,
         until,
-        plays: 0,
-        broken,
+        replay_count: 0,
+        fatal_error,
     };
-    let short = shrink(&again.script, &mut replayer);
-    let Replayer { pool, options, last_failed, measured, plays, broken, .. } = replayer;
+    let shrunk = shrink(&original.script, &mut replayer);
+    let Replayer { pool, options, last_failed, measured, replay_count, fatal_error, .. } = replayer;
     let interrupted = pool.is_interrupted().then_some(Cause::Interrupted.code());
     drop(pool);
     remove_others(&replays, last_failed.as_deref());
-    if let Some(error) = broken.filter(|_| interrupted.is_none()) {
+    if let Some(error) = fatal_error.filter(|_| interrupted.is_none()) {
         return Err(Failure { cause: Cause::SetUp, error });
     }
-    let Some(short) = short else {
-        let text = format!("none of {plays} replays reproduced {}\n", again.failure());
+    let Some(shrunk) = shrunk else {
+        let text = format!("none of {replay_count} replays reproduced {}\n", original.failure());
         return print(&text, interrupted.unwrap_or(Cause::Undecided.code()));
     };
-    let measured = measured.get(&short.script.to_string()).copied().unwrap_or_default();
-    run.write_shrunk_with(&short.script, &options, &short.to_string())
+    let measured = measured.get(&shrunk.script.to_string()).copied().unwrap_or_default();
+    run.write_shrunk_with(&shrunk.script, &options, &shrunk.to_string())
         .and_then(|()| run.add_reproduction(&run.shrunk(), measured))
         .map_err(Failure::of(Cause::SetUp))?;
-    let command = command(&run.shrunk().display().to_string(), again.requirements(&short.script));
-    let (schedule, per_minute) = (options.schedule(&short.script), measured.per_minute());
+    let command = command(&run.shrunk().display().to_string(), original.requirements(&shrunk.script));
+    let (schedule, per_minute) = (options.schedule(&shrunk.script), measured.per_minute());
     let text =
-        format!("{schedule}\n`{command}` runs it, and fails {per_minute:.1} times a minute\n{short}\n");
+        format!("{schedule}\n`{command}` runs it, and fails {per_minute:.1} times a minute\n{shrunk}\n");
     print(&text, interrupted.unwrap_or(0))
 }
 
@@ -156,14 +157,14 @@ impl Replayer<'_> {
         let mut upcoming = self.upcoming.take().unwrap_or_else(|| vec![script.clone(); self.pool.jobs]);
         upcoming.truncate(self.pool.jobs);
         for _ in 1..TRIES {
-            let (summary, took) = self.pool.play(script, &upcoming)?;
-            if has(&summary, Cause::Interrupted.code()) || !self.again.says_nothing(&summary) {
+            let (summary, took) = self.pool.run_replay(script, &upcoming)?;
+            if has(&summary, Cause::Interrupted.code()) || !self.original.is_inconclusive(&summary) {
                 return Ok((summary, took));
             }
             // This includes the nodes' data. A failure to remove it only wastes space.
             let _ = std::fs::remove_dir_all(summary.dir);
         }
-        self.pool.play(script, &upcoming)
+        self.pool.run_replay(script, &upcoming)
     }
 
     fn run_one(&mut self, script: &Script) -> anyhow::Result<Option<Trial>> {
@@ -171,8 +172,8 @@ impl Replayer<'_> {
         if has(&summary, Cause::Interrupted.code()) {
             return Ok(None);
         }
-        self.plays += 1;
-        let (failed, dir) = (self.again.is_same(&summary), summary.run_dir());
+        self.replay_count += 1;
+        let (failed, dir) = (self.original.is_same(&summary), summary.run_dir());
         let diagnosis = dir.read_diagnosis();
         // The final reads may be the first to miss a write, long after the fault that lost it.
         let window =
@@ -190,15 +191,15 @@ impl Replayer<'_> {
             None => "did not fail".to_owned(),
         };
         let (so_far, left) = (*measured, self.until.saturating_duration_since(Instant::now()).as_secs());
-        let (number, what) = (self.plays, self.describe(script));
+        let (number, what) = (self.replay_count, self.describe(script));
         say(&format!(
             "replay {number}: {what}: {end}, {} of {} so far; {left} s left",
             so_far.failed, so_far.replays
         ));
-        let needless = if failed { self.last_failed.replace(summary.dir) } else { Some(summary.dir) };
-        if let Some(needless) = needless {
+        let obsolete = if failed { self.last_failed.replace(summary.dir) } else { Some(summary.dir) };
+        if let Some(obsolete) = obsolete {
             // A failure to remove it only wastes space.
-            let _ = std::fs::remove_dir_all(needless);
+            let _ = std::fs::remove_dir_all(obsolete);
         }
         Ok(Some(Trial { failed, at_ms }))
     }
@@ -214,7 +215,7 @@ impl Replayer<'_> {
             String::new()
         };
         let load = |script: &Script| script.asked.clients.zip(script.asked.keys);
-        let load = load(script).filter(|own| Some(*own) != load(&self.again.script));
+        let load = load(script).filter(|own| Some(*own) != load(&self.original.script));
         let load =
             load.map(|(clients, keys)| format!(" (clients: {clients}, keys: {keys})")).unwrap_or_default();
         format!("{}{rounds} in {}{load}", counted(count, noun), seconds(time_ms))
@@ -224,18 +225,18 @@ impl Replayer<'_> {
 impl Oracle for Replayer<'_> {
     fn play(&mut self, script: &Script) -> Option<Trial> {
         // The first replay runs whatever the budget, and no other starts that would end after it.
-        let needed = script.asked.time.filter(|_| self.plays > 0).unwrap_or_default();
+        let needed = script.asked.time.filter(|_| self.replay_count > 0).unwrap_or_default();
         if Instant::now() + needed >= self.until || self.pool.is_interrupted() {
             return None;
         }
         self.run_one(script).unwrap_or_else(|error| {
-            self.broken = Some(error);
+            self.fatal_error = Some(error);
             None
         })
     }
 
     fn keep(&mut self, best: &Script) {
-        let remark = format!("{} of {} faults so far", best.faults.len(), self.again.script.faults.len());
+        let remark = format!("{} of {} faults so far", best.faults.len(), self.original.script.faults.len());
         if let Err(error) = self.run.write_shrunk_with(best, &self.options, &remark) {
             say(&explain(&error.into()));
         }
@@ -248,7 +249,7 @@ impl Oracle for Replayer<'_> {
     }
 
     fn window_ms(&self) -> Option<(u64, u64)> {
-        self.again.window_ms
+        self.original.window_ms
     }
 }
 

@@ -10,7 +10,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::output::{print, print_json};
-use super::{Done, Failure};
+use super::{CommandResult, Failure};
 use crate::exit::Cause;
 use crate::lab::NetChoice;
 use crate::run::replay::{Entry, enter};
@@ -63,7 +63,7 @@ enum SystemCommand {
     },
 }
 
-pub(super) fn execute(args: &SystemArgs) -> Done {
+pub(super) fn execute(args: &SystemArgs) -> CommandResult {
     match &args.command {
         SystemCommand::List { system, json } => list(system.as_deref(), *json),
         SystemCommand::Init { dir, from } => {
@@ -95,7 +95,7 @@ pub(super) fn failure(error: anyhow::Error) -> Failure {
     Failure { cause, error }
 }
 
-fn list(only: Option<&str>, as_json: bool) -> Done {
+fn list(only: Option<&str>, as_json: bool) -> CommandResult {
     let names = only.map_or_else(|| PRESETS.map(|(name, _)| name).to_vec(), |name| vec![name]);
     let systems = names.iter().map(|name| Ok(load(name, &[])?.summary()));
     let systems = systems.collect::<Result<Vec<_>, Failure>>()?;

@@ -10,8 +10,8 @@ use ordeal_history::Budget;
 use super::*;
 use crate::artifacts::{EventLog, RunDir, RunVerdict, Store, Summary};
 use crate::lab::{Choice, LabKind};
-use crate::plan::{Asked, FaultKind, Plan, Script, draw};
-use crate::run::replay::Again;
+use crate::plan::{FaultKind, Overrides, Plan, Script, draw};
+use crate::run::replay::Replay;
 use crate::verdict::{RunFacts, conclude};
 
 #[derive(Parser)]
@@ -21,12 +21,12 @@ struct Top {
     command: HarnessCommand,
 }
 
-fn execute(words: &[&str]) -> ExitCode {
-    Top::try_parse_from([&["ordeal"], words].concat()).expect("valid flags").command.execute()
+fn execute(argv: &[&str]) -> ExitCode {
+    Top::try_parse_from([&["ordeal"], argv].concat()).expect("valid flags").command.execute()
 }
 
-fn exits(words: &[&str], code: u8) {
-    assert_eq!(execute(words), ExitCode::from(code), "{words:?}");
+fn exits(argv: &[&str], code: u8) {
+    assert_eq!(execute(argv), ExitCode::from(code), "{argv:?}");
 }
 
 const HEADER: &str = "{\"ordeal-history\":1,\"model\":\"key-value\"}\n";
@@ -129,8 +129,8 @@ fn an_unwritable_report_suggests_another_path() {
     let dir = tempfile::tempdir().unwrap();
     let file = dir.path().join("a.edn");
     fs::write(&file, EDN).unwrap();
-    let words = ["ordeal", "report", file.to_str().unwrap(), "-o", "/nowhere/report.html"];
-    let Ok(Top { command: HarnessCommand::Report(args) }) = Top::try_parse_from(words) else {
+    let argv = ["ordeal", "report", file.to_str().unwrap(), "-o", "/nowhere/report.html"];
+    let Ok(Top { command: HarnessCommand::Report(args) }) = Top::try_parse_from(argv) else {
         panic!("it parses")
     };
     let error = report::execute(&args).expect_err("it cannot be written").error.to_string();
@@ -205,11 +205,11 @@ fn the_time_flag_truncates_a_schedule() {
     let schedule = dir.path().join("schedule");
     fs::write(&schedule, "1.0 kill n1 for 5.0\n4.0 kill n2 for 1.0\n").unwrap();
     let faults = |more: &[&str]| {
-        let words = [&["ordeal", "run", "--schedule", schedule.to_str().unwrap()], more].concat();
-        let Top { command: HarnessCommand::Run(args) } = Top::try_parse_from(words).unwrap() else {
+        let argv = [&["ordeal", "run", "--schedule", schedule.to_str().unwrap()], more].concat();
+        let Top { command: HarnessCommand::Run(args) } = Top::try_parse_from(argv).unwrap() else {
             panic!("a run")
         };
-        let written = args.order().ok().and_then(|(order, _)| order.written).expect("a schedule");
+        let written = args.config().ok().and_then(|(config, _)| config.written).expect("a schedule");
         Vec::from_iter(written.iter().map(|planned| (planned.at_ms, planned.for_ms)))
     };
     assert_eq!(faults(&["--time", "3s"]), [(1_000, 2_000)]);
@@ -224,7 +224,7 @@ fn a_schedule_must_be_a_regular_file() {
 
 #[test]
 fn wrong_flags_are_usage_errors() {
-    for words in [
+    for argv in [
         ["run", "--seed", "soon"],
         ["run", "--time", "30"],
         ["run", "--faults", "fire"],
@@ -234,8 +234,8 @@ fn wrong_flags_are_usage_errors() {
         ["convert", "x", "--to=jepsen"],
         ["run", "--scenario=all", "--nodes=5"],
     ] {
-        let error = Top::try_parse_from([&["ordeal"], &words[..]].concat()).err().expect("a wrong flag");
-        assert_eq!(error.exit_code(), 2, "{words:?}");
+        let error = Top::try_parse_from([&["ordeal"], &argv[..]].concat()).err().expect("a wrong flag");
+        assert_eq!(error.exit_code(), 2, "{argv:?}");
     }
     exits(&["run", "--workload", "stack", "--dry-run"], 2);
     exits(&["run", "--nodes", "0", "--dry-run"], 2);
@@ -262,11 +262,11 @@ fn every_help_has_two_examples_that_parse() {
         for example in examples {
             // Every second part is quoted, and so is one shell word.
             let parts = example.split('"').enumerate();
-            let words = parts.flat_map(|(number, part)| match number % 2 {
+            let argv = parts.flat_map(|(number, part)| match number % 2 {
                 0 => part.split_whitespace().collect::<Vec<_>>(),
                 _ => vec![part],
             });
-            let parsed = Top::try_parse_from(words);
+            let parsed = Top::try_parse_from(argv);
             assert!(parsed.is_ok(), "`{example}`: {:?}", parsed.err().map(|error| error.to_string()));
         }
     }
@@ -274,46 +274,46 @@ fn every_help_has_two_examples_that_parse() {
 
 #[test]
 fn requirements_are_validated_before_the_run() {
-    let refused = |words: &[&str], part: &str| {
-        let error = match Top::try_parse_from([&["ordeal", "run"], words].concat()) {
+    let refused = |argv: &[&str], part: &str| {
+        let error = match Top::try_parse_from([&["ordeal", "run"], argv].concat()) {
             Err(error) => error.to_string(),
             Ok(Top { command: HarnessCommand::Run(args) }) => {
-                let failure = args.order().expect_err("an invalid requirement");
-                assert_eq!(failure.cause, Cause::Usage, "{words:?}");
+                let failure = args.config().expect_err("an invalid requirement");
+                assert_eq!(failure.cause, Cause::Usage, "{argv:?}");
                 failure.error.to_string()
             }
             Ok(_) => panic!("expected the run command"),
         };
-        assert!(error.contains(part) && error.contains("hint:"), "{words:?}: {error}");
+        assert!(error.contains(part) && error.contains("hint:"), "{argv:?}: {error}");
     };
     refused(&["--require", "recover>5s"], "`recover>5s` has no limit");
     refused(&["--require", "gap<1s,speed<5s"], "no metric is named `speed`");
     refused(&["--require", "lost<5s"], "`5s` is not a valid limit for lost");
     refused(&["--faults", "kill", "--require", "partition.gap<1s"], "the run has no such fault");
     refused(&["--faults", "none", "--require", "gap<1s"], "the run has no such fault");
-    let words = ["ordeal", "run", "--require", "gap<1s,kill.lost<5%", "--require", "first<2s"];
-    let Ok(Top { command: HarnessCommand::Run(args) }) = Top::try_parse_from(words) else {
+    let argv = ["ordeal", "run", "--require", "gap<1s,kill.lost<5%", "--require", "first<2s"];
+    let Ok(Top { command: HarnessCommand::Run(args) }) = Top::try_parse_from(argv) else {
         panic!("it parses")
     };
-    let (order, _) = args.order().expect("valid requirements");
-    let parsed: Vec<String> = order.require.iter().map(ToString::to_string).collect();
+    let (config, _) = args.config().expect("valid requirements");
+    let parsed: Vec<String> = config.require.iter().map(ToString::to_string).collect();
     assert_eq!(parsed, ["gap<1s", "kill.lost<5%", "first<2s"]);
 }
 
 /// A node that leaves and rejoins would become a member of every group.
 #[test]
 fn membership_faults_need_every_node_in_every_group() {
-    let order = |replicas: &str, faults: &str| {
-        let words =
+    let config = |replicas: &str, faults: &str| {
+        let argv =
             ["ordeal", "run", "--strategy=uniform", "--groups=2", "--replicas", replicas, "--faults", faults];
-        let Ok(Top { command: HarnessCommand::Run(args) }) = Top::try_parse_from(words) else {
+        let Ok(Top { command: HarnessCommand::Run(args) }) = Top::try_parse_from(argv) else {
             panic!("it parses")
         };
-        args.order().map(|(order, _)| order.plan().count(FaultKind::Members))
+        args.config().map(|(config, _)| config.plan().count(FaultKind::Members))
     };
-    assert_eq!(order("3", "all").expect("the others are left"), 0);
-    assert!(order("5", "all").expect("each node is in both groups") > 0);
-    let error = order("3", "members").expect_err("it is refused").error.to_string();
+    assert_eq!(config("3", "all").expect("the others are left"), 0);
+    assert!(config("5", "all").expect("each node is in both groups") > 0);
+    let error = config("3", "members").expect_err("it is refused").error.to_string();
     assert!(error.contains("each group has nodes of its own\nhint: leave --replicas out"), "{error}");
 }
 
@@ -323,7 +323,7 @@ fn plan() -> Plan {
     else {
         panic!("the default run parses")
     };
-    draw(&args.order().expect("valid defaults").0.settings)
+    draw(&args.config().expect("valid defaults").0.settings)
 }
 
 /// Creates the files that a killed harness leaves behind.
@@ -344,14 +344,14 @@ fn a_killed_run_can_be_listed_shown_checked_and_reported() {
     exits(&["show", "--store", store], 3);
     let torn = format!("{HEADER}{WRITE_A}{}{TORN}", read_at_3000("\"a\""));
     let run = interrupted(dir.path(), &torn);
-    for words in [
+    for argv in [
         ["list", "--json"],
         ["show", "--json"],
         ["show", "latest"],
         ["check", "latest"],
         ["report", "latest"],
     ] {
-        exits(&[&words[..], &["--store", store]].concat(), 0);
+        exits(&[&argv[..], &["--store", store]].concat(), 0);
     }
     let html = fs::read_to_string(run.report()).unwrap();
     assert!(html.contains("exited before the final check"), "{html}");
@@ -381,8 +381,8 @@ fn an_unsafe_run_stays_unsafe_when_checked_again() {
     let store = dir.path().to_str().unwrap();
     let run = interrupted(dir.path(), &format!("{HEADER}{WRITE_A}{}", read_at_3000("\"a\"")));
     let causes = vec![(Cause::NotLinearizable, "n1 and n2 both lead g1 in term 7".to_owned())];
-    let known = RunFacts { causes, ..RunFacts::default() };
-    let summary = conclude(&run, known, &Budget::default(), &|_| {}).unwrap().summary;
+    let facts = RunFacts { causes, ..RunFacts::default() };
+    let summary = conclude(&run, facts, &Budget::default(), &|_| {}).unwrap().summary;
     assert_eq!((summary.verdict, summary.exit), (RunVerdict::Unsafe, 10), "{summary:#?}");
     assert!(summary.warnings.iter().any(|line| line.starts_with("kill: none of ")), "{:?}", summary.warnings);
     run.write_summary(&summary).unwrap();
@@ -397,8 +397,8 @@ fn two_violations_are_each_reported_once() {
     let dir = tempfile::tempdir().unwrap();
     let run = interrupted(dir.path(), &format!("{HEADER}{WRITE_A}{}", read_at_3000("null")));
     let causes = vec![(Cause::NotLinearizable, "n1 and n2 both lead g1 in term 7".to_owned())];
-    let known = RunFacts { causes, ..RunFacts::default() };
-    let summary = conclude(&run, known, &Budget::default(), &|_| {}).unwrap().summary;
+    let facts = RunFacts { causes, ..RunFacts::default() };
+    let summary = conclude(&run, facts, &Budget::default(), &|_| {}).unwrap().summary;
     assert_eq!((summary.verdict, summary.exit), (RunVerdict::NotLinearizable, 10), "{summary:#?}");
     let text = crate::report::text::result(&summary);
     for what in ["Stale read", "both lead"] {
@@ -413,15 +413,16 @@ fn a_replay_that_missed_faults_is_inconclusive() {
     let run = interrupted(dir.path(), &format!("{HEADER}{WRITE_A}{}", read_at_3000("null")));
     let failed = conclude(&run, RunFacts::default(), &Budget::default(), &|_| {}).unwrap().summary;
     run.write_summary(&failed).unwrap();
-    run.write_schedule(&Script { asked: Asked::of(&plan().settings), faults: plan().faults }, "").unwrap();
+    run.write_schedule(&Script { asked: Overrides::of(&plan().settings), faults: plan().faults }, "")
+        .unwrap();
     let choice = Choice { kind: LabKind::Proxy, why: String::new(), pids: false, untreated: None };
-    let again = Again::of(&run, choice).unwrap();
+    let original = Replay::of(&run, choice).unwrap();
     let mut other = Summary { exit: 0, findings: vec![], ..failed.clone() };
-    assert!(!again.says_nothing(&other), "it had its faults, and did not fail");
+    assert!(!original.is_inconclusive(&other), "it had its faults, and did not fail");
     other.faults[0].missed = 1;
-    assert!(again.says_nothing(&other));
+    assert!(original.is_inconclusive(&other));
     other.exit = failed.exit;
-    assert!(!again.says_nothing(&other), "it failed anyway");
+    assert!(!original.is_inconclusive(&other), "it failed anyway");
 }
 
 #[test]
@@ -430,8 +431,8 @@ fn the_uniform_strategy_has_the_documented_defaults() {
     assert_eq!((plan.settings.nodes, plan.settings.clients, plan.settings.time_ms), (5, 10, 30_000));
     // A test cannot enter namespaces or re-execute itself as the binary does, so packet and clock faults may
     // be unavailable here.
-    let means = crate::run::means(5, 1, crate::lab::NetChoice::Auto);
-    let is_available = |kind: &FaultKind| !kind.is_of_groups() && means.lack(*kind).is_none();
+    let capabilities = crate::run::means(5, 1, crate::lab::NetChoice::Auto);
+    let is_available = |kind: &FaultKind| !kind.is_of_groups() && capabilities.lack(*kind).is_none();
     let of_one_group = FaultKind::ALL.into_iter().filter(is_available);
     assert!(plan.settings.faults.iter().copied().eq(of_one_group) && plan.faults.len() >= 25);
 }

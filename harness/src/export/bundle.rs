@@ -27,7 +27,7 @@ const SCRIPT_ENDINGS: [&str; 8] = ["py", "sh", "js", "mjs", "rb", "lua", "pl", "
 #[derive(Default)]
 pub(super) struct Bundle {
     /// The directory to which they are relative.
-    pub(super) here: Option<PathBuf>,
+    pub(super) system_dir: Option<PathBuf>,
     /// The system file.
     pub(super) table: Option<Table>,
     files: BTreeSet<PathBuf>,
@@ -50,7 +50,7 @@ impl Bundle {
             // The stored file has the parameters that were in effect.
             (options.system, options.set) = (Some(format!("{DIR}/{FILE_NAME}")), Vec::new());
         } else if let Some(path) = &mut script.asked.node_bin {
-            bundle.here = path.parent().map(Path::to_owned);
+            bundle.system_dir = path.parent().map(Path::to_owned);
             *path = Path::new(DIR).join(file_name(path));
             bundle.add(Path::new(&file_name(path)));
             for argument in &mut script.asked.node_args {
@@ -68,9 +68,15 @@ impl Bundle {
             }
         }
         for path in included {
-            let here = bundle.here.as_ref().and_then(|here| here.canonicalize().ok()).unwrap_or_default();
-            let inside =
-                path.canonicalize().ok().and_then(|path| Some(path.strip_prefix(&here).ok()?.to_owned()));
+            let system_dir = bundle
+                .system_dir
+                .as_ref()
+                .and_then(|system_dir| system_dir.canonicalize().ok())
+                .unwrap_or_default();
+            let inside = path
+                .canonicalize()
+                .ok()
+                .and_then(|path| Some(path.strip_prefix(&system_dir).ok()?.to_owned()));
             let inside = inside.filter(|it| it.is_relative()).with_context(|| {
                 format!("--include {}: not found in the directory of the system's files", path.display())
             })?;
@@ -80,11 +86,11 @@ impl Bundle {
     }
 
     pub(super) fn write(&mut self, out: &Path, redactor: &Redactor) -> anyhow::Result<()> {
-        let Some(here) = &self.here else { return Ok(()) };
+        let Some(system_dir) = &self.system_dir else { return Ok(()) };
         let dir = out.join(DIR);
         fs::create_dir(&dir)?;
         for name in &self.files {
-            let (from, to) = (here.join(name), dir.join(name));
+            let (from, to) = (system_dir.join(name), dir.join(name));
             let bytes = fs::read(&from).with_context(|| from.display().to_string())?;
             let text = String::from_utf8_lossy(&bytes);
             let (redacted, is_text) = (redactor.text(&text), std::str::from_utf8(&bytes).is_ok());
@@ -117,10 +123,13 @@ impl Bundle {
         let parsed =
             fs::read_to_string(&path).map_err(anyhow::Error::from).and_then(|it| Ok(it.parse::<Table>()?));
         let mut table = parsed.with_context(|| path.display().to_string())?;
-        let here = table.remove("here");
-        ensure!(here.as_ref().is_none_or(Value::is_str), "{}: `here` is not a path", path.display());
-        self.here = Some(
-            run.path().join(here.as_ref().and_then(Value::as_str).unwrap_or(".")).components().collect(),
+        let system_dir = table.remove("here");
+        ensure!(system_dir.as_ref().is_none_or(Value::is_str), "{}: `here` is not a path", path.display());
+        self.system_dir = Some(
+            run.path()
+                .join(system_dir.as_ref().and_then(Value::as_str).unwrap_or("."))
+                .components()
+                .collect(),
         );
         table.iter_mut().for_each(|(key, value)| self.visit(key, key, value));
         self.table = Some(table);
@@ -138,7 +147,7 @@ impl Bundle {
             }
             Value::String(_)
                 if ["name", "description", "install", "workloads", "faults"].contains(&parent) => {}
-            // A parameter is no template.
+            // A parameter is not a template.
             Value::String(text) => {
                 self.relocate(text, if parent == "parameters" { "." } else { "{{ here }}" });
             }
@@ -148,15 +157,17 @@ impl Bundle {
 
     /// Adds the files that a text names, and replaces their directory with `base`.
     fn relocate(&mut self, text: &mut String, base: &str) {
-        let here = self.here.clone().unwrap_or_default();
-        let prefix = format!("{}/", here.display());
-        let absolute = text.replace("{{here}}/", &prefix).replace("{{ here }}/", &prefix);
+        let system_dir = self.system_dir.clone().unwrap_or_default();
+        let prefix = format!("{}/", system_dir.display());
+        let absolute = text.replace("{{system_dir}}/", &prefix).replace("{{ here }}/", &prefix);
         let words = absolute.replace(&prefix, "\0");
         for word in words.split(|it: char| it.is_whitespace() || ":=,\"'".contains(it)) {
             match word.strip_prefix('\0') {
                 Some(name) if !name.contains('{') => self.add(Path::new(name)),
                 // A bare word may be a directory by chance, as in the working directory of a preset's run.
-                None if is_inside(Path::new(word)) && here.join(word).is_file() => self.add(Path::new(word)),
+                None if is_inside(Path::new(word)) && system_dir.join(word).is_file() => {
+                    self.add(Path::new(word))
+                }
                 _ => {}
             }
         }
@@ -175,13 +186,16 @@ impl Bundle {
     /// Adds a file or a directory, and the files beside it that it mentions.
     fn add(&mut self, name: &Path) {
         let name = PathBuf::from_iter(name.components().filter(|part| *part != Component::CurDir));
-        let here = self.here.clone().unwrap_or_default();
+        let system_dir = self.system_dir.clone().unwrap_or_default();
         if name.as_os_str().is_empty() || name == Path::new(FILE_NAME) || self.files.contains(&name) {
             return;
         }
-        let path = here.join(&name);
-        let stays_inside =
-            path.canonicalize().ok().zip(here.canonicalize().ok()).map(|(it, here)| it.starts_with(here));
+        let path = system_dir.join(&name);
+        let stays_inside = path
+            .canonicalize()
+            .ok()
+            .zip(system_dir.canonicalize().ok())
+            .map(|(it, system_dir)| it.starts_with(system_dir));
         let size = path.metadata().map_or(0, |metadata| metadata.len());
         let obstacle = match stays_inside {
             None => Some("is missing"),
@@ -205,8 +219,9 @@ impl Bundle {
             let words = |is_part: fn(char) -> bool| BTreeSet::from_iter(text.split(move |it| !is_part(it)));
             let names = words(|it| it.is_alphanumeric() || "._-".contains(it));
             let stems = words(|it| it.is_alphanumeric() || it == '_');
-            for entry in
-                entries(&here.join(&dir)).iter().filter(|entry| here.join(&dir).join(entry).is_file())
+            for entry in entries(&system_dir.join(&dir))
+                .iter()
+                .filter(|entry| system_dir.join(&dir).join(entry).is_file())
             {
                 let imported = entry.rsplit_once('.').filter(|(_, ending)| SCRIPT_ENDINGS.contains(ending));
                 if (entry.contains('.') && names.contains(&**entry))

@@ -54,9 +54,9 @@ impl<'a> Export<'a> {
     ) -> anyhow::Result<Vec<String>> {
         let recorded_dir = std::mem::replace(&mut self.summary.dir, self.run.path().display().to_string());
         let mut bundle = Bundle::of(self.run, &mut self.script, &mut self.options, included)?;
-        let mut places = vec![(self.run.path().to_owned(), "run"), (recorded_dir.into(), "run")];
-        places.extend(bundle.here.clone().map(|here| (here, bundle::DIR)));
-        let redactor = Redactor::new(&places, std::env::vars_os());
+        let mut aliases = vec![(self.run.path().to_owned(), "run"), (recorded_dir.into(), "run")];
+        aliases.extend(bundle.system_dir.clone().map(|system_dir| (system_dir, bundle::DIR)));
+        let redactor = Redactor::new(&aliases, std::env::vars_os());
         bundle.write(out, &redactor)?;
         // The other settings are our own words, which a variable may hold by chance.
         for text in self.script.asked.node_args.iter_mut().chain(&mut self.options.set) {

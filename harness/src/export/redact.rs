@@ -24,16 +24,16 @@ pub(super) struct Redactor {
 }
 
 impl Redactor {
-    /// `places` are directories with the names that stand for them.
+    /// `aliases` are directories with the names that stand for them.
     pub(super) fn new(
-        places: &[(PathBuf, &str)],
+        aliases: &[(PathBuf, &str)],
         environment: impl Iterator<Item = (OsString, OsString)>,
     ) -> Redactor {
         let is_specific =
             |path: &Path| path.is_absolute() && path.parent().is_some() && path != Path::new("/tmp");
-        let places = places.iter().filter(|(path, _)| is_specific(path));
+        let aliases = aliases.iter().filter(|(path, _)| is_specific(path));
         let mut paths =
-            Vec::from_iter(places.map(|(path, name)| (path.display().to_string(), (*name).to_owned())));
+            Vec::from_iter(aliases.map(|(path, name)| (path.display().to_string(), (*name).to_owned())));
         let (mut values, mut working_dirs) = (Vec::new(), Vec::new());
         for (name, value) in
             environment.filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
@@ -69,10 +69,10 @@ impl Redactor {
 
     /// Replaces known paths and values, and any home directory.
     pub(super) fn text(&self, text: &str) -> String {
-        let (places, home) = self.paths.iter().partition::<Vec<_>, _>(|(_, name)| name != "~");
+        let (aliases, home) = self.paths.iter().partition::<Vec<_>, _>(|(_, name)| name != "~");
         let replace_path =
             |text: String, (path, name): &(String, String)| replace_paths(text, path, |_| Some((0, name)));
-        let text = places.into_iter().fold(text.to_owned(), replace_path);
+        let text = aliases.into_iter().fold(text.to_owned(), replace_path);
         let text = self.values.iter().fold(text, |text, (value, name)| match text.contains(value) {
             true => text.replace(value, name),
             false => text,
@@ -132,8 +132,8 @@ pub(super) fn is_secret_name(name: &str) -> bool {
     SECRET_WORDS.iter().any(|word| name.contains(word))
 }
 
-fn is_name_char(letter: char) -> bool {
-    letter.is_alphanumeric() || "._-".contains(letter)
+fn is_name_char(character: char) -> bool {
+    character.is_alphanumeric() || "._-".contains(character)
 }
 
 /// Replaces each path that begins with `start`. `extend` gets the text after `start`, and returns the number of further

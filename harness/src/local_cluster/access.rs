@@ -1,4 +1,4 @@
-//! How clients reach a manual cluster: its HTTP gateway, its published endpoints and `ordeal cluster env`.
+//! How clients reach a local cluster: its HTTP gateway, its published endpoints and `ordeal cluster env`.
 
 use std::collections::BTreeMap;
 use std::fs::{File, Metadata};
@@ -13,7 +13,7 @@ use ordeal_client::local::LocalCluster;
 use ordeal_client::tls::NodeTls;
 use ordeal_client::{ClientConfig, http};
 
-use super::{control, forward, needs_no_name, quote};
+use super::{control, forward, is_default_dir, quote};
 use crate::node_id::NodeId;
 use crate::run::progress::say;
 use crate::system::ordeal::certificates::Certificates;
@@ -90,11 +90,11 @@ pub(super) fn exports(dir: &Path, cluster: &LocalCluster) -> String {
 /// The words before an `ordeal kv` command that make it reach the cluster in `dir`, whatever variables are left over
 /// from another one.
 pub(super) fn prefix(dir: &Path) -> String {
-    let left_over = ["ORDEAL_ENDPOINTS"].into_iter().chain(TLS_VARIABLES);
+    let stale = ["ORDEAL_ENDPOINTS"].into_iter().chain(TLS_VARIABLES);
     let unset: Vec<String> =
-        left_over.filter(|name| std::env::var_os(name).is_some()).map(|name| format!("-u {name} ")).collect();
+        stale.filter(|name| std::env::var_os(name).is_some()).map(|name| format!("-u {name} ")).collect();
     let env = if unset.is_empty() { String::new() } else { format!("env {}", unset.concat()) };
-    if needs_no_name(dir) {
+    if is_default_dir(dir) {
         return env;
     }
     format!("{env}ORDEAL_CLUSTER={} ", quote(dir))
@@ -120,21 +120,21 @@ pub(super) fn forget_addresses_of_original(dir: &Path, ports: &str) -> anyhow::R
         }
     }
     // A new file each time, so that an older one that is written over it does not match.
-    let aside = path.with_extension("new");
-    File::create(&aside)
+    let temp_path = path.with_extension("new");
+    File::create(&temp_path)
         .and_then(|mut file| file.write_all(fingerprint(file.metadata()?).as_bytes()))
-        .and_then(|()| std::fs::rename(&aside, &path))
+        .and_then(|()| std::fs::rename(&temp_path, &path))
         .with_context(|| format!("write {}", path.display()))
 }
 
 fn listen(dir: &Path, requested: Option<SocketAddr>) -> anyhow::Result<TcpListener> {
     if let Some(address) = requested {
         let failed = || format!("--http {address}\nhint: choose another address, or give --no-http");
-        return forward::bind_again(&address.to_string()).with_context(failed);
+        return forward::rebind(&address.to_string()).with_context(failed);
     }
     let path = dir.join(HTTP_ADDRESS);
     let listener = std::fs::read_to_string(&path)
-        .and_then(|address| forward::bind_again(&address))
+        .and_then(|address| forward::rebind(&address))
         .or_else(|_| TcpListener::bind((Ipv4Addr::LOCALHOST, 0)))
         .context("bind a loopback port")?;
     std::fs::write(&path, listener.local_addr()?.to_string())

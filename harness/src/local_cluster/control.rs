@@ -1,4 +1,4 @@
-//! The control socket of a manual cluster: one JSON request and one JSON response per connection.
+//! The control socket of a local cluster: one JSON request and one JSON response per connection.
 //!
 //! The socket is in the cluster's directory, whose permissions protect it. It is opened through
 //! `/proc/self/fd`, because socket paths are limited to 107 bytes.
@@ -22,7 +22,7 @@ use crate::node_id::NodeId;
 
 const LINE_BYTES_MAX: u64 = 1 << 20;
 /// Long enough for a node to start or a partition to be verified.
-const ANSWER_TIMEOUT: Duration = Duration::from_secs(60);
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
 const SOCKET: &str = "control.sock";
 
 /// A request to the cluster.
@@ -39,9 +39,9 @@ pub enum Request {
     Pause(NodeId),
     /// SIGCONT.
     Resume(NodeId),
-    /// Cut links, as [`super::split::links_of`] reads them.
+    /// Cut links, as [`super::split::parse_links`] reads them.
     Partition(String),
-    /// Impair `all` links, or those that [`super::split::links_of`] parses.
+    /// Impair `all` links, or those that [`super::split::parse_links`] parses.
     Packets(String, Impairment),
     /// Remove all partitions and impairments.
     Heal,
@@ -58,12 +58,12 @@ pub enum Response {
     /// Failure, with the reason.
     Refused(String),
     /// The state of the nodes.
-    Status(Vec<NodeLine>),
+    Status(Vec<NodeStatus>),
 }
 
 /// One node in a status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct NodeLine {
+pub struct NodeStatus {
     /// The node.
     pub node: NodeId,
     /// `up`, `down`, `paused` or `crashed: …`.
@@ -82,14 +82,14 @@ pub struct NodeLine {
 ///
 /// # Errors
 /// When no cluster runs there, or it does not answer in time.
-pub fn ask(dir: &Path, ask: &Request) -> anyhow::Result<Response> {
-    let connected = File::open(dir).and_then(|place| UnixStream::connect(through(&place)));
+pub fn send(dir: &Path, request: &Request) -> anyhow::Result<Response> {
+    let connected = File::open(dir).and_then(|dir_handle| UnixStream::connect(socket_path(&dir_handle)));
     let stream = connected.map_err(|error| unreachable(dir, &error))?;
-    stream.set_read_timeout(Some(ANSWER_TIMEOUT))?;
-    write_line(&stream, ask)?;
+    stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
+    write_line(&stream, request)?;
     let mut response = read_line(&stream).context("the cluster did not answer")?;
     if let Response::Status(nodes) = &mut response {
-        let pids = pids::as_seen_from_here(&stream);
+        let pids = pids::translate_pids(&stream);
         nodes.iter_mut().for_each(|line| line.pid = line.pid.and_then(|pid| pids.get(&pid).copied()));
     }
     Ok(response)
@@ -116,11 +116,11 @@ pub fn not_running(dir: &Path) -> anyhow::Error {
 /// # Errors
 /// If no cluster runs there, or it does not stop in time.
 pub fn down(dir: &Path) -> anyhow::Result<()> {
-    ask(dir, &Request::Down)?;
-    let until = Instant::now() + ANSWER_TIMEOUT;
+    send(dir, &Request::Down)?;
+    let deadline = Instant::now() + RESPONSE_TIMEOUT;
     // The socket goes when the nodes have stopped, and the endpoints when their ports are free.
     while dir.join(SOCKET).exists() || LocalCluster::find(dir)?.is_some() {
-        if Instant::now() >= until {
+        if Instant::now() >= deadline {
             bail!("the cluster in {} did not stop in time", dir.display());
         }
         thread::sleep(Duration::from_millis(10));
@@ -142,8 +142,8 @@ impl Control {
     /// When another cluster runs there, or the socket cannot be made.
     pub fn listen(dir: &Path) -> anyhow::Result<Control> {
         let path = dir.join(SOCKET);
-        let place = File::open(dir).with_context(|| format!("open {}", dir.display()))?;
-        match UnixStream::connect(through(&place)) {
+        let dir_handle = File::open(dir).with_context(|| format!("open {}", dir.display()))?;
+        match UnixStream::connect(socket_path(&dir_handle)) {
             Ok(_) => bail!(
                 "a cluster runs in {} already\nhint: name another --dir, or stop it with: ordeal cluster down{}",
                 dir.display(),
@@ -162,44 +162,44 @@ impl Control {
             }
             _ => {}
         }
-        let listener =
-            UnixListener::bind(through(&place)).with_context(|| format!("listen on {}", path.display()))?;
+        let listener = UnixListener::bind(socket_path(&dir_handle))
+            .with_context(|| format!("listen on {}", path.display()))?;
         Ok(Control { listener, path })
     }
 
-    /// Serves requests one at a time in the background. Notifies `over` when `answer` returns [`Next::Stop`]
+    /// Serves requests one at a time in the background. Notifies `shutdown` when `handler` returns [`Next::Stop`]
     /// or the socket fails.
     ///
     /// # Errors
     /// If the thread cannot be started.
     pub fn serve(
         &self,
-        answer: impl FnMut(Request) -> (Response, Next) + Send + 'static,
-        over: mpsc::Sender<anyhow::Result<()>>,
+        handler: impl FnMut(Request) -> (Response, Next) + Send + 'static,
+        shutdown: mpsc::Sender<anyhow::Result<()>>,
     ) -> anyhow::Result<()> {
         let listener = self.listener.try_clone()?;
         thread::Builder::new().name("control".to_owned()).spawn(move || {
             // The cluster may already be stopping.
-            let _ended = over.send(answer_all(&listener, answer));
+            let _ended = shutdown.send(serve_connections(&listener, handler));
         })?;
         Ok(())
     }
 }
 
 /// A request that cannot be read only ends its own connection.
-fn answer_all(
+fn serve_connections(
     listener: &UnixListener,
-    mut answer: impl FnMut(Request) -> (Response, Next),
+    mut handler: impl FnMut(Request) -> (Response, Next),
 ) -> anyhow::Result<()> {
     for stream in listener.incoming() {
         let stream = stream.context("accept on the control socket")?;
         stream.set_read_timeout(Some(Duration::from_secs(1)))?;
         let (response, next) = match read_line(&stream) {
-            Ok(ask) => answer(ask),
-            Err(error) => (Response::Refused(format!("{error:#}")), Next::GoOn),
+            Ok(request) => handler(request),
+            Err(error) => (Response::Refused(format!("{error:#}")), Next::Continue),
         };
         // The caller may have disconnected.
-        let _gone = write_line(&stream, &response);
+        let _ignored = write_line(&stream, &response);
         if next == Next::Stop {
             break;
         }
@@ -217,13 +217,13 @@ impl Drop for Control {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Next {
     /// Accept another request.
-    GoOn,
+    Continue,
     /// Stop the cluster.
     Stop,
 }
 
-fn through(place: &File) -> PathBuf {
-    PathBuf::from(format!("/proc/self/fd/{}/{SOCKET}", place.as_raw_fd()))
+fn socket_path(dir_handle: &File) -> PathBuf {
+    PathBuf::from(format!("/proc/self/fd/{}/{SOCKET}", dir_handle.as_raw_fd()))
 }
 
 fn write_line<T: Serialize>(mut stream: &UnixStream, value: &T) -> anyhow::Result<()> {
@@ -247,21 +247,21 @@ mod tests {
         let top = tempfile::tempdir().expect("a directory");
         let dir = top.path().join("x".repeat(120)).join("y".repeat(120));
         std::fs::create_dir_all(&dir).expect("a deep directory");
-        assert!(ask(&dir, &Request::Heal).is_err(), "no cluster is listening yet");
+        assert!(send(&dir, &Request::Heal).is_err(), "no cluster is listening yet");
         let control = Control::listen(&dir).expect("listen");
-        let answer = |ask| match ask {
+        let handler = |request| match request {
             Request::Down => (Response::Done("down".to_owned()), Next::Stop),
-            other => (Response::Refused(format!("{other:?}")), Next::GoOn),
+            other => (Response::Refused(format!("{other:?}")), Next::Continue),
         };
-        let (over, ended) = mpsc::channel();
-        control.serve(answer, over).expect("serve");
+        let (shutdown, ended) = mpsc::channel();
+        control.serve(handler, shutdown).expect("serve");
         assert_eq!(
-            ask(&dir, &Request::Kill(NodeId(2))).expect("answer"),
+            send(&dir, &Request::Kill(NodeId(2))).expect("answer"),
             Response::Refused("Kill(n2)".to_owned())
         );
         assert!(Control::listen(&dir).is_err(), "one cluster per directory");
-        assert_eq!(ask(&dir, &Request::Down).expect("answer"), Response::Done("down".to_owned()));
-        ended.recv().expect("it says when it is over").expect("the server reports its end");
+        assert_eq!(send(&dir, &Request::Down).expect("answer"), Response::Done("down".to_owned()));
+        ended.recv().expect("a shutdown notification").expect("the server reports its end");
         drop(control);
         assert!(!dir.join(SOCKET).exists());
     }

@@ -75,7 +75,7 @@ pub(super) fn start(dir: &Path) -> anyhow::Result<u8> {
 
 fn serves(dir: &Path, cluster: &LocalCluster) -> bool {
     // The control socket answers once all nodes have passed their readiness check.
-    if control::ask(dir, &Request::Status).is_err() {
+    if control::send(dir, &Request::Status).is_err() {
         return false;
     }
     // Alarms are ignored, since clearing them takes a running cluster.

@@ -26,24 +26,24 @@ use ordeal_client::wire::NodeId;
 /// does not block the others.
 const CONNECTIONS_MAX: usize = 256;
 /// How long a half-closed connection stays open.
-const REST_TIME_MAX: Duration = Duration::from_secs(2);
+const HALF_CLOSE_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long a stopping cluster may take to release its ports.
-const LEAVE_TIME_MAX: Duration = Duration::from_secs(1);
+const REBIND_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// The outer side: binds a loopback port for each node and forwards in the background. Reuses the addresses
-/// in `before` if they are free.
+/// in `previous` if they are free.
 ///
 /// # Errors
 /// If a port cannot be bound.
 pub fn listen(
     dir: &Path,
     nodes: &[NodeId],
-    before: &BTreeMap<NodeId, String>,
+    previous: &BTreeMap<NodeId, String>,
 ) -> anyhow::Result<BTreeMap<NodeId, String>> {
     let mut addresses = BTreeMap::new();
     for &node in nodes {
-        let again = before.get(&node).and_then(|address| bind_again(address).ok());
-        let listener = match again {
+        let reused = previous.get(&node).and_then(|address| rebind(address).ok());
+        let listener = match reused {
             Some(listener) => listener,
             None => TcpListener::bind("127.0.0.1:0").context("bind a loopback port")?,
         };
@@ -51,7 +51,11 @@ pub fn listen(
         let (dir, open) = (dir.to_owned(), Arc::default());
         thread::Builder::new().name(format!("forward-{node}")).spawn(move || {
             for stream in listener.incoming().flatten() {
-                carry(&open, move |dir: PathBuf| outward(&stream, node, &dir), dir.clone());
+                spawn_limited(
+                    &open,
+                    move |dir: PathBuf| forward_to_sandbox(&stream, node, &dir),
+                    dir.clone(),
+                );
             }
         })?;
     }
@@ -59,11 +63,11 @@ pub fn listen(
 }
 
 /// Binds an address that a stopping cluster may still hold.
-pub fn bind_again(address: &str) -> io::Result<TcpListener> {
-    let until = Instant::now() + LEAVE_TIME_MAX;
+pub fn rebind(address: &str) -> io::Result<TcpListener> {
+    let deadline = Instant::now() + REBIND_TIMEOUT;
     loop {
         match TcpListener::bind(address) {
-            Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < until => {
+            Err(error) if error.kind() == io::ErrorKind::AddrInUse && Instant::now() < deadline => {
                 thread::sleep(Duration::from_millis(10));
             }
             bound => return bound,
@@ -77,16 +81,16 @@ pub fn bind_again(address: &str) -> io::Result<TcpListener> {
 /// # Errors
 /// When a socket cannot be made.
 pub fn accept(dir: &Path, targets: BTreeMap<NodeId, String>) -> anyhow::Result<()> {
-    let place = File::open(dir)?;
+    let dir_handle = File::open(dir)?;
     for (node, target) in targets {
         let path = dir.join(socket(node));
-        let _left_over = std::fs::remove_file(&path);
-        let listener = UnixListener::bind(through(&place, node))
+        let _removed = std::fs::remove_file(&path);
+        let listener = UnixListener::bind(socket_path(&dir_handle, node))
             .with_context(|| format!("listen on {}", path.display()))?;
         let open = Arc::default();
         thread::Builder::new().name(format!("forward-{node}")).spawn(move || {
             for stream in listener.incoming().flatten() {
-                carry(&open, move |target: String| inward(&stream, &target), target.clone());
+                spawn_limited(&open, move |target: String| forward_to_node(&stream, &target), target.clone());
             }
         })?;
     }
@@ -94,52 +98,52 @@ pub fn accept(dir: &Path, targets: BTreeMap<NodeId, String>) -> anyhow::Result<(
 }
 
 /// Runs `work` in a new thread, or drops the connection if there are too many.
-fn carry<T: Send + 'static>(
+fn spawn_limited<T: Send + 'static>(
     open: &Arc<AtomicUsize>,
     work: impl FnOnce(T) -> io::Result<()> + Send + 'static,
-    with: T,
+    argument: T,
 ) {
     if open.fetch_add(1, Ordering::Relaxed) >= CONNECTIONS_MAX {
         open.fetch_sub(1, Ordering::Relaxed);
         return;
     }
-    let counted = Arc::clone(open);
+    let counter = Arc::clone(open);
     let spawned = thread::Builder::new().name("forward-one".to_owned()).spawn(move || {
         // On an error the connection closes, just as if the node were down.
-        let _closed = work(with);
-        counted.fetch_sub(1, Ordering::Relaxed);
+        let _closed = work(argument);
+        counter.fetch_sub(1, Ordering::Relaxed);
     });
     if spawned.is_err() {
         open.fetch_sub(1, Ordering::Relaxed);
     }
 }
 
-fn outward(client: &TcpStream, node: NodeId, dir: &Path) -> io::Result<()> {
-    let inner = UnixStream::connect(through(&File::open(dir)?, node))?;
+fn forward_to_sandbox(client: &TcpStream, node: NodeId, dir: &Path) -> io::Result<()> {
+    let inner = UnixStream::connect(socket_path(&File::open(dir)?, node))?;
     client.set_nodelay(true)?;
     join(client, &inner)
 }
 
-fn inward(outer: &UnixStream, target: &str) -> io::Result<()> {
+fn forward_to_node(outer: &UnixStream, target: &str) -> io::Result<()> {
     let node = TcpStream::connect(target)?;
     node.set_nodelay(true)?;
     join(&node, outer)
 }
 
 /// Copies in both directions. A half-close looks like a disconnect, and a paused node would answer neither,
-/// so the second direction ends [`REST_TIME_MAX`] after the first.
+/// so the second direction ends [`HALF_CLOSE_TIMEOUT`] after the first.
 fn join(tcp: &TcpStream, unix: &UnixStream) -> io::Result<()> {
-    let (up_ends, ended) = mpsc::channel();
-    let down_ends = up_ends.clone();
+    let (up_done, ended) = mpsc::channel();
+    let down_done = up_done.clone();
     let up = move || {
         let _ended = io::copy(&mut &*tcp, &mut &*unix);
-        let _gone = unix.shutdown(Shutdown::Write);
-        let _told = up_ends.send(());
+        let _ignored = unix.shutdown(Shutdown::Write);
+        let _sent = up_done.send(());
     };
     let down = move || {
         let _ended = io::copy(&mut &*unix, &mut &*tcp);
-        let _gone = tcp.shutdown(Shutdown::Write);
-        let _told = down_ends.send(());
+        let _ignored = tcp.shutdown(Shutdown::Write);
+        let _sent = down_done.send(());
     };
     thread::scope(|scope| {
         let start = |name: &str| thread::Builder::new().name(name.to_owned());
@@ -148,10 +152,10 @@ fn join(tcp: &TcpStream, unix: &UnixStream) -> io::Result<()> {
             .and_then(|_| start("forward-down").spawn_scoped(scope, down));
         if started.is_ok() {
             let _first = ended.recv();
-            let _second = ended.recv_timeout(REST_TIME_MAX);
+            let _second = ended.recv_timeout(HALF_CLOSE_TIMEOUT);
         }
         // Wakes the other direction.
-        let _gone = (tcp.shutdown(Shutdown::Both), unix.shutdown(Shutdown::Both));
+        let _ignored = (tcp.shutdown(Shutdown::Both), unix.shutdown(Shutdown::Both));
         started.map(drop)
     })
 }
@@ -160,8 +164,8 @@ fn socket(node: NodeId) -> String {
     format!("forward-{node}.sock")
 }
 
-fn through(place: &File, node: NodeId) -> PathBuf {
-    PathBuf::from(format!("/proc/self/fd/{}/{}", place.as_raw_fd(), socket(node)))
+fn socket_path(dir_handle: &File, node: NodeId) -> PathBuf {
+    PathBuf::from(format!("/proc/self/fd/{}/{}", dir_handle.as_raw_fd(), socket(node)))
 }
 
 #[cfg(test)]
@@ -176,9 +180,9 @@ mod tests {
     fn echo(node: TcpListener) -> thread::JoinHandle<()> {
         thread::spawn(move || {
             let (mut stream, _) = node.accept().expect("a connection");
-            let mut heard = Vec::new();
-            stream.read_to_end(&mut heard).expect("all of it");
-            stream.write_all(&heard).expect("echo");
+            let mut received = Vec::new();
+            stream.read_to_end(&mut received).expect("all of it");
+            stream.write_all(&received).expect("echo");
         })
     }
 
@@ -206,8 +210,12 @@ mod tests {
         let echo = echo(node);
         is_echoed(&outer[&NodeId(2)], "hello\nworld");
         echo.join().expect("echo");
-        let mut stranger = TcpStream::connect(&outer[&NodeId(3)]).expect("connect");
-        assert_eq!(stranger.read(&mut [0; 1]).unwrap_or(0), 0, "a node without a target is closed at once");
+        let mut unreachable = TcpStream::connect(&outer[&NodeId(3)]).expect("connect");
+        assert_eq!(
+            unreachable.read(&mut [0; 1]).unwrap_or(0),
+            0,
+            "a node without a target is closed at once"
+        );
     }
 
     #[test]
@@ -216,9 +224,9 @@ mod tests {
         // An address on which other tests do not allocate ports.
         let free = TcpListener::bind("127.7.7.7:0").and_then(|listener| listener.local_addr());
         let free = free.expect("its address").to_string();
-        let (_stranger, taken) = node();
-        let before = BTreeMap::from([(NodeId(1), free.clone()), (NodeId(2), taken.clone())]);
-        let outer = listen(dir.path(), &[NodeId(1), NodeId(2)], &before).expect("outer");
+        let (_occupant, taken) = node();
+        let previous = BTreeMap::from([(NodeId(1), free.clone()), (NodeId(2), taken.clone())]);
+        let outer = listen(dir.path(), &[NodeId(1), NodeId(2)], &previous).expect("outer");
         assert_eq!(outer[&NodeId(1)], free);
         assert_ne!(outer[&NodeId(2)], taken);
     }
@@ -228,15 +236,15 @@ mod tests {
         let (_, files_max) = getrlimit(Resource::RLIMIT_NOFILE).expect("a limit");
         setrlimit(Resource::RLIMIT_NOFILE, files_max, files_max).expect("raise the soft limit");
         let dir = tempfile::tempdir().expect("a directory");
-        let ((paused, first), (well, second)) = (node(), node());
+        let ((paused, first), (healthy, second)) = (node(), node());
         accept(dir.path(), BTreeMap::from([(NodeId(1), first), (NodeId(2), second)])).expect("inner");
         let outer = listen(dir.path(), &[NodeId(1), NodeId(2)], &BTreeMap::new()).expect("outer");
-        let given_up = (0..CONNECTIONS_MAX).map(|_| {
+        let abandoned = (0..CONNECTIONS_MAX).map(|_| {
             let _client = TcpStream::connect(&outer[&NodeId(1)]).expect("connect");
             paused.accept().expect("the connection is forwarded")
         });
-        let _open = Vec::from_iter(given_up);
-        let echo = echo(well);
+        let _open = Vec::from_iter(abandoned);
+        let echo = echo(healthy);
         is_echoed(&outer[&NodeId(2)], "hello");
         echo.join().expect("echo");
     }
@@ -248,8 +256,8 @@ mod tests {
         let (tcp, _) = node.accept().expect("a connection");
         let (unix, _silent) = UnixStream::pair().expect("a pair");
         drop(client);
-        let (over, ended) = mpsc::channel();
-        thread::spawn(move || over.send(join(&tcp, &unix)));
-        ended.recv_timeout(5 * REST_TIME_MAX).expect("it ends").expect("no error");
+        let (shutdown, ended) = mpsc::channel();
+        thread::spawn(move || shutdown.send(join(&tcp, &unix)));
+        ended.recv_timeout(5 * HALF_CLOSE_TIMEOUT).expect("it ends").expect("no error");
     }
 }

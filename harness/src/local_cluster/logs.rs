@@ -12,7 +12,7 @@ use clap::Args;
 use ordeal_client::local::LocalCluster;
 use ordeal_history::display::printable;
 
-use super::{Where, control, detach, split};
+use super::{ClusterDir, control, detach, split};
 use crate::node_id::NodeId;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
@@ -28,11 +28,11 @@ pub(super) struct LogsArgs {
     #[arg(long, short)]
     follow: bool,
     #[command(flatten)]
-    place: Where,
+    cluster: ClusterDir,
 }
 
 pub(super) fn logs(args: &LogsArgs) -> anyhow::Result<()> {
-    let dir = &args.place.dir;
+    let dir = &args.cluster.dir;
     let entries = std::fs::read_dir(dir).map_err(|error| control::unreachable(dir, &error))?;
     let mut all: Vec<NodeId> =
         entries.filter_map(|entry| entry.ok()?.file_name().to_str()?.parse().ok()).collect();

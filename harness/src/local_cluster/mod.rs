@@ -21,7 +21,7 @@ use ordeal_client::local::LocalCluster;
 
 use crate::lab::Impairment;
 use crate::node_id::NodeId;
-use control::{NodeLine, Request, Response};
+use control::{NodeStatus, Request, Response};
 pub use up::UpArgs;
 
 /// Run a local cluster and inject faults into it.
@@ -48,7 +48,7 @@ Examples:
 Examples:
   ordeal cluster down
   ordeal cluster down --dir /tmp/five")]
-    Down(Where),
+    Down(ClusterDir),
     /// Create a new cluster's directory from a backup; `ordeal cluster up` then starts it.
     Restore(restore::RestoreArgs),
     /// Show the state and address of each node.
@@ -62,7 +62,7 @@ Examples:
 Examples:
   ordeal cluster env
   ordeal cluster env --dir /tmp/five")]
-    Env(Where),
+    Env(ClusterDir),
     /// Print the nodes' logs.
     #[command(after_help = "\
 Examples:
@@ -74,25 +74,25 @@ Examples:
 Examples:
   ordeal cluster kill n1
   ordeal cluster kill n2 --dir /tmp/five")]
-    Kill(OneNode),
+    Kill(NodeArgs),
     /// Start a node that is down.
     #[command(after_help = "\
 Examples:
   ordeal cluster start n1
   ordeal cluster start n2 --dir /tmp/five")]
-    Start(OneNode),
+    Start(NodeArgs),
     /// Pause a node with SIGSTOP.
     #[command(after_help = "\
 Examples:
   ordeal cluster pause n1
   ordeal cluster pause n2 --dir /tmp/five")]
-    Pause(OneNode),
+    Pause(NodeArgs),
     /// Resume a paused node.
     #[command(after_help = "\
 Examples:
   ordeal cluster resume n1
   ordeal cluster resume n2 --dir /tmp/five")]
-    Resume(OneNode),
+    Resume(NodeArgs),
     /// Cut links between nodes; replaces an earlier partition.
     #[command(after_help = "\
 Examples:
@@ -114,23 +114,23 @@ Examples:
 Examples:
   ordeal cluster heal
   ordeal cluster heal --dir /tmp/five")]
-    Heal(Where),
+    Heal(ClusterDir),
 }
 
 /// Which cluster.
 #[derive(Debug, Args)]
-struct Where {
+struct ClusterDir {
     /// Directory of the cluster.
     #[arg(long, value_name = "DIR", default_value = "ordeal-cluster", env = "ORDEAL_CLUSTER")]
     dir: PathBuf,
 }
 
 #[derive(Debug, Args)]
-struct OneNode {
+struct NodeArgs {
     /// The node, like n1.
     node: NodeId,
     #[command(flatten)]
-    place: Where,
+    cluster: ClusterDir,
 }
 
 #[derive(Debug, Args)]
@@ -139,7 +139,7 @@ struct StatusArgs {
     #[arg(long)]
     json: bool,
     #[command(flatten)]
-    place: Where,
+    cluster: ClusterDir,
 }
 
 #[derive(Debug, Args)]
@@ -147,7 +147,7 @@ struct PartitionArgs {
     /// The parts, like "n1 | n2 n3", or directions, like "n1>n2, n3>n2".
     split: String,
     #[command(flatten)]
-    place: Where,
+    cluster: ClusterDir,
 }
 
 #[derive(Debug, Args)]
@@ -155,9 +155,10 @@ struct PacketsArgs {
     /// The links: all, those between sides like "n1 | n2 n3", or directions like "n1>n2, n3>n2".
     links: String,
     /// The impairment.
-    treatment: Impairment,
+    #[arg(id = "treatment", value_name = "TREATMENT")]
+    impairment: Impairment,
     #[command(flatten)]
-    place: Where,
+    cluster: ClusterDir,
 }
 
 /// Runs the subcommand and returns its exit code.
@@ -165,37 +166,37 @@ struct PacketsArgs {
 /// # Errors
 /// If no cluster runs in the directory, or it refuses the request.
 pub fn run(args: ClusterArgs) -> anyhow::Result<u8> {
-    let (place, ask, json) = match args.command {
+    let (cluster, request, json) = match args.command {
         ClusterCommand::Up(args) => return up::up(args),
-        ClusterCommand::Down(place) => {
-            control::down(&place.dir)?;
+        ClusterCommand::Down(cluster) => {
+            control::down(&cluster.dir)?;
             print("down; the data is kept\n")?;
             return Ok(0);
         }
-        ClusterCommand::Env(place) => {
-            return print(&access::exports(&place.dir, &access::find(&place.dir)?)).map(|()| 0);
+        ClusterCommand::Env(cluster) => {
+            return print(&access::exports(&cluster.dir, &access::find(&cluster.dir)?)).map(|()| 0);
         }
         ClusterCommand::Logs(args) => return logs::logs(&args).map(|()| 0),
         ClusterCommand::Restore(args) => return restore::restore(&args),
-        ClusterCommand::Status(args) => (args.place, Request::Status, args.json),
-        ClusterCommand::Kill(args) => (args.place, Request::Kill(args.node), false),
-        ClusterCommand::Start(args) => (args.place, Request::Start(args.node), false),
-        ClusterCommand::Pause(args) => (args.place, Request::Pause(args.node), false),
-        ClusterCommand::Resume(args) => (args.place, Request::Resume(args.node), false),
-        ClusterCommand::Partition(args) => (args.place, Request::Partition(args.split), false),
-        ClusterCommand::Packets(args) => (args.place, Request::Packets(args.links, args.treatment), false),
-        ClusterCommand::Heal(place) => (place, Request::Heal, false),
+        ClusterCommand::Status(args) => (args.cluster, Request::Status, args.json),
+        ClusterCommand::Kill(args) => (args.cluster, Request::Kill(args.node), false),
+        ClusterCommand::Start(args) => (args.cluster, Request::Start(args.node), false),
+        ClusterCommand::Pause(args) => (args.cluster, Request::Pause(args.node), false),
+        ClusterCommand::Resume(args) => (args.cluster, Request::Resume(args.node), false),
+        ClusterCommand::Partition(args) => (args.cluster, Request::Partition(args.split), false),
+        ClusterCommand::Packets(args) => (args.cluster, Request::Packets(args.links, args.impairment), false),
+        ClusterCommand::Heal(cluster) => (cluster, Request::Heal, false),
     };
-    match control::ask(&place.dir, &ask)? {
-        Response::Done(what) => print(&format!("{what}\n"))?,
+    match control::send(&cluster.dir, &request)? {
+        Response::Done(message) => print(&format!("{message}\n"))?,
         Response::Status(nodes) if json => print(&as_json(&nodes)?)?,
         Response::Status(nodes) => print(&as_table(&nodes))?,
-        Response::Refused(why) => bail!("{why}"),
+        Response::Refused(reason) => bail!("{reason}"),
     }
     Ok(0)
 }
 
-fn as_json(nodes: &[NodeLine]) -> anyhow::Result<String> {
+fn as_json(nodes: &[NodeStatus]) -> anyhow::Result<String> {
     let mut text = String::new();
     for node in nodes {
         text += &serde_json::to_string(node)?;
@@ -204,7 +205,7 @@ fn as_json(nodes: &[NodeLine]) -> anyhow::Result<String> {
     Ok(text)
 }
 
-fn as_table(nodes: &[NodeLine]) -> String {
+fn as_table(nodes: &[NodeStatus]) -> String {
     let mut text = format!("{:<5} {:<8} {:<22} {:<10} {}\n", "NODE", "PID", "ADDRESS", "LEADS", "STATE");
     for line in nodes {
         let pid = line.pid.map_or("-".to_owned(), |pid| pid.to_string());
@@ -219,18 +220,18 @@ fn as_table(nodes: &[NodeLine]) -> String {
     }
     // Every node reports the same faults.
     text.extend(
-        nodes.first().iter().flat_map(|line| &line.in_force).map(|what| format!("in force: {what}\n")),
+        nodes.first().iter().flat_map(|line| &line.in_force).map(|message| format!("in force: {message}\n")),
     );
     text
 }
 
 /// The flag that a suggested command needs to find the cluster in `dir`, with a leading space.
 fn dir_flag(dir: &Path) -> String {
-    if needs_no_name(dir) { String::new() } else { format!(" --dir {}", quote(dir)) }
+    if is_default_dir(dir) { String::new() } else { format!(" --dir {}", quote(dir)) }
 }
 
 /// Whether a later command finds `dir` by default. `ORDEAL_CLUSTER` may have been set for this command only.
-fn needs_no_name(dir: &Path) -> bool {
+fn is_default_dir(dir: &Path) -> bool {
     std::env::var_os("ORDEAL_CLUSTER").is_none() && dir == LocalCluster::default_dir()
 }
 

@@ -9,20 +9,20 @@ use nix::sys::socket::{getsockopt, sockopt};
 
 /// Maps the pids in the namespace of the peer of `stream` to ours. Empty if that namespace cannot be
 /// identified.
-pub fn as_seen_from_here(stream: &UnixStream) -> BTreeMap<i32, i32> {
+pub fn translate_pids(stream: &UnixStream) -> BTreeMap<i32, i32> {
     let namespace = |pid: &str| fs::read_link(Path::new("/proc").join(pid).join("ns/pid")).ok();
-    let theirs = getsockopt(stream, sockopt::PeerCredentials).ok();
-    let Some(theirs) = theirs.and_then(|theirs| namespace(&theirs.pid().to_string())) else {
+    let peer = getsockopt(stream, sockopt::PeerCredentials).ok();
+    let Some(peer) = peer.and_then(|peer| namespace(&peer.pid().to_string())) else {
         return BTreeMap::new();
     };
     let processes = fs::read_dir("/proc").into_iter().flatten().flatten();
     let names = processes.filter_map(|process| process.file_name().into_string().ok());
     let pair = |pid: String| {
-        let here = pid.parse().ok()?;
+        let local_pid = pid.parse().ok()?;
         let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
         // `NSpid: 15201 111`: from the outermost namespace that we see to its own.
         let numbers = status.lines().find_map(|line| line.strip_prefix("NSpid:"))?;
-        Some((numbers.split_whitespace().last()?.parse().ok()?, here))
+        Some((numbers.split_whitespace().last()?.parse().ok()?, local_pid))
     };
-    names.filter(|pid| namespace(pid).as_ref() == Some(&theirs)).filter_map(pair).collect()
+    names.filter(|pid| namespace(pid).as_ref() == Some(&peer)).filter_map(pair).collect()
 }

@@ -81,13 +81,13 @@ fn fill(args: &RestoreArgs, file: &Path, shards: u32, created: &mut Vec<PathBuf>
     flags.extend(ids().map(|node| format!("--member={node}=0.0.0.0:0")));
     let exe = std::env::current_exe().context("find this program's own file")?;
     for node in ids() {
-        let home = std::path::absolute(dir.join(node.to_string()))?;
-        let made = fs::create_dir_all(dir).and_then(|()| fs::create_dir(&home));
-        made.with_context(|| format!("create {home:?}\nhint: name a writable --dir"))?;
-        created.push(home.clone());
+        let node_dir = std::path::absolute(dir.join(node.to_string()))?;
+        let created_dir = fs::create_dir_all(dir).and_then(|()| fs::create_dir(&node_dir));
+        created_dir.with_context(|| format!("create {node_dir:?}\nhint: name a writable --dir"))?;
+        created.push(node_dir.clone());
         let mut command = Command::new(&exe);
         command.args(["node", "restore", &format!("--id={node}")]).args(&flags);
-        let output = command.arg("--dir").arg(home.join("data")).arg("--").arg(file).output();
+        let output = command.arg("--dir").arg(node_dir.join("data")).arg("--").arg(file).output();
         let output = output.context("run `ordeal node restore`")?;
         let stderr = String::from_utf8_lossy(&output.stderr)
             .replace(&format!("{file:?}"), &format!("{:?}", args.file));

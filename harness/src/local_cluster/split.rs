@@ -11,7 +11,7 @@ use crate::node_id::NodeId;
 ///
 /// # Errors
 /// If a node is unknown or on two sides, or nothing would be cut.
-pub fn links_of(text: &str, nodes: &[NodeId]) -> anyhow::Result<BTreeSet<Link>> {
+pub fn parse_links(text: &str, nodes: &[NodeId]) -> anyhow::Result<BTreeSet<Link>> {
     let links = if text.contains('>') { one_way(text, nodes)? } else { between(text, nodes)? };
     if links.is_empty() {
         bail!(
@@ -67,8 +67,8 @@ fn node(name: &str, nodes: &[NodeId]) -> anyhow::Result<NodeId> {
 /// If it is not. The error lists the nodes.
 pub fn member(node: NodeId, nodes: &[NodeId]) -> anyhow::Result<NodeId> {
     if !nodes.contains(&node) {
-        let known = nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ");
-        bail!("{node} is not in this cluster\nhint: its nodes are {known}");
+        let members = nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ");
+        bail!("{node} is not in this cluster\nhint: its nodes are {members}");
     }
     Ok(node)
 }
@@ -79,7 +79,7 @@ mod tests {
 
     fn check(text: &str, expected: Result<&str, &str>) {
         let nodes = [NodeId(1), NodeId(2), NodeId(3)];
-        let found = links_of(text, &nodes);
+        let found = parse_links(text, &nodes);
         let found = found.map(|links| links.iter().map(Link::to_string).collect::<Vec<_>>().join(" "));
         match (found, expected) {
             (Ok(found), Ok(expected)) => assert_eq!(found, expected, "{text}"),

@@ -17,7 +17,7 @@ use ordeal_client::wire::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::access::{self, HttpArgs};
-use super::control::{Control, Next, NodeLine, Request, Response};
+use super::control::{Control, Next, NodeStatus, Request, Response};
 use super::{detach, dir_flag, forward, print, split};
 use crate::cluster::{Action, Cluster, ClusterConfig, NodeState};
 use crate::lab::disk::Disks;
@@ -108,7 +108,7 @@ impl ClusterManifest {
             Ok(text) => {
                 let manifest: ClusterManifest =
                     serde_json::from_str(&text).with_context(|| format!("{} is damaged", path.display()))?;
-                manifest.agrees(args)?;
+                manifest.check_flags(args)?;
                 Ok(manifest)
             }
             Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
@@ -137,10 +137,10 @@ impl ClusterManifest {
     /// Replaces the file atomically, because it alone holds the cluster's id.
     fn write(&self, dir: &Path) -> anyhow::Result<()> {
         let path = dir.join(ClusterManifest::FILE);
-        let (aside, text) = (path.with_extension("new"), serde_json::to_string_pretty(self)? + "\n");
-        std::fs::write(&aside, text)
-            .and_then(|()| std::fs::File::open(&aside)?.sync_all())
-            .and_then(|()| std::fs::rename(&aside, &path))
+        let (temp_path, text) = (path.with_extension("new"), serde_json::to_string_pretty(self)? + "\n");
+        std::fs::write(&temp_path, text)
+            .and_then(|()| std::fs::File::open(&temp_path)?.sync_all())
+            .and_then(|()| std::fs::rename(&temp_path, &path))
             .with_context(|| format!("write {}\n{WRITABLE}", path.display()))
     }
 
@@ -159,17 +159,17 @@ impl ClusterManifest {
         ClusterManifest { node_args, ..self.clone() }
     }
 
-    fn agrees(&self, args: &UpArgs) -> anyhow::Result<()> {
-        let asked = [
+    fn check_flags(&self, args: &UpArgs) -> anyhow::Result<()> {
+        let flags = [
             ("nodes", args.nodes, self.nodes),
             ("groups", args.groups, self.groups),
             ("replicas", args.replicas, self.replicas.unwrap_or(self.nodes)),
             ("shards", args.shards, self.shards),
         ];
-        for (what, wanted, has) in asked {
-            if let Some(wanted) = wanted.filter(|&wanted| wanted != has) {
+        for (name, requested, stored) in flags {
+            if let Some(requested) = requested.filter(|&requested| requested != stored) {
                 bail!(
-                    "the cluster in {} has {has} {what}, not {wanted}\nhint: leave --{what} out, or name another --dir",
+                    "the cluster in {} has {stored} {name}, not {requested}\nhint: leave --{name} out, or name another --dir",
                     args.dir.display()
                 );
             }
@@ -212,9 +212,9 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
         drop(control);
         external.iter().try_for_each(|system| system.save(&args.dir))?;
         let path = args.dir.join(FORWARDED);
-        let before: Option<BTreeMap<NodeId, String>> =
+        let previous: Option<BTreeMap<NodeId, String>> =
             std::fs::read(&path).ok().and_then(|list| serde_json::from_slice(&list).ok());
-        let forwarded = forward::listen(&args.dir, &manifest.node_ids(), &before.unwrap_or_default())?;
+        let forwarded = forward::listen(&args.dir, &manifest.node_ids(), &previous.unwrap_or_default())?;
         std::fs::write(&path, serde_json::to_string(&forwarded)?)
             .with_context(|| format!("write {}", path.display()))?;
         let _published = access::publish(&args.dir, &forwarded, &args.http, certificates.as_ref())?;
@@ -250,16 +250,17 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     if current != manifest {
         current.write(&args.dir)?;
     }
-    let (over, ended) = mpsc::channel();
-    end_on_signals(over.clone())?;
+    let (shutdown, ended) = mpsc::channel();
+    stop_on_signals(shutdown.clone())?;
     announce(&args.dir, &access::find(&args.dir)?)?;
     if !args.detach {
         say("hint: Ctrl-C stops the cluster and keeps its data");
     }
     watch_crashes(&cluster, dir_flag(&args.dir));
-    let answering = Arc::clone(&cluster);
-    let mut in_force = ActiveFaults::default();
-    control.serve(move |ask| answer(&answering, lab.as_ref(), &mut in_force, ask), over)?;
+    let served = Arc::clone(&cluster);
+    let mut active_faults = ActiveFaults::default();
+    control
+        .serve(move |request| handle_request(&served, lab.as_ref(), &mut active_faults, request), shutdown)?;
     let ended = ended.recv().context("the control and signal threads have exited")?;
     cluster.stop();
     ended?;
@@ -270,15 +271,15 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
 /// Loads the system that the flags name or the directory remembers, and applies its default size to `args`.
 fn external_system(args: &mut UpArgs) -> anyhow::Result<Option<ExternalSystem>> {
     let (path, is_new) = (args.dir.join(FILE_NAME), !args.dir.join(ClusterManifest::FILE).exists());
-    let elsewhere = "hint: name another --dir";
-    ensure!(!(is_new && path.exists()), "{} does not belong to a cluster\n{elsewhere}", path.display());
+    let hint = "hint: name another --dir";
+    ensure!(!(is_new && path.exists()), "{} does not belong to a cluster\n{hint}", path.display());
     let stored = path.exists().then(|| ExternalSystem::load(&path.to_string_lossy(), &[])).transpose()?;
     let stored_name = stored.as_ref().map(|system| system.summary().name);
     let named = args.system.as_ref().map(|name| ExternalSystem::load(name, &args.set)).transpose()?;
     let Some(system) = named.or(stored) else { return Ok(None) };
     ensure!(
         is_new || stored_name == Some(system.summary().name),
-        "{} holds the data of another system\n{elsewhere}",
+        "{} holds the data of another system\n{hint}",
         args.dir.display()
     );
     if is_new && args.nodes.is_none() {
@@ -318,7 +319,7 @@ pub(super) fn announce(dir: &Path, cluster: &LocalCluster) -> anyhow::Result<()>
 }
 
 /// Signals work even if the directory and its socket were deleted.
-fn end_on_signals(over: mpsc::Sender<anyhow::Result<()>>) -> anyhow::Result<()> {
+fn stop_on_signals(shutdown: mpsc::Sender<anyhow::Result<()>>) -> anyhow::Result<()> {
     use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
     // A SIGHUP handler would undo `nohup`.
     let status = std::fs::read_to_string("/proc/self/status").context("read /proc/self/status")?;
@@ -327,7 +328,7 @@ fn end_on_signals(over: mpsc::Sender<anyhow::Result<()>>) -> anyhow::Result<()> 
     thread::Builder::new().name("signals".to_owned()).spawn(move || {
         if signals.forever().next().is_some() {
             // The cluster may already be stopping.
-            let _stopping = over.send(Ok(()));
+            let _stopping = shutdown.send(Ok(()));
         }
     })?;
     Ok(())
@@ -339,9 +340,9 @@ fn watch_crashes(cluster: &Arc<Cluster>, dir_flag: String) {
     let watch = move || {
         let mut reported = BTreeMap::new();
         while let Some(cluster) = cluster.upgrade() {
-            for (node, how) in unreported(cluster.crashed(), &mut reported) {
+            for (node, reason) in unreported(cluster.crashed(), &mut reported) {
                 say(&format!(
-                    "{node} exited unexpectedly: {how}\nhint: ordeal cluster start {node}{dir_flag}"
+                    "{node} exited unexpectedly: {reason}\nhint: ordeal cluster start {node}{dir_flag}"
                 ));
             }
             drop(cluster);
@@ -377,14 +378,14 @@ struct ActiveFaults {
 
 impl ActiveFaults {
     /// Records a request. An impairment that fails verification also clears the previous one.
-    fn note(&mut self, ask: &Request, is_done: bool) {
-        match ask {
-            Request::Packets(links, treatment) => {
-                let lasts = is_done && !treatment.is_none();
-                self.packets = lasts.then(|| format!("packets {links}: {treatment}"));
+    fn record(&mut self, request: &Request, succeeded: bool) {
+        match request {
+            Request::Packets(links, impairment) => {
+                let is_active = succeeded && !impairment.is_none();
+                self.packets = is_active.then(|| format!("packets {links}: {impairment}"));
             }
-            Request::Partition(text) if is_done => self.partition = Some(format!("partition {text}")),
-            Request::Heal if is_done => *self = ActiveFaults::default(),
+            Request::Partition(text) if succeeded => self.partition = Some(format!("partition {text}")),
+            Request::Heal if succeeded => *self = ActiveFaults::default(),
             Request::Partition(_)
             | Request::Heal
             | Request::Status
@@ -396,80 +397,90 @@ impl ActiveFaults {
         }
     }
 
-    fn words(&self) -> Vec<String> {
+    fn descriptions(&self) -> Vec<String> {
         self.partition.iter().chain(&self.packets).cloned().collect()
     }
 }
 
-fn answer(cluster: &Cluster, lab: &dyn Lab, in_force: &mut ActiveFaults, ask: Request) -> (Response, Next) {
-    match ask {
-        Request::Status => (Response::Status(status(cluster, lab, &in_force.words())), Next::GoOn),
+fn handle_request(
+    cluster: &Cluster,
+    lab: &dyn Lab,
+    active_faults: &mut ActiveFaults,
+    request: Request,
+) -> (Response, Next) {
+    match request {
+        Request::Status => {
+            (Response::Status(status(cluster, lab, &active_faults.descriptions())), Next::Continue)
+        }
         Request::Down => (Response::Done("stopping".to_owned()), Next::Stop),
-        ask => {
-            let done = carry_out(cluster, lab, in_force, &ask);
-            (done.map_or_else(|error| Response::Refused(format!("{error:#}")), Response::Done), Next::GoOn)
+        request => {
+            let result = execute(cluster, lab, active_faults, &request);
+            (
+                result.map_or_else(|error| Response::Refused(format!("{error:#}")), Response::Done),
+                Next::Continue,
+            )
         }
     }
 }
 
 /// Performs a request and records its lasting effect.
-fn carry_out(
+fn execute(
     cluster: &Cluster,
     lab: &dyn Lab,
-    in_force: &mut ActiveFaults,
-    ask: &Request,
+    active_faults: &mut ActiveFaults,
+    request: &Request,
 ) -> anyhow::Result<String> {
     // Unknown nodes and links are refused before anything changes.
-    let action = action_of(ask.clone(), cluster.nodes())?;
+    let action = to_action(request.clone(), cluster.nodes())?;
     let act = |action: &Action| -> anyhow::Result<String> {
         let evidence = cluster.act(action)?;
-        Ok(format!("{action}: {}", outside(lab, action, &evidence.proof)))
+        Ok(format!("{action}: {}", rewrite_evidence(lab, action, &evidence.proof)))
     };
-    let alone =
+    let clear_impairments =
         || Action::Treat { links: all_links(cluster.nodes()), treatment: Impairment::default(), seed: 0 };
-    let is_treated = *ask == Request::Heal && in_force.packets.is_some();
-    if is_treated {
+    let is_impaired = *request == Request::Heal && active_faults.packets.is_some();
+    if is_impaired {
         // Held packets would block the verification of the heal, and cut links may block this one.
-        let _proved_below = act(&alone());
+        let _verified_below = act(&clear_impairments());
     }
-    let done = act(&action).and_then(|done| match is_treated {
-        true => Ok(format!("{done}\n{}", act(&alone())?)),
-        false => Ok(done),
+    let result = act(&action).and_then(|result| match is_impaired {
+        true => Ok(format!("{result}\n{}", act(&clear_impairments())?)),
+        false => Ok(result),
     });
-    in_force.note(ask, done.is_ok());
-    done
+    active_faults.record(request, result.is_ok());
+    result
 }
 
 /// Rewrites evidence for the caller, to whom the sandbox's pids and addresses mean nothing.
-fn outside(lab: &dyn Lab, action: &Action, proof: &str) -> String {
+fn rewrite_evidence(lab: &dyn Lab, action: &Action, proof: &str) -> String {
     if let Action::Start { node } = action
         && let Some(address) = lab.members().get(node)
     {
         return format!("it listens on {address}");
     }
     let Some(rest) = proof.strip_prefix("pid ") else { return proof.to_owned() };
-    let rest = rest.trim_start_matches(|letter: char| letter.is_ascii_digit());
+    let rest = rest.trim_start_matches(|character: char| character.is_ascii_digit());
     rest.strip_prefix(": ").map_or_else(|| format!("it{rest}"), str::to_owned)
 }
 
-fn action_of(ask: Request, nodes: &[NodeId]) -> anyhow::Result<Action> {
+fn to_action(request: Request, nodes: &[NodeId]) -> anyhow::Result<Action> {
     let member = |node| split::member(node, nodes);
-    Ok(match ask {
+    Ok(match request {
         Request::Kill(node) => Action::Kill { node: member(node)? },
         Request::Start(node) => Action::Start { node: member(node)? },
         Request::Pause(node) => Action::Pause { node: member(node)? },
         Request::Resume(node) => Action::Resume { node: member(node)? },
         Request::Heal => Action::Heal,
-        Request::Partition(text) => Action::Cut { links: split::links_of(&text, nodes)? },
-        Request::Packets(links, treatment) => {
-            let links = if links == "all" { all_links(nodes) } else { split::links_of(&links, nodes)? };
-            Action::Treat { links, treatment, seed: fresh_seed() }
+        Request::Partition(text) => Action::Cut { links: split::parse_links(&text, nodes)? },
+        Request::Packets(links, impairment) => {
+            let links = if links == "all" { all_links(nodes) } else { split::parse_links(&links, nodes)? };
+            Action::Treat { links, treatment: impairment, seed: fresh_seed() }
         }
-        Request::Status | Request::Down => bail!("{ask:?} is not an action on a node"),
+        Request::Status | Request::Down => bail!("{request:?} is not an action on a node"),
     })
 }
 
-fn status(cluster: &Cluster, lab: &dyn Lab, in_force: &[String]) -> Vec<NodeLine> {
+fn status(cluster: &Cluster, lab: &dyn Lab, active_faults: &[String]) -> Vec<NodeStatus> {
     let views = cluster.views();
     let line = |(node, address): (NodeId, String)| {
         let leads = |view: &crate::system::NodeView| {
@@ -479,10 +490,10 @@ fn status(cluster: &Cluster, lab: &dyn Lab, in_force: &[String]) -> Vec<NodeLine
             NodeState::Down => ("down".to_owned(), None),
             NodeState::Up { pid } => ("up".to_owned(), Some(pid)),
             NodeState::Paused { pid } => ("paused".to_owned(), Some(pid)),
-            NodeState::Crashed { how, .. } => (format!("crashed: {how}"), None),
+            NodeState::Crashed { how: reason, .. } => (format!("crashed: {reason}"), None),
         };
         let leads = views.get(&node).map(leads).unwrap_or_default();
-        NodeLine { node, state, pid, address, leads, in_force: in_force.to_vec() }
+        NodeStatus { node, state, pid, address, leads, in_force: active_faults.to_vec() }
     };
     lab.members().into_iter().map(line).collect()
 }
@@ -547,16 +558,16 @@ impl Lab for Forwarded {
         self.inner.probe(link, timeout)
     }
 
-    fn survey(&self, silent: &BTreeSet<Link>, patience: Duration) -> anyhow::Result<BTreeSet<Link>> {
-        self.inner.survey(silent, patience)
+    fn survey(&self, silent: &BTreeSet<Link>, timeout: Duration) -> anyhow::Result<BTreeSet<Link>> {
+        self.inner.survey(silent, timeout)
     }
 
-    fn treat(&self, links: &BTreeSet<Link>, treatment: &Impairment, seed: u64) -> anyhow::Result<()> {
-        self.inner.treat(links, treatment, seed)
+    fn treat(&self, links: &BTreeSet<Link>, impairment: &Impairment, seed: u64) -> anyhow::Result<()> {
+        self.inner.treat(links, impairment, seed)
     }
 
-    fn prove_treated(&self, links: &BTreeSet<Link>, treatment: &Impairment) -> anyhow::Result<String> {
-        self.inner.prove_treated(links, treatment)
+    fn prove_treated(&self, links: &BTreeSet<Link>, impairment: &Impairment) -> anyhow::Result<String> {
+        self.inner.prove_treated(links, impairment)
     }
 
     fn keep(&self, keep: &Keep) -> anyhow::Result<()> {

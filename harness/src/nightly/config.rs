@@ -31,7 +31,7 @@ pub(crate) struct Config {
     #[serde(rename = "profile", skip_serializing_if = "Vec::is_empty")]
     pub(crate) profiles: Vec<Profile>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub(crate) known: Vec<Known>,
+    pub(crate) known: Vec<KnownFailure>,
 }
 
 /// A kind of run, repeated with different seeds.
@@ -54,7 +54,7 @@ pub(crate) struct Profile {
 /// A failure that is reported without failing the night.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
-pub(crate) struct Known {
+pub(crate) struct KnownFailure {
     /// A group's id, or part of its signature.
     pub(crate) signature: String,
     pub(crate) reason: String,
@@ -124,7 +124,7 @@ impl Config {
 
     /// Returns the reason why failures with this signature are accepted, if they are.
     pub(super) fn accepts(&self, id: &str, signature: &str) -> Option<&str> {
-        let matches = |known: &&Known| known.signature == id || signature.contains(&known.signature);
+        let matches = |known: &&KnownFailure| known.signature == id || signature.contains(&known.signature);
         self.known.iter().find(matches).map(|known| known.reason.as_str())
     }
 }

@@ -11,19 +11,19 @@ const UTILIZATION: f64 = 0.6;
 /// The cores that one job uses, as a moving average.
 pub(super) struct Load {
     /// The CPU time of the children that had ended at the last update.
-    counted: Duration,
+    cpu_time: Duration,
     cores_per_job: Option<f64>,
 }
 
 impl Load {
     pub(super) fn new() -> Load {
-        Load { counted: children_cpu_time(), cores_per_job: None }
+        Load { cpu_time: children_cpu_time(), cores_per_job: None }
     }
 
     /// Counts a job that has just been reaped, and returns the new number of jobs within `range`.
     pub(super) fn adapt(&mut self, took: Duration, jobs: u64, range: (u64, u64)) -> u64 {
-        let before = std::mem::replace(&mut self.counted, children_cpu_time());
-        let used = self.counted.saturating_sub(before).div_duration_f64(took.max(Duration::from_millis(1)));
+        let before = std::mem::replace(&mut self.cpu_time, children_cpu_time());
+        let used = self.cpu_time.saturating_sub(before).div_duration_f64(took.max(Duration::from_millis(1)));
         let average = *self.cores_per_job.insert(self.cores_per_job.map_or(used, |it| it.midpoint(used)));
         let cores = std::thread::available_parallelism().map_or(1, usize::from) as f64;
         // On a machine that others keep busy, a job gets little CPU time although it needs more.

@@ -193,8 +193,8 @@ fn exit_reason(last_words: &[String]) -> String {
 fn panic_site(log: &str) -> Option<String> {
     let mut lines = log.lines();
     while let Some(line) = lines.next() {
-        if let Some((_, place)) = line.split_once("panicked at ") {
-            let file = place.split(':').next().unwrap_or_default();
+        if let Some((_, location)) = line.split_once("panicked at ") {
+            let file = location.split(':').next().unwrap_or_default();
             let file = file.rsplit_once("src/").map_or(file, |(_, inside)| inside);
             return Some(format!("panic in {file}: {}", normalize(lines.next().unwrap_or_default())));
         }

@@ -61,16 +61,16 @@ pub(super) fn prune(store: &Store, records: &[Record], max_bytes: u64) -> u64 {
         }
     }
     kept.sort();
-    let stages: [fn(usize, &Path) -> bool; 4] = [
+    let passes: [fn(usize, &Path) -> bool; 4] = [
         |rank, path| rank > 0 && is_node_data(path),
         |rank, _| rank > 0,
         |_, path| is_node_data(path),
         |_, path| is_bulky(path),
     ];
-    for stage in stages {
+    for pass in passes {
         for (dir, rank) in &kept {
             if total > max_bytes {
-                total = total.saturating_sub(remove(dir, |path| stage(*rank, path)));
+                total = total.saturating_sub(remove(dir, |path| pass(*rank, path)));
             }
         }
     }

@@ -105,7 +105,7 @@ struct Runner<'a> {
     kept_bytes: u64,
     job_bytes_max: u64,
     /// Set once no more children may start.
-    ending: Option<State>,
+    final_state: Option<State>,
 }
 
 /// Runs the night of the last record, whose clock has been running since `start`. An error ends the night and
@@ -132,7 +132,7 @@ pub(crate) fn run(store: &Store, records: &mut [Record], start: Instant) {
         overhead_ms: 1_000,
         kept_bytes: 0,
         job_bytes_max: JOB_BYTES,
-        ending: None,
+        final_state: None,
     };
     let aborted = |error: anyhow::Error| State::Aborted(explain(&error));
     runner.tonight_mut().state = runner.drive(start).unwrap_or_else(aborted);
@@ -161,19 +161,19 @@ impl Runner<'_> {
             let (now_ms, tonight) = (resumed_ms + millis(start.elapsed()), self.tonight_mut());
             tonight.job_ms += (now_ms - tonight.elapsed_ms) * tonight.settings.jobs;
             tonight.elapsed_ms = now_ms;
-            if interrupted.load(Ordering::Relaxed) && self.ending.is_none() {
+            if interrupted.load(Ordering::Relaxed) && self.final_state.is_none() {
                 self.screen.say("interrupted: stopping the runs and writing the report");
-                self.ending = Some(State::Interrupted);
+                self.final_state = Some(State::Interrupted);
             } else if now_ms >= self.settings.budget_ms {
-                self.ending.get_or_insert(State::Finished);
+                self.final_state.get_or_insert(State::Finished);
             }
             self.supervise()?;
-            while self.ending.is_none() && (self.jobs.len() as u64) < self.settings.jobs {
+            while self.final_state.is_none() && (self.jobs.len() as u64) < self.settings.jobs {
                 let Some(task) = self.next_task() else { break };
                 self.launch(task)?;
             }
             if self.jobs.is_empty() {
-                return Ok(self.ending.take().unwrap_or(State::Finished));
+                return Ok(self.final_state.take().unwrap_or(State::Finished));
             }
             if now_ms >= disk_due_ms {
                 disk_due_ms = now_ms + DISK_EVERY_MS;
@@ -197,7 +197,7 @@ impl Runner<'_> {
             let age_ms = now_ms - job.started_ms;
             let is_shrink = matches!(job.task.purpose, Purpose::Shrink { .. });
             let timeout = self.settings.config.timeout.unwrap_or(Time(2 * job.task.time_ms + HANG_MARGIN_MS));
-            if self.ending.is_some() && job.terminated_ms.is_none() {
+            if self.final_state.is_some() && job.terminated_ms.is_none() {
                 job.terminated_ms = Some(now_ms);
                 job.process.signal(Signal::SIGTERM);
             }
@@ -261,7 +261,7 @@ impl Runner<'_> {
         }
     }
 
-    fn say(&self, task: &Task, text: &str) {
+    fn log(&self, task: &Task, text: &str) {
         let (now, budget) = (duration(self.now_ms()), duration(self.settings.budget_ms));
         self.screen.say(&printable(&format!("[{now} of {budget}] {}: {text}", task.label())));
     }
@@ -313,7 +313,7 @@ impl Runner<'_> {
             let recipe = Recipe { args, schedule: None };
             self.follow_ups.push_front(Task { purpose: Purpose::Canary, recipe, time_ms });
         } else if self.settings.fail_fast {
-            self.ending.get_or_insert(State::Finished);
+            self.final_state.get_or_insert(State::Finished);
         }
     }
 
@@ -376,7 +376,7 @@ impl Runner<'_> {
         fs::create_dir(&dir).map_err(at(&dir))?;
         let mut command;
         if let Purpose::Shrink { example, .. } = &task.purpose {
-            self.say(&task, &format!("for up to {}", duration(task.time_ms)));
+            self.log(&task, &format!("for up to {}", duration(task.time_ms)));
             // A quicker failure may replace the example meanwhile, so `shrink` works on a copy.
             retention::copy(&self.store.failure(example), &dir, |path| !retention::is_bulky(path))
                 .map_err(at(&dir))?;
@@ -438,12 +438,16 @@ impl Runner<'_> {
             self.store.check_space()?;
         }
         let is_refused =
-            [Cause::Usage, Cause::BadInput].iter().any(|of| status.code() == Some(of.code().into()));
+            [Cause::Usage, Cause::BadInput].iter().any(|cause| status.code() == Some(cause.code().into()));
         match &job.task.purpose {
             Purpose::Canary => self.finish_canary(job, &outcome),
             Purpose::Explore { profile, retry_of } => {
-                let is_optional =
-                    self.settings.config.profiles.iter().any(|of| of.name == *profile && of.optional);
+                let is_optional = self
+                    .settings
+                    .config
+                    .profiles
+                    .iter()
+                    .any(|other| other.name == *profile && other.optional);
                 if is_optional && is_refused {
                     self.skip(job, profile, outcome.message);
                 } else {
@@ -452,7 +456,7 @@ impl Runner<'_> {
             }
             // A schedule that this machine or version cannot run would otherwise fail every later night.
             Purpose::Stored { .. } if is_refused => {
-                self.say(&job.task, &format!("not replayed: {}", outcome.message));
+                self.log(&job.task, &format!("not replayed: {}", outcome.message));
             }
             Purpose::Stored { signature, code } => {
                 if !is_inconclusive(outcome.code) {
@@ -476,7 +480,7 @@ impl Runner<'_> {
         let caught = outcome.code == Cause::NotLinearizable.code();
         let error = (!caught && outcome.code != 0).then(|| outcome.message.clone());
         let text = if caught { "caught, as expected" } else { "passed, but must fail" };
-        self.say(&job.task, error.as_deref().unwrap_or(text));
+        self.log(&job.task, error.as_deref().unwrap_or(text));
         let canary = &mut self.tonight_mut().canary;
         (canary.attempts, canary.caught, canary.error) = (canary.attempts + 1, caught, error);
         self.queue_canary();
@@ -487,10 +491,10 @@ impl Runner<'_> {
         let text = fs::read_to_string(job.process.dir.join("shrunk")).ok();
         let shrunk = text.map(|text| job.task.recipe.with_schedule(&text, &self.settings.target));
         match shrunk.as_ref().and_then(Recipe::faults).zip(job.task.recipe.faults()) {
-            Some((after, before)) => self.say(&job.task, &format!("{after} of {before} faults left")),
+            Some((after, before)) => self.log(&job.task, &format!("{after} of {before} faults left")),
             // A resumed night starts again.
             None if job.terminated_ms.is_some() => return,
-            None => self.say(&job.task, "found no shorter schedule"),
+            None => self.log(&job.task, "found no shorter schedule"),
         }
         if let Some(group) = self.tonight_mut().groups.get_mut(signature) {
             group.set_shrunk(job.task.recipe.clone(), shrunk);
@@ -499,11 +503,11 @@ impl Runner<'_> {
     }
 
     fn finish_replay(&mut self, job: &Job, signature: &str, until_ms: u64, outcome: &Outcome) {
-        self.say(&job.task, if outcome.code == 0 { "passed" } else { &outcome.signature });
+        self.log(&job.task, if outcome.code == 0 { "passed" } else { &outcome.signature });
         if let Some(group) = self.tonight_mut().groups.get_mut(signature)
             && !is_inconclusive(outcome.code)
         {
-            group.note_replay(outcome.reproduces(signature, group.code));
+            group.record_replay(outcome.reproduces(signature, group.code));
         }
         if outcome.load_ms() > 0 {
             self.follow_ups.extend(self.next_replay(signature, until_ms));
@@ -532,11 +536,11 @@ impl Runner<'_> {
             }
             let (operations, faults) = (stats.counts.operations, stats.counts.faults);
             let weak = if stats.weak_runs > 0 { " but weak" } else { "" };
-            self.say(&job.task, &format!("passed{weak}, {operations} operations, {faults} faults"));
+            self.log(&job.task, &format!("passed{weak}, {operations} operations, {faults} faults"));
             return Ok(());
         }
         let signature = self.keep_failure(job, profile, outcome)?;
-        self.say(&job.task, &format!("{signature} (group {})", group_id(&signature)));
+        self.log(&job.task, &format!("{signature} (group {})", group_id(&signature)));
         // A busy machine can cause a set-up error, an unknown verdict or a missed limit, but none of these.
         let is_final = is_bug(outcome.code) || outcome.code == Cause::OwnBug.code() || job.killed.is_some();
         if self.tonight().accepts(&signature).is_some() {
@@ -546,7 +550,7 @@ impl Runner<'_> {
             let purpose = Purpose::Explore { profile: profile.to_owned(), retry_of: Some(signature) };
             self.follow_ups.push_back(Task { purpose, ..job.task.clone() });
         } else if self.settings.fail_fast {
-            self.ending.get_or_insert(State::Finished);
+            self.final_state.get_or_insert(State::Finished);
         }
         Ok(())
     }
@@ -554,8 +558,10 @@ impl Runner<'_> {
     /// Adds a failure to its group and moves its files into the store. Returns the group's signature.
     fn keep_failure(&mut self, job: &Job, profile: &str, outcome: &Outcome) -> anyhow::Result<String> {
         // The executed schedule of a set-up error may lack the fault that failed.
-        let summary =
-            outcome.summary.as_ref().filter(|of| of.scenario.is_none() && !is_inconclusive(of.exit));
+        let summary = outcome
+            .summary
+            .as_ref()
+            .filter(|summary| summary.scenario.is_none() && !is_inconclusive(summary.exit));
         let recipe = match summary.and_then(|summary| fs::read_to_string(summary.run_dir().schedule()).ok()) {
             Some(schedule) => job.task.recipe.with_schedule(&schedule, &self.settings.target),
             None => job.task.recipe.clone(),
@@ -577,7 +583,7 @@ impl Runner<'_> {
     }
 
     fn skip(&mut self, job: &Job, profile: &str, reason: String) {
-        self.say(&job.task, &format!("skipped for the rest of the night: {reason}"));
+        self.log(&job.task, &format!("skipped for the rest of the night: {reason}"));
         self.tonight_mut().profiles.entry(profile.to_owned()).or_default().skipped = Some(reason);
     }
 }

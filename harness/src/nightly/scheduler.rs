@@ -58,12 +58,13 @@ impl Scheduler {
             let stats = tonight.profiles.entry(profile.name.clone()).or_default();
             stats.skipped = None;
 
-            let is_named =
-                |of: &&Scenario| profile.scenarios.iter().any(|name| name == "all" || name == of.name);
+            let is_named = |scenario: &&Scenario| {
+                profile.scenarios.iter().any(|name| name == "all" || name == scenario.name)
+            };
             let named = Vec::from_iter(catalog().filter(is_named));
             let is_own = |n: u64| (named.len() as u64) < settings.shard.count || settings.shard.owns(n);
             let mut scenarios =
-                Vec::from_iter((0..).zip(&named).filter(|(n, _)| is_own(*n)).map(|(_, of)| *of));
+                Vec::from_iter((0..).zip(&named).filter(|(n, _)| is_own(*n)).map(|(_, scenario)| *scenario));
             scenarios.shuffle(&mut rng);
             for scenario in &scenarios {
                 stats.situations.entry(scenario_situation(scenario.name)).or_default();
@@ -249,7 +250,7 @@ mod tests {
             record.settings.shard = shard.parse().unwrap();
             record.settings.config.profiles[0].scenarios.push("all".to_owned());
             BTreeSet::from_iter(
-                Scheduler::new(&[], &mut record).entries[0].scenarios.iter().map(|of| of.name),
+                Scheduler::new(&[], &mut record).entries[0].scenarios.iter().map(|scenario| scenario.name),
             )
         });
         assert!(first.is_disjoint(&second));

@@ -21,7 +21,7 @@ impl Shard {
         if text != "auto" {
             return text.parse();
         }
-        Shard::of_batch_job(&|name| Some(std::env::var_os(name)?.to_string_lossy().into_owned())).map_err(
+        Shard::from_batch_job(&|name| Some(std::env::var_os(name)?.to_string_lossy().into_owned())).map_err(
             |error| format!("{error}\nhint: give the index and the count yourself, like --shard 1/4"),
         )
     }
@@ -37,7 +37,7 @@ impl Shard {
     }
 
     /// Slurm comes first, because an array that a CI job submits inherits that job's variables.
-    fn of_batch_job(variable: &dyn Fn(&str) -> Option<String>) -> Result<Shard, String> {
+    fn from_batch_job(variable: &dyn Fn(&str) -> Option<String>) -> Result<Shard, String> {
         let is_set = |name| variable(name).is_some_and(|value| !value.is_empty());
         let number = |name| {
             let text = variable(name).ok_or_else(|| format!("{name} is not set"))?;
@@ -136,7 +136,8 @@ mod tests {
                     .split(' ')
                     .find_map(|pair| Some(pair.strip_prefix(name)?.strip_prefix('=')?.to_owned()))
             };
-            let found = Shard::of_batch_job(&variable).map_or_else(|error| error, |shard| shard.to_string());
+            let found =
+                Shard::from_batch_job(&variable).map_or_else(|error| error, |shard| shard.to_string());
             assert!(found.starts_with(expected), "{variables}: {found}");
         }
     }

@@ -69,10 +69,10 @@ impl Recipe {
     }
 
     /// Points an upgrade at tonight's older binary. Returns `None` if it needs one and tonight has none.
-    fn retarget(&self, then: &Settings, tonight: &Settings) -> Option<Recipe> {
+    fn retarget(&self, original: &Settings, tonight: &Settings) -> Option<Recipe> {
         let mut recipe = self.clone();
         let mut flags = self.schedule.iter().flat_map(|text| text.lines()).filter_map(as_flag);
-        if then.upgrade_from.is_some() && flags.any(|flag| flag_name(&flag) == "--upgrade-from") {
+        if original.upgrade_from.is_some() && flags.any(|flag| flag_name(&flag) == "--upgrade-from") {
             recipe.args.push(format!("--upgrade-from={}", tonight.upgrade_from.as_ref()?));
         }
         Some(recipe)
@@ -88,7 +88,7 @@ impl Group {
     }
 
     /// Records one replay of the triaged recipe.
-    pub(super) fn note_replay(&mut self, failed: bool) {
+    pub(super) fn record_replay(&mut self, failed: bool) {
         let Some(triage) = &mut self.triage else { return };
         triage.rate.note(failed);
         if triage.shrunk_from.is_some() && triage.rate.failed == 0 && triage.rate.runs >= SHRUNK_PASSES_MAX {
@@ -151,10 +151,10 @@ pub(super) fn pending<'a>(past: &[Record], tonight: &'a Record) -> Vec<(&'a Stri
 }
 
 /// The time for the next group: half of what triage has left, which leaves some for groups that appear later.
-pub(super) fn allowance_ms(tonight: &Record, promised_ms: u64) -> u64 {
+pub(super) fn allowance_ms(tonight: &Record, committed_ms: u64) -> u64 {
     let Settings { budget_ms, jobs, config, .. } = &tonight.settings;
     let total_ms = budget_ms * jobs * config.triage_percent.unwrap_or(DEFAULT_PERCENT) / 100;
-    (total_ms.saturating_sub(tonight.triage_ms + promised_ms) / 2).min(GROUP_MS_MAX)
+    (total_ms.saturating_sub(tonight.triage_ms + committed_ms) / 2).min(GROUP_MS_MAX)
 }
 
 /// Converts `set NAME VALUE` to `--NAME=VALUE`.
@@ -186,7 +186,7 @@ mod tests {
         let mut group = Group { examples: vec![example], ..Group::default() };
         group.set_shrunk(full.clone(), Some(short));
         assert_eq!(group.triage.as_ref().unwrap().shrunk_from, Some(1));
-        (0..SHRUNK_PASSES_MAX).for_each(|_| group.note_replay(false));
+        (0..SHRUNK_PASSES_MAX).for_each(|_| group.record_replay(false));
         assert_eq!(group.triage.unwrap().recipe, full);
     }
 }

@@ -32,20 +32,20 @@ pub enum Ended {
 ///
 /// # Errors
 /// If the run cannot start, for lack of a network backend or a store. Later errors are in the summary.
-pub fn execute(order: &RunConfig) -> anyhow::Result<Ended> {
-    execute_with(order, &Options::default())
+pub fn execute(config: &RunConfig) -> anyhow::Result<Ended> {
+    execute_with(config, &Options::default())
 }
 
 /// Like [`execute`], with non-default [`Options`].
 ///
 /// # Errors
 /// As [`execute`].
-pub fn execute_with(order: &RunConfig, options: &Options) -> anyhow::Result<Ended> {
-    match replay::enter_for(options, order.net)? {
+pub fn execute_with(config: &RunConfig, options: &Options) -> anyhow::Result<Ended> {
+    match replay::enter_for(options, config.net)? {
         Entry::Elsewhere(code) => Ok(Ended::Elsewhere(code)),
         Entry::Here(choice) => {
-            let system = setup::system(order, options)?;
-            Ok(Ended::Here(Box::new(carry_out(order, options, choice, system, &Screen::new())?)))
+            let system = setup::system(config, options)?;
+            Ok(Ended::Here(Box::new(carry_out(config, options, choice, system, &Screen::new())?)))
         }
     }
 }

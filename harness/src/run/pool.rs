@@ -65,7 +65,7 @@ impl<'a> Pool<'a> {
 
     /// Returns the result and the wall time of one replay. Meanwhile the free jobs start on the `upcoming` schedules,
     /// and replays of any others are abandoned.
-    pub(crate) fn play(
+    pub(crate) fn run_replay(
         &mut self,
         script: &Script,
         upcoming: &[Script],

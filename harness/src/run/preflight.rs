@@ -18,7 +18,7 @@ use crate::system::{ClientSetup, Contact, ExternalSystem, System, SystemClient};
 use crate::workload::{registry, trial};
 
 /// How long an operation, or the election of a leader, may take.
-const PATIENCE: Duration = Duration::from_secs(10);
+const TIMEOUT: Duration = Duration::from_secs(10);
 const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 
 /// How often a script starts over after an unknown outcome.
@@ -42,9 +42,9 @@ fn check_cluster(
     passed: &dyn Fn(&str, &str),
 ) -> anyhow::Result<()> {
     // The same defaults as a run.
-    let (asked, mut options) = setup::file_defaults(system)?;
+    let (overrides, mut options) = setup::file_defaults(system)?;
     options.system = Some(system.summary().name);
-    let settings = setup::aimed_defaults(asked, &options, 0).settings(0, Vec::new());
+    let settings = setup::aimed_defaults(overrides, &options, 0).settings(0, Vec::new());
     settings.check()?;
     system.check_size(settings.nodes)?;
     let (nodes, since) = (settings.node_ids(), Instant::now());
@@ -74,12 +74,12 @@ fn check_cluster(
         read_level: ReadLevel::Linearizable,
         prefer: cluster.leader(1).unwrap_or(NodeId(1)),
         seed: 0,
-        deadline: PATIENCE,
+        deadline: TIMEOUT,
     };
     let (capabilities, mut names) = (system.capabilities(), system.summary().workloads);
     let mix = registry::find("mixed", &capabilities)?.companions(&capabilities.features);
-    let companions = mix.iter().map(|entry| entry.workload().name().to_owned());
-    names.extend(Vec::from_iter(companions.filter(|name| !names.contains(name))));
+    let mixed_workloads = mix.iter().map(|entry| entry.workload().name().to_owned());
+    names.extend(Vec::from_iter(mixed_workloads.filter(|name| !names.contains(name))));
     for name in names {
         let entry = registry::find(&name, &capabilities)?;
         let run = || {
@@ -122,22 +122,20 @@ fn check_cluster(
     if let Some(&to) =
         followers.first().filter(|_| system.summary().faults.iter().any(|kind| kind == "transfer"))
     {
-        let (admin, contact) = (
-            system.steward().context("[admin]")?,
-            Contact { members: cluster.members(), deadline: PATIENCE },
-        );
+        let (admin, contact) =
+            (system.steward().context("[admin]")?, Contact { members: cluster.members(), deadline: TIMEOUT });
         admin.transfer(&contact, 1, to).map_err(|error| anyhow::anyhow!("[admin] `transfer`: {error}"))?;
         passed("transfer", &format!("{to} leads"));
     }
-    if let Some((node, how)) = cluster.crashed().first() {
-        bail!("{node} crashed: {how}\nhint: see {}", cluster.log_file(*node).display());
+    if let Some((node, reason)) = cluster.crashed().first() {
+        bail!("{node} crashed: {reason}\nhint: see {}", cluster.log_file(*node).display());
     }
     Ok(())
 }
 
 /// Returns the names of the leaders. A sharded system has several.
 fn find_leaders(cluster: &Cluster) -> anyhow::Result<String> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     loop {
         let views = cluster.views();
         let leaders = views.values().filter(|view| view.data().any(|group| group.leads));
@@ -177,7 +175,7 @@ fn expect(
     call: &Call,
     expected: &Answer,
 ) -> anyhow::Result<Option<String>> {
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     let is_mismatch = matches!(expected, Answer::CasFailed(_));
     let found = loop {
         match client.call(key, call).0 {
@@ -208,10 +206,10 @@ fn script(workload: &str) -> Vec<(Call, Answer)> {
     let mismatch = |old, found: &str| (cas(old, "wrong"), Answer::CasFailed(Some(found.into())));
     let update_and_read = |update, value: &str| {
         let then = vec![update, TxnOp::Get("x".into()), TxnOp::Get("y".into())];
-        let told =
+        let results =
             vec![OpResult::Made(None), OpResult::Value(Some((value.into(), None))), OpResult::Value(None)];
         let txn = Txn { compares: Vec::new(), then, or_else: Vec::new() };
-        (Call::Txn(Box::new(txn)), Answer::Txn(Box::new(TxnRet { succeeded: true, told })))
+        (Call::Txn(Box::new(txn)), Answer::Txn(Box::new(TxnRet { succeeded: true, told: results })))
     };
     match workload {
         "register" => vec![absent, write("a"), read("a"), write("b"), read("b")],

@@ -60,8 +60,8 @@ pub(crate) fn choose_for(options: &Options, net: NetChoice) -> anyhow::Result<Ch
     if !options.is_maelstrom() {
         return lab::choose(net);
     }
-    let why = "the router of Maelstrom messages".to_owned();
-    Ok(Choice { kind: LabKind::Proxy, why, pids: false, untreated: None })
+    let reason = "the router of Maelstrom messages".to_owned();
+    Ok(Choice { kind: LabKind::Proxy, why: reason, pids: false, untreated: None })
 }
 
 /// A stored run that can be replayed.
@@ -71,7 +71,7 @@ pub struct Replay {
     pub code: u8,
     /// Its schedule.
     pub script: Script,
-    /// The kind of its gravest failure, if it has a violation or a crash. A replay must show it too.
+    /// The kind of its most severe failure, if it has a violation or a crash. A replay must show it too.
     pub(crate) kind: Option<String>,
     /// The time in which to look for the cause, in milliseconds since the clients started.
     pub(crate) window_ms: Option<(u64, u64)>,
@@ -137,7 +137,7 @@ impl Replay {
     ///
     /// # Errors
     /// If the run cannot start.
-    pub fn play(&self, script: &Script, store: PathBuf) -> anyhow::Result<Summary> {
+    pub fn run(&self, script: &Script, store: PathBuf) -> anyhow::Result<Summary> {
         let settings = script.asked.settings(0, fault_kinds(script, &self.options));
         settings.check()?;
         check_written_for(&script.faults, &settings, &setup::nodes(&settings, &self.options)?)?;
@@ -145,7 +145,7 @@ impl Replay {
             Some(path) => path.clone(),
             None => host::ordeal_executable()?,
         };
-        let order = RunConfig {
+        let config = RunConfig {
             written: Some(script.faults.clone()),
             left_out: Vec::new(),
             store,
@@ -160,8 +160,8 @@ impl Replay {
             settings,
         };
         lab::apart(self.choice.kind, || {
-            let system = setup::system(&order, &self.options)?;
-            carry_out(&order, &self.options, self.choice.clone(), system, &Screen::silent())
+            let system = setup::system(&config, &self.options)?;
+            carry_out(&config, &self.options, self.choice.clone(), system, &Screen::silent())
         })
     }
 
@@ -204,10 +204,22 @@ impl Replay {
     /// Returns whether a run with another result is inconclusive: its faults could not be injected, or it
     /// missed more of them than the original.
     #[must_use]
-    pub fn says_nothing(&self, summary: &Summary) -> bool {
+    pub fn is_inconclusive(&self, summary: &Summary) -> bool {
         // Episodes choose their own faults, so their counts are not comparable.
         let missed_more = self.options.episode_faults.is_none() && missed(&summary.faults) > self.missed;
         !self.is_same(summary) && (has(summary, Cause::SetUp.code()) || missed_more)
+    }
+
+    // Names of the first release.
+    #[doc(hidden)]
+    pub fn play(&self, script: &Script, store: PathBuf) -> anyhow::Result<Summary> {
+        self.run(script, store)
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn says_nothing(&self, summary: &Summary) -> bool {
+        self.is_inconclusive(summary)
     }
 }
 

@@ -38,22 +38,22 @@ const DEFAULT_FLAGS: [&str; 10] = [
 ];
 
 /// Returns the system under test.
-pub(crate) fn system(order: &RunConfig, options: &Options) -> anyhow::Result<Arc<dyn System>> {
+pub(crate) fn system(config: &RunConfig, options: &Options) -> anyhow::Result<Arc<dyn System>> {
     if options.is_maelstrom() {
-        return Ok(Arc::new(maelstrom_system(order, &Parameters::of(options)?)?));
+        return Ok(Arc::new(maelstrom_system(config, &Parameters::of(options)?)?));
     }
     if let Some(name) = &options.system {
         let system = ExternalSystem::load(name, &options.set)?;
         registry::register_file(&system)?;
         system.check_installed()?;
-        system.check_network(order.net)?;
+        system.check_network(config.net)?;
         return Ok(Arc::new(system));
     }
-    let settings = &order.settings;
+    let settings = &config.settings;
     let mut system = OrdealSystem::new(OrdealOptions {
-        exe: order.node_bin.clone(),
+        exe: config.node_bin.clone(),
         cluster: ordeal_client::wire::ClusterId(derive(settings.seed, Stream::Cluster)),
-        node_args: order.node_args.clone(),
+        node_args: config.node_args.clone(),
         groups: settings.groups,
         replicas: settings.replicas,
         shards: settings.shards,
@@ -73,46 +73,46 @@ pub(crate) fn nodes(settings: &Settings, options: &Options) -> anyhow::Result<Ve
     Ok(Parameters::of(options)?.nodes(settings.nodes)?.into_iter().map(|(id, _)| id).collect())
 }
 
-fn maelstrom_system(order: &RunConfig, parameters: &Parameters) -> anyhow::Result<MaelstromSystem> {
-    let nodes = parameters.nodes(order.settings.nodes)?;
+fn maelstrom_system(config: &RunConfig, parameters: &Parameters) -> anyhow::Result<MaelstromSystem> {
+    let nodes = parameters.nodes(config.settings.nodes)?;
     let names = Vec::from_iter(nodes.iter().map(|(_, name)| name.as_str()));
-    let topology = crate::workload::maelstrom::topology(order.settings.workload, parameters, &names);
+    let topology = crate::workload::maelstrom::topology(config.settings.workload, parameters, &names);
     let router = RouterConfig {
         nodes,
         latency: parameters.latency(),
-        seed: order.settings.seed,
+        seed: config.settings.seed,
         log_sent: parameters.log_net_send,
         log_received: parameters.log_net_recv,
         log_stderr: parameters.log_stderr,
     };
     let system = MaelstromSystem::new(
-        order.node_bin.clone(),
-        order.node_args.clone(),
+        config.node_bin.clone(),
+        config.node_args.clone(),
         topology,
         parameters.recovery_time(),
         router,
     )?;
     // The other workloads need no leader.
-    Ok(system.failing_over(order.settings.workload == WorkloadKind::LinKv))
+    Ok(system.failing_over(config.settings.workload == WorkloadKind::LinKv))
 }
 
 /// Fills in Maelstrom's defaults, and refuses flags that do not apply to its nodes.
 pub(crate) fn apply_maelstrom(
-    mut asked: Overrides,
+    mut overrides: Overrides,
     mut options: Options,
 ) -> anyhow::Result<(Overrides, Options)> {
     let parameters = Parameters::of(&options)?;
-    asked.node_bin.as_ref().context("--system maelstrom needs a node\nhint: name it with --node-bin")?;
-    let workload = *asked.workload.get_or_insert(WorkloadKind::LinKv);
+    overrides.node_bin.as_ref().context("--system maelstrom needs a node\nhint: name it with --node-bin")?;
+    let workload = *overrides.workload.get_or_insert(WorkloadKind::LinKv);
     let name = options.workload.clone().unwrap_or_else(|| workload.to_string());
     ensure!(
         registry::of_maelstrom().iter().any(|builtin| builtin.name == name),
         "Maelstrom nodes do not support the workload {name}\nhint: see `ordeal maelstrom test --help`"
     );
-    check_promises(&registry::find(&name, &system::Capabilities::default())?, &mut options)?;
-    refuse_store_flags(&Overrides { node_bin: None, node_args: Vec::new(), ..asked.clone() }, &options)?;
+    check_consistency_models(&registry::find(&name, &system::Capabilities::default())?, &mut options)?;
+    refuse_store_flags(&Overrides { node_bin: None, node_args: Vec::new(), ..overrides.clone() }, &options)?;
     let named = u32::try_from(parameters.nodes.len()).ok().filter(|count| *count > 0);
-    let nodes = *asked.nodes.get_or_insert(named.unwrap_or(5));
+    let nodes = *overrides.nodes.get_or_insert(named.unwrap_or(5));
     let mut timeout = Duration::from_secs(5);
     if workload == WorkloadKind::LinKv {
         timeout = (10 * parameters.latency().mean).clamp(Duration::from_secs(1), Duration::from_secs(60));
@@ -127,7 +127,7 @@ pub(crate) fn apply_maelstrom(
         ..Overrides::default()
     };
     options.strategy.get_or_insert(Strategy::Uniform);
-    Ok((asked.or(defaults), options))
+    Ok((overrides.or(defaults), options))
 }
 
 /// Returns the faults that Maelstrom nodes allow. Those that Maelstrom does not have must be named.
@@ -142,15 +142,15 @@ pub(crate) fn maelstrom_capabilities(settings: &Settings, wanted: &FaultSet) -> 
     Capabilities { refused: refused.collect(), ..Capabilities::of(settings.nodes, 1) }
 }
 
-fn refuse_store_flags(asked: &Overrides, options: &Options) -> anyhow::Result<()> {
-    let settings = asked.settings(0, Vec::new());
+fn refuse_store_flags(overrides: &Overrides, options: &Options) -> anyhow::Result<()> {
+    let settings = overrides.settings(0, Vec::new());
     let store_flags = [
         ("--groups", settings.groups != 1),
         ("--replicas", settings.replicas.is_some()),
-        ("--shards", settings.shards != 1 && asked.shards.is_some()),
+        ("--shards", settings.shards != 1 && overrides.shards.is_some()),
         ("--read-level", settings.read_level != ReadLevel::Linearizable),
-        ("--node-bin", asked.node_bin.is_some()),
-        ("--node-arg", !asked.node_args.is_empty()),
+        ("--node-bin", overrides.node_bin.is_some()),
+        ("--node-arg", !overrides.node_args.is_empty()),
         ("--tls", options.tls == Some(true)),
     ];
     if let Some((flag, _)) = store_flags.iter().find(|(_, is_used)| *is_used) {
@@ -189,9 +189,9 @@ pub(crate) fn capabilities(
     wanted: &FaultSet,
     options: &Options,
 ) -> Capabilities {
-    let mut means =
+    let mut capabilities =
         Capabilities { replicas: settings.replicas, ..means(settings.nodes, settings.groups, net) };
-    let Some(system) = external else { return means };
+    let Some(system) = external else { return capabilities };
     let (supported, has_episodes) =
         (system.summary().faults, options.is_aimed() && !options.has_uniform_nemesis());
     for kind in FaultKind::ALL {
@@ -209,7 +209,7 @@ pub(crate) fn capabilities(
             FaultKind::Damage if system.data_files().is_empty() => {
                 "the system file has no `data_files`".to_owned()
             }
-            // Few systems promise to survive corruption.
+            // Few systems claim to survive corruption.
             FaultKind::Damage if !wanted.names(kind) => "only if named in --faults".to_owned(),
             FaultKind::Damage => continue,
             _ if !supported.contains(&kind.to_string()) => "not in the system file's `faults`".to_owned(),
@@ -219,9 +219,9 @@ pub(crate) fn capabilities(
             },
             _ => continue,
         };
-        means.refused.insert(kind, reason);
+        capabilities.refused.insert(kind, reason);
     }
-    means
+    capabilities
 }
 
 /// Draws the parameters in a system file's `[vary]` that are not `pinned`, as assignments for `--set`.
@@ -243,9 +243,9 @@ pub(crate) fn file_defaults(system: &ExternalSystem) -> anyhow::Result<(Override
     let mut defaults = (Overrides::default(), Options::default());
     for (flag, value) in system.defaults()? {
         ensure!(DEFAULT_FLAGS.contains(&flag.as_str()), "[defaults]: unknown key {flag:?}\n{hint}");
-        let (asked, options) =
+        let (overrides, options) =
             Options::read_either(&flag, &value).map_err(|error| anyhow!("[defaults]: {error}\n{hint}"))?;
-        defaults = (defaults.0.or(asked), defaults.1.or(options));
+        defaults = (defaults.0.or(overrides), defaults.1.or(options));
     }
     Ok(defaults)
 }
@@ -253,22 +253,22 @@ pub(crate) fn file_defaults(system: &ExternalSystem) -> anyhow::Result<(Override
 /// Fills in a system file's defaults, and refuses flags that do not apply to the system.
 pub(crate) fn apply_file(
     external: Option<&ExternalSystem>,
-    mut asked: Overrides,
+    mut overrides: Overrides,
     options: Options,
 ) -> anyhow::Result<(Overrides, Options)> {
     let mut defaults = external.map(file_defaults).transpose()?.unwrap_or_default();
-    let promised = std::mem::take(&mut defaults.1.consistency_models);
+    let default_models = std::mem::take(&mut defaults.1.consistency_models);
     let is_isolation = |model: &ConsistencyModel| model.consistency().is_none();
-    if asked.workload.is_none()
+    if overrides.workload.is_none()
         && options.workload.is_none()
         && options.consistency_models.iter().any(is_isolation)
     {
-        asked.workload = Some(WorkloadKind::ListAppend);
+        overrides.workload = Some(WorkloadKind::ListAppend);
     }
-    let (mut asked, mut options) = layer((asked, options), defaults);
-    let name = options.workload_name(&asked.settings(0, Vec::new()));
+    let (mut overrides, mut options) = layer((overrides, options), defaults);
+    let name = options.workload_name(&overrides.settings(0, Vec::new()));
     let entry = registry::find(&name, &external.map(System::capabilities).unwrap_or_default())?;
-    check_promises(&entry, &mut options)?;
+    check_consistency_models(&entry, &mut options)?;
     let Some(system) = external else {
         ensure!(options.set.is_empty(), "--set needs --system\nhint: the built-in store takes --node-arg");
         ensure!(
@@ -281,34 +281,34 @@ pub(crate) fn apply_file(
         {
             options.consistency_models.push(Consistency::Linearizable.into());
         }
-        return Ok((asked, options));
+        return Ok((overrides, options));
     };
     let summary = system.summary();
-    refuse_store_flags(&asked, &options)?;
+    refuse_store_flags(&overrides, &options)?;
     ensure!(
         summary.workloads.contains(&name) || (entry.promises().is_none() && options.test.is_some()),
         "{} does not support the workload {name}\nhint: its workloads are {}",
         summary.name,
         summary.workloads.join(", ")
     );
-    let settings = asked.settings(0, Vec::new());
+    let settings = overrides.settings(0, Vec::new());
     system.check_size(settings.nodes)?;
     if settings.workload.is_maelstrom() {
         // Only Maelstrom's transport has the higher limits of these workloads.
         Settings { workload: WorkloadKind::PLACEHOLDER, ..settings }.check()?;
     }
     if options.consistency_models.is_empty() {
-        options.consistency_models.extend(promised.into_iter().filter(|model| entry.takes(model)));
+        options.consistency_models.extend(default_models.into_iter().filter(|model| entry.takes(model)));
     }
     // Availability is measured per shard, and another system's shards are unknown.
-    asked.shards = Some(1);
+    overrides.shards = Some(1);
     // The stored schedule must work from any directory.
     if let Some(name) = &mut options.system
         && PRESETS.iter().all(|(preset, _)| preset != name)
     {
         *name = std::path::absolute(&name)?.display().to_string();
     }
-    Ok((asked, options))
+    Ok((overrides, options))
 }
 
 /// Fills absent values from the settings below. The workload is one setting, whichever of its two forms is set.
@@ -316,15 +316,15 @@ pub(crate) fn layer(above: (Overrides, Options), mut below: (Overrides, Options)
     if above.0.workload.is_some() || above.1.workload.is_some() {
         (below.0.workload, below.1.workload) = (None, None);
     }
-    let (mut asked, options) = (above.0.or(below.0), above.1.or(below.1));
+    let (mut overrides, options) = (above.0.or(below.0), above.1.or(below.1));
     if options.workload.is_some() {
-        asked.workload = Some(WorkloadKind::PLACEHOLDER);
+        overrides.workload = Some(WorkloadKind::PLACEHOLDER);
     }
-    (asked, options)
+    (overrides, options)
 }
 
 /// Refuses consistency models that a workload cannot be checked against.
-fn check_promises(entry: &Entry, options: &mut Options) -> anyhow::Result<()> {
+fn check_consistency_models(entry: &Entry, options: &mut Options) -> anyhow::Result<()> {
     for model in &options.consistency_models {
         let hint = match (entry.promises(), model.consistency()) {
             (Some(Promises::Fixed), None | Some(Consistency::Durable | Consistency::Sequential)) => {
@@ -350,25 +350,26 @@ fn check_promises(entry: &Entry, options: &mut Options) -> anyhow::Result<()> {
 }
 
 /// Fills in the aimed strategy's defaults, some of which vary with the seed.
-pub(crate) fn aimed_defaults(mut asked: Overrides, options: &Options, seed: u64) -> Overrides {
+pub(crate) fn aimed_defaults(mut overrides: Overrides, options: &Options, seed: u64) -> Overrides {
     // Three nodes reach a bare quorum soonest, but some counting errors need five.
-    let is_large = asked.replicas.is_some() || derive(seed, Stream::Settings).is_multiple_of(4);
-    let nodes = *asked.nodes.get_or_insert(if is_large { 5 } else { 3 });
-    let clients_max =
-        asked.keys.map_or(CLIENTS_MAX, |keys| keys.saturating_mul(CLIENTS_PER_KEY_MAX).clamp(1, CLIENTS_MAX));
+    let is_large = overrides.replicas.is_some() || derive(seed, Stream::Settings).is_multiple_of(4);
+    let nodes = *overrides.nodes.get_or_insert(if is_large { 5 } else { 3 });
+    let clients_max = overrides
+        .keys
+        .map_or(CLIENTS_MAX, |keys| keys.saturating_mul(CLIENTS_PER_KEY_MAX).clamp(1, CLIENTS_MAX));
     // Per node: four pinned writers, four pinned readers and four clients that follow the leader.
-    let clients = *asked.clients.get_or_insert(nodes.saturating_mul(12).min(clients_max));
-    asked.keys.get_or_insert(clients.div_ceil(CLIENTS_PER_KEY_MAX).max(4));
-    asked.workload.get_or_insert(WorkloadKind::Mixed);
-    asked.op_timeout.get_or_insert(Duration::from_millis(500));
+    let clients = *overrides.clients.get_or_insert(nodes.saturating_mul(12).min(clients_max));
+    overrides.keys.get_or_insert(clients.div_ceil(CLIENTS_PER_KEY_MAX).max(4));
+    overrides.workload.get_or_insert(WorkloadKind::Mixed);
+    overrides.op_timeout.get_or_insert(Duration::from_millis(500));
     if options.system.is_some() {
-        return asked;
+        return overrides;
     }
     // On a small machine more load would blur the timing of episodes.
-    asked.rate.get_or_insert(600);
+    overrides.rate.get_or_insert(600);
     let mut rng = crate::rng::generator(seed, Stream::Settings);
-    let oldest = options.upgrade_from.as_deref().or(asked.node_bin.as_deref());
-    let varied = crate::system::ordeal::tuning::draw(&mut rng, oldest, &asked.node_args);
-    asked.node_args.splice(..0, varied);
-    asked
+    let oldest = options.upgrade_from.as_deref().or(overrides.node_bin.as_deref());
+    let varied = crate::system::ordeal::tuning::draw(&mut rng, oldest, &overrides.node_args);
+    overrides.node_args.splice(..0, varied);
+    overrides
 }

@@ -23,8 +23,8 @@ const CHOOSING_REPLAYS_MAX: u32 = 24;
 /// The episodes that are tried alone once a schedule has been found.
 const OTHERS_MAX: usize = 8;
 /// The failure rate that is assumed for a candidate before its first replay.
-const CAUTIOUS: f64 = 0.3;
-const HOPEFUL: f64 = 0.8;
+const LOW_PRIOR: f64 = 0.3;
+const HIGH_PRIOR: f64 = 0.8;
 
 impl Search<'_> {
     /// Returns the failure rate without each remaining episode, or `None` if nothing failed.
@@ -39,65 +39,65 @@ impl Search<'_> {
         while let Some(script) = found {
             let failed_ms = self.failures_ms.get(&script.to_string()).and_then(|all| all.first().copied());
             let smaller = unique(subsets(&script.faults, failed_ms).iter().map(|it| build(it)));
-            self.take(script);
+            self.accept(script);
             found = self.first_to_fail(&smaller, SMALLER_ROUNDS);
             tried.extend(smaller);
         }
         tried.retain(|script| !script.faults.is_empty() || *script == self.best);
         tried.push(build(&without_steps(&self.best.faults)));
-        self.choose(&unique(tried.iter().cloned()), CAUTIOUS);
+        self.choose(&unique(tried.iter().cloned()), LOW_PRIOR);
         while self.trim() {}
         // Another episode may provoke the same failure more often than the one that happened to.
         let mut nearest = original.faults.clone();
         nearest.sort_by_key(|planned| planned.at_ms.abs_diff(window_ms.0));
         tried.extend(nearest.chunks(1).take(OTHERS_MAX).map(build).chain([self.best.clone()]));
         let before = self.best.clone();
-        self.choose(&unique(tried.into_iter()), HOPEFUL);
+        self.choose(&unique(tried.into_iter()), HIGH_PRIOR);
         while self.best != before && self.trim() {}
         let best = self.best.faults.clone();
         let others = |at: usize| build(&[&best[..at], &best[at + 1..]].concat());
         Some((0..best.len()).map(|at| (best[at].clone(), self.rate(&others(at)))).collect())
     }
 
-    /// Plays the candidates in turn until one fails, or each has had `rounds` replays.
+    /// Runs the candidates in turn until one fails, or each has had `rounds` replays.
     fn first_to_fail(&mut self, candidates: &[Script], rounds: u32) -> Option<Script> {
         // A run without faults that passes once is unlikely to fail later.
         let is_due = |script: &Script, round| {
             round >= self.rate(script).plays && (round == 0 || !script.faults.is_empty())
         };
-        let turns = (0..rounds).flat_map(|round| candidates.iter().filter(move |it| is_due(it, round)));
-        let turns = Vec::from_iter(turns.cloned());
-        for (at, script) in turns.iter().enumerate() {
+        let queue = (0..rounds).flat_map(|round| candidates.iter().filter(move |it| is_due(it, round)));
+        let queue = Vec::from_iter(queue.cloned());
+        for (at, script) in queue.iter().enumerate() {
             let measured = Some(&self.best).filter(|best| self.rate(best).failed > 0);
-            self.oracle.expect(turns[at + 1..].iter().chain(measured).cloned().collect());
-            if self.play(script)?.failed {
+            self.oracle.expect(queue[at + 1..].iter().chain(measured).cloned().collect());
+            if self.replay(script)?.failed {
                 return Some(script.clone());
             }
         }
         None
     }
 
-    /// Plays the most promising candidate until it has been measured, and keeps the best that is known to fail.
+    /// Runs the most promising candidate until it has been measured, and keeps the best that is known to fail.
     fn choose(&mut self, candidates: &[Script], prior: f64) {
         for _ in 0..CHOOSING_REPLAYS_MAX {
             let mut ranked = candidates.to_vec();
-            ranked.sort_by(|one, other| self.merit(other, prior).total_cmp(&self.merit(one, prior)));
+            ranked.sort_by(|one, other| self.score(other, prior).total_cmp(&self.score(one, prior)));
             let rate = self.rate(&ranked[0]);
             if rate.plays >= MEASURING_REPLAYS {
                 break;
             }
-            // One that has not failed yet will probably not be played again.
+            // One that has not failed yet will probably not be run again.
             self.oracle.expect(ranked[usize::from(rate.failed == 0)..].to_vec());
-            if self.play(&ranked[0]).is_none() {
+            if self.replay(&ranked[0]).is_none() {
                 break;
             }
             // One lucky replay must not replace a schedule that was measured.
-            let plays_min = self.rate(&self.best).plays.min(MEASURING_REPLAYS / 2);
-            ranked.retain(|it| self.rate(it).failed > 0 && self.rate(it).plays >= plays_min);
-            let merit = |script: &Script| self.merit(script, CAUTIOUS);
-            let better = ranked.into_iter().max_by(|one, other| merit(one).total_cmp(&merit(other)));
-            if let Some(better) = better.filter(|it| merit(it) > merit(&self.best)) {
-                self.take(better);
+            let replays_min = self.rate(&self.best).plays.min(MEASURING_REPLAYS / 2);
+            ranked.retain(|it| self.rate(it).failed > 0 && self.rate(it).plays >= replays_min);
+            let score = |script: &Script| self.score(script, LOW_PRIOR);
+            let better = ranked.into_iter().max_by(|one, other| score(one).total_cmp(&score(other)));
+            if let Some(better) = better.filter(|it| score(it) > score(&self.best)) {
+                self.accept(better);
             }
         }
     }
@@ -107,13 +107,13 @@ impl Search<'_> {
         let (round_ms, rate) = (round_ms(&self.best.faults), self.rate(&self.best));
         let times = self.failures_ms.get(&self.best.to_string()).cloned().unwrap_or_default();
         let failed_within = |rounds: u64| times.iter().filter(|&&ms| ms < rounds * round_ms).count() as f64;
-        let yield_of = |rounds: &u64| failed_within(*rounds) / (rounds * round_ms + OVERHEAD_MS) as f64;
+        let failure_yield = |rounds: &u64| failed_within(*rounds) / (rounds * round_ms + OVERHEAD_MS) as f64;
         // A user should not need many replays to see one failure.
         let is_reliable = |rounds: &u64| failed_within(*rounds) >= 0.6 * f64::from(rate.failed);
         let rounds = (1..=self.time_ms() / round_ms)
             .filter(is_reliable)
-            .max_by(|a, b| yield_of(a).total_cmp(&yield_of(b)));
-        // A run reports its gravest anomaly and not its first, so one that nearly always fails may need fewer.
+            .max_by(|a, b| failure_yield(a).total_cmp(&failure_yield(b)));
+        // A run reports its most severe anomaly and not its first, so one that nearly always fails may need fewer.
         let half =
             Some(self.time_ms() / round_ms / 2).filter(|half| *half > 0 && rate.failed * 4 > rate.plays * 3);
         let rounds = rounds.into_iter().chain(half).min();
@@ -122,25 +122,25 @@ impl Search<'_> {
         if rounds.is_none() || shorter == self.best {
             return false;
         }
-        while self.rate(&shorter).plays < MEASURING_REPLAYS && self.play(&shorter).is_some() {}
+        while self.rate(&shorter).plays < MEASURING_REPLAYS && self.replay(&shorter).is_some() {}
         let rate = self.rate(&shorter);
         let is_better = rate.failed > 0
             && rate.plays >= MEASURING_REPLAYS / 2
-            && self.merit(&shorter, CAUTIOUS) > self.merit(&self.best, CAUTIOUS);
+            && self.score(&shorter, LOW_PRIOR) > self.score(&self.best, LOW_PRIOR);
         if is_better {
-            self.take(shorter);
+            self.accept(shorter);
         }
         is_better
     }
 
     /// Estimates the failures in a millisecond of replaying, discounted by the length of the schedule.
-    fn merit(&self, script: &Script, prior: f64) -> f64 {
+    fn score(&self, script: &Script, prior: f64) -> f64 {
         let Rate { failed, plays } = self.rate(script);
         let time = script.asked.time.unwrap_or_default() + Duration::from_millis(OVERHEAD_MS);
-        let share = (f64::from(failed) + prior) / (f64::from(plays) + 1.0);
+        let probability = (f64::from(failed) + prior) / (f64::from(plays) + 1.0);
         // If the failure needs no fault, that is worth knowing at a lower rate.
         let length = (script.faults.len() as f64).max(0.1);
-        share / time.as_secs_f64() / length
+        probability / time.as_secs_f64() / length
     }
 }
 
@@ -213,7 +213,7 @@ mod tests {
     use crate::rng::{Stream, generator};
     use crate::shrink::{Oracle, Trial, shrink};
 
-    /// Each time that the episode `last` ends after the episode `first` has run, the run fails at some chance.
+    /// Each time that the episode `last` ends after the episode `first` has run, the run fails with some probability.
     struct Cluster {
         first: u64,
         last: u64,
@@ -252,8 +252,8 @@ mod tests {
                 shrink(&script, &mut cluster)
                     .is_some_and(|it| it.script.faults.len() <= length_max && it.rate.failed > 0)
             };
-            let short = (0..40).filter(is_short).count();
-            assert!(short >= 34, "{short} of 40 searches for the episodes {first} and {last}");
+            let shrunk = (0..40).filter(is_short).count();
+            assert!(shrunk >= 34, "{shrunk} of 40 searches for the episodes {first} and {last}");
         }
     }
 }

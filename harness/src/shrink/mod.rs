@@ -11,7 +11,7 @@ mod steps;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::plan::{Asked, PlannedFault, Script, has_episodes, kinds};
+use crate::plan::{Overrides, PlannedFault, Script, has_episodes, kinds};
 
 pub use odds::{Odds, Rate};
 
@@ -43,7 +43,7 @@ pub trait Oracle {
     /// Saves the best schedule so far, because the search may end at any time.
     fn keep(&mut self, best: &Script);
 
-    /// Names the schedules that will probably be played next, so that they can start early.
+    /// Names the schedules that will probably be run next, so that they can start early.
     fn expect(&mut self, _upcoming: Vec<Script>) {}
 
     /// Returns when the original run went wrong, in milliseconds since its clients started. An oracle that knows
@@ -76,32 +76,32 @@ struct Search<'a> {
     odds: Odds,
     best: Script,
     /// The previous best schedules, newest last, for backtracking.
-    before: Vec<Script>,
+    previous_best: Vec<Script>,
     /// The failure rate of each schedule that was run, by its text.
-    known: BTreeMap<String, Rate>,
+    rates_by_script: BTreeMap<String, Rate>,
     /// The times at which each schedule failed, by its text.
     failures_ms: BTreeMap<String, Vec<u64>>,
     /// The latest time at which the best schedule was seen to fail.
     failed_ms: Option<u64>,
-    plays: u32,
-    over: bool,
+    replays: u32,
+    is_exhausted: bool,
 }
 
 /// Shrinks a schedule. Returns `None` if the failure did not reproduce.
 pub fn shrink(script: &Script, oracle: &mut dyn Oracle) -> Option<Shrunk> {
     let settings = script.asked.settings(0, kinds(&script.faults));
-    let asked = Asked { node_args: vec![], ..script.asked.clone() }.or(Asked::of(&settings));
-    let asked = Asked { node_args: script.asked.node_args.clone(), ..asked };
+    let overrides = Overrides { node_args: vec![], ..script.asked.clone() }.or(Overrides::of(&settings));
+    let overrides = Overrides { node_args: script.asked.node_args.clone(), ..overrides };
     let mut search = Search {
         oracle,
         odds: Odds::of(Rate::default()),
-        best: Script { asked, faults: script.faults.clone() },
-        before: Vec::new(),
-        known: BTreeMap::new(),
+        best: Script { asked: overrides, faults: script.faults.clone() },
+        previous_best: Vec::new(),
+        rates_by_script: BTreeMap::new(),
         failures_ms: BTreeMap::new(),
         failed_ms: None,
-        plays: 0,
-        over: false,
+        replays: 0,
+        is_exhausted: false,
     };
     let without = match search.oracle.window_ms() {
         Some(window_ms) if has_episodes(&script.faults) => search.reduce_episodes(window_ms)?,
@@ -112,8 +112,8 @@ pub fn shrink(script: &Script, oracle: &mut dyn Oracle) -> Option<Shrunk> {
         rate,
         faults_before: script.faults.len(),
         without,
-        plays: search.plays,
-        cut_short: search.over,
+        plays: search.replays,
+        cut_short: search.is_exhausted,
         script: search.best,
     })
 }
@@ -121,28 +121,28 @@ pub fn shrink(script: &Script, oracle: &mut dyn Oracle) -> Option<Shrunk> {
 impl Search<'_> {
     /// Reduces a schedule step by step, and returns the failure rate without each remaining fault.
     fn reduce_timed(&mut self, window_ms: Option<(u64, u64)>) -> Option<Vec<(PlannedFault, Rate)>> {
-        window_ms.into_iter().for_each(|window_ms| self.guess(window_ms));
-        self.begin()?;
+        window_ms.into_iter().for_each(|window_ms| self.try_suspects(window_ms));
+        self.measure_original()?;
         self.reduce();
         loop {
-            let without = self.reasons();
+            let without = self.rates_without_each();
             // A fault may have become unnecessary since others were removed.
-            let needless = without.iter().find(|(_, rate)| self.odds.decide(*rate) == Some(true));
-            let Some((fault, _)) = needless else { return Some(without) };
+            let redundant = without.iter().find(|(_, rate)| self.odds.decide(*rate) == Some(true));
+            let Some((fault, _)) = redundant else { return Some(without) };
             let shorter = self.without(fault);
-            self.take(shorter);
+            self.accept(shorter);
         }
     }
 
     /// Estimates the failure rate of the original schedule.
-    fn begin(&mut self) -> Option<()> {
-        let whole = self.best.clone();
-        let mut rate = self.rate(&whole);
+    fn measure_original(&mut self) -> Option<()> {
+        let original = self.best.clone();
+        let mut rate = self.rate(&original);
         while rate.plays < FIRST_REPLAYS || (rate.failed == 0 && rate.plays < FIRST_REPLAYS_MAX) {
-            if self.play(&whole).is_none() {
+            if self.replay(&original).is_none() {
                 break;
             }
-            rate = self.rate(&whole);
+            rate = self.rate(&original);
         }
         self.odds = Odds::of(rate);
         (rate.failed > 0).then_some(())
@@ -151,7 +151,7 @@ impl Search<'_> {
     /// Applies the reduction steps. Faults go before clients and keys, because they cost the most time.
     fn reduce(&mut self) {
         for step in [Search::truncate, Search::remove_faults, Search::reduce_load, Search::shorten] {
-            let known_good = self.before.len();
+            let known_good = self.previous_best.len();
             step(self);
             self.confirm(known_good);
         }
@@ -159,32 +159,32 @@ impl Search<'_> {
 
     /// Retests the best schedule. If it was accepted by luck, backtracks to an earlier one.
     fn confirm(&mut self, known_good: usize) {
-        while self.before.len() > known_good {
+        while self.previous_best.len() > known_good {
             let (mut rate, best) = (Rate::default(), self.best.clone());
             let holds = loop {
-                let Some(seen) = self.play(&best) else { return };
-                rate.note(seen.failed);
-                if let Some(often) = self.odds.decide(rate) {
-                    break often;
+                let Some(trial) = self.replay(&best) else { return };
+                rate.note(trial.failed);
+                if let Some(fails_often) = self.odds.decide(rate) {
+                    break fails_often;
                 }
             };
             if holds {
                 return;
             }
-            self.best = self.before.pop().expect("checked by the loop condition");
+            self.best = self.previous_best.pop().expect("checked by the loop condition");
             self.oracle.keep(&self.best);
         }
     }
 
     /// Measures the failure rate without each remaining fault, spreading the replays evenly.
-    fn reasons(&mut self) -> Vec<(PlannedFault, Rate)> {
+    fn rates_without_each(&mut self) -> Vec<(PlannedFault, Rate)> {
         let faults = self.best.faults.clone();
         let candidates: Vec<Script> = faults.iter().map(|fault| self.without(fault)).collect();
         for plays in 1..=REPLAYS_WITHOUT {
             for candidate in &candidates {
                 let rate = self.rate(candidate);
-                let is_needless = self.odds.decide(rate) == Some(true);
-                if is_needless || (rate.plays < plays && self.play(candidate).is_none()) {
+                let is_redundant = self.odds.decide(rate) == Some(true);
+                if is_redundant || (rate.plays < plays && self.replay(candidate).is_none()) {
                     break;
                 }
             }
@@ -207,42 +207,42 @@ impl Search<'_> {
         loop {
             match self.odds.decide(self.rate(&candidate)) {
                 Some(true) => {
-                    self.take(candidate);
+                    self.accept(candidate);
                     return true;
                 }
                 Some(false) => return false,
                 None => {}
             }
-            if self.play(&candidate).is_none() {
+            if self.replay(&candidate).is_none() {
                 return false;
             }
         }
     }
 
-    fn take(&mut self, better: Script) {
-        self.before.push(std::mem::replace(&mut self.best, better));
+    fn accept(&mut self, better: Script) {
+        self.previous_best.push(std::mem::replace(&mut self.best, better));
         self.oracle.keep(&self.best);
     }
 
-    fn play(&mut self, script: &Script) -> Option<Trial> {
-        if self.over {
+    fn replay(&mut self, script: &Script) -> Option<Trial> {
+        if self.is_exhausted {
             return None;
         }
-        let Some(seen) = self.oracle.play(script) else {
-            self.over = true;
+        let Some(trial) = self.oracle.play(script) else {
+            self.is_exhausted = true;
             return None;
         };
-        self.plays += 1;
-        self.known.entry(script.to_string()).or_default().note(seen.failed);
-        if seen.failed {
-            self.failed_ms = self.failed_ms.max(seen.at_ms);
-            self.failures_ms.entry(script.to_string()).or_default().extend(seen.at_ms);
+        self.replays += 1;
+        self.rates_by_script.entry(script.to_string()).or_default().note(trial.failed);
+        if trial.failed {
+            self.failed_ms = self.failed_ms.max(trial.at_ms);
+            self.failures_ms.entry(script.to_string()).or_default().extend(trial.at_ms);
         }
-        Some(seen)
+        Some(trial)
     }
 
     fn rate(&self, script: &Script) -> Rate {
-        self.known.get(&script.to_string()).copied().unwrap_or_default()
+        self.rates_by_script.get(&script.to_string()).copied().unwrap_or_default()
     }
 }
 

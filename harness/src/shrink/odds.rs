@@ -27,22 +27,22 @@ impl Rate {
         }
         // The quantile of the normal distribution that leaves 2.5 % on either side.
         let (z, plays) = (1.959_964_f64, f64::from(self.plays));
-        let share = f64::from(self.failed) / plays;
-        let middle = share + z * z / (2.0 * plays);
-        let half = z * (share * (1.0 - share) / plays + z * z / (4.0 * plays * plays)).sqrt();
-        let whole = 1.0 + z * z / plays;
-        (((middle - half) / whole).max(0.0), ((middle + half) / whole).min(1.0))
+        let probability = f64::from(self.failed) / plays;
+        let middle = probability + z * z / (2.0 * plays);
+        let half = z * (probability * (1.0 - probability) / plays + z * z / (4.0 * plays * plays)).sqrt();
+        let denominator = 1.0 + z * z / plays;
+        (((middle - half) / denominator).max(0.0), ((middle + half) / denominator).min(1.0))
     }
 }
 
 impl fmt::Display for Rate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (low, high) = self.interval();
-        let percent = |share: f64| format!("{:.0} %", share * 100.0);
-        let share = f64::from(self.failed) / f64::from(self.plays.max(1));
+        let percent = |probability: f64| format!("{:.0} %", probability * 100.0);
+        let probability = f64::from(self.failed) / f64::from(self.plays.max(1));
         let Rate { failed, plays } = self;
         let (low, high) = (percent(low), percent(high));
-        write!(f, "{failed} of {plays} ({}, 95 % confidence interval {low} to {high})", percent(share))
+        write!(f, "{failed} of {plays} ({}, 95 % confidence interval {low} to {high})", percent(probability))
     }
 }
 
@@ -51,9 +51,9 @@ impl fmt::Display for Rate {
 #[derive(Debug, Clone, Copy)]
 pub struct Odds {
     /// The assumed failure rate if the schedule still triggers the bug.
-    often: f64,
+    high_rate: f64,
     /// The assumed failure rate if it does not.
-    rarely: f64,
+    low_rate: f64,
 }
 
 /// The inverse of the false positive rate. Accepting a schedule wrongly misleads the rest of the search.
@@ -67,18 +67,18 @@ impl Odds {
     /// Creates the test for candidates derived from a schedule with this failure rate.
     #[must_use]
     pub fn of(rate: Rate) -> Odds {
-        let share = f64::from(rate.failed + 1) / f64::from(rate.plays + 2);
+        let probability = f64::from(rate.failed + 1) / f64::from(rate.plays + 2);
         // A shorter schedule may fail less often, which is no reason to keep the longer one.
-        let often = (share * 0.7).clamp(0.1, 0.7);
-        Odds { often, rarely: often / 5.0 }
+        let high_rate = (probability * 0.7).clamp(0.1, 0.7);
+        Odds { high_rate, low_rate: high_rate / 5.0 }
     }
 
     /// Returns whether the schedule fails often, or `None` if more replays are needed.
     #[must_use]
     pub fn decide(self, rate: Rate) -> Option<bool> {
         let (failed, passed) = (f64::from(rate.failed), f64::from(rate.plays - rate.failed));
-        let by_failures = failed * (self.often / self.rarely).ln();
-        let likelihood = by_failures + passed * ((1.0 - self.often) / (1.0 - self.rarely)).ln();
+        let by_failures = failed * (self.high_rate / self.low_rate).ln();
+        let likelihood = by_failures + passed * ((1.0 - self.high_rate) / (1.0 - self.low_rate)).ln();
         if likelihood >= ONE_IN_WRONGLY_KEPT.ln() {
             Some(true)
         } else if likelihood <= -ONE_IN_WRONGLY_DROPPED.ln() {
@@ -117,20 +117,20 @@ mod tests {
     fn the_sequential_test_meets_its_error_rates_in_few_replays() {
         let odds = Odds::of(Rate { failed: 10, plays: 10 });
         let mut rng = generator(1, Stream::Script);
-        let mut classify = |share: f64| {
+        let mut classify = |probability: f64| {
             let mut rate = Rate::default();
             loop {
-                rate.note(rng.random_bool(share));
-                if let Some(often) = odds.decide(rate) {
-                    return (often, rate.plays);
+                rate.note(rng.random_bool(probability));
+                if let Some(is_high) = odds.decide(rate) {
+                    return (is_high, rate.plays);
                 }
             }
         };
         let rare: Vec<(bool, u32)> = (0..1_000).map(|_| classify(0.02)).collect();
-        assert!(rare.iter().filter(|(often, _)| *often).count() <= 10);
-        let often: Vec<(bool, u32)> = (0..1_000).map(|_| classify(0.9)).collect();
-        assert!(often.iter().filter(|(often, _)| !often).count() <= 50);
-        let mean = rare.iter().chain(&often).map(|(_, plays)| plays).sum::<u32>() / 2_000;
+        assert!(rare.iter().filter(|(is_high, _)| *is_high).count() <= 10);
+        let frequent: Vec<(bool, u32)> = (0..1_000).map(|_| classify(0.9)).collect();
+        assert!(frequent.iter().filter(|(is_high, _)| !is_high).count() <= 50);
+        let mean = rare.iter().chain(&frequent).map(|(_, plays)| plays).sum::<u32>() / 2_000;
         assert!(mean <= 4, "{mean} replays on average");
     }
 }

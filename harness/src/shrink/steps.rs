@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use super::Search;
-use crate::plan::{Asked, CLIENTS_PER_KEY_MAX, Script, TIME_MS_MIN, has_episodes, round_ms};
+use crate::plan::{CLIENTS_PER_KEY_MAX, Overrides, Script, TIME_MS_MIN, has_episodes, round_ms};
 
 /// The time kept after the latest observed failure, because other replays may fail a little later.
 const MARGIN_MS: u64 = 1_000;
@@ -16,7 +16,7 @@ const GUESS_REPLAYS: u32 = 2;
 
 impl Search<'_> {
     /// Tries only the faults around the failure, moved to the start of the run.
-    pub(super) fn guess(&mut self, (from_ms, until_ms): (u64, u64)) {
+    pub(super) fn try_suspects(&mut self, (from_ms, until_ms): (u64, u64)) {
         let mut script = self.best.clone();
         script
             .faults
@@ -28,8 +28,8 @@ impl Search<'_> {
         let shift_ms = first.at_ms.saturating_sub(MARGIN_MS);
         script.faults.iter_mut().for_each(|planned| *planned = planned.moved_to(planned.at_ms - shift_ms));
         script.asked.time = Some(Duration::from_millis((2 * round_ms(&script.faults)).min(self.time_ms())));
-        if (0..GUESS_REPLAYS).any(|_| self.play(&script).is_some_and(|trial| trial.failed)) {
-            self.take(script);
+        if (0..GUESS_REPLAYS).any(|_| self.replay(&script).is_some_and(|trial| trial.failed)) {
+            self.accept(script);
         }
     }
 
@@ -55,7 +55,7 @@ impl Search<'_> {
         let mut size = self.best.faults.len();
         while size > 0 {
             let mut kept = 0;
-            while kept < self.best.faults.len() && !self.over {
+            while kept < self.best.faults.len() && !self.is_exhausted {
                 let mut script = self.best.clone();
                 script.faults.drain(kept..(kept + size).min(script.faults.len()));
                 close_gaps(&mut script);
@@ -69,25 +69,25 @@ impl Search<'_> {
 
     /// Reduces the numbers of clients, keys, groups and shards.
     pub(super) fn reduce_load(&mut self) {
-        let numbers: [fn(&mut Asked) -> &mut Option<u32>; 4] = [
-            |asked| &mut asked.clients,
-            |asked| &mut asked.keys,
-            |asked| &mut asked.groups,
-            |asked| &mut asked.shards,
+        let numbers: [fn(&mut Overrides) -> &mut Option<u32>; 4] = [
+            |overrides| &mut overrides.clients,
+            |overrides| &mut overrides.keys,
+            |overrides| &mut overrides.groups,
+            |overrides| &mut overrides.shards,
         ];
-        for of in numbers {
+        for field in numbers {
             // Try 1 first, and otherwise halve the number while the schedule still fails.
-            if !self.lower(of, |_| 1) {
-                while self.lower(of, |number| number.div_ceil(2)) {}
+            if !self.lower(field, |_| 1) {
+                while self.lower(field, |number| number.div_ceil(2)) {}
             }
         }
     }
 
-    fn lower(&mut self, of: fn(&mut Asked) -> &mut Option<u32>, to: fn(u32) -> u32) -> bool {
+    fn lower(&mut self, field: fn(&mut Overrides) -> &mut Option<u32>, reduce: fn(u32) -> u32) -> bool {
         let mut script = self.best.clone();
-        let number = of(&mut script.asked);
-        *number = number.map(to);
-        let Asked { clients, keys, groups, shards, .. } = &script.asked;
+        let number = field(&mut script.asked);
+        *number = number.map(reduce);
+        let Overrides { clients, keys, groups, shards, .. } = &script.asked;
         let keys_min = clients.map(|clients| clients.div_ceil(CLIENTS_PER_KEY_MAX));
         let is_valid = *keys >= keys_min && shards >= groups;
         is_valid && self.try_candidate(script)

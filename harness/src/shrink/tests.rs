@@ -7,14 +7,14 @@ use super::*;
 use crate::plan::{FaultKind, draw};
 use crate::rng::{Stream, generator};
 
-/// Fails at the rate `often` if the `needed` faults and enough clients are present, and otherwise `rarely`.
+/// Fails at the rate `high_rate` if the `needed` faults and enough clients are present, and otherwise `low_rate`.
 struct Noisy {
     needed: Vec<PlannedFault>,
     clients: u32,
-    often: f64,
-    rarely: f64,
+    high_rate: f64,
+    low_rate: f64,
     rng: Pcg64Mcg,
-    plays_left: u32,
+    replays_left: u32,
     kept: Vec<Script>,
 }
 
@@ -30,9 +30,9 @@ impl Noisy {
 
 impl Oracle for Noisy {
     fn play(&mut self, script: &Script) -> Option<Trial> {
-        self.plays_left = self.plays_left.checked_sub(1)?;
-        let share = if self.triggers_bug(script) { self.often } else { self.rarely };
-        let failed = self.rng.random_bool(share);
+        self.replays_left = self.replays_left.checked_sub(1)?;
+        let probability = if self.triggers_bug(script) { self.high_rate } else { self.low_rate };
+        let failed = self.rng.random_bool(probability);
         let last_ms = self.needed.iter().map(|fault| fault.until_ms()).max();
         Some(Trial { failed, at_ms: last_ms.filter(|_| failed) })
     }
@@ -43,41 +43,41 @@ impl Oracle for Noisy {
 }
 
 /// Returns the thirty faults of a uniform run, and an oracle that needs `needed` of them to fail.
-fn case(seed: u64, needed: usize, often: f64, rarely: f64) -> (Script, Noisy) {
-    let asked = Asked { seed: Some(seed), ..Asked::default() };
+fn case(seed: u64, needed: usize, high_rate: f64, low_rate: f64) -> (Script, Noisy) {
+    let overrides = Overrides { seed: Some(seed), ..Overrides::default() };
     let kinds = FaultKind::ALL.into_iter().filter(|kind| !kind.is_of_groups()).take(5).collect();
-    let plan = draw(&asked.settings(seed, kinds));
+    let plan = draw(&overrides.settings(seed, kinds));
     let mut rng = generator(seed, Stream::Script);
     let mut left = plan.faults.clone();
     let needed = (0..needed).map(|_| left.remove(rng.random_range(0..left.len()))).collect();
-    let noisy = Noisy { needed, clients: 3, often, rarely, rng, plays_left: 10_000, kept: vec![] };
-    (Script { asked, faults: plan.faults }, noisy)
+    let noisy = Noisy { needed, clients: 3, high_rate, low_rate, rng, replays_left: 10_000, kept: vec![] };
+    (Script { asked: overrides, faults: plan.faults }, noisy)
 }
 
 #[test]
 fn a_deterministic_failure_shrinks_to_exactly_its_faults() {
     for (seed, needed) in (0..50).zip([1, 2, 3, 4].into_iter().cycle()) {
         let (script, mut oracle) = case(seed, needed, 1.0, 0.0);
-        let short = shrink(&script, &mut oracle).expect("it fails");
-        assert_eq!(short.script.faults.len(), oracle.needed.len(), "seed {seed}: {}", short.script);
-        assert!(oracle.triggers_bug(&short.script), "seed {seed}: {}", short.script);
-        assert!(short.script.asked.clients <= Some(5), "seed {seed}: {}", short.script);
-        assert!(short.without.iter().all(|(_, rate)| *rate == Rate { failed: 0, plays: 20 }), "{short}");
-        assert_eq!(oracle.kept.last(), Some(&short.script), "the last one that was kept is the shortest");
+        let shrunk = shrink(&script, &mut oracle).expect("it fails");
+        assert_eq!(shrunk.script.faults.len(), oracle.needed.len(), "seed {seed}: {}", shrunk.script);
+        assert!(oracle.triggers_bug(&shrunk.script), "seed {seed}: {}", shrunk.script);
+        assert!(shrunk.script.asked.clients <= Some(5), "seed {seed}: {}", shrunk.script);
+        assert!(shrunk.without.iter().all(|(_, rate)| *rate == Rate { failed: 0, plays: 20 }), "{shrunk}");
+        assert_eq!(oracle.kept.last(), Some(&shrunk.script), "the last one that was kept is the shortest");
     }
 }
 
 #[test]
 fn an_intermittent_failure_shrinks_to_nearly_its_faults() {
-    let (mut right, mut plays) = (0, 0);
+    let (mut minimal, mut plays) = (0, 0);
     for seed in 0..100 {
         let (script, mut oracle) = case(seed, 2, 0.6, 0.02);
-        let short = shrink(&script, &mut oracle).expect("it fails");
-        let is_right = oracle.triggers_bug(&short.script) && short.script.faults.len() <= 3;
-        right += u32::from(is_right);
-        plays += short.plays;
+        let shrunk = shrink(&script, &mut oracle).expect("it fails");
+        let is_minimal = oracle.triggers_bug(&shrunk.script) && shrunk.script.faults.len() <= 3;
+        minimal += u32::from(is_minimal);
+        plays += shrunk.plays;
     }
-    assert!(right >= 95, "{right} of 100 are right");
+    assert!(minimal >= 95, "{minimal} of 100 are right");
     assert!(plays / 100 <= 300, "{} replays on average", plays / 100);
 }
 
@@ -85,11 +85,11 @@ fn an_intermittent_failure_shrinks_to_nearly_its_faults() {
 fn every_saved_schedule_fails_whatever_the_budget() {
     for budget in (5..200).step_by(13) {
         let (script, mut oracle) = case(7, 2, 1.0, 0.0);
-        oracle.plays_left = budget;
-        let short = shrink(&script, &mut oracle).expect("it fails");
-        assert!(short.plays <= budget && oracle.triggers_bug(&short.script));
+        oracle.replays_left = budget;
+        let shrunk = shrink(&script, &mut oracle).expect("it fails");
+        assert!(shrunk.plays <= budget && oracle.triggers_bug(&shrunk.script));
         assert!(oracle.kept.iter().all(|kept| oracle.triggers_bug(kept)), "after {budget} replays");
-        assert_eq!(short.cut_short, oracle.plays_left == 0 && short.plays == budget, "{short}");
+        assert_eq!(shrunk.cut_short, oracle.replays_left == 0 && shrunk.plays == budget, "{shrunk}");
     }
 }
 
@@ -97,5 +97,5 @@ fn every_saved_schedule_fails_whatever_the_budget() {
 fn an_unreproducible_failure_is_not_shrunk() {
     let (script, mut oracle) = case(1, 1, 0.0, 0.0);
     assert_eq!(shrink(&script, &mut oracle), None);
-    assert_eq!(oracle.plays_left, 10_000 - FIRST_REPLAYS_MAX);
+    assert_eq!(oracle.replays_left, 10_000 - FIRST_REPLAYS_MAX);
 }

@@ -15,7 +15,7 @@ use ordeal_history::models::{SequentialSpec, Store, Txn, TxnOp};
 use ordeal_history::{Answer, Call, Claim, KeyTxn, Outcome, Value, Version};
 
 /// The request that a node answers with its id.
-const WHO: &[u8] = b"who";
+const IDENTITY_KEY: &[u8] = b"who";
 
 /// The bug to inject.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -24,7 +24,7 @@ pub enum Bug {
     /// Reads return the first value that a key ever had.
     StaleReads,
     /// A node exits five seconds after it starts, when clients are running even on a busy machine.
-    CrashesSoon,
+    CrashesEarly,
     /// A node panics on SIGTERM.
     CrashesAtTheEnd,
     /// A node does not start.
@@ -88,7 +88,7 @@ pub fn main(args: &[&str]) -> ExitCode {
         std::thread::spawn(move || {
             let mut bytes = [0; 512];
             while let Ok(count @ 1..) = stream.read(&mut bytes) {
-                if &bytes[..count] == WHO && stream.write_all(id.as_bytes()).is_err() {
+                if &bytes[..count] == IDENTITY_KEY && stream.write_all(id.as_bytes()).is_err() {
                     return;
                 }
             }
@@ -110,7 +110,7 @@ pub struct FakeStore {
 #[derive(Default)]
 struct Availability {
     silent: bool,
-    known: BTreeSet<NodeId>,
+    started: BTreeSet<NodeId>,
     restarted_at: Option<Instant>,
     /// The number of final reads that have failed.
     refused: u32,
@@ -145,7 +145,7 @@ impl System for FakeStore {
 
     fn command(&self, place: &Place) -> Command {
         let mut availability = self.availability.lock().unwrap();
-        if !availability.known.insert(place.node) {
+        if !availability.started.insert(place.node) {
             availability.restarted_at = Some(Instant::now());
         }
         let mut command = Command::new("/proc/self/exe");
@@ -165,7 +165,7 @@ impl System for FakeStore {
     fn view(&self, address: SocketAddr, timeout: Duration) -> Option<NodeView> {
         let mut stream = TcpStream::connect_timeout(&address, timeout).ok()?;
         stream.set_read_timeout(Some(timeout)).ok()?;
-        stream.write_all(WHO).ok()?;
+        stream.write_all(IDENTITY_KEY).ok()?;
         let mut id = [0; 8];
         let count = stream.read(&mut id).ok()?;
         let node: NodeId = std::str::from_utf8(&id[..count]).ok()?.parse().ok()?;
@@ -189,10 +189,10 @@ impl FakeClient {
     fn transact(&mut self, tag: &str, call: &Call, txn: &KeyTxn) -> Answer {
         let mut banks = self.fake.banks.lock().unwrap();
         banks.count += 1;
-        let is_wrong = banks.count.is_multiple_of(BUG_PERIOD);
+        let is_buggy = banks.count.is_multiple_of(BUG_PERIOD);
         let store = banks.stores.entry(tag.to_owned()).or_default();
         let answer = match self.fake.bug {
-            Bug::HalfTransactions if is_wrong => {
+            Bug::HalfTransactions if is_buggy => {
                 let ret = store.clone().invoke(txn);
                 let first = txn.then.iter().position(|op| !matches!(op, TxnOp::Get(_)));
                 let half =
@@ -200,9 +200,9 @@ impl FakeClient {
                 store.invoke(&half);
                 ret
             }
-            Bug::IgnoresCompares if is_wrong => store.invoke(&Txn { compares: vec![], ..txn.clone() }),
+            Bug::IgnoresCompares if is_buggy => store.invoke(&Txn { compares: vec![], ..txn.clone() }),
             Bug::RepeatsPreviousReply
-                if is_wrong && self.previous.as_ref().is_some_and(|old| old.fits(call)) =>
+                if is_buggy && self.previous.as_ref().is_some_and(|old| old.fits(call)) =>
             {
                 return self.previous.clone().expect("checked by the guard");
             }

@@ -17,7 +17,7 @@ use ordeal_harness::lab::{LabKind, ProxyLab};
 use test_support::Need;
 
 use super::{clock, cluster, nodes, skip_if, wait_until};
-use crate::test_node::{TestSystem, ask};
+use crate::test_node::{TestSystem, send};
 
 /// The tolerance for a slow reply on a busy machine, in milliseconds.
 const LATE_MS: i64 = 1_500;
@@ -25,14 +25,14 @@ const LATE_MS: i64 = 1_500;
 /// Returns a node's wall-clock offset from ours and its uptime, both in milliseconds.
 fn node_clocks(cluster: &Cluster, node: NodeId) -> (i64, i64) {
     let address = cluster.address(node).expect("a node has an address").to_string();
-    let answer = ask(&address, "time").expect("the node replies");
+    let answer = send(&address, "time").expect("the node replies");
     let (time, uptime) = answer.split_once(' ').expect("two numbers");
-    let ours = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("the time is after 1970");
-    let ours = i64::try_from(ours.as_millis()).unwrap();
-    (time.parse::<i64>().unwrap() - ours, uptime.parse().unwrap())
+    let host_time = SystemTime::now().duration_since(SystemTime::UNIX_EPOCH).expect("the time is after 1970");
+    let host_time = i64::try_from(host_time.as_millis()).unwrap();
+    (time.parse::<i64>().unwrap() - host_time, uptime.parse().unwrap())
 }
 
-fn near(found: i64, expected: i64) -> bool {
+fn is_near(found: i64, expected: i64) -> bool {
     (found - expected).abs() <= LATE_MS
 }
 
@@ -45,13 +45,13 @@ pub fn each_fault(kind: LabKind) {
     let reset = || {
         let proof = act(&Action::RightClocks { node: faulty });
         assert!(proof.contains("its real time"), "{proof}");
-        assert!(near(node_clocks(&cluster, faulty).0, 0), "{:?}", node_clocks(&cluster, faulty));
+        assert!(is_near(node_clocks(&cluster, faulty).0, 0), "{:?}", node_clocks(&cluster, faulty));
     };
     for ms in [3_600_000, -86_400_000] {
         let proof = act(&Action::SetClocks { node: faulty, wrong: ClockFault::Jump { ms } });
         assert!(proof.ends_with(&format!("its real time is {ms:+} ms off")), "{proof}");
-        assert!(near(node_clocks(&cluster, faulty).0, ms), "{ms}: {:?}", node_clocks(&cluster, faulty));
-        assert!(near(node_clocks(&cluster, healthy).0, 0), "{:?}", node_clocks(&cluster, healthy));
+        assert!(is_near(node_clocks(&cluster, faulty).0, ms), "{ms}: {:?}", node_clocks(&cluster, faulty));
+        assert!(is_near(node_clocks(&cluster, healthy).0, 0), "{:?}", node_clocks(&cluster, healthy));
         reset();
     }
     act(&Action::SetClocks { node: faulty, wrong: ClockFault::Strobe { ms: 60_000 } });
@@ -86,7 +86,7 @@ pub fn each_fault(kind: LabKind) {
     act(&Action::Kill { node: faulty });
     assert!(act(&Action::RightClocks { node: faulty }).contains("it is down"));
     act(&Action::Start { node: faulty });
-    assert!(near(node_clocks(&cluster, faulty).0, 0), "{:?}", node_clocks(&cluster, faulty));
+    assert!(is_near(node_clocks(&cluster, faulty).0, 0), "{:?}", node_clocks(&cluster, faulty));
     assert!(node_clocks(&cluster, faulty).1 < 60_000, "{:?}", node_clocks(&cluster, faulty));
     assert_eq!(cluster.crashed(), [], "no clock went backwards");
 }

@@ -11,7 +11,7 @@ use ordeal_harness::latch::Latch;
 use test_support::Need;
 
 use super::{cluster_on, nodes, skip_if, wait_until};
-use crate::test_node::ask;
+use crate::test_node::send;
 
 /// Starts three nodes on simulated disks, or skips the case.
 fn three_nodes() -> (Cluster, tempfile::TempDir) {
@@ -23,7 +23,7 @@ fn three_nodes() -> (Cluster, tempfile::TempDir) {
 }
 
 fn request(cluster: &Cluster, node: NodeId, line: &str) -> Option<String> {
-    ask(&cluster.address(node).expect("it has an address").to_string(), line)
+    send(&cluster.address(node).expect("it has an address").to_string(), line)
 }
 
 fn has_word(cluster: &Cluster, node: NodeId, word: &str) -> bool {
@@ -63,15 +63,16 @@ pub fn faults() {
     let (cluster, _dir) = three_nodes();
     let node = NodeId(1);
     let act = |action: Action| cluster.act(&action).unwrap_or_else(|error| panic!("{error}")).proof;
-    let inject = |trouble| act(Action::SpoilDisk { node, trouble });
+    let inject = |disk_fault| act(Action::SpoilDisk { node, trouble: disk_fault });
     let proof = inject(DiskFault::Full);
     assert!(proof.contains("no space left"), "{proof}");
     act(Action::MendDisk { node });
     let proof = inject(DiskFault::Slow { ms: 50 });
     assert!(proof.contains("a probe's sync was delayed"), "{proof}");
     act(Action::MendDisk { node });
-    let trouble = DiskFault::Errors { from: 2 };
-    let missed = cluster.act(&Action::SpoilDisk { node, trouble }).expect_err("the node syncs nothing");
+    let disk_fault = DiskFault::Errors { from: 2 };
+    let missed =
+        cluster.act(&Action::SpoilDisk { node, trouble: disk_fault }).expect_err("the node syncs nothing");
     assert!(missed.unmet, "{missed}");
     assert_eq!(request(&cluster, node, "sync calm").as_deref(), Some("kept"), "the disk works again");
     // A node that keeps syncing exits with the error, which is expected, and is restarted.
@@ -102,8 +103,9 @@ pub fn late() {
             let (cluster, stop) = (Arc::clone(&cluster), Arc::clone(&stop));
             move || while !stop.is_set() && request(&cluster, node, "try busy").is_some() {}
         });
-        let trouble = DiskFault::Errors { from: 1 };
-        let proof = cluster.act(&Action::SpoilDisk { node, trouble }).expect("a sync fails").proof;
+        let disk_fault = DiskFault::Errors { from: 1 };
+        let proof =
+            cluster.act(&Action::SpoilDisk { node, trouble: disk_fault }).expect("a sync fails").proof;
         assert!(
             proof.starts_with("a sync of the node") && proof.ends_with("the node keeps running"),
             "{proof}"

@@ -18,7 +18,7 @@ struct FaultyBackend {
     real: Arc<dyn Lab>,
     cut: fn(&BTreeSet<Link>) -> BTreeSet<Link>,
     /// The last requested impairment.
-    treatment: Mutex<Impairment>,
+    impairment: Mutex<Impairment>,
 }
 
 impl Lab for FaultyBackend {
@@ -46,22 +46,22 @@ impl Lab for FaultyBackend {
     fn probe(&self, link: Link, timeout: Duration) -> anyhow::Result<bool> {
         self.real.probe(link, timeout)
     }
-    fn prove_treated(&self, links: &BTreeSet<Link>, treatment: &Impairment) -> anyhow::Result<String> {
-        self.real.prove_treated(links, treatment)
+    fn prove_treated(&self, links: &BTreeSet<Link>, impairment: &Impairment) -> anyhow::Result<String> {
+        self.real.prove_treated(links, impairment)
     }
-    fn treat(&self, _links: &BTreeSet<Link>, treatment: &Impairment, _seed: u64) -> anyhow::Result<()> {
-        *self.treatment.lock().unwrap() = *treatment;
+    fn treat(&self, _links: &BTreeSet<Link>, impairment: &Impairment, _seed: u64) -> anyhow::Result<()> {
+        *self.impairment.lock().unwrap() = *impairment;
         Ok(())
     }
-    fn survey(&self, silent: &BTreeSet<Link>, patience: Duration) -> anyhow::Result<BTreeSet<Link>> {
-        self.real.survey(silent, patience)
+    fn survey(&self, silent: &BTreeSet<Link>, timeout: Duration) -> anyhow::Result<BTreeSet<Link>> {
+        self.real.survey(silent, timeout)
     }
 }
 
 fn check(kind: LabKind, cut: fn(&BTreeSet<Link>) -> BTreeSet<Link>, reason: &str) {
     let dir = tempfile::tempdir().unwrap();
     let real = lab::open(kind, &nodes(3)).unwrap();
-    let backend = FaultyBackend { real, cut, treatment: Mutex::default() };
+    let backend = FaultyBackend { real, cut, impairment: Mutex::default() };
     let cluster = cluster_in(Arc::new(backend), nodes(3), dir.path()).unwrap();
     let links = set(&[link(1, 2), link(2, 1)]);
     let error = cluster.act(&Action::Cut { links }).expect_err("a fault without effect is an error");
@@ -83,7 +83,7 @@ pub fn cuts_all(kind: LabKind) {
 pub fn impairs_nothing() {
     let dir = tempfile::tempdir().unwrap();
     let real = lab::open(LabKind::Kernel, &nodes(2)).unwrap();
-    let backend = Arc::new(FaultyBackend { real, cut: Clone::clone, treatment: Mutex::default() });
+    let backend = Arc::new(FaultyBackend { real, cut: Clone::clone, impairment: Mutex::default() });
     let cluster = cluster_in(Arc::clone(&backend) as Arc<dyn Lab>, nodes(2), dir.path()).unwrap();
     for text in ["delay=10ms", "loss=10%", "duplicate=10%", "reorder=10%", "corrupt=5%", "rate=1mbit", "hold"]
     {
@@ -91,6 +91,6 @@ pub fn impairs_nothing() {
         let action = Action::Treat { links, treatment: text.parse().unwrap(), seed: 7 };
         let error = cluster.act(&action).expect_err("a fault without effect is an error");
         assert!(error.reason.starts_with("n1→n2: "), "{text}: {error}");
-        assert!(backend.treatment.lock().unwrap().is_none(), "{text} is undone");
+        assert!(backend.impairment.lock().unwrap().is_none(), "{text} is undone");
     }
 }

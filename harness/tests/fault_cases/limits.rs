@@ -8,7 +8,7 @@ use ordeal_harness::lab::LabKind;
 use ordeal_harness::lab::limits::ResourceLimit;
 
 use super::{cluster, wait_until};
-use crate::test_node::ask;
+use crate::test_node::send;
 
 /// A throttled node still replies, is visibly stopped at times, and can be paused, killed and restarted.
 pub fn cpu(kind: LabKind) {
@@ -21,15 +21,17 @@ pub fn cpu(kind: LabKind) {
         let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).expect("it runs");
         stat.rsplit_once(") ").expect("a state follows its name").1.starts_with('T')
     };
-    let strain = Action::Strain { node, strain: ResourceLimit::Cpu { percent: 20 } };
-    let proof = act(&strain);
+    let throttle = Action::Strain { node, strain: ResourceLimit::Cpu { percent: 20 } };
+    let proof = act(&throttle);
     assert!(proof.ends_with("threads are in state T for 80 % of the time"), "{proof}");
     for _ in 0..3 {
         wait_until("the node is stopped", is_stopped);
         wait_until("the node runs", || !is_stopped());
     }
-    assert_eq!(ask(&address, "who").as_deref(), Some("n1"), "a throttled node replies");
-    assert!(cluster.act(&strain).expect_err("a second limit is refused").reason.contains("already limited"));
+    assert_eq!(send(&address, "who").as_deref(), Some("n1"), "a throttled node replies");
+    assert!(
+        cluster.act(&throttle).expect_err("a second limit is refused").reason.contains("already limited")
+    );
 
     act(&Action::Pause { node });
     act(&Action::Resume { node });
@@ -41,7 +43,7 @@ pub fn cpu(kind: LabKind) {
     assert!(
         cluster.act(&Action::Relieve { node }).expect_err("no limit is left").reason.contains("not limited")
     );
-    act(&strain);
+    act(&throttle);
     cluster.stop();
     assert_eq!(cluster.crashed(), []);
 }
@@ -75,8 +77,8 @@ pub fn memory() {
         line.split_whitespace().nth(3).expect("a number").to_owned()
     };
     let before = limit();
-    let strain = Action::Strain { node, strain: ResourceLimit::Memory { more_mb: 64 } };
-    let proof = cluster.act(&strain).unwrap().proof;
+    let throttle = Action::Strain { node, strain: ResourceLimit::Memory { more_mb: 64 } };
+    let proof = cluster.act(&throttle).unwrap().proof;
     assert!(proof.ends_with("MB of address space, and gets 64 more"), "{proof}");
     assert!(limit().parse::<u64>().is_ok(), "{}", limit());
     let proof = cluster.act(&Action::Relieve { node }).unwrap().proof;

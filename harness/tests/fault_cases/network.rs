@@ -9,7 +9,7 @@ use ordeal_harness::cluster::{Action, Cluster};
 use ordeal_harness::lab::{self, Lab, LabKind, Link, PATIENCE, ProxyLab, Shape, all_links};
 
 use super::{cluster, link, nodes, set, wait_until};
-use crate::test_node::{ask, ask_on};
+use crate::test_node::{send, send_on};
 
 /// Returns the links over which a node can connect to its peer and get a reply.
 fn reachable(cluster: &Cluster) -> BTreeSet<Link> {
@@ -17,7 +17,7 @@ fn reachable(cluster: &Cluster) -> BTreeSet<Link> {
     std::thread::scope(|scope| {
         let dial = |link: Link| {
             let address = cluster.address(link.from).expect("every node has an address").to_string();
-            (link, scope.spawn(move || ask(&address, &format!("dial {}", link.to))))
+            (link, scope.spawn(move || send(&address, &format!("dial {}", link.to))))
         };
         let threads: Vec<_> = links.into_iter().map(dial).collect();
         let answered =
@@ -112,15 +112,15 @@ pub fn stalled() {
     let (cluster, _dir) = cluster(LabKind::Proxy, 2);
     let to = cluster.lab().dial(NodeId(1))[&NodeId(2)].clone();
     let mut open = TcpStream::connect(&to).unwrap();
-    assert_eq!(ask_on(&mut open, "who").as_deref(), Some("n2"));
+    assert_eq!(send_on(&mut open, "who").as_deref(), Some("n2"));
     cluster.act(&Action::Cut { links: set(&[link(1, 2)]) }).unwrap();
-    assert_eq!(ask_on(&mut open, "who"), None, "silence, not the end of the connection");
+    assert_eq!(send_on(&mut open, "who"), None, "silence, not the end of the connection");
     let late = TcpStream::connect(&to).expect("a cut link still accepts connections");
     cluster.act(&Action::Heal).unwrap();
     // This is the reply to the request that was sent during the cut.
-    assert_eq!(ask_on(&mut open, "who").as_deref(), Some("n2"));
+    assert_eq!(send_on(&mut open, "who").as_deref(), Some("n2"));
     let mut late = late;
-    assert_eq!(ask_on(&mut late, "who").as_deref(), Some("n2"), "a waiting connection is served");
+    assert_eq!(send_on(&mut late, "who").as_deref(), Some("n2"), "a waiting connection is served");
 }
 
 /// Connections to a node that is down are refused, as without a proxy. The same address works after a
@@ -128,14 +128,14 @@ pub fn stalled() {
 pub fn refused() {
     let lab = ProxyLab::new(&nodes(2)).unwrap();
     let to = lab.members()[&NodeId(1)].clone();
-    assert_eq!(ask(&to, "who"), None);
+    assert_eq!(send(&to, "who"), None);
     let (cluster, _dir) = cluster(LabKind::Proxy, 2);
     let node = NodeId(2);
     cluster.act(&Action::Kill { node }).unwrap();
     let to = cluster.lab().dial(NodeId(1))[&node].clone();
     let start = Instant::now();
-    assert_eq!(ask(&to, "who"), None);
+    assert_eq!(send(&to, "who"), None);
     assert!(start.elapsed() < Duration::from_millis(300), "refused at once, not after a timeout");
     cluster.act(&Action::Start { node }).unwrap();
-    wait_until("the proxy knows the new address", || ask(&to, "who").as_deref() == Some("n2"));
+    wait_until("the proxy knows the new address", || send(&to, "who").as_deref() == Some("n2"));
 }

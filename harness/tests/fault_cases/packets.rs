@@ -14,22 +14,22 @@ use ordeal_harness::lab::{self, Keep, Lab, LabKind, Link, all_links};
 use test_support::Need;
 
 use super::{cluster, link, nodes, set, skip_if, wait_until};
-use crate::test_node::ask;
+use crate::test_node::send;
 
 fn require_nfqueue() {
     skip_if(Need::PacketFaults.unmet());
 }
 
-fn treat(links: &BTreeSet<Link>, text: &str) -> Action {
-    let treatment: Impairment = text.parse().expect("a valid impairment");
-    Action::Treat { links: links.clone(), treatment, seed: 7 }
+fn impair(links: &BTreeSet<Link>, text: &str) -> Action {
+    let impairment: Impairment = text.parse().expect("a valid impairment");
+    Action::Treat { links: links.clone(), treatment: impairment, seed: 7 }
 }
 
 /// Returns how long one node takes to connect to another and get a reply.
 fn dial_time(cluster: &Cluster, from: u32, to: u32) -> Option<Duration> {
     let address = cluster.address(NodeId(from)).expect("it has an address").to_string();
     let start = Instant::now();
-    (ask(&address, &format!("dial n{to}")).as_deref() == Some("heard")).then(|| start.elapsed())
+    (send(&address, &format!("dial n{to}")).as_deref() == Some("heard")).then(|| start.elapsed())
 }
 
 /// Each impairment takes effect and ends, even on a link that is also cut.
@@ -53,25 +53,26 @@ pub fn verified() {
         "delay=5ms loss=5% duplicate=10% reorder=10% corrupt=5%",
     ] {
         for links in [&one, &all] {
-            let evidence = cluster.act(&treat(links, text)).unwrap_or_else(|error| panic!("{text}: {error}"));
+            let evidence =
+                cluster.act(&impair(links, text)).unwrap_or_else(|error| panic!("{text}: {error}"));
             let took = (evidence.verified_ns - evidence.applied_ns) / 1_000_000;
             println!("{text}, {} links, {took} ms: {}", links.len(), evidence.proof);
             let evidence =
-                cluster.act(&treat(links, "")).unwrap_or_else(|error| panic!("after {text}: {error}"));
+                cluster.act(&impair(links, "")).unwrap_or_else(|error| panic!("after {text}: {error}"));
             assert!(evidence.proof.ends_with("arrive once, whole and in order"), "{}", evidence.proof);
         }
     }
-    cluster.act(&treat(&one, "delay=50ms")).unwrap();
+    cluster.act(&impair(&one, "delay=50ms")).unwrap();
     let slow = dial_time(&cluster, 1, 2).expect("slow, and not silent");
     assert!(slow >= Duration::from_millis(100), "a handshake and a request: {slow:?}");
     wait_until("n1→n3 is unimpaired", || dial_time(&cluster, 1, 3).is_some_and(|time| time < slow));
     // Partitions and impairments can overlap, and each is verified separately.
     cluster.act(&Action::Cut { links: one }).unwrap();
-    cluster.act(&treat(&all, "delay=20ms")).unwrap();
+    cluster.act(&impair(&all, "delay=20ms")).unwrap();
     assert_eq!(dial_time(&cluster, 1, 2), None);
     cluster.act(&Action::Heal).unwrap();
     assert!(dial_time(&cluster, 1, 2).expect("healed") >= Duration::from_millis(40));
-    cluster.act(&treat(&all, "")).unwrap();
+    cluster.act(&impair(&all, "")).unwrap();
     let log = std::fs::read_to_string(dir.path().join("packets.log")).unwrap();
     let lines = log.lines().map(|line| line.parse::<PacketRecord>().expect(line));
     assert!(lines.filter(|record| record.link == link(1, 2) && record.wait_us >= 50_000).count() >= 2);
@@ -83,16 +84,17 @@ pub fn streams() {
     let (one, all) = (set(&[link(1, 2)]), all_links(cluster.nodes()));
     for text in ["delay=10ms jitter=10ms", "rate=2mbit", "hold", "reset", "half-open"] {
         for links in [&one, &all] {
-            let evidence = cluster.act(&treat(links, text)).unwrap_or_else(|error| panic!("{text}: {error}"));
+            let evidence =
+                cluster.act(&impair(links, text)).unwrap_or_else(|error| panic!("{text}: {error}"));
             println!("{text}, {} links: {}", links.len(), evidence.proof);
-            cluster.act(&treat(links, "")).unwrap_or_else(|error| panic!("after {text}: {error}"));
+            cluster.act(&impair(links, "")).unwrap_or_else(|error| panic!("after {text}: {error}"));
         }
     }
-    cluster.act(&treat(&one, "delay=50ms")).unwrap();
+    cluster.act(&impair(&one, "delay=50ms")).unwrap();
     assert!(dial_time(&cluster, 1, 2).expect("slow, and not silent") >= Duration::from_millis(50));
     let is_quick = || dial_time(&cluster, 1, 3).is_some_and(|time| time < Duration::from_millis(50));
     wait_until("n1→n3 is unimpaired", is_quick);
-    let refused = cluster.act(&treat(&one, "loss=10%")).unwrap_err();
+    let refused = cluster.act(&impair(&one, "loss=10%")).unwrap_err();
     assert!(refused.reason.contains("delay, jitter, rate, hold, reset and half-open"), "{refused}");
 }
 
@@ -116,18 +118,18 @@ pub fn held() {
 
 /// Opens a socket in a node's namespace.
 fn socket(lab: &dyn Lab, node: u32) -> UdpSocket {
-    let place = lab.namespace(NodeId(node)).expect("a namespace");
+    let namespace = lab.namespace(NodeId(node)).expect("a namespace");
     let address = lab.listen(NodeId(node)).rsplit_once(':').expect("ip:port").0.to_owned();
     let open = move || {
-        setns(File::open(place).unwrap(), CloneFlags::CLONE_NEWNET).unwrap();
+        setns(File::open(namespace).unwrap(), CloneFlags::CLONE_NEWNET).unwrap();
         UdpSocket::bind((address.as_str(), 0)).unwrap()
     };
     std::thread::spawn(open).join().unwrap()
 }
 
-fn quantile(times: &mut [Duration], part: usize, of: usize) -> Duration {
+fn quantile(times: &mut [Duration], numerator: usize, denominator: usize) -> Duration {
     times.sort_unstable();
-    times[times.len() * part / of]
+    times[times.len() * numerator / denominator]
 }
 
 /// Times `count` sequential round trips.
@@ -150,13 +152,13 @@ pub fn speed() {
     let lab = lab::open(LabKind::Kernel, &nodes(2)).unwrap();
     let (one, two) = (socket(lab.as_ref(), 1), socket(lab.as_ref(), 2));
     let links = set(&[link(1, 2)]);
-    let usual = quantile(&mut round_trips(&one, &two, 5_000), 1, 2);
+    let baseline = quantile(&mut round_trips(&one, &two, 5_000), 1, 2);
     // The smallest impairment: every packet goes through the queue, and none is delayed.
     lab.treat(&links, &"jitter=1us".parse().unwrap(), 7).unwrap();
     let queued = quantile(&mut round_trips(&one, &two, 5_000), 1, 2);
-    let added = queued.saturating_sub(usual);
+    let added = queued.saturating_sub(baseline);
     println!(
-        "measured: a packet takes {added:?} longer through the queue (median, {usual:?} round trip without it)"
+        "measured: a packet takes {added:?} longer through the queue (median, {baseline:?} round trip without it)"
     );
 
     let (start, cpu) = (Instant::now(), cpu_time("packets"));
@@ -169,9 +171,9 @@ pub fn speed() {
 
     lab.treat(&links, &"delay=20ms".parse().unwrap(), 7).unwrap();
     let mut late = one_way(&one, &two, 1_000);
-    let (median, most) = (quantile(&mut late, 1, 2), quantile(&mut late, 99, 100));
+    let (median, p99) = (quantile(&mut late, 1, 2), quantile(&mut late, 99, 100));
     println!(
-        "measured: a delay of 20 ms comes {median:?} late at the median, {most:?} at the 99th percentile"
+        "measured: a delay of 20 ms comes {median:?} late at the median, {p99:?} at the 99th percentile"
     );
     assert!(arrived > 0.0, "no packet passed the queue");
 }

@@ -8,7 +8,7 @@ use ordeal_harness::lab::corruption::Corruption;
 use ordeal_harness::lab::{LabKind, ProxyLab};
 
 use super::{cluster, cluster_in, wait_until};
-use crate::test_node::ask;
+use crate::test_node::send;
 
 fn act(cluster: &Cluster, action: &Action) -> Evidence {
     let evidence = cluster.act(action).unwrap_or_else(|error| panic!("{error}"));
@@ -27,7 +27,7 @@ pub fn lifecycle(kind: LabKind) {
     let (cluster, dir) = cluster(kind, 3);
     let node = NodeId(2);
     let address = cluster.address(node).unwrap().to_string();
-    assert_eq!(ask(&address, "who").as_deref(), Some("n2"));
+    assert_eq!(send(&address, "who").as_deref(), Some("n2"));
     assert_eq!(cluster.views().len(), 3);
     assert_eq!(cluster.leader(0), Some(NodeId(3)));
 
@@ -35,10 +35,10 @@ pub fn lifecycle(kind: LabKind) {
     let evidence = act(&cluster, &Action::Pause { node });
     assert!(evidence.proof.contains("threads are in state T"), "{}", evidence.proof);
     assert_eq!(cluster.state(node), NodeState::Paused { pid });
-    assert_eq!(ask(&address, "who"), None, "a paused node does not answer");
+    assert_eq!(send(&address, "who"), None, "a paused node does not answer");
     refuses(&cluster, &Action::Pause { node }, "is paused");
     act(&cluster, &Action::Resume { node });
-    assert_eq!(ask(&address, "who").as_deref(), Some("n2"));
+    assert_eq!(send(&address, "who").as_deref(), Some("n2"));
     refuses(&cluster, &Action::Resume { node }, "it is not paused");
     refuses(&cluster, &Action::Start { node }, "it runs already");
 
@@ -47,11 +47,11 @@ pub fn lifecycle(kind: LabKind) {
     let evidence = act(&cluster, &Action::Kill { node });
     assert_eq!(evidence.proof, format!("pid {pid} is gone (signal 9)"));
     assert_eq!(cluster.state(node), NodeState::Down);
-    assert_eq!(ask(&address, "who"), None);
+    assert_eq!(send(&address, "who"), None);
     refuses(&cluster, &Action::Kill { node }, "it is down");
     refuses(&cluster, &Action::Kill { node: NodeId(9) }, "n9 is not in this cluster");
     act(&cluster, &Action::Start { node });
-    assert_eq!(ask(&address, "who").as_deref(), Some("n2"), "the address stays the same");
+    assert_eq!(send(&address, "who").as_deref(), Some("n2"), "the address stays the same");
     assert_eq!(cluster.crashed(), [], "a requested kill is not a crash");
 
     let read_log = || std::fs::read_to_string(dir.path().join("n2/log")).unwrap();
@@ -71,7 +71,7 @@ pub fn crash(kind: LabKind) {
     let (cluster, _dir) = cluster(kind, 2);
     let node = NodeId(1);
     let address = cluster.address(node).unwrap().to_string();
-    assert_eq!(ask(&address, "crash 7"), None);
+    assert_eq!(send(&address, "crash 7"), None);
     wait_until("the crash is noticed", || matches!(cluster.state(node), NodeState::Crashed { .. }));
     let NodeState::Crashed { how, last_words } = cluster.state(node) else { unreachable!() };
     assert_eq!(how, "exit code 7");

@@ -12,9 +12,9 @@ use super::nodes;
 
 /// Bind-mounts `other` over every program with this name.
 fn replace(name: &str, other: &str) {
-    let places = ["/usr/sbin", "/sbin", "/usr/local/sbin", "/usr/bin", "/bin", "/usr/local/bin"];
+    let dirs = ["/usr/sbin", "/sbin", "/usr/local/sbin", "/usr/bin", "/bin", "/usr/local/bin"];
     let mut found: Vec<PathBuf> =
-        places.iter().filter_map(|place| Path::new(place).join(name).canonicalize().ok()).collect();
+        dirs.iter().filter_map(|dir| Path::new(dir).join(name).canonicalize().ok()).collect();
     found.sort();
     found.dedup();
     for file in found {

@@ -10,11 +10,11 @@ use clap::Parser;
 use nix::sys::resource::{RLIM_INFINITY, Resource, setrlimit};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use ordeal_harness::local_cluster::{self, ClusterArgs};
+use ordeal_harness::artifacts::{Event, EventLog, RunDir, RunVerdict, Store, Summary, read_events};
 use ordeal_harness::latch::Latch;
+use ordeal_harness::local_cluster::{self, ClusterArgs};
 use ordeal_harness::plan::{FaultKind, WorkloadKind};
 use ordeal_harness::run::interrupt::Interrupt;
-use ordeal_harness::store::{Event, EventLog, RunDir, RunVerdict, Store, Summary, read_events};
 
 use super::fake_store::Bug;
 use super::{check_stored, config, run_fake, run_scenario, run_scenario_in};
@@ -103,7 +103,7 @@ pub fn interrupted_with_its_nodes() {
     assert!(summary.findings.iter().all(|finding| finding.code != 12), "{:?}", summary.findings);
 }
 
-/// A manual cluster shuts down even if its directory has been removed.
+/// A local cluster shuts down even if its directory has been removed.
 pub fn cluster_without_its_directory() {
     let top = tempfile::tempdir().unwrap();
     let (dir, node) = (top.path().join("cluster"), top.path().join("node"));
@@ -187,7 +187,7 @@ pub fn violation_before_truncation() {
 }
 
 /// Makes every write fail once the clients have started.
-fn fill_disk_soon(store: &Path) {
+fn fill_disk_early(store: &Path) {
     let matches = |event: &Event| matches!(event, Event::Phase { phase, .. } if phase == "clients");
     on_event(store, matches, |_| limit_files(1));
 }
@@ -198,13 +198,13 @@ pub fn crash_on_a_full_disk() {
     let mut config = config(dir.path(), WorkloadKind::Register);
     config.settings.faults = vec![];
     config.settings.time_ms = 20_000;
-    fill_disk_soon(dir.path());
+    fill_disk_early(dir.path());
     assert_crash_and_disk_error(&run_fake(&config, Bug::CrashesAtTheEnd));
 }
 
 pub fn scenario_on_a_full_disk() {
     let dir = tempfile::tempdir().unwrap();
-    fill_disk_soon(dir.path());
+    fill_disk_early(dir.path());
     assert_crash_and_disk_error(&run_scenario_in(dir.path(), "lock-one-client", Bug::CrashesAtTheEnd));
 }
 

@@ -14,7 +14,7 @@ use ordeal_client::wire::NodeId;
 use ordeal_harness::system::{ClientSetup, GroupView, NodeView, Place, System, SystemClient};
 
 /// The reply timeout: far longer than loopback needs, yet short enough to wait out on a cut link.
-const ANSWER_TIME: Duration = Duration::from_millis(300);
+const REPLY_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// The program: `node ID LISTEN DIR n1=ADDR …`.
 pub fn main(args: &[&str]) -> ExitCode {
@@ -83,9 +83,9 @@ fn serve(id: &str, dir: &str, begin: Instant, stream: &TcpStream, peers: &BTreeM
                 format!("{} {}", time.as_millis(), begin.elapsed().as_millis())
             }
             Some(("dial", peer)) => {
-                let heard =
-                    peers.get(peer).is_some_and(|address| ask(address, "who").as_deref() == Some(peer));
-                if heard { "heard" } else { "silence" }.to_owned()
+                let response =
+                    peers.get(peer).is_some_and(|address| send(address, "who").as_deref() == Some(peer));
+                if response { "heard" } else { "silence" }.to_owned()
             }
             Some(("crash", code)) => {
                 eprintln!("{id}: exiting on request");
@@ -125,16 +125,16 @@ fn keep(dir: &str, word: &str, sync: impl FnOnce(&File) -> io::Result<()>) -> St
 }
 
 /// Sends one request on a new connection.
-pub fn ask(address: &str, request: &str) -> Option<String> {
+pub fn send(address: &str, request: &str) -> Option<String> {
     let address: SocketAddr = address.parse().ok()?;
-    let mut stream = TcpStream::connect_timeout(&address, ANSWER_TIME).ok()?;
-    ask_on(&mut stream, request)
+    let mut stream = TcpStream::connect_timeout(&address, REPLY_TIMEOUT).ok()?;
+    send_on(&mut stream, request)
 }
 
 /// Sends one request on an open connection.
-pub fn ask_on(stream: &mut TcpStream, request: &str) -> Option<String> {
+pub fn send_on(stream: &mut TcpStream, request: &str) -> Option<String> {
     // For `dial`, the node itself waits up to two timeouts.
-    stream.set_read_timeout(Some(4 * ANSWER_TIME)).ok()?;
+    stream.set_read_timeout(Some(4 * REPLY_TIMEOUT)).ok()?;
     writeln!(stream, "{request}").ok()?;
     let mut answer = String::new();
     BufReader::new(stream).read_line(&mut answer).ok()?;
@@ -167,7 +167,7 @@ impl System for TestSystem {
     }
 
     fn view(&self, address: SocketAddr, _timeout: Duration) -> Option<NodeView> {
-        let node: NodeId = ask(&address.to_string(), "who")?.parse().ok()?;
+        let node: NodeId = send(&address.to_string(), "who")?.parse().ok()?;
         let group = GroupView { term: u64::from(node.0), leads: true, ..GroupView::default() };
         Some(NodeView { node, groups: vec![group] })
     }

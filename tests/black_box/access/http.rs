@@ -6,13 +6,13 @@ use test_support::{Need, require};
 
 use super::Detached;
 use crate::shards::json;
-use crate::{ORDEAL, done, ordeal, soon};
+use crate::{ORDEAL, execute, ordeal, wait_until};
 
 /// Returns the status code, or 0 without a response, and the body.
 pub(super) fn curl(url: &str, flags: &[&str]) -> (u16, String) {
     let mut command = Command::new("curl");
     let output =
-        done(command.args(["-sg", "--noproxy", "*", "-w", "\n%{http_code}", url]).args(flags)).stdout;
+        execute(command.args(["-sg", "--noproxy", "*", "-w", "\n%{http_code}", url]).args(flags)).stdout;
     let (body, status) = output.rsplit_once('\n').unwrap();
     (status.parse().unwrap(), body.to_owned())
 }
@@ -80,7 +80,7 @@ fn curl_reads_and_writes_keys() {
     if require(&[Need::Program("promtool")]) {
         std::fs::write(&file, metrics).unwrap();
         let input = std::fs::File::open(&file).unwrap();
-        done(Command::new("promtool").args(["check", "metrics"]).stdin(input)).exits(0);
+        execute(Command::new("promtool").args(["check", "metrics"]).stdin(input)).exits(0);
     }
 
     // A paused node may still execute the write. A dead one never got it.
@@ -93,7 +93,7 @@ fn curl_reads_and_writes_keys() {
     assert_eq!((status, json(&body)["outcome"].as_str()), (503, Some("not_done")));
     assert_eq!(call("/health?timeout=200ms", &[]).0, 503);
     cluster.run(&["cluster", "start", "n1"]).exits(0);
-    soon("it serves again", || put("/v1/kv/k", "v").0 == 200);
+    wait_until("it serves again", || put("/v1/kv/k", "v").0 == 200);
 }
 
 #[test]
@@ -106,7 +106,7 @@ fn the_harness_finds_it_linearizable_and_stale_reads_not() {
     let store = tempfile::tempdir().unwrap();
     let run = |flags: &[&str]| {
         let mut command = ordeal(["run", "--system", system, "--set", &bin, "--seed", "1", "--clients", "9"]);
-        done(command.args(["--time", "8s", "--store"]).arg(store.path()).args(flags))
+        execute(command.args(["--time", "8s", "--store"]).arg(store.path()).args(flags))
     };
     run(&[]).exits(0);
     run(&["--set", "reads=stale", "--faults", "partition"]).exits(10);

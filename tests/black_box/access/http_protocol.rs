@@ -5,7 +5,7 @@ use std::net::{Shutdown, TcpStream};
 
 use super::Detached;
 use crate::members::{ports, start};
-use crate::{done, json, ordeal, soon};
+use crate::{execute, json, ordeal, wait_until};
 
 /// The address of a gateway.
 struct Gateway(String);
@@ -14,10 +14,10 @@ struct Gateway(String);
 struct Reply(String);
 
 impl Gateway {
-    fn of_new_cluster() -> (Detached, Gateway) {
+    fn with_new_cluster() -> (Detached, Gateway) {
         let cluster = Detached::up(&["--nodes", "1", "--net", "proxy"]);
         let gateway = Gateway(cluster.variable("ORDEAL_HTTP").replace("http://", ""));
-        soon("it serves", || gateway.call("GET /health", "", "").status() == 200);
+        wait_until("it serves", || gateway.call("GET /health", "", "").status() == 200);
         (cluster, gateway)
     }
 
@@ -61,7 +61,7 @@ impl Reply {
 
 #[test]
 fn conditions_and_ranges_are_honoured_or_refused() {
-    let (_cluster, gateway) = Gateway::of_new_cluster();
+    let (_cluster, gateway) = Gateway::with_new_cluster();
     let call = |method: &str, headers: &str, body| gateway.call(&format!("{method} /v1/kv/k"), headers, body);
     let tag = |reply: Reply| reply.header("ETag").unwrap().to_owned();
     assert_eq!(call("PUT", "If-Match: *", "lost").status(), 412);
@@ -133,7 +133,7 @@ fn conditions_and_ranges_are_honoured_or_refused() {
 
 #[test]
 fn malformed_requests_are_rejected_and_write_nothing() {
-    let (_cluster, gateway) = Gateway::of_new_cluster();
+    let (_cluster, gateway) = Gateway::with_new_cluster();
     let put = "PUT /v1/kv/k HTTP/1.1\r\nHost: localhost\r\n";
     let chunked = format!("{put}Transfer-Encoding: chunked\r\n\r\n");
     for (request, status) in [
@@ -184,14 +184,16 @@ fn malformed_requests_are_rejected_and_write_nothing() {
 
 #[test]
 fn idle_and_stalled_connections_lock_nobody_out_and_refusals_are_counted() {
-    let (_cluster, gateway) = Gateway::of_new_cluster();
+    let (_cluster, gateway) = Gateway::with_new_cluster();
     let upload = "PUT /v1/kv/stalled HTTP/1.1\r\nHost: localhost\r\nContent-Length: 2\r\n\r\nv";
     for start in ["", "GET /hea", upload] {
         let _waiting: Vec<_> = (0..160).map(|_| gateway.open(start)).collect();
         assert_eq!(gateway.call("GET /health?timeout=30s", "", "").status(), 200, "{start}");
         assert_eq!(gateway.call("GET /v1/kv/stalled?timeout=30s", "", "").status(), 404, "{start}");
     }
-    soon("the refusals are counted", || gateway.call("GET /metrics", "", "").body().contains("code=\"503\""));
+    wait_until("the refusals are counted", || {
+        gateway.call("GET /metrics", "", "").body().contains("code=\"503\"")
+    });
 }
 
 #[test]
@@ -204,7 +206,8 @@ fn a_removed_node_is_unhealthy() {
     let gateway = Gateway(format!("127.0.0.1:{http}"));
     let health = || gateway.call("GET /health?timeout=30s", "", "");
     assert_eq!(health().status(), 200);
-    done(&mut ordeal(["kv", "member", "remove", "n2", &format!("--endpoints=127.0.0.1:{first}")])).exits(0);
+    execute(&mut ordeal(["kv", "member", "remove", "n2", &format!("--endpoints=127.0.0.1:{first}")]))
+        .exits(0);
     let removed = health();
     assert_eq!((removed.status(), &json(removed.body())["healthy"]), (503, &false.into()));
 }

@@ -14,7 +14,7 @@ use std::process::{Command, Stdio};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::{Pid, geteuid};
 
-use super::{Done, Guarded, ORDEAL, done, ordeal, processes_of, soon};
+use super::{ChildGuard, CommandOutput, ORDEAL, execute, ordeal, processes_of, wait_until};
 
 /// A detached cluster in the default directory of a temporary working directory.
 struct Detached {
@@ -38,19 +38,19 @@ impl Detached {
         self.cwd.path().join("ordeal-cluster")
     }
 
-    fn run(&self, words: &[&str]) -> Done {
-        done(ordeal(words).current_dir(&self.cwd))
+    fn run(&self, args: &[&str]) -> CommandOutput {
+        execute(ordeal(args).current_dir(&self.cwd))
     }
 
-    fn kv(&self, words: &[&str]) -> Done {
-        self.run(&[&["kv", "--timeout", "30s"], words].concat())
+    fn kv(&self, args: &[&str]) -> CommandOutput {
+        self.run(&[&["kv", "--timeout", "30s"], args].concat())
     }
 
     /// A variable as a shell has it after `eval "$(ordeal cluster env)"`.
     fn variable(&self, name: &str) -> String {
         let script = format!("eval \"$(\"$0\" cluster env)\" && printf %s \"${name}\"");
         let mut shell = Command::new("sh");
-        done(shell.args(["-c", &script, ORDEAL]).env("ORDEAL_CLUSTER", self.dir())).exits(0).stdout
+        execute(shell.args(["-c", &script, ORDEAL]).env("ORDEAL_CLUSTER", self.dir())).exits(0).stdout
     }
 }
 
@@ -63,7 +63,7 @@ impl Drop for Detached {
 
 pub(super) fn kill_all(marker: &Path) {
     for (pid, _) in processes_of(marker) {
-        let _gone = kill(Pid::from_raw(pid), Signal::SIGKILL);
+        let _killed = kill(Pid::from_raw(pid), Signal::SIGKILL);
     }
 }
 
@@ -73,34 +73,34 @@ fn a_detached_cluster_is_found_without_endpoints_and_keeps_its_data() {
     cluster.kv(&["put", "greeting", "hello"]).exits(0);
     assert_eq!(cluster.variable("ORDEAL_ENDPOINTS").split(',').count(), 3);
     assert_eq!(std::fs::metadata(cluster.dir()).unwrap().permissions().mode() & 0o777, 0o700);
-    cluster.run(&["cluster", "up", "--detach"]).exits(13).explains("already");
+    cluster.run(&["cluster", "up", "--detach"]).exits(13).reports_error("already");
 
     let logs = cluster.run(&["cluster", "logs"]).exits(0).stdout;
     assert!(["cluster | ", "n1 | ", "n3 | "].iter().all(|prefix| logs.contains(prefix)), "{logs}");
     assert_eq!(cluster.run(&["cluster", "logs", "n2", "--tail", "2"]).exits(0).stdout.lines().count(), 2);
-    cluster.run(&["cluster", "logs", "n7"]).exits(13).explains("n7");
+    cluster.run(&["cluster", "logs", "n7"]).exits(13).reports_error("n7");
 
     let url = cluster.variable("ORDEAL_HTTP");
     let mut follow = ordeal(["cluster", "logs", "--follow"]);
-    let mut follower = Guarded(follow.current_dir(&cluster.cwd).stdout(Stdio::null()).spawn().unwrap());
+    let mut follower = ChildGuard(follow.current_dir(&cluster.cwd).stdout(Stdio::null()).spawn().unwrap());
     cluster.run(&["cluster", "down"]).exits(0);
     assert!(follower.0.wait().unwrap().success());
-    soon("its processes are gone", || processes_of(&cluster.dir()).is_empty());
-    cluster.kv(&["get", "greeting"]).exits(2).explains("no cluster runs");
+    wait_until("its processes are gone", || processes_of(&cluster.dir()).is_empty());
+    cluster.kv(&["get", "greeting"]).exits(2).reports_error("no cluster runs");
 
     cluster.start(&[]);
     assert_eq!(cluster.kv(&["get", "greeting"]).exits(0).stdout, "hello\n");
     assert_eq!(cluster.variable("ORDEAL_HTTP"), url);
     // The endpoints file outlives a killed cluster, and must not be believed.
     kill_all(&cluster.dir());
-    soon("it is not found", || cluster.run(&["cluster", "env"]).code == Some(13));
+    wait_until("it is not found", || cluster.run(&["cluster", "env"]).code == Some(13));
 }
 
 #[test]
 fn a_detached_cluster_that_cannot_start_reports_why() {
     let cluster = Detached { cwd: tempfile::tempdir().unwrap() };
     let up = ["cluster", "up", "--detach", "--net", "proxy", "--node-arg=--no-such-flag"];
-    cluster.run(&up).exits(13).says("--no-such-flag");
+    cluster.run(&up).exits(13).stderr_has("--no-such-flag");
 }
 
 #[test]
@@ -111,9 +111,9 @@ fn a_foreground_cluster_survives_a_closed_pipe_and_nohup() {
     let mut command = Command::new("nohup");
     command.args([ORDEAL, "cluster", "up", "--nodes", "1", "--net", "proxy", "--dir"]).arg(cluster.dir());
     command.stdin(Stdio::null()).stdout(writer.try_clone().unwrap()).stderr(writer);
-    let mut up = Guarded(command.spawn().unwrap());
-    let answers = || done(ordeal(["cluster", "status", "--dir"]).arg(cluster.dir())).code == Some(0);
-    soon("it answers", answers);
+    let mut up = ChildGuard(command.spawn().unwrap());
+    let answers = || execute(ordeal(["cluster", "status", "--dir"]).arg(cluster.dir())).code == Some(0);
+    wait_until("it answers", answers);
     let status = std::fs::read_to_string(format!("/proc/{}/status", up.0.id())).unwrap();
     let ignored = status.lines().find_map(|line| line.strip_prefix("SigIgn:")).unwrap();
     assert_eq!(u64::from_str_radix(ignored.trim(), 16).unwrap() & 1, 1, "SIGHUP stays ignored");
@@ -127,7 +127,7 @@ fn a_foreground_cluster_survives_a_closed_pipe_and_nohup() {
 fn hints_quote_the_directory() {
     let cwd = tempfile::tempdir().unwrap();
     let mut status = ordeal(["cluster", "status", "--dir", "my cluster; x"]);
-    done(status.current_dir(&cwd)).exits(13).says("ordeal cluster up --dir 'my cluster; x'");
+    execute(status.current_dir(&cwd)).exits(13).stderr_has("ordeal cluster up --dir 'my cluster; x'");
 }
 
 #[test]
@@ -138,12 +138,12 @@ fn a_forbidden_directory_is_not_reported_as_a_stopped_cluster() {
     std::fs::set_permissions(&dir, Permissions::from_mode(0o000)).unwrap();
     std::fs::set_permissions(&cwd, Permissions::from_mode(0o755)).unwrap();
     // Another user may be unable to reach the build directory.
-    done(Command::new("cp").arg(ORDEAL).arg(&program)).exits(0);
+    execute(Command::new("cp").arg(ORDEAL).arg(&program)).exits(0);
     let mut status = Command::new(program);
     if geteuid().is_root() {
         status.uid(65534).gid(65534);
     }
-    let result = done(status.args(["cluster", "status", "--dir"]).arg(&dir));
+    let result = execute(status.args(["cluster", "status", "--dir"]).arg(&dir));
     std::fs::set_permissions(&dir, Permissions::from_mode(0o700)).unwrap();
-    assert!(!result.exits(13).explains("Permission denied").stderr.contains("no cluster runs"));
+    assert!(!result.exits(13).reports_error("Permission denied").stderr.contains("no cluster runs"));
 }

@@ -4,34 +4,34 @@ use std::path::Path;
 use std::process::Command;
 
 use super::Detached;
-use crate::{Done, ORDEAL, done, processes_of};
+use crate::{CommandOutput, ORDEAL, execute, processes_of};
 
-const ONE: [&str; 2] = ["--nodes", "1"];
+const ONE_NODE: [&str; 2] = ["--nodes", "1"];
 
 /// Runs a script that has `ordeal` on its path, after saving the variables of `saved`.
-fn shell(saved: &Detached, script: &str) -> Done {
+fn shell(saved: &Detached, script: &str) -> CommandOutput {
     let bin = Path::new(ORDEAL).parent().unwrap().display();
     let script =
         format!("PATH={bin}:$PATH; eval \"$(ordeal cluster env --dir {:?})\"; {script}", saved.dir());
-    done(Command::new("sh").args(["-c", &script]).env_remove("ORDEAL_CLUSTER").current_dir(&saved.cwd))
+    execute(Command::new("sh").args(["-c", &script]).env_remove("ORDEAL_CLUSTER").current_dir(&saved.cwd))
 }
 
 #[test]
 fn saved_variables_do_not_divert_commands_that_name_another_cluster() {
-    let (first, second) = (Detached::up(&ONE), Detached { cwd: tempfile::tempdir().unwrap() });
+    let (first, second) = (Detached::up(&ONE_NODE), Detached { cwd: tempfile::tempdir().unwrap() });
     let dir = second.dir();
     let up =
         shell(&first, &format!("ordeal cluster up --detach --nodes 1 --groups 2 --dir {dir:?}")).exits(0);
-    let hint = |done: &Done, before: &str| {
-        done.stderr.lines().find_map(|line| line.strip_prefix(before)).unwrap().to_owned()
+    let hint = |output: &CommandOutput, prefix: &str| {
+        output.stderr.lines().find_map(|line| line.strip_prefix(prefix)).unwrap().to_owned()
     };
     shell(&first, &hint(&up, "hint: try: ")).exits(0);
     second.kv(&["get", "greeting"]).exits(0);
 
     let conflict = format!("ORDEAL_CLUSTER={dir:?} ordeal kv put greeting hello");
-    shell(&first, &conflict).exits(2).explains("another cluster");
+    shell(&first, &conflict).exits(2).reports_error("another cluster");
     let conflict = format!("ORDEAL_CLUSTER={dir:?} ordeal mr status --output counts");
-    shell(&first, &conflict).exits(2).explains("another cluster");
+    shell(&first, &conflict).exits(2).reports_error("another cluster");
     first.kv(&["get", "greeting"]).exits(1);
     let switched =
         format!("export ORDEAL_CLUSTER=ordeal-cluster; eval \"$(ordeal cluster env --dir {dir:?})\"");
@@ -45,11 +45,11 @@ fn saved_variables_do_not_divert_commands_that_name_another_cluster() {
 
 #[test]
 fn a_copied_cluster_does_not_take_over_the_addresses_of_its_original() {
-    let (original, copy) = (Detached::up(&ONE), Detached { cwd: tempfile::tempdir().unwrap() });
+    let (original, copy) = (Detached::up(&ONE_NODE), Detached { cwd: tempfile::tempdir().unwrap() });
     let names = ["ORDEAL_ENDPOINTS", "ORDEAL_HTTP"];
     let saved = names.map(|name| original.variable(name));
     original.run(&["cluster", "down"]).exits(0);
-    done(Command::new("cp").arg("-a").arg(original.dir()).arg(copy.dir())).exits(0);
+    execute(Command::new("cp").arg("-a").arg(original.dir()).arg(copy.dir())).exits(0);
     copy.start(&[]);
     for (name, saved) in names.into_iter().zip(saved) {
         assert_ne!(copy.variable(name), saved);

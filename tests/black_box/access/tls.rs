@@ -12,10 +12,10 @@ use ordeal_client::wire::{
 use rcgen::{CertificateParams, DnType, Issuer, KeyPair};
 use test_support::{Need, require};
 
-use super::http::curl;
 use super::Detached;
+use super::http::curl;
 use crate::shards::json;
-use crate::{Guarded, done, ordeal};
+use crate::{ChildGuard, execute, ordeal};
 
 /// Writes `FILE.pem` and `FILE-key.pem` next to the generated certificates. They allow any usage.
 fn issue(dir: &Path, file: &str, name: &str, expiry_year: i32, is_foreign: bool) {
@@ -76,7 +76,7 @@ fn only_current_certificates_of_the_ca_are_accepted() {
     let value = cluster.cwd.path().join("value");
     std::fs::write(&value, "v".repeat(1 << 20)).unwrap();
     let mut put = ordeal(["kv", "put", "k", "-", "--timeout", "30s"]);
-    done(put.current_dir(&cluster.cwd).stdin(std::fs::File::open(&value).unwrap())).exits(0);
+    execute(put.current_dir(&cluster.cwd).stdin(std::fs::File::open(&value).unwrap())).exits(0);
     assert_eq!(cluster.kv(&["get", "k", "--raw"]).exits(0).stdout.len(), 1 << 20);
     let bench = cluster.kv(&["bench", "--clients", "4", "--time", "1s", "--json"]).exits(0).stdout;
     assert_eq!(json(&bench)["outcome"], "done", "{bench}");
@@ -94,16 +94,16 @@ fn only_current_certificates_of_the_ca_are_accepted() {
         cluster.kv(&["get", "k", "--endpoints", &endpoints, "--cacert", &ca, "--cert", &cert, "--key", &key])
     };
     get("ca", "current").exits(0);
-    get("ca", "expired").exits(5).explains("CertificateExpired");
-    get("ca", "foreign").exits(5).explains("UnknownCA");
-    get("foreign", "current").exits(5).explains("UnknownIssuer");
-    get("ca", "missing").exits(2).explains("missing.pem");
-    get("ca-key", "current").exits(2).explains("no certificate");
-    cluster.kv(&["get", "k", "--endpoints", &endpoints]).exits(5).explains("requires TLS");
+    get("ca", "expired").exits(5).reports_error("CertificateExpired");
+    get("ca", "foreign").exits(5).reports_error("UnknownCA");
+    get("foreign", "current").exits(5).reports_error("UnknownIssuer");
+    get("ca", "missing").exits(2).reports_error("missing.pem");
+    get("ca-key", "current").exits(2).reports_error("no certificate");
+    cluster.kv(&["get", "k", "--endpoints", &endpoints]).exits(5).reports_error("requires TLS");
     cluster
         .kv(&["get", "k", "--endpoints", &endpoints, "--cert", &path("current")])
         .exits(2)
-        .explains("--key");
+        .reports_error("--key");
 
     if require(&[Need::Program("curl")]) {
         let url = cluster.variable("ORDEAL_HTTP") + "/v1/kv/absent";
@@ -133,12 +133,15 @@ fn only_current_certificates_of_the_ca_are_accepted() {
     {
         let mut start = node(&cluster.cwd.path().join("n9"), "127.0.0.1:0");
         start.args(["--trusted-ca-file", &path("ca"), "--cert-file", &path(file)]);
-        done(start.args(["--key-file", &path(&format!("{file}-key"))])).exits(13).explains(reason);
+        execute(start.args(["--key-file", &path(&format!("{file}-key"))])).exits(13).reports_error(reason);
     }
     let mut start = node(&cluster.cwd.path().join("n9"), "127.0.0.1:0");
     start.args(["--cert-file", &path("old-n9"), "--key-file", &path("old-n9-key")]);
     start.args(["--peer-cert-file", &path("n9"), "--peer-key-file", &path("n9-key")]);
-    done(start.args(["--trusted-ca-file", &path("ca")])).exits(13).explains("old-n9.pem").says("expired");
+    execute(start.args(["--trusted-ca-file", &path("ca")]))
+        .exits(13)
+        .reports_error("old-n9.pem")
+        .stderr_has("expired");
 
     // An encrypted close_notify is the last record: 5 bytes of header, the alert, its type and a 16-byte tag.
     let tls =
@@ -165,7 +168,7 @@ fn a_node_beyond_loopback_without_tls_warns() {
         let dir = tempfile::tempdir().unwrap();
         let (start, mut isolated) = (node(dir.path(), listen), std::process::Command::new("unshare"));
         isolated.arg("-Urn").arg(start.get_program()).args(start.get_args());
-        let mut node = Guarded(isolated.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
+        let mut node = ChildGuard(isolated.stdout(Stdio::null()).stderr(Stdio::piped()).spawn().unwrap());
         let lines = BufReader::new(node.0.stderr.take().unwrap()).lines().map_while(Result::ok);
         let log: String = lines.take_while(|line| !line.contains("ready")).collect();
         assert_eq!(log.contains("without TLS"), warns, "{log}");
@@ -176,6 +179,6 @@ fn a_node_beyond_loopback_without_tls_warns() {
 fn a_run_with_tls_is_valid_and_stores_the_option() {
     let store = tempfile::tempdir().unwrap();
     let run = ["run", "--tls", "--seed", "1", "--time", "6s"];
-    done(ordeal(run).arg("--store").arg(store.path())).exits(0);
-    assert!(done(ordeal(run).arg("--dry-run")).exits(0).stdout.contains("set tls true\n"));
+    execute(ordeal(run).arg("--store").arg(store.path())).exits(0);
+    assert!(execute(ordeal(run).arg("--dry-run")).exits(0).stdout.contains("set tls true\n"));
 }

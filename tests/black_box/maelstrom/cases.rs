@@ -12,7 +12,7 @@ fn every_case_has_its_exit_code() {
         for file in [node, "nodes.txt"] {
             std::os::unix::fs::symlink(format!("{CASES}/{file}"), fixture.path(file)).unwrap();
         }
-        let done = fixture.run(line);
-        assert_eq!(done.code, code.parse().ok(), "{line}\n{reason}\n{}\n{}", done.stdout, done.stderr);
+        let output = fixture.run(line);
+        assert_eq!(output.code, code.parse().ok(), "{line}\n{reason}\n{}\n{}", output.stdout, output.stderr);
     });
 }

@@ -7,7 +7,7 @@ use nix::unistd::Pid;
 
 use super::Fixture;
 use crate::report::Browser;
-use crate::{Guarded, json, soon};
+use crate::{ChildGuard, json, wait_until};
 
 #[test]
 fn a_failure_is_checked_again_replayed_and_shrunk() {
@@ -30,8 +30,8 @@ fn a_night_finds_a_failure() {
     let target = "--system maelstrom --node-bin examples/echo.py --workload echo --node-arg broken";
     let mut command = fixture.command(&format!("nightly --budget 1h --jobs 1 --run-time 1s {target}"));
     let log = std::fs::File::create(fixture.path("log")).unwrap();
-    let mut night = Guarded(command.stdout(Stdio::null()).stderr(log).spawn().unwrap());
-    soon("a failure", || std::fs::read_to_string(fixture.path("log")).unwrap().contains("wrong echo"));
+    let mut night = ChildGuard(command.stdout(Stdio::null()).stderr(log).spawn().unwrap());
+    wait_until("a failure", || std::fs::read_to_string(fixture.path("log")).unwrap().contains("wrong echo"));
     kill(Pid::from_raw(night.0.id().cast_signed()), Signal::SIGTERM).unwrap();
     night.0.wait().unwrap();
     let report = json(&fixture.run("nightly --resume --budget 1s --json").exits(10).stdout);
@@ -62,16 +62,16 @@ fn maelstroms_spellings_are_accepted() {
     let dry_run = "maelstrom test --bin examples/echo.py --dry-run --json";
     let ssh = "--username a --password b --ssh-private-key c --strict-host-key-checking";
     fixture.run(&format!("{dry_run} {ssh} --availability 9/10 --nemesis-interval 1/2")).exits(0);
-    crate::done(fixture.command(dry_run).args(["--nemesis", "partition, kill"])).exits(0);
+    crate::execute(fixture.command(dry_run).args(["--nemesis", "partition, kill"])).exits(0);
     fixture
         .run(&format!("{dry_run} -w txn-list-append --consistency-models wishful"))
         .exits(2)
-        .says("wishful");
+        .stderr_has("wishful");
 
     let with_file = format!("{dry_run} --nodes-file nodes --node c");
-    fixture.run(&with_file).exits(2).explains("nodes");
+    fixture.run(&with_file).exits(2).reports_error("nodes");
     std::fs::write(fixture.path("nodes"), "a\r\n\n b \n").unwrap();
     assert_eq!(json(&fixture.run(&with_file).exits(0).stdout)["settings"]["nodes"], 3);
     std::fs::write(fixture.path("nodes"), "a\nlin-kv\n").unwrap();
-    fixture.run(&with_file).exits(2).explains("line 2");
+    fixture.run(&with_file).exits(2).reports_error("line 2");
 }

@@ -11,8 +11,8 @@ fn a_node_that_resends_survives_every_fault_of_the_network() {
     fixture.example("broadcast", flags, 0);
     let log = fixture.latest("messages.log");
     let words = BTreeSet::from_iter(log.split_whitespace());
-    for fate in ["cut", "lost", "duplicated"] {
-        assert!(words.contains(fate), "no message was {fate}");
+    for outcome in ["cut", "lost", "duplicated"] {
+        assert!(words.contains(outcome), "no message was {outcome}");
     }
 }
 

@@ -13,7 +13,7 @@ use std::sync::LazyLock;
 
 use serde_json::Value;
 
-use super::{Done, done, json, ordeal};
+use super::{CommandOutput, execute, json, ordeal};
 
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/maelstrom");
 
@@ -66,12 +66,12 @@ impl Fixture {
         command
     }
 
-    fn run(&self, line: &str) -> Done {
-        done(&mut self.command(line))
+    fn run(&self, line: &str) -> CommandOutput {
+        execute(&mut self.command(line))
     }
 
     /// Runs a short test of the executable `node`.
-    fn test(&self, flags: &str) -> Done {
+    fn test(&self, flags: &str) -> CommandOutput {
         self.run(&format!(
             "maelstrom test --bin node --node-count 1 --time-limit 1 --recovery-time 0 {flags}"
         ))

@@ -15,20 +15,20 @@ fn echo(body: &str) -> String {
 #[test]
 fn a_file_that_cannot_run_is_named() {
     let Some(fixture) = Fixture::new() else { return };
-    fixture.test("").exits(13).explains("n0");
+    fixture.test("").exits(13).reports_error("n0");
     std::fs::write(fixture.path("node"), SED).unwrap();
-    fixture.test("").exits(13).explains("n0").says("chmod +x");
+    fixture.test("").exits(13).reports_error("n0").stderr_has("chmod +x");
     fixture.script("#!/bin/sh\r\n");
-    fixture.test("").exits(13).explains("carriage return");
+    fixture.test("").exits(13).reports_error("carriage return");
     fixture.script("#!/bin/sh\necho 'no such module' >&2\nexit 3\n");
-    fixture.test("").exits(13).says("n0").says("no such module");
+    fixture.test("").exits(13).stderr_has("n0").stderr_has("no such module");
 }
 
 #[test]
 fn a_node_that_never_answers_init_is_named_and_stopped() {
     let Some(fixture) = Fixture::new() else { return };
     fixture.script("#!/bin/sh\nwhile read -r line; do :; done\n");
-    fixture.test("").exits(13).says("n0 did not answer `init`").says("flush stdout");
+    fixture.test("").exits(13).stderr_has("n0 did not answer `init`").stderr_has("flush stdout");
     assert_eq!(processes_of(fixture.0.path()), []);
 }
 
@@ -42,7 +42,7 @@ fn a_bad_line_is_quoted_with_its_number_and_the_fix() {
     ];
     concurrently(cases, |fixture, (body, problem, fix)| {
         fixture.python(&echo(body));
-        fixture.test("-w echo").exits(13).says(problem).says("n0").says(fix);
+        fixture.test("-w echo").exits(13).stderr_has(problem).stderr_has("n0").stderr_has(fix);
     });
 }
 
@@ -50,7 +50,7 @@ fn a_bad_line_is_quoted_with_its_number_and_the_fix() {
 fn a_reply_without_in_reply_to_is_not_only_a_timeout() {
     let Some(fixture) = Fixture::new() else { return };
     fixture.script(&SED.replace(r#"s/"msg_id"/"#, r#"/init/s/"msg_id"/"#));
-    fixture.test("-w echo").exits(13).says("line 2").says("in_reply_to");
+    fixture.test("-w echo").exits(13).stderr_has("line 2").stderr_has("in_reply_to");
 }
 
 #[test]
@@ -63,7 +63,12 @@ fn a_flood_is_stopped() {
         ("tr '\\0' x </dev/zero".to_owned(), "without a newline"),
     ] {
         fixture.script(&format!("#!/bin/sh\necho '{init_ok}'\nexec {flood}\n"));
-        fixture.test("--time-limit 300").exits(13).says("n0 floods the router").says(problem).says("line");
+        fixture
+            .test("--time-limit 300")
+            .exits(13)
+            .stderr_has("n0 floods the router")
+            .stderr_has(problem)
+            .stderr_has("line");
     }
 }
 
@@ -71,7 +76,7 @@ fn a_flood_is_stopped() {
 fn a_node_that_exits_is_a_crash() {
     let Some(fixture) = Fixture::new() else { return };
     fixture.python(&echo("__import__('os')._exit(7)"));
-    fixture.test("-w echo").exits(12).says("n0 exited unexpectedly: exit code 7");
+    fixture.test("-w echo").exits(12).stderr_has("n0 exited unexpectedly: exit code 7");
 }
 
 #[test]

@@ -21,7 +21,7 @@ const WORKLOADS: [(&str, &str, &str); 10] = [
     ("txn-rw-register", "--key-count 3 --consistency-models read-committed", "G1b"),
 ];
 
-/// Runs a challenge with its own flags, but for a shorter time unless `ORDEAL_LONG` is set. Returns its figures.
+/// Runs a challenge with its own flags, but for a shorter time unless `ORDEAL_LONG` is set. Returns its metrics.
 fn challenge(fixture: &Fixture, workload: &str, flags: &str) -> Value {
     let is_long = std::env::var_os("ORDEAL_LONG").is_some();
     let time = if is_long { "--recovery-time 10" } else { "--time-limit 2 --recovery-time 3" };
@@ -98,12 +98,12 @@ fn challenges_1_to_4_run() {
 }
 
 #[test]
-fn challenges_3d_and_3e_have_their_figures() {
+fn challenges_3d_and_3e_report_their_metrics() {
     let Some(fixture) = Fixture::new() else { return };
-    let figures = challenge(&fixture, "broadcast", "--node-count 25 --rate 100 --latency 100");
-    assert!(figures["net"]["servers"]["msgs_per_op"].as_f64() > Some(1.0), "{figures}");
-    assert!(figures["workload"]["stable_latencies"]["1"].as_u64() > Some(0), "{figures}");
-    assert!(figures["availability"]["ok_fraction"].as_f64() > Some(0.0), "{figures}");
+    let metrics = challenge(&fixture, "broadcast", "--node-count 25 --rate 100 --latency 100");
+    assert!(metrics["net"]["servers"]["msgs_per_op"].as_f64() > Some(1.0), "{metrics}");
+    assert!(metrics["workload"]["stable_latencies"]["1"].as_u64() > Some(0), "{metrics}");
+    assert!(metrics["availability"]["ok_fraction"].as_f64() > Some(0.0), "{metrics}");
 }
 
 #[test]

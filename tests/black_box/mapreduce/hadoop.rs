@@ -6,7 +6,7 @@ use std::process::Command;
 use serde_json::json as literal;
 
 use super::Sandbox;
-use crate::{done, json};
+use crate::{execute, json};
 
 /// "bzip2\n" and "deflate\n", compressed by Python's `bz2` and `zlib`.
 const BZIP2: &[u8] = b"BZh91AY\x26SY\xef\xdfOR\x00\x00\x01I\x80\x00\x10\x10\x00\x10\
@@ -15,7 +15,7 @@ const DEFLATE: &[u8] = b"x\x9cKIM\xcbI\x2cI\xe5\x02\x00\x0e\x1f\x02\xe0";
 
 impl Sandbox {
     fn shell(&self, script: &str) -> String {
-        done(Command::new("sh").args(["-ec", script]).current_dir(self.0.path())).exits(0).stdout
+        execute(Command::new("sh").args(["-ec", script]).current_dir(self.0.path())).exits(0).stdout
     }
 
     fn take_text(&self) -> Vec<String> {
@@ -35,14 +35,14 @@ fn compressed_input_is_decompressed_or_refused() {
     for name in ["in/a.bz2", "in/b.deflate", "in/c.gz"] {
         let whole = fs::read(sandbox.path(name)).unwrap();
         fs::write(sandbox.path(name), &whole[..whole.len() - 6]).unwrap();
-        sandbox.run("cat", "cat", "--attempts=1").exits(1).explains(name);
+        sandbox.run("cat", "cat", "--attempts=1").exits(1).reports_error(name);
         fs::write(sandbox.path(name), whole).unwrap();
     }
     sandbox.shell("mv in/c.gz in/c.zst");
-    sandbox.run("cat", "cat", "").exits(3).explains("c.zst");
+    sandbox.run("cat", "cat", "").exits(3).reports_error("c.zst");
     sandbox.shell("mv in/c.zst in/c.log");
     let gzip = "-D mapred.output.compress=true -D mapred.output.compression.codec=org.apache.hadoop.io.compress.GzipCodec";
-    sandbox.run("cat", "tail -n 1", gzip).exits(0).says("c.log looks compressed");
+    sandbox.run("cat", "tail -n 1", gzip).exits(0).stderr_has("c.log looks compressed");
     assert_eq!(sandbox.shell("gzip -dc out/part-00000.gz | wc -l"), "1\n");
 }
 
@@ -52,7 +52,8 @@ fn patterns_select_the_input() {
     sandbox.shell(
         "mkdir -p in/x/deep; cd in; for f in a1 a2 b1 _a3 'c[1]' x/y x/deep/z; do echo \"$f\" > \"$f\"; done",
     );
-    let run = |flags: &str| done(&mut sandbox.mr(&format!("run --mapper=cat --reducers=0 --input {flags}")));
+    let run =
+        |flags: &str| execute(&mut sandbox.mr(&format!("run --mapper=cat --reducers=0 --input {flags}")));
     for (flags, expected) in [
         ("in/[a", None),
         ("in/*a? in/c[1]", Some("a1\na2\nc[1]\n")),

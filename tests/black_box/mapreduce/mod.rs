@@ -13,7 +13,7 @@ use std::process::{Command, Stdio};
 use serde_json::Value;
 use tempfile::TempDir;
 
-use crate::{Done, Guarded, ORDEAL, done, json, ordeal, processes_of, soon};
+use crate::{ChildGuard, CommandOutput, ORDEAL, execute, json, ordeal, processes_of, wait_until};
 
 /// A working directory with the inputs in `in` and the output in `out`.
 struct Sandbox(TempDir);
@@ -52,8 +52,8 @@ impl Sandbox {
         command
     }
 
-    fn run(&self, mapper: &str, reducer: &str, flags: &str) -> Done {
-        done(&mut self.job(mapper, reducer, flags))
+    fn run(&self, mapper: &str, reducer: &str, flags: &str) -> CommandOutput {
+        execute(&mut self.job(mapper, reducer, flags))
     }
 
     /// The names in the output directory.
@@ -94,8 +94,8 @@ fn lines(text: &[u8]) -> Vec<&[u8]> {
 fn the_examples_count_and_index_words() {
     let sandbox = Sandbox::new(&[b"to be\r\nor not\r\n", b"", b"inf to nan\xff be nan"]);
     let (mapper, reducer) = (example("word-count/map"), example("word-count/reduce"));
-    done(sandbox.job(&mapper, &reducer, "--split-size=4").args(["--combiner", &reducer])).exits(0);
-    assert_eq!(json(&done(&mut sandbox.mr("status --json")).exits(0).stdout)["phase"], "succeeded");
+    execute(sandbox.job(&mapper, &reducer, "--split-size=4").args(["--combiner", &reducer])).exits(0);
+    assert_eq!(json(&execute(&mut sandbox.mr("status --json")).exits(0).stdout)["phase"], "succeeded");
     assert_eq!(sandbox.take_output(), [b"be\t2\ninf\t1\nnan\t2\nnot\t1\nor\t1\nto\t2\n"]);
 
     sandbox
@@ -142,9 +142,9 @@ fn a_reducer_merges_more_maps_than_it_may_open_files() {
         let script = r#"ulimit -n 48; "$0" mr run --input in --output out --mapper cat --reducer cat "$@""#;
         let mut shell = Command::new("sh");
         shell.args(["-c", script, ORDEAL, "--split-size=5", "--json", flag]);
-        done(shell.env_remove("ORDEAL_ENDPOINTS").current_dir(sandbox.0.path()))
+        execute(shell.env_remove("ORDEAL_ENDPOINTS").current_dir(sandbox.0.path()))
     };
-    run("--workers=1").exits(2).explains("open files");
+    run("--workers=1").exits(2).reports_error("open files");
     let (_node, store) = start_store(&sandbox.path("store"));
     assert_eq!(json(&run(&store).exits(0).stdout)["maps"], 60);
     assert_eq!(sandbox.take_output(), [input.as_bytes()]);
@@ -166,9 +166,9 @@ fn file_names_reach_the_mapper_as_data() {
 fn programs_may_ignore_their_input_and_their_background_jobs_are_killed() {
     let sandbox = Sandbox::new(&["line\n".repeat(200_000).as_bytes()]);
     let mapper = format!("{} >/dev/null & seq 100000; echo note >&2", sandbox.endless());
-    sandbox.run(&mapper, "head -n 2", "").exits(0).says("| note");
+    sandbox.run(&mapper, "head -n 2", "").exits(0).stderr_has("| note");
     assert_eq!(sandbox.take_output(), [b"1\t\n10\t\n"]);
-    soon("no process is left", || processes_of(sandbox.0.path()).is_empty());
+    wait_until("no process is left", || processes_of(sandbox.0.path()).is_empty());
 }
 
 #[test]
@@ -176,8 +176,8 @@ fn a_failing_program_ends_the_job_with_its_stderr_and_split() {
     let sandbox = Sandbox::new(&[b"good\nbad\ngood\n"]);
     let mapper = r"grep -q bad || exit 0; echo >> tries; printf 'no \033[2Jluck\n' >&2; exit 7";
     let failed =
-        sandbox.run(mapper, "cat", "--split-size=5 --attempts=3").exits(1).explains("in/0, bytes 5..14");
-    let failed = failed.says("exit status: 7").says(r"| no \u{1b}[2Jluck");
+        sandbox.run(mapper, "cat", "--split-size=5 --attempts=3").exits(1).reports_error("in/0, bytes 5..14");
+    let failed = failed.stderr_has("exit status: 7").stderr_has(r"| no \u{1b}[2Jluck");
     assert_eq!(json(&failed.stdout)["phase"], "failed");
     assert_eq!((sandbox.read("tries").len(), sandbox.listing().len()), (3, 0));
 
@@ -189,7 +189,7 @@ fn a_failing_program_ends_the_job_with_its_stderr_and_split() {
         (&format!("{endless} & exit 1"), "cat", "", "mapper failed"),
         ("echo >> in/0", "cat", "", "has changed"),
     ] {
-        sandbox.run(mapper, reducer, &format!("--attempts=1 {flags}")).exits(1).explains(message);
+        sandbox.run(mapper, reducer, &format!("--attempts=1 {flags}")).exits(1).reports_error(message);
         assert!(sandbox.listing().is_empty());
     }
 
@@ -200,24 +200,24 @@ fn a_failing_program_ends_the_job_with_its_stderr_and_split() {
 #[test]
 fn existing_output_and_bad_arguments_are_refused() {
     let sandbox = Sandbox::new(&[&[b'x'; 60_000]]);
-    sandbox.run("cat", "cat", "--input=missing").exits(3).explains("missing");
-    sandbox.run("cat", "cat", "--input=/dev/null").exits(3).explains("regular file");
-    sandbox.run("cat", "cat", "--split-size=1").exits(2).explains("60000 splits");
-    sandbox.run("cat", "cat", "--memory=64K --workers=2").exits(2).explains("--memory");
+    sandbox.run("cat", "cat", "--input=missing").exits(3).reports_error("missing");
+    sandbox.run("cat", "cat", "--input=/dev/null").exits(3).reports_error("regular file");
+    sandbox.run("cat", "cat", "--split-size=1").exits(2).reports_error("60000 splits");
+    sandbox.run("cat", "cat", "--memory=64K --workers=2").exits(2).reports_error("--memory");
     for flags in
         ["--reducers=1025", "--memory=99999999999G", "--split-size=0", "--combiner=", "--endpoints=x"]
     {
         sandbox.run("cat", "cat", flags).exits(2);
     }
-    done(&mut sandbox.mr("worker")).exits(2).explains("--endpoints");
-    done(&mut sandbox.mr("status")).exits(3).explains("no job");
+    execute(&mut sandbox.mr("worker")).exits(2).reports_error("--endpoints");
+    execute(&mut sandbox.mr("status")).exits(3).reports_error("no job");
     assert!(!sandbox.path("out").exists());
 
     // A file that appears during the job is kept too.
-    sandbox.run("echo mine > out/part-00000", "cat", "").exits(2).explains("part-00000");
+    sandbox.run("echo mine > out/part-00000", "cat", "").exits(2).reports_error("part-00000");
     assert!(!sandbox.path("out/_SUCCESS").exists());
     fs::remove_dir_all(sandbox.path("out/_temporary")).unwrap();
-    sandbox.run("cat", "cat", "").exits(2).explains("already exists");
+    sandbox.run("cat", "cat", "").exits(2).reports_error("already exists");
     assert_eq!((sandbox.listing().len(), &*sandbox.read("out/part-00000")), (1, "mine\n"));
 }
 
@@ -227,26 +227,26 @@ fn a_killed_run_leaves_no_process_and_resumes_without_repeating_work() {
     let block = format!("[ $line = a ] || [ -e go ] || {} | cat", sandbox.endless());
     let mapper = format!("read line; echo $line >> ran; {block}; echo $line");
     let flags = "--workers=1 --lease=1h";
-    let first = Guarded(sandbox.job(&mapper, "cat", flags).stderr(Stdio::null()).spawn().unwrap());
-    soon("the second map blocks", || !processes_of(&sandbox.path("endless")).is_empty());
-    let status = json(&done(&mut sandbox.mr("status --json --timeout=30s")).exits(0).stdout);
+    let first = ChildGuard(sandbox.job(&mapper, "cat", flags).stderr(Stdio::null()).spawn().unwrap());
+    wait_until("the second map blocks", || !processes_of(&sandbox.path("endless")).is_empty());
+    let status = json(&execute(&mut sandbox.mr("status --json --timeout=30s")).exits(0).stdout);
     assert_eq!((&status["maps_done"], &status["running"]), (&1.into(), &1.into()));
-    sandbox.run(&mapper, "cat", flags).exits(13).explains("embedded store");
+    sandbox.run(&mapper, "cat", flags).exits(13).reports_error("embedded store");
     drop(first);
-    soon("no process is left", || processes_of(sandbox.0.path()).is_empty());
+    wait_until("no process is left", || processes_of(sandbox.0.path()).is_empty());
 
-    done(&mut sandbox.mr("status --timeout=100ms")).exits(5).explains("not running");
+    execute(&mut sandbox.mr("status --timeout=100ms")).exits(5).reports_error("not running");
     fs::write(sandbox.path("go"), "").unwrap();
-    sandbox.run(&mapper, "sort", flags).exits(2).explains("unfinished job");
+    sandbox.run(&mapper, "sort", flags).exits(2).reports_error("unfinished job");
     sandbox.run(&mapper, "cat", flags).exits(0);
     assert_eq!((sandbox.take_output(), &*sandbox.read("ran")), (vec![b"a\t\nb\t\n".to_vec()], "a\nb\nb\n"));
 }
 
 /// Starts a single-node store and returns the flag that reaches it.
-fn start_store(dir: &Path) -> (Guarded, String) {
+fn start_store(dir: &Path) -> (ChildGuard, String) {
     let mut node = ordeal("node start --id=n1 --cluster=00c0ffee00c0ffee --listen=127.0.0.1:0".split(' '));
     node.args(["--member=n1=127.0.0.1:0", "--dir"]).arg(dir).stdout(Stdio::piped()).stderr(Stdio::null());
-    let mut node = Guarded(node.spawn().unwrap());
+    let mut node = ChildGuard(node.spawn().unwrap());
     let ready = BufReader::new(node.0.stdout.as_mut().unwrap()).lines().next().unwrap().unwrap();
     (node, format!("--endpoints={}", ready.rsplit(' ').next().unwrap()))
 }
@@ -257,23 +257,25 @@ fn separate_processes_share_a_store_and_refuse_another_version() {
     let (_node, store) = start_store(&sandbox.path("store"));
     let mr = |args: &str| sandbox.mr(&format!("{args} {store}"));
     sandbox.run("false", "cat", &format!("--attempts=1 {store}")).exits(1);
-    done(&mut mr("status --timeout=30s")).exits(1).explains("mapper failed");
+    execute(&mut mr("status --timeout=30s")).exits(1).reports_error("mapper failed");
 
     let coordinator = mr("coordinator --input=in --mapper=cat --reducer=cat")
         .stdout(Stdio::null())
         .stderr(Stdio::null())
         .spawn();
-    let mut coordinator = Guarded(coordinator.unwrap());
-    soon("the job is submitted", || done(&mut mr("status --json")).stdout.contains(r#""phase":"map""#));
+    let mut coordinator = ChildGuard(coordinator.unwrap());
+    wait_until("the job is submitted", || {
+        execute(&mut mr("status --json")).stdout.contains(r#""phase":"map""#)
+    });
     let manifest = sandbox.read("out/_temporary/job.json");
     for (from, to) in [(r#""format":2"#, r#""format":3"#), (r#""maps""#, r#""new":1,"maps""#)] {
         fs::write(sandbox.path("out/_temporary/job.json"), manifest.replace(from, to)).unwrap();
-        done(&mut mr("worker")).exits(3).explains("manifest");
+        execute(&mut mr("worker")).exits(3).reports_error("manifest");
     }
     fs::write(sandbox.path("out/_temporary/job.json"), manifest).unwrap();
-    done(&mut mr("worker")).exits(0);
+    execute(&mut mr("worker")).exits(0);
     assert!(coordinator.0.wait().unwrap().success());
-    done(&mut mr("worker")).exits(0);
+    execute(&mut mr("worker")).exits(0);
     assert_eq!(sandbox.take_output(), [b"a\t\nb\t\n"]);
 }
 
@@ -282,8 +284,9 @@ fn scenarios(names: &str, mutant: &str, code: i32) -> Vec<Value> {
     let store = tempfile::tempdir().unwrap();
     let mut command = ordeal(["run", "--seed=1", "--json", "--store"]);
     command.arg(store.path()).args(names.split(' ').map(|name| format!("--scenario=mr-{name}")));
-    let summaries = done(command.env("ORDEAL_MUTANT", mutant)).exits(code).stdout.lines().map(json).collect();
-    soon("no process is left", || processes_of(store.path()).is_empty());
+    let summaries =
+        execute(command.env("ORDEAL_MUTANT", mutant)).exits(code).stdout.lines().map(json).collect();
+    wait_until("no process is left", || processes_of(store.path()).is_empty());
     summaries
 }
 

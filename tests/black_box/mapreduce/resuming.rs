@@ -6,7 +6,7 @@ use std::process::{Command, Stdio};
 use std::time::{Duration, SystemTime};
 
 use super::{Sandbox, start_store};
-use crate::{Guarded, done, ordeal, processes_of, soon};
+use crate::{ChildGuard, execute, ordeal, processes_of, wait_until};
 
 #[test]
 fn changed_programs_and_inputs_are_refused() {
@@ -17,10 +17,10 @@ fn changed_programs_and_inputs_are_refused() {
         fs::write(sandbox.path(name), text).unwrap();
     }
     let job = || sandbox.job("sh map.sh", "awk -f reduce.awk", "--workers=1 --file=table");
-    let first = Guarded(job().stderr(Stdio::null()).spawn().unwrap());
-    soon("the second map blocks", || !processes_of(&sandbox.path("endless")).is_empty());
+    let first = ChildGuard(job().stderr(Stdio::null()).spawn().unwrap());
+    wait_until("the second map blocks", || !processes_of(&sandbox.path("endless")).is_empty());
     drop(first);
-    soon("no process is left", || processes_of(sandbox.0.path()).is_empty());
+    wait_until("no process is left", || processes_of(sandbox.0.path()).is_empty());
     fs::write(sandbox.path("go"), "").unwrap();
 
     for name in ["map.sh", "helper.sh", "reduce.awk", "table", "in/0"] {
@@ -32,14 +32,14 @@ fn changed_programs_and_inputs_are_refused() {
             File::open(&path).unwrap().set_modified(time).unwrap();
         };
         replace(&[b"#", &original[1..]].concat());
-        done(&mut job()).exits(2).explains(&format!("{name} has changed"));
+        execute(&mut job()).exits(2).reports_error(&format!("{name} has changed"));
         replace(&original);
     }
-    done(&mut job()).exits(0);
+    execute(&mut job()).exits(0);
     assert_eq!(sandbox.take_output(), [b"a\t\nb\t\n"]);
 
     fs::write(sandbox.path("map.sh"), "echo '#' >> \"$0\"").unwrap();
-    done(job().arg("--attempts=1")).exits(1).explains("map.sh has changed");
+    execute(job().arg("--attempts=1")).exits(1).reports_error("map.sh has changed");
 }
 
 /// Each archive holds a job that was killed during its second map task, and its two values in the store. `DIR` in
@@ -52,21 +52,21 @@ fn interrupted_jobs_of_every_format_resume() {
         let dir = sandbox.0.path().canonicalize().unwrap();
         let archive = Path::new(env!("CARGO_MANIFEST_DIR"))
             .join(format!("tests/releases/mapreduce/format-{format}.tar.xz"));
-        done(Command::new("tar").arg("-xJf").arg(archive).current_dir(&dir)).exits(0);
+        execute(Command::new("tar").arg("-xJf").arg(archive).current_dir(&dir)).exits(0);
         let bytes: Vec<_> = dir.as_os_str().as_encoded_bytes().iter().map(u8::to_string).collect();
         let manifest = sandbox.read("out/_temporary/job.json").replace("DIR", &bytes.join(","));
         fs::write(sandbox.path("out/_temporary/job.json"), manifest).unwrap();
         let (_node, store) = start_store(&sandbox.path("store"));
         for name in ["state", "commits"] {
             let key = format!("mr/{{{}/out}}/{name}", dir.display());
-            done(&mut ordeal(["kv", "put", &key, &sandbox.read(name), &store, "--timeout=30s"])).exits(0);
+            execute(&mut ordeal(["kv", "put", &key, &sandbox.read(name), &store, "--timeout=30s"])).exits(0);
         }
         let flags = format!("--reducers=2 --lease=1s {store}");
 
         let (script, later) = (sandbox.read("map.sh"), SystemTime::now() + Duration::from_secs(60));
         fs::write(sandbox.path("map.sh"), "echo edited").unwrap();
         File::open(sandbox.path("map.sh")).unwrap().set_modified(later).unwrap();
-        sandbox.run(mapper, "cat", &flags).exits(2).explains("map.sh has changed");
+        sandbox.run(mapper, "cat", &flags).exits(2).reports_error("map.sh has changed");
         fs::write(sandbox.path("map.sh"), script).unwrap();
         File::open(sandbox.path("map.sh")).unwrap().set_modified(SystemTime::UNIX_EPOCH).unwrap();
 

@@ -11,18 +11,18 @@ use ordeal_client::wire::txn::{Txn, TxnOp};
 use ordeal_client::wire::{ReadLevel, shard_of};
 
 use super::{Contents, SetOnDrop, client, contents, fill, kv, migrate, serve, single, spawn_until};
-use crate::shards::{Six, json};
-use crate::{Done, Guarded, ORDEAL, done, ordeal, processes_of, soon};
+use crate::shards::{SixNodes, json};
+use crate::{ChildGuard, CommandOutput, ORDEAL, execute, ordeal, processes_of, wait_until};
 
 const NEW_CLUSTER: &str = "00c0ffee00c0ff02";
 
-fn restore_node(file: &Path, dir: &Path, cluster: &str) -> Done {
+fn restore_node(file: &Path, dir: &Path, cluster: &str) -> CommandOutput {
     let mut command = ordeal(["node", "restore", "--id=n1", "--member=n1=127.0.0.1:0", "--shards=64"]);
-    done(command.args(["--cluster", cluster, "--dir"]).arg(dir).arg(file))
+    execute(command.args(["--cluster", cluster, "--dir"]).arg(dir).arg(file))
 }
 
-fn restore_cluster(file: &Path, dir: &Path, flags: &[&str]) -> Done {
-    done(ordeal(["cluster", "restore"]).args(flags).arg("--dir").arg(dir).arg(file))
+fn restore_cluster(file: &Path, dir: &Path, flags: &[&str]) -> CommandOutput {
+    execute(ordeal(["cluster", "restore"]).args(flags).arg("--dir").arg(dir).arg(file))
 }
 
 /// The keys of a backup, as a restored node serves them.
@@ -48,7 +48,7 @@ fn take_number(contents: &mut Contents) -> u64 {
 
 #[test]
 fn a_backup_under_load_and_migration_holds_every_acknowledged_write() {
-    let six = Six::with_groups(2);
+    let six = SixNodes::with_groups(2);
     let (cluster, endpoints) = (&six.cluster, &six.cluster.endpoints);
     let mut expected = fill(endpoints, "{t}", 1_000, 1_000);
     expected.extend(fill(endpoints, "spread", 300, 10));
@@ -69,7 +69,7 @@ fn a_backup_under_load_and_migration_holds_every_acknowledged_write() {
                 moves.fetch_add(1, Ordering::Relaxed);
             }
         });
-        soon("the load has started", || acknowledged.load(Ordering::Relaxed) > 0);
+        wait_until("the load has started", || acknowledged.load(Ordering::Relaxed) > 0);
         while moves.load(Ordering::Relaxed) < 3 {
             let before = acknowledged.load(Ordering::Relaxed);
             let saved =
@@ -100,7 +100,7 @@ impl<F: FnOnce()> Write for Interrupted<F> {
 
 #[test]
 fn a_shard_is_one_snapshot_whether_it_moves_or_its_nodes_restart_during_the_backup() {
-    let mut six = Six::with_groups(2);
+    let mut six = SixNodes::with_groups(2);
     let (endpoints, file) = (six.cluster.endpoints.clone(), six.cluster.dir.path().join("backup"));
     let expected = fill(&endpoints, "{t}", 1_000, 1_000);
     for restarts in [false, true] {
@@ -108,7 +108,7 @@ fn a_shard_is_one_snapshot_whether_it_moves_or_its_nodes_restart_during_the_back
         let interrupt = || {
             client(&endpoints).txn(&set_all(2)).unwrap();
             if restarts {
-                six.die_and_start(&[1, 2, 3, 4, 5, 6]);
+                six.kill_and_restart(&[1, 2, 3, 4, 5, 6]);
             } else {
                 migrate(&six.cluster, shard_of(b"t", 8).0);
             }
@@ -126,7 +126,7 @@ fn a_shard_is_one_snapshot_whether_it_moves_or_its_nodes_restart_during_the_back
 
 #[test]
 fn survivors_of_a_lost_majority_are_restored_into_a_cluster_of_another_size() {
-    let mut six = Six::with_groups(2);
+    let mut six = SixNodes::with_groups(2);
     let (endpoints, dir) = (six.cluster.endpoints.clone(), six.cluster.dir.path().to_owned());
     let mut expected = fill(&endpoints, "k", 200, 10);
     migrate(&six.cluster, 0);
@@ -135,11 +135,11 @@ fn survivors_of_a_lost_majority_are_restored_into_a_cluster_of_another_size() {
     six.cluster.nodes.clear();
     let file = dir.join("backup");
     let save = |ids: &[&str], flags: &[&str]| {
-        done(ordeal(["node", "backup"]).args(flags).arg(&file).args(ids.iter().map(|id| dir.join(id))))
+        execute(ordeal(["node", "backup"]).args(flags).arg(&file).args(ids.iter().map(|id| dir.join(id))))
     };
-    save(&["1"], &[]).exits(13).explains("none of the directories holds");
+    save(&["1"], &[]).exits(13).reports_error("none of the directories holds");
     assert!(!file.exists());
-    save(&["1"], &["--allow-missing"]).exits(0).says("warning: none of the directories holds");
+    save(&["1"], &["--allow-missing"]).exits(0).stderr_has("warning: none of the directories holds");
     // Two of three intersect every majority, so nothing acknowledged may be missing.
     save(&["1", "2", "4", "6"], &[]).exits(0);
 
@@ -153,8 +153,8 @@ fn survivors_of_a_lost_majority_are_restored_into_a_cluster_of_another_size() {
     kv(&endpoints, &["watch", "k1", "--from", &old.to_string(), "--timeout", "20s"]).exits(5);
     kv(&endpoints, &["groups", "leave", "g1"]).exits(0);
     assert_eq!(contents(&endpoints).len(), expected.len());
-    done(ordeal(["cluster", "down", "--dir"]).arg(&new)).exits(0);
-    soon("the nodes have stopped", || processes_of(&new).is_empty());
+    execute(ordeal(["cluster", "down", "--dir"]).arg(&new)).exits(0);
+    wait_until("the nodes have stopped", || processes_of(&new).is_empty());
 }
 
 #[test]
@@ -171,14 +171,14 @@ fn a_released_backup_restores_and_damaged_ones_and_occupied_directories_are_refu
         [(&bytes[..bytes.len() - 9], "truncated"), (&flipped, "backup is"), (b"some text", "not an Ordeal")];
     for (bytes, reason) in cases {
         fs::write(&file, bytes).unwrap();
-        restore_cluster(&file, &new, &[]).exits(13).explains(reason);
-        restore_node(&file, &new, NEW_CLUSTER).exits(13).explains(reason);
+        restore_cluster(&file, &new, &[]).exits(13).reports_error(reason);
+        restore_node(&file, &new, NEW_CLUSTER).exits(13).reports_error(reason);
         assert!(!new.exists());
     }
     let original = ordeal_client::wire::backup::Reader::open(&released).unwrap().header().cluster;
-    restore_node(&released, &new, &original.to_string()).exits(2).explains("the backup's cluster");
-    restore_cluster(&released, dir.path(), &[]).exits(13).explains("not empty");
-    restore_node(&released, dir.path(), NEW_CLUSTER).exits(13).explains("not empty");
+    restore_node(&released, &new, &original.to_string()).exits(2).reports_error("the backup's cluster");
+    restore_cluster(&released, dir.path(), &[]).exits(13).reports_error("not empty");
+    restore_node(&released, dir.path(), NEW_CLUSTER).exits(13).reports_error("not empty");
     assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 1);
 }
 
@@ -190,18 +190,18 @@ fn backups_pass_through_pipes() {
     let shell = |script: &str| {
         let mut bash = Command::new("bash");
         bash.args(["-o", "pipefail", "-c", script, ORDEAL]).current_dir(&dir);
-        done(bash.env("ORDEAL_ENDPOINTS", &endpoint))
+        execute(bash.env("ORDEAL_ENDPOINTS", &endpoint))
     };
     let saved = shell(r#""$0" kv backup - --json --timeout 20s | cat > online"#).exits(0);
     assert_eq!(json(&saved.stderr)["keys"], 200);
-    shell(r#""$0" kv backup - --timeout 20s | true"#).exits(5).explains("Broken pipe");
+    shell(r#""$0" kv backup - --timeout 20s | true"#).exits(5).reports_error("Broken pipe");
     shell(r#""$0" kv backup >(cat > substituted) --timeout 20s && wait $! && test -s substituted"#).exits(0);
     drop(node);
     shell(r#""$0" cluster restore <(cat online) --dir two --nodes 2"#).exits(0);
     shell(r#"head -c 999 online | "$0" cluster restore - --dir cut"#)
         .exits(13)
-        .explains(r#""-": the backup is"#);
-    shell(r#""$0" cluster restore /dev/zero --dir cut"#).exits(13).explains("not an Ordeal backup");
+        .reports_error(r#""-": the backup is"#);
+    shell(r#""$0" cluster restore /dev/zero --dir cut"#).exits(13).reports_error("not an Ordeal backup");
     let restore = format!("node restore - --id=n1 --member=n1=127.0.0.1:0 --cluster={NEW_CLUSTER} --dir=new");
     shell(&format!(r#""$0" node backup - data | "$0" {restore}"#)).exits(0);
     assert!(!dir.path().join("cut").exists() && !dir.path().join("-").exists());
@@ -217,7 +217,7 @@ fn a_killed_backup_leaves_no_file_and_older_leftovers_are_removed() {
     running.lock().unwrap();
     let mut backup = ordeal(["kv", "backup", "file", "--timeout=30s", "--endpoints"]);
     let backup =
-        Guarded(backup.arg(silent.local_addr().unwrap().to_string()).current_dir(&dir).spawn().unwrap());
+        ChildGuard(backup.arg(silent.local_addr().unwrap().to_string()).current_dir(&dir).spawn().unwrap());
     let _connected = silent.accept().unwrap();
     drop(backup);
     let left: Vec<_> = fs::read_dir(&dir).unwrap().map(|entry| entry.unwrap().file_name()).collect();
@@ -231,7 +231,7 @@ fn a_failed_backup_leaves_the_earlier_one_and_no_other_file_is_replaced() {
     let file = dir.path().join("backup");
     let backup = |timeout| kv(&endpoint, &["backup", file.to_str().unwrap(), "--timeout", timeout]);
     fs::write(&file, "my notes").unwrap();
-    backup("20s").exits(5).explains("is not a backup");
+    backup("20s").exits(5).reports_error("is not a backup");
     fs::remove_file(&file).unwrap();
     backup("20s").exits(0);
     let earlier = fs::read(&file).unwrap();

@@ -12,10 +12,10 @@ use ordeal_client::{ClientError, Watch, WatchPosition};
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 use serde_json::{Value, json as literal};
 
-use super::{PATIENCE, SetOnDrop, client, config, kv, serve, single, spawn_until};
+use super::{SetOnDrop, TIMEOUT, client, config, kv, serve, single, spawn_until};
 use crate::members::ports;
 use crate::shards::json;
-use crate::{Guarded, ORDEAL, ordeal, soon};
+use crate::{ChildGuard, ORDEAL, ordeal, wait_until};
 
 const CLUSTER: &str = "00c0ffee00c0ffee";
 const VALUE_BYTES: usize = 1_000_000;
@@ -44,7 +44,7 @@ fn fill_until_alarm(endpoint: &str) -> Vec<Vec<u8>> {
 fn serves_and_recovers(endpoint: &str, alarm: &str, keys: &[Vec<u8>]) {
     let mut client = client(endpoint);
     assert_eq!(client.get(&keys[0], ReadLevel::Linearizable).unwrap().value.unwrap().len(), VALUE_BYTES);
-    soon("the alarm is raised", || alarms(endpoint) == literal!([alarm]));
+    wait_until("the alarm is raised", || alarms(endpoint) == literal!([alarm]));
     assert!(kv(endpoint, &["status", "--timeout", "20s"]).stdout.contains("ALARM"));
     let health = json(&kv(endpoint, &["health", "--json", "--timeout", "20s"]).exits(1).stdout);
     assert_eq!((&health["unavailable"], &health["alarms"][0]["alarm"]), (&literal!([]), &literal!(alarm)));
@@ -54,7 +54,7 @@ fn serves_and_recovers(endpoint: &str, alarm: &str, keys: &[Vec<u8>]) {
     for key in &keys[1..] {
         assert!(client.delete(key).unwrap().replaced.is_some());
     }
-    soon("the alarm clears", || alarms(endpoint) == literal!([]));
+    wait_until("the alarm clears", || alarms(endpoint) == literal!([]));
     for key in &keys[..4] {
         client.put(key, &vec![8; VALUE_BYTES]).unwrap();
     }
@@ -76,11 +76,11 @@ fn the_default_quota_keeps_a_node_within_its_memory_limit() {
         keys.push(format!("n{round}").into_bytes());
         writer.put(&keys[keys.len() - 1], &vec![7; VALUE_BYTES]).unwrap();
     }
-    soon("the history is trimmed", || {
+    wait_until("the history is trimmed", || {
         let from = WatchPosition::Mark(Mark::BEGINNING);
         let mut watch = Watch::open(config(&endpoint), Interest::Key(b"k0".to_vec()), Some(&from)).unwrap();
         matches!(
-            watch.next(PATIENCE),
+            watch.next(TIMEOUT),
             Err(ClientError::Refused { reason: RefusalReason::Compacted { .. }, .. })
         )
     });
@@ -89,7 +89,7 @@ fn the_default_quota_keeps_a_node_within_its_memory_limit() {
     serves_and_recovers(&endpoint, "quota", &keys);
 }
 
-fn address_space_bytes(node: &Guarded) -> u64 {
+fn address_space_bytes(node: &ChildGuard) -> u64 {
     let status = std::fs::read_to_string(format!("/proc/{}/status", node.0.id())).unwrap();
     let size = status.lines().find_map(|line| line.strip_prefix("VmSize:")).expect("the node runs");
     size.trim_end_matches("kB").trim().parse::<u64>().unwrap() << 10
@@ -130,7 +130,7 @@ fn a_rebalance_under_load_stays_within_a_limited_address_space() {
                 }
             });
         }
-        soon("the histories have grown", || writes.load(Ordering::Relaxed) > 60);
+        wait_until("the histories have grown", || writes.load(Ordering::Relaxed) > 60);
         kv(&endpoints, &["groups", "leave", "g1", "--timeout=2m"]).exits(0);
     });
     assert!(nodes.iter_mut().all(|node| node.0.try_wait().unwrap().is_none()), "a node has aborted");
@@ -174,18 +174,18 @@ fn at_the_quota_only_growth_is_refused() {
     for refusal in refusals {
         assert!(refusal.as_ref().is_err_and(ClientError::is_over_quota), "{refusal:?}");
     }
-    kv(&endpoint, &["put", "new", "x"]).exits(5).explains("quota exceeded");
+    kv(&endpoint, &["put", "new", "x"]).exits(5).reports_error("quota exceeded");
     client.put(b"{t}big", &[3; 2_000]).unwrap();
     client.txn(&txn(vec![TxnOp::Delete { key: b"{t}big".into() }, put("{t}new", 10)])).unwrap();
     client.put(b"new", b"x").unwrap();
 }
 
 /// Mounts a 96 MiB tmpfs in a new namespace, and returns its holder and a path to it.
-fn small_disk(at: &Path) -> Option<(Guarded, PathBuf)> {
+fn small_disk(at: &Path) -> Option<(ChildGuard, PathBuf)> {
     let script = r#"mount -t tmpfs -o size=96m ordeal "$0" && echo mounted && exec cat"#;
     let mut command = Command::new("unshare");
     command.args(["-Urm", "sh", "-c", script]).arg(at).stdin(Stdio::piped()).stdout(Stdio::piped());
-    let mut holder = Guarded(command.spawn().ok()?);
+    let mut holder = ChildGuard(command.spawn().ok()?);
     BufReader::new(holder.0.stdout.take()?).lines().next()?.ok()?;
     let path = PathBuf::from(format!("/proc/{}/root{}", holder.0.id(), at.display()));
     path.is_dir().then_some((holder, path))

@@ -5,9 +5,9 @@ use std::process::Command;
 
 use ordeal_client::wire::ReadLevel;
 
-use super::{PATIENCE, client, kv};
+use super::{TIMEOUT, client, kv};
 use crate::members::{ports, start};
-use crate::{Guarded, done, ordeal, soon};
+use crate::{ChildGuard, execute, ordeal, wait_until};
 
 type Ports = [u16; 3];
 
@@ -20,13 +20,13 @@ fn member(id: usize, ports: Ports) -> String {
 }
 
 /// Starts one node with `--member` flags for `named`. All but n1 are joining nodes.
-fn node(dir: &Path, id: usize, listen: Ports, named: &[String]) -> Guarded {
+fn node(dir: &Path, id: usize, listen: Ports, named: &[String]) -> ChildGuard {
     let members = named.iter().map(|member| format!("--member={member}"));
     start(dir, id, listen[id - 1], &members.chain((id > 1).then(|| "--join".to_owned())).collect::<Vec<_>>())
 }
 
 /// Starts three nodes that listen on `listen` and whose flags name `named`.
-fn three(dir: &Path, listen: Ports, named: Ports) -> [Guarded; 3] {
+fn three(dir: &Path, listen: Ports, named: Ports) -> [ChildGuard; 3] {
     [1, 2, 3].map(|id| node(dir, id, listen, &[1, 2, 3].map(|id| member(id, named))))
 }
 
@@ -41,14 +41,14 @@ fn grown(dir: &Path, at: Ports) {
 }
 
 fn copy(from: &Path, to: &Path) {
-    done(Command::new("cp").arg("-a").arg(from).arg(to)).exits(0);
+    execute(Command::new("cp").arg("-a").arg(from).arg(to)).exits(0);
 }
 
 /// Makes a copy look like an old backup from a release that wrote no `origin` file.
 fn predate_origin(copy: &Path) {
     for node in ["1", "2", "3"].map(|id| copy.join(id)) {
         drop(std::fs::remove_file(node.join("origin")));
-        done(Command::new("touch").args(["-d", "1 hour ago"]).arg(node.join("identity"))).exits(0);
+        execute(Command::new("touch").args(["-d", "1 hour ago"]).arg(node.join("identity"))).exits(0);
     }
 }
 
@@ -58,7 +58,7 @@ fn value(at: &[u16], key: &str) -> Option<Vec<u8>> {
 
 /// The addresses to which a node directs clients.
 fn advertised(port: u16) -> String {
-    let members = ordeal_client::welcome(&endpoints(&[port]), PATIENCE).unwrap().members;
+    let members = ordeal_client::welcome(&endpoints(&[port]), TIMEOUT).unwrap().members;
     members.into_iter().map(|(_, address)| address).collect::<Vec<_>>().join(",")
 }
 
@@ -99,7 +99,7 @@ fn a_copy_whose_flags_name_the_original_reaches_neither_its_nodes_nor_its_data()
         client(&endpoints(&a)).put(b"later", b"original").unwrap();
         kv(&endpoints(&b), &["put", "k", "rehearsal", "--timeout", "1s"]).exits(5);
         assert_eq!(value(&a, "k").unwrap(), b"original");
-        soon("the original reports the copy", || {
+        wait_until("the original reports the copy", || {
             std::fs::read_to_string(live.join("1.log")).unwrap().contains("is of generation 1")
         });
     }
@@ -116,24 +116,26 @@ fn a_copied_cluster_takes_new_members_and_one_copied_node_must_be_adopted() {
     let fourth = format!("n4=127.0.0.1:{port}");
     let _fourth = start(&copied, 4, port, &["--join".to_owned(), format!("--member={fourth}")]);
     kv(&endpoints(&b), &["member", "add", &fourth]).exits(0);
-    soon("n4 learns the new addresses", || advertised(port) == endpoints(&[b[0], b[1], b[2], port]));
+    wait_until("n4 learns the new addresses", || advertised(port) == endpoints(&[b[0], b[1], b[2], port]));
 
     drop(third);
     let disk = dir.path().join("new disk");
     std::fs::create_dir(&disk).unwrap();
     copy(&copied.join("3"), &disk.join("3"));
     let third = node(&disk, 3, b, &[1, 2, 3].map(|id| member(id, b)));
-    soon("the copy is refused", || {
+    wait_until("the copy is refused", || {
         std::fs::read_to_string(disk.join("3.log")).unwrap().contains("is of generation 1")
     });
-    let adopt = || done(ordeal(["node", "adopt", "--generation", "1"]).arg(disk.join("3")));
-    adopt().exits(13).explains("is in use");
+    let adopt = || execute(ordeal(["node", "adopt", "--generation", "1"]).arg(disk.join("3")));
+    adopt().exits(13).reports_error("is in use");
     drop(third);
     adopt().exits(0);
     let _third = node(&disk, 3, b, &[member(3, b)]);
     client(&endpoints(&b)).put(b"k", b"adopted").unwrap();
-    soon("n3 catches up", || {
+    wait_until("n3 catches up", || {
         kv(&endpoints(&b[2..]), &["get", "k", "--read-level", "stale"]).stdout == "adopted\n"
     });
-    soon("n3 leads", || kv(&endpoints(&b), &["transfer", "--to", "n3", "--group", "g1"]).code == Some(0));
+    wait_until("n3 leads", || {
+        kv(&endpoints(&b), &["transfer", "--to", "n3", "--group", "g1"]).code == Some(0)
+    });
 }

@@ -8,21 +8,21 @@ use ordeal_client::wire::shard_of;
 use ordeal_client::{ClientError, ListOptions};
 
 use super::{client, fill, kv, listed, migrate, serve, single};
-use crate::shards::{Six, json};
-use crate::{done, ordeal};
+use crate::shards::{SixNodes, json};
+use crate::{execute, ordeal};
 
 #[test]
 fn a_key_appears_exactly_once_although_shards_move_and_other_keys_change() {
-    let six = Six::with_groups(2);
+    let six = SixNodes::with_groups(2);
     let endpoints = &six.cluster.endpoints;
     let expected = fill(endpoints, "stays/", 600, 4);
-    let mut doomed = fill(endpoints, "goes/", 600, 4).into_keys();
+    let mut to_delete = fill(endpoints, "goes/", 600, 4).into_keys();
     let (mut writer, mut page) = (client(endpoints), 0);
     let mut found = listed(&mut client(endpoints), "", 100, || {
         // There are about 150 keys per shard, so this is usually the shard of the cursor.
         migrate(&six.cluster, (page * 2 / 3).min(7));
         page += 1;
-        for key in doomed.by_ref().take(20) {
+        for key in to_delete.by_ref().take(20) {
             writer.delete(&key).unwrap();
             writer.put(&[&key[..], b"+"].concat(), b"new").unwrap();
         }
@@ -44,8 +44,8 @@ fn a_rare_prefix_is_found_across_bounded_requests() {
 
     let mut options = ListOptions::default();
     options.prefix = b"{t}".to_vec();
-    let elsewhere = format!("s{}", 1 - shard_of(b"t", 2).0).parse().unwrap();
-    assert!(matches!(client(&endpoint).list(&options, Some(&elsewhere)), Err(ClientError::Config(_))));
+    let other_shard = format!("s{}", 1 - shard_of(b"t", 2).0).parse().unwrap();
+    assert!(matches!(client(&endpoint).list(&options, Some(&other_shard)), Err(ClientError::Config(_))));
 }
 
 #[test]
@@ -57,7 +57,7 @@ fn any_key_is_one_line_of_output() {
     client(&endpoint).put(b"", b"the empty key").unwrap();
     let list = |flag: &str| {
         let mut command = ordeal(["kv", "list", "--endpoints", &endpoint, flag, "--prefix"]);
-        done(command.arg(OsStr::from_bytes(b"\xff"))).exits(0).stdout
+        execute(command.arg(OsStr::from_bytes(b"\xff"))).exits(0).stdout
     };
     assert_eq!(list("--values"), "\\xffa\\n\\u{1b}\\\\\té\\t\n");
     let line = json(&list("--json"));

@@ -6,29 +6,32 @@ use std::process::{Command, Stdio};
 
 use ordeal_client::wire::ReadLevel;
 
-use super::{PATIENCE, client, kv, serve, single};
-use crate::damage::{ProcessGuard, paste};
+use super::{TIMEOUT, client, kv, serve, single};
+use crate::damage::{ProcessGuard, run_printed_commands};
 use crate::members::{Cluster, ports, start};
-use crate::{ORDEAL, done, ordeal, soon};
+use crate::{ORDEAL, execute, ordeal, wait_until};
 
 const CLUSTER: &str = "00c0ffee00c0ffee";
 
 /// Three nodes with the data directories `1`, `2` and `3`.
-struct Three {
+struct ThreeNodes {
     cluster: Cluster,
     ports: [u16; 3],
 }
 
-impl Three {
-    fn stopped() -> Three {
+impl ThreeNodes {
+    fn stopped() -> ThreeNodes {
         let ports: [u16; 3] = ports();
         let endpoints = ports.map(|port| format!("127.0.0.1:{port}")).join(",");
-        Three { cluster: Cluster { nodes: [].into(), endpoints, dir: tempfile::tempdir().unwrap() }, ports }
+        ThreeNodes {
+            cluster: Cluster { nodes: [].into(), endpoints, dir: tempfile::tempdir().unwrap() },
+            ports,
+        }
     }
 
     /// Starts all nodes, and waits until each has the key `before`.
-    fn serving() -> Three {
-        let mut three = Three::stopped();
+    fn serving() -> ThreeNodes {
+        let mut three = ThreeNodes::stopped();
         three.start(&[1, 2, 3]);
         three.put("before");
         (1..=3).for_each(|id| three.await_key(id, "before"));
@@ -68,7 +71,7 @@ impl Three {
 
     fn await_key(&self, id: usize, key: &str) {
         let read = || kv(&self.endpoint(id), &["get", key, "--read-level", "stale"]);
-        soon("the node has the key", || read().code == Some(0));
+        wait_until("the node has the key", || read().code == Some(0));
     }
 
     fn read(&self, name: &str) -> String {
@@ -76,8 +79,8 @@ impl Three {
     }
 
     fn await_quarantine(&self, id: usize) {
-        let answer = || ordeal_client::welcome(&self.endpoint(id), PATIENCE);
-        soon("the node refuses clients", || {
+        let answer = || ordeal_client::welcome(&self.endpoint(id), TIMEOUT);
+        wait_until("the node refuses clients", || {
             answer().is_err_and(|error| error.to_string().contains("quarantined"))
         });
     }
@@ -85,13 +88,13 @@ impl Three {
     /// Waits until a node exits with code 13, and returns its log.
     fn await_refusal(&mut self, id: usize) -> String {
         let mut node = self.cluster.nodes.remove(&id).unwrap();
-        soon("the node exits", || node.0.try_wait().unwrap().is_some());
+        wait_until("the node exits", || node.0.try_wait().unwrap().is_some());
         assert_eq!(node.0.wait().unwrap().code(), Some(13));
         self.read(&format!("{id}.log"))
     }
 
     /// Commits `paid` on n1 and n2 only, and kills all nodes.
-    fn pay_without_n3(&mut self) {
+    fn write_without_n3(&mut self) {
         self.kill(&[3]);
         self.put("paid");
         self.kill(&[1, 2]);
@@ -99,7 +102,7 @@ impl Three {
 }
 
 fn shell(dir: &Path, script: &str) {
-    done(Command::new("sh").args(["-ec", script, ORDEAL]).current_dir(dir)).exits(0);
+    execute(Command::new("sh").args(["-ec", script, ORDEAL]).current_dir(dir)).exits(0);
 }
 
 #[test]
@@ -115,11 +118,11 @@ fn older_files_that_are_put_back_never_vote() {
     std::thread::scope(|scope| {
         for put_back in put_backs {
             scope.spawn(move || {
-                let mut three = Three::serving();
+                let mut three = ThreeNodes::serving();
                 three.kill(&[2]);
                 three.shell("cp -a 2 old");
                 three.start(&[2]);
-                three.pay_without_n3();
+                three.write_without_n3();
                 three.shell(put_back);
                 three.start(&[2, 3]);
                 three.await_quarantine(2);
@@ -133,13 +136,13 @@ fn older_files_that_are_put_back_never_vote() {
 
 #[test]
 fn a_copy_of_a_running_node_is_detected_and_its_printed_commands_rebuild_it() {
-    let mut three = Three::serving();
+    let mut three = ThreeNodes::serving();
     let dir = three.cluster.dir.path().to_owned();
     let _all = ProcessGuard(&dir);
     // Temporary files may vanish during the copy.
     three.shell("cp -a 2 old || true");
     three.put("paid");
-    soon("n2 renews its stamp", || three.read("2/stamp") != three.read("old/stamp"));
+    wait_until("n2 renews its stamp", || three.read("2/stamp") != three.read("old/stamp"));
     three.kill(&[2]);
     three.shell("cp -a old/. 2");
     three.start(&[2]);
@@ -148,18 +151,18 @@ fn a_copy_of_a_running_node_is_detected_and_its_printed_commands_rebuild_it() {
     let log = three.read("2.log");
     let commands: Vec<&str> =
         log.lines().skip_while(|line| !line.contains("put back")).skip(1).take(3).collect();
-    paste(&dir, &commands.join("\n"));
+    run_printed_commands(&dir, &commands.join("\n"));
     three.kill(&[1]);
     assert!(three.has("paid"));
 }
 
 #[test]
 fn a_majority_that_is_put_back_does_not_outvote_the_rest() {
-    let mut three = Three::serving();
+    let mut three = ThreeNodes::serving();
     three.kill(&[2, 3]);
     three.shell("cp -a 2 old2; cp -a 3 old3");
     three.start(&[2, 3]);
-    three.pay_without_n3();
+    three.write_without_n3();
     three.shell("rm -r 2 3; mv old2 2; mv old3 3");
     three.start(&[2, 3]);
     [2, 3].into_iter().for_each(|id| three.await_quarantine(id));
@@ -177,18 +180,18 @@ fn peers_refuse_a_copy_from_before_the_cluster_moved_and_a_snapshot_of_the_disk(
     // Like a snapshot, `old2` then has the inodes that its stamp records.
     let snapshot = "mv 2 old2; cp -a old2 2; $0 node adopt 2";
     for (set_aside, put_back) in [(moved, "cp -a old2 2"), (snapshot, "mv old2 2")] {
-        let mut three = Three::serving();
+        let mut three = ThreeNodes::serving();
         three.kill(&[1, 2, 3]);
         three.shell(set_aside);
         three.start(&[1, 2, 3]);
         let stamp = |name| {
             serde_json::from_str::<serde_json::Value>(three.read(name).lines().nth(1).unwrap()).unwrap()
         };
-        soon("n3 remembers this start of n2", || stamp("3/stamp")["peers"]["2"]["start"] == 2);
-        soon("the copies are trusted", || {
+        wait_until("n3 remembers this start of n2", || stamp("3/stamp")["peers"]["2"]["start"] == 2);
+        wait_until("the copies are trusted", || {
             ["1/stamp", "3/stamp"].iter().all(|name| stamp(name)["standing"] == "trusted")
         });
-        three.pay_without_n3();
+        three.write_without_n3();
         three.shell(&format!("rm -r 2; {put_back}"));
         three.start(&[3, 2]);
         assert!(three.await_refusal(2).contains("went back in time: n3"));
@@ -200,14 +203,16 @@ fn peers_refuse_a_copy_from_before_the_cluster_moved_and_a_snapshot_of_the_disk(
         let data = three.cluster.dir.path().join("2");
         let mut again =
             ordeal(["node", "start", "--id=n2", "--groups=2", "--listen=127.0.0.1:0", "--cluster", CLUSTER]);
-        done(again.args(three.members()).arg("--dir").arg(&data)).exits(13).explains("went back in time");
-        done(ordeal(["node", "adopt"]).arg(&data)).exits(13).explains("went back in time");
+        execute(again.args(three.members()).arg("--dir").arg(&data))
+            .exits(13)
+            .reports_error("went back in time");
+        execute(ordeal(["node", "adopt"]).arg(&data)).exits(13).reports_error("went back in time");
     }
 }
 
 #[test]
 fn a_copy_from_before_the_cluster_grew_does_not_serve_alone() {
-    let mut three = Three::stopped();
+    let mut three = ThreeNodes::stopped();
     let (dir, members) = (three.cluster.dir.path().to_owned(), three.members());
     let first = || start(&dir, 1, three.ports[0], &members[..1]);
     drop(first());
@@ -235,7 +240,7 @@ fn a_log_that_lost_its_newest_segment_is_refused() {
         client(&endpoint).put(b"k", b"v").unwrap();
     }
     shell(dir.path(), "rm wal/*2.wal");
-    done(&mut command()).exits(13).explains("went back in time");
+    execute(&mut command()).exits(13).reports_error("went back in time");
 }
 
 #[test]
@@ -246,15 +251,15 @@ fn members_that_began_with_different_states_do_not_form_a_cluster() {
         client(&endpoint).put(name.as_bytes(), b"yes").unwrap();
         kv(&endpoint, &["backup", source.path().join(name).to_str().unwrap()]).exits(0);
     }
-    let restore = |three: &Three, id: usize, name: &str| {
+    let restore = |three: &ThreeNodes, id: usize, name: &str| {
         let mut command =
             ordeal(["node", "restore", "--groups=2", &format!("--id=n{id}"), "--cluster", CLUSTER]);
         command.args(three.members()).arg(source.path().join(name));
-        done(command.arg("--dir").arg(three.cluster.dir.path().join(id.to_string()))).exits(0);
+        execute(command.arg("--dir").arg(three.cluster.dir.path().join(id.to_string()))).exits(0);
     };
 
     // An empty node gives way to a restored one, and may then be restored too.
-    let mut three = Three::stopped();
+    let mut three = ThreeNodes::stopped();
     restore(&three, 1, "tuesday");
     three.start(&[1, 2]);
     assert!(three.await_refusal(2).contains("it began empty, but n1 was restored"));
@@ -267,7 +272,7 @@ fn members_that_began_with_different_states_do_not_form_a_cluster() {
     assert!(three.await_refusal(3).contains("ordeal node restore"));
 
     // A restore by a release that did not record it, beside a majority that began empty.
-    let mut three = Three::stopped();
+    let mut three = ThreeNodes::stopped();
     restore(&three, 1, "monday");
     three.shell("rm 1/initial");
     three.start(&[2, 3]);
@@ -293,14 +298,14 @@ fn a_node_stops_when_its_files_are_moved_deleted_or_replaced() {
         let (mut node, endpoint) = serve(&mut single(&dir.path().join("data"), CLUSTER));
         client(&endpoint).put(b"k", b"v").unwrap();
         shell(dir.path(), mistake);
-        soon(mistake, || node.0.try_wait().unwrap().is_some());
+        wait_until(mistake, || node.0.try_wait().unwrap().is_some());
         assert_eq!(node.0.wait().unwrap().code(), Some(1), "{mistake}");
     }
 }
 
 #[test]
 fn new_owners_modes_times_and_links_are_not_mistaken_for_a_copy() {
-    let mut three = Three::serving();
+    let mut three = ThreeNodes::serving();
     let harmless = "chmod -R u+rw 2 || true; find 2 -exec touch -c {} +; cp -al 2 links || true; rm -r links";
     three.shell(harmless);
     three.put("running");
@@ -313,7 +318,7 @@ fn new_owners_modes_times_and_links_are_not_mistaken_for_a_copy() {
 
 #[test]
 fn an_overlayfs_copy_up_does_not_lock_a_node_out() {
-    let mut three = Three::serving();
+    let mut three = ThreeNodes::serving();
     three.kill(&[2]);
     three.shell("mkdir upper work merged");
     let dir = three.cluster.dir.path().to_owned();
@@ -341,28 +346,31 @@ fn an_overlayfs_copy_up_does_not_lock_a_node_out() {
 
 #[test]
 fn a_foreign_or_copied_endpoint_neither_blocks_a_client_nor_gets_its_requests() {
-    let mut three = Three::serving();
+    let mut three = ThreeNodes::serving();
     let (_foreign, foreign) =
         serve(&mut single(&three.cluster.dir.path().join("foreign"), "00c0ffee00c0ff01"));
     // A copy of the whole cluster, which has the same --cluster.
     three.kill(&[1, 2, 3]);
-    let mut copy = Three::stopped();
+    let mut copy = ThreeNodes::stopped();
     three.shell(&format!("cp -a 1 2 3 {}", copy.cluster.dir.path().display()));
     three.start(&[1, 2, 3]);
     copy.start(&[1, 2, 3]);
     three.put("original");
     copy.put("rehearsal");
     (2..=3).for_each(|id| three.await_key(id, "original"));
-    for stranger in [foreign, copy.endpoint(1)] {
-        let endpoints = format!("{stranger},{},{}", three.endpoint(2), three.endpoint(3));
+    for wrong_endpoint in [foreign, copy.endpoint(1)] {
+        let endpoints = format!("{wrong_endpoint},{},{}", three.endpoint(2), three.endpoint(3));
         kv(&endpoints, &["get", "original", "--read-level", "stale", "--timeout", "20s"]).exits(0);
         kv(&endpoints, &["put", "mine", "1", "--timeout", "20s"]).exits(0);
         let filled = super::fill(&endpoints, "piped", 1, 1);
         assert!(three.has("piped0") && filled.len() == 1);
-        assert_eq!(kv(&stranger, &["list", "--prefix", "piped", "--timeout", "20s"]).exits(0).stdout, "");
-        kv(&stranger, &["get", "mine", "--timeout", "20s"]).exits(1);
+        assert_eq!(
+            kv(&wrong_endpoint, &["list", "--prefix", "piped", "--timeout", "20s"]).exits(0).stdout,
+            ""
+        );
+        kv(&wrong_endpoint, &["get", "mine", "--timeout", "20s"]).exits(1);
         let listed = kv(&endpoints, &["member", "list", "--json"]).exits(0).stdout;
-        assert!(!listed.contains(&stranger), "{listed}");
+        assert!(!listed.contains(&wrong_endpoint), "{listed}");
     }
     let tie = format!("{},{}", copy.endpoint(1), three.endpoint(2));
     kv(&tie, &["put", "mine", "2", "--timeout", "1s"]).exits(5);

@@ -18,27 +18,27 @@ use ordeal_client::wire::WriteOp;
 use ordeal_client::{Client, ClientConfig, ListOptions, Operation, Pipeline};
 
 use crate::members::Cluster;
-use crate::{Done, Guarded, done, ordeal};
+use crate::{ChildGuard, CommandOutput, execute, ordeal};
 
-const PATIENCE: Duration = Duration::from_secs(30);
+const TIMEOUT: Duration = Duration::from_secs(30);
 
 type Contents = BTreeMap<Vec<u8>, Vec<u8>>;
 
 fn config(endpoints: &str) -> ClientConfig {
-    ClientConfig { deadline: PATIENCE, ..ClientConfig::new(endpoints.split(',')) }
+    ClientConfig { deadline: TIMEOUT, ..ClientConfig::new(endpoints.split(',')) }
 }
 
 fn client(endpoints: &str) -> Client {
     Client::new(config(endpoints)).unwrap()
 }
 
-fn kv(endpoints: &str, words: &[&str]) -> Done {
-    done(ordeal(["kv", "--endpoints", endpoints]).args(words))
+fn kv(endpoints: &str, args: &[&str]) -> CommandOutput {
+    execute(ordeal(["kv", "--endpoints", endpoints]).args(args))
 }
 
 /// Starts a process and returns the rest of its first line that begins with `prefix`.
-fn spawn_until(command: &mut Command, prefix: &str) -> (Guarded, String) {
-    let mut child = Guarded(command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
+fn spawn_until(command: &mut Command, prefix: &str) -> (ChildGuard, String) {
+    let mut child = ChildGuard(command.stdout(Stdio::piped()).stderr(Stdio::null()).spawn().unwrap());
     let mut lines = BufReader::new(child.0.stdout.as_mut().unwrap()).lines().map_while(Result::ok);
     let rest = lines.find_map(|line| line.strip_prefix(prefix).map(str::to_owned));
     (child, rest.unwrap_or_else(|| panic!("{command:?} never printed `{prefix}`")))
@@ -52,7 +52,7 @@ fn single(dir: &Path, cluster: &str) -> Command {
 }
 
 /// Starts a node and returns its endpoint.
-fn serve(command: &mut Command) -> (Guarded, String) {
+fn serve(command: &mut Command) -> (ChildGuard, String) {
     spawn_until(command, "ready n1 ")
 }
 
@@ -68,8 +68,8 @@ fn fill(endpoints: &str, prefix: &str, count: usize, value_bytes: usize) -> Cont
             pipeline.submit(0, Operation::Write { key, op: WriteOp::Put(value) }).unwrap();
         }
         pipeline.turn(Duration::from_millis(10)).unwrap();
-        while let Some(done) = pipeline.done() {
-            done.outcome.unwrap();
+        while let Some(completion) = pipeline.done() {
+            completion.outcome.unwrap();
         }
     }
     contents

@@ -6,20 +6,20 @@ use std::process::{Command, Stdio};
 
 use super::{client, kv, serve, single, spawn_until};
 use crate::members::ports;
-use crate::shards::{Six, json};
-use crate::{Guarded, done, ordeal, soon};
+use crate::shards::{SixNodes, json};
+use crate::{ChildGuard, execute, ordeal, wait_until};
 
 const CLUSTER: &str = "00c0ffee00c0ffee";
 
 #[test]
 fn health_names_the_shards_that_do_not_serve() {
-    let mut six = Six::with_groups(2);
+    let mut six = SixNodes::with_groups(2);
     assert_eq!(
         six.cluster.kv(&["health", "--timeout", "20s"]).exits(0).stdout,
         "healthy: 8 of 8 shards serve\n"
     );
     six.cluster.nodes.retain(|&id, _| id <= 4);
-    soon("only the shards of g2 are unavailable", || {
+    wait_until("only the shards of g2 are unavailable", || {
         let health = six.cluster.kv(&["health", "--json", "--timeout", "1s"]);
         health.code == Some(1)
             && json(&health.stdout)["unavailable"] == serde_json::json!(["s1", "s3", "s5", "s7"])
@@ -32,8 +32,8 @@ fn health_names_the_shards_that_do_not_serve() {
 fn refuses_watch(endpoint: &str, from: &str) {
     let mut command =
         ordeal(["kv", "watch", "k", "--timeout", "20s", "--endpoints", endpoint, "--from", from]);
-    let mut watch = Guarded(command.stderr(Stdio::null()).spawn().unwrap());
-    soon("the watch ends", || watch.0.try_wait().unwrap().is_some());
+    let mut watch = ChildGuard(command.stderr(Stdio::null()).spawn().unwrap());
+    wait_until("the watch ends", || watch.0.try_wait().unwrap().is_some());
     assert_eq!(watch.0.wait().unwrap().code(), Some(5), "--from {from}");
 }
 
@@ -53,7 +53,7 @@ fn a_watch_refuses_a_position_in_the_future_or_from_another_cluster() {
 
     // A copy has the same --cluster, but its log may go on differently.
     drop(node);
-    done(Command::new("cp").arg("-a").arg(&data).arg(&copy)).exits(0);
+    execute(Command::new("cp").arg("-a").arg(&data).arg(&copy)).exits(0);
     let (_node, endpoint) = serve(&mut single(&copy, CLUSTER));
     refuses_watch(&endpoint, &from);
 }
@@ -65,7 +65,7 @@ fn members_may_have_host_names() {
     command.args([format!("--listen=127.0.0.1:{port}"), format!("--member=n1=localhost:{port}")]);
     let (_node, endpoint) = serve(command.arg("--dir").arg(dir.path()));
     kv(&endpoint, &["member", "add", &format!("n2=localhost:{other}"), "--learner"]).exits(0);
-    let members = ordeal_client::welcome(&endpoint, super::PATIENCE).unwrap().members;
+    let members = ordeal_client::welcome(&endpoint, super::TIMEOUT).unwrap().members;
     let addresses: Vec<String> = members.into_iter().map(|(_, address)| address).collect();
     assert_eq!(addresses, [endpoint.clone(), format!("127.0.0.1:{other}")]);
     kv(&endpoint, &["member", "add", "n3=localhost"]).exits(2);
@@ -76,9 +76,9 @@ fn a_hint_quotes_its_path_for_the_shell() {
     let dir = tempfile::tempdir().unwrap();
     let data = dir.path().join("it's a $dir");
     let _node = serve(&mut single(&data, CLUSTER));
-    let stderr = done(&mut single(&data, CLUSTER)).exits(13).stderr;
+    let stderr = execute(&mut single(&data, CLUSTER)).exits(13).stderr;
     let (_, argument) = stderr.split_once("fuser -v ").unwrap();
-    let echoed = done(Command::new("sh").arg("-c").arg(format!("printf %s {argument}"))).stdout;
+    let echoed = execute(Command::new("sh").arg("-c").arg(format!("printf %s {argument}"))).stdout;
     assert_eq!(Path::new(&echoed), data.join("lock"));
 }
 
@@ -88,7 +88,7 @@ fn a_new_data_directory_is_private() {
     std::fs::set_permissions(dir.path(), std::fs::Permissions::from_mode(0o755)).unwrap();
     let (_node, endpoint) = serve(single(dir.path(), CLUSTER).args(["--snapshot-entries", "1"]));
     client(&endpoint).put(b"secret", b"value").unwrap();
-    let find = |test: &[&str]| done(Command::new("find").arg(dir.path()).args(test)).stdout;
-    soon("there is a snapshot", || !find(&["-name", "*.snap"]).is_empty());
+    let find = |test: &[&str]| execute(Command::new("find").arg(dir.path()).args(test)).stdout;
+    wait_until("there is a snapshot", || !find(&["-name", "*.snap"]).is_empty());
     assert_eq!(find(&["-perm", "/077"]), "");
 }

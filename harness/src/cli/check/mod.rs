@@ -11,14 +11,14 @@ use clap::Args;
 use ordeal_history::check::isolation::IsolationReport;
 use ordeal_history::check::{self, Analysis};
 use ordeal_history::display::printable;
-use ordeal_history::{Counts, Promises, Verdict};
+use ordeal_history::{Counts, Guarantees, Verdict};
 use serde::Serialize;
 
 use self::total::Total;
 use super::input::{HistoryArgs, Subject, warn};
 use super::output::{print, print_json};
 use super::run::check_measurable;
-use super::{Done, Failure};
+use super::{CommandResult, Failure};
 use crate::artifacts::{
     AnomalyRecord, Availability, Diagnosis, Event, Requirement, RunDir, RunState, RunVerdict, Store,
     StoreError,
@@ -71,7 +71,7 @@ Models (docs/checking.md, docs/models.md):
   echo, unique-ids, g-set,  Maelstrom's workloads (docs/maelstrom.md)
   pn-counter, kafka
 
-Promises (-c), for key-value, set, counter, queue and log histories:
+Consistency models (-c), for key-value, set, counter, queue and log histories:
   linearizable              one order that keeps real time
   sequential                durable, and one order that keeps each client's order
   durable                   reads may be stale, but no acknowledged write is lost
@@ -115,11 +115,11 @@ struct Checked {
     failing: Vec<Failing>,
     /// The weaker guarantees and the staleness of a key-value history.
     #[serde(skip_serializing_if = "Option::is_none")]
-    promises: Option<Promises>,
+    promises: Option<Guarantees>,
     /// The counterexample of any other model, in words.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     core: Vec<String>,
-    /// The number of anomalies of each kind that the promise allows.
+    /// The number of anomalies of each kind that the consistency model allows.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     permitted: BTreeMap<&'static str, usize>,
     /// The ids of the operations of the counterexample, the culprit first.
@@ -145,7 +145,7 @@ struct Checked {
 
 /// A file that could not be checked, as JSON.
 #[derive(Serialize)]
-struct Refused<'a> {
+struct CheckFailure<'a> {
     version: u32,
     file: &'a str,
     verdict: &'a str,
@@ -153,15 +153,15 @@ struct Refused<'a> {
     error: String,
 }
 
-impl Refused<'_> {
-    fn of<'a>(file: &'a str, failure: &Failure) -> Refused<'a> {
+impl CheckFailure<'_> {
+    fn of<'a>(file: &'a str, failure: &Failure) -> CheckFailure<'a> {
         let (exit, error) = (failure.cause.code(), explain(&failure.error));
         let verdict = if failure.cause == Cause::BadInput { "damaged" } else { "not_judged" };
-        Refused { version: 1, file, verdict, exit, error }
+        CheckFailure { version: 1, file, verdict, exit, error }
     }
 }
 
-pub(super) fn execute(args: &CheckArgs) -> Done {
+pub(super) fn execute(args: &CheckArgs) -> CommandResult {
     // Only its test executable has the checker of a Rust workload. Without that, the stored answer is used.
     let runs = args.what.iter().filter_map(|what| Store::at(&args.history.store.store).find(what).ok());
     let is_built = |options: &Options| options.test_bin.as_ref().is_some_and(|path| path.is_file());
@@ -176,7 +176,7 @@ pub(super) fn execute(args: &CheckArgs) -> Done {
                 Ok(checked) => checked,
                 Err(failure) => {
                     if args.json {
-                        print_json(&Refused::of(one, &failure), 0)?;
+                        print_json(&CheckFailure::of(one, &failure), 0)?;
                     }
                     return Err(failure);
                 }
@@ -188,12 +188,12 @@ pub(super) fn execute(args: &CheckArgs) -> Done {
                 print(&checked.text(args.verbose), checked.exit)
             }
         }
-        several => check_all(args, several),
+        paths => check_all(args, paths),
     }
 }
 
 /// Prints one line per file, then the total.
-fn check_all(args: &CheckArgs, files: &[String]) -> Done {
+fn check_all(args: &CheckArgs, files: &[String]) -> CommandResult {
     let mut causes: Vec<Cause> = Vec::new();
     let mut total = Total::new();
     for file in files {
@@ -213,7 +213,7 @@ fn check_all(args: &CheckArgs, files: &[String]) -> Done {
                 causes.push(failure.cause);
                 total.add_error(failure.cause);
                 if args.json {
-                    print_json(&Refused::of(file, &failure), 0)?;
+                    print_json(&CheckFailure::of(file, &failure), 0)?;
                 } else {
                     print(&format!("{file}: not checked: see the error\n"), 0)?;
                 }
@@ -240,8 +240,8 @@ fn check(args: &CheckArgs, what: &str) -> Result<Checked, Failure> {
     require(&mut stored, &args.require, what)?;
     let shards = stored.as_ref().map(|stored| stored.shards);
     let (mut checked, requests) = if subject.own.is_none() && spill::is_large(&subject.pipeline)? {
-        let (gathered, warnings, observed) = spill::check(&subject, shards)?;
-        let (mut checked, requests) = Checked::of_keys(&subject, gathered, warnings);
+        let (partial, warnings, observed) = spill::check(&subject, shards)?;
+        let (mut checked, requests) = Checked::from_key_results(&subject, partial, warnings);
         if let Some(reason) = observed.warning().filter(|_| checked.verdict == RunVerdict::Valid) {
             (checked.verdict, checked.sentence) = (RunVerdict::Unknown, format!("unknown: {reason}"));
             checked.warnings.push(reason);
@@ -250,10 +250,10 @@ fn check(args: &CheckArgs, what: &str) -> Result<Checked, Failure> {
     } else {
         match subject.check()? {
             check::Checked::Keys(imported, _, report) => {
-                let mut gathered =
+                let mut partial =
                     PartialCheck::of_run(shards).with_final_reads(subject.pipeline.final_from_ns);
-                gathered.add(&imported.loaded.history, report, &subject.spans);
-                Checked::of_keys(&subject, gathered, imported.loaded.warnings)
+                partial.add(&imported.loaded.history, report, &subject.spans);
+                Checked::from_key_results(&subject, partial, imported.loaded.warnings)
             }
             check::Checked::Other(analysis) => {
                 let mut requests = RequestLog::default();
@@ -324,9 +324,13 @@ impl Checked {
         }
     }
 
-    fn of_keys(subject: &Subject, gathered: PartialCheck, warnings: Vec<String>) -> (Checked, RequestLog) {
+    fn from_key_results(
+        subject: &Subject,
+        partial: PartialCheck,
+        warnings: Vec<String>,
+    ) -> (Checked, RequestLog) {
         let (MergedCheck { report, anomalies, failing, promises, asks: requests }, impact) =
-            gathered.finish_with_impact(&subject.spans);
+            partial.finish_with_impact(&subject.spans);
         let diagnosis =
             impact.map(|impact| diagnose(&impact, counts_of_report(&report), subject.run.as_ref()));
         let mut analysis = Analysis::new(report.verdict, "");
@@ -402,7 +406,7 @@ impl Checked {
     }
 }
 
-/// Returns the line that counts the anomalies which the promise allows, if there are any.
+/// Returns the line that counts the anomalies which the consistency model allows, if there are any.
 pub(super) fn permitted(counts: &BTreeMap<&str, usize>) -> Option<String> {
     let counts: Vec<String> = counts.iter().map(|(kind, count)| format!("{kind} ({count})")).collect();
     (!counts.is_empty()).then(|| format!("permitted: {}", counts.join(", ")))

@@ -15,7 +15,7 @@ use crate::run::progress::Screen;
 use crate::verdict::{Observations, PartialCheck};
 
 /// A part may take half of the memory. The search gets the other half.
-const PART_OF_MEMORY: usize = 2;
+const MEMORY_DIVISOR: usize = 2;
 
 pub(super) fn is_large(pipeline: &Pipeline) -> Result<bool, Failure> {
     let bytes = pipeline.input.bytes_in_memory().map_err(Failure::of(Cause::BadInput))?;
@@ -26,7 +26,7 @@ pub(super) fn is_large(pipeline: &Pipeline) -> Result<bool, Failure> {
         && is_linearizability
         && !pipeline.negative_balances
         && pipeline.strictness == Strictness::Standard
-        && bytes > pipeline.budget.memory_bytes / PART_OF_MEMORY)
+        && bytes > pipeline.budget.memory_bytes / MEMORY_DIVISOR)
 }
 
 /// Returns the result, the warnings, and what the history observed.
@@ -34,7 +34,7 @@ pub(super) fn check(
     subject: &Subject,
     shards: Option<u32>,
 ) -> Result<(PartialCheck, Vec<String>, Observations), Failure> {
-    let (parts, spans, budget) = (divide(subject)?, &subject.spans, &subject.pipeline.budget);
+    let (parts, spans, budget) = (partition(subject)?, &subject.spans, &subject.pipeline.budget);
     let screen = Screen::new();
     let mut checker = PartChecker {
         parts: &parts,
@@ -45,39 +45,39 @@ pub(super) fn check(
         budget: *budget,
         observed: Observations::default(),
     };
-    checker.budget.memory_bytes /= PART_OF_MEMORY;
-    let mut gathered: Vec<PartialCheck> = Vec::new();
+    checker.budget.memory_bytes /= MEMORY_DIVISOR;
+    let mut partial: Vec<PartialCheck> = Vec::new();
     let mut undecided = Vec::new();
     for part in 0..parts.len() {
         let of_part = checker.check(part, parts.len() - part)?;
         if of_part.undecided() > 0 {
             undecided.push(part);
         }
-        gathered.push(of_part);
+        partial.push(of_part);
     }
     // Most parts finish quickly. Their unused time goes to a second attempt at the undecided ones.
     for (at, &part) in undecided.iter().enumerate().filter(|_| parts.len() > 1) {
-        let again = checker.check(part, undecided.len() - at)?;
-        if again.undecided() < gathered[part].undecided() {
-            gathered[part] = again;
+        let rechecked = checker.check(part, undecided.len() - at)?;
+        if rechecked.undecided() < partial[part].undecided() {
+            partial[part] = rechecked;
         }
     }
     screen.clear();
-    let mut whole = PartialCheck::default();
-    gathered.into_iter().for_each(|part| whole.join(part));
+    let mut merged = PartialCheck::default();
+    partial.into_iter().for_each(|part| merged.join(part));
     let observed = checker.observed;
-    Ok((whole, parts.warnings, observed))
+    Ok((merged, parts.warnings, observed))
 }
 
 /// Writes the operations on the selected keys to parts.
-fn divide(subject: &Subject) -> Result<Parts, Failure> {
-    let (pipeline, mut fits, mut known) = (&subject.pipeline, Ok(()), BTreeSet::new());
+fn partition(subject: &Subject) -> Result<Parts, Failure> {
+    let (pipeline, mut fits, mut known_keys) = (&subject.pipeline, Ok(()), BTreeSet::new());
     let parts = Parts::of_input(
         &pipeline.input,
-        pipeline.budget.memory_bytes / PART_OF_MEMORY,
+        pipeline.budget.memory_bytes / MEMORY_DIVISOR,
         &mut |op, key, call| {
-            if !pipeline.keys.is_empty() && !known.contains(key) {
-                known.insert(key.to_owned());
+            if !pipeline.keys.is_empty() && !known_keys.contains(key) {
+                known_keys.insert(key.to_owned());
             }
             let is_selected = pipeline.selects(key);
             if is_selected && fits.is_ok() {
@@ -87,7 +87,7 @@ fn divide(subject: &Subject) -> Result<Parts, Failure> {
         },
     );
     let parts = parts.map_err(Failure::of(Cause::BadInput))?;
-    pipeline.require_keys(known.into_iter()).and(fits).map_err(|error| subject.failure(error))?;
+    pipeline.require_keys(known_keys.into_iter()).and(fits).map_err(|error| subject.failure(error))?;
     Ok(parts)
 }
 
@@ -120,8 +120,8 @@ impl PartChecker<'_> {
             });
         self.parts.caveats.apply(&history, &mut report);
         self.budget.time = self.budget.time.saturating_sub(started.elapsed());
-        let mut gathered = PartialCheck::of_run(self.shards).with_final_reads(self.final_from_ns);
-        gathered.add(&history, report, self.spans);
-        Ok(gathered)
+        let mut partial = PartialCheck::of_run(self.shards).with_final_reads(self.final_from_ns);
+        partial.add(&history, report, self.spans);
+        Ok(partial)
     }
 }

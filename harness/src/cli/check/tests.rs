@@ -18,20 +18,20 @@ struct Flags {
 }
 
 /// Returns the result of `ordeal check`, without its duration.
-fn checked(words: &[&str]) -> serde_json::Value {
-    let flags = Flags::try_parse_from([&["check"], words].concat()).expect("valid flags");
-    match check(&flags.args, words[0]) {
-        Ok(checked) => {
-            let mut checked = serde_json::to_value(&checked).expect("the result serializes");
-            checked["check_ms"].take();
-            checked
+fn check_json(argv: &[&str]) -> serde_json::Value {
+    let flags = Flags::try_parse_from([&["check"], argv].concat()).expect("valid flags");
+    match check(&flags.args, argv[0]) {
+        Ok(check_json) => {
+            let mut check_json = serde_json::to_value(&check_json).expect("the result serializes");
+            check_json["check_ms"].take();
+            check_json
         }
         Err(failure) => serde_json::Value::String(format!("{:#}", failure.error)),
     }
 }
 
 /// The parameters of a generated history.
-struct Recipe {
+struct HistorySpec {
     keys: u64,
     operations: u64,
     stale_percent: u32,
@@ -51,8 +51,8 @@ struct Open {
 
 /// Simulates clients that take turns invoking operations on random keys.
 struct Simulation<'a> {
-    recipe: &'a Recipe,
-    random: Pcg64,
+    spec: &'a HistorySpec,
+    rng: Pcg64,
     keys: BTreeMap<String, Key>,
     open: BTreeMap<u32, Open>,
     next_client: u32,
@@ -61,9 +61,9 @@ struct Simulation<'a> {
 
 impl Simulation<'_> {
     fn invoke(&mut self, client: u32, op: OpId) -> Event {
-        let key = format!("k{}", self.random.random_range(0..self.recipe.keys));
+        let key = format!("k{}", self.rng.random_range(0..self.spec.keys));
         let new = Value::from(op.0.to_string());
-        let call = match self.random.random_range(0..10) {
+        let call = match self.rng.random_range(0..10) {
             0..5 => Call::Read,
             5..9 => Call::Write(new),
             _ => {
@@ -76,7 +76,7 @@ impl Simulation<'_> {
 
     fn answer(&mut self, client: u32) -> Event {
         let Open { op, key, call } = self.open.remove(&client).expect("the client has a pending operation");
-        let is_old = self.random.random_range(0..100) < self.recipe.stale_percent;
+        let is_old = self.rng.random_range(0..100) < self.spec.stale_percent;
         let states = &mut self.keys.entry(key).or_default().values;
         if states.is_empty() {
             states.push((None, None));
@@ -103,8 +103,8 @@ impl Simulation<'_> {
             }
             Call::Append(_) | Call::Delete | Call::Txn(_) => unreachable!("never generated"),
         };
-        let claim = if self.recipe.has_claims { claim } else { Claim::default() };
-        let outcome = match self.random.random_range(0..50) {
+        let claim = if self.spec.has_claims { claim } else { Claim::default() };
+        let outcome = match self.rng.random_range(0..50) {
             0 => Outcome::Unknown("timeout".to_owned()),
             _ => Outcome::Ok(answer, claim),
         };
@@ -112,10 +112,10 @@ impl Simulation<'_> {
     }
 }
 
-fn record(recipe: &Recipe, seed: u64, path: &Path) {
+fn record(spec: &HistorySpec, seed: u64, path: &Path) {
     let mut simulation = Simulation {
-        recipe,
-        random: Pcg64::seed_from_u64(seed),
+        spec,
+        rng: Pcg64::seed_from_u64(seed),
         keys: BTreeMap::new(),
         open: BTreeMap::new(),
         next_client: 8,
@@ -125,20 +125,20 @@ fn record(recipe: &Recipe, seed: u64, path: &Path) {
     let mut writer = Writer::create(path, format, &Header::default()).expect("a fresh file");
     let mut clients: Vec<u32> = (0..8).collect();
     let mut next_op = 0;
-    while next_op < recipe.operations || !simulation.open.is_empty() {
-        simulation.now += simulation.random.random_range(1..1000);
-        let place = simulation.random.random_range(0..clients.len());
-        let client = clients[place];
+    while next_op < spec.operations || !simulation.open.is_empty() {
+        simulation.now += simulation.rng.random_range(1..1000);
+        let slot = simulation.rng.random_range(0..clients.len());
+        let client = clients[slot];
         let event = if simulation.open.contains_key(&client) {
-            if simulation.random.random_range(0..40) == 0 {
+            if simulation.rng.random_range(0..40) == 0 {
                 // The client crashes, so the outcome is never recorded.
                 simulation.open.remove(&client);
-                clients[place] = simulation.next_client;
+                clients[slot] = simulation.next_client;
                 simulation.next_client += 1;
                 continue;
             }
             simulation.answer(client)
-        } else if next_op < recipe.operations {
+        } else if next_op < spec.operations {
             next_op += 1;
             simulation.invoke(client, OpId(next_op - 1))
         } else {
@@ -155,25 +155,25 @@ fn checking_in_parts_matches_checking_in_memory() {
     let mut verdicts = BTreeMap::new();
     for seed in 0..24 {
         let name = if seed % 2 == 0 { "history.jsonl" } else { "history.ohb" };
-        let recipe = Recipe {
+        let spec = HistorySpec {
             keys: [3, 40, 200][usize::try_from(seed % 3).expect("small")],
             operations: 4_000,
             stale_percent: [0, 1, 8][usize::try_from(seed / 3 % 3).expect("small")],
             has_claims: seed % 4 < 2,
         };
         let path = dir.path().join(format!("{seed}-{name}"));
-        record(&recipe, seed, &path);
+        record(&spec, seed, &path);
         let file = path.to_str().expect("a UTF-8 path");
-        let (whole, in_parts) = (checked(&[file]), checked(&[file, "--memory", "1"]));
-        assert_eq!(whole, in_parts, "seed {seed}");
-        *verdicts.entry(whole["verdict"].to_string()).or_insert(0) += 1;
+        let (in_memory, in_parts) = (check_json(&[file]), check_json(&[file, "--memory", "1"]));
+        assert_eq!(in_memory, in_parts, "seed {seed}");
+        *verdicts.entry(in_memory["verdict"].to_string()).or_insert(0) += 1;
         for key in [&["--key", "k1"][..], &["--key", "k1", "--key", "k2"], &["--key", "nowhere"]] {
             let (all, few) = ([&[file], key].concat(), [&[file, "--memory", "1"], key].concat());
-            assert_eq!(checked(&all), checked(&few), "seed {seed} {key:?}");
+            assert_eq!(check_json(&all), check_json(&few), "seed {seed} {key:?}");
         }
         let model = ["--model", "append"];
         let (all, few) = ([&[file], &model[..]].concat(), [&[file, "--memory", "1"], &model[..]].concat());
-        assert_eq!(checked(&all), checked(&few), "seed {seed}: mismatched model");
+        assert_eq!(check_json(&all), check_json(&few), "seed {seed}: mismatched model");
     }
     assert!(verdicts.len() >= 2 && verdicts.values().all(|&count| count >= 4), "{verdicts:?}");
 }
@@ -183,7 +183,7 @@ fn checking_in_parts_matches_checking_in_memory() {
 fn a_damaged_file_is_refused_as_in_memory() {
     let dir = tempfile::tempdir().expect("a directory");
     let good = dir.path().join("good.jsonl");
-    record(&Recipe { keys: 20, operations: 3_000, stale_percent: 0, has_claims: true }, 7, &good);
+    record(&HistorySpec { keys: 20, operations: 3_000, stale_percent: 0, has_claims: true }, 7, &good);
     let text = std::fs::read_to_string(&good).expect("read the file");
     let lines: Vec<&str> = text.lines().collect();
     let nth = |what: &str, from: usize| {
@@ -214,6 +214,6 @@ fn a_damaged_file_is_refused_as_in_memory() {
         let path = dir.path().join("damaged.jsonl");
         std::fs::write(&path, content).expect("write the file");
         let file = path.to_str().expect("a UTF-8 path");
-        assert_eq!(checked(&[file]), checked(&[file, "--memory", "1"]), "{name}");
+        assert_eq!(check_json(&[file]), check_json(&[file, "--memory", "1"]), "{name}");
     }
 }

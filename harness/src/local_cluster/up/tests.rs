@@ -1,10 +1,10 @@
-//! Tests of a manual cluster's crash reports and active faults.
+//! Tests of a local cluster's crash reports and active faults.
 
 use super::*;
 
 #[test]
 fn every_crash_is_reported_once() {
-    let crash = |node: u32, how: &str| (NodeId(node), how.to_owned());
+    let crash = |node: u32, reason: &str| (NodeId(node), reason.to_owned());
     let mut reported = BTreeMap::new();
     let first = vec![crash(1, "exit code 101")];
     assert_eq!(unreported(first.clone(), &mut reported), first);
@@ -43,11 +43,13 @@ fn a_refused_request_keeps_the_active_faults() {
     let dir = tempfile::tempdir().expect("a directory");
     let (lab, cluster) = empty(dir.path());
     let packets = "packets all: delay=20ms".to_owned();
-    let mut in_force = ActiveFaults { packets: Some(packets.clone()), ..ActiveFaults::default() };
+    let mut active_faults = ActiveFaults { packets: Some(packets.clone()), ..ActiveFaults::default() };
     let hold = Request::Packets("n1>n9".to_owned(), "hold".parse().expect("an impairment"));
-    let (reported, _) = answer(&cluster, lab.as_ref(), &mut in_force, hold);
-    assert!(matches!(&reported, Response::Refused(why) if why.contains("is not in")), "{reported:?}");
-    let (Response::Status(lines), _) = answer(&cluster, lab.as_ref(), &mut in_force, Request::Status) else {
+    let (reported, _) = handle_request(&cluster, lab.as_ref(), &mut active_faults, hold);
+    assert!(matches!(&reported, Response::Refused(reason) if reason.contains("is not in")), "{reported:?}");
+    let (Response::Status(lines), _) =
+        handle_request(&cluster, lab.as_ref(), &mut active_faults, Request::Status)
+    else {
         panic!("expected a status")
     };
     assert_eq!(lines.len(), 2);
@@ -60,12 +62,12 @@ fn a_refused_impairment_clears_the_previous_one() {
     let dir = tempfile::tempdir().expect("a directory");
     let (lab, cluster) = empty(dir.path());
     let links = all_links(&[1, 2].map(NodeId));
-    let treat = |words: &str| {
-        let treatment = words.parse().expect("an impairment");
-        cluster.act(&Action::Treat { links: links.clone(), treatment, seed: 1 })
+    let impair = |descriptions: &str| {
+        let impairment = descriptions.parse().expect("an impairment");
+        cluster.act(&Action::Treat { links: links.clone(), treatment: impairment, seed: 1 })
     };
-    treat("delay=20ms").expect("the proxy can delay streams");
-    treat("loss=10%").expect_err("the proxy cannot lose packets");
+    impair("delay=20ms").expect("the proxy can delay streams");
+    impair("loss=10%").expect_err("the proxy cannot lose packets");
     lab.prove_treated(&links, &Impairment::default()).expect("the links are not impaired");
 }
 
@@ -74,7 +76,7 @@ fn responses_omit_the_pids_and_addresses_of_the_sandbox() {
     let lab = crate::lab::open(LabKind::Proxy, &[NodeId(1)]).expect("a network");
     let (node, address) = (NodeId(1), lab.members()[&NodeId(1)].clone());
     let check = |action: Action, proof: &str, expected: &str| {
-        assert_eq!(outside(lab.as_ref(), &action, proof), expected);
+        assert_eq!(rewrite_evidence(lab.as_ref(), &action, proof), expected);
     };
     let listens = format!("it listens on {address}");
     check(Action::Start { node }, "pid 103 listens on 10.77.0.1:7000", &listens);

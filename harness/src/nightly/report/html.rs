@@ -146,10 +146,13 @@ impl Report {
                     (runs * 120).div_ceil(runs_max)
                 )
             }));
-            let groups =
-                self.groups.iter().filter(|of| of.is_finding() && night.failures.contains_key(&of.id));
-            let link =
-                |of: &Finding| format!("<a href=#g{0} title='{1}'>{0}</a> ", of.id, Escaped(&of.signature));
+            let groups = self
+                .groups
+                .iter()
+                .filter(|finding| finding.is_finding() && night.failures.contains_key(&finding.id));
+            let link = |finding: &Finding| {
+                format!("<a href=#g{0} title='{1}'>{0}</a> ", finding.id, Escaped(&finding.signature))
+            };
             let more = if groups.clone().count() > LINKS_MAX { "…" } else { "" };
             vec![
                 night.started.clone(),

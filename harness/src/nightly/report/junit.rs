@@ -18,8 +18,9 @@ struct Case<'a> {
 impl Report {
     pub(crate) fn junit(&self) -> String {
         let cases = self.cases();
-        let count =
-            |tag| cases.iter().filter(|case| case.result.as_ref().is_some_and(|of| of.0 == tag)).count();
+        let count = |tag| {
+            cases.iter().filter(|case| case.result.as_ref().is_some_and(|result| result.0 == tag)).count()
+        };
         let seconds = |ms: u64| ms as f64 / 1e3;
         let totals = format!(
             r#"name="ordeal nightly {}" tests="{}" failures="{}" errors="{}" time="{}""#,
@@ -69,7 +70,7 @@ impl Report {
                 class: "profiles",
                 name,
                 time_ms,
-                result: reason.map(|of| ("skipped", of)),
+                result: reason.map(|reason| ("skipped", reason)),
                 body,
             });
         }

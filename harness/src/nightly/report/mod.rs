@@ -176,7 +176,8 @@ impl Report {
     }
 
     fn headline(&self) -> String {
-        let count = |status| self.groups.iter().filter(|of| of.status == status && of.is_finding()).count();
+        let count =
+            |status| self.groups.iter().filter(|group| group.status == status && group.is_finding()).count();
         match (count(Status::New), count(Status::Known)) {
             (0, 0) if self.weak.is_empty() => format!("{}: no findings", self.night.result()),
             (0, 0) => format!(
@@ -203,9 +204,12 @@ impl Report {
         let select =
             |keep: fn(&Finding) -> bool| Vec::from_iter(self.groups.iter().filter(|group| keep(group)));
         let mut sections = vec![
-            ("Findings", select(|of| of.status != Status::NoLongerSeen && of.is_finding())),
-            ("Inconclusive runs", select(|of| of.status != Status::NoLongerSeen && !of.is_finding())),
-            ("No longer seen", select(|of| of.status == Status::NoLongerSeen && of.is_finding())),
+            ("Findings", select(|group| group.status != Status::NoLongerSeen && group.is_finding())),
+            (
+                "Inconclusive runs",
+                select(|group| group.status != Status::NoLongerSeen && !group.is_finding()),
+            ),
+            ("No longer seen", select(|group| group.status == Status::NoLongerSeen && group.is_finding())),
         ];
         sections.retain(|(_, groups)| !groups.is_empty());
         sections
@@ -260,12 +264,12 @@ impl Night {
             }
         }
         let values = |field: fn(&Record) -> u64| records.iter().map(field);
-        let testing_ms: u64 = values(|of| of.job_ms.saturating_sub(of.triage_ms)).sum();
+        let testing_ms: u64 = values(|record| record.job_ms.saturating_sub(record.triage_ms)).sum();
         let canaries = records.iter().filter(|record| !record.settings.config.canary().is_empty());
         Night {
             started: date(&records[0]),
             exit: code_of(&Vec::from_iter(
-                Cause::BY_RANK.into_iter().filter(|of| codes.contains(&of.code())),
+                Cause::BY_RANK.into_iter().filter(|cause| codes.contains(&cause.code())),
             )),
             problems,
             canary: match canaries.clone().map(|record| record.canary.caught).min() {
@@ -276,10 +280,10 @@ impl Night {
             },
             counts,
             shards: records.len(),
-            budget_ms: values(|of| of.settings.budget_ms).max().unwrap_or(0),
-            elapsed_ms: values(|of| of.elapsed_ms).max().unwrap_or(0),
-            triage_ms: values(|of| of.triage_ms).sum(),
-            load_percent: values(|of| of.load_ms).sum::<u64>() * 100 / testing_ms.max(1),
+            budget_ms: values(|record| record.settings.budget_ms).max().unwrap_or(0),
+            elapsed_ms: values(|record| record.elapsed_ms).max().unwrap_or(0),
+            triage_ms: values(|record| record.triage_ms).sum(),
+            load_percent: values(|record| record.load_ms).sum::<u64>() * 100 / testing_ms.max(1),
             situations_reached: situations.values().filter(|runs| **runs > 0).count(),
             situations: situations.len(),
             failures,
@@ -420,11 +424,13 @@ fn problems(record: &Record) -> Vec<Problem> {
         });
     }
     let is_tested = |counts: Counts| counts.operations > 0;
-    let mut upgrades = settings.config.profiles.iter().filter(|of| of.has_flag("--upgrade-from")).peekable();
+    let mut upgrades =
+        settings.config.profiles.iter().filter(|profile| profile.has_flag("--upgrade-from")).peekable();
     if !is_tested(record.counts()) {
         problems.push(problem(Cause::Requirement, "nothing was tested: no run checked any operation"));
     } else if upgrades.peek().is_some()
-        && !upgrades.any(|of| record.profiles.get(&of.name).is_some_and(|stats| is_tested(stats.counts)))
+        && !upgrades
+            .any(|profile| record.profiles.get(&profile.name).is_some_and(|stats| is_tested(stats.counts)))
     {
         problems.push(problem(Cause::Requirement, "no upgrade run finished"));
     }

@@ -9,7 +9,7 @@ use ordeal_client::{Client, members_of};
 use crate::system::{Moving, Unmoved};
 
 /// The most polls of the configuration. Each waits up to a second for a change.
-const LOOKS_MAX: u32 = 20;
+const POLLS_MAX: u32 = 20;
 
 /// Migrates a shard to the group `steps` after its owner, skipping groups that are leaving.
 pub(crate) fn move_shard(client: &mut Client, shard: ShardId, steps: u32) -> Result<String, Unmoved> {
@@ -82,8 +82,8 @@ pub(crate) fn join(client: &mut Client, group: GroupId, nodes: &[String]) -> Res
         let members = members_of(nodes, group)?;
         reshape(client, &before, &AdminChange::Join([(group, members)].into()))?;
     }
-    let least = before.owners.len() / (before.groups.len() + 1);
-    let now = wait(client, before, |now| owned(now, group) >= least.max(1))
+    let shards_min = before.owners.len() / (before.groups.len() + 1);
+    let now = wait(client, before, |now| owned(now, group) >= shards_min.max(1))
         .map_err(|now| format!("{group} owns only {} shards", owned(&now, group)))?;
     Ok(format!("configuration {}: {group} owns {} shards", now.number, owned(&now, group)))
 }
@@ -104,7 +104,7 @@ fn reshape(client: &mut Client, before: &Configuration, change: &AdminChange) ->
         Decision::Done { .. }
         | Decision::Refused(RejectReason::GroupThere { .. } | RejectReason::GroupLeaving { .. }) => Ok(()),
         Decision::Conflict { current } => Err(format!("conflict with the newer configuration {current}")),
-        Decision::Refused(objection) => Err(objection.to_string()),
+        Decision::Refused(reason) => Err(reason.to_string()),
     }
 }
 
@@ -114,7 +114,7 @@ fn wait(
     mut now: Configuration,
     so: impl Fn(&Configuration) -> bool,
 ) -> Result<Configuration, Box<Configuration>> {
-    for _ in 0..LOOKS_MAX {
+    for _ in 0..POLLS_MAX {
         if so(&now) {
             return Ok(now);
         }

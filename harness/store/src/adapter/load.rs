@@ -10,12 +10,12 @@ use super::OrdealSystem;
 use crate::system::{ClientSetup, Flood};
 
 /// The interval at which replies are polled.
-const TURN: Duration = Duration::from_millis(20);
+const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A limit that no bulk load reaches.
-const PATIENCE: Duration = Duration::from_secs(60);
+const DEADLINE: Duration = Duration::from_secs(60);
 /// The first attempt gets 6 s of this. That is long enough not to resend a write during the load, and short
 /// enough to retry a lost session request before the caller gives up.
-const ATTEMPT: Duration = Duration::from_secs(20);
+const ATTEMPT_TIMEOUT: Duration = Duration::from_secs(20);
 
 /// Clients with one session each. The session's window limits a client's writes in flight.
 struct Clients(Vec<Pipeline>);
@@ -28,8 +28,8 @@ impl OrdealSystem {
                 prefer: Some(Prefer::Node(setup.prefer)),
                 seed: setup.seed.wrapping_add(number as u64),
                 dial: setup.dial.clone(),
-                deadline: PATIENCE,
-                attempt_timeout: ATTEMPT,
+                deadline: DEADLINE,
+                attempt_timeout: ATTEMPT_TIMEOUT,
                 ..ClientConfig::new(setup.members.values().cloned())
             };
             Pipeline::new(config, 1)
@@ -41,21 +41,21 @@ impl OrdealSystem {
 impl Flood for Clients {
     fn pour(&mut self, writes: usize, time: Duration) -> anyhow::Result<usize> {
         let until = Instant::now() + time;
-        let poured: Vec<anyhow::Result<usize>> = std::thread::scope(|scope| {
+        let results: Vec<anyhow::Result<usize>> = std::thread::scope(|scope| {
             let mut threads = Vec::new();
             for (number, client) in self.0.iter_mut().enumerate() {
-                threads.push(scope.spawn(move || one_pours(client, number, writes, until)));
+                threads.push(scope.spawn(move || write_until(client, number, writes, until)));
             }
             let join = |thread: std::thread::ScopedJoinHandle<'_, _>| {
                 thread.join().unwrap_or_else(|_| Err(anyhow::anyhow!("a bulk write thread panicked")))
             };
             threads.into_iter().map(join).collect()
         });
-        poured.into_iter().sum()
+        results.into_iter().sum()
     }
 }
 
-fn one_pours(client: &mut Pipeline, number: usize, writes: usize, until: Instant) -> anyhow::Result<usize> {
+fn write_until(client: &mut Pipeline, number: usize, writes: usize, until: Instant) -> anyhow::Result<usize> {
     let key = format!("flood-{number}").into_bytes();
     for token in 0..writes {
         let operation = Operation::Write { key: key.clone(), op: WriteOp::Put(b"x".to_vec()) };
@@ -63,9 +63,9 @@ fn one_pours(client: &mut Pipeline, number: usize, writes: usize, until: Instant
     }
     let mut acknowledged = 0;
     while client.under_way() > 0 && Instant::now() < until {
-        client.turn(TURN)?;
-        while let Some(done) = client.done() {
-            acknowledged += usize::from(done.outcome.is_ok());
+        client.turn(POLL_INTERVAL)?;
+        while let Some(completion) = client.done() {
+            acknowledged += usize::from(completion.outcome.is_ok());
         }
     }
     Ok(acknowledged)

@@ -221,7 +221,7 @@ impl System for OrdealSystem {
             snapshot_bytes: group.snapshot_bytes,
             shards: group.shards,
             keys: group.keys,
-            moves: group.moves.iter().map(|of| (of.shard.0, of.stage)).collect(),
+            moves: group.moves.iter().map(|migration| (migration.shard.0, migration.stage)).collect(),
         });
         Some(NodeView { node: status.node, groups: groups.collect() })
     }
@@ -249,8 +249,8 @@ impl ClusterAdmin for OrdealSystem {
     }
 
     fn transfer(&self, contact: &Contact, group: u32, to: NodeId) -> Result<(), String> {
-        let done = self.administrator(contact)?.transfer(GroupId(group), Some(to));
-        done.map(|_| ()).map_err(|error| error.to_string())
+        let result = self.administrator(contact)?.transfer(GroupId(group), Some(to));
+        result.map(|_| ()).map_err(|error| error.to_string())
     }
 
     fn move_shard(&self, contact: &Contact, shard: u32, steps: u32) -> Result<String, Unmoved> {
@@ -289,8 +289,8 @@ impl OrdealSystem {
     }
 
     fn change(&self, contact: &Contact, group: u32, change: &MemberChange) -> Result<(), String> {
-        let done = self.administrator(contact)?.change_members(GroupId(group), change);
-        done.map(|_| ()).map_err(|error| error.to_string())
+        let result = self.administrator(contact)?.change_members(GroupId(group), change);
+        result.map(|_| ()).map_err(|error| error.to_string())
     }
 
     fn administrator(&self, contact: &Contact) -> Result<Client, String> {
@@ -314,44 +314,44 @@ struct OrdealClient {
     read_level: ReadLevel,
 }
 
-type Called = Result<(Answer, Claim, NodeId), ClientError>;
+type CallResult = Result<(Answer, Claim, NodeId), ClientError>;
 
 impl SystemClient for OrdealClient {
     fn call(&mut self, key: &str, call: &Call) -> (Outcome, Option<NodeId>) {
-        outcome_of(self.ask(key.as_bytes(), call))
+        outcome_of(self.send(key.as_bytes(), call))
     }
 }
 
 impl OrdealClient {
-    fn ask(&mut self, key: &[u8], call: &Call) -> Called {
+    fn send(&mut self, key: &[u8], call: &Call) -> CallResult {
         match call {
             Call::Read => self.client.get(key, self.read_level).map(|got| {
                 let claim = Claim::seen(got.version.map(version));
                 (Answer::Value(got.value.as_deref().map(text)), claim, got.node)
             }),
-            Call::Write(value) => self.client.put(key, value.as_bytes()).map(done),
-            Call::Append(value) => self.client.append(key, value.as_bytes()).map(done),
-            Call::Delete => self.client.delete(key).map(done),
+            Call::Write(value) => self.client.put(key, value.as_bytes()).map(write_reply),
+            Call::Append(value) => self.client.append(key, value.as_bytes()).map(write_reply),
+            Call::Delete => self.client.delete(key).map(write_reply),
             Call::Cas { expected, new } => {
                 let expected_bytes = expected.as_ref().map(|value| value.as_bytes());
-                self.client.cas(key, expected_bytes, new.as_bytes()).map(cas_done)
+                self.client.cas(key, expected_bytes, new.as_bytes()).map(cas_reply)
             }
             Call::Txn(txn) => {
-                let asked = txn::asked(key, txn);
-                self.client.txn(&asked).map(|answer| {
+                let to_request = txn::to_request(key, txn);
+                self.client.txn(&to_request).map(|answer| {
                     let node = answer.node;
-                    (txn::answered(txn, &answer), Claim::default(), node)
+                    (txn::to_answer(txn, &answer), Claim::default(), node)
                 })
             }
         }
     }
 }
 
-fn done(written: Written) -> (Answer, Claim, NodeId) {
+fn write_reply(written: Written) -> (Answer, Claim, NodeId) {
     (Answer::Done, claim_of(&written), written.node)
 }
 
-fn cas_done(answer: CasAnswer) -> (Answer, Claim, NodeId) {
+fn cas_reply(answer: CasAnswer) -> (Answer, Claim, NodeId) {
     match answer {
         CasAnswer::Done(written) => (Answer::CasDone, claim_of(&written), written.node),
         CasAnswer::Failed { found: Some((value, seen)), node } => {
@@ -367,8 +367,8 @@ fn claim_of(written: &Written) -> Claim {
     Claim::made(Some(version(written.made)), written.replaced.map(version))
 }
 
-pub(super) fn version(of: WireVersion) -> Version {
-    Version { epoch: of.epoch, index: of.index }
+pub(super) fn version(wire: WireVersion) -> Version {
+    Version { epoch: wire.epoch, index: wire.index }
 }
 
 /// Clients write only text, so the checker will report any other bytes as a value that was never written.
@@ -376,8 +376,8 @@ pub(super) fn text(bytes: &[u8]) -> Value {
     Value::from(String::from_utf8_lossy(bytes).into_owned())
 }
 
-fn outcome_of(called: Called) -> (Outcome, Option<NodeId>) {
-    match called {
+fn outcome_of(result: CallResult) -> (Outcome, Option<NodeId>) {
+    match result {
         Ok((answer, claim, node)) => (Outcome::Ok(answer, claim), Some(node)),
         Err(error) if error.may_have_happened() => (Outcome::Unknown(error.to_string()), None),
         Err(error) => (Outcome::Failed(error.to_string()), None),
@@ -438,14 +438,14 @@ mod tests {
 
     #[test]
     fn a_failed_cas_on_an_absent_key_is_recorded_whatever_it_expected() {
-        let (answer, ..) = cas_done(CasAnswer::Failed { found: None, node: NodeId(1) });
+        let (answer, ..) = cas_reply(CasAnswer::Failed { found: None, node: NodeId(1) });
         assert_eq!(answer, Answer::CasFailedAbsent, "the outcome is known");
     }
 
     #[test]
     fn outcomes_are_distinguished() {
-        let wrong = ClientError::Config("no".to_owned());
-        assert!(matches!(outcome_of(Err(wrong)), (Outcome::Failed(_), None)));
+        let config_error = ClientError::Config("no".to_owned());
+        assert!(matches!(outcome_of(Err(config_error)), (Outcome::Failed(_), None)));
         let tries = ordeal_client::Tries { attempts: 3, after: Duration::from_secs(2), last: None };
         assert!(matches!(
             outcome_of(Err(ClientError::Unavailable(tries.clone()))),

@@ -8,7 +8,7 @@ use ordeal_history::{Answer, KeyTxn, Value, Version};
 use super::{text, version};
 
 /// Builds a transaction on the keys that share a tag.
-pub(crate) fn asked(tag: &[u8], txn: &KeyTxn) -> Txn {
+pub(crate) fn to_request(tag: &[u8], txn: &KeyTxn) -> Txn {
     let ops = |ops: &[HistoryOp<Value, Value>]| ops.iter().map(|op| operation(tag, op)).collect();
     Txn {
         compares: txn.compares.iter().map(|compare| compared(tag, compare)).collect(),
@@ -46,20 +46,21 @@ fn key(tag: &[u8], name: &str) -> Vec<u8> {
 
 /// Converts a reply. A read whose result is missing or of the wrong type is recorded as an absent key, which
 /// the checker will detect.
-pub(crate) fn answered(txn: &KeyTxn, answer: &TxnAnswer) -> Answer {
+pub(crate) fn to_answer(txn: &KeyTxn, answer: &TxnAnswer) -> Answer {
     let made = Some(version(answer.made));
     let results = answer.results.iter().map(Some).chain(std::iter::repeat(None));
-    let told = txn.branch(answer.succeeded).iter().zip(results).map(|(op, result)| match (op, result) {
-        (HistoryOp::Get(_), Some(TxnResult::Value(Some((value, seen))))) => {
-            OpResult::Value(Some((text(value), Some(version(*seen)))))
-        }
-        (HistoryOp::Get(_), Some(TxnResult::Value(None) | TxnResult::Written { .. }) | None) => {
-            OpResult::Value(None)
-        }
-        (HistoryOp::Put(..) | HistoryOp::Append(..), _) => OpResult::Made(made),
-        (HistoryOp::Delete(_), _) => OpResult::Made(None),
-    });
-    Answer::Txn(Box::new(TxnRet { succeeded: answer.succeeded, told: told.collect() }))
+    let op_results =
+        txn.branch(answer.succeeded).iter().zip(results).map(|(op, result)| match (op, result) {
+            (HistoryOp::Get(_), Some(TxnResult::Value(Some((value, seen))))) => {
+                OpResult::Value(Some((text(value), Some(version(*seen)))))
+            }
+            (HistoryOp::Get(_), Some(TxnResult::Value(None) | TxnResult::Written { .. }) | None) => {
+                OpResult::Value(None)
+            }
+            (HistoryOp::Put(..) | HistoryOp::Append(..), _) => OpResult::Made(made),
+            (HistoryOp::Delete(_), _) => OpResult::Made(None),
+        });
+    Answer::Txn(Box::new(TxnRet { succeeded: answer.succeeded, told: op_results.collect() }))
 }
 
 #[cfg(test)]
@@ -77,14 +78,14 @@ mod tests {
             then: vec![HistoryOp::Put(account.clone(), Value::from("20")), HistoryOp::Get(other.clone())],
             or_else: vec![HistoryOp::Get(account), HistoryOp::Get(other)],
         };
-        let sent = asked(b"{b3}", &open);
+        let sent = to_request(b"{b3}", &open);
         assert!(sent.keys().all(|key| key.starts_with(b"{b3}a")), "{sent:?}");
         assert!(sent.shard(64).is_ok() && sent.to_bytes().is_ok());
         let made = WireVersion { epoch: 1, index: 7 };
         let results = vec![TxnResult::Value(Some((b"20".to_vec(), made)))];
         for (succeeded, results) in [(true, vec![]), (false, results)] {
             let answer = TxnAnswer { succeeded, made, results, node: NodeId(1) };
-            assert!(answered(&open, &answer).fits(&Call::Txn(Box::new(open.clone()))), "{answer:?}");
+            assert!(to_answer(&open, &answer).fits(&Call::Txn(Box::new(open.clone()))), "{answer:?}");
         }
     }
 }

@@ -68,7 +68,7 @@ impl Layout {
 
 /// Like the suite's `maxraftstate` of 1000 bytes: a snapshot every few dozen entries, with minimal watch
 /// history.
-const SHORT: &[&str] = &["--snapshot-entries", "50", "--snapshot-bytes", "1000", "--kept-changes", "1"];
+const SHORT_LOGS: &[&str] = &["--snapshot-entries", "50", "--snapshot-bytes", "1000", "--kept-changes", "1"];
 
 /// The result of a script's step.
 pub type Step<T = ()> = Result<T, Halt>;
@@ -145,8 +145,10 @@ mod tests {
         let names: BTreeSet<&str> = catalog().map(|scenario| scenario.name).collect();
         assert_eq!(names.len(), catalog().count());
         for scenario in catalog() {
-            let fits = |letter: char| letter.is_ascii_lowercase() || letter.is_ascii_digit() || letter == '-';
-            assert!(scenario.name.chars().all(fits), "{}", scenario.name);
+            let is_allowed = |character: char| {
+                character.is_ascii_lowercase() || character.is_ascii_digit() || character == '-'
+            };
+            assert!(scenario.name.chars().all(is_allowed), "{}", scenario.name);
             let origins = ["Test", "test-mr.sh ", "not in the suite"];
             assert!(origins.iter().any(|origin| scenario.source.starts_with(origin)), "{}", scenario.name);
             assert!(scenario.nodes >= 1 && scenario.seconds >= 1, "{}", scenario.name);

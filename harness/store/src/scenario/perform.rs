@@ -16,7 +16,7 @@ use super::{Halt, Scenario, Step};
 use crate::artifacts::{Summary, WireCounts};
 use crate::cluster::Cluster;
 use crate::exit::Cause;
-use crate::lab::{Lab, LabKind, ProxyLab, Traffic, Weather};
+use crate::lab::{FaultProfile, Lab, LabKind, ProxyLab, Traffic};
 use crate::latch::Latch;
 use crate::plan::{PLAN_VERSION, Plan, ReadLevel, Settings, WorkloadKind};
 use crate::rng::{Stream, generator};
@@ -24,7 +24,7 @@ use crate::run::interrupt::Interrupt;
 use crate::run::progress::Screen;
 use crate::run::session::Session;
 use crate::system::System;
-use crate::verdict::Known;
+use crate::verdict::RunFacts;
 
 /// The number of clients for the final reads.
 const READERS: usize = 4;
@@ -72,15 +72,15 @@ pub fn perform(scenario: &Scenario, context: &ScenarioContext<'_>) -> anyhow::Re
         context.stop,
     )?;
     let driver = Driver { scenario, session };
-    let mut known = Known {
+    let mut facts = RunFacts {
         lab: Some(LabKind::Proxy),
         lab_reason: "scenarios count frames".to_owned(),
-        ..Known::default()
+        ..RunFacts::default()
     };
-    driver.session.report_error(driver.drive(&mut known));
-    let missed = known.measures.iter().filter(|measure| !measure.holds());
-    known.causes.extend(missed.map(|measure| (Cause::Requirement, measure.to_string())));
-    driver.session.conclude(known, None, &context.budget)
+    driver.session.report_error(driver.drive(&mut facts));
+    let missed = facts.measures.iter().filter(|measure| !measure.holds());
+    facts.causes.extend(missed.map(|measure| (Cause::Requirement, measure.to_string())));
+    driver.session.conclude(facts, None, &context.budget)
 }
 
 /// The settings for `plan.json`. The script decides on the actual workload and duration.
@@ -107,7 +107,7 @@ impl Driver<'_> {
         Ok(self.session.phase(phase)?)
     }
 
-    fn drive(&self, known: &mut Known) -> anyhow::Result<()> {
+    fn drive(&self, facts: &mut RunFacts) -> anyhow::Result<()> {
         let settings = &self.session.plan.settings;
         let lab =
             Arc::new(ProxyLab::framed(&settings.node_ids(), settings.seed).context("set up the network")?);
@@ -115,7 +115,7 @@ impl Driver<'_> {
             let (monitor, stop) = (Monitor::new(cluster, Arc::clone(&lab)), Latch::new());
             let result = std::thread::scope(|scope| {
                 scope.spawn(|| monitor.run(&stop));
-                let result = self.run_script(cluster, &lab, &monitor, known);
+                let result = self.run_script(cluster, &lab, &monitor, facts);
                 stop.set();
                 result
             });
@@ -134,13 +134,13 @@ impl Driver<'_> {
         cluster: &Cluster,
         lab: &Arc<ProxyLab>,
         monitor: &Monitor<'_>,
-        known: &mut Known,
+        facts: &mut RunFacts,
     ) -> Step {
         let factory = ClientFactory {
             system: Arc::clone(&self.session.system),
             recorder: Arc::clone(&self.session.recorder),
             members: lab.members(),
-            nowhere: lab.nowhere().to_string(),
+            unreachable_address: lab.nowhere().to_string(),
             seed: self.session.plan.settings.seed,
             shared: Arc::new(Shared::default()),
         };
@@ -165,7 +165,7 @@ impl Driver<'_> {
             local_readers: BTreeMap::new(),
             isolated: BTreeSet::new(),
             cut: BTreeSet::new(),
-            weather: Weather::default(),
+            profile: FaultProfile::default(),
             requested: RequestedFaults::default(),
             faults: ActiveFaults::default(),
             measures: Vec::new(),
@@ -173,7 +173,7 @@ impl Driver<'_> {
         };
         let result = self.phase("clients").and_then(|()| (self.scenario.script)(&mut testbed));
         let ended = match result {
-            Ok(()) => self.final_checks(&mut testbed, known),
+            Ok(()) => self.final_checks(&mut testbed, facts),
             Err(halt) => {
                 if let Halt::Fails(..) = halt {
                     // Read the keys anyway, so that the checker can detect lost writes.
@@ -182,14 +182,14 @@ impl Driver<'_> {
                 Err(halt)
             }
         };
-        known.measures = std::mem::take(&mut testbed.measures);
-        known.causes.append(&mut testbed.findings);
+        facts.measures = std::mem::take(&mut testbed.measures);
+        facts.causes.append(&mut testbed.findings);
         monitor.invariants().broken.iter().for_each(|what| self.session.report(Cause::NotLinearizable, what));
         match lab.traffic() {
             Ok(traffic) => {
-                known.wire = Some(WireCounts::of(&traffic));
+                facts.wire = Some(WireCounts::of(&traffic));
                 if ended.is_ok() {
-                    known.causes.extend(without_effect(testbed.requested, &traffic));
+                    facts.causes.extend(without_effect(testbed.requested, &traffic));
                 }
             }
             Err(error) => self.session.report_error(Err(error)),
@@ -198,7 +198,7 @@ impl Driver<'_> {
     }
 
     /// Heals the cluster, checks that it serves and that its replicas agree, and reads every key.
-    fn final_checks(&self, testbed: &mut Testbed<'_>, known: &mut Known) -> Step {
+    fn final_checks(&self, testbed: &mut Testbed<'_>, facts: &mut RunFacts) -> Step {
         self.phase("heal")?;
         testbed.heal()?;
         let all = testbed.nodes().len();
@@ -213,11 +213,11 @@ impl Driver<'_> {
         // A large delay means that the machine was overloaded, which may explain a missed time limit.
         testbed.note("longest monitor delay", super::context::ms(stall), "ms");
         self.phase("final reads")?;
-        known.course.keys_unread = read_all(&testbed.factory)?;
-        if known.course.keys_unread > 0 {
+        facts.course.keys_unread = read_all(&testbed.factory)?;
+        if facts.course.keys_unread > 0 {
             testbed.report(
                 Cause::Cluster,
-                format!("{} keys could not be read at the end", known.course.keys_unread),
+                format!("{} keys could not be read at the end", facts.course.keys_unread),
             );
         }
         if all > 1 {

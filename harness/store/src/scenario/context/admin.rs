@@ -24,7 +24,7 @@ pub(crate) struct AdminClient {
 }
 
 /// The result of a successful change.
-pub(crate) struct Changed {
+pub(crate) struct AppliedChange {
     /// The number of the resulting configuration.
     pub(crate) number: u64,
     /// The command's id.
@@ -50,8 +50,8 @@ impl ClientFactory {
 
     /// Records a configuration, and checks that its number has never named a different one.
     fn note(&self, configuration: &Configuration) -> Step {
-        let mut known = self.shared.configurations.lock().unwrap_or_else(PoisonError::into_inner);
-        let before = known.entry(configuration.number).or_insert_with(|| configuration.clone());
+        let mut recorded = self.shared.configurations.lock().unwrap_or_else(PoisonError::into_inner);
+        let before = recorded.entry(configuration.number).or_insert_with(|| configuration.clone());
         if before != configuration {
             return Halt::violation(format!(
                 "configuration {} was {before:?}, and now is {configuration:?}",
@@ -82,7 +82,7 @@ impl AdminClient {
                 self.factory.note(&configuration)?;
                 Ok(configuration)
             }
-            Err(why) => Halt::limit_missed(format!("cannot read the latest configuration: {why}")),
+            Err(reason) => Halt::limit_missed(format!("cannot read the latest configuration: {reason}")),
         }
     }
 
@@ -96,19 +96,19 @@ impl AdminClient {
             Ok(found) => {
                 Halt::violation(format!("requested configuration {number}, received {}", found.number))
             }
-            Err(why) => Halt::limit_missed(format!("cannot read configuration {number}: {why}")),
+            Err(reason) => Halt::limit_missed(format!("cannot read configuration {number}: {reason}")),
         }
     }
 
-    /// Waits up to a second for a later configuration, and otherwise returns `known`.
-    pub(crate) fn after(&mut self, known: &Configuration) -> Step<Configuration> {
-        match self.client.watch(known.number) {
+    /// Waits up to a second for a later configuration, and otherwise returns `recorded`.
+    pub(crate) fn after(&mut self, recorded: &Configuration) -> Step<Configuration> {
+        match self.client.watch(recorded.number) {
             // Any node may reply, including one that lags.
             Ok(next) => {
                 self.factory.note(&next)?;
-                Ok(if next.number > known.number { next } else { known.clone() })
+                Ok(if next.number > recorded.number { next } else { recorded.clone() })
             }
-            Err(why) => Halt::limit_missed(format!("cannot watch the configuration: {why}")),
+            Err(reason) => Halt::limit_missed(format!("cannot watch the configuration: {reason}")),
         }
     }
 
@@ -118,19 +118,19 @@ impl AdminClient {
     }
 
     /// Applies a valid change to the latest configuration, retrying after conflicts.
-    pub(crate) fn change(&mut self, change: &AdminChange) -> Step<Changed> {
+    pub(crate) fn change(&mut self, change: &AdminChange) -> Step<AppliedChange> {
         let since = Instant::now();
         while since.elapsed() < TIMEOUT {
             let (id, base) = (CommandId::new(), self.newest()?.number);
             match self.try_change(id, base, change) {
-                Some(Decision::Done { number }) => return Ok(Changed { number, id }),
+                Some(Decision::Done { number }) => return Ok(AppliedChange { number, id }),
                 Some(Decision::Conflict { .. }) => {}
-                Some(Decision::Refused(objection)) => {
-                    return Halt::limit_missed(format!("{change:?} was rejected: {objection}"));
+                Some(Decision::Refused(rejection)) => {
+                    return Halt::limit_missed(format!("{change:?} was rejected: {rejection}"));
                 }
                 // A retry with the same id returns the first attempt's result.
                 None => match self.try_change(id, base, change) {
-                    Some(Decision::Done { number }) => return Ok(Changed { number, id }),
+                    Some(Decision::Done { number }) => return Ok(AppliedChange { number, id }),
                     Some(Decision::Conflict { .. } | Decision::Refused(_)) | None => {}
                 },
             }
@@ -139,22 +139,22 @@ impl AdminClient {
     }
 
     /// Adds groups in a single change.
-    pub(crate) fn join(&mut self, groups: &[u32]) -> Step<Changed> {
+    pub(crate) fn join(&mut self, groups: &[u32]) -> Step<AppliedChange> {
         let change = self.joining(groups);
         self.change(&change)
     }
 
     /// Builds the change that adds groups with their last known members.
     pub(crate) fn joining(&self, groups: &[u32]) -> AdminChange {
-        let known = self.factory.shared.members.lock().unwrap_or_else(PoisonError::into_inner);
+        let recorded = self.factory.shared.members.lock().unwrap_or_else(PoisonError::into_inner);
         let members = |group: &u32| -> (GroupId, Members) {
-            (GroupId(*group), known.get(&GroupId(*group)).cloned().unwrap_or_default())
+            (GroupId(*group), recorded.get(&GroupId(*group)).cloned().unwrap_or_default())
         };
         AdminChange::Join(groups.iter().map(members).collect())
     }
 
     /// Removes groups in a single change.
-    pub(crate) fn leave(&mut self, groups: &[u32]) -> Step<Changed> {
+    pub(crate) fn leave(&mut self, groups: &[u32]) -> Step<AppliedChange> {
         self.change(&leaving(groups))
     }
 

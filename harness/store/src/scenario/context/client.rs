@@ -20,7 +20,7 @@ pub struct ClientFactory {
     /// The nodes' addresses, through the proxy.
     pub(crate) members: BTreeMap<NodeId, String>,
     /// An address that refuses connections.
-    pub(crate) nowhere: String,
+    pub(crate) unreachable_address: String,
     pub(crate) seed: u64,
     pub(crate) shared: Arc<Shared>,
 }
@@ -99,7 +99,8 @@ impl ClientFactory {
         deadline: Duration,
     ) -> ClientSetup {
         let reachable = |node: &NodeId| nodes.contains(node).then(|| addresses.get(node).cloned()).flatten();
-        let dial = |node: &NodeId| (*node, reachable(node).unwrap_or_else(|| self.nowhere.clone()));
+        let dial =
+            |node: &NodeId| (*node, reachable(node).unwrap_or_else(|| self.unreachable_address.clone()));
         ClientSetup {
             members: nodes.iter().filter_map(|node| Some((*node, reachable(node)?))).collect(),
             dial: self.members.keys().map(dial).collect(),

@@ -20,7 +20,7 @@ const LEADER_TIME_MAX: Duration = Duration::from_secs(5);
 /// The time limit for committing an operation.
 pub(crate) const AGREE_TIME_MAX: Duration = Duration::from_secs(10);
 /// How long to check that something does not happen.
-pub(crate) const SILENCE: Duration = Duration::from_secs(2);
+pub(crate) const NO_REPLY_TIME: Duration = Duration::from_secs(2);
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
 /// Words per key: few enough for the checker to decide each key in milliseconds.
 const WORDS_PER_KEY: u64 = 50;
@@ -141,10 +141,10 @@ impl Testbed<'_> {
         let outcome = self.client.request(&key, &Call::Append(Value::from(word.clone())))?;
         let index = match &outcome {
             Outcome::Ok(_, claim) => claim.made.map_or(0, |made| made.index),
-            Outcome::Failed(why) | Outcome::Unknown(why) => {
+            Outcome::Failed(reason) | Outcome::Unknown(reason) => {
                 self.check()?;
                 return Halt::limit_missed(format!(
-                    "no agreement within {} s: {why}",
+                    "no agreement within {} s: {reason}",
                     AGREE_TIME_MAX.as_secs()
                 ));
             }
@@ -193,7 +193,7 @@ impl Testbed<'_> {
     /// Reads a node's local state. Returns `None` if the key is absent or the node does not reply.
     fn read_local(&mut self, node: NodeId, key: &str) -> Step<Option<String>> {
         let Some(address) = self.lab.direct(node) else { return Ok(None) };
-        if self.local_readers.get(&node).is_none_or(|(known, _)| *known != address) {
+        if self.local_readers.get(&node).is_none_or(|(cached, _)| *cached != address) {
             let client = self.factory.local_reader(node, address.to_string())?;
             self.local_readers.insert(node, (address, client));
         }
@@ -224,13 +224,13 @@ impl Testbed<'_> {
             }
         }
         self.note("operations rejected or timed out without a majority", count as f64, "operations");
-        self.at_most("time until they end", ms(since.elapsed()), ms(SILENCE + SLACK), "ms");
+        self.at_most("time until they end", ms(since.elapsed()), ms(NO_REPLY_TIME + SLACK), "ms");
         self.check()
     }
 
     /// Creates a client that reaches only `nodes` and times out after 2 s.
     pub(crate) fn client_at(&self, nodes: &[NodeId]) -> Step<RecordingClient> {
-        self.factory.client_at(nodes, SILENCE)
+        self.factory.client_at(nodes, NO_REPLY_TIME)
     }
 
     /// Prepares an append through a client that reaches only `node`. If the node leads, the session is opened

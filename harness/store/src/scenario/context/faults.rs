@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use super::Testbed;
 use crate::artifacts::Event;
 use crate::cluster::{Action, Cluster, Evidence, NodeState};
-use crate::lab::{Lab, Link, Manner, Weather, all_links};
+use crate::lab::{CutMode, FaultProfile, Lab, Link, all_links};
 #[doc(hidden)]
 pub use crate::node_id::NodeId;
 use crate::plan::FaultKind;
@@ -73,7 +73,7 @@ impl Testbed<'_> {
     /// Makes later cuts reset connections instead of dropping frames, which to a peer looks like a crash.
     pub(crate) fn cut_by_resets(&mut self) -> Step {
         self.requested.resets = true;
-        Ok(self.lab.set_manner(Manner::Reset)?)
+        Ok(self.lab.set_cut_mode(CutMode::Reset)?)
     }
 
     fn cut(&mut self, links: BTreeSet<Link>, name: String) -> Step {
@@ -82,7 +82,7 @@ impl Testbed<'_> {
             false => Action::Cut { links: links.clone() },
         };
         let evidence = self.act(&action)?;
-        self.note_cut(links, name, evidence)
+        self.record_cut(links, name, evidence)
     }
 
     fn cut_quickly(&mut self, links: BTreeSet<Link>, name: String) -> Step {
@@ -91,10 +91,10 @@ impl Testbed<'_> {
         let applied_ns = (self.now_ns)();
         self.requested.quick_cuts |= !links.is_empty();
         let proof = "the proxy counts the frames dropped on cut links".to_owned();
-        self.note_cut(links, name, Evidence { asked_ns, applied_ns, verified_ns: applied_ns, proof })
+        self.record_cut(links, name, Evidence { asked_ns, applied_ns, verified_ns: applied_ns, proof })
     }
 
-    fn note_cut(&mut self, links: BTreeSet<Link>, name: String, evidence: Evidence) -> Step {
+    fn record_cut(&mut self, links: BTreeSet<Link>, name: String, evidence: Evidence) -> Step {
         if let Some(fault) = self.faults.cut.take() {
             self.events.write(&Event::FaultUndone { fault, evidence: vec![evidence.clone()] })?;
         }
@@ -176,25 +176,25 @@ impl Testbed<'_> {
     /// Drops 10% of the frames between nodes, and delays requests.
     pub(crate) fn unreliable(&mut self, on: bool) -> Step {
         self.requested.unreliable |= on;
-        self.set_weather(Weather { unreliable: on, ..self.weather })
+        self.set_profile(FaultProfile { unreliable: on, ..self.profile })
     }
 
     /// Like [`Testbed::unreliable`], and also for frames between nodes and clients.
     pub(crate) fn unreliable_for_all(&mut self, on: bool) -> Step {
         self.requested.unreliable |= on;
-        self.set_weather(Weather { unreliable: on, clients_too: on, ..self.weather })
+        self.set_profile(FaultProfile { unreliable: on, clients_too: on, ..self.profile })
     }
 
     /// Delays two thirds of all replies by up to 2 s, letting later ones overtake.
     pub(crate) fn long_reordering(&mut self, on: bool) -> Step {
         self.requested.long_reordering |= on;
-        self.set_weather(Weather { long_reordering: on, ..self.weather })
+        self.set_profile(FaultProfile { long_reordering: on, ..self.profile })
     }
 
     /// Delays two thirds of all migration messages by up to 2 s, letting later ones overtake.
     pub(crate) fn delay_migration_messages(&mut self, on: bool) -> Step {
         self.requested.delayed_migration |= on;
-        self.set_weather(Weather { late_letters: on, ..self.weather })
+        self.set_profile(FaultProfile { late_letters: on, ..self.profile })
     }
 
     /// Drops these nodes' replies to clients. Requests still arrive.
@@ -206,11 +206,11 @@ impl Testbed<'_> {
         Ok(self.events.write(&Event::Phase { at_ns: (self.now_ns)(), phase })?)
     }
 
-    fn set_weather(&mut self, weather: Weather) -> Step {
-        self.weather = weather;
-        self.lab.set_weather(weather)?;
-        let what = match (weather.unreliable, weather.long_reordering) {
-            (false, false) if weather.late_letters => "network: delayed migration messages",
+    fn set_profile(&mut self, profile: FaultProfile) -> Step {
+        self.profile = profile;
+        self.lab.set_profile(profile)?;
+        let what = match (profile.unreliable, profile.long_reordering) {
+            (false, false) if profile.late_letters => "network: delayed migration messages",
             (false, false) => "network: reliable",
             (true, false) => "network: unreliable",
             (false, true) => "network: long reordering",
@@ -221,9 +221,9 @@ impl Testbed<'_> {
 
     /// Clears all faults.
     pub(crate) fn heal(&mut self) -> Step {
-        self.lab.set_manner(Manner::Swallow)?;
-        if self.weather != Weather::default() {
-            self.set_weather(Weather::default())?;
+        self.lab.set_cut_mode(CutMode::Swallow)?;
+        if self.profile != FaultProfile::default() {
+            self.set_profile(FaultProfile::default())?;
         }
         if !self.cut.is_empty() {
             self.connect_all()?;

@@ -41,7 +41,7 @@ pub(crate) const MOVES_TIME_MAX: Duration = Duration::from_secs(10);
 const LEADERS_TIME_MAX: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The timeout of a get while a group is down.
-pub(crate) const SHORT: Duration = Duration::from_secs(2);
+pub(crate) const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A key and the result of reading it. The outer `None` means that the read failed.
 type Read<'a> = (&'a String, Option<Option<String>>);
@@ -99,8 +99,8 @@ impl Testbed<'_> {
     pub(crate) fn keep_only(&mut self, groups: &[u32]) -> Step {
         self.wait_for_all_leaders()?;
         // A group that leaves before reporting its members could not be added again.
-        let all_known = |now: &Configuration| now.groups.values().all(|info| !info.members.is_empty());
-        if let Err(now) = self.admin()?.wait(MOVES_TIME_MAX, all_known)? {
+        let all_have_members = |now: &Configuration| now.groups.values().all(|info| !info.members.is_empty());
+        if let Err(now) = self.admin()?.wait(MOVES_TIME_MAX, all_have_members)? {
             return Halt::limit_missed(format!(
                 "some groups have not reported their members: {:?}",
                 now.groups
@@ -207,13 +207,13 @@ impl Testbed<'_> {
                     .values()
                     .any(|view| view.groups.iter().any(|replica| replica.group == group && replica.leads))
             };
-            let lacking: Vec<u32> = (0..=self.layout.groups).filter(|&group| !leads(group)).collect();
-            if lacking.is_empty() {
+            let leaderless: Vec<u32> = (0..=self.layout.groups).filter(|&group| !leads(group)).collect();
+            if leaderless.is_empty() {
                 self.at_most("leaders elected", ms(since.elapsed()), ms(LEADERS_TIME_MAX), "ms");
                 return self.check();
             }
             if since.elapsed() > LEADERS_TIME_MAX {
-                return Halt::limit_missed(format!("no leader of {lacking:?} within 5 s"));
+                return Halt::limit_missed(format!("no leader of {leaderless:?} within 5 s"));
             }
             self.pause(POLL_INTERVAL)?;
         }
@@ -241,14 +241,15 @@ impl Testbed<'_> {
     pub(crate) fn move_controller_leader(&mut self) -> Step {
         let (own, since) = (self.controllers(), Instant::now());
         while !own.contains(&self.leader_of(0)?) {
-            let steward = self
+            let admin = self
                 .factory
                 .system
                 .steward()
                 .ok_or_else(|| anyhow::anyhow!("the system cannot transfer leadership"))?;
-            let contact = crate::system::Contact { members: self.factory.members.clone(), deadline: SHORT };
+            let contact =
+                crate::system::Contact { members: self.factory.members.clone(), deadline: SHORT_TIMEOUT };
             // The loop's condition verifies the transfer.
-            let _ = steward.transfer(&contact, 0, own[0]);
+            let _ = admin.transfer(&contact, 0, own[0]);
             if since.elapsed() > LEADERS_TIME_MAX {
                 return Halt::limit_missed("the controller's leadership was not transferred within 5 s");
             }
@@ -323,8 +324,8 @@ impl Testbed<'_> {
         // A group has three shards or more: 36 kB of log, a quarter of a snapshot of 144 kB.
         const WRITES: u32 = 40;
         for key in self.key_of_each_shard() {
-            for turn in 0..WRITES {
-                if !self.client.put(&format!("{{{key}}}often"), &format!("{turn:0VALUE$}"))? {
+            for round in 0..WRITES {
+                if !self.client.put(&format!("{{{key}}}often"), &format!("{round:0VALUE$}"))? {
                     return Halt::limit_missed(format!("{} accepts no writes", self.shard_of(&key)));
                 }
             }
@@ -359,7 +360,7 @@ impl Testbed<'_> {
         let now = self.admin()?.newest()?;
         let mut clients = Vec::new();
         for key in expected.0.keys() {
-            clients.push((key, self.factory.client(SHORT)?));
+            clients.push((key, self.factory.client(SHORT_TIMEOUT)?));
         }
         let since = Instant::now();
         let answered: Vec<Step<Read<'_>>> = std::thread::scope(|scope| {
@@ -369,7 +370,7 @@ impl Testbed<'_> {
             }
             threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped))).collect()
         });
-        self.at_most("time until all gets end", ms(since.elapsed()), ms(SHORT * 2), "ms");
+        self.at_most("time until all gets end", ms(since.elapsed()), ms(SHORT_TIMEOUT * 2), "ms");
         let mut served = 0;
         for answer in answered {
             let (key, value) = answer?;

@@ -33,7 +33,7 @@ pub(crate) enum Kind {
     /// Each client appends to its own key.
     Append,
     /// Puts, appends and gets on random keys.
-    Anything,
+    Mixed,
     /// Puts and gets on random keys.
     PutAndGet,
 }
@@ -91,8 +91,8 @@ impl Testbed<'_> {
         })?;
         self.check()?;
         let result = totals.result();
-        let least = load.clients as f64 * ANSWERS_MIN;
-        self.at_least("successful background operations", result.answered as f64, least, "");
+        let answers_min = load.clients as f64 * ANSWERS_MIN;
+        self.at_least("successful background operations", result.answered as f64, answers_min, "");
         self.at_most("unsuccessful background operations", result.unanswered as f64, 0.0, "");
         self.note("longest operation", super::ms(result.longest), "ms");
         Ok(result)
@@ -140,11 +140,11 @@ impl Generator<'_> {
     fn run(mut self, stop: &Latch) -> Step {
         let (mut appended, mut all_acknowledged) = (String::new(), true);
         let own = self.load.keys[self.number % self.load.keys.len()].clone();
-        for turn in 0u64.. {
+        for iteration in 0u64.. {
             if stop.wait(self.load.pause) {
                 break;
             }
-            let word = format!("c{}-{turn},", self.number);
+            let word = format!("c{}-{iteration},", self.number);
             let (key, call) = self.draw(&own, &word);
             let since = Instant::now();
             let outcome = self.client.request(&key, &call)?;
@@ -167,10 +167,10 @@ impl Generator<'_> {
         match self.load.kind {
             Kind::Append => (own.to_owned(), Call::Append(value(word))),
             // suite: about a third each.
-            Kind::Anything if roll < 40 => (any, Call::Append(value(word))),
-            Kind::Anything if roll < 50 => (any, Call::Write(value(word))),
+            Kind::Mixed if roll < 40 => (any, Call::Append(value(word))),
+            Kind::Mixed if roll < 50 => (any, Call::Write(value(word))),
             Kind::PutAndGet if roll < 50 => (any, Call::Write(value(word))),
-            Kind::Anything | Kind::PutAndGet => (any, Call::Read),
+            Kind::Mixed | Kind::PutAndGet => (any, Call::Read),
         }
     }
 }

@@ -21,7 +21,7 @@ use super::{Halt, Layout, Step};
 use crate::artifacts::{EventLog, Measure};
 use crate::cluster::Cluster;
 use crate::exit::Cause;
-use crate::lab::{Link, ProxyLab, Weather};
+use crate::lab::{FaultProfile, Link, ProxyLab};
 use crate::latch::Latch;
 #[doc(hidden)]
 pub use crate::node_id::NodeId;
@@ -65,7 +65,7 @@ pub struct Testbed<'a> {
     pub(super) isolated: BTreeSet<NodeId>,
     /// The links that are cut.
     pub(super) cut: BTreeSet<Link>,
-    pub(super) weather: Weather,
+    pub(super) profile: FaultProfile,
     pub(super) requested: RequestedFaults,
     pub(super) faults: ActiveFaults,
     pub(super) measures: Vec<Measure>,
@@ -105,18 +105,18 @@ impl Testbed<'_> {
         self.cluster.nodes().len() / 2 + 1
     }
 
-    /// All nodes except those in `but`.
-    pub(super) fn others(&self, but: &[NodeId]) -> Vec<NodeId> {
-        self.nodes().into_iter().filter(|node| !but.contains(node)).collect()
+    /// All nodes except those in `excluded`.
+    pub(super) fn others(&self, excluded: &[NodeId]) -> Vec<NodeId> {
+        self.nodes().into_iter().filter(|node| !excluded.contains(node)).collect()
     }
 
     /// Picks a random node.
-    pub(super) fn any_of(&mut self, nodes: &[NodeId]) -> NodeId {
+    pub(super) fn random_node(&mut self, nodes: &[NodeId]) -> NodeId {
         nodes[self.rng.random_range(0..nodes.len())]
     }
 
     /// Returns true with a probability of `percent`.
-    pub(super) fn chance(&mut self, percent: u32) -> bool {
+    pub(super) fn random_percent(&mut self, percent: u32) -> bool {
         self.rng.random_range(0..100) < percent
     }
 
@@ -174,9 +174,9 @@ impl Testbed<'_> {
 
     /// Keeps the worst measurement of each name.
     fn measure(&mut self, new: Measure) {
-        let same = |known: &&mut Measure| known.name == new.name;
+        let same = |existing: &&mut Measure| existing.name == new.name;
         match self.measures.iter_mut().find(same) {
-            Some(known) => known.worsen(&new),
+            Some(existing) => existing.worsen(&new),
             None => self.measures.push(new),
         }
     }

@@ -47,11 +47,11 @@ impl<'a> Monitor<'a> {
     pub(crate) fn poll(&self) -> BTreeMap<NodeId, NodeView> {
         let states = self.cluster.states();
         let up = states.into_iter().filter(|(_, state)| matches!(state, NodeState::Up { .. }));
-        let places: Vec<_> = up.filter_map(|(node, _)| Some((node, self.lab.direct(node)?))).collect();
+        let addresses: Vec<_> = up.filter_map(|(node, _)| Some((node, self.lab.direct(node)?))).collect();
         let system = self.cluster.system();
         let views: BTreeMap<NodeId, NodeView> = std::thread::scope(|scope| {
             let request = |(node, address)| (node, scope.spawn(move || system.view(address, VIEW_TIMEOUT)));
-            let threads: Vec<_> = places.into_iter().map(request).collect();
+            let threads: Vec<_> = addresses.into_iter().map(request).collect();
             threads.into_iter().filter_map(|(node, thread)| Some((node, thread.join().ok()??))).collect()
         });
         let mut invariants = self.invariants();

@@ -52,7 +52,7 @@ const TIMEOUT: Duration = Duration::from_millis(1_200);
 /// How long the lock is held.
 const HOLD: Duration = Duration::from_millis(10);
 /// The pause between attempts to acquire the lock.
-const TRY_AGAIN: Duration = Duration::from_millis(5);
+const RETRY_INTERVAL: Duration = Duration::from_millis(5);
 /// The holder's attempts at each write, read or release.
 const TRIES: u32 = 10;
 
@@ -107,7 +107,7 @@ fn acquire(client: &mut RecordingClient, name: &str, until: Instant) -> Step<boo
                     return Ok(true);
                 }
             }
-            _ => std::thread::sleep(TRY_AGAIN),
+            _ => std::thread::sleep(RETRY_INTERVAL),
         }
         if Instant::now() >= until {
             // A delayed compare-and-set may still take the lock, but no client needs it any more.
@@ -159,8 +159,8 @@ fn expect(client: &mut RecordingClient, name: &str, expected: &str) -> Step {
 fn release(client: &mut RecordingClient, name: &str) -> Step {
     for _ in 0..TRIES {
         // A mismatch means that an earlier attempt succeeded. A timeout proves nothing.
-        let done = client.cas("lock", Some(name), "")?.is_some();
-        if done && client.get("lock")?.is_some_and(|holder| holder.as_deref() != Some(name)) {
+        let released = client.cas("lock", Some(name), "")?.is_some();
+        if released && client.get("lock")?.is_some_and(|holder| holder.as_deref() != Some(name)) {
             return Ok(());
         }
     }

@@ -11,8 +11,8 @@ use crate::exit::Cause;
 use crate::lab::Lab;
 use crate::plan::{ReadLevel, Settings, WorkloadKind};
 use crate::scenario::context::{ELECTION, Testbed};
-use crate::scenario::{Layout, SHORT, Scenario, Step};
-use crate::workload::{KeyPool, Lanes, LanesConfig, final_reads};
+use crate::scenario::{Layout, SHORT_LOGS, Scenario, Step};
+use crate::workload::{KeyPool, Workers, WorkersConfig, final_reads};
 
 /// One combination of settings.
 #[derive(Clone, Copy)]
@@ -142,7 +142,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "TestSnapshotRecover 3B/4C",
         12,
         5,
-        SHORT,
+        SHORT_LOGS,
         "One client, short logs, all nodes killed and restarted.",
         Row { clients: 1, crash: true, short_logs: true, ..PLAIN }
     ),
@@ -151,7 +151,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "TestSnapshotRecoverManyClients 3B/4C",
         12,
         5,
-        SHORT,
+        SHORT_LOGS,
         "Twenty clients, short logs, all nodes killed and restarted.",
         Row { clients: 20, crash: true, short_logs: true, ..PLAIN }
     ),
@@ -160,7 +160,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "TestSnapshotUnreliable 3B/4C",
         9,
         5,
-        SHORT,
+        SHORT_LOGS,
         "Five clients, short logs, an unreliable network.",
         Row { unreliable: true, short_logs: true, ..PLAIN }
     ),
@@ -169,7 +169,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "TestSnapshotUnreliableRecover 3B/4C",
         12,
         5,
-        SHORT,
+        SHORT_LOGS,
         "Five clients, short logs, all nodes killed and restarted, an unreliable network.",
         Row { crash: true, unreliable: true, short_logs: true, ..PLAIN }
     ),
@@ -178,7 +178,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "TestSnapshotUnreliableRecoverConcurrentPartition 3B/4C",
         17,
         5,
-        SHORT,
+        SHORT_LOGS,
         "Five clients, short logs, random partitions, all nodes killed and restarted, an unreliable network.",
         Row { crash: true, partitions: true, unreliable: true, short_logs: true, ..PLAIN }
     ),
@@ -187,7 +187,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "TestSnapshotUnreliableRecoverConcurrentPartitionLinearizable 3B/4C",
         20,
         7,
-        SHORT,
+        SHORT_LOGS,
         "Like kv-snapshot-unreliable-recover-partition, with fifteen clients, seven nodes and compare-and-sets.",
         Row {
             clients: 15,
@@ -217,7 +217,7 @@ fn generic(testbed: &mut Testbed<'_>, row: Row) -> Step {
         testbed.unreliable_for_all(true)?;
     }
     let settings = settings(testbed, row);
-    let config = LanesConfig {
+    let config = WorkersConfig {
         keys: Arc::new(KeyPool::new(row.clients, settings.keys, settings.workload)),
         settings,
         members: testbed.lab.members(),
@@ -225,16 +225,16 @@ fn generic(testbed: &mut Testbed<'_>, row: Row) -> Step {
         system: Arc::clone(&testbed.factory.system),
         recorder: Arc::clone(&testbed.factory.recorder),
     };
-    let workers = Lanes::start(&config)?;
+    let workers = Workers::start(&config)?;
     let result = (0..ROUNDS).try_for_each(|round| {
         testbed.progress(|| format!("round {} of {ROUNDS}", round + 1));
-        one_round(testbed, row)
+        run_round(testbed, row)
     });
     let answered = workers.tally().counts().0;
     let workers = workers.stop();
     result?;
-    let least = f64::from(row.clients * ROUNDS * ANSWERS_MIN);
-    testbed.at_least("operations answered", answered as f64, least, "");
+    let answers_min = f64::from(row.clients * ROUNDS * ANSWERS_MIN);
+    testbed.at_least("operations answered", answered as f64, answers_min, "");
     logs(testbed, row);
     testbed.heal()?;
     testbed.one_leader()?;
@@ -265,13 +265,13 @@ fn settings(testbed: &Testbed<'_>, row: Row) -> Settings {
     }
 }
 
-fn one_round(testbed: &mut Testbed<'_>, row: Row) -> Step {
+fn run_round(testbed: &mut Testbed<'_>, row: Row) -> Step {
     let until = Instant::now() + ROUND;
     if row.partitions {
         let until = until + ROUND;
         while Instant::now() < until {
             let (left, right): (Vec<_>, Vec<_>) =
-                testbed.nodes().into_iter().partition(|_| testbed.chance(50));
+                testbed.nodes().into_iter().partition(|_| testbed.random_percent(50));
             testbed.partition_quickly(&left, &right)?;
             testbed.pause(ELECTION)?;
             testbed.pause_up_to(200)?;

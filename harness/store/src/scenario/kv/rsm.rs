@@ -106,7 +106,7 @@ fn open_clients(testbed: &mut Testbed<'_>, timeout: Duration) -> Step<Vec<Record
 }
 
 /// An operation's outcome and completion time.
-type Ended = (Outcome, Instant);
+type TimedOutcome = (Outcome, Instant);
 
 /// Submits one operation per client and runs `action` while they are pending. Returns their outcomes and the
 /// action's result.
@@ -114,7 +114,7 @@ fn while_pending(
     testbed: &mut Testbed<'_>,
     clients: Vec<RecordingClient>,
     action: impl FnOnce(&mut Testbed<'_>) -> Step<Instant>,
-) -> Step<(Vec<Ended>, Instant)> {
+) -> Step<(Vec<TimedOutcome>, Instant)> {
     std::thread::scope(|scope| {
         let submit = |(number, mut client): (usize, RecordingClient)| {
             let call = Call::Append(Value::from(format!("pending-{number},")));
@@ -123,17 +123,17 @@ fn while_pending(
                 Ok((outcome, Instant::now()))
             })
         };
-        let threads: Vec<ScopedJoinHandle<'_, Step<Ended>>> =
+        let threads: Vec<ScopedJoinHandle<'_, Step<TimedOutcome>>> =
             clients.into_iter().enumerate().map(submit).collect();
         let moment = action(testbed);
         let ended = threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped)));
-        let ended: Vec<Ended> = ended.collect::<Step<_>>()?;
+        let ended: Vec<TimedOutcome> = ended.collect::<Step<_>>()?;
         Ok((ended, moment?))
     })
 }
 
 /// The time from `moment` until the last operation ended.
-fn last_after(ended: &[Ended], moment: Instant) -> Duration {
+fn last_after(ended: &[TimedOutcome], moment: Instant) -> Duration {
     ended.iter().map(|(_, at)| at.saturating_duration_since(moment)).max().unwrap_or_default()
 }
 
@@ -142,7 +142,7 @@ fn leader_partition(testbed: &mut Testbed<'_>) -> Step {
     let clients = open_clients(testbed, timeout)?;
     let first = testbed.one_leader()?;
     testbed.disconnect(&[first])?;
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let (ended, healing) = while_pending(testbed, clients, |testbed| {
         // The majority continues, while the old leader must acknowledge nothing.
         increment(testbed, "rsm")?;
@@ -155,7 +155,7 @@ fn leader_partition(testbed: &mut Testbed<'_>) -> Step {
     if ended.iter().any(|(outcome, at)| is_ok(outcome) && *at < healing) {
         return Halt::violation("a leader that was cut off acknowledged an operation");
     }
-    let took = last_after(&ended, begun);
+    let took = last_after(&ended, started_at);
     testbed.at_most("operations of a cut-off leader end", ms(took), ms(timeout + LATE_MAX), "ms");
     increment(testbed, "rsm")?;
     testbed.converge()

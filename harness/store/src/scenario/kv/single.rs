@@ -75,9 +75,9 @@ fn concurrent(testbed: &mut Testbed<'_>) -> Step {
                 (testbed.factory.client(crate::scenario::context::expect::AGREE_TIME_MAX)?, &successes);
             threads.push(scope.spawn(move || -> Step {
                 while Instant::now() < until {
-                    let Some(known) = client.get("count")? else { continue };
-                    let count: u64 = known.as_deref().unwrap_or("0").parse().unwrap_or(0);
-                    match client.cas("count", known.as_deref(), &(count + 1).to_string())? {
+                    let Some(current) = client.get("count")? else { continue };
+                    let count: u64 = current.as_deref().unwrap_or("0").parse().unwrap_or(0);
+                    match client.cas("count", current.as_deref(), &(count + 1).to_string())? {
                         Some(true) => successes.fetch_add(1, Ordering::Relaxed),
                         Some(false) => 0,
                         None => return Halt::limit_missed("no answer on a healthy network"),

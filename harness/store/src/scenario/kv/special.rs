@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use crate::lab::Lab;
 use crate::scenario::context::{ELECTION, Testbed, ms};
-use crate::scenario::{Halt, Layout, SHORT, Scenario, Step};
+use crate::scenario::{Halt, Layout, SHORT_LOGS, Scenario, Step};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario(
@@ -22,7 +22,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "A thousand sequential appends with a 1000-byte log average at most 33.3 ms.",
         "TestSpeed 3B/4C",
         (10, 3),
-        SHORT,
+        SHORT_LOGS,
         speed,
     ),
     scenario(
@@ -46,7 +46,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "A node that missed fifty puts catches up from a snapshot, and is immediately needed for a majority.",
         "TestSnapshotRPC 3B/4C",
         (8, 3),
-        SHORT,
+        SHORT_LOGS,
         snapshot_rpc,
     ),
     scenario(
@@ -54,7 +54,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "Four hundred puts to one key leave a snapshot of at most 500 bytes: old values and replies do not accumulate.",
         "TestSnapshotSize 3B/4C",
         (8, 3),
-        SHORT,
+        SHORT_LOGS,
         snapshot_size,
     ),
 ];
@@ -155,7 +155,7 @@ fn one_partition(testbed: &mut Testbed<'_>) -> Step {
         }
     };
     put_and_get("14")?;
-    let begun = Instant::now();
+    let started_at = Instant::now();
     let (put_done, get_done, healed) = std::thread::scope(|scope| -> Step<_> {
         let put = scope.spawn(move || Ok::<_, Halt>((putter.put("1", "15")?, Instant::now())));
         let get = scope.spawn(move || Ok::<_, Halt>((getter.get("1")?, Instant::now())));
@@ -176,7 +176,10 @@ fn one_partition(testbed: &mut Testbed<'_>) -> Step {
     testbed.at_most("blocked put completes after the partition heals", ms(after(put_done.1)), 3_000.0, "ms");
     testbed.at_most("blocked get completes after the partition heals", ms(after(get_done.1)), 3_000.0, "ms");
     if !put_done.0 || get_done.0.is_none() {
-        return Halt::limit_missed(format!("a blocked operation timed out after {} ms", ms(begun.elapsed())));
+        return Halt::limit_missed(format!(
+            "a blocked operation timed out after {} ms",
+            ms(started_at.elapsed())
+        ));
     }
     // 16 was acknowledged before the partition healed, and 15 after.
     match testbed.client.get("1")?.flatten().as_deref() {

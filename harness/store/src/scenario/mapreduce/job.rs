@@ -270,8 +270,10 @@ impl<'s, 'a> Job<'s, 'a> {
         }
         self.testbed.note("output lines compared", surplus.len() as f64, "lines");
         let Some((line, count)) = surplus.into_iter().find(|(_, count)| *count != 0) else { return Ok(()) };
-        let (line, how) = (String::from_utf8_lossy(line), if count > 0 { "unexpected" } else { "missing" });
-        Halt::violation(format!("the job's output differs from `mapper | sort | reducer`: {line:?} is {how}"))
+        let (line, label) = (String::from_utf8_lossy(line), if count > 0 { "unexpected" } else { "missing" });
+        Halt::violation(format!(
+            "the job's output differs from `mapper | sort | reducer`: {line:?} is {label}"
+        ))
     }
 
     fn check(&mut self) -> Step {

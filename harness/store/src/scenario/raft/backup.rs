@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use ordeal_client::wire::{Kind, NodeId};
 
-use crate::lab::{Link, Way};
+use crate::lab::{Direction, Link};
 use crate::scenario::context::{Testbed, ms};
 use crate::scenario::{Halt, Layout, Scenario, Step};
 use crate::system::Flood;
@@ -50,14 +50,14 @@ fn backup(testbed: &mut Testbed<'_>) -> Step {
     testbed.connect_only(&three)?;
     commit(testbed, 3)?;
     let second = testbed.one_leader()?;
-    let companion = testbed.others(&[first, follower, second])[0];
-    let other = testbed.others(&[first, follower, second, companion])[0];
+    let peer = testbed.others(&[first, follower, second])[0];
+    let other = testbed.others(&[first, follower, second, peer])[0];
     // Neither side has a majority, but the second leader does not know yet.
-    diverge(testbed, second, companion, &[first, follower, other])?;
+    diverge(testbed, second, peer, &[first, follower, other])?;
     // Only `other` has the committed entries, so it must win the election.
     repair(testbed, &[first, follower, other], &[first, follower])?;
     commit(testbed, 3)?;
-    repair(testbed, &testbed.nodes(), &[second, companion])?;
+    repair(testbed, &testbed.nodes(), &[second, peer])?;
     testbed.agree(5)?;
     Ok(())
 }
@@ -92,14 +92,14 @@ fn diverge(testbed: &mut Testbed<'_>, leader: NodeId, follower: NodeId, isolated
         return Halt::violation(format!("{acknowledged} writes were acknowledged without a majority"));
     }
     let since = Instant::now();
-    let taken = loop {
-        let taken = last(testbed, leader)?.min(last(testbed, follower)?).saturating_sub(before) as f64;
-        if taken >= (CLIENTS * WRITES) as f64 || since.elapsed() >= APPEND_TIME_MAX {
-            break taken;
+    let accepted = loop {
+        let accepted = last(testbed, leader)?.min(last(testbed, follower)?).saturating_sub(before) as f64;
+        if accepted >= (CLIENTS * WRITES) as f64 || since.elapsed() >= APPEND_TIME_MAX {
+            break accepted;
         }
         testbed.pause(POLL_INTERVAL)?;
     };
-    testbed.at_least("divergent entries", taken, DIVERGENT_MIN, "");
+    testbed.at_least("divergent entries", accepted, DIVERGENT_MIN, "");
     Ok(())
 }
 
@@ -124,8 +124,8 @@ fn repair(testbed: &mut Testbed<'_>, connected: &[NodeId], lagging: &[NodeId]) -
     };
     let after = requests(testbed)?;
     for &node in lagging {
-        let way = (leader, node);
-        let sent = after.get(&way).unwrap_or(&0) - before.get(&way).unwrap_or(&0);
+        let link = (leader, node);
+        let sent = after.get(&link).unwrap_or(&0) - before.get(&link).unwrap_or(&0);
         testbed.at_most("round trips to repair a log", sent as f64, TERMS + 2.0 + LATE, "requests");
     }
     testbed.note("logs repaired after", ms(since.elapsed()), "ms");
@@ -152,12 +152,12 @@ fn last(testbed: &Testbed<'_>, node: NodeId) -> Step<u64> {
 /// AppendEntries sent so far, by sender and receiver.
 fn requests(testbed: &Testbed<'_>) -> Step<BTreeMap<(NodeId, NodeId), u64>> {
     let traffic = testbed.lab.traffic()?;
-    let sent = traffic.ways.iter().filter_map(|(way, tally)| match way {
-        Way::Peers(Link { from, to }) => {
+    let sent = traffic.ways.iter().filter_map(|(link, tally)| match link {
+        Direction::Peers(Link { from, to }) => {
             let count = tally.kinds.get(&Kind::AppendEntries)?;
             Some(((*from, *to), count.messages))
         }
-        Way::ToNode(_) | Way::FromNode(_) => None,
+        Direction::ToNode(_) | Direction::FromNode(_) => None,
     });
     Ok(sent.collect())
 }

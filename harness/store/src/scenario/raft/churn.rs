@@ -52,11 +52,11 @@ fn churn(testbed: &mut Testbed<'_>, unreliable: bool) -> Step {
         for (number, mut client) in clients.into_iter().enumerate() {
             let (stop, acknowledged) = (&stop, &acknowledged);
             threads.push(scope.spawn(move || -> Step {
-                for turn in 0u64.. {
+                for iteration in 0u64.. {
                     if stop.wait(PAUSE) {
                         break;
                     }
-                    let key = format!("churn{number}-{turn}");
+                    let key = format!("churn{number}-{iteration}");
                     if client.put(&key, &key)? {
                         acknowledged.fetch_add(1, Ordering::Relaxed);
                     }
@@ -84,19 +84,19 @@ fn rounds(testbed: &mut Testbed<'_>) -> Step {
     let mut isolated = BTreeSet::new();
     for round in 0..ROUNDS {
         let nodes = testbed.nodes();
-        if testbed.chance(20) {
-            isolated.insert(testbed.any_of(&nodes));
+        if testbed.random_percent(20) {
+            isolated.insert(testbed.random_node(&nodes));
         }
-        if testbed.chance(50) {
-            let node = testbed.any_of(&nodes);
+        if testbed.random_percent(50) {
+            let node = testbed.random_node(&nodes);
             if testbed.down().contains(&node) {
                 testbed.restart(node)?;
             }
             isolated.remove(&node);
         }
         testbed.isolate_quickly(isolated.clone())?;
-        if testbed.chance(20) {
-            let node = testbed.any_of(&nodes);
+        if testbed.random_percent(20) {
+            let node = testbed.random_node(&nodes);
             if testbed.up().contains(&node) {
                 testbed.crash(node)?;
             }

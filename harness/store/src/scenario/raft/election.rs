@@ -104,7 +104,7 @@ fn many_elections(testbed: &mut Testbed<'_>) -> Step {
     testbed.one_leader()?;
     for _ in 0..9 {
         // As in the suite, a node may be drawn twice.
-        let isolated: Vec<_> = (0..3).map(|_| testbed.any_of(&nodes)).collect();
+        let isolated: Vec<_> = (0..3).map(|_| testbed.random_node(&nodes)).collect();
         testbed.disconnect(&isolated)?;
         testbed.one_leader()?;
         testbed.connect_all()?;

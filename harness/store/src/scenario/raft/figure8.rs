@@ -93,7 +93,7 @@ fn submit(writers: &[Writer], at: &[NodeId], turn: u32) {
 
 /// Sleeps: usually too briefly for a commit, and sometimes long enough for an election.
 fn random_pause(testbed: &mut Testbed<'_>) -> Step {
-    if testbed.chance(10) { testbed.pause_up_to(500) } else { testbed.pause_up_to(13) }
+    if testbed.random_percent(10) { testbed.pause_up_to(500) } else { testbed.pause_up_to(13) }
 }
 
 fn figure8(testbed: &mut Testbed<'_>) -> Step {
@@ -110,7 +110,7 @@ fn figure8(testbed: &mut Testbed<'_>) -> Step {
             }
             let down = testbed.down();
             if testbed.up().len() < testbed.majority() {
-                let node = testbed.any_of(&down);
+                let node = testbed.random_node(&down);
                 testbed.restart(node)?;
             }
             turns += 1;
@@ -142,7 +142,7 @@ fn figure8_unreliable(testbed: &mut Testbed<'_>) -> Step {
             submit(writers, &all, turns);
             random_pause(testbed)?;
             if let Some(leader) = testbed.leader_now()
-                && testbed.chance(50)
+                && testbed.random_percent(50)
             {
                 isolated.insert(leader);
                 testbed.isolate_quickly(isolated.clone())?;
@@ -150,7 +150,7 @@ fn figure8_unreliable(testbed: &mut Testbed<'_>) -> Step {
             }
             if all.len() - isolated.len() < testbed.majority() {
                 let candidates: Vec<NodeId> = isolated.iter().copied().collect();
-                isolated.remove(&testbed.any_of(&candidates));
+                isolated.remove(&testbed.random_node(&candidates));
                 testbed.isolate_quickly(isolated.clone())?;
             }
             turns += 1;

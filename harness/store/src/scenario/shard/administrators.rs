@@ -26,7 +26,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "Five times an admin client is cut off while a group that its change needs is down; the change finishes without it.",
         "TestRecoverCtrler 5B",
         40,
-        |testbed| recovery(testbed, Recovery { rounds: 5, comes_back: false, clients: 0, unreliable: false }),
+        |testbed| recovery(testbed, Recovery { rounds: 5, restarts: false, clients: 0, unreliable: false }),
     ),
     scenario(
         "concurrent-administrators-reliable",
@@ -54,28 +54,28 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "Five times an admin client is cut off during a change, another makes the next change, and the first reconnects.",
         "TestPartitionRecoveryReliableNoClerk 5C, TestPartitionRecovery N25L",
         40,
-        |testbed| recovery(testbed, Recovery { rounds: 5, comes_back: true, clients: 0, unreliable: false }),
+        |testbed| recovery(testbed, Recovery { rounds: 5, restarts: true, clients: 0, unreliable: false }),
     ),
     scenario(
         "partition-recovery-unreliable-no-clerk",
         "Three rounds of admin client partitions over an unreliable network.",
         "TestPartitionRecoveryUnreliableNoClerk 5C",
         35,
-        |testbed| recovery(testbed, Recovery { rounds: 3, comes_back: true, clients: 0, unreliable: true }),
+        |testbed| recovery(testbed, Recovery { rounds: 3, restarts: true, clients: 0, unreliable: true }),
     ),
     scenario(
         "partition-recovery-reliable-clerks",
         "Five rounds of admin client partitions while five clients put and get.",
         "TestPartitionRecoveryReliableClerks 5C",
         40,
-        |testbed| recovery(testbed, Recovery { rounds: 5, comes_back: true, clients: 5, unreliable: false }),
+        |testbed| recovery(testbed, Recovery { rounds: 5, restarts: true, clients: 5, unreliable: false }),
     ),
     scenario(
         "partition-recovery-unreliable-clerks",
         "Three rounds of admin client partitions while five clients put and get over an unreliable network.",
         "TestPartitionRecoveryUnreliableClerks 5C",
         35,
-        |testbed| recovery(testbed, Recovery { rounds: 3, comes_back: true, clients: 5, unreliable: true }),
+        |testbed| recovery(testbed, Recovery { rounds: 3, restarts: true, clients: 5, unreliable: true }),
     ),
     scenario(
         "no-lease",
@@ -97,7 +97,7 @@ const fn scenario(
 }
 
 /// The timeout of an admin client that will be cut off.
-const SHORT: Duration = Duration::from_secs(1);
+const SHORT_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// An admin client and the log of its commands.
 struct TrackedAdmin {
@@ -164,7 +164,7 @@ fn check_replies<'a>(
             made.entry(*command).or_default().push((configuration.number, change));
         }
     }
-    let mut done = 0;
+    let mut applied_count = 0;
     for command in commands {
         let applied = made.get(&command.id).map_or(&[][..], Vec::as_slice);
         let is_consistent = match (&command.reply, applied) {
@@ -179,15 +179,15 @@ fn check_replies<'a>(
                 command.change, command.base, command.reply
             ));
         }
-        done += u32::from(!applied.is_empty());
+        applied_count += u32::from(!applied.is_empty());
     }
-    Ok(done)
+    Ok(applied_count)
 }
 
 impl Testbed<'_> {
     /// Creates an admin client that uses the last node's links, and so is cut off with that node.
     fn admin_via_last_node(&self) -> Step<TrackedAdmin> {
-        Ok(TrackedAdmin::new(self.factory.admin_at(&self.lab.dial(self.last_node()), SHORT)?))
+        Ok(TrackedAdmin::new(self.factory.admin_at(&self.lab.dial(self.last_node()), SHORT_TIMEOUT)?))
     }
 
     fn last_node(&self) -> NodeId {
@@ -202,7 +202,7 @@ impl Testbed<'_> {
 #[derive(Clone, Copy)]
 struct Recovery {
     rounds: u32,
-    comes_back: bool,
+    restarts: bool,
     clients: usize,
     unreliable: bool,
 }
@@ -220,7 +220,7 @@ fn recovery(testbed: &mut Testbed<'_>, options: Recovery) -> Step {
     let script = |testbed: &mut Testbed<'_>| -> Step {
         for round in 0..options.rounds {
             testbed.progress(|| format!("round {} of {}", round + 1, options.rounds));
-            one_recovery(testbed, options)?;
+            run_recovery(testbed, options)?;
         }
         Ok(())
     };
@@ -234,7 +234,7 @@ fn recovery(testbed: &mut Testbed<'_>, options: Recovery) -> Step {
 }
 
 /// An admin client toggles B. Then A, a party to the migrations, is killed and the client is cut off.
-fn one_recovery(testbed: &mut Testbed<'_>, options: Recovery) -> Step {
+fn run_recovery(testbed: &mut Testbed<'_>, options: Recovery) -> Step {
     let (mut first, stop) = (testbed.admin_via_last_node()?, Latch::new());
     std::thread::scope(|scope| -> Step {
         let thread = scope.spawn(|| first.toggle(B, &stop));
@@ -246,7 +246,7 @@ fn one_recovery(testbed: &mut Testbed<'_>, options: Recovery) -> Step {
     testbed.restart_groups(&[A])?;
     // The change must finish without the client that requested it.
     let now = testbed.settle(MOVES_TIME_MAX)?;
-    if options.comes_back {
+    if options.restarts {
         // suite: the old client must not undo the new one's change. This command gets no reply, and arrives
         // late or never.
         first.submit(now.number, leaving(&[C]));
@@ -276,8 +276,8 @@ fn one_recovery(testbed: &mut Testbed<'_>, options: Recovery) -> Step {
         testbed.connect_all_quickly()?;
     }
     let history = testbed.admin()?.history()?;
-    let done = check_replies(&history, &first.commands)?;
-    testbed.at_least("applied changes of the cut-off admin client", f64::from(done), 1.0, "");
+    let applied_count = check_replies(&history, &first.commands)?;
+    testbed.at_least("applied changes of the cut-off admin client", f64::from(applied_count), 1.0, "");
     Ok(())
 }
 
@@ -325,8 +325,8 @@ fn concurrent(testbed: &mut Testbed<'_>, unreliable: bool) -> Step {
         commands.iter().filter(|command| matches!(command.reply, Some(Decision::Conflict { .. }))).count();
     testbed.settle(MOVES_TIME_MAX)?;
     let history = testbed.admin()?.history()?;
-    let done = check_replies(&history, &commands)?;
-    testbed.at_least("changes applied", f64::from(done), 4.0, "");
+    let applied_count = check_replies(&history, &commands)?;
+    testbed.at_least("changes applied", f64::from(applied_count), 4.0, "");
     testbed.note("conflicting changes", conflicts as f64, "");
     testbed.check_all(&expected)
 }
@@ -403,11 +403,11 @@ fn no_lease(testbed: &mut Testbed<'_>) -> Step {
     let mut first = testbed.admin_via_last_node()?;
     let base = first.admin.newest()?.number;
     let change = first.admin.joining(&[C]);
-    let done = first.submit(base, change);
+    let early = first.submit(base, change);
     let late = testbed.admin()?.try_change(CommandId::new(), base, &leaving(&[A]));
-    if !matches!((&done, &late), (Some(Decision::Done { .. }), Some(Decision::Conflict { .. }))) {
+    if !matches!((&early, &late), (Some(Decision::Done { .. }), Some(Decision::Conflict { .. }))) {
         return Halt::violation(format!(
-            "two changes based on configuration {base} got the replies {done:?} and {late:?}"
+            "two changes based on configuration {base} got the replies {early:?} and {late:?}"
         ));
     }
     testbed.settle(MOVES_TIME_MAX)?;

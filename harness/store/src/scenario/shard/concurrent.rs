@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use crate::scenario::context::groups::{A, B, C, ExpectedValues, MOVES_TIME_MAX, scenario};
 use crate::scenario::context::load::{Kind, Load};
 use crate::scenario::context::{ELECTION, Testbed};
-use crate::scenario::{SHORT, Scenario, Step};
+use crate::scenario::{SHORT_LOGS, Scenario, Step};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario(
@@ -15,7 +15,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "Ten clients append while groups join and leave; all groups are killed during migrations, and another change follows.",
         "TestConcurrent1 shardkv",
         15,
-        SHORT,
+        SHORT_LOGS,
         concurrent_1,
     ),
     scenario(
@@ -31,7 +31,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "For 12 s groups join, leave, crash and restart while ten clients append continuously.",
         "TestConcurrent3 shardkv",
         25,
-        SHORT,
+        SHORT_LOGS,
         concurrent_3,
     ),
     scenario(
@@ -39,7 +39,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "Checks and appends over an unreliable network while groups join and leave.",
         "TestUnreliable1 shardkv",
         20,
-        SHORT,
+        SHORT_LOGS,
         unreliable_1,
     ),
     scenario(
@@ -47,7 +47,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "Ten clients append over an unreliable network while groups join and leave.",
         "TestUnreliable2 shardkv",
         15,
-        SHORT,
+        SHORT_LOGS,
         |testbed| unreliable_2(testbed, Kind::Append),
     ),
     scenario(
@@ -55,8 +55,8 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "Ten clients put, append and get ten shared keys over an unreliable network while groups join and leave.",
         "TestUnreliable3 shardkv",
         15,
-        SHORT,
-        |testbed| unreliable_2(testbed, Kind::Anything),
+        SHORT_LOGS,
+        |testbed| unreliable_2(testbed, Kind::Mixed),
     ),
 ];
 

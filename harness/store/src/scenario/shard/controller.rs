@@ -41,8 +41,8 @@ const fn scenario(
 }
 
 /// The group that never leaves, since shards need an owner.
-const STAYS: u32 = 12;
-/// Together with `STAYS`, one group per shard.
+const PERMANENT_GROUP: u32 = 12;
+/// Together with `PERMANENT_GROUP`, one group per shard.
 const OTHERS: [u32; 9] = [1, 2, 3, 4, 5, 6, 7, 8, 9];
 
 /// Checks that exactly these groups own shards, evenly, and still have their initial members.
@@ -97,20 +97,20 @@ fn minimal(before: &Configuration, after: &Configuration) -> Step {
 }
 
 fn basic(testbed: &mut Testbed<'_>) -> Step {
-    testbed.keep_only(&[STAYS])?;
-    let mut known = vec![shared_by(testbed, &[STAYS])?];
+    testbed.keep_only(&[PERMANENT_GROUP])?;
+    let mut configurations = vec![shared_by(testbed, &[PERMANENT_GROUP])?];
     testbed.join(&[1])?;
-    known.push(shared_by(testbed, &[1, STAYS])?);
+    configurations.push(shared_by(testbed, &[1, PERMANENT_GROUP])?);
     testbed.join(&[2])?;
-    known.push(shared_by(testbed, &[1, 2, STAYS])?);
+    configurations.push(shared_by(testbed, &[1, 2, PERMANENT_GROUP])?);
     testbed.leave(&[1])?;
-    known.push(shared_by(testbed, &[2, STAYS])?);
+    configurations.push(shared_by(testbed, &[2, PERMANENT_GROUP])?);
     testbed.leave(&[2])?;
-    known.push(shared_by(testbed, &[STAYS])?);
-    historical(testbed, &known)?;
+    configurations.push(shared_by(testbed, &[PERMANENT_GROUP])?);
+    historical(testbed, &configurations)?;
     manual_moves(testbed)?;
     concurrent(testbed)?;
-    let mut present = vec![STAYS, 1, 2, 3, 4];
+    let mut present = vec![PERMANENT_GROUP, 1, 2, 3, 4];
     for group in [5, 6, 7, 8, 9] {
         let before = testbed.settle(MOVES_TIME_MAX)?;
         testbed.join(&[group])?;
@@ -127,10 +127,10 @@ fn basic(testbed: &mut Testbed<'_>) -> Step {
 }
 
 /// Checks that past configurations stay readable while each node in turn is down.
-fn historical(testbed: &mut Testbed<'_>, known: &[Configuration]) -> Step {
+fn historical(testbed: &mut Testbed<'_>, configurations: &[Configuration]) -> Step {
     for node in testbed.nodes() {
         testbed.crash(node)?;
-        for configuration in known {
+        for configuration in configurations {
             let reported = testbed.admin()?.at(configuration.number)?;
             if reported != *configuration {
                 return Halt::violation(format!(
@@ -147,7 +147,7 @@ fn historical(testbed: &mut Testbed<'_>, known: &[Configuration]) -> Step {
 fn manual_moves(testbed: &mut Testbed<'_>) -> Step {
     testbed.join(&[3])?;
     testbed.join(&[4])?;
-    shared_by(testbed, &[3, 4, STAYS])?;
+    shared_by(testbed, &[3, 4, PERMANENT_GROUP])?;
     let wanted = |shard: u32| if shard < 5 { 3 } else { 4 };
     for shard in (0..10).map(ShardId) {
         let before = testbed.admin()?.newest()?;
@@ -158,13 +158,13 @@ fn manual_moves(testbed: &mut Testbed<'_>) -> Step {
         testbed.wait_for_owner(shard, wanted(shard.0))?;
     }
     let now = testbed.settle(MOVES_TIME_MAX)?;
-    let right = |(shard, owner): (ShardId, Owner)| owner.group == GroupId(wanted(shard.0));
-    if !now.shards().all(right) {
+    let is_expected = |(shard, owner): (ShardId, Owner)| owner.group == GroupId(wanted(shard.0));
+    if !now.shards().all(is_expected) {
         return Halt::violation(format!("shards are not where they were moved to: {now:?}"));
     }
     testbed.leave(&[3])?;
     testbed.leave(&[4])?;
-    shared_by(testbed, &[STAYS]).map(|_| ())
+    shared_by(testbed, &[PERMANENT_GROUP]).map(|_| ())
 }
 
 /// suite: ten concurrent clients each add two groups and remove one. Here four do, because each needs its own
@@ -174,10 +174,10 @@ fn concurrent(testbed: &mut Testbed<'_>) -> Step {
     for number in 1..=4 {
         admins.push((number, testbed.factory.admin()?));
     }
-    let made: Vec<u64> = std::thread::scope(|scope| -> Step<Vec<u64>> {
-        let one = |(number, mut admin): (u32, AdminClient)| -> Step<Vec<u64>> {
-            let passing = number + 4;
-            let numbers = [admin.join(&[passing])?, admin.join(&[number])?, admin.leave(&[passing])?];
+    let created: Vec<u64> = std::thread::scope(|scope| -> Step<Vec<u64>> {
+        let run_admin = |(number, mut admin): (u32, AdminClient)| -> Step<Vec<u64>> {
+            let temporary = number + 4;
+            let numbers = [admin.join(&[temporary])?, admin.join(&[number])?, admin.leave(&[temporary])?];
             for changed in &numbers {
                 let reported = admin.at(changed.number)?;
                 if !matches!(reported.cause, ChangeCause::Asked { command, .. } if command == changed.id) {
@@ -189,37 +189,37 @@ fn concurrent(testbed: &mut Testbed<'_>) -> Step {
             }
             Ok(numbers.iter().map(|changed| changed.number).collect())
         };
-        let threads: Vec<_> = admins.into_iter().map(|admin| scope.spawn(move || one(admin))).collect();
+        let threads: Vec<_> = admins.into_iter().map(|admin| scope.spawn(move || run_admin(admin))).collect();
         let numbers: Step<Vec<Vec<u64>>> =
             threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped))).collect();
         Ok(numbers?.into_iter().flatten().collect())
     })?;
-    if made.iter().collect::<BTreeSet<_>>().len() != made.len() {
-        return Halt::violation(format!("two changes got the same configuration number: {made:?}"));
+    if created.iter().collect::<BTreeSet<_>>().len() != created.len() {
+        return Halt::violation(format!("two changes got the same configuration number: {created:?}"));
     }
-    shared_by(testbed, &[1, 2, 3, 4, STAYS]).map(|_| ())
+    shared_by(testbed, &[1, 2, 3, 4, PERMANENT_GROUP]).map(|_| ())
 }
 
 fn multi(testbed: &mut Testbed<'_>) -> Step {
-    testbed.keep_only(&[STAYS])?;
+    testbed.keep_only(&[PERMANENT_GROUP])?;
     let steps: [(&[u32], &[u32]); 4] = [(&[1, 2], &[]), (&[3], &[]), (&[], &[1, 3]), (&[], &[2])];
-    let mut present = vec![STAYS];
+    let mut present = vec![PERMANENT_GROUP];
     for (joining, leaving) in steps {
-        one_step(testbed, &mut present, joining, leaving)?;
+        reconfigure(testbed, &mut present, joining, leaving)?;
     }
-    one_step(testbed, &mut present, &OTHERS, &[])?;
-    one_step(testbed, &mut present, &[], &OTHERS[..6])?;
-    one_step(testbed, &mut present, &OTHERS[..3], &[])?;
+    reconfigure(testbed, &mut present, &OTHERS, &[])?;
+    reconfigure(testbed, &mut present, &[], &OTHERS[..6])?;
+    reconfigure(testbed, &mut present, &OTHERS[..3], &[])?;
     next_leader_agrees(testbed)
 }
 
 /// Checks that a change of several groups makes one configuration and moves the fewest shards.
-fn one_step(testbed: &mut Testbed<'_>, present: &mut Vec<u32>, joining: &[u32], leaving: &[u32]) -> Step {
+fn reconfigure(testbed: &mut Testbed<'_>, present: &mut Vec<u32>, joining: &[u32], leaving: &[u32]) -> Step {
     let before = testbed.settle(MOVES_TIME_MAX)?;
     let number = if leaving.is_empty() { testbed.join(joining)? } else { testbed.leave(leaving)? };
-    let made = testbed.admin()?.at(number)?;
-    if number != before.number + 1 || !matches!(made.cause, ChangeCause::Asked { .. }) {
-        return Halt::violation(format!("one change after configuration {} made {made:?}", before.number));
+    let created = testbed.admin()?.at(number)?;
+    if number != before.number + 1 || !matches!(created.cause, ChangeCause::Asked { .. }) {
+        return Halt::violation(format!("one change after configuration {} made {created:?}", before.number));
     }
     present.extend(joining);
     present.retain(|group| !leaving.contains(group));

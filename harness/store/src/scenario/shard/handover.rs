@@ -9,7 +9,7 @@ use crate::scenario::context::client::is_ok;
 use crate::scenario::context::groups::{A, B, C, ExpectedValues, MOVES_TIME_MAX, scenario};
 use crate::scenario::context::load::{Kind, Load, TIMEOUT};
 use crate::scenario::context::{ELECTION, Testbed, ms};
-use crate::scenario::{Halt, SHORT, Scenario, Step};
+use crate::scenario::{Halt, SHORT_LOGS, Scenario, Step};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario(
@@ -17,7 +17,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "A shard migrates back and forth under writes while migration messages are seconds late; stale ones must not delete it.",
         "not in the suite",
         30,
-        SHORT,
+        SHORT_LOGS,
         ping_pong,
     ),
     scenario(
@@ -41,7 +41,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "All groups are killed during migrations and restarted while the controller is down; they still serve their shards.",
         "not in the suite",
         12,
-        SHORT,
+        SHORT_LOGS,
         restart_without_controller,
     ),
     scenario(

@@ -183,9 +183,12 @@ fn static_one_group(testbed: &mut Testbed<'_>) -> Step {
 fn joined(testbed: &mut Testbed<'_>, group: u32, expected: &ExpectedValues) -> Step {
     let before = testbed.admin()?.newest()?;
     let number = testbed.join(&[group])?;
-    let made = testbed.admin()?.at(number)?;
-    if number != before.number + 1 || !made.groups.contains_key(&GroupId(group)) {
-        return Halt::violation(format!("g{group} joined after configuration {}: {made:?}", before.number));
+    let configuration = testbed.admin()?.at(number)?;
+    if number != before.number + 1 || !configuration.groups.contains_key(&GroupId(group)) {
+        return Halt::violation(format!(
+            "g{group} joined after configuration {}: {configuration:?}",
+            before.number
+        ));
     }
     let now = testbed.settle(MOVES_TIME_MAX)?;
     if !is_even(&now) {
@@ -245,8 +248,8 @@ fn held_by(testbed: &mut Testbed<'_>, groups: &[u32], expected: f64) -> Step<f64
             members.map(|replica| replica.snapshot_bytes).max().unwrap_or(0)
         };
         let held = groups.iter().map(of_group).sum::<u64>() as f64;
-        let enough = held <= expected + MORE_BYTES_MAX && held >= 60.0 * 990.0;
-        if (enough && since.elapsed() > 2 * ELECTION) || since.elapsed() > 4 * ELECTION {
+        let is_in_range = held <= expected + MORE_BYTES_MAX && held >= 60.0 * 990.0;
+        if (is_in_range && since.elapsed() > 2 * ELECTION) || since.elapsed() > 4 * ELECTION {
             return Ok(held);
         }
         testbed.pause(Duration::from_millis(100))?;

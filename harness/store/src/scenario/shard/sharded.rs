@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::scenario::context::groups::{A, B, C, ExpectedValues, MOVES_TIME_MAX, scenario};
 use crate::scenario::context::{ELECTION, Testbed};
-use crate::scenario::{Halt, SHORT, Scenario, Step};
+use crate::scenario::{Halt, SHORT_LOGS, Scenario, Step};
 use crate::system::{GroupView, NodeView};
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
@@ -33,7 +33,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "Shards migrate with short logs and then all groups are killed; snapshots preserve ownership.",
         "TestSnapshot shardkv",
         12,
-        SHORT,
+        SHORT_LOGS,
         snapshot,
     ),
     scenario(
@@ -41,7 +41,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "One node per group misses several configurations, and is then needed for a majority.",
         "TestMissChange shardkv",
         20,
-        SHORT,
+        SHORT_LOGS,
         miss_change,
     ),
     scenario(
@@ -57,7 +57,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "While a leaving group is down, the other group's shards stay available.",
         "TestChallenge2Unaffected shardkv",
         12,
-        SHORT,
+        SHORT_LOGS,
         challenge2_unaffected,
     ),
     scenario(
@@ -65,7 +65,7 @@ pub(crate) const SCENARIOS: &[Scenario] = &[
         "Two groups leave while one of them is down; the other's shards are served as soon as they migrate.",
         "TestChallenge2Partial shardkv",
         12,
-        SHORT,
+        SHORT_LOGS,
         challenge2_partial,
     ),
 ];
