@@ -13,9 +13,10 @@ use ordeal_client::local::LocalCluster;
 use ordeal_client::tls::NodeTls;
 use ordeal_client::{ClientConfig, http};
 
-use super::{control, forward, is_default_dir, quote};
+use super::{control, forward, is_default_dir, print, quote};
 use crate::node_id::NodeId;
 use crate::run::progress::say;
+use crate::system::external::FILE_NAME;
 use crate::system::ordeal::certificates::Certificates;
 
 /// Holds the last default address of the gateway, which the next start tries first.
@@ -65,6 +66,17 @@ pub(super) fn publish(
 pub(super) fn find(dir: &Path) -> anyhow::Result<LocalCluster> {
     let found = LocalCluster::find(dir).map_err(|error| control::unreachable(dir, &error))?;
     found.ok_or_else(|| control::not_running(dir))
+}
+
+/// Prints how to reach the cluster.
+pub(super) fn announce(dir: &Path, cluster: &LocalCluster) -> anyhow::Result<()> {
+    print(&format!("up: {} nodes in {}\n{}", cluster.endpoints.len(), dir.display(), exports(dir, cluster)))?;
+    if dir.join(FILE_NAME).exists() {
+        say("hint: these are the nodes' client ports");
+    } else {
+        say(&format!("hint: try: {}ordeal kv put greeting hello", prefix(dir)));
+    }
+    Ok(())
 }
 
 /// Shell commands that set the variables of this cluster.

@@ -13,7 +13,7 @@ use ordeal_client::local::LocalCluster;
 use ordeal_client::{Client, ClientConfig};
 
 use super::control::{self, Control, Request};
-use super::{dir_flag, up};
+use super::{access, dir_flag};
 use crate::exit::Cause;
 use crate::lab::is_inside;
 use crate::run::progress::say;
@@ -56,7 +56,7 @@ pub(super) fn start(dir: &Path) -> anyhow::Result<u8> {
         }
         if let Some(cluster) = LocalCluster::find(dir)?.filter(|cluster| serves(dir, cluster)) {
             output().lines().filter(|line| line.starts_with("warning: ")).for_each(say);
-            up::announce(dir, &cluster)?;
+            access::announce(dir, &cluster)?;
             say(&format!("hint: stop it with: ordeal cluster down{}", dir_flag(dir)));
             return Ok(0);
         }

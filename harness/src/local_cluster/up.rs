@@ -12,13 +12,12 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use nix::sys::signal::Signal;
-use ordeal_client::local::LocalCluster;
 use ordeal_client::wire::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::access::{self, HttpArgs};
 use super::control::{Control, Next, NodeStatus, Request, Response};
-use super::{detach, dir_flag, forward, print, split};
+use super::{detach, dir_flag, forward, split};
 use crate::cluster::{Action, Cluster, ClusterConfig, NodeState};
 use crate::lab::disk::Disks;
 use crate::lab::sandbox::exec::is_ignored;
@@ -252,7 +251,7 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     }
     let (shutdown, ended) = mpsc::channel();
     stop_on_signals(shutdown.clone())?;
-    announce(&args.dir, &access::find(&args.dir)?)?;
+    access::announce(&args.dir, &access::find(&args.dir)?)?;
     if !args.detach {
         say("hint: Ctrl-C stops the cluster and keeps its data");
     }
@@ -300,22 +299,6 @@ fn options(node_bin: Option<PathBuf>, manifest: &ClusterManifest) -> anyhow::Res
     let cluster = manifest.cluster.parse().context("the cluster id in cluster.json")?;
     let ClusterManifest { groups, replicas, shards, .. } = *manifest;
     Ok(OrdealOptions { exe, cluster, node_args: manifest.node_args.clone(), groups, replicas, shards })
-}
-
-/// Prints how to reach the cluster.
-pub(super) fn announce(dir: &Path, cluster: &LocalCluster) -> anyhow::Result<()> {
-    print(&format!(
-        "up: {} nodes in {}\n{}",
-        cluster.endpoints.len(),
-        dir.display(),
-        access::exports(dir, cluster)
-    ))?;
-    if dir.join(FILE_NAME).exists() {
-        say("hint: these are the nodes' client ports");
-    } else {
-        say(&format!("hint: try: {}ordeal kv put greeting hello", access::prefix(dir)));
-    }
-    Ok(())
 }
 
 /// Signals work even if the directory and its socket were deleted.
