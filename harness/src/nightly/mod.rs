@@ -28,3 +28,8 @@ mod triage;
 fn millis(time: std::time::Duration) -> u64 {
     u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
+
+/// Makes text safe for one line of a terminal.
+fn printable(text: &str) -> String {
+    ordeal_history::display::printable(&text.replace(['\n', '\t'], " "))
+}

@@ -8,15 +8,14 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 
-use super::record::{Counts, ProfileStats, is_bug, is_inconclusive};
+use super::printable;
+use super::record::{Counts, LOST, ProfileStats, is_bug, is_inconclusive};
 use crate::artifacts::{Effect, Event, RunVerdict, Store, Summary, tail};
 use crate::exit::Cause;
 use crate::report::escape::head;
 use crate::run::child::{STDERR, STDOUT, error_line};
 use crate::system::split_quote;
 
-/// Ends the signature of a violation that lost data. The other effects have anomalies of their own names.
-pub(super) const LOST: &str = ", lost for good";
 const SIGNATURE_CHARS_MAX: usize = 160;
 const MESSAGE_CHARS_MAX: usize = 800;
 const OUTPUT_BYTES_MAX: u64 = 2_000;
@@ -128,11 +127,6 @@ impl Outcome {
 /// The name under which coverage counts a scenario.
 pub(super) fn scenario_situation(name: &str) -> String {
     format!("scenario {name}")
-}
-
-/// Makes text safe for one line of a terminal.
-pub(super) fn printable(text: &str) -> String {
-    ordeal_history::display::printable(&text.replace(['\n', '\t'], " "))
 }
 
 fn signature(code: u8, symptom: &str) -> String {

@@ -10,6 +10,8 @@ use crate::exit::Cause;
 pub(super) const VERSION: u32 = 1;
 /// Failing runs that are kept for each group.
 pub(super) const EXAMPLES_MAX: usize = 3;
+/// Ends the signature of a violation that lost data. The other effects have anomalies of their own names.
+pub(super) const LOST: &str = ", lost for good";
 /// Further signatures share one group per exit code.
 const GROUPS_MAX: usize = 100;
 /// The shards of a night start within this time.
@@ -165,7 +167,7 @@ impl Record {
 
     pub(super) fn accepts(&self, signature: &str) -> Option<&str> {
         // Earlier releases gave the group the id of its signature without the effect.
-        let plain = signature.strip_suffix(super::outcome::LOST);
+        let plain = signature.strip_suffix(LOST);
         [signature]
             .into_iter()
             .chain(plain)

@@ -10,7 +10,6 @@ use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
 use super::record::{EXAMPLES_MAX, Record, by_signature};
-use super::store::{FAILURES, Store};
 
 /// The first line names the directory, which tells a user's copy from the original.
 const MANIFEST: &str = "nightly-files.txt";
@@ -45,13 +44,13 @@ pub(super) fn ranks(records: &[Record]) -> BTreeMap<&str, usize> {
     ranks
 }
 
-/// Deletes superseded runs, and then the least useful files until the store fits. Returns the remaining size,
-/// without runs in progress. It exceeds `max_bytes` if only reports and schedules are left.
-pub(super) fn prune(store: &Store, records: &[Record], max_bytes: u64) -> u64 {
+/// Deletes the superseded runs in `failures`, and then the least useful files until the rest and `report_bytes`
+/// fit into `max_bytes`. Returns their total size.
+pub(super) fn prune(failures: &Path, report_bytes: u64, records: &[Record], max_bytes: u64) -> u64 {
     let ranks = ranks(records);
-    let mut total = store.report_bytes();
+    let mut total = report_bytes;
     let mut kept = Vec::new();
-    for entry in fs::read_dir(store.dir.join(FAILURES)).into_iter().flatten().flatten() {
+    for entry in fs::read_dir(failures).into_iter().flatten().flatten() {
         let dir = entry.path();
         if let Some(&rank) = ranks.get(&*entry.file_name().to_string_lossy()) {
             total += owned(&dir).iter().map(|(_, metadata)| allocated(metadata)).sum::<u64>();
@@ -142,6 +141,7 @@ fn allocated(metadata: &fs::Metadata) -> u64 {
 mod tests {
     use super::*;
     use crate::nightly::record::Example;
+    use crate::nightly::store::Store;
 
     #[test]
     fn the_best_failure_and_the_users_files_survive_any_limit() {
@@ -165,11 +165,11 @@ mod tests {
         fs::write(store.failure("c/nodes/notes"), "mine").unwrap();
         let (records, has) = ([record], |path: &str| store.failure(path).exists());
 
-        let full = prune(&store, &records, u64::MAX);
+        let full = store.prune(&records, u64::MAX);
         assert!(!has("a") && has("d/nodes/n1/data/wal"));
-        assert!(prune(&store, &records, full / 2) <= full / 2);
+        assert!(store.prune(&records, full / 2) <= full / 2);
         assert!(has("b/nodes/n1/data/wal") && !has("d"));
-        prune(&store, &records, 0);
+        store.prune(&records, 0);
         assert!(has("b/report.html") && !has("b/history.jsonl") && !has("c/report.html"));
         assert!(has("c/nodes/notes") && has("a-copy/history.jsonl"));
     }

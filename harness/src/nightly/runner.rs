@@ -17,13 +17,13 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::config::{Settings, Time, flag_name};
 use super::load::Load;
-use super::outcome::{Outcome, printable};
+use super::outcome::Outcome;
 use super::record::{Example, Recipe, Record, State, group_id, is_bug, is_inconclusive};
 use super::report::{Report, duration};
 use super::scheduler::{Draw, Scheduler};
 use super::store::{MEMORY, Store, WORK, at};
 use super::triage::{self, RATE_REPLAYS, Stored};
-use super::{millis, retention};
+use super::{millis, printable, retention};
 use crate::exit::Cause;
 use crate::plan::TIME_MS_MIN;
 use crate::run::child::{self, Process, STDERR};
@@ -249,7 +249,7 @@ impl Runner<'_> {
     fn prune(&mut self, work_bytes: u64) {
         let max_bytes = self.settings.max_disk_bytes;
         let reserved = (self.job_bytes_max * self.settings.jobs).min(max_bytes / 2).max(work_bytes);
-        self.kept_bytes = retention::prune(self.store, self.records, max_bytes.saturating_sub(reserved));
+        self.kept_bytes = self.store.prune(self.records, max_bytes.saturating_sub(reserved));
     }
 
     /// Updates the spinner. A log gets one line per run instead.

@@ -92,6 +92,12 @@ impl Store {
             .sum()
     }
 
+    /// Deletes failures until the store fits. Returns the remaining size, without runs in progress. It exceeds
+    /// `max_bytes` if only reports and schedules are left.
+    pub(super) fn prune(&self, records: &[Record], max_bytes: u64) -> u64 {
+        retention::prune(&self.dir.join(FAILURES), self.report_bytes(), records, max_bytes)
+    }
+
     /// Removes the directories of runs that were in progress when a night was killed.
     pub(super) fn clear_work(&self, records: &[Record]) {
         for entry in fs::read_dir(self.dir.join(WORK)).into_iter().flatten().flatten() {
@@ -131,7 +137,7 @@ impl Store {
                     retention::adopt(&staged, &kept).map_err(at(&kept))?;
                 }
             }
-            retention::prune(self, records, max_bytes);
+            self.prune(records, max_bytes);
         }
         Ok(())
     }

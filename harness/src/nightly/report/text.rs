@@ -1,7 +1,7 @@
 //! The summary for terminals, and its Markdown form for CI.
 
 use super::{Report, Status};
-use crate::nightly::outcome::printable;
+use crate::nightly::printable;
 use crate::report::escape::{head, markdown as escape, markdown_block};
 
 /// Groups per section. The page has all of them.
