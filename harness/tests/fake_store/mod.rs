@@ -67,7 +67,7 @@ pub fn main(args: &[&str]) -> ExitCode {
         return ExitCode::from(3);
     }
     let listener = TcpListener::bind(listen).expect("the address is free");
-    if (*id, *bug) == ("n2", "CrashesSoon") {
+    if (*id, *bug) == ("n2", "CrashesEarly") {
         std::thread::spawn(|| {
             Latch::new().wait(Duration::from_secs(5));
             eprintln!("n2: exiting unexpectedly");
