@@ -15,7 +15,7 @@ const FLAGS: [&[&str]; 3] = [
 ];
 
 pub fn groups() {
-    let mut of_one = None;
+    let mut single_group_rate = None;
     for flags in FLAGS {
         let cluster = Cluster::start(flags);
         let key = |number: u64| format!("key-{number}").into_bytes();
@@ -23,7 +23,7 @@ pub fn groups() {
         let started = Instant::now();
         cluster.put_many(CONNECTIONS, IN_FLIGHT, WRITES, key, BYTES);
         let rate = WRITES as f64 / started.elapsed().as_secs_f64();
-        let ratio = rate / *of_one.get_or_insert(rate);
+        let ratio = rate / *single_group_rate.get_or_insert(rate);
         println!(
             "{} groups: {rate:.0} writes/s, {ratio:.2} times that of one group ({})",
             flags[1],

@@ -159,9 +159,9 @@ fn a_lost_write_leads_to_its_log_line_and_to_an_export_that_reproduces() {
     assert!(night["groups"][0]["signature"].as_str().unwrap().ends_with(", lost for good"), "{night:#}");
 
     drop(example);
-    let again =
+    let replayed_again =
         execute(ordeal(["run", "--json", "--schedule", "bug/schedule"]).current_dir(&other_dir)).exits(10);
-    assert_eq!(json(&again.stdout)["diagnosis"]["effect"], "lost");
+    assert_eq!(json(&replayed_again.stdout)["diagnosis"]["effect"], "lost");
 }
 
 #[test]

@@ -65,8 +65,8 @@ fn sqlite_without_syncs_fails_and_its_image_fails_again() {
     assert_eq!((&finding["needs"], &finding["minimized"]), (&"ext4".into(), &true.into()), "{finding}");
     let image = "ordeal-runs/crash-tests/latest/failure-1";
     assert!(example.read(&format!("{image}/calls.txt")).contains("write data.db-wal"));
-    let again = example.json(&format!("crash-test --recheck {image}"), 10);
-    assert_eq!(again["findings"][0]["kind"], finding["kind"]);
+    let rechecked = example.json(&format!("crash-test --recheck {image}"), 10);
+    assert_eq!(rechecked["findings"][0]["kind"], finding["kind"]);
 }
 
 #[test]

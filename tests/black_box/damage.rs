@@ -213,7 +213,7 @@ pub(super) fn run_printed_commands(dir: &Path, commands: &str) {
 /// cluster serves all values.
 fn assert_replaced(fixture: &mut Fixture, reason: &str, values: usize) {
     let dir = fixture.cluster.dir.path().to_owned();
-    let _all = ProcessGuard(&dir);
+    let _guard = ProcessGuard(&dir);
     let commands = refused(fixture, 2, reason);
     run_printed_commands(&dir, &commands);
     assert_eq!(fixture.cluster.listed("voters"), [r#"["n1","n3","n5"]"#; 3], "{commands}");

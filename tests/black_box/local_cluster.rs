@@ -79,8 +79,8 @@ fn survives_faults_and_a_restart(net: &str) {
     for node in status.lines().map(json) {
         // The reported pid must be valid in the caller's pid namespace.
         let command = std::fs::read_to_string(format!("/proc/{}/cmdline", node["pid"])).expect("it lives");
-        let its_own = format!("--id\0n{}\0", node["node"]);
-        assert!(command.contains(&its_own), "{command}");
+        let id_flag = format!("--id\0n{}\0", node["node"]);
+        assert!(command.contains(&id_flag), "{command}");
     }
     assert!(cluster.cluster(&["kill", "n1"]).exits(0).stdout.contains("signal 9"));
     cluster.kv_with_long_timeout(&["append", "greeting", " world"]).exits(0);

@@ -127,7 +127,7 @@ fn base64(bytes: &[u8]) -> String {
 pub(super) fn attribute<T: FromStr>(dom: &str, name: &str) -> T {
     let at = dom.find(&format!("data-{name}=\"")).unwrap_or_else(|| panic!("no data-{name} in the page"));
     let value = dom[at..].split('"').nth(1).unwrap_or_default();
-    value.parse().unwrap_or_else(|_not| panic!("data-{name} is `{value}`"))
+    value.parse().unwrap_or_else(|_error| panic!("data-{name} is `{value}`"))
 }
 
 #[test]

@@ -132,8 +132,8 @@ fn a_new_group_is_created_and_every_key_is_still_there() {
     six.kill_and_restart(&[1, 2, 3, 4, 5, 6]);
     assert_all_keys(&six);
     let listed = six.cluster.kv(&["member", "list", "--json"]).exits(0).stdout;
-    let of_g3 = listed.lines().map(json).find(|line| line["group"] == "g3").expect("it is listed");
-    assert_eq!(of_g3["voters"], serde_json::json!(["n4", "n5", "n6"]), "{listed}");
+    let g3_status = listed.lines().map(json).find(|line| line["group"] == "g3").expect("it is listed");
+    assert_eq!(g3_status["voters"], serde_json::json!(["n4", "n5", "n6"]), "{listed}");
     assert!(six.cluster.kv(&["status"]).exits(0).stdout.contains("g3"));
     let wal =
         execute(ordeal(["node", "inspect", "wal", "--group", "g3"]).arg(six.cluster.dir.path().join("5")));

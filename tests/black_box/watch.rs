@@ -103,9 +103,9 @@ fn changes_arrive_once_and_in_order_across_kills_and_migrations() {
     let everything = all.take(expected.len() + 3);
     let (more, _) = all.end();
     assert!(more.is_empty(), "delivered twice: {more:?}");
-    let of_tag =
+    let tagged_events =
         everything.iter().filter(|change| change["shard"] == shard.as_str()).cloned().collect::<Vec<_>>();
-    assert_eq!(reported(&of_tag), expected, "changes are ordered within a shard");
+    assert_eq!(reported(&tagged_events), expected, "changes are ordered within a shard");
 
     // A new watch can resume from any change, and from the final position.
     let from = changes[40]["from"].as_str().expect("a place");

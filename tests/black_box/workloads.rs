@@ -155,15 +155,15 @@ fn the_commands_reach_the_workload_of_a_rust_test() {
         command.arg("--store").arg(store.path());
         command
     };
-    let of_test = |line: &str, name: &str| {
+    let run_with_test = |line: &str, name: &str| {
         execute(in_store(line).arg("--test-bin").arg(&executable).args(["--test", name]))
     };
-    let summary = json(&of_test("run --json", "tickets::the_fallback_is_not").exits(10).stdout);
+    let summary = json(&run_with_test("run --json", "tickets::the_fallback_is_not").exits(10).stdout);
     assert_eq!(summary["settings"]["workload"], "linearizable-tickets");
     assert_eq!(
         json(&execute(&mut in_store("check latest --json")).exits(10).stdout)["warnings"],
         serde_json::json!([])
     );
     assert_eq!(json(&execute(&mut in_store("replay latest --times 1 --json")).exits(10).stdout)["same"], 1);
-    of_test("run", "tickets::missing").exits(13).reports_error("tickets::missing");
+    run_with_test("run", "tickets::missing").exits(13).reports_error("tickets::missing");
 }

@@ -290,18 +290,18 @@ fn suggest_keys(missing: &str, keys: &BTreeSet<&str>) -> String {
 }
 
 /// Returns the Levenshtein distance.
-fn distance(left: &str, other: &str) -> usize {
-    let other: Vec<char> = other.chars().take(COMPARED_CHARS_MAX).collect();
-    let mut row: Vec<usize> = (0..=other.len()).collect();
+fn distance(left: &str, right: &str) -> usize {
+    let right: Vec<char> = right.chars().take(COMPARED_CHARS_MAX).collect();
+    let mut row: Vec<usize> = (0..=right.len()).collect();
     for (at, character) in left.chars().take(COMPARED_CHARS_MAX).enumerate() {
         let mut diagonal = std::mem::replace(&mut row[0], at + 1);
-        for (column, found) in other.iter().enumerate() {
+        for (column, found) in right.iter().enumerate() {
             let changed = diagonal + usize::from(character != *found);
             diagonal = row[column + 1];
             row[column + 1] = changed.min(diagonal + 1).min(row[column] + 1);
         }
     }
-    row[other.len()]
+    row[right.len()]
 }
 
 #[cfg(test)]

@@ -433,9 +433,9 @@ pub(super) fn check_measurable(requirements: &[Requirement], faults: &[FaultKind
         requirements.iter().find(|requirement| !faults.iter().any(|kind| requirement.is_about(*kind)));
     let Some(vacuous) = vacuous else { return Ok(()) };
     let names: Vec<String> = faults.iter().map(FaultKind::to_string).collect();
-    let has = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+    let available = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
     let error = anyhow::anyhow!(
-        "--require {vacuous}: the run has no such fault\nhint: its faults are {has}; --faults adds others"
+        "--require {vacuous}: the run has no such fault\nhint: its faults are {available}; --faults adds others"
     );
     Err(Failure { cause: Cause::Usage, error })
 }

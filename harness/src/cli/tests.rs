@@ -433,6 +433,6 @@ fn the_uniform_strategy_has_the_documented_defaults() {
     // be unavailable here.
     let capabilities = crate::run::means(5, 1, crate::lab::NetChoice::Auto);
     let is_available = |kind: &FaultKind| !kind.is_of_groups() && capabilities.lack(*kind).is_none();
-    let of_one_group = FaultKind::ALL.into_iter().filter(is_available);
-    assert!(plan.settings.faults.iter().copied().eq(of_one_group) && plan.faults.len() >= 25);
+    let single_group_kinds = FaultKind::ALL.into_iter().filter(is_available);
+    assert!(plan.settings.faults.iter().copied().eq(single_group_kinds) && plan.faults.len() >= 25);
 }

@@ -60,7 +60,7 @@ pub(super) fn restore(args: &RestoreArgs) -> anyhow::Result<u8> {
         // The error that matters is the first one.
         created.iter().for_each(|node| drop(fs::remove_dir_all(node)));
         if !existed {
-            let _left = fs::remove_dir(dir);
+            let _removed = fs::remove_dir(dir);
         }
         return Err(error);
     }

@@ -180,11 +180,11 @@ impl Search<'_> {
     fn rates_without_each(&mut self) -> Vec<(PlannedFault, Rate)> {
         let faults = self.best.faults.clone();
         let candidates: Vec<Script> = faults.iter().map(|fault| self.without(fault)).collect();
-        for plays in 1..=REPLAYS_WITHOUT {
+        for round in 1..=REPLAYS_WITHOUT {
             for candidate in &candidates {
                 let rate = self.rate(candidate);
                 let is_redundant = self.odds.decide(rate) == Some(true);
-                if is_redundant || (rate.plays < plays && self.replay(candidate).is_none()) {
+                if is_redundant || (rate.plays < round && self.replay(candidate).is_none()) {
                     break;
                 }
             }
@@ -248,11 +248,11 @@ impl Search<'_> {
 
 impl fmt::Display for Shrunk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let (left, all) = (self.script.faults.len(), self.faults_before);
-        match left {
+        let (remaining, all) = (self.script.faults.len(), self.faults_before);
+        match remaining {
             0 => write!(f, "none of {all} faults is needed")?,
             1 => write!(f, "1 of {all} faults is needed")?,
-            _ => write!(f, "{left} of {all} faults are needed")?,
+            _ => write!(f, "{remaining} of {all} faults are needed")?,
         }
         if self.cut_short {
             write!(f, " at most: the budget ran out before all were tested")?;

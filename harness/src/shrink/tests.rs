@@ -48,8 +48,8 @@ fn case(seed: u64, needed: usize, high_rate: f64, low_rate: f64) -> (Script, Noi
     let kinds = FaultKind::ALL.into_iter().filter(|kind| !kind.is_of_groups()).take(5).collect();
     let plan = draw(&overrides.settings(seed, kinds));
     let mut rng = generator(seed, Stream::Script);
-    let mut left = plan.faults.clone();
-    let needed = (0..needed).map(|_| left.remove(rng.random_range(0..left.len()))).collect();
+    let mut remaining = plan.faults.clone();
+    let needed = (0..needed).map(|_| remaining.remove(rng.random_range(0..remaining.len()))).collect();
     let noisy = Noisy { needed, clients: 3, high_rate, low_rate, rng, replays_left: 10_000, kept: vec![] };
     (Script { asked: overrides, faults: plan.faults }, noisy)
 }

@@ -138,7 +138,7 @@ fn older_files_that_are_put_back_never_vote() {
 fn a_copy_of_a_running_node_is_detected_and_its_printed_commands_rebuild_it() {
     let mut three = ThreeNodes::serving();
     let dir = three.cluster.dir.path().to_owned();
-    let _all = ProcessGuard(&dir);
+    let _guard = ProcessGuard(&dir);
     // Temporary files may vanish during the copy.
     three.shell("cp -a 2 old || true");
     three.put("paid");

@@ -49,11 +49,11 @@ pub(super) fn check(
     let mut partial: Vec<PartialCheck> = Vec::new();
     let mut undecided = Vec::new();
     for part in 0..parts.len() {
-        let of_part = checker.check(part, parts.len() - part)?;
-        if of_part.undecided() > 0 {
+        let result = checker.check(part, parts.len() - part)?;
+        if result.undecided() > 0 {
             undecided.push(part);
         }
-        partial.push(of_part);
+        partial.push(result);
     }
     // Most parts finish quickly. Their unused time goes to a second attempt at the undecided ones.
     for (at, &part) in undecided.iter().enumerate().filter(|_| parts.len() > 1) {

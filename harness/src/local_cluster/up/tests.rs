@@ -62,8 +62,8 @@ fn a_refused_impairment_clears_the_previous_one() {
     let dir = tempfile::tempdir().expect("a directory");
     let (lab, cluster) = empty(dir.path());
     let links = all_links(&[1, 2].map(NodeId));
-    let impair = |descriptions: &str| {
-        let impairment = descriptions.parse().expect("an impairment");
+    let impair = |text: &str| {
+        let impairment = text.parse().expect("an impairment");
         cluster.act(&Action::Treat { links: links.clone(), treatment: impairment, seed: 1 })
     };
     impair("delay=20ms").expect("the proxy can delay streams");

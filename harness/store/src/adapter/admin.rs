@@ -13,21 +13,23 @@ const POLLS_MAX: u32 = 20;
 
 /// Migrates a shard to the group `steps` after its owner, skipping groups that are leaving.
 pub(crate) fn move_shard(client: &mut Client, shard: ShardId, steps: u32) -> Result<String, Unmoved> {
-    let before = newest(client)?;
+    let before = latest_configuration(client)?;
     let (from, to) = destination(&before, shard, steps)?;
     reshape(client, &before, &AdminChange::Move { shard, to })?;
-    let so = |now: &Configuration| now.owner(shard).is_some_and(|owner| owner.epoch > from.epoch);
-    let now = wait(client, before, so).map_err(|_| format!("{shard} is still owned by {}", from.group))?;
-    let owner = now.owner(shard).ok_or_else(|| format!("{shard} no longer exists"))?;
+    let condition =
+        |current: &Configuration| current.owner(shard).is_some_and(|owner| owner.epoch > from.epoch);
+    let current =
+        wait(client, before, condition).map_err(|_| format!("{shard} is still owned by {}", from.group))?;
+    let owner = current.owner(shard).ok_or_else(|| format!("{shard} no longer exists"))?;
     Ok(format!(
         "configuration {}: {shard} is owned by {} in epoch {}, previously by {} in epoch {}",
-        now.number, owner.group, owner.epoch, from.group, from.epoch
+        current.number, owner.group, owner.epoch, from.group, from.epoch
     ))
 }
 
 /// Starts a migration, or returns the one in progress.
 pub(crate) fn open_move(client: &mut Client, shard: ShardId, steps: u32) -> Result<Moving, Unmoved> {
-    let before = newest(client)?;
+    let before = latest_configuration(client)?;
     let moving = |from: GroupId, to: GroupId| Moving { shard: shard.0, from: from.0, to: to.0 };
     if let Some(open) = before.moves.get(&shard) {
         return Ok(moving(open.from, open.to));
@@ -39,23 +41,26 @@ pub(crate) fn open_move(client: &mut Client, shard: ShardId, steps: u32) -> Resu
 
 /// Waits until a shard's migration has ended.
 pub(crate) fn settle(client: &mut Client, shard: ShardId) -> Result<String, String> {
-    let before = newest(client)?;
-    let now = wait(client, before, |now| !now.moves.contains_key(&shard))
+    let before = latest_configuration(client)?;
+    let current = wait(client, before, |current| !current.moves.contains_key(&shard))
         .map_err(|_| format!("{shard} is still migrating"))?;
-    let owner = now.owner(shard).ok_or_else(|| format!("there is no {shard}"))?;
-    Ok(format!("configuration {}: {shard} is owned by {} in epoch {}", now.number, owner.group, owner.epoch))
+    let owner = current.owner(shard).ok_or_else(|| format!("there is no {shard}"))?;
+    Ok(format!(
+        "configuration {}: {shard} is owned by {} in epoch {}",
+        current.number, owner.group, owner.epoch
+    ))
 }
 
 /// Returns a shard's owner and the group `steps` after it.
-fn destination(now: &Configuration, shard: ShardId, steps: u32) -> Result<(Owner, GroupId), Unmoved> {
-    let from = now.owner(shard).ok_or_else(|| format!("there is no {shard}"))?;
-    let staying: Vec<GroupId> =
-        now.groups.iter().filter(|(_, info)| !info.leaving).map(|(&group, _)| group).collect();
-    let at = staying.iter().position(|group| *group == from.group);
+fn destination(current: &Configuration, shard: ShardId, steps: u32) -> Result<(Owner, GroupId), Unmoved> {
+    let from = current.owner(shard).ok_or_else(|| format!("there is no {shard}"))?;
+    let active_groups: Vec<GroupId> =
+        current.groups.iter().filter(|(_, info)| !info.leaving).map(|(&group, _)| group).collect();
+    let at = active_groups.iter().position(|group| *group == from.group);
     let at = at.ok_or_else(|| {
         Unmoved::NowhereToGo(format!("{shard} is owned by {}, which is leaving", from.group))
     })?;
-    let to = staying[(at + steps as usize) % staying.len()];
+    let to = active_groups[(at + steps as usize) % active_groups.len()];
     if to == from.group {
         return Err(Unmoved::NowhereToGo(format!(
             "{shard} has nowhere to go: all groups but {to} are leaving"
@@ -66,33 +71,33 @@ fn destination(now: &Configuration, shard: ShardId, steps: u32) -> Result<(Owner
 
 /// Migrates all shards away from a group. Succeeds if the group has already left.
 pub(crate) fn leave(client: &mut Client, group: GroupId) -> Result<String, String> {
-    let before = newest(client)?;
+    let before = latest_configuration(client)?;
     if before.groups.get(&group).is_some_and(|info| !info.leaving) {
         reshape(client, &before, &AdminChange::Leave([group].into()))?;
     }
-    let now = wait(client, before, |now| owned(now, group) == 0)
-        .map_err(|now| format!("{group} still owns {} shards", owned(&now, group)))?;
-    Ok(format!("configuration {}: {group} owns no shard", now.number))
+    let current = wait(client, before, |current| owned(current, group) == 0)
+        .map_err(|current| format!("{group} still owns {} shards", owned(&current, group)))?;
+    Ok(format!("configuration {}: {group} owns no shard", current.number))
 }
 
 /// Rebalances shards to a group. Succeeds if the group never left.
 pub(crate) fn join(client: &mut Client, group: GroupId, nodes: &[String]) -> Result<String, String> {
-    let before = newest(client)?;
+    let before = latest_configuration(client)?;
     if before.groups.get(&group).is_none_or(|info| info.leaving) {
         let members = members_of(nodes, group)?;
         reshape(client, &before, &AdminChange::Join([(group, members)].into()))?;
     }
     let shards_min = before.owners.len() / (before.groups.len() + 1);
-    let now = wait(client, before, |now| owned(now, group) >= shards_min.max(1))
-        .map_err(|now| format!("{group} owns only {} shards", owned(&now, group)))?;
-    Ok(format!("configuration {}: {group} owns {} shards", now.number, owned(&now, group)))
+    let current = wait(client, before, |current| owned(current, group) >= shards_min.max(1))
+        .map_err(|current| format!("{group} owns only {} shards", owned(&current, group)))?;
+    Ok(format!("configuration {}: {group} owns {} shards", current.number, owned(&current, group)))
 }
 
 fn owned(configuration: &Configuration, group: GroupId) -> usize {
     configuration.owners.iter().filter(|owner| owner.group == group).count()
 }
 
-fn newest(client: &mut Client) -> Result<Configuration, String> {
+fn latest_configuration(client: &mut Client) -> Result<Configuration, String> {
     client.configuration(None).map_err(|error| error.to_string())
 }
 
@@ -111,18 +116,18 @@ fn reshape(client: &mut Client, before: &Configuration, change: &AdminChange) ->
 /// Waits for a configuration that satisfies the condition. The error is the latest configuration.
 fn wait(
     client: &mut Client,
-    mut now: Configuration,
-    so: impl Fn(&Configuration) -> bool,
+    mut current: Configuration,
+    condition: impl Fn(&Configuration) -> bool,
 ) -> Result<Configuration, Box<Configuration>> {
     for _ in 0..POLLS_MAX {
-        if so(&now) {
-            return Ok(now);
+        if condition(&current) {
+            return Ok(current);
         }
-        match client.watch(now.number) {
-            Ok(next) if next.number > now.number => now = next,
+        match client.watch(current.number) {
+            Ok(next) if next.number > current.number => current = next,
             // No change or no reply for a second. The caller may retry.
-            Ok(_) | Err(_) => return Err(Box::new(now)),
+            Ok(_) | Err(_) => return Err(Box::new(current)),
         }
     }
-    if so(&now) { Ok(now) } else { Err(Box::new(now)) }
+    if condition(&current) { Ok(current) } else { Err(Box::new(current)) }
 }

@@ -70,7 +70,8 @@ impl AdminClient {
     fn timed<T>(&mut self, what: &'static str, send: impl FnOnce(&mut dyn Administrator) -> T) -> T {
         let since = Instant::now();
         let answer = send(&mut *self.client);
-        let mut longest = self.factory.shared.longest_answer.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut longest =
+            self.factory.shared.slowest_admin_request.lock().unwrap_or_else(PoisonError::into_inner);
         *longest = (*longest).max((since.elapsed(), what));
         answer
     }

@@ -37,7 +37,7 @@ pub(crate) struct Shared {
     /// Each group's last known members.
     pub(crate) members: Mutex<BTreeMap<GroupId, Members>>,
     /// The latency and kind of the slowest admin request.
-    pub(crate) longest_answer: Mutex<(Duration, &'static str)>,
+    pub(crate) slowest_admin_request: Mutex<(Duration, &'static str)>,
 }
 
 /// A client that records its operations in the history.

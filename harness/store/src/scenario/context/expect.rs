@@ -211,15 +211,15 @@ impl Testbed<'_> {
     pub(crate) fn must_not_complete(&mut self, requests: Vec<Request>) -> Step {
         let count = requests.len();
         let since = Instant::now();
-        let ended: Vec<Step<(String, Outcome)>> = std::thread::scope(|scope| {
+        let results: Vec<Step<(String, Outcome)>> = std::thread::scope(|scope| {
             let request =
                 |mut request: Request| scope.spawn(move || Ok((request.key.clone(), request.perform()?)));
             let threads: Vec<ScopedJoinHandle<'_, Step<(String, Outcome)>>> =
                 requests.into_iter().map(request).collect();
             threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped))).collect()
         });
-        for ended in ended {
-            if let (key, Outcome::Ok(..)) = ended? {
+        for result in results {
+            if let (key, Outcome::Ok(..)) = result? {
                 return Halt::violation(format!("an operation on {key} was acknowledged without a majority"));
             }
         }

@@ -271,7 +271,7 @@ impl Testbed<'_> {
         let history = self.admin()?.history()?;
         self.note("configurations", history.len() as f64, "");
         let (longest, what) =
-            *self.factory.shared.longest_answer.lock().unwrap_or_else(PoisonError::into_inner);
+            *self.factory.shared.slowest_admin_request.lock().unwrap_or_else(PoisonError::into_inner);
         self.note(&format!("slowest admin request ({what})"), ms(longest), "ms");
         Ok(())
     }

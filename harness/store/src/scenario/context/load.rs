@@ -85,9 +85,9 @@ impl Testbed<'_> {
             }
             let result = script(self);
             stop.set();
-            let ended: Vec<Step> =
+            let results: Vec<Step> =
                 threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped))).collect();
-            result.and_then(|()| ended.into_iter().collect())
+            result.and_then(|()| results.into_iter().collect())
         })?;
         self.check()?;
         let result = totals.result();

@@ -126,15 +126,15 @@ fn while_pending(
         let threads: Vec<ScopedJoinHandle<'_, Step<TimedOutcome>>> =
             clients.into_iter().enumerate().map(submit).collect();
         let moment = action(testbed);
-        let ended = threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped)));
-        let ended: Vec<TimedOutcome> = ended.collect::<Step<_>>()?;
-        Ok((ended, moment?))
+        let results = threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped)));
+        let results: Vec<TimedOutcome> = results.collect::<Step<_>>()?;
+        Ok((results, moment?))
     })
 }
 
 /// The time from `moment` until the last operation ended.
-fn last_after(ended: &[TimedOutcome], moment: Instant) -> Duration {
-    ended.iter().map(|(_, at)| at.saturating_duration_since(moment)).max().unwrap_or_default()
+fn last_after(results: &[TimedOutcome], moment: Instant) -> Duration {
+    results.iter().map(|(_, at)| at.saturating_duration_since(moment)).max().unwrap_or_default()
 }
 
 fn leader_partition(testbed: &mut Testbed<'_>) -> Step {
@@ -143,7 +143,7 @@ fn leader_partition(testbed: &mut Testbed<'_>) -> Step {
     let first = testbed.one_leader()?;
     testbed.disconnect(&[first])?;
     let started_at = Instant::now();
-    let (ended, healing) = while_pending(testbed, clients, |testbed| {
+    let (results, healing) = while_pending(testbed, clients, |testbed| {
         // The majority continues, while the old leader must acknowledge nothing.
         increment(testbed, "rsm")?;
         testbed.pause(ELECTION)?;
@@ -152,10 +152,10 @@ fn leader_partition(testbed: &mut Testbed<'_>) -> Step {
         Ok(healing)
     })?;
     // A client that is still retrying may succeed once the partition heals.
-    if ended.iter().any(|(outcome, at)| is_ok(outcome) && *at < healing) {
+    if results.iter().any(|(outcome, at)| is_ok(outcome) && *at < healing) {
         return Halt::violation("a leader that was cut off acknowledged an operation");
     }
-    let took = last_after(&ended, started_at);
+    let took = last_after(&results, started_at);
     testbed.at_most("operations of a cut-off leader end", ms(took), ms(timeout + LATE_MAX), "ms");
     increment(testbed, "rsm")?;
     testbed.converge()
@@ -183,15 +183,15 @@ fn next_is(testbed: &mut Testbed<'_>, key: &str, expected: usize) -> Step {
 
 fn shutdown(testbed: &mut Testbed<'_>) -> Step {
     let clients = open_clients(testbed, Duration::from_secs(2))?;
-    let (ended, since) = while_pending(testbed, clients, |testbed| {
+    let (results, since) = while_pending(testbed, clients, |testbed| {
         let all = testbed.nodes();
         let since = Instant::now();
         testbed.crash_all(&all)?;
         Ok(since)
     })?;
-    let before = ended.iter().filter(|(outcome, _)| is_ok(outcome)).count();
+    let before = results.iter().filter(|(outcome, _)| is_ok(outcome)).count();
     testbed.note("acknowledged before the kill", before as f64, "");
-    testbed.at_most("pending operations end", ms(last_after(&ended, since)), ms(END_TIME_MAX), "ms");
+    testbed.at_most("pending operations end", ms(last_after(&results, since)), ms(END_TIME_MAX), "ms");
     let all = testbed.nodes();
     testbed.restart_all(&all)
 }

@@ -205,14 +205,14 @@ fn prepare_requests(testbed: &mut Testbed<'_>, count: usize) -> Step<Vec<Request
 
 /// Submits the operations concurrently, and returns whether all were acknowledged.
 fn submit_all(requests: &mut [Request]) -> Step<bool> {
-    let ended: Vec<Step<bool>> = std::thread::scope(|scope| {
+    let results: Vec<Step<bool>> = std::thread::scope(|scope| {
         let request = |request: &mut Request| {
             request.perform().map(|outcome| crate::scenario::context::client::is_ok(&outcome))
         };
         let threads: Vec<_> = requests.iter_mut().map(|one| scope.spawn(move || request(one))).collect();
         threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped))).collect()
     });
-    ended.into_iter().try_fold(true, |all, ended| Ok(all & ended?))
+    results.into_iter().try_fold(true, |all, result| Ok(all & result?))
 }
 
 /// Repeats a step until it completes within one term.

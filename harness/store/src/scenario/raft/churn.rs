@@ -66,9 +66,9 @@ fn churn(testbed: &mut Testbed<'_>, unreliable: bool) -> Step {
         }
         let result = rounds(testbed);
         stop.set();
-        let ended: Vec<Step> =
+        let results: Vec<Step> =
             threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped))).collect();
-        result.and_then(|()| ended.into_iter().collect())
+        result.and_then(|()| results.into_iter().collect())
     })?;
     testbed.connect_all_quickly()?;
     let down = testbed.down();

@@ -73,9 +73,9 @@ fn with_writers(testbed: &mut Testbed<'_>, inject: impl FnOnce(&mut Testbed<'_>,
         }
         let result = inject(testbed, &writers);
         drop(writers);
-        let ended = threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped)));
-        let ended: Vec<Step> = ended.collect();
-        result.and_then(|()| ended.into_iter().collect())
+        let results = threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped)));
+        let results: Vec<Step> = results.collect();
+        result.and_then(|()| results.into_iter().collect())
     })
 }
 
@@ -182,10 +182,10 @@ fn unreliable_agree(testbed: &mut Testbed<'_>) -> Step {
             let threads: Vec<_> =
                 clients.iter_mut().enumerate().map(|one| scope.spawn(move || request(one))).collect();
             let own = testbed.agree(1);
-            let ended = threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped)));
-            let ended = ended.collect::<Step<Vec<bool>>>()?;
+            let results = threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped)));
+            let results = results.collect::<Step<Vec<bool>>>()?;
             own?;
-            Ok::<_, Halt>(ended.into_iter().all(|acknowledged| acknowledged))
+            Ok::<_, Halt>(results.into_iter().all(|acknowledged| acknowledged))
         })?;
         if !acknowledged {
             return Halt::limit_missed(format!(

@@ -158,15 +158,15 @@ fn check_replies<'a>(
     history: &[Configuration],
     commands: impl IntoIterator<Item = &'a Command>,
 ) -> Step<u32> {
-    let mut made: BTreeMap<CommandId, Vec<(u64, &AdminChange)>> = BTreeMap::new();
+    let mut changes_by_command: BTreeMap<CommandId, Vec<(u64, &AdminChange)>> = BTreeMap::new();
     for configuration in history {
         if let ChangeCause::Asked { command, change } = &configuration.cause {
-            made.entry(*command).or_default().push((configuration.number, change));
+            changes_by_command.entry(*command).or_default().push((configuration.number, change));
         }
     }
     let mut applied_count = 0;
     for command in commands {
-        let applied = made.get(&command.id).map_or(&[][..], Vec::as_slice);
+        let applied = changes_by_command.get(&command.id).map_or(&[][..], Vec::as_slice);
         let is_consistent = match (&command.reply, applied) {
             (Some(Decision::Done { number }), [(at, change)]) => number == at && **change == command.change,
             (Some(Decision::Conflict { .. } | Decision::Refused(_)), []) | (None, []) => true,

@@ -129,8 +129,8 @@ fn retry_across_move(testbed: &mut Testbed<'_>) -> Step {
             testbed.leave(&[from])?;
             testbed.settle(MOVES_TIME_MAX)?;
             testbed.drop_replies(&[])?;
-            let ended = threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped)));
-            ended.map(|outcome| Ok(is_ok(&outcome?))).collect()
+            let results = threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped)));
+            results.map(|outcome| Ok(is_ok(&outcome?))).collect()
         })?;
         if acknowledged.contains(&false) {
             return Halt::limit_missed("a write timed out although its shard's new owner is available");
@@ -145,8 +145,8 @@ impl Testbed<'_> {
     /// The highest applied index among a group's replicas.
     fn applied(&self, group: u32) -> u64 {
         let views = self.monitor.poll();
-        let of_group = views.values().flat_map(|view| view.data().filter(|replica| replica.group == group));
-        of_group.map(|replica| replica.applied).max().unwrap_or(0)
+        let replicas = views.values().flat_map(|view| view.data().filter(|replica| replica.group == group));
+        replicas.map(|replica| replica.applied).max().unwrap_or(0)
     }
 
     /// Waits until some replica of `group` has applied `index`.
@@ -232,19 +232,19 @@ fn paused_over_two(testbed: &mut Testbed<'_>) -> Step {
     let now = testbed.admin()?.newest()?;
     let stopped = testbed.nodes_of(B);
     // Keys that B does not own must stay available.
-    let mut of_a = keys.clone();
-    of_a.retain(|key| now.owner(testbed.shard_of(key)).is_some_and(|owner| owner.group == GroupId(A)));
+    let mut keys_in_a = keys.clone();
+    keys_in_a.retain(|key| now.owner(testbed.shard_of(key)).is_some_and(|owner| owner.group == GroupId(A)));
     testbed.pause_all(&stopped)?;
     testbed.join(&[C])?;
     testbed.leave(&[B])?;
-    let given = testbed.shard_of(&of_a[0]);
-    testbed.admin()?.change(&AdminChange::Move { shard: given, to: GroupId(C) })?;
+    let moved_shard = testbed.shard_of(&keys_in_a[0]);
+    testbed.admin()?.change(&AdminChange::Move { shard: moved_shard, to: GroupId(C) })?;
     testbed.stays_unsettled(2 * ELECTION)?;
-    testbed.check_keys(&expected, &of_a)?;
-    testbed.append_to(&mut expected, &of_a, 2)?;
+    testbed.check_keys(&expected, &keys_in_a)?;
+    testbed.append_to(&mut expected, &keys_in_a, 2)?;
     testbed.join(&[B])?;
     testbed.stays_unsettled(ELECTION)?;
-    testbed.check_keys(&expected, &of_a)?;
+    testbed.check_keys(&expected, &keys_in_a)?;
     testbed.resume_all()?;
     testbed.settle(MOVES_TIME_MAX)?;
     testbed.check_all(&expected)

@@ -242,12 +242,12 @@ fn held_by(testbed: &mut Testbed<'_>, groups: &[u32], expected: f64) -> Step<f64
     let since = Instant::now();
     loop {
         let views = testbed.monitor.poll();
-        let of_group = |group: &u32| {
+        let group_bytes = |group: &u32| {
             let members =
                 views.values().flat_map(|view| view.data().filter(|replica| replica.group == *group));
             members.map(|replica| replica.snapshot_bytes).max().unwrap_or(0)
         };
-        let held = groups.iter().map(of_group).sum::<u64>() as f64;
+        let held = groups.iter().map(group_bytes).sum::<u64>() as f64;
         let is_in_range = held <= expected + MORE_BYTES_MAX && held >= 60.0 * 990.0;
         if (is_in_range && since.elapsed() > 2 * ELECTION) || since.elapsed() > 4 * ELECTION {
             return Ok(held);

@@ -291,15 +291,15 @@ fn challenge2_partial(testbed: &mut Testbed<'_>) -> Step {
     let mut expected = ExpectedValues::default();
     let keys = testbed.key_of_each_shard();
     testbed.append_to(&mut expected, &keys, 2)?;
-    let of_c = owned_by(testbed, &keys, C)?;
+    let keys_in_c = owned_by(testbed, &keys, C)?;
     testbed.unreliable_for_all(false)?;
     testbed.kill_groups(&[A])?;
     testbed.leave(&[A, C])?;
-    for key in &of_c {
+    for key in &keys_in_c {
         testbed.wait_for_owner(testbed.shard_of(key), B)?;
     }
     testbed.stays_unsettled(ELECTION)?;
-    are_served(testbed, &mut expected, &of_c)?;
+    are_served(testbed, &mut expected, &keys_in_c)?;
     testbed.restart_groups(&[A])?;
     testbed.settle(MOVES_TIME_MAX)?;
     testbed.check_all(&expected)
