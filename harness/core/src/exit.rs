@@ -68,19 +68,20 @@ pub fn code_of(causes: &[Cause]) -> u8 {
 /// Formats an error with its causes, and its hints on lines of their own.
 #[must_use]
 pub fn explain(error: &anyhow::Error) -> String {
-    let (mut said, mut hints) = (String::new(), String::new());
+    let (mut causes, mut hints) = (String::new(), String::new());
     for cause in error.chain() {
         let text = cause.to_string();
-        let (what, hint) = text.split_once("\nhint: ").unwrap_or((&text, ""));
+        let (description, hint) = text.split_once("\nhint: ").unwrap_or((&text, ""));
         // Some errors print their cause themselves.
-        if !said.contains(what) {
-            said = if said.is_empty() { what.to_owned() } else { format!("{said}: {what}") };
+        if !causes.contains(description) {
+            causes =
+                if causes.is_empty() { description.to_owned() } else { format!("{causes}: {description}") };
         }
         if !hint.is_empty() && !hints.contains(hint) {
             hints += &format!("\nhint: {hint}");
         }
     }
-    said + &hints
+    causes + &hints
 }
 
 #[cfg(test)]

@@ -120,19 +120,19 @@ impl FaultUnavailability {
 impl Unavailability {
     /// Returns a metric as a number: nanoseconds, or thousandths of the throughput.
     #[must_use]
-    pub fn number(&self, figure: Metric) -> Option<u64> {
-        match figure {
+    pub fn number(&self, metric: Metric) -> Option<u64> {
+        match metric {
             Metric::Lost => self.lost_permille,
             Metric::First | Metric::Gap | Metric::Recover | Metric::Normal => {
-                self.wait(figure).map(|wait| wait.ns)
+                self.wait(metric).map(|wait| wait.ns)
             }
         }
     }
 
     /// Returns a metric that is a duration.
     #[must_use]
-    pub fn wait(&self, figure: Metric) -> Option<Wait> {
-        match figure {
+    pub fn wait(&self, metric: Metric) -> Option<Wait> {
+        match metric {
             Metric::First => self.first,
             Metric::Gap => self.gap,
             Metric::Recover => self.recover,
@@ -143,11 +143,11 @@ impl Unavailability {
 
     /// Formats a metric, as `-` if it was not measured.
     #[must_use]
-    pub fn words(&self, figure: Metric) -> String {
-        let text = match figure {
+    pub fn words(&self, metric: Metric) -> String {
+        let text = match metric {
             Metric::Lost => self.lost_permille.map(percent),
             Metric::First | Metric::Gap | Metric::Recover | Metric::Normal => {
-                self.wait(figure).map(|wait| wait.to_string())
+                self.wait(metric).map(|wait| wait.to_string())
             }
         };
         text.unwrap_or_else(|| "-".to_owned())

@@ -84,8 +84,8 @@ impl RunDir {
                     let term = if *term > 0 { format!(", term {term}") } else { String::new() };
                     (at_ns, Election, format!("leader{group}: {node}{term}"))
                 }
-                Event::Crashed { at_ns, node, how, .. } => {
-                    (at_ns, Failure, format!("crash of {node}: {how}"))
+                Event::Crashed { at_ns, node, how: cause, .. } => {
+                    (at_ns, Failure, format!("crash of {node}: {cause}"))
                 }
                 Event::NotVerified { at_ns, action, reason, .. } => (
                     at_ns,

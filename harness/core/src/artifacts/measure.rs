@@ -5,7 +5,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use crate::lab::{Frames, Traffic, Way};
+use crate::lab::{Direction, Frames, Traffic};
 
 /// A measurement and its limits.
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -109,10 +109,14 @@ impl WireCounts {
         let mut counts = WireCounts {
             frames: traffic.frames().into(),
             resets: traffic.resets,
-            ways: traffic.ways.iter().map(|(way, tally)| (way.to_string(), tally.frames.into())).collect(),
+            ways: traffic
+                .ways
+                .iter()
+                .map(|(direction, tally)| (direction.to_string(), tally.frames.into()))
+                .collect(),
             ..WireCounts::default()
         };
-        let peers = traffic.ways.iter().filter(|(way, _)| matches!(way, Way::Peers(_)));
+        let peers = traffic.ways.iter().filter(|(direction, _)| matches!(direction, Direction::Peers(_)));
         for (kind, of) in peers.flat_map(|(_, tally)| &tally.kinds) {
             let count = counts.between_nodes.entry(format!("{kind:?}")).or_default();
             count.messages += of.messages;
@@ -135,7 +139,7 @@ impl fmt::Display for FrameCounts {
         outcomes
             .into_iter()
             .filter(|(count, _)| **count > 0)
-            .try_for_each(|(count, what)| write!(f, ", {count} {what}"))
+            .try_for_each(|(count, description)| write!(f, ", {count} {description}"))
     }
 }
 

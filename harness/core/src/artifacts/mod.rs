@@ -146,8 +146,8 @@ impl Store {
     ///
     /// # Errors
     /// If the directory or the link cannot be created.
-    pub fn create_run(&self, when: jiff::civil::DateTime, seed: u64) -> Result<RunDir, StoreError> {
-        let base = format!("{}-seed{seed}", when.strftime("%Y-%m-%dT%H-%M-%S"));
+    pub fn create_run(&self, started: jiff::civil::DateTime, seed: u64) -> Result<RunDir, StoreError> {
+        let base = format!("{}-seed{seed}", started.strftime("%Y-%m-%dT%H-%M-%S"));
         for number in 1..=SAME_NAME_MAX {
             let name = if number == 1 { base.clone() } else { format!("{base}-{number}") };
             let path = self.dir.join(&name);

@@ -26,7 +26,7 @@ pub struct Reproduction {
 #[derive(Serialize, Deserialize)]
 struct Record {
     version: u32,
-    /// By the checksum of the schedule, so that a figure never describes a schedule that has since changed.
+    /// By the checksum of the schedule, so that a rate never describes a schedule that has since changed.
     schedules: BTreeMap<u32, Reproduction>,
 }
 

@@ -26,9 +26,9 @@ pub struct Requirement {
 
 /// An invalid requirement.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{what}\nhint: {REQUIREMENT_SYNTAX}")]
+#[error("{message}\nhint: {REQUIREMENT_SYNTAX}")]
 pub struct RequirementError {
-    what: String,
+    message: String,
 }
 
 /// A limit longer than any run would be meaningless.
@@ -49,12 +49,12 @@ impl FromStr for Requirement {
 
     /// Parses `METRIC<LIMIT` or `KIND.METRIC<LIMIT`. Spaces around each part are ignored.
     fn from_str(text: &str) -> Result<Self, RequirementError> {
-        let wrong = |what: String| RequirementError { what };
+        let invalid = |message: String| RequirementError { message };
         let Some((subject, limit)) = text.split_once('<') else {
-            return Err(wrong(format!("`{text}` has no limit")));
+            return Err(invalid(format!("`{text}` has no limit")));
         };
-        let (kind, figure) = match subject.trim().split_once('.') {
-            Some((kind, figure)) => (Some(kind.trim()), figure.trim()),
+        let (kind, metric) = match subject.trim().split_once('.') {
+            Some((kind, metric)) => (Some(kind.trim()), metric.trim()),
             None => (None, subject.trim()),
         };
         let named =
@@ -62,20 +62,20 @@ impl FromStr for Requirement {
         let kind = match kind {
             None => None,
             Some(name) => {
-                Some(named(name).ok_or_else(|| wrong(format!("`{text}`: unknown fault `{name}`")))?)
+                Some(named(name).ok_or_else(|| invalid(format!("`{text}`: unknown fault `{name}`")))?)
             }
         };
-        let Some(figure) = Metric::ALL.into_iter().find(|known| known.to_string() == figure) else {
-            return Err(wrong(format!("`{text}`: no metric is named `{figure}`")));
+        let Some(metric) = Metric::ALL.into_iter().find(|candidate| candidate.to_string() == metric) else {
+            return Err(invalid(format!("`{text}`: no metric is named `{metric}`")));
         };
         let limit = limit.trim();
-        let read = match figure {
+        let read = match metric {
             Metric::Lost => read_permille(limit),
             Metric::First | Metric::Gap | Metric::Recover | Metric::Normal => read_ns(limit),
         };
         let limit =
-            read.ok_or_else(|| wrong(format!("`{text}`: `{limit}` is not a valid limit for {figure}")))?;
-        Ok(Requirement { kind, figure, limit })
+            read.ok_or_else(|| invalid(format!("`{text}`: `{limit}` is not a valid limit for {metric}")))?;
+        Ok(Requirement { kind, figure: metric, limit })
     }
 }
 
@@ -110,10 +110,10 @@ impl fmt::Display for Requirement {
         match self.figure {
             Metric::Lost if self.limit.is_multiple_of(10) => write!(f, "lost<{}%", self.limit / 10),
             Metric::Lost => write!(f, "lost<{}", percent(self.limit).replace(' ', "")),
-            figure @ (Metric::First | Metric::Gap | Metric::Recover | Metric::Normal) => {
+            metric @ (Metric::First | Metric::Gap | Metric::Recover | Metric::Normal) => {
                 let ms = self.limit / 1_000_000;
                 let (number, unit) = if ms.is_multiple_of(1_000) { (ms / 1_000, "s") } else { (ms, "ms") };
-                write!(f, "{figure}<{number}{unit}")
+                write!(f, "{metric}<{number}{unit}")
             }
         }
     }
@@ -135,9 +135,9 @@ impl<'de> Deserialize<'de> for Requirement {
 mod tests {
     use super::*;
 
-    fn check(text: &str, kind: Option<FaultKind>, figure: Metric, limit: u64) {
+    fn check(text: &str, kind: Option<FaultKind>, metric: Metric, limit: u64) {
         let read: Requirement = text.parse().unwrap_or_else(|error| panic!("{error}"));
-        assert_eq!(read, Requirement { kind, figure, limit }, "{text}");
+        assert_eq!(read, Requirement { kind, figure: metric, limit }, "{text}");
         assert_eq!(read.to_string().parse(), Ok(read), "round trip: {read}");
         let json = serde_json::to_string(&read).unwrap();
         assert_eq!(serde_json::from_str::<Requirement>(&json).unwrap(), read, "{json}");

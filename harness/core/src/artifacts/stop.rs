@@ -36,10 +36,10 @@ impl Stop {
 
 impl fmt::Display for Stop {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Stop { op, key, what, .. } = self;
+        let Stop { op, key, what: description, .. } = self;
         let found_ms = self.found_ns.saturating_sub(self.returned_ns) as f64 / 1e6;
         let at = seconds(self.returned_ns / 1_000_000);
-        write!(f, "#{op} on {key}, returned {at} ({what}): found {found_ms:.1} ms ")?;
+        write!(f, "#{op} on {key}, returned {at} ({description}): found {found_ms:.1} ms ")?;
         write!(f, "and all nodes stopped {:.1} ms after its return", self.late_ms())
     }
 }

@@ -7,7 +7,7 @@ use crate::cluster::Evidence;
 use crate::node_id::NodeId;
 use crate::plan::FaultKind;
 
-fn when() -> jiff::civil::DateTime {
+fn start_time() -> jiff::civil::DateTime {
     jiff::civil::date(2026, 11, 22).at(7, 0, 12, 0)
 }
 
@@ -35,7 +35,7 @@ fn runs_with_the_same_second_and_seed_get_distinct_names() {
     let store = Store::prepare(&dir.path().join("runs")).unwrap();
     let names: Vec<String> = (0..3)
         .map(|_| {
-            let run = store.create_run(when(), 42).unwrap();
+            let run = store.create_run(start_time(), 42).unwrap();
             run.write_plan(&plan()).unwrap();
             assert_eq!(store.find(LATEST).unwrap(), run, "latest points at the newest");
             run.name()
@@ -76,7 +76,7 @@ fn a_full_disk_is_reported_before_the_run() {
 #[test]
 fn a_run_without_a_verdict_is_running_or_interrupted() {
     let dir = tempfile::tempdir().unwrap();
-    let run = Store::prepare(dir.path()).unwrap().create_run(when(), 1).unwrap();
+    let run = Store::prepare(dir.path()).unwrap().create_run(start_time(), 1).unwrap();
     let log = EventLog::create(&run.events()).unwrap();
     assert_eq!(run.state().unwrap(), RunState::Running);
     drop(log);

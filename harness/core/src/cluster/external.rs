@@ -86,7 +86,7 @@ impl Lifecycle for ExternalSystem {
         _: &mpsc::Receiver<String>,
     ) -> anyhow::Result<SocketAddr> {
         let address = cluster.address(node).context("the node has no address")?;
-        let (process, deadline) = (&cluster.seat(node)?.process, Instant::now() + LISTEN_TIME_MAX);
+        let (process, deadline) = (&cluster.slot(node)?.process, Instant::now() + LISTEN_TIME_MAX);
         while !self.is_listening(address.ip())
             && Instant::now() < deadline
             && !cluster.hub.interrupts_start(node)
@@ -106,7 +106,7 @@ impl Lifecycle for ExternalSystem {
     }
 
     fn rejoin(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<String> {
-        let (seat, place) = (cluster.seat(node)?, cluster.place(node));
+        let (slot, place) = (cluster.slot(node)?, cluster.place(node));
         // Only a child process may write to a simulated disk.
         let files = tempfile::tempdir_in(&cluster.config.dir)?;
         self.write_files(&place, files.path())?;
@@ -114,15 +114,15 @@ impl Lifecycle for ExternalSystem {
         self.initialize(&place)?;
         let (pid, _) = cluster.spawn_node(node, false)?;
         let deadline = Instant::now() + self.start_timeout().min(REJOIN_TIME_MAX);
-        while let Err(error) = self.check_ready(node, || seat.process.output()) {
-            stays_alive(&seat.process, READY_INTERVAL)?;
+        while let Err(error) = self.check_ready(node, || slot.process.output()) {
+            stays_alive(&slot.process, READY_INTERVAL)?;
             ensure!(
                 Instant::now() < deadline,
                 "it did not become ready: {error:#}{}",
-                seat.process.log_tail()
+                slot.process.log_tail()
             );
         }
-        seat.disk.iter().for_each(Disk::sync_all);
+        slot.disk.iter().for_each(Disk::sync_all);
         Ok(format!("pid {pid} started empty and is ready"))
     }
 
@@ -154,7 +154,7 @@ impl Cluster {
         node: NodeId,
         give_up: &dyn Fn() -> bool,
     ) -> anyhow::Result<()> {
-        let process = &self.seat(node)?.process;
+        let process = &self.slot(node)?.process;
         self.retry(system, give_up, || system.check_ready(node, || process.output()))?.map_err(|error| {
             anyhow!(
                 "{node} was not ready within {:?}: {error:#}{}\n\
@@ -179,8 +179,8 @@ impl Cluster {
             let result = attempt();
             ensure!(!give_up(), "interrupted during start-up");
             system.check_protocol()?;
-            for (&node, seat) in &self.seats {
-                if let Err(error) = stays_alive(&seat.process, Duration::ZERO) {
+            for (&node, slot) in &self.slots {
+                if let Err(error) = stays_alive(&slot.process, Duration::ZERO) {
                     bail!(
                         "start {node}: {error}\n\
                          hint: check the [[process]] commands, which must stay in the foreground; the log is {}",

@@ -6,31 +6,31 @@ use std::time::{Duration, Instant};
 
 use nix::sys::signal::Signal;
 
-use super::running::Seat;
+use super::running::Slot;
 use super::{Cluster, NodeState};
 use crate::node_id::NodeId;
 
 /// How long to wait for an action in progress before leaving its node out. All nodes should stop within 100
 /// ms.
-const TURN_TIME_MAX: Duration = Duration::from_millis(50);
+const LOCK_TIME_MAX: Duration = Duration::from_millis(50);
 /// The polling interval.
-const LOOK: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Stopped nodes. They continue when this is dropped.
 #[derive(Default)]
 pub struct Frozen<'a> {
-    still: Vec<Still<'a>>,
+    locked: Vec<LockedNode<'a>>,
     /// A description of each node's state, in id order.
     pub told: Vec<(NodeId, String)>,
 }
 
 /// A locked node.
-struct Still<'a> {
+struct LockedNode<'a> {
     node: NodeId,
-    seat: &'a Seat,
+    slot: &'a Slot,
     /// The process that the freeze stopped, if any.
     pid: Option<i32>,
-    _turn: MutexGuard<'a, ()>,
+    _guard: MutexGuard<'a, ()>,
 }
 
 impl Cluster {
@@ -38,15 +38,15 @@ impl Cluster {
     /// out.
     #[must_use]
     pub fn freeze(&self) -> Frozen<'_> {
-        let deadline = Instant::now() + TURN_TIME_MAX;
+        let deadline = Instant::now() + LOCK_TIME_MAX;
         let mut frozen = Frozen::default();
-        let mut moving: Vec<(NodeId, &Seat)> = self.seats.iter().map(|(&node, seat)| (node, seat)).collect();
+        let mut moving: Vec<(NodeId, &Slot)> = self.slots.iter().map(|(&node, slot)| (node, slot)).collect();
         loop {
-            moving.retain(|&(node, seat)| !frozen.stop(node, seat));
+            moving.retain(|&(node, slot)| !frozen.stop(node, slot));
             if moving.is_empty() || Instant::now() >= deadline {
                 break;
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
         let left_out = |(node, _)| (node, "left out: it was being started, stopped or killed".to_owned());
         frozen.told.extend(moving.into_iter().map(left_out));
@@ -58,45 +58,45 @@ impl Cluster {
 
 impl<'a> Frozen<'a> {
     /// Stops a node. Returns `false` if another action holds its lock.
-    fn stop(&mut self, node: NodeId, seat: &'a Seat) -> bool {
-        let turn = match seat.turn.try_lock() {
-            Ok(turn) => turn,
+    fn stop(&mut self, node: NodeId, slot: &'a Slot) -> bool {
+        let action_lock = match slot.action_lock.try_lock() {
+            Ok(action_lock) => action_lock,
             Err(TryLockError::Poisoned(poisoned)) => poisoned.into_inner(),
             Err(TryLockError::WouldBlock) => return false,
         };
-        let (pid, told) = match seat.process.state() {
-            NodeState::Up { .. } => match seat.process.signal(Signal::SIGSTOP) {
+        let (pid, description) = match slot.process.state() {
+            NodeState::Up { .. } => match slot.process.signal(Signal::SIGSTOP) {
                 Ok(pid) => (Some(pid), None),
                 Err(error) => (None, Some(format!("not stopped: {error:#}"))),
             },
             NodeState::Paused { pid } => (None, Some(format!("pid {pid} was paused by a fault"))),
             NodeState::Down => (None, Some("down".to_owned())),
-            NodeState::Crashed { how, .. } => (None, Some(format!("has crashed: {how}"))),
+            NodeState::Crashed { how: cause, .. } => (None, Some(format!("has crashed: {cause}"))),
         };
         // `prove` describes the stopped nodes.
-        self.told.extend(told.map(|told| (node, told)));
-        self.still.push(Still { node, seat, pid, _turn: turn });
+        self.told.extend(description.map(|description| (node, description)));
+        self.locked.push(LockedNode { node, slot, pid, _guard: action_lock });
         true
     }
 
     /// Waits until every thread has stopped, and records the evidence.
     fn prove(&mut self) {
-        for &Still { node, seat, pid, .. } in &self.still {
+        for &LockedNode { node, slot, pid, .. } in &self.locked {
             let Some(pid) = pid else { continue };
-            let told = match seat.process.verify_stopped() {
+            let description = match slot.process.verify_stopped() {
                 Ok(proof) => format!("pid {pid} is stopped, {proof}"),
                 Err(error) => format!("pid {pid} is NOT stopped: {error}"),
             };
-            self.told.push((node, told));
+            self.told.push((node, description));
         }
     }
 }
 
 impl Drop for Frozen<'_> {
     fn drop(&mut self) {
-        for still in self.still.iter().filter(|still| still.pid.is_some()) {
+        for locked in self.locked.iter().filter(|locked| locked.pid.is_some()) {
             // The node may have exited.
-            let _ = still.seat.process.signal(Signal::SIGCONT);
+            let _ = locked.slot.process.signal(Signal::SIGCONT);
         }
     }
 }

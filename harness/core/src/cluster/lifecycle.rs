@@ -48,7 +48,7 @@ pub(super) trait Lifecycle {
         node: NodeId,
         stdout: &mpsc::Receiver<String>,
     ) -> anyhow::Result<SocketAddr> {
-        let ready = cluster.seat(node)?.process.await_ready_line(stdout, cluster.config.ready_timeout)?;
+        let ready = cluster.slot(node)?.process.await_ready_line(stdout, cluster.config.ready_timeout)?;
         ready.or_else(|| cluster.address(node)).context("the node has no address")
     }
 

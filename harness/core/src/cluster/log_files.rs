@@ -60,9 +60,9 @@ impl LogFiles {
     /// Passes on the lines that were added, up to the present end of each file. An unfinished line waits for its
     /// end, unless this call `is_last`.
     pub(super) fn poll(&mut self, is_last: bool, mut emit: impl FnMut(&[u8])) {
-        let mut known = std::mem::take(&mut self.positions);
+        let mut previous = std::mem::take(&mut self.positions);
         for file in self.list() {
-            let mut at = known.remove(&file.id).unwrap_or_default();
+            let mut at = previous.remove(&file.id).unwrap_or_default();
             if self.read(&file, at.offset - at.overlap.len() as u64, at.overlap.len()) != at.overlap {
                 at = Position::default();
             }

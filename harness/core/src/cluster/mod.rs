@@ -224,7 +224,7 @@ impl NotVerified {
     }
 
     /// Classifies an error by its type.
-    pub(crate) fn because(action: &Action, error: &anyhow::Error) -> NotVerified {
+    pub(crate) fn from_error(action: &Action, error: &anyhow::Error) -> NotVerified {
         let waits = matches!(error.downcast_ref(), Some(Unmoved::NowhereToGo(_)));
         let unmet = error.is::<Unmet>();
         NotVerified { waits, unmet, ..NotVerified::new(action, format!("{error:#}")) }
@@ -279,20 +279,24 @@ impl fmt::Display for Action {
             Action::Start { node } => write!(f, "start {node}"),
             Action::Pause { node } => write!(f, "pause {node}"),
             Action::Resume { node } => write!(f, "resume {node}"),
-            Action::LosePower { nodes, loss } => write!(f, "power failure of{}; {loss}", listed(nodes)),
-            Action::StartAll { nodes } => write!(f, "start{}", listed(nodes)),
-            Action::SpoilDisk { node, trouble } => write!(f, "disk fault on {node} ({trouble})"),
+            Action::LosePower { nodes, loss } => write!(f, "power failure of{}; {loss}", format_nodes(nodes)),
+            Action::StartAll { nodes } => write!(f, "start{}", format_nodes(nodes)),
+            Action::SpoilDisk { node, trouble: fault } => write!(f, "disk fault on {node} ({fault})"),
             Action::MendDisk { node } => write!(f, "clear the disk fault of {node}"),
-            Action::Damage { node, harm, .. } => write!(f, "damage {node} ({harm})"),
+            Action::Damage { node, harm: corruption, .. } => write!(f, "damage {node} ({corruption})"),
             Action::StartDamaged { node } => write!(f, "start {node} with corrupted files"),
-            Action::SetClocks { node, wrong } => write!(f, "clocks {node} {wrong}"),
+            Action::SetClocks { node, wrong: clock_fault } => write!(f, "clocks {node} {clock_fault}"),
             Action::RightClocks { node } => write!(f, "reset the clocks of {node}"),
-            Action::Strain { node, strain } => write!(f, "strain {node} {strain}"),
+            Action::Strain { node, strain: limit } => write!(f, "strain {node} {limit}"),
             Action::Relieve { node } => write!(f, "lift the limit of {node}"),
-            Action::Cut { links } => write!(f, "cut {}", in_words(links)),
+            Action::Cut { links } => write!(f, "cut {}", format_links(links)),
             Action::Heal => write!(f, "heal"),
-            Action::Treat { treatment, .. } if treatment.is_none() => write!(f, "clear packet faults"),
-            Action::Treat { links, treatment, .. } => write!(f, "packets {}: {treatment}", in_words(links)),
+            Action::Treat { treatment: impairment, .. } if impairment.is_none() => {
+                write!(f, "clear packet faults")
+            }
+            Action::Treat { links, treatment: impairment, .. } => {
+                write!(f, "packets {}: {impairment}", format_links(links))
+            }
             Action::Add { node } => write!(f, "add {node}"),
             Action::Remove { node } => write!(f, "remove {node}"),
             Action::Transfer { group, to } => write!(f, "transfer g{group} to {to}"),
@@ -305,10 +309,10 @@ impl fmt::Display for Action {
 }
 
 /// Formats each node with a leading space.
-fn listed(nodes: &BTreeSet<NodeId>) -> String {
+fn format_nodes(nodes: &BTreeSet<NodeId>) -> String {
     nodes.iter().map(|node| format!(" {node}")).collect()
 }
 
-fn in_words(links: &BTreeSet<Link>) -> String {
+fn format_links(links: &BTreeSet<Link>) -> String {
     links.iter().map(Link::to_string).collect::<Vec<_>>().join(" ")
 }

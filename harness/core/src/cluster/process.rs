@@ -40,7 +40,7 @@ const END_TIME_MAX: Duration = Duration::from_secs(4);
 /// How long a process may take to stop or continue. A thread finishes its disk write first.
 const STOP_TIME_MAX: Duration = Duration::from_secs(2);
 /// How long after a disk or resource fault the exit of an external system is still attributed to the fault.
-const AFTERMATH: Duration = Duration::from_secs(10);
+const ATTRIBUTION_WINDOW: Duration = Duration::from_secs(10);
 
 /// The start of the description of a [`Crash`] that is no exit.
 pub(crate) const CORRUPTION_REPORT: &str = "reports corruption, although no fault damaged its files";
@@ -67,8 +67,8 @@ struct Life {
     corrupted: bool,
     /// Whether its files are on a simulated disk, and only the node itself has ever changed them.
     has_intact_files: bool,
-    /// An excuse that applies from the next start.
-    next_excuse: Option<Excuse>,
+    /// An allowance that applies from the next start.
+    next_allowance: Option<ExitAllowance>,
     current: Incarnation,
 }
 
@@ -80,9 +80,9 @@ struct Incarnation {
     /// The processes that were sent SIGKILL.
     killed: BTreeSet<i32>,
     /// The signal with which the harness asked the node to exit.
-    asked: Option<Signal>,
-    excuses: BTreeSet<Excuse>,
-    excused_until: Option<Instant>,
+    requested_signal: Option<Signal>,
+    allowances: BTreeSet<ExitAllowance>,
+    allowed_until: Option<Instant>,
     /// Whether the node may exit with an error code instead of becoming ready.
     may_refuse: bool,
     /// Whether the node exited because of an injected fault.
@@ -95,18 +95,18 @@ struct Incarnation {
 #[derive(Debug, Clone)]
 pub(super) struct Crash {
     /// The exit code, signal or log line.
-    pub(super) how: String,
+    pub(super) cause: String,
     /// Whether the exit looks like a clean shutdown on SIGTERM or SIGINT.
-    pub(super) in_order: bool,
+    pub(super) is_clean: bool,
 }
 
 /// An injected fault that allows a node to exit. An external system may exit in any way; other nodes must use
 /// an exit code, since a signal means a panic.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Excuse {
+pub(super) enum ExitAllowance {
     /// Its disk fails or is full.
     Disk,
-    /// It is out of memory or descriptors. This also excuses an abort.
+    /// It is out of memory or descriptors. This also allows an abort.
     Resources,
     /// A sync or another call has failed. The node may notice that at any time until it restarts.
     FailedSync,
@@ -128,10 +128,18 @@ impl Process {
             crashes: Vec::new(),
             corrupted: false,
             has_intact_files: false,
-            next_excuse: None,
+            next_allowance: None,
             current: Incarnation::default(),
         });
-        Arc::new(Process { node, system, hub, tree, log: Mutex::new(log), life, changed: Condvar::new() })
+        Arc::new(Process {
+            node,
+            system,
+            hub,
+            tree,
+            log: Mutex::new(log),
+            life: life,
+            changed: Condvar::new(),
+        })
     }
 
     pub(super) fn crashes(&self) -> Vec<Crash> {
@@ -242,9 +250,9 @@ impl Process {
             bail!("it exited during start-up: {}{}", describe(status), self.last_error());
         }
         let _ = self.end(Signal::SIGKILL, END_TIME_MAX);
-        let how = format!("killed, because it was not ready within {timeout:?}");
-        self.life().crashes.push(Crash { how: how.clone(), in_order: false });
-        bail!("{how}{}", self.last_error())
+        let cause = format!("killed, because it was not ready within {timeout:?}");
+        self.life().crashes.push(Crash { cause: cause.clone(), is_clean: false });
+        bail!("{cause}{}", self.last_error())
     }
 
     /// Signals all processes of the node and returns the main pid.
@@ -256,8 +264,8 @@ impl Process {
     pub(super) fn end(&self, signal: Signal, timeout: Duration) -> Option<ExitStatus> {
         let mut life = self.life();
         // An external system's shutdown that has to be forced is still a shutdown.
-        if self.tree.is_none() || life.current.asked.is_none() {
-            life.current.asked = Some(signal);
+        if self.tree.is_none() || life.current.requested_signal.is_none() {
+            life.current.requested_signal = Some(signal);
         }
         if self.signal_locked(&mut life, signal).is_err() {
             return life.current.ended;
@@ -291,21 +299,21 @@ impl Process {
     }
 
     /// Allows the node to exit.
-    pub(super) fn excuse(&self, excuse: Excuse) {
-        self.life().current.excuses.insert(excuse);
+    pub(super) fn allow_exit(&self, allowance: ExitAllowance) {
+        self.life().current.allowances.insert(allowance);
     }
 
-    /// Withdraws an excuse. An earlier exit stays excused.
-    pub(super) fn withdraw(&self, excuse: Excuse) {
+    /// Withdraws an allowance. An earlier exit stays allowed.
+    pub(super) fn withdraw_allowance(&self, allowance: ExitAllowance) {
         let current = &mut self.life().current;
-        if current.excuses.remove(&excuse) && self.tree.is_some() {
-            current.excused_until = Some(Instant::now() + AFTERMATH);
+        if current.allowances.remove(&allowance) && self.tree.is_some() {
+            current.allowed_until = Some(Instant::now() + ATTRIBUTION_WINDOW);
         }
     }
 
     /// Allows the node to exit from the moment that it is next started.
-    pub(super) fn excuse_next_start(&self, excuse: Excuse) {
-        self.life().next_excuse = Some(excuse);
+    pub(super) fn allow_exit_after_next_start(&self, allowance: ExitAllowance) {
+        self.life().next_allowance = Some(allowance);
     }
 
     pub(super) fn set_corrupted(&self, corrupted: bool) {
@@ -321,8 +329,8 @@ impl Process {
     }
 
     /// Returns whether an injected fault allows the node to exit now.
-    pub(super) fn is_excused(&self) -> bool {
-        self.life().is_excused()
+    pub(super) fn is_exit_allowed(&self) -> bool {
+        self.life().is_exit_allowed()
     }
 
     /// Returns whether the node is down because it exited over an injected fault.
@@ -334,7 +342,8 @@ impl Process {
     /// it.
     pub(super) fn has_failed_late(&self) -> bool {
         let current = &self.life().current;
-        current.failed_stop && current.excuses.iter().all(|excuse| *excuse == Excuse::FailedSync)
+        current.failed_stop
+            && current.allowances.iter().all(|allowance| *allowance == ExitAllowance::FailedSync)
     }
 
     pub(super) fn set_paused(&self, paused: bool) {
@@ -366,7 +375,7 @@ impl Process {
         let pid = match &life.state {
             NodeState::Up { pid } | NodeState::Paused { pid } => *pid,
             NodeState::Down => bail!("{} is down", self.node),
-            NodeState::Crashed { how, .. } => bail!("{} has crashed: {how}", self.node),
+            NodeState::Crashed { how: cause, .. } => bail!("{} has crashed: {cause}", self.node),
         };
         // On SIGTERM, a server shuts its children down itself.
         if let Some(tree) = self.tree.as_ref().filter(|_| signal != Signal::SIGTERM) {
@@ -387,7 +396,7 @@ impl Process {
     }
 
     fn await_threads(&self, signal: Signal, is_done: fn(Threads) -> bool) -> anyhow::Result<usize> {
-        let look = || {
+        let poll = || {
             let threads = proof::threads(self.pids());
             if self.tree.is_some() && !threads.is_none_or(is_done) {
                 // A child that was being forked has missed the signal.
@@ -395,7 +404,7 @@ impl Process {
             }
             threads
         };
-        let (threads, done) = proof::until(STOP_TIME_MAX, look, |threads| threads.is_none_or(is_done));
+        let (threads, done) = proof::until(STOP_TIME_MAX, poll, |threads| threads.is_none_or(is_done));
         let Threads { stopped, all } = threads.context("it has exited")?;
         ensure!(done, "after {signal}, {stopped} of {all} threads are in state T");
         Ok(all)
@@ -463,8 +472,8 @@ impl Process {
             let mut life = self.life();
             if std::mem::take(&mut life.has_intact_files) {
                 life.crashes.push(Crash {
-                    how: format!("{CORRUPTION_REPORT}: {}", printable(line)),
-                    in_order: false,
+                    cause: format!("{CORRUPTION_REPORT}: {}", printable(line)),
+                    is_clean: false,
                 });
             }
         }
@@ -472,10 +481,13 @@ impl Process {
             return;
         }
         let mut life = self.life();
-        if !life.is_excused() && !life.current.logged_crash && life.current.asked != Some(Signal::SIGTERM) {
+        if !life.is_exit_allowed()
+            && !life.current.logged_crash
+            && life.current.requested_signal != Some(Signal::SIGTERM)
+        {
             life.current.logged_crash = true;
-            let how = format!("its log matches a crash pattern: {}", printable(line));
-            life.crashes.push(Crash { how, in_order: false });
+            let cause = format!("its log matches a crash pattern: {}", printable(line));
+            life.crashes.push(Crash { cause, is_clean: false });
         }
     }
 
@@ -483,7 +495,7 @@ impl Process {
     fn await_exit(&self, exits: &mpsc::Receiver<usize>) -> usize {
         let first = exits.recv().unwrap_or(0);
         let Some(tree) = &self.tree else { return first };
-        if self.life().current.asked == Some(Signal::SIGTERM) {
+        if self.life().current.requested_signal == Some(Signal::SIGTERM) {
             exits.iter().for_each(drop);
         }
         let (roots, killed) = {
@@ -499,26 +511,26 @@ impl Process {
         let mut life = self.life();
         let statuses: Vec<_> = children.iter_mut().map(|child| child.wait().ok()).collect();
         let status = statuses[first];
-        let how = status.map_or_else(|| "unknown exit status".to_owned(), describe);
-        let _ = self.log().note(&format!("{} has ended: {how}", self.node));
+        let cause = status.map_or_else(|| "unknown exit status".to_owned(), describe);
+        let _ = self.log().note(&format!("{} has ended: {cause}", self.node));
         self.hub.exited(self.node);
         life.current.roots.clear();
         life.current.ended = status.or(Some(ExitStatus::from_raw(0)));
         let is_external = self.tree.is_some();
-        let obeys = |signal| status.is_some_and(|status| results_from(signal, status));
-        let as_asked = life
+        let exited_on = |signal| status.is_some_and(|status| results_from(signal, status));
+        let is_requested = life
             .current
-            .asked
-            .is_some_and(|signal| obeys(signal) || (is_external && signal == Signal::SIGTERM));
-        let may_abort = is_external || life.current.excuses.contains(&Excuse::Resources);
+            .requested_signal
+            .is_some_and(|signal| exited_on(signal) || (is_external && signal == Signal::SIGTERM));
+        let may_abort = is_external || life.current.allowances.contains(&ExitAllowance::Resources);
         let has_code = status.is_some_and(|status| status.code().is_some());
-        if as_asked || (life.is_excused() && (has_code || may_abort)) {
-            life.current.failed_stop = !as_asked && !life.current.may_refuse && !life.corrupted;
+        if is_requested || (life.is_exit_allowed() && (has_code || may_abort)) {
+            life.current.failed_stop = !is_requested && !life.current.may_refuse && !life.corrupted;
             life.state = NodeState::Down;
         } else {
-            let in_order = obeys(Signal::SIGTERM) || obeys(Signal::SIGINT);
-            life.crashes.push(Crash { how: how.clone(), in_order });
-            life.state = NodeState::Crashed { how, last_words: self.log().tail() };
+            let is_clean = exited_on(Signal::SIGTERM) || exited_on(Signal::SIGINT);
+            life.crashes.push(Crash { cause: cause.clone(), is_clean });
+            life.state = NodeState::Crashed { how: cause, last_words: self.log().tail() };
         }
         self.changed.notify_all();
     }
@@ -561,16 +573,16 @@ impl Life {
     fn begin(&mut self, roots: Vec<i32>, may_refuse: bool) {
         self.state = NodeState::Up { pid: roots[0] };
         self.generation += 1;
-        let excuses = BTreeSet::from_iter(self.next_excuse.take());
-        self.current = Incarnation { roots, may_refuse, excuses, ..Incarnation::default() };
+        let allowances = BTreeSet::from_iter(self.next_allowance.take());
+        self.current = Incarnation { roots, may_refuse, allowances, ..Incarnation::default() };
     }
 
-    fn is_excused(&self) -> bool {
-        let Incarnation { may_refuse, excuses, excused_until, .. } = &self.current;
+    fn is_exit_allowed(&self) -> bool {
+        let Incarnation { may_refuse, allowances, allowed_until, .. } = &self.current;
         self.corrupted
             || *may_refuse
-            || !excuses.is_empty()
-            || excused_until.is_some_and(|until| Instant::now() < until)
+            || !allowances.is_empty()
+            || allowed_until.is_some_and(|until| Instant::now() < until)
     }
 }
 

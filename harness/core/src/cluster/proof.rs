@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 /// The polling interval.
-const LOOK: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// Thread counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -41,16 +41,20 @@ fn state_of(stat: &str) -> Option<char> {
     stat.rsplit_once(')')?.1.trim_start().chars().next()
 }
 
-/// Polls `look` until `so` holds or the time is up. Returns the last observation and whether `so` held.
-pub(super) fn until<T>(timeout: Duration, mut look: impl FnMut() -> T, so: impl Fn(&T) -> bool) -> (T, bool) {
+/// Polls `poll` until `is_done` holds or the time is up. Returns the last observation and whether `is_done` held.
+pub(super) fn until<T>(
+    timeout: Duration,
+    mut poll: impl FnMut() -> T,
+    is_done: impl Fn(&T) -> bool,
+) -> (T, bool) {
     let start = Instant::now();
     loop {
-        let seen = look();
-        let is_so = so(&seen);
-        if is_so || start.elapsed() >= timeout {
-            return (seen, is_so);
+        let seen = poll();
+        let has_succeeded = is_done(&seen);
+        if has_succeeded || start.elapsed() >= timeout {
+            return (seen, has_succeeded);
         }
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
 }
 

@@ -8,7 +8,7 @@ use anyhow::{bail, ensure};
 use nix::sys::signal::Signal;
 
 use super::Cluster;
-use super::faults::in_words;
+use super::faults::describe_state;
 use super::lifecycle::Lifecycle;
 use super::process::describe;
 use super::running::KILL_TIME_MAX;
@@ -22,13 +22,13 @@ impl Lifecycle for MaelstromSystem {
 
     fn restart(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<String> {
         cluster.start_routed(self, &[node], &|| false)?;
-        Ok(format!("{}, and has answered `init`", in_words(&cluster.state(node))))
+        Ok(format!("{}, and has answered `init`", describe_state(&cluster.state(node))))
     }
 
     /// Kills all nodes at once, as Maelstrom does.
     fn stop(&self, cluster: &Cluster) {
         for timeout in [Duration::ZERO, KILL_TIME_MAX] {
-            cluster.seats.values().for_each(|seat| _ = seat.process.end(Signal::SIGKILL, timeout));
+            cluster.slots.values().for_each(|slot| _ = slot.process.end(Signal::SIGKILL, timeout));
         }
     }
 }
@@ -44,11 +44,11 @@ impl Cluster {
         let spawn = |node| {
             let command = self.system.command(&self.place(node));
             let spawn = || self.spawner.start(&command, Stdio::piped(), None, false, None);
-            self.seat(node)?.process.start_routed(spawn, &system.router)
+            self.slot(node)?.process.start_routed(spawn, &system.router)
         };
         system.start(nodes, spawn, &|node| {
             ensure!(!give_up(), "interrupted during start-up");
-            let process = &self.seat(node)?.process;
+            let process = &self.slot(node)?.process;
             let Some(status) = process.wait_for_end(Duration::ZERO) else { return Ok(()) };
             // The node's last output may explain the failure better.
             system.router.check()?;

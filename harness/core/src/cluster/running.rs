@@ -22,7 +22,7 @@ use super::{ClusterConfig, NodeState};
 use crate::lab::clocks::Page;
 use crate::lab::corruption::Target;
 use crate::lab::disk::call::FileCall;
-use crate::lab::disk::{Disk, Disks, is_being_killed, reference};
+use crate::lab::disk::{Disk, Disks, is_being_killed, self_test};
 use crate::lab::{Lab, LabKind};
 use crate::node_id::NodeId;
 use crate::observe::{Hub, Phase, Release};
@@ -45,7 +45,7 @@ pub struct Cluster {
     pub(super) clock: Clock,
     pub(super) spawner: Spawner,
     pub(crate) hub: Arc<Hub>,
-    pub(super) seats: BTreeMap<NodeId, Seat>,
+    pub(super) slots: BTreeMap<NodeId, Slot>,
     /// Serializes network changes and their verification.
     pub(super) network: Mutex<()>,
     /// The files that the next damage hits.
@@ -53,12 +53,12 @@ pub struct Cluster {
 }
 
 /// The cluster's state for one node.
-pub(super) struct Seat {
+pub(super) struct Slot {
     pub(super) process: Arc<Process>,
     /// Serializes actions on the node.
-    pub(super) turn: Arc<Mutex<()>>,
+    pub(super) action_lock: Arc<Mutex<()>>,
     /// The active resource limit.
-    pub(super) taken: Mutex<Option<ActiveLimit>>,
+    pub(super) active_limit: Mutex<Option<ActiveLimit>>,
     /// The clock page of each process, the main one first. Empty without clock faults.
     pub(super) clocks: Mutex<Vec<Arc<Page>>>,
     /// The simulated disk, if any.
@@ -66,19 +66,19 @@ pub(super) struct Seat {
     /// Whether it was removed and then added with new files.
     pub(super) has_rejoined: AtomicBool,
     /// The time of each start.
-    births: Mutex<Vec<u64>>,
+    start_times: Mutex<Vec<u64>>,
 }
 
-impl Seat {
-    fn new(process: Arc<Process>) -> Seat {
-        Seat {
+impl Slot {
+    fn new(process: Arc<Process>) -> Slot {
+        Slot {
             process,
-            turn: Arc::default(),
-            taken: Mutex::default(),
+            action_lock: Arc::default(),
+            active_limit: Mutex::default(),
             clocks: Mutex::default(),
             disk: None,
             has_rejoined: AtomicBool::new(false),
-            births: Mutex::default(),
+            start_times: Mutex::default(),
         }
     }
 }
@@ -106,7 +106,7 @@ impl Cluster {
         give_up: &dyn Fn() -> bool,
     ) -> anyhow::Result<Cluster> {
         if config.disks == Disks::Forgetting {
-            reference::prove(&config.dir.join("self-test"))?;
+            self_test::prove(&config.dir.join("self-test"))?;
         }
         let cluster = Cluster::prepare(config, lab, system, clock)?;
         cluster.lifecycle().boot(&cluster, give_up)?;
@@ -120,7 +120,7 @@ impl Cluster {
         system: Arc<dyn System>,
         clock: Clock,
     ) -> anyhow::Result<Cluster> {
-        let (mut seats, capabilities) = (BTreeMap::new(), system.capabilities());
+        let (mut slots, capabilities) = (BTreeMap::new(), system.capabilities());
         let hub = Hub::new(Arc::clone(&clock));
         for &node in config.nodes.iter().chain(&config.spares) {
             let dir = config.dir.join(node.to_string());
@@ -134,12 +134,12 @@ impl Cluster {
             let log = NodeLog::open(&path, Arc::clone(&clock))
                 .with_context(|| format!("open {}", path.display()))?;
             let process = Process::new(node, log, Arc::clone(&system), Arc::clone(&hub), tree.transpose()?);
-            seats.insert(node, Seat::new(process));
+            slots.insert(node, Slot::new(process));
         }
         let spawner = Spawner::new()?;
         let (network, damage_target) = Default::default();
         let mut cluster =
-            Cluster { config, lab, system, capabilities, clock, spawner, hub, seats, network, damage_target };
+            Cluster { config, lab, system, capabilities, clock, spawner, hub, slots, network, damage_target };
         cluster.lifecycle().prepare(&cluster)?;
         if cluster.config.disks == Disks::Forgetting {
             cluster.mount_disks()?;
@@ -160,15 +160,15 @@ impl Cluster {
                     Release::Proceed | Release::Abort => Ok(()),
                 }
             }));
-            self.seat(node)?.process.set_intact_files(true);
-            self.seats.entry(node).and_modify(|seat| seat.disk = Some(disk));
+            self.slot(node)?.process.set_intact_files(true);
+            self.slots.entry(node).and_modify(|slot| slot.disk = Some(disk));
         }
         Ok(())
     }
 
     /// Returns the simulated disks.
     pub(crate) fn disks(&self) -> impl Iterator<Item = &Disk> {
-        self.seats.values().filter_map(|seat| seat.disk.as_ref())
+        self.slots.values().filter_map(|slot| slot.disk.as_ref())
     }
 
     /// Starts a node and waits until it listens. With `may_refuse`, an error exit before that is not a crash.
@@ -192,8 +192,8 @@ impl Cluster {
         node: NodeId,
         may_refuse: bool,
     ) -> anyhow::Result<(i32, mpsc::Receiver<String>)> {
-        let seat = self.seat(node)?;
-        seat.disk.iter().for_each(Disk::mend);
+        let slot = self.slot(node)?;
+        slot.disk.iter().for_each(Disk::clear_faults);
         let (commands, non_root) = (self.lifecycle().commands(self, node)?, self.capabilities.non_root);
         let pages = commands.iter().filter(|_| self.config.clocks).map(|_| Page::new().map(Arc::new));
         let pages = pages.collect::<anyhow::Result<Vec<_>>>()?;
@@ -207,11 +207,11 @@ impl Cluster {
                 pages.get(index).cloned(),
             )
         });
-        seat.births.lock().unwrap_or_else(PoisonError::into_inner).push((self.clock)());
+        slot.start_times.lock().unwrap_or_else(PoisonError::into_inner).push((self.clock)());
         let paths = self.lifecycle().log_files(self, node)?;
-        let files = (!paths.is_empty()).then(|| LogFiles::new(&paths, seat.disk.as_ref().map(Disk::view)));
-        let started = seat.process.start(spawns, may_refuse, files, move || lab.ended(node))?;
-        *seat.clocks.lock().unwrap_or_else(PoisonError::into_inner) = pages;
+        let files = (!paths.is_empty()).then(|| LogFiles::new(&paths, slot.disk.as_ref().map(Disk::view)));
+        let started = slot.process.start(spawns, may_refuse, files, move || lab.ended(node))?;
+        *slot.clocks.lock().unwrap_or_else(PoisonError::into_inner) = pages;
         Ok(started)
     }
 
@@ -221,7 +221,7 @@ impl Cluster {
             dir: self.data_dir(node),
             listen: self.lab.listen(node),
             joins: self.is_spare(node)
-                || self.seats.get(&node).is_some_and(|it| it.has_rejoined.load(Ordering::Relaxed)),
+                || self.slots.get(&node).is_some_and(|it| it.has_rejoined.load(Ordering::Relaxed)),
             // A joining node learns the membership from its peers.
             members: if self.is_spare(node) {
                 self.lab.members().into_iter().filter(|(other, _)| *other == node).collect()
@@ -236,8 +236,8 @@ impl Cluster {
         self.config.spares.contains(&node)
     }
 
-    pub(super) fn seat(&self, node: NodeId) -> anyhow::Result<&Seat> {
-        self.seats.get(&node).with_context(|| format!("{node} is not in this cluster"))
+    pub(super) fn slot(&self, node: NodeId) -> anyhow::Result<&Slot> {
+        self.slots.get(&node).with_context(|| format!("{node} is not in this cluster"))
     }
 
     /// Returns the client address of each node, without spares.
@@ -255,7 +255,7 @@ impl Cluster {
     /// Returns the nodes, including spares.
     #[must_use]
     pub fn all_nodes(&self) -> Vec<NodeId> {
-        self.seats.keys().copied().collect()
+        self.slots.keys().copied().collect()
     }
 
     /// Returns the network backend.
@@ -285,7 +285,7 @@ impl Cluster {
     /// Returns a node's state. An unknown node is down.
     #[must_use]
     pub fn state(&self, node: NodeId) -> NodeState {
-        self.seats.get(&node).map_or(NodeState::Down, |seat| seat.process.state())
+        self.slots.get(&node).map_or(NodeState::Down, |slot| slot.process.state())
     }
 
     /// Returns the state of each node, without spares.
@@ -297,29 +297,29 @@ impl Cluster {
     /// Returns the time of a node's first start after `since_ns`.
     #[must_use]
     pub fn born_since(&self, node: NodeId, since_ns: u64) -> Option<u64> {
-        let births = self.seats.get(&node)?.births.lock().unwrap_or_else(PoisonError::into_inner);
-        births.iter().copied().find(|&at_ns| at_ns > since_ns)
+        let start_times = self.slots.get(&node)?.start_times.lock().unwrap_or_else(PoisonError::into_inner);
+        start_times.iter().copied().find(|&at_ns| at_ns > since_ns)
     }
 
     /// Returns all crashes so far, including those of nodes that have restarted.
     #[must_use]
     pub fn crashed(&self) -> Vec<(NodeId, String)> {
-        self.ends(|_| true)
+        self.crashes_where(|_| true)
     }
 
     /// Like [`crashed`](Self::crashed), but without clean exits, which a signal to the whole process tree
     /// also causes.
     #[must_use]
     pub fn crashed_in_disorder(&self) -> Vec<(NodeId, String)> {
-        self.ends(|crash| !crash.in_order)
+        self.crashes_where(|crash| !crash.is_clean)
     }
 
-    fn ends(&self, counts: impl Fn(&Crash) -> bool) -> Vec<(NodeId, String)> {
+    fn crashes_where(&self, counts: impl Fn(&Crash) -> bool) -> Vec<(NodeId, String)> {
         let crashes = self
-            .seats
+            .slots
             .iter()
-            .flat_map(|(&node, seat)| seat.process.crashes().into_iter().map(move |crash| (node, crash)));
-        crashes.filter(|(_, crash)| counts(crash)).map(|(node, crash)| (node, crash.how)).collect()
+            .flat_map(|(&node, slot)| slot.process.crashes().into_iter().map(move |crash| (node, crash)));
+        crashes.filter(|(_, crash)| counts(crash)).map(|(node, crash)| (node, crash.cause)).collect()
     }
 
     /// Returns the address at which this process reaches a node.
@@ -333,11 +333,11 @@ impl Cluster {
     #[must_use]
     pub fn views(&self) -> BTreeMap<NodeId, NodeView> {
         let is_up = |node: &NodeId| matches!(self.state(*node), NodeState::Up { .. });
-        let running = self.seats.keys().copied().filter(is_up);
+        let running = self.slots.keys().copied().filter(is_up);
         let places: Vec<_> = running.filter_map(|node| Some((node, self.address(node)?))).collect();
         std::thread::scope(|scope| {
-            let ask = |(node, address)| (node, scope.spawn(move || self.view(node, address, VIEW_TIMEOUT)));
-            let threads: Vec<_> = places.into_iter().map(ask).collect();
+            let query = |(node, address)| (node, scope.spawn(move || self.view(node, address, VIEW_TIMEOUT)));
+            let threads: Vec<_> = places.into_iter().map(query).collect();
             let answer = |(node, thread): (NodeId, std::thread::ScopedJoinHandle<'_, Option<NodeView>>)| {
                 Some((node, thread.join().ok()??))
             };
@@ -354,7 +354,7 @@ impl Cluster {
 
     /// Reads a gauge of a running node, if the system has it.
     pub fn gauge(&self, node: NodeId, gauge: Gauge) -> Option<u64> {
-        let process = &self.seats.get(&node)?.process;
+        let process = &self.slots.get(&node)?.process;
         matches!(process.state(), NodeState::Up { .. })
             .then(|| self.system.gauge(node, gauge, &|| process.output()))?
     }
@@ -380,11 +380,11 @@ impl Cluster {
     /// Sends SIGTERM to all nodes, and SIGKILL to those that do not exit.
     pub(super) fn terminate(&self) {
         std::thread::scope(|scope| {
-            for seat in self.seats.values() {
+            for slot in self.slots.values() {
                 scope.spawn(|| {
                     // Ends CPU throttling.
-                    drop(seat.taken.lock().unwrap_or_else(PoisonError::into_inner).take());
-                    let process = &seat.process;
+                    drop(slot.active_limit.lock().unwrap_or_else(PoisonError::into_inner).take());
+                    let process = &slot.process;
                     // A paused node cannot handle SIGTERM. This fails harmlessly if the node is down.
                     let _ = process.signal(Signal::SIGCONT);
                     if process.end(Signal::SIGTERM, self.capabilities.stop_timeout).is_none() {

@@ -88,17 +88,17 @@ impl SingleNode {
 
     /// Returns how the node has crashed, if it has.
     pub(crate) fn crash(&self) -> Option<String> {
-        self.cluster.crashed().into_iter().next().map(|(_, how)| how)
+        self.cluster.crashed().into_iter().next().map(|(_, cause)| cause)
     }
 
     /// Returns what the node has printed.
     pub(crate) fn output(&self) -> String {
-        self.cluster.seat(NODE).map(|seat| seat.process.output()).unwrap_or_default()
+        self.cluster.slot(NODE).map(|slot| slot.process.output()).unwrap_or_default()
     }
 
     /// Kills the node if it runs, and waits until it has released its files.
     pub(crate) fn kill(&self) -> anyhow::Result<()> {
-        let process = &self.cluster.seat(NODE)?.process;
+        let process = &self.cluster.slot(NODE)?.process;
         let has_ended = process.end(Signal::SIGKILL, KILL_TIME_MAX).is_some();
         ensure!(has_ended || process.pids().is_empty(), "the server survived SIGKILL for {KILL_TIME_MAX:?}");
         Ok(())

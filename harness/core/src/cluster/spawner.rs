@@ -17,29 +17,29 @@ use crate::lab::sandbox::exec::Launch;
 struct SpawnRequest {
     command: Command,
     clocks: Option<Arc<Page>>,
-    answer: mpsc::Sender<anyhow::Result<Child>>,
+    reply: mpsc::Sender<anyhow::Result<Child>>,
 }
 
 /// Spawns processes that die with the harness.
 #[derive(Debug)]
 pub(super) struct Spawner {
-    orders: Mutex<Option<mpsc::Sender<SpawnRequest>>>,
+    requests: Mutex<Option<mpsc::Sender<SpawnRequest>>>,
     thread: Mutex<Option<JoinHandle<()>>>,
 }
 
 impl Spawner {
     pub(super) fn new() -> anyhow::Result<Spawner> {
-        let (orders, queue) = mpsc::channel::<SpawnRequest>();
+        let (requests, queue) = mpsc::channel::<SpawnRequest>();
         let thread = std::thread::Builder::new().name("spawner".to_owned()).spawn(move || {
-            for SpawnRequest { mut command, clocks, answer } in queue {
-                let _ = answer.send(match clocks {
+            for SpawnRequest { mut command, clocks, reply } in queue {
+                let _ = reply.send(match clocks {
                     Some(clocks) => clocks::spawn(&mut command, &clocks),
                     None => command.spawn().map_err(anyhow::Error::from),
                 });
             }
         });
         let thread = thread.context("start the spawner thread")?;
-        Ok(Spawner { orders: Mutex::new(Some(orders)), thread: Mutex::new(Some(thread)) })
+        Ok(Spawner { requests: Mutex::new(Some(requests)), thread: Mutex::new(Some(thread)) })
     }
 
     /// Spawns `command` in `namespace` and in a new process group, with piped output.
@@ -52,22 +52,22 @@ impl Spawner {
         clocks: Option<Arc<Page>>,
     ) -> anyhow::Result<Child> {
         let name = command.get_program().display().to_string();
-        let (answer, child) = mpsc::channel();
+        let (reply, child) = mpsc::channel();
         {
-            let orders = self.orders.lock().unwrap_or_else(PoisonError::into_inner);
-            let orders = orders.as_ref().context("the cluster is shut down")?;
+            let requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
+            let requests = requests.as_ref().context("the cluster is shut down")?;
             let launch = Launch { namespace, non_root, clocks: clocks.as_deref().map(Page::path) };
             let mut command = launch.wrap(command);
             // In its own group, a node does not receive the terminal's Ctrl-C.
             command.stdin(stdin).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);
-            orders.send(SpawnRequest { command, clocks, answer }).context("the spawner thread has ended")?;
+            requests.send(SpawnRequest { command, clocks, reply }).context("the spawner thread has ended")?;
         }
         child.recv().context("the spawner thread has ended")?.with_context(|| format!("start {name}"))
     }
 
     /// Ends the thread, which kills its remaining children.
     pub(super) fn end(&self) {
-        self.orders.lock().unwrap_or_else(PoisonError::into_inner).take();
+        self.requests.lock().unwrap_or_else(PoisonError::into_inner).take();
         if let Some(thread) = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take() {
             let _ = thread.join();
         }

@@ -33,7 +33,7 @@ pub(super) fn damage(image: &Image, files: &[File], rng: &mut Pcg64Mcg) -> (Imag
     let used = Vec::from_iter((0..old.len()).filter(|at| old[*at] != 0));
     let at = *used.choose(rng).expect("the block holds data");
     let other = files.choose(rng).filter(|other| other.ino != *ino && other.blocks.contains(&block));
-    let (offset, bytes, what) = match (rng.random_range(0..4), other) {
+    let (offset, bytes, description) = match (rng.random_range(0..4), other) {
         (0, _) => (block, vec![0; old.len()], format!("the block at {block} of {path} is zeroed")),
         (1, _) => {
             let (offset, length) =
@@ -41,15 +41,15 @@ pub(super) fn damage(image: &Image, files: &[File], rng: &mut Pcg64Mcg) -> (Imag
             (offset, vec![0; length], format!("the sector at {offset} of {path} is zeroed"))
         }
         (2, Some(other)) => {
-            let what = format!("the block at {block} of {path} is replaced by that of {}", other.path);
-            (block, image.bytes(other.ino, block, old.len()), what)
+            let description = format!("the block at {block} of {path} is replaced by that of {}", other.path);
+            (block, image.bytes(other.ino, block, old.len()), description)
         }
         _ => {
             let bit = rng.random_range(0..8);
-            let what = format!("bit {bit} of byte {} of {path} is flipped", block + at);
-            (block + at, vec![old[at] ^ 1 << bit], what)
+            let description = format!("bit {bit} of byte {} of {path} is flipped", block + at);
+            (block + at, vec![old[at] ^ 1 << bit], description)
         }
     };
     let damaged = image.clone().apply(&Change::Write { ino: *ino, offset, bytes }, false);
-    (damaged.lose_power(Torn::Block, |_| true), what)
+    (damaged.lose_power(Torn::Block, |_| true), description)
 }

@@ -29,7 +29,8 @@ pub(super) struct Problem {
     #[serde(skip)]
     pub(super) cause: Cause,
     pub(super) kind: String,
-    pub(super) what: String,
+    #[serde(rename = "what")]
+    pub(super) description: String,
     /// The server's last lines.
     pub(super) output: Vec<String>,
 }
@@ -82,19 +83,19 @@ pub(super) struct KeptState {
 }
 
 impl Problem {
-    pub(super) fn violation(kind: &str, what: &str) -> Problem {
-        let what = printable(&shortened(&full_stop(what), SENTENCE_CHARS_MAX));
-        Problem { cause: Cause::NotLinearizable, kind: printable(kind), what, output: Vec::new() }
+    pub(super) fn violation(kind: &str, description: &str) -> Problem {
+        let description = printable(&shortened(&full_stop(description), SENTENCE_CHARS_MAX));
+        Problem { cause: Cause::NotLinearizable, kind: printable(kind), description, output: Vec::new() }
     }
 
-    pub(super) fn crash(how: &str, output: Vec<String>) -> Problem {
-        let what = format!("The server stopped: {how}.");
-        Problem { cause: Cause::Cluster, kind: "server exit".to_owned(), what, output }
+    pub(super) fn crash(cause: &str, output: Vec<String>) -> Problem {
+        let description = format!("The server stopped: {cause}.");
+        Problem { cause: Cause::Cluster, kind: "server exit".to_owned(), description, output }
     }
 
     pub(super) fn unavailable(timeout: Duration, reason: &str) -> Problem {
-        let what = format!("The server did not serve within {timeout:.1?}: {reason}");
-        Problem { cause: Cause::Cluster, kind: "no recovery".to_owned(), what, output: Vec::new() }
+        let description = format!("The server did not serve within {timeout:.1?}: {reason}");
+        Problem { cause: Cause::Cluster, kind: "no recovery".to_owned(), description, output: Vec::new() }
     }
 }
 

@@ -94,8 +94,8 @@ impl JournalWriter {
         }
     }
 
-    pub(super) fn mark(&self, what: &'static str) {
-        self.lock().push(Event::Mark(what), None);
+    pub(super) fn mark(&self, description: &'static str) {
+        self.lock().push(Event::Mark(description), None);
     }
 
     /// Returns whether the workload should stop, so that the shutdown still fits.
@@ -213,7 +213,7 @@ impl Event {
         match self {
             Event::Call(call, _) => format!("{} {}", call.kind, call.path.masked),
             Event::FailedSync(call) => format!("failed sync {}", call.path.masked),
-            Event::Mark(what) => (*what).to_owned(),
+            Event::Mark(description) => (*description).to_owned(),
         }
     }
 
@@ -233,7 +233,7 @@ impl std::fmt::Display for Event {
             }
             Event::Call(call, None) => write!(f, "{} {}", call.kind, call.path.raw),
             Event::FailedSync(call) => write!(f, "sync {}, which fails", call.path.raw),
-            Event::Mark(what) => f.write_str(what),
+            Event::Mark(description) => f.write_str(description),
         }
     }
 }

@@ -99,7 +99,7 @@ pub struct KeptImage {
 
 /// Runs a crash test in a new directory below `store`. The process must be inside the sandbox.
 pub fn run(config: &Config, store: &Path) -> anyhow::Result<Summary> {
-    let (screen, interrupt) = (Screen::new(), Interrupt::watch_saying(Arc::default(), INTERRUPTED)?);
+    let (screen, interrupt) = (Screen::new(), Interrupt::watch_with_notice(Arc::default(), INTERRUPTED)?);
     let store = Store::prepare(&store.join("crash-tests"))?;
     let dir = store.create_run(jiff::Zoned::now().datetime(), config.settings.seed)?.path().to_owned();
     let _lock = lock(&dir);
@@ -109,15 +109,17 @@ pub fn run(config: &Config, store: &Path) -> anyhow::Result<Summary> {
     screen.clear();
     match tested {
         // Error messages refer to the logs in the scratch directory.
-        Err(error) if summary.findings.is_empty() && !interrupt.asked() => return Err(error),
-        Err(error) if !interrupt.asked() => screen.say(&format!("error: {}", crate::exit::explain(&error))),
+        Err(error) if summary.findings.is_empty() && !interrupt.is_requested() => return Err(error),
+        Err(error) if !interrupt.is_requested() => {
+            screen.say(&format!("error: {}", crate::exit::explain(&error)))
+        }
         _ => _ = fs::remove_dir_all(dir.join(SCRATCH)),
     }
     if summary.findings.is_empty() {
         let _ = fs::remove_file(dir.join(JOURNAL));
     }
     summary.classes.tried = summary.classes.seen - summary.classes.untried.len();
-    summary.conclude(interrupt.asked());
+    summary.conclude(interrupt.is_requested());
     // A full disk must not hide a finding.
     if let Err(error) = fs::write(dir.join(RESULT), serde_json::to_string_pretty(&summary)? + "\n") {
         screen.say(&format!("warning: {}: {error}", dir.join(RESULT).display()));
@@ -140,7 +142,7 @@ impl KeptImage {
     /// Restarts the server on a copy of the image, and checks it. The process must be inside the sandbox.
     pub fn recheck(self, config: &Config) -> anyhow::Result<Summary> {
         let KeptImage { dir, state, image, history } = self;
-        let interrupt = Interrupt::watch_saying(Arc::default(), INTERRUPTED)?;
+        let interrupt = Interrupt::watch_with_notice(Arc::default(), INTERRUPTED)?;
         // The image may contain the path at which it was mounted, so it gets that again if it has not moved.
         let temporary = tempfile::tempdir().context("create a temporary directory")?;
         let locked =
@@ -162,20 +164,22 @@ impl KeptImage {
         let outcome = restart.run("recheck")?.outcome;
         let _ = fs::remove_dir_all(test.join(SCRATCH));
         let mut summary = Summary::new(config, dir);
-        (summary.is_recheck, summary.states.tried) = (true, u64::from(!interrupt.asked()));
+        (summary.is_recheck, summary.states.tried) = (true, u64::from(!interrupt.is_requested()));
         summary.acknowledged_writes = history.acknowledged(state.time_ns);
         match outcome {
-            _ if interrupt.asked() => {}
+            _ if interrupt.is_requested() => {}
             Outcome::Valid => {}
             Outcome::Refused => summary.states.refused = 1,
-            Outcome::Unknown(why) => summary.doubt("checker-gave-up", why, "record fewer --operations"),
+            Outcome::Unknown(reason) => {
+                summary.note_undecided("checker-gave-up", reason, "record fewer --operations")
+            }
             Outcome::Invalid(problem) => {
                 summary.states.failed = 1;
                 let writes = summary.acknowledged_writes;
                 summary.findings.push(Finding::new(problem, &state.class, state.needs, &state.state, writes));
             }
         }
-        summary.conclude(interrupt.asked());
+        summary.conclude(interrupt.is_requested());
         Ok(summary)
     }
 }
@@ -198,7 +202,7 @@ fn record_and_search(
         record::record(node, &node.install()?, (&dir, config.operations), None, screen)?;
     summary.calls = recording.journal.calls();
     summary.acknowledged_writes = recording.history.acknowledged(u64::MAX);
-    if node.interrupt.asked() {
+    if node.interrupt.is_requested() {
         return Ok(());
     }
     // The checkers of other workloads need final reads.
@@ -224,18 +228,26 @@ fn record_and_search(
     Search::new(Tester::new((config, node, screen), summary, first_start), recording)?.run()?;
     let hint = "raise --time or --states";
     if summary.classes.seen == 0 {
-        summary.doubt(
+        summary.note_undecided(
             "no-classes",
             "the recording has nothing that these faults apply to",
             "try other --faults",
         );
     } else if summary.states.with_writes == 0 {
-        summary.doubt("no-writes-at-risk", "no state that was tried had an acknowledged write to lose", hint);
+        summary.note_undecided(
+            "no-writes-at-risk",
+            "no state that was tried had an acknowledged write to lose",
+            hint,
+        );
     }
     if let count @ 1.. = summary.classes.untried.len()
         && (!config.fail_fast || summary.findings.is_empty())
     {
-        summary.weaken("untried-classes", format!("the budget did not reach {count} of the classes"), hint);
+        summary.note_weakness(
+            "untried-classes",
+            format!("the budget did not reach {count} of the classes"),
+            hint,
+        );
     }
     Ok(())
 }
@@ -244,12 +256,16 @@ fn record_and_search(
 fn is_testable(recording: &Recording, summary: &mut Summary) -> bool {
     if summary.calls == 0 {
         let hint = "the server must keep its files in its working directory, {{ dir }}";
-        summary.doubt("no-calls", "the server changed nothing in its data directory", hint);
+        summary.note_undecided("no-calls", "the server changed nothing in its data directory", hint);
     } else if summary.acknowledged_writes == 0 {
-        summary.doubt("nothing-acknowledged", "no write was acknowledged", "try `ordeal system check`");
+        summary.note_undecided(
+            "nothing-acknowledged",
+            "no write was acknowledged",
+            "try `ordeal system check`",
+        );
     } else if recording.script.reads.is_empty() {
         let hint = "choose a --workload that reads its state at the end";
-        summary.doubt("no-final-reads", "the workload has no final reads", hint);
+        summary.note_undecided("no-final-reads", "the workload has no final reads", hint);
     } else {
         return true;
     }

@@ -48,15 +48,15 @@ pub(super) fn check(driver: &Driver, path: &Path, final_from_ns: u64) -> anyhow:
     let recording = Recording::new(path.to_owned(), entry.is_key_value(), models, Budget::default());
     let history = RunHistory::alone(entry, recording, final_from_ns);
     if history.model.as_ref().is_some_and(|model| model.is_transactional())
-        && let Some(what) =
+        && let Some(description) =
             lost_write(&transactions(&history.recording, entry.is_key_value())?, final_from_ns)
     {
-        return Ok(Outcome::Invalid(Problem::violation("lost write", &what)));
+        return Ok(Outcome::Invalid(Problem::violation("lost write", &description)));
     }
     Ok(match check_alone(&history)? {
         (Verdict::Valid, ..) => Outcome::Valid,
-        (Verdict::Unknown, _, why) => Outcome::Unknown(why),
-        (Verdict::Invalid, kind, what) => Outcome::Invalid(Problem::violation(&kind, &what)),
+        (Verdict::Unknown, _, reason) => Outcome::Unknown(reason),
+        (Verdict::Invalid, kind, description) => Outcome::Invalid(Problem::violation(&kind, &description)),
     })
 }
 

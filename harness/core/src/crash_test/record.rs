@@ -74,12 +74,12 @@ pub(super) fn record(
     failing.into_iter().for_each(|failing| failing.arm(&life));
     let (mut script, mut booted_ns, mut crash) = (Script::default(), u64::MAX, None);
     screen.progress(|| "starting the server".to_owned());
-    match life.server.boot(&|| node.interrupt.asked() || life.disk.failed() > 0) {
+    match life.server.boot(&|| node.interrupt.is_requested() || life.disk.failed() > 0) {
         Ok(()) => {
             booted_ns = recorder.now_ns();
             script = run_workload(node, &life, recorder, operations, screen)?;
             std::thread::sleep(IDLE_TIME);
-            crash = life.server.crash().map(|how| Problem::crash(&how, life.last_output()));
+            crash = life.server.crash().map(|cause| Problem::crash(&cause, life.last_output()));
             life.journal.mark(SHUTDOWN);
             life.server.cluster.stop();
         }
@@ -114,7 +114,7 @@ fn run_workload(
             screen.progress(|| format!("recording: {done} of {operations} operations"));
             if let Some((_, name)) = due.next_if(|(number, _)| done >= number * step) {
                 scope.spawn(move || match system.action(name, NODE) {
-                    Err(error) if disk.failed() == 0 && !interrupt.asked() => {
+                    Err(error) if disk.failed() == 0 && !interrupt.is_requested() => {
                         screen.say(&format!("warning: the action {name} failed: {error:#}"));
                     }
                     _ => {}
@@ -125,7 +125,7 @@ fn run_workload(
             }
             done >= operations
                 || since.elapsed() >= time_max
-                || node.interrupt.asked()
+                || node.interrupt.is_requested()
                 || life.journal.is_half_full()
                 || life.server.crash().is_some()
                 || system.check_protocol().is_err()

@@ -120,8 +120,8 @@ impl Restart<'_> {
             }
         }
         Ok(match life.server.crash() {
-            Some(how) if !outcome.is_invalid() && !self.may_refuse => {
-                Outcome::Invalid(Problem::crash(&how, Vec::new()))
+            Some(cause) if !outcome.is_invalid() && !self.may_refuse => {
+                Outcome::Invalid(Problem::crash(&cause, Vec::new()))
             }
             _ => outcome,
         })
@@ -136,11 +136,11 @@ impl Restart<'_> {
         let since = Instant::now();
         let problem = loop {
             let Err(reason) = request()? else { return Ok(Outcome::Valid) };
-            if let Some(how) = life.server.crash() {
-                break Problem::crash(&how, Vec::new());
+            if let Some(cause) = life.server.crash() {
+                break Problem::crash(&cause, Vec::new());
             }
             self.node.system().check_protocol()?;
-            if since.elapsed() >= self.timeout || self.node.interrupt.asked() {
+            if since.elapsed() >= self.timeout || self.node.interrupt.is_requested() {
                 break Problem::unavailable(self.timeout, &printable(&reason));
             }
             std::thread::sleep((since.elapsed() / 10).clamp(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX));

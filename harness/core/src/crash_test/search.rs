@@ -128,7 +128,7 @@ impl<'a> Search<'a> {
         summary.classes.seen = summary.classes.untried.len();
         if !self.loses_power {
             let reason = "only kills were tried, because the system file's `faults` lack \"power\"";
-            summary.weaken("no-power-loss", reason, "add it if the system promises durability");
+            summary.note_weakness("no-power-loss", reason, "add it if the system promises durability");
         }
         Ok(())
     }

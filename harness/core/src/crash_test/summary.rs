@@ -97,15 +97,25 @@ impl Summary {
     }
 
     /// Notes a gap in a test that still has a verdict.
-    pub(super) fn weaken(&mut self, kind: &'static str, reason: impl Into<String>, hint: &'static str) {
-        if self.weak.iter().all(|known| known.kind != kind) {
+    pub(super) fn note_weakness(
+        &mut self,
+        kind: &'static str,
+        reason: impl Into<String>,
+        hint: &'static str,
+    ) {
+        if self.weak.iter().all(|existing| existing.kind != kind) {
             self.weak.push(Weakness { kind, reason: reason.into(), hint });
         }
     }
 
     /// Notes why the test cannot be called valid.
-    pub(super) fn doubt(&mut self, kind: &'static str, reason: impl Into<String>, hint: &'static str) {
-        self.weaken(kind, reason, hint);
+    pub(super) fn note_undecided(
+        &mut self,
+        kind: &'static str,
+        reason: impl Into<String>,
+        hint: &'static str,
+    ) {
+        self.note_weakness(kind, reason, hint);
         self.is_undecided = true;
     }
 
@@ -138,9 +148,11 @@ impl Summary {
         }
         writeln!(f, "  recorded  {} calls, {} acknowledged writes", self.calls, self.acknowledged_writes)?;
         let mut states = format!("{tried} tried in {seconds:.1} s ({per_second:.1} a second)");
-        for (count, what) in [(second_crash, "after a second crash"), (refused, "refused by the server")] {
+        for (count, description) in
+            [(second_crash, "after a second crash"), (refused, "refused by the server")]
+        {
             if count > 0 {
-                write!(states, ", {count} {what}")?;
+                write!(states, ", {count} {description}")?;
             }
         }
         writeln!(f, "  states    {states}; {skipped} skipped as identical")?;
@@ -181,7 +193,7 @@ impl fmt::Display for Summary {
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let repeats = if self.states > 1 { format!(" ({} states)", self.states) } else { String::new() };
-        writeln!(f, "{}, {}{repeats}\n  {}", self.problem.kind, self.class, self.problem.what)?;
+        writeln!(f, "{}, {}{repeats}\n  {}", self.problem.kind, self.class, self.problem.description)?;
         if self.problem.cause == Cause::Cluster {
             self.problem.output.iter().try_for_each(|line| writeln!(f, "  | {line}"))?;
         }

@@ -54,7 +54,7 @@ impl<'a> Tester<'a> {
     }
 
     pub(super) fn is_over(&self) -> bool {
-        self.node.interrupt.asked()
+        self.node.interrupt.is_requested()
             || (self.config.fail_fast && !self.summary.findings.is_empty())
             || self.config.states.is_some_and(|states| self.summary.states.tried >= states)
             || self.config.time.is_some_and(|time| self.since.elapsed() >= time)
@@ -85,7 +85,7 @@ impl<'a> Tester<'a> {
         let (restart, since) = (Restart { continues, ..self.restart(recording, crash) }, Instant::now());
         let recovery = restart.run(if recording.earlier.is_some() { "second" } else { "first" })?;
         // The signal may have reached the client too.
-        if self.node.interrupt.asked() {
+        if self.node.interrupt.is_requested() {
             return Ok(None);
         }
         let states = &mut self.summary.states;
@@ -95,9 +95,9 @@ impl<'a> Tester<'a> {
         match &recovery.outcome {
             Outcome::Valid => self.slowest = self.slowest.max(since.elapsed()),
             Outcome::Refused => states.refused += 1,
-            Outcome::Unknown(why) => {
+            Outcome::Unknown(reason) => {
                 states.unknown += 1;
-                self.summary.doubt("checker-gave-up", why, "try fewer --operations or --clients");
+                self.summary.note_undecided("checker-gave-up", reason, "try fewer --operations or --clients");
             }
             Outcome::Invalid(problem) => {
                 states.failed += 1;
@@ -147,8 +147,8 @@ impl<'a> Tester<'a> {
     ) -> anyhow::Result<()> {
         let writes = recording.history.acknowledged(recording.journal.time_ns(crash.point));
         let is_same = |it: &&mut Finding| it.class == crash.class && it.covers(problem, writes);
-        if let Some(known) = self.summary.findings.iter_mut().find(is_same) {
-            known.states += 1;
+        if let Some(existing) = self.summary.findings.iter_mut().find(is_same) {
+            existing.states += 1;
             return Ok(());
         }
         let mut finding =
@@ -164,7 +164,7 @@ impl<'a> Tester<'a> {
                     let evidence = (&self.restart(recording, &milder), &recovery);
                     finding.keep(&dir, self.config, evidence, &milder.calls(recording))?;
                 }
-                finding.minimized = !self.node.interrupt.asked();
+                finding.minimized = !self.node.interrupt.is_requested();
             }
         }
         self.summary.findings.push(finding);
@@ -199,7 +199,7 @@ impl<'a> Tester<'a> {
                 self.screen.progress(|| format!("trying the failure with {}", milder.needs.words()));
                 let recovery = self.restart(recording, &milder).run("milder")?;
                 match &recovery.outcome {
-                    _ if self.node.interrupt.asked() => return Ok(None),
+                    _ if self.node.interrupt.is_requested() => return Ok(None),
                     Outcome::Invalid(found) if found.cause == problem.cause => {
                         let found = found.clone();
                         return Ok(Some((milder, found, recovery)));

@@ -52,14 +52,17 @@ pub use sandbox::enter::{Choice, NetChoice, choose, is_inside, reexec_inside};
 
 // Names of the first release.
 #[doc(hidden)]
-pub use self::{CutMode as Manner, Direction as Way, FaultProfile as Weather, Impairment as Treatment};
+pub use self::{
+    CutMode as Manner, Direction as Way, FaultProfile as Weather, Impairment as Treatment,
+    PROBE_TIMEOUT as PATIENCE,
+};
 
 /// How long a link must stay silent to count as cut: 100 times a probe's usual latency.
 pub const SILENCE: Duration = Duration::from_millis(100);
 
 /// How long an open link is probed before it counts as silent. This allows for lost packets and a busy
 /// machine.
-pub const PATIENCE: Duration = Duration::from_secs(2);
+pub const PROBE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// The impairment of each impaired link, with the seed of its random decisions.
 pub type Impairments = BTreeMap<Link, (Impairment, u64)>;
@@ -102,18 +105,18 @@ pub trait Lab: Send + Sync {
     fn probe(&self, link: Link, timeout: Duration) -> anyhow::Result<bool>;
 
     /// Probes all links at once and returns those on which a probe arrived. Links in `silent` are watched for
-    /// [`SILENCE`]; the others are retried for up to `patience`.
+    /// [`SILENCE`]; the others are retried for up to `timeout`.
     ///
     /// # Errors
     /// If probing itself is broken, so that silence would prove nothing.
-    fn survey(&self, silent: &BTreeSet<Link>, patience: Duration) -> anyhow::Result<BTreeSet<Link>>;
+    fn survey(&self, silent: &BTreeSet<Link>, timeout: Duration) -> anyhow::Result<BTreeSet<Link>>;
 
-    /// Impairs exactly these links. The seed determines the fate of each packet.
+    /// Impairs exactly these links. The seed determines what happens to each packet.
     ///
     /// # Errors
     /// If the backend does not support the impairment, or the kernel refuses it.
-    fn treat(&self, _links: &BTreeSet<Link>, treatment: &Impairment, _seed: u64) -> anyhow::Result<()> {
-        anyhow::ensure!(treatment.is_none(), "the {} backend cannot impair packets", self.kind());
+    fn treat(&self, _links: &BTreeSet<Link>, impairment: &Impairment, _seed: u64) -> anyhow::Result<()> {
+        anyhow::ensure!(impairment.is_none(), "the {} backend cannot impair packets", self.kind());
         Ok(())
     }
 
@@ -121,7 +124,7 @@ pub trait Lab: Send + Sync {
     ///
     /// # Errors
     /// If the probes show anything else.
-    fn prove_treated(&self, _links: &BTreeSet<Link>, _treatment: &Impairment) -> anyhow::Result<String> {
+    fn prove_treated(&self, _links: &BTreeSet<Link>, _impairment: &Impairment) -> anyhow::Result<String> {
         Ok("this backend cannot impair packets".to_owned())
     }
 
@@ -131,12 +134,12 @@ pub trait Lab: Send + Sync {
     /// # Errors
     /// If the backend does not support an impairment.
     fn impair(&self, links: &Impairments) -> anyhow::Result<()> {
-        let (treatment, seed) = links.values().next().copied().unwrap_or_default();
+        let (impairment, seed) = links.values().next().copied().unwrap_or_default();
         anyhow::ensure!(
-            links.values().all(|(other, _)| *other == treatment),
+            links.values().all(|(other, _)| *other == impairment),
             "this network supports one impairment at a time"
         );
-        self.treat(&links.keys().copied().collect(), &treatment, seed)
+        self.treat(&links.keys().copied().collect(), &impairment, seed)
     }
 
     /// Verifies that links are `held`, or have been released, as quickly as the backend can.
@@ -217,11 +220,11 @@ pub fn all_links(nodes: &[NodeId]) -> BTreeSet<Link> {
 }
 
 /// Refuses links that do not connect two different nodes of the lab.
-fn check_links(links: &BTreeSet<Link>, known: impl Fn(NodeId) -> bool) -> anyhow::Result<()> {
+fn check_links(links: &BTreeSet<Link>, is_known: impl Fn(NodeId) -> bool) -> anyhow::Result<()> {
     for link in links {
         anyhow::ensure!(link.from != link.to, "link {link}: a node cannot be cut from itself");
         for node in [link.from, link.to] {
-            anyhow::ensure!(known(node), "link {link}: no node {node} in this network");
+            anyhow::ensure!(is_known(node), "link {link}: no node {node} in this network");
         }
     }
     Ok(())
@@ -267,6 +270,6 @@ impl fmt::Display for LabKind {
     }
 }
 
-fn same_impairment(links: &BTreeSet<Link>, treatment: &Impairment, seed: u64) -> Impairments {
-    links.iter().filter(|_| !treatment.is_none()).map(|&link| (link, (*treatment, seed))).collect()
+fn same_impairment(links: &BTreeSet<Link>, impairment: &Impairment, seed: u64) -> Impairments {
+    links.iter().filter(|_| !impairment.is_none()).map(|&link| (link, (*impairment, seed))).collect()
 }

@@ -1,4 +1,4 @@
-//! Receives the events of a cluster, counts them by class, and springs traps.
+//! Receives the events of a cluster, counts them by class, and fires traps.
 //!
 //! A trap on a file-system call holds the calling thread until the trap is dropped or the call is released, so a
 //! fault hits exactly that point. Other events have already happened when they arrive.
@@ -46,7 +46,7 @@ pub(crate) struct Seen<'a> {
     pub(crate) leads: Option<bool>,
 }
 
-/// An event that sprang a trap.
+/// An event that fired a trap.
 #[derive(Debug, Clone)]
 pub(crate) struct Hit {
     pub(crate) node: NodeId,
@@ -143,7 +143,7 @@ impl Hub {
         if kind == Kind::Ack {
             state.nodes.entry(node).or_default().warming_until_ns = 0;
         }
-        state.see((self.clock)(), node, kind, &[text, text]);
+        state.observe((self.clock)(), node, kind, &[text, text]);
     }
 
     pub(crate) fn started(&self, node: NodeId) {
@@ -154,8 +154,9 @@ impl Hub {
     pub(crate) fn exited(&self, node: NodeId) {
         let mut state = self.state();
         state.journal.add_exit((self.clock)(), node);
-        let known = state.nodes.entry(node).or_default();
-        *known = Node { phase: known.phase, leads: known.leads.map(|_| false), ..Node::default() };
+        let node_state = state.nodes.entry(node).or_default();
+        *node_state =
+            Node { phase: node_state.phase, leads: node_state.leads.map(|_| false), ..Node::default() };
     }
 
     pub(crate) fn set_phase(&self, node: NodeId, phase: Phase) {
@@ -175,9 +176,9 @@ impl Hub {
     pub(crate) fn probed(&self, node: NodeId, leads: bool) {
         let before = {
             let mut state = self.state();
-            let known = state.nodes.entry(node).or_default();
-            known.warming_until_ns = 0;
-            known.leads.replace(leads)
+            let node_state = state.nodes.entry(node).or_default();
+            node_state.warming_until_ns = 0;
+            node_state.leads.replace(leads)
         };
         if leads && before != Some(true) {
             self.event(node, Kind::Leader, "");
@@ -195,7 +196,7 @@ impl Hub {
         }
         let template = mask::template(line);
         if !template.is_empty() {
-            self.state().see((self.clock)(), node, Kind::Log, &[line, &template]);
+            self.state().observe((self.clock)(), node, Kind::Log, &[line, &template]);
         }
     }
 
@@ -210,13 +211,13 @@ impl Hub {
         let (kind, from) = (Kind::Call(side, call.kind), call.from.as_ref().unwrap_or(&call.path));
         let mut state = self.state();
         let texts = [&*call.path.raw, &call.path.masked, &from.raw, &from.masked];
-        let sprung = state.see((self.clock)(), node, kind, &texts);
+        let fired = state.observe((self.clock)(), node, kind, &texts);
         // Another thread's sync of the same file would do the work of the one that is held.
         let is_overtaken = |hold: &&Hold| {
             (hold.node, hold.kind, &hold.path, hold.release) == (node, kind, &call.path, None)
                 && kind == Kind::Call(Side::Before, CallKind::Sync)
         };
-        let Some(trap) = sprung.or_else(|| Some(state.holds.values().find(is_overtaken)?.trap)) else {
+        let Some(trap) = fired.or_else(|| Some(state.holds.values().find(is_overtaken)?.trap)) else {
             return Release::Proceed;
         };
         let (id, deadline) = (state.new_id(), Instant::now() + HOLD_TIME_MAX);
@@ -235,7 +236,7 @@ impl Hub {
         release
     }
 
-    /// Arms a trap, which the first event that `filter` accepts springs.
+    /// Arms a trap, which fires on the first event that `filter` accepts.
     pub(crate) fn arm(self: &Arc<Self>, filter: impl FnMut(&Seen<'_>) -> bool + Send + 'static) -> Trap {
         let mut state = self.state();
         let id = state.new_id();
@@ -262,7 +263,7 @@ impl Hub {
         is_starting && self.is_start_struck()
     }
 
-    /// Returns whether a trap has sprung on a node that is starting.
+    /// Returns whether a trap has fired on a node that is starting.
     pub(crate) fn is_start_struck(&self) -> bool {
         self.state().traps.values().flat_map(|trap| &trap.hits).any(|hit| hit.is_starting)
     }
@@ -277,13 +278,13 @@ impl Hub {
     }
 
     /// Returns the memory of this run together with that of earlier ones.
-    pub(crate) fn known(&self) -> Memory {
-        let (mut known, own) = {
+    pub(crate) fn memory(&self) -> Memory {
+        let (mut node_state, own) = {
             let state = self.state();
             (state.earlier.clone(), state.own.clone())
         };
-        known.add(&own);
-        known
+        node_state.add(&own);
+        node_state
     }
 
     /// Reads or changes the memory of this run.
@@ -329,9 +330,9 @@ impl Node {
 
 impl State {
     /// Counts an event and offers it to the traps. Returns the one that it sprang.
-    fn see(&mut self, at_ns: u64, node: NodeId, kind: Kind, texts: &[&str]) -> Option<u64> {
-        let known = self.nodes.get(&node).filter(|node| node.is_running)?;
-        let (phase, leads, is_starting) = (known.phase, known.leads, known.is_starting(at_ns));
+    fn observe(&mut self, at_ns: u64, node: NodeId, kind: Kind, texts: &[&str]) -> Option<u64> {
+        let node_state = self.nodes.get(&node).filter(|node| node.is_running)?;
+        let (phase, leads, is_starting) = (node_state.phase, node_state.leads, node_state.is_starting(at_ns));
         let mut class = String::with_capacity(16 + texts[1].len());
         write!(class, "{kind} {}", texts[1]).expect("a string takes any text");
         let class = class.trim_end();
@@ -342,16 +343,16 @@ impl State {
         let is_open = |trap: &Armed| {
             trap.hits.is_empty() || (trap.gathers && trap.hits.iter().all(|hit| hit.node != node))
         };
-        let mut sprung = None;
+        let mut fired = None;
         for (&id, trap) in self.traps.iter_mut().filter(|(_, trap)| phase != Phase::Guarded && is_open(trap))
         {
             if (trap.filter)(&seen) {
                 let pattern = Pattern { kind, text: texts[1].to_owned() };
                 trap.hits.push(Hit { node, pattern, is_starting: seen.is_starting, leads, at_ns });
-                sprung = sprung.or(Some(id));
+                fired = fired.or(Some(id));
             }
         }
-        sprung
+        fired
     }
 
     fn count(&mut self, at_ns: u64, seen: &Seen<'_>) {
@@ -387,7 +388,7 @@ impl Hit {
 }
 
 impl Trap {
-    /// Returns the events that sprang it, in order.
+    /// Returns the events that fired it, in order.
     pub(crate) fn hits(&self) -> Vec<Hit> {
         self.hub.state().traps[&self.id].hits.clone()
     }
@@ -448,14 +449,14 @@ mod tests {
             drop(trap);
             assert_eq!(held.join().unwrap(), Release::Fail(Errno::EIO));
         });
-        assert_eq!(hub.known().class("sync wal/#.log").map(Class::times_seen), Some(2));
+        assert_eq!(hub.memory().class("sync wal/#.log").map(Class::times_seen), Some(2));
     }
 
     #[test]
     fn only_what_no_run_has_seen_is_new() {
         let (first, second) = (hub(), hub());
         first.log(NODE, "sent 7 bytes");
-        second.remember(first.known());
+        second.remember(first.memory());
         let before = second.novelty();
         second.log(NODE, "sent 8 bytes");
         assert_eq!(second.novelty(), before);

@@ -74,8 +74,8 @@ impl EventTrigger {
             return Ok(None);
         }
         let (mut own, rest) =
-            words.split_at_colon().ok_or_else(|| ahead.wrong("a trigger that ends with a colon"))?;
-        let (kind, count) = read_kind(&mut own).ok_or_else(|| words.wrong("an event"))?;
+            words.split_at_colon().ok_or_else(|| ahead.error("a trigger that ends with a colon"))?;
+        let (kind, count) = read_kind(&mut own).ok_or_else(|| words.error("an event"))?;
         let text = kind.has_text().then(|| own.string()).flatten().unwrap_or_default();
         let source = match own.peek() {
             None => Source::Any,
@@ -86,9 +86,9 @@ impl EventTrigger {
                 named.map_or_else(|| node().map(Source::Node), |(_, source)| Ok(source))?
             }
             Some(_) if kind.has_text() && text.is_empty() => {
-                return Err(own.wrong("a pattern in double quotes"));
+                return Err(own.error("a pattern in double quotes"));
             }
-            Some(_) => return Err(own.wrong("`on` or a colon")),
+            Some(_) => return Err(own.error("`on` or a colon")),
         };
         own.end()?;
         *words = rest;
@@ -217,18 +217,18 @@ impl Sequence {
     pub(super) fn read(words: &mut Words<'_>) -> Result<Sequence, SyntaxError> {
         let during = words.take("during").then(|| words.next("a situation like restart")).transpose()?;
         let file =
-            words.take("file").then(|| words.string().ok_or_else(|| words.wrong("a class in double quotes")));
+            words.take("file").then(|| words.string().ok_or_else(|| words.error("a class in double quotes")));
         let mut sequence =
             Sequence { during: during.map(str::to_owned), file: file.transpose()?, steps: Vec::new() };
         let mut is_required = matches!(words.peek(), Some("before" | "after" | "on"));
         while is_required {
             if sequence.steps.len() == STEPS_MAX {
-                return Err(words.wrong(&format!("at most {STEPS_MAX} steps")));
+                return Err(words.error(&format!("at most {STEPS_MAX} steps")));
             }
             let trigger =
-                EventTrigger::read(words)?.ok_or_else(|| words.wrong("a trigger like `on elected:`"))?;
+                EventTrigger::read(words)?.ok_or_else(|| words.error("a trigger like `on elected:`"))?;
             if words.peek() == Some("episode") {
-                return Err(words.wrong("a fault"));
+                return Err(words.error("a fault"));
             }
             sequence.steps.push((trigger, Fault::read(words)?));
             is_required = words.take("then");

@@ -51,7 +51,7 @@ pub fn draw(settings: &Settings) -> Plan {
     let count = usize::try_from((settings.time_ms / SLOT_MS).max(1)).expect("a day has few slots");
     let mut faults = Vec::new();
     for track in tracks(settings, count) {
-        let mut victims = deck(count);
+        let mut victims = victim_choices(count);
         let mut shapes = SHAPES.to_vec();
         shapes.retain(|(shape, _)| shape.fits(nodes.len()));
         let mut movers = kill_mover::targets();
@@ -128,9 +128,9 @@ pub(super) enum Choice {
 }
 
 /// Chooses the targets of `count` faults: a third hit the leader, a sixth a majority, and the rest any node.
-pub(super) fn deck(count: usize) -> Vec<Choice> {
-    let suit = [Choice::Leader, Choice::One, Choice::Majority, Choice::One, Choice::Leader, Choice::One];
-    suit.into_iter().cycle().take(count).collect()
+pub(super) fn victim_choices(count: usize) -> Vec<Choice> {
+    let pattern = [Choice::Leader, Choice::One, Choice::Majority, Choice::One, Choice::Leader, Choice::One];
+    pattern.into_iter().cycle().take(count).collect()
 }
 
 pub(super) fn choose(choice: Choice, order: &[NodeId]) -> Victims {
@@ -213,22 +213,27 @@ impl Extent {
 }
 
 /// Draws `count` faults, using every variant once before repeating any.
-pub(super) fn deal<T: Copy>(
+pub(super) fn draw_variants<T: Copy>(
     settings: &Settings,
     count: usize,
-    mut cards: Vec<T>,
+    mut variants: Vec<T>,
     mut rng: Pcg64Mcg,
     fault: impl Fn(Victims, T) -> Fault,
 ) -> Vec<PlannedFault> {
-    cards.shuffle(&mut rng);
-    let mut choices = deck(count);
+    variants.shuffle(&mut rng);
+    let mut choices = victim_choices(count);
     choices.shuffle(&mut rng);
     let times = times(settings.time_ms, count, &mut rng);
     let mut faults = Vec::new();
-    for (((at_ms, for_ms), choice), &card) in times.into_iter().zip(choices).zip(cards.iter().cycle()) {
+    for (((at_ms, for_ms), choice), &variant) in times.into_iter().zip(choices).zip(variants.iter().cycle()) {
         let mut order = settings.node_ids();
         order.shuffle(&mut rng);
-        faults.push(PlannedFault { at_ms, for_ms, anchor: None, fault: fault(choose(choice, &order), card) });
+        faults.push(PlannedFault {
+            at_ms,
+            for_ms,
+            anchor: None,
+            fault: fault(choose(choice, &order), variant),
+        });
     }
     faults
 }

@@ -31,9 +31,9 @@ impl<'a> Words<'a> {
         while !rest.is_empty() && !rest.starts_with('#') {
             let plain =
                 || rest.find(|letter: char| letter.is_whitespace() || letter == '#').unwrap_or(rest.len());
-            let (word, behind) = rest.split_at(leading_string(rest).map_or_else(plain, |(_, length)| length));
+            let (word, after) = rest.split_at(leading_string(rest).map_or_else(plain, |(_, length)| length));
             words.push(word);
-            rest = behind.trim_start();
+            rest = after.trim_start();
         }
         Words { words, at: 0, has_event: false }
     }
@@ -64,7 +64,7 @@ impl<'a> Words<'a> {
     /// # Errors
     /// At the end of the line.
     pub fn next(&mut self, expected: &str) -> Result<&'a str, SyntaxError> {
-        let word = self.peek().ok_or_else(|| self.wrong(expected))?;
+        let word = self.peek().ok_or_else(|| self.error(expected))?;
         self.at += 1;
         Ok(word)
     }
@@ -81,7 +81,7 @@ impl<'a> Words<'a> {
     /// # Errors
     /// If the word differs or is missing.
     pub fn must(&mut self, word: &str) -> Result<(), SyntaxError> {
-        if self.take(word) { Ok(()) } else { Err(self.wrong(&format!("`{word}`"))) }
+        if self.take(word) { Ok(()) } else { Err(self.error(&format!("`{word}`"))) }
     }
 
     /// Parses the next word.
@@ -89,7 +89,7 @@ impl<'a> Words<'a> {
     /// # Errors
     /// If the word is invalid or missing.
     pub fn read<T: FromStr>(&mut self, expected: &str) -> Result<T, SyntaxError> {
-        let read = self.peek().and_then(|word| word.parse().ok()).ok_or_else(|| self.wrong(expected))?;
+        let read = self.peek().and_then(|word| word.parse().ok()).ok_or_else(|| self.error(expected))?;
         self.at += 1;
         Ok(read)
     }
@@ -105,19 +105,19 @@ impl<'a> Words<'a> {
     /// If the word is invalid or has no colon.
     pub fn before_colon<T: FromStr>(&mut self, expected: &str) -> Result<T, SyntaxError> {
         let read = self.peek().and_then(|word| word.strip_suffix(':')?.parse().ok());
-        let read = read.ok_or_else(|| self.wrong(expected))?;
+        let read = read.ok_or_else(|| self.error(expected))?;
         self.at += 1;
         Ok(read)
     }
 
-    /// Parses the next word as the printed form of one of `known`.
+    /// Parses the next word as the printed form of one of `choices`.
     ///
     /// # Errors
     /// If none matches. The error lists the choices.
-    pub fn one_of<T: Copy + ToString>(&mut self, known: &[T]) -> Result<T, SyntaxError> {
-        let found = known.iter().find(|one| self.peek() == Some(one.to_string().as_str()));
-        let names = || known.iter().map(T::to_string).collect::<Vec<_>>().join(", ");
-        let found = found.ok_or_else(|| self.wrong(&format!("one of {}", names())))?;
+    pub fn one_of<T: Copy + ToString>(&mut self, choices: &[T]) -> Result<T, SyntaxError> {
+        let found = choices.iter().find(|one| self.peek() == Some(one.to_string().as_str()));
+        let names = || choices.iter().map(T::to_string).collect::<Vec<_>>().join(", ");
+        let found = found.ok_or_else(|| self.error(&format!("one of {}", names())))?;
         self.at += 1;
         Ok(*found)
     }
@@ -127,7 +127,7 @@ impl<'a> Words<'a> {
     /// # Errors
     /// If the word is not a time.
     pub fn seconds(&mut self) -> Result<u64, SyntaxError> {
-        let ms = self.peek().and_then(milliseconds).ok_or_else(|| self.wrong("seconds like 12.401"))?;
+        let ms = self.peek().and_then(milliseconds).ok_or_else(|| self.error("seconds like 12.401"))?;
         self.at += 1;
         Ok(ms)
     }
@@ -137,14 +137,20 @@ impl<'a> Words<'a> {
     /// # Errors
     /// If a word remains.
     pub fn end(&self) -> Result<(), SyntaxError> {
-        if self.peek().is_none() { Ok(()) } else { Err(self.wrong("the end of the line")) }
+        if self.peek().is_none() { Ok(()) } else { Err(self.error("the end of the line")) }
     }
 
     /// Returns an error for the current position.
     #[must_use]
-    pub fn wrong(&self, expected: &str) -> SyntaxError {
+    pub fn error(&self, expected: &str) -> SyntaxError {
         let found = self.peek().map_or_else(|| "the line ends".to_owned(), |word| format!("`{word}`"));
         SyntaxError { word: self.at + 1, found, expected: expected.to_owned() }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn wrong(&self, expected: &str) -> SyntaxError {
+        self.error(expected)
     }
 }
 
@@ -166,8 +172,8 @@ pub(super) fn unquoted(rest: &str) -> Option<String> {
         return (!value.is_empty()).then(|| value.to_owned());
     }
     let (value, length) = leading_string(rest)?;
-    let behind = rest[length..].trim_start();
-    (behind.is_empty() || behind.starts_with('#')).then_some(value)
+    let after = rest[length..].trim_start();
+    (after.is_empty() || after.starts_with('#')).then_some(value)
 }
 
 /// Parses the JSON string with which `text` starts, and returns its value and its length in `text`.
@@ -197,8 +203,8 @@ mod tests {
         check("3", Some(3_000));
         check("0.5", Some(500));
         check("0.800000", Some(800));
-        for wrong in ["", ".", "1.", ".5", "-1", "+1", "1.2.3", "1s", "1.+5", "99999999999999999999"] {
-            check(wrong, None);
+        for invalid in ["", ".", "1.", ".5", "-1", "+1", "1.2.3", "1s", "1.+5", "99999999999999999999"] {
+            check(invalid, None);
         }
     }
 
@@ -209,8 +215,8 @@ mod tests {
         }
         // Unquoted values occur in handwritten schedules and in those of stored runs.
         assert_eq!(unquoted(" /My Job/ordeal # ours").as_deref(), Some("/My Job/ordeal"));
-        for wrong in ["", "  # a remark", "\"half", "\"one\" two"] {
-            assert_eq!(unquoted(wrong), None, "{wrong}");
+        for invalid in ["", "  # a remark", "\"half", "\"one\" two"] {
+            assert_eq!(unquoted(invalid), None, "{invalid}");
         }
     }
 

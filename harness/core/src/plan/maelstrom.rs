@@ -12,7 +12,7 @@ use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand_pcg::Pcg64Mcg;
 
-use super::settings::wrong;
+use super::settings::invalid;
 use super::{Fault, FaultKind, Options, PlannedFault, Reach, Role, Settings, SettingsError, Victims};
 use crate::lab::router::{Distribution, Latency, SERVICES};
 use crate::lab::{Impairment, Shape};
@@ -162,7 +162,7 @@ impl Parameters {
         Assignments::try_parse_from(flags).map(|it| it.parameters).or_else(|error| {
             let error = error.to_string();
             let reason = error.lines().next().unwrap_or_default().trim_start_matches("error: ");
-            wrong(
+            invalid(
                 format!("--set: {reason}"),
                 "the keys are flags of `ordeal maelstrom test`, as in latency=100",
             )
@@ -196,7 +196,7 @@ impl Parameters {
             names => names.to_vec(),
         };
         if BTreeSet::from_iter(&names).len() != count as usize || names.len() != count as usize {
-            return wrong(format!("{count} nodes need {count} different names"), "check the list of nodes");
+            return invalid(format!("{count} nodes need {count} different names"), "check the list of nodes");
         }
         let id = |name: &String| name.parse().ok().filter(|id: &NodeId| id.to_string() == *name);
         let ids: Option<Vec<NodeId>> = names.iter().map(id).collect();
@@ -285,7 +285,7 @@ impl Nemesis {
             let shape = **shapes.choose(rng).expect("partitions are drawn for two nodes or more");
             Fault::Partition { shape, around: Victims::Nodes(order.clone()) }
         };
-        let treatment = match self {
+        let impairment = match self {
             Nemesis::Partition => {
                 return partition(&[Shape::Isolate, Shape::Minority, Shape::Halves, Shape::Ring]);
             }
@@ -298,7 +298,12 @@ impl Nemesis {
             Nemesis::Episodes => unreachable!("episodes have no track"),
         };
         let victims = Victims::Role { role: Role::All, otherwise: Vec::new() };
-        Fault::Packets { reach: Reach::Around, victims, treatment, seed: rng.random_range(0..1 << 32) }
+        Fault::Packets {
+            reach: Reach::Around,
+            victims,
+            treatment: impairment,
+            seed: rng.random_range(0..1 << 32),
+        }
     }
 }
 

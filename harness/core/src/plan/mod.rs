@@ -255,7 +255,7 @@ impl PlannedFault {
     /// client operations, unless it has another trigger. A triggered fault keeps its full duration. A late
     /// one ended on time, so its duration is shortened.
     #[must_use]
-    pub fn as_it_came(&self, at_ms: u64, answered: u64) -> PlannedFault {
+    pub fn as_executed(&self, at_ms: u64, answered: u64) -> PlannedFault {
         match self.anchor {
             None => {
                 // A non-zero duration stays non-zero.
@@ -267,6 +267,12 @@ impl PlannedFault {
             }
             Some(Trigger::Leads { .. } | Trigger::Passed { .. } | Trigger::BeforeSync { .. }) => self.clone(),
         }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn as_it_came(&self, at_ms: u64, answered: u64) -> PlannedFault {
+        self.as_executed(at_ms, answered)
     }
 
     /// Returns the event triggers of the fault, or of the steps of an episode.
@@ -289,8 +295,8 @@ impl PlannedFault {
     #[doc(hidden)]
     #[must_use]
     pub fn moved_to(&self, at_ms: u64) -> PlannedFault {
-        let anchor = self.anchor.clone().filter(|anchor| !matches!(anchor, Trigger::Answered(_)));
-        PlannedFault { at_ms, anchor, ..self.clone() }
+        let trigger = self.anchor.clone().filter(|trigger| !matches!(trigger, Trigger::Answered(_)));
+        PlannedFault { at_ms, anchor: trigger, ..self.clone() }
     }
 }
 

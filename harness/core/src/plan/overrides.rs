@@ -61,7 +61,7 @@ pub struct Overrides {
 #[command(no_binary_name = true, disable_help_flag = true)]
 struct Line {
     #[command(flatten)]
-    asked: Overrides,
+    overrides: Overrides,
 }
 
 impl Overrides {
@@ -138,7 +138,7 @@ impl Overrides {
 
     /// Parses `set NAME VALUE`.
     pub(super) fn read(name: &str, value: &str) -> Result<Overrides, String> {
-        parse_flag::<Line>(name, value).map(|line| line.asked)
+        parse_flag::<Line>(name, value).map(|line| line.overrides)
     }
 }
 
@@ -150,7 +150,7 @@ impl fmt::Display for Overrides {
         fn name<T: ValueEnum>(value: Option<T>) -> Option<String> {
             Some(value?.to_possible_value()?.get_name().to_owned())
         }
-        let said = [
+        let flags = [
             ("seed", self.seed.map(|seed| seed.to_string())),
             ("nodes", number(self.nodes)),
             ("groups", number(self.groups)),
@@ -166,7 +166,7 @@ impl fmt::Display for Overrides {
             ("node-bin", self.node_bin.as_ref().map(|path| path.display().to_string())),
         ];
         let args = self.node_args.iter().map(|arg| ("node-arg", Some(arg.clone())));
-        for (name, value) in said.into_iter().chain(args) {
+        for (name, value) in flags.into_iter().chain(args) {
             if let Some(value) = value {
                 writeln!(f, "set {name} {}", quoted(&value))?;
             }

@@ -4,7 +4,7 @@ use std::fmt;
 use std::str::FromStr;
 
 use super::lexer::unquoted;
-use super::settings::wrong;
+use super::settings::invalid;
 use super::{
     Fault, FaultKind, MembersChange, Options, Overrides, PlannedFault, Sequence, Settings, SettingsError,
     Source, Trigger, Words,
@@ -27,11 +27,11 @@ pub struct Script {
 
 /// An invalid line of a schedule.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("line {line}: {what}\nhint: {hint}")]
+#[error("line {line}: {message}\nhint: {hint}")]
 pub struct ScriptError {
     /// The line number, from 1.
     line: usize,
-    what: String,
+    message: String,
     hint: &'static str,
 }
 
@@ -81,7 +81,7 @@ pub fn check_written_for(
     cluster: &[NodeId],
 ) -> Result<(), SettingsError> {
     for planned in faults {
-        let (named, known) = match &planned.fault {
+        let (named, valid_nodes) = match &planned.fault {
             Fault::Members { change: MembersChange::Joins(node) } => {
                 (vec![*node], Vec::from_iter(settings.spare()))
             }
@@ -95,18 +95,18 @@ pub fn check_written_for(
                 (named.unwrap_or_default(), cluster.to_vec())
             }
         };
-        check_anchor(planned, settings, cluster)?;
-        if let Some(stranger) = named.iter().find(|node| !known.contains(node)) {
-            let known: Vec<String> = known.iter().map(NodeId::to_string).collect();
-            let hint = format!("with {} nodes, the choices are {}", settings.nodes, known.join(", "));
-            return wrong(format!("`{planned}` cannot target {stranger}"), hint);
+        check_trigger(planned, settings, cluster)?;
+        if let Some(unknown_node) = named.iter().find(|node| !valid_nodes.contains(node)) {
+            let valid_nodes: Vec<String> = valid_nodes.iter().map(NodeId::to_string).collect();
+            let hint = format!("with {} nodes, the choices are {}", settings.nodes, valid_nodes.join(", "));
+            return invalid(format!("`{planned}` cannot target {unknown_node}"), hint);
         }
     }
     Ok(())
 }
 
 /// A trigger that names a missing node or group would never fire.
-fn check_anchor(
+fn check_trigger(
     planned: &PlannedFault,
     settings: &Settings,
     cluster: &[NodeId],
@@ -121,18 +121,18 @@ fn check_anchor(
         Some(Trigger::Leads { node, group }) => {
             if *group > settings.groups {
                 let hint = format!("its groups are g0 to g{}", settings.groups);
-                return wrong(format!("`{planned}` cannot wait for g{group}"), hint);
+                return invalid(format!("`{planned}` cannot wait for g{group}"), hint);
             }
             vec![*node]
         }
         Some(Trigger::Passed { link, .. }) => vec![link.from, link.to],
         Some(Trigger::BeforeSync { node, .. }) => vec![*node],
     };
-    let known: Vec<NodeId> = cluster.iter().copied().chain(settings.spare()).collect();
-    match nodes.iter().find(|node| !known.contains(node)) {
+    let valid_nodes: Vec<NodeId> = cluster.iter().copied().chain(settings.spare()).collect();
+    match nodes.iter().find(|node| !valid_nodes.contains(node)) {
         None => Ok(()),
-        Some(stranger) => wrong(
-            format!("`{planned}` cannot wait for {stranger}"),
+        Some(unknown_node) => invalid(
+            format!("`{planned}` cannot wait for {unknown_node}"),
             format!("its nodes are {} to {}", cluster[0], cluster[cluster.len() - 1]),
         ),
     }
@@ -156,10 +156,11 @@ impl Script {
         let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
         for (at, line) in text.lines().enumerate() {
             let mut words = Words::of(line);
-            let wrong = |what: String, hint| {
+            let line_error = |message: String, hint| {
                 // The message quotes the file, which must not control the terminal.
-                let what = what.replace(|letter: char| letter.is_control() && letter != '\n', "\u{fffd}");
-                ScriptError { line: at + 1, what, hint }
+                let message =
+                    message.replace(|letter: char| letter.is_control() && letter != '\n', "\u{fffd}");
+                ScriptError { line: at + 1, message, hint }
             };
             if words.peek().is_none() {
                 continue;
@@ -167,11 +168,11 @@ impl Script {
             if words.take("set") {
                 let hint =
                     "`set nodes 5` stands for the flag `--nodes 5` of `ordeal run`, whose --help lists them";
-                let invalid = |what: String| wrong(what, hint);
+                let invalid = |message: String| line_error(message, hint);
                 let name = words.next("the name of a flag").map_err(|error| invalid(error.to_string()))?;
                 let rest = line.trim_start().strip_prefix("set");
                 let value = rest.and_then(|rest| unquoted(rest.trim_start().strip_prefix(name)?));
-                let value = value.ok_or_else(|| invalid(words.wrong("its value").to_string()))?;
+                let value = value.ok_or_else(|| invalid(words.error("its value").to_string()))?;
                 match Options::read(name, &value) {
                     Some(option) => options = option.map_err(invalid)?.or(options),
                     None => script.asked = Overrides::read(name, &value).map_err(invalid)?.or(script.asked),
@@ -179,7 +180,8 @@ impl Script {
                 continue;
             }
             let hint = "a fault is like `1.5 kill leader for 2.0`; `ordeal run --dry-run` prints many";
-            let fault = PlannedFault::read(&mut words).map_err(|error| wrong(error.to_string(), hint))?;
+            let fault =
+                PlannedFault::read(&mut words).map_err(|error| line_error(error.to_string(), hint))?;
             script.faults.push(fault);
         }
         script.faults.sort_by_key(|planned| planned.at_ms);

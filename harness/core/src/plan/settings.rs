@@ -197,9 +197,9 @@ impl Capabilities {
 
 /// An invalid setting.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-#[error("{what}\nhint: {hint}")]
+#[error("{message}\nhint: {hint}")]
 pub struct SettingsError {
-    what: String,
+    message: String,
     hint: String,
 }
 
@@ -214,44 +214,51 @@ impl FaultSet {
     ///
     /// # Errors
     /// If a kind that was requested by name is unavailable.
-    pub fn resolve(&self, means: &Capabilities) -> Result<(Vec<FaultKind>, Vec<LeftOut>), SettingsError> {
-        self.resolve_for(means, true)
+    pub fn resolve(
+        &self,
+        capabilities: &Capabilities,
+    ) -> Result<(Vec<FaultKind>, Vec<LeftOut>), SettingsError> {
+        self.resolve_for(capabilities, true)
     }
 
     /// Like [`FaultSet::resolve`]. Only a uniform plan needs extra nodes for faults that overlap by chance.
     #[doc(hidden)]
     pub fn resolve_for(
         &self,
-        means: &Capabilities,
+        capabilities: &Capabilities,
         is_uniform: bool,
     ) -> Result<(Vec<FaultKind>, Vec<LeftOut>), SettingsError> {
-        let of_all = || FaultKind::ALL.into_iter().filter(|kind| means.groups > 1 || !kind.is_of_groups());
-        let (asked, required): (Vec<FaultKind>, &[FaultKind]) = match self {
+        let of_all =
+            || FaultKind::ALL.into_iter().filter(|kind| capabilities.groups > 1 || !kind.is_of_groups());
+        let (requested, required): (Vec<FaultKind>, &[FaultKind]) = match self {
             FaultSet::All | FaultSet::Swarm => (of_all().collect(), &[]),
             FaultSet::AllAnd(kinds) => {
-                let mut asked: Vec<FaultKind> = of_all().chain(kinds.iter().copied()).collect();
-                asked.sort_unstable();
-                asked.dedup();
-                (asked, kinds)
+                let mut requested: Vec<FaultKind> = of_all().chain(kinds.iter().copied()).collect();
+                requested.sort_unstable();
+                requested.dedup();
+                (requested, kinds)
             }
             FaultSet::Named(kinds) => (kinds.clone(), kinds),
         };
-        let left_out: Vec<LeftOut> =
-            asked.iter().filter_map(|&kind| Some((kind, means.obstacle(kind, is_uniform)?))).collect();
+        let left_out: Vec<LeftOut> = requested
+            .iter()
+            .filter_map(|&kind| Some((kind, capabilities.obstacle(kind, is_uniform)?)))
+            .collect();
         if let Some((kind, reason)) = left_out.iter().find(|(kind, _)| required.contains(kind)) {
-            let Capabilities { nodes, groups, .. } = means;
+            let Capabilities { nodes, groups, .. } = capabilities;
             let more = match kind {
-                kind if means.refused.contains_key(kind) => "`ordeal doctor` says what is missing",
+                kind if capabilities.refused.contains_key(kind) => "`ordeal doctor` says what is missing",
                 kind if kind.is_of_groups() => "--groups 2",
                 FaultKind::Members if *nodes >= VOTERS_MIN => "leave --replicas out",
                 _ => "--nodes 5",
             };
-            return wrong(
+            return invalid(
                 format!("fault `{kind}` is unavailable with {nodes} nodes and {groups} groups: {reason}"),
                 format!("{more}, or leave `{kind}` out of --faults"),
             );
         }
-        let kinds = asked.into_iter().filter(|&kind| means.obstacle(kind, is_uniform).is_none()).collect();
+        let kinds =
+            requested.into_iter().filter(|&kind| capabilities.obstacle(kind, is_uniform).is_none()).collect();
         Ok((kinds, left_out))
     }
 }
@@ -275,20 +282,20 @@ impl Settings {
         }
         within("--shards", u64::from(self.shards), u64::from(self.groups), u64::from(SHARDS_MAX))?;
         if !(TIME_MS_MIN..=TIME_MS_MAX).contains(&self.time_ms) {
-            return wrong(
+            return invalid(
                 format!("--time {} ms is out of range", self.time_ms),
                 "from 1s to 24h, e.g. --time 30s",
             );
         }
         if !(1..=60_000).contains(&self.op_timeout_ms) {
-            return wrong(
+            return invalid(
                 format!("--op-timeout {} ms is out of range", self.op_timeout_ms),
                 "from 1ms to 60s, e.g. --op-timeout 2s",
             );
         }
         let is_transactional = matches!(self.workload, WorkloadKind::Bank | WorkloadKind::ListAppend);
         if is_transactional && self.read_level != ReadLevel::Linearizable {
-            return wrong(
+            return invalid(
                 format!("--workload {} reads only in transactions, which have no read level", self.workload),
                 "leave --read-level out, or use --workload register",
             );
@@ -326,11 +333,11 @@ fn within(flag: &str, value: u64, low: u64, high: u64) -> Result<(), SettingsErr
     if (low..=high).contains(&value) {
         return Ok(());
     }
-    wrong(format!("{flag} {value} is out of range"), format!("from {low} to {high}"))
+    invalid(format!("{flag} {value} is out of range"), format!("from {low} to {high}"))
 }
 
-pub(super) fn wrong<T>(what: impl Into<String>, hint: impl Into<String>) -> Result<T, SettingsError> {
-    Err(SettingsError { what: what.into(), hint: hint.into() })
+pub(super) fn invalid<T>(message: impl Into<String>, hint: impl Into<String>) -> Result<T, SettingsError> {
+    Err(SettingsError { message: message.into(), hint: hint.into() })
 }
 
 impl fmt::Display for WorkloadKind {
@@ -377,7 +384,7 @@ impl FromStr for FaultSet {
                 continue;
             }
             let Some(kind) = FaultKind::ALL.into_iter().find(|kind| kind.to_string() == name.trim()) else {
-                return wrong(
+                return invalid(
                     format!("unknown fault `{}`", name.trim()),
                     "none, swarm, or all or some of kill,pause,partition,members,transfer,packets,power,disk,clocks,resources,damage,move-shards,join-leave,kill-mover",
                 );

@@ -22,8 +22,8 @@ pub fn swarm(settings: &Settings) -> Vec<PlannedFault> {
     let mut kinds = settings.faults.clone();
     kinds.shuffle(&mut rng);
     // Keeps two thirds of the kinds on average, and at least one.
-    let there = kinds.len().min(1).max(kinds.iter().filter(|_| rng.random_range(0..3) > 0).count());
-    kinds.truncate(there);
+    let kind_count = kinds.len().min(1).max(kinds.iter().filter(|_| rng.random_range(0..3) > 0).count());
+    kinds.truncate(kind_count);
     let mut faults = Vec::new();
     for kind in kinds {
         let every_ms = *EVERY_MS.choose(&mut rng).expect("the list is not empty");

@@ -48,11 +48,11 @@ fn faults_end_in_time_and_never_overlap_within_a_kind() {
     for seed in 0..100 {
         for (nodes, time_ms) in [(1, 1_000), (1, 30_000), (2, 30_000), (3, 12_345), (5, 30_000), (7, 90_000)]
         {
-            let mut asked = settings(seed, nodes, time_ms);
-            asked.faults.retain(|kind| kind.unsupported(nodes, 2).is_none());
-            let plan = draw(&asked);
+            let mut requested = settings(seed, nodes, time_ms);
+            requested.faults.retain(|kind| kind.unsupported(nodes, 2).is_none());
+            let plan = draw(&requested);
             assert!(plan.faults.is_sorted_by_key(|planned| planned.at_ms), "seed {seed}");
-            for kind in &asked.faults {
+            for kind in &requested.faults {
                 assert!(plan.count(*kind) >= 1, "seed {seed}, {nodes} nodes: no {kind}");
                 let mut free_ms = 0;
                 for planned in plan.faults.iter().filter(|planned| planned.fault.kind() == *kind) {
@@ -107,25 +107,27 @@ fn membership_changes_keep_three_voters() {
     for seed in 0..50 {
         for nodes in [3, 4, 5, 15] {
             let plan = draw(&settings(seed, nodes, 30_000));
-            let (mut came, mut went, mut leader_went) = (0, 0, 0);
+            let (mut joined, mut left, mut leader_left) = (0, 0, 0);
             for planned in &plan.faults {
                 match &planned.fault {
                     Fault::Members { change: MembersChange::Joins(node) } => {
                         assert_eq!((Some(*node), node.0), (plan.settings.spare(), nodes + 1));
-                        came += 1;
+                        joined += 1;
                     }
                     Fault::Members { change: MembersChange::Leaves(victims) } => {
                         assert_eq!(victims.count(nodes as usize), 1, "three voters stay");
-                        leader_went +=
+                        leader_left +=
                             usize::from(matches!(victims, Victims::Role { role: Role::Leader, .. }));
-                        went += 1;
+                        left += 1;
                     }
                     Fault::Transfer { order } => assert_eq!(order.len(), nodes as usize),
                     Fault::MoveShards { shard, steps } | Fault::KillMover { shard, steps, .. } => {
                         assert!(*shard < plan.settings.shards && *steps > 0, "{planned}");
                     }
                     Fault::JoinLeave { group } => assert!((1..=plan.settings.groups).contains(group)),
-                    Fault::Packets { treatment, .. } => assert!(!treatment.is_none(), "{planned}"),
+                    Fault::Packets { treatment: impairment, .. } => {
+                        assert!(!impairment.is_none(), "{planned}")
+                    }
                     Fault::Kill { .. }
                     | Fault::Pause { .. }
                     | Fault::Clocks { .. }
@@ -139,9 +141,12 @@ fn membership_changes_keep_three_voters() {
                     }
                 }
             }
-            assert_eq!(came + went, plan.count(FaultKind::Members));
-            assert!((came > 0) == (nodes < 15) && (went > 0) == (nodes > 3), "seed {seed}: {came}, {went}");
-            assert!(leader_went <= went);
+            assert_eq!(joined + left, plan.count(FaultKind::Members));
+            assert!(
+                (joined > 0) == (nodes < 15) && (left > 0) == (nodes > 3),
+                "seed {seed}: {joined}, {left}"
+            );
+            assert!(leader_left <= left);
         }
     }
     let leaves = |planned: &PlannedFault| {
@@ -190,8 +195,8 @@ fn fault_sets_are_read_and_resolved() {
     assert_eq!("all".parse(), Ok(FaultSet::All));
     assert_eq!("none".parse(), Ok(FaultSet::Named(vec![])));
     assert_eq!("pause,kill,pause".parse(), Ok(FaultSet::Named(vec![FaultKind::Kill, FaultKind::Pause])));
-    let wrong = "kill,fire".parse::<FaultSet>().expect_err("an unknown fault").to_string();
-    assert!(wrong.contains("`fire`") && wrong.contains("hint:"), "{wrong}");
+    let message = "kill,fire".parse::<FaultSet>().expect_err("an unknown fault").to_string();
+    assert!(message.contains("`fire`") && message.contains("hint:"), "{message}");
     let (kinds, left_out) =
         FaultSet::All.resolve(&Capabilities::of(1, 1)).expect("`all` skips unsupported kinds");
     assert_eq!(kinds, [FaultKind::Kill, FaultKind::Pause]);
@@ -258,7 +263,7 @@ fn a_late_fault_is_recorded_with_its_actual_duration() {
     let check = |text: &str, at_ms: u64, expected: &str| {
         let planned =
             PlannedFault::read(&mut Words::of(text)).unwrap_or_else(|error| panic!("{text}: {error}"));
-        assert_eq!(planned.as_it_came(at_ms, 7).to_string(), expected);
+        assert_eq!(planned.as_executed(at_ms, 7).to_string(), expected);
     };
     check("1.000 kill n1 for 2.000", 1_000, "1.000 on answer 7: kill n1 for 2.000");
     check("1.000 kill n1 for 2.000", 1_500, "1.500 on answer 7: kill n1 for 1.500");
@@ -330,26 +335,26 @@ fn a_schedule_is_read_line_by_line_and_errors_name_the_line() {
     check("set fire 3", "line 1: unexpected argument '--fire'");
     check("set nodes", "line 1: word 3: the line ends, expected its value");
     let settings = settings(1, 3, 10_000);
-    let strange = |text: &str| check_written(&text.parse::<Script>().expect(text).faults, &settings);
-    assert!(strange("1 kill n3 for 1\n1 add n4 for 1").is_ok());
-    let error = strange("1 kill n4 for 1").expect_err("the cluster has three nodes").to_string();
+    let check_text = |text: &str| check_written(&text.parse::<Script>().expect(text).faults, &settings);
+    assert!(check_text("1 kill n3 for 1\n1 add n4 for 1").is_ok());
+    let error = check_text("1 kill n4 for 1").expect_err("the cluster has three nodes").to_string();
     assert!(error.contains("cannot target n4") && error.contains("n1, n2, n3"), "{error}");
-    for (anchor, stranger) in
+    for (trigger, unknown_node) in
         [("when n9 leads g1", "n9"), ("when n1 leads g7", "g7"), ("before sync 1 of n8", "n8")]
     {
-        let error = strange(&format!("1 {anchor}: kill n1 for 1")).expect_err(anchor).to_string();
-        assert!(error.contains(&format!("cannot wait for {stranger}")), "{error}");
+        let error = check_text(&format!("1 {trigger}: kill n1 for 1")).expect_err(trigger).to_string();
+        assert!(error.contains(&format!("cannot wait for {unknown_node}")), "{error}");
     }
 }
 
 #[test]
 fn a_schedule_keeps_paths_and_arguments_with_spaces() {
-    let asked = Overrides {
+    let requested = Overrides {
         node_bin: Some("/My Job #7/ordeal".into()),
         node_args: vec!["--log=a b".to_owned()],
         ..Overrides::default()
     };
-    let script = Script { asked, faults: vec![] };
+    let script = Script { asked: requested, faults: vec![] };
     assert_eq!(script.to_string().parse(), Ok(script));
 }
 
@@ -357,14 +362,14 @@ fn a_schedule_keeps_paths_and_arguments_with_spaces() {
 fn swarms_vary_by_seed_and_leave_a_node_running() {
     let (mut without, mut counts) = (0, std::collections::BTreeSet::new());
     for seed in 0..200 {
-        let asked = settings(seed, 5, 30_000);
-        let faults = swarm(&asked);
-        assert_eq!(faults, swarm(&asked), "seed {seed}");
-        assert!(!faults.is_empty() && check_written(&faults, &asked).is_ok(), "seed {seed}");
-        let here = kinds(&faults);
-        without += asked.faults.len() - here.len();
+        let requested = settings(seed, 5, 30_000);
+        let faults = swarm(&requested);
+        assert_eq!(faults, swarm(&requested), "seed {seed}");
+        assert!(!faults.is_empty() && check_written(&faults, &requested).is_ok(), "seed {seed}");
+        let present = kinds(&faults);
+        without += requested.faults.len() - present.len();
         counts.insert(faults.len());
-        for kind in here {
+        for kind in present {
             let of_kind: Vec<_> = faults.iter().filter(|planned| planned.fault.kind() == kind).collect();
             assert!(of_kind.windows(2).all(|pair| pair[0].until_ms() < pair[1].at_ms), "seed {seed}: {kind}");
         }

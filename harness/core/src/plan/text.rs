@@ -19,10 +19,10 @@ impl PlannedFault {
             return words.end().map(|()| PlannedFault::untimed(fault));
         }
         let is_untimed = EventTrigger::read(&mut words.clone())?.is_some();
-        let (at_ms, anchor) = (if is_untimed { 0 } else { words.seconds()? }, Trigger::read(words)?);
+        let (at_ms, trigger) = (if is_untimed { 0 } else { words.seconds()? }, Trigger::read(words)?);
         let (before, fault) = (words.clone(), Fault::read(words)?);
         if fault.kind().is_change() && fault.victims() == Some(Victims::IT) {
-            return Err(before.wrong("a membership change of a node or a role"));
+            return Err(before.error("a membership change of a node or a role"));
         }
         let for_ms = match words.peek() {
             None if words.has_event => {
@@ -34,7 +34,7 @@ impl PlannedFault {
             }
             _ => words.must("for").and_then(|()| words.seconds())?,
         };
-        words.end().map(|()| PlannedFault { at_ms, for_ms, anchor, fault })
+        words.end().map(|()| PlannedFault { at_ms, for_ms, anchor: trigger, fault })
     }
 }
 
@@ -44,8 +44,8 @@ impl fmt::Display for PlannedFault {
             return self.fault.fmt(f);
         }
         write!(f, "{} ", digits(self.at_ms))?;
-        if let Some(anchor) = &self.anchor {
-            write!(f, "{anchor} ")?;
+        if let Some(trigger) = &self.anchor {
+            write!(f, "{trigger} ")?;
         }
         write!(f, "{} for {}", self.fault, digits(self.for_ms))
     }

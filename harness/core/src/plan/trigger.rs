@@ -52,12 +52,12 @@ impl Trigger {
     /// Parses a trigger, if there is one. It starts with `on`, `when`, `after` or `before`, and ends with a
     /// colon.
     pub(super) fn read(words: &mut Words<'_>) -> Result<Option<Trigger>, SyntaxError> {
-        let anchor = if let Some(trigger) = EventTrigger::read(words)? {
+        let parsed = if let Some(trigger) = EventTrigger::read(words)? {
             trigger.into()
         } else if words.take("on") {
             words
                 .must("answer")
-                .map_err(|_| words.wrong(&format!("one of answer, {}", names_after("on"))))?;
+                .map_err(|_| words.error(&format!("one of answer, {}", names_after("on"))))?;
             Trigger::Answered(words.before_colon("the number of an answer, like 987:")?)
         } else if words.take("when") {
             let node = words.read("a node like n3")?;
@@ -69,18 +69,18 @@ impl Trigger {
             let count = words.read::<NonZeroU64>(&expected)?.get();
             let kinds = Kind::ALL.map(|kind| format!("{kind:?}"));
             let message = kinds.into_iter().find(|kind| words.take(kind));
-            let message = message.ok_or_else(|| words.wrong("a message like AppendEntries"))?;
+            let message = message.ok_or_else(|| words.error("a message like AppendEntries"))?;
             let (from, to) = (words.read("a node like n1")?, words.before_colon("a node like n2:")?);
             Trigger::Passed { count, message, link: Link { from, to } }
         } else if words.take("before") {
-            words.must("sync").map_err(|_| words.wrong(&format!("one of {}", names_after("before"))))?;
+            words.must("sync").map_err(|_| words.error(&format!("one of {}", names_after("before"))))?;
             let count = words.read::<NonZeroU64>("a sync number, like 3")?.get();
             words.must("of")?;
             Trigger::BeforeSync { count, node: words.before_colon("a node like n1:")? }
         } else {
             return Ok(None);
         };
-        Ok(Some(anchor))
+        Ok(Some(parsed))
     }
 }
 

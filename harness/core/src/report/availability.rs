@@ -41,17 +41,17 @@ pub(super) fn table(page: &mut String, availability: Option<&Availability>, span
 }
 
 fn header(page: &mut String, second: &str, last: &str) {
-    let metrics = Metric::ALL.map(|figure| format!("<th>{figure}</th>")).concat();
+    let metrics = Metric::ALL.map(|metric| format!("<th>{metric}</th>")).concat();
     let _ = writeln!(
         page,
         "<table><thead><tr><th>fault</th><th>{second}</th>{metrics}<th>{last}</th></tr></thead><tbody>"
     );
 }
 
-fn row(page: &mut String, name: &str, began: &str, absence: &Unavailability, beside: &str) {
+fn row(page: &mut String, name: &str, began: &str, unavailability: &Unavailability, beside: &str) {
     let _ = write!(page, "<tr><td>{name}</td><td>{began}</td>");
-    for figure in Metric::ALL {
-        let _ = write!(page, "<td>{}</td>", absence.words(figure));
+    for metric in Metric::ALL {
+        let _ = write!(page, "<td>{}</td>", unavailability.words(metric));
     }
     let _ = writeln!(page, "<td>{}</td></tr>", Escaped(beside));
 }

@@ -45,20 +45,25 @@ impl Band {
     pub fn of_notes(notes: &[FaultNote]) -> Vec<Band> {
         let mut bands: Vec<Band> = Vec::new();
         for note in notes {
-            let what = note.what.trim_start_matches(':');
+            let description = note.what.trim_start_matches(':');
             let named = |rest: &str| match rest.trim_start_matches(['-', ' ']) {
                 "" => "fault".to_owned(),
                 kind => tail(kind, NAME_CHARS),
             };
             let was = |kind: &str| bands.iter().any(|band| band.kind == kind);
-            let (kind, is_start, is_stop) = match (what.strip_prefix("start"), what.strip_prefix("stop")) {
-                // Each entry appears twice, as an invocation and as a completion.
-                (Some(""), _) if was("kill") => ("kill".to_owned(), false, true),
-                (Some(rest), _) => (named(rest), true, false),
-                (None, Some(rest)) => (named(rest), false, true),
-                (None, None) if what == "resume" && was("pause") => ("pause".to_owned(), false, true),
-                (None, None) => (tail(what, NAME_CHARS), ["kill", "pause"].contains(&what), false),
-            };
+            let (kind, is_start, is_stop) =
+                match (description.strip_prefix("start"), description.strip_prefix("stop")) {
+                    // Each entry appears twice, as an invocation and as a completion.
+                    (Some(""), _) if was("kill") => ("kill".to_owned(), false, true),
+                    (Some(rest), _) => (named(rest), true, false),
+                    (None, Some(rest)) => (named(rest), false, true),
+                    (None, None) if description == "resume" && was("pause") => {
+                        ("pause".to_owned(), false, true)
+                    }
+                    (None, None) => {
+                        (tail(description, NAME_CHARS), ["kill", "pause"].contains(&description), false)
+                    }
+                };
             let open = bands.iter_mut().rev().find(|band| band.kind == kind && band.until_ns.is_none());
             let name = if note.value == "nil" { kind.clone() } else { tail(&note.value, NAME_CHARS) };
             match open {
@@ -115,10 +120,10 @@ mod tests {
     use super::*;
 
     fn bands(entries: &[(u64, &str)]) -> Vec<(String, Option<u64>)> {
-        let note = |&(time_ns, what): &(u64, &str)| FaultNote {
+        let note = |&(time_ns, description): &(u64, &str)| FaultNote {
             time_ns,
             process: ":nemesis".to_owned(),
-            what: what.to_owned(),
+            what: description.to_owned(),
             value: "nil".to_owned(),
         };
         let bands = Band::of_notes(&Vec::from_iter(entries.iter().map(note)));

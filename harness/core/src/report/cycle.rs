@@ -22,7 +22,7 @@ const REASON_X: f64 = 180.0;
 /// Writes the anomaly that the headline names.
 pub(super) fn section(page: &mut String, anomaly: &Anomaly) {
     let _ = writeln!(page, "<section id=\"proof\"><h2>Counterexample: {}</h2>", cell(&anomaly.kind));
-    figure(page, anomaly);
+    draw_cycle(page, anomaly);
     page.push_str("</section>\n");
 }
 
@@ -33,12 +33,12 @@ pub(super) fn others(page: &mut String, anomalies: &[Anomaly]) {
     }
     for examples in anomalies.chunk_by(|one, other| one.kind == other.kind) {
         let _ = writeln!(page, "<details><summary>{}</summary>", cell(&examples[0].kind));
-        examples.iter().for_each(|anomaly| figure(page, anomaly));
+        examples.iter().for_each(|anomaly| draw_cycle(page, anomaly));
         page.push_str("</details>\n");
     }
 }
 
-fn figure(page: &mut String, anomaly: &Anomaly) {
+fn draw_cycle(page: &mut String, anomaly: &Anomaly) {
     let mut column = Column { svg: String::new(), y: 2.0 };
     for (at, txn) in anomaly.transactions.iter().enumerate().take(TRANSACTIONS_MAX) {
         column.transaction(txn, at == 0);

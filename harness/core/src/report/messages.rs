@@ -153,21 +153,21 @@ fn select(mut foci: Vec<Focus<'_>>) -> (Vec<String>, Vec<Arrow>) {
     (names, arrows)
 }
 
-fn arrow(Record { sent_ns, ended_ns, from, to, fate, body }: Record<'_>) -> Arrow {
-    let (class, way) = match fate {
+fn arrow(Record { sent_ns, ended_ns, from, to, outcome, body }: Record<'_>) -> Arrow {
+    let (class, progress) = match outcome {
         DELIVERED => ("passed", 1.0),
         DUPLICATED => ("odd", 1.0),
         _ => ("gone", 0.7),
     };
-    let label = if fate == DELIVERED { label(body) } else { format!("({fate}) {}", label(body)) };
-    let tooltip = format!("{:.6} s, {from} to {to}, {fate}: {body}", sent_ns as f64 / 1e9);
+    let label = if outcome == DELIVERED { label(body) } else { format!("({outcome}) {}", label(body)) };
+    let tooltip = format!("{:.6} s, {from} to {to}, {outcome}: {body}", sent_ns as f64 / 1e9);
     Arrow {
         from: from.to_owned(),
         to: to.to_owned(),
         sent_ns,
         arrived_ns: ended_ns,
         class,
-        way,
+        progress,
         label,
         tooltip,
     }

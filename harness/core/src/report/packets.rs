@@ -5,7 +5,7 @@ use std::fmt::Write;
 
 use super::escape::head;
 use super::sequence::{Arrow, Diagram, moment};
-use crate::lab::net::impairment::{PacketOutcome, Sighting, Window};
+use crate::lab::net::impairment::{PacketOutcome, PacketRecord, Window};
 
 /// The characters of a packet's description, and of its whole label.
 const CARRIES_CHARS: usize = 40;
@@ -40,26 +40,26 @@ fn draw(window: &Window) -> String {
     .draw("packets between nodes, time downwards")
 }
 
-fn arrow(packet: &Sighting) -> Arrow {
-    let Sighting { at_ns, link, befell, bytes, carries, number, wait_us } = packet;
-    let (class, way) = match befell {
+fn arrow(packet: &PacketRecord) -> Arrow {
+    let PacketRecord { at_ns, link, befell: packet_outcome, bytes, carries, number, wait_us } = packet;
+    let (class, progress) = match packet_outcome {
         PacketOutcome::Passed => ("passed", 1.0),
         PacketOutcome::Late | PacketOutcome::Copied | PacketOutcome::Changed => ("odd", 1.0),
         PacketOutcome::Lost | PacketOutcome::Full => ("gone", 0.6),
         PacketOutcome::Cut => ("gone", 0.85),
         PacketOutcome::Held => ("gone", 0.3),
     };
-    let outcome = if class == "passed" { String::new() } else { format!(" {befell}") };
+    let outcome = if class == "passed" { String::new() } else { format!(" {packet_outcome}") };
     Arrow {
         from: link.from.to_string(),
         to: link.to.to_string(),
         sent_ns: *at_ns,
         arrived_ns: at_ns + wait_us * 1_000,
         class,
-        way,
+        progress,
         label: head(carries, CARRIES_CHARS) + &outcome,
         tooltip: format!(
-            "{} {link} number {number}: {carries}, {bytes} bytes, {befell}, {wait_us} µs later",
+            "{} {link} number {number}: {carries}, {bytes} bytes, {packet_outcome}, {wait_us} µs later",
             moment(*at_ns)
         ),
     }
@@ -71,7 +71,7 @@ mod tests {
 
     #[test]
     fn arrows_show_the_outcome_of_each_packet() {
-        let line = |text: &str| text.parse::<Sighting>().unwrap();
+        let line = |text: &str| text.parse::<PacketRecord>().unwrap();
         let packets = vec![
             line("1000000 n1>n2 1 passed 0 60 AppendEntries"),
             line("1500000 n2>n1 1 lost 0 60 AppendEntriesReply"),

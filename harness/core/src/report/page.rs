@@ -6,18 +6,18 @@ use ordeal_history::check::Analysis;
 use ordeal_history::check::isolation::IsolationReport;
 use ordeal_history::display::{Timeline, times};
 use ordeal_history::formats::FaultNote;
-use ordeal_history::{Budget, Counts, History, Kept, Report, Verdict, promises};
+use ordeal_history::{Budget, Counts, GuaranteeStatus, History, Report, Verdict, check_guarantees};
 
 use super::bands::{Band, Leadership};
 use super::counterexample::Counterexample;
 use super::entry::Entry;
 use super::markup::{self, cell};
-use super::timeline::{self, Scene};
+use super::timeline::{self, TimelineData};
 use super::{availability, cycle, diagnosis, lanes, logs, messages, packets, plots, run, stopped};
 use crate::artifacts::{AnomalyRecord, RunVerdict, spans};
 use crate::plan::{Settings, seconds};
 use crate::verdict::histories::{self, RunHistory};
-use crate::verdict::{self, Concluded, describe_guarantees, failing, full_stop, word};
+use crate::verdict::{self, Concluded, describe_guarantees, failing, full_stop, run_verdict};
 
 /// The tag that identifies a file as one of our reports.
 pub const GENERATOR: &str = "<meta name=\"generator\" content=\"ordeal\">";
@@ -86,14 +86,14 @@ fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> S
     let rows = drawn.filter(|it| !has_keys(it)).map(|it| it.rows_citing(cited).unwrap_or_default());
     let has_rows = rows.is_some();
     let operations = match &rows {
-        Some(rows) => Scene {
+        Some(rows) => TimelineData {
             entries: rows.iter().map(|row| row as &dyn Entry).collect(),
             counterexamples: summary.anomalies.iter().map(Counterexample::of_record).collect(),
-            ..Scene::default()
+            ..TimelineData::default()
         },
-        None => key_value_scene(history, report, &summary.anomalies),
+        None => key_value_timeline(history, report, &summary.anomalies),
     };
-    let scene = Scene {
+    let timeline_data = TimelineData {
         bands: spans.iter().map(Band::of_span).chain(episodes).collect(),
         leaders: Leadership::of_events(events),
         nodes: lanes::of_run(&dir, events, &spans, diagnosed.map_or(0, |it| it.until_ns)),
@@ -105,7 +105,7 @@ fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> S
     if is_routed {
         messages::diagram(&mut diagram, summary, history, around_ns);
     }
-    drawings(&mut page, scene, isolation.as_ref(), &diagram);
+    drawings(&mut page, timeline_data, isolation.as_ref(), &diagram);
     run::warnings(&mut page, summary);
     run::metrics(&mut page, summary);
     if let Some(coverage) = &coverage {
@@ -125,7 +125,7 @@ fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> S
 #[must_use]
 pub fn html_of_file(of: &CheckedHistory<'_>) -> String {
     let &CheckedHistory { name, history, report, .. } = of;
-    let verdict = word(report.verdict, report.counts.known());
+    let verdict = run_verdict(report.verdict, report.counts.known());
     let (anomalies, _) = verdict::ranked(report, history, &[], None);
     let sentence = match (verdict, anomalies.first()) {
         (RunVerdict::NotLinearizable, Some(first)) => first.sentence.clone(),
@@ -134,8 +134,9 @@ pub fn html_of_file(of: &CheckedHistory<'_>) -> String {
     };
     let mut page = Heading::new(verdict, true, false).begin(name, &sentence);
     file_summary(&mut page, name, report.counts, report.elapsed_ms);
-    let scene = Scene { bands: Band::of_notes(of.notes), ..key_value_scene(history, report, &anomalies) };
-    drawings(&mut page, scene, None, "");
+    let timeline_data =
+        TimelineData { bands: Band::of_notes(of.notes), ..key_value_timeline(history, report, &anomalies) };
+    drawings(&mut page, timeline_data, None, "");
     markup::list(&mut page, "Warnings", of.warnings);
     guarantees(&mut page, history, report, &anomalies, report.anomalies.len());
     page + END
@@ -146,19 +147,19 @@ pub fn html_of_file(of: &CheckedHistory<'_>) -> String {
 pub fn analysis_page(name: &str, analysis: &Analysis, timeline: &Timeline) -> String {
     let isolation = analysis.isolation.as_ref();
     let mut heading =
-        Heading::new(word(analysis.verdict, analysis.counts.known()), true, isolation.is_some());
+        Heading::new(run_verdict(analysis.verdict, analysis.counts.known()), true, isolation.is_some());
     if !analysis.violations.is_empty() {
         heading.verdict = analysis.verdict.to_string();
     }
     let mut page = heading.begin(name, &full_stop(&analysis.sentence));
     file_summary(&mut page, name, analysis.counts, analysis.elapsed_ms);
-    let scene = Scene {
+    let timeline_data = TimelineData {
         entries: timeline.rows.iter().map(|row| row as &dyn Entry).collect(),
         counterexamples: Vec::from_iter(Counterexample::of_analysis(analysis)),
         bands: Band::of_notes(&timeline.faults),
-        ..Scene::default()
+        ..TimelineData::default()
     };
-    drawings(&mut page, scene, isolation, "");
+    drawings(&mut page, timeline_data, isolation, "");
     markup::list(&mut page, "Warnings", &analysis.warnings);
     page + END
 }
@@ -212,27 +213,36 @@ fn file_summary(page: &mut String, name: &str, counts: Counts, elapsed_ms: u64) 
     );
 }
 
-fn key_value_scene<'a>(history: &'a History, report: &Report, anomalies: &[AnomalyRecord]) -> Scene<'a> {
+fn key_value_timeline<'a>(
+    history: &'a History,
+    report: &Report,
+    anomalies: &[AnomalyRecord],
+) -> TimelineData<'a> {
     let failing = failing(&anomalies[..anomalies.len().min(ANOMALIES_MAX)], report, history);
-    Scene {
+    TimelineData {
         entries: history.operations.iter().map(|op| op as &dyn Entry).collect(),
         counterexamples: failing.iter().map(|failing| Counterexample::of_failing(failing, history)).collect(),
         points: timeline::linearization_points(report, history),
-        ..Scene::default()
+        ..TimelineData::default()
     }
 }
 
 /// Writes the counterexample, the timeline, a diagram of `messages` and the plots. Without a counterexample
 /// the timeline comes last.
-fn drawings(page: &mut String, mut scene: Scene<'_>, isolation: Option<&IsolationReport>, messages: &str) {
+fn drawings(
+    page: &mut String,
+    mut timeline_data: TimelineData<'_>,
+    isolation: Option<&IsolationReport>,
+    messages: &str,
+) {
     if let Some(anomalies @ [first, others @ ..]) = isolation.map(|result| result.anomalies.as_slice()) {
-        scene.counterexamples = anomalies.iter().map(Counterexample::of_anomaly).collect();
+        timeline_data.counterexamples = anomalies.iter().map(Counterexample::of_anomaly).collect();
         cycle::section(page, first);
-        scene.section(page);
+        timeline_data.section(page);
         cycle::others(page, others);
-    } else if let Some(first) = scene.counterexamples.first() {
-        scene.section(page);
-        first.section(page, &scene.entries, &scene.bands);
+    } else if let Some(first) = timeline_data.counterexamples.first() {
+        timeline_data.section(page);
+        first.section(page, &timeline_data.entries, &timeline_data.bands);
     } else if let Some(result) = isolation.filter(|result| !result.allowed.is_empty()) {
         markup::note(
             page,
@@ -240,9 +250,9 @@ fn drawings(page: &mut String, mut scene: Scene<'_>, isolation: Option<&Isolatio
         );
     }
     page.push_str(messages);
-    plots::section(page, &scene.entries, &scene.bands);
-    if scene.counterexamples.is_empty() {
-        scene.section(page);
+    plots::section(page, &timeline_data.entries, &timeline_data.bands);
+    if timeline_data.counterexamples.is_empty() {
+        timeline_data.section(page);
     }
 }
 
@@ -257,25 +267,27 @@ fn guarantees(
     if history.operations.is_empty() {
         return;
     }
-    let promises = promises(history, report);
+    let guarantees = check_guarantees(history, report);
     let linearizability = match report.verdict {
         Verdict::Valid => ["linearizability", "✓ holds", ""],
         Verdict::Invalid => ["linearizability", "✗ violated", "the counterexample above"],
         Verdict::Unknown => ["linearizability", "? unknown", ""],
     };
-    let weaker = promises.verdicts.iter().map(|guarantee| {
+    let weaker = guarantees.verdicts.iter().map(|guarantee| {
         let (verdict, example) = match guarantee.verdict {
-            Kept::Kept => ("✓ holds".to_owned(), None),
-            Kept::Unknown => ("? unknown".to_owned(), None),
-            Kept::Broken => (format!("✗ violated {}", times(guarantee.broken)), guarantee.first.clone()),
+            GuaranteeStatus::Kept => ("✓ holds".to_owned(), None),
+            GuaranteeStatus::Unknown => ("? unknown".to_owned(), None),
+            GuaranteeStatus::Broken => {
+                (format!("✗ violated {}", times(guarantee.broken)), guarantee.first.clone())
+            }
         };
         [guarantee.promise.words().to_owned(), verdict, example.unwrap_or_default()]
     });
     let _ = writeln!(page, "<h2>Consistency guarantees</h2>");
     let rows = std::iter::once(linearizability.map(str::to_owned)).chain(weaker);
     markup::table(page, ["guarantee", "verdict", "example"], rows);
-    describe_guarantees(&promises).iter().skip(1).for_each(|line| markup::note(page, &full_stop(line)));
-    if let Some(worst) = &promises.staleness.worst {
+    describe_guarantees(&guarantees).iter().skip(1).for_each(|line| markup::note(page, &full_stop(line)));
+    if let Some(worst) = &guarantees.staleness.worst {
         markup::note(page, &format!("The stalest read: {worst}."));
     }
     let sentences: Vec<String> = anomalies.iter().map(|anomaly| anomaly.sentence.clone()).collect();

@@ -30,7 +30,7 @@ pub(super) struct Arrow {
     /// The CSS classes: `passed`, `odd` or `gone`, and perhaps `shows`.
     pub class: &'static str,
     /// The fraction of the distance that the message travelled.
-    pub way: f64,
+    pub progress: f64,
     pub label: String,
     pub tooltip: String,
 }
@@ -64,7 +64,7 @@ impl Diagram<'_> {
     }
 
     fn x(&self, name: &str) -> f64 {
-        let at = self.participants.iter().position(|known| known == name).unwrap_or(0);
+        let at = self.participants.iter().position(|participant| participant == name).unwrap_or(0);
         LEFT + (self.label_x() - LEFT) * (at as f64 + 0.5) / self.participants.len() as f64
     }
 
@@ -75,9 +75,9 @@ impl Diagram<'_> {
 
     fn arrow(&self, svg: &mut String, arrow: &Arrow, y: f64) {
         let (x, to) = (self.x(&arrow.from), self.x(&arrow.to));
-        let (end, arrives) = (x + (to - x) * arrow.way, self.y_at(arrow.arrived_ns).max(y));
+        let (end, arrives) = (x + (to - x) * arrow.progress, self.y_at(arrow.arrived_ns).max(y));
         let sign = match to > x {
-            _ if arrow.way < 1.0 => "✗",
+            _ if arrow.progress < 1.0 => "✗",
             true => "▸",
             false => "◂",
         };

@@ -110,9 +110,18 @@ fn ok(answer: Answer) -> Option<Outcome> {
 
 fn concluded(summary: Summary, operations: Vec<Operation>, events: Vec<Event>) -> Concluded {
     let history = History { operations };
-    let figures = metrics(&history, window(&events, &history));
+    let run_metrics = metrics(&history, window(&events, &history));
     let report = check(&history, &Budget::default(), &|_| {});
-    Concluded { summary, plan: plan(), history, events, figures, report, kept: vec![], packets: None }
+    Concluded {
+        summary,
+        plan: plan(),
+        history,
+        events,
+        figures: run_metrics,
+        report,
+        kept: vec![],
+        packets: None,
+    }
 }
 
 fn stale_read() -> Concluded {
@@ -270,7 +279,7 @@ fn a_failed_set_up_prints_the_reason_and_no_metrics() {
     assert_eq!(lines[1..], ["unknown: Set-up failed: no lab."]);
 }
 
-fn absence(fault: usize, kind: FaultKind, name: &str, recover_ms: u64) -> FaultUnavailability {
+fn unavailability(fault: usize, kind: FaultKind, name: &str, recover_ms: u64) -> FaultUnavailability {
     let recover = Some(Wait { ns: recover_ms * 1_000_000, at_least: fault == 1, shard: Some(3) });
     FaultUnavailability {
         fault,
@@ -287,10 +296,12 @@ fn absence(fault: usize, kind: FaultKind, name: &str, recover_ms: u64) -> FaultU
 fn availability_follows_the_verdict_and_links_to_the_timeline() {
     let mut late = summary(RunVerdict::Valid, "Valid: 1 operation on 1 key is linearizable.", vec![]);
     late.exit = 15;
-    let what = "recover<1s is violated: it took 1.234 s from the end of kill n3".to_owned();
-    late.findings = vec![Finding { code: 15, what }];
-    let faults =
-        vec![absence(0, FaultKind::Kill, "kill n3", 1_234), absence(1, FaultKind::Partition, EVIL, 20)];
+    let description = "recover<1s is violated: it took 1.234 s from the end of kill n3".to_owned();
+    late.findings = vec![Finding { code: 15, what: description }];
+    let faults = vec![
+        unavailability(0, FaultKind::Kill, "kill n3", 1_234),
+        unavailability(1, FaultKind::Partition, EVIL, 20),
+    ];
     late.availability = Some(Availability::of(faults));
     let text = text::result(&late);
     let lines: Vec<&str> = text.lines().rev().take(2).collect();

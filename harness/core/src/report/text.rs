@@ -56,8 +56,8 @@ pub fn brief(summary: &Summary) -> String {
     let diagnosed = diagnosis(summary);
     // After a failure, its cause matters more than the coverage.
     let coverage = || Some(summary.run_dir().read_coverage().filter(|_| diagnosed.is_none())?.rows());
-    let figures = results.or_else(coverage);
-    lines.extend(figures.iter().flatten().map(|(label, value)| row(label, value)));
+    let metrics = results.or_else(coverage);
+    lines.extend(metrics.iter().flatten().map(|(label, value)| row(label, value)));
     lines.extend(permitted(summary).iter().map(|(label, value)| row(label, value)));
     lines.push(format!("  {:<12} {}", "run", summary.dir));
 
@@ -83,13 +83,13 @@ pub fn brief(summary: &Summary) -> String {
         let hidden = notes.split_off(space - 1).len();
         notes.push(row("", &format!("and {hidden} more; see `ordeal show`")));
     }
-    let clues = diagnosed.iter().flat_map(clues).take(space - notes.len());
-    let clues = Vec::from_iter(clues.map(|(label, value)| row(&label, &value)));
-    [lines, notes, clues, verdict].concat().join("\n") + "\n"
+    let diagnosis_rows = diagnosed.iter().flat_map(diagnosis_rows).take(space - notes.len());
+    let diagnosis_rows = Vec::from_iter(diagnosis_rows.map(|(label, value)| row(&label, &value)));
+    [lines, notes, diagnosis_rows, verdict].concat().join("\n") + "\n"
 }
 
 /// The rows of a diagnosis for the default summary, the most useful first.
-fn clues(diagnosis: &Diagnosis) -> Vec<(String, String)> {
+fn diagnosis_rows(diagnosis: &Diagnosis) -> Vec<(String, String)> {
     let mut rows = vec![("cause".to_owned(), "see `ordeal show`, `ordeal logs` and the report".to_owned())];
     let is_wanted =
         |(label, _): &(String, String)| ["last seen", "first missed", "anomalies"].contains(&&**label);
@@ -173,7 +173,9 @@ pub fn result(summary: &Summary) -> String {
     {
         let _ = writeln!(text, "  {label:<12} {value}");
     }
-    let is_in_headline = |what: &str| summary.sentence.contains(what) || summary.sentence == full_stop(what);
+    let is_in_headline = |description: &str| {
+        summary.sentence.contains(description) || summary.sentence == full_stop(description)
+    };
     let first = summary.findings.first().filter(|first| !is_in_headline(&first.what));
     if let (Some(first), true) = (first.filter(|first| !is_late(first)), summary.exit != 10) {
         let _ = writeln!(text, "  {:<12} {} (exit code {})", "but", first.what, first.code);
@@ -241,8 +243,8 @@ fn numbers(summary: &Summary) -> String {
 #[must_use]
 pub fn availability(availability: &Availability) -> Vec<String> {
     let line = |worst: &KindUnavailability| {
-        let figures = Metric::ALL.map(|figure| format!("{figure} {}", worst.absence.words(figure)));
-        format!("worst of {}: {}", worst.kind.counted(worst.faults), figures.join(", "))
+        let metrics = Metric::ALL.map(|metric| format!("{metric} {}", worst.absence.words(metric)));
+        format!("worst of {}: {}", worst.kind.counted(worst.faults), metrics.join(", "))
     };
     availability.worst.iter().map(line).collect()
 }
@@ -295,8 +297,8 @@ pub fn incidents(events: &[Event]) -> String {
     let at = |ns: &u64| seconds(ns / 1_000_000);
     events.iter().fold(String::new(), |mut text, event| {
         let _ = match event {
-            Event::Crashed { at_ns, node, how, .. } => {
-                writeln!(text, "  {:>10}  {node} exited unexpectedly: {how}", at(at_ns))
+            Event::Crashed { at_ns, node, how: cause, .. } => {
+                writeln!(text, "  {:>10}  {node} exited unexpectedly: {cause}", at(at_ns))
             }
             Event::NotVerified { at_ns, action, reason, .. } => {
                 writeln!(text, "  {:>10}  not verified: {action}: {reason}", at(at_ns))

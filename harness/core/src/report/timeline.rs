@@ -35,7 +35,7 @@ const NAME_CHARS: usize = 200;
 
 /// Everything that the timeline shows.
 #[derive(Default)]
-pub(super) struct Scene<'a> {
+pub(super) struct TimelineData<'a> {
     pub entries: Vec<&'a dyn Entry>,
     pub counterexamples: Vec<Counterexample>,
     /// Linearization points, by operation id.
@@ -63,7 +63,7 @@ pub(super) fn linearization_points(report: &Report, history: &History) -> HashMa
     points
 }
 
-impl<'a> Scene<'a> {
+impl<'a> TimelineData<'a> {
     pub fn section(&self, page: &mut String) {
         if self.entries.is_empty() {
             return page.push_str(&self.logs);

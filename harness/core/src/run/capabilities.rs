@@ -5,19 +5,19 @@ use crate::plan::{Capabilities, FaultKind};
 
 /// Returns the capabilities for a cluster of this size on the selected network backend.
 #[must_use]
-pub fn means(nodes: u32, groups: u32, net: NetChoice) -> Capabilities {
-    let mut means = Capabilities::of(nodes, groups);
-    if let Some(why) = clocks::refused() {
-        means.refused.insert(FaultKind::Clocks, why);
+pub fn capabilities(nodes: u32, groups: u32, net: NetChoice) -> Capabilities {
+    let mut capabilities = Capabilities::of(nodes, groups);
+    if let Some(reason) = clocks::refused() {
+        capabilities.refused.insert(FaultKind::Clocks, reason);
     }
     // If the backend is unavailable, the run itself reports why.
-    let Ok(choice) = choose(net) else { return means };
-    if let Some(why) = disk::refused(choice.kind) {
+    let Ok(choice) = choose(net) else { return capabilities };
+    if let Some(reason) = disk::refused(choice.kind) {
         let of_disks = FaultKind::ALL.into_iter().filter(|kind| kind.is_of_disks());
-        means.refused.extend(of_disks.map(|kind| (kind, why.clone())));
+        capabilities.refused.extend(of_disks.map(|kind| (kind, reason.clone())));
     }
-    if let Some(why) = choice.untreated {
-        means.refused.insert(FaultKind::Packets, why);
+    if let Some(reason) = choice.untreated {
+        capabilities.refused.insert(FaultKind::Packets, reason);
     }
-    means
+    capabilities
 }

@@ -18,7 +18,7 @@ const SAME_SIGNAL: Duration = Duration::from_millis(300);
 /// its own latch.
 #[derive(Debug, Clone, Default)]
 pub struct Interrupt {
-    asked: Arc<AtomicBool>,
+    is_requested: Arc<AtomicBool>,
     stop: Arc<Mutex<Arc<Latch>>>,
 }
 
@@ -30,21 +30,21 @@ impl Interrupt {
     pub fn watch(stop: Arc<Latch>) -> std::io::Result<Interrupt> {
         let notice =
             "interrupted: healing the cluster and checking the history so far; interrupt again to exit now";
-        Interrupt::watch_saying(stop, notice)
+        Interrupt::watch_with_notice(stop, notice)
     }
 
     /// Like [`watch`](Self::watch). The first caller in a process decides which `notice` a signal prints.
-    pub(crate) fn watch_saying(stop: Arc<Latch>, notice: &'static str) -> std::io::Result<Interrupt> {
+    pub(crate) fn watch_with_notice(stop: Arc<Latch>, notice: &'static str) -> std::io::Result<Interrupt> {
         static WATCH: Mutex<Option<Interrupt>> = Mutex::new(None);
-        let mut known = WATCH.lock().unwrap_or_else(PoisonError::into_inner);
-        if known.is_none() {
+        let mut installed = WATCH.lock().unwrap_or_else(PoisonError::into_inner);
+        if installed.is_none() {
             let interrupt = Interrupt::default();
             interrupt.listen(notice)?;
-            *known = Some(interrupt);
+            *installed = Some(interrupt);
         }
-        let interrupt = known.clone().expect("initialized above");
+        let interrupt = installed.clone().expect("initialized above");
         *interrupt.stop() = stop;
-        if interrupt.asked() {
+        if interrupt.is_requested() {
             interrupt.stop().set();
         }
         Ok(interrupt)
@@ -59,7 +59,7 @@ impl Interrupt {
                 match first {
                     None => {
                         first = Some(Instant::now());
-                        watch.asked.store(true, Ordering::SeqCst);
+                        watch.is_requested.store(true, Ordering::SeqCst);
                         watch.stop().set();
                         say(notice);
                     }
@@ -78,7 +78,13 @@ impl Interrupt {
 
     /// Returns whether the user has interrupted the run.
     #[must_use]
+    pub fn is_requested(&self) -> bool {
+        self.is_requested.load(Ordering::SeqCst)
+    }
+
+    #[doc(hidden)]
+    #[must_use]
     pub fn asked(&self) -> bool {
-        self.asked.load(Ordering::SeqCst)
+        self.is_requested()
     }
 }

@@ -25,7 +25,7 @@ pub(super) fn free_bytes() -> Option<u64> {
 }
 
 /// Returns a warning if the run would record more than this machine can check at the end.
-pub(super) fn shortage(settings: &Settings, free_bytes: u64) -> Option<String> {
+pub(super) fn low_memory_warning(settings: &Settings, free_bytes: u64) -> Option<String> {
     let operations = u64::from(settings.rate).saturating_mul(settings.time_ms) / 1_000;
     let each = OPERATION_BYTES
         + match settings.workload {
@@ -33,11 +33,11 @@ pub(super) fn shortage(settings: &Settings, free_bytes: u64) -> Option<String> {
             WorkloadKind::Bank | WorkloadKind::ListAppend => TRANSFER_BYTES,
             _ => LIST_BYTES,
         };
-    let (bytes, room) = (operations.saturating_mul(each), free_bytes / PART_OF_MEMORY);
-    if bytes <= room {
+    let (bytes, available) = (operations.saturating_mul(each), free_bytes / PART_OF_MEMORY);
+    if bytes <= available {
         return None;
     }
-    let rate = (room / each * 1_000 / settings.time_ms).max(1);
+    let rate = (available / each * 1_000 / settings.time_ms).max(1);
     let gb = |bytes: u64| bytes as f64 / 1e9;
     Some(format!(
         "{operations} operations need about {:.1} GB to check, and {:.1} GB are free: the run may end without a verdict\n\
@@ -56,11 +56,11 @@ mod tests {
     fn the_warning_suggests_a_rate_that_fits() {
         let free = 16 << 30;
         let day = |rate: u32| Settings { rate, time_ms: 24 * 3_600_000, ..plan_of(1, 5, vec![]).settings };
-        let text = shortage(&day(1_000), free).expect("86 million operations are too many");
+        let text = low_memory_warning(&day(1_000), free).expect("86 million operations are too many");
         let rate = text.split_once("--rate ").and_then(|(_, rest)| rest.split(' ').next()?.parse().ok());
         let rate: u32 = rate.expect("a rate that fits");
         assert!(rate > 10, "{text}");
-        assert_eq!(shortage(&day(rate), free), None);
-        assert!(shortage(&day(2 * rate), free).is_some());
+        assert_eq!(low_memory_warning(&day(rate), free), None);
+        assert!(low_memory_warning(&day(2 * rate), free).is_some());
     }
 }

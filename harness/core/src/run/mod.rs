@@ -40,11 +40,11 @@ use crate::lab::{Choice, LabKind, NetChoice};
 use crate::latch::Latch;
 use crate::plan::{FaultKind, LeftOut, Options, PLAN_VERSION, Plan, PlannedFault, Settings, draw};
 use crate::system::{System, printable};
-use crate::verdict::Known;
+use crate::verdict::RunFacts;
 use crate::verdict::weak::Expected;
 use crate::workload::registry::{self, Entry};
 
-pub use capabilities::means;
+pub use capabilities::capabilities;
 
 use interrupt::Interrupt;
 use monitor::Monitor;
@@ -53,7 +53,7 @@ use session::Session;
 
 // Names of the first release.
 #[doc(hidden)]
-pub use self::RunConfig as Order;
+pub use self::{RunConfig as Order, capabilities::capabilities as means};
 
 /// The configuration of a run.
 #[derive(Debug, Clone)]
@@ -99,7 +99,7 @@ impl RunConfig {
 /// The driver of a session that follows a plan.
 struct Run<'a> {
     session: Session<'a>,
-    order: &'a RunConfig,
+    config: &'a RunConfig,
     options: &'a Options,
     choice: Choice,
     /// The workload, and those that run beside it.
@@ -112,42 +112,43 @@ struct Run<'a> {
 ///
 /// # Errors
 /// If the run cannot start. Later errors are in the summary.
-pub fn execute_in(order: &RunConfig, choice: Choice, system: Arc<dyn System>) -> anyhow::Result<Summary> {
-    carry_out(order, &Options::default(), choice, system, &Screen::new())
+pub fn execute_in(config: &RunConfig, choice: Choice, system: Arc<dyn System>) -> anyhow::Result<Summary> {
+    carry_out(config, &Options::default(), choice, system, &Screen::new())
 }
 
 #[doc(hidden)]
 pub fn carry_out(
-    order: &RunConfig,
+    config: &RunConfig,
     options: &Options,
     choice: Choice,
     system: Arc<dyn System>,
     screen: &Screen,
 ) -> anyhow::Result<Summary> {
-    check_changes(order, system.as_ref())?;
+    check_changes(config, system.as_ref())?;
     let capabilities = system.capabilities();
     nemesis::episodes::validate(
-        order.written.as_deref().unwrap_or_default(),
-        &order.settings,
+        config.written.as_deref().unwrap_or_default(),
+        &config.settings,
         &capabilities.actions,
     )?;
-    let workload = registry::find(&options.workload_name(&order.settings), &capabilities)?;
+    let workload = registry::find(&options.workload_name(&config.settings), &capabilities)?;
     let workloads = [vec![workload.clone()], workload.companions(&capabilities.features)].concat();
-    screen.say(&first_line(&choice, order, system.as_ref()));
-    let shortage = memory::free_bytes().and_then(|free| memory::shortage(&order.settings, free));
-    shortage.iter().for_each(|shortage| screen.say(shortage));
+    screen.say(&first_line(&choice, config, system.as_ref()));
+    let warning = memory::free_bytes().and_then(|free| memory::low_memory_warning(&config.settings, free));
+    warning.iter().for_each(|warning| screen.say(warning));
     let stop = Arc::new(Latch::new());
     let interrupt = Interrupt::watch(Arc::clone(&stop)).context("watch for signals")?;
-    let session = Session::create(&order.store, order.plan(), &workloads, system, screen, &interrupt, &stop)?;
-    session.dir.write_requirements(&order.require)?;
-    let (seed, path) = (order.settings.seed, session.dir.path().display());
+    let session =
+        Session::create(&config.store, config.plan(), &workloads, system, screen, &interrupt, &stop)?;
+    session.dir.write_requirements(&config.require)?;
+    let (seed, path) = (config.settings.seed, session.dir.path().display());
     screen.say(&format!("seed {seed} (--seed {seed} repeats the plan), run {path}"));
     if !options.set.is_empty() && session.system.router().is_none() {
         screen.say(&printable(&format!("parameters: {}", options.set.join(", "))));
     }
     let run = Run {
         session,
-        order,
+        config,
         options,
         choice,
         workloads,
@@ -155,13 +156,13 @@ pub fn carry_out(
         coverage: Mutex::default(),
     };
     run.write_planned()?;
-    let mut known = Known {
+    let mut facts = RunFacts {
         lab: Some(run.choice.kind),
         lab_reason: run.choice.why.clone(),
-        require_ops: order.require_ops,
-        ..Known::default()
+        require_ops: config.require_ops,
+        ..RunFacts::default()
     };
-    run.session.report_error(run.perform(&mut known.course));
+    run.session.report_error(run.perform(&mut facts.course));
     run.session.report_error(run.write_executed().map_err(Into::into));
     let faults = &run.session.plan.faults;
     let expected = Expected {
@@ -170,17 +171,17 @@ pub fn carry_out(
             .map(|planned| planned.fault.kind())
             .chain(nemesis::episodes::kinds(faults))
             .collect(),
-        fails_over: capabilities.fails_over && order.settings.nodes >= 3,
+        fails_over: capabilities.fails_over && config.settings.nodes >= 3,
         is_required: options.require_coverage == Some(true),
     };
-    let summary = run.session.conclude(known, Some((run.coverage().clone(), expected)), &order.budget)?;
+    let summary = run.session.conclude(facts, Some((run.coverage().clone(), expected)), &config.budget)?;
     screen.clear();
     Ok(summary)
 }
 
 /// Refuses admin faults if the system under test has no admin API.
-fn check_changes(order: &RunConfig, system: &dyn System) -> anyhow::Result<()> {
-    let change = order.settings.faults.iter().find(|kind| kind.is_change());
+fn check_changes(config: &RunConfig, system: &dyn System) -> anyhow::Result<()> {
+    let change = config.settings.faults.iter().find(|kind| kind.is_change());
     match (change, system.steward()) {
         (Some(kind), None) => anyhow::bail!(
             "fault `{kind}` is unavailable: {} has no API for membership changes or leadership transfer\n\
@@ -192,19 +193,19 @@ fn check_changes(order: &RunConfig, system: &dyn System) -> anyhow::Result<()> {
 }
 
 /// Describes the network backend and why it was chosen, the faults, and the kinds that are left out.
-fn first_line(choice: &Choice, order: &RunConfig, system: &dyn System) -> String {
+fn first_line(choice: &Choice, config: &RunConfig, system: &dyn System) -> String {
     let kind = match choice.kind {
         LabKind::Kernel => "kernel",
         LabKind::Proxy => "proxy",
     };
-    let names: Vec<String> = order.settings.faults.iter().map(FaultKind::to_string).collect();
+    let names: Vec<String> = config.settings.faults.iter().map(FaultKind::to_string).collect();
     let faults = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
     if system.router().is_some() {
-        let Settings { workload, nodes, clients, .. } = order.settings;
+        let Settings { workload, nodes, clients, .. } = config.settings;
         return format!("workload {workload}; nodes: {nodes}; clients: {clients}; faults: {faults}");
     }
     let left_out: Vec<String> =
-        order.left_out.iter().map(|(kind, reason)| format!("{kind} ({reason})")).collect();
+        config.left_out.iter().map(|(kind, reason)| format!("{kind} ({reason})")).collect();
     let left_out = match left_out.is_empty() {
         true => String::new(),
         false => format!("; left out: {}", left_out.join(", ")),

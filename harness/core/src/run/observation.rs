@@ -3,7 +3,7 @@
 use std::sync::Arc;
 
 use super::Run;
-use super::nemesis::trigger::IN_VAIN;
+use super::nemesis::trigger::TRIGGER_NOT_FIRED;
 use crate::artifacts::{Event, EventCount};
 use crate::cluster::Cluster;
 use crate::lab::LabKind;
@@ -74,7 +74,7 @@ impl Run<'_> {
             }
         }
         let unfired = events.iter().filter_map(|event| match event {
-            Event::FaultMissed { fault, reason, .. } if reason == IN_VAIN => {
+            Event::FaultMissed { fault, reason, .. } if reason == TRIGGER_NOT_FIRED => {
                 plan.faults.get(*fault)?.anchor.as_ref()
             }
             _ => None,

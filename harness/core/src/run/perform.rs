@@ -8,7 +8,7 @@ use anyhow::{Context, bail};
 use ordeal_history::{Call, Outcome, Recorder, Value};
 
 use super::Run;
-use super::monitor::invariants::are_level;
+use super::monitor::invariants::have_converged;
 use super::nemesis::schedule::heal;
 use super::progress::explain;
 use crate::artifacts::Event;
@@ -21,14 +21,14 @@ use crate::node_id::NodeId;
 use crate::plan::{FaultKind, Settings, seconds};
 use crate::rng::{Stream, derive};
 use crate::system::{ClientSetup, NodeView, SystemClient};
-use crate::verdict::Course;
+use crate::verdict::RunStats;
 use crate::workload::registry::Entry;
 use crate::workload::{Clients, Load, Part};
 
 /// How long the cluster may take to serve again after it is healed.
 const RECOVERY_TIME_MAX: Duration = Duration::from_secs(30);
 /// How long idle replicas may take to catch up: 40 heartbeats, each of which carries the commit index.
-const LEVEL_TIME_MAX: Duration = Duration::from_secs(2);
+const CONVERGENCE_TIME_MAX: Duration = Duration::from_secs(2);
 /// The interval at which the nodes are polled.
 const TICK: Duration = Duration::from_millis(100);
 /// Ticks between status requests.
@@ -42,30 +42,30 @@ const PROBES_PER_GROUP: u32 = 8;
 
 impl Run<'_> {
     /// Starts the cluster, runs clients and faults, heals, reads every key, and stops.
-    pub(super) fn perform(&self, course: &mut Course) -> anyhow::Result<()> {
+    pub(super) fn perform(&self, stats: &mut RunStats) -> anyhow::Result<()> {
         if let Some(router) = self.session.system.router() {
-            return self.perform_routed(router, course);
+            return self.perform_routed(router, stats);
         }
-        let settings = &self.order.settings;
+        let settings = &self.config.settings;
         let nodes: Vec<NodeId> = settings.node_ids().into_iter().chain(self.session.spare()).collect();
         let lab = lab::open(self.choice.kind, &nodes).context("set up the network")?;
-        let pcap = self.order.pcap || self.session.plan.counts_messages();
+        let pcap = self.config.pcap || self.session.plan.counts_messages();
         if pcap || settings.faults.contains(&FaultKind::Packets) {
             lab.keep(&Keep { dir: self.session.dir.path().to_owned(), origin: self.session.origin, pcap })?;
         }
         self.session.with_cluster(lab, |cluster| {
-            let result = self.observed(cluster, || self.drive(cluster, course));
+            let result = self.observed(cluster, || self.drive(cluster, stats));
             self.coverage().snapshots_installed = super::monitor::snapshots_installed(cluster);
             self.monitor
                 .violations()
                 .into_iter()
-                .for_each(|what| self.session.report(Cause::NotLinearizable, what));
+                .for_each(|description| self.session.report(Cause::NotLinearizable, description));
             result
         })
     }
 
     /// The same on the system's own router, which also counts messages.
-    fn perform_routed(&self, router: &Arc<Router>, course: &mut Course) -> anyhow::Result<()> {
+    fn perform_routed(&self, router: &Arc<Router>, stats: &mut RunStats) -> anyhow::Result<()> {
         let session = &self.session;
         router.keep(&Keep { dir: session.dir.path().to_owned(), origin: session.origin, pcap: false })?;
         let aliases = router.nodes().iter().filter(|(id, name)| id.to_string() != *name);
@@ -74,7 +74,7 @@ impl Run<'_> {
             session.screen.say(&format!("in faults and file names, {}", aliases.join(", ")));
         }
         let result = session.with_cluster(Arc::clone(router) as Arc<dyn Lab>, |cluster| {
-            self.observed(cluster, || self.drive(cluster, course))
+            self.observed(cluster, || self.drive(cluster, stats))
         });
         let written = router.counts().and_then(|counts| Ok(session.dir.write_network_counts(&counts)?));
         result.and(written)
@@ -86,7 +86,7 @@ impl Run<'_> {
         (completed, failed, unknown): (u64, u64, u64),
     ) -> anyhow::Result<()> {
         let session = &self.session;
-        if session.has_findings() || session.interrupt.asked() {
+        if session.has_findings() || session.interrupt.is_requested() {
             return Ok(());
         }
         let is_effect = |event: &Event| matches!(event, Event::FaultBegan { .. } | Event::Stopped { .. });
@@ -108,23 +108,23 @@ impl Run<'_> {
     }
 
     pub(super) fn time(&self) -> Duration {
-        Duration::from_millis(self.order.settings.time_ms)
+        Duration::from_millis(self.config.settings.time_ms)
     }
 
-    fn drive(&self, cluster: &Cluster, course: &mut Course) -> anyhow::Result<()> {
-        match self.wait_until_served(cluster, || self.session.interrupt.asked())? {
-            Some(_) => self.clients_and_faults(cluster, course),
-            None if self.session.interrupt.asked() => Ok(()),
+    fn drive(&self, cluster: &Cluster, stats: &mut RunStats) -> anyhow::Result<()> {
+        match self.wait_until_served(cluster, || self.session.interrupt.is_requested())? {
+            Some(_) => self.clients_and_faults(cluster, stats),
+            None if self.session.interrupt.is_requested() => Ok(()),
             None => bail!("the cluster does not serve within {} s", RECOVERY_TIME_MAX.as_secs()),
         }
     }
 
-    fn clients_and_faults(&self, cluster: &Cluster, course: &mut Course) -> anyhow::Result<()> {
+    fn clients_and_faults(&self, cluster: &Cluster, stats: &mut RunStats) -> anyhow::Result<()> {
         let session = &self.session;
         // Created before the first operation, because it must see every write.
         let checker = self.online_checker();
         let parts = self.parts(cluster)?;
-        self.look(cluster);
+        self.poll_status(cluster);
         session.phase("clients")?;
         let load = Box::new(Load::start(parts)?);
         let watched = self.with_online_checker(cluster, checker, || self.faults_until_over(cluster, &*load));
@@ -132,8 +132,10 @@ impl Run<'_> {
         // A signal to the harness may have stopped the nodes too, and they will not return. Without probes,
         // nothing shows that the cluster has recovered from a finding.
         let is_over = || match probes {
-            true => session.interrupt.asked() && !cluster.crashed().is_empty(),
-            false => session.interrupt.asked() || session.check_clients().is_err() || session.has_findings(),
+            true => session.interrupt.is_requested() && !cluster.crashed().is_empty(),
+            false => {
+                session.interrupt.is_requested() || session.check_clients().is_err() || session.has_findings()
+            }
         };
         // Clients are stopped and the cluster is healed even after an error.
         let tally = Arc::clone(load.tally());
@@ -153,7 +155,7 @@ impl Run<'_> {
         match self.wait_until_served(cluster, || is_over() || has_lost_node())? {
             Some(took) if probes => {
                 let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
-                course.recovery_ms = Some(took_ms);
+                stats.recovery_ms = Some(took_ms);
                 session.events.write(&Event::Recovered { at_ns: session.now_ns(), took_ms })?;
             }
             Some(_) => self.pause_for_recovery(cluster, &is_over),
@@ -166,12 +168,12 @@ impl Run<'_> {
         }
         self.restore_members(cluster, pending)?;
         session.phase("final reads")?;
-        course.keys_unread = stopped.finish(&|| is_over() || session.check_clients().is_err())?;
+        stats.keys_unread = stopped.finish(&|| is_over() || session.check_clients().is_err())?;
         if is_over() || session.check_clients().is_err() {
             return Ok(());
         }
-        if course.keys_unread > 0 {
-            let unread = course.keys_unread;
+        if stats.keys_unread > 0 {
+            let unread = stats.keys_unread;
             session.report(Cause::Cluster, format!("{unread} keys could not be read at the end"));
         }
         self.compare_replicas(cluster);
@@ -182,7 +184,7 @@ impl Run<'_> {
     fn parts(&self, cluster: &Cluster) -> anyhow::Result<Vec<Part>> {
         let session = &self.session;
         let part = |(at, entry): (usize, &Entry)| {
-            let (mut settings, mut recorder) = (self.order.settings.clone(), Arc::clone(&session.recorder));
+            let (mut settings, mut recorder) = (self.config.settings.clone(), Arc::clone(&session.recorder));
             if at > 0 {
                 let path = session.dir.companion_history(entry.workload().name());
                 settings = Part::companion_settings(&settings);
@@ -214,7 +216,7 @@ impl Run<'_> {
     }
 
     /// Fetches the status of each node and passes it to the invariant monitor.
-    fn look(&self, cluster: &Cluster) -> BTreeMap<NodeId, NodeView> {
+    fn poll_status(&self, cluster: &Cluster) -> BTreeMap<NodeId, NodeView> {
         let views = cluster.views();
         views.values().for_each(|view| self.monitor.observe(&self.session, view));
         views
@@ -224,10 +226,10 @@ impl Run<'_> {
     fn compare_replicas(&self, cluster: &Cluster) {
         let since = Instant::now();
         loop {
-            let views = self.look(cluster);
+            let views = self.poll_status(cluster);
             // A system need not report any status.
-            let is_done = views.is_empty() || are_level(&views, cluster.nodes());
-            if is_done || since.elapsed() >= LEVEL_TIME_MAX {
+            let is_done = views.is_empty() || have_converged(&views, cluster.nodes());
+            if is_done || since.elapsed() >= CONVERGENCE_TIME_MAX {
                 return;
             }
             std::thread::sleep(PROBE_PAUSE);
@@ -245,7 +247,7 @@ impl Run<'_> {
     ) -> anyhow::Result<()> {
         for tick in 0u32.. {
             let stopped = self.session.stop.wait(TICK);
-            if stopped && self.session.interrupt.asked() {
+            if stopped && self.session.interrupt.is_requested() {
                 self.session.events.write(&Event::Interrupted { at_ns: self.session.now_ns() })?;
             }
             // A late schedule runs to its end, with the clients still active.
@@ -264,7 +266,7 @@ impl Run<'_> {
                 return Ok(());
             }
             if tick % TICKS_PER_VIEW == 0 {
-                self.look(cluster);
+                self.poll_status(cluster);
             }
             self.session.screen.progress(|| progress_line(start.elapsed(), self.time(), clients));
         }
@@ -277,7 +279,7 @@ impl Run<'_> {
         cluster: &Cluster,
         give_up: impl Fn() -> bool,
     ) -> anyhow::Result<Option<Duration>> {
-        let Settings { seed, groups, .. } = self.order.settings;
+        let Settings { seed, groups, .. } = self.config.settings;
         let setup = ClientSetup {
             members: cluster.members(),
             dial: cluster.lab().members(),

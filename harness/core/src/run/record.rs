@@ -51,6 +51,10 @@ impl Run<'_> {
     fn write_schedule(&self, faults: Vec<PlannedFault>, comment: &str) -> Result<(), StoreError> {
         let mut options = self.options.clone();
         options.failover = options.failover.or(self.coverage().failover_ms.map(Duration::from_millis));
-        self.session.dir.write_schedule_with(&Script { asked: self.order.asked(), faults }, &options, comment)
+        self.session.dir.write_schedule_with(
+            &Script { asked: self.config.asked(), faults },
+            &options,
+            comment,
+        )
     }
 }

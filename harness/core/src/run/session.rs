@@ -23,7 +23,7 @@ use crate::plan::{FaultKind, Plan};
 use crate::report;
 use crate::system::{System, quote_tail};
 use crate::verdict::weak::{Expected, weaknesses};
-use crate::verdict::{Known, conclude, histories};
+use crate::verdict::{RunFacts, conclude, histories};
 use crate::workload::registry::Entry;
 
 /// From starting a process until it is ready, including log recovery.
@@ -118,7 +118,7 @@ impl<'a> Session<'a> {
             clocks: settings.faults.contains(&FaultKind::Clocks),
         };
         let (system, clock) = (Arc::clone(&self.system), Arc::new(move || elapsed_ns(origin)));
-        let cluster = Cluster::start_unless(config, lab, system, clock, &|| self.interrupt.asked())?;
+        let cluster = Cluster::start_unless(config, lab, system, clock, &|| self.interrupt.is_requested())?;
         self.report_error(drive(&cluster));
         self.report_error(self.check_clients());
         self.report_error(self.phase("stop"));
@@ -133,22 +133,22 @@ impl<'a> Session<'a> {
     #[doc(hidden)]
     pub fn conclude(
         &self,
-        mut known: Known,
+        mut facts: RunFacts,
         coverage: Option<(Coverage, Expected)>,
         budget: &Budget,
     ) -> anyhow::Result<Summary> {
-        if self.interrupt.asked() {
+        if self.interrupt.is_requested() {
             self.report(Cause::Interrupted, "interrupted");
         }
         self.report_error(self.phase("check"));
         let synced = self.recorder.sync().map_err(Into::into);
-        known.broke_off = synced.is_err();
+        facts.broke_off = synced.is_err();
         self.report_error(synced);
-        known.causes.splice(..0, self.findings().clone());
-        known.system = self.system.name();
+        facts.causes.splice(..0, self.findings().clone());
+        facts.system = self.system.name();
         // The diagnosis names the episodes. An error shows when the complete coverage is written.
         coverage.iter().for_each(|(coverage, _)| _ = self.dir.write_coverage(coverage));
-        let mut concluded = conclude(&self.dir, known, budget, &|progress| {
+        let mut concluded = conclude(&self.dir, facts, budget, &|progress| {
             self.screen.progress(|| format!("checking: {} of {} keys", progress.keys_done, progress.keys));
         })?;
         let covered = coverage.map_or(Ok(()), |(mut coverage, expected)| {
@@ -157,10 +157,10 @@ impl<'a> Session<'a> {
                 coverage.weak = weaknesses(&coverage, &expected, &concluded);
             }
             if expected.is_required && !coverage.weak.is_empty() {
-                let (code, what) =
+                let (code, description) =
                     (Cause::Requirement.code(), "the run is weak, and coverage is required".to_owned());
                 concluded.summary.exit = code;
-                concluded.summary.findings.push(Finding { code, what });
+                concluded.summary.findings.push(Finding { code, what: description });
             }
             self.dir.write_coverage(&coverage)
         });
@@ -199,8 +199,8 @@ impl<'a> Session<'a> {
 
     /// Records and prints a reason why the run fails, unless it is already known.
     #[doc(hidden)]
-    pub fn report(&self, cause: Cause, what: impl Into<String>) {
-        let (finding, mut findings) = ((cause, what.into()), self.findings());
+    pub fn report(&self, cause: Cause, description: impl Into<String>) {
+        let (finding, mut findings) = ((cause, description.into()), self.findings());
         if !findings.contains(&finding) {
             self.screen.say(&finding.1);
             findings.push(finding);
@@ -225,11 +225,11 @@ impl<'a> Session<'a> {
         self.stop.wait(SIGNAL_DELAY_MAX);
         // `systemctl stop` signals every process. A node that then exits cleanly has not crashed.
         let mut crashes =
-            if self.interrupt.asked() { cluster.crashed_in_disorder() } else { cluster.crashed() };
+            if self.interrupt.is_requested() { cluster.crashed_in_disorder() } else { cluster.crashed() };
         crashes.retain(|crash| reported.insert(crash.clone()));
-        for (node, how) in crashes.iter().cloned() {
-            if how.starts_with(CORRUPTION_REPORT) {
-                self.report(Cause::Cluster, format!("{node} {how}"));
+        for (node, cause) in crashes.iter().cloned() {
+            if cause.starts_with(CORRUPTION_REPORT) {
+                self.report(Cause::Cluster, format!("{node} {cause}"));
                 continue;
             }
             let last_words = match cluster.state(node) {
@@ -240,8 +240,8 @@ impl<'a> Session<'a> {
             let panic = last_words.iter().skip_while(|line| !line.contains("panicked at")).nth(1);
             let line = panic.or_else(|| last_words.iter().rfind(|line| line.starts_with("error: ")));
             let tail = line.or(last_words.last()).map(|line| quote_tail(line)).unwrap_or_default();
-            self.report(Cause::Cluster, format!("{node} exited unexpectedly: {how}{tail}"));
-            let event = Event::Crashed { at_ns, node, how, last_words };
+            self.report(Cause::Cluster, format!("{node} exited unexpectedly: {cause}{tail}"));
+            let event = Event::Crashed { at_ns, node, how: cause, last_words };
             self.report_error(self.events.write(&event).map_err(Into::into));
         }
         !crashes.is_empty()

@@ -112,7 +112,7 @@ impl RequestLog {
         successes.sort_unstable();
         let measurements = Measurements {
             shards: &self.shards,
-            soonest: soonest(&all),
+            earliest_success: earliest_success(&all),
             called: all.iter().map(|request| request.called_ns).collect(),
             successes,
             from_ns,
@@ -124,24 +124,24 @@ impl RequestLog {
 }
 
 /// Returns, for each request, the earliest success among it and all later requests.
-fn soonest(requests: &[Request]) -> Vec<u64> {
-    let mut soonest = vec![u64::MAX; requests.len()];
+fn earliest_success(requests: &[Request]) -> Vec<u64> {
+    let mut earliest_success = vec![u64::MAX; requests.len()];
     let mut first = u64::MAX;
     for (at, request) in requests.iter().enumerate().rev() {
         if request.is_success {
             first = first.min(request.ended_ns);
         }
-        soonest[at] = first;
+        earliest_success[at] = first;
     }
-    soonest
+    earliest_success
 }
 
 /// The data from which the metrics of each fault are computed.
 struct Measurements<'a> {
     shards: &'a BTreeMap<u32, Shard>,
-    /// The invocation times in ascending order; `soonest` has the earliest success from each one on.
+    /// The invocation times in ascending order; `earliest_success` has the earliest success from each one on.
     called: Vec<u64>,
-    soonest: Vec<u64>,
+    earliest_success: Vec<u64>,
     /// The completion times of successful requests on all shards.
     successes: Vec<u64>,
     /// The window in which clients were running.
@@ -187,7 +187,7 @@ impl Measurements<'_> {
     /// already in flight proves nothing.
     fn first(&self, began_ns: u64) -> Wait {
         let at = self.called.partition_point(|&called_ns| called_ns < began_ns);
-        match self.soonest.get(at) {
+        match self.earliest_success.get(at) {
             Some(&ns) if ns <= self.until_ns => Wait { ns: ns - began_ns, at_least: false, shard: None },
             _ => Wait { ns: self.until_ns - began_ns, at_least: true, shard: None },
         }

@@ -10,12 +10,12 @@ use crate::plan::{FaultKind, seconds};
 /// The number of concurrent faults that a sentence names.
 const FAULTS_NAMED: usize = 2;
 
-/// Returns the verdict of a history with `known` completed operations. Without any, it cannot be valid.
+/// Returns the verdict of a history with `completed` completed operations. Without any, it cannot be valid.
 #[must_use]
-pub fn word(verdict: Verdict, known: usize) -> RunVerdict {
+pub fn run_verdict(verdict: Verdict, completed: usize) -> RunVerdict {
     match verdict {
         Verdict::Invalid => RunVerdict::NotLinearizable,
-        _ if known == 0 => RunVerdict::NotJudged,
+        _ if completed == 0 => RunVerdict::NotJudged,
         Verdict::Valid => RunVerdict::Valid,
         Verdict::Unknown => RunVerdict::Unknown,
     }
@@ -175,18 +175,18 @@ struct FaultSentence {
     has_active: bool,
 }
 
-/// Names the faults that were active during the culprit, or else the nearest one. `what` is the noun for the culprit.
-fn in_force_during(what: &str, anomaly: &Anomaly, history: &History, spans: &[FaultSpan]) -> FaultSentence {
+/// Names the faults that were active during the culprit, or else the nearest one. `noun` is the noun for the culprit.
+fn in_force_during(noun: &str, anomaly: &Anomaly, history: &History, spans: &[FaultSpan]) -> FaultSentence {
     let from_ns = culprit(anomaly, history).map_or(anomaly.at_ns, |operation| operation.invoked_ns);
     let mut active: Vec<&FaultSpan> =
         spans.iter().filter(|span| span.in_force(from_ns, anomaly.at_ns)).collect();
     // A partition explains most.
     active.sort_by_key(|span| span.kind != FaultKind::Partition);
     if active.is_empty() {
-        let text = afterwards(what, anomaly, history, spans).unwrap_or_else(|| before(what, from_ns, spans));
+        let text = afterwards(noun, anomaly, history, spans).unwrap_or_else(|| before(noun, from_ns, spans));
         return FaultSentence { text, has_active: false };
     }
-    let mut sentence = format!("During that {what} ");
+    let mut sentence = format!("During that {noun} ");
     for (index, span) in active.iter().enumerate().take(FAULTS_NAMED) {
         let joint = if index == 0 { "" } else { ", and " };
         let verb = match (span.applied_ns() <= from_ns, index) {
@@ -204,28 +204,28 @@ fn in_force_during(what: &str, anomaly: &Anomaly, history: &History, spans: &[Fa
 }
 
 /// Names a fault between an acknowledged write and the operation that revealed its loss.
-fn afterwards(what: &str, anomaly: &Anomaly, history: &History, spans: &[FaultSpan]) -> Option<String> {
+fn afterwards(noun: &str, anomaly: &Anomaly, history: &History, spans: &[FaultSpan]) -> Option<String> {
     let returned = |&op: &OpId| history.operation(op)?.returned.as_ref().map(|(at_ns, _)| *at_ns);
     let shown_ns = anomaly.operations.iter().filter_map(returned).max()?;
     let between = spans.iter().filter(|span| (anomaly.at_ns..shown_ns).contains(&span.applied_ns()));
     let last = between.max_by_key(|span| span.applied_ns())?;
     let at = at(last.applied_ns());
     Some(format!(
-        "No fault was active during that {what}; between it and the reply that revealed the anomaly came {}, at {at}.",
+        "No fault was active during that {noun}; between it and the reply that revealed the anomaly came {}, at {at}.",
         title(last)
     ))
 }
 
-fn before(what: &str, from_ns: u64, spans: &[FaultSpan]) -> String {
+fn before(noun: &str, from_ns: u64, spans: &[FaultSpan]) -> String {
     if spans.is_empty() {
         // A history file may not record its faults.
         return String::new();
     }
     let ended = spans.iter().filter_map(|span| Some((span.undone_ns()?, span)));
     match ended.filter(|(undone_ns, _)| *undone_ns <= from_ns).max_by_key(|(undone_ns, _)| *undone_ns) {
-        None => format!("No fault had been active before that {what}."),
+        None => format!("No fault had been active before that {noun}."),
         Some((undone_ns, span)) => format!(
-            "No fault was active during that {what}; the last one, {}, had ended at {}.",
+            "No fault was active during that {noun}; the last one, {}, had ended at {}.",
             title(span),
             at(undone_ns)
         ),

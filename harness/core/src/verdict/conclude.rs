@@ -84,7 +84,7 @@ pub struct Concluded {
 }
 
 /// The finding for a system that never replied.
-const NOTHING_KNOWN: &str = "no operation has a known outcome";
+const NO_COMPLETED_OPERATIONS: &str = "no operation has a known outcome";
 /// The limits of a packet diagram that stays readable.
 const PACKETS_MAX: usize = 150;
 const PACKETS_REACH_NS: u64 = 250_000_000;
@@ -143,7 +143,7 @@ pub(super) fn with_warnings(history: History, report: Report, warnings: Vec<Stri
 /// If a file of the run is missing or damaged.
 pub fn conclude(
     dir: &RunDir,
-    mut known: RunFacts,
+    mut facts: RunFacts,
     budget: &Budget,
     progress: &(dyn Fn(Progress) + Sync),
 ) -> anyhow::Result<Concluded> {
@@ -151,28 +151,28 @@ pub fn conclude(
     let check = check_run(dir, &spans(&events), budget, true, progress)?;
     // A full disk must not hide a finding.
     if let Some(record) = &check.record {
-        known.causes.extend(dir.write_workload(record).err().map(|error| (Cause::SetUp, error.to_string())));
+        facts.causes.extend(dir.write_workload(record).err().map(|error| (Cause::SetUp, error.to_string())));
     }
-    known.causes.extend(check.error.clone().map(|error| (Cause::SetUp, error)));
+    facts.causes.extend(check.error.clone().map(|error| (Cause::SetUp, error)));
     if let Some(results) = &check.results {
-        known.causes.extend(dir.write_results(results).err().map(|error| (Cause::SetUp, error.to_string())));
+        facts.causes.extend(dir.write_results(results).err().map(|error| (Cause::SetUp, error.to_string())));
     }
     // A test that ended early has not checked enough to be valid.
-    known.broke_off |= check.needs_whole_run && !known.causes.is_empty();
-    if !known.broke_off {
-        known.causes.extend(check.causes.iter().cloned());
+    facts.broke_off |= check.needs_whole_run && !facts.causes.is_empty();
+    if !facts.broke_off {
+        facts.causes.extend(check.causes.iter().cloned());
     }
     let checked = &check.checked;
-    let figures = metrics(&checked.history, window(&events, &checked.history));
+    let run_metrics = metrics(&checked.history, window(&events, &checked.history));
     let unavailability = unavailability(&plan, &events, &checked.history);
     let required = required(&dir.read_requirements()?, unavailability.as_deref().unwrap_or_default());
-    let mut summary = summarize(dir, &plan, known, &check, &events, &figures, &required);
+    let mut summary = summarize(dir, &plan, facts, &check, &events, &run_metrics, &required);
     summary.availability = unavailability.map(Availability::of);
     // Without the file, the diagnosis is computed when it is needed.
     let _ = super::diagnosis::of_run(dir, &summary, Some(&check)).map(|it| dir.write_diagnosis(&it));
     let (history, report, kept) = (check.checked.history, check.checked.report, stop::saved_files(dir));
     let packets = relevant_packets(dir, &summary, &events);
-    Ok(Concluded { summary, plan, history, events, figures, report, kept, packets })
+    Ok(Concluded { summary, plan, history, events, figures: run_metrics, report, kept, packets })
 }
 
 /// Loads a finished run. The history is checked again for the linearizations and counterexamples that the
@@ -186,10 +186,19 @@ pub fn reload(dir: &RunDir, mut summary: Summary) -> anyhow::Result<Concluded> {
         check_run(dir, &[], &Budget::default(), false, &|_| {})?.checked;
     // The run may have been moved since.
     summary.dir = dir.path().display().to_string();
-    let figures = metrics(&history, window(&events, &history));
+    let run_metrics = metrics(&history, window(&events, &history));
     summary.availability = unavailability(&plan, &events, &history).map(Availability::of);
     let packets = relevant_packets(dir, &summary, &events);
-    Ok(Concluded { summary, plan, history, events, figures, report, kept: stop::saved_files(dir), packets })
+    Ok(Concluded {
+        summary,
+        plan,
+        history,
+        events,
+        figures: run_metrics,
+        report,
+        kept: stop::saved_files(dir),
+        packets,
+    })
 }
 
 /// Returns the availability around each fault, or `None` for a scenario, whose clients do not run
@@ -203,39 +212,39 @@ fn unavailability(plan: &Plan, events: &[Event], history: &History) -> Option<Ve
 fn summarize(
     dir: &RunDir,
     plan: &Plan,
-    known: RunFacts,
+    facts: RunFacts,
     check: &RunCheck,
     events: &[Event],
     metrics: &Metrics,
     required: &Required,
 ) -> Summary {
     let (spans, checked) = (spans(events), &check.checked);
-    let safety_broken = known.causes.iter().any(|(cause, _)| *cause == Cause::NotLinearizable);
-    let word = match words::word(checked.report.verdict, checked.report.counts.known()) {
+    let safety_broken = facts.causes.iter().any(|(cause, _)| *cause == Cause::NotLinearizable);
+    let verdict = match words::run_verdict(checked.report.verdict, checked.report.counts.known()) {
         // An invariant that the nodes violated is as conclusive as an anomaly in the history.
         RunVerdict::Valid | RunVerdict::Unknown | RunVerdict::NotJudged if safety_broken => {
             RunVerdict::Unsafe
         }
         RunVerdict::Valid
-            if known.broke_off || known.causes.iter().any(|(cause, _)| *cause == Cause::Undecided) =>
+            if facts.broke_off || facts.causes.iter().any(|(cause, _)| *cause == Cause::Undecided) =>
         {
             RunVerdict::NotJudged
         }
-        RunVerdict::Unknown if known.broke_off && check.needs_whole_run => RunVerdict::NotJudged,
-        word => word,
+        RunVerdict::Unknown if facts.broke_off && check.needs_whole_run => RunVerdict::NotJudged,
+        verdict => verdict,
     };
     let (anomalies, headline) = (check.anomalies.clone(), check.headline.clone());
-    let mut causes = causes(&known, &checked.report, &headline, metrics, required);
+    let mut causes = causes(&facts, &checked.report, &headline, metrics, required);
     let stopped = stop::stop_of(events);
-    if let Some(what) = stopped.and_then(|stop| stop::contradiction(stop, &checked.report)) {
-        causes.push((Cause::OwnBug, what));
+    if let Some(description) = stopped.and_then(|stop| stop::contradiction(stop, &checked.report)) {
+        causes.push((Cause::OwnBug, description));
         causes.sort_by_key(|(cause, _)| *cause);
     }
-    let sentence = match (word, anomalies.first(), causes.first()) {
+    let sentence = match (verdict, anomalies.first(), causes.first()) {
         (RunVerdict::NotLinearizable, Some(_), _) => headline,
-        (RunVerdict::Unsafe, _, Some((_, what))) => words::full_stop(what),
-        (RunVerdict::NotJudged, _, Some((_, what))) => words::full_stop(what),
-        (RunVerdict::NotJudged, _, None) => words::full_stop(NOTHING_KNOWN),
+        (RunVerdict::Unsafe, _, Some((_, description))) => words::full_stop(description),
+        (RunVerdict::NotJudged, _, Some((_, description))) => words::full_stop(description),
+        (RunVerdict::NotJudged, _, None) => words::full_stop(NO_COMPLETED_OPERATIONS),
         (RunVerdict::Valid, ..) => words::full_stop(&counting_completed(&headline, &checked.report)),
         _ => words::full_stop(&headline),
     };
@@ -248,33 +257,36 @@ fn summarize(
         version: SUMMARY_VERSION,
         run: dir.name(),
         dir: dir.path().display().to_string(),
-        verdict: word,
+        verdict: verdict,
         sentence,
         exit: code_of(&kinds),
-        findings: causes.into_iter().map(|(cause, what)| Finding { code: cause.code(), what }).collect(),
+        findings: causes
+            .into_iter()
+            .map(|(cause, description)| Finding { code: cause.code(), what: description })
+            .collect(),
         scenario: plan.scenario.clone(),
-        system: known.system,
-        lab: known.lab,
-        lab_reason: known.lab_reason,
+        system: facts.system,
+        lab: facts.lab,
+        lab_reason: facts.lab_reason,
         settings: plan.settings.clone(),
-        require_ops: known.require_ops,
+        require_ops: facts.require_ops,
         clients_ms: (metrics.until_ns - metrics.from_ns) / 1_000_000,
         operations: metrics.operations,
         ok_per_s: metrics.ok_per_s,
         latency_ms: metrics.latency,
         gap_longest_ms: metrics.gap_longest_ms,
         keys: check.keys,
-        keys_unread: known.course.keys_unread,
+        keys_unread: facts.course.keys_unread,
         availability: None,
         stopped: stopped.cloned(),
-        recovery_ms: known.course.recovery_ms,
+        recovery_ms: facts.course.recovery_ms,
         check_ms: checked.report.elapsed_ms,
         anomalies_count: checked.report.anomalies.len().max(anomalies.len()),
         anomalies,
         warnings,
         faults,
-        measures: known.measures,
-        wire: known.wire,
+        measures: facts.measures,
+        wire: facts.wire,
     }
 }
 
@@ -300,17 +312,17 @@ fn run_warnings(
 
 /// Returns the reasons why the run failed, the most important first.
 fn causes(
-    known: &RunFacts,
+    facts: &RunFacts,
     report: &Report,
     headline: &str,
     metrics: &Metrics,
     required: &Required,
 ) -> Vec<(Cause, String)> {
-    let mut causes = known.causes.clone();
+    let mut causes = facts.causes.clone();
     match report.verdict {
         // Nothing was checked. Report that, unless another cause explains it.
         Verdict::Valid if report.counts.known() == 0 && causes.is_empty() => {
-            causes.push((Cause::Undecided, NOTHING_KNOWN.to_owned()));
+            causes.push((Cause::Undecided, NO_COMPLETED_OPERATIONS.to_owned()));
         }
         Verdict::Valid => {}
         // The anomaly is the headline, so it precedes any violated invariant.
@@ -318,13 +330,13 @@ fn causes(
         Verdict::Unknown => causes.push((Cause::Undecided, headline.to_owned())),
     }
     let completed = metrics.operations.completed;
-    if let Some(required) = known.require_ops
+    if let Some(required) = facts.require_ops
         && completed < required
     {
-        let what = format!("{completed} operations completed, but {required} are required");
-        causes.push((Cause::Requirement, what));
+        let description = format!("{completed} operations completed, but {required} are required");
+        causes.push((Cause::Requirement, description));
     }
-    causes.extend(required.broken.iter().map(|what| (Cause::Availability, what.clone())));
+    causes.extend(required.broken.iter().map(|description| (Cause::Availability, description.clone())));
     causes.sort_by_key(|(cause, _)| *cause);
     causes
 }

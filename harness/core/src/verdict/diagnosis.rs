@@ -131,7 +131,7 @@ fn effect_of(kind: &str) -> Option<Effect> {
 fn add_kind(diagnosis: &mut Diagnosis, kind: &str) {
     // Which of the two a stale replica shows first is chance.
     let kind = if kind == "non-monotonic read" { "stale read" } else { kind };
-    if diagnosis.kinds.iter().all(|known| known != kind) {
+    if diagnosis.kinds.iter().all(|existing| existing != kind) {
         diagnosis.kinds.push(kind.to_owned());
     }
 }

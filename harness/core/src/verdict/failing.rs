@@ -2,7 +2,7 @@
 //! operation.
 
 use ordeal_history::check::Proof;
-use ordeal_history::{Call, History, Impasse, OpId, Operation, Report};
+use ordeal_history::{Call, Frontier, History, OpId, Operation, Report};
 use serde::Serialize;
 
 use crate::artifacts::AnomalyRecord;
@@ -23,7 +23,7 @@ pub struct Failing {
     /// Those of them whose completion the proof does not rely on.
     pub open: Vec<u64>,
     /// The longest legal order of `core`.
-    pub impasse: Option<Impasse>,
+    pub impasse: Option<Frontier>,
 }
 
 /// The number of anomalies that get a proof.
@@ -35,9 +35,9 @@ pub fn failing(broken: &[AnomalyRecord], report: &Report, history: &History) -> 
     with_proofs(broken, |record| {
         let certificate = &report.keys.iter().find(|report| *report.key == *record.key)?.certificate;
         let named: Vec<OpId> = record.operations.iter().copied().map(OpId).collect();
-        let Proof { core, open, impasse, .. } = Proof::of(history, &named, certificate)?;
+        let Proof { core, open, impasse: frontier, .. } = Proof::of(history, &named, certificate)?;
         let [core, open] = [core, open].map(|ids| ids.iter().map(|id| id.0).collect());
-        Some(Failing { core, open, impasse, ..Failing::of(record) })
+        Some(Failing { core, open, impasse: frontier, ..Failing::of(record) })
     })
 }
 
@@ -64,27 +64,27 @@ impl Failing {
     /// Returns the steps of the proof, one per line.
     #[must_use]
     pub fn reasons(&self, history: &History) -> Vec<String> {
-        let Some(impasse) = &self.impasse else {
+        let Some(frontier) = &self.impasse else {
             let operations = self.all().into_iter().filter_map(|id| history.operation(OpId(id)));
             return operations.filter_map(versions).collect();
         };
         let mut lines = Vec::new();
-        if let Some((_, culprit)) = impasse.prefix {
+        if let Some((_, culprit)) = frontier.prefix {
             lines.push(format!("the history of {} is linearizable until {culprit} completes", self.key));
         }
-        let words: Vec<String> = impasse.words.iter().map(|word| format!("{:?}", word.as_str())).collect();
+        let words: Vec<String> = frontier.words.iter().map(|word| format!("{:?}", word.as_str())).collect();
         if !words.is_empty() {
             lines.push(format!("ignore every appended element except {}", words.join(" and ")));
         }
         let call = |id: OpId| history.operation(id).map(|operation| &operation.call);
         let is_txn =
-            impasse.blocked.iter().any(|blocked| matches!(call(blocked.operation), Some(Call::Txn(_))));
-        if let Some(base) = impasse.base {
+            frontier.blocked.iter().any(|blocked| matches!(call(blocked.operation), Some(Call::Txn(_))));
+        if let Some(base) = frontier.base {
             let ignored = if is_txn { ", and ignore comparisons of versions" } else { "" };
             lines.push(format!("start from the state that {base} read or left behind{ignored}"));
         }
         // Any real value is in quotes.
-        let state = match (impasse.value.as_str(), is_txn, words.is_empty()) {
+        let state = match (frontier.value.as_str(), is_txn, words.is_empty()) {
             ("nothing", true, _) => "all keys are absent".to_owned(),
             ("nothing", false, true) => "the key is absent".to_owned(),
             ("nothing", false, false) => format!("the key does not contain {}", words.join(" or ")),
@@ -92,13 +92,13 @@ impl Failing {
             (value, false, true) => format!("the key holds {value}"),
             (value, false, false) => format!("the key contains {value}"),
         };
-        let order: Vec<String> = impasse.order.iter().map(ToString::to_string).collect();
+        let order: Vec<String> = frontier.order.iter().map(ToString::to_string).collect();
         lines.push(match order.len() {
             0 => format!("at first {state}"),
             1 | 2 => format!("after {} {state}", order.join(" and then ")),
             _ => format!("after {}, in this order, {state}", order.join(", ")),
         });
-        let blocked = impasse.blocked.iter();
+        let blocked = frontier.blocked.iter();
         lines.extend(blocked.map(|blocked| match self.open.contains(&blocked.operation.0) {
             true => format!("{} {}", blocked.operation, blocked.why),
             false => format!("{} cannot come next: it {}", blocked.operation, blocked.why),

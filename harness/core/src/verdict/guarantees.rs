@@ -1,29 +1,29 @@
 //! Describes the consistency guarantees that are weaker than linearizability.
 
 use ordeal_history::display::{counted, times};
-use ordeal_history::{Guarantee, Kept, Promises};
+use ordeal_history::{Guarantee, GuaranteeStatus, Guarantees};
 
 /// Returns three lines: the verdict of each guarantee, the staleness of reads, and the counts of anomalies.
 #[must_use]
-pub fn describe_guarantees(promises: &Promises) -> Vec<String> {
-    let verdicts = promises.verdicts.iter().map(|report| {
+pub fn describe_guarantees(guarantees: &Guarantees) -> Vec<String> {
+    let verdicts = guarantees.verdicts.iter().map(|report| {
         let words = report.promise.words();
         match report.verdict {
-            Kept::Kept => format!("{words} holds"),
-            Kept::Unknown => format!("{words} unknown"),
-            Kept::Broken if report.promise == Guarantee::SequentialConsistency => {
+            GuaranteeStatus::Kept => format!("{words} holds"),
+            GuaranteeStatus::Unknown => format!("{words} unknown"),
+            GuaranteeStatus::Broken if report.promise == Guarantee::SequentialConsistency => {
                 format!("{words} violated on {}", counted(report.broken, "key"))
             }
-            Kept::Broken => format!("{words} violated {}", times(report.broken)),
+            GuaranteeStatus::Broken => format!("{words} violated {}", times(report.broken)),
         }
     });
-    let is_known = promises.verdicts.iter().any(|report| report.verdict != Kept::Unknown);
+    let is_known = guarantees.verdicts.iter().any(|report| report.verdict != GuaranteeStatus::Unknown);
     let mut lines = vec![if is_known {
         verdicts.collect::<Vec<_>>().join(", ")
     } else {
         "the weaker guarantees are unknown: values do not identify their writes".to_owned()
     }];
-    let staleness = &promises.staleness;
+    let staleness = &guarantees.staleness;
     lines.push(match staleness.stale {
         0 if staleness.reads == 0 => "the staleness of reads is unknown".to_owned(),
         0 => format!("no stale read among {} whose write is known", counted(staleness.reads, "read")),
@@ -37,9 +37,9 @@ pub fn describe_guarantees(promises: &Promises) -> Vec<String> {
     });
     lines.push(format!(
         "among the reported anomalies: {}, {}, {}",
-        counted(promises.lost, "lost update"),
-        counted(promises.duplicated, "duplicate append"),
-        counted(promises.phantom, "phantom"),
+        counted(guarantees.lost, "lost update"),
+        counted(guarantees.duplicated, "duplicate append"),
+        counted(guarantees.phantom, "phantom"),
     ));
     lines
 }

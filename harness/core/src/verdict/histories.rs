@@ -129,11 +129,11 @@ impl RunHistory {
             let checked = catch_unwind(AssertUnwindSafe(|| workload.checker().check(&self.recording)));
             let analysis = checked.map_err(|_| anyhow!("the checker panicked; see its message above"))??;
             let count = self.recording.operations()?.len() as u64;
-            let stranger = analysis.counterexample.iter().find(|id| **id >= count);
+            let out_of_range = analysis.counterexample.iter().find(|id| **id >= count);
             ensure!(
-                stranger.is_none(),
+                out_of_range.is_none(),
                 "the checker names the operation #{}, but there are only {count}",
-                stranger.unwrap_or(&0)
+                out_of_range.unwrap_or(&0)
             );
             let plain = |text: &String| printable(&shortened(text, SENTENCE_CHARS_MAX));
             Ok(OwnResult {

@@ -20,9 +20,9 @@ pub(super) fn measure(dir: &RunDir, rows: &[Row], check: &mut RunCheck) -> anyho
     let ok_fraction = ok_count as f64 / count.max(1) as f64;
     if let Some(required) = Parameters::of(&dir.read_options()?)?.availability.filter(|it| ok_fraction < *it)
     {
-        let what =
+        let description =
             format!("{ok_count} of {count} operations succeeded, but --availability requires {required}");
-        check.causes.push((Cause::Availability, what));
+        check.causes.push((Cause::Availability, description));
     }
     let set = check.set.as_ref().map(set_results);
     let net = dir.read_network_counts().map(|counts| Net::of(counts, count));

@@ -3,7 +3,7 @@
 //! The merged result is identical to that of a single check. Only the operations that anomalies name are kept
 //! in memory.
 
-use ordeal_history::{Certificate, History, Operation, Promises, Report, Tally};
+use ordeal_history::{Certificate, Guarantees, History, Operation, Report, Tally};
 
 use super::availability::RequestLog;
 use super::check::anomalies;
@@ -38,7 +38,7 @@ pub struct MergedCheck {
     /// The counterexample of each anomaly.
     pub failing: Vec<Failing>,
     /// The weaker consistency guarantees.
-    pub promises: Promises,
+    pub promises: Guarantees,
     /// The input of the availability metrics. Empty unless the history belongs to a run.
     pub asks: RequestLog,
 }
@@ -116,7 +116,7 @@ impl PartialCheck {
         let failing = with_proofs(&anomalies, |record| {
             self.failing.iter().find(|failing| failing.operations == record.operations).cloned()
         });
-        let promises = self.tally.finish(&named, &report);
-        (MergedCheck { report, anomalies, failing, promises, asks: self.asks }, impact)
+        let guarantees = self.tally.finish(&named, &report);
+        (MergedCheck { report, anomalies, failing, promises: guarantees, asks: self.asks }, impact)
     }
 }

@@ -24,7 +24,7 @@ pub(crate) mod weak;
 pub(crate) mod workload;
 
 pub use availability::RequestLog;
-pub use check::{anomalies, full_stop, word};
+pub use check::{anomalies, full_stop, run_verdict};
 pub use conclude::{
     Concluded, HistoryCheck, RunFacts, RunStats, check_file, check_history, conclude, packets_around, reload,
 };
@@ -51,5 +51,5 @@ pub use self::{
     HistoryCheck as Judged, MergedCheck as Whole, Metrics as Figures, Observations as Shown,
     PartialCheck as Gathered, RequestLog as Asks, RunFacts as Known, RunStats as Course, SavedFile as Kept,
     check_file as judge_file, check_history as judge, describe_guarantees as promise_words,
-    metrics::metrics as figures, reload as recall,
+    metrics::metrics as figures, reload as recall, run_verdict as word,
 };

@@ -54,7 +54,7 @@ fn sentence(
         wait.and_then(|wait| wait.shard).map_or("a shard".to_owned(), |shard| format!("shard s{shard}"));
     let at = |ns: u64| seconds(ns / 1_000_000);
     let (began, ended) = (at(worst.began_ns), worst.ended_ns.map_or("the end of the run".to_owned(), at));
-    let what = match requirement.figure {
+    let description = match requirement.figure {
         Metric::First => {
             format!("it took {time} from the start of {name} at {began} to the first success")
         }
@@ -81,7 +81,7 @@ fn sentence(
         1 => "; another fault also violates it".to_owned(),
         others => format!("; {others} other faults also violate it"),
     };
-    format!("{requirement} is violated: {what}{beside}{more}")
+    format!("{requirement} is violated: {description}{beside}{more}")
 }
 
 #[cfg(test)]

@@ -44,7 +44,9 @@ pub(super) fn contradiction(stop: &Stop, report: &Report) -> Option<String> {
 /// Returns warnings about what the online checker did not cover.
 pub(super) fn warnings(events: &[Event]) -> Vec<String> {
     let warnings = events.iter().filter_map(|event| match event {
-        Event::JudgedMeanwhile { lost: Some(why), .. } => Some(format!("online checking ended early: {why}")),
+        Event::JudgedMeanwhile { lost: Some(reason), .. } => {
+            Some(format!("online checking ended early: {reason}"))
+        }
         Event::JudgedMeanwhile { keys_left_out, .. } if *keys_left_out > 0 => {
             Some(format!("{keys_left_out} keys were checked only at the end"))
         }

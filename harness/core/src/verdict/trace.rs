@@ -107,10 +107,10 @@ impl<'a> Trace<'a> {
     pub(super) fn subject(&self) -> String {
         let Access { operation, value, is_append, .. } = self.write;
         let noun = if is_append { "append" } else { "write" };
-        let when = operation.answered_ns().map_or("which reads had seen".to_owned(), |at_ns| {
+        let time_text = operation.answered_ns().map_or("which reads had seen".to_owned(), |at_ns| {
             format!("acknowledged to {} at {}", operation.client, moment(at_ns))
         });
-        format!("the {noun} of {}, {when},", shown(value))
+        format!("the {noun} of {}, {time_text},", shown(value))
     }
 
     /// Lists the operations, with the final reads last.
@@ -189,7 +189,8 @@ fn updates(operation: &Operation) -> Vec<Access<'_>> {
             let succeeded =
                 if let Some(Answer::Txn(result)) = answer { Some(result.succeeded) } else { None };
             let branches = [(&txn.then, true), (&txn.or_else, false)].into_iter();
-            let steps = branches.filter(|(_, when)| succeeded != Some(!when)).flat_map(|(steps, _)| steps);
+            let steps =
+                branches.filter(|(_, time_text)| succeeded != Some(!time_text)).flat_map(|(steps, _)| steps);
             let updates = steps.filter_map(|step| match step {
                 TxnOp::Get(_) => None,
                 TxnOp::Put(key, value) => Some(access(key.as_str(), Some(value.as_str()), false)),

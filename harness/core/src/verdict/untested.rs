@@ -88,8 +88,8 @@ mod tests {
         let expected = "no operation observed a value, so nothing was tested";
         assert_eq!(warning(&[done(Claim::default()), unknown.clone()]).as_deref(), Some(expected));
         assert_eq!(warning(&[done(Claim::default()), read]), None);
-        let made = Claim::made(Some("1.5".parse().expect("a version")), None);
-        assert_eq!(warning(&[done(made)]), None, "versions can contradict each other");
+        let created = Claim::made(Some("1.5".parse().expect("a version")), None);
+        assert_eq!(warning(&[done(created)]), None, "versions can contradict each other");
         assert_eq!(warning(&[unknown]), None, "the verdict is unknown anyway");
     }
 

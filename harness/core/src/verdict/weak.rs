@@ -104,10 +104,11 @@ fn short_episodes(coverage: &Coverage, summary: &Summary) -> Option<Weakness> {
 
 fn few_operations(operations: Operations, settings: &Settings, lowest_rate: Option<u64>) -> Option<Weakness> {
     let Operations { completed, failed, unknown } = operations;
-    let (sent, asked) = (completed + failed + unknown, u64::from(settings.rate) * settings.time_ms / 1_000);
+    let (sent, requested) =
+        (completed + failed + unknown, u64::from(settings.rate) * settings.time_ms / 1_000);
     let is_few = 100 * completed < COMPLETED_PERCENT_MIN * sent
         || unknown > completed
-        || (completed < COMPLETED_MIN && 2 * (completed as u64) < asked);
+        || (completed < COMPLETED_MIN && 2 * (completed as u64) < requested);
     let hint = match (unknown > failed, lowest_rate) {
         (true, Some(rate)) => format!("--op-timeout {}ms --rate {rate}", 3 * settings.op_timeout_ms),
         (true, None) => format!("--op-timeout {}ms", 3 * settings.op_timeout_ms),
@@ -129,7 +130,7 @@ mod tests {
     use crate::plan::Overrides;
 
     #[test]
-    fn operations_are_few_relative_to_those_sent_and_asked_for() {
+    fn operations_are_few_relative_to_those_sent_and_requested() {
         for (rate, completed, failed, unknown, is_weak) in [
             (500, 313, 1_000, 2_321, true),
             (500, 900, 0, 1_000, true),

@@ -116,8 +116,8 @@ pub(super) fn check_run(
     }
     if check.checked.report.verdict == Verdict::Valid && !all[0].record.key_value {
         // A system that refuses every request of some kind would otherwise pass. A queue that pops has no `ack`.
-        let what = all[0].recording.never_succeeded(&["ack"])?;
-        check.causes.extend(what.map(|what| (Cause::Undecided, printable(&what))));
+        let description = all[0].recording.never_succeeded(&["ack"])?;
+        check.causes.extend(description.map(|description| (Cause::Undecided, printable(&description))));
     }
     if !dir.is_routed() {
         check.checked.warnings.extend(unread_nodes(dir, &check.checked.history)?);

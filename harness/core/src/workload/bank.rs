@@ -5,14 +5,18 @@
 
 use std::collections::BTreeMap;
 
+use ordeal_history::models::tagged::after;
 use ordeal_history::models::{Compare, Test, Txn, TxnOp};
-use ordeal_history::txn_model::after;
 use ordeal_history::{Answer, Call, KeyTxn, Value, Version};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
-use super::keys::Known;
+use super::keys::KeyState;
 use super::keys::{Draw, KeyWorkload};
+
+// A name of the first release.
+#[doc(hidden)]
+pub use self::read_all as look;
 
 /// Accounts per bank. With five, two transfers often share one account and seldom both.
 const ACCOUNTS: u32 = 5;
@@ -27,22 +31,22 @@ const AMOUNT_MAX: u64 = 10;
 pub type Accounts = BTreeMap<Value, (Value, Option<Version>)>;
 
 /// Draws the next operation on a bank, given its last known accounts, if any.
-pub fn draw(rng: &mut Pcg64Mcg, known: Option<&Accounts>) -> Call {
-    let Some(known) = known else { return txn(open()) };
+pub fn draw(rng: &mut Pcg64Mcg, key_state: Option<&Accounts>) -> Call {
+    let Some(key_state) = key_state else { return txn(open()) };
     if rng.random_range(0..100u32) < 25 {
-        return look();
+        return read_all();
     }
-    txn(transfer(rng, known).unwrap_or_else(|| Txn {
+    txn(transfer(rng, key_state).unwrap_or_else(|| Txn {
         compares: vec![],
-        then: look_at_all(),
+        then: get_all_ops(),
         or_else: vec![],
     }))
 }
 
 /// Returns a transaction that reads all accounts.
 #[must_use]
-pub fn look() -> Call {
-    txn(Txn { compares: vec![], then: look_at_all(), or_else: vec![] })
+pub fn read_all() -> Call {
+    txn(Txn { compares: vec![], then: get_all_ops(), or_else: vec![] })
 }
 
 /// Returns the accounts after a reply, or `None` if the reply lacks them or the bank is not open.
@@ -62,11 +66,11 @@ impl KeyWorkload for Bank {
     }
 
     fn read(&self) -> Call {
-        look()
+        read_all()
     }
 
-    fn observe(&self, known: &mut Known, call: &Call, answer: &Answer) {
-        known.accounts = accounts_after(call, answer).or(known.accounts.take());
+    fn observe(&self, key_state: &mut KeyState, call: &Call, answer: &Answer) {
+        key_state.accounts = accounts_after(call, answer).or(key_state.accounts.take());
     }
 
     fn key_name(&self, number: u64) -> String {
@@ -86,7 +90,7 @@ fn number(number: u64) -> Value {
     Value::from(number.to_string())
 }
 
-fn look_at_all() -> Vec<TxnOp<Value, Value>> {
+fn get_all_ops() -> Vec<TxnOp<Value, Value>> {
     (0..ACCOUNTS).map(|account| TxnOp::Get(name(account))).collect()
 }
 
@@ -95,36 +99,38 @@ fn open() -> KeyTxn {
     Txn {
         compares: (0..ACCOUNTS).map(is_absent).collect(),
         then: (0..ACCOUNTS).map(|account| TxnOp::Put(name(account), number(BALANCE_AT_FIRST))).collect(),
-        or_else: look_at_all(),
+        or_else: get_all_ops(),
     }
 }
 
 /// Draws a transfer from an account with a known, non-zero balance. Returns `None` if a broken store has
 /// returned no numbers.
-fn transfer(rng: &mut Pcg64Mcg, known: &Accounts) -> Option<KeyTxn> {
+fn transfer(rng: &mut Pcg64Mcg, key_state: &Accounts) -> Option<KeyTxn> {
     let balances: Vec<(&Value, u64)> =
-        known.iter().filter_map(|(account, (value, _))| Some((account, value.parse().ok()?))).collect();
-    let givers: Vec<&(&Value, u64)> = balances.iter().filter(|(_, balance)| *balance > 0).collect();
-    let &&(from, known_there) = givers.get(rng.random_range(0..givers.len().max(1)))?;
+        key_state.iter().filter_map(|(account, (value, _))| Some((account, value.parse().ok()?))).collect();
+    let funded: Vec<&(&Value, u64)> = balances.iter().filter(|(_, balance)| *balance > 0).collect();
+    let &&(from, source_balance) = funded.get(rng.random_range(0..funded.len().max(1)))?;
     // Sometimes expects one more than the known balance, so that even an idle store must refuse some.
-    let there = known_there.saturating_add(u64::from(rng.random_bool(0.1)));
+    let expected_balance = source_balance.saturating_add(u64::from(rng.random_bool(0.1)));
     let others: Vec<&(&Value, u64)> = balances.iter().filter(|(account, _)| *account != from).collect();
-    let &&(to, here) = others.get(rng.random_range(0..others.len().max(1)))?;
-    let amount = rng.random_range(1..=there.min(AMOUNT_MAX));
+    let &&(to, target_balance) = others.get(rng.random_range(0..others.len().max(1)))?;
+    let amount = rng.random_range(1..=expected_balance.min(AMOUNT_MAX));
     let mut compares = Vec::new();
     let with_versions = rng.random_bool(0.5);
-    for (account, balance) in [(from, there), (to, here)] {
+    for (account, balance) in [(from, expected_balance), (to, target_balance)] {
         compares.push(Compare { key: account.clone(), test: Test::Is(Some(number(balance))) });
-        let (_, version) = known[account];
+        let (_, version) = key_state[account];
         let version = version.filter(|_| with_versions).map(Test::HasVersion);
         compares.extend(version.map(|test| Compare { key: account.clone(), test }));
     }
-    let then = known.keys().map(|account| match account {
-        account if account == from => TxnOp::Put(account.clone(), number(there - amount)),
-        account if account == to => TxnOp::Put(account.clone(), number(here.saturating_add(amount))),
+    let then = key_state.keys().map(|account| match account {
+        account if account == from => TxnOp::Put(account.clone(), number(expected_balance - amount)),
+        account if account == to => {
+            TxnOp::Put(account.clone(), number(target_balance.saturating_add(amount)))
+        }
         account => TxnOp::Get(account.clone()),
     });
-    Some(Txn { compares, then: then.collect(), or_else: look_at_all() })
+    Some(Txn { compares, then: then.collect(), or_else: get_all_ops() })
 }
 
 #[cfg(test)]
@@ -139,18 +145,18 @@ mod tests {
     fn a_bank_is_opened_once_and_keeps_its_total() {
         let mut rng = generator(1, Stream::Lane(0));
         let mut store: Store<Value, Value> = Store::default();
-        let (mut known, mut done, mut refused, mut with_versions) = (None, 0, 0, 0);
+        let (mut key_state, mut done, mut refused, mut with_versions) = (None, 0, 0, 0);
         for turn in 0..500 {
-            let Call::Txn(txn) = draw(&mut rng, known.as_ref()) else { panic!("a transaction") };
+            let Call::Txn(txn) = draw(&mut rng, key_state.as_ref()) else { panic!("a transaction") };
             let ret: TxnRet<Value> = store.invoke(&txn);
             assert!(store.step(&txn, None).is_some());
             done += usize::from(!txn.compares.is_empty() && ret.succeeded);
             refused += usize::from(!ret.succeeded);
             with_versions += usize::from(txn.versions().next().is_some());
             let call = Call::Txn(txn);
-            known = accounts_after(&call, &Answer::Txn(Box::new(ret)));
+            key_state = accounts_after(&call, &Answer::Txn(Box::new(ret)));
             let accounts =
-                known.as_ref().unwrap_or_else(|| panic!("turn {turn}: the reply lists all accounts"));
+                key_state.as_ref().unwrap_or_else(|| panic!("turn {turn}: the reply lists all accounts"));
             let total: u64 = accounts.values().map(|(value, _)| value.parse::<u64>().unwrap()).sum();
             assert_eq!(total, u64::from(ACCOUNTS) * BALANCE_AT_FIRST);
         }
@@ -162,15 +168,15 @@ mod tests {
     fn a_refused_transaction_returns_the_current_balances() {
         let mut rng = generator(1, Stream::Lane(0));
         let mut store: Store<Value, Value> = Store::default();
-        let mut ask = |call: Call| {
+        let mut execute = |call: Call| {
             let Call::Txn(txn) = &call else { panic!("a transaction") };
             let answer = Answer::Txn(Box::new(store.invoke(txn)));
             accounts_after(&call, &answer)
         };
-        let first = ask(draw(&mut rng, None));
+        let first = execute(draw(&mut rng, None));
         // Another client also opens the bank, and makes a transfer.
-        let second = ask(draw(&mut rng, None));
+        let second = execute(draw(&mut rng, None));
         assert!(first.is_some() && first == second);
-        assert_eq!(ask(look()), first);
+        assert_eq!(execute(read_all()), first);
     }
 }

@@ -7,12 +7,18 @@ use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
 use super::keys::{Draw, KeyWorkload};
-use super::keys::{Known, Lifetime};
+use super::keys::{KeyState, Lifetime};
 use crate::plan::WorkloadKind;
 
 /// Draws one operation of a workload. `client` and `number` make a written value unique.
-pub fn draw(kind: WorkloadKind, rng: &mut Pcg64Mcg, known: &Known, client: ClientId, number: u64) -> Call {
-    kind.in_slot(0).next(&mut Draw { rng, known, client, number })
+pub fn draw(
+    kind: WorkloadKind,
+    rng: &mut Pcg64Mcg,
+    key_state: &KeyState,
+    client: ClientId,
+    number: u64,
+) -> Call {
+    kind.in_slot(0).next(&mut Draw { rng, known: key_state, client, number })
 }
 
 pub(super) struct Register;
@@ -53,12 +59,12 @@ impl KeyWorkload for Cas {
         }
     }
 
-    fn observe(&self, known: &mut Known, call: &Call, answer: &Answer) {
+    fn observe(&self, key_state: &mut KeyState, call: &Call, answer: &Answer) {
         if let (Call::Write(value), Answer::Done)
         | (Call::Cas { new: value, .. }, Answer::CasDone)
         | (_, Answer::Value(Some(value)) | Answer::CasFailed(Some(value))) = (call, answer)
         {
-            known.remember(value.clone());
+            key_state.remember(value.clone());
         }
     }
 }
@@ -100,8 +106,8 @@ mod tests {
     fn calls(kind: WorkloadKind) -> Vec<Call> {
         let mut rng = generator(1, Stream::Lane(0));
         let seen = ["old", "new"].map(Value::from).into();
-        let known = Known { seen, accounts: None };
-        (0..1_000).map(|number| draw(kind, &mut rng, &known, ClientId(3), number)).collect()
+        let key_state = KeyState { seen, accounts: None };
+        (0..1_000).map(|number| draw(kind, &mut rng, &key_state, ClientId(3), number)).collect()
     }
 
     #[test]
@@ -132,13 +138,13 @@ mod tests {
             calls(WorkloadKind::Append).into_iter().filter(|call| *call != Call::Read).take(2).collect();
         let [Call::Append(first), Call::Append(second)] = &words[..] else { panic!("{words:?}") };
         let both = Value::from(format!("{first}{second}"));
-        let asked = [
+        let calls_made = [
             (words[0].clone(), Answer::Done),
             (words[1].clone(), Answer::Done),
             (Call::Read, Answer::Value(Some(first.clone()))),
             (Call::Read, Answer::Value(Some(both))),
         ];
-        let operations = (0u64..).zip(asked).map(|(at, (call, answer))| Operation {
+        let operations = (0u64..).zip(calls_made).map(|(at, (call, answer))| Operation {
             id: OpId(at),
             client: ClientId(3),
             key: "k".into(),
@@ -159,8 +165,8 @@ mod tests {
         let expects_new = |call: &&Call| matches!(call, Call::Cas { expected, .. } if *expected == new);
         let calls = calls(WorkloadKind::Cas);
         let all = calls.iter().filter(|call| matches!(call, Call::Cas { .. })).count();
-        let hopeful = calls.iter().filter(expects_new).count();
-        assert!(hopeful * 10 > all * 7, "{hopeful} of {all}");
-        assert!(hopeful < all, "some must fail");
+        let with_new_value = calls.iter().filter(expects_new).count();
+        assert!(with_new_value * 10 > all * 7, "{with_new_value} of {all}");
+        assert!(with_new_value < all, "some must fail");
     }
 }

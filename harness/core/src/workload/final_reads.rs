@@ -30,17 +30,20 @@ type GiveUp<'a> = &'a (dyn Fn() -> bool + Sync);
 /// The answers by the position of their read, in a form that is equal if they agree.
 type Answers = BTreeMap<usize, String>;
 
-/// Reads every key once, sharing the work among the workers and retrying until `gives_up` returns true. Returns
+/// Reads every key once, sharing the work among the workers and retrying until `should_give_up` returns true. Returns
 /// the number of keys that could not be read.
 ///
 /// # Errors
 /// If the history could not be recorded.
-pub fn final_reads(mut workers: Vec<Worker>, gives_up: &(dyn Fn() -> bool + Sync)) -> anyhow::Result<usize> {
+pub fn final_reads(
+    mut workers: Vec<Worker>,
+    should_give_up: &(dyn Fn() -> bool + Sync),
+) -> anyhow::Result<usize> {
     let Some(first) = workers.first() else { return Ok(0) };
     let reads = first.part.final_reads()?;
     workers.retain(Worker::is_roaming);
     let all = Vec::from_iter(0..reads.len());
-    Ok(reads.len() - read(&mut workers, &reads, &all, Duration::MAX, gives_up)?.len())
+    Ok(reads.len() - read(&mut workers, &reads, &all, Duration::MAX, should_give_up)?.len())
 }
 
 impl Stopped for Vec<Worker> {
@@ -112,7 +115,7 @@ fn read(
         let mut failures = 0;
         while !give_up() && lock(&progress).elapsed() < silence_max {
             let Some(at) = lock(&queue).pop_front() else { break };
-            if let Some(answer) = comparable(&worker.ask(&reads[at])?) {
+            if let Some(answer) = comparable(&worker.invoke_once(&reads[at])?) {
                 lock(&answers).insert(at, answer);
                 (*lock(&progress), failures) = (Instant::now(), 0);
                 continue;

@@ -12,7 +12,7 @@ use crate::op::{Completion, Op};
 pub(crate) struct Journal {
     recorder: Arc<Recorder>,
     /// Held from reading the clock to writing a line, so that times ascend in the file.
-    order: Mutex<()>,
+    ordering_lock: Mutex<()>,
 }
 
 /// The sender of an operation.
@@ -22,12 +22,12 @@ pub(super) struct Sender<'a> {
     pub(super) node: Option<&'a str>,
     pub(super) is_final: bool,
     /// Whether a fault explains an error, so that it does not count against the system.
-    pub(super) is_excused: bool,
+    pub(super) is_error_expected: bool,
 }
 
 impl Journal {
     pub(super) fn new(recorder: Arc<Recorder>) -> Journal {
-        Journal { recorder, order: Mutex::new(()) }
+        Journal { recorder, ordering_lock: Mutex::new(()) }
     }
 
     /// Records an invocation. Returns the id of a key-value call.
@@ -84,13 +84,13 @@ impl Journal {
         write!(line, r#""value":{value},"#)?;
         if let Some(error) = error {
             write!(line, r#""error":{},"#, json!(error))?;
-            line += if sender.is_excused { r#""excused?":true,"# } else { "" };
+            line += if sender.is_error_expected { r#""excused?":true,"# } else { "" };
         }
         line += if sender.is_final { r#""final?":true,"# } else { "" };
         if let Some(node) = sender.node {
             write!(line, r#""node":"{node}","#)?;
         }
-        let _order = self.order.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.ordering_lock.lock().unwrap_or_else(PoisonError::into_inner);
         write!(line, r#""time":{}}}"#, self.recorder.now_ns())?;
         Ok(self.recorder.append(line)?)
     }

@@ -15,6 +15,10 @@ use super::bank::{self, Accounts};
 use super::{calls, list_append};
 use crate::plan::{CLIENTS_PER_KEY_MAX, WorkloadKind};
 
+// A name of the first release.
+#[doc(hidden)]
+pub use self::KeyState as Known;
+
 /// Operations on a short-lived key, including its final read. A search decides such a history in
 /// milliseconds.
 pub const OPS_PER_KEY_MAX: u32 = 128;
@@ -48,7 +52,7 @@ pub trait KeyWorkload: Sync {
     }
 
     /// Updates what clients know about the key after a completed operation.
-    fn observe(&self, _known: &mut Known, _call: &Call, _answer: &Answer) {}
+    fn observe(&self, _key_state: &mut KeyState, _call: &Call, _answer: &Answer) {}
 
     /// The name of the run's `number`th key.
     fn key_name(&self, number: u64) -> String {
@@ -72,7 +76,7 @@ pub struct Draw<'a> {
     /// The worker's random stream.
     pub rng: &'a mut Pcg64Mcg,
     /// Recent observations of the key.
-    pub known: &'a Known,
+    pub known: &'a KeyState,
     /// The client that will send the operation.
     pub client: ClientId,
     /// The client's operation count. Together with `client` it makes a written value unique.
@@ -107,7 +111,7 @@ pub struct KeyPool {
 
 /// Recent observations of a key.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Known {
+pub struct KeyState {
     /// Recently seen values, newest last.
     pub seen: VecDeque<Value>,
     /// The balances, if the key is a bank.
@@ -120,7 +124,7 @@ pub struct Drawn {
     /// The key.
     pub key: Arc<str>,
     /// Recent observations of it.
-    pub known: Known,
+    pub known: KeyState,
     slot: usize,
 }
 
@@ -137,7 +141,7 @@ struct Live {
     operations: u32,
     early_end: Option<u32>,
     unknown: u32,
-    known: Known,
+    known: KeyState,
 }
 
 impl KeyPool {
@@ -181,13 +185,23 @@ impl KeyPool {
     }
 
     /// Records a value that the key had.
-    pub fn saw(&self, drawn: &Drawn, value: Value) {
+    pub fn observe_value(&self, drawn: &Drawn, value: Value) {
         self.update(drawn, |live| live.known.remember(value));
     }
 
+    #[doc(hidden)]
+    pub fn saw(&self, drawn: &Drawn, value: Value) {
+        self.observe_value(drawn, value);
+    }
+
     /// Records the balances that a bank had.
-    pub fn saw_accounts(&self, drawn: &Drawn, accounts: Accounts) {
+    pub fn observe_accounts(&self, drawn: &Drawn, accounts: Accounts) {
         self.update(drawn, |live| live.known.accounts = Some(accounts));
+    }
+
+    #[doc(hidden)]
+    pub fn saw_accounts(&self, drawn: &Drawn, accounts: Accounts) {
+        self.observe_accounts(drawn, accounts);
     }
 
     /// Records an operation with an unknown outcome.
@@ -242,7 +256,7 @@ impl KeyPool {
     }
 }
 
-impl Known {
+impl KeyState {
     pub(super) fn remember(&mut self, value: Value) {
         self.seen.push_back(value);
         if self.seen.len() > SEEN_MAX {
@@ -261,7 +275,7 @@ impl Slots {
             operations: 0,
             early_end: workload.early_end(number),
             unknown: 0,
-            known: Known::default(),
+            known: KeyState::default(),
         }
     }
 }
@@ -333,8 +347,8 @@ mod tests {
         assert_ne!(first.key, second.key);
         // A late result for a retired key is ignored.
         pool.unknown(&first);
-        pool.saw(&first, Value::from("late"));
-        assert_eq!(pool.draw(0, &mut rng).known, Known::default());
+        pool.observe_value(&first, Value::from("late"));
+        assert_eq!(pool.draw(0, &mut rng).known, KeyState::default());
     }
 
     #[test]
@@ -343,7 +357,7 @@ mod tests {
         let mut rng = generator(1, Stream::Lane(0));
         let drawn = pool.draw(0, &mut rng);
         for number in 0..10 {
-            pool.saw(&drawn, Value::from(number.to_string()));
+            pool.observe_value(&drawn, Value::from(number.to_string()));
         }
         let seen = pool.draw(0, &mut rng).known.seen;
         assert_eq!(seen.iter().map(Value::as_str).collect::<Vec<_>>(), ["6", "7", "8", "9"]);

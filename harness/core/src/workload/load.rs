@@ -221,8 +221,8 @@ pub fn trial(
     let promised = promised.iter().copied().filter(|model| entry.takes(model)).collect();
     let recording = Recording::new(path, entry.is_key_value(), promised, Budget::default());
     // A queue that pops refuses every `ack`.
-    if let Some(what) = recording.never_succeeded(&["ack"])? {
-        bail!(what);
+    if let Some(description) = recording.never_succeeded(&["ack"])? {
+        bail!(description);
     }
     ensure!(unread == 0, "{unread} final reads did not succeed");
     let analysis = entry.workload().checker().check(&recording).context("check the history")?;

@@ -6,7 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use super::Part;
-use super::pacer::{Pacer, Ration};
+use super::pacer::{Pacer, Rationing};
 use super::relay::{Relay, ReplyLoss};
 use super::throttle::Throttle;
 use super::traffic::Traffic;
@@ -19,9 +19,9 @@ use crate::system::ClientSetup;
 /// How far clients may fall behind their rate and still catch up. More would turn every outage into a flood.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
 /// Clients on lossy links wait this many timeouts, so that their retries outlast an episode.
-const LOSSY_PATIENCE: u32 = 6;
+const LOSSY_TIMEOUT_FACTOR: u32 = 6;
 /// One reader of each node waits this many timeouts, so that it gets the late answer of a node that was paused.
-const READER_PATIENCE: u32 = 4;
+const READER_TIMEOUT_FACTOR: u32 = 4;
 /// The fewest readers of a node that can spare one for that.
 const READERS_MIN: usize = 3;
 
@@ -51,7 +51,7 @@ pub(crate) struct Observers {
     /// Only aimed clients back off, and record their traffic.
     throttle: Option<Mutex<Throttle>>,
     /// The numbers of the workers that wait for late answers.
-    patient: Vec<u32>,
+    long_timeout_workers: Vec<u32>,
     relays: BTreeMap<NodeId, Relay>,
     loss: Arc<ReplyLoss>,
 }
@@ -177,12 +177,12 @@ impl Observers {
         roles.iter().for_each(|&role| *sizes.entry(role).or_default() += 1);
         let pacer = |(role, size): (Role, u32)| {
             let interval = Duration::from_secs(1) * settings.clients / settings.rate / size;
-            let (ration, catch_up) = match role {
-                Role::Pinned(_) | Role::Reader(_) => (Ration::Steep { size, timeout }, interval * size),
-                Role::Roaming => (Ration::Reserve { size, timeout }, CATCH_UP_MAX),
-                Role::Alone(_) | Role::Lossy => (Ration::None, CATCH_UP_MAX),
+            let (rationing, catch_up) = match role {
+                Role::Pinned(_) | Role::Reader(_) => (Rationing::Steep { size, timeout }, interval * size),
+                Role::Roaming => (Rationing::Reserve { size, timeout }, CATCH_UP_MAX),
+                Role::Alone(_) | Role::Lossy => (Rationing::None, CATCH_UP_MAX),
             };
-            (role, Pacer::new(interval, catch_up, ration))
+            (role, Pacer::new(interval, catch_up, rationing))
         };
         let (loss, mut relays) = (Arc::default(), BTreeMap::new());
         if roles.contains(&Role::Lossy) {
@@ -200,7 +200,7 @@ impl Observers {
             traffic: Traffic::default(),
             hub: OnceLock::new(),
             throttle: is_aimed.then(|| Mutex::new(Throttle::new(settings.rate, timeout, Instant::now()))),
-            patient: part.members.keys().filter_map(last_reader).collect(),
+            long_timeout_workers: part.members.keys().filter_map(last_reader).collect(),
         })
     }
 
@@ -210,9 +210,9 @@ impl Observers {
         let mut deadline = Duration::from_millis(part.setup.settings.op_timeout_ms);
         if role == Role::Lossy {
             members = self.relays.iter().map(|(&node, relay)| (node, relay.address.to_string())).collect();
-            deadline *= LOSSY_PATIENCE;
-        } else if self.patient.contains(&number) {
-            deadline *= READER_PATIENCE;
+            deadline *= LOSSY_TIMEOUT_FACTOR;
+        } else if self.long_timeout_workers.contains(&number) {
+            deadline *= READER_TIMEOUT_FACTOR;
         }
         // Unpinned workers are spread over the nodes, so that stale reads reach all of them.
         let turn = if let Role::Alone(_) = role { number } else { number / 3 };

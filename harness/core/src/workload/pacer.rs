@@ -19,7 +19,7 @@ const BURST: u32 = 2;
 
 /// How a pool of `size` workers spreads its requests over one `timeout` while they hang.
 #[derive(Clone, Copy)]
-pub(super) enum Ration {
+pub(super) enum Rationing {
     None,
     /// The gaps grow with every hanging request.
     Steep {
@@ -38,7 +38,7 @@ pub(super) struct Pacer {
     interval: Duration,
     /// How far the pool may fall behind its rate and still catch up.
     catch_up: Duration,
-    ration: Ration,
+    rationing: Rationing,
     /// Held by the next worker in line, so that one thread wakes per request.
     line: Mutex<()>,
     state: Mutex<State>,
@@ -57,7 +57,7 @@ struct State {
 }
 
 impl Pacer {
-    pub(super) fn new(interval: Duration, catch_up: Duration, ration: Ration) -> Pacer {
+    pub(super) fn new(interval: Duration, catch_up: Duration, rationing: Rationing) -> Pacer {
         let now = Instant::now();
         let state = Mutex::new(State {
             due: now,
@@ -68,7 +68,7 @@ impl Pacer {
             burst: 0,
             stopped: false,
         });
-        Pacer { interval, catch_up, ration, line: Mutex::new(()), state, changed: Condvar::new() }
+        Pacer { interval, catch_up, rationing, line: Mutex::new(()), state, changed: Condvar::new() }
     }
 
     /// Waits until the caller should send a request. Returns `false` once the pacer is stopped.
@@ -105,7 +105,7 @@ impl Pacer {
         state.in_flight -= 1;
         if completion.is_some_and(Completion::is_ok) {
             state.sent_since_success = 0;
-        } else if let (Some(Completion::Failed(_)), Ration::Steep { .. }) = (completion, self.ration) {
+        } else if let (Some(Completion::Failed(_)), Rationing::Steep { .. }) = (completion, self.rationing) {
             state.due = state.due.max(state.last_sent + REFUSAL_BACKOFF);
         }
     }
@@ -148,15 +148,15 @@ impl Pacer {
 
     /// The gaps add up to about one timeout, when the first worker is free again.
     fn spacing(&self, in_flight: u32, sent_since_success: u32) -> Duration {
-        match self.ration {
-            Ration::Steep { size, timeout } => {
+        match self.rationing {
+            Rationing::Steep { size, timeout } => {
                 let total: f64 = (1..size).map(|count| f64::from(count).powi(3)).sum();
                 timeout.mul_f64(f64::from(in_flight).powi(3) / total.max(1.0))
             }
-            Ration::Reserve { size, timeout } if in_flight.min(sent_since_success) >= size.div_ceil(2) => {
+            Rationing::Reserve { size, timeout } if in_flight.min(sent_since_success) >= size.div_ceil(2) => {
                 timeout / (size / 2 + 1)
             }
-            Ration::Reserve { .. } | Ration::None => Duration::ZERO,
+            Rationing::Reserve { .. } | Rationing::None => Duration::ZERO,
         }
     }
 
@@ -173,7 +173,7 @@ mod tests {
     #[test]
     fn hanging_workers_are_spread_over_one_timeout_and_a_burst_skips_the_wait() {
         let hour = Duration::from_secs(3_600);
-        let pacer = Pacer::new(hour, Duration::ZERO, Ration::Steep { size: 4, timeout: hour });
+        let pacer = Pacer::new(hour, Duration::ZERO, Rationing::Steep { size: 4, timeout: hour });
         let gaps = [0, 1, 2, 3].map(|hanging| pacer.spacing(hanging, 0).as_secs_f64().round());
         assert_eq!(gaps, [0.0, 100.0, 800.0, 2_700.0]);
         let mut rng = generator(1, Stream::Lane(0));
@@ -187,7 +187,7 @@ mod tests {
     #[test]
     fn half_of_a_roaming_pool_is_held_back_only_while_nothing_succeeds() {
         let timeout = Duration::from_secs(5);
-        let pacer = Pacer::new(timeout, Duration::ZERO, Ration::Reserve { size: 8, timeout });
+        let pacer = Pacer::new(timeout, Duration::ZERO, Rationing::Reserve { size: 8, timeout });
         let gaps = [(3, 3), (4, 4), (7, 1)]
             .map(|(hanging, unanswered)| pacer.spacing(hanging, unanswered).as_secs());
         assert_eq!(gaps, [0, 1, 0]);

@@ -15,7 +15,7 @@ use serde::de::DeserializeOwned;
 
 use super::{Checker, Context, Generator, Recording, Setup, Workload};
 use crate::op::{Completion, Op, Value, json};
-use crate::system::external::child::{self, Dialogue, read_end};
+use crate::system::external::child::{self, LineProcess, read_end};
 use crate::system::external::{WorkloadPrograms, excerpt};
 use crate::system::{printable, quote_tail};
 
@@ -31,7 +31,7 @@ pub(super) struct ProcessWorkload {
 }
 
 struct ProcessGenerator {
-    process: Dialogue,
+    process: LineProcess,
     log: File,
     /// The first error. The process is not asked again after it.
     error: Option<String>,
@@ -67,7 +67,7 @@ impl Workload for ProcessWorkload {
         let path = setup.dir.join("generator.log");
         let log = File::options().create(true).read(true).append(true).open(&path);
         let log = log.with_context(|| format!("open {}", path.display()))?;
-        let process = Dialogue::start(&mut copy(&self.programs.generator), Some(&log))?;
+        let process = LineProcess::start(&mut copy(&self.programs.generator), Some(&log))?;
         let mut generator = ProcessGenerator { process, log, error: None };
         let settings = &setup.settings;
         let (seed, clients, nodes, keys) = (settings.seed, settings.clients, settings.nodes, settings.keys);
@@ -95,11 +95,11 @@ impl ProcessGenerator {
         }
     }
 
-    fn ask<T: DeserializeOwned>(&mut self, request: &Value) -> anyhow::Result<T> {
+    fn request_reply<T: DeserializeOwned>(&mut self, request: &Value) -> anyhow::Result<T> {
         if let Some(error) = &self.error {
             bail!("{error}");
         }
-        let what = match self.process.ask(request, Instant::now() + REPLY_TIMEOUT) {
+        let description = match self.process.request_reply(request, Instant::now() + REPLY_TIMEOUT) {
             Ok(line) => match serde_json::from_str(line.trim_start_matches('\u{feff}')) {
                 Ok(reply) => return Ok(reply),
                 Err(error) => format!("printed {}: {}", excerpt(&line), printable(&error.to_string())),
@@ -110,19 +110,19 @@ impl ProcessGenerator {
                 _ => "exited".to_owned(),
             },
         };
-        let error = self.describe(&what);
+        let error = self.describe(&description);
         bail!("{}", self.error.insert(error))
     }
 
-    fn describe(&self, what: &str) -> String {
-        format!("the generator {what}{}\n{GENERATOR_HINT}", quote_tail(&read_end(&self.log)))
+    fn describe(&self, description: &str) -> String {
+        format!("the generator {description}{}\n{GENERATOR_HINT}", quote_tail(&read_end(&self.log)))
     }
 }
 
 impl Generator for ProcessGenerator {
     fn next(&mut self, context: &mut Context<'_>) -> anyhow::Result<Op> {
         let request = json!({"type": "next", "client": context.client, "read_only": context.read_only});
-        self.ask(&request).map(Request::into_op)
+        self.request_reply(&request).map(Request::into_op)
     }
 
     fn complete(&mut self, client: usize, op: &Op, completion: &Completion) -> Option<Op> {
@@ -133,7 +133,11 @@ impl Generator for ProcessGenerator {
     }
 
     fn final_reads(&mut self) -> anyhow::Result<Vec<Op>> {
-        Ok(self.ask::<Vec<Request>>(&json!({"type": "final"}))?.into_iter().map(Request::into_op).collect())
+        Ok(self
+            .request_reply::<Vec<Request>>(&json!({"type": "final"}))?
+            .into_iter()
+            .map(Request::into_op)
+            .collect())
     }
 }
 

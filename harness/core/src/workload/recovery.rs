@@ -128,7 +128,7 @@ impl RecoveryClient {
     pub(crate) fn perform(&mut self, op: &Op, is_final: bool) -> anyhow::Result<Completion> {
         self.0.is_final = is_final;
         let op = self.0.part.adopt(op.clone())?;
-        self.0.ask(&op)
+        self.0.invoke_once(&op)
     }
 }
 

@@ -16,7 +16,7 @@ const WRITES_MAX: usize = 4_096;
 /// The likelihood ratio at which failures count as an outage.
 const OUTAGE_ODDS: f64 = 1e4;
 /// An outage is over when so many writes succeed in a row that it would allow this with at most this probability.
-const RECOVERY_CHANCE: f64 = 1e-3;
+const RECOVERY_PROBABILITY: f64 = 1e-3;
 /// The smallest share of failing writes that is an outage, such as one of three shards.
 const OUTAGE_SHARE_MIN: f64 = 0.3;
 
@@ -156,7 +156,7 @@ fn effect(node: NodeId, writes: &[(Instant, bool)], since: Instant, failing: f64
             continue;
         }
         let succeeding = 1.0 - f64::from(failed) / f64::from(all - streak);
-        if streak >= 2 && succeeding.powf(streak.into()) <= RECOVERY_CHANCE {
+        if streak >= 2 && succeeding.powf(streak.into()) <= RECOVERY_PROBABILITY {
             let (at, _) = writes[index + 1 - streak as usize];
             return Effect::Failover { at, node, failed: failed as usize };
         }

@@ -276,12 +276,16 @@ impl Worker {
         Ok(self.perform_while(op, &|| true)?.is_some_and(|completion| completion.is_ok()))
     }
 
-    fn perform_while(&mut self, op: Op, goes_on: &dyn Fn() -> bool) -> anyhow::Result<Option<Completion>> {
+    fn perform_while(
+        &mut self,
+        op: Op,
+        should_continue: &dyn Fn() -> bool,
+    ) -> anyhow::Result<Option<Completion>> {
         let (mut next, mut last) = (Some(op), None);
-        while let Some(op) = next.filter(|_| last.is_none() || goes_on()) {
+        while let Some(op) = next.filter(|_| last.is_none() || should_continue()) {
             self.observers.note_sent(self.number, &op, self.role.node());
             let sent = Instant::now();
-            let completion = self.ask(&op)?;
+            let completion = self.invoke_once(&op)?;
             self.observers.note_latency(&op, &completion, sent);
             self.observers.note_completed(
                 self.number,
@@ -296,9 +300,10 @@ impl Worker {
     }
 
     /// Performs and records one operation.
-    pub(super) fn ask(&mut self, op: &Op) -> anyhow::Result<Completion> {
+    pub(super) fn invoke_once(&mut self, op: &Op) -> anyhow::Result<Completion> {
         let (journal, padded) = (&self.part.journal, padding::expand(op));
-        let sender = Sender { process: self.process, node: None, is_final: self.is_final, is_excused: false };
+        let sender =
+            Sender { process: self.process, node: None, is_final: self.is_final, is_error_expected: false };
         let id = journal.invoke(sender, op)?;
         let mut completion =
             match self.client.invoke(padded.as_ref().unwrap_or(op), Instant::now() + self.timeout) {

@@ -5,28 +5,30 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 
-use super::{Proven, in_words};
+use super::{Verification, describe_state};
 use crate::cluster::{Action, Cluster, NodeState, Unmet};
 use crate::lab::clocks::{ClockFault, Page};
 use crate::node_id::NodeId;
 
 /// How long to wait for a node to read its clock. Any node with timers does so far more often.
-const ASK_TIME_MAX: Duration = Duration::from_secs(2);
+const READING_TIME_MAX: Duration = Duration::from_secs(2);
 
 impl Cluster {
-    pub(crate) fn set_clocks(&self, node: NodeId, wrong: ClockFault) -> Proven {
-        let drifts = matches!(wrong, ClockFault::Leap { .. } | ClockFault::Pace { .. });
+    pub(crate) fn set_clocks(&self, node: NodeId, fault: ClockFault) -> Verification {
+        let drifts = matches!(fault, ClockFault::Leap { .. } | ClockFault::Pace { .. });
         if drifts && !self.capabilities.allows_clock_drift {
             return Err(Unmet("the system file does not set `tolerates_clock_drift`").into());
         }
-        let state = self.seat(node)?.process.state();
-        let NodeState::Up { pid } = state else { anyhow::bail!("it is not running: {}", in_words(&state)) };
+        let state = self.slot(node)?.process.state();
+        let NodeState::Up { pid } = state else {
+            anyhow::bail!("it is not running: {}", describe_state(&state))
+        };
         let pages = self.clocks(node)?;
-        pages.iter().try_for_each(|page| page.set(Some(wrong)))?;
+        pages.iter().try_for_each(|page| page.set(Some(fault)))?;
         // A thread that is blocked on a held sync does not read the clock.
         self.hold_sync(node, None);
         let applied = (self.clock)();
-        let proof = match pages[0].prove(Some(wrong), ASK_TIME_MAX) {
+        let proof = match pages[0].prove(Some(fault), READING_TIME_MAX) {
             // A server need not read its clock while it is idle or blocked.
             Err(error) if !self.capabilities.polls_clock => {
                 pages.iter().try_for_each(|page| page.set(None))?;
@@ -37,13 +39,13 @@ impl Cluster {
         Ok((applied, format!("pid {pid}: {proof}")))
     }
 
-    pub(crate) fn right_clocks(&self, node: NodeId) -> Proven {
+    pub(crate) fn reset_clocks(&self, node: NodeId) -> Verification {
         let pages = self.clocks(node)?;
         pages.iter().try_for_each(|page| page.set(None))?;
         let applied = (self.clock)();
-        let proof = match self.seat(node)?.process.state() {
+        let proof = match self.slot(node)?.process.state() {
             NodeState::Up { pid } => {
-                let proof = match pages[0].prove(None, ASK_TIME_MAX) {
+                let proof = match pages[0].prove(None, READING_TIME_MAX) {
                     Err(error) if !self.capabilities.polls_clock => {
                         format!("its clocks are reset; {error}")
                     }
@@ -65,11 +67,12 @@ impl Cluster {
     #[must_use]
     pub fn remedies(&self) -> Vec<Action> {
         let mut remedies = Vec::new();
-        for (&node, seat) in &self.seats {
-            if seat.taken.lock().unwrap_or_else(PoisonError::into_inner).is_some() {
+        for (&node, slot) in &self.slots {
+            if slot.active_limit.lock().unwrap_or_else(PoisonError::into_inner).is_some() {
                 remedies.push(Action::Relieve { node });
             }
-            if seat.clocks.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|page| page.is_wrong()) {
+            if slot.clocks.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|page| page.is_faulty())
+            {
                 remedies.push(Action::RightClocks { node });
             }
         }
@@ -78,7 +81,7 @@ impl Cluster {
 
     fn clocks(&self, node: NodeId) -> anyhow::Result<Vec<Arc<Page>>> {
         ensure!(self.config.clocks, "this cluster was started without clock faults");
-        let clocks = self.seat(node)?.clocks.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let clocks = self.slot(node)?.clocks.lock().unwrap_or_else(PoisonError::into_inner).clone();
         ensure!(!clocks.is_empty(), "it has not been started yet");
         Ok(clocks)
     }

@@ -9,7 +9,7 @@ use std::sync::PoisonError;
 
 use anyhow::Context;
 
-use super::Proven;
+use super::Verification;
 use crate::cluster::{Cluster, NodeState, Unmet};
 use crate::lab::corruption;
 use crate::lab::corruption::{Corruption, Target};
@@ -18,7 +18,7 @@ use crate::node_id::NodeId;
 impl Cluster {
     /// Returns the node that runs, or refuses to run, on corrupted files.
     pub(crate) fn corrupted(&self) -> Option<NodeId> {
-        self.seats.iter().find(|(_, seat)| seat.process.is_corrupted()).map(|(&node, _)| node)
+        self.slots.iter().find(|(_, slot)| slot.process.is_corrupted()).map(|(&node, _)| node)
     }
 
     /// Returns the classes of a node's files that damage may hit. Files that vanish meanwhile may leave it empty.
@@ -31,13 +31,13 @@ impl Cluster {
         // Only a simulated disk shows which files are written in place.
         let is_watched = self.disks().next().is_some();
         let target = class.map(|class| {
-            let is_immutable = is_watched && self.hub.known().class(&format!("write {class}")).is_none();
+            let is_immutable = is_watched && self.hub.memory().class(&format!("write {class}")).is_none();
             Target { class, is_immutable }
         });
         *self.damage_target.lock().unwrap_or_else(PoisonError::into_inner) = target;
     }
 
-    pub(crate) fn damage(&self, node: NodeId, harm: Corruption, seed: u64) -> Proven {
+    pub(crate) fn damage(&self, node: NodeId, kind: Corruption, seed: u64) -> Verification {
         let corrupted = self.corrupted();
         if corrupted.is_some_and(|other| other != node) {
             return Err(Unmet("another node already has corrupted files").into());
@@ -50,21 +50,21 @@ impl Cluster {
         };
         // The corruption is synced, so it would wait behind a held sync.
         self.hold_sync(node, None);
-        self.seat(node)?.process.set_intact_files(false);
+        self.slot(node)?.process.set_intact_files(false);
         let target = self.damage_target.lock().unwrap_or_else(PoisonError::into_inner).take();
         let suffixes = self.system.damaged_endings();
-        let done = corruption::corrupt(&self.data_dir(node), suffixes, target.as_ref(), harm, seed);
+        let done = corruption::corrupt(&self.data_dir(node), suffixes, target.as_ref(), kind, seed);
         if let Some(Target { class, .. }) = &target
             && done.as_ref().is_ok_and(|done| done.starts_with(&format!("in {class}, ")))
         {
-            self.hub.struck(&format!("damage {class}"), harm.to_string());
+            self.hub.struck(&format!("damage {class}"), kind.to_string());
         }
         if self.capabilities.detects_corruption {
             return Ok((applied, format!("{killed}; {}", done?)));
         }
         match done {
             Ok(done) => {
-                self.seat(node)?.process.set_corrupted(true);
+                self.slot(node)?.process.set_corrupted(true);
                 Ok((applied, format!("{killed}; {done}")))
             }
             Err(error) => {
@@ -77,11 +77,11 @@ impl Cluster {
     /// Restarts a node that is down on the files that it had before they were last corrupted.
     pub(crate) fn repair(&self, node: NodeId) -> anyhow::Result<()> {
         corruption::restore(&self.data_dir(node))?;
-        self.seat(node)?.process.set_corrupted(false);
-        self.in_turn(node, Self::start_again).map(drop)
+        self.slot(node)?.process.set_corrupted(false);
+        self.with_node_lock(node, Self::start_again).map(drop)
     }
 
-    pub(super) fn start_damaged(&self, node: NodeId) -> Proven {
+    pub(super) fn start_damaged(&self, node: NodeId) -> Verification {
         // Such a node may vote or accept writes before it notices, and restoring its files would undo
         // that.
         if !self.capabilities.detects_corruption {
@@ -91,14 +91,14 @@ impl Cluster {
         let proof = match self.start_node(node, true) {
             Ok((pid, address)) => format!("pid {pid} listens on {address} with corrupted files"),
             Err(refusal) => {
-                corruption::mend(&dir)?;
+                corruption::restore(&dir)?;
                 let (pid, address) = self.start_node(node, false).context("with its files restored")?;
                 format!(
                     "with corrupted files {refusal:#}; pid {pid} listens on {address} with its files restored"
                 )
             }
         };
-        corruption::forget(&dir);
+        corruption::delete_backup(&dir);
         Ok(((self.clock)(), proof))
     }
 }

@@ -6,11 +6,11 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use nix::errno::Errno;
 
-use super::{Proven, in_words};
-use crate::cluster::process::{Excuse, describe};
+use super::{Verification, describe_state};
+use crate::cluster::process::{ExitAllowance, describe};
 use crate::cluster::{Cluster, NodeState, Unmet, proof};
 use crate::lab::disk::call::{CallKind, Side};
-use crate::lab::disk::reference::{Answer, probe};
+use crate::lab::disk::self_test::{Answer, probe};
 use crate::lab::disk::{Disk, DiskFault};
 use crate::node_id::NodeId;
 use crate::observe::Release;
@@ -19,40 +19,40 @@ use crate::observe::Release;
 const SYNC_TIME_MAX: Duration = Duration::from_millis(500);
 /// How long to wait for a node to exit after a failed sync.
 const END_TIME_MAX: Duration = Duration::from_secs(2);
-/// The same after one call has failed. A node that carries on must be left time to do harm.
+/// The same after one call has failed. A node that carries on must have time to act on it.
 const REACTION_TIME_MAX: Duration = Duration::from_millis(150);
 
 impl Cluster {
-    pub(crate) fn spoil(&self, node: NodeId, trouble: DiskFault) -> Proven {
-        let seat = self.seat(node)?;
-        let disk = seat.disk()?;
-        let state = seat.process.state();
-        ensure!(matches!(state, NodeState::Up { .. }), "it is not running: {}", in_words(&state));
+    pub(crate) fn inject_disk_fault(&self, node: NodeId, fault: DiskFault) -> Verification {
+        let slot = self.slot(node)?;
+        let disk = slot.disk()?;
+        let state = slot.process.state();
+        ensure!(matches!(state, NodeState::Up { .. }), "it is not running: {}", describe_state(&state));
         let held = self.hub.held(node).filter(|(side, _)| *side == Side::Before).map(|(_, call)| call);
-        match trouble {
+        match fault {
             DiskFault::Errors { from: 1 } if held.is_some() => return self.fail_call(node),
-            DiskFault::Errors { .. } => return self.fail_syncs(node, disk, trouble),
-            DiskFault::Full => seat.process.excuse(Excuse::Disk),
+            DiskFault::Errors { .. } => return self.fail_syncs(node, disk, fault),
+            DiskFault::Full => slot.process.allow_exit(ExitAllowance::Disk),
             DiskFault::Slow { .. } => {}
         }
-        disk.spoil(trouble);
+        disk.inject(fault);
         // A probe would wait behind a sync that is held.
         self.hold_sync(node, None);
-        if trouble == DiskFault::Full && held.is_some_and(CallKind::needs_space) {
-            seat.process.excuse(Excuse::FailedSync);
+        if fault == DiskFault::Full && held.is_some_and(CallKind::needs_space) {
+            slot.process.allow_exit(ExitAllowance::FailedSync);
             self.hub.release(node, Release::Fail(Errno::ENOSPC));
         }
         self.hub.release(node, Release::Proceed);
         let applied = (self.clock)();
         let answer = probe(&self.data_dir(node))?;
-        let proof = match (trouble, answer) {
+        let proof = match (fault, answer) {
             (DiskFault::Full, Answer::Refused { .. }) => "there is no space left for a probe",
             (DiskFault::Slow { ms }, Answer::Synced { ms: took }) if took >= ms => {
                 "a probe's sync was delayed"
             }
             (DiskFault::Errors { .. } | DiskFault::Full | DiskFault::Slow { .. }, answer) => {
-                disk.mend();
-                seat.process.withdraw(Excuse::Disk);
+                disk.clear_faults();
+                slot.process.withdraw_allowance(ExitAllowance::Disk);
                 anyhow::bail!("a probe of the disk was {answer}")
             }
         };
@@ -60,55 +60,55 @@ impl Cluster {
     }
 
     /// Fails the one call that a trigger holds. Later calls succeed.
-    fn fail_call(&self, node: NodeId) -> Proven {
-        let process = &self.seat(node)?.process;
-        process.excuse(Excuse::Disk);
-        process.excuse(Excuse::FailedSync);
+    fn fail_call(&self, node: NodeId) -> Verification {
+        let process = &self.slot(node)?.process;
+        process.allow_exit(ExitAllowance::Disk);
+        process.allow_exit(ExitAllowance::FailedSync);
         if !self.hub.release(node, Release::Fail(Errno::EIO)) {
-            process.withdraw(Excuse::Disk);
+            process.withdraw_allowance(ExitAllowance::Disk);
             return Err(Unmet("the call was no longer held").into());
         }
         let applied = (self.clock)();
-        let then = reaction(process.wait_for_end(REACTION_TIME_MAX));
-        Ok((applied, format!("the held call was answered with an I/O error, {then}")))
+        let reaction = describe_reaction(process.wait_for_end(REACTION_TIME_MAX));
+        Ok((applied, format!("the held call was answered with an I/O error, {reaction}")))
     }
 
     /// Fails syncs until the node has seen one fail.
-    fn fail_syncs(&self, node: NodeId, disk: &Disk, trouble: DiskFault) -> Proven {
-        let process = &self.seat(node)?.process;
-        process.excuse(Excuse::Disk);
+    fn fail_syncs(&self, node: NodeId, disk: &Disk, fault: DiskFault) -> Verification {
+        let process = &self.slot(node)?.process;
+        process.allow_exit(ExitAllowance::Disk);
         let before = disk.failed();
-        disk.spoil(trouble);
+        disk.inject(fault);
         // A held sync becomes the first to fail.
         self.hold_sync(node, None);
         self.hub.release(node, Release::Proceed);
-        let (_, met) = proof::until(SYNC_TIME_MAX, || disk.failed(), |&failed| failed > before);
-        if !met {
-            disk.mend();
+        let (_, has_failed) = proof::until(SYNC_TIME_MAX, || disk.failed(), |&failed| failed > before);
+        if !has_failed {
+            disk.clear_faults();
         }
         // A sync may have failed just before the fault was cleared.
         if disk.failed() == before {
-            process.withdraw(Excuse::Disk);
+            process.withdraw_allowance(ExitAllowance::Disk);
             return Err(Unmet("the node synced nothing that could fail").into());
         }
         let applied = (self.clock)();
-        process.excuse(Excuse::FailedSync);
+        process.allow_exit(ExitAllowance::FailedSync);
         // Syncs keep failing, so a node that carries on loses the writes that it acknowledges.
         let ended = process.wait_for_end(END_TIME_MAX);
-        disk.mend();
+        disk.clear_faults();
         if ended.is_none() {
-            process.withdraw(Excuse::Disk);
+            process.withdraw_allowance(ExitAllowance::Disk);
         }
-        let then = reaction(ended);
-        Ok((applied, format!("a sync of the node was answered with an I/O error, {then}")))
+        let reaction = describe_reaction(ended);
+        Ok((applied, format!("a sync of the node was answered with an I/O error, {reaction}")))
     }
 
     /// Clears a disk fault, and restarts the node if it exited because of it.
-    pub(crate) fn mend(&self, node: NodeId) -> Proven {
-        let seat = self.seat(node)?;
-        seat.disk()?.mend();
-        seat.process.withdraw(Excuse::Disk);
-        if seat.process.has_failed_stop() {
+    pub(crate) fn clear_disk_fault(&self, node: NodeId) -> Verification {
+        let slot = self.slot(node)?;
+        slot.disk()?.clear_faults();
+        slot.process.withdraw_allowance(ExitAllowance::Disk);
+        if slot.process.has_failed_stop() {
             return self.start_again(node);
         }
         let applied = (self.clock)();
@@ -122,10 +122,10 @@ impl Cluster {
     /// # Errors
     /// If a node does not start.
     pub fn start_late(&self) -> anyhow::Result<()> {
-        for (&node, _) in self.seats.iter().filter(|(_, seat)| seat.process.has_failed_late()) {
-            self.in_turn(node, |this, node| {
+        for (&node, _) in self.slots.iter().filter(|(_, slot)| slot.process.has_failed_late()) {
+            self.with_node_lock(node, |this, node| {
                 // Another thread may have restarted it.
-                let left = this.seat(node)?.process.has_failed_late();
+                let left = this.slot(node)?.process.has_failed_late();
                 if left { this.start_again(node) } else { Ok((0, String::new())) }
             })
             .with_context(|| format!("start {node}, which had exited because of a failed sync"))?;
@@ -137,17 +137,22 @@ impl Cluster {
     #[must_use]
     pub fn is_up(&self) -> bool {
         self.states().iter().all(|(node, state)| {
-            matches!(state, NodeState::Up { .. }) || self.seats[node].process.is_corrupted()
+            matches!(state, NodeState::Up { .. }) || self.slots[node].process.is_corrupted()
         })
     }
 
     /// Clears all disk faults.
+    pub fn clear_disk_faults(&self) {
+        self.disks().for_each(Disk::clear_faults);
+    }
+
+    #[doc(hidden)]
     pub fn mend_disks(&self) {
-        self.disks().for_each(Disk::mend);
+        self.clear_disk_faults();
     }
 }
 
-fn reaction(ended: Option<ExitStatus>) -> String {
+fn describe_reaction(ended: Option<ExitStatus>) -> String {
     ended.map_or_else(
         || "the node keeps running".to_owned(),
         |status| format!("the node exited ({})", describe(status)),

@@ -3,7 +3,7 @@
 use std::sync::atomic::Ordering;
 
 use crate::cluster::Cluster;
-use crate::cluster::process::Excuse;
+use crate::cluster::process::ExitAllowance;
 use crate::lab::directory;
 use crate::node_id::NodeId;
 
@@ -22,8 +22,8 @@ impl Cluster {
         let dir = self.data_dir(node);
         directory::overwrite(&dir, &dir.with_extension(NEWEST))?;
         directory::displace(&dir.with_extension(OLDER), &dir)?;
-        self.seat(node)?.process.set_intact_files(false);
-        self.seat(node)?.process.excuse_next_start(Excuse::Discarded);
+        self.slot(node)?.process.set_intact_files(false);
+        self.slot(node)?.process.allow_exit_after_next_start(ExitAllowance::Discarded);
         Ok(match self.start_node(node, true) {
             Ok((pid, _)) => format!("pid {pid} runs on the older files"),
             Err(refusal) => format!("with the older files {refusal:#}"),
@@ -34,25 +34,25 @@ impl Cluster {
     pub(crate) fn roll_forward(&self, node: NodeId) -> anyhow::Result<()> {
         self.stop_retired(node);
         directory::overwrite(&self.data_dir(node).with_extension(NEWEST), &self.data_dir(node))?;
-        self.in_turn(node, Self::start_again).map(drop)
+        self.with_node_lock(node, Self::start_again).map(drop)
     }
 
     /// Allows a node to exit because it is about to be removed from the cluster.
     pub(crate) fn retire(&self, node: NodeId) {
-        self.seats[&node].process.excuse(Excuse::Discarded);
+        self.slots[&node].process.allow_exit(ExitAllowance::Discarded);
     }
 
     /// Kills a node whose files will be replaced, unless it has exited.
     pub(crate) fn stop_retired(&self, node: NodeId) {
         // This fails only if the node is down, and a start fails if it is not.
-        let _ = self.in_turn(node, Self::kill);
+        let _ = self.with_node_lock(node, Self::kill);
     }
 
     /// Starts a node that has been added again, with new files. Returns the evidence.
     pub(crate) fn rejoin(&self, node: NodeId) -> anyhow::Result<String> {
-        let seat = self.seat(node)?;
-        seat.has_rejoined.store(true, Ordering::Relaxed);
-        seat.process.set_corrupted(false);
+        let slot = self.slot(node)?;
+        slot.has_rejoined.store(true, Ordering::Relaxed);
+        slot.process.set_corrupted(false);
         self.lifecycle().rejoin(self, node)
     }
 }

@@ -13,15 +13,15 @@ use anyhow::{Context, bail, ensure};
 use nix::sys::signal::Signal;
 use rustix::process::{Pid, Resource, Rlimit, prlimit};
 
-use super::{Proven, in_words};
-use crate::cluster::process::{Excuse, Process};
-use crate::cluster::running::Seat;
+use super::{Verification, describe_state};
+use crate::cluster::process::{ExitAllowance, Process};
+use crate::cluster::running::Slot;
 use crate::cluster::{Cluster, NodeState};
 use crate::lab::limits::ResourceLimit;
 use crate::node_id::NodeId;
 
 /// The period of CPU throttling.
-const ROUND: Duration = Duration::from_millis(50);
+const THROTTLE_PERIOD: Duration = Duration::from_millis(50);
 
 /// An active resource limit.
 #[derive(Debug)]
@@ -29,7 +29,7 @@ pub(crate) enum ActiveLimit {
     /// CPU throttling, which ends when this is dropped.
     Time(Throttle),
     /// A lowered rlimit, with the main pid and each process's previous limit.
-    Limited { what: Limited, main: i32, before: BTreeMap<i32, Rlimit> },
+    Limited { resource_kind: Limited, main: i32, before: BTreeMap<i32, Rlimit> },
 }
 
 /// A resource that has an rlimit.
@@ -65,28 +65,28 @@ pub(crate) struct Throttle {
 }
 
 impl Cluster {
-    pub(crate) fn strain(&self, node: NodeId, strain: ResourceLimit) -> Proven {
-        let seat = self.seat(node)?;
-        let mut taken = seat.taken.lock().unwrap_or_else(PoisonError::into_inner);
-        ensure!(taken.is_none(), "it is already limited");
+    pub(crate) fn set_resource_limit(&self, node: NodeId, resource_limit: ResourceLimit) -> Verification {
+        let slot = self.slot(node)?;
+        let mut active_limit = slot.active_limit.lock().unwrap_or_else(PoisonError::into_inner);
+        ensure!(active_limit.is_none(), "it is already limited");
         // A thread that waits for its disk does not stop.
         self.hold_sync(node, None);
-        match strain {
+        match resource_limit {
             ResourceLimit::Cpu { percent } => {
                 ensure!((1..100).contains(&percent), "invalid CPU share {percent} %");
-                let pid = running(seat)?;
-                let (throttle, proven) = Throttle::start(seat, percent)?;
+                let pid = running(slot)?;
+                let (throttle, proven) = Throttle::start(slot, percent)?;
 
                 let applied = (self.clock)();
                 let proof = proven.recv().context("the throttling thread has exited")??;
-                *taken = Some(ActiveLimit::Time(throttle));
+                *active_limit = Some(ActiveLimit::Time(throttle));
                 Ok((applied, format!("pid {pid}: {proof} for {} % of the time", 100 - percent)))
             }
             ResourceLimit::Files { more } => {
-                let _turn = seat.turn.lock().unwrap_or_else(PoisonError::into_inner);
-                let pid = running(seat)?;
+                let _guard = slot.action_lock.lock().unwrap_or_else(PoisonError::into_inner);
+                let pid = running(slot)?;
                 if !self.capabilities.survives_descriptor_limit {
-                    seat.process.excuse(Excuse::Resources);
+                    slot.process.allow_exit(ExitAllowance::Resources);
                 }
                 // The limit applies to descriptor numbers, so it must leave `more` gaps below it.
                 let limit_for = |pid| {
@@ -97,18 +97,18 @@ impl Cluster {
                         .context("a free descriptor")
                 };
                 let open = descriptors(pid)?.len();
-                let (limited, limit) = lower_all(&seat.process, pid, Limited::Files, limit_for)?;
-                *taken = Some(limited);
+                let (limited, limit) = lower_all(&slot.process, pid, Limited::Files, limit_for)?;
+                *active_limit = Some(limited);
                 let proof = format!("pid {pid} has {open} descriptors open, and gets none from {limit} on");
                 Ok(((self.clock)(), proof))
             }
             ResourceLimit::Memory { more_mb } => {
-                let _turn = seat.turn.lock().unwrap_or_else(PoisonError::into_inner);
-                let pid = running(seat)?;
-                seat.process.excuse(Excuse::Resources);
+                let _guard = slot.action_lock.lock().unwrap_or_else(PoisonError::into_inner);
+                let pid = running(slot)?;
+                slot.process.allow_exit(ExitAllowance::Resources);
                 let has = address_space(pid)?;
                 let limit_for = |pid| Ok(address_space(pid)? + (u64::from(more_mb) << 20));
-                *taken = Some(lower_all(&seat.process, pid, Limited::Memory, limit_for)?.0);
+                *active_limit = Some(lower_all(&slot.process, pid, Limited::Memory, limit_for)?.0);
                 let proof =
                     format!("pid {pid} has {} MB of address space, and gets {more_mb} more", has >> 20);
                 Ok(((self.clock)(), proof))
@@ -116,41 +116,42 @@ impl Cluster {
         }
     }
 
-    pub(crate) fn relieve(&self, node: NodeId) -> Proven {
-        let seat = self.seat(node)?;
-        let taken = seat.taken.lock().unwrap_or_else(PoisonError::into_inner).take();
-        let limited = match taken.context("it is not limited")? {
+    pub(crate) fn clear_resource_limit(&self, node: NodeId) -> Verification {
+        let slot = self.slot(node)?;
+        let active_limit = slot.active_limit.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let limited = match active_limit.context("it is not limited")? {
             // The thread takes the node's lock, so it must end before we do.
             ActiveLimit::Time(throttle) => {
                 drop(throttle);
                 None
             }
-            ActiveLimit::Limited { what, main, before } => Some((what, main, before)),
+            ActiveLimit::Limited { resource_kind, main, before } => Some((resource_kind, main, before)),
         };
-        let _turn = seat.turn.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = slot.action_lock.lock().unwrap_or_else(PoisonError::into_inner);
         let applied = (self.clock)();
         if limited.is_some() {
-            seat.process.withdraw(Excuse::Resources);
-            if seat.process.has_failed_stop() {
+            slot.process.withdraw_allowance(ExitAllowance::Resources);
+            if slot.process.has_failed_stop() {
                 return self.start_again(node);
             }
         }
-        let proof = match (seat.process.state(), limited) {
+        let proof = match (slot.process.state(), limited) {
             // A node that has restarted since has its original limits.
-            (NodeState::Up { pid } | NodeState::Paused { pid }, Some((what, main, before)))
+            (NodeState::Up { pid } | NodeState::Paused { pid }, Some((resource_kind, main, before)))
                 if pid == main =>
             {
-                for member in seat.process.pids() {
+                for member in slot.process.pids() {
                     // A process that was forked during the fault has inherited the lower limit.
-                    let restored = set_limit(member, what, *before.get(&member).unwrap_or(&before[&main]));
-                    if member == main && !seat.process.is_excused() {
+                    let restored =
+                        set_limit(member, resource_kind, *before.get(&member).unwrap_or(&before[&main]));
+                    if member == main && !slot.process.is_exit_allowed() {
                         restored?;
                     }
                 }
                 format!("pid {pid} has its limits as before")
             }
-            (NodeState::Up { pid }, None) => format!("pid {pid}: {}", seat.process.verify_running()?),
-            (state, _) => format!("the limit is lifted; {}", in_words(&state)),
+            (NodeState::Up { pid }, None) => format!("pid {pid}: {}", slot.process.verify_running()?),
+            (state, _) => format!("the limit is lifted; {}", describe_state(&state)),
         };
         Ok((applied, proof))
     }
@@ -160,28 +161,29 @@ impl Cluster {
 fn lower_all(
     process: &Process,
     main: i32,
-    what: Limited,
+    resource_kind: Limited,
     limit_for: impl Fn(i32) -> anyhow::Result<u64>,
 ) -> anyhow::Result<(ActiveLimit, u64)> {
     let lower = |pid| -> anyhow::Result<_> {
-        let (before, limit) = (limit_of(pid, what)?, limit_for(pid)?);
-        set_limit(pid, what, Rlimit { current: Some(limit), ..before })?;
+        let (before, limit) = (limit_of(pid, resource_kind)?, limit_for(pid)?);
+        set_limit(pid, resource_kind, Rlimit { current: Some(limit), ..before })?;
         Ok((before, limit))
     };
-    let (original, limit) = lower(main).inspect_err(|_| process.withdraw(Excuse::Resources))?;
+    let (original, limit) =
+        lower(main).inspect_err(|_| process.withdraw_allowance(ExitAllowance::Resources))?;
     // The other processes may exit at any time.
     let others = process.pids().into_iter().filter(|&pid| pid != main);
     let before = others.filter_map(|pid| Some((pid, lower(pid).ok()?.0))).chain([(main, original)]).collect();
-    Ok((ActiveLimit::Limited { what, main, before }, limit))
+    Ok((ActiveLimit::Limited { resource_kind, main, before }, limit))
 }
 
 impl Throttle {
     /// The receiver gets the evidence of the first stop.
-    fn start(seat: &Seat, percent: u32) -> anyhow::Result<(Throttle, Receiver<anyhow::Result<String>>)> {
-        let ((end, ended), (tell, proven)) = (mpsc::channel(), mpsc::channel());
-        let (process, turn) = (Arc::clone(&seat.process), Arc::clone(&seat.turn));
+    fn start(slot: &Slot, percent: u32) -> anyhow::Result<(Throttle, Receiver<anyhow::Result<String>>)> {
+        let ((end, ended), (proof_sender, proven)) = (mpsc::channel(), mpsc::channel());
+        let (process, turn) = (Arc::clone(&slot.process), Arc::clone(&slot.action_lock));
         let thread = std::thread::Builder::new().name("slow a node".to_owned());
-        let thread = thread.spawn(move || slow(&process, &turn, percent, &ended, &tell))?;
+        let thread = thread.spawn(move || slow(&process, &turn, percent, &ended, &proof_sender))?;
         Ok((Throttle { end: Some(end), thread: Some(thread) }, proven))
     }
 }
@@ -200,29 +202,29 @@ fn slow(
     turn: &Mutex<()>,
     percent: u32,
     ended: &Receiver<()>,
-    tell: &Sender<anyhow::Result<String>>,
+    proof_sender: &Sender<anyhow::Result<String>>,
 ) {
-    let runs = ROUND * percent / 100;
+    let runs = THROTTLE_PERIOD * percent / 100;
     let is_over = |pause| ended.recv_timeout(pause) != Err(RecvTimeoutError::Timeout);
     for round in 0u64.. {
         {
-            let _turn = turn.lock().unwrap_or_else(PoisonError::into_inner);
+            let _guard = turn.lock().unwrap_or_else(PoisonError::into_inner);
             // A node that is paused or down needs no throttling.
             let pid = match process.state() {
                 NodeState::Up { .. } => process.signal(Signal::SIGSTOP),
                 state @ (NodeState::Down | NodeState::Paused { .. } | NodeState::Crashed { .. }) => {
-                    Err(anyhow::anyhow!("{}", in_words(&state)))
+                    Err(anyhow::anyhow!("{}", describe_state(&state)))
                 }
             };
             if round == 0 {
                 // The receiver may be gone.
-                let _ = tell.send(
+                let _ = proof_sender.send(
                     pid.as_ref()
                         .map_err(|error| anyhow::anyhow!("{error:#}"))
                         .and_then(|_| process.verify_stopped()),
                 );
             }
-            let over = is_over(ROUND - runs);
+            let over = is_over(THROTTLE_PERIOD - runs);
             if pid.is_ok() {
                 // The node may have just exited.
                 let _ = process.signal(Signal::SIGCONT);
@@ -237,11 +239,11 @@ fn slow(
     }
 }
 
-fn running(seat: &Seat) -> anyhow::Result<i32> {
-    match seat.process.state() {
+fn running(slot: &Slot) -> anyhow::Result<i32> {
+    match slot.process.state() {
         NodeState::Up { pid } => Ok(pid),
         state @ (NodeState::Down | NodeState::Paused { .. } | NodeState::Crashed { .. }) => {
-            bail!("it is not running: {}", in_words(&state))
+            bail!("it is not running: {}", describe_state(&state))
         }
     }
 }
@@ -263,20 +265,25 @@ fn address_space(pid: i32) -> anyhow::Result<u64> {
 }
 
 /// Reads a limit from `/proc`.
-fn limit_of(pid: i32, what: Limited) -> anyhow::Result<Rlimit> {
+fn limit_of(pid: i32, resource_kind: Limited) -> anyhow::Result<Rlimit> {
     let limits = std::fs::read_to_string(format!("/proc/{pid}/limits"))
         .with_context(|| format!("limits of pid {pid}"))?;
-    let line = limits.lines().find_map(|line| line.strip_prefix(what.name()));
-    let mut numbers = line.with_context(|| format!("no `{}`", what.name()))?.split_whitespace();
+    let line = limits.lines().find_map(|line| line.strip_prefix(resource_kind.name()));
+    let mut numbers = line.with_context(|| format!("no `{}`", resource_kind.name()))?.split_whitespace();
     let mut next = || numbers.next().and_then(|word| word.parse().ok());
     Ok(Rlimit { current: next(), maximum: next() })
 }
 
-fn set_limit(pid: i32, what: Limited, limit: Rlimit) -> anyhow::Result<()> {
+fn set_limit(pid: i32, resource_kind: Limited, limit: Rlimit) -> anyhow::Result<()> {
     let process = Pid::from_raw(pid).context("a pid")?;
-    prlimit(Some(process), what.resource(), limit)
-        .with_context(|| format!("set `{}` of pid {pid}", what.name()))?;
-    let now = limit_of(pid, what)?.current;
-    ensure!(now == limit.current, "`{}` of pid {pid} is {now:?} instead of {:?}", what.name(), limit.current);
+    prlimit(Some(process), resource_kind.resource(), limit)
+        .with_context(|| format!("set `{}` of pid {pid}", resource_kind.name()))?;
+    let now = limit_of(pid, resource_kind)?.current;
+    ensure!(
+        now == limit.current,
+        "`{}` of pid {pid} is {now:?} instead of {:?}",
+        resource_kind.name(),
+        limit.current
+    );
     Ok(())
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 
-use super::Proven;
+use super::Verification;
 use crate::cluster::Cluster;
 use crate::node_id::NodeId;
 use crate::system::{ClusterAdmin, Contact, GroupView, Moving, NodeView, leaders};
@@ -16,15 +16,15 @@ use crate::system::{ClusterAdmin, Contact, GroupView, Moving, NodeView, leaders}
 /// The timeout for one change of one group: 20 times what a healthy cluster needs.
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(1);
 /// How long followers may take to learn of a change.
-const SEEN_TIME_MAX: Duration = Duration::from_millis(500);
+const VISIBLE_TIME_MAX: Duration = Duration::from_millis(500);
 /// The polling interval.
-const LOOK: Duration = Duration::from_millis(10);
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
 
 impl Cluster {
-    pub(crate) fn add(&self, node: NodeId) -> Proven {
+    pub(crate) fn add(&self, node: NodeId) -> Verification {
         let address = self.lab.members().get(&node).cloned();
         let address = address.with_context(|| format!("{node} is not in this cluster"))?;
-        self.in_all_groups(|steward, contact, group| steward.add(contact, group, node, &address))?;
+        self.in_all_groups(|admin, contact, group| admin.add(contact, group, node, &address))?;
         let votes = |group: &GroupView| group.voters.contains(&node) && !group.changing;
         let applied = (self.clock)();
         self.seen(|views| {
@@ -38,8 +38,8 @@ impl Cluster {
         })
     }
 
-    pub(crate) fn remove(&self, node: NodeId) -> Proven {
-        self.in_all_groups(|steward, contact, group| steward.remove(contact, group, node))?;
+    pub(crate) fn remove(&self, node: NodeId) -> Verification {
+        self.in_all_groups(|admin, contact, group| admin.remove(contact, group, node))?;
         let applied = (self.clock)();
         self.seen(|views| {
             let proof = by_leaders(views, |group| {
@@ -51,13 +51,13 @@ impl Cluster {
         })
     }
 
-    pub(crate) fn transfer(&self, group: u32, to: NodeId) -> Proven {
+    pub(crate) fn transfer(&self, group: u32, to: NodeId) -> Verification {
         let leader = |views: &BTreeMap<NodeId, NodeView>| {
             leaders(views).get(&group).copied().with_context(|| format!("no node claims to lead g{group}"))
         };
         let (term, from) = leader(&self.views())?;
         ensure!(from != to, "{to} leads g{group} already");
-        self.steward()?.transfer(&self.contact(), group, to).map_err(anyhow::Error::msg)?;
+        self.admin()?.transfer(&self.contact(), group, to).map_err(anyhow::Error::msg)?;
         let applied = (self.clock)();
         self.seen(|views| {
             let (new_term, leads) = leader(views)?;
@@ -69,8 +69,8 @@ impl Cluster {
         })
     }
 
-    pub(crate) fn move_shard(&self, shard: u32, steps: u32) -> Proven {
-        let proof = self.steward()?.move_shard(&self.contact(), shard, steps)?;
+    pub(crate) fn move_shard(&self, shard: u32, steps: u32) -> Verification {
+        let proof = self.admin()?.move_shard(&self.contact(), shard, steps)?;
         Ok(((self.clock)(), proof))
     }
 
@@ -79,27 +79,30 @@ impl Cluster {
     /// # Errors
     /// If the controller has no quorum, or no other group can take the shard.
     pub fn open_move(&self, shard: u32, steps: u32) -> anyhow::Result<Moving> {
-        Ok(self.steward()?.open_move(&self.contact(), shard, steps)?)
+        Ok(self.admin()?.open_move(&self.contact(), shard, steps)?)
     }
 
-    pub(crate) fn settle(&self, shard: u32) -> Proven {
-        self.reshape(|steward, contact| steward.settle(contact, shard))
+    pub(crate) fn settle(&self, shard: u32) -> Verification {
+        self.reshape(|admin, contact| admin.settle(contact, shard))
     }
 
-    pub(crate) fn leave(&self, group: u32) -> Proven {
-        self.reshape(|steward, contact| steward.leave(contact, group))
+    pub(crate) fn leave(&self, group: u32) -> Verification {
+        self.reshape(|admin, contact| admin.leave(contact, group))
     }
 
-    pub(crate) fn join(&self, group: u32) -> Proven {
-        self.reshape(|steward, contact| steward.join(contact, group))
+    pub(crate) fn join(&self, group: u32) -> Verification {
+        self.reshape(|admin, contact| admin.join(contact, group))
     }
 
-    fn reshape(&self, change: impl FnOnce(&dyn ClusterAdmin, &Contact) -> Result<String, String>) -> Proven {
-        let proof = change(self.steward()?, &self.contact()).map_err(anyhow::Error::msg)?;
+    fn reshape(
+        &self,
+        change: impl FnOnce(&dyn ClusterAdmin, &Contact) -> Result<String, String>,
+    ) -> Verification {
+        let proof = change(self.admin()?, &self.contact()).map_err(anyhow::Error::msg)?;
         Ok(((self.clock)(), proof))
     }
 
-    fn steward(&self) -> anyhow::Result<&dyn ClusterAdmin> {
+    fn admin(&self) -> anyhow::Result<&dyn ClusterAdmin> {
         self.system.steward().with_context(|| format!("{} has no admin API", self.system.name()))
     }
 
@@ -115,9 +118,9 @@ impl Cluster {
         let groups: BTreeSet<u32> =
             views.values().flat_map(|view| &view.groups).map(|group| group.group).collect();
         ensure!(!groups.is_empty(), "no node reports any groups");
-        let (steward, contact) = (self.steward()?, self.contact());
+        let (admin, contact) = (self.admin()?, self.contact());
         for group in groups {
-            change(steward, &contact, group)
+            change(admin, &contact, group)
                 .map_err(anyhow::Error::msg)
                 .with_context(|| format!("g{group}"))?;
         }
@@ -125,11 +128,11 @@ impl Cluster {
     }
 
     /// Polls the nodes until `prove` succeeds or the time is up.
-    fn seen(&self, prove: impl Fn(&BTreeMap<NodeId, NodeView>) -> Proven) -> Proven {
+    fn seen(&self, prove: impl Fn(&BTreeMap<NodeId, NodeView>) -> Verification) -> Verification {
         let since = Instant::now();
         loop {
             match prove(&self.views()) {
-                Err(_) if since.elapsed() < SEEN_TIME_MAX => std::thread::sleep(LOOK),
+                Err(_) if since.elapsed() < VISIBLE_TIME_MAX => std::thread::sleep(POLL_INTERVAL),
                 proven => return proven,
             }
         }
@@ -147,10 +150,13 @@ fn by_leaders(
     let mut proofs = Vec::new();
     for group in groups {
         let Some((term, leader)) = leaders.get(&group) else { bail!("no node claims to lead g{group}") };
-        let known = views.get(leader).and_then(|view| view.groups.iter().find(|known| known.group == group));
-        let known = known.with_context(|| format!("{leader} does not know g{group}"))?;
-        so(known).with_context(|| format!("according to {leader}, the leader of g{group} in term {term}"))?;
-        let voters: Vec<String> = known.voters.iter().map(NodeId::to_string).collect();
+        let group_view = views
+            .get(leader)
+            .and_then(|view| view.groups.iter().find(|group_view| group_view.group == group));
+        let group_view = group_view.with_context(|| format!("{leader} does not know g{group}"))?;
+        so(group_view)
+            .with_context(|| format!("according to {leader}, the leader of g{group} in term {term}"))?;
+        let voters: Vec<String> = group_view.voters.iter().map(NodeId::to_string).collect();
         proofs.push(format!("{leader} leads g{group} in term {term} with voters {}", voters.join(" ")));
     }
     Ok(proofs.join(", "))

@@ -20,12 +20,12 @@ use nix::sys::signal::Signal;
 use super::process::describe;
 use super::running::KILL_TIME_MAX;
 use super::{Action, Cluster, Evidence, NodeState, NotVerified, Unmet, proof};
-use crate::lab::{Impairment, Link, PATIENCE, all_links};
+use crate::lab::{Impairment, Link, PROBE_TIMEOUT, all_links};
 use crate::node_id::NodeId;
 use crate::observe::Release;
 
 /// The time at which an action was applied, and the evidence.
-pub(super) type Proven = anyhow::Result<(u64, String)>;
+pub(super) type Verification = anyhow::Result<(u64, String)>;
 
 impl Cluster {
     /// Performs an action and verifies its effect. Actions on different nodes may overlap.
@@ -43,30 +43,32 @@ impl Cluster {
             self.hub.release(*node, Release::Proceed);
         }
         let proven = match action {
-            Action::Kill { node } => self.in_turn(*node, Self::kill),
-            Action::Start { node } => self.in_turn(*node, Self::start_again),
-            Action::Pause { node } => self.in_turn(*node, Self::pause),
-            Action::Resume { node } => self.in_turn(*node, Self::resume),
+            Action::Kill { node } => self.with_node_lock(*node, Self::kill),
+            Action::Start { node } => self.with_node_lock(*node, Self::start_again),
+            Action::Pause { node } => self.with_node_lock(*node, Self::pause),
+            Action::Resume { node } => self.with_node_lock(*node, Self::resume),
             Action::LosePower { nodes, loss } => self.lose_power(nodes, loss),
             Action::StartAll { nodes } => self.start_all(nodes),
-            Action::SpoilDisk { node, trouble } => {
-                self.in_turn(*node, |this, node| this.spoil(node, *trouble))
+            Action::SpoilDisk { node, trouble: fault } => {
+                self.with_node_lock(*node, |this, node| this.inject_disk_fault(node, *fault))
             }
-            Action::MendDisk { node } => self.in_turn(*node, Self::mend),
-            Action::Damage { node, harm, seed } => {
-                self.in_turn(*node, |this, node| this.damage(node, *harm, *seed))
+            Action::MendDisk { node } => self.with_node_lock(*node, Self::clear_disk_fault),
+            Action::Damage { node, harm: corruption, seed } => {
+                self.with_node_lock(*node, |this, node| this.damage(node, *corruption, *seed))
             }
-            Action::StartDamaged { node } => self.in_turn(*node, Self::start_damaged),
-            Action::SetClocks { node, wrong } => {
-                self.in_turn(*node, |this, node| this.set_clocks(node, *wrong))
+            Action::StartDamaged { node } => self.with_node_lock(*node, Self::start_damaged),
+            Action::SetClocks { node, wrong: clock_fault } => {
+                self.with_node_lock(*node, |this, node| this.set_clocks(node, *clock_fault))
             }
-            Action::RightClocks { node } => self.in_turn(*node, Self::right_clocks),
+            Action::RightClocks { node } => self.with_node_lock(*node, Self::reset_clocks),
             // These lock the node themselves.
-            Action::Strain { node, strain } => self.strain(*node, *strain),
-            Action::Relieve { node } => self.relieve(*node),
+            Action::Strain { node, strain: limit } => self.set_resource_limit(*node, *limit),
+            Action::Relieve { node } => self.clear_resource_limit(*node),
             Action::Cut { links } => self.cut(links),
             Action::Heal => self.cut(&BTreeSet::new()),
-            Action::Treat { links, treatment, seed } => self.treat(links, treatment, *seed),
+            Action::Treat { links, treatment: impairment, seed } => {
+                self.set_impairment(links, impairment, *seed)
+            }
             Action::Add { node } => self.add(*node),
             Action::Remove { node } => self.remove(*node),
             Action::Transfer { group, to } => self.transfer(*group, *to),
@@ -79,11 +81,13 @@ impl Cluster {
             Ok((applied_ns, proof)) => {
                 Ok(Evidence { asked_ns, applied_ns, verified_ns: (self.clock)(), proof })
             }
-            Err(error) if !error.is::<Unmet>() && self.has_lost_victim(action) => Err(NotVerified::because(
-                action,
-                &error.context(Unmet("the node has exited over an earlier fault")),
-            )),
-            Err(error) => Err(NotVerified::because(action, &error)),
+            Err(error) if !error.is::<Unmet>() && self.has_lost_victim(action) => {
+                Err(NotVerified::from_error(
+                    action,
+                    &error.context(Unmet("the node has exited over an earlier fault")),
+                ))
+            }
+            Err(error) => Err(NotVerified::from_error(action, &error)),
         }
     }
 
@@ -98,23 +102,27 @@ impl Cluster {
         else {
             return false;
         };
-        self.seats.get(node).is_some_and(|seat| {
-            seat.process.is_excused() && seat.process.wait_for_end(KILL_TIME_MAX).is_some()
+        self.slots.get(node).is_some_and(|slot| {
+            slot.process.is_exit_allowed() && slot.process.wait_for_end(KILL_TIME_MAX).is_some()
         })
     }
 
-    pub(super) fn in_turn(&self, node: NodeId, work: impl FnOnce(&Self, NodeId) -> Proven) -> Proven {
-        let seat = self.seat(node)?;
-        let _turn = seat.turn.lock().unwrap_or_else(PoisonError::into_inner);
+    pub(super) fn with_node_lock(
+        &self,
+        node: NodeId,
+        work: impl FnOnce(&Self, NodeId) -> Verification,
+    ) -> Verification {
+        let slot = self.slot(node)?;
+        let _guard = slot.action_lock.lock().unwrap_or_else(PoisonError::into_inner);
         work(self, node)
     }
 
-    pub(super) fn kill(&self, node: NodeId) -> Proven {
-        let process = &self.seat(node)?.process;
+    pub(super) fn kill(&self, node: NodeId) -> Verification {
+        let process = &self.slot(node)?.process;
         let pid = match process.state() {
             NodeState::Up { pid } | NodeState::Paused { pid } => pid,
             NodeState::Down => bail!("it is down"),
-            NodeState::Crashed { how, .. } => bail!("it has crashed before: {how}"),
+            NodeState::Crashed { how: cause, .. } => bail!("it has crashed before: {cause}"),
         };
         process.end(Signal::SIGKILL, Duration::ZERO);
         // A thread cannot die while its call is held.
@@ -131,8 +139,8 @@ impl Cluster {
         Ok((applied, format!("pid {pid} is gone (signal 9)")))
     }
 
-    pub(super) fn start_again(&self, node: NodeId) -> Proven {
-        let process = &self.seat(node)?.process;
+    pub(super) fn start_again(&self, node: NodeId) -> Verification {
+        let process = &self.slot(node)?.process;
         let proof = match self.lifecycle().restart(self, node) {
             Err(_) if process.is_corrupted() => "it refuses to start on its corrupted files".to_owned(),
             Ok(_) if self.hub.is_start_struck() => "it was still starting when a trigger fired".to_owned(),
@@ -141,10 +149,10 @@ impl Cluster {
         Ok(((self.clock)(), proof))
     }
 
-    fn pause(&self, node: NodeId) -> Proven {
-        let process = &self.seat(node)?.process;
+    fn pause(&self, node: NodeId) -> Verification {
+        let process = &self.slot(node)?.process;
         let state = process.state();
-        ensure!(matches!(state, NodeState::Up { .. }), "it is not running: {}", in_words(&state));
+        ensure!(matches!(state, NodeState::Up { .. }), "it is not running: {}", describe_state(&state));
         let pid = process.signal(Signal::SIGSTOP)?;
         // A thread that is blocked on a held sync cannot stop.
         self.hold_sync(node, None);
@@ -156,10 +164,10 @@ impl Cluster {
         Ok((applied, format!("pid {pid}: {proof}")))
     }
 
-    fn resume(&self, node: NodeId) -> Proven {
-        let process = &self.seat(node)?.process;
+    fn resume(&self, node: NodeId) -> Verification {
+        let process = &self.slot(node)?.process;
         let state = process.state();
-        ensure!(matches!(state, NodeState::Paused { .. }), "it is not paused: {}", in_words(&state));
+        ensure!(matches!(state, NodeState::Paused { .. }), "it is not paused: {}", describe_state(&state));
         let pid = process.signal(Signal::SIGCONT)?;
         let applied = (self.clock)();
         let proof = format!("pid {pid}: {}", process.verify_running()?);
@@ -167,13 +175,13 @@ impl Cluster {
         Ok((applied, proof))
     }
 
-    fn cut(&self, links: &BTreeSet<Link>) -> Proven {
-        let _turn = self.network.lock().unwrap_or_else(PoisonError::into_inner);
+    fn cut(&self, links: &BTreeSet<Link>) -> Verification {
+        let _guard = self.network.lock().unwrap_or_else(PoisonError::into_inner);
         self.lab.cut(links)?;
         let applied = (self.clock)();
-        let arrived = self.lab.survey(links, PATIENCE)?;
-        let seats: Vec<NodeId> = self.seats.keys().copied().collect();
-        let all = all_links(&seats);
+        let arrived = self.lab.survey(links, PROBE_TIMEOUT)?;
+        let slots: Vec<NodeId> = self.slots.keys().copied().collect();
+        let all = all_links(&slots);
         let leaking: Vec<String> = links.intersection(&arrived).map(ToString::to_string).collect();
         ensure!(leaking.is_empty(), "cut, but probes still arrive: {}", leaking.join(" "));
         let others: BTreeSet<Link> = all.difference(links).copied().collect();
@@ -188,11 +196,11 @@ impl Cluster {
         Ok((applied, proof))
     }
 
-    fn treat(&self, links: &BTreeSet<Link>, treatment: &Impairment, seed: u64) -> Proven {
-        let _turn = self.network.lock().unwrap_or_else(PoisonError::into_inner);
-        let treated = self.lab.treat(links, treatment, seed);
+    fn set_impairment(&self, links: &BTreeSet<Link>, impairment: &Impairment, seed: u64) -> Verification {
+        let _guard = self.network.lock().unwrap_or_else(PoisonError::into_inner);
+        let result = self.lab.treat(links, impairment, seed);
         let applied = (self.clock)();
-        let proven = treated.and_then(|()| self.lab.prove_treated(links, treatment));
+        let proven = result.and_then(|()| self.lab.prove_treated(links, impairment));
         if let Err(refused) = &proven {
             // Roll back an impairment that could not be verified.
             let undone = self.lab.treat(&BTreeSet::new(), &Impairment::default(), seed);
@@ -202,11 +210,11 @@ impl Cluster {
     }
 }
 
-pub(super) fn in_words(state: &NodeState) -> String {
+pub(super) fn describe_state(state: &NodeState) -> String {
     match state {
         NodeState::Down => "it is down".to_owned(),
         NodeState::Up { pid } => format!("it runs as pid {pid}"),
         NodeState::Paused { pid } => format!("pid {pid} is paused"),
-        NodeState::Crashed { how, .. } => format!("it has crashed: {how}"),
+        NodeState::Crashed { how: cause, .. } => format!("it has crashed: {cause}"),
     }
 }

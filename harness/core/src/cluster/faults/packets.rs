@@ -3,7 +3,7 @@
 use std::collections::{BTreeSet, HashMap};
 use std::sync::PoisonError;
 
-use super::Proven;
+use super::Verification;
 use crate::cluster::{Action, Cluster, Evidence, NotVerified, Unmet};
 use crate::lab::{Impairment, Impairments, Link};
 
@@ -16,18 +16,19 @@ impl Cluster {
         after: &Impairments,
     ) -> Result<Evidence, NotVerified> {
         let asked_ns = (self.clock)();
-        let (applied_ns, proof) =
-            self.change_impairments(before, after).map_err(|error| NotVerified::because(action, &error))?;
+        let (applied_ns, proof) = self
+            .change_impairments(before, after)
+            .map_err(|error| NotVerified::from_error(action, &error))?;
         Ok(Evidence { asked_ns, applied_ns, verified_ns: (self.clock)(), proof })
     }
 
-    fn change_impairments(&self, before: &Impairments, after: &Impairments) -> Proven {
+    fn change_impairments(&self, before: &Impairments, after: &Impairments) -> Verification {
         // The corruption passes TCP's checksum, which most systems rely on.
-        let corrupts = after.values().any(|(treatment, _)| treatment.corrupt_per_mille > 0);
+        let corrupts = after.values().any(|(impairment, _)| impairment.corrupt_per_mille > 0);
         if corrupts && !self.capabilities.tolerates_corrupt_packets {
             return Err(Unmet("the system does not declare `tolerates_corrupt_packets`").into());
         }
-        let _turn = self.network.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.network.lock().unwrap_or_else(PoisonError::into_inner);
         self.lab.impair(after)?;
         let applied_ns = (self.clock)();
         let mut changes: HashMap<(bool, Impairment), BTreeSet<Link>> = HashMap::new();

@@ -5,63 +5,65 @@ use std::sync::PoisonError;
 
 use anyhow::{Context, bail};
 
-use super::Proven;
-use crate::cluster::running::Seat;
+use super::Verification;
+use crate::cluster::running::Slot;
 use crate::cluster::{Cluster, NodeState};
 use crate::lab::disk::{Disk, Loss};
 use crate::node_id::NodeId;
 
 impl Cluster {
     /// A node that is already down loses its page cache too.
-    pub(crate) fn lose_power(&self, nodes: &BTreeSet<NodeId>, loss: &Loss) -> Proven {
-        let seats: Vec<(NodeId, &Seat)> =
-            nodes.iter().map(|&node| Ok((node, self.seat(node)?))).collect::<anyhow::Result<_>>()?;
+    pub(crate) fn lose_power(&self, nodes: &BTreeSet<NodeId>, loss: &Loss) -> Verification {
+        let slots: Vec<(NodeId, &Slot)> =
+            nodes.iter().map(|&node| Ok((node, self.slot(node)?))).collect::<anyhow::Result<_>>()?;
         // Locking in id order cannot deadlock: all other holders of several locks use `try_lock`.
-        let _turns: Vec<_> =
-            seats.iter().map(|(_, seat)| seat.turn.lock().unwrap_or_else(PoisonError::into_inner)).collect();
-        let killed = self.at_once(&seats, |node, seat| match seat.process.state() {
+        let _guards: Vec<_> = slots
+            .iter()
+            .map(|(_, slot)| slot.action_lock.lock().unwrap_or_else(PoisonError::into_inner))
+            .collect();
+        let killed = self.at_once(&slots, |node, slot| match slot.process.state() {
             NodeState::Up { .. } | NodeState::Paused { .. } => match self.kill(node) {
-                Err(_) if seat.process.state() == NodeState::Down => Ok("it had just exited".to_owned()),
+                Err(_) if slot.process.state() == NodeState::Down => Ok("it had just exited".to_owned()),
                 killed => Ok(killed?.1),
             },
             NodeState::Down | NodeState::Crashed { .. } => Ok("it was down".to_owned()),
         })?;
         let applied = (self.clock)();
-        let lost = self.at_once(&seats, |node, seat| {
+        let lost = self.at_once(&slots, |node, slot| {
             // Each disk loses different data.
             let loss = Loss { seed: loss.seed.wrapping_add(u64::from(node.0)), ..*loss };
-            Ok(seat.disk()?.lose_power(&loss)?.to_string())
+            Ok(slot.disk()?.lose_power(&loss)?.to_string())
         })?;
         let describe = |((node, _), (killed, lost)): (&(NodeId, _), _)| format!("{node}: {killed}, {lost}");
-        let proofs: Vec<String> = seats.iter().zip(killed.iter().zip(&lost)).map(describe).collect();
+        let proofs: Vec<String> = slots.iter().zip(killed.iter().zip(&lost)).map(describe).collect();
         Ok((applied, proofs.join("; ")))
     }
 
     /// Starts several nodes at once.
-    pub(crate) fn start_all(&self, nodes: &BTreeSet<NodeId>) -> Proven {
-        let seats: Vec<(NodeId, &Seat)> =
-            nodes.iter().map(|&node| Ok((node, self.seat(node)?))).collect::<anyhow::Result<_>>()?;
+    pub(crate) fn start_all(&self, nodes: &BTreeSet<NodeId>) -> Verification {
+        let slots: Vec<(NodeId, &Slot)> =
+            nodes.iter().map(|&node| Ok((node, self.slot(node)?))).collect::<anyhow::Result<_>>()?;
         // A node that had exited over a disk fault is also restarted when that fault ends.
-        let start = |this: &Self, node| match this.seat(node)?.process.state() {
+        let start = |this: &Self, node| match this.slot(node)?.process.state() {
             NodeState::Up { pid } => Ok((0, format!("pid {pid} had been started already"))),
             _ => this.start_again(node),
         };
-        let started = self.at_once(&seats, |node, _| Ok(self.in_turn(node, start)?.1))?;
+        let started = self.at_once(&slots, |node, _| Ok(self.with_node_lock(node, start)?.1))?;
         Ok(((self.clock)(), started.join("; ")))
     }
 
     /// Runs `work` for all nodes in parallel, and returns the first error.
     fn at_once(
         &self,
-        seats: &[(NodeId, &Seat)],
-        work: impl Fn(NodeId, &Seat) -> anyhow::Result<String> + Sync,
+        slots: &[(NodeId, &Slot)],
+        work: impl Fn(NodeId, &Slot) -> anyhow::Result<String> + Sync,
     ) -> anyhow::Result<Vec<String>> {
         std::thread::scope(|scope| {
             let work = &work;
-            let start = |&(node, seat): &(NodeId, _)| {
-                scope.spawn(move || work(node, seat).with_context(|| node.to_string()))
+            let start = |&(node, slot): &(NodeId, _)| {
+                scope.spawn(move || work(node, slot).with_context(|| node.to_string()))
             };
-            let threads: Vec<_> = seats.iter().map(start).collect();
+            let threads: Vec<_> = slots.iter().map(start).collect();
             let ended: Vec<_> = threads.into_iter().map(std::thread::ScopedJoinHandle::join).collect();
             ended
                 .into_iter()
@@ -75,9 +77,9 @@ impl Cluster {
     /// # Errors
     /// If a disk is still in use or its files cannot be written.
     pub fn close_disks(&self) -> anyhow::Result<()> {
-        let seats: Vec<(NodeId, &Seat)> = self.seats.iter().map(|(&node, seat)| (node, seat)).collect();
-        self.at_once(&seats, |_, seat| {
-            seat.disk.as_ref().map_or(Ok(()), Disk::close).map(|()| String::new())
+        let slots: Vec<(NodeId, &Slot)> = self.slots.iter().map(|(&node, slot)| (node, slot)).collect();
+        self.at_once(&slots, |_, slot| {
+            slot.disk.as_ref().map_or(Ok(()), Disk::close).map(|()| String::new())
         })?;
         Ok(())
     }
@@ -85,7 +87,7 @@ impl Cluster {
     /// Blocks a node's syncs from the `count`th next one on, or releases them with `None`. If the node is
     /// killed meanwhile, those syncs never happen.
     pub fn hold_sync(&self, node: NodeId, count: Option<u64>) {
-        if let Some(disk) = self.seats.get(&node).and_then(|seat| seat.disk.as_ref()) {
+        if let Some(disk) = self.slots.get(&node).and_then(|slot| slot.disk.as_ref()) {
             disk.hold(count);
         }
     }
@@ -93,17 +95,17 @@ impl Cluster {
     /// Returns whether a node is blocked on a held sync.
     #[must_use]
     pub fn holds_sync(&self, node: NodeId) -> bool {
-        self.seats.get(&node).and_then(|seat| seat.disk.as_ref()).is_some_and(Disk::holds)
+        self.slots.get(&node).and_then(|slot| slot.disk.as_ref()).is_some_and(Disk::holds)
     }
 
     /// Returns how many syncs a node has made, if it is on a simulated disk.
     #[must_use]
     pub fn syncs(&self, node: NodeId) -> Option<u64> {
-        self.seats.get(&node)?.disk.as_ref().map(Disk::syncs)
+        self.slots.get(&node)?.disk.as_ref().map(Disk::syncs)
     }
 }
 
-impl Seat {
+impl Slot {
     pub(crate) fn disk(&self) -> anyhow::Result<&Disk> {
         self.disk.as_ref().context("the node is not on a simulated disk")
     }

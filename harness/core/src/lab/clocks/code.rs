@@ -15,7 +15,8 @@ use dynasmrt::x64::X64Relocation;
 use dynasmrt::{DynasmApi, DynasmLabelApi, VecAssembler, dynasm};
 
 use super::page::{
-    AHEAD, BEAT, CLOCKS, FROM, GENERATION, LEAST, RAW, READY, REQUEST, SEEN, SLOPE, SLOTS, SWING,
+    AMPLITUDE, CLOCKS, DRIFT, FROM, GENERATION, HALF_PERIOD, OFFSET, OFFSET_MIN, RAW, READY, REQUEST, SEEN,
+    SLOTS,
 };
 
 /// Nanoseconds per second.
@@ -103,15 +104,15 @@ fn read_clock(ops: &mut Assembler, clock_gettime: u64) {
         ; mov rcx, r12
         ; sub rcx, [r8 + FROM]
         ; mov rax, rcx
-        ; imul QWORD [r8 + SLOPE]
+        ; imul QWORD [r8 + DRIFT]
         ; shrd rax, rdx, 32
         ; add r13, rax
-        ; add r13, [r8 + AHEAD]
-        ; test [r8 + BEAT], rcx
+        ; add r13, [r8 + OFFSET]
+        ; test [r8 + HALF_PERIOD], rcx
         ; jz >no_strobe
-        ; add r13, [r8 + SWING]
+        ; add r13, [r8 + AMPLITUDE]
         ; no_strobe:
-        ; mov rax, [r8 + LEAST]
+        ; mov rax, [r8 + OFFSET_MIN]
         ; add rax, r12
         ; cmp r13, rax
         ; cmovl r13, rax

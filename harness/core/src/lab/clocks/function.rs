@@ -34,8 +34,8 @@ impl ClockFunction {
         let since = raw.wrapping_sub(self.from);
         let drift = (i128::from(since) * i128::from(self.slope)) >> 32;
         let drift = i64::try_from(drift).expect("no clock runs for 292 years");
-        let swing = if since & self.beat == 0 { 0 } else { self.swing };
-        let seen = raw.wrapping_add(drift).wrapping_add(self.ahead).wrapping_add(swing);
+        let strobe = if since & self.beat == 0 { 0 } else { self.swing };
+        let seen = raw.wrapping_add(drift).wrapping_add(self.ahead).wrapping_add(strobe);
         seen.max(raw.wrapping_add(self.least))
     }
 

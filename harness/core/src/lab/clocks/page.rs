@@ -34,11 +34,11 @@ pub(super) const SEEN: i32 = 16;
 pub(super) const SLOTS: i32 = 64;
 /// Offsets in a clock's slot.
 pub(super) const FROM: i32 = 0;
-pub(super) const AHEAD: i32 = 8;
-pub(super) const SLOPE: i32 = 16;
-pub(super) const BEAT: i32 = 24;
-pub(super) const SWING: i32 = 32;
-pub(super) const LEAST: i32 = 40;
+pub(super) const OFFSET: i32 = 8;
+pub(super) const DRIFT: i32 = 16;
+pub(super) const HALF_PERIOD: i32 = 24;
+pub(super) const AMPLITUDE: i32 = 32;
+pub(super) const OFFSET_MIN: i32 = 40;
 /// The number of slots, which are indexed by the kernel's clock ids.
 pub(super) const CLOCKS: i32 = 12;
 
@@ -73,7 +73,7 @@ pub struct Page {
 #[derive(Debug, Default)]
 struct State {
     generation: u8,
-    is_wrong: bool,
+    is_faulty: bool,
     functions: [ClockFunction; CLOCKS as usize],
 }
 
@@ -110,7 +110,7 @@ impl Page {
     /// If the page cannot be written.
     pub fn set(&self, fault: Option<ClockFault>) -> anyhow::Result<()> {
         let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
-        state.is_wrong = fault.is_some();
+        state.is_faulty = fault.is_some();
         state.generation = state.generation.wrapping_add(1);
         self.write(GENERATION, &[state.generation])?;
         // Readers wait from here on, so the true time is read after their last reading.
@@ -130,8 +130,14 @@ impl Page {
 
     /// Returns whether a fault is active.
     #[must_use]
+    pub fn is_faulty(&self) -> bool {
+        self.state.lock().unwrap_or_else(PoisonError::into_inner).is_faulty
+    }
+
+    #[doc(hidden)]
+    #[must_use]
     pub fn is_wrong(&self) -> bool {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).is_wrong
+        self.is_faulty()
     }
 
     fn update(
@@ -148,11 +154,11 @@ impl Page {
         let mut bytes = [0; 48];
         for (offset, value) in [
             (FROM, function.from),
-            (AHEAD, function.ahead),
-            (SLOPE, function.slope),
-            (BEAT, function.beat),
-            (SWING, function.swing),
-            (LEAST, function.least),
+            (OFFSET, function.ahead),
+            (DRIFT, function.slope),
+            (HALF_PERIOD, function.beat),
+            (AMPLITUDE, function.swing),
+            (OFFSET_MIN, function.least),
         ] {
             let offset = usize::try_from(offset).expect("offsets are positive");
             bytes[offset..offset + 8].copy_from_slice(&value.to_le_bytes());
@@ -163,10 +169,10 @@ impl Page {
     /// Returns a reading of `clock`, taken when the process next reads the time.
     ///
     /// # Errors
-    /// If the process does not read the time through the vDSO within `patience`.
-    pub fn ask(&self, clock: ClockId, patience: Duration) -> anyhow::Result<ClockReading> {
+    /// If the process does not read the time through the vDSO within `timeout`.
+    pub fn read_clock(&self, clock: ClockId, timeout: Duration) -> anyhow::Result<ClockReading> {
         self.request(clock)?;
-        let deadline = Instant::now() + patience;
+        let deadline = Instant::now() + timeout;
         while Instant::now() < deadline {
             if let Some(reading) = self.answer(clock)? {
                 return Ok(reading);
@@ -174,7 +180,12 @@ impl Page {
             std::thread::sleep(POLL_INTERVAL);
         }
         self.write(REQUEST, &[0])?;
-        anyhow::bail!("it did not read its clock within {patience:?}")
+        anyhow::bail!("it did not read its clock within {timeout:?}")
+    }
+
+    #[doc(hidden)]
+    pub fn ask(&self, clock: ClockId, timeout: Duration) -> anyhow::Result<ClockReading> {
+        self.read_clock(clock, timeout)
     }
 
     /// Requests a reading of `clock`.
@@ -207,8 +218,8 @@ impl Page {
     ///
     /// # Errors
     /// If the readings show anything else.
-    pub fn prove(&self, fault: Option<ClockFault>, patience: Duration) -> anyhow::Result<String> {
-        let real = || self.ask(ClockId::CLOCK_REALTIME, patience);
+    pub fn prove(&self, fault: Option<ClockFault>, timeout: Duration) -> anyhow::Result<String> {
+        let real = || self.read_clock(ClockId::CLOCK_REALTIME, timeout);
         match fault {
             Some(ClockFault::Jump { ms }) => {
                 let ahead = real()?.ahead_ms();
@@ -216,7 +227,7 @@ impl Page {
                 Ok(format!("its real time is {ahead:+} ms off"))
             }
             Some(ClockFault::Strobe { ms }) => {
-                let deadline = Instant::now() + patience;
+                let deadline = Instant::now() + timeout;
                 let (mut saw_true, mut saw_offset) = (false, false);
                 while !(saw_true && saw_offset) {
                     let ahead = real()?.ahead_ms();
@@ -231,16 +242,16 @@ impl Page {
                 Ok(format!("its real time was right, and {ms:+} ms off"))
             }
             Some(ClockFault::Leap { ms }) => {
-                let ahead = self.ask(ClockId::CLOCK_MONOTONIC, patience)?.ahead_ms();
+                let ahead = self.read_clock(ClockId::CLOCK_MONOTONIC, timeout)?.ahead_ms();
                 ensure!(ahead >= i64::from(ms), "its monotonic clock is {ahead} ms ahead instead of {ms} ms");
                 Ok(format!("its monotonic clock is {ahead:+} ms off"))
             }
-            Some(ClockFault::Pace { percent }) => self.measure(percent, patience),
+            Some(ClockFault::Pace { percent }) => self.measure(percent, timeout),
             None => {
                 let ahead = real()?.ahead_ms();
                 ensure!(ahead == 0, "its real time is still {ahead} ms ahead");
-                // The clock may still be converging; `ask` has checked its parameters.
-                let ahead = self.ask(ClockId::CLOCK_MONOTONIC, patience)?.ahead_ms();
+                // The clock may still be converging; `read_clock` has checked its parameters.
+                let ahead = self.read_clock(ClockId::CLOCK_MONOTONIC, timeout)?.ahead_ms();
                 ensure!(ahead >= 0, "its monotonic clock is still {ahead} ms ahead");
                 Ok(match ahead {
                     0 => "its real time and its monotonic clock are right".to_owned(),
@@ -253,11 +264,11 @@ impl Page {
     }
 
     /// Verifies the speed of the monotonic clock.
-    fn measure(&self, percent: u32, patience: Duration) -> anyhow::Result<String> {
-        let first = self.ask(ClockId::CLOCK_MONOTONIC, patience)?;
-        let deadline = Instant::now() + patience;
+    fn measure(&self, percent: u32, timeout: Duration) -> anyhow::Result<String> {
+        let first = self.read_clock(ClockId::CLOCK_MONOTONIC, timeout)?;
+        let deadline = Instant::now() + timeout;
         loop {
-            let next = self.ask(ClockId::CLOCK_MONOTONIC, patience)?;
+            let next = self.read_clock(ClockId::CLOCK_MONOTONIC, timeout)?;
             let (passed, seen) = (next.raw - first.raw, next.seen - first.seen);
             if passed >= DRIFT_INTERVAL_NS {
                 let expected = passed * i64::from(percent) / 100;
@@ -327,13 +338,13 @@ mod tests {
         let (page, stop) = (Page::new().unwrap(), AtomicBool::new(false));
         std::thread::scope(|scope| {
             scope.spawn(|| unpatched_process(&page, &stop));
-            let patience = Duration::from_secs(10);
-            let right = page.set(None).and_then(|()| page.prove(None, patience));
+            let timeout = Duration::from_secs(10);
+            let right = page.set(None).and_then(|()| page.prove(None, timeout));
             let faults =
                 ["jump=+5ms", "jump=-3600000ms", "strobe=250ms", "leap=900ms", "pace=0%", "pace=150%"];
             let proofs = faults.map(|text| {
                 let fault = text.parse().expect(text);
-                page.set(Some(fault)).and_then(|()| page.prove(Some(fault), patience))
+                page.set(Some(fault)).and_then(|()| page.prove(Some(fault), timeout))
             });
             stop.store(true, Ordering::Relaxed);
             assert_eq!(right.unwrap(), "its real time and its monotonic clock are right");

@@ -10,7 +10,7 @@ use super::tree::Tree;
 
 /// The inodes for which ext4 would promise more than POSIX, since the last power loss.
 #[derive(Debug, Default)]
-pub(super) struct Ext4Promises {
+pub(super) struct Ext4Guarantees {
     /// Directories with unsynced names, and those of them that another sync has committed.
     dirty: BTreeSet<u64>,
     committed: BTreeSet<u64>,
@@ -25,7 +25,7 @@ pub(super) struct Ext4Promises {
     pub(super) has_discarded: bool,
 }
 
-impl Ext4Promises {
+impl Ext4Guarantees {
     /// Takes note of a change that is about to be applied to `tree`.
     pub(super) fn note(&mut self, tree: &mut Tree, change: &Change) {
         let mut write = |ino: u64, end: usize| {

@@ -128,9 +128,9 @@ fn read(dir: &Path) -> anyhow::Result<()> {
     ensure!(!found.contains(&UNSYNCED[0]), "bytes that were not synced have survived a power loss");
     ensure!(found == SYNCED, "bytes that were synced have changed");
     for (name, was_synced) in [("unnamed", false), ("new name", false), ("old name", true)] {
-        let is_there = OpenOptions::new().read(true).open(dir.join(name)).is_ok();
+        let exists = OpenOptions::new().read(true).open(dir.join(name)).is_ok();
         let step = if was_synced { "was synced is gone" } else { "was not synced has survived" };
-        ensure!(is_there == was_synced, "after a power loss, a name that {step}: `{name}`");
+        ensure!(exists == was_synced, "after a power loss, a name that {step}: `{name}`");
     }
     Ok(())
 }

@@ -11,7 +11,7 @@ use rand_pcg::Pcg64Mcg;
 
 use super::call::{Change, FileCall, Paths, Watcher};
 use super::content::Unsynced;
-use super::ext4::Ext4Promises;
+use super::ext4::Ext4Guarantees;
 use super::tree::Tree;
 use super::{DiskFault, DiskModel, Loss, Lost};
 
@@ -33,7 +33,7 @@ pub(super) struct State {
     pub(super) watcher: Option<Arc<Watcher>>,
     /// What the sync that is being applied covers, if not the whole file.
     covered: Option<Unsynced>,
-    ext4: Ext4Promises,
+    ext4: Ext4Guarantees,
     /// Whether a power loss has lost something that ext4 might have kept.
     pub(super) beyond_ext4: bool,
     /// The number of completed syncs, including failed ones.
@@ -67,7 +67,7 @@ impl State {
             sink: None,
             watcher: None,
             covered: None,
-            ext4: Ext4Promises::default(),
+            ext4: Ext4Guarantees::default(),
             beyond_ext4: false,
             syncs: 0,
             fails_from: None,
@@ -280,9 +280,9 @@ impl State {
         self.paths.clear();
         let mut rng = Pcg64Mcg::seed_from_u64(loss.seed);
         let lost = self.tree.lose_power(loss.torn, &mut || rng.random_range(0..100) < loss.keep_percent);
-        let promises = std::mem::take(&mut self.ext4);
+        let guarantees = std::mem::take(&mut self.ext4);
         self.beyond_ext4 |=
-            self.tree.model == DiskModel::Strict && promises.are_broken_by(lost, loss.keep_percent > 0);
+            self.tree.model == DiskModel::Strict && guarantees.are_broken_by(lost, loss.keep_percent > 0);
         lost
     }
 }

@@ -45,7 +45,7 @@ fn only_synced_data_survives_a_power_loss() {
 }
 
 #[test]
-fn a_held_sync_fails_if_errors_begin_meanwhile() {
+fn a_held_sync_fails_if_errors_begin_while_it_waits() {
     let (mut state, ino) = with_file();
     state.hold(Some(1));
     assert!(state.is_held());

@@ -67,8 +67,8 @@ impl Shape {
             Shape::Halves => between(&order[..count / 2], &order[count / 2..]),
             // 5 → 1, 6 → 1, 7 → 2: the other side must keep a majority after losing one more node.
             Shape::Minority => {
-                let few = count.saturating_sub(count / 2 + 2).max(1);
-                between(&order[..few], &order[few..])
+                let minority_size = count.saturating_sub(count / 2 + 2).max(1);
+                between(&order[..minority_size], &order[minority_size..])
             }
             Shape::Isolate => between(&order[..1], &order[1..]),
             Shape::Mute => one_way(&order[..1], &order[1..]),
@@ -96,11 +96,11 @@ fn ring(order: &[NodeId]) -> BTreeSet<Link> {
     let majority = count / 2 + 1;
     let reach = (majority - 1).div_ceil(2);
     let place = |node: NodeId| order.iter().position(|&other| other == node).unwrap_or(0);
-    let far = |link: &Link| {
-        let apart = place(link.from).abs_diff(place(link.to));
-        apart.min(count - apart) > reach
+    let is_far = |link: &Link| {
+        let distance = place(link.from).abs_diff(place(link.to));
+        distance.min(count - distance) > reach
     };
-    all_links(order).into_iter().filter(far).collect()
+    all_links(order).into_iter().filter(is_far).collect()
 }
 
 impl fmt::Display for Shape {
@@ -140,11 +140,11 @@ mod tests {
     use super::*;
 
     /// Returns, for each node, the nodes that it receives from, including itself.
-    fn hears(order: &[NodeId], cut: &BTreeSet<Link>) -> BTreeMap<NodeId, BTreeSet<NodeId>> {
-        let heard = |to: NodeId| {
+    fn reachable(order: &[NodeId], cut: &BTreeSet<Link>) -> BTreeMap<NodeId, BTreeSet<NodeId>> {
+        let peers = |to: NodeId| {
             order.iter().copied().filter(|&from| from == to || !cut.contains(&Link { from, to })).collect()
         };
-        order.iter().map(|&to| (to, heard(to))).collect()
+        order.iter().map(|&to| (to, peers(to))).collect()
     }
 
     fn order() -> impl Strategy<Value = Vec<NodeId>> {
@@ -200,7 +200,7 @@ mod tests {
         fn at_most_one_side_holds_a_majority(order in order()) {
             let majority = order.len() / 2 + 1;
             for shape in [Shape::Halves, Shape::Minority, Shape::Isolate] {
-                let sides: BTreeSet<_> = hears(&order, &shape.links(&order)).into_values().collect();
+                let sides: BTreeSet<_> = reachable(&order, &shape.links(&order)).into_values().collect();
                 prop_assert_eq!(sides.len(), 2, "{}", shape);
                 prop_assert!(sides.iter().filter(|side| side.len() >= majority).count() <= 1, "{}", shape);
             }
@@ -209,8 +209,8 @@ mod tests {
         #[test]
         fn only_the_bridge_sees_both_sides(order in order()) {
             prop_assume!(order.len() >= 3);
-            let heard = hears(&order, &Shape::Bridge.links(&order));
-            for (node, of) in heard {
+            let peers = reachable(&order, &Shape::Bridge.links(&order));
+            for (node, of) in peers {
                 prop_assert_eq!(of.len() == order.len(), node == order[0]);
                 prop_assert!(of.contains(&order[0]));
             }
@@ -218,12 +218,12 @@ mod tests {
 
         #[test]
         fn on_the_ring_each_node_sees_a_different_majority(order in order()) {
-            let heard = hears(&order, &Shape::Ring.links(&order));
+            let peers = reachable(&order, &Shape::Ring.links(&order));
             let majority = order.len() / 2 + 1;
-            prop_assert!(heard.values().all(|of| of.len() >= majority));
+            prop_assert!(peers.values().all(|of| of.len() >= majority));
             if Shape::Ring.fits(order.len()) {
-                prop_assert!(heard.values().all(|of| of.len() < order.len()));
-                prop_assert_eq!(heard.values().collect::<BTreeSet<_>>().len(), order.len());
+                prop_assert!(peers.values().all(|of| of.len() < order.len()));
+                prop_assert_eq!(peers.values().collect::<BTreeSet<_>>().len(), order.len());
             }
         }
     }

@@ -18,7 +18,7 @@ use ordeal_history::display::printable;
 
 use super::envelope::{Envelope, Fields, Origin, Problem};
 use super::journal::{DELIVERED, DUPLICATED, Journal, Record};
-use super::links::{Links, Passage};
+use super::links::{Links, SendOutcome};
 use super::pipes::{CHUNK_BYTES, Pipes};
 use super::services::{SERVICES, Services};
 use super::{Command, MessageCounts, NetworkCounts, Reply, Request, RouterConfig};
@@ -193,7 +193,7 @@ impl EventLoop {
         self.unsolicited_left = UNSOLICITED_MAX.min(self.unsolicited_left + UNSOLICITED_PER_REQUEST);
         let message = self.compose([client, client, Address::Node(index)], None, &request.body);
         self.calls.insert(request.client, (request, false));
-        self.arrive(message);
+        self.on_arrival(message);
     }
 
     pub(super) fn cancel(&mut self, client: u64) {
@@ -202,7 +202,7 @@ impl EventLoop {
 
     pub(super) fn impair(&mut self, links: Impairments) {
         self.links.impair(links, self.now);
-        std::mem::take(&mut self.held).into_iter().for_each(|message| self.arrive(message));
+        std::mem::take(&mut self.held).into_iter().for_each(|message| self.on_arrival(message));
     }
 
     pub(super) fn unfinished_line(&self, node: NodeId) -> Option<Origin> {
@@ -247,7 +247,7 @@ impl EventLoop {
             }
             while let Some(entry) = self.in_flight.first_entry().filter(|entry| entry.key().0 <= self.now) {
                 let message = entry.remove();
-                self.arrive(message);
+                self.on_arrival(message);
             }
             if self.now >= reap_all_at {
                 self.end_mutual_waits();
@@ -402,7 +402,7 @@ impl EventLoop {
     fn check_limits(&self, index: usize) -> Result<(), Problem> {
         const LOOP: &str =
             "look for a loop that sends without waiting, or a node that has stopped reading stdin";
-        let (bytes, what, hint) = match self.nodes[index].charged_bytes {
+        let (bytes, description, hint) = match self.nodes[index].charged_bytes {
             bytes if bytes > NODE_BYTES_MAX => (bytes, "its messages are undelivered", LOOP),
             _ if self.queued_bytes > QUEUED_BYTES_MAX => {
                 (self.queued_bytes, "messages are undelivered", LOOP)
@@ -412,7 +412,7 @@ impl EventLoop {
             }
             _ => return Ok(()),
         };
-        Err((format!("floods the router: {} MiB of {what}", bytes >> 20), hint))
+        Err((format!("floods the router: {} MiB of {description}", bytes >> 20), hint))
     }
 
     /// Creates, counts and charges a message.
@@ -434,7 +434,7 @@ impl EventLoop {
 
     /// Puts a message between nodes or services on its way.
     fn send(&mut self, message: Message) {
-        let Passage::Arrives { due, is_duplicated } =
+        let SendOutcome::Arrives { due, is_duplicated } =
             self.links.send(self.link(&message), message.line.len(), self.now)
         else {
             return self.discard(&message, "lost");
@@ -446,33 +446,33 @@ impl EventLoop {
             self.next_id += 1;
         }
         if due <= self.now && self.in_flight.is_empty() {
-            self.arrive(message);
+            self.on_arrival(message);
         } else {
             self.in_flight.insert((due, self.next_id), message);
         }
     }
 
-    fn arrive(&mut self, message: Message) {
+    fn on_arrival(&mut self, message: Message) {
         let link = self.link(&message);
         if link.is_some_and(|link| self.links.is_cut(link)) {
             return self.discard(&message, "cut");
         }
-        if link.is_some_and(|link| self.links.treatment(link).hold) {
+        if link.is_some_and(|link| self.links.impairment(link).hold) {
             return self.held.push(message);
         }
-        let fate = if message.is_copy { DUPLICATED } else { DELIVERED };
+        let outcome = if message.is_copy { DUPLICATED } else { DELIVERED };
         match message.to {
             Address::Node(index) if self.nodes[index].state == State::Down => self.discard(&message, "down"),
             Address::Node(index) => {
                 if let Some(gate) = self.nodes[index].gate.as_mut().filter(|gate| gate.withholds(&message)) {
                     return gate.waiting.push(message);
                 }
-                self.record(&message, fate);
+                self.record(&message, outcome);
                 self.nodes[index].inbox.push_back(message);
                 self.writable.insert(index);
             }
             Address::Service(service) => {
-                self.discard(&message, fate);
+                self.discard(&message, outcome);
                 if let (Address::Node(caller), Ok(body)) = (message.from, Fields::parse(message.body())) {
                     let body = self.services.handle(service, caller, &body, self.now);
                     let reply = self.compose([message.to, message.to, message.src], message.payer, &body);
@@ -481,7 +481,7 @@ impl EventLoop {
             }
             // A node forwarded a client's request to a service.
             Address::Client(client) => {
-                self.discard(&message, fate);
+                self.discard(&message, outcome);
                 let id = Fields::parse(message.body()).ok().and_then(|body| body.integer("in_reply_to"));
                 if self.calls.get(&client).is_some_and(|(it, _)| Some(it.msg_id.cast_signed()) == id)
                     && let (Some((request, _)), Some(payer)) = (self.calls.remove(&client), message.payer)
@@ -495,7 +495,7 @@ impl EventLoop {
 
     fn open_gate(&mut self, index: usize) {
         let waiting = self.nodes[index].gate.take().unwrap_or_default().waiting;
-        waiting.into_iter().for_each(|message| self.arrive(message));
+        waiting.into_iter().for_each(|message| self.on_arrival(message));
     }
 
     fn end_mutual_waits(&mut self) {
@@ -507,13 +507,13 @@ impl EventLoop {
         }
     }
 
-    fn discard(&mut self, message: &Message, fate: &str) {
-        self.record(message, fate);
+    fn discard(&mut self, message: &Message, outcome: &str) {
+        self.record(message, outcome);
         self.release(message);
     }
 
-    fn record(&mut self, message: &Message, fate: &str) {
-        if [DELIVERED, DUPLICATED].contains(&fate) {
+    fn record(&mut self, message: &Message, outcome: &str) {
+        if [DELIVERED, DUPLICATED].contains(&outcome) {
             self.counts_of(message).recv_count += 1;
             if self.config.log_received {
                 echo(&format!("received {}", message.line.trim_end()));
@@ -522,7 +522,7 @@ impl EventLoop {
         let Some(journal) = &mut self.journal else { return };
         let [from, to] = [message.from, message.to].map(|address| address.name(&self.config));
         let (sent_ns, ended_ns) = (journal.ns(message.sent), journal.ns(self.now));
-        let record = Record { sent_ns, ended_ns, from: &from, to: &to, fate, body: message.body() };
+        let record = Record { sent_ns, ended_ns, from: &from, to: &to, outcome, body: message.body() };
         if let Err(error) = journal.write(&record) {
             self.fail(format!("write the log of messages: {error}\nhint: check the free space of the disk"));
         }

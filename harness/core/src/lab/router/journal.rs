@@ -1,5 +1,5 @@
 //! The log of messages, `messages.log`. Each line has these fields, separated by tabs: the nanoseconds at which a
-//! message was sent and at which its fate was decided, the sender, the recipient, the fate, and the start of the body.
+//! message was sent and at which its outcome was decided, the sender, the recipient, the outcome, and the start of the body.
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Write};
@@ -13,9 +13,9 @@ const FILE_BYTES_MAX: usize = 64 << 20;
 /// The bytes of a body that are kept.
 const BODY_BYTES_MAX: usize = 240;
 
-/// The fate of a message that arrived as sent.
+/// The outcome of a message that arrived as sent.
 pub(crate) const DELIVERED: &str = "delivered";
-/// The fate of the extra copy of a message.
+/// The outcome of the extra copy of a message.
 pub(crate) const DUPLICATED: &str = "duplicated";
 
 /// One message of the log.
@@ -26,7 +26,7 @@ pub(crate) struct Record<'a> {
     pub(crate) from: &'a str,
     pub(crate) to: &'a str,
     /// [`DELIVERED`], [`DUPLICATED`], or the reason why it was dropped.
-    pub(crate) fate: &'a str,
+    pub(crate) outcome: &'a str,
     pub(crate) body: &'a str,
 }
 
@@ -53,10 +53,10 @@ impl Journal {
             std::fs::rename(self.dir.join(FILES[0]), self.dir.join(FILES[1]))?;
             *self = Journal::create(&self.dir, self.origin)?;
         }
-        let Record { sent_ns, ended_ns, from, to, fate, body } = *record;
+        let Record { sent_ns, ended_ns, from, to, outcome, body } = *record;
         let start = &body[..body.floor_char_boundary(BODY_BYTES_MAX)];
         let cut = if start.len() < body.len() { "…" } else { "" };
-        let line = format!("{sent_ns}\t{ended_ns}\t{from}\t{to}\t{fate}\t{start}{cut}\n");
+        let line = format!("{sent_ns}\t{ended_ns}\t{from}\t{to}\t{outcome}\t{start}{cut}\n");
         self.bytes += line.len();
         self.file.write_all(line.as_bytes())
     }
@@ -87,7 +87,7 @@ fn parse(line: &str) -> Option<Record<'_>> {
         ended_ns: fields.next()?.parse().ok()?,
         from: fields.next()?,
         to: fields.next()?,
-        fate: fields.next()?,
+        outcome: fields.next()?,
         body: fields.next()?,
     })
 }

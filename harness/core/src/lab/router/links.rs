@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
-use crate::lab::net::impairment::model::{Fate, LinkModel};
-use crate::lab::{Impairments, Link, Treatment};
+use crate::lab::net::impairment::model::{LinkModel, PacketDecision};
+use crate::lab::{Impairment, Impairments, Link};
 use crate::rng::{Stream, derive};
 
 /// The latency of messages that involve no client.
@@ -28,15 +28,15 @@ pub(crate) enum Distribution {
     Exponential,
 }
 
-/// The fate of a message when it is sent.
-pub(super) enum Passage {
+/// The outcome of a message when it is sent.
+pub(super) enum SendOutcome {
     Lost,
     Arrives { due: Instant, is_duplicated: bool },
 }
 
 pub(super) struct Links {
     pub(super) cut: HashSet<Link>,
-    impaired: HashMap<Link, (Treatment, LinkModel)>,
+    impaired: HashMap<Link, (Impairment, LinkModel)>,
     latency: Latency,
     rng: Pcg64Mcg,
 }
@@ -50,23 +50,23 @@ impl Links {
         self.cut.contains(&link)
     }
 
-    pub(super) fn treatment(&self, link: Link) -> Treatment {
-        self.impaired.get(&link).map(|(treatment, _)| *treatment).unwrap_or_default()
+    pub(super) fn impairment(&self, link: Link) -> Impairment {
+        self.impaired.get(&link).map(|(impairment, _)| *impairment).unwrap_or_default()
     }
 
     /// Replaces all impairments. A link whose impairment is unchanged keeps its state.
     pub(super) fn impair(&mut self, links: Impairments, now: Instant) {
         let mut before = std::mem::take(&mut self.impaired);
-        for (link, (treatment, seed)) in links {
+        for (link, (impairment, seed)) in links {
             let seed = derive(seed, Stream::Link(link.from.0, link.to.0));
-            let kept = before.remove(&link).filter(|(old, _)| *old == treatment);
+            let kept = before.remove(&link).filter(|(old, _)| *old == impairment);
             self.impaired
-                .insert(link, kept.unwrap_or_else(|| (treatment, LinkModel::new(treatment, seed, now))));
+                .insert(link, kept.unwrap_or_else(|| (impairment, LinkModel::new(impairment, seed, now))));
         }
     }
 
-    /// Decides the fate of a message. `link` is `None` if one end is a service. Cuts and holds apply on arrival.
-    pub(super) fn send(&mut self, link: Option<Link>, bytes: usize, now: Instant) -> Passage {
+    /// Decides the outcome of a message. `link` is `None` if one end is a service. Cuts and holds apply on arrival.
+    pub(super) fn send(&mut self, link: Option<Link>, bytes: usize, now: Instant) -> SendOutcome {
         let latency = self.latency.mean.mul_f64(
             match self.latency.distribution {
                 Distribution::Constant => 1.0,
@@ -76,10 +76,12 @@ impl Links {
             .abs(),
         );
         match link.and_then(|link| self.impaired.get_mut(&link)).map(|(_, model)| model.admit(now, bytes)) {
-            None | Some(Fate::Held) => Passage::Arrives { due: now + latency, is_duplicated: false },
-            Some(Fate::Lost | Fate::Full) => Passage::Lost,
-            Some(Fate::Arrives(it)) => {
-                Passage::Arrives { due: it.due + latency, is_duplicated: it.is_copied }
+            None | Some(PacketDecision::Held) => {
+                SendOutcome::Arrives { due: now + latency, is_duplicated: false }
+            }
+            Some(PacketDecision::Lost | PacketDecision::Full) => SendOutcome::Lost,
+            Some(PacketDecision::Arrives(it)) => {
+                SendOutcome::Arrives { due: it.due + latency, is_duplicated: it.is_copied }
             }
         }
     }
@@ -100,8 +102,8 @@ mod tests {
         ] {
             let mut links = Links::new(Latency { mean, distribution }, generator(1, Stream::Packets));
             let draw = |_| match links.send(None, 0, now) {
-                Passage::Arrives { due, .. } => (due - now).as_millis(),
-                Passage::Lost => panic!("no link is impaired"),
+                SendOutcome::Arrives { due, .. } => (due - now).as_millis(),
+                SendOutcome::Lost => panic!("no link is impaired"),
             };
             let all: Vec<u128> = (0..5_000).map(draw).collect();
             assert!((95..105).contains(&(all.iter().sum::<u128>() / 5_000)), "{distribution:?}");

@@ -32,7 +32,7 @@ pub(crate) use services::SERVICES;
 use self::event_loop::{EventLoop, WAKER};
 use self::journal::Journal;
 use self::pipes::Pipes;
-use super::{Impairments, Keep, Lab, LabKind, Link, Treatment, all_links, same_impairment};
+use super::{Impairment, Impairments, Keep, Lab, LabKind, Link, all_links, same_impairment};
 use crate::node_id::NodeId;
 
 /// The settings of a router.
@@ -181,15 +181,15 @@ impl Router {
 
     fn query<T: Send + 'static>(
         &self,
-        question: impl FnOnce(&mut EventLoop) -> T + Send + 'static,
+        request: impl FnOnce(&mut EventLoop) -> T + Send + 'static,
     ) -> anyhow::Result<T> {
         let (answer, answers) = mpsc::channel();
-        self.post(move |it| drop(answer.send(question(it))));
+        self.post(move |it| drop(answer.send(request(it))));
         answers.recv().context("the router has stopped")
     }
 }
 
-/// Nodes have no addresses. The router decides the fate of every message, so its tables are the evidence of a fault.
+/// Nodes have no addresses. The router decides the outcome of every message, so its tables are the evidence of a fault.
 impl Lab for Router {
     fn kind(&self) -> LabKind {
         LabKind::Proxy
@@ -222,34 +222,34 @@ impl Lab for Router {
         self.query(move |it| !it.links.is_cut(link))
     }
 
-    fn survey(&self, _silent: &BTreeSet<Link>, _patience: Duration) -> anyhow::Result<BTreeSet<Link>> {
+    fn survey(&self, _silent: &BTreeSet<Link>, _timeout: Duration) -> anyhow::Result<BTreeSet<Link>> {
         let all = all_links(&Vec::from_iter(self.nodes.iter().map(|(node, _)| *node)));
         self.query(move |it| all.into_iter().filter(|link| !it.links.is_cut(*link)).collect())
     }
 
-    fn treat(&self, links: &BTreeSet<Link>, treatment: &Treatment, seed: u64) -> anyhow::Result<()> {
-        self.impair(&same_impairment(links, treatment, seed))
+    fn treat(&self, links: &BTreeSet<Link>, impairment: &Impairment, seed: u64) -> anyhow::Result<()> {
+        self.impair(&same_impairment(links, impairment, seed))
     }
 
     fn impair(&self, links: &Impairments) -> anyhow::Result<()> {
         ensure!(
             links
                 .values()
-                .all(|(treatment, _)| treatment.corrupt_per_mille == 0 && treatment.broken.is_none()),
+                .all(|(impairment, _)| impairment.corrupt_per_mille == 0 && impairment.broken.is_none()),
             "the router carries whole messages\nhint: leave out corrupt, reset and half-open"
         );
         let links = links.clone();
         self.query(move |it| it.impair(links))
     }
 
-    fn prove_treated(&self, links: &BTreeSet<Link>, treatment: &Treatment) -> anyhow::Result<String> {
-        let (count, links, treatment) = (links.len(), links.clone(), *treatment);
+    fn prove_treated(&self, links: &BTreeSet<Link>, impairment: &Impairment) -> anyhow::Result<String> {
+        let (count, links, impairment) = (links.len(), links.clone(), *impairment);
         let other =
-            self.query(move |it| links.into_iter().find(|link| it.links.treatment(*link) != treatment))?;
+            self.query(move |it| links.into_iter().find(|link| it.links.impairment(*link) != impairment))?;
         match other {
             Some(link) => bail!("the router treats {link} otherwise"),
-            None if treatment.is_none() => Ok(format!("the router impairs none of {count} links")),
-            None => Ok(format!("the router applies {treatment} to {count} links")),
+            None if impairment.is_none() => Ok(format!("the router impairs none of {count} links")),
+            None => Ok(format!("the router applies {impairment} to {count} links")),
         }
     }
 

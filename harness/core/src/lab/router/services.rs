@@ -215,7 +215,7 @@ mod tests {
             Fixture(Services::new(generator(1, Stream::Script)), Instant::now())
         }
 
-        fn ask(&mut self, service: &str, caller: usize, body: &str) -> Value {
+        fn call_service(&mut self, service: &str, caller: usize, body: &str) -> Value {
             let (service, body) =
                 (SERVICES.iter().position(|it| *it == service).unwrap(), body.replace('\'', "\""));
             serde_json::from_str(&self.0.handle(service, caller, &Fields::parse(&body).unwrap(), self.1))
@@ -223,11 +223,11 @@ mod tests {
         }
 
         fn write(&mut self, service: &str, caller: usize, key: &str, value: u64) {
-            self.ask(service, caller, &format!("{{'type':'write','key':'{key}','value':{value}}}"));
+            self.call_service(service, caller, &format!("{{'type':'write','key':'{key}','value':{value}}}"));
         }
 
         fn read(&mut self, service: &str, caller: usize) -> Option<u64> {
-            self.ask(service, caller, "{'type':'read','key':'k'}")["value"].as_u64()
+            self.call_service(service, caller, "{'type':'read','key':'k'}")["value"].as_u64()
         }
     }
 
@@ -255,7 +255,7 @@ mod tests {
             ("lin-tso", "{'type':'ts'}", "ts", json!(0)),
             ("lin-tso", "{'type':'ts'}", "ts", json!(1)),
         ] {
-            assert_eq!(services.ask(service, 0, body)[field], expected, "{body}");
+            assert_eq!(services.call_service(service, 0, body)[field], expected, "{body}");
         }
     }
 

@@ -72,21 +72,21 @@ pub fn choose(want: NetChoice) -> anyhow::Result<Choice> {
     }
     match probed() {
         Ok(choice) => Ok(choice),
-        Err(why) if want == NetChoice::Auto => {
-            Ok(proxy(format!("the kernel backend does not work here: {why}")))
+        Err(reason) if want == NetChoice::Auto => {
+            Ok(proxy(format!("the kernel backend does not work here: {reason}")))
         }
-        Err(why) => {
+        Err(reason) => {
             bail!(
-                "the kernel backend does not work here: {why}\n\
+                "the kernel backend does not work here: {reason}\n\
                  hint: `ordeal doctor` says what is missing, `--net proxy` needs nothing"
             )
         }
     }
 }
 
-fn proxy(why: String) -> Choice {
-    let untreated = Some("the proxy backend forwards streams, not packets".to_owned());
-    Choice { kind: LabKind::Proxy, why, pids: false, untreated }
+fn proxy(reason: String) -> Choice {
+    let impairment_unavailable = Some("the proxy backend forwards streams, not packets".to_owned());
+    Choice { kind: LabKind::Proxy, why: reason, pids: false, untreated: impairment_unavailable }
 }
 
 /// Probes the kernel backend once per process.
@@ -94,16 +94,16 @@ fn probed() -> Result<Choice, String> {
     static PROBED: OnceLock<Result<Choice, String>> = OnceLock::new();
     let attempt = || {
         let since = Instant::now();
-        let (trial, refused) = try_kernel().map_err(|why| format!("{why:#}"))?;
-        let why = kernel_works(&trial, refused.as_ref(), since.elapsed());
-        Ok(Choice { kind: LabKind::Kernel, why, pids: refused.is_none(), untreated: trial.untreated })
+        let (trial, refused) = try_kernel().map_err(|reason| format!("{reason:#}"))?;
+        let reason = kernel_works(&trial, refused.as_ref(), since.elapsed());
+        Ok(Choice { kind: LabKind::Kernel, why: reason, pids: refused.is_none(), untreated: trial.untreated })
     };
     PROBED.get_or_init(attempt).clone()
 }
 
 fn kernel_works(trial: &Trial, refused: Option<&anyhow::Error>, took: Duration) -> String {
     let user = if nix::unistd::geteuid().is_root() { "as root" } else { "without root" };
-    let rest = refused.map_or_else(String::new, |why| format!("; no pid namespace: {why:#}"));
+    let rest = refused.map_or_else(String::new, |reason| format!("; no pid namespace: {reason:#}"));
     format!(
         "namespaces and {} work here {user}, proven on a cut link in {} ms{rest}",
         trial.firewall,
@@ -125,10 +125,10 @@ fn try_kernel() -> anyhow::Result<(Trial, Option<anyhow::Error>)> {
 /// Returns whether this process is inside the harness's sandbox.
 #[must_use]
 pub fn is_inside() -> bool {
-    let here = std::fs::read_link("/proc/self/ns/net").ok();
+    let current = std::fs::read_link("/proc/self/ns/net").ok();
     let outside = std::env::var_os(OUTSIDE);
-    match (here, outside) {
-        (Some(here), Some(outside)) => here.as_os_str() != outside,
+    match (current, outside) {
+        (Some(current), Some(outside)) => current.as_os_str() != outside,
         _ => false,
     }
 }
@@ -140,7 +140,7 @@ pub fn is_inside() -> bool {
 /// If the child cannot be started.
 pub fn reexec_inside(choice: &Choice) -> anyhow::Result<u8> {
     let arguments: Vec<OsString> = std::env::args_os().skip(1).collect();
-    let mut command = entering(choice, &arguments)?;
+    let mut command = sandbox_command(choice, &arguments)?;
     // In its own group, the inner harness receives Ctrl-C only once, from us.
     command.process_group(0);
     let forwarder = SignalForwarder::new()?;
@@ -149,7 +149,7 @@ pub fn reexec_inside(choice: &Choice) -> anyhow::Result<u8> {
 }
 
 /// Returns a command that runs this program with `arguments` inside the sandbox.
-pub(crate) fn entering(choice: &Choice, arguments: &[OsString]) -> anyhow::Result<Command> {
+pub(crate) fn sandbox_command(choice: &Choice, arguments: &[OsString]) -> anyhow::Result<Command> {
     let outside = std::fs::read_link("/proc/self/ns/net").context("read /proc/self/ns/net")?;
     let mut command = exec::this_program();
     command.args(["lab-exec", "enter"]);

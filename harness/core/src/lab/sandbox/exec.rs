@@ -274,8 +274,8 @@ impl Options {
     }
 
     fn disk(self) -> anyhow::Result<u8> {
-        let [what, dir] = self.rest.as_slice() else { bail!("expected a step and a directory") };
-        self_test::main(what.to_str().unwrap_or_default(), dir.as_ref())?;
+        let [step, dir] = self.rest.as_slice() else { bail!("expected a step and a directory") };
+        self_test::main(step.to_str().unwrap_or_default(), dir.as_ref())?;
         Ok(0)
     }
 
@@ -354,8 +354,8 @@ fn map_ids(inside: u32, user: Uid, group: Gid) -> anyhow::Result<()> {
 }
 
 fn refused(error: Errno, pids: bool) -> anyhow::Error {
-    let which = if pids { "user, network, mount and pid" } else { "user, network and mount" };
-    anyhow::anyhow!("the kernel refuses new {which} namespaces: {error}")
+    let namespaces = if pids { "user, network, mount and pid" } else { "user, network and mount" };
+    anyhow::anyhow!("the kernel refuses new {namespaces} namespaces: {error}")
 }
 
 /// The signals that are forwarded to the child.

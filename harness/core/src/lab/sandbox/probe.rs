@@ -11,7 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::enter::{self, Choice};
 use crate::lab::net::impairment::Impairment;
 use crate::lab::net::kernel::{KernelLab, tool};
-use crate::lab::{Lab, LabKind, Link, PATIENCE};
+use crate::lab::{Lab, LabKind, Link, PROBE_TIMEOUT};
 use crate::node_id::NodeId;
 
 /// The timeout of the probe: 20 times its usual duration.
@@ -60,7 +60,7 @@ impl Trial {
     /// If the child cannot create them.
     pub fn in_child(pids: bool) -> anyhow::Result<Trial> {
         let choice = Choice { kind: LabKind::Kernel, why: "a trial".to_owned(), pids, untreated: None };
-        let mut command = enter::entering(&choice, &["lab-exec".into(), "trial".into()])?;
+        let mut command = enter::sandbox_command(&choice, &["lab-exec".into(), "trial".into()])?;
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let child = command.spawn().context("start a child for the trial")?;
         let pid = nix::unistd::Pid::from_raw(i32::try_from(child.id())?);
@@ -92,9 +92,9 @@ impl Trial {
     /// # Errors
     /// With the first failed step.
     pub fn passed(self) -> anyhow::Result<Trial> {
-        match self.steps.iter().find_map(|step| step.failed.as_ref().map(|why| (&step.what, why))) {
+        match self.steps.iter().find_map(|step| step.failed.as_ref().map(|reason| (&step.what, reason))) {
             None => Ok(self),
-            Some((what, why)) => bail!("{what}: {why}"),
+            Some((description, reason)) => bail!("{description}: {reason}"),
         }
     }
 
@@ -102,12 +102,12 @@ impl Trial {
     pub(crate) fn print() -> anyhow::Result<u8> {
         anyhow::ensure!(enter::is_inside(), "the probe must run inside the sandbox: use `lab-exec enter`");
         let mut out = std::io::stdout();
-        serde_json::to_writer(&mut out, &Trial::here())?;
+        serde_json::to_writer(&mut out, &Trial::in_this_process())?;
         writeln!(out)?;
         Ok(0)
     }
 
-    fn here() -> Trial {
+    fn in_this_process() -> Trial {
         let mut trial = Trial { steps: Vec::new(), firewall: String::new(), untreated: None };
         let ip = |arguments: &str| {
             let mut command = Command::new(tool::find("ip")?);
@@ -115,14 +115,14 @@ impl Trial {
             tool::run(command, "")
         };
         for kind in StepKind::ALL {
-            let (what, result) = match kind {
+            let (description, result) = match kind {
                 StepKind::FindIp => ("program ip", tool::find("ip").map(drop)),
                 StepKind::Veth => ("veth", ip("link add trial0 type veth peer name trial1")),
                 StepKind::Bridge => ("bridge", ip("link add trial2 type bridge")),
                 StepKind::Partition => ("cut and heal a link", trial.try_network_faults()),
             };
             let failed = result.as_ref().err().map(|error| format!("{error:#}"));
-            trial.steps.push(Step { what: what.to_owned(), failed });
+            trial.steps.push(Step { what: description.to_owned(), failed });
             if result.is_err() {
                 break;
             }
@@ -144,10 +144,10 @@ fn cut_and_heal() -> anyhow::Result<KernelLab> {
     let lab = KernelLab::new(&[one, two])?;
     let cut = [Link { from: one, to: two }].into();
     lab.cut(&cut)?;
-    let arrived = lab.survey(&cut, PATIENCE)?;
+    let arrived = lab.survey(&cut, PROBE_TIMEOUT)?;
     anyhow::ensure!(arrived == [Link { from: two, to: one }].into(), "of both links, {arrived:?} answered");
     lab.cut(&[].into())?;
-    anyhow::ensure!(lab.survey(&[].into(), PATIENCE)?.len() == 2, "the healed link stays silent");
+    anyhow::ensure!(lab.survey(&[].into(), PROBE_TIMEOUT)?.len() == 2, "the healed link stays silent");
     Ok(lab)
 }
 

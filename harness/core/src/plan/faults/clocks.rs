@@ -7,7 +7,7 @@ use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
 use crate::lab::clocks::ClockFault;
 use crate::node_id::NodeId;
-use crate::plan::generate::deal;
+use crate::plan::generate::draw_variants;
 use crate::plan::{Fault, PlannedFault, Settings, SyntaxError, Victims, Words};
 use crate::rng::{Stream, generator};
 
@@ -20,9 +20,9 @@ pub(super) const DESCRIPTOR: Descriptor = Descriptor {
     syntax: &[("clocks", read)],
 };
 
-pub(super) fn inject(nodes: &[NodeId], wrong: ClockFault) -> Injection {
-    Injection::per_node("clocks", nodes, &format!(" {wrong}"), |node| {
-        (Action::SetClocks { node, wrong }, Action::RightClocks { node })
+pub(super) fn inject(nodes: &[NodeId], fault: ClockFault) -> Injection {
+    Injection::per_node("clocks", nodes, &format!(" {fault}"), |node| {
+        (Action::SetClocks { node, wrong: fault }, Action::RightClocks { node })
     })
 }
 
@@ -32,7 +32,10 @@ fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
 
 fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
     let mut rng = generator(settings.seed, Stream::Clocks);
-    deal(settings, count, variants(&mut rng), rng, |victims, wrong| Fault::Clocks { victims, wrong })
+    draw_variants(settings, count, variants(&mut rng), rng, |victims, fault| Fault::Clocks {
+        victims,
+        wrong: fault,
+    })
 }
 
 fn variants(rng: &mut Pcg64Mcg) -> Vec<ClockFault> {

@@ -20,34 +20,34 @@ pub(super) const DESCRIPTOR: Descriptor = Descriptor {
     syntax: &[("damage", read)],
 };
 
-pub(super) fn inject(nodes: &[NodeId], harm: Corruption, seed: u64) -> Injection {
-    Injection::per_node("damage to files of", nodes, &format!(" ({harm})"), |node| {
+pub(super) fn inject(nodes: &[NodeId], corruption: Corruption, seed: u64) -> Injection {
+    Injection::per_node("damage to files of", nodes, &format!(" ({corruption})"), |node| {
         // Each node loses different data.
         let seed = seed.wrapping_add(u64::from(node.0));
-        (Action::Damage { node, harm, seed }, Action::StartDamaged { node })
+        (Action::Damage { node, harm: corruption, seed }, Action::StartDamaged { node })
     })
 }
 
 fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
-    let (victims, harm) = (Victims::read(words)?, words.one_of(&Corruption::ALL)?);
+    let (victims, corruption) = (Victims::read(words)?, words.one_of(&Corruption::ALL)?);
     let seed = if words.take("draw") { words.read("a number like 17")? } else { 0 };
-    Ok(Fault::Damage { victims, harm, seed })
+    Ok(Fault::Damage { victims, harm: corruption, seed })
 }
 
 /// One node at a time, so that the others have the data.
 fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
     let mut rng = generator(settings.seed, Stream::Damage);
-    let mut harms = Corruption::ALL.to_vec();
-    harms.retain(|harm| harm.spares_the_last());
-    harms.shuffle(&mut rng);
-    let times = times(settings.time_ms, count, &mut rng).into_iter().zip(harms.into_iter().cycle());
+    let mut corruptions = Corruption::ALL.to_vec();
+    corruptions.retain(|corruption| corruption.spares_the_last());
+    corruptions.shuffle(&mut rng);
+    let times = times(settings.time_ms, count, &mut rng).into_iter().zip(corruptions.into_iter().cycle());
     times
-        .map(|((at_ms, _), harm)| {
+        .map(|((at_ms, _), corruption)| {
             let mut nodes = settings.node_ids();
             nodes.shuffle(&mut rng);
             let extent = if rng.random_bool(0.5) { Extent::Leader } else { Extent::One };
             let seed = u64::from(rng.random::<u32>());
-            let fault = Fault::Damage { victims: extent.victims(nodes), harm, seed };
+            let fault = Fault::Damage { victims: extent.victims(nodes), harm: corruption, seed };
             PlannedFault { at_ms, for_ms: 0, anchor: None, fault }
         })
         .collect()

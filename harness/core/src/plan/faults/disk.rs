@@ -28,14 +28,14 @@ const SYNCS_MAX: u64 = 20;
 /// Sync latency of a slow disk: from noticeable to long enough that a leader steps down.
 const SLOW_MS: std::ops::RangeInclusive<u64> = 20..=300;
 
-pub(super) fn inject(nodes: &[NodeId], trouble: DiskFault) -> Injection {
-    Injection::per_node("disk fault on", nodes, &format!(" ({trouble})"), |node| {
-        (Action::SpoilDisk { node, trouble }, Action::MendDisk { node })
+pub(super) fn inject(nodes: &[NodeId], fault: DiskFault) -> Injection {
+    Injection::per_node("disk fault on", nodes, &format!(" ({fault})"), |node| {
+        (Action::SpoilDisk { node, trouble: fault }, Action::MendDisk { node })
     })
 }
 
-pub(super) fn write(f: &mut fmt::Formatter<'_>, victims: &Victims, trouble: DiskFault) -> fmt::Result {
-    match trouble {
+pub(super) fn write(f: &mut fmt::Formatter<'_>, victims: &Victims, fault: DiskFault) -> fmt::Result {
+    match fault {
         DiskFault::Errors { from } => write!(f, "disk {victims} fails {from}"),
         DiskFault::Full => write!(f, "disk {victims} full"),
         DiskFault::Slow { ms } => write!(f, "disk {victims} slow {ms}"),
@@ -44,16 +44,16 @@ pub(super) fn write(f: &mut fmt::Formatter<'_>, victims: &Victims, trouble: Disk
 
 fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     let victims = Victims::read(words)?;
-    let trouble = if words.take("full") {
+    let fault = if words.take("full") {
         DiskFault::Full
     } else if words.take("slow") {
         DiskFault::Slow { ms: words.read("milliseconds like 120")? }
     } else if words.take("fails") {
         DiskFault::Errors { from: words.read::<NonZeroU64>("a sync number, like 1")?.get() }
     } else {
-        return Err(words.wrong("`full`, `slow` or `fails`"));
+        return Err(words.error("`full`, `slow` or `fails`"));
     };
-    Ok(Fault::Disk { victims, trouble })
+    Ok(Fault::Disk { victims, trouble: fault })
 }
 
 fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
@@ -64,12 +64,12 @@ fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
         let mut nodes = settings.node_ids();
         nodes.shuffle(&mut rng);
         let extent = if rng.random_bool(0.5) { Extent::Leader } else { Extent::One };
-        let trouble = match at % 3 {
+        let disk_fault = match at % 3 {
             0 => DiskFault::Errors { from: rng.random_range(1..=SYNCS_MAX) },
             1 => DiskFault::Full,
             _ => DiskFault::Slow { ms: rng.random_range(SLOW_MS) },
         };
-        let fault = Fault::Disk { victims: extent.victims(nodes), trouble };
+        let fault = Fault::Disk { victims: extent.victims(nodes), trouble: disk_fault };
         // A node exits on the first error and is restarted at once.
         let for_ms = if fault.is_moment() { 0 } else { for_ms };
         faults.push(PlannedFault { at_ms, for_ms, anchor: None, fault });

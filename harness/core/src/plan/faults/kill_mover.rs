@@ -21,13 +21,19 @@ const MOMENTS: [Moment; 4] = [Moment::Opened, Moment::Copied, Moment::Frozen, Mo
 impl Moment {
     /// Describes the stage, for use in a sentence.
     #[must_use]
-    pub fn told(self) -> &'static str {
+    pub fn description(self) -> &'static str {
         match self {
             Moment::Opened => "at the start of the migration",
             Moment::Copied => "while the shard is copied",
             Moment::Frozen => "while the shard is frozen",
             Moment::Over => "as soon as the shard is served again",
         }
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn told(self) -> &'static str {
+        self.description()
     }
 }
 

@@ -158,7 +158,9 @@ impl FaultKind {
     pub fn unsupported(self, nodes: u32, groups: u32) -> Option<&'static str> {
         match self.descriptor().needs {
             Needs::Nothing => None,
-            Needs::Nodes(least, why) | Needs::Bystanders(least, why) => (nodes < least).then_some(why),
+            Needs::Nodes(least, reason) | Needs::Bystanders(least, reason) => {
+                (nodes < least).then_some(reason)
+            }
             Needs::Groups => (groups < 2).then_some("a migration needs two groups"),
         }
     }
@@ -203,7 +205,7 @@ impl Fault {
             return parse(words);
         }
         let keywords: Vec<&str> = syntax().map(|(keyword, _)| *keyword).collect();
-        Err(words.wrong(&format!("a fault: one of {}", keywords.join(", "))))
+        Err(words.error(&format!("a fault: one of {}", keywords.join(", "))))
     }
 
     /// Returns the actions of a fault whose victims are resolved, or `None` if it is not a fixed list of
@@ -218,15 +220,17 @@ impl Fault {
             Fault::Kill { victims } => kill::inject(victims.named()),
             Fault::Pause { victims } => pause::inject(victims.named()),
             Fault::Power { victims, loss } => power::inject(victims.named(), *loss, running),
-            Fault::Disk { victims, trouble } => disk::inject(victims.named(), *trouble),
-            Fault::Damage { victims, harm, seed } => damage::inject(victims.named(), *harm, *seed),
-            Fault::Clocks { victims, wrong } => clocks::inject(victims.named(), *wrong),
-            Fault::Resources { victims, strain } => resources::inject(victims.named(), *strain),
+            Fault::Disk { victims, trouble: fault } => disk::inject(victims.named(), *fault),
+            Fault::Damage { victims, harm: corruption, seed } => {
+                damage::inject(victims.named(), *corruption, *seed)
+            }
+            Fault::Clocks { victims, wrong: clock_fault } => clocks::inject(victims.named(), *clock_fault),
+            Fault::Resources { victims, strain: limit } => resources::inject(victims.named(), *limit),
             Fault::Partition { .. } | Fault::Cut { .. } => partition::inject(self.cut(cluster, spare)?),
-            Fault::Packets { treatment, seed, .. } => {
+            Fault::Packets { treatment: impairment, seed, .. } => {
                 // The spare node may vote and lead.
                 let nodes: Vec<NodeId> = cluster.iter().copied().chain(spare).collect();
-                packets::inject(self.treated(&nodes)?, *treatment, *seed)
+                packets::inject(self.impaired_links(&nodes)?, *impairment, *seed)
             }
             Fault::Members { .. }
             | Fault::Transfer { .. }
@@ -244,17 +248,19 @@ impl fmt::Display for Fault {
             Fault::Kill { victims } => write!(f, "kill {victims}"),
             Fault::Pause { victims } => write!(f, "pause {victims}"),
             Fault::Power { victims, loss } => power::write(f, victims, loss),
-            Fault::Disk { victims, trouble } => disk::write(f, victims, *trouble),
-            Fault::Damage { victims, harm, seed } => write!(f, "damage {victims} {harm} draw {seed}"),
-            Fault::Clocks { victims, wrong } => write!(f, "clocks {victims} {wrong}"),
-            Fault::Resources { victims, strain } => write!(f, "strain {victims} {strain}"),
+            Fault::Disk { victims, trouble: fault } => disk::write(f, victims, *fault),
+            Fault::Damage { victims, harm: corruption, seed } => {
+                write!(f, "damage {victims} {corruption} draw {seed}")
+            }
+            Fault::Clocks { victims, wrong: clock_fault } => write!(f, "clocks {victims} {clock_fault}"),
+            Fault::Resources { victims, strain: limit } => write!(f, "strain {victims} {limit}"),
             Fault::Partition { shape, around } => write!(f, "partition {shape} {around}"),
-            Fault::Cut { victims, ways } => write!(f, "cut {victims} {ways} rest"),
-            Fault::Packets { reach, victims, treatment, seed } => {
-                write!(f, "packets {reach} {victims} {treatment} seed {seed}")
+            Fault::Cut { victims, ways: directions } => write!(f, "cut {victims} {directions} rest"),
+            Fault::Packets { reach, victims, treatment: impairment, seed } => {
+                write!(f, "packets {reach} {victims} {impairment} seed {seed}")
             }
             Fault::Members { change: MembersChange::Joins(node) } => write!(f, "add {node}"),
-            Fault::Members { change: MembersChange::Leaves(who) } => write!(f, "remove {who}"),
+            Fault::Members { change: MembersChange::Leaves(subject) } => write!(f, "remove {subject}"),
             Fault::Transfer { order } => {
                 write!(f, "transfer")?;
                 order.iter().try_for_each(|node| write!(f, " {node}"))

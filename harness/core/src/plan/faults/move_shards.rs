@@ -21,7 +21,7 @@ pub(super) fn read_route(words: &mut Words<'_>) -> Result<(u32, u32), SyntaxErro
     let ShardId(shard) = words.read("a shard like s3")?;
     let steps = words.peek().and_then(|word| word.strip_prefix('+')).and_then(|steps| steps.parse().ok());
     let steps = steps.filter(|&steps| steps > 0);
-    let steps = steps.ok_or_else(|| words.wrong("a distance in groups, like +1"))?;
+    let steps = steps.ok_or_else(|| words.error("a distance in groups, like +1"))?;
     words.next("a distance").map(|_| (shard, steps))
 }
 

@@ -60,11 +60,11 @@ impl Reach {
     pub const ALL: [Reach; 4] = [Reach::Around, Reach::From, Reach::To, Reach::Along];
 
     fn links(self, cluster: &[NodeId], nodes: &[NodeId]) -> BTreeSet<Link> {
-        let is_of = |node: &NodeId| nodes.contains(node);
+        let is_victim = |node: &NodeId| nodes.contains(node);
         let is_meant = |link: &Link| match self {
-            Reach::Around => is_of(&link.from) || is_of(&link.to),
-            Reach::From => is_of(&link.from),
-            Reach::To => is_of(&link.to),
+            Reach::Around => is_victim(&link.from) || is_victim(&link.to),
+            Reach::From => is_victim(&link.from),
+            Reach::To => is_victim(&link.to),
             Reach::Along => nodes.starts_with(&[link.from, link.to]),
         };
         all_links(cluster).into_iter().filter(is_meant).collect()
@@ -74,24 +74,30 @@ impl Reach {
 impl Fault {
     /// Returns the links that a packet fault with resolved victims impairs, or `None` for any other fault.
     #[must_use]
-    pub fn treated(&self, cluster: &[NodeId]) -> Option<ImpairedLinks> {
-        let Fault::Packets { reach, victims, treatment, .. } = self else { return None };
+    pub fn impaired_links(&self, cluster: &[NodeId]) -> Option<ImpairedLinks> {
+        let Fault::Packets { reach, victims, treatment: impairment, .. } = self else { return None };
         let place = match (reach, victims) {
             (Reach::Around, Victims::Role { role: Role::All, .. }) => "on all links".to_owned(),
             (Reach::Around, victims) => format!("to and from {victims}"),
             (Reach::From | Reach::To | Reach::Along, victims) => format!("{reach} {victims}"),
         };
         let links = reach.links(cluster, victims.named());
-        Some(ImpairedLinks { name: format!("packets {place}: {treatment}"), links })
+        Some(ImpairedLinks { name: format!("packets {place}: {impairment}"), links })
+    }
+
+    #[doc(hidden)]
+    #[must_use]
+    pub fn treated(&self, cluster: &[NodeId]) -> Option<ImpairedLinks> {
+        self.impaired_links(cluster)
     }
 }
 
 /// Parses the words after `packets`.
 fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     let (reach, victims) = (words.one_of(&Reach::ALL)?, Victims::read(words)?);
-    let treatment = words.read("what becomes of packets, like delay=20ms,loss=1%")?;
+    let impairment = words.read("what becomes of packets, like delay=20ms,loss=1%")?;
     let seed = if words.take("seed") { words.read("a number like 7")? } else { 0 };
-    Ok(Fault::Packets { reach, victims, treatment, seed })
+    Ok(Fault::Packets { reach, victims, treatment: impairment, seed })
 }
 
 impl fmt::Display for Reach {
@@ -107,7 +113,7 @@ impl fmt::Display for Reach {
 
 /// How many links a generated impairment may cover.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Breadth {
+enum Scope {
     /// Up to all links.
     Any,
     /// The links of one node, because more would stop the cluster from making progress.
@@ -116,7 +122,7 @@ enum Breadth {
 
 /// Returns one impairment of each kind. They are used in rotation, so a one-minute run covers them all. Each
 /// is strong enough to show in a few hundred probes, and weak enough for the cluster to make progress.
-fn treatments(rng: &mut Pcg64Mcg) -> Vec<(Impairment, Breadth)> {
+fn impairments(rng: &mut Pcg64Mcg) -> Vec<(Impairment, Scope)> {
     let none = Impairment::default();
     let some = |delay_ms: u32, jitter_ms: u32| Impairment {
         delay_us: delay_ms * 1_000,
@@ -124,50 +130,50 @@ fn treatments(rng: &mut Pcg64Mcg) -> Vec<(Impairment, Breadth)> {
         ..none
     };
     let mut all = vec![
-        (some(rng.random_range(5..=60), rng.random_range(2..=40)), Breadth::Any),
-        (Impairment { loss_per_mille: rng.random_range(50..=300), ..none }, Breadth::Any),
+        (some(rng.random_range(5..=60), rng.random_range(2..=40)), Scope::Any),
+        (Impairment { loss_per_mille: rng.random_range(50..=300), ..none }, Scope::Any),
         (
             Impairment {
                 loss_per_mille: rng.random_range(100..=300),
                 burst: rng.random_range(3..=10),
                 ..none
             },
-            Breadth::Any,
+            Scope::Any,
         ),
         (
             Impairment { duplicate_per_mille: 200, reorder_per_mille: rng.random_range(100..=400), ..none },
-            Breadth::Any,
+            Scope::Any,
         ),
-        (Impairment { corrupt_per_mille: rng.random_range(30..=100), ..none }, Breadth::OfOne),
-        (Impairment { rate_kbit: rng.random_range(1..=8) * 1_000, ..none }, Breadth::OfOne),
-        (Impairment { hold: true, ..none }, Breadth::OfOne),
+        (Impairment { corrupt_per_mille: rng.random_range(30..=100), ..none }, Scope::OfOne),
+        (Impairment { rate_kbit: rng.random_range(1..=8) * 1_000, ..none }, Scope::OfOne),
+        (Impairment { hold: true, ..none }, Scope::OfOne),
         (
             Impairment { loss_per_mille: 50, duplicate_per_mille: 50, reorder_per_mille: 100, ..some(2, 10) },
-            Breadth::Any,
+            Scope::Any,
         ),
     ];
     all.shuffle(rng);
     all
 }
 
-pub(crate) fn inject(treated: ImpairedLinks, treatment: Impairment, seed: u64) -> Injection {
-    let treat = |treatment| Action::Treat { links: treated.links.clone(), treatment, seed };
-    Injection { steps: vec![(treat(treatment), treat(Impairment::default()))], name: treated.name }
+pub(crate) fn inject(impaired: ImpairedLinks, impairment: Impairment, seed: u64) -> Injection {
+    let impair = |impairment| Action::Treat { links: impaired.links.clone(), treatment: impairment, seed };
+    Injection { steps: vec![(impair(impairment), impair(Impairment::default()))], name: impaired.name }
 }
 
 fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
     let rng = &mut generator(settings.seed, Stream::Packets);
     let times = times(settings.time_ms, count, rng);
-    let mut treatments = treatments(rng).into_iter().cycle();
+    let mut impairments = impairments(rng).into_iter().cycle();
     let mut draw = |(at_ms, for_ms): (u64, u64)| {
-        let (treatment, breadth) = treatments.next().expect("the cycle is infinite");
+        let (impairment, scope) = impairments.next().expect("the cycle is infinite");
         let mut order = settings.node_ids();
         order.shuffle(rng);
         let (first, leads) = (order[0], rng.random());
         let one = if leads { Victims::leader(first) } else { Victims::Nodes(vec![first]) };
         let all = Victims::Role { role: Role::All, otherwise: Vec::new() };
-        let (reach, victims) = match (rng.random_range(0..5), breadth) {
-            (0, Breadth::Any) => (Reach::Around, all),
+        let (reach, victims) = match (rng.random_range(0..5), scope) {
+            (0, Scope::Any) => (Reach::Around, all),
             (0 | 1, _) => (Reach::Around, one),
             (2, _) => (Reach::From, one),
             (3, _) => (Reach::To, one),
@@ -178,7 +184,7 @@ fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
             at_ms,
             for_ms,
             anchor: None,
-            fault: Fault::Packets { reach, victims, treatment, seed },
+            fault: Fault::Packets { reach, victims, treatment: impairment, seed },
         }
     };
     times.into_iter().map(&mut draw).collect()
@@ -190,9 +196,9 @@ mod tests {
 
     fn check(text: &str, name: &str, links: &str) {
         let fault = Fault::read(&mut Words::of(text)).unwrap_or_else(|error| panic!("{text}: {error}"));
-        let treated = fault.treated(&[1, 2, 3].map(NodeId)).expect("a packet fault");
-        let found: Vec<String> = treated.links.iter().map(Link::to_string).collect();
-        assert_eq!((treated.name.as_str(), found.join(" ").as_str()), (name, links), "{text}");
+        let impaired = fault.impaired_links(&[1, 2, 3].map(NodeId)).expect("a packet fault");
+        let found: Vec<String> = impaired.links.iter().map(Link::to_string).collect();
+        assert_eq!((impaired.name.as_str(), found.join(" ").as_str()), (name, links), "{text}");
     }
 
     #[test]

@@ -77,20 +77,20 @@ impl Fault {
                 };
                 let mut links = shape.links(&order);
                 if let Some(spare) = spare.filter(|spare| !order.contains(spare)) {
-                    links = beside_last(links, &order, spare);
+                    links = with_spare_beside_last(links, &order, spare);
                     order.push(spare);
                 }
                 Some(Cut { name: name(*shape, &order, &links, role.as_deref()), links })
             }
-            Fault::Cut { victims, ways } => {
-                let is_of = |node: &NodeId| victims.named().contains(node);
-                let is_cut = |link: &Link| match ways {
-                    Ways::Out => is_of(&link.from) && !is_of(&link.to),
-                    Ways::In => !is_of(&link.from) && is_of(&link.to),
-                    Ways::Both => is_of(&link.from) != is_of(&link.to),
+            Fault::Cut { victims, ways: directions } => {
+                let is_victim = |node: &NodeId| victims.named().contains(node);
+                let is_cut = |link: &Link| match directions {
+                    Ways::Out => is_victim(&link.from) && !is_victim(&link.to),
+                    Ways::In => !is_victim(&link.from) && is_victim(&link.to),
+                    Ways::Both => is_victim(&link.from) != is_victim(&link.to),
                 };
-                let seats: Vec<NodeId> = cluster.iter().copied().chain(spare).collect();
-                let links = all_links(&seats).into_iter().filter(is_cut).collect();
+                let all_nodes: Vec<NodeId> = cluster.iter().copied().chain(spare).collect();
+                let links = all_links(&all_nodes).into_iter().filter(is_cut).collect();
                 Some(Cut { name: self.to_string(), links })
             }
             _ => None,
@@ -99,7 +99,7 @@ impl Fault {
 }
 
 /// Adds the spare's counterpart of each link of the last node.
-fn beside_last(links: BTreeSet<Link>, order: &[NodeId], spare: NodeId) -> BTreeSet<Link> {
+fn with_spare_beside_last(links: BTreeSet<Link>, order: &[NodeId], spare: NodeId) -> BTreeSet<Link> {
     let place = |node: NodeId| if order.last() == Some(&node) { spare } else { node };
     let beside: Vec<Link> =
         links.iter().map(|link| Link { from: place(link.from), to: place(link.to) }).collect();
@@ -108,26 +108,26 @@ fn beside_last(links: BTreeSet<Link>, order: &[NodeId], spare: NodeId) -> BTreeS
 
 fn name(shape: Shape, order: &[NodeId], links: &BTreeSet<Link>, role: Option<&str>) -> String {
     let Some(&first) = order.first() else { return shape.to_string() };
-    let who = role.map_or_else(|| first.to_string(), |role| format!("{role} {first}"));
+    let subject = role.map_or_else(|| first.to_string(), |role| format!("{role} {first}"));
     match shape {
         Shape::Halves | Shape::Minority | Shape::Isolate => {
             let sees_first = |node: NodeId| !links.contains(&Link { from: first, to: node });
             let (left, right): (Vec<NodeId>, Vec<NodeId>) = order.iter().partition(|&&node| sees_first(node));
             let with = match (left.len(), role.is_some()) {
-                (1, _) => format!("isolate {who}"),
-                (_, true) => format!("{shape} around {who}"),
+                (1, _) => format!("isolate {subject}"),
+                (_, true) => format!("{shape} around {subject}"),
                 (_, false) => shape.to_string(),
             };
             format!("{with} ({} | {})", words(&left), words(&right))
         }
-        Shape::Mute => format!("mute {who} (nobody hears {first})"),
-        Shape::Deaf => format!("deaf {who} ({first} hears nobody)"),
+        Shape::Mute => format!("mute {subject} (nobody hears {first})"),
+        Shape::Deaf => format!("deaf {subject} ({first} hears nobody)"),
         Shape::Bridge => {
             let last = order[order.len() - 1];
             let sees_last = |node: NodeId| !links.contains(&Link { from: node, to: last });
             let (right, left): (Vec<NodeId>, Vec<NodeId>) =
                 order[1..].iter().partition(|&&node| sees_last(node));
-            format!("bridge {who} ({} | {}, {first} sees both)", words(&left), words(&right))
+            format!("bridge {subject} ({} | {}, {first} sees both)", words(&left), words(&right))
         }
         Shape::Ring => {
             let ring: Vec<String> = order.iter().map(NodeId::to_string).collect();
@@ -155,8 +155,8 @@ fn read_cut(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     if words.peek().is_none_or(|word| ["for", "then", "seed"].contains(&word)) {
         return Ok(Fault::Cut { victims, ways: Ways::Both });
     }
-    let ways = words.one_of(&Ways::ALL)?;
-    words.must("rest").map(|()| Fault::Cut { victims, ways })
+    let directions = words.one_of(&Ways::ALL)?;
+    words.must("rest").map(|()| Fault::Cut { victims, ways: directions })
 }
 
 fn generate(slot: Slot<'_>) -> Fault {
@@ -212,18 +212,18 @@ mod tests {
     #[test]
     fn a_cut_applies_to_one_direction_or_both() {
         let nodes: Vec<NodeId> = (1..=5).map(NodeId).collect();
-        for (ways, expected, links) in [
+        for (directions, expected, links) in [
             (Ways::Out, "cut n1 n2 > rest", 6),
             (Ways::In, "cut n1 n2 < rest", 6),
             (Ways::Both, "cut n1 n2 <> rest", 12),
         ] {
-            let fault = Fault::Cut { victims: Victims::Nodes(nodes[..2].to_vec()), ways };
+            let fault = Fault::Cut { victims: Victims::Nodes(nodes[..2].to_vec()), ways: directions };
             let cut = fault.cut(&nodes, None).expect("a partition");
             assert_eq!((cut.name.as_str(), cut.links.len()), (expected, links));
             let with_spare = fault.cut(&nodes, Some(NodeId(6))).expect("a partition");
             assert_eq!(with_spare.links.len(), links / 3 * 4, "the spare is a fourth node on the other side");
             let first = Link { from: NodeId(1), to: NodeId(3) };
-            assert_eq!(cut.links.contains(&first), ways != Ways::In);
+            assert_eq!(cut.links.contains(&first), directions != Ways::In);
         }
         assert_eq!(Fault::Kill { victims: Victims::Nodes(vec![]) }.cut(&nodes, None), None);
     }

@@ -48,7 +48,7 @@ fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     let mut loss = Loss::ALL;
     if words.take("keep") {
         let percent = words.peek().and_then(|word| word.parse().ok()).filter(|&percent| percent <= 100);
-        loss.keep_percent = percent.ok_or_else(|| words.wrong("a percentage, like 40"))?;
+        loss.keep_percent = percent.ok_or_else(|| words.error("a percentage, like 40"))?;
         words.next("a percentage")?;
         words.must("torn")?;
         loss.torn =
@@ -64,10 +64,10 @@ fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
     let mut rng = generator(settings.seed, Stream::Power);
     let mut others = [Extent::Majority, Extent::Leader, Extent::One, Extent::All, Extent::Leader];
     others.shuffle(&mut rng);
-    let cards = std::iter::once(Extent::All).chain(others).cycle();
+    let extents = std::iter::once(Extent::All).chain(others).cycle();
     let times = times(settings.time_ms, count, &mut rng);
     let mut faults = Vec::new();
-    for (at, ((at_ms, _), extent)) in times.into_iter().zip(cards).enumerate() {
+    for (at, ((at_ms, _), extent)) in times.into_iter().zip(extents).enumerate() {
         let mut nodes = settings.node_ids();
         nodes.shuffle(&mut rng);
         // The first failure always loses everything that is unsynced.

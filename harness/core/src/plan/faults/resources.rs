@@ -7,7 +7,7 @@ use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
 use crate::lab::limits::ResourceLimit;
 use crate::node_id::NodeId;
-use crate::plan::generate::deal;
+use crate::plan::generate::draw_variants;
 use crate::plan::{Fault, PlannedFault, Settings, SyntaxError, VOTERS_MIN, Victims, Words};
 use crate::rng::{Stream, generator};
 
@@ -20,9 +20,9 @@ pub(super) const DESCRIPTOR: Descriptor = Descriptor {
     syntax: &[("strain", read)],
 };
 
-pub(super) fn inject(nodes: &[NodeId], strain: ResourceLimit) -> Injection {
-    Injection::per_node("strain", nodes, &format!(" {strain}"), |node| {
-        (Action::Strain { node, strain }, Action::Relieve { node })
+pub(super) fn inject(nodes: &[NodeId], limit: ResourceLimit) -> Injection {
+    Injection::per_node("strain", nodes, &format!(" {limit}"), |node| {
+        (Action::Strain { node, strain: limit }, Action::Relieve { node })
     })
 }
 
@@ -32,9 +32,9 @@ fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
 
 fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
     let mut rng = generator(settings.seed, Stream::Resources);
-    deal(settings, count, limits(settings, &mut rng), rng, |victims, strain| Fault::Resources {
+    draw_variants(settings, count, limits(settings, &mut rng), rng, |victims, limit| Fault::Resources {
         victims,
-        strain,
+        strain: limit,
     })
 }
 

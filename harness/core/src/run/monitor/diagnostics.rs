@@ -21,15 +21,16 @@ const DUMP_BYTES_MAX: u64 = 1 << 20;
 /// The timeout for that dump, which allows for a log of several gigabytes.
 const DUMP_TIME_MAX: Duration = Duration::from_secs(5);
 /// The interval at which the dump command is polled.
-const LOOK: Duration = Duration::from_millis(5);
+const POLL_INTERVAL: Duration = Duration::from_millis(5);
 
 /// Saves the end of each node's output and of its write-ahead log.
 pub(crate) fn logs(dir: &RunDir, cluster: &Cluster) {
     for node in cluster.all_nodes() {
-        let said = tail(&cluster.log_file(node), OUTPUT_BYTES_MAX).unwrap_or_else(|error| not_had(&error));
-        keep(dir, &format!("{node}.said"), &said);
+        let stderr =
+            tail(&cluster.log_file(node), OUTPUT_BYTES_MAX).unwrap_or_else(|error| error_text(&error));
+        save(dir, &format!("{node}.said"), &stderr);
         if let Some(command) = cluster.system().inspect(&cluster.data_dir(node)) {
-            keep(dir, &format!("{node}.log"), &capture(command).unwrap_or_else(|error| not_had(&error)));
+            save(dir, &format!("{node}.log"), &capture(command).unwrap_or_else(|error| error_text(&error)));
         }
     }
 }
@@ -51,16 +52,16 @@ pub(crate) fn status(dir: &RunDir, states: &[(NodeId, String)], views: &BTreeMap
             );
         }
     }
-    keep(dir, "status", text.as_bytes());
+    save(dir, "status", text.as_bytes());
 }
 
-fn keep(dir: &RunDir, name: &str, bytes: &[u8]) {
+fn save(dir: &RunDir, name: &str, bytes: &[u8]) {
     let stopped = dir.stopped();
     // A full disk is reported when the history is written.
     let _ = fs::create_dir_all(&stopped).and_then(|()| fs::write(stopped.join(name), bytes));
 }
 
-fn not_had(error: &io::Error) -> Vec<u8> {
+fn error_text(error: &io::Error) -> Vec<u8> {
     format!("unavailable: {error}\n").into_bytes()
 }
 
@@ -74,7 +75,7 @@ fn capture(mut command: Command) -> io::Result<Vec<u8>> {
     });
     let deadline = Instant::now() + DUMP_TIME_MAX;
     while child.try_wait()?.is_none() && Instant::now() < deadline && !reader.is_finished() {
-        std::thread::sleep(LOOK);
+        std::thread::sleep(POLL_INTERVAL);
     }
     // Fails harmlessly if the command has already exited.
     let _ = child.kill();
@@ -95,7 +96,7 @@ mod tests {
         let mut command = Command::new("echo");
         command.arg("last frame");
         assert_eq!(capture(command).unwrap(), b"last frame\n");
-        let silent = not_had(&capture(Command::new("true")).unwrap_err());
+        let silent = error_text(&capture(Command::new("true")).unwrap_err());
         assert_eq!(silent, b"unavailable: no output\n");
     }
 }

@@ -73,8 +73,8 @@ impl InvariantMonitor {
                 Entry::Vacant(free) => {
                     free.insert((of.digest, view.node));
                 }
-                Entry::Occupied(known) => {
-                    let (digest, node) = *known.get();
+                Entry::Occupied(entry) => {
+                    let (digest, node) = *entry.get();
                     if digest != of.digest {
                         self.find(format!(
                             "{node} and {} have applied g{} up to {} and differ: digests {digest:016x} and {:016x}",
@@ -122,16 +122,16 @@ impl InvariantMonitor {
         }
     }
 
-    fn find(&mut self, what: String) {
-        if self.broken.len() < BROKEN_MAX && !self.broken.contains(&what) {
-            self.broken.push(what);
+    fn find(&mut self, description: String) {
+        if self.broken.len() < BROKEN_MAX && !self.broken.contains(&description) {
+            self.broken.push(description);
         }
     }
 }
 
 /// Returns whether all `nodes` answered and each group's members have the same applied index, which means
 /// that all of them were compared.
-pub(crate) fn are_level(views: &BTreeMap<NodeId, NodeView>, nodes: &[NodeId]) -> bool {
+pub(crate) fn have_converged(views: &BTreeMap<NodeId, NodeView>, nodes: &[NodeId]) -> bool {
     let mut applied: BTreeMap<u32, u64> = BTreeMap::new();
     nodes.iter().all(|node| {
         views.get(node).is_some_and(|view| {
@@ -188,11 +188,11 @@ mod tests {
     }
 
     #[test]
-    fn replicas_are_level_when_all_answer_with_the_same_applied_index() {
+    fn replicas_have_converged_when_all_report_the_same_applied_index() {
         let check = |applied: &[(u32, u64)], expected: bool| {
             let of = |&(node, applied): &(u32, u64)| (NodeId(node), view(node, 1, false, applied, 7));
             let views: BTreeMap<_, _> = applied.iter().map(of).collect();
-            assert_eq!(are_level(&views, &[1, 2, 3].map(NodeId)), expected, "{applied:?}");
+            assert_eq!(have_converged(&views, &[1, 2, 3].map(NodeId)), expected, "{applied:?}");
         };
         // n3 is not a voter of any group, so its replica is idle.
         check(&[(1, 10), (2, 10), (3, 0)], true);

@@ -32,7 +32,7 @@ pub(crate) struct OnlineChecker {
 
 /// The result of checking the queued events.
 #[derive(Debug, PartialEq, Eq)]
-enum Look {
+enum PollResult {
     /// No violation.
     Fine,
     /// The first violation.
@@ -46,21 +46,21 @@ impl OnlineChecker {
         OnlineChecker { tap, online: Online::default(), events: 0, lag_ns_max: 0 }
     }
 
-    fn look(&mut self, now_ns: impl Fn() -> u64) -> Look {
-        let came = match self.tap.take() {
-            Ok(came) => came,
-            Err(overflow) => return Look::Lost(overflow.to_string()),
+    fn poll(&mut self, now_ns: impl Fn() -> u64) -> PollResult {
+        let events = match self.tap.take() {
+            Ok(events) => events,
+            Err(overflow) => return PollResult::Lost(overflow.to_string()),
         };
-        for event in came {
+        for event in events {
             let (Seen::Invoke { time_ns, .. } | Seen::Return { time_ns, .. }) = event;
             let finding = self.online.push(&event);
             self.events += 1;
             self.lag_ns_max = self.lag_ns_max.max(now_ns().saturating_sub(time_ns));
             if let Some(finding) = finding {
-                return Look::Violation(finding);
+                return PollResult::Violation(finding);
             }
         }
-        Look::Fine
+        PollResult::Fine
     }
 
     fn event(&self, at_ns: u64, lost: Option<String>) -> Event {
@@ -75,9 +75,9 @@ impl OnlineChecker {
 }
 
 /// Sets the latch when dropped, including on a panic.
-struct Over<'a>(&'a Latch);
+struct SetOnDrop<'a>(&'a Latch);
 
-impl Drop for Over<'_> {
+impl Drop for SetOnDrop<'_> {
     fn drop(&mut self) {
         self.0.set();
     }
@@ -87,8 +87,8 @@ impl Run<'_> {
     /// Creates a checker for the events recorded from now on, if one was requested and it supports the
     /// workload. It requires unique values that only plain writes set.
     pub(crate) fn online_checker(&self) -> Option<OnlineChecker> {
-        let can = self.order.settings.workload == WorkloadKind::Register;
-        (can && self.order.stop_at_violation)
+        let is_supported = self.config.settings.workload == WorkloadKind::Register;
+        (is_supported && self.config.stop_at_violation)
             .then(|| OnlineChecker::of(self.session.recorder.tap(WAITING_MAX)))
     }
 
@@ -106,7 +106,7 @@ impl Run<'_> {
         std::thread::scope(|scope| {
             let thread = checker.map(|checker| scope.spawn(|| self.check_online(cluster, checker, &over)));
             let done = {
-                let _over = Over(&over);
+                let _set_on_drop = SetOnDrop(&over);
                 work()
             };
             match thread.map(std::thread::ScopedJoinHandle::join) {
@@ -126,18 +126,18 @@ impl Run<'_> {
         let lost = loop {
             // Events that were queued before the end are still checked.
             let is_over = over.wait(TURN);
-            match checker.look(|| self.session.now_ns()) {
-                Look::Fine if is_over => break None,
-                Look::Fine => {}
-                Look::Violation(finding) => {
+            match checker.poll(|| self.session.now_ns()) {
+                PollResult::Fine if is_over => break None,
+                PollResult::Fine => {}
+                PollResult::Violation(finding) => {
                     self.halt(cluster, &finding)?;
                     break None;
                 }
-                Look::Lost(why) => {
+                PollResult::Lost(reason) => {
                     self.session.screen.say(&format!(
-                        "warning: online checking is off, so the run is checked only at its end: {why}"
+                        "warning: online checking is off, so the run is checked only at its end: {reason}"
                     ));
-                    break Some(why);
+                    break Some(reason);
                 }
             }
         };
@@ -180,7 +180,7 @@ mod tests {
         Recorder::create(&dir.path().join("history.jsonl"), &Header::default()).unwrap()
     }
 
-    fn ask(recorder: &Recorder, call: Call, at_ns: u64, answer: Answer) -> OpId {
+    fn record_call(recorder: &Recorder, call: Call, at_ns: u64, answer: Answer) -> OpId {
         let op = recorder.invoke_at(ClientId(1), "k", call, at_ns).unwrap();
         recorder.returned_at(op, Outcome::Ok(answer, Claim::default()), None, at_ns + 1).unwrap();
         op
@@ -192,16 +192,16 @@ mod tests {
         let recorder = recorder(&dir);
         let mut checker = OnlineChecker::of(recorder.tap(100));
         let value = |text: &str| Value::from(text);
-        ask(&recorder, Call::Write(value("a")), 10, Answer::Done);
-        ask(&recorder, Call::Write(value("b")), 20, Answer::Done);
-        ask(&recorder, Call::Read, 30, Answer::Value(Some(value("b"))));
-        assert_eq!(checker.look(|| 500), Look::Fine);
+        record_call(&recorder, Call::Write(value("a")), 10, Answer::Done);
+        record_call(&recorder, Call::Write(value("b")), 20, Answer::Done);
+        record_call(&recorder, Call::Read, 30, Answer::Value(Some(value("b"))));
+        assert_eq!(checker.poll(|| 500), PollResult::Fine);
         assert_eq!((checker.events, checker.lag_ns_max), (6, 490));
-        let stale = ask(&recorder, Call::Read, 40, Answer::Value(Some(value("a"))));
-        ask(&recorder, Call::Read, 50, Answer::Value(Some(value("a"))));
-        let Look::Violation(finding) = checker.look(|| 500) else { panic!("a stale read") };
+        let stale = record_call(&recorder, Call::Read, 40, Answer::Value(Some(value("a"))));
+        record_call(&recorder, Call::Read, 50, Answer::Value(Some(value("a"))));
+        let PollResult::Violation(finding) = checker.poll(|| 500) else { panic!("a stale read") };
         assert_eq!((finding.op, finding.time_ns), (stale, 41));
-        assert_eq!(checker.look(|| 500), Look::Fine, "later events are not checked");
+        assert_eq!(checker.poll(|| 500), PollResult::Fine, "later events are not checked");
     }
 
     #[test]
@@ -209,13 +209,14 @@ mod tests {
         let dir = tempfile::tempdir().unwrap();
         let recorder = recorder(&dir);
         let mut checker = OnlineChecker::of(recorder.tap(3));
-        ask(&recorder, Call::Read, 10, Answer::Value(None));
-        ask(&recorder, Call::Read, 20, Answer::Value(None));
-        let Look::Lost(why) = checker.look(|| 500) else { panic!("four events are too many") };
-        assert_eq!(why, "more than 3 events waited");
-        let Event::JudgedMeanwhile { events: 0, lost: Some(said), .. } = checker.event(7, Some(why)) else {
+        record_call(&recorder, Call::Read, 10, Answer::Value(None));
+        record_call(&recorder, Call::Read, 20, Answer::Value(None));
+        let PollResult::Lost(reason) = checker.poll(|| 500) else { panic!("four events are too many") };
+        assert_eq!(reason, "more than 3 events waited");
+        let Event::JudgedMeanwhile { events: 0, lost: Some(message), .. } = checker.event(7, Some(reason))
+        else {
             panic!("the checker must report that it fell behind");
         };
-        assert!(said.contains("3 events"));
+        assert!(message.contains("3 events"));
     }
 }

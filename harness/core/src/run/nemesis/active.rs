@@ -1,4 +1,4 @@
-//! Tracks active faults, which are the only excuse for an admin change that does not finish in time.
+//! Tracks active faults, which are the only acceptable reason why an admin change does not finish in time.
 
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -9,7 +9,7 @@ pub use self::ActiveFaults as Trouble;
 
 /// How long a fault may still affect the cluster after it is undone. A cut connection resumes at the kernel's
 /// next retransmission, which can take as long as the cut did: at most 3 s.
-const AFTERWARDS: Duration = Duration::from_secs(3);
+const GRACE_PERIOD: Duration = Duration::from_secs(3);
 
 /// The active kills, pauses and partitions, shared by the nemesis threads.
 #[derive(Debug, Default)]
@@ -42,7 +42,7 @@ impl ActiveFaults {
     #[must_use]
     pub fn since(&self, moment: Instant) -> bool {
         let state = self.state();
-        state.in_force > 0 || state.last_end.is_some_and(|end| end + AFTERWARDS >= moment)
+        state.in_force > 0 || state.last_end.is_some_and(|end| end + GRACE_PERIOD >= moment)
     }
 
     /// Acquires the lock for choosing a process and stopping it.
@@ -61,14 +61,14 @@ mod tests {
 
     #[test]
     fn active_and_recently_ended_faults_count() {
-        let (trouble, start) = (ActiveFaults::default(), Instant::now());
-        assert!(!trouble.since(start));
-        trouble.begins();
-        trouble.begins();
-        trouble.ends();
-        assert!(trouble.since(Instant::now() + 2 * AFTERWARDS), "a fault is active");
-        trouble.ends();
-        assert!(trouble.since(start) && trouble.since(Instant::now()));
-        assert!(!trouble.since(Instant::now() + 2 * AFTERWARDS), "the last fault ended long ago");
+        let (active, start) = (ActiveFaults::default(), Instant::now());
+        assert!(!active.since(start));
+        active.begins();
+        active.begins();
+        active.ends();
+        assert!(active.since(Instant::now() + 2 * GRACE_PERIOD), "a fault is active");
+        active.ends();
+        assert!(active.since(start) && active.since(Instant::now()));
+        assert!(!active.since(Instant::now() + 2 * GRACE_PERIOD), "the last fault ended long ago");
     }
 }

@@ -11,8 +11,8 @@ use super::active::ActiveFaults;
 use super::injector::{ScheduleError, note_not_verified};
 use super::migration::MigrationKill;
 use super::roles;
-use super::target::Stage;
-use super::trigger::{IN_VAIN, LOOK, Watch, note_missed};
+use super::target::FaultTarget;
+use super::trigger::{POLL_INTERVAL, TRIGGER_NOT_FIRED, Watch, note_missed};
 use crate::artifacts::{Event, EventLog};
 use crate::cluster::{Action, Evidence, NodeState, NotVerified};
 use crate::exit::Cause;
@@ -22,9 +22,13 @@ use crate::plan::{Fault, FaultKind, MembersChange, Plan, PlannedFault, Victims};
 use crate::run::session::cause_of;
 use crate::system::leaders;
 
+// A name of the first release.
+#[doc(hidden)]
+pub use self::CHANGE_TIMEOUT as CALM_TIME_MAX;
+
 /// The timeout of a change with no other fault active: 100 times the usual duration, to allow for a busy
 /// machine.
-pub const CALM_TIME_MAX: Duration = Duration::from_secs(10);
+pub const CHANGE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long undoing is retried after the last planned fault. It is then left to the end of the run, when the
 /// cluster is healed.
 const UNDO_TIME_MAX: Duration = Duration::from_secs(10);
@@ -33,7 +37,7 @@ const STOPPED_TIME_MAX: Duration = Duration::from_secs(2);
 /// The pause between attempts, since an election takes longer than a rejected request.
 const PAUSE: Duration = Duration::from_millis(50);
 /// If this many changes are planned, at least one must succeed, whatever other faults are active.
-const SURE: usize = 3;
+const PLANNED_FOR_ONE_SUCCESS: usize = 3;
 
 /// Runs the admin faults of one kind.
 #[derive(Clone, Copy)]
@@ -41,7 +45,7 @@ pub struct Changes<'a> {
     /// The run's plan.
     pub plan: &'a Plan,
     /// The cluster.
-    pub stage: &'a dyn Stage,
+    pub stage: &'a dyn FaultTarget,
     /// The event log.
     pub events: &'a EventLog,
     /// Returns the nanoseconds since the run began.
@@ -100,12 +104,12 @@ impl Changes<'_> {
         kind: FaultKind,
         first: usize,
     ) -> Result<Option<Pending>, ScheduleError> {
-        let (mut made, mut missed) = (0, Vec::new());
+        let (mut succeeded, mut missed) = (0, Vec::new());
         let of_kind = (first..).zip(&self.plan.faults).filter(|(_, planned)| planned.fault.kind() == kind);
         for (fault, planned) in of_kind {
             let Some(due) = self.wait_for(planned) else {
                 if !self.stop.is_set() {
-                    note_missed(self.events, (self.now_ns)(), fault, planned, IN_VAIN)?;
+                    note_missed(self.events, (self.now_ns)(), fault, planned, TRIGGER_NOT_FIRED)?;
                 }
                 return Ok(None);
             };
@@ -118,11 +122,11 @@ impl Changes<'_> {
                 undo: Vec::new(),
                 evidence: Vec::new(),
                 killed: None,
-                done: planned.as_it_came(at_ms, self.stage.answered()),
+                done: planned.as_executed(at_ms, self.stage.answered()),
             };
             let began = match self.begin(&planned.fault, &mut change, until)? {
                 Ended::Proven => {
-                    made += 1;
+                    succeeded += 1;
                     self.stop.wait_until(until);
                     true
                 }
@@ -136,7 +140,9 @@ impl Changes<'_> {
             }
         }
         match missed.pop() {
-            Some(reason) if made == 0 && missed.len() + 1 >= SURE && !self.stop.is_set() => {
+            Some(reason)
+                if succeeded == 0 && missed.len() + 1 >= PLANNED_FOR_ONE_SUCCESS && !self.stop.is_set() =>
+            {
                 let name = format!("none of {}", kind.counted(missed.len() + 1));
                 Err(self.refuse(Cause::SetUp, None, name, reason)?)
             }
@@ -151,14 +157,14 @@ impl Changes<'_> {
         if self.stop.wait_until(due) {
             return None;
         }
-        let (mut watch, anchor) = (Watch::default(), planned.anchor.as_ref());
-        while !watch.has_come(anchor, self.stage) {
-            if self.stop.wait(LOOK) || Instant::now() >= end {
-                watch.ends(anchor, self.stage);
+        let (mut watch, trigger) = (Watch::default(), planned.anchor.as_ref());
+        while !watch.has_fired(trigger, self.stage) {
+            if self.stop.wait(POLL_INTERVAL) || Instant::now() >= end {
+                watch.ends(trigger, self.stage);
                 return None;
             }
         }
-        watch.ends(anchor, self.stage);
+        watch.ends(trigger, self.stage);
         Some(if planned.anchor.is_some() { Instant::now() } else { due })
     }
 
@@ -238,14 +244,14 @@ impl Changes<'_> {
         let Some((&group, &(_, leader))) = leaders.iter().rev().nth(turn % leaders.len().max(1)) else {
             return refuse("no node claims to lead");
         };
-        let known = views.get(&leader).and_then(|view| view.groups.iter().find(|of| of.group == group));
-        let Some(known) = known else { return refuse("its leader does not know the group") };
+        let group_view = views.get(&leader).and_then(|view| view.groups.iter().find(|of| of.group == group));
+        let Some(group_view) = group_view else { return refuse("its leader does not know the group") };
         let states = self.stage.states();
-        let may = |node: &&NodeId| {
+        let is_eligible = |node: &&NodeId| {
             let is_up = matches!(states.get(node), Some(NodeState::Up { .. }));
-            is_up && **node != leader && known.voters.contains(node)
+            is_up && **node != leader && group_view.voters.contains(node)
         };
-        let Some(&to) = order.iter().find(may) else {
+        let Some(&to) = order.iter().find(is_eligible) else {
             return refuse("no running voter can take over");
         };
         change.name = format!("transfer g{group} from {leader} to {to}");
@@ -258,8 +264,8 @@ impl Changes<'_> {
     fn node_to_remove(&self, victims: &Victims) -> NodeId {
         let first = self.plan.settings.node_ids();
         let found = roles::find(victims, self.stage, &first).nodes;
-        let stand_ins = victims.named().iter().chain(&first);
-        let node = found.iter().chain(stand_ins).copied().find(|node| first.contains(node));
+        let fallbacks = victims.named().iter().chain(&first);
+        let node = found.iter().chain(fallbacks).copied().find(|node| first.contains(node));
         node.expect("a cluster has nodes")
     }
 
@@ -364,12 +370,12 @@ impl Changes<'_> {
 
 /// Restores the initial membership. Returns the step that did not succeed within `limit`, if any.
 #[must_use]
-pub fn restore(stage: &dyn Stage, plan: &Plan, limit: Duration) -> Option<NotVerified> {
+pub fn restore(target: &dyn FaultTarget, plan: &Plan, limit: Duration) -> Option<NotVerified> {
     let since = Instant::now();
     loop {
-        let wrong = next_step(stage, plan)?;
-        let failed = match wrong {
-            Ok(action) => stage.act(&action).err(),
+        let pending_step = next_step(target, plan)?;
+        let failed = match pending_step {
+            Ok(action) => target.act(&action).err(),
             Err(reason) => Some(reason),
         };
         if let Some(failed) = failed {
@@ -382,26 +388,26 @@ pub fn restore(stage: &dyn Stage, plan: &Plan, limit: Duration) -> Option<NotVer
 }
 
 /// Returns the next step towards the initial membership, or `None` if it is restored.
-fn next_step(stage: &dyn Stage, plan: &Plan) -> Option<Result<Action, NotVerified>> {
+fn next_step(target: &dyn FaultTarget, plan: &Plan) -> Option<Result<Action, NotVerified>> {
     let refuse = |reason: String| Some(Err(NotVerified::new("restore members", reason)));
     let (first, spare) = (plan.settings.node_ids(), plan.settings.spare());
-    let views = stage.views();
+    let views = target.views();
     let leaders = leaders(&views);
     let reported = views.values().flat_map(|view| &view.groups).map(|of| of.group);
     let groups: BTreeSet<u32> = reported.chain(1..=plan.settings.groups).collect();
     for group in groups {
         let leader = leaders.get(&group).and_then(|(_, leader)| views.get(leader));
-        let Some(known) = leader.and_then(|view| view.groups.iter().find(|of| of.group == group)) else {
+        let Some(group_view) = leader.and_then(|view| view.groups.iter().find(|of| of.group == group)) else {
             return refuse(format!("no node claims to lead g{group}"));
         };
-        if let Some(&node) = first.iter().find(|node| !known.voters.contains(node)) {
+        if let Some(&node) = first.iter().find(|node| !group_view.voters.contains(node)) {
             return Some(Ok(Action::Add { node }));
         }
-        let belongs = |node: &NodeId| known.voters.contains(node) || known.learners.contains(node);
+        let belongs = |node: &NodeId| group_view.voters.contains(node) || group_view.learners.contains(node);
         if let Some(node) = spare.filter(belongs) {
             return Some(Ok(Action::Remove { node }));
         }
-        if known.changing {
+        if group_view.changing {
             return refuse(format!("a membership change of g{group} is still in progress"));
         }
     }

@@ -5,7 +5,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::roles::{self, Found};
-use super::target::{Stage, running};
+use super::target::{FaultTarget, running};
 use crate::artifacts::{Event, EventLog, StoreError};
 use crate::cluster::{Action, Evidence, NodeState, NotVerified};
 use crate::exit::Cause;
@@ -18,7 +18,7 @@ use crate::run::session::cause_of;
 // Reasons why a fault is missed.
 const NO_VICTIM: &str = "no node matches";
 pub(super) const NO_LINK: &str = "there is no such link";
-pub(super) const ANOTHER: &str = "another fault of its kind is active";
+pub(super) const SAME_KIND_ACTIVE: &str = "another fault of its kind is active";
 
 /// A schedule that could not be carried out.
 #[derive(Debug, thiserror::Error)]
@@ -60,7 +60,7 @@ impl ScheduleError {
 
 pub(super) struct Injector<'a> {
     spare: Option<NodeId>,
-    stage: &'a dyn Stage,
+    target: &'a dyn FaultTarget,
     events: &'a EventLog,
     now_ns: &'a (dyn Fn() -> u64 + Sync),
     /// By fault number, each with the time at which it began.
@@ -71,11 +71,11 @@ pub(super) struct Injector<'a> {
 impl<'a> Injector<'a> {
     pub(super) fn new(
         spare: Option<NodeId>,
-        stage: &'a dyn Stage,
+        target: &'a dyn FaultTarget,
         events: &'a EventLog,
         now_ns: &'a (dyn Fn() -> u64 + Sync),
     ) -> Self {
-        Injector { spare, stage, events, now_ns, active: BTreeMap::new(), impairments: Impairments::new() }
+        Injector { spare, target, events, now_ns, active: BTreeMap::new(), impairments: Impairments::new() }
     }
 
     /// The numbers of the active faults, ascending.
@@ -95,7 +95,7 @@ impl<'a> Injector<'a> {
         fault: &Fault,
         done: Option<PlannedFault>,
     ) -> Result<(), ScheduleError> {
-        let injection = fault.injection(&self.nodes(), self.spare, &running(self.stage));
+        let injection = fault.injection(&self.nodes(), self.spare, &running(self.target));
         self.apply(
             number,
             fault.kind(),
@@ -157,7 +157,7 @@ impl<'a> Injector<'a> {
         let mut fault = planned.clone();
         let cluster = self.nodes();
         let Some(victims) = fault.victims_mut() else { return Ok(fault) };
-        let Found { mut nodes, by_role } = roles::find(victims, self.stage, &cluster);
+        let Found { mut nodes, by_role } = roles::find(victims, self.target, &cluster);
         if let Fault::Partition { .. } = planned {
             // The victims come first and the other nodes follow, since the shape has a position for each.
             nodes.extend(
@@ -174,7 +174,7 @@ impl<'a> Injector<'a> {
 
     /// Returns the nodes that lose power. Killed nodes do, but a paused one must survive to be resumed.
     fn machines(&self, wanted: &[NodeId]) -> Vec<NodeId> {
-        let mut states = self.stage.states();
+        let mut states = self.target.states();
         states.retain(|_, state| !matches!(state, NodeState::Paused { .. }));
         let found: Vec<NodeId> = wanted.iter().copied().filter(|node| states.contains_key(node)).collect();
         if found.is_empty() { states.into_keys().take(1).collect() } else { found }
@@ -183,7 +183,7 @@ impl<'a> Injector<'a> {
     /// Returns the wanted nodes, replacing any that is down with the next running one. A fault that stops no
     /// node may get fewer, but at least one.
     fn running(&self, wanted: &[NodeId], fault: &Fault) -> Result<Vec<NodeId>, String> {
-        let states = self.stage.states();
+        let states = self.target.states();
         let is_up = |node: &NodeId| matches!(states.get(node), Some(NodeState::Up { .. }));
         let mut chosen: Vec<NodeId> = wanted.iter().copied().filter(is_up).collect();
         for &missing in wanted.iter().filter(|node| !is_up(node)) {
@@ -200,7 +200,7 @@ impl<'a> Injector<'a> {
 
     /// The nodes without the spare. Those of a Maelstrom test need not count from `n1`.
     fn nodes(&self) -> Vec<NodeId> {
-        self.stage.states().into_keys().filter(|node| Some(*node) != self.spare).collect()
+        self.target.states().into_keys().filter(|node| Some(*node) != self.spare).collect()
     }
 
     fn steps(&self) -> impl Iterator<Item = &(Action, Action)> {
@@ -213,14 +213,14 @@ impl<'a> Injector<'a> {
         match action {
             Action::Cut { .. } | Action::Heal => {
                 let links = cut_links(all);
-                self.stage.act(&if links.is_empty() { Action::Heal } else { Action::Cut { links } })
+                self.target.act(&if links.is_empty() { Action::Heal } else { Action::Cut { links } })
             }
             Action::Treat { .. } => {
                 let after = impairments(all);
                 let before = std::mem::replace(&mut self.impairments, after);
-                self.stage.impair(action, &before, &self.impairments)
+                self.target.impair(action, &before, &self.impairments)
             }
-            _ => self.stage.act(action),
+            _ => self.target.act(action),
         }
     }
 
@@ -228,7 +228,7 @@ impl<'a> Injector<'a> {
     fn conflict(&self, steps: &[(Action, Action)]) -> Option<&'static str> {
         steps.iter().find_map(|(action, undo)| match action {
             Action::Cut { links } | Action::Treat { links, .. } => links.is_empty().then_some(NO_LINK),
-            _ => self.steps().any(|(_, other)| other == undo).then_some(ANOTHER),
+            _ => self.steps().any(|(_, other)| other == undo).then_some(SAME_KIND_ACTIVE),
         })
     }
 
@@ -237,7 +237,7 @@ impl<'a> Injector<'a> {
         match action {
             Action::Strain { strain: ResourceLimit::Cpu { .. }, .. } => None,
             Action::SpoilDisk { node, .. } | Action::SetClocks { node, .. } | Action::Strain { node, .. } => {
-                self.stage.born_since(*node, began_ns)
+                self.target.born_since(*node, began_ns)
             }
             _ => None,
         }
@@ -285,10 +285,10 @@ fn cut_links<'a>(actions: impl IntoIterator<Item = &'a Action>) -> BTreeSet<Link
 fn impairments(actions: Vec<&Action>) -> Impairments {
     let mut all = Impairments::new();
     for action in actions {
-        let Action::Treat { links, treatment, seed } = action else { continue };
-        for &link in links.iter().filter(|_| !treatment.is_none()) {
+        let Action::Treat { links, treatment: impairment, seed } = action else { continue };
+        for &link in links.iter().filter(|_| !impairment.is_none()) {
             if !all.get(&link).is_some_and(|(other, _)| other.hold) {
-                all.insert(link, (*treatment, *seed));
+                all.insert(link, (*impairment, *seed));
             }
         }
     }

@@ -15,7 +15,7 @@ use crate::system::{Moving, NodeView, leaders};
 /// How long a migration is polled. A small shard migrates much faster.
 const POLL_TIME_MAX: Duration = Duration::from_secs(2);
 /// The pause between polls, about as long as a poll itself.
-const LOOK: Duration = Duration::from_millis(1);
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
 
 /// The leader to kill, and the migration stage at which to kill it.
 #[derive(Debug, Clone, Copy)]
@@ -46,7 +46,7 @@ impl Changes<'_> {
         let Some(&(_, node)) = leaders(&views).get(&group) else {
             return refuse(format!("no node claims to lead g{group}"));
         };
-        let _turn = self.trouble.turn();
+        let _guard = self.trouble.turn();
         let states = self.stage.states();
         let is_up = |state: &NodeState| matches!(state, NodeState::Up { .. });
         if !states.get(&node).is_some_and(is_up) {
@@ -59,8 +59,9 @@ impl Changes<'_> {
         // The node counts as an active fault until it restarts.
         self.trouble.begins();
         let Moving { shard, from, to } = moving;
-        let (part, when) = (kill.part, moment.told());
-        change.name = format!("kill {node}, the {part}'s leader of s{shard} from g{from} to g{to}, {when}");
+        let (part, description) = (kill.part, moment.description());
+        change.name =
+            format!("kill {node}, the {part}'s leader of s{shard} from g{from} to g{to}, {description}");
         change.killed = Some(node);
         change.undo = vec![Action::Start { node }, Action::Settle { shard }];
         Ok(proof)
@@ -76,7 +77,7 @@ impl Changes<'_> {
             if now >= until || since.elapsed() >= POLL_TIME_MAX {
                 return (now, views);
             }
-            std::thread::sleep(LOOK);
+            std::thread::sleep(POLL_INTERVAL);
         }
     }
 }
@@ -84,12 +85,12 @@ impl Changes<'_> {
 /// Returns a migration's stage, according to the leaders of its groups.
 fn moment(views: &Views, moving: &Moving, begun: &mut bool) -> Moment {
     let leaders = leaders(views);
-    let says = |group: u32| -> Option<Option<MoveStage>> {
+    let stage_in = |group: u32| -> Option<Option<MoveStage>> {
         let (_, leader) = leaders.get(&group)?;
         let of = views.get(leader)?.groups.iter().find(|of| of.group == group)?;
         Some(of.moves.get(&moving.shard).copied())
     };
-    match (says(moving.from), says(moving.to)) {
+    match (stage_in(moving.from), stage_in(moving.to)) {
         (Some(Some(MoveStage::Frozen)), _) => {
             *begun = true;
             Moment::Frozen

@@ -27,7 +27,7 @@ use crate::latch::Latch;
 use crate::plan::{FaultKind, has_episodes};
 use crate::workload::Clients;
 use active::ActiveFaults;
-use admin::{CALM_TIME_MAX, Changes, Pending, restore};
+use admin::{CHANGE_TIMEOUT, Changes, Pending, restore};
 use schedule::{Schedule, ScheduleError};
 use target::Observed;
 #[doc(hidden)]
@@ -51,14 +51,14 @@ impl Run<'_> {
         let over = Latch::new();
         let _ = clients.observers().hub.set(Arc::clone(&cluster.hub));
         cluster.hub.set_situation(episodes::STEADY);
-        let stage = Observed { cluster, tally: clients.tally() };
+        let target = Observed { cluster, tally: clients.tally() };
         std::thread::scope(|scope| {
             let faults = scope.spawn(|| {
                 let ended = if has_episodes(&self.session.plan.faults) || self.options.upgrade_from.is_some()
                 {
                     vec![Some(episodes::run(self, cluster, clients.observers(), start).map(|()| None))]
                 } else {
-                    self.all_faults(&stage, start)
+                    self.all_faults(&target, start)
                 };
                 over.set();
                 ended
@@ -82,24 +82,24 @@ impl Run<'_> {
             }
             let outdated = Vec::from_iter(cluster.system().outdated().iter().map(ToString::to_string));
             if !outdated.is_empty() {
-                let what = format!("the upgrade did not finish: {} not replaced", outdated.join(", "));
-                self.session.report(Cause::SetUp, what);
+                let description = format!("the upgrade did not finish: {} not replaced", outdated.join(", "));
+                self.session.report(Cause::SetUp, description);
             }
             Ok(pending)
         })
     }
 
     /// Returns the result of each thread, or `None` if it panicked. The first failure stops the others.
-    fn all_faults(&self, stage: &Observed<'_>, start: Instant) -> Vec<Option<Outcome>> {
-        let (trouble, now_ns) = (ActiveFaults::default(), || self.session.now_ns());
+    fn all_faults(&self, target: &Observed<'_>, start: Instant) -> Vec<Option<Outcome>> {
+        let (active_faults, now_ns) = (ActiveFaults::default(), || self.session.now_ns());
         let changes = Changes {
             plan: &self.session.plan,
-            stage,
+            stage: target,
             events: &self.session.events,
             now_ns: &now_ns,
-            trouble: &trouble,
+            trouble: &active_faults,
             start,
-            calm: CALM_TIME_MAX,
+            calm: CHANGE_TIMEOUT,
             stop: self.session.stop,
         };
         let ended = |outcome: Outcome| {
@@ -114,7 +114,7 @@ impl Run<'_> {
                 kinds.map(|kind| scope.spawn(move || ended(changes.run(kind)))).collect();
             threads.push(scope.spawn(|| {
                 let schedule =
-                    Schedule::new(&self.session.plan, stage, &self.session.events, &now_ns, &trouble);
+                    Schedule::new(&self.session.plan, target, &self.session.events, &now_ns, &active_faults);
                 ended(schedule.run(start, self.session.stop).map(|()| None))
             }));
             threads.into_iter().map(|thread| thread.join().ok()).collect()
@@ -124,7 +124,7 @@ impl Run<'_> {
     /// Restores the cluster's initial membership.
     pub(super) fn restore_members(&self, cluster: &Cluster, pending: Option<Pending>) -> anyhow::Result<()> {
         // Without spares, an episode always completes its change.
-        if !self.order.settings.faults.contains(&FaultKind::Members)
+        if !self.config.settings.faults.contains(&FaultKind::Members)
             || !cluster.system().capabilities().admits_spares
         {
             return Ok(());
@@ -132,9 +132,9 @@ impl Run<'_> {
         let asked_ns = self.session.now_ns();
         if let Some(failed) = restore(cluster, &self.session.plan, RESTORE_TIME_MAX) {
             let limit = RESTORE_TIME_MAX.as_secs();
-            let what =
+            let description =
                 format!("the cluster did not restore its initial membership within {limit} s: {failed}");
-            self.session.report(Cause::Cluster, what);
+            self.session.report(Cause::Cluster, description);
         } else if let Some(Pending { fault, began: true }) = pending {
             let now_ns = self.session.now_ns();
             let proof = "the initial membership is restored".to_owned();

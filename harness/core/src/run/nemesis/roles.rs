@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ordeal_client::wire::{MoveStage, NodeId};
 
-use super::target::Stage;
+use super::target::FaultTarget;
 use crate::cluster::NodeState;
 use crate::plan::{Role, Victims};
 use crate::system::{NodeView, leaders};
@@ -19,28 +19,28 @@ pub(crate) struct Found {
 }
 
 /// Resolves victims to nodes of the cluster.
-pub(crate) fn find(victims: &Victims, stage: &dyn Stage, cluster: &[NodeId]) -> Found {
+pub(crate) fn find(victims: &Victims, target: &dyn FaultTarget, cluster: &[NodeId]) -> Found {
     let (role, named) = match victims {
         Victims::Nodes(nodes) => return Found { nodes: nodes.clone(), by_role: false },
         Victims::Role { role, otherwise } => (*role, otherwise),
     };
-    let states = stage.states();
+    let states = target.states();
     let is_up = |node: &NodeId| matches!(states.get(node), Some(NodeState::Up { .. }));
     // Named nodes come first, then running ones.
     let mut order = named.clone();
     order.extend(cluster.iter().filter(|node| !named.contains(node) && is_up(node)));
     let one = |node: Option<NodeId>| node.into_iter().collect();
     let nodes: Vec<NodeId> = match role {
-        Role::Leader => one(stage.leader()),
+        Role::Leader => one(target.leader()),
         Role::Follower => {
-            let leader = stage.leader();
+            let leader = target.leader();
             one(order.iter().copied().find(|node| Some(*node) != leader && is_up(node)))
         }
-        Role::Controller => one(leaders(&stage.views()).get(&0).map(|(_, node)| *node)),
-        Role::Source => one(mover(&stage.views(), &[MoveStage::Leaving, MoveStage::Frozen])),
-        Role::Recipient => one(mover(&stage.views(), &[MoveStage::Arriving])),
+        Role::Controller => one(leaders(&target.views()).get(&0).map(|(_, node)| *node)),
+        Role::Source => one(mover(&target.views(), &[MoveStage::Leaving, MoveStage::Frozen])),
+        Role::Recipient => one(mover(&target.views(), &[MoveStage::Arriving])),
         // Assumes that pids ascend. Wrap-around takes millions of starts and is harmless here.
-        Role::Fresh => one(youngest(&states)),
+        Role::Fresh => one(most_recently_started(&states)),
         Role::Minority | Role::Majority => order.iter().copied().take(role.count(cluster.len())).collect(),
         Role::All => cluster.iter().copied().filter(is_up).collect(),
     };
@@ -54,13 +54,13 @@ pub(crate) fn find(victims: &Victims, stage: &dyn Stage, cluster: &[NodeId]) -> 
 /// Returns the leader of a group with a migration at one of these stages.
 fn mover(views: &BTreeMap<NodeId, NodeView>, stages: &[MoveStage]) -> Option<NodeId> {
     let moves = |group: u32, node: NodeId| {
-        let known = views.get(&node)?.groups.iter().find(|of| of.group == group)?;
-        known.moves.values().any(|stage| stages.contains(stage)).then_some(node)
+        let group_view = views.get(&node)?.groups.iter().find(|of| of.group == group)?;
+        group_view.moves.values().any(|stage| stages.contains(stage)).then_some(node)
     };
     leaders(views).into_iter().find_map(|(group, (_, node))| moves(group, node))
 }
 
-fn youngest(states: &BTreeMap<NodeId, NodeState>) -> Option<NodeId> {
+fn most_recently_started(states: &BTreeMap<NodeId, NodeState>) -> Option<NodeId> {
     let pids = states.iter().filter_map(|(node, state)| match state {
         NodeState::Up { pid } => Some((*pid, *node)),
         NodeState::Down | NodeState::Paused { .. } | NodeState::Crashed { .. } => None,
@@ -76,9 +76,9 @@ mod tests {
 
     /// Five nodes: n2 leads the donor g1, n3 the controller, and n4 the recipient g2. n5 is down, and n1 was
     /// started last.
-    struct Still;
+    struct FakeTarget;
 
-    impl Stage for Still {
+    impl FaultTarget for FakeTarget {
         fn act(&self, action: &Action) -> Result<Evidence, NotVerified> {
             panic!("unexpected action: {action}")
         }
@@ -109,7 +109,7 @@ mod tests {
     fn every_role_resolves_to_its_nodes() {
         let cluster: Vec<NodeId> = (1..=5).map(NodeId).collect();
         let check = |role: Role, expected: &[u32]| {
-            let found = find(&Victims::Role { role, otherwise: vec![NodeId(4)] }, &Still, &cluster);
+            let found = find(&Victims::Role { role, otherwise: vec![NodeId(4)] }, &FakeTarget, &cluster);
             let expected: Vec<NodeId> = expected.iter().copied().map(NodeId).collect();
             assert_eq!(found, Found { nodes: expected, by_role: true }, "{role}");
         };
@@ -127,7 +127,7 @@ mod tests {
     #[test]
     fn a_role_that_no_node_has_uses_a_fallback() {
         struct Silent(NodeState);
-        impl Stage for Silent {
+        impl FaultTarget for Silent {
             fn act(&self, action: &Action) -> Result<Evidence, NotVerified> {
                 panic!("unexpected action: {action}")
             }
@@ -149,8 +149,8 @@ mod tests {
             let all_down =
                 find(&Victims::Role { role, otherwise: vec![] }, &Silent(NodeState::Down), &cluster);
             assert_eq!(all_down, Found { nodes: vec![NodeId(1)], by_role: false }, "{role}");
-            let stage = Silent(NodeState::Up { pid: 1 });
-            let find = |otherwise| find(&Victims::Role { role, otherwise }, &stage, &cluster);
+            let target = Silent(NodeState::Up { pid: 1 });
+            let find = |otherwise| find(&Victims::Role { role, otherwise }, &target, &cluster);
             assert_eq!(find(vec![NodeId(3)]), Found { nodes: vec![NodeId(3)], by_role: false }, "{role}");
             assert_eq!(find(vec![]), Found { nodes: vec![NodeId(1)], by_role: false }, "{role}");
         }

@@ -7,8 +7,8 @@ use std::time::{Duration, Instant};
 use super::active::ActiveFaults;
 pub use super::injector::ScheduleError;
 use super::injector::{Injector, note_not_verified};
-use super::target::Stage;
-use super::trigger::{IN_VAIN, LOOK, Watch, note_missed, note_strike};
+use super::target::FaultTarget;
+use super::trigger::{POLL_INTERVAL, TRIGGER_NOT_FIRED, Watch, note_missed, note_strike};
 use crate::artifacts::{EventLog, StoreError};
 use crate::cluster::{Action, NodeState, NotVerified};
 use crate::exit::Cause;
@@ -21,12 +21,12 @@ use crate::run::session::cause_of;
 /// A schedule in progress.
 pub struct Schedule<'a> {
     plan: &'a Plan,
-    stage: &'a dyn Stage,
+    target: &'a dyn FaultTarget,
     events: &'a EventLog,
     /// Returns the nanoseconds since the run began.
     now_ns: &'a (dyn Fn() -> u64 + Sync),
     /// The active faults, shared with the admin threads.
-    trouble: &'a ActiveFaults,
+    active_faults: &'a ActiveFaults,
     injector: Injector<'a>,
     /// The triggers of faults whose start time has passed.
     watches: BTreeMap<usize, Watch>,
@@ -43,18 +43,18 @@ impl<'a> Schedule<'a> {
     /// Creates a schedule.
     pub fn new(
         plan: &'a Plan,
-        stage: &'a dyn Stage,
+        target: &'a dyn FaultTarget,
         events: &'a EventLog,
         now_ns: &'a (dyn Fn() -> u64 + Sync),
-        trouble: &'a ActiveFaults,
+        active_faults: &'a ActiveFaults,
     ) -> Self {
         Schedule {
             plan,
-            stage,
+            target,
             events,
             now_ns,
-            trouble,
-            injector: Injector::new(plan.settings.spare(), stage, events, now_ns),
+            active_faults,
+            injector: Injector::new(plan.settings.spare(), target, events, now_ns),
             watches: BTreeMap::new(),
         }
     }
@@ -71,30 +71,30 @@ impl<'a> Schedule<'a> {
             let stopped = stop.wait_until(start + Duration::from_millis(at_ms));
             let planned = &self.plan.faults[fault];
             match step {
-                Step::Begin if stopped => self.let_go(fault),
-                Step::Begin if !self.has_come(fault) => {
+                Step::Begin if stopped => self.release(fault),
+                Step::Begin if !self.has_fired(fault) => {
                     if now_ms() < self.plan.settings.time_ms {
-                        steps.insert((now_ms() + ms(LOOK), Step::Begin, fault));
+                        steps.insert((now_ms() + ms(POLL_INTERVAL), Step::Begin, fault));
                     } else {
-                        self.let_go(fault);
-                        note_missed(self.events, (self.now_ns)(), fault, planned, IN_VAIN)?;
+                        self.release(fault);
+                        note_missed(self.events, (self.now_ns)(), fault, planned, TRIGGER_NOT_FIRED)?;
                     }
                 }
                 Step::Begin => {
-                    self.trouble.begins();
+                    self.active_faults.begins();
                     // A triggered fault keeps its full duration. A late one ends on time, before the next of
                     // its kind.
                     let from_ms = if planned.anchor.is_some() { at_ms } else { planned.at_ms };
                     steps.insert((from_ms + planned.for_ms, Step::Undo, fault));
                     self.begin(fault, now_ms())?;
-                    self.let_go(fault);
+                    self.release(fault);
                     if !self.injector.active().contains(&fault) {
-                        self.trouble.ends();
+                        self.active_faults.ends();
                     }
                 }
                 Step::Undo => {
                     if self.injector.undo(fault)? {
-                        self.trouble.ends();
+                        self.active_faults.ends();
                     }
                 }
             }
@@ -103,45 +103,45 @@ impl<'a> Schedule<'a> {
     }
 
     /// Returns whether a fault's trigger has fired.
-    fn has_come(&mut self, fault: usize) -> bool {
-        let anchor = self.plan.faults[fault].anchor.as_ref();
+    fn has_fired(&mut self, fault: usize) -> bool {
+        let trigger = self.plan.faults[fault].anchor.as_ref();
         // Packet faults that did not overlap in the recorded run do not overlap in a replay that runs late.
-        let treats = |number: usize| self.plan.faults[number].fault.kind() == FaultKind::Packets;
+        let is_packet_fault = |number: usize| self.plan.faults[number].fault.kind() == FaultKind::Packets;
         let precedes = |other: usize| {
-            treats(other) && self.plan.faults[other].until_ms() <= self.plan.faults[fault].at_ms
+            is_packet_fault(other) && self.plan.faults[other].until_ms() <= self.plan.faults[fault].at_ms
         };
-        let is_answered = matches!(anchor, Some(Trigger::Answered(_)));
-        if is_answered && treats(fault) && self.injector.active().into_iter().any(precedes) {
+        let is_answered = matches!(trigger, Some(Trigger::Answered(_)));
+        if is_answered && is_packet_fault(fault) && self.injector.active().into_iter().any(precedes) {
             return false;
         }
-        self.watches.entry(fault).or_default().has_come(anchor, self.stage)
+        self.watches.entry(fault).or_default().has_fired(trigger, self.target)
     }
 
     /// Releases anything held for a fault that has been injected or missed.
-    fn let_go(&mut self, fault: usize) {
-        let anchor = self.plan.faults[fault].anchor.as_ref();
-        self.watches.remove(&fault).unwrap_or_default().ends(anchor, self.stage);
+    fn release(&mut self, fault: usize) {
+        let trigger = self.plan.faults[fault].anchor.as_ref();
+        self.watches.remove(&fault).unwrap_or_default().ends(trigger, self.target);
     }
 
     fn begin(&mut self, number: usize, at_ms: u64) -> Result<(), ScheduleError> {
         let planned = &self.plan.faults[number];
-        let answered = self.stage.answered();
-        let _turn = self.trouble.turn();
+        let answered = self.target.answered();
+        let _guard = self.active_faults.turn();
         let hits = self.watches.get(&number).map(Watch::hits).unwrap_or_default();
         let fault = match self.injector.resolve(&planned.fault.aimed_at(&hits)) {
             Ok(fault) => fault,
-            Err(why) => return Ok(note_missed(self.events, (self.now_ns)(), number, planned, &why)?),
+            Err(reason) => return Ok(note_missed(self.events, (self.now_ns)(), number, planned, &reason)?),
         };
         // In a replay the event may happen on another node.
         let stored = if hits.is_empty() { self.without_spare(fault.clone()) } else { planned.fault.clone() };
-        let done = PlannedFault { fault: stored, ..planned.as_it_came(at_ms, answered) };
+        let done = PlannedFault { fault: stored, ..planned.as_executed(at_ms, answered) };
         let is_instant = done.for_ms == 0;
         self.injector.inject(number, &fault, Some(done))?;
         if let Some(hit) = hits.first().filter(|_| self.injector.name(number).is_some()) {
-            note_strike(self.stage, hit, &fault);
+            note_strike(self.target, hit, &fault);
         }
         // The trap must be gone before a node restarts.
-        self.let_go(number);
+        self.release(number);
         if is_instant {
             // The lock is still held, so that no other thread chooses a victim while the nodes are down.
             self.injector.undo(number)?;
@@ -175,21 +175,21 @@ fn ms(time: Duration) -> u64 {
 /// # Errors
 /// If the event log cannot be written.
 pub fn heal_all(
-    stage: &dyn Stage,
+    target: &dyn FaultTarget,
     events: &EventLog,
     now_ns: &dyn Fn() -> u64,
 ) -> Result<Vec<NotVerified>, StoreError> {
-    Ok(heal(stage, events, now_ns)?.into_iter().map(|(_, failed)| failed).collect())
+    Ok(heal(target, events, now_ns)?.into_iter().map(|(_, failed)| failed).collect())
 }
 
 /// Like [`heal_all`], with the cause of each failure.
 pub(crate) fn heal(
-    stage: &dyn Stage,
+    target: &dyn FaultTarget,
     events: &EventLog,
     now_ns: &dyn Fn() -> u64,
 ) -> Result<Vec<(Cause, NotVerified)>, StoreError> {
     let mut failed = Vec::new();
-    let mut act = |action: Action| match stage.act(&action) {
+    let mut act = |action: Action| match target.act(&action) {
         Ok(_) => Ok(()),
         Err(reason) => {
             let noted = note_not_verified(events, now_ns(), None, &reason);
@@ -198,11 +198,12 @@ pub(crate) fn heal(
         }
     };
     // Some of these actions start a node.
-    stage.remedies().into_iter().try_for_each(&mut act)?;
-    let states = stage.states();
+    target.remedies().into_iter().try_for_each(&mut act)?;
+    let states = target.states();
     let nodes: Vec<NodeId> = states.keys().copied().collect();
-    let alone = Action::Treat { links: all_links(&nodes), treatment: Impairment::default(), seed: 0 };
-    [Action::Heal, alone].into_iter().try_for_each(&mut act)?;
+    let clear_impairments =
+        Action::Treat { links: all_links(&nodes), treatment: Impairment::default(), seed: 0 };
+    [Action::Heal, clear_impairments].into_iter().try_for_each(&mut act)?;
     for (node, state) in states {
         match state {
             NodeState::Paused { .. } => act(Action::Resume { node })?,

@@ -9,8 +9,12 @@ use crate::node_id::NodeId;
 use crate::system::{Moving, NodeView, leaders};
 use crate::workload::Tally;
 
+// A name of the first release.
+#[doc(hidden)]
+pub use self::FaultTarget as Stage;
+
 /// The cluster operations that the nemesis uses.
-pub trait Stage: Send + Sync {
+pub trait FaultTarget: Send + Sync {
     /// Performs an action and verifies its effect.
     ///
     /// # Errors
@@ -21,7 +25,7 @@ pub trait Stage: Send + Sync {
     /// `after`.
     ///
     /// # Errors
-    /// As [`Stage::act`].
+    /// As [`FaultTarget::act`].
     fn impair(
         &self,
         action: &Action,
@@ -84,7 +88,7 @@ pub trait Stage: Send + Sync {
     }
 }
 
-impl Stage for Cluster {
+impl FaultTarget for Cluster {
     fn cluster(&self) -> Option<&Cluster> {
         Some(self)
     }
@@ -132,7 +136,7 @@ impl Stage for Cluster {
 
     fn open_move(&self, shard: u32, steps: u32) -> Result<Moving, NotVerified> {
         let action = Action::MoveShard { shard, steps };
-        Cluster::open_move(self, shard, steps).map_err(|error| NotVerified::because(&action, &error))
+        Cluster::open_move(self, shard, steps).map_err(|error| NotVerified::from_error(&action, &error))
     }
 }
 
@@ -142,7 +146,7 @@ pub(crate) struct Observed<'a> {
     pub(crate) tally: &'a Tally,
 }
 
-impl Stage for Observed<'_> {
+impl FaultTarget for Observed<'_> {
     fn cluster(&self) -> Option<&Cluster> {
         Some(self.cluster)
     }
@@ -177,7 +181,7 @@ impl Stage for Observed<'_> {
     }
 
     fn passed(&self, link: Link, message: &str) -> u64 {
-        Stage::passed(self.cluster, link, message)
+        FaultTarget::passed(self.cluster, link, message)
     }
 
     fn hold_sync(&self, node: NodeId, count: Option<u64>) {
@@ -189,7 +193,7 @@ impl Stage for Observed<'_> {
     }
 
     fn open_move(&self, shard: u32, steps: u32) -> Result<Moving, NotVerified> {
-        Stage::open_move(self.cluster, shard, steps)
+        FaultTarget::open_move(self.cluster, shard, steps)
     }
 
     fn answered(&self) -> u64 {
@@ -207,8 +211,8 @@ fn leader_of_most(leaders: &BTreeMap<u32, (u64, NodeId)>) -> Option<NodeId> {
 }
 
 /// The nodes that are neither down nor paused.
-pub(super) fn running(stage: &dyn Stage) -> Vec<NodeId> {
-    let states = stage.states().into_iter();
+pub(super) fn running(target: &dyn FaultTarget) -> Vec<NodeId> {
+    let states = target.states().into_iter();
     states.filter(|(_, state)| matches!(state, NodeState::Up { .. })).map(|(node, _)| node).collect()
 }
 

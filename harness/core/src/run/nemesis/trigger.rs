@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::bail;
 
-use super::target::Stage;
+use super::target::FaultTarget;
 use crate::artifacts::{Event, EventLog, StoreError};
 use crate::lab::{LabKind, NetChoice, choose, disk};
 use crate::observe::{Hit, Kind, Trap};
@@ -12,10 +12,10 @@ use crate::plan::{EventTrigger, Fault, PlannedFault, Trigger};
 use crate::system::leaders;
 
 /// The reason recorded for a fault whose trigger never fired.
-pub(crate) const IN_VAIN: &str = "its trigger never fired";
+pub(crate) const TRIGGER_NOT_FIRED: &str = "its trigger never fired";
 
 /// The interval at which triggers are polled.
-pub(crate) const LOOK: Duration = Duration::from_millis(2);
+pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The interval at which the nodes are probed for a trigger that depends on their roles.
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
 
@@ -33,43 +33,43 @@ pub(crate) struct Watch {
 
 impl Watch {
     /// Returns whether the trigger has fired.
-    pub(crate) fn has_come(&mut self, anchor: Option<&Trigger>, stage: &dyn Stage) -> bool {
+    pub(crate) fn has_fired(&mut self, start_trigger: Option<&Trigger>, target: &dyn FaultTarget) -> bool {
         if self.armed.is_none()
-            && let Some((trigger, cluster)) = anchor.and_then(Trigger::event).zip(stage.cluster())
+            && let Some((trigger, cluster)) = start_trigger.and_then(Trigger::event).zip(target.cluster())
         {
-            // Roles must be known before the first event is judged.
-            self.probe(&trigger, stage);
+            // Roles must be known before the first event is matched.
+            self.probe(&trigger, target);
             self.armed = Some((trigger.clone(), cluster.hub.arm(trigger.filter())));
         }
         if let Some((trigger, trap)) = &self.armed {
-            let has_come = !trap.hits().is_empty();
-            if !has_come {
-                self.probe(&trigger.clone(), stage);
+            let has_fired = !trap.hits().is_empty();
+            if !has_fired {
+                self.probe(&trigger.clone(), target);
             }
-            return has_come;
+            return has_fired;
         }
-        match anchor {
+        match start_trigger {
             None => true,
-            Some(Trigger::Answered(operations)) => stage.answered() >= *operations,
+            Some(Trigger::Answered(operations)) => target.answered() >= *operations,
             Some(Trigger::Leads { node, group }) => {
-                leaders(&stage.views()).get(group).is_some_and(|(_, leader)| leader == node)
+                leaders(&target.views()).get(group).is_some_and(|(_, leader)| leader == node)
             }
             Some(Trigger::Passed { count, message, link }) => {
-                let now = stage.passed(*link, message);
+                let now = target.passed(*link, message);
                 now >= *self.passed.get_or_insert(now) + count
             }
             Some(Trigger::BeforeSync { count, node }) => {
                 if !std::mem::replace(&mut self.holds, true) {
-                    stage.hold_sync(*node, Some(*count));
+                    target.hold_sync(*node, Some(*count));
                 }
-                stage.holds_sync(*node)
+                target.holds_sync(*node)
             }
         }
     }
 
-    fn probe(&mut self, trigger: &EventTrigger, stage: &dyn Stage) {
+    fn probe(&mut self, trigger: &EventTrigger, target: &dyn FaultTarget) {
         if trigger.is_of_roles() && self.probed.is_none_or(|at| at.elapsed() >= PROBE_INTERVAL) {
-            stage.views();
+            target.views();
             self.probed = Some(Instant::now());
         }
     }
@@ -80,17 +80,17 @@ impl Watch {
     }
 
     /// Releases a held call once the fault has been injected or missed.
-    pub(crate) fn ends(&mut self, anchor: Option<&Trigger>, stage: &dyn Stage) {
+    pub(crate) fn ends(&mut self, trigger: Option<&Trigger>, target: &dyn FaultTarget) {
         self.armed = None;
-        if let Some(Trigger::BeforeSync { node, .. }) = anchor {
-            stage.hold_sync(*node, None);
+        if let Some(Trigger::BeforeSync { node, .. }) = trigger {
+            target.hold_sync(*node, None);
         }
     }
 }
 
 /// Counts a fault that an event has triggered.
-pub(crate) fn note_strike(stage: &dyn Stage, hit: &Hit, fault: &Fault) {
-    if let Some(cluster) = stage.cluster() {
+pub(crate) fn note_strike(target: &dyn FaultTarget, hit: &Hit, fault: &Fault) {
+    if let Some(cluster) = target.cluster() {
         let moment = Hit::moment(hit.pattern.kind, hit.is_starting);
         cluster.hub.struck(&hit.pattern.class(), format!("{moment} {}", fault.label()));
     }
@@ -116,8 +116,8 @@ pub fn check_triggers(
             "one node has no peer\nhint: use --nodes 3".to_owned()
         } else if is_of_connections && lab() != LabKind::Kernel {
             "the proxy backend does not report connections\nhint: use --net kernel".to_owned()
-        } else if let Some(why) = trigger.is_of_disks().then(|| disk::refused(lab())).flatten() {
-            format!("it needs the simulated disk, and {why}\nhint: see `ordeal doctor`")
+        } else if let Some(cause) = trigger.is_of_disks().then(|| disk::refused(lab())).flatten() {
+            format!("it needs the simulated disk, and {cause}\nhint: see `ordeal doctor`")
         } else {
             continue;
         };

@@ -95,7 +95,7 @@ impl ExternalSystem {
     ) -> anyhow::Result<String> {
         let mut last = String::new();
         for (number, step) in (1..).zip(&steps.0) {
-            let reply = self.ask(step, node, &scope, timeout).and_then(|it| it.check().map(|()| it));
+            let reply = self.run_probe(step, node, &scope, timeout).and_then(|it| it.check().map(|()| it));
             let reply = reply.with_context(|| format!("step {number} on {node}"))?;
             (scope, last) = (reply.bind(scope), reply.text);
         }
@@ -125,7 +125,7 @@ impl ExternalSystem {
             let node = leader.unwrap_or(fallback);
             let mut scope = self.scope().at(node, hosts).about(target, hosts, node);
             if let Some(Ok(reply)) =
-                self.file.admin.member.as_ref().map(|it| self.ask(it, node, &scope, PROBE_TIMEOUT))
+                self.file.admin.member.as_ref().map(|it| self.run_probe(it, node, &scope, PROBE_TIMEOUT))
             {
                 scope = reply.bind(scope);
             }
@@ -163,7 +163,7 @@ impl ExternalSystem {
         let (probe, hosts) = (self.file.admin.member.as_ref()?, self.hosts.get()?);
         let mut answers = hosts.keys().filter(|&&node| node != target).filter_map(|&node| {
             let scope = self.scope().at(node, hosts).about(target, hosts, node);
-            let reply = self.ask(probe, node, &scope, PROBE_TIMEOUT).ok()?;
+            let reply = self.run_probe(probe, node, &scope, PROBE_TIMEOUT).ok()?;
             reply.check_answered().ok().map(|()| reply.check().is_ok())
         });
         let first = answers.next()?;

@@ -23,21 +23,21 @@ const OUTPUT_BYTES_MAX: u64 = 64 << 10;
 struct Group(Child);
 
 /// A child that reads and prints one JSON value per line. Dropping it kills the child.
-pub(crate) struct Dialogue {
+pub(crate) struct LineProcess {
     _group: Group,
     stdin: Timed<ChildStdin>,
     stdout: BufReader<Timed<ChildStdout>>,
 }
 
-impl Dialogue {
+impl LineProcess {
     /// Starts a child whose stderr goes to `log`, or else to ours.
-    pub(crate) fn start(command: &mut Command, log: Option<&File>) -> anyhow::Result<Dialogue> {
+    pub(crate) fn start(command: &mut Command, log: Option<&File>) -> anyhow::Result<LineProcess> {
         let stderr = log.map(File::try_clone).transpose()?.map_or_else(Stdio::inherit, Stdio::from);
         let mut group = Group::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr))?;
         let deadline = Instant::now();
         let stdin = Timed { inner: group.0.stdin.take().expect("piped above"), deadline };
         let stdout = Timed { inner: group.0.stdout.take().expect("piped above"), deadline };
-        Ok(Dialogue { _group: group, stdin, stdout: BufReader::new(stdout) })
+        Ok(LineProcess { _group: group, stdin, stdout: BufReader::new(stdout) })
     }
 
     /// Sends a message that has no reply.
@@ -47,7 +47,11 @@ impl Dialogue {
     }
 
     /// Sends a request and returns the next line of the child's output.
-    pub(crate) fn ask(&mut self, request: &serde_json::Value, deadline: Instant) -> io::Result<String> {
+    pub(crate) fn request_reply(
+        &mut self,
+        request: &serde_json::Value,
+        deadline: Instant,
+    ) -> io::Result<String> {
         // If the child has exited, its remaining output says more than the broken pipe.
         let _ = self.send(request, deadline);
         self.stdout.get_mut().deadline = deadline;

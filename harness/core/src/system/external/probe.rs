@@ -119,7 +119,7 @@ impl Probe {
 impl ExternalSystem {
     /// Sends a probe to `node`, within its own time limit or else `timeout`. An error means that there was no
     /// reply.
-    pub(super) fn ask(
+    pub(super) fn run_probe(
         &self,
         probe: &Probe,
         node: NodeId,
@@ -134,7 +134,7 @@ impl ExternalSystem {
             return Ok(Reply { text, failure: (!status.success()).then(|| status.to_string()), expect });
         }
         if let Some(function) = &probe.client {
-            let value = self.ask_client(node, function, body, timeout)?;
+            let value = self.query_client(node, function, body, timeout)?;
             let failure = (value == Json::Bool(false)).then(|| "the client answered".to_owned());
             return Ok(Reply {
                 text: value.as_str().map_or_else(|| value.to_string(), str::to_owned),

@@ -34,14 +34,14 @@ impl ExternalSystem {
             ensure!(found, "no line of its output matches {:?}", regex.as_str());
             return Ok(());
         }
-        self.ask(probe, node, &scope, PROBE_TIMEOUT)?.check()
+        self.run_probe(probe, node, &scope, PROBE_TIMEOUT)?.check()
     }
 
     /// Runs the leader probe.
     pub(super) fn role(&self, node: NodeId, timeout: Duration) -> Option<NodeView> {
         let (probe, hosts) = (self.file.leader.as_ref()?, self.hosts.get()?);
         let scope = self.scope().at(node, hosts);
-        let reply = self.ask(probe, node, &scope, timeout).ok()?;
+        let reply = self.run_probe(probe, node, &scope, timeout).ok()?;
         let term = probe.term(&scope, &reply);
         // Leaders whose terms are unknown must not count as leaders of the same term.
         let leads = reply.check().is_ok() && (term.is_some() || !self.file.one_leader_per_term);
@@ -58,7 +58,7 @@ impl ExternalSystem {
         };
         let scope = self.scope().at(node, self.hosts.get().filter(|hosts| hosts.contains_key(&node))?);
         let Some(pattern) = &probe.log else {
-            return self.ask(probe, node, &scope, GAUGE_TIMEOUT).ok()?.number();
+            return self.run_probe(probe, node, &scope, GAUGE_TIMEOUT).ok()?.number();
         };
         let (regex, output) = (pattern.regex(&scope).ok()?, output());
         let mut matches = output.lines().rev().filter_map(|line| regex.captures(line));
@@ -69,7 +69,7 @@ impl ExternalSystem {
     }
 
     /// Sends `{"f": function, "value": body}` to a client process of `node`, and returns the value of its reply.
-    pub(super) fn ask_client(
+    pub(super) fn query_client(
         &self,
         node: NodeId,
         function: &str,

@@ -62,9 +62,9 @@ impl<'a> Scope<'a> {
             .with("nodes", Value::List(nodes.into_iter().map(Value::Map).collect()))
     }
 
-    /// Adds `target`, the node that an admin request of `asked` is about.
-    pub(super) fn about(self, target: NodeId, hosts: &Hosts, asked: NodeId) -> Scope<'a> {
-        self.with("target", Value::Map(describe(target, hosts[&target], asked)))
+    /// Adds `target`, the node that an admin request of `contact` is about.
+    pub(super) fn about(self, target: NodeId, hosts: &Hosts, contact: NodeId) -> Scope<'a> {
+        self.with("target", Value::Map(describe(target, hosts[&target], contact)))
     }
 
     pub(super) fn with(mut self, name: &str, value: impl Into<Value>) -> Scope<'a> {

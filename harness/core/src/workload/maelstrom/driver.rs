@@ -328,6 +328,11 @@ impl Driver {
 
     fn sender(&self, client: usize) -> Sender<'_> {
         let Client { name, node: (_, node), .. } = &self.clients[client];
-        Sender { process: *name, node: Some(node), is_final: self.is_final, is_excused: self.stops_nodes }
+        Sender {
+            process: *name,
+            node: Some(node),
+            is_final: self.is_final,
+            is_error_expected: self.stops_nodes,
+        }
     }
 }

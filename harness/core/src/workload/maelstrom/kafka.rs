@@ -59,9 +59,9 @@ impl Kafka {
         let next =
             |key: &str, offset: i64| highest.get(key).map_or(offset, |it| offset.max(it.saturating_add(1)));
         if let Some(FinalPolls { queue, is_stalled }) = self.finals.get_mut(&client) {
-            let asked = Vec::from_iter(queue.drain(..queue.len().min(FINAL_KEYS_MAX)));
-            *is_stalled = asked.iter().all(|(key, offset)| next(key, *offset) == *offset);
-            let advanced = asked.into_iter().map(|(key, offset)| (next(&key, offset), key));
+            let requested = Vec::from_iter(queue.drain(..queue.len().min(FINAL_KEYS_MAX)));
+            *is_stalled = requested.iter().all(|(key, offset)| next(key, *offset) == *offset);
+            let advanced = requested.into_iter().map(|(key, offset)| (next(&key, offset), key));
             queue.extend(
                 advanced.filter(|(at, key)| *at <= self.acknowledged[key]).map(|(at, key)| (key, at)),
             );

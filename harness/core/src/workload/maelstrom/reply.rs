@@ -67,7 +67,7 @@ pub(super) fn schema(operation: &Op) -> String {
 }
 
 fn error(code: Option<i64>) -> Completion {
-    match (DEFINITE_ERRORS.iter().find(|(known, _)| Some(*known) == code), code) {
+    match (DEFINITE_ERRORS.iter().find(|(definite, _)| Some(*definite) == code), code) {
         (Some((_, name)), _) => Completion::Failed((*name).to_owned()),
         (None, Some(0)) => Completion::Unknown("timeout".to_owned()),
         (None, Some(13)) => Completion::Unknown("crash".to_owned()),

@@ -185,7 +185,7 @@ pub(crate) fn first_kind(payload: &[u8]) -> Option<Kind> {
     let (frame, body) = (number(0)?, number(FRAME_HEAD_BYTES + 5)?);
     let fits = frame <= FRAME_BYTES_MAX && HEADER_BYTES + body <= frame;
     let kind = *payload.get(FRAME_HEAD_BYTES)?;
-    Kind::ALL.into_iter().find(|&known| fits && known as u8 == kind)
+    Kind::ALL.into_iter().find(|&candidate| fits && candidate as u8 == kind)
 }
 
 impl fmt::Display for PacketOutcome {
@@ -217,14 +217,15 @@ impl FromStr for PacketOutcome {
             PacketOutcome::Copied,
             PacketOutcome::Changed,
         ];
-        all.into_iter().find(|befell| befell.to_string() == text).ok_or(())
+        all.into_iter().find(|outcome| outcome.to_string() == text).ok_or(())
     }
 }
 
 impl fmt::Display for PacketRecord {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let PacketRecord { at_ns, link: Link { from, to }, number, befell, wait_us, bytes, carries } = self;
-        write!(f, "{at_ns} {from}>{to} {number} {befell} {wait_us} {bytes} {carries}")
+        let PacketRecord { at_ns, link: Link { from, to }, number, befell: outcome, wait_us, bytes, carries } =
+            self;
+        write!(f, "{at_ns} {from}>{to} {number} {outcome} {wait_us} {bytes} {carries}")
     }
 }
 
@@ -233,13 +234,13 @@ impl FromStr for PacketRecord {
 
     fn from_str(line: &str) -> Result<PacketRecord, ()> {
         let words: Vec<&str> = line.split(' ').collect();
-        let [at_ns, link, number, befell, wait_us, bytes, carries] = words[..] else { return Err(()) };
+        let [at_ns, link, number, outcome, wait_us, bytes, carries] = words[..] else { return Err(()) };
         let (from, to) = link.split_once('>').ok_or(())?;
         Ok(PacketRecord {
             at_ns: at_ns.parse().map_err(|_| ())?,
             link: Link { from: from.parse().map_err(|_| ())?, to: to.parse().map_err(|_| ())? },
             number: number.parse().map_err(|_| ())?,
-            befell: befell.parse()?,
+            befell: outcome.parse()?,
             wait_us: wait_us.parse().map_err(|_| ())?,
             bytes: bytes.parse().map_err(|_| ())?,
             carries: carries.to_owned(),

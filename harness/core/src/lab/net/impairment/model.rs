@@ -34,7 +34,7 @@ pub(crate) struct LinkModel {
 
 /// The decision for one packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Fate {
+pub(crate) enum PacketDecision {
     /// Dropped at random.
     Lost,
     /// Dropped because the rate limiter's queue is full.
@@ -63,26 +63,26 @@ impl LinkModel {
         LinkModel { impairment, rng: Pcg64Mcg::seed_from_u64(seed), in_burst: false, free: now, last: now }
     }
 
-    /// Decides the fate of the next packet.
-    pub(crate) fn admit(&mut self, now: Instant, bytes: usize) -> Fate {
+    /// Decides what happens to the next packet.
+    pub(crate) fn admit(&mut self, now: Instant, bytes: usize) -> PacketDecision {
         let impairment = self.impairment;
         let is_lost = self.lose();
-        let mut happens = |per_mille: u16| self.rng.random_range(0..1_000) < per_mille;
-        let is_copied = happens(impairment.duplicate_per_mille);
-        let is_late = happens(impairment.reorder_per_mille);
-        let is_changed = happens(impairment.corrupt_per_mille);
+        let mut occurs = |per_mille: u16| self.rng.random_range(0..1_000) < per_mille;
+        let is_copied = occurs(impairment.duplicate_per_mille);
+        let is_late = occurs(impairment.reorder_per_mille);
+        let is_changed = occurs(impairment.corrupt_per_mille);
         let jitter = Duration::from_micros(u64::from(self.rng.random_range(0..=impairment.jitter_us)));
         let late = self.rng.random_range(REORDER_DELAY_MIN..=REORDER_DELAY_MAX);
         let bit = self.rng.random();
         if impairment.hold {
-            return Fate::Held;
+            return PacketDecision::Held;
         }
         if is_lost {
-            return Fate::Lost;
+            return PacketDecision::Lost;
         }
         let free = self.free_after(now, bytes);
         if free > now + QUEUE_TIME_MAX {
-            return Fate::Full;
+            return PacketDecision::Full;
         }
         self.free = free;
         let on_time = (free + self.delay() + jitter).max(self.last);
@@ -90,7 +90,7 @@ impl LinkModel {
             self.last = on_time;
         }
         let due = if is_late { on_time + late } else { on_time };
-        Fate::Arrives(Arrival { due, is_late, is_copied, flipped: is_changed.then_some(bit) })
+        PacketDecision::Arrives(Arrival { due, is_late, is_copied, flipped: is_changed.then_some(bit) })
     }
 
     /// Returns when the queue will be empty after `bytes` more are added. Without a rate limit, that is
@@ -113,7 +113,7 @@ impl LinkModel {
     }
 
     /// Returns the delivery time of a chunk of a stream, which can only be delayed.
-    pub(crate) fn carry(&mut self, now: Instant, bytes: usize) -> Instant {
+    pub(crate) fn arrival_time(&mut self, now: Instant, bytes: usize) -> Instant {
         let jitter = Duration::from_micros(u64::from(self.rng.random_range(0..=self.impairment.jitter_us)));
         self.free = self.free_after(now, bytes);
         self.last = self.last.max(self.free + self.delay() + jitter);
@@ -141,36 +141,38 @@ mod tests {
 
     const COUNT: u32 = 20_000;
 
-    /// Returns the send time and fate of 1,000-byte packets that are sent every 100 µs.
-    fn fates(text: &str, seed: u64) -> Vec<(Instant, Fate)> {
+    /// Returns the send time of, and the decision on, 1,000-byte packets that are sent every 100 µs.
+    fn decisions(text: &str, seed: u64) -> Vec<(Instant, PacketDecision)> {
         let start = Instant::now();
         let mut model = LinkModel::new(text.parse().unwrap(), seed, start);
         let times = (0..COUNT).map(|number| start + Duration::from_micros(100) * number);
         times.map(|now| (now, model.admit(now, 1_000))).collect()
     }
 
-    fn arrivals(fates: &[(Instant, Fate)]) -> Vec<(Duration, Arrival)> {
-        let arrival = |&(now, fate): &(Instant, Fate)| match fate {
-            Fate::Arrives(arrival) => Some((arrival.due - now, arrival)),
-            Fate::Lost | Fate::Full | Fate::Held => None,
+    fn arrivals(decisions: &[(Instant, PacketDecision)]) -> Vec<(Duration, Arrival)> {
+        let arrival = |&(now, decision): &(Instant, PacketDecision)| match decision {
+            PacketDecision::Arrives(arrival) => Some((arrival.due - now, arrival)),
+            PacketDecision::Lost | PacketDecision::Full | PacketDecision::Held => None,
         };
-        fates.iter().filter_map(arrival).collect()
+        decisions.iter().filter_map(arrival).collect()
     }
 
-    fn share(text: &str, of: impl Fn(&Fate) -> bool) -> f64 {
-        let count = fates(text, 7).iter().filter(|(_, fate)| of(fate)).count();
+    fn share(text: &str, of: impl Fn(&PacketDecision) -> bool) -> f64 {
+        let count = decisions(text, 7).iter().filter(|(_, decision)| of(decision)).count();
         f64::from(u32::try_from(count).unwrap()) / f64::from(COUNT)
     }
 
     #[test]
-    fn the_seed_determines_all_fates() {
+    fn the_seed_determines_all_decisions() {
         let text = "delay=5ms jitter=3ms loss=10% duplicate=10% reorder=10% corrupt=10%";
         let outcomes = |seed| {
-            let of = |(now, fate): &(Instant, Fate)| match fate {
-                Fate::Arrives(arrival) => Some((arrival.due - *now, arrival.is_copied, arrival.flipped)),
-                Fate::Lost | Fate::Full | Fate::Held => None,
+            let of = |(now, decision): &(Instant, PacketDecision)| match decision {
+                PacketDecision::Arrives(arrival) => {
+                    Some((arrival.due - *now, arrival.is_copied, arrival.flipped))
+                }
+                PacketDecision::Lost | PacketDecision::Full | PacketDecision::Held => None,
             };
-            fates(text, seed).iter().map(of).collect::<Vec<_>>()
+            decisions(text, seed).iter().map(of).collect::<Vec<_>>()
         };
         assert_eq!(outcomes(7), outcomes(7));
         assert_ne!(outcomes(7), outcomes(8));
@@ -180,19 +182,33 @@ mod tests {
     fn rates_match_the_request() {
         let near =
             |found: f64, expected: f64| assert!((found - expected).abs() < 0.02, "{found}, not {expected}");
-        near(share("loss=10%", |fate| *fate == Fate::Lost), 0.1);
-        near(share("loss=100%", |fate| *fate == Fate::Lost), 1.0);
-        near(share("loss=20% burst=8", |fate| *fate == Fate::Lost), 0.2);
-        near(share("duplicate=30%", |fate| matches!(fate, Fate::Arrives(a) if a.is_copied)), 0.3);
-        near(share("corrupt=30%", |fate| matches!(fate, Fate::Arrives(a) if a.flipped.is_some())), 0.3);
-        near(share("reorder=30%", |fate| matches!(fate, Fate::Arrives(a) if a.is_late)), 0.3);
-        near(share("hold", |fate| *fate == Fate::Held), 1.0);
+        near(share("loss=10%", |decision| *decision == PacketDecision::Lost), 0.1);
+        near(share("loss=100%", |decision| *decision == PacketDecision::Lost), 1.0);
+        near(share("loss=20% burst=8", |decision| *decision == PacketDecision::Lost), 0.2);
+        near(
+            share("duplicate=30%", |decision| matches!(decision, PacketDecision::Arrives(a) if a.is_copied)),
+            0.3,
+        );
+        near(
+            share(
+                "corrupt=30%",
+                |decision| matches!(decision, PacketDecision::Arrives(a) if a.flipped.is_some()),
+            ),
+            0.3,
+        );
+        near(
+            share("reorder=30%", |decision| matches!(decision, PacketDecision::Arrives(a) if a.is_late)),
+            0.3,
+        );
+        near(share("hold", |decision| *decision == PacketDecision::Held), 1.0);
     }
 
     #[test]
     fn burst_length_matches_the_request() {
-        let lost: Vec<bool> =
-            fates("loss=20% burst=8", 7).iter().map(|(_, fate)| *fate == Fate::Lost).collect();
+        let lost: Vec<bool> = decisions("loss=20% burst=8", 7)
+            .iter()
+            .map(|(_, decision)| *decision == PacketDecision::Lost)
+            .collect();
         let bursts = lost.windows(2).filter(|pair| !pair[0] && pair[1]).count();
         let length = lost.iter().filter(|lost| **lost).count() / bursts;
         assert!((7..=9).contains(&length), "{length} packets");
@@ -200,11 +216,11 @@ mod tests {
 
     #[test]
     fn delay_and_jitter_keep_the_order_and_reordering_does_not() {
-        let fates_kept = fates("delay=5ms jitter=3ms", 7);
-        let kept = arrivals(&fates_kept);
+        let decisions_kept = decisions("delay=5ms jitter=3ms", 7);
+        let kept = arrivals(&decisions_kept);
         assert!(kept.iter().all(|(wait, _)| (5_000..=8_000).contains(&wait.as_micros())));
         assert!(kept.is_sorted_by_key(|(_, arrival)| arrival.due));
-        let mixed = arrivals(&fates("reorder=10%", 7));
+        let mixed = arrivals(&decisions("reorder=10%", 7));
         assert!(!mixed.is_sorted_by_key(|(_, arrival)| arrival.due));
         assert!(mixed.iter().all(|(wait, arrival)| arrival.is_late || wait.is_zero()));
     }
@@ -212,11 +228,11 @@ mod tests {
     #[test]
     fn a_rate_limited_link_queues_and_then_drops() {
         // The offered load is 80 Mbit/s; 8 Mbit/s is 1,000 packets per second.
-        let fates = fates("rate=8mbit", 7);
-        let arrived = arrivals(&fates);
+        let decisions = decisions("rate=8mbit", 7);
+        let arrived = arrivals(&decisions);
         let expected = 2_000 + 200; // two seconds, plus the queue
         assert!((expected - 5..=expected + 5).contains(&arrived.len()), "{} arrived", arrived.len());
         assert!(arrived.iter().all(|(wait, _)| *wait <= QUEUE_TIME_MAX));
-        assert!(fates.iter().any(|(_, fate)| *fate == Fate::Full));
+        assert!(decisions.iter().any(|(_, decision)| *decision == PacketDecision::Full));
     }
 }

@@ -95,10 +95,10 @@ impl ProbeStats {
             ("reordered", self.overtaken),
             ("corrupted", self.changed),
         ];
-        for ((what, seen), share) in seen.into_iter().zip(impairment.shares()) {
+        for ((description, seen), share) in seen.into_iter().zip(impairment.shares()) {
             let low = self.settled * u32::from(share) / 2_000;
             if share > 0 && seen < low.max(EVENTS_MIN) {
-                return Err(format!("{seen} of {} probes are {what}", self.settled));
+                return Err(format!("{seen} of {} probes are {description}", self.settled));
             }
         }
         Ok(())
@@ -167,11 +167,11 @@ impl ProbeStats {
             return format!("all of {settled} probes arrive once, whole and in order");
         }
         if let Some(broken) = impairment.broken {
-            let how = match broken {
+            let cause = match broken {
                 ConnectionFault::Reset => "reset",
                 ConnectionFault::HalfOpen => "half-open",
             };
-            return format!("{} of {} connections are {how}", self.broken, self.broken);
+            return format!("{} of {} connections are {cause}", self.broken, self.broken);
         }
         if self.arrived == 0 {
             return format!("none of {settled} probes arrives");
@@ -182,14 +182,14 @@ impl ProbeStats {
             let fastest = ms(self.fastest.unwrap_or_default());
             parts.push(format!("probes take {fastest:.1} to {:.1} ms", ms(self.slowest)));
         }
-        for (what, seen, share) in [
+        for (description, seen, share) in [
             ("lost", self.lost, impairment.loss_per_mille),
             ("duplicated", self.copies, impairment.duplicate_per_mille),
             ("reordered", self.overtaken, impairment.reorder_per_mille),
             ("corrupted", self.changed, impairment.corrupt_per_mille),
         ] {
             if share > 0 {
-                parts.push(format!("{seen} of {settled} are {what}"));
+                parts.push(format!("{seen} of {settled} are {description}"));
             }
         }
         if impairment.rate_kbit > 0 {
@@ -250,7 +250,7 @@ mod tests {
     #[test]
     fn an_impairment_without_effect_fails_verification() {
         check("", CLEAN, Ok(()));
-        for (text, why) in [
+        for (text, reason) in [
             ("delay=10ms", "after only 30µs"),
             ("jitter=10ms", "all probes take"),
             ("loss=10%", "0 of 100 probes are lost"),
@@ -261,7 +261,7 @@ mod tests {
             ("hold", "100 probes arrive"),
             ("loss=100%", "100 probes arrive"),
         ] {
-            check(text, CLEAN, Err(why));
+            check(text, CLEAN, Err(reason));
         }
     }
 

@@ -8,13 +8,13 @@ use super::{ConnectionFault, Impairment};
 /// An invalid impairment.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error(
-    "invalid network impairment `{word}`: {why}\n\
+    "invalid network impairment `{word}`: {reason}\n\
      hint: combine delay=20ms jitter=5ms loss=10% burst=8 duplicate=5% reorder=10% corrupt=1% rate=2mbit hold; \
      the proxy backend also has reset and half-open"
 )]
 pub struct ParseImpairmentError {
     word: String,
-    why: &'static str,
+    reason: &'static str,
 }
 
 /// The longest delay, which outlasts any fault. `hold` delays without limit.
@@ -28,7 +28,7 @@ impl FromStr for Impairment {
     fn from_str(text: &str) -> Result<Self, ParseImpairmentError> {
         let mut impairment = Impairment::default();
         for word in text.split([' ', ',']).filter(|word| !word.is_empty()) {
-            let invalid = |why| ParseImpairmentError { word: word.to_owned(), why };
+            let invalid = |reason| ParseImpairmentError { word: word.to_owned(), reason };
             let (name, value) = word.split_once('=').unwrap_or((word, ""));
             let share = || per_mille(value).ok_or_else(|| invalid("expected a percentage from 0.1% to 100%"));
             let time = || {
@@ -60,7 +60,7 @@ impl FromStr for Impairment {
         if impairment.burst > 0 && !(1..1_000).contains(&impairment.loss_per_mille) {
             return Err(ParseImpairmentError {
                 word: text.to_owned(),
-                why: "`burst` needs a `loss` below 100%",
+                reason: "`burst` needs a `loss` below 100%",
             });
         }
         Ok(impairment)

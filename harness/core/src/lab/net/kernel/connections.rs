@@ -43,7 +43,7 @@ pub(crate) struct ConnectionWatch {
 }
 
 #[derive(Clone, Copy)]
-enum Stage {
+enum ConnectionState {
     Connecting,
     Open { port: u16 },
     Closed,
@@ -51,7 +51,7 @@ enum Stage {
 
 /// By the two ends. Each segment is seen on both sides of the bridge.
 #[derive(Default)]
-struct Connections(HashMap<[(NodeId, u16); 2], Stage>);
+struct Connections(HashMap<[(NodeId, u16); 2], ConnectionState>);
 
 impl ConnectionWatch {
     /// Must be called in the bridge's namespace.
@@ -76,7 +76,7 @@ impl ConnectionWatch {
             let (mut connections, mut packet) = (Connections::default(), [0; SNAP_BYTES as usize]);
             while !stopped.load(Ordering::Relaxed) {
                 let length = (&socket).read(&mut packet).unwrap_or(0);
-                connections.see(&packet[..length]).into_iter().for_each(&report);
+                connections.observe(&packet[..length]).into_iter().for_each(&report);
             }
         })?;
         Ok(ConnectionWatch { stop, thread: Some(thread) })
@@ -91,7 +91,7 @@ impl Drop for ConnectionWatch {
 }
 
 impl Connections {
-    fn see(&mut self, packet: &[u8]) -> Option<Transition> {
+    fn observe(&mut self, packet: &[u8]) -> Option<Transition> {
         let header: &[u8; 20] =
             packet.first_chunk().filter(|header: &&[u8; 20]| header[0] >> 4 == 4 && header[9] == 6)?;
         let tcp: &[u8; 14] = packet.get(usize::from(header[0] & 0xf) * 4..)?.first_chunk()?;
@@ -104,18 +104,19 @@ impl Connections {
             self.0.clear();
         }
         let ends = [from.min(to), from.max(to)];
-        let stage = self.0.entry(ends).or_insert(Stage::Open { port: from.1.min(to.1) });
-        let (next, transition) = match (*stage, flags & (SYN | ACK), flags & (FIN | RST) != 0) {
-            (_, SYN, _) => (Stage::Connecting, None),
-            (Stage::Connecting, _, false) if flags & SYN != 0 => {
-                (Stage::Open { port: from.1 }, Some(Transition { node: to.0, port: from.1, is_open: true }))
+        let state = self.0.entry(ends).or_insert(ConnectionState::Open { port: from.1.min(to.1) });
+        let (next, transition) = match (*state, flags & (SYN | ACK), flags & (FIN | RST) != 0) {
+            (_, SYN, _) => (ConnectionState::Connecting, None),
+            (ConnectionState::Connecting, _, false) if flags & SYN != 0 => (
+                ConnectionState::Open { port: from.1 },
+                Some(Transition { node: to.0, port: from.1, is_open: true }),
+            ),
+            (ConnectionState::Open { port }, _, true) => {
+                (ConnectionState::Closed, Some(Transition { node: from.0, port, is_open: false }))
             }
-            (Stage::Open { port }, _, true) => {
-                (Stage::Closed, Some(Transition { node: from.0, port, is_open: false }))
-            }
-            (stage, ..) => (stage, None),
+            (state, ..) => (state, None),
         };
-        *stage = next;
+        *state = next;
         transition
     }
 }
@@ -127,24 +128,24 @@ mod tests {
     #[test]
     fn a_connection_opens_and_closes_once_and_a_refused_one_never() {
         let mut connections = Connections::default();
-        let mut see = |from: (u8, u16), to: (u8, u16), flags: u8| {
+        let mut observe = |from: (u8, u16), to: (u8, u16), flags: u8| {
             let mut packet = vec![0x45, 0, 0, 0, 0, 0, 0, 0, 0, 6, 0, 0, 10, 77, 0, from.0, 10, 77, 0, to.0];
             packet.extend([from.1.to_be_bytes(), to.1.to_be_bytes()].concat());
             packet.extend([0; 9].into_iter().chain([flags]));
-            let (first, copy) = (connections.see(&packet), connections.see(&packet));
+            let (first, copy) = (connections.observe(&packet), connections.observe(&packet));
             assert_eq!(copy, None);
             first.map(|it| (it.node.0, it.port, it.is_open))
         };
         let (client, server, harness) = ((1, 40_000), (2, 2_380), (254, 40_000));
-        assert_eq!([see(client, server, SYN), see(server, client, RST | ACK)], [None, None]);
+        assert_eq!([observe(client, server, SYN), observe(server, client, RST | ACK)], [None, None]);
         assert_eq!(
-            [see(client, server, SYN), see(server, client, SYN | ACK)],
+            [observe(client, server, SYN), observe(server, client, SYN | ACK)],
             [None, Some((1, 2_380, true))]
         );
         assert_eq!(
-            [see(server, client, FIN | ACK), see(client, server, RST)],
+            [observe(server, client, FIN | ACK), observe(client, server, RST)],
             [Some((2, 2_380, false)), None]
         );
-        assert_eq!([see(harness, server, SYN), see(server, harness, SYN | ACK)], [None, None]);
+        assert_eq!([observe(harness, server, SYN), observe(server, harness, SYN | ACK)], [None, None]);
     }
 }

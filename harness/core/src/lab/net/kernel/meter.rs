@@ -10,7 +10,7 @@ use anyhow::{Context, bail};
 
 use crate::lab::net::impairment::Impairment;
 use crate::lab::net::impairment::stats::{ProbeStats, verify_all};
-use crate::lab::{Link, PATIENCE, SILENCE};
+use crate::lab::{Link, PROBE_TIMEOUT, SILENCE};
 use crate::node_id::NodeId;
 
 /// The minimum interval between two probes on a link.
@@ -66,7 +66,7 @@ impl Meter {
     pub(crate) fn prove(&self, links: &BTreeSet<Link>, impairment: &Impairment) -> anyhow::Result<String> {
         let (mut backoff, backoff_max) = (1, if impairment.is_none() { BACKOFF_MAX } else { 1 });
         let deadline = Instant::now()
-            + PATIENCE * backoff_max
+            + PROBE_TIMEOUT * backoff_max
             + impairment.wait_max()
             + sampling_time(links, impairment);
         loop {
@@ -105,7 +105,7 @@ impl Meter {
             if is_done(&arrived.map(|(&link, _)| link).collect())? {
                 return Ok(());
             }
-            anyhow::ensure!(elapsed < PATIENCE, "the probes were inconclusive after {PATIENCE:?}");
+            anyhow::ensure!(elapsed < PROBE_TIMEOUT, "the probes were inconclusive after {PROBE_TIMEOUT:?}");
         }
     }
 
@@ -190,7 +190,7 @@ impl Meter {
                         if let Some((link, probes)) =
                             link.and_then(|link| Some((link, by_link.get_mut(&link)?)))
                         {
-                            probes.arrive(link, round, &bytes[..length]);
+                            probes.on_arrival(link, round, &bytes[..length]);
                         }
                     }
                     Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
@@ -227,7 +227,7 @@ fn probe(link: Link, round: u64, number: u64, bytes: usize) -> Vec<u8> {
 }
 
 impl LinkProbes {
-    fn arrive(&mut self, link: Link, round: u64, bytes: &[u8]) {
+    fn on_arrival(&mut self, link: Link, round: u64, bytes: &[u8]) {
         let now = Instant::now();
         let word =
             |at: usize| bytes.get(at..at + 8).and_then(|word| word.try_into().ok()).map(u64::from_le_bytes);

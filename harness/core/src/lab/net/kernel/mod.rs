@@ -33,7 +33,9 @@ use self::shaper::{Port, Shaper};
 use super::impairment::Impairment;
 use super::impairment::journal::Journal;
 use crate::lab::sandbox::enter;
-use crate::lab::{Impairments, Keep, Lab, LabKind, Link, PATIENCE, all_links, check_links, same_impairment};
+use crate::lab::{
+    Impairments, Keep, Lab, LabKind, Link, PROBE_TIMEOUT, all_links, check_links, same_impairment,
+};
 use crate::node_id::NodeId;
 
 /// The port of every node. Each has its own network namespace, so there are no conflicts.
@@ -142,14 +144,14 @@ impl KernelLab {
         let name = self.firewall();
         let none = BTreeSet::new();
         let others = all_links(&[link.from, link.to]);
-        let arrived = self.prober.survey(&others, &none, PATIENCE)?;
+        let arrived = self.prober.survey(&others, &none, PROBE_TIMEOUT)?;
         anyhow::ensure!(arrived == others, "{name}: before any rule only {arrived:?} answered");
         let cut = BTreeSet::from([link]);
         self.cut(&cut)?;
-        let arrived = self.prober.survey(&others, &cut, PATIENCE)?;
+        let arrived = self.prober.survey(&others, &cut, PROBE_TIMEOUT)?;
         anyhow::ensure!(!arrived.contains(&link), "{name} accepts a rule that has no effect");
         self.cut(&none)?;
-        let arrived = self.prober.survey(&others, &none, PATIENCE)?;
+        let arrived = self.prober.survey(&others, &none, PROBE_TIMEOUT)?;
         anyhow::ensure!(arrived == others, "{name} removed a rule, but {link} stays cut");
         Ok(())
     }
@@ -364,8 +366,8 @@ impl Lab for KernelLab {
         Ok(!self.prober.survey(&links, &BTreeSet::new(), timeout)?.is_empty())
     }
 
-    fn survey(&self, silent: &BTreeSet<Link>, patience: Duration) -> anyhow::Result<BTreeSet<Link>> {
+    fn survey(&self, silent: &BTreeSet<Link>, timeout: Duration) -> anyhow::Result<BTreeSet<Link>> {
         let nodes: Vec<NodeId> = self.networks.keys().copied().collect();
-        self.prober.survey(&all_links(&nodes), silent, patience)
+        self.prober.survey(&all_links(&nodes), silent, timeout)
     }
 }

@@ -44,7 +44,7 @@ impl Prober {
     }
 
     /// Probes `links` concurrently and returns those on which a probe arrived. Ends when all but the `silent`
-    /// links have answered and [`SILENCE`] has passed for those, or after `patience`.
+    /// links have answered and [`SILENCE`] has passed for those, or after `timeout`.
     ///
     /// As a control, the harness also probes each receiver over a link that is never cut. Otherwise silence
     /// would prove nothing.
@@ -52,14 +52,14 @@ impl Prober {
         &self,
         links: &BTreeSet<Link>,
         silent: &BTreeSet<Link>,
-        patience: Duration,
+        timeout: Duration,
     ) -> anyhow::Result<BTreeSet<Link>> {
         let mut round = self.round.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         *round += 1;
         let controls: BTreeSet<Link> = links.iter().map(|link| Link { from: HARNESS, to: link.to }).collect();
         let probed: BTreeSet<Link> = links.union(&controls).copied().collect();
         let awaited: BTreeSet<Link> = probed.difference(silent).copied().collect();
-        let duration_min = if links.is_disjoint(silent) { Duration::ZERO } else { SILENCE.min(patience) };
+        let duration_min = if links.is_disjoint(silent) { Duration::ZERO } else { SILENCE.min(timeout) };
         let mut arrived = BTreeSet::new();
         let (start, mut sends) = (Instant::now(), 0u32);
         loop {
@@ -74,13 +74,13 @@ impl Prober {
             let elapsed = start.elapsed();
             self.receive(*round, &mut arrived)?;
             let complete = awaited.is_subset(&arrived) && elapsed >= duration_min;
-            if complete || elapsed >= patience {
+            if complete || elapsed >= timeout {
                 break;
             }
             std::thread::sleep(POLL_INTERVAL);
         }
         if let Some(unreached) = controls.iter().find(|control| !arrived.contains(control)) {
-            bail!("the harness's own probe did not reach {} within {patience:?}", unreached.to);
+            bail!("the harness's own probe did not reach {} within {timeout:?}", unreached.to);
         }
         Ok(arrived.intersection(links).copied().collect())
     }

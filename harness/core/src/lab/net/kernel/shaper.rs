@@ -26,7 +26,7 @@ use super::METER_PORT;
 use super::queue::{Queue, QueuedPacket};
 use crate::lab::net::impairment::datagram;
 use crate::lab::net::impairment::journal::{Journal, PacketOutcome, PacketRecord, carries};
-use crate::lab::net::impairment::model::{Arrival, Fate, LinkModel};
+use crate::lab::net::impairment::model::{Arrival, LinkModel, PacketDecision};
 use crate::lab::{Impairments, Link};
 use crate::node_id::NodeId;
 use crate::rng::{Stream, derive};
@@ -218,7 +218,7 @@ impl Worker {
         false
     }
 
-    /// Decides the fate of a batch of packets from one queue.
+    /// Decides what happens to a batch of packets from one queue.
     fn drain_queue(&mut self, port: usize) -> anyhow::Result<()> {
         for _ in 0..BATCH_PACKETS {
             let Some(packet) = self.ports[port].queue.next()? else { return Ok(()) };
@@ -240,21 +240,22 @@ impl Worker {
         };
         *number += 1;
         let number = *number;
-        let fate = model.admit(now, bytes.len());
+        let decision = model.admit(now, bytes.len());
         let mut waiting = PendingPacket { port, id, link, changed: None, duplicate: None };
         let (mut outcome, mut wait) = (PacketOutcome::Passed, Duration::ZERO);
-        match fate {
-            Fate::Lost | Fate::Full => {
-                outcome = if fate == Fate::Lost { PacketOutcome::Lost } else { PacketOutcome::Full };
+        match decision {
+            PacketDecision::Lost | PacketDecision::Full => {
+                outcome =
+                    if decision == PacketDecision::Lost { PacketOutcome::Lost } else { PacketOutcome::Full };
                 self.ports[port].queue.discard(id);
             }
             // Holding acknowledgements would stall the opposite direction too.
-            Fate::Held if datagram::is_bare_ack(&bytes) => return self.deliver(&waiting),
-            Fate::Held => {
+            PacketDecision::Held if datagram::is_bare_ack(&bytes) => return self.deliver(&waiting),
+            PacketDecision::Held => {
                 outcome = PacketOutcome::Held;
                 self.held.push(waiting);
             }
-            Fate::Arrives(Arrival { due, is_late, is_copied, flipped }) => {
+            PacketDecision::Arrives(Arrival { due, is_late, is_copied, flipped }) => {
                 wait = due.saturating_duration_since(now);
                 if is_late {
                     outcome = PacketOutcome::Late;

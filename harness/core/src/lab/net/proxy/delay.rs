@@ -78,7 +78,7 @@ impl DelayQueue {
             Some(count) => {
                 chunk.truncate(count);
                 self.bytes += count;
-                self.waiting.push_back((self.model.carry(now, count), chunk));
+                self.waiting.push_back((self.model.arrival_time(now, count), chunk));
             }
         }
         Ok(true)

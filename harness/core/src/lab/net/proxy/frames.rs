@@ -5,13 +5,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use ordeal_client::wire::frame::HEADER_BYTES;
 use ordeal_client::wire::{Message, NodeId};
 
-use super::profile::{Class, CutMode, Fate, FaultProfile, FaultRng, class_of};
+use super::profile::{Class, CutMode, FaultProfile, FaultRng, FrameDecision, class_of};
 use super::switch::Route;
 use super::traffic::{Direction, Traffic};
 use crate::lab::Link;
 use crate::rng::{Stream, derive};
 
-/// Decides and counts the fate of every frame.
+/// Decides what happens to every frame, and counts it.
 #[derive(Debug)]
 pub(super) struct FrameFaults {
     seed: u64,
@@ -36,8 +36,13 @@ impl FrameFaults {
         }
     }
 
-    /// Counts a frame and decides its fate.
-    pub(super) fn fate(&mut self, direction: Direction, messages: &[Message], is_cut: bool) -> Fate {
+    /// Counts a frame and decides what happens to it.
+    pub(super) fn decide(
+        &mut self,
+        direction: Direction,
+        messages: &[Message],
+        is_cut: bool,
+    ) -> FrameDecision {
         let tally = self.traffic.ways.entry(direction).or_default();
         tally.frames.sent += 1;
         for message in messages {
@@ -53,22 +58,22 @@ impl FrameFaults {
             Direction::ToNode(_) | Direction::FromNode(_) => FaultProfile::default(),
         };
         let class = class_of(messages);
-        let mut fate = rng.roll(profile, class);
+        let mut decision = rng.roll(profile, class);
         if matches!(direction, Direction::FromNode(node) if self.mute.contains(&node))
             && class == Class::Reply
         {
-            fate = Fate::Lost;
+            decision = FrameDecision::Lost;
         }
         if is_cut {
             tally.frames.swallowed += 1;
-            return Fate::Lost;
+            return FrameDecision::Lost;
         }
-        match fate {
-            Fate::Passes => {}
-            Fate::Lost => tally.frames.lost += 1,
-            Fate::Waits(_) => tally.frames.delayed += 1,
+        match decision {
+            FrameDecision::Passes => {}
+            FrameDecision::Lost => tally.frames.lost += 1,
+            FrameDecision::Waits(_) => tally.frames.delayed += 1,
         }
-        fate
+        decision
     }
 
     pub(super) fn swallowed(&mut self, direction: Direction) {

@@ -278,21 +278,21 @@ impl Lab for ProxyLab {
         self.probe_once(link, timeout)
     }
 
-    fn survey(&self, silent: &BTreeSet<Link>, patience: Duration) -> anyhow::Result<BTreeSet<Link>> {
+    fn survey(&self, silent: &BTreeSet<Link>, timeout: Duration) -> anyhow::Result<BTreeSet<Link>> {
         let links = all_links(&self.nodes);
         let start = Instant::now();
         std::thread::scope(|scope| {
             let probe = |link: Link| {
                 let answers = move || {
                     if silent.contains(&link) {
-                        return self.probe_once(link, SILENCE.min(patience));
+                        return self.probe_once(link, SILENCE.min(timeout));
                     }
                     loop {
-                        let left = patience.saturating_sub(start.elapsed()).max(Duration::from_millis(1));
+                        let left = timeout.saturating_sub(start.elapsed()).max(Duration::from_millis(1));
                         if self.probe_once(link, left)? {
                             return Ok(true);
                         }
-                        if start.elapsed() >= patience {
+                        if start.elapsed() >= timeout {
                             return Ok(false);
                         }
                         std::thread::sleep(PROBE_INTERVAL);

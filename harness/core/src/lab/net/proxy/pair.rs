@@ -35,7 +35,7 @@ pub(super) struct Pair {
 enum Forwarder {
     /// Forwards raw bytes.
     Plain(Pump),
-    /// Forwards whole frames, deciding the fate of each.
+    /// Forwards whole frames, and may drop or delay each.
     Framed(Box<Pipe>),
 }
 
@@ -82,8 +82,8 @@ impl Pair {
 
     /// Applies each link's impairment to its direction. Framed connections use the fault profile instead.
     pub(super) fn impair(&mut self, impairments: &SeededImpairments) {
-        let ways = directions_of(self.route);
-        for (direction, forwarder) in ways.into_iter().zip([&mut self.up, &mut self.down]) {
+        let directions = directions_of(self.route);
+        for (direction, forwarder) in directions.into_iter().zip([&mut self.up, &mut self.down]) {
             if let (Direction::Peers(link), Forwarder::Plain(pump)) = (direction, forwarder) {
                 pump.impair(impairments.get(&link).copied());
             }

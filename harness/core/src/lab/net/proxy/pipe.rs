@@ -9,7 +9,7 @@ use mio::net::TcpStream;
 use ordeal_client::wire::{FrameBuilder, FrameReader, Message};
 
 use super::frames::FrameFaults;
-use super::profile::Fate;
+use super::profile::FrameDecision;
 use super::pump::{Flow, ROUNDS_MAX, try_io};
 use super::traffic::Direction;
 
@@ -113,10 +113,10 @@ impl Pipe {
         let frame = reencode(messages);
         let number = self.next;
         self.next += 1;
-        let due = match net.fate(self.direction, messages, is_cut) {
-            Fate::Lost => return,
-            Fate::Passes => Instant::now(),
-            Fate::Waits(time) => Instant::now() + time,
+        let due = match net.decide(self.direction, messages, is_cut) {
+            FrameDecision::Lost => return,
+            FrameDecision::Passes => Instant::now(),
+            FrameDecision::Waits(time) => Instant::now() + time,
         };
         self.waiting_bytes += frame.len();
         self.waiting.insert((due, number), frame);

@@ -56,7 +56,7 @@ pub(super) enum Class {
 
 /// The decision for one frame.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Fate {
+pub(super) enum FrameDecision {
     Passes,
     Lost,
     Waits(Duration),
@@ -88,27 +88,29 @@ impl FaultRng {
         FaultRng(Pcg64Mcg::seed_from_u64(seed))
     }
 
-    /// Decides the next frame's fate. Every frame consumes the same number of draws, so the result depends
+    /// Decides what happens to the next frame. Every frame consumes the same number of draws, so the result depends
     /// only on its position.
-    pub(super) fn roll(&mut self, profile: FaultProfile, class: Class) -> Fate {
+    pub(super) fn roll(&mut self, profile: FaultProfile, class: Class) -> FrameDecision {
         let wait_ms = self.0.random_range(0..REQUEST_WAIT_MS_MAX);
         let is_lost = self.0.random_range(0..1_000) < LOST_PER_MILLE;
         let is_held = self.0.random_range(0..9) < HELD_OF_NINE;
         let more_ms = self.0.random_range(0..=HELD_MS_MORE);
         let more_ms = self.0.random_range(0..=more_ms);
         match class {
-            Class::Control => Fate::Passes,
-            Class::Request | Class::Reply | Class::Migration if profile.unreliable && is_lost => Fate::Lost,
+            Class::Control => FrameDecision::Passes,
+            Class::Request | Class::Reply | Class::Migration if profile.unreliable && is_lost => {
+                FrameDecision::Lost
+            }
             Class::Migration if profile.late_letters && is_held => {
-                Fate::Waits(Duration::from_millis(HELD_MS_MIN + more_ms))
+                FrameDecision::Waits(Duration::from_millis(HELD_MS_MIN + more_ms))
             }
             Class::Request | Class::Migration if profile.unreliable => {
-                Fate::Waits(Duration::from_millis(wait_ms))
+                FrameDecision::Waits(Duration::from_millis(wait_ms))
             }
             Class::Reply if profile.long_reordering && is_held => {
-                Fate::Waits(Duration::from_millis(HELD_MS_MIN + more_ms))
+                FrameDecision::Waits(Duration::from_millis(HELD_MS_MIN + more_ms))
             }
-            Class::Request | Class::Reply | Class::Migration => Fate::Passes,
+            Class::Request | Class::Reply | Class::Migration => FrameDecision::Passes,
         }
     }
 }
@@ -120,36 +122,47 @@ mod tests {
     const ALL_FAULTS: FaultProfile =
         FaultProfile { unreliable: true, long_reordering: true, clients_too: true, late_letters: false };
 
-    fn fates(seed: u64, profile: FaultProfile, class: Class) -> Vec<Fate> {
+    fn decisions(seed: u64, profile: FaultProfile, class: Class) -> Vec<FrameDecision> {
         let mut rng = FaultRng::new(seed);
         (0..10_000).map(|_| rng.roll(profile, class)).collect()
     }
 
     #[test]
-    fn fates_have_the_expected_rates_and_depend_on_the_seed() {
-        let lost = |fates: &[Fate]| fates.iter().filter(|fate| **fate == Fate::Lost).count();
-        for class in [Class::Request, Class::Reply] {
-            let rolled = fates(7, ALL_FAULTS, class);
-            assert!((900..1_100).contains(&lost(&rolled)), "{class:?}: {} lost", lost(&rolled));
-            assert_eq!(rolled, fates(7, ALL_FAULTS, class), "the same seed, the same fates");
-            assert_ne!(rolled, fates(8, ALL_FAULTS, class));
-        }
-        let waits = |fate: &Fate| match fate {
-            Fate::Waits(time) => Some(*time),
-            Fate::Passes | Fate::Lost => None,
+    fn decisions_have_the_expected_rates_and_depend_on_the_seed() {
+        let lost = |decisions: &[FrameDecision]| {
+            decisions.iter().filter(|decision| **decision == FrameDecision::Lost).count()
         };
-        let held: Vec<Duration> = fates(7, ALL_FAULTS, Class::Reply).iter().filter_map(waits).collect();
+        for class in [Class::Request, Class::Reply] {
+            let rolled = decisions(7, ALL_FAULTS, class);
+            assert!((900..1_100).contains(&lost(&rolled)), "{class:?}: {} lost", lost(&rolled));
+            assert_eq!(rolled, decisions(7, ALL_FAULTS, class), "the same seed, the same fates");
+            assert_ne!(rolled, decisions(8, ALL_FAULTS, class));
+        }
+        let waits = |decision: &FrameDecision| match decision {
+            FrameDecision::Waits(time) => Some(*time),
+            FrameDecision::Passes | FrameDecision::Lost => None,
+        };
+        let held: Vec<Duration> = decisions(7, ALL_FAULTS, Class::Reply).iter().filter_map(waits).collect();
         assert!((5_700..6_300).contains(&held.len()), "{} of 9000 are held back", held.len());
         assert!(held.iter().all(|time| (200..=2_200).contains(&time.as_millis())));
-        let waited: Vec<Duration> = fates(7, ALL_FAULTS, Class::Request).iter().filter_map(waits).collect();
+        let waited: Vec<Duration> =
+            decisions(7, ALL_FAULTS, Class::Request).iter().filter_map(waits).collect();
         assert!(waited.iter().all(|time| time.as_millis() < 27));
     }
 
     #[test]
     fn the_default_profile_and_control_frames_pass() {
         for class in [Class::Request, Class::Reply] {
-            assert!(fates(7, FaultProfile::default(), class).iter().all(|fate| *fate == Fate::Passes));
+            assert!(
+                decisions(7, FaultProfile::default(), class)
+                    .iter()
+                    .all(|decision| *decision == FrameDecision::Passes)
+            );
         }
-        assert!(fates(7, ALL_FAULTS, Class::Control).iter().all(|fate| *fate == Fate::Passes));
+        assert!(
+            decisions(7, ALL_FAULTS, Class::Control)
+                .iter()
+                .all(|decision| *decision == FrameDecision::Passes)
+        );
     }
 }

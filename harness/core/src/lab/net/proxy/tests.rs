@@ -13,7 +13,7 @@ const N1: NodeId = NodeId(1);
 const N2: NodeId = NodeId(2);
 const LINK: Link = Link { from: N1, to: N2 };
 /// Far longer than any frame's delay.
-const PATIENCE: Duration = Duration::from_secs(20);
+const TIMEOUT: Duration = Duration::from_secs(20);
 
 /// A proxy for two nodes, with the sockets at both ends of the link n1→n2.
 struct Fixture {
@@ -31,7 +31,7 @@ impl Fixture {
         lab.listening(N2, listener.local_addr().unwrap());
         let near = TcpStream::connect(&lab.dial(N1)[&N2]).unwrap();
         let (far, _) = listener.accept().unwrap();
-        far.set_read_timeout(Some(PATIENCE)).unwrap();
+        far.set_read_timeout(Some(TIMEOUT)).unwrap();
         Fixture { lab, listener, near, far, reader: FrameReader::new() }
     }
 
@@ -56,7 +56,7 @@ impl Fixture {
     /// Sends `count` frames and returns those that arrive, in arrival order.
     fn send_burst(&mut self, kind: Kind, count: u32) -> Vec<u32> {
         (0..count).for_each(|number| self.send(kind, number));
-        let deadline = Instant::now() + PATIENCE;
+        let deadline = Instant::now() + TIMEOUT;
         while self.frames().sent < u64::from(count) && Instant::now() < deadline {
             std::thread::yield_now();
         }
@@ -141,7 +141,7 @@ fn handshakes_and_clients_are_spared() {
     fixture.lab.set_profile(profile).unwrap();
     fixture.near = TcpStream::connect(&fixture.lab.members()[&N2]).unwrap();
     (fixture.far, _) = fixture.listener.accept().unwrap();
-    fixture.far.set_read_timeout(Some(PATIENCE)).unwrap();
+    fixture.far.set_read_timeout(Some(TIMEOUT)).unwrap();
     (0..200).for_each(|number| fixture.send(Kind::Request, number));
     assert_eq!(fixture.receive_until(199), (0..200).collect::<Vec<_>>());
 }
@@ -154,13 +154,13 @@ fn a_cut_link_discards_frames_and_keeps_the_connection() {
     fixture.lab.cut(&BTreeSet::from([LINK])).unwrap();
     assert!(!fixture.lab.probe(LINK, Duration::from_millis(50)).unwrap());
     (1..100).for_each(|number| fixture.send(Kind::Heartbeat, number));
-    let deadline = Instant::now() + PATIENCE;
+    let deadline = Instant::now() + TIMEOUT;
     while fixture.frames().swallowed < 99 {
         assert!(Instant::now() < deadline, "{:?}", fixture.frames());
         std::thread::yield_now();
     }
     fixture.lab.cut(&BTreeSet::new()).unwrap();
-    assert!(fixture.lab.probe(LINK, PATIENCE).unwrap());
+    assert!(fixture.lab.probe(LINK, TIMEOUT).unwrap());
     fixture.send(Kind::Heartbeat, 100);
     assert_eq!(fixture.receive_until(100), [100], "frames sent during the cut are lost");
 }
@@ -172,14 +172,14 @@ fn a_cut_in_reset_mode_closes_connections_and_refuses_new_ones() {
     fixture.receive_until(0);
     fixture.lab.set_cut_mode(CutMode::Reset).unwrap();
     fixture.lab.cut(&BTreeSet::from([LINK])).unwrap();
-    fixture.near.set_read_timeout(Some(PATIENCE)).unwrap();
+    fixture.near.set_read_timeout(Some(TIMEOUT)).unwrap();
     let ended = fixture.near.read(&mut [0; 8]);
     assert!(
         ended.as_ref().is_err_and(|error| error.kind() == std::io::ErrorKind::ConnectionReset),
         "{ended:?}"
     );
     let mut again = TcpStream::connect(&fixture.lab.dial(N1)[&N2]).unwrap();
-    again.set_read_timeout(Some(PATIENCE)).unwrap();
+    again.set_read_timeout(Some(TIMEOUT)).unwrap();
     assert!(!matches!(again.read(&mut [0; 8]), Ok(1..)), "nothing comes over a cut link");
     assert!(fixture.lab.traffic().unwrap().resets >= 2);
 }

@@ -9,7 +9,7 @@ use anyhow::{Context, bail, ensure};
 use super::ProxyLab;
 use crate::lab::net::impairment::stats::ProbeStats;
 use crate::lab::net::impairment::{ConnectionFault, Impairment};
-use crate::lab::{Link, PATIENCE, SILENCE};
+use crate::lab::{Link, PROBE_TIMEOUT, SILENCE};
 
 /// Probe sizes: a small one, and one that saturates a rate-limited link.
 const SMALL: usize = 16;
@@ -30,7 +30,9 @@ impl ProxyLab {
         let mut far = loop {
             match listener.accept() {
                 Ok((far, _)) => break far,
-                Err(error) if error.kind() == io::ErrorKind::WouldBlock && start.elapsed() < PATIENCE => {
+                Err(error)
+                    if error.kind() == io::ErrorKind::WouldBlock && start.elapsed() < PROBE_TIMEOUT =>
+                {
                     std::thread::sleep(Duration::from_millis(1));
                 }
                 Err(error) => {
@@ -43,7 +45,7 @@ impl ProxyLab {
         loop {
             match stats.verify(impairment) {
                 Ok(()) => return Ok(stats),
-                Err(missing) if start.elapsed() >= PATIENCE => bail!("{link}: {missing}"),
+                Err(missing) if start.elapsed() >= PROBE_TIMEOUT => bail!("{link}: {missing}"),
                 Err(_) if impairment.broken.is_some() => {
                     break_connection(&mut near, &mut far, impairment, &mut stats)?;
                 }
@@ -65,7 +67,7 @@ fn send(
     let mut bytes = vec![0; if impairment.rate_kbit > 0 { LARGE } else { SMALL }];
     let sent = Instant::now();
     near.write_all(&bytes)?;
-    far.set_read_timeout(Some(PATIENCE))?;
+    far.set_read_timeout(Some(PROBE_TIMEOUT))?;
     far.read_exact(&mut bytes).context("a probe does not arrive")?;
     let took = sent.elapsed();
     stats.settled += 1;
@@ -86,7 +88,7 @@ fn break_connection(
 ) -> anyhow::Result<()> {
     near.write_all(&[0; SMALL])?;
     near.set_read_timeout(Some(SILENCE))?;
-    far.set_read_timeout(Some(PATIENCE))?;
+    far.set_read_timeout(Some(PROBE_TIMEOUT))?;
     let is_closed = |stream: &mut TcpStream| match stream.read(&mut [0; SMALL]) {
         Ok(count) => count == 0,
         Err(error) => !matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::TimedOut),

@@ -6,13 +6,13 @@ use std::time::{Duration, Instant};
 use rand::RngExt;
 
 use super::catalogue::ACTION_PREFIX;
-use super::context::{Context, HOP, Halt, PATIENCE, Step};
+use super::context::{Context, HOP, Halt, Step, TIMEOUT_FAILOVERS};
 use crate::artifacts::Event;
 use crate::cluster::{Action, NotVerified};
 use crate::exit::Cause;
 use crate::plan::{FaultKind, PLAN_VERSION, Plan, PlannedFault};
 use crate::run::nemesis::active::ActiveFaults;
-use crate::run::nemesis::admin::{CALM_TIME_MAX, Changes, restore};
+use crate::run::nemesis::admin::{CHANGE_TIMEOUT, Changes, restore};
 use crate::run::nemesis::injector::ScheduleError;
 use crate::system::Contact;
 
@@ -24,7 +24,7 @@ pub(super) fn reconfigure(cx: &mut Context<'_>) -> Step {
     if !cx.cluster.system().capabilities().admits_spares {
         return replace_member(cx);
     }
-    let spare = cx.run.order.settings.spare();
+    let spare = cx.run.config.settings.spare();
     if let Some(node) = spare {
         cx.cluster
             .act(&Action::Start { node })
@@ -78,7 +78,8 @@ pub(super) fn action(cx: &mut Context<'_>) -> Step {
     }
     cx.serve(20)?;
     let (node, since) = (cx.others(&lagging)[0], Instant::now());
-    let answer = system.action(&name, node).map_err(|error| cx.lacks(format!("{name} failed: {error:#}")))?;
+    let answer =
+        system.action(&name, node).map_err(|error| cx.not_reached(format!("{name} failed: {error:#}")))?;
     let took = since.elapsed();
     cx.note(format!("{name} on {node}: {answer}"));
     cx.heal()?;
@@ -94,7 +95,7 @@ pub(super) fn action(cx: &mut Context<'_>) -> Step {
 fn change_members(cx: &mut Context<'_>) -> Step {
     let admin = cx.cluster.system().steward().ok_or(Halt::NotReached)?;
     let (sides, old, group) = (cx.sides(), cx.leader, cx.group);
-    let (spare, addresses) = (cx.run.order.settings.spare(), cx.cluster.lab().members());
+    let (spare, addresses) = (cx.run.config.settings.spare(), cx.cluster.lab().members());
     let (subject, adds) = match spare {
         Some(node) if cx.coin() => (node, true),
         _ => (sides.pivot[0], false),
@@ -111,10 +112,10 @@ fn change_members(cx: &mut Context<'_>) -> Step {
         cx.crash(&[bystander])?;
     } else if cx.can_split() {
         // The request times out before a successor could receive it.
-        let (hurried, majority) = (contact(cx, 0.9), cx.others(&sides.leading));
+        let (short_timeout_contact, majority) = (contact(cx, 0.9), cx.others(&sides.leading));
         cx.slow_links()?;
         std::thread::scope(|scope| {
-            scope.spawn(|| change(&hurried));
+            scope.spawn(|| change(&short_timeout_contact));
             let hops = if cx.coin() { 0.5 } else { 6.0 };
             cx.wait_up_to(hops * HOP)?;
             cx.isolate(&majority)
@@ -157,7 +158,7 @@ pub(super) fn transfer(cx: &mut Context<'_>) -> Step {
     cx.delay_links(HOP / 3.0)?;
     let (request, has_begun) = std::thread::scope(|scope| {
         let request = scope.spawn(|| admin.transfer(&contact, group, followers[0]));
-        let has_begun = cx.until(PATIENCE, || {
+        let has_begun = cx.until(TIMEOUT_FAILOVERS, || {
             followers
                 .iter()
                 .find(|&&node| cx.view(node).is_some_and(|view| view.term > term || view.leads && term == 0))
@@ -166,7 +167,7 @@ pub(super) fn transfer(cx: &mut Context<'_>) -> Step {
         (request.join(), has_begun)
     });
     if let (Ok(Err(error)), Err(Halt::NotReached)) = (request, &has_begun) {
-        cx.lacks(format!("the transfer failed: {error}"));
+        cx.not_reached(format!("the transfer failed: {error}"));
     }
     has_begun?;
     let new = if cx.can_split() { cx.replaced(old, &followers)? } else { cx.elected(&followers)? };
@@ -181,7 +182,7 @@ pub(super) fn transfer(cx: &mut Context<'_>) -> Step {
 
 /// Moves shards while clients retry old writes, and removes a leader or restarts everything midway.
 pub(super) fn interrupt_migration(cx: &mut Context<'_>) -> Step {
-    let shards = cx.run.order.settings.shards;
+    let shards = cx.run.config.settings.shards;
     let first = cx.rng.random_range(0..shards);
     cx.clients.lose_replies(true);
     cx.serve(10)?;
@@ -241,12 +242,12 @@ pub(super) fn random(cx: &mut Context<'_>, kind: FaultKind) -> Step {
         now_ns: &|| session.now_ns(),
         trouble: &ActiveFaults::default(),
         start: Instant::now(),
-        calm: CALM_TIME_MAX,
+        calm: CHANGE_TIMEOUT,
         stop: session.stop,
     };
     let id = cx.next_id().0;
     match changes.run_numbered(kind, id) {
-        // No other fault is active, so the cluster has no excuse.
+        // No other fault is active, so the change must succeed.
         Err(ScheduleError::NotVerified { reason, .. }) => report_stuck(cx, &reason),
         Err(error) => return Err(error.into()),
         Ok(_) => {}
@@ -257,7 +258,7 @@ pub(super) fn random(cx: &mut Context<'_>, kind: FaultKind) -> Step {
         }
         _ => None,
     });
-    let (name, proof) = began.ok_or_else(|| cx.lacks("the change did not finish"))?;
+    let (name, proof) = began.ok_or_else(|| cx.not_reached("the change did not finish"))?;
     cx.note_verified(kind, format!("{name}: {proof}"));
     Ok(())
 }
@@ -275,13 +276,13 @@ fn report_stuck(cx: &Context<'_>, reason: &NotVerified) {
 
 /// Probes until the replicas are seen at the same position, so that the monitor can compare them.
 fn compare_replicas(cx: &Context<'_>) -> Step {
-    let mut level = 0;
-    cx.linger(3.0, || {
+    let mut converged = 0;
+    cx.wait_at_most(3.0, || {
         let mut views: Vec<_> = cx.nodes.iter().filter_map(|&node| cx.view(node)).collect();
         let voters = views.iter().find(|view| view.leads).map_or(usize::MAX, |view| view.voters.len());
         let newest = views.iter().map(|view| view.last).max();
         views.retain(|view| Some(view.applied) == newest);
-        level += usize::from(views.len() >= voters.min(cx.nodes.len()));
-        level >= 2
+        converged += usize::from(views.len() >= voters.min(cx.nodes.len()));
+        converged >= 2
     })
 }

@@ -115,7 +115,7 @@ pub fn register(nemesis: Box<dyn Nemesis>) -> anyhow::Result<()> {
     let name = nemesis.name();
     let is_plain = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-');
     ensure!(
-        is_plain && find(name).is_none_or(|known| known.name() != name),
+        is_plain && find(name).is_none_or(|existing| existing.name() != name),
         "a nemesis needs a new name of letters, digits and `-`, not {name:?}"
     );
     REGISTERED.lock().unwrap_or_else(PoisonError::into_inner).push(Box::leak(nemesis));

@@ -12,7 +12,7 @@ use rand_pcg::Pcg64Mcg;
 use super::catalogue::{self, RESTART, STEADY};
 use super::context::{Context, FaultId, Step};
 use super::faults::draw_loss;
-use super::strikes::{Filter, Sprung, Strikes, lot, situation_of};
+use super::strikes::{Filter, FiredTrap, Strikes, class_fraction, situation_of};
 use crate::lab::Impairment;
 use crate::lab::clocks::ClockFault;
 use crate::observe::memory::Memory;
@@ -40,77 +40,77 @@ const SHARE: f64 = 0.3;
 
 pub(super) fn compose(cx: &mut Context<'_>) -> Step {
     let free = cx.rng.random_range(2..=3);
-    let (mut strikes, known) = (Strikes::new(cx, free), Arc::new(cx.cluster.hub.known()));
+    let (mut strikes, memory) = (Strikes::new(cx, free), Arc::new(cx.cluster.hub.memory()));
     let (mut target, mut during) = (None, cx.given.during.clone());
     if strikes.is_free() && during.is_none() {
-        match mutate(cx, &known, &mut strikes.rng) {
+        match mutate(cx, &memory, &mut strikes.rng) {
             Some((Sequence { during: situation, steps, .. }, free)) => {
                 strikes.prepend(steps, free);
                 during = situation;
             }
-            None => (target, during) = aim(cx, &known, &mut strikes.rng).unzip(),
+            None => (target, during) = aim(cx, &memory, &mut strikes.rng).unzip(),
         }
     }
     let situation = during.unwrap_or_else(|| STEADY.to_owned());
     cx.cluster.hub.set_situation(&situation);
     cx.done.during = Some(situation.clone());
-    let outcome = follow(cx, &mut strikes, &known, &situation, target);
+    let outcome = follow(cx, &mut strikes, &memory, &situation, target);
     strikes.finish(cx, outcome)
 }
 
 fn follow(
     cx: &mut Context<'_>,
     strikes: &mut Strikes,
-    known: &Arc<Memory>,
+    memory: &Arc<Memory>,
     situation: &str,
     target: Option<Pattern>,
 ) -> Step {
-    let (nodes, script) = (cx.nodes.clone(), catalogue::situation(situation, &cx.run.order.settings));
+    let (nodes, script) = (cx.nodes.clone(), catalogue::situation(situation, &cx.run.config.settings));
     let aimed = |_: &mut Pcg64Mcg| -> Filter {
         Box::new(move |seen| {
             target.as_ref().is_some_and(|it| (it.kind, &*it.text) == (seen.kind, seen.texts[1]))
         })
     };
-    let mut sprung = strikes.during(cx, &nodes, aimed, |cx| {
+    let mut fired = strikes.during(cx, &nodes, aimed, |cx| {
         match script {
             Some(script) => script(cx).and_then(|()| cx.heal())?,
             None if situation == RESTART => cx.restart(&nodes[..1])?,
             None => {}
         }
-        cx.linger(1.0, || false)
+        cx.wait_at_most(1.0, || false)
     })?;
-    if sprung.is_none() && strikes.is_free() {
+    if fired.is_none() && strikes.is_free() {
         let any = |_: &mut Pcg64Mcg| -> Filter { Box::new(|seen| seen.kind == Kind::Ack) };
-        sprung = strikes.during(cx, &nodes, any, |cx| cx.linger(4.0 * DURATION, || false))?;
+        fired = strikes.during(cx, &nodes, any, |cx| cx.wait_at_most(4.0 * DURATION, || false))?;
     }
-    while let Some(event) = sprung {
+    while let Some(event) = fired {
         let (last, fault) = strike(cx, strikes, event)?;
         cx.cluster.hub.set_situation(if is_crash(fault.kind()) { RESTART } else { catalogue::COMPOSE });
         // The next event comes either while the fault lasts, or during the recovery from it.
         let is_brief = fault.is_moment() || cx.rng.random_ratio(1, 4);
         let is_last = strikes.is_done();
-        sprung = strikes.during(
+        fired = strikes.during(
             cx,
             &nodes,
-            |rng| unusual(known, rng),
-            |cx| outlast(cx, last, is_brief, is_last),
+            |rng| unusual(memory, rng),
+            |cx| wait_and_heal(cx, last, is_brief, is_last),
         )?;
     }
     Ok(())
 }
 
-fn strike(cx: &mut Context<'_>, strikes: &mut Strikes, sprung: Sprung) -> Step<(FaultId, Fault)> {
-    let hit = sprung.hit.clone();
-    strikes.strike(cx, sprung, |cx, rng| choose_fault(cx, &hit.pattern, hit.is_starting, rng))
+fn strike(cx: &mut Context<'_>, strikes: &mut Strikes, fired: FiredTrap) -> Step<(FaultId, Fault)> {
+    let hit = fired.hit.clone();
+    strikes.strike(cx, fired, |cx, rng| choose_fault(cx, &hit.pattern, hit.is_starting, rng))
 }
 
 /// Lets the faults work, with clients that press every node, and then heals the cluster.
-fn outlast(cx: &mut Context<'_>, last: FaultId, is_brief: bool, is_last: bool) -> Step {
+fn wait_and_heal(cx: &mut Context<'_>, last: FaultId, is_brief: bool, is_last: bool) -> Step {
     if is_brief {
         cx.undo(last)?;
     }
     let mut polls = 0;
-    cx.linger(DURATION, || {
+    cx.wait_at_most(DURATION, || {
         polls += 1;
         // Probes show elections to the traps and to the invariant monitor.
         if polls % 5 == 0 {
@@ -120,25 +120,25 @@ fn outlast(cx: &mut Context<'_>, last: FaultId, is_brief: bool, is_last: bool) -
     })?;
     cx.nodes.iter().for_each(|&node| cx.clients.burst(node));
     cx.heal()?;
-    if is_last { Ok(()) } else { cx.serve(10).and_then(|()| cx.linger(0.5, || false)) }
+    if is_last { Ok(()) } else { cx.serve(10).and_then(|()| cx.wait_at_most(0.5, || false)) }
 }
 
 /// Accepts some of the events that a cluster without faults does not have all the time.
-fn unusual(known: &Arc<Memory>, rng: &mut Pcg64Mcg) -> Filter {
-    let (known, salt): (_, u64) = (Arc::clone(known), rng.random());
+fn unusual(memory: &Arc<Memory>, rng: &mut Pcg64Mcg) -> Filter {
+    let (memory, salt): (_, u64) = (Arc::clone(memory), rng.random());
     Box::new(move |seen| {
-        let class = known.class(seen.class);
+        let class = memory.class(seen.class);
         let is_usual = class.is_some_and(|class| class.seen.contains_key(STEADY));
         let tries = class.map_or(0, |class| class.times_struck(""));
         // A usual call, such as the sync of a vote, means something else after a fault.
         let share = if is_usual { SHARE / 6.0 } else { SHARE / (1.0 + (tries as f64).ln_1p()) };
-        lot(salt, seen) < share
+        class_fraction(salt, seen) < share
     })
 }
 
 /// Chooses one of the least struck events that are no calls, and a situation in which it was seen.
-fn aim(cx: &Context<'_>, known: &Memory, rng: &mut Pcg64Mcg) -> Option<(Pattern, String)> {
-    let mut classes = Vec::from_iter(known.events.iter().chain(&known.templates));
+fn aim(cx: &Context<'_>, memory: &Memory, rng: &mut Pcg64Mcg) -> Option<(Pattern, String)> {
+    let mut classes = Vec::from_iter(memory.events.iter().chain(&memory.templates));
     classes.shuffle(rng);
     classes.sort_by_key(|(_, class)| class.times_struck(""));
     classes.into_iter().find_map(|(name, class)| {
@@ -148,11 +148,11 @@ fn aim(cx: &Context<'_>, known: &Memory, rng: &mut Pcg64Mcg) -> Option<(Pattern,
 }
 
 /// Half of the time, returns a variation of a kept sequence, and the number of free steps to add to it.
-fn mutate(cx: &mut Context<'_>, known: &Memory, rng: &mut Pcg64Mcg) -> Option<(Sequence, usize)> {
-    let text = known.sequences.keys().choose(rng).filter(|_| rng.random())?;
+fn mutate(cx: &mut Context<'_>, memory: &Memory, rng: &mut Pcg64Mcg) -> Option<(Sequence, usize)> {
+    let text = memory.sequences.keys().choose(rng).filter(|_| rng.random())?;
     let mut sequence = Sequence::of(&format!("compose {text}")).1;
     // Another run may have had other faults, or another size.
-    super::order::check_sequence(catalogue::COMPOSE, &sequence, &cx.run.order.settings).ok()?;
+    super::order::check_sequence(catalogue::COMPOSE, &sequence, &cx.run.config.settings).ok()?;
     // Whether damage or a clock fault is fair depends on the run and on the other steps.
     let is_bound = |fault: &Fault| {
         matches!(fault.kind(), FaultKind::Damage | FaultKind::Clocks)
@@ -181,16 +181,16 @@ fn choose_fault(cx: &mut Context<'_>, event: &Pattern, is_starting: bool, rng: &
         && cx.done.steps.iter().all(|(_, fault)| fault.kind() != Damage);
     kinds.retain(|&kind| {
         cx.allows(kind)
-            && kind.unsupported(cx.run.order.settings.nodes, 1).is_none_or(|_| is_crash(kind))
+            && kind.unsupported(cx.run.config.settings.nodes, 1).is_none_or(|_| is_crash(kind))
             && (kind != Damage || can_damage)
     });
     kinds.shuffle(rng);
-    let (known, moment) = (cx.cluster.hub.known(), Hit::moment(event.kind, is_starting));
+    let (memory, moment) = (cx.cluster.hub.memory(), Hit::moment(event.kind, is_starting));
     let tries =
-        |kind| known.class(&event.class()).map(|class| class.times_struck(&format!("{moment} {kind}")));
+        |kind| memory.class(&event.class()).map(|class| class.times_struck(&format!("{moment} {kind}")));
     // The other faults are verified inside a node that has started.
-    let is_unfit = |kind| is_starting && !matches!(kind, Kill | Power | Pause | Partition | Packets);
-    let kind = kinds.into_iter().min_by_key(|&kind| (is_unfit(kind), tries(kind))).unwrap_or(Kill);
+    let is_unsuitable = |kind| is_starting && !matches!(kind, Kill | Power | Pause | Partition | Packets);
+    let kind = kinds.into_iter().min_by_key(|&kind| (is_unsuitable(kind), tries(kind))).unwrap_or(Kill);
 
     let mut roles = vec![None, None, None, Some(Role::Leader), Some(Role::Follower)];
     roles.extend(is_crash(kind).then_some([Some(Role::Majority), Some(Role::All)]).into_iter().flatten());

@@ -24,7 +24,7 @@ use crate::run::nemesis::injector::{Injector, ScheduleError};
 use crate::workload::{Baseline, Observers};
 
 /// Failover times to wait for something that is expected to happen.
-pub(super) const PATIENCE: f64 = 4.0;
+pub(super) const TIMEOUT_FAILOVERS: f64 = 4.0;
 /// The delay of a slowed link, in failover times. An election still succeeds, and its steps can be told
 /// apart.
 pub(super) const HOP: f64 = 0.08;
@@ -90,7 +90,7 @@ pub struct Context<'a> {
     /// Its explicit steps, and those that it has taken.
     pub(super) given: Sequence,
     pub(super) done: Sequence,
-    /// Once this has sprung, every wait ends early.
+    /// Once this has fired, every wait ends early.
     pub(super) trap: Option<Trap>,
     /// The group under attack, its voters in random order, and its leader when the episode began.
     pub(super) group: u32,
@@ -188,7 +188,7 @@ impl<'a> Context<'a> {
         }));
         self.clients.lose_replies(false);
         if !outcome? {
-            self.lacks("the cluster did not get there");
+            self.not_reached("the cluster did not get there");
             self.findings.borrow_mut().is_cut_short = Instant::now() >= self.deadline;
         }
         let findings = self.findings.take();
@@ -218,7 +218,7 @@ impl<'a> Context<'a> {
             self.clients.begin_faults();
         }
         self.drops = !self.allows(FaultKind::Packets);
-        self.group = self.rng.random_range(1..=self.run.order.settings.groups);
+        self.group = self.rng.random_range(1..=self.run.config.settings.groups);
         self.nodes = self.cluster.nodes().to_vec();
         self.nodes.shuffle(&mut self.rng);
         self.choose_leader()?;
@@ -280,8 +280,8 @@ impl<'a> Context<'a> {
     }
 
     /// Records that the episode has not reached its situation, even if it continues. Returns the error that ends it.
-    pub(super) fn lacks(&self, what: impl Into<String>) -> Halt {
-        self.findings.borrow_mut().missing.get_or_insert_with(|| what.into());
+    pub(super) fn not_reached(&self, description: impl Into<String>) -> Halt {
+        self.findings.borrow_mut().missing.get_or_insert_with(|| description.into());
         Halt::NotReached
     }
 
@@ -298,14 +298,14 @@ impl<'a> Context<'a> {
     fn settle(&mut self) -> Step {
         let before = self.clients.writes();
         let left = self.end.saturating_duration_since(Instant::now()).div_duration_f64(self.failover());
-        self.allow(self.failover().mul_f64(left + 2.0 * PATIENCE));
-        self.until(left.max(PATIENCE), || (self.clients.writes() >= before + 3).then_some(()))?;
+        self.allow(self.failover().mul_f64(left + 2.0 * TIMEOUT_FAILOVERS));
+        self.until(left.max(TIMEOUT_FAILOVERS), || (self.clients.writes() >= before + 3).then_some(()))?;
         self.allow(self.budget() / 2);
         self.catch_up(&self.others(self.cluster.corrupted().as_slice()))
     }
 
     pub(super) fn allows(&self, kind: FaultKind) -> bool {
-        self.run.order.settings.faults.contains(&kind)
+        self.run.config.settings.faults.contains(&kind)
     }
 
     /// Whether links can be blocked so that a quorum remains.

@@ -11,9 +11,9 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use super::catalogue::{self, BARE_QUORUM, CATCH_UP, RESTART, STEADY};
-use super::context::{Context, FaultId, PATIENCE, Step};
+use super::context::{Context, FaultId, Step, TIMEOUT_FAILOVERS};
 use super::storage::{self, BareQuorum};
-use super::strikes::{Sprung, Strikes, situation_of};
+use super::strikes::{FiredTrap, Strikes, situation_of};
 use super::targets::{self, Aim, Point};
 use crate::node_id::NodeId;
 use crate::plan::{FaultKind, Source};
@@ -21,8 +21,8 @@ use crate::plan::{FaultKind, Source};
 const STRIKES_MAX: usize = 7;
 /// The points that one episode in the steady state strikes in turn.
 const SWEEP: usize = 5;
-/// The chance that a restart is aimed at, beyond its rare points.
-const RESTART_CHANCE: f64 = 0.2;
+/// The probability that a restart is aimed at, beyond its rare points.
+const RESTART_PROBABILITY: f64 = 0.2;
 /// A disk in memory syncs so quickly that nothing overlaps a sync. Real disks take about this long.
 const SYNC_LATENCIES_MS: [u64; 3] = [0, 2, 5];
 const RARE_ONLY: Aim = Aim { regular: 0, starting: None };
@@ -31,7 +31,7 @@ const RARE_ONLY: Aim = Aim { regular: 0, starting: None };
 const STARTS_MAX: usize = 2;
 
 /// One episode in progress.
-struct Hunt {
+struct CrashSearch {
     strikes: Strikes,
     /// The rare point for which the situation was chosen, until it comes.
     target: Option<Point>,
@@ -41,35 +41,35 @@ struct Hunt {
 
 pub(super) fn crash_point(cx: &mut Context<'_>) -> Step {
     let half_time = Instant::now() + cx.deadline.saturating_duration_since(Instant::now()) / 2;
-    let mut hunt = Hunt { strikes: Strikes::new(cx, STRIKES_MAX), target: None, half_time };
-    let situation = cx.given.during.clone().unwrap_or_else(|| hunt.choose_situation(cx));
+    let mut search = CrashSearch { strikes: Strikes::new(cx, STRIKES_MAX), target: None, half_time };
+    let situation = cx.given.during.clone().unwrap_or_else(|| search.choose_situation(cx));
     cx.cluster.hub.set_situation(&situation);
     cx.done.during = Some(situation.clone());
     let latency = Duration::from_millis(*SYNC_LATENCIES_MS.choose(&mut cx.rng).expect("there are latencies"));
     cx.cluster.disks().for_each(|disk| disk.set_latency(latency));
-    let outcome = match (situation.as_str(), catalogue::situation(&situation, &cx.run.order.settings)) {
-        (_, Some(script)) => hunt.in_script(cx, script),
-        (CATCH_UP, _) => hunt.in_catch_up(cx),
-        (BARE_QUORUM | RESTART, _) => hunt.on_bare_quorum(cx, situation == RESTART),
-        _ => hunt.sweep(cx),
+    let outcome = match (situation.as_str(), catalogue::situation(&situation, &cx.run.config.settings)) {
+        (_, Some(script)) => search.in_script(cx, script),
+        (CATCH_UP, _) => search.in_catch_up(cx),
+        (BARE_QUORUM | RESTART, _) => search.on_bare_quorum(cx, situation == RESTART),
+        _ => search.sweep(cx),
     };
     cx.cluster.disks().for_each(|disk| disk.set_latency(Duration::ZERO));
-    if let Some(Point { pattern, .. }) = hunt.target {
+    if let Some(Point { pattern, .. }) = search.target {
         cx.cluster.hub.with_own(|own| own.class_mut(&pattern.class()).map(|class| class.missed += 1));
     }
-    hunt.strikes.finish(cx, outcome)
+    search.strikes.finish(cx, outcome)
 }
 
-impl Hunt {
+impl CrashSearch {
     fn choose_situation(&mut self, cx: &Context<'_>) -> String {
         if !self.strikes.is_free() {
             return STEADY.to_owned();
         }
-        let (known, rng) = (cx.cluster.hub.known(), &mut self.strikes.rng);
-        let best = targets::ranked(&known, rng).into_iter().find(|point| !point.is_starting);
+        let (memory, rng) = (cx.cluster.hub.memory(), &mut self.strikes.rng);
+        let best = targets::ranked(&memory, rng).into_iter().find(|point| !point.is_starting);
         if let Some(point) = best.filter(|point| !point.is_regular)
             && let Some(name) =
-                known.class(&point.pattern.class()).and_then(|class| situation_of(cx, class, rng))
+                memory.class(&point.pattern.class()).and_then(|class| situation_of(cx, class, rng))
         {
             self.target = Some(point);
             return name.to_owned();
@@ -85,8 +85,8 @@ impl Hunt {
     fn sweep(&mut self, cx: &mut Context<'_>) -> Step {
         let (nodes, mut last) = (cx.nodes.clone(), None);
         for _ in 0..if self.strikes.is_free() { SWEEP } else { usize::MAX } {
-            let Some(sprung) = self.await_point(cx, &nodes)? else { break };
-            last = Some(self.strike_all(cx, sprung, false)?);
+            let Some(fired) = self.await_point(cx, &nodes)? else { break };
+            last = Some(self.strike_all(cx, fired, false)?);
         }
         match last {
             Some(victim) => self.promote(cx, victim),
@@ -97,15 +97,15 @@ impl Hunt {
     /// Strikes a member of a bare quorum while it serves, or while it restarts. Its peers cannot repair it.
     fn on_bare_quorum(&mut self, cx: &mut Context<'_>, restarts: bool) -> Step {
         let BareQuorum { victim, next } = storage::bare_quorum(cx, None)?;
-        let sprung = if restarts {
+        let fired = if restarts {
             let crash = cx.crash(&[victim])?;
             let aim = Aim { regular: 0, starting: Some(1) };
             self.watch(cx, &[victim], aim, |cx| cx.undo(crash).and_then(|()| await_start(cx, victim)))?
         } else {
             self.await_point(cx, &[victim])?
         };
-        match sprung {
-            Some(sprung) => self.strike_all(cx, sprung, true).map(drop)?,
+        match fired {
+            Some(fired) => self.strike_all(cx, fired, true).map(drop)?,
             None => self.lose_power(cx, victim, true)?,
         }
         self.until_unstruck(cx, victim, |cx| storage::rely_on_quorum(cx, &next))?;
@@ -124,13 +124,13 @@ impl Hunt {
         }
         let mut down = Some(crash);
         for _ in 0..3 {
-            let sprung = self.watch(cx, &[victim], Aim { regular: 2, starting: None }, |cx| {
+            let fired = self.watch(cx, &[victim], Aim { regular: 2, starting: None }, |cx| {
                 down.take().map_or(Ok(()), |crash| cx.undo(crash))?;
                 rejoin(cx)
             })?;
-            let Some(sprung) = sprung else { break };
+            let Some(fired) = fired else { break };
             // The next restart belongs to the next round, which keeps aiming at the catch-up.
-            down = Some(self.strike(cx, sprung)?.0);
+            down = Some(self.strike(cx, fired)?.0);
         }
         down.map_or(Ok(()), |crash| cx.undo(crash))?;
         if cx.done.steps.is_empty() {
@@ -143,16 +143,16 @@ impl Hunt {
     /// Strikes whichever node reaches the target while a scripted episode runs.
     fn in_script(&mut self, cx: &mut Context<'_>, script: fn(&mut Context<'_>) -> Step) -> Step {
         let nodes = cx.nodes.clone();
-        let sprung = self.watch(cx, &nodes, RARE_ONLY, |cx| script(cx).and_then(|()| rejoin(cx)))?;
-        let Some(sprung) = sprung else { return self.sweep(cx) };
-        let victim = self.strike_all(cx, sprung, false)?;
+        let fired = self.watch(cx, &nodes, RARE_ONLY, |cx| script(cx).and_then(|()| rejoin(cx)))?;
+        let Some(fired) = fired else { return self.sweep(cx) };
+        let victim = self.strike_all(cx, fired, false)?;
         self.until_unstruck(cx, victim, rejoin)?;
         self.promote(cx, victim)
     }
 
     /// Makes a node the only one of a quorum that has the latest writes, so that it leads and serves from its state.
     fn promote(&mut self, cx: &mut Context<'_>, victim: NodeId) -> Step {
-        if !cx.can_split() || !cx.has_time_for(PATIENCE) {
+        if !cx.can_split() || !cx.has_time_for(TIMEOUT_FAILOVERS) {
             return cx.serve(10);
         }
         cx.choose_leader()?;
@@ -164,15 +164,16 @@ impl Hunt {
     }
 
     /// Waits for the best regular point, and then for any of the next best.
-    fn await_point(&mut self, cx: &mut Context<'_>, nodes: &[NodeId]) -> Step<Option<Sprung>> {
+    fn await_point(&mut self, cx: &mut Context<'_>, nodes: &[NodeId]) -> Step<Option<FiredTrap>> {
         for regular in [2, 12] {
             if self.is_done(cx) {
                 break;
             }
-            let sprung =
-                self.watch(cx, nodes, Aim { regular, starting: None }, |cx| cx.linger(PATIENCE, || false))?;
-            if sprung.is_some() {
-                return Ok(sprung);
+            let fired = self.watch(cx, nodes, Aim { regular, starting: None }, |cx| {
+                cx.wait_at_most(TIMEOUT_FAILOVERS, || false)
+            })?;
+            if fired.is_some() {
+                return Ok(fired);
             }
         }
         Ok(None)
@@ -185,17 +186,17 @@ impl Hunt {
         victim: NodeId,
         body: impl Fn(&mut Context<'_>) -> Step,
     ) -> Step {
-        while let Some(sprung) = self.watch(cx, &[victim], RARE_ONLY, &body)? {
-            self.strike_all(cx, sprung, false)?;
+        while let Some(fired) = self.watch(cx, &[victim], RARE_ONLY, &body)? {
+            self.strike_all(cx, fired, false)?;
         }
         Ok(())
     }
 
-    /// Strikes a node, and again whenever its recovery springs the trap. With `disconnects`, peers cannot repair it
+    /// Strikes a node, and again whenever its recovery fires the trap. With `disconnects`, peers cannot repair it
     /// after a power loss. Returns the node.
-    fn strike_all(&mut self, cx: &mut Context<'_>, sprung: Sprung, disconnects: bool) -> Step<NodeId> {
-        let victim = sprung.hit.node;
-        let strike = self.strike(cx, sprung)?;
+    fn strike_all(&mut self, cx: &mut Context<'_>, fired: FiredTrap, disconnects: bool) -> Step<NodeId> {
+        let victim = fired.hit.node;
+        let strike = self.strike(cx, fired)?;
         self.recover(cx, victim, strike, disconnects)?;
         Ok(victim)
     }
@@ -223,17 +224,17 @@ impl Hunt {
             }
             let starts =
                 cx.done.steps.iter().filter(|(trigger, _)| trigger.source == Source::Starting).count();
-            let regular = self.strikes.rng.random_bool(RESTART_CHANCE).into();
+            let regular = self.strikes.rng.random_bool(RESTART_PROBABILITY).into();
             let aim = Aim { regular: 0, starting: (starts < STARTS_MAX).then_some(regular) };
-            let sprung = self.watch(cx, &[victim], aim, |cx| {
+            let fired = self.watch(cx, &[victim], aim, |cx| {
                 cx.undo(fault)?;
                 if aim.starting.is_some() {
                     await_start(cx, victim)?;
                 }
                 if is_connected && !is_power_loss { cx.serve(10) } else { Ok(()) }
             })?;
-            last = match sprung {
-                Some(sprung) => self.strike(cx, sprung)?,
+            last = match fired {
+                Some(fired) => self.strike(cx, fired)?,
                 None if is_power_loss || !cx.allows(FaultKind::Power) => return Ok(()),
                 None => (cx.cut_power(&[victim])?, true),
             };
@@ -241,10 +242,10 @@ impl Hunt {
     }
 
     /// Returns the fault, and whether it is a power loss.
-    fn strike(&mut self, cx: &mut Context<'_>, sprung: Sprung) -> Step<(FaultId, bool)> {
-        let hit = sprung.hit.clone();
+    fn strike(&mut self, cx: &mut Context<'_>, fired: FiredTrap) -> Step<(FaultId, bool)> {
+        let hit = fired.hit.clone();
         self.target.take_if(|point| point.pattern == hit.pattern);
-        let (id, fault) = self.strikes.strike(cx, sprung, |cx, rng| targets::fault(cx, &hit, rng))?;
+        let (id, fault) = self.strikes.strike(cx, fired, |cx, rng| targets::fault(cx, &hit, rng))?;
         Ok((id, fault.kind() == FaultKind::Power))
     }
 
@@ -259,17 +260,17 @@ impl Hunt {
         nodes: &[NodeId],
         aim: Aim,
         body: impl FnOnce(&mut Context<'_>) -> Step,
-    ) -> Step<Option<Sprung>> {
+    ) -> Step<Option<FiredTrap>> {
         if self.is_done(cx) {
             return body(cx).map(|()| None);
         }
         let (hub, target) = (&cx.cluster.hub, self.target.as_ref());
-        self.strikes.during(cx, nodes, |rng| targets::filter(hub.known(), aim, target, rng), body)
+        self.strikes.during(cx, nodes, |rng| targets::filter(hub.memory(), aim, target, rng), body)
     }
 }
 
 fn await_start(cx: &Context<'_>, node: NodeId) -> Step {
-    cx.linger(PATIENCE, || !cx.cluster.hub.is_starting(node) || cx.view(node).is_some())
+    cx.wait_at_most(TIMEOUT_FAILOVERS, || !cx.cluster.hub.is_starting(node) || cx.view(node).is_some())
 }
 
 /// Heals the cluster, and lets its nodes catch up.

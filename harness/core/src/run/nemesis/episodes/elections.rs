@@ -31,7 +31,7 @@ pub(super) fn depose_leader(cx: &mut Context<'_>) -> Step {
 pub(super) fn crash_leader(cx: &mut Context<'_>) -> Step {
     let old = cx.leader;
     // A guessed failover time may be far too long.
-    cx.delay_links(if cx.failover.is_sought() { HOP / 8.0 } else { HOP })?;
+    cx.delay_links(if cx.failover.needs_measurement() { HOP / 8.0 } else { HOP })?;
     cx.commit(10)?;
     let since = Instant::now();
     cx.inject(&Fault::Kill { victims: Victims::Nodes(vec![old]) })?;
@@ -86,7 +86,7 @@ pub(super) fn late_votes(cx: &mut Context<'_>) -> Step {
     cx.block(|from, to| ![from, to].contains(&candidate) || [from, to].contains(&voter))?;
     cx.candidate(&[candidate], term)?;
     cx.block(|_, to| to != candidate)?;
-    cx.linger(2.0 * HOP, || cx.view(candidate).is_some_and(|view| view.leads))?;
+    cx.wait_at_most(2.0 * HOP, || cx.view(candidate).is_some_and(|view| view.leads))?;
     cx.isolate(&[candidate])?;
     cx.replaced(candidate, &cx.others(&[candidate])).map(drop)
 }
@@ -106,7 +106,7 @@ pub(super) fn competing_candidates(cx: &mut Context<'_>) -> Step {
     let apart = |a, b| leading.contains(&a) && rest.contains(&b);
     cx.block(|from, to| apart(from, to) || apart(to, from))?;
     cx.elected(&cx.nodes)?;
-    cx.linger(0.5, || {
+    cx.wait_at_most(0.5, || {
         cx.nodes.iter().filter_map(|&node| cx.view(node)).filter(|view| view.leads).count() > 1
     })?;
     cx.commit(5)
@@ -117,7 +117,7 @@ pub(super) fn competing_candidates(cx: &mut Context<'_>) -> Step {
 /// term.
 pub(super) fn stale_candidate(cx: &mut Context<'_>) -> Step {
     let sides = cx.sides();
-    let (away, voter) = if cx.coin() {
+    let (isolated, voter) = if cx.coin() {
         cx.isolate(&sides.rest)?;
         cx.commit(10)?;
         (sides.leading, sides.pivot)
@@ -139,9 +139,9 @@ pub(super) fn stale_candidate(cx: &mut Context<'_>) -> Step {
             wrong: ClockFault::Pace { percent: 5 },
         })?;
     }
-    cx.isolate(&away)?;
-    if cx.elected_within(2.5, &cx.others(&away)).is_ok() {
-        cx.replaced(away[0], &cx.others(&away))?;
+    cx.isolate(&isolated)?;
+    if cx.elected_within(2.5, &cx.others(&isolated)).is_ok() {
+        cx.replaced(isolated[0], &cx.others(&isolated))?;
     }
     Ok(())
 }

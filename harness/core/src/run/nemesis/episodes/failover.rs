@@ -9,10 +9,10 @@ use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
 /// The bounds of a measured time, and of a given one.
-const MEASURED: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(60));
-const GIVEN: (Duration, Duration) = (Duration::from_millis(1), Duration::from_secs(3_600));
+const MEASURED_BOUNDS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(60));
+const CONFIGURED_BOUNDS: (Duration, Duration) = (Duration::from_millis(1), Duration::from_secs(3_600));
 /// The unit before the first attempt to measure it.
-const GUESS: Duration = Duration::from_millis(500);
+const INITIAL_UNIT: Duration = Duration::from_millis(500);
 /// Without a failover, units are drawn from the lower bound up to this many doublings of it.
 const SPREAD_DOUBLINGS: f64 = 4.0;
 /// The shortest wait for a first failover.
@@ -33,8 +33,15 @@ pub(super) struct Failover {
 
 impl Failover {
     pub(super) fn new(given: Option<Duration>, is_possible: bool, run_time: Duration) -> Failover {
-        let given = given.map(|time| time.clamp(GIVEN.0, GIVEN.1));
-        Failover { given, measured: Vec::new(), is_possible, attempts: Vec::new(), drawn: GUESS, run_time }
+        let given = given.map(|time| time.clamp(CONFIGURED_BOUNDS.0, CONFIGURED_BOUNDS.1));
+        Failover {
+            given,
+            measured: Vec::new(),
+            is_possible,
+            attempts: Vec::new(),
+            drawn: INITIAL_UNIT,
+            run_time,
+        }
     }
 
     pub(super) fn unit(&self) -> Duration {
@@ -44,7 +51,7 @@ impl Failover {
     pub(super) fn median(&self) -> Option<Duration> {
         // Of two, the longer is safer: a fault that is too short tests nothing.
         let median = self.measured.get(self.measured.len() / 2)?;
-        Some((*median).clamp(MEASURED.0, MEASURED.1))
+        Some((*median).clamp(MEASURED_BOUNDS.0, MEASURED_BOUNDS.1))
     }
 
     pub(super) fn is_possible(&self) -> bool {
@@ -52,14 +59,14 @@ impl Failover {
     }
 
     pub(super) fn begin_episode(&mut self, rng: &mut Pcg64Mcg) {
-        let drawn = MEASURED.0.mul_f64(rng.random_range(0.0..SPREAD_DOUBLINGS).exp2());
+        let drawn = MEASURED_BOUNDS.0.mul_f64(rng.random_range(0.0..SPREAD_DOUBLINGS).exp2());
         if !self.is_possible || !self.attempts.is_empty() {
             self.drawn = drawn;
         }
     }
 
     /// Returns whether another attempt to find a failover is worth its time.
-    pub(super) fn is_sought(&self) -> bool {
+    pub(super) fn needs_measurement(&self) -> bool {
         let spent: Duration = self.attempts.iter().sum();
         self.is_possible && self.given.is_none() && self.measured.is_empty() && spent < self.run_time / 3
     }
@@ -70,7 +77,7 @@ impl Failover {
 
     /// Returns how long an attempt lasts if the fault changes nothing, and if it has certainly hit a leader.
     pub(super) fn attempt_limits(&self) -> (Duration, Duration) {
-        let longest = (self.run_time / 3).clamp(ATTEMPT_MIN, MEASURED.1);
+        let longest = (self.run_time / 3).clamp(ATTEMPT_MIN, MEASURED_BOUNDS.1);
         let growth = 1.3_f64.powf(self.attempts.len() as f64);
         ((self.run_time / 12).max(ATTEMPT_MIN).mul_f64(growth.min(30.0)).min(longest), longest)
     }
@@ -81,15 +88,15 @@ impl Failover {
 
     /// Takes the time after a crash as the unit until there is a better one. Closed connections may have shortened it.
     pub(super) fn note_rough(&mut self, time: Duration) {
-        self.drawn = time.clamp(MEASURED.0, MEASURED.1);
+        self.drawn = time.clamp(MEASURED_BOUNDS.0, MEASURED_BOUNDS.1);
     }
 
-    pub(super) fn note_absent(&mut self, waited: Duration) {
+    pub(super) fn note_leaderless(&mut self, waited: Duration) {
         self.attempts.push(waited);
     }
 
     /// Returns the longest time for which a leader was gone without a successor.
-    pub(super) fn longest_absence(&self) -> Option<Duration> {
+    pub(super) fn longest_leaderless(&self) -> Option<Duration> {
         self.attempts.iter().max().copied()
     }
 }
@@ -113,8 +120,8 @@ mod tests {
     #[test]
     fn attempts_grow_for_a_third_of_the_run_and_then_the_unit_varies() {
         let (mut failover, mut rng) = (Failover::new(None, true, RUN), generator(1, Stream::Episodes));
-        while failover.is_sought() {
-            failover.note_absent(failover.attempt_limits().0);
+        while failover.needs_measurement() {
+            failover.note_leaderless(failover.attempt_limits().0);
         }
         assert!(failover.attempts.len() > 2 && failover.attempts.is_sorted_by(|a, b| a < b));
         let mut units = Vec::from_iter((0..20).map(|_| {

@@ -24,7 +24,7 @@ impl Context<'_> {
     pub fn inject(&mut self, fault: &Fault) -> Step<FaultId> {
         let id = self.try_inject(fault)?;
         if !self.is_active(id) {
-            self.lacks(format!("`{fault}` was skipped"));
+            self.not_reached(format!("`{fault}` was skipped"));
         }
         Ok(id)
     }
@@ -39,7 +39,7 @@ impl Context<'_> {
             Ok(resolved) => self.injector.inject(id.0, &resolved, None)?,
             Err(reason) => {
                 self.injector.miss(id.0, fault.kind(), fault.to_string(), reason.clone())?;
-                return Err(self.lacks(format!("`{fault}` was skipped: {reason}")));
+                return Err(self.not_reached(format!("`{fault}` was skipped: {reason}")));
             }
         }
         self.note_fault(id, fault.kind());
@@ -86,7 +86,7 @@ impl Context<'_> {
             seed: rng.random(),
             faults: vec![kind],
             time_ms: 30_000,
-            ..self.run.order.settings.clone()
+            ..self.run.config.settings.clone()
         };
         plan::draw(&settings)
             .faults
@@ -176,12 +176,13 @@ impl Context<'_> {
         if !self.allows(FaultKind::Packets) {
             return Ok(());
         }
-        let longest = Duration::from_millis(self.run.order.settings.op_timeout_ms / HOPS_PER_TIMEOUT);
+        let longest = Duration::from_millis(self.run.config.settings.op_timeout_ms / HOPS_PER_TIMEOUT);
         self.link_delay = self.failover().mul_f64(delay).min(longest).max(Duration::from_millis(1));
         let delay_ms = u32::try_from(self.link_delay.as_millis()).expect("the operation timeout is bounded");
-        let treatment = Impairment { delay_us: delay_ms * 1_000, ..Impairment::default() };
+        let impairment = Impairment { delay_us: delay_ms * 1_000, ..Impairment::default() };
         let victims = Victims::Role { role: Role::All, otherwise: Vec::new() };
-        self.inject(&Fault::Packets { reach: Reach::Around, victims, treatment, seed: 0 }).map(drop)
+        self.inject(&Fault::Packets { reach: Reach::Around, victims, treatment: impairment, seed: 0 })
+            .map(drop)
     }
 
     /// Makes blocked links drop packets for the rest of the episode, if partitions are allowed.

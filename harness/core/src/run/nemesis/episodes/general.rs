@@ -17,10 +17,10 @@ pub(super) fn degrade(cx: &mut Context<'_>, kind: FaultKind) -> Step {
         let fault = cx.sample(kind);
         let id = cx.try_inject(&fault)?;
         if cx.is_active(id) {
-            return cx.linger(2.0, || false);
+            return cx.wait_at_most(2.0, || false);
         }
     }
-    Err(cx.lacks(format!("every {kind} fault was skipped")))
+    Err(cx.not_reached(format!("every {kind} fault was skipped")))
 }
 
 /// Takes one node away for many failover times. Sessions, leases and retries have longer timeouts than elections.

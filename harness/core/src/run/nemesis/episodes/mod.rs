@@ -67,11 +67,14 @@ pub(super) fn run(
         let is_first_turn = catalogue::main_kind(episode).is_some_and(|kind| waiting.remove(&kind).is_some());
         // When time runs short, the kinds that are waiting come first.
         let mean = start.elapsed().checked_div(run.coverage().episodes.len().try_into().unwrap_or(u32::MAX));
-        if !is_first_turn && !cx.failover.is_sought() && cx.share().is_some_and(|share| Some(share) < mean) {
+        if !is_first_turn
+            && !cx.failover.needs_measurement()
+            && cx.share().is_some_and(|share| Some(share) < mean)
+        {
             continue;
         }
         let (short_name, began) = (Sequence::of(name).0, Instant::now());
-        let is_spare = is_untimed && !is_first_turn && !cx.failover.is_sought();
+        let is_spare = is_untimed && !is_first_turn && !cx.failover.needs_measurement();
         if is_spare && shares.is_ahead(short_name, at, end.saturating_duration_since(began)) {
             continue;
         }
@@ -85,9 +88,9 @@ pub(super) fn run(
             run_one(&mut cx, name, episode, seed.wrapping_add(repetition), is_untimed)?;
             // An episode that looked for the first failover in vain is repeated, for longer or on another node. A kind
             // that was missed gets one more turn.
-            let is_sought = cx.failover.attempts() > attempts && cx.failover.is_sought();
+            let needs_measurement = cx.failover.attempts() > attempts && cx.failover.needs_measurement();
             let is_missed = catalogue::main_kind(episode).is_some_and(|kind| !cx.injected.contains(&kind));
-            if !is_untimed || !(is_sought || (is_missed && is_first_turn && repetition == 0)) {
+            if !is_untimed || !(needs_measurement || (is_missed && is_first_turn && repetition == 0)) {
                 break;
             }
         }
@@ -95,7 +98,8 @@ pub(super) fn run(
     }
     upgrade::finish(&mut cx, start)?;
     let mut coverage = run.coverage();
-    coverage.leaderless_ms = cx.failover.longest_absence().and_then(|time| time.as_millis().try_into().ok());
+    coverage.leaderless_ms =
+        cx.failover.longest_leaderless().and_then(|time| time.as_millis().try_into().ok());
     coverage.lowest_rate = clients.lowest_rate();
     if session.system.retries_writes() {
         coverage.count("lost reply", clients.replies_lost());

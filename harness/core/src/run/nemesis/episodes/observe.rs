@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use rand::RngExt;
 
-use super::context::{Context, Halt, PATIENCE, Step};
+use super::context::{Context, Halt, Step, TIMEOUT_FAILOVERS};
 use crate::cluster::{Cluster, NodeState};
 use crate::node_id::NodeId;
 use crate::system::{Gauge, GroupView};
@@ -24,7 +24,7 @@ const QUIET_MAX: f64 = 1.5;
 /// The share of writes that may fail beyond the usual one in a cluster that has recovered.
 const FAILING_MARGIN: f64 = 0.1;
 /// An election that is expected gets at least this long, because a busy machine delays it by a fixed time.
-const PATIENCE_MIN: Duration = Duration::from_secs(1);
+const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// A write is disturbed if it takes this long, on top of ten times its usual latency.
 const SLOW_MIN: Duration = Duration::from_millis(100);
 
@@ -88,13 +88,13 @@ impl Context<'_> {
             }
             let next = if self.trap.is_some() { end.min(Instant::now() + TRAP_INTERVAL) } else { end };
             if self.run.session.stop.wait_until(next) {
-                return Err(self.lacks("the run ended"));
+                return Err(self.not_reached("the run ended"));
             }
             if next == end {
                 break;
             }
         }
-        if until > self.deadline { Err(self.lacks("the episode's time was up")) } else { Ok(()) }
+        if until > self.deadline { Err(self.not_reached("the episode's time was up")) } else { Ok(()) }
     }
 
     pub(super) fn wait_up_to(&mut self, time: f64) -> Step {
@@ -117,7 +117,7 @@ impl Context<'_> {
     }
 
     /// Like [`Context::until`], for a condition that need not come true. It leaves time for the steps after it.
-    pub(super) fn linger(&self, limit: f64, mut condition: impl FnMut() -> bool) -> Step {
+    pub(super) fn wait_at_most(&self, limit: f64, mut condition: impl FnMut() -> bool) -> Step {
         let left = self.deadline.saturating_duration_since(Instant::now()).div_duration_f64(self.failover());
         self.until(limit.min(left / 2.0), || condition().then_some(())).or_else(|_| self.wait(0.0))
     }
@@ -125,7 +125,7 @@ impl Context<'_> {
     /// Lets clients complete some writes.
     pub fn serve(&self, writes: u64) -> Step {
         let target = self.clients.writes() + writes;
-        self.linger(PATIENCE, || self.clients.writes() >= target)
+        self.wait_at_most(TIMEOUT_FAILOVERS, || self.clients.writes() >= target)
     }
 
     /// Like [`Context::serve`], for an episode whose situation needs at least one of these writes.
@@ -133,7 +133,7 @@ impl Context<'_> {
         let before = self.clients.writes();
         self.serve(writes)?;
         match self.clients.writes() - before {
-            0 => _ = self.lacks("no write was acknowledged"),
+            0 => _ = self.not_reached("no write was acknowledged"),
             count => self.note(format!("writes acknowledged: {count}")),
         }
         Ok(())
@@ -161,7 +161,7 @@ impl Context<'_> {
     pub(super) fn catch_up(&self, nodes: &[NodeId]) -> Step {
         let applied = || nodes.iter().map(|&node| self.applied(node));
         let target = applied().max().flatten();
-        self.linger(PATIENCE, || applied().min().flatten() >= target)
+        self.wait_at_most(TIMEOUT_FAILOVERS, || applied().min().flatten() >= target)
     }
 
     /// Finds the leader that the episode attacks. Of several, that is the first in the episode's order of nodes.
@@ -171,11 +171,12 @@ impl Context<'_> {
             return self.guess_leader();
         }
         if self.leaders.is_sharded {
-            self.await_calm()?;
+            self.await_steady_writes()?;
         }
-        let claims = self
-            .until(self.patience(), || Some(self.claims(&self.nodes)).filter(|claims| !claims.is_empty()));
-        let mut claims = claims.map_err(|_| self.lacks("no node claimed to lead"))?;
+        let claims = self.until(self.timeout_failovers(), || {
+            Some(self.claims(&self.nodes)).filter(|claims| !claims.is_empty())
+        });
+        let mut claims = claims.map_err(|_| self.not_reached("no node claimed to lead"))?;
         if !self.leaders.is_sharded {
             let newest = claims.iter().map(|(_, term)| *term).max();
             claims.retain(|(_, term)| Some(*term) == newest);
@@ -190,8 +191,8 @@ impl Context<'_> {
 
     /// Without a probe, aims at the quickest node that takes writes and has not turned out to be a follower.
     fn guess_leader(&mut self) -> Step {
-        let first = self.acknowledged(self.patience(), &self.nodes)?;
-        let since = self.await_calm()?;
+        let first = self.acknowledged(self.timeout_failovers(), &self.nodes)?;
+        let since = self.await_steady_writes()?;
         let serving = self.clients.traffic.quickest(since);
         if serving.iter().all(|node| self.leaders.followers.contains(node)) {
             self.leaders.followers.clear();
@@ -203,10 +204,10 @@ impl Context<'_> {
 
     /// Waits until writes succeed as usual, and returns since when they do. The end of an earlier outage, such as
     /// that of one shard, must not pass for this episode's failover.
-    fn await_calm(&self) -> Step<Instant> {
+    fn await_steady_writes(&self) -> Step<Instant> {
         let usual = self.baseline.unwrap_or_default();
         let mut since = Instant::now();
-        self.linger(self.patience(), || {
+        self.wait_at_most(self.timeout_failovers(), || {
             since = Instant::now();
             self.serve(10 * self.nodes.len() as u64).is_err()
                 || self.clients.traffic.baseline(Some(since)).failing <= usual.failing + FAILING_MARGIN
@@ -216,10 +217,11 @@ impl Context<'_> {
 
     /// Waits for one of `nodes` to lead or, without a probe, to acknowledge writes.
     pub fn elected(&self, nodes: &[NodeId]) -> Step<NodeId> {
-        let successor =
-            self.successor(QUIET_MAX, self.patience(), nodes).map_err(|_| self.no_successor(nodes))?;
+        let successor = self
+            .successor(QUIET_MAX, self.timeout_failovers(), nodes)
+            .map_err(|_| self.no_successor(nodes))?;
         if successor.evidence.is_none() && !nodes.contains(&self.leader) {
-            self.lacks(format!("the loss of {} caused no failover", self.leader));
+            self.not_reached(format!("the loss of {} caused no failover", self.leader));
         }
         Ok(successor.node)
     }
@@ -233,15 +235,15 @@ impl Context<'_> {
     fn acknowledged(&self, limit: f64, nodes: &[NodeId]) -> Step<NodeId> {
         let before = self.acknowledgements(nodes);
         self.until(limit, || self.has_acknowledged(&before))
-            .map_err(|_| self.lacks("no write was acknowledged"))
+            .map_err(|_| self.not_reached("no write was acknowledged"))
     }
 
     /// Waits for a new leader's first commit or, without a probe, its first acknowledgement.
     pub(super) fn first_commit(&self, leader: NodeId) -> Step {
         let progress = || (self.applied(leader), self.clients.writes_acknowledged(leader));
         let before = progress();
-        self.until(PATIENCE, || (progress() != before).then_some(()))
-            .map_err(|_| self.lacks(format!("{leader} committed nothing")))?;
+        self.until(TIMEOUT_FAILOVERS, || (progress() != before).then_some(()))
+            .map_err(|_| self.not_reached(format!("{leader} committed nothing")))?;
         self.note(format!("{leader} committed"));
         Ok(())
     }
@@ -251,7 +253,9 @@ impl Context<'_> {
         let gauge = || self.cluster.gauge(node, Gauge::Snapshots);
         let snapshot = || gauge().or_else(|| Some(self.view(node)?.snapshot)).unwrap_or(0);
         let before = snapshot();
-        self.linger(if before == 0 { 0.7 } else { 6.0 }, || snapshot() > before || self.wait(0.1).is_err())?;
+        self.wait_at_most(if before == 0 { 0.7 } else { 6.0 }, || {
+            snapshot() > before || self.wait(0.1).is_err()
+        })?;
         if snapshot() > before {
             self.note(format!("{node} took a snapshot"));
         }
@@ -260,16 +264,19 @@ impl Context<'_> {
 
     /// Waits for one of `nodes` to campaign in a term after `term`.
     pub(super) fn candidate(&self, nodes: &[NodeId], term: u64) -> Step<NodeId> {
-        let found = self.until(PATIENCE, || nodes.iter().copied().find(|&node| self.term(node) > term));
-        let candidate = found.map_err(|_| self.lacks(format!("no node reported a term after {term}")))?;
+        let found =
+            self.until(TIMEOUT_FAILOVERS, || nodes.iter().copied().find(|&node| self.term(node) > term));
+        let candidate =
+            found.map_err(|_| self.not_reached(format!("no node reported a term after {term}")))?;
         self.note(format!("{candidate} is in a term after {term}"));
         Ok(candidate)
     }
 
     /// Waits until one of `nodes` has replaced `old` as leader and has served some writes.
     pub(super) fn replaced(&mut self, old: NodeId, nodes: &[NodeId]) -> Step<NodeId> {
-        let successor =
-            self.successor(QUIET_MAX, self.patience(), nodes).map_err(|_| self.no_successor(nodes))?;
+        let successor = self
+            .successor(QUIET_MAX, self.timeout_failovers(), nodes)
+            .map_err(|_| self.no_successor(nodes))?;
         self.succeed(old, &successor)
     }
 
@@ -281,8 +288,9 @@ impl Context<'_> {
         nodes: &[NodeId],
         is_rough: bool,
     ) -> Step<NodeId> {
-        let (is_sought, (mut quiet, mut limit)) = (self.failover.is_sought(), (QUIET_MAX, self.patience()));
-        if is_sought {
+        let (needs_measurement, (mut quiet, mut limit)) =
+            (self.failover.needs_measurement(), (QUIET_MAX, self.timeout_failovers()));
+        if needs_measurement {
             let limits = self.failover.attempt_limits();
             self.extend(limits.1);
             limit = limits.1.div_duration_f64(self.failover());
@@ -298,10 +306,10 @@ impl Context<'_> {
                 self.run.coverage().failover_ms =
                     self.failover.median().and_then(|it| it.as_millis().try_into().ok());
             }
-            None if self.failover.is_possible() => self.failover.note_absent(since.elapsed()),
+            None if self.failover.is_possible() => self.failover.note_leaderless(since.elapsed()),
             None => {}
         }
-        if is_sought {
+        if needs_measurement {
             self.renew();
         }
         self.succeed(self.leader, &successor.map_err(|_| self.no_successor(nodes))?)
@@ -314,13 +322,13 @@ impl Context<'_> {
             self.leaders.followers.clear();
         } else {
             self.leaders.followers.insert(old);
-            self.lacks(format!("the loss of {old} caused no failover"));
+            self.not_reached(format!("the loss of {old} caused no failover"));
         }
         let target = self.clients.writes() + 6;
         // A new leader's first commits are where it may diverge from the old one, so the monitor must see
         // them.
         self.view(old);
-        self.linger(PATIENCE, || {
+        self.wait_at_most(TIMEOUT_FAILOVERS, || {
             self.view(successor.node);
             self.clients.writes() >= target
         })?;
@@ -375,13 +383,13 @@ impl Context<'_> {
         Ok(successor)
     }
 
-    fn patience(&self) -> f64 {
-        PATIENCE.max(PATIENCE_MIN.div_duration_f64(self.failover()))
+    fn timeout_failovers(&self) -> f64 {
+        TIMEOUT_FAILOVERS.max(TIMEOUT_MIN.div_duration_f64(self.failover()))
     }
 
     fn no_successor(&self, nodes: &[NodeId]) -> Halt {
         let names = Vec::from_iter(BTreeSet::from_iter(nodes).into_iter().map(ToString::to_string));
-        self.lacks(format!("none of {} took over", names.join(", ")))
+        self.not_reached(format!("none of {} took over", names.join(", ")))
     }
 
     /// Returns those of `nodes` that claim to lead, with their terms.

@@ -142,12 +142,12 @@ pub(super) fn check_sequence(name: &str, sequence: &Sequence, settings: &Setting
     if let Some(during) = &sequence.during {
         let scripts = catalogue::names().filter(|name| catalogue::situation(name, settings).is_some());
         let own = [BARE_QUORUM, CATCH_UP].into_iter().filter(|_| strikes_calls(name));
-        let known = Vec::from_iter([STEADY, RESTART].into_iter().chain(own).chain(scripts));
+        let valid_names = Vec::from_iter([STEADY, RESTART].into_iter().chain(own).chain(scripts));
         ensure!(
-            known.contains(&during.as_str()),
+            valid_names.contains(&during.as_str()),
             "episode {name} cannot run during `{}`\nhint: with these settings, it can during {}",
             during.escape_debug(),
-            known.join(", ")
+            valid_names.join(", ")
         );
     }
     for kind in sequence.steps.iter().map(|(_, fault)| fault.kind()) {

@@ -18,7 +18,7 @@ pub(super) fn paused_leader(cx: &mut Context<'_>) -> Step {
     }
     cx.measure_failover(since, &followers, false)?;
     // The reads that now wait for the old leader must not time out before it resumes.
-    cx.sleep((cx.failover() / 10).min(Duration::from_millis(cx.run.order.settings.op_timeout_ms / 4)))?;
+    cx.sleep((cx.failover() / 10).min(Duration::from_millis(cx.run.config.settings.op_timeout_ms / 4)))?;
     cx.undo(pause)?;
     cx.clients.burst(old);
     cx.wait(0.5)
@@ -37,12 +37,12 @@ pub(super) fn restart_followers(cx: &mut Context<'_>) -> Step {
 /// Holds back the clock of an isolated leader, so that neither its lease nor its quorum check expires.
 pub(super) fn slow_clock(cx: &mut Context<'_>) -> Step {
     let (old, minority) = (cx.leader, cx.sides().leading);
-    let wrong = match cx.sample(FaultKind::Clocks) {
+    let clock_fault = match cx.sample(FaultKind::Clocks) {
         _ if cx.cluster.system().assumes_bounded_drift() => ClockFault::Jump { ms: -3_600_000 },
-        Fault::Clocks { wrong, .. } if !cx.can_split() => wrong,
+        Fault::Clocks { wrong: clock_fault, .. } if !cx.can_split() => clock_fault,
         _ => ClockFault::Pace { percent: 10 },
     };
-    let fault = Fault::Clocks { victims: Victims::Nodes(vec![old]), wrong };
+    let fault = Fault::Clocks { victims: Victims::Nodes(vec![old]), wrong: clock_fault };
     if !cx.can_split() {
         cx.inject(&fault)?;
         return cx.wait(2.0);
@@ -72,7 +72,7 @@ pub(super) fn late_confirmation(cx: &mut Context<'_>) -> Step {
     cx.serve(20)?;
     cx.clients.defer(old, Duration::ZERO);
     cx.replaced(old, &followers)?;
-    cx.sleep((cx.failover() / 20).min(Duration::from_millis(cx.run.order.settings.op_timeout_ms / 4)))?;
+    cx.sleep((cx.failover() / 20).min(Duration::from_millis(cx.run.config.settings.op_timeout_ms / 4)))?;
     cx.undo(pause)?;
     cx.clients.burst(old);
     cx.wait(0.07)?;

@@ -64,7 +64,7 @@ pub(super) fn late_acks(cx: &mut Context<'_>) -> Step {
     cx.clients.burst(old);
     cx.wait(1.5)?;
     if !followers.iter().any(|&node| cx.cluster.holds_sync(node)) {
-        cx.lacks("no follower waited for a sync");
+        cx.not_reached("no follower waited for a sync");
     }
     cx.block(|from, _| from == old)?;
     cx.release_syncs()?;
@@ -102,12 +102,12 @@ pub(super) fn lagging_follower(cx: &mut Context<'_>) -> Step {
     cx.next_snapshot(leader)?;
     let target = cx.applied(leader);
     cx.heal()?;
-    cx.linger(4.0, || cx.applied(follower) >= target)?;
+    cx.wait_at_most(4.0, || cx.applied(follower) >= target)?;
     match target.filter(|index| *index > 0) {
         Some(index) if cx.applied(follower) >= target => {
             cx.note(format!("{follower} caught up to index {index}"));
         }
-        Some(index) => _ = cx.lacks(format!("{follower} did not catch up to index {index}")),
+        Some(index) => _ = cx.not_reached(format!("{follower} did not catch up to index {index}")),
         None => {}
     }
     if cx.coin() {

@@ -5,7 +5,7 @@
 
 use rand::seq::SliceRandom;
 
-use super::context::{Context, PATIENCE, Sides, Step};
+use super::context::{Context, Sides, Step, TIMEOUT_FAILOVERS};
 use crate::cluster::Action;
 use crate::exit::Cause;
 use crate::lab::disk::DiskFault;
@@ -43,14 +43,14 @@ pub(super) fn restart_all(cx: &mut Context<'_>) -> Step {
 /// Fails a sync or fills a disk, then cuts the power in case the node carried on.
 pub(super) fn disk_error(cx: &mut Context<'_>) -> Step {
     on_bare_quorum(cx, None, |cx, victim| {
-        let fault = |trouble| Fault::Disk { victims: Victims::Nodes(vec![victim]), trouble };
+        let fault = |disk_fault| Fault::Disk { victims: Victims::Nodes(vec![victim]), trouble: disk_fault };
         let failed = (cx.coin() || cx.coin()).then(|| cx.try_inject(&fault(DiskFault::Errors { from: 1 })));
         // A system that rarely syncs does not notice that syncs fail.
         let fault = match failed.transpose()?.filter(|id| cx.is_active(*id)) {
             Some(id) => id,
             None => {
                 let id = cx.inject(&fault(DiskFault::Full))?;
-                cx.linger(2.0, || false)?;
+                cx.wait_at_most(2.0, || false)?;
                 id
             }
         };
@@ -73,7 +73,7 @@ pub(super) fn corrupt_replica(cx: &mut Context<'_>) -> Step {
         cx.undo(damage)?;
         // A node that exits while it is cut off has told no peer anything, so it can have its files back.
         if was_intact && cx.cluster.corrupted().is_some() && cx.can_split() {
-            cx.linger(1.0, || !cx.is_up(victim))?;
+            cx.wait_at_most(1.0, || !cx.is_up(victim))?;
             if !cx.is_up(victim) {
                 cx.cluster.repair(victim).map_err(|error| failed(Cause::Cluster, victim, &error))?;
                 cx.note(format!("{victim} refused the corrupted files, and got its own back"));
@@ -85,12 +85,12 @@ pub(super) fn corrupt_replica(cx: &mut Context<'_>) -> Step {
 
 /// Chooses one of the classes of a node's files that have been corrupted least.
 fn least_damaged(cx: &Context<'_>, node: NodeId) -> Option<String> {
-    let (mut classes, known) = (cx.cluster.damage_classes(node), cx.cluster.hub.known());
+    let (mut classes, memory) = (cx.cluster.damage_classes(node), cx.cluster.hub.memory());
     // A copy of the generator, so that a replay draws the same numbers.
     classes.shuffle(&mut cx.rng.clone());
     classes
         .into_iter()
-        .min_by_key(|class| known.class(&format!("damage {class}")).map(|it| it.times_struck("")))
+        .min_by_key(|class| memory.class(&format!("damage {class}")).map(|it| it.times_struck("")))
 }
 
 /// Puts one node's older files back, as an operator with a stale backup would. The node has then forgotten writes
@@ -129,12 +129,12 @@ fn rely_on(cx: &mut Context<'_>, node: NodeId, quorum: &[NodeId], has_taken_part
     let (acknowledged, target) =
         (cx.clients.writes_acknowledged(node), cx.applied(cx.leader).filter(|it| *it > 0));
     cx.isolate(quorum)?;
-    if cx.is_up(node) && cx.elected_within(PATIENCE, quorum).is_ok() {
+    if cx.is_up(node) && cx.elected_within(TIMEOUT_FAILOVERS, quorum).is_ok() {
         *has_taken_part = true;
         cx.serve(10)?;
     }
     cx.heal()?;
-    cx.linger(PATIENCE, || {
+    cx.wait_at_most(TIMEOUT_FAILOVERS, || {
         let is_current = target.is_some() && cx.applied(node) >= target;
         *has_taken_part |= is_current || cx.clients.writes_acknowledged(node) > acknowledged;
         *has_taken_part || !cx.is_up(node)
@@ -178,7 +178,7 @@ pub(super) fn rely_on_quorum(cx: &mut Context<'_>, quorum: &[NodeId]) -> Step {
         return cx.serve(100);
     }
     cx.isolate(quorum)?;
-    if cx.elected_within(PATIENCE, quorum).is_ok() { cx.serve(6) } else { Ok(()) }
+    if cx.elected_within(TIMEOUT_FAILOVERS, quorum).is_ok() { cx.serve(6) } else { Ok(()) }
 }
 
 fn on_bare_quorum(
@@ -195,7 +195,7 @@ fn lose_unsynced(cx: &mut Context<'_>, nodes: &[NodeId]) -> Step {
     cx.stall_syncs(nodes);
     cx.clients.burst(cx.leader);
     let target = cx.clients.writes() + 10;
-    cx.linger(0.4, || cx.clients.writes() >= target)?;
+    cx.wait_at_most(0.4, || cx.clients.writes() >= target)?;
     let outage = cx.cut_power(nodes)?;
     disconnect(cx)?;
     cx.undo(outage)

@@ -20,8 +20,8 @@ use crate::run::nemesis::trigger::note_strike;
 
 /// The failover times for which a call is held before the fault, so that other nodes can run into the same call, and
 /// so that whatever does not wait for a sync gets ahead of it.
-const DWELL: f64 = 0.2;
-const DWELL_MAX: Duration = Duration::from_millis(300);
+const HOLD_FAILOVERS: f64 = 0.2;
+const HOLD_MAX: Duration = Duration::from_millis(300);
 
 pub(super) type Filter = Box<dyn FnMut(&Seen<'_>) -> bool + Send>;
 
@@ -36,8 +36,8 @@ pub(super) struct Strikes {
     pub(super) rng: Pcg64Mcg,
 }
 
-/// A trap that has sprung. A call stays held until this is struck or dropped.
-pub(super) struct Sprung {
+/// A trap that has fired. A call stays held until this is struck or dropped.
+pub(super) struct FiredTrap {
     trap: Trap,
     pub(super) hit: Hit,
 }
@@ -71,7 +71,7 @@ impl Strikes {
         nodes: &[NodeId],
         choose: impl FnOnce(&mut Pcg64Mcg) -> Filter,
         body: impl FnOnce(&mut Context<'_>) -> Step,
-    ) -> Step<Option<Sprung>> {
+    ) -> Step<Option<FiredTrap>> {
         let mut filter: Filter = match self.given.front() {
             Some((trigger, _)) => Box::new(trigger.filter()),
             None if self.free > 0 => choose(&mut self.rng),
@@ -85,7 +85,7 @@ impl Strikes {
             (Ok(()) | Err(Halt::NotReached), Some(hit)) if !cx.run.session.stop.is_set() => {
                 // The trap ended `body`, which then missed nothing.
                 cx.findings.borrow_mut().missing = missing;
-                Ok(Some(Sprung { trap, hit }))
+                Ok(Some(FiredTrap { trap, hit }))
             }
             (outcome, _) => outcome.map(|()| None),
         }
@@ -95,7 +95,7 @@ impl Strikes {
     pub(super) fn strike(
         &mut self,
         cx: &mut Context<'_>,
-        Sprung { trap, hit }: Sprung,
+        FiredTrap { trap, hit }: FiredTrap,
         choose: impl FnOnce(&mut Context<'_>, &mut Pcg64Mcg) -> Fault,
     ) -> Step<(FaultId, Fault)> {
         let (trigger, fault) = self.given.pop_front().unwrap_or_else(|| {
@@ -109,9 +109,9 @@ impl Strikes {
         if count > 1 && trigger.is_of_disks() {
             trap.gather(hit.pattern.clone());
         }
-        let dwells = hit.pattern.kind == Kind::Call(Side::Before, CallKind::Sync) && !hit.is_starting;
-        let until = Instant::now() + cx.failover().mul_f64(DWELL).min(DWELL_MAX);
-        while trigger.is_of_disks() && (dwells || trap.hits().len() < count) && Instant::now() < until {
+        let should_hold = hit.pattern.kind == Kind::Call(Side::Before, CallKind::Sync) && !hit.is_starting;
+        let until = Instant::now() + cx.failover().mul_f64(HOLD_FAILOVERS).min(HOLD_MAX);
+        while trigger.is_of_disks() && (should_hold || trap.hits().len() < count) && Instant::now() < until {
             cx.run.session.stop.wait(super::observe::TRAP_INTERVAL);
         }
         let is_late = trigger.is_of_disks() && cx.cluster.hub.held(hit.node).is_none();
@@ -134,15 +134,15 @@ impl Strikes {
         }
         if let Some((trigger, _)) = self.given.front().filter(|_| !cx.given.steps.is_empty()) {
             let trigger = trigger.to_string().trim_end_matches(':').to_owned();
-            let halt = cx.lacks(format!("`{trigger}` never fired"));
+            let halt = cx.not_reached(format!("`{trigger}` never fired"));
             cx.run.coverage().unfired_triggers.push(trigger);
             return Err(halt);
         }
         if !self.has_struck {
-            return Err(cx.lacks("no fault hit an event"));
+            return Err(cx.not_reached("no fault hit an event"));
         }
         let missing = cx.findings.borrow_mut().missing.take();
-        missing.into_iter().for_each(|what| cx.note(format!("but {what}")));
+        missing.into_iter().for_each(|description| cx.note(format!("but {description}")));
         Ok(())
     }
 }
@@ -155,7 +155,7 @@ pub(super) fn situation_of<'a>(cx: &Context<'_>, class: &'a Class, rng: &mut Pcg
         RESTART => can_restart,
         CATCH_UP | BARE_QUORUM => catalogue::strikes_calls(&cx.name),
         STEADY => true,
-        name => catalogue::situation(name, &cx.run.order.settings).is_some(),
+        name => catalogue::situation(name, &cx.run.config.settings).is_some(),
     };
     let usable = class.seen.iter().filter(|(name, _)| is_usable(name));
     // An event that needs no fault is also seen during all the others.
@@ -166,7 +166,7 @@ pub(super) fn situation_of<'a>(cx: &Context<'_>, class: &'a Class, rng: &mut Pcg
 
 /// Returns a number in `0.0..1.0` that depends only on its arguments, so that a filter treats a class the same way
 /// each time, and frequent classes get no more chances than rare ones.
-pub(super) fn lot(salt: u64, seen: &Seen<'_>) -> f64 {
+pub(super) fn class_fraction(salt: u64, seen: &Seen<'_>) -> f64 {
     let hash = crc32fast::hash(format!("{} {}", seen.kind.preposition(), seen.class).as_bytes());
     Pcg64Mcg::seed_from_u64(salt ^ u64::from(hash)).random()
 }

@@ -8,7 +8,7 @@ use rand_pcg::Pcg64Mcg;
 
 use super::context::Context;
 use super::faults::draw_loss;
-use super::strikes::{Filter, lot};
+use super::strikes::{Filter, class_fraction};
 use crate::lab::disk::DiskFault;
 use crate::lab::disk::call::{CallKind, Side};
 use crate::observe::memory::{Class, Memory};
@@ -37,22 +37,22 @@ pub(super) struct Aim {
 }
 
 /// Returns the known points, best first.
-pub(super) fn ranked(known: &Memory, rng: &mut Pcg64Mcg) -> Vec<Point> {
-    let starts = known.class(&Kind::Start.to_string()).and_then(|it| it.seen.get(Hub::START_UP)).copied();
+pub(super) fn ranked(memory: &Memory, rng: &mut Pcg64Mcg) -> Vec<Point> {
+    let starts = memory.class(&Kind::Start.to_string()).and_then(|it| it.seen.get(Hub::START_UP)).copied();
     let situations = |class: &Class| {
         class.seen.keys().filter(|name| ![Hub::BOOT, Hub::START_UP].contains(&&***name)).count()
     };
-    let most = known.events.values().map(situations).max().unwrap_or(0);
+    let most = memory.events.values().map(situations).max().unwrap_or(0);
     let mut points = Vec::new();
-    for (name, class) in &known.events {
+    for (name, class) in &memory.events {
         let at_start = class.seen.get(Hub::START_UP).map(|&count| (true, count >= starts.unwrap_or(0) / 2));
         let later = (situations(class) > 0).then(|| (false, 2 * situations(class) >= most));
         for pattern in Pattern::of_class(name) {
             let Kind::Call(side, call) = pattern.kind else { continue };
             for (is_starting, is_regular) in at_start.into_iter().chain(later) {
                 let tries = class.times_struck(&Hit::moment(pattern.kind, is_starting)) + class.missed;
-                // Rarity and promise only tilt the order, so that runs without a memory differ.
-                let weight = promise(side, call) / (class.times_seen() as f64 + 1.0).powf(0.15);
+                // Rarity and weight only tilt the order, so that runs without a memory differ.
+                let weight = point_weight(side, call) / (class.times_seen() as f64 + 1.0).powf(0.15);
                 let rank = (tries as f64 + rng.random::<f64>()) / weight;
                 points.push((rank, Point { pattern: pattern.clone(), is_starting, is_regular }));
             }
@@ -64,7 +64,7 @@ pub(super) fn ranked(known: &Memory, rng: &mut Pcg64Mcg) -> Vec<Point> {
 
 /// Weighs a point by how much can be wrong there. Just before a sync, the most has been built on data that is not
 /// durable. Just after a removal or a rename, the old data is gone.
-fn promise(side: Side, call: CallKind) -> f64 {
+fn point_weight(side: Side, call: CallKind) -> f64 {
     match (side, call) {
         (Side::Before, CallKind::Sync) => 8.0,
         (Side::After, CallKind::Rename | CallKind::Remove) => 5.0,
@@ -74,13 +74,13 @@ fn promise(side: Side, call: CallKind) -> f64 {
 }
 
 /// Returns a filter for the best regular points, and for some of those that are rare or new.
-pub(super) fn filter(known: Memory, aim: Aim, also: Option<&Point>, rng: &mut Pcg64Mcg) -> Filter {
-    let (points, salt): (_, u64) = (ranked(&known, rng), rng.random());
+pub(super) fn filter(memory: Memory, aim: Aim, extra: Option<&Point>, rng: &mut Pcg64Mcg) -> Filter {
+    let (points, salt): (_, u64) = (ranked(&memory, rng), rng.random());
     let key = |point: &Point| (point.pattern.kind, point.pattern.text.clone(), point.is_starting);
     let regular =
         |is_starting| points.iter().filter(move |it| it.is_regular && it.is_starting == is_starting);
     let best = regular(false).take(aim.regular).chain(regular(true).take(aim.starting.unwrap_or(0)));
-    let aimed = BTreeSet::from_iter(best.chain(also).map(key));
+    let aimed = BTreeSet::from_iter(best.chain(extra).map(key));
     let regular = BTreeSet::from_iter(points.iter().filter(|point| point.is_regular).map(key));
     // Until a node has restarted, every call of a start is new.
     let watches_starts = aim.starting.is_some() && points.iter().any(|point| point.is_starting);
@@ -88,11 +88,15 @@ pub(super) fn filter(known: Memory, aim: Aim, also: Option<&Point>, rng: &mut Pc
         let Kind::Call(side, call) = seen.kind else { return false };
         let point = (seen.kind, seen.texts[1].to_owned(), seen.is_starting);
         let tries = || {
-            known.class(seen.class).map_or(0, |it| it.times_struck(&Hit::moment(seen.kind, seen.is_starting)))
+            memory
+                .class(seen.class)
+                .map_or(0, |it| it.times_struck(&Hit::moment(seen.kind, seen.is_starting)))
         };
         let is_rare = !regular.contains(&point) && (watches_starts || !seen.is_starting);
         aimed.contains(&point)
-            || (is_rare && lot(salt, seen) < RARE_SHARE * promise(side, call) / (1.0 + tries() as f64))
+            || (is_rare
+                && class_fraction(salt, seen)
+                    < RARE_SHARE * point_weight(side, call) / (1.0 + tries() as f64))
     })
 }
 
@@ -103,7 +107,7 @@ pub(super) fn fault(cx: &mut Context<'_>, hit: &Hit, rng: &mut Pcg64Mcg) -> Faul
         extents.extend([Role::Majority, Role::All].map(|role| Victims::Role { role, otherwise: Vec::new() }));
     }
     let victims = extents.choose(rng).expect("there are extents").clone();
-    let disk = |trouble| Fault::Disk { victims: Victims::IT, trouble };
+    let disk = |disk_fault| Fault::Disk { victims: Victims::IT, trouble: disk_fault };
     // A power loss after a call undoes it unless it was synced, and a kill does not.
     let kill = if matches!(hit.pattern.kind, Kind::Call(Side::After, _)) { 2.0 } else { 0.7 };
     let mut faults = vec![
@@ -115,8 +119,8 @@ pub(super) fn fault(cx: &mut Context<'_>, hit: &Hit, rng: &mut Pcg64Mcg) -> Faul
         faults.extend(call.needs_space().then(|| (disk(DiskFault::Full), 4.0)));
     }
     faults.retain(|(fault, _)| cx.allows(fault.kind()));
-    let (known, moment) = (cx.cluster.hub.known(), Hit::moment(hit.pattern.kind, hit.is_starting));
-    let class = known.class(&hit.pattern.class());
+    let (memory, moment) = (cx.cluster.hub.memory(), Hit::moment(hit.pattern.kind, hit.is_starting));
+    let class = memory.class(&hit.pattern.class());
     let tries =
         |fault: &Fault| class.map_or(0, |class| class.times_struck(&format!("{moment} {}", fault.label())));
     let ranked = faults
@@ -133,21 +137,21 @@ mod tests {
 
     #[test]
     fn rare_and_untried_points_come_first_and_those_of_the_boot_never() {
-        let mut known = Memory::default();
+        let mut memory = Memory::default();
         for (name, situation, seen, struck) in [
             ("rename often", "steady", 100_000, 0),
             ("rename rare", "steady", 3, 0),
             ("rename tried", "steady", 3, 20),
             ("rename once", Hub::BOOT, 1, 0),
         ] {
-            let class = known.class_mut(name).unwrap();
+            let class = memory.class_mut(name).unwrap();
             class.seen.insert(situation.to_owned(), seen);
             class.struck.extend(["before power", "after power"].map(|label| (label.to_owned(), struck)));
         }
-        let first = |seed| ranked(&known, &mut Pcg64Mcg::seed_from_u64(seed)).remove(0).pattern.text;
+        let first = |seed| ranked(&memory, &mut Pcg64Mcg::seed_from_u64(seed)).remove(0).pattern.text;
         let count = |text: &str| (0..200).filter(|&seed| first(seed) == text).count();
         assert!(count("rare") > 150 && count("often") > 0, "{} and {}", count("rare"), count("often"));
         assert_eq!(count("tried"), 0);
-        assert_eq!(ranked(&known, &mut Pcg64Mcg::seed_from_u64(0)).len(), 6);
+        assert_eq!(ranked(&memory, &mut Pcg64Mcg::seed_from_u64(0)).len(), 6);
     }
 }

@@ -9,7 +9,7 @@ use crate::latch::Latch;
 use crate::plan::{Fault, FaultKind, Plan, PlannedFault};
 use crate::run::nemesis::active::ActiveFaults;
 use crate::run::nemesis::schedule::tests::plan_of;
-use crate::run::nemesis::target::Stage;
+use crate::run::nemesis::target::FaultTarget;
 use crate::system::GroupView;
 
 /// n1 leads the controller, n2 the donor and n3 the recipient. A migration advances one stage per poll.
@@ -27,7 +27,7 @@ const STAGES: [(Option<MoveStage>, Option<MoveStage>); 5] = [
     (None, None),
 ];
 
-impl Stage for FakeCluster {
+impl FaultTarget for FakeCluster {
     fn act(&self, action: &Action) -> Result<Evidence, NotVerified> {
         let done = match action {
             Action::Kill { node } => self.down.lock().unwrap().insert(*node),
@@ -71,25 +71,25 @@ fn kill_once(part: Part, moment: Moment) -> Vec<Event> {
         faults: vec![PlannedFault { at_ms: 0, for_ms: 1, anchor: None, fault }],
         ..plan_of(1, 3, vec![FaultKind::Kill])
     };
-    let stage = FakeCluster { steps: Mutex::new(None), down: Mutex::default() };
+    let target = FakeCluster { steps: Mutex::new(None), down: Mutex::default() };
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("events.jsonl");
     let events = EventLog::create(&path).unwrap();
-    let (trouble, stop) = (ActiveFaults::default(), Latch::new());
-    let (start, calm) = (Instant::now(), Duration::from_millis(100));
+    let (active_faults, stop) = (ActiveFaults::default(), Latch::new());
+    let (start, timeout) = (Instant::now(), Duration::from_millis(100));
     let changes = Changes {
         plan: &plan,
-        stage: &stage,
+        stage: &target,
         events: &events,
         now_ns: &|| 7,
-        trouble: &trouble,
+        trouble: &active_faults,
         start,
-        calm,
+        calm: timeout,
         stop: &stop,
     };
     assert_eq!(changes.run(FaultKind::KillMover).unwrap_or_else(|error| panic!("{error}")), None);
-    assert!(stage.down.lock().unwrap().is_empty(), "the node was restarted");
-    assert!(!trouble.since(Instant::now() + Duration::from_secs(60)), "no fault is still active");
+    assert!(target.down.lock().unwrap().is_empty(), "the node was restarted");
+    assert!(!active_faults.since(Instant::now() + Duration::from_secs(60)), "no fault is still active");
     read_events(&path).unwrap()
 }
 
@@ -99,8 +99,8 @@ fn the_chosen_leader_is_killed_at_the_chosen_stage_and_restarted() {
         for moment in [Moment::Opened, Moment::Copied, Moment::Frozen, Moment::Over] {
             let spans = spans(&kill_once(part, moment));
             assert_eq!(spans.len(), 1);
-            let when = moment.told();
-            let expected = format!("kill n{node}, the {part}'s leader of s4 from g1 to g2, {when}");
+            let description = moment.description();
+            let expected = format!("kill n{node}, the {part}'s leader of s4 from g1 to g2, {description}");
             assert_eq!(spans[0].name, expected);
             assert_eq!((spans[0].began.len(), spans[0].undone.len()), (1, 2));
         }
@@ -110,8 +110,8 @@ fn the_chosen_leader_is_killed_at_the_chosen_stage_and_restarted() {
 #[test]
 fn a_group_without_a_leader_does_not_advance_the_stage() {
     let moving = Moving { shard: 4, from: 1, to: 2 };
-    let stage = FakeCluster { steps: Mutex::new(Some(4)), down: Mutex::default() };
-    let mut views = stage.views();
+    let target = FakeCluster { steps: Mutex::new(Some(4)), down: Mutex::default() };
+    let mut views = target.views();
     let mut begun = true;
     assert_eq!(moment(&views, &moving, &mut begun), Moment::Over);
     views.remove(&NodeId(3));

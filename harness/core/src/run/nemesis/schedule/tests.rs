@@ -9,48 +9,48 @@ use crate::cluster::Evidence;
 use crate::lab::Link;
 use crate::lab::disk::DiskFault;
 use crate::plan::{FaultKind, ReadLevel, Script, Settings, WorkloadKind, draw};
-use crate::run::nemesis::injector::{ANOTHER, NO_LINK};
+use crate::run::nemesis::injector::{NO_LINK, SAME_KIND_ACTIVE};
 use crate::system::{Moving, NodeView};
 
 /// The time that the fake cluster reports for every restart.
 const BORN_NS: u64 = 9;
 
 /// An in-memory cluster that rejects invalid state transitions.
-struct FakeStage {
+struct FakeTarget {
     states: Mutex<BTreeMap<NodeId, NodeState>>,
     cut: Mutex<BTreeSet<Link>>,
-    treated: Mutex<BTreeSet<Link>>,
+    impaired: Mutex<BTreeSet<Link>>,
     leader: Option<NodeId>,
     /// The number of the action, from 1, that has no effect.
     fails_at: Option<usize>,
     /// A node that never syncs.
-    calm: Option<NodeId>,
+    never_syncs: Option<NodeId>,
     acted: Mutex<Vec<String>>,
 }
 
-impl FakeStage {
+impl FakeTarget {
     fn new(nodes: u32, leader: Option<u32>, fails_at: Option<usize>) -> Self {
         let up = |node| (NodeId(node), NodeState::Up { pid: 1 });
-        FakeStage {
+        FakeTarget {
             states: Mutex::new((1..=nodes).map(up).collect()),
             cut: Mutex::new(BTreeSet::new()),
-            treated: Mutex::new(BTreeSet::new()),
+            impaired: Mutex::new(BTreeSet::new()),
             leader: leader.map(NodeId),
             fails_at,
-            calm: None,
+            never_syncs: None,
             acted: Mutex::new(Vec::new()),
         }
     }
 
-    fn is_whole(&self) -> bool {
+    fn is_healed(&self) -> bool {
         let states = self.states.lock().unwrap();
         states.values().all(|state| matches!(state, NodeState::Up { .. }))
             && self.cut.lock().unwrap().is_empty()
-            && self.treated.lock().unwrap().is_empty()
+            && self.impaired.lock().unwrap().is_empty()
     }
 }
 
-impl Stage for FakeStage {
+impl FaultTarget for FakeTarget {
     fn act(&self, action: &Action) -> Result<Evidence, NotVerified> {
         let mut acted = self.acted.lock().unwrap();
         acted.push(action.to_string());
@@ -68,9 +68,9 @@ impl Stage for FakeStage {
                 self.cut.lock().unwrap().clear();
                 return Ok(evidence());
             }
-            Action::Treat { links, treatment, .. } => {
-                *self.treated.lock().unwrap() =
-                    if treatment.is_none() { BTreeSet::new() } else { links.clone() };
+            Action::Treat { links, treatment: impairment, .. } => {
+                *self.impaired.lock().unwrap() =
+                    if impairment.is_none() { BTreeSet::new() } else { links.clone() };
                 return Ok(evidence());
             }
             Action::LosePower { nodes, .. } => {
@@ -82,7 +82,9 @@ impl Stage for FakeStage {
                 states.extend(nodes.iter().map(|&node| (node, NodeState::Up { pid: 1 })));
                 return Ok(evidence());
             }
-            Action::SpoilDisk { node, trouble: DiskFault::Errors { .. } } if self.calm == Some(*node) => {
+            Action::SpoilDisk { node, trouble: DiskFault::Errors { .. } }
+                if self.never_syncs == Some(*node) =>
+            {
                 return Err(NotVerified { unmet: true, ..refuse("it synced nothing") });
             }
             Action::SpoilDisk { node, .. } => (node, "up", NodeState::Up { pid: 1 }),
@@ -174,13 +176,13 @@ struct Executed {
 }
 
 /// Runs a plan with a start time in the past, so that nothing waits.
-fn run(plan: &Plan, stage: &FakeStage, stop: &Latch) -> Executed {
+fn run(plan: &Plan, target: &FakeTarget, stop: &Latch) -> Executed {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("events.jsonl");
     let log = EventLog::create(&path).unwrap();
     let long_ago =
         Instant::now().checked_sub(Duration::from_secs(60)).expect("the machine has been up for a minute");
-    let result = Schedule::new(plan, stage, &log, &|| 7, &ActiveFaults::default()).run(long_ago, stop);
+    let result = Schedule::new(plan, target, &log, &|| 7, &ActiveFaults::default()).run(long_ago, stop);
     Executed { result, events: read_events(&path).unwrap() }
 }
 
@@ -189,10 +191,10 @@ fn every_fault_is_injected_and_undone_with_any_leader() {
     for seed in 0..50 {
         for nodes in [1, 2, 3, 5] {
             for leader in [None, Some(1), Some(nodes)] {
-                let (plan, stage) = (plan(seed, nodes), FakeStage::new(nodes, leader, None));
-                let executed = run(&plan, &stage, &Latch::new());
+                let (plan, target) = (plan(seed, nodes), FakeTarget::new(nodes, leader, None));
+                let executed = run(&plan, &target, &Latch::new());
                 executed.result.unwrap_or_else(|error| panic!("seed {seed}, {nodes} nodes: {error}"));
-                assert!(stage.is_whole(), "seed {seed}");
+                assert!(target.is_healed(), "seed {seed}");
                 let spans = spans(&executed.events);
                 let steps = plan.faults.iter().filter(|planned| !planned.fault.kind().is_change()).count();
                 assert_eq!(spans.len(), steps, "seed {seed}");
@@ -206,27 +208,27 @@ fn every_fault_is_injected_and_undone_with_any_leader() {
 fn a_fault_without_effect_ends_the_schedule_and_is_logged() {
     let plan = plan(1, 5);
     for fails_at in 1..20 {
-        let stage = FakeStage::new(5, Some(1), Some(fails_at));
-        let executed = run(&plan, &stage, &Latch::new());
+        let target = FakeTarget::new(5, Some(1), Some(fails_at));
+        let executed = run(&plan, &target, &Latch::new());
         // A node that does not start is the system's failure; anything else is the harness's.
-        let last = stage.acted.lock().unwrap().last().unwrap().clone();
+        let last = target.acted.lock().unwrap().last().unwrap().clone();
         match executed.result {
             Err(ScheduleError::NotStarted { .. }) => assert!(last.starts_with("start "), "{last}"),
             Err(ScheduleError::NotVerified { .. }) => assert!(!last.starts_with("start "), "{last}"),
             other => panic!("{last}: {:?}", other.err()),
         }
         assert!(matches!(executed.events.last(), Some(Event::NotVerified { fault: Some(_), .. })));
-        assert_eq!(stage.acted.lock().unwrap().len(), fails_at, "nothing is done after it");
+        assert_eq!(target.acted.lock().unwrap().len(), fails_at, "nothing is done after it");
     }
 }
 
 #[test]
 fn a_stopped_schedule_injects_no_more_faults() {
-    let (stop, stage) = (Latch::new(), FakeStage::new(5, None, None));
+    let (stop, target) = (Latch::new(), FakeTarget::new(5, None, None));
     stop.set();
-    let executed = run(&plan(1, 5), &stage, &stop);
+    let executed = run(&plan(1, 5), &target, &stop);
     assert!(executed.result.is_ok() && executed.events.is_empty());
-    assert!(stage.is_whole());
+    assert!(target.is_healed());
 }
 
 #[test]
@@ -234,23 +236,23 @@ fn a_down_victim_is_replaced_and_too_few_victims_miss_the_fault() {
     let mut one = plan(1, 3);
     one.faults.truncate(1);
     one.faults[0].fault = Fault::Kill { victims: Victims::Nodes(vec![NodeId(3)]) };
-    let stage = FakeStage::new(3, None, None);
-    stage.states.lock().unwrap().insert(NodeId(3), NodeState::Paused { pid: 1 });
-    assert!(run(&one, &stage, &Latch::new()).result.is_ok());
-    assert_eq!(*stage.acted.lock().unwrap(), ["kill n1", "start n1"]);
+    let target = FakeTarget::new(3, None, None);
+    target.states.lock().unwrap().insert(NodeId(3), NodeState::Paused { pid: 1 });
+    assert!(run(&one, &target, &Latch::new()).result.is_ok());
+    assert_eq!(*target.acted.lock().unwrap(), ["kill n1", "start n1"]);
     one.faults[0].fault = Fault::Kill { victims: Victims::Nodes(vec![NodeId(1), NodeId(2), NodeId(3)]) };
-    let executed = run(&one, &stage, &Latch::new());
+    let executed = run(&one, &target, &Latch::new());
     assert!(executed.result.is_ok());
     let is_missed = |event: &Event| matches!(event, Event::FaultMissed { reason, .. } if reason == "only 2 of 3 victims are up");
     assert!(executed.events.iter().any(is_missed), "{:?}", executed.events);
 }
 
 /// Runs a schedule on five nodes and a spare. Returns the events and the reasons for missed faults.
-fn run_written(text: &str, stage: &FakeStage) -> (Vec<Event>, Vec<String>) {
+fn run_written(text: &str, target: &FakeTarget) -> (Vec<Event>, Vec<String>) {
     let script: Script = text.parse().unwrap_or_else(|error| panic!("{text}: {error}"));
-    let executed = run(&Plan { faults: script.faults, ..plan(1, 5) }, stage, &Latch::new());
+    let executed = run(&Plan { faults: script.faults, ..plan(1, 5) }, target, &Latch::new());
     executed.result.unwrap_or_else(|error| panic!("{text}: {error}"));
-    assert!(stage.is_whole(), "{text}");
+    assert!(target.is_healed(), "{text}");
     let reason = |event: &Event| match event {
         Event::FaultMissed { reason, .. } => Some(reason.clone()),
         _ => None,
@@ -261,11 +263,11 @@ fn run_written(text: &str, stage: &FakeStage) -> (Vec<Event>, Vec<String>) {
 
 #[test]
 fn a_leading_spare_has_its_links_cut_and_impaired() {
-    let stage = FakeStage::new(5, Some(6), None);
+    let target = FakeTarget::new(5, Some(6), None);
     let text = "1 packets from leader n1 delay=5ms for 1\n3 cut leader n1 > rest for 1\n";
-    let (events, missed) = run_written(text, &stage);
+    let (events, missed) = run_written(text, &target);
     assert_eq!(missed, Vec::<String>::new());
-    let acted = stage.acted.lock().unwrap().clone();
+    let acted = target.acted.lock().unwrap().clone();
     let links = "n6→n1 n6→n2 n6→n3 n6→n4 n6→n5";
     assert_eq!((&acted[0], &acted[2]), (&format!("packets {links}: delay=5ms"), &format!("cut {links}")));
     let done = events.iter().find_map(|event| match event {
@@ -278,10 +280,10 @@ fn a_leading_spare_has_its_links_cut_and_impaired() {
 
 #[test]
 fn a_fault_without_links_is_missed() {
-    let stage = FakeStage::new(5, Some(1), None);
-    let (events, missed) = run_written("1 packets along leader n1 hold for 1\n", &stage);
+    let target = FakeTarget::new(5, Some(1), None);
+    let (events, missed) = run_written("1 packets along leader n1 hold for 1\n", &target);
     assert_eq!((missed, events.len()), (vec![NO_LINK.to_owned()], 1));
-    assert!(stage.acted.lock().unwrap().is_empty());
+    assert!(target.acted.lock().unwrap().is_empty());
 }
 
 #[test]
@@ -289,15 +291,15 @@ fn a_fault_that_would_end_another_is_missed() {
     let text = "1 clocks n1 pace=0% for 5\n2 clocks n2 pace=0% for 5\n3 clocks n1 n3 pace=0% for 1\n\
                 1 packets from n1 delay=5ms for 5\n2 packets from n2 delay=5ms for 1\n\
                 1 partition isolate n1 for 5\n2 partition isolate n2 for 1\n";
-    let (events, missed) = run_written(text, &FakeStage::new(5, None, None));
-    assert_eq!(missed, [ANOTHER], "network faults are merged, and each node has its own clock");
+    let (events, missed) = run_written(text, &FakeTarget::new(5, None, None));
+    assert_eq!(missed, [SAME_KIND_ACTIVE], "network faults are merged, and each node has its own clock");
     assert_eq!(spans(&events).len(), 6);
 }
 
 #[test]
 fn a_fault_that_its_victim_never_encountered_is_missed() {
-    let stage = FakeStage { calm: Some(NodeId(1)), ..FakeStage::new(5, None, None) };
-    let (events, missed) = run_written("1 disk n1 fails 1 for 0\n2 disk n1 n2 fails 1 for 0\n", &stage);
+    let target = FakeTarget { never_syncs: Some(NodeId(1)), ..FakeTarget::new(5, None, None) };
+    let (events, missed) = run_written("1 disk n1 fails 1 for 0\n2 disk n1 n2 fails 1 for 0\n", &target);
     assert_eq!(missed, ["it synced nothing"]);
     let spans = spans(&events);
     assert_eq!((spans.len(), spans[0].began.len(), spans[0].undone.len()), (1, 1, 1), "n2 encountered it");
@@ -305,32 +307,32 @@ fn a_fault_that_its_victim_never_encountered_is_missed() {
 
 #[test]
 fn a_fault_that_a_restart_clears_is_active_until_the_restart() {
-    let stage = FakeStage::new(5, None, None);
+    let target = FakeTarget::new(5, None, None);
     let text =
         "1 clocks n1 pace=0% for 5\n1 strain n1 cpu=20% for 5\n2 kill n1 for 1\n4 disk n2 full for 1\n";
-    let (events, _) = run_written(text, &stage);
+    let (events, _) = run_written(text, &target);
     let ends: Vec<_> = spans(&events).iter().map(|span| (span.kind, span.undone_ns())).collect();
-    let as_told = evidence().applied_ns;
+    let applied_ns = evidence().applied_ns;
     let expected = [
         (FaultKind::Clocks, BORN_NS),
         // CPU throttling continues after a restart.
-        (FaultKind::Resources, as_told),
-        (FaultKind::Kill, as_told),
-        (FaultKind::Disk, as_told),
+        (FaultKind::Resources, applied_ns),
+        (FaultKind::Kill, applied_ns),
+        (FaultKind::Disk, applied_ns),
     ];
     assert_eq!(ends, expected.map(|(kind, ns)| (kind, Some(ns))));
 }
 
 #[test]
 fn healing_clears_all_remaining_faults() {
-    let stage = FakeStage::new(5, None, None);
-    stage.states.lock().unwrap().insert(NodeId(1), NodeState::Paused { pid: 1 });
-    stage.states.lock().unwrap().insert(NodeId(2), NodeState::Down);
+    let target = FakeTarget::new(5, None, None);
+    target.states.lock().unwrap().insert(NodeId(1), NodeState::Paused { pid: 1 });
+    target.states.lock().unwrap().insert(NodeId(2), NodeState::Down);
     let crashed = NodeState::Crashed { how: "exit code 101".to_owned(), last_words: vec![] };
-    stage.states.lock().unwrap().insert(NodeId(3), crashed);
-    stage.cut.lock().unwrap().insert(Link { from: NodeId(1), to: NodeId(2) });
+    target.states.lock().unwrap().insert(NodeId(3), crashed);
+    target.cut.lock().unwrap().insert(Link { from: NodeId(1), to: NodeId(2) });
     let dir = tempfile::tempdir().unwrap();
     let log = EventLog::create(&dir.path().join("events.jsonl")).unwrap();
-    assert_eq!(heal_all(&stage, &log, &|| 1).unwrap(), []);
-    assert!(stage.is_whole());
+    assert_eq!(heal_all(&target, &log, &|| 1).unwrap(), []);
+    assert!(target.is_healed());
 }

@@ -15,7 +15,7 @@ use serde_json::{Value as Json, json};
 
 use super::{NodeClient, reject, unsupported};
 use crate::op::{Completion, Keys, Op};
-use crate::system::external::child::{Dialogue, read_end};
+use crate::system::external::child::{LineProcess, read_end};
 use crate::system::external::excerpt;
 use crate::system::{printable, quote_tail};
 
@@ -46,7 +46,7 @@ pub(in crate::system) struct ProcessClient {
     command: Command,
     shared: Arc<Shared>,
     emulated: Vec<String>,
-    running: Option<Dialogue>,
+    running: Option<LineProcess>,
     last_id: u64,
 }
 
@@ -62,10 +62,10 @@ impl ProcessClient {
         ProcessClient { command, shared, emulated, running: None, last_id: 0 }
     }
 
-    fn protocol_error(&self, request: &Json, what: &str) -> anyhow::Error {
+    fn protocol_error(&self, request: &Json, description: &str) -> anyhow::Error {
         self.shared.error.get_or_init(|| {
             format!(
-                "invalid reply from the client to {}: {what}{}\n\
+                "invalid reply from the client to {}: {description}{}\n\
                  hint: print one line like {{\"id\": {}, \"type\": \"ok\"}} per request, and log to stderr",
                 printable(&request.to_string()),
                 self.shared.log_tail(),
@@ -87,11 +87,11 @@ impl Transport for ProcessClient {
         let (mut running, grace) = match self.running.take() {
             Some(running) => (running, REPLY_GRACE),
             None => {
-                let started = Dialogue::start(&mut self.command, self.shared.log.get());
+                let started = LineProcess::start(&mut self.command, self.shared.log.get());
                 (started.or_else(|error| reject(format!("{error:#}")))?, START_GRACE)
             }
         };
-        let line = running.ask(&request, deadline + grace).map_err(|error| match error.kind() {
+        let line = running.request_reply(&request, deadline + grace).map_err(|error| match error.kind() {
             io::ErrorKind::TimedOut => anyhow!("the client process did not reply and was killed"),
             io::ErrorKind::InvalidData => self.protocol_error(&request, &error.to_string()),
             _ => anyhow!("the client process exited"),

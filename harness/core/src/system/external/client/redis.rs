@@ -42,8 +42,9 @@ impl Redis {
     fn discover(&mut self, deadline: Instant) -> anyhow::Result<()> {
         let is_fresh = self.discovered.is_some_and(|at| at.elapsed() < DISCOVERY_INTERVAL);
         let Some(sentinel) = self.sentinel.as_mut().filter(|_| !is_fresh) else { return Ok(()) };
-        let ask = |socket: &mut Socket| command(socket, &["SENTINEL", "get-master-addr-by-name", MASTER]);
-        let [ip, port] = &sentinel.with(deadline, |_| Ok(()), ask)?[..] else {
+        let query_master =
+            |socket: &mut Socket| command(socket, &["SENTINEL", "get-master-addr-by-name", MASTER]);
+        let [ip, port] = &sentinel.with(deadline, |_| Ok(()), query_master)?[..] else {
             bail!("no master is named `{MASTER}`");
         };
         let address = SocketAddr::new(ip.parse()?, port.parse()?);
