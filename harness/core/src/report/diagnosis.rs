@@ -23,7 +23,7 @@ pub fn rows(diagnosis: &Diagnosis, run: Option<&RunDir>) -> Vec<(String, String)
         rows.extend(labels.map(str::to_owned).zip(lines));
     };
     let incidents = diagnosis.incidents.iter().map(|incident| shortened(&incident.line()));
-    add("meanwhile", incidents.chain(omitted(diagnosis)).collect());
+    add("at the time", incidents.chain(omitted(diagnosis)).collect());
     add("rare in logs", diagnosis.rare_lines.iter().map(|rare| shortened(&rare.line)).collect());
     add(
         "logs",
