@@ -348,7 +348,7 @@ fn a_stopped_run_shows_its_timing_and_saved_files() {
     }
     let mut of = concluded(stopped, vec![operation(1, "k1", Call::Read, ok(Answer::Value(None)))], vec![]);
     let kept = |name: &str, text: &str| SavedFile { name: name.to_owned(), text: text.to_owned() };
-    of.kept = vec![kept("status", "n1: pid 7 is stopped\n"), kept("n1.said", EVIL)];
+    of.kept = vec![kept("status", "n1: pid 7 is stopped\n"), kept("n1.stderr", EVIL)];
     let html = html(&of);
     check_markup(&html);
     for part in ["all nodes stopped 7.4 ms after", "<details open><summary>status<", "n1: pid 7 is stopped"] {

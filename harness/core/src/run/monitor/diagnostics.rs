@@ -28,7 +28,7 @@ pub(crate) fn logs(dir: &RunDir, cluster: &Cluster) {
     for node in cluster.all_nodes() {
         let stderr =
             tail(&cluster.log_file(node), OUTPUT_BYTES_MAX).unwrap_or_else(|error| error_text(&error));
-        save(dir, &format!("{node}.said"), &stderr);
+        save(dir, &format!("{node}.stderr"), &stderr);
         if let Some(command) = cluster.system().inspect(&cluster.data_dir(node)) {
             save(dir, &format!("{node}.log"), &capture(command).unwrap_or_else(|error| error_text(&error)));
         }
