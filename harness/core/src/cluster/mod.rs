@@ -287,7 +287,7 @@ impl fmt::Display for Action {
             Action::StartDamaged { node } => write!(f, "start {node} with corrupted files"),
             Action::SetClocks { node, wrong: clock_fault } => write!(f, "clocks {node} {clock_fault}"),
             Action::RightClocks { node } => write!(f, "reset the clocks of {node}"),
-            Action::Strain { node, strain: limit } => write!(f, "strain {node} {limit}"),
+            Action::Strain { node, strain: limit } => write!(f, "limit {node} {limit}"),
             Action::Relieve { node } => write!(f, "lift the limit of {node}"),
             Action::Cut { links } => write!(f, "cut {}", format_links(links)),
             Action::Heal => write!(f, "heal"),

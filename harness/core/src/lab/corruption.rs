@@ -297,7 +297,7 @@ impl fmt::Display for Corruption {
             Corruption::Rot => "rot",
             Corruption::Sector => "sector",
             Corruption::Block => "block",
-            Corruption::Astray => "astray",
+            Corruption::Astray => "misdirected",
             Corruption::Torn => "torn",
             Corruption::Short => "short",
         })
@@ -308,6 +308,10 @@ impl FromStr for Corruption {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Corruption, String> {
+        // The spelling of the first release, which JSON still uses.
+        if text == "astray" {
+            return Ok(Corruption::Astray);
+        }
         let found = Corruption::ALL.into_iter().find(|kind| kind.to_string() == text);
         found.ok_or_else(|| format!("`{text}` is not a kind of corruption"))
     }

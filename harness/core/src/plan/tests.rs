@@ -285,6 +285,31 @@ fn every_generated_fault_round_trips() {
 }
 
 #[test]
+fn old_spellings_parse_to_the_same_fault_and_stay_in_json() {
+    let read =
+        |text: &str| Fault::read(&mut Words::of(text)).unwrap_or_else(|error| panic!("{text}: {error}"));
+    for (old, new, json) in [
+        ("strain n2 cpu=20%", "limit n2 cpu=20%", r#""strain":"#),
+        ("strain leader n5 memory=5mb", "limit leader n5 memory=5mb", r#""strain":"#),
+        ("damage n2 astray draw 17", "damage n2 misdirected draw 17", r#""harm":"astray""#),
+    ] {
+        let fault = read(old);
+        assert_eq!(fault, read(new));
+        assert_eq!(fault.to_string(), new);
+        let stored = serde_json::to_string(&fault).expect("a fault is plain data");
+        assert!(stored.contains(json), "{stored}");
+    }
+}
+
+#[test]
+fn syntax_errors_suggest_only_the_new_spellings() {
+    for (text, old, new) in [("burn n1", "strain", "limit"), ("damage n1 burn", "astray", "misdirected")] {
+        let error = Fault::read(&mut Words::of(text)).expect_err(text).to_string();
+        assert!(error.contains(new) && !error.contains(old), "{error}");
+    }
+}
+
+#[test]
 fn handwritten_faults_are_parsed_and_errors_name_the_word() {
     let read = |text: &str| PlannedFault::read(&mut Words::of(text));
     for text in [

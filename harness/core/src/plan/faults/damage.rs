@@ -29,7 +29,8 @@ pub(super) fn inject(nodes: &[NodeId], corruption: Corruption, seed: u64) -> Inj
 }
 
 fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
-    let (victims, corruption) = (Victims::read(words)?, words.one_of(&Corruption::ALL)?);
+    let expected = format!("one of {}", Corruption::ALL.map(|kind| kind.to_string()).join(", "));
+    let (victims, corruption) = (Victims::read(words)?, words.read(&expected)?);
     let seed = if words.take("draw") { words.read("a number like 17")? } else { 0 };
     Ok(Fault::Damage { victims, harm: corruption, seed })
 }

@@ -204,6 +204,9 @@ impl Fault {
         if let Some((_, parse)) = syntax().find(|(keyword, _)| words.take(keyword)) {
             return parse(words);
         }
+        if words.take(resources::OLD_KEYWORD) {
+            return resources::read(words);
+        }
         let keywords: Vec<&str> = syntax().map(|(keyword, _)| *keyword).collect();
         Err(words.error(&format!("a fault: one of {}", keywords.join(", "))))
     }
@@ -253,7 +256,7 @@ impl fmt::Display for Fault {
                 write!(f, "damage {victims} {corruption} draw {seed}")
             }
             Fault::Clocks { victims, wrong: clock_fault } => write!(f, "clocks {victims} {clock_fault}"),
-            Fault::Resources { victims, strain: limit } => write!(f, "strain {victims} {limit}"),
+            Fault::Resources { victims, strain: limit } => write!(f, "limit {victims} {limit}"),
             Fault::Partition { shape, around } => write!(f, "partition {shape} {around}"),
             Fault::Cut { victims, ways: directions } => write!(f, "cut {victims} {directions} rest"),
             Fault::Packets { reach, victims, treatment: impairment, seed } => {

@@ -1,4 +1,4 @@
-//! Resource limits: `strain n2 cpu=20%`, `files=6` or `memory=64mb` (the last two on top of current use).
+//! Resource limits: `limit n2 cpu=20%`, `files=6` or `memory=64mb` (the last two on top of current use).
 
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
@@ -17,16 +17,19 @@ pub(super) const DESCRIPTOR: Descriptor = Descriptor {
     needs: Needs::Bystanders(3, "other faults may have stopped every node"),
     is_admin: false,
     generator: Generator::Own(generate),
-    syntax: &[("strain", read)],
+    syntax: &[("limit", read)],
 };
 
+/// The keyword of the first release. It is still read, but never printed.
+pub(super) const OLD_KEYWORD: &str = "strain";
+
 pub(super) fn inject(nodes: &[NodeId], limit: ResourceLimit) -> Injection {
-    Injection::per_node("strain", nodes, &format!(" {limit}"), |node| {
+    Injection::per_node("limit", nodes, &format!(" {limit}"), |node| {
         (Action::Strain { node, strain: limit }, Action::Relieve { node })
     })
 }
 
-fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
+pub(super) fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     Ok(Fault::Resources { victims: Victims::read(words)?, strain: words.read(ResourceLimit::EXPECTED)? })
 }
 

@@ -308,8 +308,7 @@ fn a_fault_that_its_victim_never_encountered_is_missed() {
 #[test]
 fn a_fault_that_a_restart_clears_is_active_until_the_restart() {
     let target = FakeTarget::new(5, None, None);
-    let text =
-        "1 clocks n1 pace=0% for 5\n1 strain n1 cpu=20% for 5\n2 kill n1 for 1\n4 disk n2 full for 1\n";
+    let text = "1 clocks n1 pace=0% for 5\n1 limit n1 cpu=20% for 5\n2 kill n1 for 1\n4 disk n2 full for 1\n";
     let (events, _) = run_written(text, &target);
     let ends: Vec<_> = spans(&events).iter().map(|span| (span.kind, span.undone_ns())).collect();
     let applied_ns = evidence().applied_ns;
