@@ -25,7 +25,7 @@ use rand_pcg::Pcg64Mcg;
 use serde::{Deserialize, Serialize};
 
 use super::directory;
-use super::sandbox::exec;
+use super::sandbox::command::run_lab_exec;
 use crate::mask;
 
 // Names of the first release.
@@ -133,7 +133,7 @@ fn backup_path(dir: &Path) -> PathBuf {
 }
 
 fn run(args: &[OsString]) -> anyhow::Result<Vec<u8>> {
-    exec::output([&["damage".into()], args].concat())
+    run_lab_exec([&["damage".into()], args].concat())
 }
 
 /// The entry point of the child process.

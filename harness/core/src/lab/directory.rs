@@ -16,24 +16,24 @@ use std::path::Path;
 
 use anyhow::{Context, bail};
 
-use super::sandbox::exec;
+use super::sandbox::command::run_lab_exec;
 
 /// Holds the displaced files. A data directory may be a mount point, so they cannot leave it.
 const DISPLACED: &str = ".ordeal-displaced";
 
 /// Makes `to`, which is created if necessary, a durable copy of `from`. Files are overwritten in place.
 pub(crate) fn overwrite(from: &Path, to: &Path) -> anyhow::Result<()> {
-    exec::output(["files".into(), "overwrite".into(), from.into(), to.into()]).map(drop)
+    run_lab_exec(["files".into(), "overwrite".into(), from.into(), to.into()]).map(drop)
 }
 
 /// Like [`overwrite`], but a file that differs is replaced by a new one. A later [`overwrite`] brings it back.
 pub(crate) fn displace(from: &Path, to: &Path) -> anyhow::Result<()> {
-    exec::output(["files".into(), "displace".into(), from.into(), to.into()]).map(drop)
+    run_lab_exec(["files".into(), "displace".into(), from.into(), to.into()]).map(drop)
 }
 
 /// Removes the file `name` from `dir`, if it exists.
 pub(crate) fn remove(dir: &Path, name: &str) -> anyhow::Result<()> {
-    exec::output(["files".into(), "remove".into(), dir.into(), name.into()]).map(drop)
+    run_lab_exec(["files".into(), "remove".into(), dir.into(), name.into()]).map(drop)
 }
 
 /// The entry point of the child process.

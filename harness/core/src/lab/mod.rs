@@ -48,7 +48,8 @@ pub use net::impairment::Impairment;
 pub use net::kernel::KernelLab;
 pub use net::partition::Shape;
 pub use net::proxy::{Count, CutMode, Direction, FaultProfile, Frames, ProxyLab, Tally, Traffic};
-pub use sandbox::enter::{Choice, NetChoice, choose, is_inside, reexec_inside};
+pub use sandbox::command::{Choice, is_inside};
+pub use sandbox::enter::{NetChoice, choose, reexec_inside};
 
 // Names of the first release.
 #[doc(hidden)]

@@ -14,8 +14,7 @@ use super::serve::FuseDisk;
 use super::state::{Selector, Sink, State};
 use super::tree::Tree;
 use super::{DiskFault, DiskModel, DiskView, Loss, Lost};
-use crate::lab::sandbox::enter::sandbox_command;
-use crate::lab::sandbox::exec;
+use crate::lab::sandbox::command::{sandbox_command, stdout_of};
 use crate::lab::{Choice, LabKind, is_inside};
 
 const DEVICE: &str = "/dev/fuse";
@@ -43,7 +42,7 @@ fn try_mount() -> anyhow::Result<()> {
     let dir = tempfile::tempdir().context("create a mount point")?;
     let choice = Choice { kind: LabKind::Kernel, why: String::new(), pids: false, untreated: None };
     let words = ["lab-exec".into(), "disk".into(), "mount".into(), dir.path().into()];
-    exec::stdout_of(&mut sandbox_command(&choice, &words)?).map(drop)
+    stdout_of(&mut sandbox_command(&choice, &words)?).map(drop)
 }
 
 /// The disk of one node.

@@ -17,11 +17,10 @@ use std::time::Instant;
 use anyhow::{Context, bail, ensure};
 use serde::{Deserialize, Serialize};
 
+use super::serve::PROBE_FILE;
 use super::{Disk, Loss};
-use crate::lab::sandbox::exec;
+use crate::lab::sandbox::command::run_lab_exec;
 
-/// The file that a probe writes.
-pub(super) const PROBE_FILE: &str = "ordeal-probe";
 const SYNCED: [u8; 4096] = [b's'; 4096];
 const UNSYNCED: [u8; 4096] = [b'u'; 4096];
 
@@ -75,7 +74,7 @@ pub fn prove(dir: &Path) -> anyhow::Result<()> {
 }
 
 fn run(step: &str, dir: &Path) -> anyhow::Result<Vec<u8>> {
-    exec::output(["disk".into(), step.into(), dir.into()])
+    run_lab_exec(["disk".into(), step.into(), dir.into()])
 }
 
 /// The entry point of the child process.

@@ -18,9 +18,11 @@ use nix::sys::signal::Signal;
 
 use super::call::{Change, Side};
 use super::content::BLOCK;
-use super::self_test::PROBE_FILE;
 use super::state::{BYTES, State};
 use super::tree::Node;
+
+/// The file that a probe writes.
+pub(super) const PROBE_FILE: &str = "ordeal-probe";
 
 /// The polling interval of a held or slow sync.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);

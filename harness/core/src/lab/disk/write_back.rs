@@ -9,7 +9,7 @@ use std::time::Duration;
 
 use anyhow::Context;
 
-use crate::lab::sandbox::exec;
+use crate::lab::sandbox::command::this_program;
 
 const INTERVAL: Duration = Duration::from_micros(500);
 
@@ -18,7 +18,7 @@ pub(crate) struct WriteBack(Child);
 
 impl WriteBack {
     pub(crate) fn start(dir: &Path) -> anyhow::Result<WriteBack> {
-        let mut command = exec::this_program();
+        let mut command = this_program();
         command.args(["lab-exec", "disk", "write-back"]).arg(dir).stdin(Stdio::piped()).stdout(Stdio::null());
         command.spawn().map(WriteBack).context("start the write-back process")
     }

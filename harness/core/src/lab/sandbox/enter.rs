@@ -12,16 +12,17 @@
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
-use std::process::Command;
 use std::sync::OnceLock;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
-use serde::{Deserialize, Serialize};
 
-use super::exec::{self, Reap, SELF, SignalForwarder};
+use super::command::{CHOICE, SELF, sandbox_command};
 use super::probe::Trial;
+use super::signals::{Reap, SignalForwarder};
 use crate::lab::LabKind;
+
+pub use super::command::{Choice, is_inside};
 
 /// The value of `--net`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, clap::ValueEnum)]
@@ -34,28 +35,6 @@ pub enum NetChoice {
     /// A userspace proxy for every link.
     Proxy,
 }
-
-/// The chosen network backend.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Choice {
-    /// The backend.
-    pub kind: LabKind,
-    /// The reason for the choice, without a final full stop.
-    pub why: String,
-    /// Whether there is a pid namespace. Without one, only the parent-death signal stops nodes when the
-    /// harness dies.
-    pub pids: bool,
-    /// Why packet faults are unavailable, if they are.
-    pub untreated: Option<String>,
-}
-
-/// The network namespace of the outermost harness. A process in any other is inside the sandbox.
-const OUTSIDE: &str = "ORDEAL_LAB_OUTSIDE";
-/// The [`Choice`], as JSON, so that the inner harness knows the reason.
-const CHOICE: &str = "ORDEAL_LAB_CHOICE";
-
-/// Internal environment variables, which nodes must not inherit.
-pub(crate) const VARIABLES: [&str; 2] = [OUTSIDE, CHOICE];
 
 /// Chooses the backend by cutting a link in a throwaway network. Inside the sandbox, returns the outer
 /// harness's choice.
@@ -122,17 +101,6 @@ fn try_kernel() -> anyhow::Result<(Trial, Option<anyhow::Error>)> {
     }
 }
 
-/// Returns whether this process is inside the harness's sandbox.
-#[must_use]
-pub fn is_inside() -> bool {
-    let current = std::fs::read_link("/proc/self/ns/net").ok();
-    let outside = std::env::var_os(OUTSIDE);
-    match (current, outside) {
-        (Some(current), Some(outside)) => current.as_os_str() != outside,
-        _ => false,
-    }
-}
-
 /// Reruns this command line inside the sandbox, forwards termination signals, and returns the exit code. The
 /// child dies with the calling thread.
 ///
@@ -146,23 +114,4 @@ pub fn reexec_inside(choice: &Choice) -> anyhow::Result<u8> {
     let forwarder = SignalForwarder::new()?;
     let child = command.spawn().with_context(|| format!("start {SELF} lab-exec enter"))?;
     forwarder.wait(&child, Reap::Child)
-}
-
-/// Returns a command that runs this program with `arguments` inside the sandbox.
-pub(crate) fn sandbox_command(choice: &Choice, arguments: &[OsString]) -> anyhow::Result<Command> {
-    let outside = std::fs::read_link("/proc/self/ns/net").context("read /proc/self/ns/net")?;
-    let mut command = exec::this_program();
-    command.args(["lab-exec", "enter"]);
-    if !choice.pids {
-        command.arg("--no-pids");
-    }
-    command.arg("--parent").arg(std::process::id().to_string());
-    // The helper of a test executable runs `lab-exec` itself.
-    if super::host::hosted().is_some() && arguments.first().is_none_or(|word| word != "lab-exec") {
-        command.arg("--program").arg(std::env::current_exe()?);
-        super::host::pass_stdout(&mut command)?;
-    }
-    command.arg("--").args(arguments);
-    command.env(OUTSIDE, outside).env(CHOICE, serde_json::to_string(choice)?);
-    Ok(command)
 }

@@ -14,32 +14,28 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
-use std::process::{Child, Command, ExitCode, Output, Stdio};
+use std::process::{Command, ExitCode};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, bail};
 use nix::errno::Errno;
 use nix::fcntl::{OFlag, open};
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, setns, unshare};
 use nix::sys::prctl;
 use nix::sys::ptrace;
-use nix::sys::signal::{SigSet, Signal, kill};
+use nix::sys::signal::{SigSet, Signal};
 use nix::sys::stat::Mode as Permissions;
-use nix::sys::wait::{WaitPidFlag, WaitStatus, waitpid};
-use nix::unistd::{Gid, Pid, Uid, getegid, geteuid, getppid};
-use signal_hook::consts::SIGCHLD;
-use signal_hook::iterator::Signals;
+use nix::unistd::{Gid, Uid, getegid, geteuid, getppid};
 
-use super::enter::VARIABLES;
+use super::command::VARIABLES;
 use super::probe::Trial;
+use super::signals::{FORWARDED, Reap, SETUP_FAILED, SignalForwarder};
 use crate::lab::disk::self_test;
 use crate::lab::{corruption, directory};
 
-/// The path of this executable, even if its file has been moved or replaced.
-pub const SELF: &str = "/proc/self/exe";
+pub use super::command::{SELF, this_program};
+pub use super::signals::is_ignored;
 
-/// Exit code of a failed set-up.
-const SETUP_FAILED: u8 = 13;
 /// The user and group id of `nobody`.
 const NOBODY: u32 = 65_534;
 
@@ -113,39 +109,6 @@ impl Launch<'_> {
         }
         outer
     }
-}
-
-/// A command that runs this program again, or the helper of a test executable.
-#[doc(hidden)]
-pub fn this_program() -> Command {
-    if let Some(request) = super::host::hosted() {
-        return Command::new(&request.helper);
-    }
-    let mut command = Command::new(SELF);
-    // `ps` shows the name under which we were called, not /proc/self/exe.
-    if let Some(name) = std::env::args_os().next() {
-        command.arg0(name);
-    }
-    command
-}
-
-/// Runs `lab-exec` in a child process and returns its stdout.
-pub(in crate::lab) fn output(words: impl IntoIterator<Item = OsString>) -> anyhow::Result<Vec<u8>> {
-    stdout_of(this_program().arg("lab-exec").args(words))
-}
-
-/// Runs a `lab-exec` command and returns its stdout, or its error message.
-pub(in crate::lab) fn stdout_of(command: &mut Command) -> anyhow::Result<Vec<u8>> {
-    stdout_or_error(command.stdin(Stdio::null()).output().context("start lab-exec")?)
-}
-
-/// Returns the stdout of a finished `lab-exec` command, or its error message.
-pub(in crate::lab) fn stdout_or_error(output: Output) -> anyhow::Result<Vec<u8>> {
-    let stderr = String::from_utf8_lossy(&output.stderr);
-    let message = stderr.trim().trim_start_matches("ordeal lab-exec: ");
-    ensure!(output.status.success() || !message.is_empty(), "a child process failed with {}", output.status);
-    ensure!(output.status.success(), "{message}");
-    Ok(output.stdout)
 }
 
 #[derive(Debug, Default, PartialEq, Eq)]
@@ -356,82 +319,6 @@ fn map_ids(inside: u32, user: Uid, group: Gid) -> anyhow::Result<()> {
 fn refused(error: Errno, pids: bool) -> anyhow::Error {
     let namespaces = if pids { "user, network, mount and pid" } else { "user, network and mount" };
     anyhow::anyhow!("the kernel refuses new {namespaces} namespaces: {error}")
-}
-
-/// The signals that are forwarded to the child.
-const FORWARDED: [Signal; 4] = [Signal::SIGINT, Signal::SIGTERM, Signal::SIGHUP, Signal::SIGQUIT];
-
-/// Waits for a child and forwards signals to it. It uses one thread, because a process that has unshared its
-/// pid namespace cannot create more.
-pub(crate) struct SignalForwarder(Signals);
-
-impl SignalForwarder {
-    /// Installs the handlers. Call it before spawning the child, so that no signal is lost.
-    pub(crate) fn new() -> anyhow::Result<SignalForwarder> {
-        let status = std::fs::read_to_string("/proc/self/status").context("read /proc/self/status")?;
-        // A SIGHUP handler would undo `nohup`.
-        let is_handled = |signal: &Signal| *signal != Signal::SIGHUP || !is_ignored(*signal, &status);
-        // SIGCHLD ends the wait if the child exits just after it was polled.
-        let caught = FORWARDED.into_iter().filter(is_handled).map(|signal| signal as i32).chain([SIGCHLD]);
-        Ok(SignalForwarder(Signals::new(caught).context("install signal handlers")?))
-    }
-
-    /// The exit code is the child's, or 128 + the signal that ended it.
-    pub(crate) fn wait(mut self, child: &Child, reap: Reap) -> anyhow::Result<u8> {
-        let pid = Pid::from_raw(i32::try_from(child.id()).context("pid of the child")?);
-        loop {
-            if let Some(code) = reap_exited(pid, reap)? {
-                return Ok(code);
-            }
-            for number in self.0.wait().filter(|&number| number != SIGCHLD) {
-                if let Ok(signal) = Signal::try_from(number) {
-                    // The child is not reaped yet, so its pid cannot have been reused.
-                    let _ = kill(pid, signal);
-                }
-            }
-        }
-    }
-}
-
-/// Returns whether the `/proc` status of a process shows `signal` as ignored.
-#[doc(hidden)]
-pub fn is_ignored(signal: Signal, status: &str) -> bool {
-    let set = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let set = set.and_then(|set| u64::from_str_radix(set.trim(), 16).ok());
-    set.is_some_and(|set| set & 1 << (signal as i32 - 1) != 0)
-}
-
-/// Reaps exited processes. Returns the exit code of `child` if it is among them.
-fn reap_exited(child: Pid, reap: Reap) -> anyhow::Result<Option<u8>> {
-    let target = match reap {
-        Reap::Child => child,
-        Reap::All => Pid::from_raw(-1),
-    };
-    loop {
-        match waitpid(target, Some(WaitPidFlag::WNOHANG)) {
-            Ok(WaitStatus::StillAlive) => return Ok(None),
-            Ok(status) if status.pid() == Some(child) => return Ok(Some(code_of(status))),
-            Ok(_) | Err(Errno::EINTR) => {}
-            Err(error) => return Err(error).context("wait for the child"),
-        }
-    }
-}
-
-/// The processes to reap.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Reap {
-    /// Only the child.
-    Child,
-    /// Orphans too, as pid 1 must.
-    All,
-}
-
-fn code_of(status: WaitStatus) -> u8 {
-    match status {
-        WaitStatus::Exited(_, code) => u8::try_from(code).unwrap_or(SETUP_FAILED),
-        WaitStatus::Signaled(_, signal, _) => 128u8.saturating_add(u8::try_from(signal as i32).unwrap_or(0)),
-        _ => SETUP_FAILED,
-    }
 }
 
 #[cfg(test)]

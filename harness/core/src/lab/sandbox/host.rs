@@ -13,7 +13,7 @@ use std::sync::OnceLock;
 use anyhow::Context;
 use serde::{Deserialize, Serialize};
 
-use super::exec::{Reap, SignalForwarder};
+use super::signals::{Reap, SignalForwarder};
 
 const VARIABLE: &str = "ORDEAL_TEST_REQUEST";
 

@@ -8,7 +8,7 @@ use std::time::Duration;
 use anyhow::{Context, bail};
 use serde::{Deserialize, Serialize};
 
-use super::enter::{self, Choice};
+use super::command::{Choice, is_inside, sandbox_command};
 use crate::lab::net::impairment::Impairment;
 use crate::lab::net::kernel::{KernelLab, tool};
 use crate::lab::{Lab, LabKind, Link, PROBE_TIMEOUT};
@@ -60,7 +60,7 @@ impl Trial {
     /// If the child cannot create them.
     pub fn in_child(pids: bool) -> anyhow::Result<Trial> {
         let choice = Choice { kind: LabKind::Kernel, why: "a trial".to_owned(), pids, untreated: None };
-        let mut command = enter::sandbox_command(&choice, &["lab-exec".into(), "trial".into()])?;
+        let mut command = sandbox_command(&choice, &["lab-exec".into(), "trial".into()])?;
         command.stdin(Stdio::null()).stdout(Stdio::piped()).stderr(Stdio::piped());
         let child = command.spawn().context("start a child for the trial")?;
         let pid = nix::unistd::Pid::from_raw(i32::try_from(child.id())?);
@@ -100,7 +100,7 @@ impl Trial {
 
     /// Runs the probe in this process, which must be inside the sandbox, and prints the result as JSON.
     pub(crate) fn print() -> anyhow::Result<u8> {
-        anyhow::ensure!(enter::is_inside(), "the probe must run inside the sandbox: use `lab-exec enter`");
+        anyhow::ensure!(is_inside(), "the probe must run inside the sandbox: use `lab-exec enter`");
         let mut out = std::io::stdout();
         serde_json::to_writer(&mut out, &Trial::in_this_process())?;
         writeln!(out)?;

@@ -1,5 +1,5 @@
-//! The `[admin]` and `[actions]` tables of a system file: membership changes, leadership transfers and named
-//! actions.
+//! Runs the `[admin]` and `[actions]` tables of a system file: membership changes, leadership transfers and
+//! named actions.
 //!
 //! Each is a list of steps in the form of a probe. The named groups of a step's `expect` become variables of the
 //! steps after it. A change is retried until a probe shows it, because a request that timed out may have worked.
@@ -7,12 +7,8 @@
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
-use serde::Deserialize;
-use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
-use serde::de::{MapAccess, SeqAccess, Visitor};
 
-use super::file::SystemFile;
-use super::probe::Probe;
+use super::file::{AdminSpec, Probe, Steps};
 use super::template::Scope;
 use super::{ExternalSystem, excerpt};
 use crate::node_id::NodeId;
@@ -26,54 +22,16 @@ const PROBE_TIMEOUT: Duration = Duration::from_millis(500);
 const EFFECT_TIME_MAX: Duration = Duration::from_secs(1);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
-#[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct AdminSpec {
-    /// Succeeds if `target` is a member.
-    member: Option<Probe>,
-    add: Option<Steps>,
-    remove: Option<Steps>,
-    transfer: Option<Steps>,
-}
-
-/// One step, or a list of them.
-#[derive(Debug)]
-pub(super) struct Steps(Vec<Probe>);
-
 impl AdminSpec {
-    /// Returns the fault kinds that it makes possible.
-    pub(super) fn faults(&self) -> impl Iterator<Item = &'static str> {
-        [self.add.as_ref().map(|_| "members"), self.transfer.as_ref().map(|_| "transfer")]
-            .into_iter()
-            .flatten()
-    }
-
-    pub(super) fn validate(&self, file: &SystemFile) -> anyhow::Result<()> {
-        ensure!(self.add.is_some() == self.remove.is_some(), "`add` and `remove` need each other");
-        ensure!(self.transfer.is_none() || file.leader.is_some(), "`transfer` needs a [leader] probe");
-        self.member.iter().try_for_each(|probe| probe.validate_as_request(file)).context("`member`")?;
-        self.changes().try_for_each(|(name, steps)| steps.validate(file).with_context(|| format!("`{name}`")))
-    }
-
     /// Renders the templates without contacting a node.
     pub(super) fn dry_run(&self, scope: &Scope<'_>) -> anyhow::Result<()> {
         let with_member = dry_run(self.member.as_slice(), scope.clone())?;
         self.changes()
             .try_for_each(|(name, steps)| steps.dry_run(if name == "add" { scope } else { &with_member }))
     }
-
-    fn changes(&self) -> impl Iterator<Item = (&'static str, &Steps)> {
-        let all = [("add", &self.add), ("remove", &self.remove), ("transfer", &self.transfer)];
-        all.into_iter().filter_map(|(name, steps)| Some((name, steps.as_ref()?)))
-    }
 }
 
 impl Steps {
-    pub(super) fn validate(&self, file: &SystemFile) -> anyhow::Result<()> {
-        ensure!(!self.0.is_empty(), "it has no steps");
-        self.0.iter().try_for_each(|step| step.validate_as_request(file))
-    }
-
     pub(super) fn dry_run(&self, scope: &Scope<'_>) -> anyhow::Result<()> {
         dry_run(&self.0, scope.clone()).map(drop)
     }
@@ -196,29 +154,4 @@ fn dry_run<'a>(steps: &[Probe], mut scope: Scope<'a>) -> anyhow::Result<Scope<'a
         scope = step.dry_run(&scope)?.iter().fold(scope, |scope, name| scope.with(name, "1"));
     }
     Ok(scope)
-}
-
-/// An untagged enum would replace the errors of a step with one that names nothing.
-impl<'de> Deserialize<'de> for Steps {
-    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Steps, D::Error> {
-        struct OneOrMany;
-
-        impl<'de> Visitor<'de> for OneOrMany {
-            type Value = Vec<Probe>;
-
-            fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-                f.write_str(r#"a step such as { command = ["program"] }, or a list of steps"#)
-            }
-
-            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Vec<Probe>, A::Error> {
-                Probe::deserialize(MapAccessDeserializer::new(map)).map(|step| vec![step])
-            }
-
-            fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<Vec<Probe>, A::Error> {
-                Vec::deserialize(SeqAccessDeserializer::new(list))
-            }
-        }
-
-        deserializer.deserialize_any(OneOrMany).map(Steps)
-    }
 }

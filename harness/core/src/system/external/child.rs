@@ -13,7 +13,7 @@ use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
 
 use super::socket::{Timed, read_line};
-use crate::lab::sandbox::enter::VARIABLES;
+use crate::lab::sandbox::command::VARIABLES;
 use crate::system::quote_tail;
 
 /// How much of the end of a process's output is read.

@@ -1,4 +1,4 @@
-//! The schema of a system file. `docs/systems.md` is its reference.
+//! The schema of a system file, and its validation. `docs/systems.md` is its reference.
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -8,13 +8,16 @@ use anyhow::{Context, bail, ensure};
 use ordeal_history::models::ModelKind;
 use regex_lite::Regex;
 use serde::Deserialize;
+use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
+use serde::de::{MapAccess, SeqAccess, Visitor};
 use toml::Value;
 
-use super::admin::{AdminSpec, Steps};
-use super::client::Builtin;
-use super::probe::Probe;
+use super::engine::{compiles, has_tags};
 use crate::lab::disk::DiskModel;
 use crate::system::Feature;
+
+/// Parameters cannot have the names of these variables. A parameter hides any other variable.
+const VARIABLES: [&str; 9] = ["name", "id", "ip", "first", "nodes", "ports", "dir", "here", "timeout_ms"];
 
 /// The faults that need no cooperation from the system under test.
 pub(crate) const GENERAL_FAULTS: [&str; 8] =
@@ -283,7 +286,7 @@ impl SystemFile {
         );
         ensure!(self.snapshot_installed.as_deref() != Some(""), "`snapshot_installed` is empty");
         for name in self.parameters.keys() {
-            let is_reserved = name == "disk" || super::template::VARIABLES.contains(&name.as_str());
+            let is_reserved = name == "disk" || VARIABLES.contains(&name.as_str());
             ensure!(!is_reserved, "[parameters]: the name `{name}` is reserved");
         }
         let lock_files = self.lock_files.iter().map(|name| ("`lock_files`", name));
@@ -418,5 +421,164 @@ impl TryFrom<String> for Timeout {
         let parsed = text.parse::<jiff::SignedDuration>().ok().and_then(|time| Duration::try_from(time).ok());
         let valid = parsed.filter(|time| time.as_secs() <= 3600);
         valid.map(Timeout).ok_or(r#"expected a duration of at most an hour, such as "30s""#)
+    }
+}
+
+/// A built-in client.
+#[derive(Debug, Clone, Copy, Deserialize)]
+#[serde(rename_all = "lowercase")]
+pub(super) enum Builtin {
+    Etcd,
+    Redis,
+    Zookeeper,
+    Postgres,
+    Nats,
+    Json,
+}
+
+/// A table such as `[ready]` or `[leader]`. The default only connects to the client port.
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct Probe {
+    pub(super) port: Option<String>,
+    pub(super) send: Option<String>,
+    pub(super) http: Option<String>,
+    pub(super) body: Option<String>,
+    pub(super) command: Option<Argv>,
+    pub(super) client: Option<String>,
+    pub(super) log: Option<Expected>,
+    pub(super) expect: Option<Expected>,
+    pub(super) term: Option<Expected>,
+    pub(super) timeout: Option<Timeout>,
+}
+
+impl Probe {
+    pub(super) fn validate(&self, file: &SystemFile) -> anyhow::Result<()> {
+        let kinds = self.requests() + usize::from(self.log.is_some());
+        ensure!(kinds <= 1, "use only one of send, http, command, client and log");
+        ensure!(
+            self.body.is_none() || self.http.is_some() || self.client.is_some(),
+            "`body` needs `http` or `client`"
+        );
+        ensure!(self.send.is_none() || self.expect.is_some(), "`send` needs `expect`");
+        ensure!(self.log.is_none() || self.expect.is_none(), "`log` is a pattern and takes no `expect`");
+        ensure!(
+            self.client.is_none() || file.client.command.is_some(),
+            "`client` needs a `command` in [client]"
+        );
+        ensure!(self.client.as_deref() != Some(""), "`client` is the `f` of a request, like \"role\"");
+        ensure!(self.timeout.is_none_or(|timeout| !timeout.0.is_zero()), "`timeout` is zero");
+        ensure!(
+            self.http.as_ref().is_none_or(|path| path.starts_with('/')),
+            "`http` is a path, like /health"
+        );
+        ensure!(file.ports.contains_key(self.port()), "port {:?} is not declared in [ports]", self.port());
+        Ok(())
+    }
+
+    pub(super) fn validate_as_request(&self, file: &SystemFile) -> anyhow::Result<()> {
+        self.validate(file)?;
+        ensure!(self.requests() == 1, "use one of send, http, command and client");
+        Ok(())
+    }
+
+    pub(super) fn validate_as_gauge(&self, file: &SystemFile) -> anyhow::Result<()> {
+        if self.log.is_some() { self.validate(file) } else { self.validate_as_request(file) }
+    }
+
+    fn requests(&self) -> usize {
+        let kinds = [self.send.is_some(), self.http.is_some(), self.command.is_some(), self.client.is_some()];
+        kinds.into_iter().filter(|&is_set| is_set).count()
+    }
+
+    pub(super) fn port(&self) -> &str {
+        self.port.as_deref().unwrap_or("client")
+    }
+}
+
+/// A regular expression that may be a template.
+#[derive(Debug, Deserialize)]
+#[serde(try_from = "String")]
+pub(super) enum Expected {
+    Fixed(Regex),
+    Template(String),
+}
+
+impl TryFrom<String> for Expected {
+    type Error = String;
+
+    fn try_from(text: String) -> Result<Self, String> {
+        // A regular expression such as `\{{2}` only looks like a template.
+        if has_tags(&text) && (compiles(&text) || Regex::new(&text).is_err()) {
+            return Ok(Expected::Template(text));
+        }
+        Pattern::try_from(text).map(|pattern| Expected::Fixed(pattern.0))
+    }
+}
+
+#[derive(Debug, Default, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct AdminSpec {
+    /// Succeeds if `target` is a member.
+    pub(super) member: Option<Probe>,
+    pub(super) add: Option<Steps>,
+    pub(super) remove: Option<Steps>,
+    pub(super) transfer: Option<Steps>,
+}
+
+/// One step, or a list of them.
+#[derive(Debug)]
+pub(super) struct Steps(pub(super) Vec<Probe>);
+
+impl AdminSpec {
+    /// Returns the fault kinds that it makes possible.
+    pub(super) fn faults(&self) -> impl Iterator<Item = &'static str> {
+        [self.add.as_ref().map(|_| "members"), self.transfer.as_ref().map(|_| "transfer")]
+            .into_iter()
+            .flatten()
+    }
+
+    pub(super) fn validate(&self, file: &SystemFile) -> anyhow::Result<()> {
+        ensure!(self.add.is_some() == self.remove.is_some(), "`add` and `remove` need each other");
+        ensure!(self.transfer.is_none() || file.leader.is_some(), "`transfer` needs a [leader] probe");
+        self.member.iter().try_for_each(|probe| probe.validate_as_request(file)).context("`member`")?;
+        self.changes().try_for_each(|(name, steps)| steps.validate(file).with_context(|| format!("`{name}`")))
+    }
+
+    pub(super) fn changes(&self) -> impl Iterator<Item = (&'static str, &Steps)> {
+        let all = [("add", &self.add), ("remove", &self.remove), ("transfer", &self.transfer)];
+        all.into_iter().filter_map(|(name, steps)| Some((name, steps.as_ref()?)))
+    }
+}
+
+impl Steps {
+    pub(super) fn validate(&self, file: &SystemFile) -> anyhow::Result<()> {
+        ensure!(!self.0.is_empty(), "it has no steps");
+        self.0.iter().try_for_each(|step| step.validate_as_request(file))
+    }
+}
+
+/// An untagged enum would replace the errors of a step with one that names nothing.
+impl<'de> Deserialize<'de> for Steps {
+    fn deserialize<D: serde::Deserializer<'de>>(deserializer: D) -> Result<Steps, D::Error> {
+        struct OneOrMany;
+
+        impl<'de> Visitor<'de> for OneOrMany {
+            type Value = Vec<Probe>;
+
+            fn expecting(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+                f.write_str(r#"a step such as { command = ["program"] }, or a list of steps"#)
+            }
+
+            fn visit_map<A: MapAccess<'de>>(self, map: A) -> Result<Vec<Probe>, A::Error> {
+                Probe::deserialize(MapAccessDeserializer::new(map)).map(|step| vec![step])
+            }
+
+            fn visit_seq<A: SeqAccess<'de>>(self, list: A) -> Result<Vec<Probe>, A::Error> {
+                Vec::deserialize(SeqAccessDeserializer::new(list))
+            }
+        }
+
+        deserializer.deserialize_any(OneOrMany).map(Steps)
     }
 }

@@ -8,6 +8,7 @@ mod admin;
 pub(crate) mod child;
 mod client;
 mod dry_run;
+mod engine;
 mod file;
 mod probe;
 mod socket;
@@ -29,7 +30,7 @@ use ordeal_history::models::ModelKind;
 use serde::Serialize;
 
 use self::client::process::{ProcessClient, Shared};
-use self::client::{Adapter, Builtin, Calls, NodeClient};
+use self::client::{Adapter, Calls, NodeClient};
 use self::dry_run::sample_place;
 #[doc(hidden)]
 pub use self::file::SetError;
@@ -44,6 +45,7 @@ use crate::lab::sandbox::exec::Launch;
 use crate::lab::{self, LabKind, NetChoice};
 use crate::node_id::NodeId;
 use crate::op::Client;
+use file::Builtin;
 
 /// The embedded system files, by name.
 #[doc(hidden)]

@@ -8,42 +8,17 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use regex_lite::Regex;
-use serde::Deserialize;
 use serde_json::Value as Json;
 
-use super::file::{Argv, Pattern, SystemFile, Timeout};
+use super::file::{Expected, Probe};
 use super::socket::Socket;
-use super::template::{self, Scope};
+use super::template::Scope;
 use super::{ExternalSystem, child, excerpt};
 use crate::node_id::NodeId;
 
 /// How long a TCP probe waits for more bytes once the reply has begun.
 const QUIET_TIME: Duration = Duration::from_millis(20);
 const REPLY_BYTES_MAX: usize = 64 << 10;
-
-/// A table such as `[ready]` or `[leader]`. The default only connects to the client port.
-#[derive(Debug, Default, Deserialize)]
-#[serde(deny_unknown_fields)]
-pub(super) struct Probe {
-    port: Option<String>,
-    send: Option<String>,
-    http: Option<String>,
-    body: Option<String>,
-    command: Option<Argv>,
-    client: Option<String>,
-    pub(super) log: Option<Expected>,
-    expect: Option<Expected>,
-    pub(super) term: Option<Expected>,
-    timeout: Option<Timeout>,
-}
-
-/// A regular expression that may be a template.
-#[derive(Debug, Deserialize)]
-#[serde(try_from = "String")]
-pub(super) enum Expected {
-    Fixed(Regex),
-    Template(String),
-}
 
 /// The reply of a node that could be reached.
 pub(super) struct Reply {
@@ -54,39 +29,6 @@ pub(super) struct Reply {
 }
 
 impl Probe {
-    pub(super) fn validate(&self, file: &SystemFile) -> anyhow::Result<()> {
-        let kinds = self.requests() + usize::from(self.log.is_some());
-        ensure!(kinds <= 1, "use only one of send, http, command, client and log");
-        ensure!(
-            self.body.is_none() || self.http.is_some() || self.client.is_some(),
-            "`body` needs `http` or `client`"
-        );
-        ensure!(self.send.is_none() || self.expect.is_some(), "`send` needs `expect`");
-        ensure!(self.log.is_none() || self.expect.is_none(), "`log` is a pattern and takes no `expect`");
-        ensure!(
-            self.client.is_none() || file.client.command.is_some(),
-            "`client` needs a `command` in [client]"
-        );
-        ensure!(self.client.as_deref() != Some(""), "`client` is the `f` of a request, like \"role\"");
-        ensure!(self.timeout.is_none_or(|timeout| !timeout.0.is_zero()), "`timeout` is zero");
-        ensure!(
-            self.http.as_ref().is_none_or(|path| path.starts_with('/')),
-            "`http` is a path, like /health"
-        );
-        ensure!(file.ports.contains_key(self.port()), "port {:?} is not declared in [ports]", self.port());
-        Ok(())
-    }
-
-    pub(super) fn validate_as_request(&self, file: &SystemFile) -> anyhow::Result<()> {
-        self.validate(file)?;
-        ensure!(self.requests() == 1, "use one of send, http, command and client");
-        Ok(())
-    }
-
-    pub(super) fn validate_as_gauge(&self, file: &SystemFile) -> anyhow::Result<()> {
-        if self.log.is_some() { self.validate(file) } else { self.validate_as_request(file) }
-    }
-
     /// Renders the templates without contacting a node. Returns the names of the groups of `expect`.
     pub(super) fn dry_run(&self, scope: &Scope<'_>) -> anyhow::Result<Vec<String>> {
         for template in [&self.send, &self.http, &self.body].into_iter().flatten() {
@@ -104,15 +46,6 @@ impl Probe {
     /// Extracts the term from a reply.
     pub(super) fn term(&self, scope: &Scope<'_>, reply: &Reply) -> Option<u64> {
         number(self.term.as_ref()?.regex(scope).ok()?.captures(&reply.text)?.get(1)?.as_str())
-    }
-
-    fn requests(&self) -> usize {
-        let kinds = [self.send.is_some(), self.http.is_some(), self.command.is_some(), self.client.is_some()];
-        kinds.into_iter().filter(|&is_set| is_set).count()
-    }
-
-    fn port(&self) -> &str {
-        self.port.as_deref().unwrap_or("client")
     }
 }
 
@@ -217,18 +150,6 @@ impl Expected {
             Expected::Fixed(regex) => Ok(regex.clone()),
             Expected::Template(template) => scope.pattern(template),
         }
-    }
-}
-
-impl TryFrom<String> for Expected {
-    type Error = String;
-
-    fn try_from(text: String) -> Result<Self, String> {
-        // A regular expression such as `\{{2}` only looks like a template.
-        if template::has_tags(&text) && (template::compiles(&text) || Regex::new(&text).is_err()) {
-            return Ok(Expected::Template(text));
-        }
-        Pattern::try_from(text).map(|pattern| Expected::Fixed(pattern.0))
     }
 }
 

@@ -32,7 +32,7 @@ use self::recorder::Recorder;
 use self::shaper::{Port, Shaper};
 use super::impairment::Impairment;
 use super::impairment::journal::Journal;
-use crate::lab::sandbox::enter;
+use crate::lab::sandbox::command::is_inside;
 use crate::lab::{
     Impairments, Keep, Lab, LabKind, Link, PROBE_TIMEOUT, all_links, check_links, same_impairment,
 };
@@ -88,7 +88,7 @@ impl KernelLab {
     /// # Errors
     /// Outside the sandbox, if a node id exceeds [`NODE_MAX`], or if the kernel refuses a device or rule.
     pub fn new(nodes: &[NodeId]) -> anyhow::Result<KernelLab> {
-        if !enter::is_inside() {
+        if !is_inside() {
             bail!("the kernel backend runs only inside the harness's sandbox, never in the host's network");
         }
         let mut networks = BTreeMap::new();

@@ -7,7 +7,7 @@ use std::time::Instant;
 
 use mio::net::TcpStream;
 
-use super::pump::try_io;
+use super::nonblocking::try_io;
 use crate::lab::net::impairment::model::{LinkModel, QUEUE_TIME_MAX};
 use crate::lab::net::impairment::{ConnectionFault, Impairment};
 

@@ -6,7 +6,6 @@ use ordeal_client::wire::frame::HEADER_BYTES;
 use ordeal_client::wire::{Message, NodeId};
 
 use super::profile::{Class, CutMode, FaultProfile, FaultRng, FrameDecision, class_of};
-use super::switch::Route;
 use super::traffic::{Direction, Traffic};
 use crate::lab::Link;
 use crate::rng::{Stream, derive};
@@ -90,16 +89,6 @@ impl FrameFaults {
 
     pub(super) fn traffic(&self) -> Traffic {
         self.traffic.clone()
-    }
-}
-
-/// Returns the two directions of a route: from the connecting side, and back.
-pub(super) fn directions_of(route: Route) -> [Direction; 2] {
-    match route {
-        Route::Link(Link { from, to }) => {
-            [Direction::Peers(Link { from, to }), Direction::Peers(Link { from: to, to: from })]
-        }
-        Route::Client(node) => [Direction::ToNode(node), Direction::FromNode(node)],
     }
 }
 

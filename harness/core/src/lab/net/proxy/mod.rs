@@ -9,10 +9,12 @@
 
 mod delay;
 mod frames;
+mod nonblocking;
 mod pair;
 mod pipe;
 mod profile;
 mod pump;
+mod route;
 mod switch;
 mod traffic;
 mod verify;
@@ -32,7 +34,7 @@ use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn, bind, conn
 
 use self::frames::FrameFaults;
 pub use self::profile::{CutMode, FaultProfile};
-use self::switch::{Command, Handle, Route, Switch};
+use self::switch::{Command, Handle, Switch};
 pub use self::traffic::{Count, Direction, Frames, Tally, Traffic};
 // Names of the first release.
 #[doc(hidden)]
@@ -42,6 +44,7 @@ use super::impairment::stats::ProbeStats;
 use crate::lab::{Impairments, Lab, LabKind, Link, SILENCE, all_links, check_links, same_impairment};
 use crate::node_id::NodeId;
 use crate::rng::{Stream, derive};
+use route::Route;
 
 /// The timeout for a command. The proxy thread never blocks, so it expires only if the thread has exited.
 const REPLY_TIMEOUT: Duration = Duration::from_secs(5);

@@ -9,10 +9,11 @@ use std::time::Instant;
 use mio::net::TcpStream;
 use nix::sys::socket::{setsockopt, sockopt};
 
-use super::frames::{FrameFaults, directions_of};
+use super::frames::FrameFaults;
+use super::nonblocking::try_io;
 use super::pipe::Pipe;
-use super::pump::{Flow, Pump, try_io};
-use super::switch::Route;
+use super::pump::{Flow, Pump};
+use super::route::{Route, directions_of};
 use super::traffic::Direction;
 use crate::lab::Link;
 use crate::lab::net::impairment::{ConnectionFault, Impairment};

@@ -9,8 +9,9 @@ use mio::net::TcpStream;
 use ordeal_client::wire::{FrameBuilder, FrameReader, Message};
 
 use super::frames::FrameFaults;
+use super::nonblocking::try_io;
 use super::profile::FrameDecision;
-use super::pump::{Flow, ROUNDS_MAX, try_io};
+use super::pump::{Flow, ROUNDS_MAX};
 use super::traffic::Direction;
 
 /// The size of one read.

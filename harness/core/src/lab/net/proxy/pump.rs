@@ -7,6 +7,7 @@ use std::time::Instant;
 use mio::net::TcpStream;
 
 use super::delay::DelayQueue;
+use super::nonblocking::try_io;
 use crate::lab::net::impairment::{ConnectionFault, Impairment};
 
 /// The buffer size: a few frames. A larger one would hide a stalled receiver from the sender.
@@ -122,18 +123,6 @@ impl Pump {
                 Ok(true)
             }
             None => Ok(false),
-        }
-    }
-}
-
-/// Runs a non-blocking call, retrying on EINTR. Returns `None` if it would block.
-pub(super) fn try_io(mut call: impl FnMut() -> io::Result<usize>) -> io::Result<Option<usize>> {
-    loop {
-        match call() {
-            Ok(count) => return Ok(Some(count)),
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(None),
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) => return Err(error),
         }
     }
 }

@@ -14,6 +14,7 @@ use mio::{Events, Interest, Poll, Token, Waker};
 use super::frames::FrameFaults;
 use super::pair::{Far, Pair, Progress, SeededImpairments};
 use super::profile::{CutMode, FaultProfile};
+use super::route::Route;
 use super::traffic::Traffic;
 use crate::lab::Link;
 use crate::node_id::NodeId;
@@ -27,24 +28,6 @@ const WAITING_MAX: usize = 32;
 const EVENTS_PER_TURN: usize = 256;
 const WAKER: Token = Token(0);
 const LISTENERS_FROM: usize = 1;
-
-/// The traffic that a listener serves.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) enum Route {
-    /// Connections from one node to another.
-    Link(Link),
-    /// Connections from clients to a node.
-    Client(NodeId),
-}
-
-impl Route {
-    fn target(self) -> NodeId {
-        match self {
-            Route::Link(link) => link.to,
-            Route::Client(node) => node,
-        }
-    }
-}
 
 /// A command for the proxy thread. A `Sender<()>` acknowledges that it has taken effect.
 #[derive(Debug)]

@@ -17,25 +17,13 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use ordeal_history::{Answer, Call, Claim, Outcome, Value};
-use serde::Deserialize;
 
+use super::file::Builtin;
 use super::socket::Socket;
 use super::template::{Hosts, Scope};
 use crate::node_id::NodeId;
 use crate::op::{Client, Completion, Keys, Op, Rejected, Value as Json, reject, unsupported};
 use crate::system::{RoundRobin, SystemClient};
-
-/// A built-in client.
-#[derive(Debug, Clone, Copy, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(super) enum Builtin {
-    Etcd,
-    Redis,
-    Zookeeper,
-    Postgres,
-    Nats,
-    Json,
-}
 
 /// A client of one node. It connects on first use, and again after an error.
 pub(super) trait NodeClient: Send {
