@@ -3,16 +3,15 @@
 //! Every reply lists all balances, so the checker sees the total each time. Half of the transfers also
 //! compare versions, and some expect a wrong balance and must be refused.
 
-use std::collections::BTreeMap;
-
 use ordeal_history::models::tagged::after;
 use ordeal_history::models::{Compare, Test, Txn, TxnOp};
-use ordeal_history::{Answer, Call, KeyTxn, Value, Version};
+use ordeal_history::{Answer, Call, KeyTxn, Value};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
-use super::keys::KeyState;
-use super::keys::{Draw, KeyWorkload};
+use super::key_workload::{Draw, KeyState, KeyWorkload};
+
+pub use super::key_workload::Accounts;
 
 // A name of the first release.
 #[doc(hidden)]
@@ -26,9 +25,6 @@ const BALANCE_AT_FIRST: u64 = 20;
 
 /// The largest transfer: half the initial balance, so that accounts are sometimes empty.
 const AMOUNT_MAX: u64 = 10;
-
-/// The balance and version of each account, as a reply reported them.
-pub type Accounts = BTreeMap<Value, (Value, Option<Version>)>;
 
 /// Draws the next operation on a bank, given its last known accounts, if any.
 pub fn draw(rng: &mut Pcg64Mcg, key_state: Option<&Accounts>) -> Call {

@@ -6,8 +6,7 @@ use ordeal_history::{Answer, Call, ClientId, Value};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
-use super::keys::{Draw, KeyWorkload};
-use super::keys::{KeyState, Lifetime};
+use super::key_workload::{Draw, KeyState, KeyWorkload, Lifetime};
 use crate::plan::WorkloadKind;
 
 /// Draws one operation of a workload. `client` and `number` make a written value unique.

@@ -2,8 +2,8 @@
 
 use ordeal_history::models::ModelKind;
 
+use super::builtin::{Builtin, Promises};
 use super::objects::Objects;
-use super::registry::{Builtin, Promises};
 use super::{Context, Generator};
 use crate::op::{Keys, Op, Shape, Value};
 

@@ -2,7 +2,7 @@
 
 use ordeal_history::models::ModelKind;
 
-use super::registry::Builtin;
+use super::builtin::Builtin;
 use super::{Context, Generator};
 use crate::op::{Keys, Op, Shape, Value};
 

@@ -11,8 +11,9 @@ use ordeal_history::models::ModelKind;
 use ordeal_history::{Call, ClientId};
 use rand::seq::IndexedRandom;
 
-use super::keys::{Draw, Drawn};
-use super::registry::{Builtin, Promises};
+use super::builtin::{Builtin, Promises};
+use super::key_workload::Draw;
+use super::keys::Drawn;
 use super::{Context, Generator, KeyPool, Setup, padding};
 use crate::op::{Completion, Op};
 use crate::plan::WorkloadKind;

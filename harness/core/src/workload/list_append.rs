@@ -9,8 +9,7 @@ use ordeal_history::models::{Txn, TxnOp};
 use ordeal_history::{Call, Value};
 use rand::RngExt;
 
-use super::keys::Lifetime;
-use super::keys::{Draw, KeyWorkload};
+use super::key_workload::{Draw, KeyWorkload, Lifetime};
 
 const LISTS_PER_TAG: u32 = 5;
 const OPS_PER_TXN_MAX: u32 = 4;

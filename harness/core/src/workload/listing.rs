@@ -5,8 +5,8 @@ use std::collections::VecDeque;
 
 use ordeal_history::models::ModelKind;
 
+use super::builtin::{Builtin, Promises};
 use super::objects::Objects;
-use super::registry::{Builtin, Promises};
 use super::{Context, Generator};
 use crate::op::{Completion, Op, Shape, Value};
 use crate::system::Feature;

@@ -7,8 +7,8 @@ use std::collections::{HashMap, VecDeque};
 use ordeal_history::models::ModelKind;
 use serde::{Deserialize, Serialize};
 
+use super::builtin::Builtin;
 use super::objects::Objects;
-use super::registry::Builtin;
 use super::{Context, Generator};
 use crate::op::{Completion, Keys, Op, Shape, Value};
 

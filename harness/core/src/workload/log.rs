@@ -4,8 +4,8 @@ use std::collections::HashMap;
 
 use ordeal_history::models::ModelKind;
 
+use super::builtin::{Builtin, Promises};
 use super::objects::Objects;
-use super::registry::{Builtin, Promises};
 use super::{Context, Generator};
 use crate::op::{Completion, Keys, Op, Shape, Value, json};
 

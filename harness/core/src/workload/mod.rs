@@ -5,6 +5,7 @@
 //! have a transport of their own, because ten thousand clients cannot be threads.
 
 pub mod bank;
+mod builtin;
 pub mod calls;
 mod checker;
 mod counter;
@@ -12,6 +13,7 @@ mod final_reads;
 mod ids;
 mod journal;
 mod key_value;
+mod key_workload;
 pub mod keys;
 mod linearizable;
 mod list_append;
@@ -25,6 +27,7 @@ mod objects;
 mod observers;
 mod pacer;
 mod padding;
+mod part;
 mod process;
 mod queue;
 pub(crate) mod recovery;
@@ -55,12 +58,14 @@ use crate::system::Feature;
 
 pub use checker::{Checker, Operation, Recording};
 pub use final_reads::final_reads;
-pub use keys::{Draw, KeyPool, KeyWorkload};
+pub use key_workload::{Draw, KeyWorkload};
+pub use keys::KeyPool;
 pub use linearizable::Linearizable;
+pub(crate) use load::Load;
 #[doc(hidden)]
 pub use load::trial;
-pub(crate) use load::{Load, Part};
 pub(crate) use observers::Observers;
+pub(crate) use part::Part;
 pub(crate) use traffic::{Baseline, Effect};
 pub use workers::{Tally, Workers, WorkersConfig};
 

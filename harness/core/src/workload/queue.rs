@@ -2,8 +2,8 @@
 
 use ordeal_history::models::ModelKind;
 
+use super::builtin::Builtin;
 use super::objects::Objects;
-use super::registry::Builtin;
 use super::{Context, Generator};
 use crate::op::{Completion, Keys, Op, Shape, Value};
 

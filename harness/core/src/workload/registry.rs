@@ -5,13 +5,13 @@ use std::sync::{Arc, Mutex, PoisonError};
 use anyhow::{Context, bail, ensure};
 use clap::ValueEnum;
 use ordeal_history::check::isolation::ConsistencyModel;
-use ordeal_history::models::ModelKind;
 
 use super::process::ProcessWorkload;
-use super::{Checker, Generator, Setup, Workload, key_value, maelstrom};
-use crate::op::Emulation;
+use super::{Workload, key_value, maelstrom};
 use crate::plan::WorkloadKind;
 use crate::system::{Capabilities, ExternalSystem, Feature, printable};
+
+pub use super::builtin::{Builtin, Promises};
 
 /// The built-in workloads that any system can have. To add one, write its file and list it here.
 const GENERAL: &[Builtin] = &[
@@ -29,75 +29,11 @@ const GENERAL: &[Builtin] = &[
 
 static REGISTERED: Mutex<Vec<Arc<dyn Workload>>> = Mutex::new(Vec::new());
 
-/// A built-in workload.
-#[derive(Clone, Copy)]
-pub struct Builtin {
-    pub name: &'static str,
-    pub about: &'static str,
-    pub(super) model: ModelKindOf,
-    pub promises: Promises,
-    pub(super) generator: fn(&Setup) -> Box<dyn Generator>,
-    /// Performs its operations on a store that has only keys.
-    pub(super) emulation: Option<Emulation>,
-    /// If a system has this feature, the workload runs beside `mixed`.
-    pub(super) joins_mix: Option<Feature>,
-    /// Whether its operations are key-value calls, which have a history format of their own.
-    pub(super) is_key_value: bool,
-}
-
-type ModelKindOf = fn() -> ModelKind;
-
-/// The values of `--consistency-models` that a workload takes.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Promises {
-    /// None: its rules are fixed.
-    Fixed,
-    /// Linearizable, sequential or durable.
-    Objects,
-    /// Isolation levels.
-    Isolation,
-}
-
 /// A workload that was found by name.
 #[derive(Clone)]
 pub enum Entry {
     Builtin(Builtin),
     Custom(Arc<dyn Workload>),
-}
-
-impl Builtin {
-    pub(super) const fn new(
-        name: &'static str,
-        about: &'static str,
-        model: ModelKindOf,
-        generator: fn(&Setup) -> Box<dyn Generator>,
-    ) -> Builtin {
-        let promises = Promises::Fixed;
-        Builtin {
-            name,
-            about,
-            model,
-            promises,
-            generator,
-            emulation: None,
-            joins_mix: None,
-            is_key_value: false,
-        }
-    }
-}
-
-impl Workload for Builtin {
-    fn name(&self) -> &str {
-        self.name
-    }
-
-    fn generator(&self, setup: &Setup) -> anyhow::Result<Box<dyn Generator>> {
-        Ok((self.generator)(setup))
-    }
-
-    fn checker(&self) -> Box<dyn Checker> {
-        Box::new((self.model)())
-    }
 }
 
 impl Entry {

@@ -5,8 +5,8 @@
 use ordeal_history::models::{ModelKind, OpResult, Txn, TxnOp};
 use ordeal_history::{Answer, Call};
 
+use super::builtin::{Builtin, Promises};
 use super::objects::Objects;
-use super::registry::{Builtin, Promises};
 use super::{Context, Generator};
 use crate::op::{Keys, Op, Shape, Value, json, unsupported};
 

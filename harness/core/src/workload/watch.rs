@@ -5,7 +5,7 @@ use std::collections::HashMap;
 
 use ordeal_history::models::ModelKind;
 
-use super::registry::Builtin;
+use super::builtin::Builtin;
 use super::{Context, Generator};
 use crate::op::{Completion, Op, Shape};
 use crate::system::Feature;

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 pub(crate) use driver::MaelstromClients;
 
-use super::registry::{Builtin, Promises};
+use super::builtin::{Builtin, Promises};
 use super::{Generator, Setup};
 use crate::op::Op;
 use crate::plan::maelstrom::Parameters;
