@@ -4,12 +4,13 @@
 //! A change is retried until it is verified. It counts as missed if other faults were active, and as an error
 //! otherwise. It is undone in either case, since it may take effect late.
 
+mod migration;
+
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use super::active::ActiveFaults;
 use super::injector::{ScheduleError, note_not_verified};
-use super::migration::MigrationKill;
 use super::roles;
 use super::target::FaultTarget;
 use super::trigger::{POLL_INTERVAL, TRIGGER_NOT_FIRED, Watch, note_missed};
@@ -21,6 +22,7 @@ use crate::node_id::NodeId;
 use crate::plan::{Fault, FaultKind, MembersChange, Plan, PlannedFault, Victims};
 use crate::run::session::cause_of;
 use crate::system::leaders;
+use migration::MigrationKill;
 
 // A name of the first release.
 #[doc(hidden)]

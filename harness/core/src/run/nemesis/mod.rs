@@ -8,7 +8,6 @@ pub mod admin;
 #[doc(hidden)]
 pub mod episodes;
 mod injector;
-pub(super) mod migration;
 pub(super) mod roles;
 pub mod schedule;
 pub mod target;

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use rand::RngExt;
 
-use super::catalogue::ACTION_PREFIX;
 use super::context::{Context, HOP, Halt, Step, TIMEOUT_FAILOVERS};
+use super::names::ACTION_PREFIX;
 use crate::artifacts::Event;
 use crate::cluster::{Action, NotVerified};
 use crate::exit::Cause;

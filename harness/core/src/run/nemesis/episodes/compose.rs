@@ -9,9 +9,11 @@ use rand::RngExt;
 use rand::seq::{IndexedRandom, IteratorRandom, SliceRandom};
 use rand_pcg::Pcg64Mcg;
 
-use super::catalogue::{self, RESTART, STEADY};
 use super::context::{Context, FaultId, Step};
 use super::faults::draw_loss;
+use super::names::{COMPOSE, RESTART, STEADY};
+use super::scripts;
+use super::sequence::{KINDS, check_sequence};
 use super::strikes::{Filter, FiredTrap, Strikes, class_fraction, situation_of};
 use crate::lab::Impairment;
 use crate::lab::clocks::ClockFault;
@@ -19,19 +21,6 @@ use crate::observe::memory::Memory;
 use crate::observe::{Hit, Kind, Pattern};
 use crate::plan::{Fault, FaultKind, Reach, Role, Sequence, Source, Victims, Ways};
 
-/// The kinds that a step can inject. The others need a healthy cluster, and come from the episode that a sequence
-/// runs `during`.
-pub(super) const KINDS: &[FaultKind] = &[
-    FaultKind::Kill,
-    FaultKind::Pause,
-    FaultKind::Partition,
-    FaultKind::Packets,
-    FaultKind::Power,
-    FaultKind::Disk,
-    FaultKind::Clocks,
-    FaultKind::Resources,
-    FaultKind::Damage,
-];
 const STEPS_MAX: usize = 5;
 /// The failover times for which a fault lasts while no event comes.
 const DURATION: f64 = 2.0;
@@ -65,7 +54,7 @@ fn follow(
     situation: &str,
     target: Option<Pattern>,
 ) -> Step {
-    let (nodes, script) = (cx.nodes.clone(), catalogue::situation(situation, &cx.run.config.settings));
+    let (nodes, script) = (cx.nodes.clone(), scripts::situation(situation, &cx.run.config.settings));
     let aimed = |_: &mut Pcg64Mcg| -> Filter {
         Box::new(move |seen| {
             target.as_ref().is_some_and(|it| (it.kind, &*it.text) == (seen.kind, seen.texts[1]))
@@ -85,7 +74,7 @@ fn follow(
     }
     while let Some(event) = fired {
         let (last, fault) = strike(cx, strikes, event)?;
-        cx.cluster.hub.set_situation(if is_crash(fault.kind()) { RESTART } else { catalogue::COMPOSE });
+        cx.cluster.hub.set_situation(if is_crash(fault.kind()) { RESTART } else { COMPOSE });
         // The next event comes either while the fault lasts, or during the recovery from it.
         let is_brief = fault.is_moment() || cx.rng.random_ratio(1, 4);
         let is_last = strikes.is_done();
@@ -152,7 +141,7 @@ fn mutate(cx: &mut Context<'_>, memory: &Memory, rng: &mut Pcg64Mcg) -> Option<(
     let text = memory.sequences.keys().choose(rng).filter(|_| rng.random())?;
     let mut sequence = Sequence::of(&format!("compose {text}")).1;
     // Another run may have had other faults, or another size.
-    super::order::check_sequence(catalogue::COMPOSE, &sequence, &cx.run.config.settings).ok()?;
+    check_sequence(COMPOSE, &sequence, &cx.run.config.settings).ok()?;
     // Whether damage or a clock fault is fair depends on the run and on the other steps.
     let is_bound = |fault: &Fault| {
         matches!(fault.kind(), FaultKind::Damage | FaultKind::Clocks)

@@ -12,7 +12,7 @@ use rand::seq::SliceRandom;
 use rand_pcg::Pcg64Mcg;
 
 use super::failover::Failover;
-use super::observe::Leaders;
+use super::leaders::Leaders;
 use crate::cluster::{Cluster, NodeState};
 use crate::lab::Link;
 use crate::node_id::NodeId;

@@ -10,8 +10,9 @@ use std::time::{Duration, Instant};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 
-use super::catalogue::{self, BARE_QUORUM, CATCH_UP, RESTART, STEADY};
 use super::context::{Context, FaultId, Step, TIMEOUT_FAILOVERS};
+use super::names::{BARE_QUORUM, CATCH_UP, RESTART, STEADY};
+use super::scripts;
 use super::storage::{self, BareQuorum};
 use super::strikes::{FiredTrap, Strikes, situation_of};
 use super::targets::{self, Aim, Point};
@@ -47,7 +48,7 @@ pub(super) fn crash_point(cx: &mut Context<'_>) -> Step {
     cx.done.during = Some(situation.clone());
     let latency = Duration::from_millis(*SYNC_LATENCIES_MS.choose(&mut cx.rng).expect("there are latencies"));
     cx.cluster.disks().for_each(|disk| disk.set_latency(latency));
-    let outcome = match (situation.as_str(), catalogue::situation(&situation, &cx.run.config.settings)) {
+    let outcome = match (situation.as_str(), scripts::situation(&situation, &cx.run.config.settings)) {
         (_, Some(script)) => search.in_script(cx, script),
         (CATCH_UP, _) => search.in_catch_up(cx),
         (BARE_QUORUM | RESTART, _) => search.on_bare_quorum(cx, situation == RESTART),

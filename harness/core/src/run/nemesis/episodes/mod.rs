@@ -13,10 +13,14 @@ mod elections;
 mod failover;
 mod faults;
 mod general;
+mod leaders;
+mod names;
 mod observe;
 mod order;
 mod reads;
 mod replication;
+mod scripts;
+mod sequence;
 mod shares;
 mod storage;
 mod strikes;
@@ -32,10 +36,12 @@ use crate::cluster::Cluster;
 use crate::plan::{Fault, FaultKind, PlannedFault, Sequence};
 use crate::run::Run;
 use crate::workload::Observers;
-pub(super) use catalogue::STEADY;
-pub use catalogue::{Nemesis, register};
+pub use catalogue::register;
 pub use context::{Context, Halt, Step};
+use names::COMPOSE;
+pub(super) use names::STEADY;
 pub use order::{can_come_first, draw, validate};
+pub use scripts::Nemesis;
 use shares::Shares;
 
 /// Returns the fault kinds that the episodes of a plan inject, given enough time.
@@ -123,7 +129,7 @@ fn run_one(
     let steps = if cx.given.steps.is_empty() { done } else { cx.given.clone() };
     let (has_steps, steps) = (!steps.steps.is_empty(), steps.to_string().trim_start().to_owned());
     let novelty = cx.cluster.hub.novelty() - novelty;
-    if name == catalogue::COMPOSE && has_steps && novelty > 0 {
+    if name == COMPOSE && has_steps && novelty > 0 {
         cx.cluster.hub.with_own(|own| own.sequences.insert(steps.clone(), novelty));
     }
     if result.is_err() || !run.monitor.violations().is_empty() {

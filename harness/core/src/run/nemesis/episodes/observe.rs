@@ -3,13 +3,13 @@
 //! A leader counts as replaced only on evidence: a node that did not lead says so to the leader probe, or the
 //! clients' writes stop and then resume at the other nodes.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use rand::RngExt;
 
 use super::context::{Context, Halt, Step, TIMEOUT_FAILOVERS};
-use crate::cluster::{Cluster, NodeState};
+use crate::cluster::NodeState;
 use crate::node_id::NodeId;
 use crate::system::{Gauge, GroupView};
 use crate::workload::Effect;
@@ -28,45 +28,12 @@ const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// A write is disturbed if it takes this long, on top of ten times its usual latency.
 const SLOW_MIN: Duration = Duration::from_millis(100);
 
-/// The harness's knowledge of who leads.
-pub(super) struct Leaders {
-    has_probe: bool,
-    /// Whether several nodes led before the first fault, one for each shard.
-    is_sharded: bool,
-    /// The nodes that led other shards when the episode began, with their terms.
-    others: BTreeMap<NodeId, u64>,
-    /// Without a probe: nodes whose loss has had no effect since the last failover.
-    followers: BTreeSet<NodeId>,
-    /// Whether the episode's leader is known to be one, rather than guessed.
-    is_certain: bool,
-}
-
 /// A node that serves after a fault.
 struct Successor {
     node: NodeId,
     since: Instant,
     /// Absent if it merely acknowledges writes.
     evidence: Option<String>,
-}
-
-impl Leaders {
-    pub(super) fn of(cluster: &Cluster) -> Leaders {
-        let views = cluster.views();
-        let claims = views.values().filter(|view| view.groups.iter().any(|of| of.group == 1 && of.leads));
-        let (others, followers) = Default::default();
-        Leaders {
-            has_probe: !views.is_empty(),
-            is_sharded: claims.count() > 1,
-            others,
-            followers,
-            is_certain: false,
-        }
-    }
-
-    /// Returns whether the cluster has one leader, which a probe names.
-    pub(super) fn is_single(&self) -> bool {
-        self.has_probe && self.others.is_empty()
-    }
 }
 
 impl Context<'_> {

@@ -8,10 +8,10 @@ use rand::RngExt;
 use rand::seq::SliceRandom;
 use rand_pcg::Pcg64Mcg;
 
-use super::catalogue::{
-    self, ACTION_PREFIX, BARE_QUORUM, CATALOGUE, CATCH_UP, COMPOSE, CORRUPT_REPLICA, CRASH_POINT,
-    LONG_OUTAGE, RESTART, STEADY, find, fits, main_kind, strikes_calls,
-};
+use super::catalogue::{self, find, main_kind};
+use super::names::{ACTION_PREFIX, LONG_OUTAGE, strikes_calls};
+use super::scripts::fits;
+use super::sequence::check_sequence;
 use crate::plan::{Fault, FaultKind, KILL_POINT, Options, PlannedFault, Sequence, Settings, has_episodes};
 use crate::rng::{Stream, generator};
 
@@ -31,8 +31,9 @@ pub fn draw(
     kill_points: bool,
 ) -> Vec<PlannedFault> {
     let mut rng = generator(settings.seed, Stream::Episodes);
-    let allowed =
-        CATALOGUE.iter().filter(|episode| fits(*episode, settings)).map(|episode| episode.name.to_owned());
+    let allowed = catalogue::defaults()
+        .filter(|episode| fits(*episode, settings))
+        .map(|episode| episode.name.to_owned());
     let all = allowed.chain(actions.iter().map(|name| format!("{ACTION_PREFIX}{name}")));
     let all =
         all.chain((kill_points && settings.faults.contains(&FaultKind::Kill)).then(|| KILL_POINT.to_owned()));
@@ -124,38 +125,6 @@ pub fn validate(faults: &[PlannedFault], settings: &Settings, actions: &[String]
             Vec::from_iter(episode.needs().iter().map(either)).join(", ")
         );
         check_sequence(name, &sequence, settings)?;
-    }
-    Ok(())
-}
-
-/// Checks the explicit part of an episode.
-pub(super) fn check_sequence(name: &str, sequence: &Sequence, settings: &Settings) -> anyhow::Result<()> {
-    ensure!(
-        (sequence.file.is_none() || name == CORRUPT_REPLICA)
-            && ((sequence.during.is_none() && sequence.steps.is_empty())
-                || name == COMPOSE
-                || strikes_calls(name)),
-        "episode {name} cannot be followed by `{}`\n\
-         hint: {CRASH_POINT}, {KILL_POINT} and {COMPOSE} take `during` and steps, and {CORRUPT_REPLICA} takes `file`",
-        sequence.to_string().trim_start().escape_debug()
-    );
-    if let Some(during) = &sequence.during {
-        let scripts = catalogue::names().filter(|name| catalogue::situation(name, settings).is_some());
-        let own = [BARE_QUORUM, CATCH_UP].into_iter().filter(|_| strikes_calls(name));
-        let valid_names = Vec::from_iter([STEADY, RESTART].into_iter().chain(own).chain(scripts));
-        ensure!(
-            valid_names.contains(&during.as_str()),
-            "episode {name} cannot run during `{}`\nhint: with these settings, it can during {}",
-            during.escape_debug(),
-            valid_names.join(", ")
-        );
-    }
-    for kind in sequence.steps.iter().map(|(_, fault)| fault.kind()) {
-        ensure!(
-            super::compose::KINDS.contains(&kind) && settings.faults.contains(&kind),
-            "a step of episode {name} cannot inject `{kind}`\n\
-             hint: check `set faults`; a fault that needs the admin API needs a timed schedule"
-        );
     }
     Ok(())
 }

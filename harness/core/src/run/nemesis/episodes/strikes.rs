@@ -9,8 +9,9 @@ use std::time::{Duration, Instant};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
-use super::catalogue::{self, BARE_QUORUM, CATCH_UP, RESTART, STEADY};
 use super::context::{Context, FaultId, Halt, Step};
+use super::names::{BARE_QUORUM, CATCH_UP, RESTART, STEADY, strikes_calls};
+use super::scripts;
 use crate::lab::disk::call::{CallKind, Side};
 use crate::node_id::NodeId;
 use crate::observe::memory::Class;
@@ -153,9 +154,9 @@ pub(super) fn situation_of<'a>(cx: &Context<'_>, class: &'a Class, rng: &mut Pcg
     let is_usable = |name: &str| match name {
         Hub::BOOT | Hub::START_UP => false,
         RESTART => can_restart,
-        CATCH_UP | BARE_QUORUM => catalogue::strikes_calls(&cx.name),
+        CATCH_UP | BARE_QUORUM => strikes_calls(&cx.name),
         STEADY => true,
-        name => catalogue::situation(name, &cx.run.config.settings).is_some(),
+        name => scripts::situation(name, &cx.run.config.settings).is_some(),
     };
     let usable = class.seen.iter().filter(|(name, _)| is_usable(name));
     // An event that needs no fault is also seen during all the others.

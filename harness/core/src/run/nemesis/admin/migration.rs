@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 
 use ordeal_client::wire::{MoveStage, NodeId};
 
-use super::admin::{Change, Changes};
+use super::{Change, Changes};
 use crate::cluster::{Action, Evidence, NodeState, NotVerified};
 use crate::plan::{Moment, Part};
 use crate::system::{Moving, NodeView, leaders};
