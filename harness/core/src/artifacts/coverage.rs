@@ -4,8 +4,11 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Results, RunDir, Summary};
+use super::rundir::{read_json, write_json};
+use super::{Results, RunDir, StoreError, Summary};
 use crate::lab::disk::DiskModel;
+
+const COVERAGE: &str = "coverage.json";
 
 /// How hard a run tested the system.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -180,6 +183,16 @@ struct Covered<'a> {
 }
 
 impl RunDir {
+    /// Reads the coverage. Scenarios and runs of the first release have none.
+    #[must_use]
+    pub fn read_coverage(&self) -> Option<Coverage> {
+        read_json(&self.path().join(COVERAGE)).ok()
+    }
+
+    pub(crate) fn write_coverage(&self, coverage: &Coverage) -> Result<(), StoreError> {
+        write_json(&self.path().join(COVERAGE), coverage)
+    }
+
     #[doc(hidden)]
     pub fn covered(&self, summary: &Summary) -> impl Serialize {
         let (coverage, maelstrom, workload) =

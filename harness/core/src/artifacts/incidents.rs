@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::{Event, LogLine, RunDir, spans};
+use super::{Event, RunDir, spans};
 use crate::plan::FaultKind;
 
 /// One thing that happened to the cluster.
@@ -44,12 +44,6 @@ pub enum IncidentKind {
 }
 
 impl Incident {
-    /// Returns it as a line among the logs.
-    #[must_use]
-    pub fn line(&self) -> LogLine {
-        LogLine::new(self.at_ns, self.text.clone())
-    }
-
     fn new(at_ns: u64, kind: IncidentKind, text: String) -> Incident {
         Incident { at_ns, kind, text, until_ns: at_ns }
     }

@@ -13,7 +13,7 @@ use std::sync::Arc;
 use ordeal_history::display::{moment, printable};
 use serde::{Deserialize, Serialize};
 
-use super::RunDir;
+use super::{Incident, RunDir};
 use crate::cluster::{TIMES_HEADER, TIMES_SUFFIX};
 use crate::mask;
 
@@ -95,7 +95,7 @@ impl RunDir {
 
     /// Returns the lines of all nodes, the run's incidents and the `added` lines, in the order of their times.
     pub fn log_lines(&self, added: Vec<LogLine>) -> impl Iterator<Item = LogLine> + use<> {
-        let mut own = Vec::from_iter(self.incidents().iter().map(super::Incident::line).chain(added));
+        let mut own = Vec::from_iter(self.incidents().iter().map(Incident::line).chain(added));
         own.sort_by_key(|line| line.at_ns);
         let nodes =
             self.logged_nodes().into_iter().map(|node| node_lines(&self.nodes().join(&node), &node.into()));
@@ -155,6 +155,14 @@ impl Iterator for FileLines {
         self.offset += count as u64;
         let text = mask::without_colours(String::from_utf8_lossy(&bytes).trim_end_matches(['\n', '\r']));
         Some(LogLine { at_ns: self.at_ns, node: Some(Arc::clone(&self.node)), number: 0, text })
+    }
+}
+
+impl Incident {
+    /// Returns it as a line among the logs.
+    #[must_use]
+    pub fn line(&self) -> LogLine {
+        LogLine::new(self.at_ns, self.text.clone())
     }
 }
 

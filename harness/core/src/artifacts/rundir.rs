@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::workload::{WORKLOAD_VERSION, WorkloadRecord};
-use super::{Coverage, Event, Requirement, Results, StoreError, Summary, read_events};
+use super::{Event, Requirement, Results, StoreError, Summary, read_events};
 use crate::lab::router::NetworkCounts;
 use crate::plan::{Options, Plan, Script, Settings};
 
@@ -19,7 +19,6 @@ const REQUIRE: &str = "require.json";
 const HISTORY: &str = "history.jsonl";
 pub(super) const EVENTS: &str = "events.jsonl";
 const VERDICT: &str = "verdict.json";
-const COVERAGE: &str = "coverage.json";
 const OBSERVATIONS: &str = "observations.jsonl";
 const NETWORK: &str = "network.json";
 const RESULTS: &str = "results.json";
@@ -279,16 +278,6 @@ impl RunDir {
     /// If the file cannot be written.
     pub fn write_summary(&self, summary: &Summary) -> Result<(), StoreError> {
         write_json(&self.path.join(VERDICT), &self.covered(summary))
-    }
-
-    /// Reads the coverage. Scenarios and runs of the first release have none.
-    #[must_use]
-    pub fn read_coverage(&self) -> Option<Coverage> {
-        read_json(&self.path.join(COVERAGE)).ok()
-    }
-
-    pub(crate) fn write_coverage(&self, coverage: &Coverage) -> Result<(), StoreError> {
-        write_json(&self.path.join(COVERAGE), coverage)
     }
 
     pub(crate) fn observations(&self) -> PathBuf {

@@ -2,38 +2,24 @@
 
 use std::fs;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
 
 use anyhow::Context;
-use ordeal_history::display::{printable, shell_word, shortened};
+use ordeal_history::display::shell_word;
 use serde::{Deserialize, Serialize};
 
-use super::record::HISTORY;
+use super::history::HISTORY;
+use super::problem::Problem;
 use super::recover::{Recovery, Restart};
 use super::{Config, Fault, SETTINGS};
 use crate::exit::Cause;
 use crate::lab::disk::{DiskModel, Torn};
 use crate::mask;
-use crate::verdict::full_stop;
 use crate::workload::recovery::SavedOp;
 
 pub(super) const DISK: &str = "disk";
 const STATE: &str = "state.json";
 const IMAGES_MAX: usize = 10;
 const IMAGES_OF_A_KIND_MAX: usize = 4;
-const SENTENCE_CHARS_MAX: usize = 600;
-
-/// The failure of one recovery.
-#[derive(Debug, Clone, Serialize)]
-pub(super) struct Problem {
-    #[serde(skip)]
-    pub(super) cause: Cause,
-    pub(super) kind: String,
-    #[serde(rename = "what")]
-    pub(super) description: String,
-    /// The server's last lines.
-    pub(super) output: Vec<String>,
-}
 
 /// The conditions of a failure, ordered from the most common to the least.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -80,23 +66,6 @@ pub(super) struct KeptState {
     pub(super) is_booted: bool,
     pub(super) timeout_ms: u64,
     pub(super) reads: Vec<SavedOp>,
-}
-
-impl Problem {
-    pub(super) fn violation(kind: &str, description: &str) -> Problem {
-        let description = printable(&shortened(&full_stop(description), SENTENCE_CHARS_MAX));
-        Problem { cause: Cause::NotLinearizable, kind: printable(kind), description, output: Vec::new() }
-    }
-
-    pub(super) fn crash(cause: &str, output: Vec<String>) -> Problem {
-        let description = format!("The server stopped: {cause}.");
-        Problem { cause: Cause::Cluster, kind: "server exit".to_owned(), description, output }
-    }
-
-    pub(super) fn unavailable(timeout: Duration, reason: &str) -> Problem {
-        let description = format!("The server did not serve within {timeout:.1?}: {reason}");
-        Problem { cause: Cause::Cluster, kind: "no recovery".to_owned(), description, output: Vec::new() }
-    }
 }
 
 impl Needs {

@@ -10,6 +10,8 @@ use serde_json::Value;
 
 use crate::op::Op;
 
+pub(super) const HISTORY: &str = "history.jsonl";
+
 /// A recorded history.
 pub(super) struct History {
     events: Events,

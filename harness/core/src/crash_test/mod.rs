@@ -18,6 +18,7 @@ mod journal;
 mod node;
 mod oracle;
 mod points;
+mod problem;
 mod record;
 mod recover;
 mod search;
@@ -36,7 +37,7 @@ use self::findings::{DISK, Finding, KeptState, Needs};
 use self::history::History;
 use self::node::Node;
 use self::oracle::Outcome;
-use self::record::{HISTORY, JOURNAL, Recording};
+use self::record::{JOURNAL, Recording};
 use self::recover::Restart;
 use self::search::Search;
 use self::summary::RESULT;
@@ -50,6 +51,7 @@ use crate::run::progress::Screen;
 use crate::system::System;
 use crate::workload::recovery::Script;
 use crate::workload::registry;
+use history::HISTORY;
 
 /// The file of a kept image that holds [`Config::settings_text`].
 pub const SETTINGS: &str = "settings";

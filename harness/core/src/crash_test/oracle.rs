@@ -10,7 +10,7 @@ use ordeal_history::models::{OpResult, TxnOp};
 use ordeal_history::{Answer, Budget, Call, Verdict};
 use serde_json::json;
 
-use super::findings::Problem;
+use super::problem::Problem;
 use crate::op::{Completion, Op, Value};
 use crate::verdict::histories::RunHistory;
 use crate::verdict::workload::check_alone;

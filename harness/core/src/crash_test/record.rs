@@ -7,10 +7,11 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use ordeal_history::Recorder;
 
-use super::findings::{Needs, Problem};
-use super::history::History;
+use super::findings::Needs;
+use super::history::{HISTORY, History};
 use super::journal::{Event, Journal};
 use super::node::{Life, Node};
+use super::problem::Problem;
 use crate::cluster::single::NODE;
 use crate::lab::disk::call::CallKind;
 use crate::lab::disk::image::Image;
@@ -19,7 +20,6 @@ use crate::lab::disk::{DiskFault, DiskModel};
 use crate::run::progress::Screen;
 use crate::workload::recovery::Script;
 
-pub(super) const HISTORY: &str = "history.jsonl";
 pub(super) const JOURNAL: &str = "calls.journal";
 /// The name of the journal's entry for the request to shut down.
 pub(super) const SHUTDOWN: &str = "SIGTERM";

@@ -6,11 +6,11 @@ use std::time::{Duration, Instant};
 
 use ordeal_history::Recorder;
 
-use super::findings::Problem;
 use super::history::History;
 use super::journal::Journal;
 use super::node::{Life, Node};
 use super::oracle::{self, Outcome};
+use super::problem::Problem;
 use crate::lab::disk::image::Image;
 use crate::op::Completion;
 use crate::system::printable;

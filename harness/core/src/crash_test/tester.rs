@@ -5,9 +5,10 @@ use std::collections::{HashMap, HashSet};
 use std::time::{Duration, Instant};
 
 use super::crash::Crash;
-use super::findings::{Finding, Needs, Problem};
+use super::findings::{Finding, Needs};
 use super::node::Node;
 use super::oracle::Outcome;
+use super::problem::Problem;
 use super::record::Recording;
 use super::recover::{Recovery, Restart};
 use super::states::Survivors;

@@ -1,16 +1,14 @@
 //! Checks the history of a run, and combines the result with everything else that the run recorded.
 
-use std::path::Path;
-
-use ordeal_history::formats::{Format, FormatError, load};
-use ordeal_history::{Budget, History, Progress, Report, Verdict, check};
+use ordeal_history::{Budget, History, Progress, Report, Verdict};
 
 use super::availability::RequestLog;
 use super::check as words;
+use super::history_check::HistoryCheck;
 use super::metrics::{Metrics, metrics, window};
 use super::require::{Required, required};
 use super::stop::{self, SavedFile};
-use super::untested::{Observations, no_effect_warning};
+use super::untested::no_effect_warning;
 use super::workload::{RunCheck, check_run};
 use crate::artifacts::{
     Availability, Event, FaultCount, FaultSpan, FaultUnavailability, Finding, Measure, RunDir, RunVerdict,
@@ -20,16 +18,6 @@ use crate::exit::{Cause, code_of};
 use crate::lab::LabKind;
 use crate::lab::net::impairment::{JOURNAL, Window};
 use crate::plan::{FaultKind, Plan};
-
-/// A history and the result of checking it.
-pub struct HistoryCheck {
-    /// The history.
-    pub history: History,
-    /// The checker's report.
-    pub report: Report,
-    /// Warnings about the history.
-    pub warnings: Vec<String>,
-}
 
 /// Measurements from the end of a run that its files do not hold.
 #[derive(Debug, Default)]
@@ -102,39 +90,6 @@ fn relevant_packets(dir: &RunDir, summary: &Summary, events: &[Event]) -> Option
     let spans = spans(events);
     let impaired = spans.iter().find(|span| span.kind == FaultKind::Packets).map(FaultSpan::verified_ns);
     packets_around(dir, violation.or(impaired)?)
-}
-
-/// Checks a history file. Without a `format`, it is detected.
-///
-/// # Errors
-/// If the file is missing or damaged.
-pub fn check_file(
-    path: &Path,
-    format: Option<Format>,
-    budget: &Budget,
-    progress: &(dyn Fn(Progress) + Sync),
-) -> Result<HistoryCheck, FormatError> {
-    let loaded = load(path, format)?.loaded;
-    Ok(check_history(loaded.history, loaded.warnings, budget, progress))
-}
-
-/// Checks a history, and adds to `warnings` if it tested nothing.
-#[must_use]
-pub fn check_history(
-    history: History,
-    warnings: Vec<String>,
-    budget: &Budget,
-    progress: &(dyn Fn(Progress) + Sync),
-) -> HistoryCheck {
-    let report = check(&history, budget, progress);
-    with_warnings(history, report, warnings)
-}
-
-pub(super) fn with_warnings(history: History, report: Report, warnings: Vec<String>) -> HistoryCheck {
-    let mut observed = Observations::default();
-    observed.add(&history);
-    let warnings = warnings.into_iter().chain(observed.warning()).collect();
-    HistoryCheck { history, report, warnings }
 }
 
 /// Checks the history of a run and assembles its result.

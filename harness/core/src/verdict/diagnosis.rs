@@ -1,11 +1,9 @@
 //! Assembles the diagnosis of a failure: its kinds, its effect on the data, and what was unusual at the time.
 
-use std::collections::BTreeMap;
-
-use ordeal_history::check::Analysis;
-use ordeal_history::{Budget, Report};
+use ordeal_history::Budget;
 
 use super::impact::{DIVERGENT, Impact, LOST_WRITE};
+use super::kind_counts::{KindCounts, tally};
 use super::rare::rare_lines;
 use super::workload::{RunCheck, check_run};
 use crate::artifacts::{
@@ -21,9 +19,6 @@ const WINDOW_NS_MIN: u64 = 1_000_000_000;
 const BEFORE_FAILURE_NS: u64 = 5_000_000_000;
 /// A line may arrive a little after the reply that it explains.
 const LOG_DELAY_NS: u64 = 20_000_000;
-
-/// The number of anomalies of each kind.
-pub type KindCounts = BTreeMap<String, usize>;
 
 /// Returns the diagnosis of a run that has a violation or a crash. That of an earlier release is computed now.
 #[must_use]
@@ -65,18 +60,6 @@ pub fn diagnose(impact: &Impact, mut counts: KindCounts, run: Option<&RunDir>) -
     (diagnosis.counts, (diagnosis.from_ns, diagnosis.until_ns)) = (counts, impact.window_ns);
     run.into_iter().for_each(|run| add_context(&mut diagnosis, run));
     diagnosis
-}
-
-/// Counts the anomalies of a check of linearizability.
-#[must_use]
-pub fn counts_of_report(report: &Report) -> KindCounts {
-    tally(report.anomalies.iter().map(|anomaly| (anomaly.kind.words(), 1)))
-}
-
-/// Counts the anomalies of any other check.
-pub(super) fn counts_of_analysis(analysis: &Analysis) -> KindCounts {
-    let cycles = analysis.isolation.iter().flat_map(|report| &report.anomalies).map(|it| (&*it.kind, 1));
-    tally(analysis.violations.iter().map(|it| (it.kind, it.count)).chain(cycles))
 }
 
 pub(super) fn of_run(dir: &RunDir, summary: &Summary, check: Option<&RunCheck>) -> Option<Diagnosis> {
@@ -150,11 +133,4 @@ fn add_context(diagnosis: &mut Diagnosis, dir: &RunDir) {
     diagnosis.incidents = incidents;
     diagnosis.rare_lines =
         rare_lines(dir.log_lines(Vec::new()), (from_ns, until_ns.saturating_add(LOG_DELAY_NS)));
-}
-
-fn tally<'a>(kinds: impl Iterator<Item = (&'a str, usize)>) -> KindCounts {
-    kinds.fold(KindCounts::new(), |mut counts, (kind, count)| {
-        *counts.entry(kind.to_owned()).or_default() += count;
-        counts
-    })
 }

@@ -3,7 +3,6 @@
 use ordeal_history::check::SetStatistics;
 use ordeal_history::display::{Row, Status};
 
-use super::workload::RunCheck;
 use crate::artifacts::{Net, OkFraction, Results, RunDir, SetResults};
 use crate::exit::Cause;
 use crate::plan::maelstrom::Parameters;
@@ -11,7 +10,13 @@ use crate::plan::maelstrom::Parameters;
 /// The quantiles of the stable latencies, in percent.
 const QUANTILES: [u8; 5] = [0, 50, 95, 99, 100];
 
-pub(super) fn measure(dir: &RunDir, rows: &[Row], check: &mut RunCheck) -> anyhow::Result<()> {
+/// Returns the metrics, and adds to `causes` if too few operations succeeded.
+pub(super) fn measure(
+    dir: &RunDir,
+    rows: &[Row],
+    set: Option<&SetStatistics>,
+    causes: &mut Vec<(Cause, String)>,
+) -> anyhow::Result<Results> {
     // Maelstrom counts a poll and the commit that follows it as one operation, which needs both to succeed.
     let counted = || rows.iter().filter(|row| row.function != "commit_offsets");
     let refused = rows.iter().filter(|row| row.function == "commit_offsets" && row.status != Status::Ok);
@@ -22,13 +27,11 @@ pub(super) fn measure(dir: &RunDir, rows: &[Row], check: &mut RunCheck) -> anyho
     {
         let description =
             format!("{ok_count} of {count} operations succeeded, but --availability requires {required}");
-        check.causes.push((Cause::Availability, description));
+        causes.push((Cause::Availability, description));
     }
-    let set = check.set.as_ref().map(set_results);
+    let set = set.map(set_results);
     let net = dir.read_network_counts().map(|counts| Net::of(counts, count));
-    check.results =
-        Some(Results { net, availability: OkFraction { count, ok_count, ok_fraction }, workload: set });
-    Ok(())
+    Ok(Results { net, availability: OkFraction { count, ok_count, ok_fraction }, workload: set })
 }
 
 fn set_results(set: &SetStatistics) -> SetResults {

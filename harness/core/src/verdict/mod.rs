@@ -11,7 +11,9 @@ mod failing;
 mod guarantees;
 #[doc(hidden)]
 pub mod histories;
+mod history_check;
 mod impact;
+mod kind_counts;
 mod maelstrom;
 mod merge;
 mod metrics;
@@ -25,16 +27,17 @@ pub(crate) mod workload;
 
 pub use availability::RequestLog;
 pub use check::{anomalies, full_stop, run_verdict};
-pub use conclude::{
-    Concluded, HistoryCheck, RunFacts, RunStats, check_file, check_history, conclude, packets_around, reload,
-};
-pub use diagnosis::diagnosis;
+pub use conclude::{Concluded, RunFacts, RunStats, conclude, packets_around, reload};
 #[doc(hidden)]
-pub use diagnosis::{KindCounts, counts_of_report, diagnose};
+pub use diagnosis::diagnose;
+pub use diagnosis::diagnosis;
 pub use failing::{Failing, failing};
 pub use guarantees::describe_guarantees;
+pub use history_check::{HistoryCheck, check_file, check_history};
 #[doc(hidden)]
 pub use impact::Impact;
+#[doc(hidden)]
+pub use kind_counts::{KindCounts, counts_of_report};
 pub use merge::{MergedCheck, PartialCheck};
 pub use metrics::{Bucket, Metrics, metrics, window};
 pub use require::{Required, required};

@@ -13,10 +13,10 @@ use ordeal_history::{
 };
 
 use super::check::{anomalies, full_stop, named_record};
-use super::conclude::{HistoryCheck, check_history};
-use super::diagnosis::{KindCounts, counts_of_analysis, counts_of_report};
 use super::histories::{self, RunHistory};
+use super::history_check::{HistoryCheck, check_history};
 use super::impact::Impact;
+use super::kind_counts::{KindCounts, counts_of_analysis, counts_of_report};
 use super::maelstrom;
 use crate::artifacts::workload::{CheckRecord, OwnResult, WorkloadRecord};
 use crate::artifacts::{AnomalyRecord, FaultSpan, Results, RunDir, Summary};
@@ -112,7 +112,8 @@ pub(super) fn check_run(
     let mut check = check_one(&all[0], own.clone().unwrap_or_default(), spans, progress)?;
     (check.result.own, check.error) = (own.clone().unwrap_or_default(), own.err());
     if dir.is_routed() {
-        maelstrom::measure(dir, &all[0].rows()?, &mut check)?;
+        check.results =
+            Some(maelstrom::measure(dir, &all[0].rows()?, check.set.as_ref(), &mut check.causes)?);
     }
     if check.checked.report.verdict == Verdict::Valid && !all[0].record.key_value {
         // A system that refuses every request of some kind would otherwise pass. A queue that pops has no `ack`.

@@ -1,0 +1,28 @@
+//! Counts the anomalies of a check by kind.
+
+use std::collections::BTreeMap;
+
+use ordeal_history::Report;
+use ordeal_history::check::Analysis;
+
+/// The number of anomalies of each kind.
+pub type KindCounts = BTreeMap<String, usize>;
+
+/// Counts the anomalies of a check of linearizability.
+#[must_use]
+pub fn counts_of_report(report: &Report) -> KindCounts {
+    tally(report.anomalies.iter().map(|anomaly| (anomaly.kind.words(), 1)))
+}
+
+/// Counts the anomalies of any other check.
+pub(super) fn counts_of_analysis(analysis: &Analysis) -> KindCounts {
+    let cycles = analysis.isolation.iter().flat_map(|report| &report.anomalies).map(|it| (&*it.kind, 1));
+    tally(analysis.violations.iter().map(|it| (it.kind, it.count)).chain(cycles))
+}
+
+pub(super) fn tally<'a>(kinds: impl Iterator<Item = (&'a str, usize)>) -> KindCounts {
+    kinds.fold(KindCounts::new(), |mut counts, (kind, count)| {
+        *counts.entry(kind.to_owned()).or_default() += count;
+        counts
+    })
+}
