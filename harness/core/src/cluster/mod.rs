@@ -5,6 +5,7 @@
 //! `spawner`, `tree`, `log`, `log_files` and the `/proc` readers in `proof`.
 //! `freeze` stops all nodes for inspection.
 
+mod active_limit;
 mod external;
 mod faults;
 mod freeze;
@@ -315,4 +316,13 @@ fn format_nodes(nodes: &BTreeSet<NodeId>) -> String {
 
 fn format_links(links: &BTreeSet<Link>) -> String {
     links.iter().map(Link::to_string).collect::<Vec<_>>().join(" ")
+}
+
+fn describe_state(state: &NodeState) -> String {
+    match state {
+        NodeState::Down => "it is down".to_owned(),
+        NodeState::Up { pid } => format!("it runs as pid {pid}"),
+        NodeState::Paused { pid } => format!("pid {pid} is paused"),
+        NodeState::Crashed { how: cause, .. } => format!("it has crashed: {cause}"),
+    }
 }

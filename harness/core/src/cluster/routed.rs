@@ -7,11 +7,10 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use nix::sys::signal::Signal;
 
-use super::Cluster;
-use super::faults::describe_state;
 use super::lifecycle::Lifecycle;
 use super::process::describe;
 use super::running::KILL_TIME_MAX;
+use super::{Cluster, describe_state};
 use crate::node_id::NodeId;
 use crate::system::MaelstromSystem;
 

@@ -12,7 +12,7 @@ use anyhow::Context;
 use nix::errno::Errno;
 use nix::sys::signal::Signal;
 
-use super::faults::limits::ActiveLimit;
+use super::active_limit::ActiveLimit;
 use super::log::NodeLog;
 use super::log_files::LogFiles;
 use super::process::{Crash, Process};

@@ -12,6 +12,7 @@ use nix::errno::Errno;
 
 use super::journal::Journal;
 use super::memory::{Class, Memory};
+use super::pattern::Seen;
 use super::{Kind, Pattern};
 use crate::lab::disk::call::{CallKind, FileCall, FilePath, Side};
 use crate::mask;
@@ -31,19 +32,6 @@ pub(crate) struct Hub {
     clock: Arc<dyn Fn() -> u64 + Send + Sync>,
     state: Mutex<State>,
     released: Condvar,
-}
-
-/// An event, as a trap sees it.
-pub(crate) struct Seen<'a> {
-    pub(crate) node: NodeId,
-    pub(crate) kind: Kind,
-    pub(crate) class: &'a str,
-    /// The text as it is and masked. A rename adds the same for its old path.
-    pub(crate) texts: &'a [&'a str],
-    /// Whether the node is between a restart and being ready.
-    pub(crate) is_starting: bool,
-    /// Whether the node led when it was last probed.
-    pub(crate) leads: Option<bool>,
 }
 
 /// An event that fired a trap.

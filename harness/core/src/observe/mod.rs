@@ -15,5 +15,5 @@ mod journal;
 pub mod memory;
 mod pattern;
 
-pub(crate) use hub::{Hit, Hub, Phase, Release, Seen, Trap};
-pub(crate) use pattern::{Kind, Pattern};
+pub(crate) use hub::{Hit, Hub, Phase, Release, Trap};
+pub(crate) use pattern::{Kind, Pattern, Seen};

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use crate::lab::disk::call::{CallKind, Side};
+use crate::node_id::NodeId;
 
 /// A kind of event.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -107,6 +108,19 @@ fn is_glob_match(glob: &str, text: &str) -> bool {
 
 fn contains_in_order<'a>(text: &str, mut pieces: impl Iterator<Item = &'a str>) -> bool {
     pieces.try_fold(text, |rest, piece| Some(rest.split_once(piece)?.1)).is_some()
+}
+
+/// An event, as a trap sees it.
+pub(crate) struct Seen<'a> {
+    pub(crate) node: NodeId,
+    pub(crate) kind: Kind,
+    pub(crate) class: &'a str,
+    /// The text as it is and masked. A rename adds the same for its old path.
+    pub(crate) texts: &'a [&'a str],
+    /// Whether the node is between a restart and being ready.
+    pub(crate) is_starting: bool,
+    /// Whether the node led when it was last probed.
+    pub(crate) leads: Option<bool>,
 }
 
 #[cfg(test)]

@@ -9,16 +9,12 @@
 use std::fmt;
 use std::num::NonZeroU64;
 
-use super::{Fault, Role, SyntaxError, Trigger, Victims, Words};
-use crate::lab::Link;
+use super::{Fault, Role, SyntaxError, Victims, Words};
 use crate::lab::disk::DiskFault;
 use crate::lab::disk::call::{CallKind, Side};
 use crate::node_id::NodeId;
 use crate::observe::{Hit, Kind, Pattern, Seen};
 
-/// [`Trigger`] cannot get another variant, so an event trigger is stored as the text of a [`Trigger::Passed`] on this
-/// link, which no cluster has.
-const NO_LINK: Link = Link { from: NodeId(0), to: NodeId(0) };
 /// Far more than an episode has time for.
 const STEPS_MAX: usize = 16;
 
@@ -164,20 +160,6 @@ impl fmt::Display for EventTrigger {
         let mut named = Source::NAMED.into_iter().filter(|(_, source)| *source == self.source);
         named.try_for_each(|(name, _)| write!(f, " on {name}"))?;
         f.write_str(":")
-    }
-}
-
-impl From<EventTrigger> for Trigger {
-    fn from(trigger: EventTrigger) -> Trigger {
-        Trigger::Passed { count: trigger.count, message: trigger.to_string(), link: NO_LINK }
-    }
-}
-
-impl Trigger {
-    /// Returns the event trigger that this one stores, if it does.
-    pub(crate) fn event(&self) -> Option<EventTrigger> {
-        let Trigger::Passed { message, link: NO_LINK, .. } = self else { return None };
-        EventTrigger::read(&mut Words::of(message)).ok()?
     }
 }
 

@@ -19,14 +19,11 @@ use crate::lab::{Impairment, Shape};
 use crate::node_id::NodeId;
 use crate::rng::{Stream, generator};
 
+pub use super::settings::{MAELSTROM_CLIENTS_MAX as CLIENTS_MAX, MAELSTROM_NODES_MAX as NODES_MAX};
+
 /// The value of `--system` that selects Maelstrom nodes.
 #[doc(hidden)]
 pub const SYSTEM: &str = "maelstrom";
-/// The limits of a test. Neither nodes nor clients have threads.
-#[doc(hidden)]
-pub const NODES_MAX: u32 = 1_000;
-#[doc(hidden)]
-pub const CLIENTS_MAX: u32 = 10_000;
 
 /// The flags of `maelstrom test` that no setting of a run stands for.
 #[derive(Debug, Clone, PartialEq, Args)]

@@ -12,6 +12,7 @@ mod options;
 mod overrides;
 mod script;
 mod settings;
+mod slot;
 mod swarm;
 mod text;
 mod trigger;

@@ -8,8 +8,8 @@ use clap::ValueEnum;
 use ordeal_client::wire::{GROUPS_MAX, SHARDS_MAX};
 use serde::{Deserialize, Serialize};
 
+use super::FaultKind;
 use super::faults::Needs;
-use super::{FaultKind, maelstrom};
 use crate::lab::disk::Disks;
 
 /// The largest cluster. On one machine, more processes would measure the scheduler rather than the cluster.
@@ -28,6 +28,10 @@ pub const CLIENTS_PER_KEY_MAX: u32 = 4;
 pub const TIME_MS_MIN: u64 = 1_000;
 /// The longest run: a day.
 pub const TIME_MS_MAX: u64 = 24 * 60 * 60 * 1_000;
+/// The most nodes of a Maelstrom test. They have no threads in the harness.
+pub const MAELSTROM_NODES_MAX: u32 = 1_000;
+/// The most clients of a Maelstrom test. They have no threads either.
+pub const MAELSTROM_CLIENTS_MAX: u32 = 10_000;
 
 /// The settings of a run. Together with the build under test, they determine everything but timing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -270,7 +274,7 @@ impl Settings {
     /// The first invalid value, with its limits.
     pub fn check(&self) -> Result<(), SettingsError> {
         let (nodes_max, clients_max, keys_min) = match self.workload.is_maelstrom() {
-            true => (maelstrom::NODES_MAX, maelstrom::CLIENTS_MAX, 1),
+            true => (MAELSTROM_NODES_MAX, MAELSTROM_CLIENTS_MAX, 1),
             false => (NODES_MAX, CLIENTS_MAX, self.clients.div_ceil(CLIENTS_PER_KEY_MAX)),
         };
         within("--nodes", u64::from(self.nodes), 1, u64::from(nodes_max))?;

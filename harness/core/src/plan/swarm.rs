@@ -4,7 +4,8 @@
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 
-use super::generate::{draw, spare, times};
+use super::generate::{draw, spare};
+use super::slot::times;
 use super::{FaultKind, PlannedFault, Role, Settings, Victims};
 use crate::rng::{Stream, generator};
 

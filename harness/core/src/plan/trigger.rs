@@ -13,6 +13,10 @@ use super::event_trigger::{EventTrigger, names_after};
 use super::lexer::{SyntaxError, Words};
 use crate::lab::Link;
 
+/// [`Trigger`] cannot get another variant, so an event trigger is stored as the text of a [`Trigger::Passed`] on this
+/// link, which no cluster has.
+const NO_LINK: Link = Link { from: NodeId(0), to: NodeId(0) };
+
 /// A condition that a fault waits for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -95,6 +99,20 @@ impl fmt::Display for Trigger {
             }
             Trigger::BeforeSync { count, node } => write!(f, "before sync {count} of {node}:"),
         }
+    }
+}
+
+impl From<EventTrigger> for Trigger {
+    fn from(trigger: EventTrigger) -> Trigger {
+        Trigger::Passed { count: trigger.count, message: trigger.to_string(), link: NO_LINK }
+    }
+}
+
+impl Trigger {
+    /// Returns the event trigger that this one stores, if it does.
+    pub(crate) fn event(&self) -> Option<EventTrigger> {
+        let Trigger::Passed { message, link: NO_LINK, .. } = self else { return None };
+        EventTrigger::read(&mut Words::of(message)).ok()?
     }
 }
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 
-use super::{Verification, describe_state};
-use crate::cluster::{Action, Cluster, NodeState, Unmet};
+use super::Verification;
+use crate::cluster::{Action, Cluster, NodeState, Unmet, describe_state};
 use crate::lab::clocks::{ClockFault, Page};
 use crate::node_id::NodeId;
 

@@ -6,9 +6,9 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use nix::errno::Errno;
 
-use super::{Verification, describe_state};
+use super::Verification;
 use crate::cluster::process::{ExitAllowance, describe};
-use crate::cluster::{Cluster, NodeState, Unmet, proof};
+use crate::cluster::{Cluster, NodeState, Unmet, describe_state, proof};
 use crate::lab::disk::call::{CallKind, Side};
 use crate::lab::disk::self_test::{Answer, probe};
 use crate::lab::disk::{Disk, DiskFault};

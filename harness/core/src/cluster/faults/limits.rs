@@ -1,68 +1,18 @@
 //! Limits a node's CPU time, file descriptors or memory. A node may exit when it runs out of memory.
-//!
-//! A harness thread throttles the CPU with SIGSTOP and SIGCONT. It holds the node's lock while the node is
-//! stopped, so that no other action sees the node in that state.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
-use std::sync::{Arc, Mutex, PoisonError};
-use std::thread::JoinHandle;
-use std::time::Duration;
+use std::collections::BTreeSet;
+use std::sync::PoisonError;
 
 use anyhow::{Context, bail, ensure};
-use nix::sys::signal::Signal;
-use rustix::process::{Pid, Resource, Rlimit, prlimit};
+use rustix::process::{Pid, Rlimit, prlimit};
 
-use super::{Verification, describe_state};
+use super::Verification;
+use crate::cluster::active_limit::{ActiveLimit, Limited, Throttle};
 use crate::cluster::process::{ExitAllowance, Process};
 use crate::cluster::running::Slot;
-use crate::cluster::{Cluster, NodeState};
+use crate::cluster::{Cluster, NodeState, describe_state};
 use crate::lab::limits::ResourceLimit;
 use crate::node_id::NodeId;
-
-/// The period of CPU throttling.
-const THROTTLE_PERIOD: Duration = Duration::from_millis(50);
-
-/// An active resource limit.
-#[derive(Debug)]
-pub(crate) enum ActiveLimit {
-    /// CPU throttling, which ends when this is dropped.
-    Time(Throttle),
-    /// A lowered rlimit, with the main pid and each process's previous limit.
-    Limited { resource_kind: Limited, main: i32, before: BTreeMap<i32, Rlimit> },
-}
-
-/// A resource that has an rlimit.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Limited {
-    Files,
-    Memory,
-}
-
-impl Limited {
-    fn resource(self) -> Resource {
-        match self {
-            Limited::Files => Resource::Nofile,
-            Limited::Memory => Resource::As,
-        }
-    }
-
-    /// As the kernel names it in `/proc/PID/limits`.
-    fn name(self) -> &'static str {
-        match self {
-            Limited::Files => "Max open files",
-            Limited::Memory => "Max address space",
-        }
-    }
-}
-
-/// A thread that throttles a node.
-#[derive(Debug)]
-pub(crate) struct Throttle {
-    /// Dropping this stops the thread.
-    end: Option<Sender<()>>,
-    thread: Option<JoinHandle<()>>,
-}
 
 impl Cluster {
     pub(crate) fn set_resource_limit(&self, node: NodeId, resource_limit: ResourceLimit) -> Verification {
@@ -75,7 +25,7 @@ impl Cluster {
             ResourceLimit::Cpu { percent } => {
                 ensure!((1..100).contains(&percent), "invalid CPU share {percent} %");
                 let pid = running(slot)?;
-                let (throttle, proven) = Throttle::start(slot, percent)?;
+                let (throttle, proven) = Throttle::start(&slot.process, &slot.action_lock, percent)?;
 
                 let applied = (self.clock)();
                 let proof = proven.recv().context("the throttling thread has exited")??;
@@ -175,68 +125,6 @@ fn lower_all(
     let others = process.pids().into_iter().filter(|&pid| pid != main);
     let before = others.filter_map(|pid| Some((pid, lower(pid).ok()?.0))).chain([(main, original)]).collect();
     Ok((ActiveLimit::Limited { resource_kind, main, before }, limit))
-}
-
-impl Throttle {
-    /// The receiver gets the evidence of the first stop.
-    fn start(slot: &Slot, percent: u32) -> anyhow::Result<(Throttle, Receiver<anyhow::Result<String>>)> {
-        let ((end, ended), (proof_sender, proven)) = (mpsc::channel(), mpsc::channel());
-        let (process, turn) = (Arc::clone(&slot.process), Arc::clone(&slot.action_lock));
-        let thread = std::thread::Builder::new().name("slow a node".to_owned());
-        let thread = thread.spawn(move || slow(&process, &turn, percent, &ended, &proof_sender))?;
-        Ok((Throttle { end: Some(end), thread: Some(thread) }, proven))
-    }
-}
-
-impl Drop for Throttle {
-    fn drop(&mut self) {
-        self.end.take();
-        if let Some(thread) = self.thread.take() {
-            let _ = thread.join();
-        }
-    }
-}
-
-fn slow(
-    process: &Process,
-    turn: &Mutex<()>,
-    percent: u32,
-    ended: &Receiver<()>,
-    proof_sender: &Sender<anyhow::Result<String>>,
-) {
-    let runs = THROTTLE_PERIOD * percent / 100;
-    let is_over = |pause| ended.recv_timeout(pause) != Err(RecvTimeoutError::Timeout);
-    for round in 0u64.. {
-        {
-            let _guard = turn.lock().unwrap_or_else(PoisonError::into_inner);
-            // A node that is paused or down needs no throttling.
-            let pid = match process.state() {
-                NodeState::Up { .. } => process.signal(Signal::SIGSTOP),
-                state @ (NodeState::Down | NodeState::Paused { .. } | NodeState::Crashed { .. }) => {
-                    Err(anyhow::anyhow!("{}", describe_state(&state)))
-                }
-            };
-            if round == 0 {
-                // The receiver may be gone.
-                let _ = proof_sender.send(
-                    pid.as_ref()
-                        .map_err(|error| anyhow::anyhow!("{error:#}"))
-                        .and_then(|_| process.verify_stopped()),
-                );
-            }
-            let over = is_over(THROTTLE_PERIOD - runs);
-            if pid.is_ok() {
-                // The node may have just exited.
-                let _ = process.signal(Signal::SIGCONT);
-            }
-            if over {
-                return;
-            }
-        }
-        if is_over(runs) {
-            return;
-        }
-    }
 }
 
 fn running(slot: &Slot) -> anyhow::Result<i32> {

@@ -19,7 +19,7 @@ use nix::sys::signal::Signal;
 
 use super::process::describe;
 use super::running::KILL_TIME_MAX;
-use super::{Action, Cluster, Evidence, NodeState, NotVerified, Unmet, proof};
+use super::{Action, Cluster, Evidence, NodeState, NotVerified, Unmet, describe_state, proof};
 use crate::lab::{Impairment, Link, PROBE_TIMEOUT, all_links};
 use crate::node_id::NodeId;
 use crate::observe::Release;
@@ -207,14 +207,5 @@ impl Cluster {
             undone.with_context(|| format!("{refused:#}; and it cannot be undone"))?;
         }
         Ok((applied, proven?))
-    }
-}
-
-pub(super) fn describe_state(state: &NodeState) -> String {
-    match state {
-        NodeState::Down => "it is down".to_owned(),
-        NodeState::Up { pid } => format!("it runs as pid {pid}"),
-        NodeState::Paused { pid } => format!("pid {pid} is paused"),
-        NodeState::Crashed { how: cause, .. } => format!("it has crashed: {cause}"),
     }
 }

@@ -7,7 +7,7 @@ use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
 use crate::lab::clocks::ClockFault;
 use crate::node_id::NodeId;
-use crate::plan::generate::draw_variants;
+use crate::plan::slot::draw_variants;
 use crate::plan::{Fault, PlannedFault, Settings, SyntaxError, Victims, Words};
 use crate::rng::{Stream, generator};
 

@@ -3,7 +3,7 @@
 use std::fmt;
 
 use super::{Descriptor, Generator, Needs};
-use crate::plan::generate::Slot;
+use crate::plan::slot::Slot;
 use crate::plan::{Fault, Moment, Part, SyntaxError, Words};
 
 pub(super) const DESCRIPTOR: Descriptor = Descriptor {

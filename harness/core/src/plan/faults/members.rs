@@ -2,7 +2,7 @@
 
 use super::{Descriptor, Generator, Needs};
 use crate::node_id::NodeId;
-use crate::plan::generate::Choice;
+use crate::plan::slot::Choice;
 use crate::plan::{Fault, MembersChange, Settings, SyntaxError, VOTERS_MIN, Victims, Words};
 
 pub(super) const DESCRIPTOR: Descriptor = Descriptor {

@@ -20,7 +20,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::generate::Slot;
+use super::slot::Slot;
 use super::{Fault, MembersChange, PlannedFault, Settings, SyntaxError, Words};
 use crate::cluster::Action;
 use crate::node_id::NodeId;

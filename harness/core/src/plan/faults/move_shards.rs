@@ -4,7 +4,7 @@ use ordeal_client::wire::ShardId;
 use rand::RngExt;
 
 use super::{Descriptor, Generator, Needs};
-use crate::plan::generate::Slot;
+use crate::plan::slot::Slot;
 use crate::plan::{Fault, SyntaxError, Words};
 
 pub(super) const DESCRIPTOR: Descriptor = Descriptor {

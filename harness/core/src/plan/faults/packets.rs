@@ -19,7 +19,7 @@ use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
 use crate::lab::{Impairment, Link, all_links};
 use crate::node_id::NodeId;
-use crate::plan::generate::times;
+use crate::plan::slot::times;
 use crate::plan::{Fault, PlannedFault, Role, Settings, SyntaxError, Victims, Words};
 use crate::rng::{Stream, generator};
 

@@ -14,7 +14,7 @@ use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
 use crate::lab::{Link, Shape, all_links};
 use crate::node_id::NodeId;
-use crate::plan::generate::Slot;
+use crate::plan::slot::Slot;
 use crate::plan::{Fault, Role, SyntaxError, Victims, Words};
 
 pub(super) const DESCRIPTOR: Descriptor = Descriptor {

@@ -3,7 +3,7 @@
 use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
 use crate::node_id::NodeId;
-use crate::plan::generate::choose;
+use crate::plan::slot::choose;
 use crate::plan::{Fault, Victims};
 
 pub(super) const DESCRIPTOR: Descriptor = Descriptor {

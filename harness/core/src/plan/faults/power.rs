@@ -14,7 +14,7 @@ use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
 use crate::lab::disk::{Loss, Torn};
 use crate::node_id::NodeId;
-use crate::plan::generate::{Extent, times};
+use crate::plan::slot::{Extent, times};
 use crate::plan::{Fault, PlannedFault, Settings, SyntaxError, Victims, Words};
 use crate::rng::{Stream, generator};
 

@@ -7,7 +7,7 @@ use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
 use crate::lab::limits::ResourceLimit;
 use crate::node_id::NodeId;
-use crate::plan::generate::draw_variants;
+use crate::plan::slot::draw_variants;
 use crate::plan::{Fault, PlannedFault, Settings, SyntaxError, VOTERS_MIN, Victims, Words};
 use crate::rng::{Stream, generator};
 
