@@ -66,12 +66,12 @@ impl Throttle {
         action_lock: &Arc<Mutex<()>>,
         percent: u32,
     ) -> anyhow::Result<(Throttle, Receiver<anyhow::Result<String>>)> {
-        let ((end, ended), (proof_sender, proven)) = (mpsc::channel(), mpsc::channel());
+        let ((end, ended), (proof_sender, verification)) = (mpsc::channel(), mpsc::channel());
         let (process, action_lock) = (Arc::clone(process), Arc::clone(action_lock));
         let thread = std::thread::Builder::new().name("slow a node".to_owned());
         let thread =
             thread.spawn(move || throttle(&process, &action_lock, percent, &ended, &proof_sender))?;
-        Ok((Throttle { end: Some(end), thread: Some(thread) }, proven))
+        Ok((Throttle { end: Some(end), thread: Some(thread) }, verification))
     }
 }
 

@@ -25,10 +25,10 @@ impl Cluster {
             ResourceLimit::Cpu { percent } => {
                 ensure!((1..100).contains(&percent), "invalid CPU share {percent} %");
                 let pid = running(slot)?;
-                let (throttle, proven) = Throttle::start(&slot.process, &slot.action_lock, percent)?;
+                let (throttle, verification) = Throttle::start(&slot.process, &slot.action_lock, percent)?;
 
                 let applied = (self.clock)();
-                let proof = proven.recv().context("the throttling thread has exited")??;
+                let proof = verification.recv().context("the throttling thread has exited")??;
                 *active_limit = Some(ActiveLimit::Time(throttle));
                 Ok((applied, format!("pid {pid}: {proof} for {} % of the time", 100 - percent)))
             }

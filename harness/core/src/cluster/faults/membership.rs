@@ -133,7 +133,7 @@ impl Cluster {
         loop {
             match prove(&self.views()) {
                 Err(_) if since.elapsed() < VISIBLE_TIME_MAX => std::thread::sleep(POLL_INTERVAL),
-                proven => return proven,
+                verification => return verification,
             }
         }
     }

@@ -42,7 +42,7 @@ impl Cluster {
         {
             self.hub.release(*node, Release::Proceed);
         }
-        let proven = match action {
+        let verification = match action {
             Action::Kill { node } => self.with_node_lock(*node, Self::kill),
             Action::Start { node } => self.with_node_lock(*node, Self::start_again),
             Action::Pause { node } => self.with_node_lock(*node, Self::pause),
@@ -77,7 +77,7 @@ impl Cluster {
             Action::Leave { group } => self.leave(*group),
             Action::Join { group } => self.join(*group),
         };
-        match proven {
+        match verification {
             Ok((applied_ns, proof)) => {
                 Ok(Evidence { asked_ns, applied_ns, verified_ns: (self.clock)(), proof })
             }
@@ -200,12 +200,12 @@ impl Cluster {
         let _guard = self.network.lock().unwrap_or_else(PoisonError::into_inner);
         let result = self.lab.treat(links, impairment, seed);
         let applied = (self.clock)();
-        let proven = result.and_then(|()| self.lab.prove_treated(links, impairment));
-        if let Err(refused) = &proven {
+        let verification = result.and_then(|()| self.lab.prove_treated(links, impairment));
+        if let Err(refused) = &verification {
             // Roll back an impairment that could not be verified.
             let undone = self.lab.treat(&BTreeSet::new(), &Impairment::default(), seed);
             undone.with_context(|| format!("{refused:#}; and it cannot be undone"))?;
         }
-        Ok((applied, proven?))
+        Ok((applied, verification?))
     }
 }

@@ -220,9 +220,9 @@ mod tests {
         fn on_the_ring_each_node_sees_a_different_majority(order in order()) {
             let peers = reachable(&order, &Shape::Ring.links(&order));
             let majority = order.len() / 2 + 1;
-            prop_assert!(peers.values().all(|of| of.len() >= majority));
+            prop_assert!(peers.values().all(|reached| reached.len() >= majority));
             if Shape::Ring.fits(order.len()) {
-                prop_assert!(peers.values().all(|of| of.len() < order.len()));
+                prop_assert!(peers.values().all(|reached| reached.len() < order.len()));
                 prop_assert_eq!(peers.values().collect::<BTreeSet<_>>().len(), order.len());
             }
         }

@@ -48,37 +48,37 @@ impl InvariantMonitor {
     /// Records a node's status and checks it.
     #[doc(hidden)]
     pub fn note(&mut self, view: &NodeView) {
-        for of in &view.groups {
-            if of.leads {
-                let leader = *self.leaders.entry((of.group, of.term)).or_insert(view.node);
+        for replica in &view.groups {
+            if replica.leads {
+                let leader = *self.leaders.entry((replica.group, replica.term)).or_insert(view.node);
                 if leader != view.node {
                     self.find(format!(
                         "{leader} and {} both lead g{} in term {}",
-                        view.node, of.group, of.term
+                        view.node, replica.group, replica.term
                     ));
                 }
             }
             // A probe that does not report log positions leaves `last` at zero.
-            if of.last > 0 {
-                self.check_completeness(view.node, of);
-                self.check_voters(view.node, of);
+            if replica.last > 0 {
+                self.check_completeness(view.node, replica);
+                self.check_voters(view.node, replica);
             }
-            self.log_bytes_max = self.log_bytes_max.max(of.log_bytes);
-            self.snapshot_max = self.snapshot_max.max(of.snapshot);
-            let states = self.states.entry(of.group).or_default();
+            self.log_bytes_max = self.log_bytes_max.max(replica.log_bytes);
+            self.snapshot_max = self.snapshot_max.max(replica.snapshot);
+            let states = self.states.entry(replica.group).or_default();
             if states.len() >= STATES_MAX {
                 states.pop_first();
             }
-            match states.entry(of.applied) {
+            match states.entry(replica.applied) {
                 Entry::Vacant(free) => {
-                    free.insert((of.digest, view.node));
+                    free.insert((replica.digest, view.node));
                 }
                 Entry::Occupied(entry) => {
                     let (digest, node) = *entry.get();
-                    if digest != of.digest {
+                    if digest != replica.digest {
                         self.find(format!(
                             "{node} and {} have applied g{} up to {} and differ: digests {digest:016x} and {:016x}",
-                            view.node, of.group, of.applied, of.digest
+                            view.node, replica.group, replica.applied, replica.digest
                         ));
                     } else if node != view.node {
                         self.compared += 1;
@@ -89,13 +89,13 @@ impl InvariantMonitor {
     }
 
     /// An entry that was applied in some term is in the log of every later leader.
-    fn check_completeness(&mut self, node: NodeId, of: &GroupView) {
-        let GroupView { group, term, last, .. } = *of;
-        let highest = self.applied.entry((group, term)).or_insert((of.applied, node));
-        *highest = (*highest).max((of.applied, node));
+    fn check_completeness(&mut self, node: NodeId, replica: &GroupView) {
+        let GroupView { group, term, last, .. } = *replica;
+        let highest = self.applied.entry((group, term)).or_insert((replica.applied, node));
+        *highest = (*highest).max((replica.applied, node));
         let earlier =
             self.applied.range((group, 0)..(group, term)).rev().take(TERMS_COMPARED).map(|(_, seen)| *seen);
-        if of.leads
+        if replica.leads
             && let Some((index, other)) = earlier.max().filter(|(index, _)| *index > last)
         {
             self.find(format!(
@@ -104,20 +104,21 @@ impl InvariantMonitor {
         }
     }
 
-    fn check_voters(&mut self, node: NodeId, of: &GroupView) {
+    fn check_voters(&mut self, node: NodeId, replica: &GroupView) {
         // A joining node knows no voters until it reaches the entry that adds it.
-        if of.applied != of.last || of.voters.is_empty() {
+        if replica.applied != replica.last || replica.voters.is_empty() {
             return;
         }
-        let seen = self.voters.entry(of.group).or_default();
+        let seen = self.voters.entry(replica.group).or_default();
         if seen.len() >= STATES_MAX {
             seen.pop_first();
         }
-        let (voters, other) = seen.entry(of.last).or_insert_with(|| (of.voters.clone(), node)).clone();
-        if voters != of.voters {
+        let (voters, other) =
+            seen.entry(replica.last).or_insert_with(|| (replica.voters.clone(), node)).clone();
+        if voters != replica.voters {
             self.find(format!(
                 "{other} and {node} have the same log of g{} but different voters: {voters:?} and {:?}",
-                of.group, of.voters
+                replica.group, replica.voters
             ));
         }
     }
@@ -136,8 +137,8 @@ pub(crate) fn have_converged(views: &BTreeMap<NodeId, NodeView>, nodes: &[NodeId
     nodes.iter().all(|node| {
         views.get(node).is_some_and(|view| {
             // A node keeps an empty, idle replica of each group that it does not belong to.
-            let mut members = view.groups.iter().filter(|of| of.is_of(*node));
-            members.all(|of| *applied.entry(of.group).or_insert(of.applied) == of.applied)
+            let mut members = view.groups.iter().filter(|replica| replica.is_of(*node));
+            members.all(|replica| *applied.entry(replica.group).or_insert(replica.applied) == replica.applied)
         })
     })
 }
@@ -190,8 +191,8 @@ mod tests {
     #[test]
     fn replicas_have_converged_when_all_report_the_same_applied_index() {
         let check = |applied: &[(u32, u64)], expected: bool| {
-            let of = |&(node, applied): &(u32, u64)| (NodeId(node), view(node, 1, false, applied, 7));
-            let views: BTreeMap<_, _> = applied.iter().map(of).collect();
+            let replica = |&(node, applied): &(u32, u64)| (NodeId(node), view(node, 1, false, applied, 7));
+            let views: BTreeMap<_, _> = applied.iter().map(replica).collect();
             assert_eq!(have_converged(&views, &[1, 2, 3].map(NodeId)), expected, "{applied:?}");
         };
         // n3 is not a voter of any group, so its replica is idle.

@@ -85,8 +85,8 @@ pub(crate) struct Change {
 }
 
 /// The result of the attempts.
-enum Ended {
-    Proven,
+enum Outcome {
+    Verified,
     Missed(NotVerified),
 }
 
@@ -127,12 +127,12 @@ impl Changes<'_> {
                 done: planned.as_executed(at_ms, self.stage.answered()),
             };
             let began = match self.begin(&planned.fault, &mut change, until)? {
-                Ended::Proven => {
+                Outcome::Verified => {
                     succeeded += 1;
                     self.stop.wait_until(until);
                     true
                 }
-                Ended::Missed(reason) => {
+                Outcome::Missed(reason) => {
                     missed.extend(Some(reason).filter(|reason| !reason.waits));
                     false
                 }
@@ -146,7 +146,7 @@ impl Changes<'_> {
                 if succeeded == 0 && missed.len() + 1 >= PLANNED_FOR_ONE_SUCCESS && !self.stop.is_set() =>
             {
                 let name = format!("none of {}", kind.counted(missed.len() + 1));
-                Err(self.refuse(Cause::SetUp, None, name, reason)?)
+                Err(self.fail(Cause::SetUp, None, name, reason)?)
             }
             _ => Ok(None),
         }
@@ -162,11 +162,11 @@ impl Changes<'_> {
         let (mut watch, trigger) = (Watch::default(), planned.anchor.as_ref());
         while !watch.has_fired(trigger, self.stage) {
             if self.stop.wait(POLL_INTERVAL) || Instant::now() >= end {
-                watch.ends(trigger, self.stage);
+                watch.release(trigger, self.stage);
                 return None;
             }
         }
-        watch.ends(trigger, self.stage);
+        watch.release(trigger, self.stage);
         Some(if planned.anchor.is_some() { Instant::now() } else { due })
     }
 
@@ -176,8 +176,8 @@ impl Changes<'_> {
     }
 
     /// Retries a change until it is verified or must be given up.
-    fn begin(&self, fault: &Fault, change: &mut Change, until: Instant) -> Result<Ended, ScheduleError> {
-        let ended = match fault {
+    fn begin(&self, fault: &Fault, change: &mut Change, until: Instant) -> Result<Outcome, ScheduleError> {
+        let outcome = match fault {
             Fault::Members { change: MembersChange::Joins(node) } => self.join(*node, change, until)?,
             Fault::Members { change: MembersChange::Leaves(victims) } => {
                 let node = self.node_to_remove(victims);
@@ -202,8 +202,8 @@ impl Changes<'_> {
             }
             _ => unreachable!("{fault} does not use the admin API"),
         };
-        match &ended {
-            Ended::Proven => self.events.write(&Event::FaultBegan {
+        match &outcome {
+            Outcome::Verified => self.events.write(&Event::FaultBegan {
                 fault: change.fault,
                 kind: change.kind,
                 name: change.name.clone(),
@@ -211,25 +211,27 @@ impl Changes<'_> {
                 evidence: change.evidence.clone(),
                 done: Some(change.done.clone()),
             })?,
-            Ended::Missed(NotVerified { action, reason, .. }) => self.events.write(&Event::FaultMissed {
-                at_ns: (self.now_ns)(),
-                fault: change.fault,
-                kind: change.kind,
-                name: change.name.clone(),
-                reason: format!("{action}: {reason}"),
-            })?,
+            Outcome::Missed(NotVerified { action, reason, .. }) => {
+                self.events.write(&Event::FaultMissed {
+                    at_ns: (self.now_ns)(),
+                    fault: change.fault,
+                    kind: change.kind,
+                    name: change.name.clone(),
+                    reason: format!("{action}: {reason}"),
+                })?
+            }
         }
-        Ok(ended)
+        Ok(outcome)
     }
 
-    fn join(&self, node: NodeId, change: &mut Change, until: Instant) -> Result<Ended, ScheduleError> {
+    fn join(&self, node: NodeId, change: &mut Change, until: Instant) -> Result<Outcome, ScheduleError> {
         change.name = format!("members plus {node}");
         change.undo = vec![Action::Remove { node }, Action::Kill { node }];
         match self.stage.act(&Action::Start { node }) {
             Ok(started) => change.evidence.push(started),
             // Other active faults cannot explain this failure.
             Err(reason) => {
-                return Err(self.refuse(Cause::Cluster, Some(change.fault), change.name.clone(), reason)?);
+                return Err(self.fail(Cause::Cluster, Some(change.fault), change.name.clone(), reason)?);
             }
         }
         self.retry(change, until, |_| self.stage.act(&Action::Add { node }))
@@ -246,7 +248,8 @@ impl Changes<'_> {
         let Some((&group, &(_, leader))) = leaders.iter().rev().nth(turn % leaders.len().max(1)) else {
             return refuse("no node claims to lead");
         };
-        let group_view = views.get(&leader).and_then(|view| view.groups.iter().find(|of| of.group == group));
+        let group_view =
+            views.get(&leader).and_then(|view| view.groups.iter().find(|replica| replica.group == group));
         let Some(group_view) = group_view else { return refuse("its leader does not know the group") };
         let states = self.stage.states();
         let is_eligible = |node: &&NodeId| {
@@ -276,13 +279,13 @@ impl Changes<'_> {
         change: &mut Change,
         until: Instant,
         attempt: impl Fn(&mut Change) -> Result<Evidence, NotVerified>,
-    ) -> Result<Ended, ScheduleError> {
+    ) -> Result<Outcome, ScheduleError> {
         let (mut since, end) = (Instant::now(), self.end());
         loop {
             let reason = match attempt(change) {
                 Ok(proof) => {
                     change.evidence.push(proof);
-                    return Ok(Ended::Proven);
+                    return Ok(Outcome::Verified);
                 }
                 Err(reason) => reason,
             };
@@ -290,15 +293,15 @@ impl Changes<'_> {
                 // The timeout starts once the change is possible, if that happens within this run.
                 since = Instant::now();
                 if self.stop.wait(PAUSE) || since >= end {
-                    return Ok(Ended::Missed(reason));
+                    return Ok(Outcome::Missed(reason));
                 }
                 continue;
             }
             if self.stop.wait(PAUSE) || (self.trouble.since(since) && Instant::now() >= until) {
-                return Ok(Ended::Missed(reason));
+                return Ok(Outcome::Missed(reason));
             }
             if !self.trouble.since(since) && since.elapsed() >= self.calm {
-                return Err(self.refuse(Cause::SetUp, Some(change.fault), change.name.clone(), reason)?);
+                return Err(self.fail(Cause::SetUp, Some(change.fault), change.name.clone(), reason)?);
             }
         }
     }
@@ -346,7 +349,7 @@ impl Changes<'_> {
                 return Ok(None);
             }
             if !self.trouble.since(since) && since.elapsed() >= self.calm {
-                return Err(self.refuse(
+                return Err(self.fail(
                     cause_of(action),
                     Some(change.fault),
                     format!("undo {}", change.name),
@@ -358,7 +361,7 @@ impl Changes<'_> {
         }
     }
 
-    fn refuse(
+    fn fail(
         &self,
         cause: Cause,
         fault: Option<usize>,
@@ -395,11 +398,13 @@ fn next_step(target: &dyn FaultTarget, plan: &Plan) -> Option<Result<Action, Not
     let (first, spare) = (plan.settings.node_ids(), plan.settings.spare());
     let views = target.views();
     let leaders = leaders(&views);
-    let reported = views.values().flat_map(|view| &view.groups).map(|of| of.group);
+    let reported = views.values().flat_map(|view| &view.groups).map(|replica| replica.group);
     let groups: BTreeSet<u32> = reported.chain(1..=plan.settings.groups).collect();
     for group in groups {
         let leader = leaders.get(&group).and_then(|(_, leader)| views.get(leader));
-        let Some(group_view) = leader.and_then(|view| view.groups.iter().find(|of| of.group == group)) else {
+        let Some(group_view) =
+            leader.and_then(|view| view.groups.iter().find(|replica| replica.group == group))
+        else {
             return refuse(format!("no node claims to lead g{group}"));
         };
         if let Some(&node) = first.iter().find(|node| !group_view.voters.contains(node)) {

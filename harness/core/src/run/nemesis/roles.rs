@@ -54,7 +54,7 @@ pub(crate) fn find(victims: &Victims, target: &dyn FaultTarget, cluster: &[NodeI
 /// Returns the leader of a group with a migration at one of these stages.
 fn mover(views: &BTreeMap<NodeId, NodeView>, stages: &[MoveStage]) -> Option<NodeId> {
     let moves = |group: u32, node: NodeId| {
-        let group_view = views.get(&node)?.groups.iter().find(|of| of.group == group)?;
+        let group_view = views.get(&node)?.groups.iter().find(|replica| replica.group == group)?;
         group_view.moves.values().any(|stage| stages.contains(stage)).then_some(node)
     };
     leaders(views).into_iter().find_map(|(group, (_, node))| moves(group, node))

@@ -120,7 +120,7 @@ impl<'a> Schedule<'a> {
     /// Releases anything held for a fault that has been injected or missed.
     fn release(&mut self, fault: usize) {
         let trigger = self.plan.faults[fault].anchor.as_ref();
-        self.watches.remove(&fault).unwrap_or_default().ends(trigger, self.target);
+        self.watches.remove(&fault).unwrap_or_default().release(trigger, self.target);
     }
 
     fn begin(&mut self, number: usize, at_ms: u64) -> Result<(), ScheduleError> {

@@ -80,7 +80,7 @@ impl Watch {
     }
 
     /// Releases a held call once the fault has been injected or missed.
-    pub(crate) fn ends(&mut self, trigger: Option<&Trigger>, target: &dyn FaultTarget) {
+    pub(crate) fn release(&mut self, trigger: Option<&Trigger>, target: &dyn FaultTarget) {
         self.armed = None;
         if let Some(Trigger::BeforeSync { node, .. }) = trigger {
             target.hold_sync(*node, None);

@@ -87,8 +87,8 @@ fn moment(views: &Views, moving: &Moving, begun: &mut bool) -> Moment {
     let leaders = leaders(views);
     let stage_in = |group: u32| -> Option<Option<MoveStage>> {
         let (_, leader) = leaders.get(&group)?;
-        let of = views.get(leader)?.groups.iter().find(|of| of.group == group)?;
-        Some(of.moves.get(&moving.shard).copied())
+        let replica = views.get(leader)?.groups.iter().find(|replica| replica.group == group)?;
+        Some(replica.moves.get(&moving.shard).copied())
     };
     match (stage_in(moving.from), stage_in(moving.to)) {
         (Some(Some(MoveStage::Frozen)), _) => {

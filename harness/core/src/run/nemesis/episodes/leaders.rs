@@ -21,7 +21,9 @@ pub(super) struct Leaders {
 impl Leaders {
     pub(super) fn of(cluster: &Cluster) -> Leaders {
         let views = cluster.views();
-        let claims = views.values().filter(|view| view.groups.iter().any(|of| of.group == 1 && of.leads));
+        let claims = views
+            .values()
+            .filter(|view| view.groups.iter().any(|replica| replica.group == 1 && replica.leads));
         let (others, followers) = Default::default();
         Leaders {
             has_probe: !views.is_empty(),

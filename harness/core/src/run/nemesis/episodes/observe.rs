@@ -113,7 +113,7 @@ impl Context<'_> {
         let address = self.cluster.address(node).filter(|_| self.leaders.has_probe && can_answer())?;
         let view = self.cluster.view(node, address, PROBE_TIMEOUT)?;
         self.run.monitor.observe(&self.run.session, &view);
-        view.groups.into_iter().find(|of| of.group == self.group)
+        view.groups.into_iter().find(|replica| replica.group == self.group)
     }
 
     pub(super) fn term(&self, node: NodeId) -> u64 {
