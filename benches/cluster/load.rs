@@ -38,8 +38,8 @@ impl Load {
     ) -> Vec<Instant> {
         let mut pipeline = Pipeline::new(config, 1).expect("a client");
         let (mut answers, since, mut submitted) = (Vec::new(), Instant::now(), 0);
-        while !stop.load(Ordering::Relaxed) || pipeline.under_way() > 0 {
-            while !stop.load(Ordering::Relaxed) && self.should_submit(submitted, since, pipeline.under_way())
+        while !stop.load(Ordering::Relaxed) || pipeline.in_flight() > 0 {
+            while !stop.load(Ordering::Relaxed) && self.should_submit(submitted, since, pipeline.in_flight())
             {
                 let operation = Operation::Write { key: key(submitted), op: WriteOp::Put(vec![7; BYTES]) };
                 pipeline.submit(submitted, operation).expect("the pipeline has capacity");

@@ -98,7 +98,7 @@ pub fn migrate_shard(administrator: &mut Client) -> (Instant, Instant) {
     let to = if owner.group == GroupId(1) { GroupId(2) } else { GroupId(1) };
     let change = AdminChange::Move { shard: ShardId(0), to };
     let started = Instant::now();
-    let decided = administrator.reshape(CommandId::new(), now.number, &change).expect("a decision");
+    let decided = administrator.reconfigure(CommandId::new(), now.number, &change).expect("a decision");
     assert!(matches!(decided, Decision::Done { .. }), "{decided:?}");
     while now.owner(ShardId(0)).is_none_or(|owner| owner.group != to) {
         now = administrator.watch(now.number).expect("news");

@@ -78,7 +78,7 @@ impl Cluster {
         let mut pipeline = Pipeline::new(config, connections).expect("a client");
         let (mut submitted, mut completed) = (0, 0);
         while completed < entries {
-            while submitted < entries && pipeline.under_way() < in_flight {
+            while submitted < entries && pipeline.in_flight() < in_flight {
                 let (key, op) = (key(submitted), WriteOp::Put(vec![7; bytes]));
                 pipeline.submit(submitted, Operation::Write { key, op }).expect("the pipeline has capacity");
                 submitted += 1;

@@ -348,7 +348,7 @@ fn stopped() {
     let run = Store::at(&config.store).find("latest").unwrap();
     let status = std::fs::read_to_string(run.stopped().join("status")).expect("the nodes' status");
     assert_eq!(status.matches(" is stopped, all ").count(), 3, "{status}");
-    let stderr = std::fs::read_to_string(run.stopped().join("n2.said")).expect("the node's stderr");
+    let stderr = std::fs::read_to_string(run.stopped().join("n2.stderr")).expect("the node's stderr");
     assert!(stderr.contains("n2 starts as pid "), "{stderr}");
     let page = check_stored(&config, &summary);
     let latency = format!("all nodes stopped {:.1} ms after its return", stop.late_ms());

@@ -37,7 +37,7 @@ const EPISODES: [(&str, &str); 31] = [
     ("join-leave", "owns no shard"),
     ("partition", "n"),
     ("flaky-links", "packets"),
-    ("starve", "strain n"),
+    ("starve", "limit n"),
     ("long-outage", "was away for"),
     ("crash-point", " on n"),
     ("compose", " on n"),

@@ -117,7 +117,7 @@ fn a_run_that_stops_at_its_first_violation_saves_the_nodes_state() {
     let status = read("status");
     assert!(status.contains(" is stopped, all ") && status.contains(", leads, last "), "{status}");
     assert!(
-        read("n1.log").contains("frame ") && read("n1.said").contains("INFO"),
+        read("n1.log").contains("frame ") && read("n1.stderr").contains("INFO"),
         "the node's WAL and stderr are saved"
     );
     let other = execute(&mut ordeal(["run", "--stop-at-violation", "--workload", "cas"])).exits(2);
@@ -137,7 +137,7 @@ fn uniform_plans_are_those_of_the_first_release() {
     let args =
         ["run", "--strategy", "uniform", "--dry-run", "--seed", "42", "--groups", "2", "--time", "10s"];
     let plan = execute(&mut ordeal(args)).exits(0).stdout;
-    let released = include_str!("../releases/uniform-seed42.schedule");
+    let released = include_str!("../releases/uniform-seed42.schedule").replace(" strain ", " limit ");
     let lines: Vec<&str> = plan.lines().filter(|line| !line.starts_with('#')).collect();
     // A machine may lack packet, power, disk and clock faults, of which there are two each.
     assert!(lines.len() + 8 >= released.lines().count(), "{plan}");

@@ -32,7 +32,7 @@ enum Work {
 /// The state of a preallocation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Progress {
-    InProgress,
+    Running,
     Ready,
     /// There is no space for it now.
     NoSpace,
@@ -68,7 +68,7 @@ impl Spare {
     /// The state at the last [`Spare::settled`]. Does not block.
     pub(crate) fn progress(&self) -> Progress {
         match &self.work {
-            Work::InProgress(_) => Progress::InProgress,
+            Work::InProgress(_) => Progress::Running,
             Work::Done(Ok(_)) => Progress::Ready,
             Work::Done(Err(error)) if Shortage::behind(error).is_some() => Progress::NoSpace,
             Work::Done(Err(_)) => Progress::Failed,

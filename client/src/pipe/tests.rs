@@ -424,7 +424,7 @@ fn outcomes_are_accurate_under_random_faults() {
                 let refused = seed % 3 == 0 && step > 150;
                 match rng.random_range(0..100) {
                     _ if refused => {
-                        fixture.reply_on(link, request.id, Reply::Refused(RefusalReason::DiskFull))
+                        fixture.reply_on(link, request.id, Reply::Refused(RefusalReason::DiskFull));
                     }
                     0..4 => fixture.reply_on(link, request.id, Reply::Refused(RefusalReason::Busy)),
                     4..6 => kept.push(request.body), // delayed

@@ -153,7 +153,7 @@ pub(super) fn execute(args: &RunArgs) -> CommandResult {
     let (config, options) = args.config()?;
     if args.dry_run {
         let plan = config.plan();
-        let Overrides { node_bin, node_args, .. } = config.asked();
+        let Overrides { node_bin, node_args, .. } = config.overrides();
         let node = Overrides { node_bin, node_args, ..Overrides::default() };
         let mut json = serde_json::json!(plan);
         options.workload.iter().for_each(|name| json["settings"]["workload"] = name.as_str().into());

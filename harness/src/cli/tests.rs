@@ -431,7 +431,7 @@ fn the_uniform_strategy_has_the_documented_defaults() {
     assert_eq!((plan.settings.nodes, plan.settings.clients, plan.settings.time_ms), (5, 10, 30_000));
     // A test cannot enter namespaces or re-execute itself as the binary does, so packet and clock faults may
     // be unavailable here.
-    let capabilities = crate::run::means(5, 1, crate::lab::NetChoice::Auto);
+    let capabilities = crate::run::capabilities(5, 1, crate::lab::NetChoice::Auto);
     let is_available = |kind: &FaultKind| !kind.is_of_groups() && capabilities.lack(*kind).is_none();
     let single_group_kinds = FaultKind::ALL.into_iter().filter(is_available);
     assert!(plan.settings.faults.iter().copied().eq(single_group_kinds) && plan.faults.len() >= 25);

@@ -166,7 +166,7 @@ impl Bundle {
                 Some(name) if !name.contains('{') => self.add(Path::new(name)),
                 // A bare word may be a directory by chance, as in the working directory of a preset's run.
                 None if is_inside(Path::new(word)) && system_dir.join(word).is_file() => {
-                    self.add(Path::new(word))
+                    self.add(Path::new(word));
                 }
                 _ => {}
             }

@@ -45,7 +45,7 @@ pub fn execute_with(config: &RunConfig, options: &Options) -> anyhow::Result<End
         Entry::Elsewhere(code) => Ok(Ended::Elsewhere(code)),
         Entry::Here(choice) => {
             let system = setup::system(config, options)?;
-            Ok(Ended::Here(Box::new(carry_out(config, options, choice, system, &Screen::new())?)))
+            Ok(Ended::Here(Box::new(execute_here(config, options, choice, system, &Screen::new())?)))
         }
     }
 }

@@ -6,7 +6,7 @@ use anyhow::{Context, bail};
 use ordeal_history::Budget;
 
 use super::progress::Screen;
-use super::{RunConfig, carry_out, setup};
+use super::{RunConfig, execute_here, setup};
 use crate::artifacts::{Diagnosis, Event, FaultCount, Requirement, RunDir, RunState, Store, Summary};
 use crate::exit::Cause;
 use crate::lab::sandbox::host;
@@ -161,7 +161,7 @@ impl Replay {
         };
         lab::apart(self.choice.kind, || {
             let system = setup::system(&config, &self.options)?;
-            carry_out(&config, &self.options, self.choice.clone(), system, &Screen::silent())
+            execute_here(&config, &self.options, self.choice.clone(), system, &Screen::silent())
         })
     }
 

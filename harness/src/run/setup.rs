@@ -8,7 +8,7 @@ use ordeal_history::check::Consistency;
 use ordeal_history::check::isolation::ConsistencyModel;
 use rand::seq::IndexedRandom;
 
-use super::{RunConfig, means};
+use super::RunConfig;
 use crate::lab::NetChoice;
 use crate::lab::router::RouterConfig;
 use crate::node_id::NodeId;
@@ -21,7 +21,7 @@ use crate::rng::{Stream, derive};
 use crate::system::external::PRESETS;
 use crate::system::ordeal::certificates::Certificates;
 use crate::system::{self, ExternalSystem, MaelstromSystem, OrdealOptions, OrdealSystem, System};
-use crate::workload::registry::{self, Entry, Promises};
+use crate::workload::registry::{self, ConsistencyOptions, Entry};
 
 /// The flags for which a system file can give defaults.
 const DEFAULT_FLAGS: [&str; 10] = [
@@ -178,7 +178,7 @@ pub(crate) fn resolve_upgrade(options: &mut Options, faults: &[PlannedFault]) ->
 /// Whether the system gets no power losses, and so no `crash-point`, although the machine can watch its files.
 pub(crate) fn needs_kill_points(system: &ExternalSystem, net: NetChoice) -> bool {
     !system.summary().faults.contains(&FaultKind::Power.to_string())
-        && !means(1, 1, net).refused.contains_key(&FaultKind::Power)
+        && !super::capabilities(1, 1, net).refused.contains_key(&FaultKind::Power)
 }
 
 /// Returns the faults that this machine and the system allow.
@@ -189,8 +189,10 @@ pub(crate) fn capabilities(
     wanted: &FaultSet,
     options: &Options,
 ) -> Capabilities {
-    let mut capabilities =
-        Capabilities { replicas: settings.replicas, ..means(settings.nodes, settings.groups, net) };
+    let mut capabilities = Capabilities {
+        replicas: settings.replicas,
+        ..super::capabilities(settings.nodes, settings.groups, net)
+    };
     let Some(system) = external else { return capabilities };
     let (supported, has_episodes) =
         (system.summary().faults, options.is_aimed() && !options.has_uniform_nemesis());
@@ -276,7 +278,7 @@ pub(crate) fn apply_file(
             "the workload {name} is for Maelstrom nodes\nhint: use `ordeal maelstrom test`, or a system file that lists it"
         );
         if options.consistency_models.is_empty()
-            && entry.promises() == Some(Promises::Objects)
+            && entry.consistency_options() == Some(ConsistencyOptions::Objects)
             && !entry.is_key_value()
         {
             options.consistency_models.push(Consistency::Linearizable.into());
@@ -286,7 +288,8 @@ pub(crate) fn apply_file(
     let summary = system.summary();
     refuse_store_flags(&overrides, &options)?;
     ensure!(
-        summary.workloads.contains(&name) || (entry.promises().is_none() && options.test.is_some()),
+        summary.workloads.contains(&name)
+            || (entry.consistency_options().is_none() && options.test.is_some()),
         "{} does not support the workload {name}\nhint: its workloads are {}",
         summary.name,
         summary.workloads.join(", ")
@@ -326,14 +329,15 @@ pub(crate) fn layer(above: (Overrides, Options), mut below: (Overrides, Options)
 /// Refuses consistency models that a workload cannot be checked against.
 fn check_consistency_models(entry: &Entry, options: &mut Options) -> anyhow::Result<()> {
     for model in &options.consistency_models {
-        let hint = match (entry.promises(), model.consistency()) {
-            (Some(Promises::Fixed), None | Some(Consistency::Durable | Consistency::Sequential)) => {
-                "leave it out, or use --workload list-append or mixed"
-            }
-            (Some(Promises::Objects), None) => {
+        let hint = match (entry.consistency_options(), model.consistency()) {
+            (
+                Some(ConsistencyOptions::Fixed),
+                None | Some(Consistency::Durable | Consistency::Sequential),
+            ) => "leave it out, or use --workload list-append or mixed",
+            (Some(ConsistencyOptions::Objects), None) => {
                 "use linearizable, sequential or durable, or --workload list-append"
             }
-            (Some(Promises::Isolation), Some(Consistency::Durable)) => {
+            (Some(ConsistencyOptions::Isolation), Some(Consistency::Durable)) => {
                 "use an isolation level, such as read-committed"
             }
             _ => continue,
@@ -343,7 +347,7 @@ fn check_consistency_models(entry: &Entry, options: &mut Options) -> anyhow::Res
             entry.workload().name()
         );
     }
-    if entry.promises() == Some(Promises::Fixed) {
+    if entry.consistency_options() == Some(ConsistencyOptions::Fixed) {
         options.consistency_models.clear();
     }
     Ok(())

@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 use ordeal_client::wire::NodeId;
 use ordeal_harness::cluster::{Action, Cluster};
-use ordeal_harness::lab::{self, Lab, LabKind, Link, PATIENCE, ProxyLab, Shape, all_links};
+use ordeal_harness::lab::{self, Lab, LabKind, Link, PROBE_TIMEOUT, ProxyLab, Shape, all_links};
 
 use super::{cluster, link, nodes, set, wait_until};
 use crate::test_node::{send, send_on};
@@ -60,7 +60,7 @@ pub fn shapes(kind: LabKind) {
     }
     cluster.act(&Action::Cut { links: all }).unwrap();
     cluster.act(&Action::Heal).unwrap();
-    assert!(cluster.lab().probe(link(1, 2), PATIENCE).unwrap());
+    assert!(cluster.lab().probe(link(1, 2), PROBE_TIMEOUT).unwrap());
 }
 
 /// Measures partitions of five nodes. The bound allows for a busy machine; the typical time is printed.
@@ -100,10 +100,10 @@ pub fn isolated() {
         // A thread with its own network namespace stands in for a second harness.
         nix::sched::unshare(nix::sched::CloneFlags::CLONE_NEWNET).unwrap();
         let lab = lab::open(LabKind::Kernel, &nodes(2)).unwrap();
-        lab.survey(&BTreeSet::new(), PATIENCE).unwrap()
+        lab.survey(&BTreeSet::new(), PROBE_TIMEOUT).unwrap()
     });
     assert_eq!(other.join().unwrap().len(), 2, "the other network has no cut");
-    assert_eq!(one.survey(&set(&[link(1, 2)]), PATIENCE).unwrap(), set(&[link(2, 1)]));
+    assert_eq!(one.survey(&set(&[link(1, 2)]), PROBE_TIMEOUT).unwrap(), set(&[link(2, 1)]));
     assert_eq!(std::fs::read_link("/proc/self/ns/net").unwrap(), here);
 }
 

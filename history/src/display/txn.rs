@@ -16,18 +16,18 @@ const SHOWN_MAX: usize = 8;
 /// Describes a transaction: `if a0 = "50", a1 has version 1.42: put a0 "45", get a1; else get a0`.
 #[must_use]
 pub fn describe_txn(txn: &KeyTxn) -> String {
-    asked_with(txn, &Excerpts::new(values(txn, None), "", SHOWN_CHARS_MAX))
+    describe_txn_with(txn, &Excerpts::new(values(txn, None), "", SHOWN_CHARS_MAX))
 }
 
 /// Describes a result: `done, a1 = "55"`, or `comparison failed, a0 = "45"`.
 #[must_use]
 pub fn answered(txn: &KeyTxn, ret: &KeyTxnRet) -> String {
-    answered_with(txn, ret, &Excerpts::new(values_read(ret), "", SHOWN_CHARS_MAX))
+    describe_result_with(txn, ret, &Excerpts::new(values_read(ret), "", SHOWN_CHARS_MAX))
 }
 
 /// Like [`describe_txn`], for a transaction that is shown together with others.
 #[must_use]
-pub fn asked_with(txn: &KeyTxn, excerpts: &Excerpts<'_>) -> String {
+pub fn describe_txn_with(txn: &KeyTxn, excerpts: &Excerpts<'_>) -> String {
     let branch = |ops: &[TxnOp<Value, Value>]| {
         listed(ops.iter().map(|op| (op.key(), describe_op(op, excerpts))), excerpts)
     };
@@ -42,7 +42,7 @@ pub fn asked_with(txn: &KeyTxn, excerpts: &Excerpts<'_>) -> String {
 
 /// Like [`answered`], for a transaction that is shown together with others.
 #[must_use]
-pub fn answered_with(txn: &KeyTxn, ret: &KeyTxnRet, excerpts: &Excerpts<'_>) -> String {
+pub fn describe_result_with(txn: &KeyTxn, ret: &KeyTxnRet, excerpts: &Excerpts<'_>) -> String {
     let reads = describe_reads(txn, ret, excerpts);
     match (ret.succeeded, reads.is_empty(), txn.compares.is_empty()) {
         (true, false, true) => reads,
@@ -134,8 +134,13 @@ fn listed<'a>(items: impl Iterator<Item = (&'a Value, String)>, excerpts: &Excer
 pub(crate) fn describe_observation(operation: &Operation, excerpts: &Excerpts<'_>) -> String {
     let (client, at, node) = (operation.client, moment(operation.invoked_ns), from_node(operation));
     let Call::Txn(txn) = &operation.call else { return excerpts.describe_observation(operation) };
-    let subject =
-        || format!("transaction {} ({}) by {client} at {at}{node}", operation.id, asked_with(txn, excerpts));
+    let subject = || {
+        format!(
+            "transaction {} ({}) by {client} at {at}{node}",
+            operation.id,
+            describe_txn_with(txn, excerpts)
+        )
+    };
     let Some(Answer::Txn(ret)) = operation.answer() else { return format!("{} took effect", subject()) };
     let reads = describe_reads(txn, ret, excerpts);
     let outcome = if ret.succeeded { "succeeded" } else { "failed its comparison" };

@@ -158,7 +158,7 @@ fn corrupt(rng: &mut Pcg64, history: &mut History) {
         match result {
             OpResult::Value(Some((seen, _))) if rng.random_bool(0.5) => *seen = value(rng),
             OpResult::Value(None) if rng.random_bool(0.3) => {
-                *result = OpResult::Value(Some((value(rng), None)))
+                *result = OpResult::Value(Some((value(rng), None)));
             }
             OpResult::Value(_) | OpResult::Made(_) => {}
         }

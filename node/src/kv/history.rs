@@ -97,7 +97,7 @@ impl Event {
     #[must_use]
     pub fn behind(&self, next: Option<&Event>) -> Mark {
         let of_next = next.map(|next| next.item.version());
-        if of_next == Some(self.item.version()) { self.mark() } else { Mark::behind(self.item.version()) }
+        if of_next == Some(self.item.version()) { self.mark() } else { Mark::after(self.item.version()) }
     }
 
     fn bytes(&self) -> usize {

@@ -39,10 +39,10 @@ fn reading_after_a_mark_returns_exactly_the_later_changes() {
     let history = history(Kept { changes: 1_000, ..SMALL }, indices.iter().copied());
     for index in 0..=601 {
         let expected: Vec<Mark> = indices.iter().filter(|&&at| at > index).map(|&at| mark(at, 1)).collect();
-        assert_eq!(marks(&history, Mark::behind(version(index))), expected, "behind {index}");
+        assert_eq!(marks(&history, Mark::after(version(index))), expected, "behind {index}");
     }
     assert_eq!(marks(&history, Mark::BEGINNING).len(), 300);
-    assert_eq!((history.floor(), history.end()), (Mark::BEGINNING, Mark::behind(version(600))));
+    assert_eq!((history.floor(), history.end()), (Mark::BEGINNING, Mark::after(version(600))));
 }
 
 /// Resuming at any change within a transaction neither skips nor repeats a change.
@@ -54,10 +54,10 @@ fn changes_of_one_version_have_distinct_marks() {
     for (at, &one) in all.iter().enumerate() {
         assert_eq!(marks(&history, one), all[at + 1..]);
     }
-    assert_eq!(marks(&history, Mark::behind(version(2))), all[4..], "the whole version");
+    assert_eq!(marks(&history, Mark::after(version(2))), all[4..], "the whole version");
     let events: Vec<&Event> = history.behind(Mark::BEGINNING).collect();
     let shown: Vec<Mark> = (0..5).map(|at| events[at].behind(events.get(at + 1).copied())).collect();
-    let whole = |index| Mark::behind(version(index));
+    let whole = |index| Mark::after(version(index));
     assert_eq!(shown, [whole(1), mark(2, 1), mark(2, 2), whole(2), whole(3)]);
     history.cut(mark(2, 2));
     assert_eq!(
@@ -69,9 +69,9 @@ fn changes_of_one_version_have_distinct_marks() {
 #[test]
 fn the_oldest_changes_are_evicted_and_the_floor_advances() {
     let many = history(Kept { changes: 100, ..SMALL }, 1..=250);
-    assert_eq!((many.floor(), marks(&many, many.floor()).len()), (Mark::behind(version(150)), 100));
+    assert_eq!((many.floor(), marks(&many, many.floor()).len()), (Mark::after(version(150)), 100));
     let long = history(Kept { changes: 1_000, bytes: 10_000 }, 1..=250);
-    assert_eq!((long.floor(), marks(&long, long.floor()).len()), (Mark::behind(version(148)), 102));
+    assert_eq!((long.floor(), marks(&long, long.floor()).len()), (Mark::after(version(148)), 102));
     // The floor can fall within a transaction that exceeds the retention limit.
     let mut one = History::new(Kept { changes: 3, ..SMALL });
     for _ in 0..5 {
@@ -90,7 +90,7 @@ fn the_newest_change_is_kept_regardless_of_size() {
     assert!(history.push(event(6, 1, 100_000)), "the change is in order");
     assert_eq!(
         (history.floor(), marks(&history, history.floor())),
-        (Mark::behind(version(5)), vec![mark(6, 1)])
+        (Mark::after(version(5)), vec![mark(6, 1)])
     );
 }
 
@@ -108,10 +108,10 @@ fn the_retained_history_does_not_depend_on_how_it_was_built() {
         (201..=260).for_each(|index| assert!(history.push(event(index, 1, 10)), "the change is in order"));
     }
     assert_eq!((&one, one.digest()), (&other, other.digest()));
-    assert_eq!(noted.end(), Mark::behind(version(200)), "the copy is unchanged");
+    assert_eq!(noted.end(), Mark::after(version(200)), "the copy is unchanged");
     // The digest covers the floor, deletions and values.
     let mut cut = noted.clone();
-    cut.cut(Mark::behind(version(131)));
+    cut.cut(Mark::after(version(131)));
     let other_value = history(limits, (1..=199).chain([201]));
     let mut removal = history(limits, 1..=199);
     assert!(removal.push(Event::new(event(200, 1, 10).item().clone(), true, 1)), "the change is in order");
@@ -126,10 +126,10 @@ fn changes_out_of_order_or_below_the_floor_are_rejected() {
     for invalid in [event(5, 1, 1), event(6, 1, 1), event(4, 9, 1)] {
         assert!(!history.push(invalid));
     }
-    history.cut(Mark::behind(version(9)));
+    history.cut(Mark::after(version(9)));
     assert!(marks(&history, Mark::BEGINNING).is_empty() && !history.push(event(9, 7, 1)));
     history.cut(mark(3, 1));
-    assert_eq!(history.floor(), Mark::behind(version(9)), "the floor never decreases");
+    assert_eq!(history.floor(), Mark::after(version(9)), "the floor never decreases");
     assert!(history.push(event(10, 1, 1)));
 }
 

@@ -258,10 +258,10 @@ impl Mover {
         }
         match (outcome, frozen) {
             (MigrationOutcome::Adopted, true) => {
-                self.propose_once(shard, id, Throttled::ExportDone, Step::ExportDone)
+                self.propose_once(shard, id, Throttled::ExportDone, Step::ExportDone);
             }
             (MigrationOutcome::Refused, true) => {
-                self.propose_once(shard, id, Throttled::Unfreeze, Step::Unfreeze)
+                self.propose_once(shard, id, Throttled::Unfreeze, Step::Unfreeze);
             }
             (MigrationOutcome::Refused, false) => {
                 self.propose_once(shard, id, Throttled::ExportCancel, Step::ExportCancel);

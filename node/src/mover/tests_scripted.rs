@@ -305,7 +305,7 @@ fn a_donor_with_many_pending_entries_copies_more_slowly() {
 
 /// Acknowledges all changes up to `index`.
 pub(super) fn upto(index: u64) -> Message {
-    let watch_mark = Mark::behind(Version { epoch: 1, index });
+    let watch_mark = Mark::after(Version { epoch: 1, index });
     progress(MigrationOutcome::Open, Some(Cursor::Changes { upto: index, part: None, told: watch_mark }))
 }
 

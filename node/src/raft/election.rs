@@ -163,7 +163,7 @@ impl Raft {
                 votes.record(from, granted);
             }
             State::Candidate(votes) if !pre && request_term == own && term == own => {
-                votes.record(from, granted)
+                votes.record(from, granted);
             }
             State::Candidate(votes) if mutant("stale-vote-reply") && !pre => votes.record(from, granted),
             State::Candidate(votes) if mutant("pre-vote-counted") && request_term == own => {

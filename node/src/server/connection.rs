@@ -208,7 +208,7 @@ impl Connection {
 
     /// Whether a message is partly received.
     pub(super) fn is_receiving(&self) -> bool {
-        self.reader.is_amid_frame()
+        self.reader.has_partial_frame()
     }
 
     /// Whether a read or write is pending and has made no progress since the last call.
@@ -218,7 +218,7 @@ impl Connection {
 
     /// Shrinks the buffers after a burst.
     pub(super) fn release_buffers(&mut self) {
-        self.reader.rest();
+        self.reader.shrink();
     }
 
     /// Discards input until the other side closes. Closing with unread data would reset the connection and

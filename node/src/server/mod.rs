@@ -548,7 +548,7 @@ impl Server {
             match output {
                 Output::Send { to, group, message } => self.links.send(to, group, message),
                 Output::Letter { to, group, letter: envelope } => {
-                    self.links.send_best_effort(to, Kind::Move, group, &envelope)
+                    self.links.send_best_effort(to, Kind::Move, group, &envelope);
                 }
                 Output::Control { to, command } => {
                     self.links.send_best_effort(to, Kind::Control, CONTROLLER, &Bytes::new(&command));

@@ -37,7 +37,7 @@ impl Machine {
         bytes_max: usize,
     ) -> Result<ChangeBatch, RefusalReason> {
         let held = self.readable(shard)?;
-        let now = Mark::behind(Version { epoch: held.epoch, index: self.applied });
+        let now = Mark::after(Version { epoch: held.epoch, index: self.applied });
         let mut batch = ChangeBatch { changes: Vec::new(), upto: now, bytes: 0 };
         let Some(behind) = behind else { return Ok(batch) };
         let history = held.kv.history();

@@ -13,7 +13,7 @@ impl Machine {
         assert!(self.applied == 0, "only a new machine is seeded");
         self.applied = index;
         for held in self.held.values_mut().map(Arc::make_mut) {
-            held.kv.stage_history(Mark::behind(Version { epoch: held.epoch, index }), Vec::new());
+            held.kv.stage_history(Mark::after(Version { epoch: held.epoch, index }), Vec::new());
         }
     }
 

@@ -13,7 +13,7 @@ use crate::kv::{Kept, Op};
 const ALL: Interest = Interest::Prefix(Vec::new());
 
 fn whole(epoch: u64, index: u64) -> Mark {
-    Mark::behind(Version { epoch, index })
+    Mark::after(Version { epoch, index })
 }
 
 fn changes_after(machine: &Machine, behind: Mark) -> ChangeBatch {

@@ -142,11 +142,11 @@ impl World {
             Stage::Frozen { id: of, .. } if of == MoveId(id) => {
                 match self.groups[to].migration_outcome(SHARD, MoveId(id), epoch) {
                     MigrationOutcome::Adopted if stale.is_none() => {
-                        self.send(from, step(id, Step::ExportDone))
+                        self.send(from, step(id, Step::ExportDone));
                     }
                     MigrationOutcome::Refused if stale.is_none() => self.send(from, step(id, Step::Unfreeze)),
                     MigrationOutcome::Open | MigrationOutcome::Adopted | MigrationOutcome::Refused => {
-                        self.send_the_last(&seen, id, to, epoch)
+                        self.send_the_last(&seen, id, to, epoch);
                     }
                 }
             }

@@ -105,7 +105,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn overlay_mounts_are_told_apart_by_their_layers_only() {
+    fn overlay_mounts_differ_only_by_their_layers() {
         let mounts = "\
             25 1 254:0 / / rw - ext4 /dev/vda rw\n\
             60 25 0:41 / /a rw - overlay overlay rw,lowerdir=/l,upperdir=/u,workdir=/w\n\

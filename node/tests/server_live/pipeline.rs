@@ -25,7 +25,7 @@ fn each_pipelined_append_applies_once_despite_a_leader_failure() {
     }
     let started = Instant::now();
     let (mut done, mut unknown): (Vec<u64>, Vec<u64>) = (Vec::new(), Vec::new());
-    while pipeline.under_way() > 0 {
+    while pipeline.in_flight() > 0 {
         pipeline.turn(Duration::from_millis(50)).expect("an event queue");
         while let Some(over) = pipeline.done() {
             match over.outcome {

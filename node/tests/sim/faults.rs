@@ -33,7 +33,7 @@ impl World {
                 },
                 Fault::Pause { .. } => self.node_mut(id).paused += 1,
                 Fault::Cut { directions, .. } => {
-                    self.change_links(id, &target, *directions, |count| *count += 1)
+                    self.change_links(id, &target, *directions, |count| *count += 1);
                 }
                 Fault::Stall { .. } => self.node_mut(id).stalled += 1,
                 Fault::Reset { .. } => self.reset(id),

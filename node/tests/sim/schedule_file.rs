@@ -4,8 +4,8 @@
 
 use ordeal_client::wire::{GroupId, NodeId};
 use ordeal_harness::lab::Shape;
-use ordeal_harness::lab::disk::Trouble;
-use ordeal_harness::plan::{self, Anchor, MembersChange, PlannedFault, ReadLevel, Role, Victims, kinds};
+use ordeal_harness::lab::disk::DiskFault;
+use ordeal_harness::plan::{self, MembersChange, PlannedFault, ReadLevel, Role, Trigger, Victims, kinds};
 
 use crate::crashes::{CrashMode, PowerLoss};
 use crate::plan::Plan;
@@ -48,7 +48,8 @@ pub fn convert(schedule: &plan::Script) -> Result<(Plan, Script), String> {
 
 /// Converts a fault to one line, or to two if its end is a separate action.
 fn lines_of(planned: &PlannedFault, plan: &Plan) -> Result<Vec<Line>, String> {
-    if let Some(Anchor::Leads { .. } | Anchor::Passed { .. } | Anchor::BeforeSync { .. }) = planned.anchor {
+    if let Some(Trigger::Leads { .. } | Trigger::Passed { .. } | Trigger::BeforeSync { .. }) = planned.anchor
+    {
         return Err("supports only timed triggers".to_owned());
     }
     let (at_us, lasts_us) = (planned.at_ms * 1_000, planned.for_ms * 1_000);
@@ -73,7 +74,7 @@ fn lines_of(planned: &PlannedFault, plan: &Plan) -> Result<Vec<Line>, String> {
             let mode = CrashMode { after: Some(0), power };
             lasting(Fault::Crash { target: nodes(victims)?, when: CrashPoint::Now, mode })
         }
-        plan::Fault::Disk { victims, trouble: Trouble::Errors { from } } => {
+        plan::Fault::Disk { victims, trouble: DiskFault::Errors { from } } => {
             vec![Line {
                 at_us,
                 action: ScriptAction::Fault {
@@ -82,7 +83,7 @@ fn lines_of(planned: &PlannedFault, plan: &Plan) -> Result<Vec<Line>, String> {
                 },
             }]
         }
-        plan::Fault::Disk { victims, trouble: Trouble::Full } => {
+        plan::Fault::Disk { victims, trouble: DiskFault::Full } => {
             lasting(Fault::Fill { target: nodes(victims)? })
         }
         plan::Fault::Cut { victims, ways: directions } => {
@@ -132,7 +133,7 @@ fn lines_of(planned: &PlannedFault, plan: &Plan) -> Result<Vec<Line>, String> {
         plan::Fault::Members { change: MembersChange::Joins(_) }
         | plan::Fault::MoveShards { .. }
         | plan::Fault::Packets { .. }
-        | plan::Fault::Disk { trouble: Trouble::Slow { .. }, .. }
+        | plan::Fault::Disk { trouble: DiskFault::Slow { .. }, .. }
         | plan::Fault::Damage { .. }
         | plan::Fault::Clocks { .. }
         | plan::Fault::Resources { .. }

@@ -239,7 +239,7 @@ pub fn newest(watchers: &[Watcher], history: &[Event]) -> Vec<Mark> {
         *of = writes
             .iter()
             .filter_map(|write| write.made)
-            .map(|(made, _)| Mark::behind(made))
+            .map(|(made, _)| Mark::after(made))
             .fold(*of, Mark::max);
     }
     newest
@@ -271,7 +271,7 @@ pub fn check_changes(watchers: &[Watcher], history: &[Event]) {
 
 fn check_key(key: &str, writes: &[Write<'_>], since: Mark, received: Vec<&Change>) {
     let mut missing: BTreeMap<Version, &Write<'_>> = BTreeMap::new();
-    let later = |write: &&Write<'_>| write.made.is_none_or(|(made, _)| Mark::behind(made) > since);
+    let later = |write: &&Write<'_>| write.made.is_none_or(|(made, _)| Mark::after(made) > since);
     for write in writes.iter().filter(later) {
         // Deleting an absent key is not a change.
         let is_no_op = matches!((write.call, write.made), (Call::Delete, Some((_, None))));

@@ -63,8 +63,8 @@ fn fill(endpoints: &str, prefix: &str, count: usize, value_bytes: usize) -> Cont
     let contents: Contents = (0..count).map(entry).collect();
     let mut pipeline = Pipeline::new(config(endpoints), 1).unwrap();
     let mut rest = contents.clone().into_iter().peekable();
-    while rest.peek().is_some() || pipeline.under_way() > 0 {
-        for (key, value) in rest.by_ref().take(200_usize.saturating_sub(pipeline.under_way())) {
+    while rest.peek().is_some() || pipeline.in_flight() > 0 {
+        for (key, value) in rest.by_ref().take(200_usize.saturating_sub(pipeline.in_flight())) {
             pipeline.submit(0, Operation::Write { key, op: WriteOp::Put(value) }).unwrap();
         }
         pipeline.turn(Duration::from_millis(10)).unwrap();

@@ -125,7 +125,7 @@ impl Wal {
 
     /// Checks the preallocation, and tries a smaller segment if it did not fit.
     fn check_spare(&mut self) -> Result<(), WalError> {
-        if let Some(spare) = self.spare.take_if(|spare| spare.progress() == Progress::InProgress) {
+        if let Some(spare) = self.spare.take_if(|spare| spare.progress() == Progress::Running) {
             self.spare = Some(spare.settled());
         }
         match self.spare.as_ref().map(Spare::progress) {
@@ -142,7 +142,7 @@ impl Wal {
                 });
                 return self.poison_on_error(failed);
             }
-            Some(Progress::InProgress) | None => {}
+            Some(Progress::Running) | None => {}
         }
         Ok(())
     }

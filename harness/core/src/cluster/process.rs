@@ -131,15 +131,7 @@ impl Process {
             next_allowance: None,
             current: Incarnation::default(),
         });
-        Arc::new(Process {
-            node,
-            system,
-            hub,
-            tree,
-            log: Mutex::new(log),
-            life: life,
-            changed: Condvar::new(),
-        })
+        Arc::new(Process { node, system, hub, tree, log: Mutex::new(log), life, changed: Condvar::new() })
     }
 
     pub(super) fn crashes(&self) -> Vec<Crash> {

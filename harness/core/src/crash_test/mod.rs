@@ -113,7 +113,7 @@ pub fn run(config: &Config, store: &Path) -> anyhow::Result<Summary> {
         // Error messages refer to the logs in the scratch directory.
         Err(error) if summary.findings.is_empty() && !interrupt.is_requested() => return Err(error),
         Err(error) if !interrupt.is_requested() => {
-            screen.say(&format!("error: {}", crate::exit::explain(&error)))
+            screen.say(&format!("error: {}", crate::exit::explain(&error)));
         }
         _ => _ = fs::remove_dir_all(dir.join(SCRATCH)),
     }
@@ -173,7 +173,7 @@ impl KeptImage {
             Outcome::Valid => {}
             Outcome::Refused => summary.states.refused = 1,
             Outcome::Unknown(reason) => {
-                summary.note_undecided("checker-gave-up", reason, "record fewer --operations")
+                summary.note_undecided("checker-gave-up", reason, "record fewer --operations");
             }
             Outcome::Invalid(problem) => {
                 summary.states.failed = 1;

@@ -126,7 +126,7 @@ fn membership_changes_keep_three_voters() {
                     }
                     Fault::JoinLeave { group } => assert!((1..=plan.settings.groups).contains(group)),
                     Fault::Packets { treatment: impairment, .. } => {
-                        assert!(!impairment.is_none(), "{planned}")
+                        assert!(!impairment.is_none(), "{planned}");
                     }
                     Fault::Kill { .. }
                     | Fault::Pause { .. }

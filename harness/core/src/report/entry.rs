@@ -139,7 +139,7 @@ impl Entry for Operation {
             Call::Cas { expected, new } => {
                 format!("{} → {}", optional(expected.as_ref(), excerpts), shown(new, excerpts))
             }
-            Call::Txn(call) => txn::asked_with(call, excerpts),
+            Call::Txn(call) => txn::describe_txn_with(call, excerpts),
         }
     }
 
@@ -163,7 +163,7 @@ impl Entry for Operation {
                 format!(
                     "{} {}",
                     if result.succeeded { "✓" } else { "≠" },
-                    txn::answered_with(call, result, excerpts)
+                    txn::describe_result_with(call, result, excerpts)
                 )
             }
             (Answer::Done | Answer::CasDone | Answer::Txn(_), _) => "✓".to_owned(),

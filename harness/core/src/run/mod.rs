@@ -113,11 +113,11 @@ struct Run<'a> {
 /// # Errors
 /// If the run cannot start. Later errors are in the summary.
 pub fn execute_in(config: &RunConfig, choice: Choice, system: Arc<dyn System>) -> anyhow::Result<Summary> {
-    carry_out(config, &Options::default(), choice, system, &Screen::new())
+    execute_here(config, &Options::default(), choice, system, &Screen::new())
 }
 
 #[doc(hidden)]
-pub fn carry_out(
+pub fn execute_here(
     config: &RunConfig,
     options: &Options,
     choice: Choice,

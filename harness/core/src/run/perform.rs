@@ -208,7 +208,7 @@ impl Run<'_> {
     /// Undoes every fault that is still active.
     pub(super) fn heal(&self, cluster: &Cluster) -> anyhow::Result<()> {
         self.session.phase("heal")?;
-        cluster.mend_disks();
+        cluster.clear_disk_faults();
         for (cause, failed) in heal(cluster, &self.session.events, &|| self.session.now_ns())? {
             self.session.report(cause, format!("could not be undone: {failed}"));
         }

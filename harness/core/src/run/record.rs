@@ -9,7 +9,7 @@ use crate::plan::{Fault, Overrides, PlannedFault, Script, has_episodes};
 impl RunConfig {
     /// The settings as `set` lines, including the node's binary and arguments.
     #[doc(hidden)]
-    pub fn asked(&self) -> Overrides {
+    pub fn overrides(&self) -> Overrides {
         let own = crate::lab::sandbox::host::ordeal_executable().ok();
         let node_bin = Some(self.node_bin.clone()).filter(|node_bin| own.as_ref() != Some(node_bin));
         Overrides { node_bin, node_args: self.node_args.clone(), ..Overrides::of(&self.settings) }
@@ -52,7 +52,7 @@ impl Run<'_> {
         let mut options = self.options.clone();
         options.failover = options.failover.or(self.coverage().failover_ms.map(Duration::from_millis));
         self.session.dir.write_schedule_with(
-            &Script { asked: self.config.asked(), faults },
+            &Script { asked: self.config.overrides(), faults },
             &options,
             comment,
         )

@@ -255,7 +255,7 @@ impl Administrator for ordeal_client::Client {
     }
 
     fn reshape(&mut self, id: CommandId, base: u64, change: &AdminChange) -> Result<Decision, String> {
-        Self::reshape(self, id, base, change).map_err(|error| error.to_string())
+        Self::reconfigure(self, id, base, change).map_err(|error| error.to_string())
     }
 }
 

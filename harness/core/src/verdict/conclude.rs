@@ -212,7 +212,7 @@ fn summarize(
         version: SUMMARY_VERSION,
         run: dir.name(),
         dir: dir.path().display().to_string(),
-        verdict: verdict,
+        verdict,
         sentence,
         exit: code_of(&kinds),
         findings: causes

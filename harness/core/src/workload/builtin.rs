@@ -15,7 +15,7 @@ pub struct Builtin {
     pub about: &'static str,
     pub(super) model: ModelKindOf,
     /// The consistency models that it can be checked against.
-    pub promises: Promises,
+    pub consistency_options: ConsistencyOptions,
     pub(super) generator: fn(&Setup) -> Box<dyn Generator>,
     /// Performs its operations on a store that has only keys.
     pub(super) emulation: Option<Emulation>,
@@ -29,7 +29,7 @@ type ModelKindOf = fn() -> ModelKind;
 
 /// The values of `--consistency-models` that a workload takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Promises {
+pub enum ConsistencyOptions {
     /// None: its rules are fixed.
     Fixed,
     /// Linearizable, sequential or durable.
@@ -45,12 +45,12 @@ impl Builtin {
         model: ModelKindOf,
         generator: fn(&Setup) -> Box<dyn Generator>,
     ) -> Builtin {
-        let promises = Promises::Fixed;
+        let consistency_options = ConsistencyOptions::Fixed;
         Builtin {
             name,
             about,
             model,
-            promises,
+            consistency_options,
             generator,
             emulation: None,
             joins_mix: None,

@@ -11,7 +11,7 @@ use ordeal_history::models::ModelKind;
 use ordeal_history::{Call, ClientId};
 use rand::seq::IndexedRandom;
 
-use super::builtin::{Builtin, Promises};
+use super::builtin::{Builtin, ConsistencyOptions};
 use super::key_workload::Draw;
 use super::keys::Drawn;
 use super::{Context, Generator, KeyPool, Setup, padding};
@@ -27,11 +27,11 @@ pub(super) const WORKLOADS: &[Builtin] = &[
     workload("append", "Appends and gets"),
     workload("cas", "Puts, gets, and compare-and-sets that usually expect a recently seen value"),
     Builtin {
-        promises: Promises::Fixed,
+        consistency_options: ConsistencyOptions::Fixed,
         ..workload("bank", "Transfers money between accounts, and reads all balances")
     },
     Builtin {
-        promises: Promises::Isolation,
+        consistency_options: ConsistencyOptions::Isolation,
         model: || ModelKind::ListAppend,
         ..workload("list-append", "Transactions that read and append to lists")
     },
@@ -47,7 +47,7 @@ const LARGE_OPERATIONS_MAX: u64 = 64;
 
 const fn workload(name: &'static str, about: &'static str) -> Builtin {
     Builtin {
-        promises: Promises::Objects,
+        consistency_options: ConsistencyOptions::Objects,
         is_key_value: true,
         ..Builtin::new(name, about, || ModelKind::KeyValue, generator)
     }

@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 
 use ordeal_history::models::ModelKind;
 
-use super::builtin::{Builtin, Promises};
+use super::builtin::{Builtin, ConsistencyOptions};
 use super::objects::Objects;
 use super::{Context, Generator};
 use crate::op::{Completion, Op, Shape, Value};
@@ -17,7 +17,7 @@ const RECENT_MAX: usize = 32;
 const FINAL_PAGE: u64 = 7;
 
 pub(super) const WORKLOAD: Builtin = Builtin {
-    promises: Promises::Objects,
+    consistency_options: ConsistencyOptions::Objects,
     joins_mix: Some(Feature::List),
     ..Builtin::new(
         "listing",

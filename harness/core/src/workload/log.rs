@@ -4,7 +4,7 @@ use std::collections::HashMap;
 
 use ordeal_history::models::ModelKind;
 
-use super::builtin::{Builtin, Promises};
+use super::builtin::{Builtin, ConsistencyOptions};
 use super::objects::Objects;
 use super::{Context, Generator};
 use crate::op::{Completion, Keys, Op, Shape, Value, json};
@@ -12,7 +12,7 @@ use crate::op::{Completion, Keys, Op, Shape, Value, json};
 const MESSAGES_MAX: u32 = 128;
 
 pub(super) const WORKLOAD: Builtin = Builtin {
-    promises: Promises::Objects,
+    consistency_options: ConsistencyOptions::Objects,
     emulation: Some(emulate),
     ..Builtin::new(
         "log",

@@ -11,7 +11,7 @@ use super::{Workload, key_value, maelstrom};
 use crate::plan::WorkloadKind;
 use crate::system::{Capabilities, ExternalSystem, Feature, printable};
 
-pub use super::builtin::{Builtin, Promises};
+pub use super::builtin::{Builtin, ConsistencyOptions};
 
 /// The built-in workloads that any system can have. To add one, write its file and list it here.
 const GENERAL: &[Builtin] = &[
@@ -39,10 +39,10 @@ pub enum Entry {
 impl Entry {
     /// Returns whether a system's promise applies to this workload.
     pub fn takes(&self, model: &ConsistencyModel) -> bool {
-        match self.promises() {
-            Some(Promises::Isolation) => model.consistency().is_none(),
-            Some(Promises::Objects) => model.consistency().is_some(),
-            Some(Promises::Fixed) => false,
+        match self.consistency_options() {
+            Some(ConsistencyOptions::Isolation) => model.consistency().is_none(),
+            Some(ConsistencyOptions::Objects) => model.consistency().is_some(),
+            Some(ConsistencyOptions::Fixed) => false,
             None => true,
         }
     }
@@ -55,8 +55,8 @@ impl Entry {
     }
 
     /// Returns `None` for a user's workload, whose checker gets any consistency models.
-    pub fn promises(&self) -> Option<Promises> {
-        self.builtin().map(|builtin| builtin.promises)
+    pub fn consistency_options(&self) -> Option<ConsistencyOptions> {
+        self.builtin().map(|builtin| builtin.consistency_options)
     }
 
     pub fn is_key_value(&self) -> bool {

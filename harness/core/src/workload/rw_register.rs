@@ -5,7 +5,7 @@
 use ordeal_history::models::{ModelKind, OpResult, Txn, TxnOp};
 use ordeal_history::{Answer, Call};
 
-use super::builtin::{Builtin, Promises};
+use super::builtin::{Builtin, ConsistencyOptions};
 use super::objects::Objects;
 use super::{Context, Generator};
 use crate::op::{Keys, Op, Shape, Value, json, unsupported};
@@ -15,7 +15,7 @@ const LENGTH_MAX: u64 = 4;
 const TRANSACTIONS_MAX: u32 = 64;
 
 pub(super) const WORKLOAD: Builtin = Builtin {
-    promises: Promises::Isolation,
+    consistency_options: ConsistencyOptions::Isolation,
     emulation: Some(emulate),
     ..Builtin::new(
         "rw-register",

@@ -3,7 +3,7 @@
 use ordeal_history::Call;
 use ordeal_history::models::ModelKind;
 
-use super::builtin::{Builtin, Promises};
+use super::builtin::{Builtin, ConsistencyOptions};
 use super::objects::Objects;
 use super::{Context, Generator};
 use crate::op::{Keys, Op, Shape, Value};
@@ -11,7 +11,7 @@ use crate::op::{Keys, Op, Shape, Value};
 const ELEMENTS_MAX: u32 = 128;
 
 pub(super) const WORKLOAD: Builtin = Builtin {
-    promises: Promises::Objects,
+    consistency_options: ConsistencyOptions::Objects,
     emulation: Some(emulate),
     ..Builtin::new(
         "set",

@@ -30,7 +30,7 @@ use crate::report::text::availability;
 use crate::run::progress::{explain, say};
 use crate::verdict::{
     Failing, MergedCheck, PartialCheck, RequestLog, counts_of_report, describe_guarantees, diagnose,
-    examine_analysis, full_stop, recorded, required, word,
+    examine_analysis, full_stop, recorded, required, run_verdict,
 };
 
 /// Flags of `ordeal check`.
@@ -290,7 +290,7 @@ fn check(args: &CheckArgs, what: &str) -> Result<Checked, Failure> {
 
 impl Checked {
     fn of(subject: &Subject, analysis: Analysis) -> Checked {
-        let verdict = word(analysis.verdict, analysis.counts.known());
+        let verdict = run_verdict(analysis.verdict, analysis.counts.known());
         let found = analysis.isolation.as_ref().map(|report| report.anomalies.len());
         Checked {
             version: 1,

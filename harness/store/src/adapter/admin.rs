@@ -15,7 +15,7 @@ const POLLS_MAX: u32 = 20;
 pub(crate) fn move_shard(client: &mut Client, shard: ShardId, steps: u32) -> Result<String, Unmoved> {
     let before = latest_configuration(client)?;
     let (from, to) = destination(&before, shard, steps)?;
-    reshape(client, &before, &AdminChange::Move { shard, to })?;
+    reconfigure(client, &before, &AdminChange::Move { shard, to })?;
     let condition =
         |current: &Configuration| current.owner(shard).is_some_and(|owner| owner.epoch > from.epoch);
     let current =
@@ -35,7 +35,7 @@ pub(crate) fn open_move(client: &mut Client, shard: ShardId, steps: u32) -> Resu
         return Ok(moving(open.from, open.to));
     }
     let (from, to) = destination(&before, shard, steps)?;
-    reshape(client, &before, &AdminChange::Move { shard, to })?;
+    reconfigure(client, &before, &AdminChange::Move { shard, to })?;
     Ok(moving(from.group, to))
 }
 
@@ -73,7 +73,7 @@ fn destination(current: &Configuration, shard: ShardId, steps: u32) -> Result<(O
 pub(crate) fn leave(client: &mut Client, group: GroupId) -> Result<String, String> {
     let before = latest_configuration(client)?;
     if before.groups.get(&group).is_some_and(|info| !info.leaving) {
-        reshape(client, &before, &AdminChange::Leave([group].into()))?;
+        reconfigure(client, &before, &AdminChange::Leave([group].into()))?;
     }
     let current = wait(client, before, |current| owned(current, group) == 0)
         .map_err(|current| format!("{group} still owns {} shards", owned(&current, group)))?;
@@ -85,7 +85,7 @@ pub(crate) fn join(client: &mut Client, group: GroupId, nodes: &[String]) -> Res
     let before = latest_configuration(client)?;
     if before.groups.get(&group).is_none_or(|info| info.leaving) {
         let members = members_of(nodes, group)?;
-        reshape(client, &before, &AdminChange::Join([(group, members)].into()))?;
+        reconfigure(client, &before, &AdminChange::Join([(group, members)].into()))?;
     }
     let shards_min = before.owners.len() / (before.groups.len() + 1);
     let current = wait(client, before, |current| owned(current, group) >= shards_min.max(1))
@@ -102,9 +102,9 @@ fn latest_configuration(client: &mut Client) -> Result<Configuration, String> {
 }
 
 /// Sends one command, which the client retries as needed. A concurrent change is reported as a conflict.
-fn reshape(client: &mut Client, before: &Configuration, change: &AdminChange) -> Result<(), String> {
+fn reconfigure(client: &mut Client, before: &Configuration, change: &AdminChange) -> Result<(), String> {
     let id = CommandId::new();
-    match client.reshape(id, before.number, change).map_err(|error| error.to_string())? {
+    match client.reconfigure(id, before.number, change).map_err(|error| error.to_string())? {
         // An earlier attempt succeeded, but its reply was lost.
         Decision::Done { .. }
         | Decision::Refused(RejectReason::GroupThere { .. } | RejectReason::GroupLeaving { .. }) => Ok(()),

@@ -62,7 +62,7 @@ fn write_until(client: &mut Pipeline, number: usize, writes: usize, until: Insta
         ensure!(client.submit(token as u64, operation).is_ok(), "the writes exceed a client's window");
     }
     let mut acknowledged = 0;
-    while client.under_way() > 0 && Instant::now() < until {
+    while client.in_flight() > 0 && Instant::now() < until {
         client.turn(POLL_INTERVAL)?;
         while let Some(completion) = client.done() {
             acknowledged += usize::from(completion.outcome.is_ok());

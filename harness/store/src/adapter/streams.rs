@@ -89,7 +89,7 @@ fn list(client: &mut StoreClient, prefix: &str, limit: u64) -> Result<Value, Cli
 }
 
 fn watch(config: &ClientConfig, key: &str, after: u64) -> Result<Value, ClientError> {
-    let position = WatchPosition::Mark(Mark::behind(Version { epoch: after / EPOCH, index: after % EPOCH }));
+    let position = WatchPosition::Mark(Mark::after(Version { epoch: after / EPOCH, index: after % EPOCH }));
     let mut watch = Watch::open(config.clone(), Interest::Key(key.into()), Some(&position))?;
     let mut events = Vec::new();
     while events.len() < RESULTS_MAX

@@ -268,7 +268,7 @@ impl<'a> Key<'a> {
             Call::Write(value) => self.write(operation, Some(value), None, status),
             Call::Delete => self.write(operation, None, None, status),
             Call::Cas { expected, new } => {
-                self.write(operation, Some(new), Some(expected.as_deref()), status)
+                self.write(operation, Some(new), Some(expected.as_deref()), status);
             }
             Call::Append(piece) => self.append(operation, piece, status),
             Call::Read | Call::Txn(_) => {}

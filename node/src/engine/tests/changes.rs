@@ -6,7 +6,7 @@ use ordeal_client::wire::{
     AdminChange, Change, Interest, Mark, NodeId, RefusalReason, Reply, RequestBody, SessionId, ShardId,
 };
 
-use super::moves::{G1, G2, admin, apart, leader, newest, owner, until, write};
+use super::moves::{G1, G2, admin, disjoint_groups, leader, newest, owner, until, write};
 use super::rig::{CLIENT, Rig, append, config, shard, started};
 use crate::engine::{ClientKey, Input, WATCHES_MAX};
 use crate::shard::moving::Stage;
@@ -35,7 +35,7 @@ fn now(rig: &mut Rig, at: NodeId, key: &str) -> Mark {
 
 fn mark_of(reply: &Reply) -> Mark {
     let Reply::Written { made: version, .. } = *reply else { panic!("not written: {reply:?}") };
-    Mark::behind(version)
+    Mark::after(version)
 }
 
 #[test]
@@ -137,7 +137,7 @@ fn of_first_group(rig: &mut Rig) -> (String, SessionId, NodeId) {
 
 #[test]
 fn a_watcher_is_redirected_to_the_new_owner_and_resumes_there() {
-    let mut rig = apart();
+    let mut rig = disjoint_groups();
     let (key, session, at) = of_first_group(&mut rig);
     let start = now(&mut rig, at, &key);
     let first: Vec<Mark> =
@@ -166,7 +166,7 @@ fn a_watcher_is_redirected_to_the_new_owner_and_resumes_there() {
 /// The next owner reports any changes that the frozen shard has not reported.
 #[test]
 fn a_frozen_shard_reports_no_changes_until_it_has_a_new_owner() {
-    let mut rig = apart();
+    let mut rig = disjoint_groups();
     let (key, session, at) = of_first_group(&mut rig);
     let start = now(&mut rig, at, &key);
     mark_of(&write(&mut rig, session, 1, &key));

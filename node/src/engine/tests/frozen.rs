@@ -2,7 +2,7 @@
 
 use ordeal_client::wire::{AdminChange, NodeId, ReadLevel, RefusalReason, Reply, RequestBody, SessionId};
 
-use super::moves::{G1, G2, admin, apart, leader, newest, owner, until};
+use super::moves::{G1, G2, admin, disjoint_groups, leader, newest, owner, until};
 use super::rig::{CLIENT, Rig, append, read, shard};
 use crate::engine::Input;
 use crate::shard::moving::Stage;
@@ -10,7 +10,7 @@ use crate::shard::moving::Stage;
 /// Freezes a migrating shard of the first group by dropping its last chunk. Also returns a key in that shard,
 /// a session and the group's leader.
 fn frozen() -> (Rig, String, SessionId, NodeId) {
-    let mut rig = apart();
+    let mut rig = disjoint_groups();
     let mut keys = (0..).map(|number| format!("key-{number}"));
     let key = keys.find(|key| owner(&rig, shard(key)).0 == G1).expect("some key hashes to the group");
     let at = leader(&rig, G1).expect("a leader");

@@ -2,7 +2,7 @@
 
 use ordeal_client::wire::{AdminChange, GroupId, NodeId, RefusalReason, Reply, RequestBody, WriteOp};
 
-use super::moves::{G1, G2, admin, apart, leader, newest, owner, until};
+use super::moves::{G1, G2, admin, disjoint_groups, leader, newest, owner, until};
 use super::rig::{Rig, config, shard, started};
 use crate::engine::{Budget, Input};
 
@@ -103,7 +103,7 @@ fn near_the_measured_limit_writes_entries_and_snapshots_wait_but_deletes_pass() 
 
 #[test]
 fn a_shard_that_does_not_fit_stays_with_its_donor_until_it_does() {
-    let (mut rig, moved) = (apart(), shard("t"));
+    let (mut rig, moved) = (disjoint_groups(), shard("t"));
     let from = owner(&rig, moved).0;
     let to = if from == G1 { G2 } else { G1 };
     fill(&mut rig, from, 20);

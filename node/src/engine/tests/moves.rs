@@ -30,7 +30,7 @@ fn cluster() -> Rig {
 }
 
 /// Starts six nodes with two disjoint groups.
-pub(super) fn apart() -> Rig {
+pub(super) fn disjoint_groups() -> Rig {
     let mut rig = Rig::new(6, 2);
     for node in 1..=6 {
         let mut settings = config(node, 6, 2);
@@ -250,7 +250,7 @@ fn a_group_that_leaves_owns_nothing_and_joins_again() {
 /// Regression test: the donor kept sending to the last known leader of the recipient group.
 #[test]
 fn a_move_ends_although_the_other_groups_leader_is_down() {
-    let mut rig = apart();
+    let mut rig = disjoint_groups();
     let of_g1: Vec<ShardId> =
         (0..SHARDS).map(ShardId).filter(|&shard| owner(&rig, shard).0 == G1).take(2).collect();
     let base = newest(&rig).number;
@@ -330,7 +330,7 @@ fn groups_are_placed_round_robin_on_the_nodes() {
 
 #[test]
 fn a_node_without_a_replica_redirects_to_a_member() {
-    let mut rig = apart();
+    let mut rig = disjoint_groups();
     let of_g2 =
         (0..SHARDS).map(ShardId).find(|&shard| owner(&rig, shard).0 == G2).expect("the group owns shards");
     let reply = rig.call(NodeId(1), RequestBody::OpenSession { shard: of_g2 });

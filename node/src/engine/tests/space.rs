@@ -5,7 +5,7 @@ use ordeal_client::wire::{
     AdminChange, GroupId, NodeId, RefusalReason, Reply, RequestBody, VALUE_BYTES_MAX, WriteOp,
 };
 
-use super::moves::{G1, G2, admin, apart, leader, newest, owner, until};
+use super::moves::{G1, G2, admin, disjoint_groups, leader, newest, owner, until};
 use super::rig::{Rig, append, shard};
 use crate::engine::Input;
 use crate::raft::Role;
@@ -76,7 +76,7 @@ fn terms_stay_bounded_when_all_disks_are_full() {
 /// Migration chunks are large, and the space left on a full disk is reserved for votes.
 #[test]
 fn an_incoming_shard_waits_for_space() {
-    let mut rig = apart();
+    let mut rig = disjoint_groups();
     let moved = shard("a");
     let (from, _) = owner(&rig, moved);
     let to = if from == G1 { G2 } else { G1 };

@@ -83,18 +83,18 @@ impl Cluster {
     }
 
     pub(crate) fn settle(&self, shard: u32) -> Verification {
-        self.reshape(|admin, contact| admin.settle(contact, shard))
+        self.reconfigure(|admin, contact| admin.settle(contact, shard))
     }
 
     pub(crate) fn leave(&self, group: u32) -> Verification {
-        self.reshape(|admin, contact| admin.leave(contact, group))
+        self.reconfigure(|admin, contact| admin.leave(contact, group))
     }
 
     pub(crate) fn join(&self, group: u32) -> Verification {
-        self.reshape(|admin, contact| admin.join(contact, group))
+        self.reconfigure(|admin, contact| admin.join(contact, group))
     }
 
-    fn reshape(
+    fn reconfigure(
         &self,
         change: impl FnOnce(&dyn ClusterAdmin, &Contact) -> Result<String, String>,
     ) -> Verification {

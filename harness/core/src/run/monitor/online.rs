@@ -6,7 +6,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ordeal_history::online::{Finding, Online};
+use ordeal_history::check::online::{Finding, Online};
 use ordeal_history::{Event as Seen, Tap};
 
 use super::diagnostics;

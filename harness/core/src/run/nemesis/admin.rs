@@ -218,7 +218,7 @@ impl Changes<'_> {
                     kind: change.kind,
                     name: change.name.clone(),
                     reason: format!("{action}: {reason}"),
-                })?
+                })?;
             }
         }
         Ok(outcome)

@@ -12,7 +12,7 @@ use serde_json::{Value, json};
 
 pub(crate) use driver::MaelstromClients;
 
-use super::builtin::{Builtin, Promises};
+use super::builtin::{Builtin, ConsistencyOptions};
 use super::{Generator, Setup};
 use crate::op::Op;
 use crate::plan::maelstrom::Parameters;
@@ -63,7 +63,7 @@ pub(super) const WORKLOADS: &[Builtin] = &[
         |setup| Box::new(kafka::Kafka::new(keys(setup))),
     ),
     Builtin {
-        promises: Promises::Isolation,
+        consistency_options: ConsistencyOptions::Isolation,
         ..Builtin::new(
             "txn-list-append",
             "Transactions on lists",
@@ -72,7 +72,7 @@ pub(super) const WORKLOADS: &[Builtin] = &[
         )
     },
     Builtin {
-        promises: Promises::Isolation,
+        consistency_options: ConsistencyOptions::Isolation,
         ..Builtin::new(
             "txn-rw-register",
             "Transactions on registers",

@@ -24,7 +24,7 @@ use crate::artifacts::Event;
 use crate::cluster::Evidence;
 use crate::exit::Cause;
 use crate::lab::sandbox::exec::{Launch, SELF};
-use crate::lab::{Lab, Link, PATIENCE, ProxyLab, SILENCE};
+use crate::lab::{Lab, Link, PROBE_TIMEOUT, ProxyLab, SILENCE};
 #[doc(hidden)]
 pub use crate::node_id::NodeId;
 use crate::plan::FaultKind;
@@ -335,7 +335,7 @@ impl<'s, 'a> Job<'s, 'a> {
         let roles = others.map(|(&role, _)| role).chain(is_cut.then_some(role));
         self.network.cut(&roles.flat_map(links).collect())?;
         for link in links(role) {
-            if self.network.probe(link, if is_cut { SILENCE } else { PATIENCE })? == is_cut {
+            if self.network.probe(link, if is_cut { SILENCE } else { PROBE_TIMEOUT })? == is_cut {
                 return Err(anyhow!("a probe from {role} to {} contradicts the fault", link.to).into());
             }
         }
