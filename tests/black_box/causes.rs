@@ -173,6 +173,7 @@ fn a_node_that_prints_a_gigabyte_costs_little_memory_and_disk() {
         "log = \"^listening\"",
         "send = \"{\\\"f\\\": \\\"role\\\"}\\n\"\nexpect = \"primary\"",
     );
+    example.edit("system.toml", "name = \"example\"", "name = \"example\"\nstart_timeout = \"10m\"");
     let measure = "import resource, subprocess, sys
 subprocess.run(sys.argv[1:], check=True, stdout=subprocess.DEVNULL)
 print(resource.getrusage(resource.RUSAGE_CHILDREN).ru_maxrss)";

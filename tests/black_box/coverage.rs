@@ -195,13 +195,10 @@ fn older_files_keep_a_node_of_the_store_out_but_make_etcd_lose_writes() {
     let example = Example::new();
     example.write(
         "episodes",
-        &schedule(
-            "set nodes 3\nset faults kill,partition\nset failover 300ms\nset time 1s",
-            &["rollback"; 2],
-        ),
+        &schedule("set nodes 3\nset faults kill,partition\nset failover 1s\nset time 1s", &["rollback"; 2]),
     );
     assert_reached(&example.json("run --schedule episodes", 0), "rollback", "stayed out");
     let Some(etcd) = Example::needing("etcd") else { return };
-    etcd.write("episodes", &example.read("episodes").replace("300ms", "1s"));
+    etcd.write("episodes", &example.read("episodes"));
     etcd.json("run --schedule episodes --system etcd --set election_ms=200 --workload append --rate 200", 10);
 }

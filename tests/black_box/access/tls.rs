@@ -178,7 +178,7 @@ fn a_node_beyond_loopback_without_tls_warns() {
 #[test]
 fn a_run_with_tls_is_valid_and_stores_the_option() {
     let store = tempfile::tempdir().unwrap();
-    let run = ["run", "--tls", "--seed", "1", "--time", "6s"];
+    let run = ["run", "--tls", "--seed", "1", "--time", "6s", "--op-timeout", "5s"];
     execute(ordeal(run).arg("--store").arg(store.path())).exits(0);
     assert!(execute(ordeal(run).arg("--dry-run")).exits(0).stdout.contains("set tls true\n"));
 }
