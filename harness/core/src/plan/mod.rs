@@ -3,6 +3,8 @@
 //! A plan is the same on every machine. Roles such as "leader" are resolved when a fault is injected.
 
 mod event_trigger;
+mod fault_kind;
+mod fault_set;
 mod faults;
 mod generate;
 mod lexer;
@@ -28,7 +30,8 @@ use crate::lab::{Impairment, Shape};
 use crate::node_id::NodeId;
 
 pub(crate) use event_trigger::{EventTrigger, Sequence, Source};
-pub use faults::FaultKind;
+pub use fault_kind::FaultKind;
+pub use fault_set::{Capabilities, FaultSet, LeftOut};
 pub(crate) use faults::Injection;
 #[doc(hidden)]
 pub use faults::episode::has_episodes;
@@ -44,8 +47,8 @@ pub use script::{Script, ScriptError, check_written, kinds};
 #[doc(hidden)]
 pub use script::{repeated, round_ms};
 pub use settings::{
-    CLIENTS_MAX, CLIENTS_PER_KEY_MAX, Capabilities, FaultSet, KEYS_MAX, LeftOut, NODES_MAX, RATE_MAX,
-    ReadLevel, Settings, SettingsError, TIME_MS_MAX, TIME_MS_MIN, VOTERS_MIN, WorkloadKind,
+    CLIENTS_MAX, CLIENTS_PER_KEY_MAX, KEYS_MAX, NODES_MAX, RATE_MAX, ReadLevel, Settings, SettingsError,
+    TIME_MS_MAX, TIME_MS_MIN, VOTERS_MIN, WorkloadKind,
 };
 pub use swarm::swarm;
 pub use text::seconds;
