@@ -229,6 +229,20 @@ fn composed_episodes_are_stored_as_steps_and_remembered() {
 }
 
 #[test]
+fn a_step_damages_no_node_that_another_fault_has_stopped() {
+    let Some(example) = example() else { return };
+    let steps = ["kill n1 then on ack: damage n1", "pause n1 then on ack: damage n1", "damage follower"];
+    let episodes = steps.map(|steps| format!("0 episode compose on ack: {steps} rot seed 1 for 30\n"));
+    example.write("schedule", &format!("set nodes 3\nset time 1s\nset failover 2s\n{}", episodes.concat()));
+    let summary = example.json("run --schedule schedule", 0);
+    let evidence = |at: usize| summary["coverage"]["episodes"][at]["evidence"].to_string();
+    for at in [0, 1] {
+        assert!(evidence(at).contains("was skipped: n1 is not running"), "{summary}");
+    }
+    assert!(evidence(2).contains("damage to files of n"), "{summary}");
+}
+
+#[test]
 fn the_uniform_nemesis_changes_only_the_faults() {
     let example = Example::new();
     let schedule =

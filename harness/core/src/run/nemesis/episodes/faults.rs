@@ -9,7 +9,7 @@ use rand_pcg::Pcg64Mcg;
 
 use super::context::{Context, FaultId, HOP, Step};
 use crate::artifacts::Event;
-use crate::cluster::{Action, Evidence};
+use crate::cluster::{Action, Evidence, NodeState};
 use crate::lab::disk::{Loss, Torn};
 use crate::lab::{Impairment, Link, all_links};
 use crate::node_id::NodeId;
@@ -32,10 +32,7 @@ impl Context<'_> {
     /// Injects a fault that the episode can do without.
     pub(super) fn try_inject(&mut self, fault: &Fault) -> Step<FaultId> {
         let id = self.next_id();
-        // Damage may hit a node that is down, and never a substitute.
-        let resolved =
-            if let Fault::Damage { .. } = fault { Ok(fault.clone()) } else { self.injector.resolve(fault) };
-        match resolved {
+        match self.resolve(fault) {
             Ok(resolved) => self.injector.inject(id.0, &resolved, None)?,
             Err(reason) => {
                 self.injector.miss(id.0, fault.kind(), fault.to_string(), reason.clone())?;
@@ -44,6 +41,23 @@ impl Context<'_> {
         }
         self.note_fault(id, fault.kind());
         Ok(id)
+    }
+
+    /// Resolves a fault's victims. Damage to named nodes hits no substitute, since an episode prepares its victim.
+    fn resolve(&self, fault: &Fault) -> Result<Fault, String> {
+        let Fault::Damage { victims: Victims::Nodes(nodes), .. } = fault else {
+            return self.injector.resolve(fault);
+        };
+        // Undoing the damage starts the node, which would end the fault that has stopped it.
+        let is_stopped = |node: NodeId| match self.cluster.state(node) {
+            NodeState::Up { .. } => false,
+            NodeState::Down => self.cluster.corrupted() != Some(node),
+            NodeState::Paused { .. } | NodeState::Crashed { .. } => true,
+        };
+        match nodes.iter().find(|&&node| is_stopped(node)) {
+            Some(node) => Err(format!("{node} is not running")),
+            None => Ok(fault.clone()),
+        }
     }
 
     pub(super) fn is_active(&self, fault: FaultId) -> bool {
