@@ -243,6 +243,21 @@ fn a_step_damages_no_node_that_another_fault_has_stopped() {
 }
 
 #[test]
+fn a_node_that_runs_out_of_descriptors_while_it_starts_may_exit() {
+    let Some(example) = example() else { return };
+    let episode = |seed| {
+        format!(
+            "0 episode compose during restart before sync on starting: limit it files=0 seed {seed} for 30\n"
+        )
+    };
+    let episodes = String::from_iter((1..=4).map(episode));
+    example.write("schedule", &format!("set nodes 3\nset time 1s\n{episodes}"));
+    example.json("run --schedule schedule", 0);
+    let logs = ["n1", "n2", "n3"].map(|node| example.read(&format!("ordeal-runs/latest/nodes/{node}/log")));
+    assert!(logs.concat().contains("Too many open files"), "{logs:#?}");
+}
+
+#[test]
 fn the_uniform_nemesis_changes_only_the_faults() {
     let example = Example::new();
     let schedule =

@@ -39,7 +39,8 @@ const LINE_BYTES_MAX: u64 = 64 * 1024;
 const END_TIME_MAX: Duration = Duration::from_secs(4);
 /// How long a process may take to stop or continue. A thread finishes its disk write first.
 const STOP_TIME_MAX: Duration = Duration::from_secs(2);
-/// How long after a disk or resource fault the exit of an external system is still attributed to the fault.
+/// How long after a disk or resource fault the exit of an external system, or of a node that is starting, is still
+/// attributed to the fault.
 const ATTRIBUTION_WINDOW: Duration = Duration::from_secs(10);
 
 /// The start of the description of a [`Crash`] that is no exit.
@@ -224,6 +225,7 @@ impl Process {
         let deadline = Instant::now() + timeout;
         let ended = loop {
             if self.hub.interrupts_start(self.node) {
+                self.hub.await_answer(self.node);
                 return Ok(None);
             }
             match stdout.recv_timeout(TRAP_INTERVAL) {
@@ -297,8 +299,10 @@ impl Process {
 
     /// Withdraws an allowance. An earlier exit stays allowed.
     pub(super) fn withdraw_allowance(&self, allowance: ExitAllowance) {
+        // A start that has failed may not have ended yet.
+        let may_exit_late = self.tree.is_some() || self.hub.is_starting(self.node);
         let current = &mut self.life().current;
-        if current.allowances.remove(&allowance) && self.tree.is_some() {
+        if current.allowances.remove(&allowance) && may_exit_late {
             current.allowed_until = Some(Instant::now() + ATTRIBUTION_WINDOW);
         }
     }

@@ -22,7 +22,7 @@ use crate::node_id::NodeId;
 const HOLD_TIME_MAX: Duration = Duration::from_secs(4);
 /// How often a held call checks whether its caller is being killed.
 const HOLD_INTERVAL: Duration = Duration::from_millis(5);
-/// How long a node may go on starting after it has opened its port.
+/// How long a node may go on starting after it has opened its port, or after a trap has cut the wait for it short.
 const WARM_UP_NS: u64 = 3_000_000_000;
 /// While no trap is armed, only this many log lines a second are reduced to templates.
 const LINES_PER_SECOND_MAX: u64 = 5_000;
@@ -94,7 +94,7 @@ struct Node {
     /// Calls on the disk of a node that is not running are the harness's own.
     is_running: bool,
     phase: Phase,
-    /// Until when a node that has opened its port counts as starting, unless it answers earlier.
+    /// Until when a node that is no longer waited for counts as starting, unless it answers earlier.
     warming_until_ns: u64,
     leads: Option<bool>,
     last_call: u32,

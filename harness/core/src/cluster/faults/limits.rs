@@ -1,4 +1,5 @@
-//! Limits a node's CPU time, file descriptors or memory. A node may exit when it runs out of memory.
+//! Limits a node's CPU time, file descriptors or memory. A node may exit when it runs out of memory, or out
+//! of descriptors while it starts.
 
 use std::collections::BTreeSet;
 use std::sync::PoisonError;
@@ -35,7 +36,8 @@ impl Cluster {
             ResourceLimit::Files { more } => {
                 let _guard = slot.action_lock.lock().unwrap_or_else(PoisonError::into_inner);
                 let pid = running(slot)?;
-                if !self.capabilities.survives_descriptor_limit {
+                // Any server needs some descriptors to start.
+                if !self.capabilities.survives_descriptor_limit || self.hub.is_starting(node) {
                     slot.process.allow_exit(ExitAllowance::Resources);
                 }
                 // The limit applies to descriptor numbers, so it must leave `more` gaps below it.
