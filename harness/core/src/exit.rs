@@ -41,6 +41,17 @@ impl Cause {
         Cause::Usage,
     ];
 
+    /// Returns the cause that has this exit code.
+    #[must_use]
+    pub fn of_code(code: u8) -> Option<Cause> {
+        Cause::BY_RANK.into_iter().find(|cause| cause.code() == code)
+    }
+
+    /// Returns its position in [`Cause::BY_RANK`].
+    pub(crate) fn rank(self) -> usize {
+        Cause::BY_RANK.iter().position(|cause| *cause == self).expect("every cause has a rank")
+    }
+
     /// Returns the exit code.
     #[must_use]
     pub fn code(self) -> u8 {

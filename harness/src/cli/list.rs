@@ -5,7 +5,7 @@ use serde::Serialize;
 
 use super::output::print;
 use super::{CommandResult, Failure, StoreArgs};
-use crate::artifacts::{RunDir, RunState, RunVerdict, Store};
+use crate::artifacts::{RunDir, RunState, Store};
 use crate::exit::Cause;
 use crate::plan::seconds;
 use crate::run::progress::say;
@@ -67,15 +67,11 @@ fn row(run: &RunDir) -> Row {
         Ok(RunState::Running) => ("running".to_owned(), None, None),
         Ok(RunState::Interrupted) => ("interrupted, no verdict".to_owned(), None, None),
         Ok(RunState::Judged(summary)) => {
-            let because = match summary.findings.first() {
-                Some(first)
-                    if !matches!(summary.verdict, RunVerdict::NotLinearizable | RunVerdict::Unsafe) =>
-                {
-                    format!(", but {}", first.what)
-                }
-                _ => String::new(),
+            let outcome = summary.outcome();
+            let verdict = match outcome.history {
+                Some(_) => outcome.to_string().lines().next().unwrap_or_default().to_owned(),
+                None => outcome.title,
             };
-            let verdict = format!("{}{because}", summary.verdict_name());
             (verdict, Some(summary.operations.completed), Some(summary.exit))
         }
         Err(_) => ("damaged".to_owned(), None, None),

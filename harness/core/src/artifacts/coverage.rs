@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::rundir::{read_json, write_json};
-use super::{Results, RunDir, StoreError, Summary};
+use super::{Results, RunDir, RunOutcome, StoreError, Summary};
 use crate::lab::disk::DiskModel;
 
 const COVERAGE: &str = "coverage.json";
@@ -171,6 +171,7 @@ impl Coverage {
 struct Covered<'a> {
     #[serde(flatten)]
     summary: &'a Summary,
+    outcome: RunOutcome,
     weak: Vec<Weakness>,
     #[serde(skip_serializing_if = "Option::is_none")]
     coverage: Option<Coverage>,
@@ -198,8 +199,15 @@ impl RunDir {
         let (coverage, maelstrom, workload) =
             (self.read_coverage(), self.read_results(), self.read_workload().ok().flatten());
         let weak = coverage.as_ref().map(|coverage| coverage.weak.clone()).unwrap_or_default();
-        let covered =
-            Covered { summary, weak, coverage, maelstrom, workload, diagnosis: self.read_diagnosis() };
+        let covered = Covered {
+            summary,
+            outcome: summary.outcome(),
+            weak,
+            coverage,
+            maelstrom,
+            workload,
+            diagnosis: self.read_diagnosis(),
+        };
         self.with_workload_name(covered, &summary.settings)
     }
 }

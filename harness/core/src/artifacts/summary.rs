@@ -20,7 +20,7 @@ pub struct Summary {
     pub run: String,
     /// Its directory.
     pub dir: String,
-    /// The verdict.
+    /// The verdict on the history. [`Summary::outcome`] has that of the whole run.
     pub verdict: RunVerdict,
     /// The verdict in a sentence.
     pub sentence: String,

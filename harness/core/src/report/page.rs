@@ -14,7 +14,8 @@ use super::entry::Entry;
 use super::markup::{self, cell};
 use super::timeline::{self, TimelineData};
 use super::{availability, cycle, diagnosis, lanes, logs, messages, packets, plots, run, stopped};
-use crate::artifacts::{AnomalyRecord, RunVerdict, spans};
+use crate::artifacts::{AnomalyRecord, RunVerdict, Summary, spans};
+use crate::exit::Cause;
 use crate::plan::{Settings, seconds};
 use crate::verdict::histories::{self, RunHistory};
 use crate::verdict::{self, Concluded, describe_guarantees, failing, full_stop, run_verdict};
@@ -62,11 +63,7 @@ fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> S
     let blamed = dir.read_workload().ok().flatten().and_then(|it| it.result).map_or(0, |it| it.history);
     let drawn = histories::of_run(&dir, &Budget::default()).ok().and_then(|all| all.into_iter().nth(blamed));
     let isolation = drawn.as_ref().and_then(|drawn| verdict::workload::isolation(drawn, history));
-    let mut heading = Heading::new(summary.verdict, summary.exit == 0, isolation.is_some());
-    if isolation.is_none() || !summary.weaknesses().is_empty() {
-        heading.verdict = summary.verdict_name();
-    }
-    let mut page = heading.begin(&summary.run, &summary.sentence);
+    let mut page = run_heading(summary, isolation.is_some());
     run::settings(&mut page, summary);
     let (mut diagnosed, mut pane) = (verdict::diagnosis(summary), String::new());
     for rare in diagnosed.iter_mut().flat_map(|it| &mut it.rare_lines) {
@@ -119,6 +116,22 @@ fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> S
     run::faults(&mut page, &spans, events);
     packets::section(&mut page, of.packets.as_ref(), summary.verdict != RunVerdict::Valid);
     page + END
+}
+
+/// Starts the page of a run with its outcome.
+fn run_heading(summary: &Summary, is_isolation: bool) -> String {
+    let outcome = summary.outcome();
+    let mut heading = Heading::new(summary.verdict, outcome.exit == 0, is_isolation);
+    if !is_isolation || summary.verdict != RunVerdict::NotLinearizable {
+        heading.verdict.clone_from(&outcome.title);
+    }
+    let Some(history) = &outcome.history else { return heading.begin(&summary.run, &summary.sentence) };
+    if let Some(Cause::Cluster | Cause::Requirement | Cause::Availability) = Cause::of_code(outcome.exit) {
+        (heading.class, heading.sign) = ("bad", '✗');
+    }
+    let mut page = heading.begin(&summary.run, &outcome.headline);
+    markup::note(&mut page, &format!("The history is {history}"));
+    page
 }
 
 /// Returns the report of a key-value history file.

@@ -42,8 +42,8 @@ pub(super) fn settings(page: &mut String, summary: &Summary) {
 
 /// Lists the findings that the headline does not state, and the warnings.
 pub(super) fn warnings(page: &mut String, summary: &Summary) {
-    let findings = summary.findings.iter().filter(|finding| finding.what != summary.sentence);
-    let findings = findings.map(|finding| format!("{} (exit code {})", finding.what, finding.code));
+    let outcome = summary.outcome();
+    let findings = outcome.other_problems().map(|it| format!("{} (exit code {})", it.what, it.code));
     let weak = summary.weaknesses().into_iter().map(|it| format!("weak: {}; try {}", it.reason, it.hint));
     markup::list(
         page,

@@ -264,7 +264,14 @@ fn the_terminal_summary_ends_with_the_verdict() {
     let mut crashed = summary(RunVerdict::Valid, "Valid: 1 operation.", vec![]);
     crashed.exit = 12;
     crashed.findings = vec![Finding { code: 12, what: "n3 exited unexpectedly".to_owned() }];
-    assert!(text::result(&crashed).contains("n3 exited unexpectedly (exit code 12)"));
+    crashed.findings.insert(0, Finding { code: 14, what: "too few".to_owned() });
+    for text in [text::result(&crashed), text::brief(&crashed)] {
+        assert!(text.ends_with("\ncluster failure: n3 exited unexpectedly\n"), "{text}");
+        assert!(
+            text.contains("\n  history      valid: 1 operation.\n") && text.contains("too few"),
+            "{text}"
+        );
+    }
 }
 
 #[test]
@@ -276,7 +283,7 @@ fn a_failed_set_up_prints_the_reason_and_no_metrics() {
     let text = text::result(&failed);
     let lines: Vec<&str> = text.lines().collect();
     assert!(lines[0].trim_start().starts_with("run "), "{text}");
-    assert_eq!(lines[1..], ["unknown: Set-up failed: no lab."]);
+    assert_eq!(lines[1..], ["harness error: set-up failed: no lab"]);
 }
 
 fn unavailability(fault: usize, kind: FaultKind, name: &str, recover_ms: u64) -> FaultUnavailability {
@@ -306,10 +313,11 @@ fn availability_follows_the_verdict_and_links_to_the_timeline() {
     let text = text::result(&late);
     let lines: Vec<&str> = text.lines().rev().take(2).collect();
     assert!(
-        lines[0].starts_with("availability: recover<1s is violated") && lines[1].starts_with("valid: "),
+        lines[0].starts_with("availability limit exceeded: recover<1s")
+            && lines[1].starts_with("  history      valid: "),
         "{text}"
     );
-    assert!(!text.contains("  but "), "it is printed once: {text}");
+    assert_eq!(text.matches("is violated").count(), 1, "it is printed once: {text}");
     assert!(
         text.contains("worst of 1 kill: first -, gap -, lost 21.3 %, recover 1.234 s (s3), normal -"),
         "{text}"

@@ -9,7 +9,7 @@ use crate::artifacts::{
 use crate::exit::Cause;
 use crate::plan::seconds;
 use crate::system::split_quote;
-use crate::verdict::{diagnosis, full_stop};
+use crate::verdict::diagnosis;
 
 #[doc(hidden)]
 pub use self::incidents as troubles;
@@ -61,23 +61,24 @@ pub fn brief(summary: &Summary) -> String {
     lines.extend(permitted(summary).iter().map(|(label, value)| row(label, value)));
     lines.push(format!("  {:<12} {}", "run", summary.dir));
 
-    let verdict = wrap(&split_quote(&verdict_line(summary)).0, 4);
-    let others = summary.findings.iter().filter(|finding| {
-        !summary.sentence.contains(&finding.what) && summary.sentence != full_stop(&finding.what)
-    });
-    let mut notes: Vec<String> = others
-        .map(|finding| row(&format!("exit code {}", finding.code), &split_quote(&finding.what).0))
-        .collect();
+    let outcome = summary.outcome();
+    lines.extend(outcome.history.iter().map(|history| row("history", history)));
+    let verdict = wrap(&split_quote(&outcome.to_string()).0, 4);
+    let output = outcome.problems.iter().find_map(|problem| split_quote(&problem.what).1.pop());
+    let mut notes = Vec::from_iter(outcome.other_problems().map(|it| row("also", &split_quote(&it.what).0)));
     notes.extend(
         summary.stopped.iter().map(|stop| row("stopped", &format!("at the first violation: {stop}"))),
     );
-    let output = summary.findings.iter().flat_map(|finding| split_quote(&finding.what).1);
-    notes.extend(output.last().map(|line| row("last output", line)));
+    notes.extend(output.map(|line| row("last output", line)));
     notes.extend(warnings(summary, diagnosed.as_ref()).map(|warning| row("warning", warning)));
     let weak = Vec::from_iter(weak_rows(summary).iter().map(|(label, value)| row(label, value)));
-    // The reasons for a weak verdict matter more than the list of situations.
-    lines.retain(|line| weak.is_empty() || !line.starts_with("  not reached"));
     notes.splice(..0, weak);
+    // Problems and the reasons for a weak verdict matter more than these details.
+    for label in ["  not reached", "  struck", "  outages"] {
+        if lines.len() + notes.len() + verdict.len() > LINES_MAX {
+            lines.retain(|line| !line.starts_with(label));
+        }
+    }
     let space = LINES_MAX.saturating_sub(lines.len() + verdict.len()).max(1);
     if notes.len() > space {
         let hidden = notes.split_off(space - 1).len();
@@ -161,9 +162,14 @@ pub fn result(summary: &Summary) -> String {
         .chain(&weak_rows(summary))
         .for_each(|(label, value)| _ = writeln!(text, "  {label:<12} {value}"));
     let _ = writeln!(text, "  {:<12} {}", "run", summary.dir);
-    let is_late = |finding: &&Finding| finding.code == Cause::Availability.code();
-    for finding in summary.findings.iter().skip(1).filter(|finding| !is_late(finding)) {
-        let _ = writeln!(text, "  {:<12} {} (exit code {})", "also", finding.what, finding.code);
+    let outcome = summary.outcome();
+    outcome
+        .history
+        .iter()
+        .filter(|_| has_begun)
+        .for_each(|history| _ = writeln!(text, "  {:<12} {history}", "history"));
+    for Finding { code, what } in outcome.other_problems() {
+        let _ = writeln!(text, "  {:<12} exit code {code}: {}", "also", what.replace('\n', "\n  "));
     }
     let diagnosed = diagnosis(summary);
     for warning in warnings(summary, diagnosed.as_ref()) {
@@ -173,19 +179,8 @@ pub fn result(summary: &Summary) -> String {
     {
         let _ = writeln!(text, "  {label:<12} {value}");
     }
-    let is_in_headline = |description: &str| {
-        summary.sentence.contains(description) || summary.sentence == full_stop(description)
-    };
-    let first = summary.findings.first().filter(|first| !is_in_headline(&first.what));
-    if let (Some(first), true) = (first.filter(|first| !is_late(first)), summary.exit != 10) {
-        let _ = writeln!(text, "  {:<12} {} (exit code {})", "but", first.what, first.code);
-    }
-    let _ = writeln!(text, "{}", verdict_line(summary));
-    // Consistency comes first, then availability.
-    for finding in summary.findings.iter().filter(is_late) {
-        let _ = writeln!(text, "availability: {} (exit code {})", finding.what, finding.code);
-    }
-    text
+    // Only the outcome starts in the first column.
+    text + &outcome.to_string().replace('\n', "\n  ") + "\n"
 }
 
 /// Formats one row per metric.
@@ -249,17 +244,10 @@ pub fn availability(availability: &Availability) -> Vec<String> {
     availability.worst.iter().map(line).collect()
 }
 
-/// Formats the verdict and its sentence, without repeating the verdict.
+/// Formats the outcome of a run.
 #[must_use]
 pub fn verdict_line(summary: &Summary) -> String {
-    let word = summary.verdict_name();
-    let sentence = &summary.sentence;
-    let plain = word.split(',').next().unwrap_or_default();
-    if sentence.to_lowercase().starts_with(&format!("{plain}:")) {
-        let rest = sentence[plain.len() + 1..].trim_start();
-        return format!("{word}: {rest}");
-    }
-    format!("{word}: {sentence}")
+    summary.outcome().to_string()
 }
 
 fn describe_faults(summary: &Summary) -> String {

@@ -159,8 +159,8 @@ impl<'a> Session<'a> {
             if expected.is_required && !coverage.weak.is_empty() {
                 let (code, description) =
                     (Cause::Requirement.code(), "the run is weak, and coverage is required".to_owned());
-                concluded.summary.exit = code;
                 concluded.summary.findings.push(Finding { code, what: description });
+                concluded.summary.exit = concluded.summary.outcome().exit;
             }
             self.dir.write_coverage(&coverage)
         });

@@ -193,7 +193,7 @@ fn summarize(
     let stopped = stop::stop_of(events);
     if let Some(description) = stopped.and_then(|stop| stop::contradiction(stop, &checked.report)) {
         causes.push((Cause::OwnBug, description));
-        causes.sort_by_key(|(cause, _)| *cause);
+        causes.sort_by_key(|(cause, _)| cause.rank());
     }
     let sentence = match (verdict, anomalies.first(), causes.first()) {
         (RunVerdict::NotLinearizable, Some(_), _) => headline,
@@ -292,7 +292,7 @@ fn causes(
         causes.push((Cause::Requirement, description));
     }
     causes.extend(required.broken.iter().map(|description| (Cause::Availability, description.clone())));
-    causes.sort_by_key(|(cause, _)| *cause);
+    causes.sort_by_key(|(cause, _)| cause.rank());
     causes
 }
 
