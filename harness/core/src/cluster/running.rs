@@ -21,6 +21,7 @@ use super::tree::ProcessTree;
 use super::{ClusterConfig, NodeState};
 use crate::lab::clocks::Page;
 use crate::lab::corruption::Target;
+use crate::lab::directory::DISPLACED;
 use crate::lab::disk::call::FileCall;
 use crate::lab::disk::{Disk, Disks, is_being_killed, self_test};
 use crate::lab::{Lab, LabKind};
@@ -152,6 +153,10 @@ impl Cluster {
             let disk = Disk::with_model(&self.data_dir(node), self.capabilities.disk_model)?;
             let hub = Arc::clone(&self.hub);
             disk.watch(Box::new(move |side, call: &FileCall, caller| {
+                // The harness's own files.
+                if call.path.raw.starts_with(DISPLACED) {
+                    return Ok(());
+                }
                 // Write-back comes from the page cache, which outlives the process.
                 let is_write_back = caller == 0;
                 match hub.call(node, side, call, &|| !is_write_back && is_being_killed(caller)) {

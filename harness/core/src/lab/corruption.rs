@@ -196,8 +196,7 @@ fn read(dir: &Path, suffixes: &str, target: Option<&Target>) -> io::Result<Vec<N
 }
 
 fn list(dir: &Path, suffixes: &str, paths: &mut Vec<PathBuf>) -> io::Result<()> {
-    for entry in fs::read_dir(dir)? {
-        let entry = entry?;
+    for entry in directory::entries(dir)? {
         if entry.file_type()?.is_dir() {
             list(&entry.path(), suffixes, paths)?;
         } else if entry.file_type()?.is_file()

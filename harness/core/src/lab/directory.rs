@@ -4,6 +4,8 @@
 //! ```text
 //!   lab-exec files overwrite FROM TO   writes into the files of TO, after moving back any that were displaced
 //!   lab-exec files displace FROM TO    like `rsync -a --delete`, but hides the files that differ inside TO
+//!   lab-exec files pin DIR DIR         hides a second name of each file, so that `overwrite` can bring it back
+//!   lab-exec files unpin DIR DIR       removes those names
 //!   lab-exec files remove DIR NAME     removes one file, if it exists
 //! ```
 //!
@@ -19,7 +21,7 @@ use anyhow::{Context, bail};
 use super::sandbox::command::run_lab_exec;
 
 /// Holds the displaced files. A data directory may be a mount point, so they cannot leave it.
-const DISPLACED: &str = ".ordeal-displaced";
+pub(crate) const DISPLACED: &str = ".ordeal-displaced";
 
 /// Makes `to`, which is created if necessary, a durable copy of `from`. Files are overwritten in place.
 pub(crate) fn overwrite(from: &Path, to: &Path) -> anyhow::Result<()> {
@@ -31,6 +33,16 @@ pub(crate) fn displace(from: &Path, to: &Path) -> anyhow::Result<()> {
     run_lab_exec(["files".into(), "displace".into(), from.into(), to.into()]).map(drop)
 }
 
+/// Keeps the inodes of the files in `dir` for a later [`overwrite`], even if a node replaces or removes the files.
+pub(crate) fn pin(dir: &Path) -> anyhow::Result<()> {
+    run_lab_exec(["files".into(), "pin".into(), dir.into(), dir.into()]).map(drop)
+}
+
+/// Undoes [`pin`].
+pub(crate) fn unpin(dir: &Path) -> anyhow::Result<()> {
+    run_lab_exec(["files".into(), "unpin".into(), dir.into(), dir.into()]).map(drop)
+}
+
 /// Removes the file `name` from `dir`, if it exists.
 pub(crate) fn remove(dir: &Path, name: &str) -> anyhow::Result<()> {
     run_lab_exec(["files".into(), "remove".into(), dir.into(), name.into()]).map(drop)
@@ -38,7 +50,7 @@ pub(crate) fn remove(dir: &Path, name: &str) -> anyhow::Result<()> {
 
 /// The entry point of the child process.
 pub(in crate::lab) fn main(args: &[OsString]) -> anyhow::Result<()> {
-    let [verb, from, to] = args else { bail!("expected `overwrite`, `displace` or `remove`, and two paths") };
+    let [verb, from, to] = args else { bail!("expected a verb and two paths") };
     let (from, to) = (Path::new(from), Path::new(to));
     if verb == "remove" {
         let removed = fs::remove_file(from.join(to));
@@ -47,11 +59,13 @@ pub(in crate::lab) fn main(args: &[OsString]) -> anyhow::Result<()> {
         });
     }
     let hidden = to.join(DISPLACED);
+    // Files that an earlier call hid are outdated by now.
+    if verb != "overwrite" && hidden.exists() {
+        fs::remove_dir_all(&hidden)?;
+    }
     let prepared = match verb.to_str() {
-        // Files that an earlier call displaced are outdated by now.
-        Some("displace") if hidden.exists() => {
-            fs::remove_dir_all(&hidden).and_then(|()| hide(to, from, &hidden))
-        }
+        Some("pin") => return Ok(link(to, &hidden)?),
+        Some("unpin") => return Ok(()),
         Some("displace") => hide(to, from, &hidden),
         _ if hidden.exists() => unhide(&hidden, to),
         _ => fs::create_dir_all(to),
@@ -63,7 +77,7 @@ pub(in crate::lab) fn main(args: &[OsString]) -> anyhow::Result<()> {
 }
 
 /// Returns the entries of a directory, without the displaced files.
-fn entries(dir: &Path) -> io::Result<Vec<fs::DirEntry>> {
+pub(super) fn entries(dir: &Path) -> io::Result<Vec<fs::DirEntry>> {
     let mut entries = fs::read_dir(dir)?.collect::<io::Result<Vec<_>>>()?;
     entries.retain(|entry| entry.file_name() != DISPLACED);
     Ok(entries)
@@ -83,6 +97,18 @@ fn hide(dir: &Path, model: &Path, hidden: &Path) -> io::Result<()> {
     File::open(hidden)?.sync_all()
 }
 
+fn link(dir: &Path, hidden: &Path) -> io::Result<()> {
+    fs::create_dir(hidden)?;
+    for entry in entries(dir)? {
+        if entry.file_type()?.is_dir() {
+            link(&entry.path(), &hidden.join(entry.file_name()))?;
+        } else if entry.file_type()?.is_file() {
+            fs::hard_link(entry.path(), hidden.join(entry.file_name()))?;
+        }
+    }
+    Ok(())
+}
+
 fn unhide(hidden: &Path, dir: &Path) -> io::Result<()> {
     fs::create_dir_all(dir)?;
     for entry in entries(hidden)? {
@@ -93,7 +119,8 @@ fn unhide(hidden: &Path, dir: &Path) -> io::Result<()> {
             fs::rename(entry.path(), target)?;
         }
     }
-    fs::remove_dir(hidden)
+    // A rename between two names of one file leaves both.
+    fs::remove_dir_all(hidden)
 }
 
 fn is_same(one: &Path, other: &Path) -> bool {
@@ -142,7 +169,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn displaced_files_come_back_with_their_inodes() {
+    fn displaced_and_pinned_files_come_back_with_their_inodes() {
         let root = tempfile::tempdir().unwrap();
         let [data, older, newest] = ["data", "older", "newest"].map(|name| root.path().join(name));
         let run = |verb: &str, from: &Path, to: &Path| main(&[verb.into(), from.into(), to.into()]).unwrap();
@@ -163,6 +190,14 @@ mod tests {
             (before[0].clone(), "a".to_owned(), None)
         );
         fs::write(data.join("later"), "").unwrap();
+        run("overwrite", &newest, &data);
+        assert_eq!(["id", "log/1", "log/2", "later"].map(state), before);
+        assert!(!data.join(DISPLACED).exists());
+
+        run("pin", &data, &data);
+        fs::write(data.join("later"), "replaced").unwrap();
+        fs::rename(data.join("later"), data.join("id")).unwrap();
+        fs::remove_file(data.join("log/2")).unwrap();
         run("overwrite", &newest, &data);
         assert_eq!(["id", "log/1", "log/2", "later"].map(state), before);
         assert!(!data.join(DISPLACED).exists());

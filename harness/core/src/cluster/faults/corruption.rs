@@ -11,8 +11,8 @@ use anyhow::Context;
 
 use super::Verification;
 use crate::cluster::{Cluster, NodeState, Unmet};
-use crate::lab::corruption;
 use crate::lab::corruption::{Corruption, Target};
+use crate::lab::{corruption, directory};
 use crate::node_id::NodeId;
 
 impl Cluster {
@@ -88,8 +88,13 @@ impl Cluster {
             return self.start_again(node);
         }
         let dir = self.data_dir(node);
+        // A node may replace files before it refuses. With new inodes, it would take the restored ones for a copy.
+        directory::pin(&dir)?;
         let proof = match self.start_node(node, true) {
-            Ok((pid, address)) => format!("pid {pid} listens on {address} with corrupted files"),
+            Ok((pid, address)) => {
+                directory::unpin(&dir)?;
+                format!("pid {pid} listens on {address} with corrupted files")
+            }
             Err(refusal) => {
                 corruption::restore(&dir)?;
                 let (pid, address) = self.start_node(node, false).context("with its files restored")?;
