@@ -71,6 +71,8 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
             "verdict",
             "report",
             "observe",
+            "op",
+            "mask",
             "exit",
             "rng",
             "latch",

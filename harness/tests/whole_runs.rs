@@ -235,11 +235,11 @@ fn last_reads() {
 
 fn crash() {
     let dir = tempfile::tempdir().unwrap();
-    let config = without_faults(dir.path(), 20_000);
+    let config = without_faults(dir.path(), 8_000);
     let summary = run_fake(&config, Bug::CrashesEarly);
     assert_eq!((summary.verdict, summary.exit), (RunVerdict::Valid, 12), "{summary:#?}");
     assert!(summary.findings[0].what.contains("n2 exited unexpectedly"), "{:?}", summary.findings);
-    assert!(summary.clients_ms < 15_000, "a crash ends the run early");
+    assert!(summary.clients_ms >= 8_000 && summary.findings.len() == 1, "the run goes on: {summary:#?}");
     check_stored(&config, &summary);
 }
 

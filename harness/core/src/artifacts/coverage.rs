@@ -7,6 +7,7 @@ use serde::{Deserialize, Serialize};
 use super::rundir::{read_json, write_json};
 use super::{Results, RunDir, RunOutcome, StoreError, Summary};
 use crate::lab::disk::DiskModel;
+use crate::plan::seconds;
 
 const COVERAGE: &str = "coverage.json";
 
@@ -34,6 +35,10 @@ pub struct Coverage {
     pub leaderless_ms: Option<u64>,
     /// The rate, in operations per second, to which the clients backed off from an overloaded cluster.
     pub lowest_rate: Option<u64>,
+    /// The longest time for which no read succeeded, if the clients sent any.
+    pub read_outage_ms: Option<u64>,
+    /// The same for writes.
+    pub write_outage_ms: Option<u64>,
     /// The reasons why a run that passed tested little.
     pub weak: Vec<Weakness>,
     /// How often each situation was reached.
@@ -127,11 +132,18 @@ impl Coverage {
         let mut rows = vec![
             ("coverage", join(&counts[..3])),
             ("", join(&counts[3..])),
+            ("outages", self.outages()),
             ("struck", self.struck()),
             ("not reached", self.never_reached.join(", ")),
         ];
         rows.retain(|(_, value)| !value.is_empty());
         rows
+    }
+
+    fn outages(&self) -> String {
+        let outages = [(self.write_outage_ms, "write"), (self.read_outage_ms, "read")].into_iter();
+        let parts = outages.filter_map(|(ms, noun)| Some(format!("up to {} without a {noun}", seconds(ms?))));
+        Vec::from_iter(parts).join(", ")
     }
 
     /// Describes how many of the classes of events triggered a fault, if any did or could have.

@@ -7,7 +7,8 @@
 //!   rejoin        empty the directory ─▶ files, init steps ─▶ spawn ─▶ ready ─▶ sync its disk
 //! ```
 //!
-//! Readiness may need a quorum, so only the start of the whole cluster waits for it.
+//! Readiness may need a quorum, or match only a first start, so only the start of the whole cluster waits for it.
+//! A restart may wait for peers too. The recovery check gives it the whole start timeout once they are back.
 
 use std::fs;
 use std::net::SocketAddr;
@@ -25,10 +26,8 @@ use crate::lab::disk::Disk;
 use crate::node_id::NodeId;
 use crate::system::{ExternalSystem, System};
 
-/// A restarted node counts as started after this long even with no port open: it may be waiting for peers.
-const LISTEN_TIME_MAX: Duration = Duration::from_secs(5);
-/// How long a member that starts empty may take to catch up.
-const REJOIN_TIME_MAX: Duration = Duration::from_secs(30);
+/// Faults continue after twice the first start's time, within these bounds, even if a restarted node has no port open.
+const LISTEN_TIME_BOUNDS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(30));
 const LISTEN_INTERVAL: Duration = Duration::from_millis(10);
 const READY_INTERVAL: Duration = Duration::from_millis(100);
 /// Marks a node directory whose init steps, or a cluster directory whose setup steps, have succeeded.
@@ -86,7 +85,8 @@ impl Lifecycle for ExternalSystem {
         _: &mpsc::Receiver<String>,
     ) -> anyhow::Result<SocketAddr> {
         let address = cluster.address(node).context("the node has no address")?;
-        let (process, deadline) = (&cluster.slot(node)?.process, Instant::now() + LISTEN_TIME_MAX);
+        let limit = (2 * cluster.start_time).clamp(LISTEN_TIME_BOUNDS.0, LISTEN_TIME_BOUNDS.1);
+        let (process, deadline) = (&cluster.slot(node)?.process, Instant::now() + limit);
         while !self.is_listening(address.ip())
             && Instant::now() < deadline
             && !cluster.hub.interrupts_start(node)
@@ -95,6 +95,10 @@ impl Lifecycle for ExternalSystem {
         }
         cluster.hub.await_answer(node);
         Ok(address)
+    }
+
+    fn is_listening(&self, cluster: &Cluster, node: NodeId) -> bool {
+        cluster.address(node).is_some_and(|address| self.is_listening(address.ip()))
     }
 
     fn commands(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<Vec<Command>> {
@@ -113,7 +117,7 @@ impl Lifecycle for ExternalSystem {
         directory::overwrite(files.path(), &place.dir)?;
         self.initialize(&place)?;
         let (pid, _) = cluster.spawn_node(node, false)?;
-        let deadline = Instant::now() + self.start_timeout().min(REJOIN_TIME_MAX);
+        let deadline = Instant::now() + self.start_timeout();
         while let Err(error) = self.check_ready(node, || slot.process.output()) {
             stays_alive(&slot.process, READY_INTERVAL)?;
             ensure!(

@@ -52,6 +52,11 @@ pub(super) trait Lifecycle {
         ready.or_else(|| cluster.address(node)).context("the node has no address")
     }
 
+    /// Returns whether a running node accepts connections. By default its start has waited for that.
+    fn is_listening(&self, _cluster: &Cluster, _node: NodeId) -> bool {
+        true
+    }
+
     /// Starts one node again, and returns the evidence that it runs.
     fn restart(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<String> {
         let (pid, address) = cluster.start_node(node, false)?;

@@ -3,9 +3,10 @@
 //! [`running`] starts, queries and stops the cluster, with the steps that `lifecycle` selects for the system.
 //! `faults` performs each [`Action`]. `process` supervises one node, using
 //! `spawner`, `tree`, `log`, `log_files` and the `/proc` readers in `proof`.
-//! `freeze` stops all nodes for inspection.
+//! `restart` deals with a `crash`, and `freeze` stops all nodes for inspection.
 
 mod active_limit;
+mod crash;
 mod external;
 mod faults;
 mod freeze;
@@ -14,6 +15,7 @@ mod log;
 mod log_files;
 mod process;
 mod proof;
+mod restart;
 mod routed;
 pub mod running;
 pub(crate) mod single;
@@ -35,9 +37,9 @@ use crate::lab::{Impairment, Link};
 use crate::node_id::NodeId;
 use crate::system::Unmoved;
 
+pub(crate) use crash::Crash;
 pub use freeze::Frozen;
 pub(crate) use log::{TIMES_HEADER, TIMES_SUFFIX};
-pub(crate) use process::CORRUPTION_REPORT;
 pub use running::{Clock, Cluster};
 
 /// An operation on a cluster. It counts only once its effect is verified.

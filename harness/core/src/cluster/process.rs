@@ -18,6 +18,7 @@ use nix::sys::wait::{Id, WaitPidFlag, waitid};
 use nix::unistd::Pid;
 
 use super::NodeState;
+use super::crash::{CORRUPTION_REPORT, Crash};
 use super::log::NodeLog;
 use super::log_files::LogFiles;
 use super::proof::{self, Threads};
@@ -25,7 +26,7 @@ use super::tree::ProcessTree;
 use crate::lab::router::{Router, Supervisor};
 use crate::node_id::NodeId;
 use crate::observe::Hub;
-use crate::system::{System, printable, quote_tail};
+use crate::system::{FatalSignal, System, printable, quote_tail};
 
 /// How long to wait for a dead node's pipes to drain. Only a surviving child can hold them open.
 const DRAIN_TIME_MAX: Duration = Duration::from_millis(500);
@@ -42,9 +43,6 @@ const STOP_TIME_MAX: Duration = Duration::from_secs(2);
 /// How long after a disk or resource fault the exit of an external system, or of a node that is starting, is still
 /// attributed to the fault.
 const ATTRIBUTION_WINDOW: Duration = Duration::from_secs(10);
-
-/// The start of the description of a [`Crash`] that is no exit.
-pub(crate) const CORRUPTION_REPORT: &str = "reports corruption, although no fault damaged its files";
 
 /// The supervisor of a node.
 pub(super) struct Process {
@@ -64,6 +62,8 @@ struct Life {
     generation: u64,
     /// Unexpected exits, oldest first.
     crashes: Vec<Crash>,
+    /// How long each of the latest starts lasted, as far back as all of them ended in a crash.
+    crashed_after: Vec<Duration>,
     /// Whether an external system's files were corrupted. It may then stop or refuse to start at any time.
     corrupted: bool,
     /// Whether its files are on a simulated disk, and only the node itself has ever changed them.
@@ -88,21 +88,17 @@ struct Incarnation {
     may_refuse: bool,
     /// Whether the node exited because of an injected fault.
     failed_stop: bool,
-    logged_crash: bool,
+    /// The position of its crash among the node's, and whether a crash pattern gave the cause.
+    crash: Option<usize>,
+    matched_pattern: bool,
+    /// Whether it was killed because it never became ready.
+    hung: bool,
+    started: Option<Instant>,
     ended: Option<ExitStatus>,
 }
 
-/// An unexpected exit, or a log line that matches a crash or corruption pattern.
-#[derive(Debug, Clone)]
-pub(super) struct Crash {
-    /// The exit code, signal or log line.
-    pub(super) cause: String,
-    /// Whether the exit looks like a clean shutdown on SIGTERM or SIGINT.
-    pub(super) is_clean: bool,
-}
-
-/// An injected fault that allows a node to exit. An external system may exit in any way; other nodes must use
-/// an exit code, since a signal means a panic.
+/// An injected fault that allows a node to exit. An external system may also abort; other nodes must use
+/// an exit code, since an abort means a panic. No fault excuses a [`FatalSignal`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum ExitAllowance {
     /// Its disk fails or is full.
@@ -127,6 +123,7 @@ impl Process {
             state: NodeState::Down,
             generation: 0,
             crashes: Vec::new(),
+            crashed_after: Vec::new(),
             corrupted: false,
             has_intact_files: false,
             next_allowance: None,
@@ -137,6 +134,21 @@ impl Process {
 
     pub(super) fn crashes(&self) -> Vec<Crash> {
         self.life().crashes.clone()
+    }
+
+    /// Returns how long each of its latest starts lasted, as far back as all of them ended in a crash.
+    pub(super) fn crashed_after(&self) -> Vec<Duration> {
+        self.life().crashed_after.clone()
+    }
+
+    /// Returns whether it was killed because it never became ready.
+    pub(super) fn has_hung(&self) -> bool {
+        self.life().current.hung
+    }
+
+    /// Returns whether it was removed from the cluster, or runs on outdated files.
+    pub(super) fn is_discarded(&self) -> bool {
+        self.life().current.allowances.contains(&ExitAllowance::Discarded)
     }
 
     pub(super) fn state(&self) -> NodeState {
@@ -245,7 +257,11 @@ impl Process {
         }
         let _ = self.end(Signal::SIGKILL, END_TIME_MAX);
         let cause = format!("killed, because it was not ready within {timeout:?}");
-        self.life().crashes.push(Crash { cause: cause.clone(), is_clean: false });
+        {
+            let mut life = self.life();
+            life.current.hung = true;
+            life.crash(self.node, &cause);
+        }
         bail!("{cause}{}", self.last_error())
     }
 
@@ -467,24 +483,24 @@ impl Process {
         if self.system.is_corruption_line(line) {
             let mut life = self.life();
             if std::mem::take(&mut life.has_intact_files) {
-                life.crashes.push(Crash {
-                    cause: format!("{CORRUPTION_REPORT}: {}", printable(line)),
-                    is_clean: false,
-                });
+                life.crashes.push(Crash::new(self.node, format!("{CORRUPTION_REPORT}: {}", printable(line))));
             }
         }
-        if !self.system.is_crash_line(line) {
-            return;
+        if self.system.is_crash_line(line) {
+            let mut life = self.life();
+            let is_stopping = life.current.requested_signal == Some(Signal::SIGTERM);
+            if !life.is_exit_allowed() && !is_stopping && life.current.crash.is_none() {
+                life.current.matched_pattern = true;
+                life.crash(self.node, &format!("its log matches a crash pattern: {}", printable(line)));
+            }
         }
-        let mut life = self.life();
-        if !life.is_exit_allowed()
-            && !life.current.logged_crash
-            && life.current.requested_signal != Some(Signal::SIGTERM)
-        {
-            life.current.logged_crash = true;
-            let cause = format!("its log matches a crash pattern: {}", printable(line));
-            life.crashes.push(Crash { cause, is_clean: false });
+        if let Some(signal) = FatalSignal::of_line(line).filter(|signal| !self.accepts(*signal)) {
+            self.life().crash(self.node, &format!("its log reports {signal}")).signal = Some(signal);
         }
+    }
+
+    fn accepts(&self, signal: FatalSignal) -> bool {
+        self.system.capabilities().accepted_signals.contains(&signal)
     }
 
     /// Waits until one process exits, kills the others, and returns the index of the first.
@@ -520,12 +536,25 @@ impl Process {
             .is_some_and(|signal| exited_on(signal) || (is_external && signal == Signal::SIGTERM));
         let may_abort = is_external || life.current.allowances.contains(&ExitAllowance::Resources);
         let has_code = status.is_some_and(|status| status.code().is_some());
-        if is_requested || (life.is_exit_allowed() && (has_code || may_abort)) {
+        let mut signals = statuses.iter().flatten().filter_map(|status| FatalSignal::of_status(*status));
+        let signal = signals.find(|signal| !self.accepts(*signal));
+        let is_excused = life.is_exit_allowed() && (has_code || may_abort) && life.current.crash.is_none();
+        if signal.is_none() && (is_requested || is_excused) {
             life.current.failed_stop = !is_requested && !life.current.may_refuse && !life.corrupted;
+            life.crashed_after.clear();
             life.state = NodeState::Down;
         } else {
-            let is_clean = exited_on(Signal::SIGTERM) || exited_on(Signal::SIGINT);
-            life.crashes.push(Crash { cause: cause.clone(), is_clean });
+            let Incarnation { crash: logged, matched_pattern, started, .. } = life.current;
+            // A line from long ago does not explain this exit.
+            let logged = logged.filter(|&at| life.crashes[at].at.elapsed() < ATTRIBUTION_WINDOW);
+            life.current.crash = logged;
+            let crash = life.crash(self.node, &cause);
+            crash.is_clean = logged.is_none() && (exited_on(Signal::SIGTERM) || exited_on(Signal::SIGINT));
+            (crash.signal, crash.last_lines) = (crash.signal.or(signal), self.log().tail());
+            if !matched_pattern {
+                crash.cause.clone_from(&cause);
+            }
+            life.crashed_after.extend(started.map(|at| at.elapsed()));
             life.state = NodeState::Crashed { how: cause, last_words: self.log().tail() };
         }
         self.changed.notify_all();
@@ -570,7 +599,17 @@ impl Life {
         self.state = NodeState::Up { pid: roots[0] };
         self.generation += 1;
         let allowances = BTreeSet::from_iter(self.next_allowance.take());
-        self.current = Incarnation { roots, may_refuse, allowances, ..Incarnation::default() };
+        let started = Some(Instant::now());
+        self.current = Incarnation { roots, may_refuse, allowances, started, ..Incarnation::default() };
+    }
+
+    /// Returns the crash of the current start, which is recorded with `cause` if it is new.
+    fn crash(&mut self, node: NodeId, cause: &str) -> &mut Crash {
+        let at = *self.current.crash.get_or_insert_with(|| {
+            self.crashes.push(Crash::new(node, cause.to_owned()));
+            self.crashes.len() - 1
+        });
+        &mut self.crashes[at]
     }
 
     fn is_exit_allowed(&self) -> bool {

@@ -13,9 +13,10 @@ use nix::errno::Errno;
 use nix::sys::signal::Signal;
 
 use super::active_limit::ActiveLimit;
+use super::crash::Crash;
 use super::log::NodeLog;
 use super::log_files::LogFiles;
-use super::process::{Crash, Process};
+use super::process::Process;
 use super::spawner::Spawner;
 use super::tree::ProcessTree;
 use super::{ClusterConfig, NodeState};
@@ -51,6 +52,8 @@ pub struct Cluster {
     pub(super) network: Mutex<()>,
     /// The files that the next damage hits.
     pub(super) damage_target: Mutex<Option<Target>>,
+    /// How long the first start of a node took.
+    pub(crate) start_time: Duration,
 }
 
 /// The cluster's state for one node.
@@ -66,6 +69,8 @@ pub(super) struct Slot {
     pub(super) disk: Option<Disk>,
     /// Whether it was removed and then added with new files.
     pub(super) has_rejoined: AtomicBool,
+    /// Whether the run has given up on it. It is then never started again.
+    pub(super) is_lost: AtomicBool,
     /// The time of each start.
     start_times: Mutex<Vec<u64>>,
 }
@@ -79,6 +84,7 @@ impl Slot {
             clocks: Mutex::default(),
             disk: None,
             has_rejoined: AtomicBool::new(false),
+            is_lost: AtomicBool::new(false),
             start_times: Mutex::default(),
         }
     }
@@ -109,8 +115,10 @@ impl Cluster {
         if config.disks == Disks::Forgetting {
             self_test::prove(&config.dir.join("self-test"))?;
         }
-        let cluster = Cluster::prepare(config, lab, system, clock)?;
+        let mut cluster = Cluster::prepare(config, lab, system, clock)?;
         cluster.lifecycle().boot(&cluster, give_up)?;
+        // Nodes may have started one after another.
+        cluster.start_time = cluster.since_last_start();
         Ok(cluster)
     }
 
@@ -138,9 +146,20 @@ impl Cluster {
             slots.insert(node, Slot::new(process));
         }
         let spawner = Spawner::new()?;
-        let (network, damage_target) = Default::default();
-        let mut cluster =
-            Cluster { config, lab, system, capabilities, clock, spawner, hub, slots, network, damage_target };
+        let (network, damage_target, start_time) = Default::default();
+        let mut cluster = Cluster {
+            config,
+            lab,
+            system,
+            capabilities,
+            clock,
+            spawner,
+            hub,
+            slots,
+            network,
+            damage_target,
+            start_time,
+        };
         cluster.lifecycle().prepare(&cluster)?;
         if cluster.config.disks == Disks::Forgetting {
             cluster.mount_disks()?;
@@ -320,11 +339,24 @@ impl Cluster {
     }
 
     fn crashes_where(&self, counts: impl Fn(&Crash) -> bool) -> Vec<(NodeId, String)> {
-        let crashes = self
-            .slots
-            .iter()
-            .flat_map(|(&node, slot)| slot.process.crashes().into_iter().map(move |crash| (node, crash)));
-        crashes.filter(|(_, crash)| counts(crash)).map(|(node, crash)| (node, crash.cause)).collect()
+        self.crashes().into_iter().filter(counts).map(|crash| (crash.node, crash.cause)).collect()
+    }
+
+    pub(crate) fn crashes(&self) -> Vec<Crash> {
+        self.slots.values().flat_map(|slot| slot.process.crashes()).collect()
+    }
+
+    /// Returns the time since any node was last started.
+    pub(crate) fn since_last_start(&self) -> Duration {
+        let last =
+            |slot: &Slot| slot.start_times.lock().unwrap_or_else(PoisonError::into_inner).last().copied();
+        let last_ns = self.slots.values().filter_map(last).max();
+        Duration::from_nanos(last_ns.map_or(0, |last_ns| (self.clock)().saturating_sub(last_ns)))
+    }
+
+    /// Returns whether a running node accepts connections.
+    pub(crate) fn is_listening(&self, node: NodeId) -> bool {
+        self.lifecycle().is_listening(self, node)
     }
 
     /// Returns the address at which this process reaches a node.

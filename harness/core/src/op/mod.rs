@@ -59,6 +59,12 @@ pub trait Client: Send {
     fn node(&self) -> Option<NodeId> {
         None
     }
+
+    /// Sends the next operation to the node with which the client began. Returns whether it had moved to another.
+    #[doc(hidden)]
+    fn return_to_first_node(&mut self) -> bool {
+        false
+    }
 }
 
 /// The error of an operation that definitely had no effect.
@@ -108,7 +114,12 @@ impl Op {
         Op { result, ..self }
     }
 
-    /// Whether it changes nothing. Episodes count the other operations as the cluster's progress.
+    /// Whether its success shows that the cluster takes writes. A queue may be empty, and may not confirm an `ack`.
+    pub(crate) fn is_write(&self) -> bool {
+        !self.is_read() && !["dequeue", "ack", "drain"].contains(&self.f.as_str())
+    }
+
+    /// Whether it changes nothing.
     pub(crate) fn is_read(&self) -> bool {
         match (&self.call, self.f.as_str()) {
             (Some(call), _) => call::is_read(call),

@@ -88,10 +88,13 @@ pub(super) fn coverage(page: &mut String, coverage: &Coverage) {
         ("operations a second after backing off", coverage.lowest_rate),
     ];
     let counts = counts.into_iter().filter_map(|(label, count)| Some((label, count?.to_string())));
-    markup::numbers(
-        page,
-        counts.chain(coverage.failover_ms.map(|ms| ("median failover", format!("{ms} ms")))),
-    );
+    let times = [
+        ("median failover", coverage.failover_ms),
+        ("longest write outage", coverage.write_outage_ms),
+        ("longest read outage", coverage.read_outage_ms),
+    ];
+    let times = times.into_iter().filter_map(|(label, ms)| Some((label, format!("{} ms", ms?))));
+    markup::numbers(page, counts.chain(times));
     if !coverage.never_reached.is_empty() {
         let names = markup::sentence(&coverage.never_reached.join(", "));
         let _ = writeln!(page, "<p><b>Not reached:</b> {names}.</p>");

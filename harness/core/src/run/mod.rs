@@ -2,7 +2,8 @@
 //!
 //! `session` is the lifecycle that plans and scenarios share. [`perform`] drives it from a plan.
 //! Alongside the workload, [`nemesis`] injects faults and `monitor`
-//! checks what the nodes report. `observation` stores what they did, and `record` the schedule.
+//! checks what the nodes report. `recovery` checks that they work again after the faults. `observation` stores what
+//! they did, and `record` the schedule.
 
 mod capabilities;
 pub mod interrupt;
@@ -14,6 +15,7 @@ mod observation;
 pub mod perform;
 pub mod progress;
 mod record;
+mod recovery;
 #[doc(hidden)]
 pub mod session;
 
@@ -106,6 +108,9 @@ struct Run<'a> {
     workloads: Vec<Entry>,
     monitor: Monitor,
     coverage: Mutex<Coverage>,
+    recovery: Mutex<recovery::Recovery>,
+    /// The progress line during a long wait for recovery.
+    waiting_for: Mutex<Option<String>>,
 }
 
 /// Executes a run of any system in this process, on the given network backend.
@@ -154,6 +159,8 @@ pub fn execute_here(
         workloads,
         monitor: Monitor::default(),
         coverage: Mutex::default(),
+        recovery: Mutex::default(),
+        waiting_for: Mutex::default(),
     };
     run.write_planned()?;
     let mut facts = RunFacts {
@@ -214,6 +221,10 @@ fn first_line(choice: &Choice, config: &RunConfig, system: &dyn System) -> Strin
 }
 
 impl Run<'_> {
+    fn waiting_for(&self) -> MutexGuard<'_, Option<String>> {
+        self.waiting_for.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+
     fn coverage(&self) -> MutexGuard<'_, Coverage> {
         self.coverage.lock().unwrap_or_else(PoisonError::into_inner)
     }

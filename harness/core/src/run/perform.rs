@@ -1,44 +1,39 @@
 //! Drives a session from a plan: workload and faults, then healing, recovery and final reads.
 
 use std::collections::BTreeMap;
-use std::sync::Arc;
+use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
-use ordeal_history::{Call, Outcome, Recorder, Value};
+use anyhow::Context;
+use ordeal_history::Recorder;
 
 use super::Run;
 use super::monitor::invariants::have_converged;
+use super::nemesis::admin::Pending;
 use super::nemesis::schedule::heal;
-use super::progress::explain;
-use crate::artifacts::Event;
-use crate::cluster::{Cluster, NodeState};
+use crate::artifacts::{Event, spans};
+use crate::cluster::Cluster;
 use crate::exit::Cause;
 use crate::lab::router::Router;
 use crate::lab::{self, Keep, Lab};
 use crate::latch::Latch;
 use crate::node_id::NodeId;
-use crate::plan::{FaultKind, Settings, seconds};
-use crate::rng::{Stream, derive};
-use crate::system::{ClientSetup, NodeView, SystemClient};
+use crate::plan::{FaultKind, seconds};
+use crate::system::NodeView;
 use crate::verdict::RunStats;
 use crate::workload::registry::Entry;
 use crate::workload::{Clients, Load, Part};
 
-/// How long the cluster may take to serve again after it is healed.
-const RECOVERY_TIME_MAX: Duration = Duration::from_secs(30);
+/// How long a run that was interrupted waits for its cluster to recover.
+const INTERRUPTED_WAIT: Duration = Duration::from_secs(10);
 /// How long idle replicas may take to catch up: 40 heartbeats, each of which carries the commit index.
 const CONVERGENCE_TIME_MAX: Duration = Duration::from_secs(2);
 /// The interval at which the nodes are polled.
 const TICK: Duration = Duration::from_millis(100);
 /// Ticks between status requests.
 const TICKS_PER_VIEW: u32 = 5;
-/// The timeout of one availability probe. It is short, so that recovery time is measured precisely.
-const PROBE_TIME_MAX: Duration = Duration::from_millis(500);
 /// The pause between probes.
 const PROBE_PAUSE: Duration = Duration::from_millis(20);
-/// Keys probed per group if there are several groups, so that every group is very likely reached.
-const PROBES_PER_GROUP: u32 = 8;
 
 impl Run<'_> {
     /// Starts the cluster, runs clients and faults, heals, reads every key, and stops.
@@ -112,31 +107,31 @@ impl Run<'_> {
     }
 
     fn drive(&self, cluster: &Cluster, stats: &mut RunStats) -> anyhow::Result<()> {
-        match self.wait_until_served(cluster, || self.session.interrupt.is_requested())? {
-            Some(_) => self.clients_and_faults(cluster, stats),
-            None if self.session.interrupt.is_requested() => Ok(()),
-            None => bail!("the cluster does not serve within {} s", RECOVERY_TIME_MAX.as_secs()),
+        let is_interrupted = || self.session.interrupt.is_requested();
+        let mut result = self.recovery(cluster, None, &is_interrupted).take_baseline();
+        if result.is_ok() && !is_interrupted() {
+            result = self.clients_and_faults(cluster, stats);
         }
+        // A server may not shut down while the probes are connected.
+        *self.recovery.lock().unwrap_or_else(PoisonError::into_inner) = Default::default();
+        result
     }
 
     fn clients_and_faults(&self, cluster: &Cluster, stats: &mut RunStats) -> anyhow::Result<()> {
-        let session = &self.session;
+        let (session, capabilities) = (&self.session, self.session.system.capabilities());
+        let probes = capabilities.takes_probe_writes;
+        // A signal to the harness may have stopped the nodes too, and they will not return.
+        let is_over = || {
+            (session.interrupt.is_requested() && (!probes || !cluster.crashed().is_empty()))
+                || session.check_clients().is_err()
+                || (!capabilities.recovers && session.has_findings())
+        };
         // Created before the first operation, because it must see every write.
         let checker = self.online_checker();
         let parts = self.parts(cluster)?;
         self.poll_status(cluster);
-        session.phase("clients")?;
         let load = Box::new(Load::start(parts)?);
-        let watched = self.with_online_checker(cluster, checker, || self.faults_until_over(cluster, &*load));
-        let probes = session.system.capabilities().takes_probe_writes;
-        // A signal to the harness may have stopped the nodes too, and they will not return. Without probes,
-        // nothing shows that the cluster has recovered from a finding.
-        let is_over = || match probes {
-            true => session.interrupt.is_requested() && !cluster.crashed().is_empty(),
-            false => {
-                session.interrupt.is_requested() || session.check_clients().is_err() || session.has_findings()
-            }
-        };
+        let watched = self.with_online_checker(cluster, checker, || self.under_load(cluster, &load));
         // Clients are stopped and the cluster is healed even after an error.
         let tally = Arc::clone(load.tally());
         let stopped = load.stop(&is_over);
@@ -146,38 +141,81 @@ impl Run<'_> {
         self.heal(cluster)?;
         let (stopped, pending) = (stopped?, watched??);
         session.check_clients()?;
-        if !stopped.has_final_reads() {
+        if !stopped.has_final_reads() || !self.await_recovery(cluster, pending, stats, &is_over)? {
             return Ok(());
         }
-        // That a node did not restart has been reported, and waiting would not bring it back.
-        let has_lost_node =
-            || cluster.states().values().any(|state| matches!(state, NodeState::Crashed { .. }));
-        match self.wait_until_served(cluster, || is_over() || has_lost_node())? {
-            Some(took) if probes => {
-                let took_ms = u64::try_from(took.as_millis()).unwrap_or(u64::MAX);
-                stats.recovery_ms = Some(took_ms);
-                session.events.write(&Event::Recovered { at_ns: session.now_ns(), took_ms })?;
-            }
-            Some(_) => self.pause_for_recovery(cluster, &is_over),
-            None if is_over() || has_lost_node() => return Ok(()),
-            None => {
-                let limit = RECOVERY_TIME_MAX.as_secs();
-                session.report(Cause::Cluster, format!("the cluster did not serve again within {limit} s"));
-                return Ok(());
-            }
-        }
-        self.restore_members(cluster, pending)?;
         session.phase("final reads")?;
-        stats.keys_unread = stopped.finish(&|| is_over() || session.check_clients().is_err())?;
-        if is_over() || session.check_clients().is_err() {
+        stats.keys_unread = stopped.finish(&is_over)?;
+        if is_over() {
             return Ok(());
         }
-        if stats.keys_unread > 0 {
+        if stats.keys_unread > 0 && self.must_serve(cluster) {
             let unread = stats.keys_unread;
             session.report(Cause::Cluster, format!("{unread} keys could not be read at the end"));
         }
         self.compare_replicas(cluster);
         Ok(())
+    }
+
+    /// Starts the run's clock once the clients work, and injects the faults. Returns a change that is still to be undone.
+    fn under_load(&self, cluster: &Cluster, load: &Load) -> anyhow::Result<Option<Pending>> {
+        let (session, clients) = (&self.session, load.observers());
+        // After an error of the harness, faults may still be active.
+        let give_up = || {
+            session.interrupt.is_requested()
+                || load.failed()
+                || session.check_clients().is_err()
+                || session.has_finding(Cause::SetUp)
+        };
+        self.recovery(cluster, Some(clients), &give_up).sample_clients();
+        clients.service.reset_outages();
+        session.phase("clients")?;
+        let pending = self.faults_until_over(cluster, load)?;
+        let mut check = self.recovery(cluster, Some(clients), &give_up).after(self.longest_fault()?);
+        if check.needs_clients() && pending.is_none() {
+            check.require(true);
+        }
+        let [reads, writes] = clients.service.longest_outages().map(|time| time.map(millis));
+        let mut coverage = self.coverage();
+        (coverage.read_outage_ms, coverage.write_outage_ms) = (reads, writes);
+        Ok(pending)
+    }
+
+    /// Checks the recovery of the healed cluster, and returns whether it serves.
+    fn await_recovery(
+        &self,
+        cluster: &Cluster,
+        pending: Option<Pending>,
+        stats: &mut RunStats,
+        is_over: &dyn Fn() -> bool,
+    ) -> anyhow::Result<bool> {
+        let (session, since) = (&self.session, Instant::now());
+        let give_up =
+            || is_over() || (session.interrupt.is_requested() && since.elapsed() > INTERRUPTED_WAIT);
+        let mut check = self.recovery(cluster, None, &give_up).after(self.longest_fault()?);
+        if !check.require(false) {
+            return Ok(false);
+        }
+        if session.system.capabilities().takes_probe_writes {
+            let took_ms = millis(since.elapsed());
+            stats.recovery_ms = Some(took_ms);
+            session.events.write(&Event::Recovered { at_ns: session.now_ns(), took_ms })?;
+        } else {
+            self.pause_for_recovery(cluster, is_over);
+        }
+        // A node that is no member need not catch up.
+        let is_whole = self.restore_members(cluster, pending)?;
+        // Nor is anything known about a cluster that has broken an invariant, or that could not be healed.
+        if is_whole && self.monitor.violations().is_empty() && !session.has_finding(Cause::SetUp) {
+            check.require(true);
+        }
+        Ok(true)
+    }
+
+    fn longest_fault(&self) -> anyhow::Result<Duration> {
+        let spans = spans(&self.session.dir.read_events()?);
+        let lengths = spans.iter().filter_map(|span| span.undone_ns()?.checked_sub(span.applied_ns()));
+        Ok(Duration::from_nanos(lengths.max().unwrap_or(0)))
     }
 
     /// Creates the generators. A workload that runs beside the first gets a few clients and its own history.
@@ -209,7 +247,9 @@ impl Run<'_> {
     pub(super) fn heal(&self, cluster: &Cluster) -> anyhow::Result<()> {
         self.session.phase("heal")?;
         cluster.clear_disk_faults();
-        for (cause, failed) in heal(cluster, &self.session.events, &|| self.session.now_ns())? {
+        let (since, now_ns) = (Instant::now(), || self.session.now_ns());
+        for (cause, failed) in heal(cluster, &self.session.events, &now_ns, &|it| cluster.excuses(it, since))?
+        {
             self.session.report(cause, format!("could not be undone: {failed}"));
         }
         Ok(())
@@ -228,7 +268,7 @@ impl Run<'_> {
         loop {
             let views = self.poll_status(cluster);
             // A system need not report any status.
-            let is_done = views.is_empty() || have_converged(&views, cluster.nodes());
+            let is_done = views.is_empty() || have_converged(&views, &cluster.expected_nodes());
             if is_done || since.elapsed() >= CONVERGENCE_TIME_MAX {
                 return;
             }
@@ -236,8 +276,8 @@ impl Run<'_> {
         }
     }
 
-    /// Waits until the time and the faults are over, or until a crash, an error or an interrupt ends the run
-    /// early.
+    /// Waits until the time and the faults are over, or until the loss of a quorum, an error or an interrupt ends
+    /// the run early.
     pub(super) fn watch(
         &self,
         cluster: &Cluster,
@@ -255,68 +295,28 @@ impl Run<'_> {
             if stopped || over {
                 return Ok(());
             }
-            if self.session.report_crashes(cluster)
-                || clients.failed()
-                || self.session.check_clients().is_err()
-            {
-                return Ok(());
-            }
-            if let Err(error) = cluster.start_late() {
-                self.session.report(Cause::Cluster, explain(&error));
+            if !self.supervise(cluster, false) || clients.failed() || self.session.check_clients().is_err() {
                 return Ok(());
             }
             if tick % TICKS_PER_VIEW == 0 {
                 self.poll_status(cluster);
             }
-            self.session.screen.progress(|| progress_line(start.elapsed(), self.time(), clients));
+            self.session.screen.progress(|| self.progress_line(start.elapsed(), clients));
         }
         Ok(())
     }
 
-    /// Returns the time until every node is up and every probe succeeds, or `None` on a timeout or interrupt.
-    fn wait_until_served(
-        &self,
-        cluster: &Cluster,
-        give_up: impl Fn() -> bool,
-    ) -> anyhow::Result<Option<Duration>> {
-        let Settings { seed, groups, .. } = self.config.settings;
-        let setup = ClientSetup {
-            members: cluster.members(),
-            dial: cluster.lab().members(),
-            read_level: ordeal_client::wire::ReadLevel::Linearizable,
-            prefer: NodeId(1),
-            seed: derive(seed, Stream::Retries(u32::MAX)),
-            deadline: PROBE_TIME_MAX,
-        };
-        let system = &self.session.system;
-        let mut client =
-            system.capabilities().takes_probe_writes.then(|| system.client(setup)).transpose()?;
-        let probes = if groups == 1 { 1 } else { groups * PROBES_PER_GROUP };
-        let since = Instant::now();
-        while since.elapsed() < RECOVERY_TIME_MAX && !give_up() {
-            cluster.start_late()?;
-            let serves =
-                |client: &mut Box<dyn SystemClient>| (0..probes).all(|it| is_served(&mut **client, it));
-            if cluster.is_up() && client.as_mut().is_none_or(serves) {
-                return Ok(Some(since.elapsed()));
-            }
-            std::thread::sleep(PROBE_PAUSE);
-        }
-        Ok(None)
+    fn progress_line(&self, elapsed: Duration, clients: &dyn Clients) -> String {
+        let (ok, failed, unknown) = clients.tally().counts();
+        let (elapsed, time) = (seconds(millis(elapsed) / 100 * 100), seconds(millis(self.time())));
+        let position = format!("{elapsed} of {time}");
+        let counts = || format!("{ok} operations completed, {failed} failed, {unknown} unknown");
+        format!("{position}: {}", self.waiting_for().clone().unwrap_or_else(counts))
     }
 }
 
-/// Probes write their own keys, which are not in the history.
-fn is_served(client: &mut dyn SystemClient, number: u32) -> bool {
-    let call = Call::Write(Value::from("probe"));
-    matches!(client.call(&format!("probe-{number}"), &call), (Outcome::Ok(..), _))
-}
-
-fn progress_line(elapsed: Duration, time: Duration, clients: &dyn Clients) -> String {
-    let (ok, failed, unknown) = clients.tally().counts();
-    let ms = |time: Duration| u64::try_from(time.as_millis()).unwrap_or(u64::MAX);
-    let (elapsed, time) = (seconds(ms(elapsed) / 100 * 100), seconds(ms(time)));
-    format!("{elapsed} of {time}: {ok} operations completed, {failed} failed, {unknown} unknown")
+pub(super) fn millis(time: Duration) -> u64 {
+    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Episodes keep the cluster serving most of the time, so under 2% of completions means that it never worked.

@@ -3,7 +3,6 @@
 //!
 //! Once a session exists, errors become findings. Whatever was recorded is always checked.
 
-use std::collections::BTreeSet;
 use std::path::Path;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
@@ -14,20 +13,19 @@ use ordeal_history::{Budget, Header, Recorder};
 use super::interrupt::Interrupt;
 use super::progress::{Screen, explain};
 use crate::artifacts::{Coverage, Event, EventLog, Finding, RunDir, Store, Summary};
-use crate::cluster::{Action, CORRUPTION_REPORT, Cluster, ClusterConfig, NodeState};
+use crate::cluster::{Action, Cluster, ClusterConfig, Crash};
 use crate::exit::Cause;
 use crate::lab::Lab;
 use crate::latch::Latch;
+use crate::mask;
 use crate::node_id::NodeId;
 use crate::plan::{FaultKind, Plan};
 use crate::report;
-use crate::system::{System, quote_tail};
+use crate::system::System;
 use crate::verdict::weak::{Expected, weaknesses};
 use crate::verdict::{RunFacts, conclude, histories};
 use crate::workload::registry::Entry;
 
-/// From starting a process until it is ready, including log recovery.
-const READY_TIMEOUT: Duration = Duration::from_secs(20);
 /// A signal to the whole process tree may stop the nodes this long before the harness sees it.
 const SIGNAL_DELAY_MAX: Duration = Duration::from_secs(1);
 
@@ -52,7 +50,7 @@ pub struct Session<'a> {
     #[doc(hidden)]
     pub stop: &'a Latch,
     findings: Mutex<Vec<(Cause, String)>>,
-    reported_crashes: Mutex<BTreeSet<(NodeId, String)>>,
+    reported_crashes: Mutex<Vec<Crash>>,
 }
 
 impl<'a> Session<'a> {
@@ -113,7 +111,7 @@ impl<'a> Session<'a> {
             nodes: routed.map_or_else(|| settings.node_ids(), |it| it.iter().map(|(id, _)| *id).collect()),
             spares: Vec::from_iter(self.spare()),
             dir: self.dir.nodes(),
-            ready_timeout: READY_TIMEOUT,
+            ready_timeout: self.system.capabilities().start_timeout,
             disks: self.plan.disks(),
             clocks: settings.faults.contains(&FaultKind::Clocks),
         };
@@ -215,36 +213,43 @@ impl<'a> Session<'a> {
         }
     }
 
-    /// Records crashes that are not yet known, and returns whether there were any.
+    /// Records crashes that are not yet known, and returns whether there were any. Each is an event, but crashes that
+    /// differ only in nodes and numbers are one finding.
     pub(crate) fn report_crashes(&self, cluster: &Cluster) -> bool {
-        let at_ns = self.now_ns();
         let mut reported = self.reported_crashes.lock().unwrap_or_else(PoisonError::into_inner);
-        if cluster.crashed().iter().all(|crash| reported.contains(crash)) {
-            return false;
+        let new = || {
+            let mut crashes = cluster.crashes();
+            crashes.retain(|crash| reported.iter().all(|old| (old.node, old.at) != (crash.node, crash.at)));
+            // `systemctl stop` signals every process. A node that then exits cleanly has not crashed.
+            crashes.retain(|crash| !(crash.is_clean && self.interrupt.is_requested()));
+            crashes.sort_by_key(|crash| crash.at);
+            crashes
+        };
+        // The exit that follows a log line needs this time too.
+        if new().iter().any(|crash| crash.is_clean || crash.last_lines.is_empty()) {
+            self.stop.wait(SIGNAL_DELAY_MAX);
         }
-        self.stop.wait(SIGNAL_DELAY_MAX);
-        // `systemctl stop` signals every process. A node that then exits cleanly has not crashed.
-        let mut crashes =
-            if self.interrupt.is_requested() { cluster.crashed_in_disorder() } else { cluster.crashed() };
-        crashes.retain(|crash| reported.insert(crash.clone()));
-        for (node, cause) in crashes.iter().cloned() {
-            if cause.starts_with(CORRUPTION_REPORT) {
-                self.report(Cause::Cluster, format!("{node} {cause}"));
-                continue;
+        let crashes = new();
+        for crash in &crashes {
+            if reported.iter().all(|old| symptom(old) != symptom(crash)) {
+                self.report(Cause::Cluster, crash.describe());
             }
-            let last_words = match cluster.state(node) {
-                NodeState::Crashed { last_words, .. } => last_words,
-                NodeState::Down | NodeState::Up { .. } | NodeState::Paused { .. } => Vec::new(),
-            };
-            // Rust prints a panic's message on the line after its location, and then a backtrace.
-            let panic = last_words.iter().skip_while(|line| !line.contains("panicked at")).nth(1);
-            let line = panic.or_else(|| last_words.iter().rfind(|line| line.starts_with("error: ")));
-            let tail = line.or(last_words.last()).map(|line| quote_tail(line)).unwrap_or_default();
-            self.report(Cause::Cluster, format!("{node} exited unexpectedly: {cause}{tail}"));
-            let event = Event::Crashed { at_ns, node, how: cause, last_words };
-            self.report_error(self.events.write(&event).map_err(Into::into));
+            reported.push(crash.clone());
+            if !crash.is_corruption() {
+                let Crash { node, at, cause, last_lines, .. } = crash.clone();
+                let at_ns = self.now_ns().saturating_sub(elapsed_ns(at));
+                let event = Event::Crashed { at_ns, node, how: cause, last_words: last_lines };
+                self.report_error(self.events.write(&event).map_err(Into::into));
+            }
         }
+        // A fatal signal is the most serious failure of a cluster.
+        let fatal = Vec::from_iter(reported.iter().filter(|it| it.signal.is_some()).map(Crash::describe));
+        self.findings().sort_by_key(|(_, description)| !fatal.contains(description));
         !crashes.is_empty()
+    }
+
+    pub(crate) fn has_finding(&self, cause: Cause) -> bool {
+        self.findings().iter().any(|(other, _)| *other == cause)
     }
 
     pub(crate) fn has_findings(&self) -> bool {
@@ -263,6 +268,13 @@ pub fn cause_of(action: &Action) -> Cause {
         Action::Start { .. } | Action::StartAll { .. } | Action::StartDamaged { .. } => Cause::Cluster,
         _ => Cause::SetUp,
     }
+}
+
+/// Returns what is equal for two crashes with the same cause.
+fn symptom(crash: &Crash) -> (Option<&str>, Vec<String>) {
+    let code = crash.cause.strip_prefix("exit code ");
+    let description = Crash { node: NodeId(1), ..crash.clone() }.describe();
+    (code, description.lines().map(|line| mask::template_within(line, usize::MAX)).collect())
 }
 
 fn elapsed_ns(origin: Instant) -> u64 {

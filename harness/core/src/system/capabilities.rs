@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
+use super::FatalSignal;
 use crate::lab::disk::DiskModel;
 
 /// An optional part of a key-value store's API, which the `mixed` workload uses if the system has it.
@@ -39,6 +40,18 @@ pub struct Capabilities {
     pub guarded_transactions: bool,
     /// Whether it takes a key-value write, with which the harness finds out that the cluster serves.
     pub takes_probe_writes: bool,
+    /// Whether it also takes a read of that key.
+    pub takes_probe_reads: bool,
+    /// Whether its nodes are expected to recover from a crash and from every fault. If not, a crash ends the run.
+    pub recovers: bool,
+    /// How long a node may take from its start until it serves.
+    pub start_timeout: Duration,
+    /// The fatal signals that count as a deliberate exit.
+    pub accepted_signals: Vec<FatalSignal>,
+    /// Whether a node that keeps its corrupted files must recover too.
+    pub repairs_damage: bool,
+    /// The writes that a follower must miss to need a snapshot, if that is more than clients send in an episode.
+    pub snapshot_lag: u64,
     /// The pause between healing and the final reads, for a system that takes no such write.
     pub recovery_time: Duration,
     /// Whether a node may start processes of its own, which faults must reach too.
@@ -75,6 +88,12 @@ impl Default for Capabilities {
             features: Vec::new(),
             guarded_transactions: true,
             takes_probe_writes: true,
+            takes_probe_reads: true,
+            recovers: true,
+            start_timeout: Duration::from_secs(20),
+            accepted_signals: Vec::new(),
+            repairs_damage: false,
+            snapshot_lag: 0,
             recovery_time: Duration::ZERO,
             forks: false,
             non_root: false,

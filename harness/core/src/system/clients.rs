@@ -30,6 +30,7 @@ pub struct KeyValueClient {
 /// Stays with one node until an operation does not succeed, then sends the next operation to the next node.
 pub(crate) struct RoundRobin {
     clients: Vec<(NodeId, Box<dyn Client>)>,
+    first: usize,
     current: usize,
     answered: Option<NodeId>,
 }
@@ -69,7 +70,7 @@ impl RoundRobin {
     pub(crate) fn new(clients: Vec<(NodeId, Box<dyn Client>)>, first: NodeId) -> RoundRobin {
         assert!(!clients.is_empty(), "a client needs at least one node");
         let current = clients.iter().position(|(node, _)| *node == first).unwrap_or(0);
-        RoundRobin { clients, current, answered: None }
+        RoundRobin { clients, first: current, current, answered: None }
     }
 }
 
@@ -87,5 +88,9 @@ impl Client for RoundRobin {
 
     fn node(&self) -> Option<NodeId> {
         self.answered
+    }
+
+    fn return_to_first_node(&mut self) -> bool {
+        std::mem::replace(&mut self.current, self.first) != self.first
     }
 }

@@ -132,6 +132,7 @@ impl System for MaelstromSystem {
     fn capabilities(&self) -> Capabilities {
         Capabilities {
             takes_probe_writes: false,
+            recovers: false,
             fails_over: self.fails_over,
             recovery_time: self.recovery_time,
             tolerates_corrupt_packets: false,

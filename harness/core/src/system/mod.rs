@@ -9,6 +9,7 @@ mod clients;
 pub mod external;
 #[doc(hidden)]
 pub mod maelstrom;
+mod signals;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
@@ -25,6 +26,7 @@ pub(crate) use clients::RoundRobin;
 pub use clients::{KeyValueClient, Routing};
 pub use external::ExternalSystem;
 pub use maelstrom::MaelstromSystem;
+pub use signals::FatalSignal;
 
 use crate::lab::router::Router;
 use crate::op::Client;

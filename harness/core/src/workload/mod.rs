@@ -35,6 +35,7 @@ pub(crate) mod recovery;
 pub mod registry;
 mod relay;
 mod rw_register;
+mod service;
 mod set;
 mod throttle;
 mod traffic;

@@ -8,6 +8,7 @@ use std::time::{Duration, Instant};
 use super::Part;
 use super::pacer::{Pacer, Rationing};
 use super::relay::{Relay, ReplyLoss};
+use super::service::Service;
 use super::throttle::Throttle;
 use super::traffic::Traffic;
 use crate::node_id::NodeId;
@@ -24,6 +25,8 @@ const LOSSY_TIMEOUT_FACTOR: u32 = 6;
 const READER_TIMEOUT_FACTOR: u32 = 4;
 /// The fewest readers of a node that can spare one for that.
 const READERS_MIN: usize = 3;
+/// The gap between the requests of one role, while the run waits for the cluster.
+const TRICKLE_GAP: Duration = Duration::from_millis(200);
 
 /// Workers with the same role share a [`Pacer`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,6 +49,7 @@ pub(crate) struct Observers {
     pub(super) nodes: BTreeMap<NodeId, NodeCounts>,
     pub(super) writes: AtomicU64,
     pub(crate) traffic: Traffic,
+    pub(crate) service: Service,
     /// Receives the acknowledgements.
     pub(crate) hub: OnceLock<Arc<Hub>>,
     /// Only aimed clients back off, and record their traffic.
@@ -108,6 +112,11 @@ impl Observers {
         self.loss.lost.load(Ordering::Relaxed)
     }
 
+    /// Reduces the load to a trickle, or restores it. Refusals must not fill the history during a long wait.
+    pub(crate) fn trickle(&self, enabled: bool) {
+        self.pacers.values().for_each(|pacer| pacer.set_gap_min(TRICKLE_GAP * u32::from(enabled)));
+    }
+
     /// Lets the workers start no more operations.
     pub(super) fn stop(&self) {
         self.pacers.values().for_each(Pacer::stop);
@@ -135,8 +144,9 @@ impl Observers {
 
     /// Counts an operation of a client that is pinned to `node`.
     pub(super) fn note_sent(&self, client: usize, op: &Op, node: Option<NodeId>) {
+        self.service.note_sent(op.is_write());
         let Some((node, counts)) = node.and_then(|node| self.nodes.get_key_value(&node)) else { return };
-        if op.is_read() {
+        if !op.is_write() {
             counts.reads_sent.fetch_add(1, Ordering::Relaxed);
         } else if self.throttle.is_some() {
             self.traffic.note_sent(client, *node);
@@ -150,10 +160,13 @@ impl Observers {
         completion: &Completion,
         node: Option<NodeId>,
     ) {
-        if self.throttle.is_some() && !op.is_read() {
+        if completion.is_ok() {
+            self.service.note_success(op.is_write());
+        }
+        if self.throttle.is_some() && op.is_write() {
             self.traffic.note_ended(client, completion.is_ok());
         }
-        if completion.is_ok() && !op.is_read() {
+        if completion.is_ok() && op.is_write() {
             self.writes.fetch_add(1, Ordering::Relaxed);
             if let Some(counts) = node.and_then(|node| self.nodes.get(&node)) {
                 counts.writes_acknowledged.fetch_add(1, Ordering::Relaxed);
@@ -198,6 +211,7 @@ impl Observers {
             loss,
             writes: AtomicU64::new(0),
             traffic: Traffic::default(),
+            service: Service::default(),
             hub: OnceLock::new(),
             throttle: is_aimed.then(|| Mutex::new(Throttle::new(settings.rate, timeout, Instant::now()))),
             long_timeout_workers: part.members.keys().filter_map(last_reader).collect(),

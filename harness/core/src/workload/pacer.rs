@@ -52,6 +52,7 @@ struct State {
     sent_since_success: u32,
     /// Stretches the gaps between requests.
     slowdown: f64,
+    gap_min: Duration,
     burst: u32,
     stopped: bool,
 }
@@ -65,6 +66,7 @@ impl Pacer {
             in_flight: 0,
             sent_since_success: 0,
             slowdown: 1.0,
+            gap_min: Duration::ZERO,
             burst: 0,
             stopped: false,
         });
@@ -77,8 +79,8 @@ impl Pacer {
         let mut state = self.state();
         while !state.stopped {
             let now = Instant::now();
-            let due =
-                state.due.max(state.last_sent + self.spacing(state.in_flight, state.sent_since_success));
+            let gap = self.spacing(state.in_flight, state.sent_since_success).max(state.gap_min);
+            let due = state.due.max(state.last_sent + gap);
             if state.burst > 0 {
                 state.burst -= 1;
             } else if now >= due {
@@ -113,6 +115,11 @@ impl Pacer {
     /// Makes the gaps between requests this many times as long as the requested rate has them.
     pub(super) fn slow_down(&self, factor: f64) {
         self.state().slowdown = factor;
+    }
+
+    pub(super) fn set_gap_min(&self, gap: Duration) {
+        self.state().gap_min = gap;
+        self.changed.notify_one();
     }
 
     /// Schedules the next request for `time` from now.

@@ -76,6 +76,10 @@ impl Part {
         Settings { clients: COMPANION_CLIENTS, keys: 1, rate, ..settings.clone() }
     }
 
+    pub(super) fn is_key_value(&self) -> bool {
+        self.entry.is_key_value()
+    }
+
     pub(super) fn name(&self) -> &str {
         &self.name
     }

@@ -63,7 +63,7 @@ impl Entry {
         self.builtin().is_some_and(|builtin| builtin.is_key_value)
     }
 
-    pub(super) fn builtin(&self) -> Option<&Builtin> {
+    pub(crate) fn builtin(&self) -> Option<&Builtin> {
         if let Entry::Builtin(builtin) = self { Some(builtin) } else { None }
     }
 

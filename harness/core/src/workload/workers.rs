@@ -35,6 +35,12 @@ use crate::system::{Routing, System, printable};
 pub use self::{Worker as Lane, Workers as Lanes, WorkersConfig as LanesConfig};
 
 const STARTS_AT_ONCE: usize = 8;
+/// A final read of a whole set, log or queue takes longer than other operations.
+const COLLECTION_TIMEOUT_MIN: Duration = Duration::from_secs(3);
+/// How long the operations that must follow a worker's first may delay the run.
+const WARM_UP_TIME_MAX: Duration = Duration::from_secs(15);
+/// The time for a broker to notice closed connections, and to put their messages back.
+const REQUEUE_TIME: Duration = Duration::from_millis(500);
 /// More unknown outcomes than a worker can have during the final reads.
 const READER_NAMES_GAP: u64 = 1_000;
 
@@ -75,6 +81,8 @@ pub struct Worker {
     pub(super) number: usize,
     pub(super) part: Arc<Part>,
     role: Role,
+    /// The node with which it began.
+    first_node: NodeId,
     observers: Arc<Observers>,
     /// Its name in the history, and the step by which that grows after an unknown outcome.
     process: u64,
@@ -84,6 +92,8 @@ pub struct Worker {
     tally: Arc<Tally>,
     rng: Pcg64Mcg,
     pub(super) is_final: bool,
+    /// Whether its connection may hold messages that it has not acknowledged.
+    has_dequeued: bool,
 }
 
 impl Tally {
@@ -138,7 +148,13 @@ impl Workers {
         let worker = |(number, role): (u32, Role)| {
             let routing = if role.node().is_some() { Routing::Pinned } else { Routing::Any };
             let worker = Worker::new(&part, &observers, &tally, number, role, routing)?;
-            Ok(Worker { stride: count.into(), ..worker })
+            let mut worker = Worker { stride: count.into(), ..worker };
+            // Without a probe, only an operation shows that a client's process has started.
+            if !part.system.capabilities().takes_probe_writes {
+                let (op, since) = (worker.draw()?, Instant::now());
+                worker.perform_while(op, &|| since.elapsed() < WARM_UP_TIME_MAX)?;
+            }
+            Ok(worker)
         };
         // A client may start a process and wait for its first reply.
         let mut workers = Vec::new();
@@ -192,7 +208,13 @@ impl Clients for Workers {
     }
 
     fn stop(self: Box<Self>, _give_up: &(dyn Fn() -> bool + Sync)) -> anyhow::Result<Box<dyn Stopped>> {
-        Ok(Box::new(Workers::stop(*self)?))
+        let mut workers = Workers::stop(*self)?;
+        // A broker keeps a message from the final drain for as long as its consumer is connected.
+        if workers.iter().any(|worker| worker.has_dequeued) {
+            workers.iter_mut().try_for_each(Worker::reconnect)?;
+            std::thread::sleep(REQUEUE_TIME);
+        }
+        Ok(Box::new(workers))
     }
 }
 
@@ -213,12 +235,16 @@ impl Worker {
         role: Role,
         routing: Routing,
     ) -> anyhow::Result<Worker> {
-        let setup = observers.client_setup(part, number, role);
+        let mut setup = observers.client_setup(part, number, role);
+        if routing == Routing::Replica && !part.is_key_value() {
+            setup.deadline = setup.deadline.max(COLLECTION_TIMEOUT_MIN);
+        }
         Ok(Worker {
             number: number as usize,
             role,
             process: number.into(),
             stride: 1,
+            first_node: setup.prefer,
             timeout: setup.deadline,
             client: part.connect(setup, routing)?,
             part: Arc::clone(part),
@@ -226,6 +252,7 @@ impl Worker {
             observers: Arc::clone(observers),
             rng: generator(part.setup.settings.seed, Stream::Lane(number)),
             is_final: false,
+            has_dequeued: false,
         })
     }
 
@@ -262,13 +289,39 @@ impl Worker {
     }
 
     fn run(mut self, pacer: &Pacer) -> anyhow::Result<Worker> {
+        let mut failures = 0;
         while pacer.acquire(&mut self.rng) {
-            let (client, process, read_only) =
-                (self.number, self.process, matches!(self.role, Role::Reader(_)));
-            let op = self.part.next(Context { client, read_only, process, count: 0, rng: &mut self.rng })?;
-            pacer.release(self.perform_while(op, &|| !pacer.is_stopped())?.as_ref());
+            let is_watched = failures == 0 && self.observers.service.is_watched(self.first_node);
+            if is_watched && self.client.return_to_first_node() {
+                // Guarantees of a session do not hold across nodes.
+                self.process += self.stride;
+            }
+            let op = self.draw()?;
+            let is_write = op.is_write();
+            let completion = self.perform_while(op, &|| !pacer.is_stopped())?;
+            let is_ok = completion.as_ref().is_some_and(Completion::is_ok);
+            if is_watched {
+                self.observers.service.note_outcome(self.first_node, is_write, is_ok);
+            }
+            // A node that is stuck must not keep the worker from the others.
+            failures = if is_ok || !self.is_roaming() { 0 } else { (failures + 1) % self.part.members.len() };
+            pacer.release(completion.as_ref());
         }
         Ok(self)
+    }
+
+    fn draw(&mut self) -> anyhow::Result<Op> {
+        let (client, process, read_only) = (self.number, self.process, matches!(self.role, Role::Reader(_)));
+        self.part.next(Context { client, read_only, process, count: 0, rng: &mut self.rng })
+    }
+
+    /// Replaces the client, which closes its connections.
+    fn reconnect(&mut self) -> anyhow::Result<()> {
+        let setup = self.observers.client_setup(&self.part, self.number.try_into()?, self.role);
+        // A client for the final reads starts nothing until it is used.
+        let routing = if self.is_roaming() { Routing::Any } else { Routing::Replica };
+        self.client = self.part.connect(setup, routing)?;
+        Ok(())
     }
 
     /// Performs an operation and those that must follow it. Returns whether the last one succeeded.
@@ -284,6 +337,7 @@ impl Worker {
         let (mut next, mut last) = (Some(op), None);
         while let Some(op) = next.filter(|_| last.is_none() || should_continue()) {
             self.observers.note_sent(self.number, &op, self.role.node());
+            self.has_dequeued |= op.f == "dequeue";
             let sent = Instant::now();
             let completion = self.invoke_once(&op)?;
             self.observers.note_latency(&op, &completion, sent);

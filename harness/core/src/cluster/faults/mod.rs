@@ -141,6 +141,9 @@ impl Cluster {
 
     pub(super) fn start_again(&self, node: NodeId) -> Verification {
         let process = &self.slot(node)?.process;
+        if self.lost().contains(&node) {
+            return Ok(((self.clock)(), format!("{node} has failed, and stays down")));
+        }
         let proof = match self.lifecycle().restart(self, node) {
             Err(_) if process.is_corrupted() => "it refuses to start on its corrupted files".to_owned(),
             Ok(_) if self.hub.is_start_struck() => "it was still starting when a trigger fired".to_owned(),

@@ -23,7 +23,9 @@ impl Cluster {
             .collect();
         let killed = self.at_once(&slots, |node, slot| match slot.process.state() {
             NodeState::Up { .. } | NodeState::Paused { .. } => match self.kill(node) {
-                Err(_) if slot.process.state() == NodeState::Down => Ok("it had just exited".to_owned()),
+                Err(_) if matches!(slot.process.state(), NodeState::Down | NodeState::Crashed { .. }) => {
+                    Ok("it had just exited".to_owned())
+                }
                 killed => Ok(killed?.1),
             },
             NodeState::Down | NodeState::Crashed { .. } => Ok("it was down".to_owned()),

@@ -3,6 +3,7 @@
 //! A link is cut while any partition cuts it. Among packet faults on one link a hold wins, then the latest.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Instant;
 
 use super::roles::{self, Found};
 use super::target::{FaultTarget, running};
@@ -116,6 +117,7 @@ impl<'a> Injector<'a> {
         }
         let (mut evidence, mut applied, mut unmet) = (Vec::new(), Vec::new(), NO_VICTIM.to_owned());
         for (action, undo) in steps {
+            let since = Instant::now();
             match self.act(&action) {
                 Ok(proof) => {
                     evidence.push(proof);
@@ -123,6 +125,7 @@ impl<'a> Injector<'a> {
                 }
                 // It left nothing to undo.
                 Err(NotVerified { unmet: true, reason, .. }) => unmet = reason,
+                Err(failed) if self.is_excused(&action, since) => unmet = failed.reason,
                 Err(reason) => return Err(self.fail(&action, fault, name, reason)?),
             }
         }
@@ -142,9 +145,15 @@ impl<'a> Injector<'a> {
         let mut evidence = Vec::new();
         for (action, undo) in steps {
             let ended_ns = self.ended_by_restart(&action, began_ns);
+            let (since, asked_ns) = (Instant::now(), (self.now_ns)());
             match (self.act(&undo), ended_ns) {
                 (Ok(proof), Some(ns)) => evidence.push(Evidence { asked_ns: ns, applied_ns: ns, ..proof }),
                 (Ok(proof), None) => evidence.push(proof),
+                // The fault is over, although its node has failed.
+                (Err(failed), _) if self.is_excused(&undo, since) => {
+                    let (ns, proof) = ((self.now_ns)(), failed.to_string());
+                    evidence.push(Evidence { asked_ns, applied_ns: ns, verified_ns: ns, proof });
+                }
                 (Err(reason), _) => return Err(self.fail(&undo, fault, format!("undo {name}"), reason)?),
             }
         }
@@ -205,6 +214,11 @@ impl<'a> Injector<'a> {
 
     fn steps(&self) -> impl Iterator<Item = &(Action, Action)> {
         self.active.values().flat_map(|(injection, _)| &injection.steps)
+    }
+
+    /// Returns whether an action failed because its node did. The run reports that, and goes on.
+    fn is_excused(&self, action: &Action, since: Instant) -> bool {
+        self.target.cluster().is_some_and(|cluster| cluster.excuses(action, since))
     }
 
     /// Carries out an action on top of the active faults.

@@ -107,10 +107,18 @@ impl Run<'_> {
             }
             outcome
         };
+        // A change may need every node.
+        let change = |kind| match changes.run(kind) {
+            Err(ScheduleError::NotVerified { .. } | ScheduleError::NotStarted { .. })
+                if target.cluster.has_any_failed(start) =>
+            {
+                Ok(None)
+            }
+            outcome => outcome,
+        };
         std::thread::scope(|scope| {
             let kinds = FaultKind::ALL.into_iter().filter(|kind| kind.is_change());
-            let mut threads: Vec<_> =
-                kinds.map(|kind| scope.spawn(move || ended(changes.run(kind)))).collect();
+            let mut threads: Vec<_> = kinds.map(|kind| scope.spawn(move || ended(change(kind)))).collect();
             threads.push(scope.spawn(|| {
                 let schedule =
                     Schedule::new(&self.session.plan, target, &self.session.events, &now_ns, &active_faults);
@@ -120,13 +128,20 @@ impl Run<'_> {
         })
     }
 
-    /// Restores the cluster's initial membership.
-    pub(super) fn restore_members(&self, cluster: &Cluster, pending: Option<Pending>) -> anyhow::Result<()> {
+    /// Restores the cluster's initial membership, and returns whether it has that.
+    pub(super) fn restore_members(
+        &self,
+        cluster: &Cluster,
+        pending: Option<Pending>,
+    ) -> anyhow::Result<bool> {
         // Without spares, an episode always completes its change.
         if !self.config.settings.faults.contains(&FaultKind::Members)
             || !cluster.system().capabilities().admits_spares
         {
-            return Ok(());
+            return Ok(true);
+        }
+        if !cluster.lost().is_empty() {
+            return Ok(has_episodes(&self.session.plan.faults));
         }
         let asked_ns = self.session.now_ns();
         if let Some(failed) = restore(cluster, &self.session.plan, RESTORE_TIME_MAX) {
@@ -134,12 +149,14 @@ impl Run<'_> {
             let description =
                 format!("the cluster did not restore its initial membership within {limit} s: {failed}");
             self.session.report(Cause::Cluster, description);
-        } else if let Some(Pending { fault, began: true }) = pending {
+            return Ok(false);
+        }
+        if let Some(Pending { fault, began: true }) = pending {
             let now_ns = self.session.now_ns();
             let proof = "the initial membership is restored".to_owned();
             let evidence = vec![Evidence { asked_ns, applied_ns: now_ns, verified_ns: now_ns, proof }];
             self.session.events.write(&Event::FaultUndone { fault, evidence })?;
         }
-        Ok(())
+        Ok(true)
     }
 }

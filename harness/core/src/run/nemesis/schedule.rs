@@ -179,18 +179,20 @@ pub fn heal_all(
     events: &EventLog,
     now_ns: &dyn Fn() -> u64,
 ) -> Result<Vec<NotVerified>, StoreError> {
-    Ok(heal(target, events, now_ns)?.into_iter().map(|(_, failed)| failed).collect())
+    Ok(heal(target, events, now_ns, &|_| false)?.into_iter().map(|(_, failed)| failed).collect())
 }
 
-/// Like [`heal_all`], with the cause of each failure.
+/// Like [`heal_all`], with the cause of each failure, and without the failures that are excused.
 pub(crate) fn heal(
     target: &dyn FaultTarget,
     events: &EventLog,
     now_ns: &dyn Fn() -> u64,
+    is_excused: &dyn Fn(&Action) -> bool,
 ) -> Result<Vec<(Cause, NotVerified)>, StoreError> {
     let mut failed = Vec::new();
     let mut act = |action: Action| match target.act(&action) {
         Ok(_) => Ok(()),
+        Err(_) if is_excused(&action) => Ok(()),
         Err(reason) => {
             let noted = note_not_verified(events, now_ns(), None, &reason);
             failed.push((cause_of(&action), reason));

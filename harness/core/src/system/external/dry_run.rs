@@ -54,6 +54,7 @@ impl ExternalSystem {
             "version",
             file.version.as_ref().and_then(|it| self.scope().command(it, &BTreeMap::new()).err()),
         );
+        note("`snapshot_lag`", self.snapshot_lag().err());
         note("[defaults]", self.defaults().err());
         errors
     }

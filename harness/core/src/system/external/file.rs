@@ -14,7 +14,7 @@ use toml::Value;
 
 use super::engine::{compiles, has_tags};
 use crate::lab::disk::DiskModel;
-use crate::system::Feature;
+use crate::system::{FatalSignal, Feature};
 
 /// Parameters cannot have the names of these variables. A parameter hides any other variable.
 const VARIABLES: [&str; 9] = ["name", "id", "ip", "first", "nodes", "ports", "dir", "here", "timeout_ms"];
@@ -53,6 +53,11 @@ pub(super) struct SystemFile {
     #[serde(default)]
     pub(super) start_in_order: bool,
     pub(super) snapshot_installed: Option<String>,
+    pub(super) snapshot_lag: Option<Scalar>,
+    #[serde(default)]
+    pub(super) accepted_signals: Vec<FatalSignal>,
+    #[serde(default)]
+    pub(super) repairs_damage: bool,
     #[serde(default)]
     pub(super) non_root: bool,
     #[serde(default = "ext4")]

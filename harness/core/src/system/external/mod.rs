@@ -424,6 +424,12 @@ impl ExternalSystem {
         Ok(())
     }
 
+    fn snapshot_lag(&self) -> anyhow::Result<u64> {
+        let Some(template) = &self.file.snapshot_lag else { return Ok(0) };
+        let text = self.scope().render(&template.0)?;
+        text.parse().map_err(|_| anyhow!("expected a number of writes, not {}", excerpt(&text)))
+    }
+
     fn hosts(&self) -> anyhow::Result<&Hosts> {
         self.hosts.get().context("the cluster has not started")
     }
@@ -521,6 +527,15 @@ impl System for ExternalSystem {
             takes_probe_writes: file.client.builtin.is_some()
                 || !self.emulated_workloads().is_empty()
                 || file.workloads.iter().any(is_key_value),
+            takes_probe_reads: self.native_workloads().is_some_and(|all| all.contains(&"register"))
+                || !self.emulated_workloads().is_empty()
+                || file.workloads.iter().any(|name| is_key_value(name) && name != "list-append"),
+            recovers: true,
+            start_timeout: self.start_timeout(),
+            accepted_signals: file.accepted_signals.clone(),
+            repairs_damage: file.repairs_damage,
+            // Loading the file has checked it.
+            snapshot_lag: self.snapshot_lag().unwrap_or(0),
             recovery_time: Duration::ZERO,
             forks: true,
             non_root: file.non_root,

@@ -18,10 +18,12 @@ use crate::system::Contact;
 
 /// How long a healed cluster may take to finish a change.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(20);
+const TRANSFER_TIMEOUT_MIN: Duration = Duration::from_secs(2);
+const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Asks a leader in the minority for changes that would give it a quorum, then completes one change for real.
 pub(super) fn reconfigure(cx: &mut Context<'_>) -> Step {
-    if !cx.cluster.system().capabilities().admits_spares {
+    if !cx.capabilities.admits_spares {
         return replace_member(cx);
     }
     let spare = cx.run.config.settings.spare();
@@ -46,26 +48,64 @@ fn replace_member(cx: &mut Context<'_>) -> Step {
     let admin = cx.cluster.system().steward().ok_or(Halt::NotReached)?;
     let node = if cx.coin() { cx.leader } else { cx.sides().pivot[0] };
     let node = cx.cluster.corrupted().unwrap_or(node);
-    let contact = Contact { members: cx.cluster.lab().members(), deadline: FINISH_TIMEOUT };
+    let deadline = cx.run.stall_limit(cx.cluster).max(cx.capabilities.start_timeout);
+    let contact = Contact { members: cx.cluster.lab().members(), deadline };
     let (name, since_ns) = (|verb| format!("{verb} {node}"), cx.run.session.now_ns());
     cx.cluster.retire(node);
-    admin
-        .remove(&contact, cx.group, node)
-        .map_err(|error| ScheduleError::of(Cause::SetUp, name("remove"), &error))?;
+    let has_worked = cx.injected.contains(&FaultKind::Members);
+    finish_change(cx, name("remove"), has_worked, || admin.remove(&contact, cx.group, node))?;
     cx.log(FaultKind::Members, name("remove"), since_ns, "the others no longer count it")?;
     let bystander = Vec::from_iter(cx.coin().then(|| cx.others(&[node])[0]));
     let served =
         cx.serve(10).and_then(|()| if bystander.is_empty() { Ok(()) } else { cx.restart(&bystander) });
     cx.cluster.stop_retired(node);
     let since_ns = cx.run.session.now_ns();
-    admin
-        .add(&contact, cx.group, node, &contact.members[&node])
-        .map_err(|error| ScheduleError::of(Cause::SetUp, name("add"), &error))?;
+    finish_change(cx, name("add"), has_worked, || {
+        admin.add(&contact, cx.group, node, &contact.members[&node])
+    })?;
     let proof = cx.cluster.rejoin(node);
     let proof =
         proof.map_err(|error| ScheduleError::of(Cause::Cluster, name("add"), &format!("{error:#}")))?;
     cx.log(FaultKind::Members, name("add"), since_ns, &proof)?;
     served
+}
+
+/// A change that fails ends the run. Unless one has worked before, the mistake may be in the system file.
+fn finish_change(
+    cx: &Context<'_>,
+    name: String,
+    has_worked: bool,
+    change: impl Fn() -> Result<(), String>,
+) -> Step {
+    match change() {
+        Ok(()) => Ok(()),
+        Err(error) if has_worked || cx.cluster.has_any_failed(cx.began) => {
+            report_stuck(cx, &name, &error);
+            cx.run.session.stop.set();
+            Err(Halt::NotReached)
+        }
+        Err(error) => Err(ScheduleError::of(Cause::SetUp, name, &error).into()),
+    }
+}
+
+/// Heals the cluster, and requires that a request which has worked before can finish again.
+fn require_again(cx: &mut Context<'_>, name: &str, mut request: impl FnMut() -> Result<(), String>) -> Step {
+    let findings = cx.findings.take();
+    let recovered = cx.recover();
+    cx.findings.replace(findings);
+    recovered?;
+    let (since, limit) = (Instant::now(), cx.run.stall_limit(cx.cluster));
+    // The request may need every node.
+    while cx.cluster.expected_nodes() == cx.cluster.nodes()
+        && let Err(error) = request()
+        && !cx.run.session.stop.wait(RETRY_PAUSE)
+    {
+        if since.elapsed() >= limit {
+            report_stuck(cx, name, &error);
+            break;
+        }
+    }
+    Ok(())
 }
 
 /// Runs a maintenance action while a follower lags, and then again on a node that crashes meanwhile.
@@ -89,6 +129,11 @@ pub(super) fn action(cx: &mut Context<'_>) -> Step {
         let delay = took.mul_f64(cx.rng.random());
         cx.sleep(delay)?;
         cx.restart(&[node])
+    })?;
+    // Only the leader may take it.
+    let mut nodes = [vec![node], cx.others(&[node])].concat().into_iter().cycle();
+    require_again(cx, &format!("the action {name}"), || {
+        system.action(&name, nodes.next().unwrap_or(node)).map(drop).map_err(|error| format!("{error:#}"))
     })
 }
 
@@ -177,7 +222,15 @@ pub(super) fn transfer(cx: &mut Context<'_>) -> Step {
         since_ns,
         "the new leader reports it",
     )?;
-    if cx.can_split() { Ok(()) } else { cx.serve(100) }
+    if !cx.can_split() {
+        return cx.serve(100);
+    }
+    // Another episode may be using this one as its situation.
+    if cx.done.during.is_some() {
+        return Ok(());
+    }
+    let contact = Contact { deadline: contact.deadline.max(TRANSFER_TIMEOUT_MIN), ..contact };
+    require_again(cx, "a leadership transfer", || admin.transfer(&contact, group, followers[0]))
 }
 
 /// Moves shards while clients retry old writes, and removes a leader or restarts everything midway.
@@ -213,7 +266,7 @@ pub(super) fn interrupt_migration(cx: &mut Context<'_>) -> Step {
                 Ok(evidence) => break evidence,
                 Err(_) if Instant::now() < deadline => cx.wait(0.2)?,
                 Err(reason) => {
-                    report_stuck(cx, &reason);
+                    report_stuck_migration(cx, &reason);
                     return Ok(());
                 }
             }
@@ -248,7 +301,7 @@ pub(super) fn random(cx: &mut Context<'_>, kind: FaultKind) -> Step {
     let id = cx.next_id().0;
     match changes.run_numbered(kind, id) {
         // No other fault is active, so the change must succeed.
-        Err(ScheduleError::NotVerified { reason, .. }) => report_stuck(cx, &reason),
+        Err(ScheduleError::NotVerified { reason, .. }) => report_stuck_migration(cx, &reason),
         Err(error) => return Err(error.into()),
         Ok(_) => {}
     }
@@ -267,10 +320,17 @@ fn contact(cx: &Context<'_>, failovers: f64) -> Contact {
     Contact { members: cx.cluster.lab().members(), deadline: cx.failover().mul_f64(failovers) }
 }
 
-fn report_stuck(cx: &Context<'_>, reason: &NotVerified) {
-    cx.run
-        .session
-        .report(Cause::Cluster, format!("a migration did not finish in a healthy cluster: {reason}"));
+/// A request may need a node that is lost, and that loss has been reported.
+fn report_stuck(cx: &Context<'_>, request: &str, reason: &str) {
+    if cx.cluster.lost().is_empty() {
+        cx.run
+            .session
+            .report(Cause::Cluster, format!("{request} did not finish in a healthy cluster: {reason}"));
+    }
+}
+
+fn report_stuck_migration(cx: &Context<'_>, reason: &NotVerified) {
+    report_stuck(cx, "a migration", &reason.to_string());
     cx.run.session.stop.set();
 }
 

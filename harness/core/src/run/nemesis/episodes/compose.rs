@@ -166,7 +166,8 @@ fn choose_fault(cx: &mut Context<'_>, event: &Pattern, is_starting: bool, rng: &
     // Crashes and network faults change the course of a protocol most often.
     let mut kinds = [KINDS, &[Kill, Pause, Partition, Packets, Packets, Power]].concat();
     // A second damaged node could exceed what replication can hide.
-    let can_damage = cx.cluster.system().capabilities().detects_corruption
+    let can_damage = cx.capabilities.detects_corruption
+        && cx.cluster.lost().is_empty()
         && cx.done.steps.iter().all(|(_, fault)| fault.kind() != Damage);
     kinds.retain(|&kind| {
         cx.allows(kind)

@@ -21,6 +21,7 @@ use crate::plan::{FaultKind, Sequence};
 use crate::rng::{Stream, generator};
 use crate::run::Run;
 use crate::run::nemesis::injector::{Injector, ScheduleError};
+use crate::system::Capabilities;
 use crate::workload::{Baseline, Observers};
 
 /// Failover times to wait for something that is expected to happen.
@@ -84,6 +85,7 @@ pub struct Context<'a> {
     pub(super) run: &'a Run<'a>,
     pub(super) cluster: &'a Cluster,
     pub(super) clients: &'a Observers,
+    pub(super) capabilities: Capabilities,
     pub(super) rng: Pcg64Mcg,
     /// The name of the current episode.
     pub(super) name: String,
@@ -119,6 +121,8 @@ pub struct Context<'a> {
     /// Known once the clients have warmed up.
     pub(super) baseline: Option<Baseline>,
     pub(super) findings: RefCell<Findings>,
+    /// The start of the current episode.
+    pub(super) began: Instant,
     /// The end of `--time`, the latest end of the current episode, and its deadline.
     end: Instant,
     limit: Option<Instant>,
@@ -139,6 +143,8 @@ impl<'a> Context<'a> {
             run,
             cluster,
             clients,
+            capabilities: cluster.system().capabilities(),
+            began: Instant::now(),
             end,
             limit: None,
             deadline: end,
@@ -175,9 +181,17 @@ impl<'a> Context<'a> {
         seed: u64,
         must_fit: bool,
     ) -> Result<Findings, ScheduleError> {
+        self.began = Instant::now();
+        let (cluster, began, recovers) = (self.cluster, self.began, self.capabilities.recovers);
         let ended = |step: Step| match step {
             Ok(()) => Ok(true),
             Err(Halt::NotReached) => Ok(false),
+            // The crash is reported, and the run goes on.
+            Err(Halt::Failed(ScheduleError::NotStarted { .. }))
+                if recovers && cluster.has_any_failed(began) =>
+            {
+                Ok(false)
+            }
             Err(Halt::Failed(error)) => Err(error),
         };
         self.rng = generator(seed, Stream::Episodes);
@@ -192,7 +206,7 @@ impl<'a> Context<'a> {
             self.findings.borrow_mut().is_cut_short = Instant::now() >= self.deadline;
         }
         let findings = self.findings.take();
-        ended(self.heal().and_then(|()| self.settle()))?;
+        ended(self.recover())?;
         Ok(findings)
     }
 
@@ -221,6 +235,9 @@ impl<'a> Context<'a> {
         self.group = self.rng.random_range(1..=self.run.config.settings.groups);
         self.nodes = self.cluster.nodes().to_vec();
         self.nodes.shuffle(&mut self.rng);
+        // A bare quorum leaves out the last nodes.
+        let lost = self.cluster.lost();
+        self.nodes.sort_by_key(|node| lost.contains(node));
         self.choose_leader()?;
         self.allow(self.budget());
         if let Some(view) = self.view(self.leader).filter(|view| view.voters.len() >= 3) {
@@ -242,7 +259,12 @@ impl<'a> Context<'a> {
         let usual = usual.max(self.recorded);
         // A failover time that the user gave must fit.
         let least = self.run.options.failover.map_or(BUDGET.1, |_| 2 * unit + BUDGET.1);
-        self.share().map_or(usual, |share| usual.min(share.max(least)))
+        self.share().map_or(usual, |share| usual.min(share.max(least))) + self.slow_start()
+    }
+
+    /// Returns the time by which a start of this system exceeds what every episode allows for.
+    pub(super) fn slow_start(&self) -> Duration {
+        (2 * self.cluster.start_time).saturating_sub(BUDGET.1)
     }
 
     /// Returns the time that is left for each of the fault kinds that are waiting, if any are.
@@ -293,15 +315,31 @@ impl<'a> Context<'a> {
         self.injector.active().into_iter().rev().try_for_each(|fault| self.undo(FaultId(fault)))
     }
 
-    /// Waits until the cluster serves and its replicas have caught up. A cluster that stays down gets no more
-    /// faults, since a restart could hide that it is stuck.
-    fn settle(&mut self) -> Step {
-        let before = self.clients.writes();
+    /// Heals the cluster, and requires that it recovers. One that stays down gets no more faults, since a restart
+    /// could hide that it is stuck.
+    pub(super) fn recover(&mut self) -> Step {
+        self.heal()?;
+        let (run, before) = (self.run, self.clients.writes());
+        // The clients notice the end of an outage sooner than a probe that has to time out.
         let left = self.end.saturating_duration_since(Instant::now()).div_duration_f64(self.failover());
-        self.allow(self.failover().mul_f64(left + 2.0 * TIMEOUT_FAILOVERS));
-        self.until(left.max(TIMEOUT_FAILOVERS), || (self.clients.writes() >= before + 3).then_some(()))?;
-        self.allow(self.budget() / 2);
-        self.catch_up(&self.others(self.cluster.corrupted().as_slice()))
+        let limit = if self.capabilities.recovers { TIMEOUT_FAILOVERS } else { left.max(TIMEOUT_FAILOVERS) };
+        self.allow(self.failover().mul_f64(2.0 * limit));
+        let _ = self.until(limit, || (self.clients.writes() >= before + 3).then_some(()));
+        let give_up = || run.session.stop.is_set() || !run.monitor.violations().is_empty();
+        let mut check = run.recovery(self.cluster, Some(self.clients), &give_up).after(self.began.elapsed());
+        if !check.require(true) {
+            run.session.stop.set();
+            return Err(Halt::NotReached);
+        }
+        self.renew();
+        Ok(())
+    }
+
+    /// Returns whether a node is soon seen to work, while other faults may last.
+    pub(super) fn has_recovered(&self, node: NodeId) -> bool {
+        let give_up = || self.run.session.stop.is_set() || Instant::now() >= self.deadline;
+        let check = self.run.recovery(self.cluster, Some(self.clients), &give_up);
+        check.has_recovered(node, self.failover().mul_f64(TIMEOUT_FAILOVERS))
     }
 
     pub(super) fn allows(&self, kind: FaultKind) -> bool {

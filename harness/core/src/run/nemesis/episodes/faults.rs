@@ -17,6 +17,8 @@ use crate::plan::{self, Fault, FaultKind, Injection, Reach, Role, Settings, Vict
 
 /// A client's request crosses up to four links, and must not time out because they are slow.
 const HOPS_PER_TIMEOUT: u64 = 8;
+/// A restart that takes this long does not count against the time of its episode.
+const SLOW_RESTART: Duration = Duration::from_secs(2);
 
 impl Context<'_> {
     /// Injects a fault and verifies it. If the nodes do not encounter it, the episode continues but does not count
@@ -66,7 +68,11 @@ impl Context<'_> {
 
     /// Undoes one fault.
     pub fn undo(&mut self, fault: FaultId) -> Step {
+        let (since, left) = (Instant::now(), self.deadline.saturating_duration_since(Instant::now()));
         self.injector.undo(fault.0)?;
+        if since.elapsed() >= SLOW_RESTART {
+            self.allow(left);
+        }
         Ok(())
     }
 

@@ -67,6 +67,9 @@ pub(super) fn run(
     let mut shares = Shares::of(episodes(&session.plan.faults).map(|(_, text, ..)| Sequence::of(text).0));
     'plan: for (at, (planned, name, episode, seed)) in episodes(&session.plan.faults).enumerate() {
         upgrade::advance(&mut cx, start)?;
+        if !can_run_without(episode, cluster.lost().len(), cluster.nodes().len()) {
+            continue;
+        }
         let is_untimed = planned.is_untimed_episode();
         waiting.retain(|kind, last| *last >= at && !cx.injected.contains(kind));
         cx.waiting = if is_untimed { waiting.len().try_into().expect("there are few kinds") } else { 0 };
@@ -111,6 +114,14 @@ pub(super) fn run(
         coverage.count("lost reply", clients.replies_lost());
     }
     Ok(())
+}
+
+/// Returns whether an episode is fair to a cluster that has lost some of its nodes.
+fn can_run_without(episode: &dyn Nemesis, lost: usize, nodes: usize) -> bool {
+    let needs_all = |kind: &FaultKind| kind.is_change() || *kind == FaultKind::Damage;
+    lost == 0
+        || (nodes >= lost + episode.nodes_min() as usize
+            && !episode.needs().iter().copied().flatten().any(needs_all))
 }
 
 fn run_one(

@@ -351,7 +351,8 @@ impl Context<'_> {
     }
 
     fn timeout_failovers(&self) -> f64 {
-        TIMEOUT_FAILOVERS.max(TIMEOUT_MIN.div_duration_f64(self.failover()))
+        let starting = self.slow_start().saturating_sub(self.cluster.since_last_start());
+        TIMEOUT_FAILOVERS.max((TIMEOUT_MIN + starting).div_duration_f64(self.failover()))
     }
 
     fn no_successor(&self, nodes: &[NodeId]) -> Halt {

@@ -54,7 +54,12 @@ pub(super) fn disk_error(cx: &mut Context<'_>) -> Step {
                 id
             }
         };
+        let has_carried_on = cx.is_up(victim);
         cx.undo(fault)?;
+        // A power loss would cure a node that is stuck, before the recovery check sees it.
+        if has_carried_on && cx.allows(FaultKind::Power) && !cx.has_recovered(victim) {
+            return Err(cx.not_reached(format!("{victim} was slow to recover from the disk fault")));
+        }
         if cx.allows(FaultKind::Power) { lose_unsynced(cx, &[victim]) } else { Ok(()) }
     })
 }

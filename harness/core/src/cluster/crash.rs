@@ -1,0 +1,50 @@
+//! The record of a node's crash, and its description.
+
+use std::time::Instant;
+
+use crate::node_id::NodeId;
+use crate::system::{FatalSignal, quote_tail};
+
+/// The start of the cause of a [`Crash`] that reports corruption.
+pub(super) const CORRUPTION_REPORT: &str = "reports corruption, although no fault damaged its files";
+
+/// An unexpected exit, or a log line that reports a crash or corruption. A line and the exit after it are one crash.
+#[derive(Debug, Clone)]
+pub(crate) struct Crash {
+    pub(crate) node: NodeId,
+    pub(crate) at: Instant,
+    /// The exit code, signal or log line.
+    pub(crate) cause: String,
+    pub(crate) signal: Option<FatalSignal>,
+    /// Whether the exit looks like a clean shutdown on SIGTERM or SIGINT.
+    pub(crate) is_clean: bool,
+    /// The end of its output, once it has exited.
+    pub(crate) last_lines: Vec<String>,
+}
+
+impl Crash {
+    pub(super) fn new(node: NodeId, cause: String) -> Crash {
+        Crash { node, at: Instant::now(), cause, signal: None, is_clean: false, last_lines: Vec::new() }
+    }
+
+    pub(crate) fn is_corruption(&self) -> bool {
+        self.cause.starts_with(CORRUPTION_REPORT)
+    }
+
+    /// Names the node and the cause, and quotes the line of output that explains most.
+    pub(crate) fn describe(&self) -> String {
+        let Crash { node, cause, last_lines, .. } = self;
+        if self.is_corruption() {
+            return format!("{node} {cause}");
+        }
+        // Rust prints a panic's message on the line after its location, and then a backtrace.
+        let panic = last_lines.iter().skip_while(|line| !line.contains("panicked at")).nth(1);
+        let starts = ["error: ", "panic: ", "fatal error: ", "Caused by: ", "java."];
+        let error = last_lines.iter().rfind(|line| starts.iter().any(|start| line.starts_with(start)));
+        let tail = panic.or(error).or(last_lines.last()).map(|line| quote_tail(line)).unwrap_or_default();
+        match self.signal.filter(|signal| !cause.contains(&signal.to_string())) {
+            Some(signal) => format!("{node} exited unexpectedly: {signal}, {cause}{tail}"),
+            None => format!("{node} exited unexpectedly: {cause}{tail}"),
+        }
+    }
+}

@@ -1,0 +1,339 @@
+//! The recovery check: once the faults are healed, the cluster must take writes, and each node must do again what it
+//! did before the first fault.
+//!
+//! The check injects nothing, because an election or a restart cures most stuck nodes. It waits for as long as anything
+//! gets better. `probes` observes the nodes, and `abilities` compares the observations.
+
+mod abilities;
+mod probes;
+
+use std::collections::BTreeMap;
+use std::sync::{MutexGuard, PoisonError};
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+
+use super::Run;
+use super::progress::explain;
+use crate::artifacts::Event;
+use crate::cluster::Cluster;
+use crate::exit::Cause;
+use crate::node_id::NodeId;
+use crate::workload::Observers;
+use abilities::{Abilities, Ability};
+pub(super) use probes::client_setup;
+use probes::{Probes, Survey};
+
+/// A cluster is stuck if nothing gets better for the longest of this time, so many failovers and so many starts.
+const STALL_MIN: Duration = Duration::from_secs(30);
+const STALL_FAILOVERS: u32 = 10;
+const STALL_STARTS: u32 = 4;
+/// The check ends after this many such times, even if a node is still catching up or restarting.
+const STALLS_MAX: u32 = 10;
+/// How long the nodes of a new cluster get to show what they can do, on top of the time of their start.
+const BASELINE_TIME: Duration = Duration::from_secs(1);
+/// The pause between probes is a tenth of the wait so far, within these bounds.
+const PAUSE_BOUNDS: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(250));
+/// A wait is long after this time: it is announced, and the clients slow down.
+const LONG_WAIT: Duration = Duration::from_secs(3);
+
+/// The state of the check, from one healing to the next.
+#[derive(Default)]
+pub(super) struct Recovery {
+    probes: Probes,
+    baseline: Abilities,
+    /// Whether the workload's writes succeeded before the first fault.
+    had_writes: bool,
+    /// The processes that were last seen to work. Any other may still be starting.
+    pids: BTreeMap<NodeId, i32>,
+    /// Whether the cluster has been found to take no writes.
+    is_down: bool,
+}
+
+/// One use of the check.
+pub(super) struct Check<'a> {
+    run: &'a Run<'a>,
+    cluster: &'a Cluster,
+    /// The workload's clients, while they run.
+    clients: Option<&'a Observers>,
+    give_up: &'a dyn Fn() -> bool,
+    state: MutexGuard<'a, Recovery>,
+    survey: Survey,
+    since: Instant,
+    /// How long the faults lasted. Retries back off, so reconnecting may take as long.
+    outage: Duration,
+}
+
+impl Run<'_> {
+    /// Begins a check of a cluster that has just been healed.
+    pub(super) fn recovery<'a>(
+        &'a self,
+        cluster: &'a Cluster,
+        clients: Option<&'a Observers>,
+        give_up: &'a dyn Fn() -> bool,
+    ) -> Check<'a> {
+        let state = self.recovery.lock().unwrap_or_else(PoisonError::into_inner);
+        if let Some(clients) = clients.filter(|_| state.baseline.count(Ability::Serves) > 0) {
+            clients.service.watch(cluster.nodes());
+        }
+        let (survey, since) = (state.probes.begin(clients), Instant::now());
+        Check { run: self, cluster, clients, give_up, state, survey, since, outage: Duration::ZERO }
+    }
+
+    /// Returns how long a healed cluster may go without progress.
+    pub(super) fn stall_limit(&self, cluster: &Cluster) -> Duration {
+        let measured = self.coverage().failover_ms.map(Duration::from_millis);
+        let failover = self.options.failover.max(measured).unwrap_or_default();
+        STALL_MIN.max(failover.saturating_mul(STALL_FAILOVERS)).max(STALL_STARTS * cluster.start_time)
+    }
+
+    /// Reports crashes and restarts their nodes. Returns whether enough of the cluster is left to go on.
+    pub(super) fn supervise(&self, cluster: &Cluster, is_healed: bool) -> bool {
+        let session = &self.session;
+        session.report_crashes(cluster);
+        if !session.system.capabilities().recovers {
+            return cluster.crashed().is_empty();
+        }
+        // A signal to the harness may have stopped the nodes too.
+        if !session.interrupt.is_requested()
+            && let Err(error) = cluster.restart_failed(is_healed)
+        {
+            session.report(Cause::Cluster, explain(&error));
+        }
+        cluster.has_quorum()
+    }
+
+    /// Returns whether the cluster must serve, although it may have lost nodes.
+    pub(super) fn must_serve(&self, cluster: &Cluster) -> bool {
+        cluster.lost().is_empty() || (cluster.has_quorum() && self.session.system.capabilities().fails_over)
+    }
+}
+
+impl Check<'_> {
+    /// Allows for faults that lasted this long.
+    pub(super) fn after(mut self, outage: Duration) -> Self {
+        self.outage = outage;
+        self
+    }
+
+    /// Waits until a new cluster serves, and notes what its nodes can do.
+    pub(super) fn take_baseline(mut self) -> anyhow::Result<()> {
+        self.state.probes = Probes::connect(self.cluster, &self.run.config.settings)?;
+        let (nodes, limit) = (self.cluster.nodes(), self.run.stall_limit(self.cluster));
+        let serves = self.poll_until(nodes, limit, |check| check.survey.takes_writes);
+        ensure!(serves || (self.give_up)(), "the cluster does not serve within {} s", limit.as_secs());
+        // A node that caches the first value for ever must not pass for one that shows new writes.
+        self.survey = self.state.probes.renew_marker(&self.survey);
+        let is_uniform = |check: &Self| {
+            let count = |ability| check.survey.shown.count(ability);
+            [Ability::Applies, Ability::Reads].map(count).iter().all(|count| [0, nodes.len()].contains(count))
+                && count(Ability::Reads) == count(Ability::ShowsWrites)
+        };
+        self.poll_until(nodes, BASELINE_TIME + self.cluster.start_time.min(LONG_WAIT), is_uniform);
+        (self.state.baseline, self.state.pids) = (self.survey.shown.clone(), self.survey.pids.clone());
+        nodes.iter().for_each(|&node| _ = self.state.baseline.add(Ability::Runs, node));
+        Ok(())
+    }
+
+    /// If no probe can read, waits until the clients get answers, and notes the nodes that give them.
+    pub(super) fn sample_clients(mut self) {
+        let Some(clients) = self.clients.filter(|_| self.needs_clients()) else { return };
+        let (service, nodes) = (&clients.service, self.cluster.nodes());
+        service.watch(nodes);
+        let is_sampled = || clients.writes() > 0 && nodes.iter().all(|&node| service.is_sampled(node));
+        while !is_sampled()
+            && self.since.elapsed() < BASELINE_TIME + self.cluster.start_time
+            && !(self.give_up)()
+        {
+            self.pause();
+        }
+        // A workload that is not built in may run out of writes that can succeed.
+        self.state.had_writes = clients.writes() > 0 && self.run.workloads[0].builtin().is_some();
+        for &node in nodes.iter().filter(|&&node| service.is_reliable(node)) {
+            self.state.baseline.add(Ability::Serves, node);
+        }
+    }
+
+    /// Returns whether only the workload's clients can show that a node serves.
+    pub(super) fn needs_clients(&self) -> bool {
+        self.state.baseline.count(Ability::Reads) == 0 && self.cluster.system().capabilities().recovers
+    }
+
+    /// Returns whether a node works again within `limit`. Other faults may be active, so it need not.
+    pub(super) fn has_recovered(mut self, node: NodeId, limit: Duration) -> bool {
+        let nodes = self.cluster.expected_nodes();
+        self.poll_until_with(&nodes, &|other| other == node, limit, |check| {
+            check.survey.takes_writes && check.missing(&[node]).is_empty()
+        })
+    }
+
+    /// Waits until the cluster takes writes and, with `all_nodes`, until every node has recovered. A node that does not
+    /// is reported, and lost. Returns whether the cluster serves.
+    pub(super) fn require(&mut self, all_nodes: bool) -> bool {
+        if self.state.is_down {
+            return false;
+        }
+        self.survey.progress = Instant::now();
+        let began = Instant::now();
+        while !(self.give_up)() {
+            self.run.supervise(self.cluster, true);
+            let nodes = self.cluster.expected_nodes();
+            // A node that served no reads may take a whole timeout to refuse one.
+            let (baseline, is_first) = (self.state.baseline.clone(), self.survey.pids.is_empty());
+            self.poll(&nodes, &|node| all_nodes && (!is_first || baseline.has(Ability::Reads, node)));
+            let mut missing = self.missing(&nodes);
+            missing.retain(|_, ability| all_nodes || *ability == Ability::Runs);
+            if self.survey.takes_writes && missing.is_empty() {
+                if all_nodes {
+                    self.state.pids = self.survey.pids.clone();
+                }
+                return !nodes.is_empty() || self.cluster.has_quorum();
+            }
+            let limit = self.limit(&nodes, &missing);
+            if self.survey.progress.elapsed() >= limit {
+                return self.report(&missing, limit);
+            }
+            if began.elapsed() >= STALLS_MAX * limit.max(STALL_MIN) {
+                let description = "the cluster was still recovering when the wait for it ended";
+                self.run.session.report(Cause::Undecided, description);
+                return self.survey.takes_writes;
+            }
+            self.announce(&missing);
+            self.pause();
+        }
+        false
+    }
+
+    fn poll_until(&mut self, nodes: &[NodeId], limit: Duration, is_done: impl Fn(&Self) -> bool) -> bool {
+        self.poll_until_with(nodes, &|_| true, limit, is_done)
+    }
+
+    fn poll_until_with(
+        &mut self,
+        nodes: &[NodeId],
+        reads: &dyn Fn(NodeId) -> bool,
+        limit: Duration,
+        is_done: impl Fn(&Self) -> bool,
+    ) -> bool {
+        let began = Instant::now();
+        loop {
+            self.poll(nodes, reads);
+            if is_done(self) || began.elapsed() >= limit || (self.give_up)() {
+                return is_done(self);
+            }
+            self.pause();
+        }
+    }
+
+    fn poll(&mut self, nodes: &[NodeId], reads: &dyn Fn(NodeId) -> bool) {
+        let writers = self.clients.filter(|_| self.state.had_writes);
+        self.state.probes.write(&mut self.survey, writers);
+        for view in self.state.probes.ask(self.cluster, &mut self.survey, nodes, reads) {
+            self.run.monitor.observe(&self.run.session, &view);
+        }
+        for &node in nodes.iter().filter(|_| self.state.baseline.count(Ability::Serves) > 0) {
+            if self.clients.is_none_or(|clients| clients.service.has_answered(node)) {
+                self.survey.show(Ability::Serves, node);
+            }
+        }
+    }
+
+    fn missing(&self, nodes: &[NodeId]) -> BTreeMap<NodeId, Ability> {
+        let mut shown = self.survey.shown.clone();
+        // A probe that gives no answer says nothing against a node that shows new writes.
+        for &node in nodes.iter().filter(|&&node| self.survey.shown.has(Ability::ShowsWrites, node)) {
+            if shown.add(Ability::ReportsStatus, node) {
+                shown.add(Ability::FinishesChanges, node);
+            }
+            if self.survey.lag(node).is_none() && self.since.elapsed() >= LONG_WAIT {
+                shown.add(Ability::Applies, node);
+            }
+        }
+        let mut missing = self.state.baseline.missing(&shown, nodes);
+        // A change may need the node that is lost.
+        missing.retain(|_, ability| *ability != Ability::FinishesChanges || self.cluster.lost().is_empty());
+        missing
+    }
+
+    /// Returns how long the cluster may now go without progress.
+    fn limit(&self, nodes: &[NodeId], missing: &BTreeMap<NodeId, Ability>) -> Duration {
+        let is_new = |node: &NodeId| self.survey.pids.get(node) != self.state.pids.get(node);
+        let is_booting = |(node, ability): (&NodeId, &Ability)| is_new(node) && *ability <= Ability::Listens;
+        if !self.survey.takes_writes && !self.run.must_serve(self.cluster) && !missing.iter().any(is_booting)
+        {
+            return if nodes.is_empty() { Duration::ZERO } else { LONG_WAIT + 2 * self.cluster.start_time };
+        }
+        let stall = self.run.stall_limit(self.cluster).max(2 * self.outage);
+        // Nodes wait for each other, so one that starts may hold up the rest.
+        if nodes.iter().any(is_new) {
+            stall.max(self.cluster.system().capabilities().start_timeout)
+        } else {
+            stall
+        }
+    }
+
+    /// Reports what is stuck, and returns whether the cluster serves nevertheless.
+    fn report(&mut self, missing: &BTreeMap<NodeId, Ability>, limit: Duration) -> bool {
+        let (session, limit) = (&self.run.session, limit.as_secs());
+        // The diagnosis looks at the time before this event.
+        let at_ns = self.since.duration_since(session.origin).as_nanos().try_into().expect("584 years fit");
+        let report = |action: String, reason: String| {
+            session.report(Cause::Cluster, &reason);
+            let event = Event::NotVerified { at_ns, fault: None, action, reason };
+            session.report_error(session.events.write(&event).map_err(Into::into));
+        };
+        if !self.survey.takes_writes {
+            self.state.is_down = true;
+            let silent = missing.iter().filter(|(_, ability)| **ability <= Ability::ReportsStatus);
+            let silent =
+                String::from_iter(silent.map(|(node, ability)| format!("\n({node} {})", ability.lack())));
+            if self.run.must_serve(self.cluster) {
+                report(
+                    "recovery".to_owned(),
+                    format!("the cluster did not serve again within {limit} s{silent}"),
+                );
+            }
+            return false;
+        }
+        for (&node, &ability) in missing {
+            let lag = self.survey.lag(node).filter(|_| ability == Ability::Applies);
+            let lag = lag.map(|(group, index, target)| format!(" (g{group}: index {index} of {target})"));
+            let (lack, lag) = (ability.lack(), lag.unwrap_or_default());
+            let reason = format!("{node} did not recover within {limit} s without faults: it {lack}{lag}");
+            report(format!("recovery of {node}"), reason);
+            self.cluster.mark_lost(node);
+        }
+        true
+    }
+
+    fn announce(&self, missing: &BTreeMap<NodeId, Ability>) {
+        if self.since.elapsed() < LONG_WAIT {
+            return;
+        }
+        self.clients.iter().for_each(|clients| clients.trickle(true));
+        let is_cause = |ability: Ability| self.survey.takes_writes || ability <= Ability::ReportsStatus;
+        let line = match missing.iter().find(|(_, ability)| is_cause(**ability)) {
+            Some((node, ability)) => format!("waiting for {node}, which {}", ability.lack()),
+            None => "waiting for the cluster to take writes".to_owned(),
+        };
+        // Until then, another thread shows the progress.
+        if self.run.session.stop.is_set() {
+            self.run.session.screen.progress(|| line.clone());
+        }
+        *self.run.waiting_for() = Some(line);
+    }
+
+    fn pause(&self) {
+        std::thread::sleep((self.since.elapsed() / 10).clamp(PAUSE_BOUNDS.0, PAUSE_BOUNDS.1));
+    }
+}
+
+impl Drop for Check<'_> {
+    fn drop(&mut self) {
+        *self.run.waiting_for() = None;
+        if let Some(clients) = self.clients {
+            clients.service.watch(&[]);
+            clients.trickle(false);
+        }
+    }
+}
