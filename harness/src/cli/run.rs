@@ -21,15 +21,15 @@ use crate::lab::sandbox::host;
 use crate::plan::maelstrom::Parameters;
 use crate::plan::{
     FaultKind, FaultSet, Options, Overrides, PlannedFault, Script, Strategy, WorkloadKind, check_written_for,
-    has_episodes, kinds, repeated, swarm,
+    draw, has_episodes, kinds, repeated, swarm,
 };
 use crate::report::text;
 use crate::rng::fresh_seed;
-use crate::run::nemesis::{check_triggers, episodes};
+use crate::run::nemesis::{check_triggers, episodes, make_tolerated};
 use crate::run::progress::say;
 use crate::run::replay::delegate;
 use crate::run::{Ended, RunConfig, execute_with, setup};
-use crate::system::ExternalSystem;
+use crate::system::{ExternalSystem, System};
 
 /// The flags that conflict with `--scenario`, because a scenario defines these settings itself.
 const SCENARIO_CONFLICTS: &[&str] = &[
@@ -206,12 +206,17 @@ impl RunArgs {
         }
         let has_probe =
             !options.is_maelstrom() && external.as_ref().is_none_or(ExternalSystem::has_leader_probe);
-        let kill_points = external.as_ref().is_some_and(|system| setup::needs_kill_points(system, self.net));
-        let actions = external.map(|system| system.summary().actions).unwrap_or_default();
+        let mut declared = external.as_ref().map(System::capabilities).unwrap_or_default();
+        let actions = declared.actions.clone();
         if written.is_none() && options.is_aimed() && !is_uniform {
             // An action is not a fault kind, so a list of kinds does not include it.
-            let drawn = if let FaultSet::Named(_) = wanted { &[] } else { &actions[..] };
-            written = Some(episodes::draw(&settings, &options, drawn, kill_points));
+            declared.actions.retain(|_| !matches!(wanted, FaultSet::Named(_)));
+            declared.fails_over &= setup::needs_leader(&settings, &options);
+            let kill_points = external.as_ref().is_some_and(|it| setup::needs_kill_points(it, self.net));
+            written = Some(episodes::draw(&settings, &options, &declared, kill_points));
+        } else if is_uniform && external.is_some() {
+            let faults = written.get_or_insert_with(|| draw(&settings).faults);
+            faults.iter_mut().for_each(|planned| make_tolerated(&mut planned.fault, &declared));
         }
         let faults = written.as_deref().unwrap_or_default();
         options.episode_faults = has_episodes(faults).then(|| FaultSet::Named(settings.faults.clone()));

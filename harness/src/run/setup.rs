@@ -40,7 +40,8 @@ const DEFAULT_FLAGS: [&str; 10] = [
 /// Returns the system under test.
 pub(crate) fn system(config: &RunConfig, options: &Options) -> anyhow::Result<Arc<dyn System>> {
     if options.is_maelstrom() {
-        return Ok(Arc::new(maelstrom_system(config, &Parameters::of(options)?)?));
+        let system = maelstrom_system(config, &Parameters::of(options)?)?;
+        return Ok(Arc::new(system.failing_over(needs_leader(&config.settings, options))));
     }
     if let Some(name) = &options.system {
         let system = ExternalSystem::load(name, &options.set)?;
@@ -92,8 +93,12 @@ fn maelstrom_system(config: &RunConfig, parameters: &Parameters) -> anyhow::Resu
         parameters.recovery_time(),
         router,
     )?;
-    // The other workloads need no leader.
-    Ok(system.failing_over(config.settings.workload == WorkloadKind::LinKv))
+    Ok(system)
+}
+
+/// Whether the workload may be served by a leader. Of Maelstrom's, only one needs that.
+pub(crate) fn needs_leader(settings: &Settings, options: &Options) -> bool {
+    !options.is_maelstrom() || settings.workload == WorkloadKind::LinKv
 }
 
 /// Fills in Maelstrom's defaults, and refuses flags that do not apply to its nodes.

@@ -119,9 +119,9 @@ impl Coverage {
             if has_evidence { format!("episodes ({reached} reached)") } else { "episodes".to_owned() };
         let counts = [
             (Some(self.episodes.len() as u64).filter(|count| *count > 0), episodes.as_str()),
-            (Some(self.leader_changes.max(self.failovers)), "leader changes"),
+            self.leader_count(),
             (Some(self.operations_during_faults), "operations during faults"),
-            (self.deposed_leader_reads, "reads sent to a deposed leader"),
+            (self.deposed_leader_reads.filter(|_| self.failovers > 0), "reads sent to a deposed leader"),
             (self.snapshots_installed, "snapshots installed"),
             (self.failover_ms, "ms to fail over"),
         ];
@@ -138,6 +138,14 @@ impl Coverage {
         ];
         rows.retain(|(_, value)| !value.is_empty());
         rows
+    }
+
+    /// Returns the leader changes that the nodes reported, or else those that the clients' results suggest.
+    pub(crate) fn leader_count(&self) -> (Option<u64>, &'static str) {
+        match self.leader_changes > 0 || self.never_reached.iter().any(|name| name == "leader change") {
+            true => (Some(self.leader_changes), "leader changes"),
+            false => (Some(self.failovers).filter(|count| *count > 0), "failovers inferred"),
+        }
     }
 
     fn outages(&self) -> String {

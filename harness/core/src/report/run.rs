@@ -81,7 +81,7 @@ pub(super) fn coverage(page: &mut String, coverage: &Coverage) {
     page.push_str("<h2>Coverage</h2>\n");
     let counts = [
         ("episodes", Some(coverage.episodes.len() as u64).filter(|&count| count > 0)),
-        ("leader changes", Some(coverage.leader_changes.max(coverage.failovers))),
+        (coverage.leader_count().1, coverage.leader_count().0),
         ("completed during faults", Some(coverage.operations_during_faults)),
         ("reads sent to a deposed leader", coverage.deposed_leader_reads),
         ("snapshots installed", coverage.snapshots_installed),

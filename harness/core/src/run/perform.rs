@@ -50,7 +50,8 @@ impl Run<'_> {
         }
         self.session.with_cluster(lab, |cluster| {
             let result = self.observed(cluster, || self.drive(cluster, stats));
-            self.coverage().snapshots_installed = super::monitor::snapshots_installed(cluster);
+            self.coverage().snapshots_installed =
+                super::monitor::snapshots_installed(cluster, &cluster.all_nodes());
             self.monitor
                 .violations()
                 .into_iter()

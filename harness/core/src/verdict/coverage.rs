@@ -1,6 +1,6 @@
 //! The coverage counts that follow from a run's history and events.
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 
 use super::Concluded;
 use crate::artifacts::{Coverage, Event, spans};
@@ -8,10 +8,12 @@ use crate::artifacts::{Coverage, Event, spans};
 /// Adds those counts to the ones that the nemesis observed.
 pub(crate) fn complete(coverage: &mut Coverage, run: &Concluded) {
     // The leaders are recorded once before the clients start. A system may have several, one for each shard.
-    let (mut groups, mut has_begun) = (BTreeSet::new(), false);
+    let (mut groups, mut has_begun) = (BTreeMap::new(), false);
     let is_change = |event: &&Event| {
         has_begun |= matches!(event, Event::Phase { phase, .. } if phase == "clients");
-        matches!(event, Event::Leader { group: group @ 1.., .. } if !groups.insert(*group) && has_begun)
+        let Event::Leader { group: group @ 1.., node, term, .. } = event else { return false };
+        // A leader whose probe failed for a moment is no new leader.
+        groups.insert(*group, (*node, *term)).is_some_and(|last| last != (*node, *term)) && has_begun
     };
     coverage.leader_changes = run.events.iter().filter(is_change).count() as u64;
     if !groups.is_empty() && run.plan.settings.nodes > 1 {

@@ -17,6 +17,8 @@ const WRITES_MAX: usize = 4_096;
 const OUTAGE_ODDS: f64 = 1e4;
 /// An outage is over when so many writes succeed in a row that it would allow this with at most this probability.
 const RECOVERY_PROBABILITY: f64 = 1e-3;
+/// And at least this many. A few may succeed by chance, on keys that the fault has spared.
+const RECOVERY_WRITES_MIN: u32 = 8;
 /// The smallest share of failing writes that is an outage, such as one of three shards.
 const OUTAGE_SHARE_MIN: f64 = 0.3;
 
@@ -36,7 +38,9 @@ pub(crate) enum Effect {
 pub(crate) struct Baseline {
     /// The share that fails at nodes which take writes, for example over conflicts.
     pub(crate) failing: f64,
+    /// The median latency, and the one that a tenth of the writes exceed.
     pub(crate) latency: Duration,
+    pub(crate) high_latency: Duration,
 }
 
 #[derive(Default)]
@@ -85,9 +89,11 @@ impl Traffic {
         let by_node = state.writes.values().map(|writes| Vec::from_iter(writes.iter().filter(is_counted)));
         let ended =
             Vec::from_iter(by_node.filter(|writes| writes.iter().any(|it| it.latency().is_some())).flatten());
-        let latencies = Vec::from_iter(ended.iter().filter_map(|write| write.latency()));
+        let mut latencies = Vec::from_iter(ended.iter().filter_map(|write| write.latency()));
         let failing = (ended.len() - latencies.len()) as f64 / ended.len().max(1) as f64;
-        Baseline { failing, latency: median(latencies).unwrap_or_default() }
+        latencies.sort_unstable();
+        let high_latency = latencies.get(latencies.len() * 9 / 10).copied().unwrap_or_default();
+        Baseline { failing, high_latency, latency: median(latencies).unwrap_or_default() }
     }
 
     /// Returns the nodes that acknowledged a write that was sent after `since`, quickest first. A leader is usually
@@ -111,8 +117,9 @@ impl Traffic {
                 .writes
                 .get(&node)?
                 .iter()
-                .filter_map(|write| Some((write.sent, write.outcome(now, slow)?)));
-            Some(effect(node, &Vec::from_iter(outcomes), since, failing))
+                // A write that is still open may yet turn out to hang.
+                .map_while(|write| Some((write.sent, write.outcome(now, slow)?)));
+            Some(effect(node, &Vec::from_iter(outcomes), since, failing, slow))
         };
         nodes.iter().filter_map(of_node).max().unwrap_or(Effect::None)
     }
@@ -136,8 +143,15 @@ impl Write {
     }
 }
 
-/// `writes` has the time at which each write was sent to `node`, and whether it succeeded.
-fn effect(node: NodeId, writes: &[(Instant, bool)], since: Instant, failing: f64) -> Effect {
+/// `writes` has the time at which each write was sent to `node`, and whether it succeeded. An outage that is over
+/// within `shortest` cannot be told from a busy machine.
+fn effect(
+    node: NodeId,
+    writes: &[(Instant, bool)],
+    since: Instant,
+    failing: f64,
+    shortest: Duration,
+) -> Effect {
     let after = writes.partition_point(|(sent, _)| *sent < since);
     // A follower that does not forward has been refusing writes all along.
     let first = writes[..after].iter().rposition(|(_, is_ok)| *is_ok).map_or(0, |at| at + 1);
@@ -156,9 +170,12 @@ fn effect(node: NodeId, writes: &[(Instant, bool)], since: Instant, failing: f64
             continue;
         }
         let succeeding = 1.0 - f64::from(failed) / f64::from(all - streak);
-        if streak >= 2 && succeeding.powf(streak.into()) <= RECOVERY_PROBABILITY {
+        if streak >= RECOVERY_WRITES_MIN && succeeding.powf(streak.into()) <= RECOVERY_PROBABILITY {
             let (at, _) = writes[index + 1 - streak as usize];
-            return Effect::Failover { at, node, failed: failed as usize };
+            if at.saturating_duration_since(since) >= shortest {
+                return Effect::Failover { at, node, failed: failed as usize };
+            }
+            (score, failed, all, streak, is_outage) = (0.0, 0, 0, 0, false);
         }
     }
     // Refusals that began before the fault are not its effect.
@@ -181,7 +198,7 @@ mod tests {
         let writes =
             (0..).zip(before.chars().chain(after.chars())).map(|(at, sign)| (start + step * at, sign == '+'));
         let since = start + step * u32::try_from(before.len()).unwrap();
-        match effect(NodeId(2), &Vec::from_iter(writes), since, failing) {
+        match effect(NodeId(2), &Vec::from_iter(writes), since, failing, 2 * step) {
             Effect::None => ("none", 0),
             Effect::Outage => ("outage", 0),
             Effect::Failover { at, .. } => ("failover", (at - since).as_millis()),
@@ -196,8 +213,10 @@ mod tests {
             ("one lost request", "++++", format!("-{healthy}"), ("none", 0)),
             ("fixed primary", "++++", "-".repeat(30), ("outage", 0)),
             ("a follower that stays one", "----", "-".repeat(30), ("none", 0)),
-            ("forwarding", "++++", "-----++".to_owned(), ("failover", 50)),
-            ("a follower that takes over", "----", "--++".to_owned(), ("failover", 20)),
+            ("forwarding", "++++", format!("-----{healthy}"), ("failover", 50)),
+            ("a few keys that the fault spares", "++++", "-----+++---".to_owned(), ("outage", 0)),
+            ("clients that were still connecting", "----", format!("-{healthy}"), ("none", 0)),
+            ("a follower that takes over", "----", format!("--{healthy}"), ("failover", 20)),
             ("sharded, still down", "++++", format!("{healthy}{one_shard_down}+++"), ("outage", 0)),
             ("sharded", "++++", format!("{healthy}{one_shard_down}{healthy}"), ("failover", 680)),
             ("an earlier outage", "------++", healthy, ("none", 0)),
@@ -210,6 +229,6 @@ mod tests {
     fn the_usual_conflicts_are_no_outage() {
         let conflicts = format!("{}{}", "+-+++--+++".repeat(20), "+".repeat(40));
         assert_eq!(classify("++", &conflicts, 0.3), ("none", 0));
-        assert_eq!(classify("++", &format!("{}++", "-".repeat(20)), 0.3), ("failover", 200));
+        assert_eq!(classify("++", &format!("{}++++++++", "-".repeat(20)), 0.3), ("failover", 200));
     }
 }

@@ -54,13 +54,10 @@ impl Monitor {
 }
 
 /// Counts installed snapshots in the part of the nodes' logs that is kept.
-pub(super) fn snapshots_installed(cluster: &Cluster) -> Option<u64> {
+pub(super) fn snapshots_installed(cluster: &Cluster, nodes: &[NodeId]) -> Option<u64> {
     let marker = cluster.system().snapshot_marker()?;
-    let files = cluster
-        .all_nodes()
-        .into_iter()
-        .map(|node| cluster.log_file(node))
-        .flat_map(|log| [log.with_extension("old"), log]);
+    let files =
+        nodes.iter().map(|&node| cluster.log_file(node)).flat_map(|log| [log.with_extension("old"), log]);
     Some(
         files
             .flat_map(std::fs::read)

@@ -11,6 +11,7 @@ mod injector;
 pub(super) mod roles;
 pub mod schedule;
 pub mod target;
+mod tolerated;
 pub(super) mod trigger;
 
 use std::sync::Arc;
@@ -29,6 +30,8 @@ use active::ActiveFaults;
 use admin::{CHANGE_TIMEOUT, Changes, Pending, restore};
 use schedule::{Schedule, ScheduleError};
 use target::Observed;
+#[doc(hidden)]
+pub use tolerated::make_tolerated;
 #[doc(hidden)]
 pub use trigger::check_triggers;
 

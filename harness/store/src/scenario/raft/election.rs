@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use crate::exit::Cause;
 use crate::scenario::context::{ELECTION, Testbed};
 use crate::scenario::{Halt, Layout, Scenario, Step};
 
@@ -76,8 +77,9 @@ fn initial_election(testbed: &mut Testbed<'_>) -> Step {
             ));
         }
     }
-    testbed.note("inconclusive attempts because the machine stalled", f64::from(TRIES), "times");
-    Ok(())
+    let description =
+        format!("the leader changed in all {TRIES} attempts, but each time the machine had stalled");
+    Err(Halt::Fails(Cause::Undecided, description))
 }
 
 fn re_election(testbed: &mut Testbed<'_>) -> Step {

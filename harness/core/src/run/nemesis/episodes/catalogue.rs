@@ -6,7 +6,7 @@ use anyhow::ensure;
 
 use super::names::{ACTION_PREFIX, COMPOSE, CRASH_POINT};
 use super::scripts::{Episode, LINKS, Nemesis, SCRIPTS, episode};
-use super::{admin, compose, crash_points, storage};
+use super::{admin, compose, crash_points, general, storage};
 use crate::plan::FaultKind::{self, Kill, Packets, Partition, Pause, Power};
 use crate::plan::KILL_POINT;
 
@@ -25,6 +25,29 @@ const OPTIONAL: &[Episode] = &[
     episode(KILL_POINT, 4, 1, &[&[Kill]], crash_points::crash_point),
 ];
 
+/// The episodes whose situation includes a failover, and those that replace them in a system that has none.
+const NEED_FAILOVER: &[&str] = &[
+    "depose-leader",
+    "crash-leader",
+    "restart-voter",
+    "late-votes",
+    "competing-candidates",
+    "stale-candidate",
+    "figure-8",
+    "swap-quorum",
+    "late-acks",
+    "late-appends",
+    "interrupt-catch-up",
+    "paused-leader",
+    "restart-followers",
+    "late-confirmation",
+];
+const WITHOUT_FAILOVER: &[Episode] = &[
+    episode("crash-node", 2, 1, &[&[Kill]], general::crash_node),
+    episode("pause-node", 2, 1, &[&[Pause]], general::pause_node),
+    episode("isolate-minorities", 4, 3, &[LINKS], general::isolate_minorities),
+];
+
 /// Stands for the episode of each action of a system.
 const ACTION: Episode = episode("action", 1, 1, &[], admin::action);
 
@@ -41,13 +64,14 @@ pub fn register(nemesis: Box<dyn Nemesis>) -> anyhow::Result<()> {
 }
 
 /// Returns the episodes of a default plan. Their order is part of what a seed means.
-pub(super) fn defaults() -> impl Iterator<Item = &'static Episode> {
-    SCRIPTS.iter().chain(SEARCHES)
+pub(super) fn defaults(fails_over: bool) -> impl Iterator<Item = &'static Episode> {
+    let scripts = SCRIPTS.iter().filter(move |episode| fails_over || !NEED_FAILOVER.contains(&episode.name));
+    scripts.chain(SEARCHES).chain(WITHOUT_FAILOVER.iter().filter(move |_| !fails_over))
 }
 
 /// Returns the names of the built-in episodes.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
-    defaults().chain(OPTIONAL).map(|episode| episode.name)
+    built_in().map(|episode| episode.name)
 }
 
 /// Returns the fault kind that an episode needs and certainly injects, if it needs only that one.
@@ -57,7 +81,10 @@ pub(super) fn main_kind(episode: &dyn Nemesis) -> Option<FaultKind> {
 
 pub(super) fn find(name: &str) -> Option<&'static dyn Nemesis> {
     let registered = REGISTERED.lock().unwrap_or_else(PoisonError::into_inner);
-    let mut all =
-        defaults().chain(OPTIONAL).map(|episode| episode as &dyn Nemesis).chain(registered.iter().copied());
+    let mut all = built_in().map(|episode| episode as &dyn Nemesis).chain(registered.iter().copied());
     all.find(|episode| episode.name() == name).or(name.starts_with(ACTION_PREFIX).then_some(&ACTION))
+}
+
+fn built_in() -> impl Iterator<Item = &'static Episode> {
+    [SCRIPTS, SEARCHES, WITHOUT_FAILOVER, OPTIONAL].into_iter().flatten()
 }

@@ -116,7 +116,11 @@ pub struct Context<'a> {
     pub(super) link_delay: Duration,
     /// A replaced leader, and the reads it had been sent by then.
     pub(super) deposed: Option<(NodeId, u64)>,
+    /// The same, kept until the end of the episode.
+    pub(super) last_deposed: Option<(NodeId, u64)>,
     pub(super) failover: Failover,
+    /// Whether the episode waits for a failover after its first fault.
+    pub(super) is_measuring: bool,
     pub(super) leaders: Leaders,
     /// Known once the clients have warmed up.
     pub(super) baseline: Option<Baseline>,
@@ -137,8 +141,8 @@ impl<'a> Context<'a> {
         now_ns: &'a (dyn Fn() -> u64 + Sync),
         end: Instant,
     ) -> Self {
-        run.coverage().deposed_leader_reads = (cluster.nodes().len() > 1).then_some(0);
         let fails_over = cluster.nodes().len() >= 3 && cluster.system().capabilities().fails_over;
+        run.coverage().deposed_leader_reads = fails_over.then_some(0);
         Context {
             run,
             cluster,
@@ -167,6 +171,8 @@ impl<'a> Context<'a> {
             changed: Instant::now(),
             link_delay: Duration::ZERO,
             deposed: None,
+            last_deposed: None,
+            is_measuring: false,
             failover: Failover::new(run.options.failover, fails_over, run.time()),
             leaders: Leaders::of(cluster),
             baseline: None,
@@ -224,6 +230,7 @@ impl<'a> Context<'a> {
 
     fn prepare(&mut self) -> Step {
         self.findings.take();
+        self.last_deposed = None;
         self.failover.begin_episode(&mut self.rng);
         self.allow(self.budget());
         if self.baseline.is_none() {

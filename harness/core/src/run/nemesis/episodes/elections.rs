@@ -95,6 +95,7 @@ pub(super) fn late_votes(cx: &mut Context<'_>) -> Step {
 pub(super) fn competing_candidates(cx: &mut Context<'_>) -> Step {
     let Sides { leading, pivot, rest } = cx.sides();
     cx.slow_links()?;
+    let term = cx.term(cx.leader);
     // The voter lags, so that both sides are eligible.
     cx.isolate(&pivot)?;
     cx.serve(5)?;
@@ -109,7 +110,15 @@ pub(super) fn competing_candidates(cx: &mut Context<'_>) -> Step {
     cx.wait_at_most(0.5, || {
         cx.nodes.iter().filter_map(|&node| cx.view(node)).filter(|view| view.leads).count() > 1
     })?;
-    cx.commit(5)
+    cx.commit(5)?;
+    // The old leader may simply have carried on.
+    let has_won =
+        |&node: &NodeId| cx.view(node).is_some_and(|it| it.leads && (node != cx.leader || it.term > term));
+    if cx.leaders.is_single() && cx.nodes.iter().any(has_won) {
+        Ok(())
+    } else {
+        Err(cx.not_reached("no election was seen"))
+    }
 }
 
 /// Gives a node that lacks committed entries every chance to win: the only voter that has them cannot

@@ -54,6 +54,10 @@ impl Failover {
         Some((*median).clamp(MEASURED_BOUNDS.0, MEASURED_BOUNDS.1))
     }
 
+    pub(super) fn is_known(&self) -> bool {
+        self.given.is_some() || !self.measured.is_empty()
+    }
+
     pub(super) fn is_possible(&self) -> bool {
         self.is_possible
     }

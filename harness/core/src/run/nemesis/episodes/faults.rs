@@ -14,6 +14,7 @@ use crate::lab::disk::{Loss, Torn};
 use crate::lab::{Impairment, Link, all_links};
 use crate::node_id::NodeId;
 use crate::plan::{self, Fault, FaultKind, Injection, Reach, Role, Settings, Victims};
+use crate::run::nemesis::make_tolerated;
 
 /// A client's request crosses up to four links, and must not time out because they are slow.
 const HOPS_PER_TIMEOUT: u64 = 8;
@@ -108,13 +109,15 @@ impl Context<'_> {
             time_ms: 30_000,
             ..self.run.config.settings.clone()
         };
-        plan::draw(&settings)
+        let mut fault = plan::draw(&settings)
             .faults
             .choose(rng)
             .expect("every kind has a generator")
             .fault
             .clone()
-            .renumbered(self.cluster.nodes())
+            .renumbered(self.cluster.nodes());
+        make_tolerated(&mut fault, &self.capabilities);
+        fault
     }
 
     /// Kills nodes or cuts their power, whichever is allowed. Undoing the fault restarts them.

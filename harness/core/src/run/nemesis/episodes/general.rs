@@ -4,6 +4,7 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use super::context::{Context, Step};
+use crate::node_id::NodeId;
 use crate::plan::{Fault, FaultKind, Victims};
 
 /// The range of a long outage, in failover times, and its largest share of the run.
@@ -12,7 +13,7 @@ const LONG_SHARE: f64 = 0.2;
 
 /// Leaves the cluster degraded by one fault of the uniform strategy.
 pub(super) fn degrade(cx: &mut Context<'_>, kind: FaultKind) -> Step {
-    // The system file may rule out some variants.
+    // A node may not encounter some variants.
     for _ in 0..3 {
         let fault = cx.sample(kind);
         let id = cx.try_inject(&fault)?;
@@ -23,11 +24,43 @@ pub(super) fn degrade(cx: &mut Context<'_>, kind: FaultKind) -> Step {
     Err(cx.not_reached(format!("every {kind} fault was skipped")))
 }
 
+/// Kills a node just after writes were acknowledged, and lets the others carry on without it.
+pub(super) fn crash_node(cx: &mut Context<'_>) -> Step {
+    let victims = Victims::Nodes(vec![any_node(cx)]);
+    cx.slow_links()?;
+    cx.commit(10)?;
+    cx.inject(&Fault::Kill { victims })?;
+    cx.wait_at_most(1.0, || false)
+}
+
+/// Pauses a node while the others take writes, and resumes it with requests waiting.
+pub(super) fn pause_node(cx: &mut Context<'_>) -> Step {
+    let node = any_node(cx);
+    let pause = cx.inject(&Fault::Pause { victims: Victims::Nodes(vec![node]) })?;
+    cx.wait_at_most(1.5, || false)?;
+    cx.clients.burst(node);
+    cx.undo(pause)
+}
+
+/// Isolates one minority and then another, so that the second quorum has nodes that missed the latest writes.
+pub(super) fn isolate_minorities(cx: &mut Context<'_>) -> Step {
+    if cx.coin() {
+        cx.prefer_drops();
+    }
+    let sides = cx.sides();
+    for minority in [sides.rest, sides.leading] {
+        cx.isolate(&minority)?;
+        minority.iter().for_each(|&node| cx.clients.burst(node));
+        cx.wait_at_most(1.5, || false)?;
+    }
+    Ok(())
+}
+
 /// Takes one node away for many failover times. Sessions, leases and retries have longer timeouts than elections.
 pub(super) fn long_outage(cx: &mut Context<'_>) -> Step {
     let times = cx.rng.random_range(LONG.start.ln()..LONG.end.ln()).exp();
     let duration = cx.failover().mul_f64(times).min(cx.run.time().mul_f64(LONG_SHARE));
-    let node = if cx.coin() { cx.leader } else { cx.nodes[0] };
+    let node = any_node(cx);
     let mut kinds = vec![FaultKind::Kill, FaultKind::Pause, FaultKind::Partition];
     kinds.retain(|&kind| cx.allows(kind));
     let victims = Victims::Nodes(vec![node]);
@@ -41,5 +74,12 @@ pub(super) fn long_outage(cx: &mut Context<'_>) -> Step {
     cx.sleep(duration)?;
     cx.clients.burst(node);
     cx.note(format!("{node} was away for {duration:.1?}"));
+    if cx.failover.is_known() && duration < 2 * cx.failover() {
+        cx.not_reached("the run is too short for an outage of several failover times");
+    }
     Ok(())
+}
+
+fn any_node(cx: &mut Context<'_>) -> NodeId {
+    if cx.coin() { cx.leader } else { cx.nodes[0] }
 }

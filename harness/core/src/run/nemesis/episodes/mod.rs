@@ -12,6 +12,7 @@ mod crash_points;
 mod elections;
 mod failover;
 mod faults;
+mod filler;
 mod general;
 mod leaders;
 mod names;

@@ -208,8 +208,14 @@ impl Context<'_> {
     /// Waits for a new leader's first commit or, without a probe, its first acknowledgement.
     pub(super) fn first_commit(&self, leader: NodeId) -> Step {
         let progress = || (self.applied(leader), self.clients.writes_acknowledged(leader));
-        let before = progress();
-        self.until(TIMEOUT_FAILOVERS, || (progress() != before).then_some(()))
+        let (mut index, writes) = progress();
+        let has_advanced = || {
+            let now = progress();
+            // A probe that answers only now and then shows no commit.
+            index = index.or(now.0);
+            (now.0 > index || now.1 > writes).then_some(())
+        };
+        self.until(TIMEOUT_FAILOVERS, has_advanced)
             .map_err(|_| self.not_reached(format!("{leader} committed nothing")))?;
         self.note(format!("{leader} committed"));
         Ok(())
@@ -225,6 +231,17 @@ impl Context<'_> {
         })?;
         if snapshot() > before {
             self.note(format!("{node} took a snapshot"));
+        }
+        Ok(())
+    }
+
+    /// Lets clients send reads to the leader that was replaced, for this many failover times.
+    pub(super) fn read_at_deposed(&self, time: f64) -> Step {
+        self.wait(time)?;
+        let (node, before) = self.last_deposed.ok_or(Halt::NotReached)?;
+        match self.clients.reads_sent(node) - before {
+            0 => _ = self.not_reached(format!("no read was sent to {node} after it was replaced")),
+            count => self.note(format!("reads sent to {node} after it was replaced: {count}")),
         }
         Ok(())
     }
@@ -263,7 +280,9 @@ impl Context<'_> {
             limit = limits.1.div_duration_f64(self.failover());
             quiet = if self.leaders.is_certain { limit } else { limits.0.div_duration_f64(self.failover()) };
         }
+        self.is_measuring = true;
         let successor = self.successor(quiet, limit, nodes);
+        self.is_measuring = false;
         match successor.as_ref().ok().filter(|it| it.evidence.is_some()) {
             Some(successor) if is_rough => {
                 self.failover.note_rough(successor.since.saturating_duration_since(since));
@@ -286,6 +305,7 @@ impl Context<'_> {
         if successor.evidence.is_some() {
             self.deposed =
                 (self.cluster.state(old) != NodeState::Down).then(|| (old, self.clients.reads_sent(old)));
+            self.last_deposed = self.deposed;
             self.leaders.followers.clear();
         } else {
             self.leaders.followers.insert(old);
@@ -342,7 +362,8 @@ impl Context<'_> {
         match &successor.evidence {
             Some(evidence) => {
                 self.note(evidence);
-                self.findings.borrow_mut().has_failover |= is_replaced;
+                self.findings.borrow_mut().has_failover |=
+                    is_replaced && (self.leaders.has_probe || self.is_measuring);
             }
             None => self.note(format!("{} acknowledges writes", successor.node)),
         }
@@ -370,8 +391,14 @@ impl Context<'_> {
 
     fn effect(&self, nodes: &[NodeId]) -> Effect {
         let baseline = self.baseline.unwrap_or_default();
-        let slow = SLOW_MIN + 10 * baseline.latency + 6 * self.link_delay;
-        self.clients.traffic.effect(nodes, self.changed, baseline.failing, slow)
+        let slow = SLOW_MIN + (10 * baseline.latency).max(3 * baseline.high_latency) + 6 * self.link_delay;
+        // A node also fails writes and then takes them again after its own restart or isolation. That shows a failover
+        // only in a system that has had one without such faults.
+        let is_plausible = self.failover.is_possible() && (self.is_measuring || self.failover.is_known());
+        match self.clients.traffic.effect(nodes, self.changed, baseline.failing, slow) {
+            Effect::Failover { .. } if !is_plausible => Effect::None,
+            effect => effect,
+        }
     }
 
     fn acknowledgements(&self, nodes: &[NodeId]) -> Vec<(NodeId, u64)> {

@@ -14,6 +14,7 @@ use super::scripts::fits;
 use super::sequence::check_sequence;
 use crate::plan::{Fault, FaultKind, KILL_POINT, Options, PlannedFault, Sequence, Settings, has_episodes};
 use crate::rng::{Stream, generator};
+use crate::system::Capabilities;
 
 /// A plan has one episode for each such interval, which is more than can run.
 const EPISODE_MS_MIN: u64 = 250;
@@ -21,20 +22,21 @@ const EPISODE_MS_MIN: u64 = 250;
 const MEASURING: [&str; 2] = ["depose-leader", "paused-leader"];
 const CRASH: &str = "crash-leader";
 
-/// Draws rounds of the episodes that `--nemesis` names, or else of all that the settings allow and of `actions`.
+/// Draws rounds of the episodes that `--nemesis` names, or else of all that the settings allow and of the actions.
 /// `kill_points` adds the episode `kill-point`, if kills are allowed.
 #[doc(hidden)]
 pub fn draw(
     settings: &Settings,
     options: &Options,
-    actions: &[String],
+    capabilities: &Capabilities,
     kill_points: bool,
 ) -> Vec<PlannedFault> {
     let mut rng = generator(settings.seed, Stream::Episodes);
-    let allowed = catalogue::defaults()
+    // On fewer nodes, the episodes that fit only stop the one that serves.
+    let allowed = catalogue::defaults(capabilities.fails_over || settings.nodes < 3)
         .filter(|episode| fits(*episode, settings))
         .map(|episode| episode.name.to_owned());
-    let all = allowed.chain(actions.iter().map(|name| format!("{ACTION_PREFIX}{name}")));
+    let all = allowed.chain(capabilities.actions.iter().map(|name| format!("{ACTION_PREFIX}{name}")));
     let all =
         all.chain((kill_points && settings.faults.contains(&FaultKind::Kill)).then(|| KILL_POINT.to_owned()));
     let names = if options.nemesis.is_empty() { all.collect() } else { options.nemesis.clone() };
@@ -138,8 +140,10 @@ mod tests {
     fn every_fault_kind_alone_has_a_plan_that_survives_printing() {
         for kind in FaultKind::ALL {
             let settings = Overrides::default().settings(1, vec![kind]);
-            let script =
-                Script { faults: draw(&settings, &Options::default(), &[], true), ..Script::default() };
+            let script = Script {
+                faults: draw(&settings, &Options::default(), &Capabilities::default(), true),
+                ..Script::default()
+            };
             assert!(!script.faults.is_empty(), "{kind}");
             validate(&script.faults, &settings, &[]).unwrap();
             assert_eq!(script.to_string().parse(), Ok(script));
@@ -153,12 +157,13 @@ mod tests {
         for seed in 0..50 {
             let mut settings = Overrides::default().settings(seed, FaultKind::ALL.to_vec());
             settings.seed = seed;
-            let names = Vec::from_iter(draw(&settings, &options, &[], false).into_iter().map(|planned| {
-                match planned.fault {
-                    Fault::Episode { name, .. } => name,
-                    fault => panic!("{fault} is not an episode"),
-                }
-            }));
+            let names =
+                Vec::from_iter(draw(&settings, &options, &Capabilities::default(), false).into_iter().map(
+                    |planned| match planned.fault {
+                        Fault::Episode { name, .. } => name,
+                        fault => panic!("{fault} is not an episode"),
+                    },
+                ));
             assert!(names[..2].iter().any(|name| MEASURING.contains(&name.as_str())), "{names:?}");
             assert!(names[..3].contains(&options.first[0]), "{names:?}");
             let kinds = Vec::from_iter(

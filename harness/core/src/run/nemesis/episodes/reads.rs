@@ -21,7 +21,7 @@ pub(super) fn paused_leader(cx: &mut Context<'_>) -> Step {
     cx.sleep((cx.failover() / 10).min(Duration::from_millis(cx.run.config.settings.op_timeout_ms / 4)))?;
     cx.undo(pause)?;
     cx.clients.burst(old);
-    cx.wait(0.5)
+    cx.read_at_deposed(0.5)
 }
 
 /// Restarts the followers of an isolated leader. They forget it, and may elect another before it steps down.
@@ -31,19 +31,20 @@ pub(super) fn restart_followers(cx: &mut Context<'_>) -> Step {
     cx.isolate(&minority)?;
     cx.restart(&majority)?;
     cx.replaced(cx.leader, &majority)?;
-    cx.wait(0.3)
+    cx.read_at_deposed(0.3)
 }
 
 /// Holds back the clock of an isolated leader, so that neither its lease nor its quorum check expires.
 pub(super) fn slow_clock(cx: &mut Context<'_>) -> Step {
     let (old, minority) = (cx.leader, cx.sides().leading);
+    let can_replace = cx.can_split() && cx.failover.is_possible();
     let clock_fault = match cx.sample(FaultKind::Clocks) {
         _ if cx.cluster.system().assumes_bounded_drift() => ClockFault::Jump { ms: -3_600_000 },
-        Fault::Clocks { wrong: clock_fault, .. } if !cx.can_split() => clock_fault,
+        Fault::Clocks { wrong: clock_fault, .. } if !can_replace => clock_fault,
         _ => ClockFault::Pace { percent: 10 },
     };
     let fault = Fault::Clocks { victims: Victims::Nodes(vec![old]), wrong: clock_fault };
-    if !cx.can_split() {
+    if !can_replace {
         cx.inject(&fault)?;
         return cx.wait(2.0);
     }
@@ -51,7 +52,7 @@ pub(super) fn slow_clock(cx: &mut Context<'_>) -> Step {
     cx.isolate(&minority)?;
     cx.inject(&fault)?;
     cx.replaced(old, &cx.others(&minority))?;
-    cx.wait(1.0)
+    cx.read_at_deposed(1.0)
 }
 
 /// Confirms a paused leader's leadership with replies that were sent before it was replaced.
@@ -77,5 +78,5 @@ pub(super) fn late_confirmation(cx: &mut Context<'_>) -> Step {
     cx.clients.burst(old);
     cx.wait(0.07)?;
     cx.block(|from, to| to == old && !late.contains(&from))?;
-    cx.wait(0.2)
+    cx.read_at_deposed(0.2)
 }

@@ -1,10 +1,16 @@
 //! Episodes that attack replication, commit and catch-up (Raft §5.3, §5.4.2, §7).
 
+use std::time::Duration;
+
 use rand::RngExt;
 
 use super::context::{Context, HOP, Sides, Step};
 use super::elections::stop_next_leader;
 use crate::plan::{Fault, FaultKind, Victims};
+use crate::run::monitor::snapshots_installed;
+
+/// How long a follower may take to fetch a snapshot of thousands of writes.
+const TRANSFER_TIME: Duration = Duration::from_secs(5);
 
 /// Figure 8 of the Raft paper. Two leaders in turn get entries that they cannot replicate. The first returns
 /// and is cut off at its first commit, and the second may then overwrite whatever was not truly committed.
@@ -95,14 +101,30 @@ pub(super) fn lagging_follower(cx: &mut Context<'_>) -> Step {
     if cx.allows(FaultKind::Kill) {
         cx.inject(&Fault::Kill { victims: Victims::Nodes(pivot.clone()) })?;
     } else {
+        // Held packets would bring it the log after all.
+        cx.prefer_drops();
         cx.isolate(&pivot)?;
     }
     // A snapshot compacts the log only up to some entries before its end.
     cx.commit(40)?;
+    let is_far_behind = super::filler::fill_log(cx)?;
     cx.next_snapshot(leader)?;
-    let target = cx.applied(leader);
+    let (cluster, target) = (cx.cluster, cx.applied(leader));
+    let installed = || snapshots_installed(cluster, &pivot);
+    let before = installed();
     cx.heal()?;
-    cx.wait_at_most(4.0, || cx.applied(follower) >= target)?;
+    // A transfer takes a time that has nothing to do with elections.
+    let transfer_time = if is_far_behind { TRANSFER_TIME } else { Duration::ZERO };
+    cx.extend(2 * transfer_time);
+    cx.wait_at_most(transfer_time.div_duration_f64(cx.failover()).max(4.0), || match target {
+        Some(1..) => cx.applied(follower) >= target,
+        _ => before.is_none() || installed() > before,
+    })?;
+    match before {
+        Some(_) if installed() > before => cx.note(format!("{follower} installed a snapshot")),
+        Some(_) => _ = cx.not_reached(format!("{follower} installed no snapshot")),
+        None => _ = cx.not_reached("only `snapshot_installed` in the system file can show a snapshot"),
+    }
     match target.filter(|index| *index > 0) {
         Some(index) if cx.applied(follower) >= target => {
             cx.note(format!("{follower} caught up to index {index}"));
@@ -119,6 +141,9 @@ pub(super) fn lagging_follower(cx: &mut Context<'_>) -> Step {
     cx.isolate(&rest)?;
     cx.serve(10)?;
     cx.isolate(&leading)?;
+    if !cx.failover.is_possible() {
+        return cx.serve(10);
+    }
     cx.replaced(leader, &cx.others(&leading)).map(drop)
 }
 

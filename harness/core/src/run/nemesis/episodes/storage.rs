@@ -16,6 +16,7 @@ use crate::run::nemesis::injector::ScheduleError;
 /// Cuts the power while syncs hang. A write that was acknowledged meanwhile is lost.
 pub(super) fn power_after_ack(cx: &mut Context<'_>) -> Step {
     if !cx.can_split() {
+        cx.commit(5)?;
         return lose_unsynced(cx, &cx.nodes.clone());
     }
     on_bare_quorum(cx, None, |cx, victim| lose_unsynced(cx, &[victim]))
