@@ -20,8 +20,8 @@ use crate::lab::NetChoice;
 use crate::lab::sandbox::host;
 use crate::plan::maelstrom::Parameters;
 use crate::plan::{
-    FaultKind, FaultSet, Options, Overrides, PlannedFault, Script, Strategy, WorkloadKind, check_written_for,
-    draw, has_episodes, kinds, repeated, swarm,
+    FaultKind, FaultSet, Options, Overrides, PlannedFault, Script, Settings, Strategy, WorkloadKind,
+    check_written_for, draw, has_episodes, kinds, repeated, swarm,
 };
 use crate::report::text;
 use crate::rng::fresh_seed;
@@ -206,6 +206,7 @@ impl RunArgs {
         }
         let has_probe =
             !options.is_maelstrom() && external.as_ref().is_none_or(ExternalSystem::has_leader_probe);
+        options.auto_time &= options.upgrade_from.is_none();
         let mut declared = external.as_ref().map(System::capabilities).unwrap_or_default();
         let actions = declared.actions.clone();
         if written.is_none() && options.is_aimed() && !is_uniform {
@@ -219,6 +220,7 @@ impl RunArgs {
             faults.iter_mut().for_each(|planned| make_tolerated(&mut planned.fault, &declared));
         }
         let faults = written.as_deref().unwrap_or_default();
+        self.resolve_time(&mut settings, &mut options, faults).map_err(Failure::of(Cause::Usage))?;
         options.episode_faults = has_episodes(faults).then(|| FaultSet::Named(settings.faults.clone()));
         episodes::validate(faults, &settings, &actions).map_err(Failure::of(Cause::Usage))?;
         check_measurable(&self.require, &settings.faults)?;
@@ -247,6 +249,24 @@ impl RunArgs {
             pcap: self.pcap,
         };
         Ok((config, options))
+    }
+
+    /// Gives a run with `--time auto` its longest time. As a file's default, it applies only to episodes.
+    fn resolve_time(
+        &self,
+        settings: &mut Settings,
+        options: &mut Options,
+        faults: &[PlannedFault],
+    ) -> anyhow::Result<()> {
+        options.auto_time &= has_episodes(faults);
+        ensure!(
+            options.auto_time || !self.settings.auto_time,
+            "--time auto needs episodes, and no --upgrade-from\nhint: give a duration, such as --time 2m"
+        );
+        if options.auto_time {
+            settings.time_ms = 1_000 * Options::AUTO_TIME_MAX.as_secs();
+        }
+        Ok(())
     }
 
     fn check_flags(
@@ -294,6 +314,7 @@ impl RunArgs {
             script.map(|script| (self.truncate_to_time(script.faults), script.asked)).unzip();
         let mut flags = (self.settings.overrides.clone(), self.options.clone());
         flags.1.workload.clone_from(&self.settings.workload);
+        flags.1.auto_time = self.settings.auto_time;
         let (mut overrides, mut options) =
             setup::layer(flags, (set.unwrap_or_default(), stored.unwrap_or_default()));
         if self.stop_at_violation {

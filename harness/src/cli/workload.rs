@@ -1,23 +1,23 @@
-//! The `--workload` flag of `ordeal run`, which takes any name.
-//!
-//! [`Overrides`] declares the flag with a closed set of values. This widens it, and keeps
-//! a name outside that set.
+//! The flags of `ordeal run` that take more values than [`Overrides`] can hold: any `--workload`, and `--time auto`.
 
 use std::ffi::OsStr;
 
 use clap::builder::{PossibleValue, StringValueParser, TypedValueParser};
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, ValueEnum};
 
-use crate::plan::{Overrides, WorkloadKind};
+use crate::plan::{Options, Overrides, WorkloadKind, span};
 use crate::workload::registry;
 
 const FLAG: &str = "workload";
+const TIME_FLAG: &str = "time";
+const AUTO: &str = "auto";
 
 /// The overrides, and the name of a workload that is not a [`WorkloadKind`].
 #[derive(Debug, Clone)]
 pub(super) struct Named {
     pub(super) overrides: Overrides,
     pub(super) workload: Option<String>,
+    pub(super) auto_time: bool,
 }
 
 #[derive(Clone)]
@@ -25,7 +25,15 @@ struct AnyName;
 
 impl Args for Named {
     fn augment_args(command: Command) -> Command {
-        Overrides::augment_args(command).mut_arg(FLAG, |arg| {
+        let command = Overrides::augment_args(command).mut_arg(TIME_FLAG, |arg| {
+            let help = format!(
+                "Duration of the workload and the faults, or auto: until each episode has had a turn, at most {}m \
+                 [default: 30s]",
+                Options::AUTO_TIME_MAX.as_secs() / 60
+            );
+            arg.value_parser(|text: &str| if text == AUTO { Ok(Options::AUTO_TIME_MAX) } else { span(text) }).help(help)
+        });
+        command.mut_arg(FLAG, |arg| {
             let help = "Operations that clients send; a system file or a test may add others \
                         [default: mixed; uniform: register]";
             arg.value_parser(AnyName).help(help)
@@ -41,7 +49,11 @@ impl FromArgMatches for Named {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let name = matches.get_raw(FLAG).and_then(|mut values| values.next_back()?.to_str());
         let workload = name.filter(|name| WorkloadKind::from_str(name, false).is_err()).map(str::to_owned);
-        Ok(Named { overrides: Overrides::from_arg_matches(matches)?, workload })
+        let auto_time =
+            matches.get_raw(TIME_FLAG).and_then(|mut values| values.next_back()).is_some_and(|it| it == AUTO);
+        let mut overrides = Overrides::from_arg_matches(matches)?;
+        overrides.time.take_if(|_| auto_time);
+        Ok(Named { overrides, workload, auto_time })
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

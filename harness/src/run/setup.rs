@@ -319,10 +319,13 @@ pub(crate) fn apply_file(
     Ok((overrides, options))
 }
 
-/// Fills absent values from the settings below. The workload is one setting, whichever of its two forms is set.
+/// Fills absent values from the settings below. The workload and the time are each one setting, in either form.
 pub(crate) fn layer(above: (Overrides, Options), mut below: (Overrides, Options)) -> (Overrides, Options) {
     if above.0.workload.is_some() || above.1.workload.is_some() {
         (below.0.workload, below.1.workload) = (None, None);
+    }
+    if above.0.time.is_some() || above.1.auto_time {
+        (below.0.time, below.1.auto_time) = (None, false);
     }
     let (mut overrides, options) = (above.0.or(below.0), above.1.or(below.1));
     if options.workload.is_some() {

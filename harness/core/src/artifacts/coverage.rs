@@ -41,6 +41,8 @@ pub struct Coverage {
     pub write_outage_ms: Option<u64>,
     /// The reasons why a run that passed tested little.
     pub weak: Vec<Weakness>,
+    /// Advice for a run that passed with few episodes.
+    pub hint: Option<String>,
     /// How often each situation was reached.
     pub reached: BTreeMap<String, u64>,
     /// The situations that the run could have reached and did not.
@@ -100,7 +102,7 @@ pub struct EpisodeSpan {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Weakness {
-    /// `no-failover`, `missing-faults`, `unfired-triggers`, `short-episodes` or `few-operations`.
+    /// `no-failover`, `missing-faults`, `missing-episodes`, `unfired-triggers`, `short-episodes` or `few-operations`.
     pub kind: String,
     /// The facts.
     pub reason: String,

@@ -65,6 +65,9 @@ pub struct Options {
     /// The fault kinds that the episodes of a schedule may use (`set faults`).
     #[arg(skip)]
     pub episode_faults: Option<FaultSet>,
+    /// Whether the run lasts until each episode has had a turn (`--time auto`).
+    #[arg(skip)]
+    pub auto_time: bool,
     /// Failover time, the unit of the waits in episodes [default: measured]
     #[arg(long, value_name = "TIME", value_parser = super::span)]
     pub failover: Option<Duration>,
@@ -95,6 +98,11 @@ struct Line {
 }
 
 impl Options {
+    /// The longest run with `--time auto`.
+    pub const AUTO_TIME_MAX: Duration = Duration::from_secs(30 * 60);
+    /// A run with fewer episodes suggests `--time auto`, which has at least this many.
+    pub const EPISODES_MIN: usize = 10;
+
     /// Fills absent values from `other`.
     #[must_use]
     pub fn or(self, other: Options) -> Options {
@@ -111,6 +119,7 @@ impl Options {
             tls: self.tls.or(other.tls),
             strategy: self.strategy.or(other.strategy),
             episode_faults: self.episode_faults.or(other.episode_faults),
+            auto_time: self.auto_time || other.auto_time,
             failover: self.failover.or(other.failover),
             consistency_models: match self.consistency_models.is_empty() {
                 true => other.consistency_models,
@@ -138,12 +147,15 @@ impl Options {
         self.workload.clone().unwrap_or_else(|| settings.workload.to_string())
     }
 
-    /// Returns the text of a schedule with these options. A placeholder of the workload is left out.
+    /// Returns the text of a schedule with these options. Placeholders of the workload and the time are left out.
     #[doc(hidden)]
     #[must_use]
     pub fn schedule(&self, script: &dyn fmt::Display) -> String {
         let text = script.to_string();
-        let is_kept = |line: &&str| self.workload.is_none() || !line.starts_with("set workload ");
+        let is_kept = |line: &&str| {
+            (self.workload.is_none() || !line.starts_with("set workload "))
+                && !(self.auto_time && line.starts_with("set time "))
+        };
         format!("{self}{}", String::from_iter(text.split_inclusive('\n').filter(is_kept)))
     }
 
@@ -167,6 +179,7 @@ impl Options {
             "workload" if WorkloadKind::from_str(value, false).is_err() => {
                 return Some(Ok(Options { workload: Some(value.to_owned()), ..Options::default() }));
             }
+            "time" if value == "auto" => return Some(Ok(Options { auto_time: true, ..Options::default() })),
             "test-bin" => return Some(Ok(Options { test_bin: Some(value.into()), ..Options::default() })),
             "test" => return Some(Ok(Options { test: Some(value.to_owned()), ..Options::default() })),
             _ => {}
@@ -191,6 +204,9 @@ impl fmt::Display for Options {
         }
         if let Some(model) = self.disk_model.and_then(|model| model.to_possible_value()) {
             writeln!(f, "set disk-model {}", model.get_name())?;
+        }
+        if self.auto_time {
+            writeln!(f, "set time auto")?;
         }
         if self.repeat == Some(true) {
             writeln!(f, "set repeat true")?;

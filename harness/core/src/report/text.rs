@@ -112,11 +112,9 @@ fn warnings<'a>(
 }
 
 fn weak_rows(summary: &Summary) -> Vec<(&'static str, String)> {
-    summary
-        .weaknesses()
-        .into_iter()
-        .flat_map(|it| [("weak", it.reason), ("", format!("try {}", it.hint))])
-        .collect()
+    let Coverage { weak, hint, .. } = summary.run_dir().read_coverage().unwrap_or_default();
+    let weak = weak.into_iter().flat_map(|it| [("weak", it.reason), ("", format!("try {}", it.hint))]);
+    weak.chain(hint.map(|hint| ("hint", hint))).collect()
 }
 
 /// The assumptions on which the verdict rests.

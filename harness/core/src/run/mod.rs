@@ -151,6 +151,10 @@ pub fn execute_here(
     if !options.set.is_empty() && session.system.router().is_none() {
         screen.say(&printable(&format!("parameters: {}", options.set.join(", "))));
     }
+    if options.auto_time {
+        let (count, minutes) = (session.plan.faults.len(), Options::AUTO_TIME_MAX.as_secs() / 60);
+        screen.say(&format!("time: until {count} episodes have run, at most {minutes} minutes"));
+    }
     let run = Run {
         session,
         config,
@@ -179,6 +183,7 @@ pub fn execute_here(
             .chain(nemesis::episodes::kinds(faults))
             .collect(),
         fails_over: capabilities.fails_over && config.settings.nodes >= 3,
+        is_time_auto: options.auto_time,
         is_required: options.require_coverage == Some(true),
     };
     let summary = run.session.conclude(facts, Some((run.coverage().clone(), expected)), &config.budget)?;

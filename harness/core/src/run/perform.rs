@@ -26,6 +26,8 @@ use crate::workload::{Clients, Load, Part};
 
 /// How long a run that was interrupted waits for its cluster to recover.
 const INTERRUPTED_WAIT: Duration = Duration::from_secs(10);
+/// With `--time auto`, episodes wait as in a run of this length: up to a minute for the first failover.
+const AUTO_TIME_SCALE: Duration = Duration::from_secs(180);
 /// How long idle replicas may take to catch up: 40 heartbeats, each of which carries the commit index.
 const CONVERGENCE_TIME_MAX: Duration = Duration::from_secs(2);
 /// The interval at which the nodes are polled.
@@ -105,6 +107,11 @@ impl Run<'_> {
 
     pub(super) fn time(&self) -> Duration {
         Duration::from_millis(self.config.settings.time_ms)
+    }
+
+    /// Returns the time of which episodes take their shares.
+    pub(super) fn time_scale(&self) -> Duration {
+        if self.options.auto_time { AUTO_TIME_SCALE } else { self.time() }
     }
 
     fn drive(&self, cluster: &Cluster, stats: &mut RunStats) -> anyhow::Result<()> {
@@ -292,7 +299,7 @@ impl Run<'_> {
                 self.session.events.write(&Event::Interrupted { at_ns: self.session.now_ns() })?;
             }
             // A late schedule runs to its end, with the clients still active.
-            let over = start.elapsed() >= self.time() && faults_over.is_set();
+            let over = (self.options.auto_time || start.elapsed() >= self.time()) && faults_over.is_set();
             if stopped || over {
                 return Ok(());
             }
@@ -310,7 +317,13 @@ impl Run<'_> {
     fn progress_line(&self, elapsed: Duration, clients: &dyn Clients) -> String {
         let (ok, failed, unknown) = clients.tally().counts();
         let (elapsed, time) = (seconds(millis(elapsed) / 100 * 100), seconds(millis(self.time())));
-        let position = format!("{elapsed} of {time}");
+        let position = match self.options.auto_time {
+            true => {
+                let (done, all) = (self.coverage().episodes.len(), self.session.plan.faults.len());
+                format!("{elapsed}, episode {} of {all}", all.min(done + 1))
+            }
+            false => format!("{elapsed} of {time}"),
+        };
         let counts = || format!("{ok} operations completed, {failed} failed, {unknown} unknown");
         format!("{position}: {}", self.waiting_for().clone().unwrap_or_else(counts))
     }

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Run, RunConfig};
 use crate::artifacts::{Event, StoreError};
-use crate::plan::{Fault, Overrides, PlannedFault, Script, has_episodes};
+use crate::plan::{Fault, Overrides, PlannedFault, Script, TIME_MS_MIN, has_episodes};
 
 impl RunConfig {
     /// The settings as `set` lines, including the node's binary and arguments.
@@ -18,7 +18,7 @@ impl RunConfig {
 
 impl Run<'_> {
     pub(super) fn write_planned(&self) -> Result<(), StoreError> {
-        self.write_schedule(self.session.plan.faults.clone(), "as planned")
+        self.write_schedule(self.session.plan.faults.clone(), None, "as planned")
     }
 
     /// Missed faults are kept as planned. Faults whose time never came are left out.
@@ -45,16 +45,30 @@ impl Run<'_> {
             executed.collect()
         };
         faults.sort_by_key(|planned| planned.at_ms);
-        self.write_schedule(faults, "as executed; `ordeal run --schedule` runs it again")
+        // From here on, the run is one of the length that it turned out to have.
+        let time_ms = self
+            .options
+            .auto_time
+            .then(|| faults.iter().map(PlannedFault::until_ms).fold(TIME_MS_MIN, u64::max));
+        if let Some(time_ms) = time_ms {
+            let mut plan = self.session.plan.clone();
+            plan.settings.time_ms = time_ms;
+            self.session.dir.write_plan(&plan)?;
+        }
+        self.write_schedule(faults, time_ms, "as executed; `ordeal run --schedule` runs it again")
     }
 
-    fn write_schedule(&self, faults: Vec<PlannedFault>, comment: &str) -> Result<(), StoreError> {
-        let mut options = self.options.clone();
+    fn write_schedule(
+        &self,
+        faults: Vec<PlannedFault>,
+        time_ms: Option<u64>,
+        comment: &str,
+    ) -> Result<(), StoreError> {
+        let (mut overrides, mut options) = (self.config.overrides(), self.options.clone());
+        if let Some(time_ms) = time_ms {
+            (overrides.time, options.auto_time) = (Some(Duration::from_millis(time_ms)), false);
+        }
         options.failover = options.failover.or(self.coverage().failover_ms.map(Duration::from_millis));
-        self.session.dir.write_schedule_with(
-            &Script { asked: self.config.overrides(), faults },
-            &options,
-            comment,
-        )
+        self.session.dir.write_schedule_with(&Script { asked: overrides, faults }, &options, comment)
     }
 }

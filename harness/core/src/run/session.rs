@@ -22,7 +22,7 @@ use crate::node_id::NodeId;
 use crate::plan::{FaultKind, Plan};
 use crate::report;
 use crate::system::System;
-use crate::verdict::weak::{Expected, weaknesses};
+use crate::verdict::weak::{Expected, few_episodes_hint, weaknesses};
 use crate::verdict::{RunFacts, conclude, histories};
 use crate::workload::registry::Entry;
 
@@ -153,6 +153,7 @@ impl<'a> Session<'a> {
             crate::verdict::coverage::complete(&mut coverage, &concluded);
             if concluded.summary.exit == 0 {
                 coverage.weak = weaknesses(&coverage, &expected, &concluded);
+                coverage.hint = few_episodes_hint(&coverage, &expected, &concluded);
             }
             if expected.is_required && !coverage.weak.is_empty() {
                 let (code, description) =

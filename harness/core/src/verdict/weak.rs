@@ -1,8 +1,10 @@
 //! Decides whether a run that passed tested so little that its verdict must say so.
 
+use std::collections::BTreeSet;
+
 use super::Concluded;
 use crate::artifacts::{Coverage, Event, Operations, Summary, Weakness};
-use crate::plan::{FaultKind, Role, Settings, Victims, seconds};
+use crate::plan::{Fault, FaultKind, Options, PlannedFault, Role, Settings, TIME_MS_MAX, Victims, seconds};
 
 /// The smallest share of operations that must complete, in percent. Followers may refuse most of the others.
 const COMPLETED_PERCENT_MIN: usize = 15;
@@ -16,18 +18,26 @@ pub struct Expected {
     pub(crate) kinds: Vec<FaultKind>,
     /// Whether another node can take over from a leader.
     pub(crate) fails_over: bool,
+    /// Whether every episode was to have a turn.
+    pub(crate) is_time_auto: bool,
     /// Whether a weak run fails.
     pub(crate) is_required: bool,
 }
 
 pub(crate) fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Concluded) -> Vec<Weakness> {
-    let failover = no_failover(coverage, run).filter(|_| expected.fails_over);
-    let operations = few_operations(run.summary.operations, &run.summary.settings, coverage.lowest_rate);
+    let time = &match has_drawn_episodes(run) && !expected.is_time_auto {
+        true => "--time auto".to_owned(),
+        false => format!("--time {}s", (3 * run.summary.settings.time_ms).min(TIME_MS_MAX).div_ceil(1_000)),
+    };
+    let failover = no_failover(coverage, run, time).filter(|_| expected.fails_over);
+    let operations =
+        few_operations(run.summary.operations, &run.summary.settings, coverage.lowest_rate, time);
     [
         failover,
-        missing_faults(coverage, expected, &run.summary),
+        missing_faults(coverage, expected, &run.summary, time),
         unfired_triggers(coverage),
-        short_episodes(coverage, &run.summary),
+        short_episodes(coverage, time),
+        missing_episodes(coverage, run, time).filter(|_| expected.is_time_auto),
         operations,
     ]
     .into_iter()
@@ -35,7 +45,29 @@ pub(crate) fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Conclud
     .collect()
 }
 
-fn no_failover(coverage: &Coverage, run: &Concluded) -> Option<Weakness> {
+/// Returns advice for a run that passed with few episodes, unless its weaknesses give the same.
+pub(crate) fn few_episodes_hint(coverage: &Coverage, expected: &Expected, run: &Concluded) -> Option<String> {
+    let is_few = coverage.episodes.len() < Options::EPISODES_MIN.min(run.plan.faults.len());
+    let is_new = coverage.weak.iter().all(|it| !it.hint.contains("--time auto"));
+    ((is_few || !coverage.weak.is_empty()) && is_new && has_drawn_episodes(run) && !expected.is_time_auto)
+        .then(|| "try --time auto, which gives every episode a turn".to_owned())
+}
+
+fn has_drawn_episodes(run: &Concluded) -> bool {
+    run.plan.faults.iter().any(PlannedFault::is_untimed_episode)
+}
+
+fn missing_episodes(coverage: &Coverage, run: &Concluded, time: &str) -> Option<Weakness> {
+    let mut names = BTreeSet::from_iter(run.plan.faults.iter().filter_map(|planned| match &planned.fault {
+        Fault::Episode { name, .. } => name.split(' ').next(),
+        _ => None,
+    }));
+    names.retain(|name| coverage.episodes.iter().all(|episode| episode.name != *name));
+    let names = Vec::from_iter(names).join(", ");
+    (!names.is_empty()).then(|| weakness("missing-episodes", format!("no time for {names}"), time.to_owned()))
+}
+
+fn no_failover(coverage: &Coverage, run: &Concluded, time: &str) -> Option<Weakness> {
     if coverage.failovers + coverage.leader_changes > 0 {
         return None;
     }
@@ -54,10 +86,7 @@ fn no_failover(coverage: &Coverage, run: &Concluded) -> Option<Weakness> {
         ((2 * longest_ms).div_ceil(1_000).max(1), if has_probe { "" } else { ", a [leader] probe" });
     let flags = match coverage.episodes.is_empty() {
         true => "longer faults".to_owned(),
-        false => format!(
-            "--failover {failover_s}s --time {}s",
-            (10 * failover_s).max(run.plan.settings.time_ms / 1_000)
-        ),
+        false => format!("{time}, --failover {failover_s}s"),
     };
     Some(weakness(
         "no-failover",
@@ -66,7 +95,12 @@ fn no_failover(coverage: &Coverage, run: &Concluded) -> Option<Weakness> {
     ))
 }
 
-fn missing_faults(coverage: &Coverage, expected: &Expected, summary: &Summary) -> Option<Weakness> {
+fn missing_faults(
+    coverage: &Coverage,
+    expected: &Expected,
+    summary: &Summary,
+    time: &str,
+) -> Option<Weakness> {
     let count = |kind| summary.faults.iter().find(|count| count.kind == kind);
     let mut kinds = summary.settings.faults.clone();
     kinds
@@ -76,7 +110,7 @@ fn missing_faults(coverage: &Coverage, expected: &Expected, summary: &Summary) -
     let hint = if were_skipped || coverage.episodes.is_empty() {
         "`ordeal show`, which says why they were skipped, and a longer --time".to_owned()
     } else {
-        format!("--time {}s, or --first {}", (3 * summary.settings.time_ms).div_ceil(1_000), names.join(","))
+        format!("{time}, or --first {}", names.join(","))
     };
     (!kinds.is_empty())
         .then(|| weakness("missing-faults", format!("never injected: {}", names.join(", ")), hint))
@@ -93,16 +127,20 @@ fn unfired_triggers(coverage: &Coverage) -> Option<Weakness> {
     })
 }
 
-fn short_episodes(coverage: &Coverage, summary: &Summary) -> Option<Weakness> {
+fn short_episodes(coverage: &Coverage, time: &str) -> Option<Weakness> {
     let (short, all) = (coverage.episodes_cut_short, coverage.episodes.len() as u64);
     // The end of the run cuts one short.
     (short > 1 && 2 * short >= all).then(|| {
-        let hint = format!("--time {}s", (4 * summary.settings.time_ms).div_ceil(1_000));
-        weakness("short-episodes", format!("{short} of {all} episodes ran out of time"), hint)
+        weakness("short-episodes", format!("{short} of {all} episodes ran out of time"), time.to_owned())
     })
 }
 
-fn few_operations(operations: Operations, settings: &Settings, lowest_rate: Option<u64>) -> Option<Weakness> {
+fn few_operations(
+    operations: Operations,
+    settings: &Settings,
+    lowest_rate: Option<u64>,
+    time: &str,
+) -> Option<Weakness> {
     let Operations { completed, failed, unknown } = operations;
     let (sent, requested) =
         (completed + failed + unknown, u64::from(settings.rate) * settings.time_ms / 1_000);
@@ -113,7 +151,7 @@ fn few_operations(operations: Operations, settings: &Settings, lowest_rate: Opti
         (true, Some(rate)) => format!("--op-timeout {}ms --rate {rate}", 3 * settings.op_timeout_ms),
         (true, None) => format!("--op-timeout {}ms", 3 * settings.op_timeout_ms),
         (false, _) => {
-            format!("--time {}s, or fewer kinds in --faults", (3 * settings.time_ms).div_ceil(1_000))
+            format!("{time}, or fewer kinds in --faults")
         }
     };
     is_few
@@ -139,7 +177,7 @@ mod tests {
             (2, 55, 0, 3, false),
         ] {
             let settings = Settings { rate, time_ms: 30_000, ..Overrides::default().settings(1, Vec::new()) };
-            let found = few_operations(Operations { completed, failed, unknown }, &settings, None);
+            let found = few_operations(Operations { completed, failed, unknown }, &settings, None, "");
             assert_eq!(found.is_some(), is_weak, "{completed} completed at rate {rate}");
         }
     }

@@ -173,7 +173,7 @@ impl<'a> Context<'a> {
             deposed: None,
             last_deposed: None,
             is_measuring: false,
-            failover: Failover::new(run.options.failover, fails_over, run.time()),
+            failover: Failover::new(run.options.failover, fails_over, run.time_scale()),
             leaders: Leaders::of(cluster),
             baseline: None,
             findings: RefCell::default(),
@@ -201,7 +201,7 @@ impl<'a> Context<'a> {
             Err(Halt::Failed(error)) => Err(error),
         };
         self.rng = generator(seed, Stream::Episodes);
-        self.limit = must_fit.then(|| self.end + self.run.time() / OVERRUN_DIVISOR);
+        self.limit = must_fit.then(|| self.end + self.run.time_scale() / OVERRUN_DIVISOR);
         let outcome = ended(self.prepare().and_then(|()| {
             self.cluster.hub.set_situation(&self.name);
             episode(self)
@@ -261,7 +261,8 @@ impl<'a> Context<'a> {
     /// Returns the time for an episode. It is shorter while other fault kinds are waiting for their first turn.
     fn budget(&self) -> Duration {
         let unit = self.failover();
-        let usual = (unit * BUDGET.0 + BUDGET.1).min((self.run.time() / 4).max(BUDGET_MIN).max(3 * unit));
+        let usual =
+            (unit * BUDGET.0 + BUDGET.1).min((self.run.time_scale() / 4).max(BUDGET_MIN).max(3 * unit));
         // A schedule that was shrunk has a shorter time, which must not cut its episodes short.
         let usual = usual.max(self.recorded);
         // A failover time that the user gave must fit.
@@ -328,7 +329,11 @@ impl<'a> Context<'a> {
         self.heal()?;
         let (run, before) = (self.run, self.clients.writes());
         // The clients notice the end of an outage sooner than a probe that has to time out.
-        let left = self.end.saturating_duration_since(Instant::now()).div_duration_f64(self.failover());
+        let left = self
+            .end
+            .saturating_duration_since(Instant::now())
+            .min(run.time_scale())
+            .div_duration_f64(self.failover());
         let limit = if self.capabilities.recovers { TIMEOUT_FAILOVERS } else { left.max(TIMEOUT_FAILOVERS) };
         self.allow(self.failover().mul_f64(2.0 * limit));
         let _ = self.until(limit, || (self.clients.writes() >= before + 3).then_some(()));

@@ -59,7 +59,7 @@ pub(super) fn isolate_minorities(cx: &mut Context<'_>) -> Step {
 /// Takes one node away for many failover times. Sessions, leases and retries have longer timeouts than elections.
 pub(super) fn long_outage(cx: &mut Context<'_>) -> Step {
     let times = cx.rng.random_range(LONG.start.ln()..LONG.end.ln()).exp();
-    let duration = cx.failover().mul_f64(times).min(cx.run.time().mul_f64(LONG_SHARE));
+    let duration = cx.failover().mul_f64(times).min(cx.run.time_scale().mul_f64(LONG_SHARE));
     let node = any_node(cx);
     let mut kinds = vec![FaultKind::Kill, FaultKind::Pause, FaultKind::Partition];
     kinds.retain(|&kind| cx.allows(kind));

@@ -73,7 +73,8 @@ pub(super) fn run(
         }
         let is_untimed = planned.is_untimed_episode();
         waiting.retain(|kind, last| *last >= at && !cx.injected.contains(kind));
-        cx.waiting = if is_untimed { waiting.len().try_into().expect("there are few kinds") } else { 0 };
+        let is_rationed = is_untimed && !run.options.auto_time;
+        cx.waiting = if is_rationed { waiting.len().try_into().expect("there are few kinds") } else { 0 };
         let is_first_turn = catalogue::main_kind(episode).is_some_and(|kind| waiting.remove(&kind).is_some());
         // When time runs short, the kinds that are waiting come first.
         let mean = start.elapsed().checked_div(run.coverage().episodes.len().try_into().unwrap_or(u32::MAX));
@@ -84,7 +85,7 @@ pub(super) fn run(
             continue;
         }
         let (short_name, began) = (Sequence::of(name).0, Instant::now());
-        let is_spare = is_untimed && !is_first_turn && !cx.failover.needs_measurement();
+        let is_spare = is_rationed && !is_first_turn && !cx.failover.needs_measurement();
         if is_spare && shares.is_ahead(short_name, at, end.saturating_duration_since(began)) {
             continue;
         }

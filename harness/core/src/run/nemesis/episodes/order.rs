@@ -44,8 +44,13 @@ pub fn draw(
     let mut round = Vec::from_iter(
         names.iter().flat_map(|name| [name.as_str()].repeat(find(name).map_or(1, |it| it.weight().max(1)))),
     );
+    let mut length = settings.time_ms / EPISODE_MS_MIN;
+    if options.auto_time {
+        round.dedup();
+        length = Options::EPISODES_MIN as u64;
+    }
     let mut plan = Vec::new();
-    while !round.is_empty() && (plan.len() as u64) < settings.time_ms / EPISODE_MS_MIN {
+    while !round.is_empty() && (plan.len() as u64) < length {
         round.shuffle(&mut rng);
         if plan.is_empty() {
             open(&mut round, &options.first, &mut rng);
