@@ -89,19 +89,25 @@ impl ProbeStats {
             // A silent link has no rates to check.
             return Ok(());
         }
-        let seen = [
-            ("lost", self.lost),
-            ("duplicated", self.copies),
-            ("reordered", self.overtaken),
-            ("corrupted", self.changed),
-        ];
-        for ((description, seen), share) in seen.into_iter().zip(impairment.shares()) {
+        for ((description, seen, total), share) in self.random_effects().into_iter().zip(impairment.shares())
+        {
             let low = self.settled * u32::from(share) / 2_000;
             if share > 0 && seen < low.max(EVENTS_MIN) {
-                return Err(format!("{seen} of {} probes are {description}", self.settled));
+                return Err(format!("{seen} of {total} probes are {description}"));
             }
         }
         Ok(())
+    }
+
+    /// Returns each random effect, the probes that showed it, and those that could have. A loss shows only once
+    /// a probe has settled, but the other effects show on arrival.
+    fn random_effects(&self) -> [(&'static str, u32, u32); 4] {
+        [
+            ("lost", self.lost, self.settled),
+            ("duplicated", self.copies, self.arrived),
+            ("reordered", self.overtaken, self.arrived),
+            ("corrupted", self.changed, self.arrived + self.changed),
+        ]
     }
 
     fn verify_rate(&self, rate_kbit: u32, delay: Duration) -> Result<(), String> {
@@ -136,9 +142,11 @@ impl ProbeStats {
         if settled >= CLEAN_MIN && !self.has_anomalies() && fastest <= UNDELAYED_MAX {
             return Ok(());
         }
+        let total = settled.max(self.arrived + lost + changed);
         Err(format!(
-            "of {settled} probes {lost} are lost, {copies} duplicated, {overtaken} reordered, {changed} corrupted; \
-             the fastest took {fastest:?}"
+            "of {total} probes {lost} are lost, {copies} duplicated, {overtaken} reordered, {changed} corrupted; \
+             {settled} have settled, and {}",
+            self.fastest.map_or("none arrived".to_owned(), |time| format!("the fastest took {time:?}"))
         ))
     }
 
@@ -182,14 +190,12 @@ impl ProbeStats {
             let fastest = ms(self.fastest.unwrap_or_default());
             parts.push(format!("probes take {fastest:.1} to {:.1} ms", ms(self.slowest)));
         }
-        for (description, seen, share) in [
-            ("lost", self.lost, impairment.loss_per_mille),
-            ("duplicated", self.copies, impairment.duplicate_per_mille),
-            ("reordered", self.overtaken, impairment.reorder_per_mille),
-            ("corrupted", self.changed, impairment.corrupt_per_mille),
-        ] {
-            if share > 0 {
-                parts.push(format!("{seen} of {settled} are {description}"));
+        let Impairment { loss_per_mille, duplicate_per_mille, reorder_per_mille, corrupt_per_mille, .. } =
+            *impairment;
+        let requested = [loss_per_mille, duplicate_per_mille, reorder_per_mille, corrupt_per_mille];
+        for ((description, seen, total), share) in self.random_effects().into_iter().zip(requested) {
+            if share > 0 && total > 0 {
+                parts.push(format!("{seen} of {total} are {description}"));
             }
         }
         if impairment.rate_kbit > 0 {
@@ -306,7 +312,7 @@ mod tests {
         check("", lossy(1), Err("1 are lost"));
         check("duplicate=10%", ProbeStats { copies: 9, ..CLEAN }, Ok(()));
         check("", ProbeStats { copies: 1, ..CLEAN }, Err("1 duplicated"));
-        check("", ProbeStats { settled: 3, ..CLEAN }, Err("of 3 probes"));
+        check("", ProbeStats { settled: 3, ..CLEAN }, Err("3 have settled"));
         let through = ProbeStats {
             fastest: Some(Duration::from_millis(1)),
             slowest: Duration::from_millis(9),
@@ -325,5 +331,14 @@ mod tests {
             ProbeStats { arrived: 0, lost: 100, fastest: None, ..CLEAN },
             Err("no probe arrives"),
         );
+    }
+
+    #[test]
+    fn effects_on_probes_that_have_not_settled_are_counted_among_the_arrivals() {
+        let stats = ProbeStats { settled: 0, arrived: 20, copies: 3, overtaken: 4, changed: 5, ..CLEAN };
+        let proof = stats.proof(&"duplicate=10% reorder=10% corrupt=10%".parse().unwrap());
+        assert_eq!(proof, "3 of 20 are duplicated, 4 of 20 are reordered, 5 of 25 are corrupted");
+        check("duplicate=10%", ProbeStats { copies: 2, ..stats }, Err("2 of 20 probes"));
+        check("", stats, Err("of 25 probes 0 are lost, 3 duplicated"));
     }
 }
