@@ -64,6 +64,8 @@ impl Browser {
     pub(super) fn inspect(&self, page: &Path) -> String {
         let script = "document.querySelectorAll('details').forEach((each) => (each.open = true));
             const flaws = [];
+            const margins = [...document.querySelectorAll('h1, #diagnosis')].map((it) => it.getBoundingClientRect().left);
+            if (new Set(margins).size > 1) flaws.push('the margins differ: ' + margins);
             const overlap = (a, b) => Math.min(a.right - b.left, b.right - a.left, a.bottom - b.top, b.bottom - a.top) > 2;
             for (const svg of document.querySelectorAll('svg')) {
               const frame = svg.getBoundingClientRect();
@@ -151,6 +153,26 @@ fn the_counterexample_is_drawn_and_explained() {
     assert!((0.2..0.97).contains(&most), "{most} of the screenshot is one colour");
 }
 
+/// Asserts that the headline and the diagnosis cite the same operations and faults, in time order.
+fn assert_one_story(summary: &serde_json::Value) {
+    let (headline, diagnosis) = (summary["sentence"].as_str().unwrap(), &summary["diagnosis"]);
+    let list = |name: &str| diagnosis[name].as_array().unwrap();
+    let time = |it: &serde_json::Value| ordeal_history::display::moment(it["at_ns"].as_u64().unwrap());
+    assert!(list("observations").is_sorted_by_key(|it| it["at_ns"].as_u64()), "{diagnosis:#}");
+    for miss in list("observations").iter().filter(|it| it["role"] == "first missed") {
+        assert_eq!(miss["operation"], summary["anomalies"][0]["operations"][0]);
+        assert!(headline.contains(&format!("#{} ", miss["operation"])), "{headline}\n{miss}");
+        assert!(headline.contains(&time(miss)), "{headline}\n{miss}");
+    }
+    for named in headline.split(" the partition ").skip(1) {
+        let is_named = |it: &serde_json::Value| {
+            let name = it["text"].as_str().unwrap().trim_start_matches("fault: ");
+            named.starts_with(name) && (named.contains(&time(it)) || named.contains("had ended"))
+        };
+        assert!(list("incidents").iter().any(is_named), "{headline}\n{diagnosis:#}");
+    }
+}
+
 #[test]
 fn headline_proof_and_highlights_of_a_run_agree() {
     let Some(browser) = Browser::new() else { return };
@@ -165,6 +187,7 @@ fn headline_proof_and_highlights_of_a_run_agree() {
         let named: Vec<String> =
             anomaly["operations"].as_array().unwrap().iter().map(ToString::to_string).collect();
 
+        assert_one_story(&summary);
         let dom = browser.inspect(&run.join("report.html"));
         assert_eq!(attribute::<String>(&dom, "culprit"), named[0]);
         let highlighted: String = attribute(&dom, "highlighted");

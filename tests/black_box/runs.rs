@@ -92,13 +92,14 @@ fn stale_reads_are_found_and_explained() {
     let result =
         execute(ordeal(args).args(["--strategy", "uniform", "-v"]).current_dir(dir.path())).exits(10);
     let sentence = result.stdout.lines().last().unwrap_or_default().to_owned();
-    for part in ["tale read of k", " had been acknowledged to c", "During that read the partition "] {
+    for part in ["tale read of k", " had been acknowledged to c", " the partition "] {
         assert!(sentence.contains(part), "`{part}` is not in: {sentence}");
     }
     let path = execute(ordeal(["report"]).current_dir(dir.path())).exits(0).stdout;
     let report = std::fs::read_to_string(dir.path().join(path.trim())).expect("the report");
     assert!(report.contains(" had been acknowledged to c"), "the report says which write");
-    assert!(report.contains("During that read the partition "), "the report says which partition");
+    let faults = sentence.split_once(" the partition ").unwrap().1;
+    assert!(report.contains(&faults.replace('>', "&gt;")), "the report says which partition");
 }
 
 /// The nodes are stopped, inspected and resumed, and the run then ends normally.

@@ -26,7 +26,7 @@ pub struct Diagnosis {
     pub effect: Option<Effect>,
     /// The same in a sentence, which may be empty.
     pub sentence: String,
-    /// The write in question, who last saw it, who first missed it, and the final reads.
+    /// The write in question, who last saw it, who first missed it, and the final reads, in time order.
     pub observations: Vec<Observation>,
     /// The start of the time in which to look for the cause, in nanoseconds of the run.
     pub from_ns: u64,
@@ -45,7 +45,7 @@ pub struct Diagnosis {
 #[serde(rename_all = "snake_case")]
 #[non_exhaustive]
 pub enum Effect {
-    /// An acknowledged write never came back.
+    /// A write that was acknowledged or read never came back.
     Lost,
     /// The final reads of the nodes differ.
     Divergent,
@@ -61,7 +61,8 @@ pub struct Observation {
     pub role: String,
     /// The id of the operation.
     pub operation: u64,
-    /// When it completed, in nanoseconds of the run.
+    /// When it completed, in nanoseconds of the run. For a write that was read before any acknowledgement, when it
+    /// began.
     pub at_ns: u64,
     /// Its client, node, time and result.
     pub text: String,

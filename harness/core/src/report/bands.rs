@@ -24,7 +24,8 @@ impl Band {
         Band {
             kind: span.kind.to_string(),
             name: head(&span.name, NAME_CHARS),
-            from_ns: span.applied_ns(),
+            // As in the headline and the logs: a fault can take effect before it counts as applied.
+            from_ns: span.asked_ns(),
             until_ns: span.undone_ns(),
             is_fault: true,
         }

@@ -35,9 +35,9 @@ pub fn rows(diagnosis: &Diagnosis, run: Option<&RunDir>) -> Vec<(String, String)
 /// Returns the rows on the data: the effect, the operations that show it, and the number of anomalies.
 pub fn data_rows(diagnosis: &Diagnosis) -> Vec<(String, String)> {
     let mut rows = Vec::from_iter(effect(diagnosis).map(|text| ("data".to_owned(), text)));
-    let finals = diagnosis.observations.iter().filter(|it| it.role == "final read").count();
-    let shown = diagnosis.observations.len() - finals.saturating_sub(FINAL_READS_MAX);
-    rows.extend(diagnosis.observations[..shown].iter().map(|it| (it.role.clone(), it.text.clone())));
+    let mut finals = 0..FINAL_READS_MAX;
+    let shown = diagnosis.observations.iter().filter(|it| it.role != "final read" || finals.next().is_some());
+    rows.extend(shown.map(|it| (it.role.clone(), it.text.clone())));
     if diagnosis.counts.values().sum::<usize>() > 1 {
         let counts = diagnosis.counts.iter().map(|(kind, count)| format!("{kind} ({count})"));
         rows.push(("anomalies".to_owned(), Vec::from_iter(counts).join(", ")));

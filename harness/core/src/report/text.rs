@@ -267,7 +267,7 @@ fn describe_faults(summary: &Summary) -> String {
 #[must_use]
 pub fn faults(spans: &[FaultSpan]) -> String {
     spans.iter().fold(String::new(), |mut text, span| {
-        let at = seconds(span.applied_ns() / 1_000_000);
+        let at = seconds(span.asked_ns() / 1_000_000);
         let until = match span.undone_ns() {
             Some(ns) => format!("undone {}", seconds(ns / 1_000_000)),
             None => "not undone".to_owned(),

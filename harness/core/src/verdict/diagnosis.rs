@@ -2,7 +2,8 @@
 
 use ordeal_history::Budget;
 
-use super::impact::{DIVERGENT, Impact, LOST_WRITE};
+use super::check::{DIVERGENT, LOST_WRITE, STALE_READ, is_stale};
+use super::impact::Impact;
 use super::kind_counts::{KindCounts, tally};
 use super::rare::rare_lines;
 use super::workload::{RunCheck, check_run};
@@ -58,7 +59,7 @@ pub fn diagnose(impact: &Impact, mut counts: KindCounts, run: Option<&RunDir>) -
     };
     std::iter::once(lead).chain(others).for_each(|kind| add_kind(&mut diagnosis, kind));
     (diagnosis.counts, (diagnosis.from_ns, diagnosis.until_ns)) = (counts, impact.window_ns);
-    run.into_iter().for_each(|run| add_context(&mut diagnosis, run));
+    run.into_iter().for_each(|run| add_context(&mut diagnosis, run, &impact.fault_starts_ns));
     diagnosis
 }
 
@@ -70,7 +71,7 @@ pub(super) fn of_run(dir: &RunDir, summary: &Summary, check: Option<&RunCheck>) 
     let failure_ns = incidents.iter().find(|it| it.kind == IncidentKind::Failure).map(|it| it.at_ns);
     let examined = check.and_then(|check| Some((check.impact.clone()?, check.counts.clone())));
     let stored = || {
-        let impact = Impact::of_record(summary.anomalies.first()?, None, &Default::default());
+        let impact = Impact::of_record(summary.anomalies.first()?, &Default::default(), &[]);
         Some((impact, tally(summary.anomalies.iter().map(|anomaly| (&*anomaly.kind, 1)))))
     };
     let mut diagnosis = match examined.or_else(stored) {
@@ -83,7 +84,7 @@ pub(super) fn of_run(dir: &RunDir, summary: &Summary, check: Option<&RunCheck>) 
             let from_ns = until_ns.saturating_sub(BEFORE_FAILURE_NS);
             let mut diagnosis =
                 Diagnosis { version: DIAGNOSIS_VERSION, from_ns, until_ns, ..Diagnosis::default() };
-            add_context(&mut diagnosis, dir);
+            add_context(&mut diagnosis, dir, &[]);
             diagnosis
         }
     };
@@ -113,20 +114,30 @@ fn effect_of(kind: &str) -> Option<Effect> {
 
 fn add_kind(diagnosis: &mut Diagnosis, kind: &str) {
     // Which of the two a stale replica shows first is chance.
-    let kind = if kind == "non-monotonic read" { "stale read" } else { kind };
+    let kind = if is_stale(kind) { STALE_READ } else { kind };
     if diagnosis.kinds.iter().all(|existing| existing != kind) {
         diagnosis.kinds.push(kind.to_owned());
     }
 }
 
-/// Adds the incidents and the rare log lines of the window.
-fn add_context(diagnosis: &mut Diagnosis, dir: &RunDir) {
+/// Adds the incidents and the rare log lines of the window. The faults of the headline, which began at
+/// `named_ns`, are always among them.
+fn add_context(diagnosis: &mut Diagnosis, dir: &RunDir, named_ns: &[u64]) {
     let until_ns = diagnosis.until_ns;
     let from_ns = diagnosis.from_ns.min(until_ns.saturating_sub(WINDOW_NS_MIN));
     let mut incidents = dir.incidents();
-    incidents.retain(|it| it.at_ns <= until_ns && it.until_ns >= from_ns && it.kind != IncidentKind::Phase);
+    let is_named = |it: &Incident| named_ns.contains(&it.at_ns);
+    incidents.retain(|it| {
+        // A crash or an election has lasting effects. Other faults that ended before the write only distract.
+        let is_brief = matches!(it.kind, IncidentKind::Fault | IncidentKind::Healing);
+        let start_ns =
+            if is_brief && !diagnosis.observations.is_empty() { diagnosis.from_ns } else { from_ns };
+        is_named(it) || (it.at_ns <= until_ns && it.until_ns >= start_ns && it.kind != IncidentKind::Phase)
+    });
     // In a long window, the cause is most likely near the write or near the failure.
-    incidents.sort_by_key(|it| (it.kind, it.at_ns.abs_diff(diagnosis.from_ns).min(until_ns - it.at_ns)));
+    incidents.sort_by_key(|it| {
+        (!is_named(it), it.kind, it.at_ns.abs_diff(diagnosis.from_ns).min(it.at_ns.abs_diff(until_ns)))
+    });
     diagnosis.incidents_omitted = incidents.len().saturating_sub(INCIDENTS_MAX);
     incidents.truncate(INCIDENTS_MAX);
     incidents.sort_by_key(|incident| incident.at_ns);

@@ -1,26 +1,29 @@
 //! Decides what the anomalies of a key-value history did to the data, and puts the gravest first.
 //!
 //! The checker of linearizability reports where a key first went wrong, and at that point a lost write looks like a
-//! stale read. Only the rest of the history tells them apart.
+//! stale read. Only the rest of the history tells them apart. If the write can be followed, the headline, the
+//! diagnosis and the counterexample are all built from that one [`Trace`].
 
 use ordeal_history::check::{Violation, check_durability};
 use ordeal_history::{History, OpId, Operation};
 
-use super::check::{faults_of_loss, full_stop, named_record};
-use super::trace::{Trace, end_ns, final_read};
+use super::check::{
+    DIVERGENT, LOST_UPDATE, LOST_WRITE, MISSES, NON_MONOTONIC, faults_around, full_stop, is_stale,
+    named_record,
+};
+use super::fault_context::FaultContext;
+use super::trace::{Trace, end_ns, final_reads};
 use crate::artifacts::{AnomalyRecord, Effect, FaultSpan, Observation, Summary};
-
-pub(super) const LOST_WRITE: &str = "lost write";
-pub(super) const DIVERGENT: &str = "divergent replicas";
-const LOST_UPDATE: &str = "lost update";
-/// The anomalies whose second operation is a write that their first one misses.
-const MISSES: [&str; 4] = ["stale read", LOST_UPDATE, LOST_WRITE, "wrong compare-and-set"];
 
 /// The effect of the gravest anomaly.
 #[derive(Debug, Clone)]
 pub struct Impact {
     /// That anomaly.
     pub(super) lead: AnomalyRecord,
+    /// The operations of the checker's anomaly that `lead` stands for.
+    pub(super) origin: Vec<u64>,
+    /// When the faults that its sentence names began.
+    pub(super) fault_starts_ns: Vec<u64>,
     pub(super) effect: Option<Effect>,
     pub(super) sentence: String,
     pub(super) observations: Vec<Observation>,
@@ -55,42 +58,42 @@ impl Impact {
         let losses = anomalies.iter().filter_map(|record| Some((record, traced(record).filter(is_lost)?)));
         let impact = if let Some((record, trace)) = losses.min_by_key(|(_, trace)| trace.first_miss.end_ns())
         {
-            Impact::of_loss(&trace, Some(record), spans)
+            Impact::of_loss(trace, Some(record), spans)
         } else if let Some(violation) = find(LOST_WRITE) {
             match trace(&violation.operations, 1).filter(is_lost) {
-                Some(trace) => Impact::of_loss(&trace, None, spans),
+                Some(trace) => Impact::of_loss(trace, None, spans),
                 None => Impact::of_violation(violation, trace(&violation.operations, 1), history, spans),
             }
         } else if let Some(violation) = find(DIVERGENT) {
             Impact::of_violation(violation, trace(&violation.operations, 2), history, spans)
         } else {
-            Impact::of_record(first, traced(first), history)
+            let ids = &first.operations;
+            let seen = || Trace::of_seen(history, operation(ids, 1)?, operation(ids, 0)?, final_from_ns);
+            let trace = if first.kind == NON_MONOTONIC { seen() } else { traced(first) };
+            // Any miss is a stale read, but the other kinds describe their culprit.
+            match trace.filter(|it| is_stale(&first.kind) || ids[0] == it.first_miss.operation.id.0) {
+                Some(trace) => Impact::of_miss(&trace, first, spans),
+                None => Impact::of_record(first, history, spans),
+            }
         };
         Some(Impact { lasting, ..impact })
     }
 
     /// Describes an anomaly that the history shows nothing more about than its own operations.
-    pub(super) fn of_record(record: &AnomalyRecord, trace: Option<Trace<'_>>, history: &History) -> Impact {
+    pub(super) fn of_record(record: &AnomalyRecord, history: &History, spans: &[FaultSpan]) -> Impact {
         let operations = || record.operations.iter().filter_map(|&id| history.operation(OpId(id)));
         let from_ns = operations().map(|it| it.invoked_ns).min().unwrap_or(record.at_ns);
         let until_ns = operations().map(end_ns).max().unwrap_or(record.at_ns);
-        let (effect, sentence, observations, lasting) = Default::default();
-        let window_ns = (from_ns, until_ns);
-        let plain = Impact { lead: record.clone(), effect, sentence, observations, window_ns, lasting };
-        let Some(trace) = trace else { return plain };
-        let (effect, outcome) = match (trace.seen_again, trace.finals.iter().any(|(_, misses)| *misses)) {
-            (Some(_), false) => (Some(Effect::Stale), "was missed, and seen again later"),
-            (None, false) => (None, "was not seen again, and the history does not show whether it was lost"),
-            (_, true) => (None, "is absent from a final read"),
-        };
-        let window_ns = (trace.write.operation.invoked_ns, trace.first_miss.end_ns());
-        let sentence = format!("{} {outcome}", trace.subject());
-        Impact { effect, sentence, observations: trace.observations(), window_ns, ..plain }
+        let faults = faults_around(&record.kind, &record.operations, history, spans);
+        Impact::new(record.clone(), faults, (from_ns, until_ns))
     }
 
-    /// Puts its anomaly at the start of a list.
+    /// Puts its anomaly at the start of a list, in place of the checker's version of it.
     pub(super) fn promote(&self, anomalies: &mut Vec<AnomalyRecord>) {
-        if let Some(at) = anomalies.iter().position(|record| record.operations == self.lead.operations) {
+        let is_same =
+            |it: &AnomalyRecord| it.operations.iter().take(2).eq(self.lead.operations.iter().take(2));
+        let origin = || anomalies.iter().position(|it| it.operations == self.origin);
+        if let Some(at) = anomalies.iter().position(is_same).or_else(origin) {
             anomalies.remove(at);
         }
         anomalies.insert(0, self.lead.clone());
@@ -102,29 +105,69 @@ impl Impact {
         matches!(self.effect, Some(Effect::Lost | Effect::Divergent))
     }
 
-    /// `record` is the checker's anomaly about that write. It has a proof.
-    fn of_loss(trace: &Trace<'_>, record: Option<&AnomalyRecord>, spans: &[FaultSpan]) -> Impact {
+    fn new(lead: AnomalyRecord, faults: FaultContext, window_ns: (u64, u64)) -> Impact {
+        let (effect, sentence, observations, lasting) = Default::default();
+        let (origin, fault_starts_ns) = (lead.operations.clone(), faults.starts_ns);
+        Impact { lead, origin, fault_starts_ns, effect, sentence, observations, window_ns, lasting }
+    }
+
+    /// `record` is the checker's anomaly about the same write. It may blame a later read than the first miss.
+    fn of_trace(
+        trace: &Trace<'_>,
+        kind: &str,
+        headline: &str,
+        record: Option<&AnomalyRecord>,
+        spans: &[FaultSpan],
+    ) -> Impact {
         let (write, miss) = (trace.write.operation, trace.first_miss.operation);
-        let sentence = match trace.finals.len() {
-            0 => format!("{} never came back, and later appends went in without it", trace.subject()),
-            1 => format!("{} is absent from the final read", trace.subject()),
-            nodes => format!("{} is absent from the final reads on {nodes} nodes", trace.subject()),
-        };
-        let window_ns = (write.invoked_ns, end_ns(miss));
-        let kind =
-            if record.is_some_and(|record| record.kind == LOST_UPDATE) { LOST_UPDATE } else { LOST_WRITE };
-        let headline = full_stop(&format!("{kind} of {}: {sentence}", trace.write.key));
-        let seen = trace.last_seen.map(|read| read.operation);
-        let own = || [miss, write].into_iter().chain(seen).map(|operation| operation.id.0).collect();
+        let faults = FaultContext::of(&[write, miss], is_stale(kind), spans);
+        let origin = record.map(|record| record.operations.clone()).unwrap_or_default();
+        // Where stale reads are permitted, only the checker's culprit proves a violation.
+        let keeps_culprit = origin.first() == Some(&miss.id.0)
+            || record.is_some_and(|it| [LOST_WRITE, DIVERGENT].contains(&&*it.kind));
+        let mut operations = if keeps_culprit { origin.clone() } else { Vec::new() };
+        for cited in [miss, write].into_iter().chain(trace.witness()) {
+            operations.extend((!operations.contains(&cited.id.0)).then_some(cited.id.0));
+        }
         let lead = AnomalyRecord {
             kind: kind.to_owned(),
             key: write.key.to_string(),
-            sentence: format!("{headline} {}", faults_of_loss(window_ns, spans)).trim_end().to_owned(),
-            operations: record.map_or_else(own, |record| record.operations.clone()),
-            at_ns: record.map_or(window_ns.1, |record| record.at_ns),
+            sentence: faults.after(&full_stop(headline)),
+            operations,
+            at_ns: record.filter(|_| keeps_culprit).map_or(end_ns(miss), |record| record.at_ns),
         };
-        let (effect, observations) = (Some(Effect::Lost), trace.observations());
-        Impact { lead, effect, sentence, observations, window_ns, lasting: Vec::new() }
+        let plain = Impact::new(lead, faults, (write.invoked_ns, end_ns(miss)));
+        Impact { origin, observations: trace.observations(), ..plain }
+    }
+
+    /// Describes a missed write that is not known to be lost.
+    fn of_miss(trace: &Trace<'_>, record: &AnomalyRecord, spans: &[FaultSpan]) -> Impact {
+        let (effect, outcome) = match (trace.seen_again, trace.finals.iter().any(|(_, misses)| *misses)) {
+            (Some(_), false) => (Some(Effect::Stale), "was missed, and seen again later"),
+            (None, false) => (None, "was not seen again, and the history does not show whether it was lost"),
+            (_, true) => (None, "is absent from a final read"),
+        };
+        let headline = format!("{} of {}: {}", record.kind, trace.write.key, trace.sentence());
+        let sentence = format!("{} {outcome}", trace.subject());
+        Impact { effect, sentence, ..Impact::of_trace(trace, &record.kind, &headline, Some(record), spans) }
+    }
+
+    fn of_loss(trace: Trace<'_>, record: Option<&AnomalyRecord>, spans: &[FaultSpan]) -> Impact {
+        let trace = trace.without_stale_reads();
+        let outcome = match trace.finals.len() {
+            0 => "never came back, and later appends went in without it".to_owned(),
+            1 => "is absent from the final read".to_owned(),
+            nodes => format!("is absent from the final reads on {nodes} nodes"),
+        };
+        let kind =
+            if record.is_some_and(|record| record.kind == LOST_UPDATE) { LOST_UPDATE } else { LOST_WRITE };
+        let title = match trace.write.operation.answer() {
+            Some(_) => format!("{kind} of {}", trace.write.key),
+            None => format!("unacknowledged write of {} read and then lost", trace.write.key),
+        };
+        let headline = format!("{title}: {}. The write {outcome}", trace.sentence());
+        let (effect, sentence) = (Some(Effect::Lost), format!("{} {outcome}", trace.subject()));
+        Impact { effect, sentence, ..Impact::of_trace(&trace, kind, &headline, record, spans) }
     }
 
     fn of_violation(
@@ -135,11 +178,22 @@ impl Impact {
     ) -> Impact {
         let Violation { kind, sentence, operations, .. } = violation;
         let record = named_record(kind, sentence, operations.clone(), history, spans);
-        let mut impact = Impact::of_record(&record, trace, history);
-        if *kind == DIVERGENT && impact.observations.is_empty() {
+        let mut impact = Impact::of_record(&record, history, spans);
+        if let Some(trace) = trace {
+            let headline = format!("{kind} of {}: {}", trace.write.key, trace.sentence());
+            // The first miss does not prove the violation, unless it is the culprit of a loss.
+            let headline = match operations[0] == trace.first_miss.operation.id.0 {
+                _ if *kind == DIVERGENT => {
+                    format!("{headline}. Some nodes still lack the write in their final reads")
+                }
+                true => headline,
+                false => format!("{headline}. Later #{} ignored the write too", operations[0]),
+            };
+            impact = Impact::of_trace(&trace, kind, &headline, Some(&record), spans);
+        } else if *kind == DIVERGENT {
             let reads: Vec<&Operation> =
                 operations.iter().take(2).filter_map(|&id| history.operation(OpId(id))).collect();
-            impact.observations = reads.iter().copied().map(final_read).collect();
+            impact.observations = final_reads(&reads);
             // The replicas may have parted at any time since the key was first used.
             let first = history.operations.iter().find(|it| reads.iter().any(|read| read.key == it.key));
             impact.window_ns.0 = first.map_or(impact.window_ns.0, |it| it.invoked_ns);
@@ -156,7 +210,8 @@ mod tests {
     use super::*;
     use crate::verdict::anomalies;
 
-    /// Each step is `NODE CALL VALUE` and takes a second. The steps after `|` are final reads.
+    /// Each step is `NODE CALL VALUE` and takes a second. The steps after `|` are final reads. A step that ends
+    /// with `?` is never answered, and one with `...` overlaps the next.
     fn examine(steps: &str) -> Impact {
         let (mut operations, mut final_from_ns) = (Vec::new(), u64::MAX);
         for step in steps.split(';').map(str::trim) {
@@ -169,7 +224,9 @@ mod tests {
                 ("write", value) => (Call::Write(value), Answer::Done),
                 (_, value) => (Call::Read, Answer::Value(Some(value))),
             };
-            let returned = Some((invoked_ns + 1_000, Outcome::Ok(answer, Claim::default())));
+            let returned_ns = invoked_ns + if step.ends_with("...") { 1_500_000_000 } else { 1_000 };
+            let returned =
+                (!step.ends_with('?')).then(|| (returned_ns, Outcome::Ok(answer, Claim::default())));
             let (client, node) = (ClientId(1), Some(words[0].into()));
             operations.push(Operation {
                 id: OpId(id),
@@ -215,7 +272,7 @@ mod tests {
                 appends,
                 "| n1 read 11,1,; n2 read 11,",
                 Some(Divergent),
-                "written 1, last seen 3, first missed 4, final read 3, final read 4",
+                "written 1, last seen 3, final read 3, first missed 4, final read 4",
             ),
             (
                 writes,
@@ -229,6 +286,12 @@ mod tests {
                 None,
                 "written 1, last seen 2, first missed 3, final read 5",
             ),
+            (
+                appends,
+                "n2 read 11,; n1 read 11,1,; n1 read 11,; | n1 read 11,",
+                Some(Lost),
+                "written 1, last seen 4, first missed 5, final read 6",
+            ),
             // The checker stops at the stale read.
             (
                 writes,
@@ -241,11 +304,38 @@ mod tests {
             let found =
                 Vec::from_iter(impact.observations.iter().map(|it| format!("{} {}", it.role, it.operation)));
             assert_eq!((impact.effect, &*found.join(", ")), (effect, roles), "{start}; {rest}");
+            let miss = impact.observations.iter().find(|it| it.role == "first missed").unwrap().operation;
+            assert_eq!(impact.lead.operations[0], miss, "{rest}");
+            assert!(impact.lead.sentence.contains(&format!("read #{miss} ")), "{}", impact.lead.sentence);
             assert_eq!(
                 impact.lead.kind.starts_with("lost"),
                 effect == Some(Lost) || rest == "n2 read 11,",
                 "{rest}"
             );
+        }
+    }
+
+    #[test]
+    fn a_read_that_overlaps_the_first_miss_is_not_the_last_to_see_the_write() {
+        let impact = examine("n1 write a; n1 write b; n1 read b; n1 read b ...; n2 read a");
+        assert_eq!(Vec::from_iter(impact.observations.iter().map(|it| it.operation)), [1, 2, 4]);
+    }
+
+    #[test]
+    fn an_unacknowledged_write_is_named_as_such() {
+        let story = "append #1 of \"b,\" was never acknowledged, but read #2 on n1 saw it at 2.000 s. \
+                     Then read #3 on n2 missed it at 3.000 s.";
+        for (end, title) in [
+            ("", "Non-monotonic read of k"),
+            ("; | n2 read a,", "Unacknowledged write of k read and then lost"),
+        ] {
+            let impact = examine(&format!("n1 append a,; n1 append b, ?; n1 read a,b,; n2 read a,{end}"));
+            assert!(
+                impact.lead.sentence.starts_with(&format!("{title}: {story}")),
+                "{}",
+                impact.lead.sentence
+            );
+            assert!(impact.sentence.starts_with("the unacknowledged append"), "{}", impact.sentence);
         }
     }
 }

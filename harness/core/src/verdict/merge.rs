@@ -66,7 +66,9 @@ impl PartialCheck {
         self.named.extend(named.filter_map(|&op| history.operation(op)).cloned());
         // The anomalies that get a proof in the merged result are among those that get one in their part.
         let (ranked, impact) = ranked(&report, history, spans, self.final_from_ns);
-        let proven = failing(&ranked, &report, history);
+        // The gravest one is rewritten only if it also leads the merged result, so both of its forms need a proof.
+        let mut proven = failing(&anomalies(&report, history, spans), &report, history);
+        proven.extend(failing(&ranked[..ranked.len().min(1)], &report, history));
         self.impacts.extend(impact);
         self.failing.extend(proven.into_iter().filter(|failing| !failing.core.is_empty()));
         for key in &mut report.keys {
@@ -108,13 +110,15 @@ impl PartialCheck {
         self.named.dedup_by_key(|operation| operation.id);
         let named = History { operations: self.named };
         let mut anomalies = anomalies(&report, &named, spans);
-        let is_first =
-            |it: &Impact| anomalies.first().is_some_and(|first| first.operations == it.lead.operations);
+        let is_first = |it: &Impact| anomalies.first().is_some_and(|first| first.operations == it.origin);
         let leading = self.impacts.into_iter().filter(|impact| impact.is_lasting() || is_first(impact));
         let impact = leading.min_by_key(|impact| (!impact.is_lasting(), impact.effect, impact.window_ns.1));
         impact.iter().for_each(|impact| impact.promote(&mut anomalies));
         let failing = with_proofs(&anomalies, |record| {
-            self.failing.iter().find(|failing| failing.operations == record.operations).cloned()
+            self.failing
+                .iter()
+                .find(|it| it.operations == record.operations && it.sentence == record.sentence)
+                .cloned()
         });
         let guarantees = self.tally.finish(&named, &report);
         (MergedCheck { report, anomalies, failing, promises: guarantees, asks: self.asks }, impact)

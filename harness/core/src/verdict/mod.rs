@@ -8,6 +8,7 @@ mod conclude;
 pub(crate) mod coverage;
 mod diagnosis;
 mod failing;
+mod fault_context;
 mod guarantees;
 #[doc(hidden)]
 pub mod histories;

@@ -3,14 +3,14 @@
 //! A read is counted as showing or missing the write only if its value proves that. So a write is followed only if
 //! its value is unique, and an appended element only if it ends with a separator.
 
-use ordeal_history::display::{call_name, moment};
+use ordeal_history::display::{Excerpts, call_name, moment};
 use ordeal_history::models::{OpResult, TxnOp};
 use ordeal_history::{Answer, Call, History, Operation};
 
 use crate::artifacts::Observation;
 
 /// The characters of a value that are shown.
-const VALUE_CHARS: usize = 32;
+const VALUE_CHARS: usize = 24;
 
 /// A value that an operation wrote, appended or read.
 #[derive(Clone, Copy)]
@@ -26,11 +26,13 @@ pub(super) struct Access<'a> {
 /// The reads of one write.
 pub(super) struct Trace<'a> {
     pub(super) write: Access<'a>,
-    /// The last read that showed it before the first miss.
+    /// The last read that showed it and returned before the first miss began.
     pub(super) last_seen: Option<Access<'a>>,
     pub(super) first_miss: Access<'a>,
     /// The first read that showed it after the first miss.
     pub(super) seen_again: Option<Access<'a>>,
+    /// The last read that ever showed it, and the first miss after that.
+    disappearance: Option<(Access<'a>, Access<'a>)>,
     /// The last final read from each node, and whether it misses the write.
     pub(super) finals: Vec<(Access<'a>, bool)>,
     /// Whether a read lacks this append and has one that began after it.
@@ -45,13 +47,38 @@ impl<'a> Trace<'a> {
         culprit: &'a Operation,
         final_from_ns: u64,
     ) -> Option<Trace<'a>> {
-        let related = || history.operations.iter().filter(|it| it.key == write.key && !it.is_failed());
-        updates(write).into_iter().filter(|_| !write.is_failed()).find_map(|update| {
+        Trace::of_updates(history, updates(write), culprit, None, final_from_ns)
+    }
+
+    /// Follows an update that the read `witness` showed, and that the later `culprit` is known to miss.
+    pub(super) fn of_seen(
+        history: &'a History,
+        witness: &'a Operation,
+        culprit: &'a Operation,
+        final_from_ns: u64,
+    ) -> Option<Trace<'a>> {
+        let (seen, related) = (reads(witness), history.operations.iter().filter(|it| it.key == witness.key));
+        let is_seen =
+            |update: &Access<'_>| seen.iter().any(|read| read.key == update.key && update.is_in(read));
+        let candidates = related.flat_map(updates).filter(is_seen);
+        Trace::of_updates(history, candidates, culprit, witness.answered_ns(), final_from_ns)
+    }
+
+    /// Follows the first of `candidates` that `culprit` misses. They had taken effect by `seen_ns`, if that is given.
+    fn of_updates(
+        history: &'a History,
+        candidates: impl IntoIterator<Item = Access<'a>>,
+        culprit: &'a Operation,
+        seen_ns: Option<u64>,
+        final_from_ns: u64,
+    ) -> Option<Trace<'a>> {
+        let related = || history.operations.iter().filter(|it| it.key == culprit.key && !it.is_failed());
+        candidates.into_iter().filter(|update| !update.operation.is_failed()).find_map(|update| {
             let is_same_key = |access: &Access<'_>| access.key == update.key;
             let miss = reads(culprit).into_iter().find(|read| is_same_key(read) && !update.is_in(read))?;
             let updates = Vec::from_iter(related().flat_map(updates).filter(is_same_key));
             let reads = Vec::from_iter(related().flat_map(reads).filter(is_same_key));
-            Trace::through(update, miss, &updates, &reads, final_from_ns)
+            Trace::through(update, miss, &updates, &reads, seen_ns, final_from_ns)
         })
     }
 
@@ -60,6 +87,7 @@ impl<'a> Trace<'a> {
         miss: Access<'a>,
         updates: &[Access<'a>],
         reads: &[Access<'a>],
+        seen_ns: Option<u64>,
         final_from_ns: u64,
     ) -> Option<Trace<'a>> {
         let is_delimited = !write.is_append || !write.value?.ends_with(char::is_alphanumeric);
@@ -70,6 +98,7 @@ impl<'a> Trace<'a> {
         }
         let showing = Vec::from_iter(reads.iter().copied().filter(|read| write.is_in(read)));
         let known_ns = write.operation.answered_ns().or(showing.iter().map(Access::end_ns).min())?;
+        let known_ns = known_ns.min(seen_ns.unwrap_or(u64::MAX));
         let is_older = |read: &Access<'_>| {
             let mut writers = updates.iter().filter(|other| other.value == read.value).peekable();
             (read.value.is_none() || writers.peek().is_some())
@@ -82,14 +111,17 @@ impl<'a> Trace<'a> {
                 && (write.is_append || read.operation.id == miss.operation.id || is_older(read))
         };
         let first_miss = reads.iter().copied().filter(misses).min_by_key(Access::end_ns)?;
-        let before = showing.iter().filter(|read| read.operation.invoked_ns <= first_miss.end_ns());
+        let before = showing.iter().filter(|read| read.end_ns() < first_miss.operation.invoked_ns);
         let after = showing.iter().filter(|read| read.operation.invoked_ns > first_miss.end_ns());
         let mut finals: Vec<(Access<'a>, bool)> = Vec::new();
         for read in reads.iter().filter(|read| read.operation.invoked_ns >= final_from_ns) {
             finals.retain(|(other, _)| other.operation.node != read.operation.node);
             finals.push((*read, misses(read)));
         }
-        finals.sort_by_key(|(read, _)| read.operation.node.clone());
+        let disappearance = showing.iter().copied().max_by_key(Access::end_ns).and_then(|seen| {
+            let later = reads.iter().copied().filter(|read| read.operation.invoked_ns > seen.end_ns());
+            Some((seen, later.filter(misses).min_by_key(Access::end_ns)?))
+        });
         let later =
             Vec::from_iter(updates.iter().filter(|it| it.is_append && it.operation.invoked_ns > known_ns));
         let last_miss = reads.iter().copied().rfind(misses).unwrap_or(first_miss);
@@ -98,39 +130,90 @@ impl<'a> Trace<'a> {
             last_seen: before.copied().max_by_key(Access::end_ns),
             first_miss,
             seen_again: after.copied().min_by_key(Access::end_ns),
+            disappearance,
             finals,
             is_bypassed: later.iter().any(|append| append.is_in(&last_miss)),
         })
     }
 
-    /// Names the write: `the append of "c75-268,", acknowledged at 21.667 s,`.
-    pub(super) fn subject(&self) -> String {
-        let Access { operation, value, is_append, .. } = self.write;
-        let noun = if is_append { "append" } else { "write" };
-        let time_text = operation.answered_ns().map_or("which reads had seen".to_owned(), |at_ns| {
-            format!("acknowledged to {} at {}", operation.client, moment(at_ns))
-        });
-        format!("the {noun} of {}, {time_text},", shown(value))
+    /// Skips the misses after which the write came back. They do not show when it was lost.
+    pub(super) fn without_stale_reads(self) -> Trace<'a> {
+        match self.seen_again.and(self.disappearance) {
+            Some((seen, first_miss)) => Trace { last_seen: Some(seen), first_miss, seen_again: None, ..self },
+            None => self,
+        }
     }
 
-    /// Lists the operations, with the final reads last.
+    /// Returns the read that proves that the write took effect before the first miss, if no acknowledgement does.
+    pub(super) fn witness(&self) -> Option<&'a Operation> {
+        let is_late = |ns| ns >= self.first_miss.operation.invoked_ns;
+        self.last_seen
+            .filter(|_| self.write.operation.answered_ns().is_none_or(is_late))
+            .map(|it| it.operation)
+    }
+
+    /// Names the write: `the append of "c75-268,"`.
+    pub(super) fn subject(&self) -> String {
+        let adjective = if self.write.operation.answer().is_none() { "unacknowledged " } else { "" };
+        let noun = if self.write.is_append { "append" } else { "write" };
+        format!("the {adjective}{noun} of {}", self.shown(self.write.value))
+    }
+
+    /// Describes the write and the first miss in time order, with the ids and times of [`Trace::observations`].
+    pub(super) fn sentence(&self) -> String {
+        let (write, miss) = (self.write.operation, self.first_miss.operation);
+        let at = |operation| moment(end_ns(operation));
+        let name = |it: &Operation| format!("{} {}{}", call_name(&it.call), it.id, on_node(it));
+        let effect = match self.witness() {
+            None => format!("had been acknowledged to {} at {}", write.client, at(write)),
+            Some(read) => {
+                let state = if write.answer().is_some() { "not yet" } else { "never" };
+                format!("was {state} acknowledged, but {} saw it at {}", name(read), at(read))
+            }
+        };
+        let result = match self.write.is_append {
+            true => "missed it".to_owned(),
+            false => format!("found {}", self.shown(self.first_miss.value)),
+        };
+        let joint = if self.witness().is_some() { ". Then" } else { ", but then" };
+        let (noun, value) = (call_name(&write.call), self.shown(self.write.value));
+        format!("{noun} {} of {value} {effect}{joint} {} {result} at {}", write.id, name(miss), at(miss))
+    }
+
+    /// Lists the operations in time order.
     pub(super) fn observations(&self) -> Vec<Observation> {
-        let element = shown(self.write.value);
+        let (write, element) = (self.write.operation, self.shown(self.write.value));
         let describe = |role: &str, read: &Access<'_>| {
             let result = match (self.write.is_append && read.value.is_some(), self.write.is_in(read)) {
                 (true, true) => format!("has {element}"),
-                (true, false) => format!("lacks {element} in {}", shown(read.value)),
-                (false, _) => format!("found {}", shown(read.value)),
+                (true, false) => format!("lacks {element}"),
+                (false, _) => format!("found {}", self.shown(read.value)),
             };
-            observation(role, read.operation, &result)
+            observation(role, read.operation, read.end_ns(), &result)
         };
-        let mut all =
-            vec![observation("written", self.write.operation, &format!("{element} to {}", self.write.key))];
+        let (written_ns, note) = match write.answered_ns() {
+            None => (write.invoked_ns, ", never acknowledged".to_owned()),
+            Some(ns) if self.last_seen.is_some_and(|read| read.end_ns() < ns) => {
+                (write.invoked_ns, format!(", acknowledged at {}", moment(ns)))
+            }
+            Some(ns) => (ns, String::new()),
+        };
+        let mut all = vec![observation(
+            "written",
+            write,
+            written_ns,
+            &format!("{element} to {}{note}", self.write.key),
+        )];
         all.extend(self.last_seen.iter().map(|read| describe("last seen", read)));
         all.push(describe("first missed", &self.first_miss));
         all.extend(self.seen_again.iter().map(|read| describe("seen again", read)));
         all.extend(self.finals.iter().map(|(read, _)| describe("final read", read)));
+        all.sort_by_key(|it| it.at_ns);
         all
+    }
+
+    fn shown(&self, value: Option<&str>) -> String {
+        shown(value, if self.write.is_append { Vec::new() } else { vec![self.write, self.first_miss] })
     }
 }
 
@@ -147,33 +230,36 @@ impl Access<'_> {
     }
 }
 
-/// Describes the value that a final read found.
-pub(super) fn final_read(read: &Operation) -> Observation {
-    let values = Vec::from_iter(reads(read).iter().map(|read| shown(read.value)));
-    observation("final read", read, &format!("found {}", values.join(", ")))
+/// Describes the values that some final reads found, in time order.
+pub(super) fn final_reads(operations: &[&Operation]) -> Vec<Observation> {
+    let others = || operations.iter().copied().flat_map(reads);
+    let mut all = Vec::from_iter(operations.iter().map(|read| {
+        let values = Vec::from_iter(reads(read).iter().map(|read| shown(read.value, others())));
+        observation("final read", read, end_ns(read), &format!("found {}", values.join(", ")))
+    }));
+    all.sort_by_key(|it| it.at_ns);
+    all
 }
 
 pub(super) fn end_ns(operation: &Operation) -> u64 {
     operation.answered_ns().unwrap_or(operation.invoked_ns)
 }
 
-fn observation(role: &str, operation: &Operation, result: &str) -> Observation {
-    let Operation { id, client, call, node, .. } = operation;
-    let (at_ns, node) =
-        (end_ns(operation), node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default());
+fn observation(role: &str, operation: &Operation, at_ns: u64, result: &str) -> Observation {
+    let (Operation { id, client, call, .. }, node) = (operation, on_node(operation));
     let text = format!("{} {id} by {client}{node} at {}: {result}", call_name(call), moment(at_ns));
     Observation { role: role.to_owned(), operation: id.0, at_ns, text }
 }
 
-/// Quotes both ends of a value: a padded one differs at its start, and a list at its end.
-fn shown(value: Option<&str>) -> String {
+fn on_node(operation: &Operation) -> String {
+    operation.node.as_ref().map(|node| format!(" on {node}")).unwrap_or_default()
+}
+
+/// Quotes a value. A long one is cut to its ends and to where it differs from the `others`.
+fn shown<'a>(value: Option<&'a str>, others: impl IntoIterator<Item = Access<'a>>) -> String {
     let Some(value) = value else { return "no value".to_owned() };
-    let count = value.chars().count();
-    if count <= VALUE_CHARS {
-        return format!("{value:?}");
-    }
-    let (start, end) = (value.chars().take(VALUE_CHARS / 3), value.chars().skip(count - VALUE_CHARS / 2));
-    format!("{:?}", String::from_iter(start.chain(['…']).chain(end)))
+    let values = others.into_iter().filter_map(|other| other.value).chain([value]);
+    format!("{:?}", Excerpts::new(values, "", VALUE_CHARS).cut(value))
 }
 
 /// Returns the updates that an operation made, or may have made.
@@ -190,7 +276,7 @@ fn updates(operation: &Operation) -> Vec<Access<'_>> {
                 if let Some(Answer::Txn(result)) = answer { Some(result.succeeded) } else { None };
             let branches = [(&txn.then, true), (&txn.or_else, false)].into_iter();
             let steps =
-                branches.filter(|(_, time_text)| succeeded != Some(!time_text)).flat_map(|(steps, _)| steps);
+                branches.filter(|(_, is_then)| succeeded != Some(!is_then)).flat_map(|(steps, _)| steps);
             let updates = steps.filter_map(|step| match step {
                 TxnOp::Get(_) => None,
                 TxnOp::Put(key, value) => Some(access(key.as_str(), Some(value.as_str()), false)),

@@ -294,7 +294,7 @@ fn examine(
         Vec::from_iter(named.map(|(kind, sentence, ids)| named_record(kind, sentence, ids, history, spans)));
     let impact = match final_from_ns {
         Some(from_ns) => Impact::of(&anomalies, history, spans, from_ns),
-        None => anomalies.first().map(|first| Impact::of_record(first, None, history)),
+        None => anomalies.first().map(|first| Impact::of_record(first, history, spans)),
     };
     // A cycle stays the headline of a check of isolation, and the diagnosis states any loss.
     impact.iter().filter(|_| analysis.isolation.is_none()).for_each(|impact| impact.promote(&mut anomalies));
