@@ -21,7 +21,7 @@ fn every_help_has_two_examples_that_work() {
     assert!(seen >= 22, "the walk finds all commands: {seen}");
 }
 
-fn subcommands(help: &str) -> Vec<String> {
+pub(super) fn subcommands(help: &str) -> Vec<String> {
     let lines = help.lines().skip_while(|line| *line != "Commands:").skip(1);
     let names = lines.take_while(|line| line.starts_with("  ")).filter(|line| !line.starts_with("   "));
     let names = names.filter_map(|line| line.split_whitespace().next());

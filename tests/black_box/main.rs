@@ -12,6 +12,7 @@ mod damage;
 mod documentation;
 mod example;
 mod help;
+mod hints;
 mod histories;
 mod imports;
 mod inspect;

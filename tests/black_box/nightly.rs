@@ -10,6 +10,7 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use serde_json::{Value, json};
 
+use super::example::Example;
 use super::report::Browser;
 use super::{ChildGuard, CommandOutput, ORDEAL, execute, json, ordeal, processes_of, wait_until};
 
@@ -230,6 +231,11 @@ fn a_night_fails_if_its_canary_passes_or_it_tests_nothing() {
     let fixture = Fixture::new("canary = ['--net=proxy', '--schedule=faults']");
     let report = fixture.night("s", "", "quick: passed");
     assert_fields(&report, &json!({"exit": 14, "canary": "missed", "failed": 0}));
+    let merged = fixture.report("nightly merge s --store all");
+    assert_eq!(merged["canary_runs"].as_array().unwrap().len(), 3);
+    assert!(
+        fixture.read(&format!("all/{}", merged["canary_runs"][2]["path"].as_str().unwrap())).contains("<h1")
+    );
     let report = Fixture::new("canary = []").report("nightly --budget 1s --config config.toml");
     assert_fields(&report, &json!({"exit": 14, "canary": "none", "runs": 0}));
 }
@@ -245,6 +251,70 @@ fn a_night_reports_its_weak_profiles_first() {
     let lines = Vec::from_iter(night.stdout.lines().take(3));
     assert!(lines[0].contains("1 weak profile") && lines[2].contains("never injected: pause"), "{lines:?}");
     assert_eq!(json(&fixture.read("ordeal-nightly/report.json"))["weak"][0]["profile"], "quick");
+    super::hints::assert_accepted(&night.stdout, "nightly");
+}
+
+#[test]
+fn the_default_profile_runs_first_and_a_night_that_leaves_one_out_is_weak() {
+    let default = PROFILE.replace("quick", "default");
+    let fixture = Fixture::new(&format!("canary = []\n{default}weight = 0.001"));
+    let report = fixture.night("first", "", "passed");
+    assert_eq!(report["profiles"]["default"]["passed"], 1, "{report:#}");
+
+    let fixture = Fixture::new(&format!("canary = []\n{default}time = '2h'"));
+    let report = fixture.night("s", "", "passed");
+    assert_eq!(report["exit"], 0);
+    assert_fields(
+        report["weak"].as_array().unwrap().last().unwrap(),
+        &json!({"profile": "default", "passed": 0}),
+    );
+    let text = fixture.run("nightly merge s --store s").exits(0).stdout;
+    assert!(text.starts_with("Passed, but weak"), "{text}");
+    super::hints::assert_accepted(&text, "nightly");
+    assert_eq!(fixture.night("required", "--require-coverage", "passed")["exit"], 14);
+}
+
+#[test]
+fn a_night_uses_the_time_of_a_system_file_and_groups_its_checker_by_reason() {
+    let Some(example) = Example::needing("system.toml") else { return };
+    let fixture = Fixture(example.0);
+    let tickets = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/tickets");
+    execute(
+        Command::new("sh")
+            .args(["-c", "cp \"$0\"/*.py \"$0\"/system.toml .", tickets])
+            .current_dir(&fixture.0),
+    )
+    .exits(0);
+    fixture.write(
+        "system.toml",
+        &fixture.read("system.toml").replace("defaults = {", "defaults = { time = '1s',"),
+    );
+    let checker = "import json, sys
+sys.stdin.read()
+with open(__file__ + '.calls', 'a') as calls:
+    n = calls.tell()
+    calls.write('x')
+print(json.dumps({'valid': False, 'reason': f'ticket {n} was ' + ['skipped', 'reused'][n % 2]}))";
+    fixture.write("checker.py", checker);
+    // The id of `violation: violation`, the one group that earlier releases made of these.
+    let config = "canary = []\nknown = [{signature = '5a539ee1', reason = 'filed'}]
+        profile = [{name = 'quick', args = ['--faults=none', '--nodes=1']}]";
+    fixture.write("config.toml", config);
+    let line = "nightly --system system.toml --budget 1h --jobs 1 --config config.toml";
+    terminate(fixture.start(line, |log| log.matches("(group ").count() >= 3));
+    let groups = &json(&fixture.read("ordeal-nightly/report.json"))["groups"];
+    let mut violations = Vec::from_iter(groups.as_array().unwrap().iter().filter(|it| it["code"] == 10));
+    violations.sort_by_key(|group| group["signature"].as_str());
+    assert_eq!(violations.len(), 2, "{groups:#}");
+    for (group, reason) in violations.iter().zip(["reused", "skipped"]) {
+        assert_fields(
+            group,
+            &json!({"signature": format!("violation: ticket # was {reason}"), "accepted": "filed"}),
+        );
+        let command = group["command"].as_str().unwrap().strip_prefix("ordeal").unwrap();
+        let plan = json(&fixture.run(&format!("{command} --dry-run --json")).exits(0).stdout);
+        assert_eq!(plan["settings"]["time_ms"], 1_000);
+    }
 }
 
 #[test]

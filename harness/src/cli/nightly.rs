@@ -46,7 +46,7 @@ pub struct NightlyArgs {
     /// Runs at the same time [default: one per two cores, and up to two per core if runs mostly wait]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=256))]
     jobs: Option<u64>,
-    /// Length of one run [default: 30s, less if the budget is under 4m]
+    /// Length of one run [default: the system file's `time`, or else 30s, and less if the budget is under 4m]
     #[arg(long, value_name = "TIME")]
     run_time: Option<Time>,
     /// TOML file with profiles, weights and known failures
@@ -65,7 +65,7 @@ pub struct NightlyArgs {
     /// Stop at the first failure, without shrinking it
     #[arg(long)]
     fail_fast: bool,
-    /// Exit with code 14 if a profile is weak: at least half of its runs passed but tested little
+    /// Exit with code 14 if a profile is weak: half of its runs tested little, or it is not optional and never ran
     #[arg(long)]
     require_coverage: bool,
     /// Continue an unfinished night with its settings. If there is none and --budget is given, start a new
@@ -213,7 +213,10 @@ impl NightlyArgs {
             upgrade_from: self.target.upgrade_from.as_deref().map(resolve).transpose()?,
             mutant: std::env::var("ORDEAL_MUTANT").ok().filter(|name| !name.is_empty()),
             budget_ms,
-            run_ms: self.run_time.map_or((budget_ms / 8_000).clamp(2, 30) * 1_000, |time| time.0),
+            run_ms: self
+                .run_time
+                .or(self.target.time()?)
+                .map_or((budget_ms / 8_000).clamp(2, 30) * 1_000, |time| time.0),
             jobs: self.jobs.unwrap_or(fewest),
             jobs_range: self.jobs.is_none().then_some((fewest, most)),
             require_coverage: self.require_coverage,
@@ -337,6 +340,15 @@ impl Target {
         }
         let summary = super::system::load(name, &self.set)?.summary();
         Ok((summary.name.clone(), profiles::for_system(&summary)))
+    }
+
+    /// Returns the length of a run that the system file asks for. The dry run reports an invalid one.
+    fn time(&self) -> Result<Option<Time>, Failure> {
+        let Some(name) = self.system.as_ref().filter(|name| *name != maelstrom::SYSTEM) else {
+            return Ok(None);
+        };
+        let defaults = super::system::load(name, &self.set)?.defaults().unwrap_or_default();
+        Ok(defaults.get("time").and_then(|time| time.parse().ok()))
     }
 
     fn args(&self) -> Result<Vec<String>, Failure> {

@@ -8,6 +8,8 @@ use std::fs;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 
+use regex_lite::Regex;
+
 use super::printable;
 use super::record::{Counts, LOST, ProfileStats, is_bug, is_inconclusive};
 use crate::artifacts::{Effect, Event, RunVerdict, Store, Summary, tail};
@@ -27,6 +29,8 @@ pub(super) struct Outcome {
     /// An exit code of `ordeal run`.
     pub(super) code: u8,
     pub(super) signature: String,
+    /// The signature that earlier releases gave it, if that differs.
+    pub(super) alias: Option<String>,
     pub(super) message: String,
     pub(super) output: String,
     pub(super) summary: Option<Summary>,
@@ -55,9 +59,11 @@ impl Outcome {
             split_quote(summary.findings.first().map_or(&summary.sentence, |it| &it.what));
         let crash = (summary.exit == Cause::Cluster.code()).then(|| crash(&summary)).flatten();
         let (symptom, output) = crash.unwrap_or_else(|| (symptom(&summary, &message), quoted.join("\n")));
+        let reason = own_reason(&summary);
         Outcome {
             code: summary.exit,
-            signature: signature(summary.exit, &symptom),
+            signature: signature(summary.exit, reason.as_ref().unwrap_or(&symptom)),
+            alias: reason.map(|_| signature(summary.exit, &symptom)),
             message: head(&message, MESSAGE_CHARS_MAX),
             output,
             dir: Some(summary.dir.clone().into()),
@@ -70,6 +76,7 @@ impl Outcome {
         Outcome {
             code: cause.code(),
             signature: signature(cause.code(), &normalize(message)),
+            alias: None,
             message: head(message, MESSAGE_CHARS_MAX),
             output: read_tail(&dir.join(STDERR), OUTPUT_BYTES_MAX),
             summary: None,
@@ -153,6 +160,18 @@ fn symptom(summary: &Summary, message: &str) -> String {
         }
         _ => normalize(message),
     }
+}
+
+/// Returns the reason why a workload's own checker rejected the history, without the values in it.
+fn own_reason(summary: &Summary) -> Option<String> {
+    let own = summary.run_dir().read_workload().ok()??.result?.own.filter(|own| own.valid == Some(false))?;
+    Some(without_values(own.sentence.trim_start_matches("invalid: "))).filter(|reason| !reason.is_empty())
+}
+
+/// Like [`normalize`], and also masks quoted strings and collections as most languages print them.
+fn without_values(reason: &str) -> String {
+    let values = Regex::new(r#""[^"]*"|\B'[^']*'|\[[^\]]*\]|\{[^}]*\}"#).expect("the pattern is valid");
+    normalize(&values.replace_all(reason, "0"))
 }
 
 /// Returns the symptom and the last output of a node that panicked or exited.
@@ -247,5 +266,13 @@ mod tests {
             ": ERROR Exiting with code # (IOException)"
         );
         assert_eq!(reason("closed"), ": ERROR Exiting with code #");
+    }
+
+    #[test]
+    fn the_reason_of_a_checker_loses_its_values() {
+        assert_eq!(
+            without_values("c1 didn't find 'a b' in ['x', 'y'] or {k: v}"),
+            "# didn't find # in # or #"
+        );
     }
 }

@@ -4,6 +4,8 @@ use super::config::{Config, Profile, flag_name};
 use crate::system::external::SystemSummary;
 use crate::workload::registry;
 
+/// The profile that runs before all others.
+pub(super) const DEFAULT: &str = "default";
 /// Name, weight and arguments.
 const STORE: &[(&str, f64, &str)] = &[
     ("five-nodes", 2.0, "--nodes=5"),
@@ -22,7 +24,7 @@ const FAULT_MIXES: [(&str, &[&str]); 2] =
 
 /// The defaults for the built-in store.
 pub(crate) fn for_store(node_args: &[String]) -> Config {
-    let mut profiles = vec![required("default", 4.0, Vec::new())];
+    let mut profiles = vec![required(DEFAULT, 4.0, Vec::new())];
     profiles.extend(STORE.iter().map(|(name, weight, args)| optional(name, *weight, args)));
     // A node refuses a repeated flag.
     if node_args.iter().all(|arg| flag_name(arg) != "--reads") {
@@ -36,7 +38,7 @@ pub(crate) fn for_store(node_args: &[String]) -> Config {
 
 /// The defaults for another system, from what its system file declares.
 pub(crate) fn for_system(system: &SystemSummary) -> Config {
-    let mut profiles = vec![required("default", 4.0, Vec::new())];
+    let mut profiles = vec![required(DEFAULT, 4.0, Vec::new())];
     // Many workloads are emulated on the same few calls, so together they get no more than the default one.
     let others = system.workloads.iter().skip(1);
     let weight = (4.0 / others.len() as f64).min(1.0);
@@ -60,7 +62,7 @@ pub(crate) fn for_system(system: &SystemSummary) -> Config {
 /// The defaults for a Maelstrom node, which use no fault that Maelstrom does not have.
 pub(crate) fn for_maelstrom() -> Config {
     let profiles = [
-        ("default", 4.0, "--nodes=3 --clients=6 --rate=100 --set=nemesis-interval=3"),
+        (DEFAULT, 4.0, "--nodes=3 --clients=6 --rate=100 --set=nemesis-interval=3"),
         ("five-nodes", 2.0, "--nodes=5 --clients=10 --rate=100 --set=nemesis-interval=3"),
         ("latency", 2.0, "--nodes=3 --clients=12 --rate=100 --set=latency=20 --set=latency-dist=exponential"),
         ("no-faults", 1.0, "--nodes=3 --clients=12 --rate=300 --faults=none"),
@@ -73,7 +75,7 @@ pub(crate) fn for_maelstrom() -> Config {
 pub(crate) fn for_test() -> Config {
     Config {
         canary: Some(Vec::new()),
-        profiles: vec![required("default", 1.0, Vec::new())],
+        profiles: vec![required(DEFAULT, 1.0, Vec::new())],
         ..Config::default()
     }
 }

@@ -1,6 +1,6 @@
 //! The stored result of one night on one machine. Its size does not depend on the number of runs.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -60,6 +60,9 @@ pub(super) struct Canary {
     pub(super) caught: bool,
     /// Why the last attempt neither passed nor found a violation.
     pub(super) error: Option<String>,
+    /// The attempts, oldest first.
+    #[serde(default)]
+    pub(super) runs: Vec<Example>,
 }
 
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
@@ -99,6 +102,9 @@ pub(super) struct Group {
     /// The quickest failures, quickest first.
     pub(super) examples: Vec<Example>,
     pub(super) triage: Option<Triage>,
+    /// The signatures that earlier releases gave these failures. A configuration may still accept them by one.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub(super) aliases: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -165,13 +171,22 @@ impl Record {
         self.profiles.values().map(|stats| stats.counts).sum()
     }
 
+    /// Whether the group with this signature fails the night.
+    pub(super) fn is_failed_by(&self, signature: &str) -> bool {
+        let is_persistent = self.groups.get(signature).is_some_and(|group| group.runs > group.transient);
+        is_persistent && self.accepts(signature).is_none()
+    }
+
+    pub(super) fn has_failures(&self) -> bool {
+        self.canary.has_passed() || self.groups.keys().any(|signature| self.is_failed_by(signature))
+    }
+
     pub(super) fn accepts(&self, signature: &str) -> Option<&str> {
         // Earlier releases gave the group the id of its signature without the effect.
         let plain = signature.strip_suffix(LOST);
-        [signature]
-            .into_iter()
-            .chain(plain)
-            .find_map(|it| self.settings.config.accepts(&group_id(it), signature))
+        let aliases = self.groups.get(signature).into_iter().flat_map(|group| &group.aliases);
+        let mut names = [signature].into_iter().chain(plain).chain(aliases.map(String::as_str));
+        names.find_map(|name| self.settings.config.accepts(&group_id(name), name))
     }
 }
 

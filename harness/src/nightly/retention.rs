@@ -9,7 +9,7 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::record::{EXAMPLES_MAX, Record, by_signature};
+use super::record::{EXAMPLES_MAX, Record, by_signature, nights};
 
 /// The first line names the directory, which tells a user's copy from the original.
 const MANIFEST: &str = "nightly-files.txt";
@@ -40,6 +40,11 @@ pub(super) fn ranks(records: &[Record]) -> BTreeMap<&str, usize> {
     for occurrences in by_signature(records).into_values() {
         let examples = occurrences.into_iter().flat_map(|(_, group)| &group.examples);
         ranks.extend(examples.map(|example| example.id.as_str()).zip(0..EXAMPLES_MAX));
+    }
+    // Only the newest night's canary is of interest, and little if it was caught.
+    for Record { canary, .. } in nights(records).pop().unwrap_or_default() {
+        let ids = canary.runs.iter().rev().take(EXAMPLES_MAX).map(|run| run.id.as_str());
+        ranks.extend(ids.zip(usize::from(canary.caught)..));
     }
     ranks
 }

@@ -440,7 +440,7 @@ impl Runner<'_> {
         let is_refused =
             [Cause::Usage, Cause::BadInput].iter().any(|cause| status.code() == Some(cause.code().into()));
         match &job.task.purpose {
-            Purpose::Canary => self.finish_canary(job, &outcome),
+            Purpose::Canary => self.finish_canary(job, &outcome)?,
             Purpose::Explore { profile, retry_of } => {
                 let is_optional = self
                     .settings
@@ -476,14 +476,17 @@ impl Runner<'_> {
         Ok(())
     }
 
-    fn finish_canary(&mut self, job: &Job, outcome: &Outcome) {
+    fn finish_canary(&mut self, job: &Job, outcome: &Outcome) -> anyhow::Result<()> {
         let caught = outcome.code == Cause::NotLinearizable.code();
         let error = (!caught && outcome.code != 0).then(|| outcome.message.clone());
         let text = if caught { "caught, as expected" } else { "passed, but must fail" };
         self.log(&job.task, error.as_deref().unwrap_or(text));
+        let run = self.keep_run(job, &job.task.label(), outcome)?;
         let canary = &mut self.tonight_mut().canary;
+        canary.runs.push(run);
         (canary.attempts, canary.caught, canary.error) = (canary.attempts + 1, caught, error);
         self.queue_canary();
+        Ok(())
     }
 
     fn finish_shrink(&mut self, job: &Job, signature: &str, until_ms: u64) {
@@ -539,7 +542,11 @@ impl Runner<'_> {
             self.log(&job.task, &format!("passed{weak}, {operations} operations, {faults} faults"));
             return Ok(());
         }
-        let signature = self.keep_failure(job, profile, outcome)?;
+        let (example, tonight) = (self.keep_run(job, profile, outcome)?, self.tonight_mut());
+        let signature = tonight.add_failure(outcome.signature.clone(), outcome.code, example);
+        if let Some(group) = tonight.groups.get_mut(&outcome.signature) {
+            group.aliases.extend(outcome.alias.clone());
+        }
         self.log(&job.task, &format!("{signature} (group {})", group_id(&signature)));
         // A busy machine can cause a set-up error, an unknown verdict or a missed limit, but none of these.
         let is_final = is_bug(outcome.code) || outcome.code == Cause::OwnBug.code() || job.killed.is_some();
@@ -555,8 +562,8 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// Adds a failure to its group and moves its files into the store. Returns the group's signature.
-    fn keep_failure(&mut self, job: &Job, profile: &str, outcome: &Outcome) -> anyhow::Result<String> {
+    /// Moves the files of a run into the store.
+    fn keep_run(&self, job: &Job, profile: &str, outcome: &Outcome) -> anyhow::Result<Example> {
         // The executed schedule of a set-up error may lack the fault that failed.
         let summary = outcome
             .summary
@@ -574,12 +581,11 @@ impl Runner<'_> {
             output: outcome.output.clone(),
             recipe,
         };
-        let signature = self.tonight_mut().add_failure(outcome.signature.clone(), outcome.code, example);
         let (run, kept) = (outcome.dir.as_ref().unwrap_or(&job.process.dir), self.store.failure(&job.id));
         fs::rename(job.process.dir.join(STDERR), run.join(STDERR))
             .and_then(|()| retention::adopt(run, &kept))
             .map_err(at(&kept))?;
-        Ok(signature)
+        Ok(example)
     }
 
     fn skip(&mut self, job: &Job, profile: &str, reason: String) {

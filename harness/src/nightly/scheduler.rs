@@ -1,4 +1,5 @@
 //! Shares the time among profiles: the next run goes to the profile with the least time per unit of weight.
+//! The default profile always gets the first run.
 //!
 //! A profile's weight grows up to threefold while it is likely to reach situations that are rare tonight. The
 //! likelihood is its hit rate over all nights, so a situation that it never reaches stops attracting time.
@@ -11,6 +12,7 @@ use rand::seq::SliceRandom;
 
 use super::config::{Profile, Time};
 use super::outcome::scenario_situation;
+use super::profiles::DEFAULT;
 use super::record::{ProfileStats, Recipe, Record};
 use crate::rng::{Stream, generator};
 use crate::run::nemesis::episodes::can_come_first;
@@ -103,7 +105,8 @@ impl Scheduler {
             let time_ms = entry.time_ms(settings.run_ms, left_ms)?;
             let spent_ms = stats.counts.time_ms + running_ms(&entry.profile.name) + entry.offset_ms;
             let weight = entry.profile.weight * entry.boost(stats, &covered.situations);
-            Some((spent_ms as f64 / weight, time_ms, entry))
+            let is_first = entry.profile.name == DEFAULT && stats.counts.runs + running_ms(DEFAULT) == 0;
+            Some((if is_first { f64::NEG_INFINITY } else { spent_ms as f64 / weight }, time_ms, entry))
         });
         let (_, time_ms, entry) = candidates.min_by(|a, b| a.0.total_cmp(&b.0))?;
         let mut args = entry.profile.args.clone();
@@ -255,5 +258,15 @@ mod tests {
         });
         assert!(first.is_disjoint(&second));
         assert_eq!(first.len() + second.len(), catalog().count());
+    }
+
+    #[test]
+    fn the_default_profile_runs_first_whatever_its_weight() {
+        let mut record = night([1e6, 1e-6]);
+        record.settings.config.profiles[1].name = DEFAULT.to_owned();
+        let mut scheduler = Scheduler::new(&[], &mut record);
+        let drawn =
+            [0, 1].map(|running_ms| scheduler.draw(&record, u64::MAX, |_| running_ms).unwrap().profile);
+        assert_eq!(drawn, [DEFAULT, "a"]);
     }
 }

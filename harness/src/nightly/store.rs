@@ -3,7 +3,7 @@
 //! ```text
 //!   nightly.lock        marks the directory as a store; locked while a command uses it
 //!   nights/ID.json      one record per night and shard
-//!   failures/ID-N/      run directories of the best failures
+//!   failures/ID-N/      run directories of the best failures, and of the canary
 //!   schedules/GROUP     the schedule that reproduces a group
 //!   memory.json         the crash points and events that runs have seen and struck
 //!   work/ID-N/          runs in progress
@@ -191,6 +191,7 @@ fn read_record(path: &Path) -> anyhow::Result<Record> {
         let has_valid_ids = group.examples.iter().all(|example| is_plain_name(&example.id));
         ensure!(has_valid_ids && !group.examples.is_empty(), "a failure group has invalid examples");
     }
+    ensure!(record.canary.runs.iter().all(|run| is_plain_name(&run.id)), "the canary has invalid runs");
     Ok(record)
 }
 

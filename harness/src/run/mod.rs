@@ -4,6 +4,7 @@
 //! once, each in a `child` process.
 
 pub(crate) mod child;
+pub(crate) mod hint;
 pub(crate) mod pool;
 pub(crate) mod preflight;
 pub mod replay;

@@ -2,7 +2,7 @@
 
 use std::fmt::{self, Write};
 
-use super::{Finding, Report, Status, duration, plural};
+use super::{Finding, Link, Report, Status, duration, plural};
 use crate::nightly::outcome::scenario_situation;
 use crate::report::STYLE as COMMON_STYLE;
 use crate::report::escape::Escaped;
@@ -43,6 +43,7 @@ impl Report {
             writeln!(out, "<div><dt>{name}<dd>{}</div>", Escaped(&value))?;
         }
         out.push_str("</dl>");
+        links(out, "Runs of the canary", &self.canary_runs)?;
         for (title, groups) in self.sections() {
             writeln!(out, "<h2>{title}</h2>")?;
             groups.into_iter().try_for_each(|group| self.write_group(out, group))?;
@@ -77,17 +78,7 @@ impl Report {
             Escaped(&group.message),
             Escaped(&group.command)
         )?;
-        let links = Vec::from_iter(group.reports.iter().map(|link| {
-            format!(
-                "<a href='{}'>{} ({})</a>",
-                Escaped(&link.path),
-                Escaped(&link.profile),
-                duration(link.time_ms)
-            )
-        }));
-        if !links.is_empty() {
-            writeln!(out, "<p>Reports: {}</p>", links.join(", "))?;
-        }
+        links(out, "Reports", &group.reports)?;
         let schedule = group.schedule.as_deref().unwrap_or("");
         for (title, open, text) in [("Last output", " open", &*group.output), ("Schedule", "", schedule)] {
             if !text.is_empty() {
@@ -166,6 +157,13 @@ impl Report {
         });
         table(out, "trend", "Night,Result,Runs,Failed,Operations,Coverage,Findings", rows)
     }
+}
+
+fn links(out: &mut String, title: &str, links: &[Link]) -> fmt::Result {
+    let links = Vec::from_iter(links.iter().map(|Link { profile, time_ms, path }| {
+        format!("<a href='{}'>{} ({})</a>", Escaped(path), Escaped(profile), duration(*time_ms))
+    }));
+    if links.is_empty() { Ok(()) } else { writeln!(out, "<p>{title}: {}</p>", links.join(", ")) }
 }
 
 /// The cells are HTML.

@@ -5,7 +5,6 @@
 use super::{Report, Status};
 use crate::report::escape::Escaped;
 
-#[derive(Default)]
 struct Case<'a> {
     class: &'a str,
     name: &'a str,
@@ -49,8 +48,13 @@ impl Report {
     fn cases(&self) -> Vec<Case<'_>> {
         let problems = Vec::from_iter(self.night.problems.iter().map(|problem| problem.what.as_str()));
         let result = (!problems.is_empty()).then(|| ("error", problems.join("; ")));
-        let mut cases =
-            vec![Case { class: "night", name: "canary and completeness", result, ..Case::default() }];
+        let mut cases = vec![Case {
+            class: "night",
+            name: "canary and completeness",
+            result,
+            body: self.notices().join("\n"),
+            time_ms: 0,
+        }];
         for group in self.sections().into_iter().flat_map(|(_, groups)| groups) {
             let result = match (group.fails_night, group.inconclusive) {
                 (true, false) => Some(("failure", group.message.clone())),

@@ -3,6 +3,7 @@
 mod html;
 mod junit;
 mod text;
+mod weak;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -12,7 +13,8 @@ use std::path::PathBuf;
 use ordeal_history::display::shell_word;
 use serde::Serialize;
 
-use super::record::{self, Counts, Group, ProfileStats, Rate, Recipe, Record, State, group_id};
+use self::weak::WeakProfile;
+use super::record::{self, Counts, Example, Group, ProfileStats, Rate, Recipe, Record, State, group_id};
 use super::store::{self, FAILURES, JSON, MARKDOWN, PAGE, SCHEDULES, Store};
 use super::triage;
 use crate::exit::{Cause, code_of};
@@ -28,8 +30,9 @@ pub(crate) struct Report {
     system: String,
     #[serde(flatten)]
     night: Night,
-    /// The profiles of which at least half of the passed runs were weak.
+    /// The profiles that tested little or nothing.
     weak: Vec<WeakProfile>,
+    canary_runs: Vec<Link>,
     groups: Vec<Finding>,
     profiles: BTreeMap<String, ProfileStats>,
     /// The number of runs that reached each situation.
@@ -48,6 +51,8 @@ struct Night {
     problems: Vec<Problem>,
     /// `caught`, `missed`, `unchecked` or `none`.
     canary: &'static str,
+    #[serde(skip)]
+    is_weak: bool,
     #[serde(flatten)]
     counts: Counts,
     shards: usize,
@@ -66,14 +71,6 @@ struct Night {
 struct Problem {
     code: u8,
     what: String,
-}
-
-#[derive(Debug, Serialize)]
-struct WeakProfile {
-    profile: String,
-    weak_runs: u64,
-    passed: u64,
-    reasons: Vec<String>,
 }
 
 /// A group of failures over all nights.
@@ -133,23 +130,15 @@ impl Report {
             groups.iter().map(|(signature, seen)| Finding::new(store, signature, seen, tonight)),
         );
         groups.sort_by_key(|group| (!group.fails_night, group.status, group.code, Reverse(group.runs)));
-        let mut profiles: BTreeMap<String, ProfileStats> = BTreeMap::new();
-        for (name, stats) in tonight.iter().flat_map(|record| &record.profiles) {
-            profiles.entry(name.clone()).or_default().add(stats);
-        }
-        let weak = profiles.iter().filter(|(_, stats)| stats.is_weak()).map(|(name, stats)| WeakProfile {
-            profile: name.clone(),
-            weak_runs: stats.weak_runs,
-            passed: stats.counts.passed,
-            reasons: stats.weaknesses.values().cloned().collect(),
-        });
+        let canary_runs = tonight.iter().flat_map(|record| &record.canary.runs);
         Report {
             version: VERSION,
             system: tonight[0].settings.system.clone(),
             night: nights[0].clone(),
-            weak: weak.collect(),
+            weak: weak::of_night(tonight),
+            canary_runs: canary_runs.filter_map(|run| Link::new(store, run)).collect(),
             groups,
-            profiles,
+            profiles: weak::profiles(tonight),
             coverage: total(tonight).situations,
             nights,
             page: store.dir.join(PAGE),
@@ -181,7 +170,7 @@ impl Report {
         match (count(Status::New), count(Status::Known)) {
             (0, 0) if self.weak.is_empty() => format!("{}: no findings", self.night.result()),
             (0, 0) => format!(
-                "{}: no findings, but {}",
+                "{}: no findings, {}",
                 self.night.result(),
                 plural(self.weak.len() as u64, "weak profile")
             ),
@@ -193,9 +182,7 @@ impl Report {
 
     /// The lines that precede the findings: reasons to fail, and weak profiles.
     fn notices(&self) -> Vec<String> {
-        let weak = self.weak.iter().map(|WeakProfile { profile, weak_runs, passed, reasons }| {
-            format!("{profile} was weak in {weak_runs} of {}: {}", plural(*passed, "run"), reasons.join("; "))
-        });
+        let weak = weak::notices(&self.weak);
         self.night.problems.iter().map(|problem| problem.what.clone()).chain(weak).collect()
     }
 
@@ -260,7 +247,7 @@ impl Night {
         for record in records {
             for (signature, group) in &record.groups {
                 *failures.entry(group_id(signature)).or_default() += group.runs;
-                codes.extend(fails_night(record, signature).then_some(group.code));
+                codes.extend(record.is_failed_by(signature).then_some(group.code));
             }
         }
         let values = |field: fn(&Record) -> u64| records.iter().map(field);
@@ -278,6 +265,7 @@ impl Night {
                 Some(false) if canaries.clone().any(|record| record.canary.has_passed()) => "missed",
                 Some(false) => "unchecked",
             },
+            is_weak: !weak::of_night(records).is_empty(),
             counts,
             shards: records.len(),
             budget_ms: values(|record| record.settings.budget_ms).max().unwrap_or(0),
@@ -292,6 +280,7 @@ impl Night {
 
     fn result(&self) -> &'static str {
         match self.exit {
+            0 if self.is_weak => "Passed, but weak",
             0 => "Passed",
             code if code == Cause::Interrupted.code() => "Unfinished",
             code if record::is_inconclusive(code) => "Inconclusive",
@@ -311,11 +300,7 @@ impl Finding {
         let (example, triage) = (&group.examples[0], triage::best(seen).map(|(_, triage)| triage));
         let recipe = triage.map_or(&example.recipe, |triage| &triage.recipe);
         let examples = seen.iter().flat_map(|(_, group)| &group.examples).take(record::EXAMPLES_MAX);
-        let reports = examples.filter_map(|example| {
-            let paths = ["report.html", STDERR].map(|name| format!("{FAILURES}/{}/{name}", example.id));
-            let path = paths.into_iter().find(|path| store.dir.join(path).exists())?;
-            Some(Link { profile: example.profile.clone(), time_ms: example.time_ms, path })
-        });
+        let reports = examples.filter_map(|example| Link::new(store, example));
         Finding {
             signature: signature.to_owned(),
             code: group.code,
@@ -327,7 +312,7 @@ impl Finding {
             },
             inconclusive: record::is_inconclusive(group.code)
                 || seen.iter().all(|(_, group)| group.runs == group.transient),
-            fails_night: tonight.iter().any(|record| fails_night(record, signature)),
+            fails_night: tonight.iter().any(|record| record.is_failed_by(signature)),
             accepted: tonight.iter().find_map(|record| record.accepts(signature)).map(str::to_owned),
             runs: current.iter().map(|group| group.runs).sum(),
             transient: current.iter().map(|group| group.transient).sum(),
@@ -374,6 +359,15 @@ impl Finding {
     }
 }
 
+impl Link {
+    /// Returns `None` if the files of the run have been deleted.
+    fn new(store: &Store, run: &Example) -> Option<Link> {
+        let paths = ["report.html", STDERR].map(|name| format!("{FAILURES}/{}/{name}", run.id));
+        let path = paths.into_iter().find(|path| store.dir.join(path).exists())?;
+        Some(Link { profile: run.profile.clone(), time_ms: run.time_ms, path })
+    }
+}
+
 impl fmt::Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
@@ -416,7 +410,10 @@ fn problems(record: &Record) -> Vec<Problem> {
     let mut problems = Vec::new();
     if !settings.config.canary().is_empty() && !canary.caught {
         problems.push(match &canary.error {
-            Some(error) => problem(Cause::SetUp, &format!("the canary could not be checked: {error}")),
+            Some(error) => problem(
+                Cause::SetUp,
+                &format!("the canary could not be checked: {}", weak::canary_hint(error)),
+            ),
             None if canary.attempts == 0 => problem(Cause::Requirement, "the canary did not finish"),
             None => {
                 problem(Cause::Requirement, "the canary passed, so this night could have missed violations")
@@ -434,15 +431,11 @@ fn problems(record: &Record) -> Vec<Problem> {
     {
         problems.push(problem(Cause::Requirement, "no upgrade run finished"));
     }
-    if settings.require_coverage && record.profiles.values().any(ProfileStats::is_weak) {
+    let weak = weak::of_night(std::slice::from_ref(record));
+    if settings.require_coverage && weak.iter().any(|profile| profile.is_required) {
         problems.push(problem(Cause::Requirement, "a profile is weak, and coverage is required"));
     }
     problems
-}
-
-fn fails_night(record: &Record, signature: &str) -> bool {
-    let is_persistent = record.groups.get(signature).is_some_and(|group| group.runs > group.transient);
-    is_persistent && record.accepts(signature).is_none()
 }
 
 fn total(records: &[Record]) -> ProfileStats {

@@ -29,7 +29,11 @@ impl Report {
             lines.extend(omitted(groups.len(), TERMINAL_GROUPS_MAX));
         }
         lines.push(String::new());
-        let facts = self.facts().into_iter().chain([("report", self.page.display().to_string())]);
+        let canary = self.canary_runs.last().filter(|_| self.night.canary != "caught");
+        let canary =
+            canary.map(|run| ("canary at", self.page.with_file_name(&run.path).display().to_string()));
+        let facts =
+            self.facts().into_iter().chain(canary).chain([("report", self.page.display().to_string())]);
         lines.extend(facts.map(|(name, value)| format!("{name:<9} {value}")));
         lines.iter().map(|line| printable(line) + "\n").collect()
     }
