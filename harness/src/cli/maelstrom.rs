@@ -14,6 +14,7 @@ use super::{CommandResult, Failure, StoreArgs};
 use crate::exit::Cause;
 use crate::plan::maelstrom::{CLIENTS_MAX, NODES_MAX, Nemesis, Parameters, SYSTEM, node_name, number};
 use crate::plan::{FaultKind, KEYS_MAX, WorkloadKind};
+use crate::run::hint;
 use crate::run::progress::say;
 use crate::system::maelstrom::check_executable;
 
@@ -129,7 +130,7 @@ pub(super) fn execute(MaelstromArgs { command: Command::Test(args) }: &Maelstrom
     for number in 0..args.test_count {
         let seed = args.seed.map(|seed| format!("--seed={}", seed.wrapping_add(number)));
         let line = RunLine::try_parse_from(flags.iter().chain(&seed)).map_err(Failure::of(Cause::Usage))?;
-        let code = run::execute(&line.args.in_store(&args.store))?;
+        let code = run::execute_as(&line.args.in_store(&args.store), |text| args.reword_hints(&text))?;
         if code != ExitCode::SUCCESS {
             return Ok(code);
         }
@@ -138,6 +139,16 @@ pub(super) fn execute(MaelstromArgs { command: Command::Test(args) }: &Maelstrom
 }
 
 impl TestArgs {
+    fn reword_hints(&self, text: &str) -> String {
+        hint::rewrite(text, |flag, value| match (flag, value) {
+            ("time", Some("auto")) => format!("--time-limit {}", self.time_limit * hint::AUTO_FACTOR as f64),
+            ("time", Some(time)) => format!("--time-limit {}", time.trim_end_matches('s')),
+            ("time", None) => "--time-limit".to_owned(),
+            ("faults", None) => "--nemesis".to_owned(),
+            _ => format!("`ordeal run --schedule RUN/schedule --{flag} {}`", value.unwrap_or("...")),
+        })
+    }
+
     /// Returns the flags of `ordeal run`, without the seed and the store.
     fn flags(&self) -> Result<Vec<String>, Failure> {
         let mut parameters = self.parameters.clone();

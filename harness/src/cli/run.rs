@@ -141,6 +141,11 @@ pub struct RunArgs {
 }
 
 pub(super) fn execute(args: &RunArgs) -> CommandResult {
+    execute_as(args, |summary| summary)
+}
+
+/// Like [`execute`], for another command. `reword` adapts the hints in the summary to its flags.
+pub(super) fn execute_as(args: &RunArgs, reword: impl Fn(String) -> String) -> CommandResult {
     if !args.scenario.is_empty() {
         let options = args.scenario_options()?;
         return if args.dry_run { scenarios::dry_run(&options) } else { scenarios::run(&options) };
@@ -166,8 +171,8 @@ pub(super) fn execute(args: &RunArgs) -> CommandResult {
     match execute_with(&config, &options).map_err(Failure::of(Cause::SetUp))? {
         Ended::Elsewhere(code) => Ok(ExitCode::from(code)),
         Ended::Here(summary) if args.json => print_json(&summary.run_dir().covered(&summary), summary.exit),
-        Ended::Here(summary) if args.verbose => print(&text::result(&summary), summary.exit),
-        Ended::Here(summary) => print(&text::brief(&summary), summary.exit),
+        Ended::Here(summary) if args.verbose => print(&reword(text::result(&summary)), summary.exit),
+        Ended::Here(summary) => print(&reword(text::brief(&summary)), summary.exit),
     }
 }
 

@@ -75,3 +75,13 @@ fn maelstroms_spellings_are_accepted() {
     std::fs::write(fixture.path("nodes"), "a\nlin-kv\n").unwrap();
     fixture.run(&with_file).exits(2).reports_error("line 2");
 }
+
+#[test]
+fn a_short_test_suggests_only_flags_of_its_own() {
+    let Some(fixture) = Fixture::new() else { return };
+    let line = "maelstrom test -w echo --bin examples/echo.py --node-count 3 --time-limit 2 --rate 100 \
+                --nemesis episodes --seed 1";
+    let text = fixture.run(line).exits(0).stdout;
+    assert!(text.contains("--time-limit 8"), "{text}");
+    crate::hints::assert_accepted(&text, "maelstrom test");
+}

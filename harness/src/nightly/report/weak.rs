@@ -10,8 +10,6 @@ use crate::nightly::record::{ProfileStats, Record, State};
 use crate::run::hint;
 
 const NOT_RUN_HINT: &str = "try a longer --budget, more --jobs, or fewer names in --profile";
-/// A night must know the length of its runs, so it suggests this many times the length in place of `auto`.
-const AUTO_FACTOR: u64 = 4;
 
 /// A profile that never ran, or of which at least half of the passed runs were weak.
 #[derive(Debug, Serialize)]
@@ -88,7 +86,8 @@ pub(super) fn canary_hint(error: &str) -> String {
 
 fn profile_hint(text: &str, profile: Option<&Profile>, run_ms: u64) -> String {
     let has_own_time = profile.is_some_and(|it| it.time.is_some() || it.has_flag("--schedule"));
-    let longer = Time(AUTO_FACTOR * profile.and_then(|it| it.time).map_or(run_ms, |time| time.0)).to_string();
+    let longer =
+        Time(hint::AUTO_FACTOR * profile.and_then(|it| it.time).map_or(run_ms, |time| time.0)).to_string();
     hint::rewrite(text, |flag, value| match (flag, value.map(|it| if it == "auto" { &longer } else { it })) {
         ("time", Some(time)) if has_own_time => format!("the profile's `time = \"{time}\"`"),
         ("time", None) if has_own_time => "`time` in the profile".to_owned(),
@@ -111,7 +110,7 @@ mod tests {
     #[test]
     fn hints_name_what_a_night_accepts() {
         for (time, hint, expected) in [
-            (None, "--time auto", "--run-time 120s"),
+            (None, "--time auto, which gives every episode a turn", "--run-time 120s"),
             (Some(Time(5_000)), "--time auto", "the profile's `time = \"20s\"`"),
             (
                 None,
