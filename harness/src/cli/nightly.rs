@@ -18,6 +18,7 @@ use crate::nightly::{profiles, runner};
 use crate::plan::maelstrom;
 use crate::run::child::dry_run;
 use crate::run::progress::{explain, say};
+use crate::system::ExternalSystem;
 
 const BUDGET_MS: u64 = 8 * 3_600_000;
 const MAX_DISK_BYTES: u64 = 5 << 30;
@@ -202,6 +203,7 @@ impl NightlyArgs {
     /// Resolves and checks the flags and the configuration file, without touching the store.
     fn settings(&self) -> Result<Settings, Failure> {
         let (system, defaults) = self.target.defaults()?;
+        let file = self.target.system_file()?;
         let budget_ms = self.budget.map_or(BUDGET_MS, |time| time.0);
         let max_disk_bytes = self.output.max_disk.unwrap_or(MAX_DISK_BYTES);
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
@@ -213,10 +215,8 @@ impl NightlyArgs {
             upgrade_from: self.target.upgrade_from.as_deref().map(resolve).transpose()?,
             mutant: std::env::var("ORDEAL_MUTANT").ok().filter(|name| !name.is_empty()),
             budget_ms,
-            run_ms: self
-                .run_time
-                .or(self.target.time()?)
-                .map_or((budget_ms / 8_000).clamp(2, 30) * 1_000, |time| time.0),
+            run_ms: self.run_time.map_or_else(|| default_run_ms(file.as_ref(), budget_ms), |time| time.0),
+            start_timeout_ms: file.map_or(0, |file| 1_000 * file.start_timeout().as_secs()),
             jobs: self.jobs.unwrap_or(fewest),
             jobs_range: self.jobs.is_none().then_some((fewest, most)),
             require_coverage: self.require_coverage,
@@ -342,13 +342,9 @@ impl Target {
         Ok((summary.name.clone(), profiles::for_system(&summary)))
     }
 
-    /// Returns the length of a run that the system file asks for. The dry run reports an invalid one.
-    fn time(&self) -> Result<Option<Time>, Failure> {
-        let Some(name) = self.system.as_ref().filter(|name| *name != maelstrom::SYSTEM) else {
-            return Ok(None);
-        };
-        let defaults = super::system::load(name, &self.set)?.defaults().unwrap_or_default();
-        Ok(defaults.get("time").and_then(|time| time.parse().ok()))
+    fn system_file(&self) -> Result<Option<ExternalSystem>, Failure> {
+        let name = self.system.as_ref().filter(|name| *name != maelstrom::SYSTEM);
+        name.map(|name| super::system::load(name, &self.set)).transpose()
     }
 
     fn args(&self) -> Result<Vec<String>, Failure> {
@@ -399,6 +395,16 @@ impl Output {
         let Some(path) = &self.junit else { return Ok(()) };
         action(path)
             .with_context(|| format!("--junit {}\nhint: name a file that you can write", path.display()))
+    }
+}
+
+/// Returns the length of a run without `--run-time`. The dry run reports an invalid time in the system file.
+fn default_run_ms(file: Option<&ExternalSystem>, budget_ms: u64) -> u64 {
+    let share_ms = |parts: u64, seconds_max| (budget_ms / parts / 1_000).clamp(2, seconds_max) * 1_000;
+    match file.and_then(|file| file.defaults().ok()?.remove("time")).as_deref() {
+        // The budget needs runs of a known length. The scheduler gives the episodes their turns across runs.
+        Some("auto") => share_ms(4, 300),
+        time => time.and_then(|time| time.parse().ok()).map_or(share_ms(8, 30), |Time(ms)| ms),
     }
 }
 

@@ -71,6 +71,9 @@ pub(crate) struct Settings {
     pub(crate) mutant: Option<String>,
     pub(crate) budget_ms: u64,
     pub(crate) run_ms: u64,
+    /// The system file's `start_timeout`, or zero.
+    #[serde(default)]
+    pub(crate) start_timeout_ms: u64,
     pub(crate) jobs: u64,
     /// The range in which `jobs` follows the CPU time that runs need, unless it was given.
     #[serde(default)]

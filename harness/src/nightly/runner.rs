@@ -40,6 +40,8 @@ const REPORT_EVERY_MS: u64 = 60_000;
 const GRACE_MS: u64 = 8_000;
 /// Covers the limits that a run has for starting, recovering, final reads and checking.
 const HANG_MARGIN_MS: u64 = 300_000;
+/// A run may wait for a slow system's start, and for its recovery after the last episode and at the end.
+const HANG_START_TIMEOUTS: u64 = 10;
 const CANARY_ATTEMPTS: u32 = 3;
 /// A profile is given up after this many set-up errors in a row.
 const ERRORS_MAX: u32 = 6;
@@ -196,7 +198,8 @@ impl Runner<'_> {
             let job = &mut self.jobs[index];
             let age_ms = now_ms - job.started_ms;
             let is_shrink = matches!(job.task.purpose, Purpose::Shrink { .. });
-            let timeout = self.settings.config.timeout.unwrap_or(Time(2 * job.task.time_ms + HANG_MARGIN_MS));
+            let margin_ms = HANG_MARGIN_MS + HANG_START_TIMEOUTS * self.settings.start_timeout_ms;
+            let timeout = self.settings.config.timeout.unwrap_or(Time(2 * job.task.time_ms + margin_ms));
             if self.final_state.is_some() && job.terminated_ms.is_none() {
                 job.terminated_ms = Some(now_ms);
                 job.process.signal(Signal::SIGTERM);
