@@ -149,6 +149,46 @@ fn a_failure_is_new_and_shrunk_then_known_then_no_longer_seen() {
 }
 
 #[test]
+fn a_known_crash_neither_ends_its_run_nor_excuses_other_problems() {
+    // The id that earlier releases gave `cluster failure: panic in wal.rs: entry # is torn`.
+    let fixture = Fixture::new("canary = []\nknown = [{signature = '3f9f112a', reason = 'filed'}]");
+    fixture.write("faults", &format!("{}1.5 kill n1 for 0.1\n", FAULTS.replace("time 1s", "time 3s")));
+    // Its backtrace is longer than the last lines that a crash event keeps.
+    let panic =
+        "printf \"thread 'main' panicked at src/wal.rs:7:1:\\nentry $$ is torn\\n\"; seq 60; exit 101";
+    let node = |later: &str| {
+        let script =
+            format!("echo >> \"$dir.n\"\ncase $(wc -l < \"$dir.n\") in 2) {panic};; {later} esac >&2");
+        fixture.node("buggy", &script);
+    };
+    node("");
+    let report = fixture.night("alone", "--node-bin buggy", "(group ");
+    assert_eq!(
+        (&report["exit"], &report["groups"][0]["accepted"]),
+        (&json!(0), &json!("filed")),
+        "{report:#}"
+    );
+
+    node("4) echo 'error: no manifest'; exit 3;;");
+    fixture.write(
+        "config.toml",
+        &fixture.read("config.toml").replace("args = [", "args = ['--require-ops=99999', "),
+    );
+    let report = fixture.report(&format!("{NIGHT} --node-bin buggy --fail-fast"));
+    assert_fields(&report, &json!({"exit": 12, "runs": 1}));
+    let groups = report["groups"].as_array().unwrap().iter();
+    assert_eq!(
+        Value::from_iter(groups.map(|it| json!([it["signature"], it["fails_night"]]))),
+        json!([
+            ["cluster failure: a node exited, exit code 3: error: no manifest", true],
+            ["requirement missed: # operations completed, but # are required", true],
+            ["cluster failure: panic in wal.rs: entry # is torn", false],
+        ])
+    );
+    assert_eq!(fixture.read("junit.xml").matches("<failure ").count(), 2);
+}
+
+#[test]
 fn shards_merge_to_their_sum_and_node_output_stays_text() {
     let fixture = Fixture::new("canary = []");
     fixture.buggy_node();

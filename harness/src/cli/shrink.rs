@@ -9,9 +9,10 @@ use ordeal_history::display::{counted, shell_word};
 
 use super::output::print;
 use super::{CommandResult, Failure, StoreArgs, time};
-use crate::artifacts::{LATEST, Reproduction, Requirement, RunDir, Store, Summary};
+use crate::artifacts::{LATEST, Reproduction, Requirement, RunDir, RunState, Store, Summary};
 use crate::exit::Cause;
 use crate::lab::NetChoice;
+use crate::nightly::problem;
 use crate::plan::{Options, Script, has_episodes, kinds, repeated, seconds};
 use crate::run::pool::Pool;
 use crate::run::progress::{explain, say};
@@ -44,6 +45,9 @@ pub struct ShrinkArgs {
     /// Network backend
     #[arg(long, value_enum, default_value_t = NetChoice::Auto)]
     net: NetChoice,
+    /// Look for the problem with this signature of `ordeal nightly`
+    #[arg(long, hide = true)]
+    signature: Option<String>,
     #[command(flatten)]
     store: StoreArgs,
 }
@@ -57,6 +61,8 @@ const LINES_SHOWN: usize = 5;
 struct Replayer<'a> {
     original: &'a Replay,
     pool: Pool<'a>,
+    /// The problem to look for, in place of the original's most serious one.
+    signature: Option<&'a str>,
     /// The run being shrunk, and the options of the schedule that it gets.
     run: &'a RunDir,
     options: Options,
@@ -92,6 +98,10 @@ pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
     if !has_episodes(faults) && kinds(faults).iter().any(|kind| kind.is_change() || kind.is_of_groups()) {
         original.window_ms = None;
     }
+    // The diagnosis may be about another problem.
+    if args.signature.is_some() && matches!(run.state(), Ok(RunState::Judged(it)) if it.findings.len() > 1) {
+        (original.kind, original.window_ms) = (None, None);
+    }
     original.options.repeat = original.window_ms.map(|_| true);
     let mut options = run.read_options().map_err(Failure::of(Cause::BadInput))?;
     options.repeat = original.options.repeat;
@@ -102,6 +112,7 @@ pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
     let (last_failed, upcoming, measured, fatal_error) = Default::default();
     let mut replayer = Replayer {
         original: &original,
+        signature: args.signature.as_deref(),
         pool,
         run: &run,
         options,
@@ -173,13 +184,18 @@ impl Replayer<'_> {
             return Ok(None);
         }
         self.replay_count += 1;
-        let (failed, dir) = (self.original.is_same(&summary), summary.run_dir());
+        let (dir, problems) =
+            (summary.run_dir(), self.signature.map(|_| problem::of_run(&summary)).unwrap_or_default());
+        let failed = match self.signature {
+            Some(signature) => problems.iter().any(|problem| problem.signature == signature),
+            None => self.original.is_same(&summary),
+        };
         let diagnosis = dir.read_diagnosis();
         // The final reads may be the first to miss a write, long after the fault that lost it.
         let window =
             diagnosis.as_ref().and_then(|it| window_ms(&dir, it)).filter(|_| has_episodes(&script.faults));
         let at_ms = match window {
-            _ if !failed => None,
+            _ if !failed || problems.len() > 1 => None,
             Some((from_ms, until_ms)) => Some(if until_ms < summary.clients_ms { until_ms } else { from_ms }),
             None => shown_ms(dir.path(), &summary)?,
         };

@@ -5,7 +5,8 @@
 //!                         ├─ scheduler   chooses a profile
 //!                         ├─ triage      replays and shrinks failures
 //!                         ├─ run::child  `ordeal run` and `ordeal shrink` as children
-//!                         ├─ outcome     reads a result and computes its signature
+//!                         ├─ outcome     reads a result
+//!                         ├─ problem     gives each problem of a run its signature
 //!                         └─ retention   keeps the store under its cap
 //! ```
 //!
@@ -15,6 +16,7 @@
 pub(crate) mod config;
 mod load;
 mod outcome;
+pub(crate) mod problem;
 pub(crate) mod profiles;
 pub(crate) mod record;
 pub(crate) mod report;

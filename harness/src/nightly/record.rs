@@ -1,10 +1,11 @@
 //! The stored result of one night on one machine. Its size does not depend on the number of runs.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
 use super::config::Settings;
+use super::problem::Problem;
 use crate::exit::Cause;
 
 pub(super) const VERSION: u32 = 1;
@@ -102,9 +103,9 @@ pub(super) struct Group {
     /// The quickest failures, quickest first.
     pub(super) examples: Vec<Example>,
     pub(super) triage: Option<Triage>,
-    /// The signatures that earlier releases gave these failures. A configuration may still accept them by one.
-    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
-    pub(super) aliases: BTreeSet<String>,
+    /// The signature that an earlier release gave these failures, if the configuration accepts them by it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) alias: Option<String>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -116,6 +117,9 @@ pub(super) struct Example {
     pub(super) message: String,
     /// The last output of the node that crashed, or of a run without a verdict.
     pub(super) output: String,
+    /// Whether the run had a more serious problem too.
+    #[serde(default)]
+    pub(super) is_secondary: bool,
     pub(super) recipe: Recipe,
 }
 
@@ -154,6 +158,18 @@ impl Record {
         }
     }
 
+    /// Adds one problem of a run, and returns the signature of the group that it joined.
+    pub(super) fn add_problem(&mut self, problem: &Problem, run: Example) -> String {
+        let example = Example { message: problem.message.clone(), output: problem.output.clone(), ..run };
+        let signature = self.add_failure(problem.signature.clone(), problem.code, example);
+        if let Some(alias) = problem.aliases.iter().find(|alias| self.accepts(alias).is_some())
+            && let Some(group) = self.groups.get_mut(&problem.signature)
+        {
+            group.alias = Some(alias.clone());
+        }
+        signature
+    }
+
     /// Adds a failure, and returns the signature of the group that it joined.
     pub(super) fn add_failure(&mut self, mut signature: String, code: u8, example: Example) -> String {
         if self.groups.len() >= GROUPS_MAX && !self.groups.contains_key(&signature) {
@@ -184,8 +200,8 @@ impl Record {
     pub(super) fn accepts(&self, signature: &str) -> Option<&str> {
         // Earlier releases gave the group the id of its signature without the effect.
         let plain = signature.strip_suffix(LOST);
-        let aliases = self.groups.get(signature).into_iter().flat_map(|group| &group.aliases);
-        let mut names = [signature].into_iter().chain(plain).chain(aliases.map(String::as_str));
+        let alias = self.groups.get(signature).and_then(|group| group.alias.as_deref());
+        let mut names = [signature].into_iter().chain(plain).chain(alias);
         names.find_map(|name| self.settings.config.accepts(&group_id(name), name))
     }
 }

@@ -39,7 +39,10 @@ pub(super) fn ranks(records: &[Record]) -> BTreeMap<&str, usize> {
     let mut ranks = BTreeMap::new();
     for occurrences in by_signature(records).into_values() {
         let examples = occurrences.into_iter().flat_map(|(_, group)| &group.examples);
-        ranks.extend(examples.map(|example| example.id.as_str()).zip(0..EXAMPLES_MAX));
+        for (example, rank) in examples.zip(0..EXAMPLES_MAX) {
+            // A run with several problems is in several groups.
+            ranks.entry(example.id.as_str()).and_modify(|best| *best = rank.min(*best)).or_insert(rank);
+        }
     }
     // Only the newest night's canary is of interest, and little if it was caught.
     for Record { canary, .. } in nights(records).pop().unwrap_or_default() {

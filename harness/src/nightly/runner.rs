@@ -57,10 +57,10 @@ struct Task {
 #[derive(Clone)]
 enum Purpose {
     Canary,
-    /// A run of a profile. A retry has the signature of the first attempt.
+    /// A run of a profile. A retry has the signatures of the first attempt.
     Explore {
         profile: String,
-        retry_of: Option<String>,
+        retry_of: Option<Vec<String>>,
     },
     Stored {
         signature: String,
@@ -378,7 +378,7 @@ impl Runner<'_> {
         let dir = std::path::absolute(self.store.dir.join(WORK).join(&id))?;
         fs::create_dir(&dir).map_err(at(&dir))?;
         let mut command;
-        if let Purpose::Shrink { example, .. } = &task.purpose {
+        if let Purpose::Shrink { signature, example, .. } = &task.purpose {
             self.log(&task, &format!("for up to {}", duration(task.time_ms)));
             // A quicker failure may replace the example meanwhile, so `shrink` works on a copy.
             retention::copy(&self.store.failure(example), &dir, |path| !retention::is_bulky(path))
@@ -386,6 +386,11 @@ impl Runner<'_> {
             command = child::command("shrink");
             command.arg(&dir).arg("--jobs=1").arg(format!("--budget={}", Time(task.time_ms)));
             command.args(task.recipe.args.iter().filter(|arg| arg.starts_with("--net=")));
+            // By itself, `shrink` looks for the run's most serious problem, and takes any crash for the same one.
+            let group = &self.tonight().groups[signature];
+            if group.code == Cause::Cluster.code() || group.examples[0].is_secondary {
+                command.arg(format!("--signature={signature}"));
+            }
         } else {
             command = child::command("run");
             command.arg("--json").args(&self.settings.target).args(&task.recipe.args);
@@ -452,14 +457,14 @@ impl Runner<'_> {
                     .iter()
                     .any(|other| other.name == *profile && other.optional);
                 if is_optional && is_refused {
-                    self.skip(job, profile, outcome.message);
+                    self.skip(job, profile, outcome.message());
                 } else {
                     self.finish_run(job, profile, retry_of.as_deref(), &outcome)?;
                 }
             }
             // A schedule that this machine or version cannot run would otherwise fail every later night.
             Purpose::Stored { .. } if is_refused => {
-                self.log(&job.task, &format!("not replayed: {}", outcome.message));
+                self.log(&job.task, &format!("not replayed: {}", outcome.message()));
             }
             Purpose::Stored { signature, code } => {
                 if !is_inconclusive(outcome.code) {
@@ -481,7 +486,7 @@ impl Runner<'_> {
 
     fn finish_canary(&mut self, job: &Job, outcome: &Outcome) -> anyhow::Result<()> {
         let caught = outcome.code == Cause::NotLinearizable.code();
-        let error = (!caught && outcome.code != 0).then(|| outcome.message.clone());
+        let error = (!caught && outcome.code != 0).then(|| outcome.message());
         let text = if caught { "caught, as expected" } else { "passed, but must fail" };
         self.log(&job.task, error.as_deref().unwrap_or(text));
         let run = self.keep_run(job, &job.task.label(), outcome)?;
@@ -509,7 +514,7 @@ impl Runner<'_> {
     }
 
     fn finish_replay(&mut self, job: &Job, signature: &str, until_ms: u64, outcome: &Outcome) {
-        self.log(&job.task, if outcome.code == 0 { "passed" } else { &outcome.signature });
+        self.log(&job.task, outcome.problems.first().map_or("passed", |problem| &problem.signature));
         if let Some(group) = self.tonight_mut().groups.get_mut(signature)
             && !is_inconclusive(outcome.code)
         {
@@ -524,7 +529,7 @@ impl Runner<'_> {
         &mut self,
         job: &Job,
         profile: &str,
-        retry_of: Option<&str>,
+        retry_of: Option<&[String]>,
         outcome: &Outcome,
     ) -> anyhow::Result<()> {
         let time_ms = self.now_ms() - job.started_ms;
@@ -537,32 +542,49 @@ impl Runner<'_> {
         }
         if outcome.code == 0 {
             self.overhead_ms = self.overhead_ms.midpoint(time_ms.saturating_sub(job.task.time_ms));
-            if let Some(group) = retry_of.and_then(|signature| self.tonight_mut().groups.get_mut(signature)) {
-                group.transient += 1;
-            }
             let (operations, faults) = (stats.counts.operations, stats.counts.faults);
             let weak = if stats.weak_runs > 0 { " but weak" } else { "" };
             self.log(&job.task, &format!("passed{weak}, {operations} operations, {faults} faults"));
-            return Ok(());
         }
-        let (example, tonight) = (self.keep_run(job, profile, outcome)?, self.tonight_mut());
-        let signature = tonight.add_failure(outcome.signature.clone(), outcome.code, example);
-        if let Some(group) = tonight.groups.get_mut(&outcome.signature) {
-            group.aliases.extend(outcome.alias.clone());
-        }
-        self.log(&job.task, &format!("{signature} (group {})", group_id(&signature)));
+        let unaccepted = self.record_problems(job, profile, outcome)?;
         // A busy machine can cause a set-up error, an unknown verdict or a missed limit, but none of these.
-        let is_final = is_bug(outcome.code) || outcome.code == Cause::OwnBug.code() || job.killed.is_some();
-        if self.tonight().accepts(&signature).is_some() {
-            return Ok(());
-        }
-        if !is_final && retry_of.is_none() {
-            let purpose = Purpose::Explore { profile: profile.to_owned(), retry_of: Some(signature) };
+        let is_final = job.killed.is_some()
+            || unaccepted.values().any(|&code| is_bug(code) || code == Cause::OwnBug.code());
+        if unaccepted.is_empty() {
+            for signature in retry_of.filter(|_| !is_inconclusive(outcome.code)).unwrap_or_default() {
+                self.tonight_mut().groups.entry(signature.clone()).and_modify(|group| group.transient += 1);
+            }
+        } else if !is_final && retry_of.is_none() {
+            let retry_of = Some(unaccepted.into_keys().collect());
+            let purpose = Purpose::Explore { profile: profile.to_owned(), retry_of };
             self.follow_ups.push_back(Task { purpose, ..job.task.clone() });
         } else if self.settings.fail_fast {
             self.final_state.get_or_insert(State::Finished);
         }
         Ok(())
+    }
+
+    /// Adds each problem of a run to its group. Returns the signatures and exit codes of those that are not accepted.
+    fn record_problems(
+        &mut self,
+        job: &Job,
+        profile: &str,
+        outcome: &Outcome,
+    ) -> anyhow::Result<BTreeMap<String, u8>> {
+        let mut unaccepted = BTreeMap::new();
+        if outcome.problems.is_empty() {
+            return Ok(unaccepted);
+        }
+        let run = self.keep_run(job, profile, outcome)?;
+        for (at, problem) in outcome.problems.iter().enumerate() {
+            let signature =
+                self.tonight_mut().add_problem(problem, Example { is_secondary: at > 0, ..run.clone() });
+            self.log(&job.task, &format!("{signature} (group {})", group_id(&signature)));
+            if self.tonight().accepts(&signature).is_none() {
+                unaccepted.insert(signature, problem.code);
+            }
+        }
+        Ok(unaccepted)
     }
 
     /// Moves the files of a run into the store.
@@ -580,9 +602,9 @@ impl Runner<'_> {
             id: job.id.clone(),
             profile: profile.to_owned(),
             time_ms: self.now_ms() - job.started_ms,
-            message: outcome.message.clone(),
-            output: outcome.output.clone(),
+            message: outcome.message(),
             recipe,
+            ..Example::default()
         };
         let (run, kept) = (outcome.dir.as_ref().unwrap_or(&job.process.dir), self.store.failure(&job.id));
         fs::rename(job.process.dir.join(STDERR), run.join(STDERR))
