@@ -456,5 +456,5 @@ fn an_upgrade_replaces_every_node_and_so_does_its_replay() {
         assert_eq!(versions, ["old", "new"], "{}", path.display());
     }
     fixture.node("new", "mkdir \"$0.once\" && exit 1");
-    fixture.run(&format!("{line} --faults none")).exits(12).stderr_has("the upgrade did not finish");
+    fixture.run(&format!("{line} --faults none")).exits(12).stderr_has("exited unexpectedly");
 }
