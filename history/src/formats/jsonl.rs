@@ -201,7 +201,8 @@ impl<R: Read> Events<R> {
     /// Reads the header. The path is only for error messages.
     pub(super) fn new(inner: R, path: &Path) -> Result<Self, ParseError> {
         let (mut inner, mut line, mut number) = (BufReader::new(inner), Vec::new(), 0);
-        while read_line(&mut inner, &mut line, &mut number)? && line.trim_ascii().is_empty() {}
+        while read_line(&mut inner, &mut line, &mut number, LINE_BYTES_MAX)? && line.trim_ascii().is_empty() {
+        }
         if line.is_empty() {
             return Err(ParseError::Own(ReadError::Empty { path: path.to_owned() }));
         }
@@ -212,7 +213,7 @@ impl<R: Read> Events<R> {
 
 impl<R: Read> Source for Events<R> {
     fn next(&mut self) -> Result<Option<Record>, ParseError> {
-        while read_line(&mut self.inner, &mut self.line, &mut self.number)? {
+        while read_line(&mut self.inner, &mut self.line, &mut self.number, LINE_BYTES_MAX)? {
             match parse_line(&self.line) {
                 Parsed::Blank => {}
                 Parsed::Torn => self.warnings.push(format!(
@@ -247,14 +248,13 @@ pub(super) fn read_line(
     reader: &mut impl BufRead,
     line: &mut Vec<u8>,
     number: &mut usize,
+    bytes_max: usize,
 ) -> Result<bool, ParseError> {
     line.clear();
     *number += 1;
-    if reader.take(LINE_BYTES_MAX as u64 + 1).read_until(b'\n', line).map_err(ParseError::Io)?
-        > LINE_BYTES_MAX
-    {
-        let place = Place::Text { line: *number, column: LINE_BYTES_MAX };
-        let detail = format!("the line is longer than {LINE_BYTES_MAX} bytes");
+    if reader.take(bytes_max as u64 + 1).read_until(b'\n', line).map_err(ParseError::Io)? > bytes_max {
+        let place = Place::Text { line: *number, column: bytes_max };
+        let detail = format!("the line is longer than {bytes_max} bytes");
         return Err(ParseError::at(place, detail, "write one event per line, with values of at most 1 MiB"));
     }
     Ok(!line.is_empty())

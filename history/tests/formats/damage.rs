@@ -45,12 +45,12 @@ fn syntax_errors_have_exact_positions() {
 fn size_and_depth_limits_are_enforced() {
     check(&format!("{{:process {}", "[".repeat(100)), (1, 75), "more than 64 deep");
     check(&format!("{{:process {}", "#_".repeat(1000)), (1, 139), "more than 64 deep");
-    let long = format!("{{:process \"{}\"}}", "x".repeat(9 << 20));
-    check(&long, (1, 1), "longer than 8388608 bytes");
-    let many = format!("{{:process [{}]}}", "1 ".repeat(2 << 20));
-    assert!(read(&many).expect_err("many parts").to_string().contains("more than 1048576 parts"));
-    let line = format!("0 :invoke :write \"{}\"", "x".repeat(9 << 20));
-    assert!(read(&line).expect_err("a long line").to_string().contains("longer than 8388608"));
+    let long = format!("{{:process \"{}\"}}", "x".repeat(65 << 20));
+    check(&long, (1, 1), "longer than 67108864 bytes");
+    let many = format!("{{:process [{}]}}", "1 ".repeat(9 << 20));
+    assert!(read(&many).expect_err("many parts").to_string().contains("more than 8388608 parts"));
+    let line = format!("0 :invoke :write \"{}\"", "x".repeat(65 << 20));
+    assert!(read(&line).expect_err("a long line").to_string().contains("longer than 67108864"));
 }
 
 #[test]

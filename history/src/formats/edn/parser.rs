@@ -12,7 +12,7 @@ use crate::formats::error::{ParseError, Place, excerpt};
 const DEPTH_MAX: usize = 64;
 
 /// The most elements in one top-level form, over all levels.
-const PARTS_MAX: usize = 1 << 20;
+const PARTS_MAX: usize = 1 << 23;
 
 /// The error is boxed to keep the results on the hot path small.
 pub(crate) type Parsed<T> = Result<T, Box<ParseError>>;

@@ -8,7 +8,9 @@ use std::io::Read;
 use super::parser::{Parsed, Parser, Position, Syntax};
 use super::value::Form;
 use crate::formats::error::{ParseError, Place};
-use crate::formats::jsonl::LINE_BYTES_MAX;
+
+/// The longest entry. A final read holds a whole set or log.
+pub(crate) const ENTRY_BYTES_MAX: usize = 64 << 20;
 
 const CHUNK_BYTES: usize = 64 << 10;
 
@@ -59,8 +61,8 @@ impl<R: Read> Forms<R> {
             let has_form = wrapper.advance(&mut parser);
             let start = parser.place();
             let parsed = has_form.and_then(|has_form| has_form.then(|| parse(&mut parser)).transpose());
-            if parser.position.at - self.position.at > LINE_BYTES_MAX {
-                let detail = format!("a form is longer than {LINE_BYTES_MAX} bytes");
+            if parser.position.at - self.position.at > ENTRY_BYTES_MAX {
+                let detail = format!("a form is longer than {ENTRY_BYTES_MAX} bytes");
                 return Err(ParseError::at(start, detail, "look for a missing quote or bracket"));
             }
             if self.is_exhausted || parser.position.at + LOOKAHEAD_BYTES <= self.buffer.len() {

@@ -9,6 +9,7 @@ use super::Lines;
 use super::line::{FOUND_FIELD, Kind, Line, is_nemesis};
 use super::operations::Occurrences;
 use crate::formats::edn::parser::{Parsed, Parser, Position, Syntax};
+use crate::formats::edn::stream::ENTRY_BYTES_MAX;
 use crate::formats::edn::value::Form;
 use crate::formats::error::{ParseError, Place, excerpt};
 use crate::formats::jsonl::read_line;
@@ -34,7 +35,7 @@ impl<R: Read> Text<R> {
 
 impl<R: Read> Lines for Text<R> {
     fn read(&mut self, line: &mut Line) -> Result<bool, ParseError> {
-        while read_line(&mut self.inner, &mut self.buffer, &mut self.number)? {
+        while read_line(&mut self.inner, &mut self.buffer, &mut self.number, ENTRY_BYTES_MAX)? {
             if self.is_log
                 && let Some(message) = json_message(&self.buffer)
             {
