@@ -124,7 +124,9 @@ fn write(args: &ConvertArgs, subject: &Subject, part: &Path, to: Format) -> Resu
     let faults: Vec<FaultNote> = subject.spans.iter().flat_map(notes).collect();
     let conversion =
         Conversion { model: args.history.model.as_ref(), keys, faults: &faults, to, output: part };
-    let mut converted = conversion.run(&subject.pipeline.input).map_err(failed)?;
+    let mut converted = conversion
+        .run_with_final_reads(&subject.pipeline.input, subject.pipeline.final_from_ns)
+        .map_err(failed)?;
     if converted.operations == 0 && !keys.is_empty() {
         let error = anyhow::anyhow!(
             "{}: no operation on {}\nhint: `ordeal show` lists the keys",

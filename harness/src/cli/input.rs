@@ -31,8 +31,8 @@ pub(super) struct HistoryArgs {
     /// The model of the system; `ordeal check --help` lists them [default: key-value]
     #[arg(short, long, value_name = "MODEL")]
     pub(super) model: Option<ModelKind>,
-    /// The consistency model: linearizable, sequential or durable, or for transactions an isolation level
-    /// [default: linearizable; strict-serializable]
+    /// The consistency model: linearizable, sequential, durable or acknowledged, or for transactions an
+    /// isolation level [default: linearizable; strict-serializable]
     #[arg(short, long, value_name = "LEVEL,…", value_delimiter = ',')]
     consistency_models: Vec<ConsistencyModel>,
     /// Fail on the anomalies that Maelstrom does not look for, which are otherwise warnings

@@ -340,12 +340,12 @@ fn check_consistency_models(entry: &Entry, options: &mut Options) -> anyhow::Res
         let hint = match (entry.consistency_options(), model.consistency()) {
             (
                 Some(ConsistencyOptions::Fixed),
-                None | Some(Consistency::Durable | Consistency::Sequential),
+                None | Some(Consistency::Acknowledged | Consistency::Durable | Consistency::Sequential),
             ) => "leave it out, or use --workload list-append or mixed",
             (Some(ConsistencyOptions::Objects), None) => {
-                "use linearizable, sequential or durable, or --workload list-append"
+                "use linearizable, sequential, durable or acknowledged, or --workload list-append"
             }
-            (Some(ConsistencyOptions::Isolation), Some(Consistency::Durable)) => {
+            (Some(ConsistencyOptions::Isolation), Some(Consistency::Acknowledged | Consistency::Durable)) => {
                 "use an isolation level, such as read-committed"
             }
             _ => continue,

@@ -8,7 +8,9 @@ use std::fmt;
 pub enum Consistency {
     /// Reads may be stale. No acknowledged write is missing at the end, replicas converge, and no refused,
     /// phantom or duplicated write appears.
-    Durable,
+    Acknowledged = -1,
+    /// A write that was read is not missing at the end either, even if it was never acknowledged.
+    Durable = 0,
     /// All clients see one order of the operations, which keeps the order of each client.
     Sequential,
     /// That order also keeps real time.
@@ -17,12 +19,22 @@ pub enum Consistency {
 
 impl Consistency {
     /// All promises, from the weakest to the strongest.
-    pub(crate) const ALL: [Consistency; 3] = [Self::Durable, Self::Sequential, Self::Linearizable];
+    pub(crate) const ALL: [Consistency; 4] =
+        [Self::Acknowledged, Self::Durable, Self::Sequential, Self::Linearizable];
+
+    /// Returns what a verdict calls a history that keeps the promise.
+    pub(super) fn adjective(self) -> String {
+        match self {
+            Consistency::Acknowledged => "durable where acknowledged".to_owned(),
+            promise => promise.to_string(),
+        }
+    }
 }
 
 impl fmt::Display for Consistency {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.pad(match self {
+            Consistency::Acknowledged => "acknowledged",
             Consistency::Durable => "durable",
             Consistency::Sequential => "sequential",
             Consistency::Linearizable => "linearizable",

@@ -94,7 +94,10 @@ impl Pipeline {
             _ if rules.is_versioned => ModelKind::VersionedRegister,
             model => model,
         };
-        if model.has_rules() {
+        // The arguments of these models are often pairs, which name no key.
+        if matches!(model, ModelKind::Echo | ModelKind::Kafka | ModelKind::Watch)
+            || (matches!(model, ModelKind::BankTotal { .. }) && !rules.layout.keyed)
+        {
             input.independent.get_or_insert(false);
         }
         Ok(Pipeline {
@@ -294,17 +297,18 @@ impl Pipeline {
     }
 
     fn refuse_durable_transactions(&self) -> Result<(), CheckError> {
-        let message = "durable does not apply to transactions\nhint: name an isolation level, such as --consistency-models read-committed";
-        match self.consistency_models.contains(&Consistency::Durable.into()) {
-            true => Err(CheckError::Options(message.to_owned())),
-            false => Ok(()),
-        }
+        let mut promises = self.consistency_models.iter().filter_map(|model| model.consistency());
+        promises.find(|promise| *promise <= Consistency::Durable).map_or(Ok(()), |promise| {
+            Err(CheckError::Options(format!(
+                "{promise} does not apply to transactions\nhint: name an isolation level, such as --consistency-models read-committed"
+            )))
+})
     }
 
     fn refuse_isolation_levels(&self) -> Result<(), CheckError> {
         self.consistency_models.iter().find(|model| model.consistency().is_none()).map_or(Ok(()), |level| {
             Err(CheckError::Options(format!(
-                "the isolation level {level} does not apply to this model\nhint: use --model list-append or rw-register, or check for linearizable, sequential or durable"
+                "the isolation level {level} does not apply to this model\nhint: use --model list-append or rw-register, or check for linearizable, sequential, durable or acknowledged"
             )))
         })
     }

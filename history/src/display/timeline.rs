@@ -90,7 +90,7 @@ impl Timeline {
                     .map(|error| shortened(&error.to_value(), CHARS_MAX));
                 rows.push(Row {
                     result: error.unwrap_or(row.result),
-                    node: line.other("node").map(Form::to_value),
+                    node: op.node().map(String::from),
                     ..row
                 });
                 Ok(())

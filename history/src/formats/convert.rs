@@ -12,7 +12,7 @@ use super::jepsen::line::Function;
 use super::jepsen::operations::Step;
 use super::jepsen::txn::TxnDecoder;
 use super::jsonl::Header;
-use super::{FaultNote, Form, Format, Input, Reader, Record, SOLE_KEY, Writer};
+use super::{FaultNote, Form, Format, Input, Reader, Record, SOLE_KEY, Writer, final_reads};
 use crate::display::Status;
 use crate::models::ModelKind;
 use crate::operation::{Answer, Call, Claim, ClientId, Event, OpId, Outcome};
@@ -42,6 +42,8 @@ pub fn convert(
     let mut converted =
         write_records(std::iter::from_fn(|| reader.next_record().transpose()), extra_faults, writer)?;
     converted.warnings.splice(..0, reader.warnings());
+    let is_dropped = reader.caveats().final_times != final_reads::noted(&reader.header());
+    converted.warnings.extend(is_dropped.then(|| final_reads::DROPPED.to_owned()));
     Ok(converted)
 }
 
@@ -66,6 +68,18 @@ impl Conversion<'_> {
     /// # Errors
     /// If reading or writing fails, or if the format cannot hold the model.
     pub fn run(&self, input: &Input) -> Result<Converted, FormatError> {
+        self.run_with_final_reads(input, None)
+    }
+
+    /// Like [`Conversion::run`], for a history whose final reads are not marked, and began at `from_ns`.
+    ///
+    /// # Errors
+    /// See [`Conversion::run`].
+    pub fn run_with_final_reads(
+        &self,
+        input: &Input,
+        from_ns: Option<u64>,
+    ) -> Result<Converted, FormatError> {
         let (from, mut is_created) = (input.detected_format()?, false);
         input.retrying(|input| {
             let mut create = |header: &Header| {
@@ -85,8 +99,14 @@ impl Conversion<'_> {
                 }
             };
             if is_key_value {
-                let reader = Reader::of(input)?;
-                return self.key_value(create(&reader.header())?, reader);
+                let (times, reader) = (final_reads::find(input, from_ns)?, Reader::of(input)?);
+                let mut header = reader.header();
+                // Without any mark, the last read of each key would count as final.
+                let is_kept = final_reads::note(&mut header, &times, !self.to.is_jepsen())
+                    && (from_ns.is_none() || !times.is_empty());
+                let mut converted = self.key_value(create(&header)?, reader)?;
+                converted.warnings.extend((!is_kept).then(|| final_reads::DROPPED.to_owned()));
+                return Ok(converted);
             }
             let writer = create(&Header::default())?;
             let mut converted = if is_transactional && !self.to.is_jepsen() {

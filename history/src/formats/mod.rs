@@ -10,6 +10,7 @@ mod detect;
 pub(crate) mod edn;
 pub(crate) mod error;
 pub(crate) mod etcd;
+mod final_reads;
 mod initial;
 mod input;
 pub(crate) mod jepsen;

@@ -42,7 +42,7 @@ pub(crate) trait Source {
 
     /// Returns the differences between the records and the file. Complete only at the end.
     fn caveats(&self) -> Caveats {
-        Caveats::default()
+        Caveats { final_times: super::final_reads::noted(&self.header()), ..Caveats::default() }
     }
 }
 

@@ -4,14 +4,15 @@ use std::fs::{File, OpenOptions};
 use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 
-use super::Format;
 use super::binary::write::BinaryWriter;
 use super::error::{FormatError, io_error};
 use super::jepsen::export::{Export, Shape};
 use super::jepsen::line::Line;
+use super::jepsen::losses::Losses;
 use super::jepsen::order::InOrder;
 use super::jsonl::{Header, line_of};
 use super::record::Record;
+use super::{Format, final_reads};
 
 /// Writes a file in a format.
 pub struct Writer {
@@ -19,6 +20,7 @@ pub struct Writer {
     target: Target,
     skipped_faults: usize,
     lines: usize,
+    losses: Losses,
 }
 
 enum Target {
@@ -43,15 +45,17 @@ impl Writer {
                 file.write_all(&line).map_err(|error| io_error(path, error))?;
                 Target::Jsonl(file)
             }
-            Some(shape) => {
-                Target::Foreign { file: create(path)?, order: InOrder::default(), export: Export::new(shape) }
-            }
+            Some(shape) => Target::Foreign {
+                file: create(path)?,
+                order: InOrder::default(),
+                export: Export::new(shape, final_reads::noted(header)),
+            },
             None => {
                 let detail = format!("{format} can be read, but not written");
                 return Err(FormatError::Unwritable { path: path.to_owned(), detail });
             }
         };
-        Ok(Writer { path: path.to_owned(), target, skipped_faults: 0, lines: 0 })
+        Ok(Writer { path: path.to_owned(), target, skipped_faults: 0, lines: 0, losses: Losses::default() })
     }
 
     /// Adds a record.
@@ -91,6 +95,7 @@ impl Writer {
             let detail = "this format holds only keys and transactions; jepsen and elle hold every model";
             return Err(unwritable(&self.path, detail.to_owned()));
         };
+        self.losses.add(export.shape, &line);
         let text = export.shape.print(line, self.lines).map_err(|detail| unwritable(&self.path, detail))?;
         self.lines += 1;
         file.write_all(text.as_bytes()).map_err(|error| io_error(&self.path, error))
@@ -121,7 +126,7 @@ impl Writer {
         let skipped_faults = (self.skipped_faults > 0).then(|| {
             format!("{} faults are left out: this format has no place for them", self.skipped_faults)
         });
-        Ok(skipped_faults.into_iter().collect())
+        Ok(skipped_faults.into_iter().chain(self.losses.warning()).collect())
     }
 }
 

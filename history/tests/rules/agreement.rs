@@ -18,7 +18,9 @@ fn correct_systems_keep_their_promise_and_every_weaker_one() {
         let mut valid = 0;
         for seed in 0..40 {
             let lines = history(model, kept, seed, 4, 40);
-            for promise in PROMISES.into_iter().filter(|promise| *promise <= kept) {
+            for promise in
+                PROMISES.into_iter().chain([Consistency::Acknowledged]).filter(|promise| *promise <= kept)
+            {
                 let analysis = check(&format!("{model} {promise}"), &lines);
                 let context = format!("{kept} {model} as {promise}, seed {seed}: {}", analysis.sentence);
                 assert_ne!(analysis.verdict, Verdict::Invalid, "{context}");

@@ -13,8 +13,8 @@ use crate::{check, try_check};
 ///
 /// A step is `[pN] F [ARGUMENT] [-> RESULT | fail | info | ...]`. One with `...` stays pending until a step
 /// without `F` completes it. `@NODE` makes it a final read on that node, and `#KEY` names its object.
-fn lines(script: &str) -> String {
-    let (mut lines, mut pending, mut time_ns) = (String::new(), HashMap::new(), 0);
+pub fn lines(script: &str) -> String {
+    let (mut lines, mut pending, mut time_ns) = (String::new(), HashMap::new(), 0_u64);
     for step in script.replace('\'', "\"").split(';') {
         let (mut process, mut fields, mut kind, mut result, mut call) =
             ("0", String::new(), "ok", None, vec![]);
@@ -105,15 +105,23 @@ fn the_last_final_read_of_each_node_is_binding() {
             ("read -> [] @a; p1 read -> [1] @a", "valid, 1 stale read"),
             ("read -> [1] @a; read -> [] @a", "lost element"),
             ("read -> [] @a; read info @a", "lost element"),
-            ("read -> [] @; p1 read -> [1] @", "valid, 1 stale read"),
+            ("read -> [] @; p1 read -> [1] @", "divergent replicas"),
+            ("read -> [] @; read -> [1] @", "valid, 1 stale read"),
             ("read ... @; p1 read -> [1] @; -> []", "divergent replicas"),
             ("read -> [1]; read info @a", "unknown"),
             ("read -> [1] @a; add 2 #other", "unknown"),
             ("read -> []", "lost element"),
-            ("read -> []; read -> [1]; add 2", "valid, 1 stale read"),
+            ("read -> []; read -> [1]; add 2", "unknown"),
+            ("read -> [1] @a; remove 1", "unknown"),
+            ("read -> [1] @a; add 2 info", "valid"),
             ("read info", "unknown"),
         ],
     );
+    // In a run, any client may repeat a final read.
+    let repeated = try_check("set-full", &lines("add 1; read -> [] @; p1 read -> [1] @"), |it| {
+        it.final_from_ns = Some(0)
+    });
+    assert_eq!(outcome(&repeated.unwrap()), "valid, 1 stale read");
     let script = lines("add 1; read -> []; read -> [1]");
     for (from_ns, expected) in [(0, "valid, 1 stale read"), (u64::MAX, "unknown")] {
         let analysis = try_check("set-full", &script, |pipeline| pipeline.final_from_ns = Some(from_ns));
@@ -237,7 +245,13 @@ fn queues() {
             ("dequeue info #other; drain -> [2]", "lost message"),
             ("dequeue info; dequeue -> 2; ack 2; drain -> []", "lost message"),
             ("drain info; drain -> [2]", "unknown"),
-            ("dequeue -> 2; ack 2; drain info; drain -> []", "lost message"),
+            ("dequeue -> 2; ack 2; drain info; drain -> []", "unknown"),
+            ("dequeue -> 1; ack 1; dequeue -> 2; drain -> []", "lost message"),
+            ("dequeue -> 1; ack 1; dequeue -> 2; ack 2 fail; drain -> []", "lost message"),
+            ("dequeue -> 1; ack 1; dequeue -> 2; ack 2 info; drain -> []", "valid"),
+            ("dequeue -> 1; ack; dequeue -> 2; ack 'receipt'; drain -> []", "valid"),
+            ("dequeue -> 1; ack 1; p1 drain ...; dequeue -> 2; p1 -> []", "valid"),
+            ("dequeue -> 1; ack 1; dequeue -> 2", "unknown"),
             ("drain -> [1,2,3]", "phantom message"),
             ("enqueue 3 fail; drain -> [1,2,3]", "failed enqueue visible"),
             ("dequeue -> 3; enqueue 3; drain -> [1,2]", "future message"),
@@ -336,6 +350,10 @@ fn watches() {
             ("watch 5 -> [[6,9]]", "phantom value"),
             ("put 2 fail; watch 5 -> [[6,2]]", "failed put visible"),
             ("watch 5 -> [[6,2]]; put 2 info", "future value"),
+            ("delete -> null; put 2 -> {'revision':6}; watch 7 -> [[9,null]]", "phantom delete"),
+            ("put 2 -> {'revision':6}; delete -> null; watch 6 -> [[9,null]]", "phantom delete"),
+            ("put 2 -> {'revision':7}; delete info; watch 5 -> [[6,null]]", "phantom delete"),
+            ("delete info; put 2 -> {'revision':6}; watch 6 -> [[9,null]]", "valid"),
             ("delete fail; watch 5 -> [[6,null]]", "phantom delete"),
             ("delete info; watch 5 -> [[6,null],[7,null]]", "phantom delete"),
             ("watch 5 -> [[6,null]]; delete info", "phantom delete"),
@@ -434,4 +452,74 @@ fn operations_that_do_not_fit_are_errors() {
     for (model, script) in cases {
         assert!(try_check(model, &lines(script), |_| {}).is_err(), "{model}: {script}");
     }
+}
+
+#[test]
+fn only_durable_keeps_a_write_that_was_read_and_never_acknowledged() {
+    let log = "append 1 -> {'offset':0}; append 2 info; read 0 -> [[0,1],[1,2]]";
+    for (model, script, kind) in [
+        ("set-full", "add 1; add 2 info; read -> [1,2]; read -> [1] @a", "lost element"),
+        ("counter-bounds", "add 1 info; read -> 1; add 5; read -> 5 @a", "lost add"),
+        ("counter-bounds", "add -2 info; read -> -2; read -> 0 @a", "lost add"),
+        ("log", &format!("{log}; read 0 -> [[0,1]] @a"), "lost message"),
+        ("log", &format!("{log}; append 3 -> {{'offset':1}}; read 0 -> [[0,1],[1,3]] @a"), "lost message"),
+        ("log", &format!("{log}; append 3 -> {{'offset':2}}; read 0 -> [[0,1],[2,3]] @a"), "lost message"),
+        (
+            "total-queue",
+            "enqueue 1; dequeue -> 1; ack 1; enqueue 2 info; dequeue -> 2; drain -> []",
+            "lost message",
+        ),
+    ] {
+        let [weak, durable] =
+            ["acknowledged", "durable"].map(|it| check(&format!("{model} {it}"), &lines(script)));
+        assert_eq!((weak.verdict, outcome(&durable).as_str()), (Verdict::Valid, kind), "{script}");
+        assert!(durable.sentence.contains("never ack"), "{}", durable.sentence);
+    }
+}
+
+#[test]
+fn a_write_that_no_read_looked_for_is_not_called_durable() {
+    expect("counter-bounds durable", "", &[("add 1; read -> 1; add 1", "unknown")]);
+    let cases = [
+        ("read 0 -> [[0,1]]; append 2 -> {'offset':1}", "unknown"),
+        ("append 2 -> {'offset':1}; read 1 -> [[1,2]] @a", "unknown"),
+    ];
+    expect("log", "append 1 -> {'offset':0};", &cases);
+}
+
+#[test]
+fn marks_and_nodes_count_in_any_spelling_and_on_either_line() {
+    let script = lines("add 1; read -> [] @a; read -> [1] @b");
+    let only_on = |kind: &str| {
+        let unmarked = |line: &str| line.replace("final?", "x").replace("node", "y");
+        String::from_iter(
+            script.lines().map(|line| if line.contains(kind) { line.to_owned() } else { unmarked(line) }),
+        )
+    };
+    let numeric = script.replace(r#""a""#, "1").replace(r#""b""#, "2");
+    for lines in [script.replace("final?", "final"), numeric, only_on("invoke"), only_on("ok")] {
+        assert_eq!(outcome(&check("set-full", &lines)), "divergent replicas", "{lines}");
+    }
+}
+
+#[test]
+fn pairs_are_keys_only_if_the_reads_say_so() {
+    // The first read lies beyond the sample from which the format is detected.
+    let adds = String::from_iter((0..3000).map(|element| format!("add [0,{element}] info;")));
+    let cases =
+        [("read [0,null] -> [0,[7]]", "valid"), ("read -> [[0,7]]", "valid"), ("list 5 -> [[0,7]]", "valid")];
+    expect("set-full", &adds, &cases);
+    let cases = [("drain [2,null] -> [2,[6]]", "valid"), ("drain [2,null] -> [2,[]]", "lost message")];
+    expect("total-queue", "enqueue [1,5]; enqueue [2,6]; dequeue [1,null] -> [1,5]; ack [1,5];", &cases);
+    expect("counter-bounds", "add [1,5]; add [2,6];", &[("read [1,null] -> [1,5]", "valid")]);
+    let cases = [("generate #b -> 4", "valid"), ("generate #a -> 4", "duplicate id")];
+    expect("unique-ids", "generate #a -> 4;", &cases);
+}
+
+#[test]
+fn a_final_read_may_hold_half_a_million_messages() {
+    let messages =
+        Vec::from_iter((1_000_000..1_500_000).map(|offset| format!("[{offset},{offset}]"))).join(",");
+    let analysis = check("log", &lines(&format!("read 0 -> [{messages}] @a")));
+    assert_eq!((analysis.violations[0].kind, analysis.violations[0].count), ("phantom message", 500_000));
 }

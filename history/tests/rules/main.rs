@@ -2,6 +2,7 @@
 
 mod agreement;
 mod cases;
+mod oracle;
 mod simulation;
 
 use std::io::Write;

@@ -75,7 +75,7 @@ pub struct Options {
     #[arg(long, value_name = "BOOL", help_heading = "Checking")]
     #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
     pub require_coverage: Option<bool>,
-    /// The system's promise: linearizable, sequential or durable for keys, sets, logs and counters; for
+    /// The system's promise: linearizable, sequential, durable or acknowledged for keys, sets, logs and counters; for
     /// transactions an isolation level, such as snapshot-isolation [default: see docs/workloads.md]
     #[arg(long, value_name = "MODELS", value_delimiter = ',', help_heading = "Checking")]
     pub consistency_models: Vec<ConsistencyModel>,

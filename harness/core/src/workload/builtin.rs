@@ -32,7 +32,7 @@ type ModelKindOf = fn() -> ModelKind;
 pub enum ConsistencyOptions {
     /// None: its rules are fixed.
     Fixed,
-    /// Linearizable, sequential or durable.
+    /// Linearizable, sequential, durable or acknowledged.
     Objects,
     /// Isolation levels.
     Isolation,

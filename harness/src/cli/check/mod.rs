@@ -74,7 +74,8 @@ Models (docs/checking.md, docs/models.md):
 Consistency models (-c), for key-value, set, counter, queue and log histories:
   linearizable              one order that keeps real time
   sequential                durable, and one order that keeps each client's order
-  durable                   reads may be stale, but no acknowledged write is lost
+  durable                   no write that was acknowledged or read is lost
+  acknowledged              reads may be stale, but no acknowledged write is lost
 
 Exit codes: 0 valid, 10 invalid, 15 an availability requirement is not met, 11 unknown, 3 a file is missing or \
 damaged, 2 a flag is wrong or a key does not occur. For several files, the first of 10, 15, 11, 3, 2, 0 that applies.")]

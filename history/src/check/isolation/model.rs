@@ -128,7 +128,7 @@ impl Default for ConsistencyModel {
 impl From<Consistency> for ConsistencyModel {
     fn from(consistency: Consistency) -> Self {
         let (level, order) = match consistency {
-            Consistency::Durable => (Level::ReadCommitted, Order::Data),
+            Consistency::Acknowledged | Consistency::Durable => (Level::ReadCommitted, Order::Data),
             Consistency::Sequential => (Level::Serializable, Order::Process),
             Consistency::Linearizable => (Level::Serializable, Order::Realtime),
         };

@@ -99,6 +99,7 @@ impl Rules for Logs {
         at: Witness,
         findings: &mut Findings,
     ) -> Result<(), String> {
+        log.has_tentative_reads = self.promise < Consistency::Durable;
         match (op.function, op.ok()) {
             (Function::Append, _) => log.write(&TERMS, op, Some(&op.argument), at, findings),
             (Function::Read, Some(result)) => {
@@ -110,7 +111,10 @@ impl Rules for Logs {
         }
     }
 
-    fn finish(&mut self, log: Sequence, finals: Finals, findings: &mut Findings) -> Coverage {
+    fn finish(&mut self, mut log: Sequence, finals: Finals, findings: &mut Findings) -> Coverage {
+        if log.has_tentative_reads {
+            log.settle_reads(&TERMS, finals, findings);
+        }
         let (binding, horizon) = (finals.binding(log.reads()), log.horizon());
         check_end(&log, &binding, finals.noun(), findings);
         log.check_origins(&TERMS, findings);
@@ -131,13 +135,21 @@ impl Rules for Logs {
                 None => {}
             }
         }
+        let is_unchecked = log.entries.iter().any(|Entry { at, action }| match action {
+            Action::Write { value: Some(id), position: Some(offset), .. } => {
+                !is_read[id.index()]
+                    && !binding.iter().any(|(read, (from, _))| from <= offset && at.precedes(read))
+            }
+            _ => false,
+        });
         Coverage::of(is_read.into_iter().filter(|is_read| *is_read).count())
             .requiring_final_read(!log.slots.is_empty() && binding.is_empty(), self.promise)
+            .requiring_later_read(is_unchecked, self.promise)
     }
 
     fn summary(&self, logs: usize, observed: usize) -> String {
         let (messages, logs) = (counted(observed, "message"), counted(logs, "log"));
-        format!("the history of {messages} in {logs} is {}", self.promise)
+        format!("the history of {messages} in {logs} is {}", self.promise.adjective())
     }
 }
 
@@ -166,10 +178,7 @@ fn check_end(log: &Sequence, binding: &[(&Witness, (i64, &[Event]))], noun: &str
                 format!("the {noun} {read} lacks {}, but {other} has it", message())
             }),
             None => findings.violation("lost message", &[append, claim, read], || {
-                let proof = match claim.id == append.id {
-                    true => "was acknowledged".to_owned(),
-                    false => format!("was read by {claim}"),
-                };
+                let proof = append.describe_proof(claim);
                 format!("{}, {proof}, but the {noun} {read} lacks it", message())
             }),
         }

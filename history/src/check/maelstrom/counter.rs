@@ -96,6 +96,9 @@ impl Rules for Bounds {
                 findings.permit("stale read", 1);
             }
         }
+        if promise >= Consistency::Durable && is_end_known {
+            counter.check_read_adds(&binding, bounds, finals.noun(), findings);
+        }
         let plausible = Vec::from_iter(binding.iter().filter(|(read, value)| bounds(read).contains(value)));
         for (read, value) in &plausible {
             let mut earlier = plausible.iter().filter(|(other, _)| other.precedes(read));
@@ -115,8 +118,13 @@ impl Rules for Bounds {
                 counter.check_growth(findings);
             }
         }
-        let is_written = counter.adds.iter().any(|(add, _)| is_acknowledged(add));
-        Coverage::of(counter.reads.len()).requiring_final_read(is_written && binding.is_empty(), promise)
+        let is_written = counter.adds.iter().any(|(add, _)| add.has_succeeded());
+        let is_unchecked = binding.last().is_some_and(|(last, _)| {
+            counter.adds.iter().any(|(add, _)| add.has_succeeded() && !add.precedes(last))
+        });
+        Coverage::of(counter.reads.len())
+            .requiring_final_read(is_written && binding.is_empty(), promise)
+            .requiring_later_read(is_unchecked, promise)
     }
 
     fn summary(&self, counters: usize, reads: usize) -> String {
@@ -219,8 +227,46 @@ impl Counter {
     }
 
     fn acknowledged(&self) -> Totals {
-        let adds = self.adds.iter().filter(|(add, _)| is_acknowledged(add));
+        let adds = self.adds.iter().filter(|(add, _)| add.has_succeeded());
         Totals::new(adds.map(|(add, delta)| (add.returned_ns, *delta)))
+    }
+
+    /// Checks that the binding reads keep the unacknowledged adds that earlier reads showed. However stale a read
+    /// is, what it has beyond all acknowledged adds of one sign comes from unacknowledged adds of that sign.
+    fn check_read_adds(
+        &self,
+        binding: &[(&Witness, i128)],
+        bounds: impl Fn(&Witness) -> RangeInclusive<i128>,
+        noun: &str,
+        findings: &mut Findings,
+    ) {
+        let acknowledged = self.adds.iter().filter(|(add, _)| add.has_succeeded());
+        let acknowledged = Totals::new(acknowledged.map(|(add, delta)| (add.invoked_ns, *delta)));
+        let (attempted, mut excesses) = (self.attempted(), [Horizon::default(), Horizon::default()]);
+        for (read, value) in self.reads() {
+            let ([low, high], [min, max]) =
+                (acknowledged.before(read.returned_ns), attempted.before(read.returned_ns));
+            if (min..=max).contains(&value) && !(low..=high).contains(&value) {
+                excesses[usize::from(value > high)].raise(((low - value).max(value - high), value), read);
+            }
+        }
+        let contradiction = |(read, value): &(&Witness, i128)| {
+            let bounds = Some(bounds(read)).filter(|bounds| bounds.contains(value))?;
+            let mut margins = excesses.iter().zip([bounds.end() - value, value - bounds.start()]);
+            margins.find_map(|(excesses, margin)| {
+                excesses.before(read).filter(|((excess, _), _)| *excess > margin)
+            })
+        };
+        let is_kept = binding.iter().any(|it| bounds(it.0).contains(&it.1) && contradiction(it).is_none());
+        for last @ (read, value) in binding {
+            let Some(((_, seen), earlier)) = contradiction(last) else { continue };
+            let kind = if is_kept { "divergent replicas" } else { "lost add" };
+            findings.violation(kind, &[read, earlier], || {
+                let shown =
+                    format!("the read {earlier} returned {seen}, with an add that was never acknowledged");
+                format!("{shown}, but the {noun} {read} returned {value}, without it")
+            });
+        }
     }
 
     /// Checks that a process reads at least its previous read plus its own adds since. No delta is negative.
@@ -232,7 +278,7 @@ impl Counter {
             floor: i128,
         }
         let mut sessions: FxHashMap<u32, Session<'_>> = FxHashMap::default();
-        let mut adds = self.adds.iter().filter(|(add, _)| is_acknowledged(add)).peekable();
+        let mut adds = self.adds.iter().filter(|(add, _)| add.has_succeeded()).peekable();
         for (read, value) in self.reads() {
             while let Some((add, delta)) = adds.next_if(|(add, _)| add.returned_ns < read.returned_ns) {
                 let session = sessions.entry(add.client).or_default();
@@ -291,10 +337,6 @@ impl Totals {
         let count = self.0.partition_point(|(other_ns, _)| *other_ns < time_ns);
         self.0[..count].last().map_or([0; 2], |(_, sums)| *sums)
     }
-}
-
-fn is_acknowledged(add: &Witness) -> bool {
-    add.returned_ns != u64::MAX
 }
 
 fn span(range: &RangeInclusive<i128>) -> String {

@@ -20,8 +20,8 @@ pub(super) enum Marking {
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Finals {
     pub(super) marking: Marking,
-    /// Whether each process stays with one node, as in Maelstrom. If not, a final read that names no node may
-    /// repeat any such read that ended before it.
+    /// Whether each process stays with one node, as in Jepsen and Maelstrom. In a run of Ordeal, a final read that
+    /// names no node may repeat any such read that ended before it.
     pub(super) has_sticky_processes: bool,
 }
 

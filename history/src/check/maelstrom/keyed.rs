@@ -60,6 +60,13 @@ impl Coverage {
         let is_inconclusive = is_missing && promise < Consistency::Linearizable;
         Coverage { unknown_reason: is_inconclusive.then_some(NO_FINAL_READ), ..self }
     }
+
+    /// Reports unknown if an acknowledged write came too late for every final read.
+    pub(super) fn requiring_later_read(self, is_missing: bool, promise: Consistency) -> Coverage {
+        let reason = "no final read looked for some acknowledged writes, so their loss would go unnoticed";
+        let reason = (is_missing && promise < Consistency::Linearizable).then_some(reason);
+        Coverage { unknown_reason: self.unknown_reason.or(reason), ..self }
+    }
 }
 
 pub(super) struct Keyed<R: Rules> {
@@ -77,7 +84,7 @@ impl<R: Rules + 'static> Keyed<R> {
             rules,
             objects: Table::default(),
             final_from_ns: pipeline.final_from_ns,
-            has_sticky_processes: pipeline.model.is_maelstrom(),
+            has_sticky_processes: pipeline.model.is_maelstrom() || pipeline.final_from_ns.is_none(),
             mark: None,
         })
     }
@@ -87,8 +94,8 @@ impl<R: Rules + 'static> Keyed<R> {
 const KEY_CHARS: usize = 60;
 
 impl<R: Rules> Checker for Keyed<R> {
-    fn add(&mut self, op: &Op, line: &Line, at: Witness, findings: &mut Findings) -> Result<(), String> {
-        self.mark = self.mark.max((at.is_final || line.other("final?").is_some()).then_some(at.is_final));
+    fn add(&mut self, op: &Op, _: &Line, at: Witness, findings: &mut Findings) -> Result<(), String> {
+        self.mark = self.mark.max(op.final_mark);
         let id = self.objects.id(op.key.as_ref().unwrap_or(&Form::Nil));
         let (name, object) = &mut self.objects[id];
         if let (None, Some(key)) = (&name, &op.key) {

@@ -38,7 +38,7 @@ use super::{Analysis, Budget, CheckError, Pipeline};
 use crate::display::{Excerpts, Status, counted, is_or_are, moment};
 use crate::formats::jepsen::line::Line;
 use crate::formats::jepsen::operations::Op;
-use crate::formats::{Form, Remarks};
+use crate::formats::{Form, FormatError, Input, Remarks};
 use crate::history::History;
 use crate::models::ModelKind;
 use crate::operation::{Answer, Call, Claim, Outcome};
@@ -95,13 +95,23 @@ pub(super) fn check(pipeline: &Pipeline) -> Result<(Analysis, Remarks), CheckErr
         let message = format!("the model {} takes no --initial\nhint: leave it out", pipeline.model);
         return Err(CheckError::Options(message));
     }
+    let (analysis, remarks, keys) = pipeline.input.retrying(|input| apply_rules(pipeline, input))?;
+    pipeline.require_keys(keys.into_iter())?;
+    Ok((analysis, remarks))
+}
+
+/// Reads the history once. If keys are selected, also returns all that occur.
+fn apply_rules(
+    pipeline: &Pipeline,
+    input: &Input,
+) -> Result<(Analysis, Remarks, BTreeSet<String>), FormatError> {
     let mut checker = checker(pipeline);
     let (mut findings, mut counts) = (Findings::default(), Counts::default());
     let (mut nodes, mut keys) = (FxHashSet::default(), BTreeSet::new());
     // For each node, a final read that failed, or `None` once one has succeeded.
     let mut unread: BTreeMap<Option<Rc<str>>, Option<Witness>> = BTreeMap::new();
     // A put returns its revision. Only for transactions does the reader not take that for the value written.
-    let remarks = pipeline.input.scan(pipeline.model == ModelKind::Watch, |op, line| {
+    let remarks = input.scan(pipeline.model == ModelKind::Watch, |op, line| {
         if !pipeline.keys.is_empty() {
             let Some(key) = op.key.as_ref().map(Form::to_value) else { return Ok(()) };
             let is_selected = pipeline.selects(&key);
@@ -116,25 +126,24 @@ pub(super) fn check(pipeline: &Pipeline) -> Result<(Analysis, Remarks), CheckErr
             Status::Failed => &mut counts.failed,
             Status::Unknown => &mut counts.unknown,
         } += 1;
-        let at = Witness::of(op, line, &mut nodes);
+        let at = Witness::of(op, &mut nodes);
         if at.is_final {
             let failure = unread.entry(at.node.clone()).or_insert_with(|| Some(at.clone()));
             failure.take_if(|_| op.status == Status::Ok);
         }
         checker.add(op, line, at, &mut findings).map_err(|detail| format!("{}: {detail}", pipeline.model))
     })?;
-    pipeline.require_keys(keys.into_iter())?;
     let mut conclusion = checker.finish(&mut findings);
     for read in unread.values().flatten() {
         let sentence = || format!("the final read {read} never succeeded");
-        if is_maelstrom {
+        if pipeline.model.is_maelstrom() {
             findings.strict("failed final read", &[read], sentence);
         } else {
             conclusion.warnings.push(sentence());
         }
     }
     let analysis = findings.into_analysis(conclusion, pipeline.strictness == Strictness::Strict);
-    Ok((Analysis { counts, ..analysis }, remarks))
+    Ok((Analysis { counts, ..analysis }, remarks, keys))
 }
 
 /// Turns the errors `key-does-not-exist` and `precondition-failed` into observations of the key, and returns
@@ -174,7 +183,7 @@ fn checker(pipeline: &Pipeline) -> Box<dyn Checker> {
         ModelKind::PnCounter => Keyed::boxed(counter::Sums, pipeline),
         ModelKind::SetFull => Keyed::boxed(set::Sets::new(promise), pipeline),
         ModelKind::Log => Keyed::boxed(append_log::Logs::new(promise), pipeline),
-        ModelKind::TotalQueue => Keyed::boxed(queue::Queues::default(), pipeline),
+        ModelKind::TotalQueue => Keyed::boxed(queue::Queues::new(promise), pipeline),
         ModelKind::CounterBounds => Keyed::boxed(counter::Bounds { promise }, pipeline),
         ModelKind::FencedLock => Keyed::boxed(lock::Locks, pipeline),
         ModelKind::Watch => Keyed::boxed(watch::Watches, pipeline),
@@ -207,7 +216,7 @@ struct Witness {
 }
 
 impl Witness {
-    fn of(op: &Op, line: &Line, nodes: &mut FxHashSet<Rc<str>>) -> Witness {
+    fn of(op: &Op, nodes: &mut FxHashSet<Rc<str>>) -> Witness {
         let shared = |name: &str| {
             nodes.get(name).cloned().unwrap_or_else(|| {
                 let name = Rc::from(name);
@@ -218,16 +227,29 @@ impl Witness {
         Witness {
             id: op.id,
             client: op.client,
-            node: line.other("node").and_then(Form::name).map(shared),
+            node: op.node().as_deref().map(shared),
             invoked_ns: op.invoked_ns.unwrap_or_default(),
             returned_ns: op.ok().and(op.returned_ns).unwrap_or(u64::MAX),
-            is_final: line.other("final?") == Some(&Form::Bool(true)) || function(op) == "final-read",
+            is_final: op.final_mark == Some(true),
         }
     }
 
     /// Whether it succeeded before `other` began.
     fn precedes(&self, other: &Witness) -> bool {
         self.returned_ns < other.invoked_ns
+    }
+
+    fn has_succeeded(&self) -> bool {
+        self.returned_ns != u64::MAX
+    }
+
+    /// Says why this write must stay. `proof` is the write itself, or a read that showed it.
+    fn describe_proof(&self, proof: &Witness) -> String {
+        match (proof.id == self.id, self.has_succeeded()) {
+            (true, _) => "was acknowledged".to_owned(),
+            (false, true) => format!("was read by {proof} and acknowledged"),
+            (false, false) => format!("was never acknowledged, yet it was read by {proof}"),
+        }
     }
 }
 

@@ -2,18 +2,27 @@
 //! nothing else may. Equal messages form a multiset. Duplicates and reordering are only counted.
 //!
 //! If no `ack` in the history succeeds, a dequeue removes its message, so one whose reply was lost explains a
-//! missing message. Otherwise the queue must deliver that message again.
+//! missing message. Otherwise a message stays until it is acked or drained, however often it is dequeued.
+
+use rustc_hash::FxHashMap;
 
 use super::finals::Finals;
 use super::index::{Horizon, Id, Table};
 use super::keyed::{Coverage, Rules};
 use super::{Findings, Witness, counted, elements, function, unexpected};
+use crate::check::Consistency;
 use crate::display::Status;
 use crate::formats::jepsen::operations::Op;
 
-#[derive(Default)]
 pub(super) struct Queues {
     has_acks: bool,
+    promise: Consistency,
+}
+
+impl Queues {
+    pub(super) fn new(promise: Option<Consistency>) -> Queues {
+        Queues { has_acks: false, promise: promise.unwrap_or(Consistency::Durable) }
+    }
 }
 
 #[derive(Default)]
@@ -25,6 +34,8 @@ pub(super) struct Queue {
     arrivals: Vec<(Id, Witness, bool)>,
     /// The successful drain that began last.
     drain: Option<Witness>,
+    /// The message that each client dequeued last.
+    held: FxHashMap<u32, Id>,
     unknown_dequeues: usize,
     has_unknown_drain: bool,
 }
@@ -36,6 +47,11 @@ struct Message {
     /// The enqueues that did not fail.
     attempts: usize,
     dequeued: usize,
+    last_dequeue: Option<Witness>,
+    /// The acks that did not fail.
+    acks: usize,
+    /// Whether an enqueue succeeded.
+    is_enqueued: bool,
     /// Its occurrences in all drains together, and the most in one.
     drained: usize,
     drained_max: usize,
@@ -55,9 +71,20 @@ impl Rules for Queues {
                 let id = queue.messages.id(&op.result);
                 queue.arrive(id, &at, true);
                 queue.messages[id].dequeued += 1;
+                queue.held.insert(at.client, id);
+                queue.messages[id].last_dequeue = Some(at);
             }
             ("dequeue", status) => queue.unknown_dequeues += usize::from(status == Status::Unknown),
-            ("ack", status) => self.has_acks |= status == Status::Ok,
+            ("ack", Status::Failed) => {}
+            ("ack", status) => {
+                self.has_acks |= status == Status::Ok;
+                // An ack may name a receipt, or nothing, instead of its message.
+                let named =
+                    Some(queue.messages.id(&op.argument)).filter(|id| queue.messages[*id].dequeued > 0);
+                if let Some(id) = named.or_else(|| queue.held.get(&at.client).copied()) {
+                    queue.messages[id].acks += 1;
+                }
+            }
             ("drain", Status::Ok) => {
                 let mut ids =
                     Vec::from_iter(elements(&op.result)?.iter().map(|value| queue.messages.id(value)));
@@ -79,10 +106,7 @@ impl Rules for Queues {
 
     fn finish(&mut self, queue: Queue, _: Finals, findings: &mut Findings) -> Coverage {
         queue.check_arrivals(findings);
-        Coverage {
-            observed: queue.arrivals.len(),
-            unknown_reason: queue.check_losses(self.has_acks, findings),
-        }
+        Coverage { observed: queue.arrivals.len(), unknown_reason: queue.check_losses(self, findings) }
     }
 
     fn summary(&self, queues: usize, messages: usize) -> String {
@@ -95,6 +119,7 @@ impl Queue {
         let id = self.messages.id(&op.argument);
         if status == Status::Ok {
             self.enqueues.push((id, at.clone()));
+            self.messages[id].is_enqueued = true;
         }
         let (message, is_attempt) = (&mut self.messages[id], status != Status::Failed);
         let is_first = message.enqueue.as_ref().is_none_or(|other| at.invoked_ns < other.invoked_ns);
@@ -143,16 +168,39 @@ impl Queue {
         }
     }
 
-    /// Reports the acknowledged messages that never arrived, or returns why they may still exist.
-    fn check_losses(&self, has_acks: bool, findings: &mut Findings) -> Option<&'static str> {
-        let mut arrived = Vec::from_iter(self.messages.iter().map(|(_, it)| it.dequeued + it.drained));
+    /// Returns the messages that entered the queue and are not accounted for, each with the operation that proves
+    /// the former.
+    fn missing(&self, rules: &Queues) -> Vec<(Id, &Witness)> {
+        let accounted = |message: &Message| {
+            // A drain cannot see a message that a consumer takes meanwhile.
+            let is_in_flight = message
+                .last_dequeue
+                .as_ref()
+                .zip(self.drain.as_ref())
+                .is_some_and(|(dequeue, drain)| !dequeue.precedes(drain));
+            let taken_max = if rules.has_acks && !is_in_flight { message.acks } else { usize::MAX };
+            message.dequeued.min(taken_max) + message.drained
+        };
+        let mut accounted = Vec::from_iter(self.messages.iter().map(|(_, message)| accounted(message)));
+        let only_dequeued = self
+            .messages
+            .iter()
+            .filter(|(_, it)| rules.promise >= Consistency::Durable && it.attempts > 0 && !it.is_enqueued);
+        let only_dequeued =
+            only_dequeued.filter_map(|(id, message)| Some((id, message.last_dequeue.as_ref()?)));
         let mut missing = Vec::new();
-        for (id, enqueue) in &self.enqueues {
-            match &mut arrived[id.index()] {
-                0 => missing.push((*id, enqueue)),
+        for (id, proof) in self.enqueues.iter().map(|(id, enqueue)| (*id, enqueue)).chain(only_dequeued) {
+            match &mut accounted[id.index()] {
+                0 => missing.push((id, proof)),
                 count => *count -= 1,
             }
         }
+        missing
+    }
+
+    /// Reports the missing messages, or returns why they may still exist.
+    fn check_losses(&self, rules: &Queues, findings: &mut Findings) -> Option<&'static str> {
+        let (mut missing, has_acks) = (self.missing(rules), rules.has_acks);
         if missing.is_empty() {
             return None;
         }
@@ -164,7 +212,7 @@ impl Queue {
             findings.permit("unanswered dequeue", missing.len());
             return None;
         }
-        if self.has_unknown_drain && !has_acks {
+        if self.has_unknown_drain {
             return Some("a drain with an unknown outcome may have taken the missing messages");
         }
         missing.retain(|(_, enqueue)| enqueue.precedes(drain));
@@ -172,8 +220,16 @@ impl Queue {
             return Some("the missing messages may have been enqueued after the last drain");
         }
         for (id, enqueue) in &missing[losses_allowed..] {
-            findings.violation("lost message", &[enqueue, drain], || {
+            let message = &self.messages[*id];
+            let unacked =
+                message.last_dequeue.as_ref().filter(|_| has_acks && message.acks < message.dequeued);
+            findings.violation("lost message", &[enqueue, drain, unacked.unwrap_or(drain)], || {
                 let name = self.messages.name(*id);
+                if let Some(dequeue) = unacked {
+                    return format!(
+                        "{name} was dequeued by {dequeue} and never acked, but the drain {drain} lacks it"
+                    );
+                }
                 let lost =
                     format!("{name}, enqueued by {enqueue}, was neither dequeued nor in the drain {drain}");
                 match losses_allowed {

@@ -3,7 +3,8 @@
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
 
-use super::{Checker, Findings, Witness, brief, briefs, counted, function, is_or_are, unexpected};
+use super::index::Table;
+use super::{Checker, Findings, Witness, brief, briefs, counted, function, is_or_are, on_key, unexpected};
 use crate::check::Analysis;
 use crate::check::report::Verdict;
 use crate::formats::Form;
@@ -47,8 +48,9 @@ fn is_echo(result: &Form, payload: &Form) -> bool {
     result.equals(payload) || (is_reply && !payload.is_nil() && result.get("echo").equals(payload))
 }
 
+/// The first operation that got each id, by key.
 #[derive(Default)]
-pub(super) struct UniqueIds(HashMap<String, Witness>);
+pub(super) struct UniqueIds(Table<HashMap<String, Witness>>);
 
 impl Checker for UniqueIds {
     fn add(&mut self, op: &Op, _: &Line, at: Witness, findings: &mut Findings) -> Result<(), String> {
@@ -56,17 +58,21 @@ impl Checker for UniqueIds {
             return Err(unexpected(op, "generate"));
         }
         let Some(id) = op.ok() else { return Ok(()) };
-        match self.0.entry(format!("{id:#}")) {
+        let key = self.0.id(op.key.as_ref().unwrap_or(&Form::Nil));
+        match self.0[key].entry(format!("{id:#}")) {
             Entry::Vacant(entry) => drop(entry.insert(at)),
             Entry::Occupied(first) => findings.violation("duplicate id", &[&at, first.get()], || {
-                format!("{at} got the id {}, which {} had got before", brief(id), first.get())
+                let sentence = format!("{at} got the id {}, which {} had got before", brief(id), first.get());
+                on_key(op.key.as_ref().map(brief).as_deref(), sentence)
             }),
         }
         Ok(())
     }
 
     fn finish(&mut self, _: &mut Findings) -> Analysis {
-        let count = self.0.len();
-        Analysis::new(Verdict::Valid, &format!("{} {} unique", counted(count, "id"), is_or_are(count)))
+        let count = self.0.iter().map(|(_, ids)| ids.len()).sum();
+        let scope = if self.0.len() > 1 { " within their keys" } else { "" };
+        let reason = format!("{} {} unique{scope}", counted(count, "id"), is_or_are(count));
+        Analysis { keys: self.0.len().max(1), ..Analysis::new(Verdict::Valid, &reason) }
     }
 }

@@ -6,8 +6,9 @@
 
 use std::collections::hash_map;
 
-use rustc_hash::FxHashMap;
+use rustc_hash::{FxHashMap, FxHashSet};
 
+use super::finals::Finals;
 use super::index::{Horizon, Id, Table};
 use super::{Findings, Witness, brief, elements, integer};
 use crate::display::Status;
@@ -38,6 +39,8 @@ pub(super) struct Sequence {
     pub(super) entries: Vec<Entry>,
     /// The first claim on each position.
     pub(super) slots: FxHashMap<i64, Slot>,
+    /// Whether reads make their claims only in [`Sequence::settle_reads`].
+    pub(super) has_tentative_reads: bool,
 }
 
 pub(super) struct Entry {
@@ -61,6 +64,8 @@ pub(super) struct Item {
     pub(super) write: Option<(usize, Status)>,
     /// The first claim on it.
     pub(super) claim: Option<(i64, usize)>,
+    /// The first read that has it, even if that makes no claim.
+    first_read: Option<(i64, usize)>,
 }
 
 pub(super) struct Slot {
@@ -144,7 +149,14 @@ impl Sequence {
         }
         let entry = self.entries.len();
         self.entries.push(Entry { at, action: Action::Read { from, events: Box::default() } });
-        events.iter().for_each(|event| self.claim(terms, *event, entry, findings));
+        for &(position, value) in &events {
+            if let Some(id) = value {
+                self.values[id].first_read.get_or_insert((position, entry));
+            }
+            if !self.has_tentative_reads {
+                self.claim(terms, (position, value), entry, findings);
+            }
+        }
         if let Some(detail) = describe_reordering(terms, from, &events) {
             let at = self.at(entry);
             findings
@@ -157,10 +169,32 @@ impl Sequence {
         Ok(())
     }
 
+    /// Makes the claims of tentative reads. An unacknowledged write may be undone and its position reused, so
+    /// the reads forget it unless a binding one has it at the same position.
+    pub(super) fn settle_reads(&mut self, terms: &Terms, finals: Finals, findings: &mut Findings) {
+        let binding = FxHashSet::from_iter(finals.binding(self.reads()).iter().map(|(read, _)| read.id));
+        let mut order = Vec::from_iter(
+            (0..self.entries.len()).map(|entry| (!binding.contains(&self.at(entry).id), entry)),
+        );
+        order.sort_unstable();
+        for (is_tentative, entry) in order {
+            let Action::Read { from, events } = &self.entries[entry].action else { continue };
+            let is_kept = |(position, id): &Event| {
+                id.filter(|_| is_tentative).map(|id| &self.values[id]).is_none_or(|item| {
+                    matches!(item.write, Some((_, Status::Ok)))
+                        || item.claim.is_some_and(|(kept, _)| kept == *position)
+                })
+            };
+            let (from, events) = (*from, Box::from_iter(events.iter().copied().filter(is_kept)));
+            events.iter().for_each(|event| self.claim(terms, *event, entry, findings));
+            self.entries[entry].action = Action::Read { from, events };
+        }
+    }
+
     /// Checks that every value that was read has a write that can explain it.
     pub(super) fn check_origins(&self, terms: &Terms, findings: &mut Findings) {
         for (id, item) in self.values.iter() {
-            let Some((position, claim)) = item.claim else { continue };
+            let Some((position, claim)) = item.first_read else { continue };
             let read = self.at(claim);
             let has = || {
                 let name = self.values.name(id);

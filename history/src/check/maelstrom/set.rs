@@ -4,6 +4,7 @@
 //! An element is known once its add is acknowledged or a read has it. From then on it must be present until a
 //! remove is invoked, and once it is known to be removed it must stay absent. The promise says who is held to
 //! that: the final reads (durable), each process by its own knowledge (sequential), or every read (linearizable).
+//! Under `acknowledged`, only a final read makes an element known whose add was not acknowledged.
 //!
 //! For adds and atomic reads, the linearizable rules are complete. Reads that form a chain sort all operations
 //! into levels, and an order exists unless an operation ends before one of a lower level begins.
@@ -68,7 +69,7 @@ struct Element {
     remove: Option<usize>,
     failed_add: Option<usize>,
     is_added_twice: bool,
-    /// The first acknowledged remove that began after the add was acknowledged.
+    /// The first acknowledged remove that began after the element was known.
     removed: Option<usize>,
     /// The first completion that proves that it was added.
     confirmed: Option<usize>,
@@ -200,10 +201,7 @@ impl Sets {
                 }
                 _ if may_be_removed => {}
                 _ => findings.violation("lost element", &[add, confirmed, read], || {
-                    let proof = match confirmed.id == add.id {
-                        true => "was acknowledged".to_owned(),
-                        false => format!("was read by {confirmed}"),
-                    };
+                    let proof = add.describe_proof(confirmed);
                     format!("{}, added by {add}, {proof}, but the {noun} {read} lacks it", name())
                 }),
             }
@@ -274,7 +272,9 @@ impl Rules for Sets {
                 for value in values {
                     let id = set.elements.id(value);
                     let element = &mut set.elements[id];
-                    element.confirmed.get_or_insert(entry);
+                    if self.promise >= Consistency::Durable {
+                        element.confirmed.get_or_insert(entry);
+                    }
                     element.first_read.get_or_insert(entry);
                     if element.last_read.replace(entry) == Some(entry) {
                         let sentence =
@@ -293,7 +293,10 @@ impl Rules for Sets {
         Ok(())
     }
 
-    fn finish(&mut self, set: Set, finals: Finals, findings: &mut Findings) -> Coverage {
+    fn finish(&mut self, mut set: Set, finals: Finals, findings: &mut Findings) -> Coverage {
+        if self.promise < Consistency::Durable {
+            set.confirm_by_final_reads(finals);
+        }
         let binding = finals.binding(set.reads());
         self.check_origins(&set, findings);
         let is_lost = self.check_end(&set, &binding, finals.noun(), findings);
@@ -314,7 +317,10 @@ impl Rules for Sets {
             observed += usize::from(is_read_later || element.first_read.is_some());
             self.reused += usize::from(element.is_added_twice && element.remove.is_some());
         }
-        Coverage::of(observed).requiring_final_read(is_written && binding.is_empty(), self.promise)
+        let is_unchecked = !self.is_maelstrom && set.has_unchecked_write(&binding);
+        Coverage::of(observed)
+            .requiring_final_read(is_written && binding.is_empty(), self.promise)
+            .requiring_later_read(is_unchecked, self.promise)
     }
 
     fn summary(&self, sets: usize, observed: usize) -> String {
@@ -326,7 +332,7 @@ impl Rules for Sets {
             );
         }
         let (elements, sets) = (counted(observed, "element"), counted(sets, "set"));
-        format!("the history of {elements} in {sets} is {}", self.promise)
+        format!("the history of {elements} in {sets} is {}", self.promise.adjective())
     }
 
     fn annotate(&mut self, analysis: &mut Analysis) {
@@ -360,6 +366,32 @@ impl Set {
         })
     }
 
+    fn confirm_by_final_reads(&mut self, finals: Finals) {
+        let reads =
+            self.entries.iter().enumerate().filter_map(|(entry, Entry { at, action })| match action {
+                Action::Read { ids, .. } => Some((at, (entry, ids))),
+                _ => None,
+            });
+        for (_, (entry, ids)) in finals.binding(reads) {
+            for id in ids {
+                let confirmed = self.elements[*id].confirmed.get_or_insert(entry);
+                *confirmed = entry.min(*confirmed);
+            }
+        }
+    }
+
+    /// Whether a write was acknowledged too late for the last binding read to show its loss.
+    fn has_unchecked_write(&self, binding: &[(&Witness, &[Id])]) -> bool {
+        let Some((last, ids)) = binding.last() else { return false };
+        let mut members = Members::new(self.elements.len());
+        members.select(ids);
+        self.entries.iter().filter(|entry| !entry.at.precedes(last)).any(|entry| match entry.action {
+            Action::Add(id, Status::Ok) => !members.contains(id),
+            Action::Remove(id, Status::Ok) => members.contains(id),
+            _ => false,
+        })
+    }
+
     /// Returns whichever was invoked first: `other`, or the operation `at` that is being added.
     fn earlier(&self, other: Option<usize>, at: &Witness) -> Option<usize> {
         other.filter(|other| self.at(*other).invoked_ns < at.invoked_ns).or(Some(self.entries.len()))
@@ -382,7 +414,7 @@ impl Set {
     fn note_remove(&mut self, op: &Op, at: &Witness) -> Id {
         let (id, entry) = (self.elements.id(&op.argument), self.entries.len());
         let first = self.earlier(self.elements[id].remove, at);
-        let is_after_add = self.elements[id].add.is_some_and(|add| self.at(add).precedes(at));
+        let is_after_add = self.elements[id].confirmed.is_some_and(|proof| self.at(proof).precedes(at));
         let element = &mut self.elements[id];
         if op.status != Status::Failed {
             element.remove = first;

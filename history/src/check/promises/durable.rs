@@ -1,4 +1,4 @@
-//! The rules of the promise `durable` for one key.
+//! The rules of the promises `acknowledged` and `durable` for one key.
 //!
 //! An observation *misses* an update if the update had taken effect before the observation began, and came
 //! after every update that can have left the observed base. A read that misses an update is stale, which is
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use super::findings::{Findings, Kind, describe_observation};
-use super::key::{Key, NEVER, Observation, Origin, Parse, Role, TextId, UpdateId, shifted};
+use super::key::{INITIAL, Key, NEVER, Observation, Origin, Parse, Role, TextId, UpdateId, shifted};
 use crate::check::explain::append::composable_prefix;
 use crate::display::{Excerpts, SHOWN_CHARS_MAX, from_node, moment, quoted};
 use crate::operation::{ClientId, Operation};
@@ -27,22 +27,35 @@ pub(crate) enum FinalReads<'a> {
 }
 
 /// The result for one key.
-pub(super) struct Checked {
+pub(super) struct Checked<'a> {
     pub(super) findings: Findings,
+    /// The last final read from each node.
+    pub(super) final_reads: Vec<&'a Observation<'a>>,
+    /// Whether the last of them returned after all acknowledged updates had taken effect.
     pub(super) has_final_read: bool,
     /// Whether a value had too many parses to be checked.
     pub(super) is_ambiguous: bool,
 }
 
-pub(super) fn check(key: &Key<'_>, final_reads: FinalReads<'_>) -> Checked {
+pub(super) fn check<'a>(key: &'a Key<'a>, final_reads: FinalReads<'_>) -> Checked<'a> {
     let mut checker = Checker::new(key);
     let replicas = replicas(key, final_reads);
-    checker.check_final_reads(&replicas);
+    // A compare-and-set that missed an update explains the loss better than the value that it left at the end.
+    let inherited = checker.check_final_reads(&replicas);
     checker.check_replacements();
     key.observations.iter().for_each(|seen| checker.check_observation(seen));
+    let final_reads = Vec::from_iter(replicas.iter().map(|replica| replica.read));
+    if let Some(last) = final_reads.last() {
+        inherited.into_iter().for_each(|update| checker.report_lost_at_end(update, last));
+    }
+    let has_final_read = final_reads.last().is_some_and(|last| {
+        let mut acknowledged = key.updates.iter().filter(|update| update.acknowledged_ns != NEVER);
+        acknowledged.all(|update| update.effective_ns <= last.returned_ns)
+    });
     Checked {
         findings: checker.findings,
-        has_final_read: !replicas.is_empty(),
+        final_reads,
+        has_final_read,
         is_ambiguous: key.texts.iter().any(|text| matches!(text.origin, Origin::Ambiguous)),
     }
 }
@@ -85,10 +98,11 @@ fn replicas<'a>(key: &'a Key<'a>, final_reads: FinalReads<'_>) -> Vec<Replica<'a
 
 struct Checker<'a> {
     key: &'a Key<'a>,
-    /// For each writer, the latest time at which it or an earlier writer of the same base took effect.
+    /// For each writer, the latest time at which it or an earlier writer of the same base took effect. The same
+    /// holds for the appends of a piece.
     latest_ns: Vec<u64>,
-    /// The acknowledgements of writers in ascending order, each with the last invoked writer so far.
-    acknowledgements: Vec<(u64, UpdateId)>,
+    /// The times by which writers had taken effect, in ascending order, each with the last invoked writer so far.
+    overwrites: Vec<(u64, UpdateId)>,
     /// The appends that are known to have taken effect, in that order.
     appends: Vec<UpdateId>,
     /// How often each piece occurs in the parse at hand.
@@ -101,28 +115,28 @@ struct Checker<'a> {
 impl<'a> Checker<'a> {
     fn new(key: &'a Key<'a>) -> Self {
         let mut latest_ns = vec![0; key.updates.len()];
-        for text in &key.texts {
+        for writers in key.texts.iter().flat_map(|text| [&text.writers, &text.appenders]) {
             let mut time_ns = 0;
-            for &writer in &text.writers {
+            for &writer in writers {
                 time_ns = key.updates[writer].effective_ns.max(time_ns);
                 latest_ns[writer] = time_ns;
             }
         }
-        let (mut acknowledgements, mut appends) = (Vec::new(), Vec::new());
+        let (mut overwrites, mut appends) = (Vec::new(), Vec::new());
         for (id, update) in key.updates.iter().enumerate() {
             if update.is_append && update.effective_ns != NEVER {
                 appends.push(id);
-            } else if !update.is_append && update.acknowledged_ns != NEVER {
-                acknowledgements.push((update.acknowledged_ns, id));
+            } else if update.effective_ns != NEVER {
+                overwrites.push((update.effective_ns, id));
             }
         }
         appends.sort_by_key(|&id| key.updates[id].effective_ns);
-        acknowledgements.sort_unstable();
-        for index in 1..acknowledgements.len() {
-            acknowledgements[index].1 = acknowledgements[index].1.max(acknowledgements[index - 1].1);
+        overwrites.sort_unstable();
+        for index in 1..overwrites.len() {
+            overwrites[index].1 = overwrites[index].1.max(overwrites[index - 1].1);
         }
         let (uses, lost, findings) = (vec![0; key.texts.len()], FxHashSet::default(), Findings::default());
-        Checker { key, latest_ns, acknowledgements, appends, uses, lost, findings }
+        Checker { key, latest_ns, overwrites, appends, uses, lost, findings }
     }
 
     fn check_observation(&mut self, seen: &'a Observation<'a>) {
@@ -171,12 +185,14 @@ impl<'a> Checker<'a> {
                 (None, _) => {}
                 (Some(_), Role::Read) => self.findings.permit("stale read"),
                 (Some(_), Role::Comparison) => self.findings.permit("stale comparison"),
-                (Some(update), Role::Replaced) => self.report_lost(update, seen, |excerpts| {
-                    format!(
-                        "but afterwards {}, as if it had never happened",
-                        describe_observation(key, seen, excerpts)
-                    )
-                }),
+                (Some(update), Role::Replaced | Role::Rewritten) => {
+                    self.report_lost(update, seen, |excerpts| {
+                        format!(
+                            "but afterwards {}, as if it had never happened",
+                            describe_observation(key, seen, excerpts)
+                        )
+                    })
+                }
             },
         }
     }
@@ -206,27 +222,46 @@ impl<'a> Checker<'a> {
         }
     }
 
-    fn check_final_reads(&mut self, replicas: &[Replica<'a>]) {
+    /// Returns, without reporting them, the lost updates that a compare-and-set had missed before.
+    fn check_final_reads(&mut self, replicas: &[Replica<'a>]) -> Vec<UpdateId> {
+        let Some(last) = replicas.last().map(|replica| replica.read) else { return Vec::new() };
         let key = self.key;
-        let Some(last) = replicas.last().map(|replica| replica.read) else { return };
+        let is_unanimous = replicas.iter().all(|replica| replica.read.text == last.text);
+        let replicas = if is_unanimous { &replicas[replicas.len() - 1..] } else { replicas };
         let missing: Vec<Vec<UpdateId>> = replicas.iter().map(|replica| self.missing(replica.read)).collect();
-        let is_missing = |index: usize, update: &UpdateId| missing[index].binary_search(update).is_ok();
         let differing = || (0..replicas.len()).filter(|&index| replicas[index].read.text != last.text);
-        for update in &missing[replicas.len() - 1] {
-            if differing().all(|index| is_missing(index, update)) {
-                self.report_lost(*update, last, |excerpts| {
-                    let (node, time) = (from_node(last.operation), moment(last.operation.invoked_ns));
-                    let read = format!("the final read{node} at {time}");
-                    match key.texts[last.text].text {
-                        _ if key.updates[*update].is_append => format!("but is missing from {read}"),
-                        Some(value) => {
-                            format!("but {read} returned the older value {}", excerpts.quoted(value))
-                        }
-                        None => format!("but {read} found the key absent"),
-                    }
-                });
+        let lost = missing[replicas.len() - 1]
+            .iter()
+            .filter(|update| differing().all(|index| missing[index].binary_search(update).is_ok()));
+        let writer = key.sole_parse(last.text).and_then(|parse| key.sole_writer(parse.base));
+        let (inherited, direct): (Vec<UpdateId>, _) = lost.partition(|&&update| {
+            writer.is_some_and(|writer| key.updates[update].effective_ns < key.updates[writer].invoked_ns)
+        });
+        direct.into_iter().for_each(|update| self.report_lost_at_end(update, last));
+        self.check_convergence(replicas, &missing);
+        inherited
+    }
+
+    fn report_lost_at_end(&mut self, id: UpdateId, last: &'a Observation<'a>) {
+        let (key, update) = (self.key, &self.key.updates[id]);
+        let is_older = possible_parses(key, last)
+            .all(|parse| self.times_ns(parse, last).all(|time_ns| time_ns < update.invoked_ns));
+        self.report_lost(id, last, |excerpts| {
+            let (node, time) = (from_node(last.operation), moment(last.operation.invoked_ns));
+            let read = format!("the final read{node} at {time}");
+            match key.texts[last.text].text.map(|value| excerpts.quoted(value)) {
+                _ if update.is_append => format!("but is missing from {read}"),
+                Some(value) if is_older => format!("but {read} returned the older value {value}"),
+                Some(value) => format!("but {read} returned {value}, as if it had never happened"),
+                None => format!("but {read} found the key absent"),
             }
-        }
+        });
+    }
+
+    /// `missing` holds the updates that each replica misses.
+    fn check_convergence(&mut self, replicas: &[Replica<'a>], missing: &[Vec<UpdateId>]) {
+        let key = self.key;
+        let is_missing = |index: usize, update: &UpdateId| missing[index].binary_search(update).is_ok();
         let pairs = (0..replicas.len()).flat_map(|one| (0..replicas.len()).map(move |other| (one, other)));
         let pairs: Vec<(usize, usize)> =
             pairs.filter(|&(one, other)| replicas[one].read.text != replicas[other].read.text).collect();
@@ -252,12 +287,11 @@ impl<'a> Checker<'a> {
                 let difference = update.map_or_else(String::new, |update| {
                     format!(", which misses {}", excerpts.describe_call(update))
                 });
-                format!(
-                    "the final reads of {} disagree: {}, but {}{difference}",
-                    key.name,
-                    describe_observation(key, other, &excerpts),
-                    describe_observation(key, one, &excerpts)
-                )
+                let mut reads = [(other, ""), (one, difference.as_str())];
+                reads.sort_by_key(|(read, _)| read.invoked_ns);
+                let [first, second] =
+                    reads.map(|(read, rest)| describe_observation(key, read, &excerpts) + rest);
+                format!("the final reads of {} disagree: {first}, but {second}", key.name)
             },
         );
     }
@@ -273,15 +307,17 @@ impl<'a> Checker<'a> {
         }
         let (key, lost) = (self.key, self.operation(id));
         // The read that proves that an update without an acknowledgement took effect.
-        let is_proof = |other: &&Observation<'_>| {
-            lost.answer().is_none() && other.returned_ns == key.updates[id].effective_ns
-        };
+        let is_acknowledged = key.updates[id].acknowledged_ns < seen.invoked_ns;
+        let is_proof =
+            |other: &&Observation<'_>| !is_acknowledged && other.returned_ns == key.updates[id].effective_ns;
         let proof = std::iter::once_with(|| key.observations.iter().find(is_proof)).flatten();
         let operations = [seen.operation, lost].into_iter().chain(proof.map(|proof| proof.operation));
         self.findings.violation(Kind::LostWrite, operations, || {
+            let seen_at = moment(key.updates[id].effective_ns - 1);
             let timing = match lost.answered_ns() {
-                Some(time_ns) => format!("was acknowledged at {}", moment(time_ns)),
-                None => format!("was read at {}", moment(key.updates[id].effective_ns - 1)),
+                Some(time_ns) if is_acknowledged => format!("was acknowledged at {}", moment(time_ns)),
+                Some(_) => format!("was read at {seen_at}, before it was acknowledged"),
+                None => format!("was never acknowledged, yet it was read at {seen_at}"),
             };
             let excerpts = Excerpts::of(&[seen.operation, lost]);
             format!("on {}, {} {timing}, {}", key.name, excerpts.describe_call(lost), consequence(&excerpts))
@@ -290,11 +326,11 @@ impl<'a> Checker<'a> {
 
     /// Returns an update that an observation misses.
     fn missed(&mut self, seen: &'a Observation<'a>) -> Option<UpdateId> {
-        let before = self.acknowledgements.partition_point(|&(time_ns, _)| time_ns < seen.invoked_ns);
-        let (_, newest) = self.acknowledgements[before - 1];
+        let before = self.overwrites.partition_point(|&(time_ns, _)| time_ns < seen.invoked_ns);
+        let (_, newest) = self.overwrites[before - 1];
         let mut missed = None;
         for parse in possible_parses(self.key, seen) {
-            let written_ns = self.written_ns(parse.base, seen);
+            let written_ns = self.written_ns(parse, seen);
             missed = Some(match self.key.updates[newest].invoked_ns > written_ns {
                 true => newest,
                 false => self.missing_appends(parse, written_ns, None, seen, 1).pop()?,
@@ -308,7 +344,7 @@ impl<'a> Checker<'a> {
     fn missing(&mut self, read: &'a Observation<'a>) -> Vec<UpdateId> {
         let key = self.key;
         let of_parse = |parse: &Parse| {
-            let (writer, written_ns) = (key.sole_writer(parse.base), self.written_ns(parse.base, read));
+            let (writer, written_ns) = (key.sole_writer(parse.base), self.written_ns(parse, read));
             let (mut ancestors, mut chain_ns, mut link) = (FxHashSet::default(), written_ns, writer);
             while let Some(id) = link.filter(|&id| ancestors.insert(id)) {
                 (chain_ns, link) = (chain_ns.min(key.updates[id].effective_ns), key.updates[id].parent);
@@ -320,7 +356,7 @@ impl<'a> Checker<'a> {
                 let is_later = update.invoked_ns > chain_ns || descendants.contains(id);
                 is_later
                     && !update.is_append
-                    && update.acknowledged_ns < read.invoked_ns
+                    && update.effective_ns < read.invoked_ns
                     && !ancestors.contains(id)
             }));
             missing.sort_unstable();
@@ -382,7 +418,7 @@ impl<'a> Checker<'a> {
         };
         let follows = |old: &Parse, new: &Parse| {
             let is_rewritten = (new.base != old.base || key.sole_writer(new.base).is_none())
-                && self.written_ns(new.base, later.read) >= start_ns;
+                && self.written_ns(new, later.read) >= start_ns;
             let added = new.pieces.strip_prefix(old.pieces.as_slice()).filter(|_| new.base == old.base);
             is_rewritten || added.is_some_and(|added| added.iter().all(is_late))
         };
@@ -393,11 +429,22 @@ impl<'a> Checker<'a> {
             || (start_ns <= later.since_ns && old.iter().any(|old| new.iter().any(|new| follows(old, new))))
     }
 
-    /// Returns the latest time at which an observed base can have been written.
-    fn written_ns(&self, base: TextId, seen: &Observation<'_>) -> u64 {
-        let writers = &self.key.texts[base].writers;
-        let invoked = writers.partition_point(|&id| self.key.updates[id].invoked_ns <= seen.returned_ns);
-        self.latest_ns[writers[invoked.saturating_sub(1)]]
+    /// Returns the latest time at which the base of an observed value can have been written. It precedes its pieces.
+    fn written_ns(&self, parse: &Parse, seen: &Observation<'_>) -> u64 {
+        match self.key.sole_writer(parse.base) {
+            Some(INITIAL) => 0,
+            _ => self.times_ns(parse, seen).min().expect("a value has a base"),
+        }
+    }
+
+    /// Returns the latest time at which each part of an observed value can have taken effect.
+    fn times_ns(&self, parse: &Parse, seen: &Observation<'_>) -> impl Iterator<Item = u64> {
+        let Key { texts, updates, .. } = self.key;
+        let appenders = parse.pieces.iter().map(|&piece| &texts[piece].appenders);
+        std::iter::once(&texts[parse.base].writers).chain(appenders).map(|sources| {
+            let invoked = sources.partition_point(|&id| updates[id].invoked_ns <= seen.returned_ns);
+            self.latest_ns[sources[invoked.saturating_sub(1)]]
+        })
     }
 
     fn operation(&self, id: UpdateId) -> &'a Operation {

@@ -115,6 +115,7 @@ pub(super) fn describe_observation(key: &Key<'_>, seen: &Observation<'_>, excerp
     let (operation, value) = (seen.operation, key.texts[seen.text].text);
     let action = match (seen.role, value) {
         (Role::Read, _) => format!("read {}", excerpts.shown(value)),
+        (Role::Rewritten, _) => format!("found {} in a successful compare-and-set", excerpts.found(value)),
         (Role::Comparison, _) => format!("found {}", excerpts.found(value)),
         (Role::Replaced, Some(value)) => format!("replaced {}", excerpts.quoted(value)),
         (Role::Replaced, None) => "found the key absent and created it".to_owned(),

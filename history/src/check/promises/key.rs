@@ -11,6 +11,7 @@ use std::collections::BTreeMap;
 use rayon::prelude::*;
 use rustc_hash::FxHashMap;
 
+use crate::check::Consistency;
 use crate::history::History;
 use crate::models::{OpResult, Test, TxnOp};
 use crate::operation::{Answer, Call, ClientId, KeyTxn, Operation};
@@ -41,6 +42,8 @@ pub(super) struct Key<'a> {
     pub(super) texts: Vec<Text<'a>>,
     /// Whether the updates do not describe the operations exactly, as for transactions.
     pub(super) is_approximate: bool,
+    /// Whether a write that was read must stay, even if it was never acknowledged.
+    pub(super) keeps_read_writes: bool,
     ids: FxHashMap<&'a str, TextId>,
 }
 
@@ -73,10 +76,19 @@ pub(super) struct Observation<'a> {
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(super) enum Role {
     Read,
-    /// A comparison that did not change the key.
+    /// A comparison that did not lead to a write of the key.
     Comparison,
+    /// A compare-and-set succeeded, and wrote the value that it had found.
+    Rewritten,
     /// A compare-and-set replaced the value.
     Replaced,
+}
+
+impl Role {
+    /// Whether the observed value may be an outdated one.
+    pub(super) fn may_be_stale(self) -> bool {
+        matches!(self, Role::Read | Role::Comparison)
+    }
 }
 
 /// A value or an appended piece.
@@ -108,6 +120,7 @@ pub(super) enum Origin<'a> {
 }
 
 /// A value as a base and appended pieces.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub(super) struct Parse {
     pub(super) base: TextId,
     pub(super) pieces: Vec<TextId>,
@@ -123,17 +136,15 @@ enum UpdateStatus {
 }
 
 /// Returns the keys of a history by ascending name. Those of a transaction are prefixed by its tag.
-pub(super) fn keys(history: &History) -> Vec<Key<'_>> {
-    let mut groups: FxHashMap<&str, Vec<&Operation>> = FxHashMap::default();
-    for operation in &history.operations {
-        groups.entry(&operation.key).or_default().push(operation);
-    }
-    let mut groups: Vec<_> = groups.into_iter().collect();
-    groups.sort_unstable_by_key(|(name, _)| *name);
-    groups.into_par_iter().flat_map_iter(|(name, operations)| keys_of_group(name, operations)).collect()
+pub(super) fn keys(history: &History, promise: Consistency) -> Vec<Key<'_>> {
+    let groups = Vec::from_iter(history.by_key());
+    groups
+        .into_par_iter()
+        .flat_map_iter(|(name, operations)| keys_of_group(&name, operations, promise))
+        .collect()
 }
 
-fn keys_of_group<'a>(name: &str, mut operations: Vec<&'a Operation>) -> Vec<Key<'a>> {
+fn keys_of_group<'a>(name: &str, mut operations: Vec<&'a Operation>, promise: Consistency) -> Vec<Key<'a>> {
     operations.sort_by_key(|operation| operation.invoked_ns);
     let mut keys: BTreeMap<&str, Key<'a>> = BTreeMap::new();
     for operation in operations {
@@ -142,7 +153,8 @@ fn keys_of_group<'a>(name: &str, mut operations: Vec<&'a Operation>) -> Vec<Key<
             _ => keys.entry("").or_insert_with(|| Key::new(name.to_owned())).add(operation),
         }
     }
-    keys.into_values().map(Key::finish).collect()
+    let keeps_read_writes = promise >= Consistency::Durable;
+    keys.into_values().map(|key| Key { keeps_read_writes, ..key }.finish()).collect()
 }
 
 /// Adds a transaction as independent operations on its keys.
@@ -244,6 +256,7 @@ impl<'a> Key<'a> {
             observations: Vec::new(),
             texts: vec![Text { writers: vec![INITIAL], ..Text::default() }],
             is_approximate: false,
+            keeps_read_writes: true,
             ids: FxHashMap::default(),
         }
     }
@@ -296,7 +309,7 @@ impl<'a> Key<'a> {
     ) {
         let text = self.intern(value);
         if let Some(expected) = expected.filter(|_| status == UpdateStatus::Acknowledged) {
-            let role = if expected == value { Role::Comparison } else { Role::Replaced };
+            let role = if expected == value { Role::Rewritten } else { Role::Replaced };
             self.observe(operation, expected, role);
         }
         let expected = expected.map(|expected| self.intern(expected));
@@ -327,8 +340,9 @@ impl<'a> Key<'a> {
     /// Parses the observed values, and infers from them when updates took effect.
     fn finish(mut self) -> Self {
         let mut parser = Parser::new(&self);
-        let mut observed: Vec<(u64, TextId)> =
-            self.observations.iter().map(|seen| (seen.returned_ns, seen.text)).collect();
+        let proofs =
+            self.observations.iter().filter(|seen| self.keeps_read_writes || !seen.role.may_be_stale());
+        let mut observed = Vec::from_iter(proofs.map(|seen| (seen.returned_ns, seen.text)));
         observed.sort_unstable();
         for (time_ns, text) in observed {
             // The value of a compare-and-set proves that the value which it expected has existed.
@@ -343,6 +357,11 @@ impl<'a> Key<'a> {
                     _ => None,
                 };
                 self.texts[text].origin = origin;
+            }
+        }
+        for text in self.observations.iter().map(|seen| seen.text).filter(|_| !self.keeps_read_writes) {
+            if matches!(self.texts[text].origin, Origin::Unobserved) {
+                self.texts[text].origin = parser.origin(&self, text);
             }
         }
         for id in 0..self.updates.len() {
@@ -408,7 +427,7 @@ fn sole<T>(items: &[T]) -> Option<&T> {
 }
 
 /// Splits values into bases and pieces, including those of refused updates.
-struct Parser {
+pub(super) struct Parser {
     base_lengths: Vec<usize>,
     piece_lengths: Vec<usize>,
     /// How often each piece occurs in the parse at hand.
@@ -416,7 +435,7 @@ struct Parser {
 }
 
 impl Parser {
-    fn new(key: &Key<'_>) -> Parser {
+    pub(super) fn new(key: &Key<'_>) -> Parser {
         let lengths = |is_wanted: fn(&Text<'_>) -> bool| {
             let texts = key.texts.iter().filter(|text| is_wanted(text));
             let mut lengths: Vec<usize> = texts.filter_map(|text| text.text.map(str::len)).collect();
@@ -431,7 +450,7 @@ impl Parser {
         }
     }
 
-    fn origin<'a>(&mut self, key: &Key<'a>, id: TextId) -> Origin<'a> {
+    pub(super) fn origin<'a>(&mut self, key: &Key<'a>, id: TextId) -> Origin<'a> {
         let Some(splits) = self.splits(key, id) else { return Origin::Ambiguous };
         let (mut parses, mut failure) = (Vec::new(), Origin::Phantom);
         for (base, pieces) in splits {

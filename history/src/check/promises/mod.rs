@@ -1,8 +1,8 @@
-//! Checks key-value histories against the promises below linearizability: `durable` and `sequential`.
+//! Checks key-value histories against the promises below linearizability, which docs/checking.md defines.
 //!
 //! [`key`] extracts the updates and observations of each key, and [`durable`] applies its rules to them without
-//! a search. [`sequential`] then looks for one order of all operations. Every violation is proven, and a
-//! history that can be neither proven nor refuted is unknown.
+//! a search. Where the rules can miss a loss, [`write_order`] decides. [`sequential`] then looks for one order of
+//! all operations. Every violation is proven, and a history that can be neither proven nor refuted is unknown.
 
 mod durable;
 mod exhaustive;
@@ -10,6 +10,7 @@ mod findings;
 mod key;
 mod schedule;
 mod sequential;
+mod write_order;
 
 use std::time::Instant;
 
@@ -25,7 +26,8 @@ use crate::operation::{Call, ClientId, Operation};
 pub(super) use durable::FinalReads;
 use findings::Findings;
 
-/// Checks that a key-value history is [`Consistency::Durable`], without a search.
+/// Checks that a key-value history is [`Consistency::Durable`], without a search. It can miss a loss that
+/// only a search proves, which [`super::Pipeline`] finds.
 ///
 /// The final reads are the last successful read of each key from each node that was invoked at or after
 /// `final_from_ns`. With `None`, the last read of a key is final if it began after the key's acknowledged
@@ -47,37 +49,53 @@ pub(super) fn check(
     budget: Option<&Budget>,
 ) -> Analysis {
     let started = Instant::now();
-    let keys = key::keys(history);
-    let checked: Vec<_> = keys.par_iter().map(|key| durable::check(key, final_reads)).collect();
+    let keys = key::keys(history, promise);
+    let mut checked: Vec<_> = keys.par_iter().map(|key| durable::check(key, final_reads)).collect();
     let (mut findings, mut unread, mut unknown_reason) = (Findings::default(), Vec::new(), None);
     if !checked.iter().any(|checked| checked.has_final_read) {
-        unknown_reason = Some("no key has a final read, so lost writes would go unnoticed".to_owned());
+        unknown_reason =
+            Some("no key has a final read after its writes, so lost writes would go unnoticed".to_owned());
     }
-    for (key, checked) in keys.iter().zip(checked) {
-        findings.merge(checked.findings);
+    for (key, checked) in keys.iter().zip(&mut checked) {
+        findings.merge(std::mem::take(&mut checked.findings));
         unread.extend((!checked.has_final_read && key.updates.len() > 1).then_some(&key.name));
         if checked.is_ambiguous && unknown_reason.is_none() {
             unknown_reason =
                 Some(format!("the values of {} split into appends in too many ways", printable(&key.name)));
         }
     }
+    let rest =
+        || budget.map(|budget| Budget { time: budget.time.saturating_sub(started.elapsed()), ..*budget });
+    if let Some(budget) = rest().filter(|_| !findings.has_violations()) {
+        let mut limits = budget.limits();
+        limits.memory_bytes /= rayon::current_num_threads().min(keys.len()).max(1);
+        let parsed = keys.par_iter().zip(&checked).filter(|(_, checked)| !checked.is_ambiguous);
+        let results: Vec<_> =
+            parsed.map(|(key, checked)| write_order::check(key, &checked.final_reads, &limits)).collect();
+        for result in results {
+            unknown_reason = unknown_reason.or(result.map(|found| findings.merge(found)).err());
+        }
+    }
     let is_observed = keys.iter().any(|key| !key.observations.is_empty());
-    match budget {
+    match &rest() {
         _ if findings.has_violations() || !is_observed => {}
         Some(budget) if promise == Consistency::Sequential => {
             let half = Budget { time: budget.time / 2, ..*budget };
             if !findings.has_permitted() && super::verdict(history, &half) == Verdict::Valid {
                 unknown_reason = None;
             } else {
-                let rest = Budget { time: budget.time.saturating_sub(started.elapsed()), ..*budget };
+                let rest = rest().unwrap_or(half);
                 unknown_reason =
                     sequential::check(history, &keys, &rest, &mut findings).err().or(unknown_reason);
             }
         }
-        _ => unknown_reason = unknown_reason.or_else(|| transactions_unknown_reason(history, budget)),
+        budget => {
+            unknown_reason = unknown_reason.or_else(|| transactions_unknown_reason(history, budget.as_ref()))
+        }
     }
     let counts = counts(history);
-    let adjective = if promise == Consistency::Sequential { "sequentially consistent" } else { "durable" };
+    let adjective =
+        if promise == Consistency::Sequential { "sequentially consistent" } else { &promise.adjective() };
     let subject = format!("{} on {}", counted(counts.operations, "operation"), counted(keys.len(), "key"));
     let claim = format!("{subject} {} {adjective}", is_or_are(counts.operations));
     let warning = unread.first().map(|first| {

@@ -9,7 +9,8 @@ use std::sync::Arc;
 
 use super::export_txn::TxnExport;
 use super::line::{
-    CLIENT_FIELD, EXACT_FIELD, FOUND_FIELD, ID_FIELD, Kind, Line, MADE_FIELD, REPLACED_FIELD, SEEN_FIELD,
+    CLIENT_FIELD, EXACT_FIELD, FINAL_FIELD, FOUND_FIELD, ID_FIELD, Kind, Line, MADE_FIELD, REPLACED_FIELD,
+    SEEN_FIELD,
 };
 use super::order::InOrder;
 use crate::formats::edn::value::{Form, Json};
@@ -101,7 +102,8 @@ pub(crate) fn as_keyword(form: Form) -> Form {
 /// Presents the records of one of our own files as entries, so that every model can read them.
 pub(crate) fn lines_of(mut records: Vec<Record>) -> Result<Vec<Line>, String> {
     records.sort_by_key(Record::time_ns);
-    let (mut order, mut export, mut lines) = (InOrder::default(), Export::new(Shape::Edn), Vec::new());
+    let (mut order, mut export, mut lines) =
+        (InOrder::default(), Export::new(Shape::Edn, Vec::new()), Vec::new());
     let mut add = |record: Record| -> Result<(), String> {
         let line = export.line(&record)?;
         lines.push(match record {
@@ -129,6 +131,8 @@ pub(crate) struct Export {
     /// Whether an operation without a key, and one with a key, have been written.
     has_written: [bool; 2],
     txns: TxnExport,
+    /// The invocation times of the final reads, in ascending order.
+    final_times: Vec<u64>,
 }
 
 struct Pending {
@@ -140,15 +144,23 @@ struct Pending {
 }
 
 impl Export {
-    pub(crate) fn new(shape: Shape) -> Self {
+    pub(crate) fn new(shape: Shape, final_times: Vec<u64>) -> Self {
         let (pending, processes, txns) = Default::default();
-        Export { shape, pending, processes, next_fresh: FRESH_PROCESS, has_written: [false; 2], txns }
+        Export {
+            shape,
+            pending,
+            processes,
+            next_fresh: FRESH_PROCESS,
+            has_written: [false; 2],
+            txns,
+            final_times,
+        }
     }
 
     pub(crate) fn line(&mut self, record: &Record) -> Result<Line, String> {
         let line = match record {
-            Record::Event(Event::Invoke { op, client, key, call, .. }) => {
-                self.invoke(*op, *client, key, call)
+            Record::Event(Event::Invoke { op, client, key, call, time_ns }) => {
+                self.invoke(*op, *client, key, call, *time_ns)
             }
             Record::Event(Event::Return { op, outcome, node, .. }) => {
                 let line = self.complete(*op, outcome)?;
@@ -159,7 +171,7 @@ impl Export {
         Ok(Line { time_ns: Some(record.time_ns()), ..line })
     }
 
-    fn invoke(&mut self, op: OpId, client: ClientId, key: &Arc<str>, call: &Call) -> Line {
+    fn invoke(&mut self, op: OpId, client: ClientId, key: &Arc<str>, call: &Call, time_ns: u64) -> Line {
         let own = i64::from(client.0);
         let process = *self
             .processes
@@ -187,6 +199,9 @@ impl Export {
             value,
             ..Line::default()
         };
+        if self.final_times.binary_search(&time_ns).is_ok() {
+            line = line.with(FINAL_FIELD, Form::Bool(true));
+        }
         if process != own {
             line = line.with(CLIENT_FIELD, Form::Int(own));
         }

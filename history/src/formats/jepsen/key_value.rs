@@ -188,7 +188,7 @@ impl Decoder {
                     || op.function == Function::Txn
                     || (op.argument.is_nil() && op.function.has_argument());
                 let amended = is_amended.then(|| self.call(op)).transpose()?;
-                let node = line.other("node").and_then(Form::name).map(Arc::from);
+                let node = op.node().map(Arc::from);
                 let (outcome, time_ns) = (self.outcome(op, line)?, op.returned_ns.unwrap_or_default());
                 let event = Event::Return { op: OpId(op.id), time_ns, outcome, node };
                 (Record::Event(event), amended.map(|(key, call)| Box::new((OpId(op.id), key, call))))

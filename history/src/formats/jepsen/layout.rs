@@ -10,7 +10,7 @@ use crate::formats::edn::value::Form;
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) struct Layout {
     /// An operation without an argument was invoked with `[key nil]`.
-    keyed: bool,
+    pub(crate) keyed: bool,
     /// An operation was invoked with a value that cannot be `[key value]`.
     unkeyed: bool,
     /// Ordeal wrote the file.
@@ -101,7 +101,9 @@ impl Layout {
                 self.etcd |= line.f.name() == Some("etcd");
             }
         }
-        if line.kind == Kind::Invoke && key.is_none() && !matches!(function, Txn | Other) {
+        let is_known =
+            || !matches!(function, Txn | Other) || matches!(line.f.name(), Some("list" | "generate"));
+        if line.kind == Kind::Invoke && key.is_none() && is_known() {
             self.keyed |= tuple.is_some() && inner.is_nil() && !function.has_argument();
             self.unkeyed |= tuple.is_none() && !(value.is_nil() && function.has_argument());
         }

@@ -4,6 +4,9 @@ use crate::formats::edn::parser::{Parsed, Parser};
 use crate::formats::edn::value::Form;
 use crate::formats::error::{ParseError, Place};
 
+/// Marks a read that ran after the system had healed.
+pub(super) const FINAL_FIELD: &str = "final?";
+
 // Fields that make an exported history read back unchanged. Other tools ignore them.
 /// The value that a failed cas found: `[]` if unknown, `[nil]` if the key was absent.
 pub(super) const FOUND_FIELD: &str = "ordeal/found";
@@ -203,9 +206,19 @@ impl Line {
         }
     }
 
-    /// Whether the line belongs to a read that ran after the system had healed.
-    pub(super) fn is_final(&self) -> bool {
-        self.other("final?") == Some(&Form::Bool(true)) || self.f.name() == Some("final-read")
+    /// Whether the line belongs to a read that ran after the system had healed, if it says so.
+    pub(super) fn final_mark(&self) -> Option<bool> {
+        if matches!(self.f.name(), Some("final-read" | ":final-read")) {
+            return Some(true);
+        }
+        let mark = self.other(FINAL_FIELD).or_else(|| self.other("final"))?;
+        Some(!matches!(mark, Form::Bool(false) | Form::Int(0)) && mark.name() != Some("false"))
+    }
+
+    /// Removes a field of `others`, unless it is `nil`.
+    pub(super) fn take(&mut self, name: &str) -> Option<Form> {
+        let (_, form) = self.others.iter_mut().find(|(other, form)| other == name && !form.is_nil())?;
+        Some(std::mem::take(form))
     }
 
     pub(crate) fn with(mut self, name: &str, form: Form) -> Line {

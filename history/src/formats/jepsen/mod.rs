@@ -8,6 +8,7 @@ mod export_txn;
 pub(crate) mod key_value;
 pub(crate) mod layout;
 pub(crate) mod line;
+pub(crate) mod losses;
 pub(crate) mod objects;
 pub(crate) mod operations;
 pub(crate) mod order;

@@ -3,6 +3,7 @@
 //! The order of the lines is the real-time order, as it is for Jepsen's checkers. Timestamps that are missing
 //! or do not increase are adjusted to follow it.
 
+use std::borrow::Cow;
 use std::collections::{BTreeMap, BTreeSet};
 
 use rustc_hash::FxHashMap;
@@ -42,6 +43,9 @@ pub(crate) struct Op {
     pub(crate) place: Place,
     /// Whether the completion changed the key or the argument.
     pub(super) is_amended: bool,
+    /// Whether it is a final read, if one of its lines says so.
+    pub(crate) final_mark: Option<bool>,
+    node: Option<Form>,
     has_value: bool,
     has_tuple: bool,
 }
@@ -73,6 +77,11 @@ impl Op {
         keys.sort_unstable();
         keys.dedup();
         keys
+    }
+
+    /// Returns the node of its completion, or else that of its invocation.
+    pub(crate) fn node(&self) -> Option<Cow<'_, str>> {
+        self.node.as_ref().map(|node| node.name().map_or_else(|| node.to_value().into(), Cow::from))
     }
 
     /// Returns the result of a successful operation.
@@ -229,7 +238,8 @@ impl Matcher {
             }
         }
         let pending = self.pending.remove(&process);
-        if self.line.is_final() {
+        let final_mark = self.line.final_mark();
+        if final_mark == Some(true) {
             self.final_times.insert(pending.as_ref().and_then(|op| op.invoked_ns).unwrap_or(time_ns));
         }
         let Line { process: name, f, kind, place, .. } = &self.line;
@@ -241,7 +251,8 @@ impl Matcher {
                 return Err(format!("process {name} invokes {f} while its {} is pending", op.f));
             }
             (None, Kind::Invoke) => {
-                let op = self.begin(process, function, Some(time_ns))?;
+                let mut op = self.begin(process, function, Some(time_ns))?;
+                op.final_mark = final_mark;
                 return Ok(Step::Invoke(self.pending.entry(process).or_insert(op)));
             }
             (Some(op), _) if op.function == function && (function != Function::Other || op.f == *f) => op,
@@ -259,6 +270,7 @@ impl Matcher {
             (None, _) => return Err(format!("process {name} completes {f} without an invocation")),
         };
         (op.returned_ns, op.place) = (Some(time_ns), self.line.place);
+        (op.final_mark, op.node) = (op.final_mark.max(final_mark), self.line.take("node").or(op.node.take()));
         self.complete(&mut op)?;
         Ok(Step::Complete(self.completed.insert(op), &self.line))
     }
@@ -320,6 +332,8 @@ impl Matcher {
             returned_ns: None,
             place: line.place,
             is_amended: false,
+            final_mark: None,
+            node: line.take("node"),
             has_value,
             has_tuple,
         }))

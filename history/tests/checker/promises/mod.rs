@@ -1,7 +1,11 @@
-//! Tests the promises `durable` and `sequential`: one script per rule, and simulated systems against brute force.
+//! Tests the promises below linearizability: one script per rule, and random histories against brute force.
 
+mod conversion;
+mod oracle;
 mod rules;
 mod simulation;
+
+use std::path::Path;
 
 use ordeal_history::History;
 use ordeal_history::check::{Analysis, Checked, Consistency, Pipeline};
@@ -13,7 +17,12 @@ use ordeal_history::operation::Event;
 fn check_promise(history: &History, promise: Consistency, final_from_ns: Option<u64>) -> Analysis {
     let dir = tempfile::tempdir().expect("a directory");
     let path = dir.path().join("history.ohb");
-    let mut writer = BinaryWriter::create(&path, &Header::default()).expect("a file");
+    write(history, &path);
+    check_file(&path, promise, final_from_ns)
+}
+
+fn write(history: &History, path: &Path) {
+    let mut writer = BinaryWriter::create(path, &Header::default()).expect("a file");
     for operation in history.operations.iter().cloned() {
         let (op, client, time_ns) = (operation.id, operation.client, operation.invoked_ns);
         let invoke = Event::Invoke { op, client, key: operation.key, call: operation.call, time_ns };
@@ -28,10 +37,16 @@ fn check_promise(history: &History, promise: Consistency, final_from_ns: Option<
         }
     }
     writer.flush().expect("a flush");
-    let mut pipeline = Pipeline::new(Input::new(&path, None), None).expect("a pipeline");
+}
+
+fn check_file(path: &Path, promise: Consistency, final_from_ns: Option<u64>) -> Analysis {
+    let mut pipeline = Pipeline::new(Input::new(path, None), None).expect("a pipeline");
     (pipeline.consistency_models, pipeline.final_from_ns) = (vec![promise.into()], final_from_ns);
     match pipeline.run(&|_| {}).expect("a verdict") {
         Checked::Other(analysis) => *analysis,
-        Checked::Keys(..) => panic!("{promise} was checked as linearizable"),
+        Checked::Keys(.., report) => {
+            assert_eq!(promise, Consistency::Linearizable);
+            Analysis::new(report.verdict, &report.sentence())
+        }
     }
 }

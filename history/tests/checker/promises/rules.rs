@@ -136,6 +136,15 @@ fn a_sentence_shows_what_is_wrong_with_a_value() {
     let all = String::from_iter((10..50).map(|at| format!("w{at},")));
     let read = |middle: &str| format!("{appends} c2 60-61 read {}", all.replace("w30,", middle));
     let cases = [
+        (
+            "c1 0-1 write a; c2 2-3 delete; c3 4-5 cas a b; c4 6-7 read b".to_owned(),
+            "afterwards c3 replaced \"a\"",
+        ),
+        (
+            "c1 0-1 append a; c2 2-3 delete; c3 4-5 append b; c4 6-7 read ab".to_owned(),
+            "returned \"ab\", as if",
+        ),
+        ("c1 0- write a; c2 2-3 read a; c2 4-5 read -".to_owned(), "was never acknowledged, yet it was read"),
         (read("w30,zz,"), "…w29,w30,zz,…"),
         (read("w30,w20,"), "…w20,…w20,…"),
         ("c1 0-1 write a; c2 2-3 read -".to_owned(), "but the final read at 0.002 s found the key absent"),

@@ -3,7 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use ordeal_history::check::{Consistency, check_durability};
+use ordeal_history::check::Consistency;
 use ordeal_history::linear::Model;
 use ordeal_history::models::key::KeyModel;
 use ordeal_history::{Answer, Call, Claim, ClientId, History, OpId, Operation, Outcome, Value, Verdict};
@@ -138,7 +138,7 @@ impl Simulation {
 }
 
 /// Tries every order that keeps the order of each client.
-fn has_order(rest: &[&Operation], state: &BTreeMap<&str, KeyModel>) -> bool {
+pub fn has_order(rest: &[&Operation], state: &BTreeMap<&str, KeyModel>) -> bool {
     rest.iter().all(|operation| operation.is_open())
         || rest.iter().enumerate().any(|(at, operation)| {
             let is_next = rest[..at].iter().all(|other| other.client != operation.client || other.is_open());
@@ -168,7 +168,8 @@ fn small(seed: u64) -> Shape {
 fn lagging_replicas_are_durable_whatever_the_values() {
     for seed in 0..3000 {
         let history = Simulation::run(Shape { operations: 60, clients: 5, keys: 3, ..small(seed) }, seed);
-        let analysis = check_durability(&history, None);
+        let promise = if seed % 7 < 2 { Consistency::Acknowledged } else { Consistency::Durable };
+        let analysis = check_promise(&history, promise, None);
         assert_eq!(analysis.verdict, Verdict::Valid, "seed {seed}: {}", analysis.sentence);
     }
 }
