@@ -5,7 +5,7 @@
 //! diagnosis and the counterexample are all built from that one [`Trace`].
 
 use ordeal_history::check::{Violation, check_durability};
-use ordeal_history::{History, OpId, Operation};
+use ordeal_history::{Call, History, OpId, Operation};
 
 use super::check::{
     DIVERGENT, LOST_UPDATE, LOST_WRITE, MISSES, NON_MONOTONIC, faults_around, full_stop, is_stale,
@@ -42,7 +42,14 @@ impl Impact {
         final_from_ns: u64,
     ) -> Option<Impact> {
         let first = anomalies.first()?;
-        let mut lasting = check_durability(history, Some(final_from_ns)).violations;
+        // Plain reads and writes show a loss only in the final reads.
+        let is_plain = |it: &Operation| matches!(it.call, Call::Read | Call::Write(_) | Call::Delete);
+        let can_show_loss = final_from_ns != u64::MAX || !history.operations.iter().all(is_plain);
+        let mut lasting = if can_show_loss {
+            check_durability(history, Some(final_from_ns)).violations
+        } else {
+            Vec::new()
+        };
         lasting.retain(|violation| [LOST_WRITE, DIVERGENT].contains(&violation.kind));
         let find = |kind| lasting.iter().find(|violation| violation.kind == kind);
         let operation = |ids: &[u64], at: usize| history.operation(OpId(*ids.get(at)?));
@@ -55,7 +62,8 @@ impl Impact {
             true => trace.is_bypassed && trace.seen_again.is_none(),
             false => find(LOST_WRITE).is_some() && trace.finals.iter().all(|(_, misses)| *misses),
         };
-        let losses = anomalies.iter().filter_map(|record| Some((record, traced(record).filter(is_lost)?)));
+        let candidates = anomalies.iter().filter(|_| can_show_loss);
+        let losses = candidates.filter_map(|record| Some((record, traced(record).filter(is_lost)?)));
         let impact = if let Some((record, trace)) = losses.min_by_key(|(_, trace)| trace.first_miss.end_ns())
         {
             Impact::of_loss(trace, Some(record), spans)

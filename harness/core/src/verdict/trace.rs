@@ -3,6 +3,8 @@
 //! A read is counted as showing or missing the write only if its value proves that. So a write is followed only if
 //! its value is unique, and an appended element only if it ends with a separator.
 
+use std::collections::HashMap;
+
 use ordeal_history::display::{Excerpts, call_name, moment};
 use ordeal_history::models::{OpResult, TxnOp};
 use ordeal_history::{Answer, Call, History, Operation};
@@ -99,12 +101,18 @@ impl<'a> Trace<'a> {
         let showing = Vec::from_iter(reads.iter().copied().filter(|read| write.is_in(read)));
         let known_ns = write.operation.answered_ns().or(showing.iter().map(Access::end_ns).min())?;
         let known_ns = known_ns.min(seen_ns.unwrap_or(u64::MAX));
-        let is_older = |read: &Access<'_>| {
-            let mut writers = updates.iter().filter(|other| other.value == read.value).peekable();
-            (read.value.is_none() || writers.peek().is_some())
-                && writers
-                    .all(|it| it.operation.answered_ns().is_some_and(|ns| ns < write.operation.invoked_ns))
-        };
+        // For each value that was read later, whether all its writers had ended before this write began.
+        let later_reads =
+            reads.iter().filter(|read| !write.is_append && read.operation.invoked_ns > known_ns);
+        let mut older: HashMap<_, Option<bool>> = later_reads.map(|read| (read.value, None)).collect();
+        for update in updates {
+            if let Some(is_older) = older.get_mut(&update.value) {
+                let has_ended =
+                    update.operation.answered_ns().is_some_and(|ns| ns < write.operation.invoked_ns);
+                *is_older = Some(has_ended && is_older.unwrap_or(true));
+            }
+        }
+        let is_older = |read: &Access<'_>| older[&read.value].unwrap_or(read.value.is_none());
         let misses = |read: &Access<'_>| {
             read.operation.invoked_ns > known_ns
                 && !write.is_in(read)
