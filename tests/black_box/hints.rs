@@ -31,6 +31,7 @@ const PRINTED_BY: &[(&str, &[&str])] = &[
     ("harness/src/cli/show", &["show"]),
     ("harness/src/cli/shrink", &["shrink"]),
     ("harness/src/cli/system", &["system"]),
+    ("harness/src/cli/watchdog", &["check"]),
     ("harness/src/export", &["export"]),
     ("harness/src/local_cluster", &["cluster"]),
     ("harness/src/nightly", &["nightly"]),

@@ -5,6 +5,7 @@
 mod access;
 mod bad_input;
 mod causes;
+mod check_limits;
 mod cleanup;
 mod coverage;
 mod crash_test;

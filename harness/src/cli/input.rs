@@ -18,6 +18,7 @@ use ordeal_history::formats::{Format, Input, is_report};
 use ordeal_history::models::ModelKind;
 use ordeal_history::{Budget, Verdict};
 
+use super::watchdog::Watchdog;
 use super::{Failure, StoreArgs, time};
 use crate::artifacts::{FaultSpan, RunDir, RunState, Store, spans};
 use crate::exit::Cause;
@@ -53,7 +54,7 @@ pub(super) struct HistoryArgs {
     /// The format of the input [default: detected]
     #[arg(long, visible_alias = "from", value_name = "FORMAT")]
     format: Option<Format>,
-    /// The time limit for checking one file
+    /// The time limit for reading, checking and explaining one file
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = time::parse)]
     timeout: Duration,
     /// The memory limit for checking, in MiB; `check` splits a larger history by key into files in TMPDIR
@@ -74,6 +75,7 @@ pub(super) struct Subject {
     pub(super) own: Option<RunHistory>,
     /// Whether that checker is run again. It is the user's program, so otherwise its stored answer is used.
     pub(super) runs_checker: bool,
+    pub(super) watchdog: Watchdog,
 }
 
 impl HistoryArgs {
@@ -90,7 +92,8 @@ impl HistoryArgs {
     /// Opens a file, a directory, a stream or a run.
     pub(super) fn open(&self, what: &str) -> Result<Subject, Failure> {
         let (path, run) = locate(what, &self.store.store).map_err(Failure::of(Cause::BadInput))?;
-        let budget = Budget { time: self.timeout, memory_bytes: self.memory.saturating_mul(1 << 20) };
+        let watchdog = Watchdog::new(self.timeout, self.memory);
+        let budget = watchdog.budget();
         let stored = run.as_ref().map(|run| self.history_of(run, &budget)).transpose();
         let stored = stored.map_err(Failure::of(Cause::BadInput))?;
         let own = stored
@@ -143,7 +146,15 @@ impl HistoryArgs {
             .map(|events| spans(&events))
             .unwrap_or_default();
         let name = if run.is_some() { path.display().to_string() } else { what.to_owned() };
-        Ok(Subject { name, pipeline, run, spans, own: stored.filter(|_| is_own), runs_checker: false })
+        Ok(Subject {
+            name,
+            pipeline,
+            run,
+            spans,
+            own: stored.filter(|_| is_own),
+            runs_checker: false,
+            watchdog,
+        })
     }
 
     /// Returns the history of a run to work on: its workload's, unless only another one has a violation.
@@ -179,8 +190,21 @@ impl HistoryArgs {
 }
 
 impl Subject {
-    /// Checks the history in memory, with a progress line.
+    /// Checks the history for a command that has nothing to print without it. Past a limit, the process exits.
     pub(super) fn check(&self) -> Result<Checked, Failure> {
+        let (name, interim) = (&self.name, &self.pipeline.interim);
+        self.watchdog.watch(
+            || self.check_in_memory(),
+            |reason| {
+                interim.violation().iter().for_each(|violation| say(&printable(violation)));
+                say(&format!("error: {}: {reason}", printable(name)));
+                std::process::exit(Cause::Undecided.code().into())
+            },
+        )
+    }
+
+    /// Checks the history in memory, with a progress line.
+    pub(super) fn check_in_memory(&self) -> Result<Checked, Failure> {
         if let Some((history, run)) = self.own.as_ref().zip(self.run.as_ref()) {
             return Ok(Checked::Other(Box::new(self.check_own(history, run)?)));
         }

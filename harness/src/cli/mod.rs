@@ -23,6 +23,7 @@ mod show;
 mod shrink;
 mod system;
 mod time;
+mod watchdog;
 mod workload;
 
 use std::path::PathBuf;

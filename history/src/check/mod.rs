@@ -14,6 +14,7 @@ mod etcd;
 pub(crate) mod explain;
 mod fast;
 pub(crate) mod guarantees;
+mod interim;
 pub mod isolation;
 mod maelstrom;
 pub mod objects;
@@ -43,6 +44,7 @@ use rayon::prelude::*;
 pub use analysis::Analysis;
 pub use consistency::Consistency;
 pub use explain::proof::Proof;
+pub use interim::Interim;
 pub use maelstrom::{SetStatistics, Strictness, Violation};
 pub use pipeline::{CheckError, Checked, Pipeline};
 pub use promises::check_durability;
@@ -95,11 +97,22 @@ pub fn check_until(
     progress: &(dyn Fn(Progress) + Sync),
     stop: &AtomicBool,
 ) -> Report {
+    check_noting(history, budget, progress, stop, &Interim::default())
+}
+
+/// Like [`check_until`], and notes a violation before it is explained.
+fn check_noting(
+    history: &History,
+    budget: &Budget,
+    progress: &(dyn Fn(Progress) + Sync),
+    stop: &AtomicBool,
+    interim: &Interim,
+) -> Report {
     let (keys, counts) = rayon::join(|| history.by_key(), || counts(history));
     let mut keys: Vec<Key<'_>> =
         keys.into_iter().map(|(name, operations)| Key::new(name, operations)).collect();
     let mut checker = Checker::new(budget, progress, stop, keys.len());
-    checker.has_claims = counts.claims > 0;
+    (checker.has_claims, checker.interim) = (counts.claims > 0, interim.clone());
     checker.search(&mut keys);
     checker.limit_explanations(&keys);
     let checked: Vec<(KeyReport, Vec<Anomaly>)> =
@@ -209,6 +222,7 @@ struct Checker<'a> {
     keys_done: AtomicUsize,
     /// Whether any reply reports a version.
     has_claims: bool,
+    interim: Interim,
 }
 
 impl<'a> Checker<'a> {
@@ -233,6 +247,7 @@ impl<'a> Checker<'a> {
             keys,
             keys_done: AtomicUsize::new(0),
             has_claims: true,
+            interim: Interim::default(),
         }
     }
 
@@ -244,6 +259,8 @@ impl<'a> Checker<'a> {
                 let (found, steps) = found.unwrap_or_else(|panic| (Found::GaveUp(panicked(&*panic)), 0));
                 if found.is_violation() {
                     self.violated_at.get_or_init(Instant::now);
+                    self.interim
+                        .set(Some(format!("invalid: the history of {} is not linearizable", key.name)));
                 }
                 key.found = found;
                 key.steps += steps;

@@ -161,9 +161,12 @@ impl<'a> Objects<'a> {
         let mut shared = *self;
         shared.limits.memory_bytes /= rayon::current_num_threads().min(objects.len()).max(1);
         let mut warnings = Vec::new();
+        let note = |problem: &Problem| {
+            problem.iter().flatten().for_each(|it| self.pipeline.interim.note_analysis(it))
+        };
         let problems: Vec<Problem> = match model {
             ModelKind::Etcd => objects.values().map(|ops| self.etcd(ops, &mut warnings)).collect(),
-            _ => objects.par_iter().map(|(_, ops)| shared.object(ops)).collect(),
+            _ => objects.par_iter().map(|(_, ops)| shared.object(ops)).inspect(note).collect(),
         };
         let operations = objects.values().map(Vec::len).sum();
         let ok = objects.values().flatten().filter(|op| op.ok().is_some()).count();

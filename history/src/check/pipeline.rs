@@ -6,6 +6,7 @@
 //! If an initial value would make an invalid history valid, a hint names it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use super::isolation::ConsistencyModel;
@@ -13,7 +14,7 @@ use super::objects::Objects;
 use super::observed::{self, NOTHING_OBSERVED};
 use super::promises::{self, FinalReads};
 use super::report::{Report, Verdict};
-use super::{Analysis, Budget, Consistency, Progress, Strictness, maelstrom, transactions};
+use super::{Analysis, Budget, Consistency, Interim, Progress, Strictness, maelstrom, transactions};
 use crate::display::{self, Excerpts, Status, moment, printable, shell_word};
 use crate::formats::{Caveats, Format, FormatError, Imported, Input};
 use crate::history::History;
@@ -46,6 +47,8 @@ pub struct Pipeline {
     pub budget: Budget,
     /// The treatment of anomalies that Maelstrom does not look for.
     pub strictness: Strictness,
+    /// The violation that the running check has found so far.
+    pub interim: Interim,
 }
 
 /// The result of a [`Pipeline`].
@@ -109,6 +112,7 @@ impl Pipeline {
             negative_balances: false,
             budget: Budget::default(),
             strictness: Strictness::default(),
+            interim: Interim::default(),
         })
     }
 
@@ -126,7 +130,23 @@ impl Pipeline {
             let pipeline = Pipeline { model: self.checked_model()?, ..self.clone() };
             return Ok(Checked::Other(Box::new(pipeline.analyze()?)));
         }
-        let (mut imported, caveats) = self.load()?;
+        let started = Instant::now();
+        let (imported, caveats) = self.load()?;
+        self.after(started).check_keys(imported, caveats, progress)
+    }
+
+    /// Returns the same check, without the time that has passed since `started`.
+    pub(super) fn after(&self, started: Instant) -> Pipeline {
+        let time = self.budget.time.saturating_sub(started.elapsed());
+        Pipeline { budget: Budget { time, ..self.budget }, ..self.clone() }
+    }
+
+    fn check_keys(
+        &self,
+        mut imported: Imported,
+        caveats: Caveats,
+        progress: &(dyn Fn(Progress) + Sync),
+    ) -> Result<Checked, CheckError> {
         let history = &imported.loaded.history;
         if caveats.omitted.is_empty()
             && let Some(analysis) = transactions::check_lists(history, self)
@@ -138,14 +158,17 @@ impl Pipeline {
         self.refuse_isolation_levels()?;
         if let Some(promise) = self.weaker_promise() {
             let mut analysis = self.check_promise(promise, history, &caveats);
+            self.interim.note_analysis(&analysis);
             if analysis.verdict == Verdict::Invalid {
                 analysis.warnings.extend(self.initial_hint(unwritten_value(history, &analysis)));
             }
             analysis.warnings.splice(..0, imported.loaded.warnings);
             return Ok(Checked::Other(Box::new(analysis)));
         }
-        let mut report = super::check(history, &self.budget, progress);
+        let mut report =
+            super::check_noting(history, &self.budget, progress, &AtomicBool::new(false), &self.interim);
         caveats.apply(history, &mut report);
+        self.interim.note(report.verdict, || report.sentence());
         if !observed::in_history(history) {
             report.mark_unknown(NOTHING_OBSERVED);
         }
@@ -238,14 +261,14 @@ impl Pipeline {
             None => {
                 let (mut ops, remarks) = self.input.operations(self.model.is_transactional())?;
                 ops.retain(|op| op.status != Status::Failed);
-                let budget =
-                    Budget { time: self.budget.time.saturating_sub(started.elapsed()), ..self.budget };
+                let budget = self.after(started).budget;
                 let objects =
                     Objects { pipeline: self, ops: &ops, caveats: &remarks.caveats, limits: budget.limits() };
                 let (analysis, candidates) = (objects.check()?, objects.initial_candidates());
                 (analysis, remarks, candidates)
             }
         };
+        self.interim.note_analysis(&analysis);
         if analysis.verdict == Verdict::Invalid {
             analysis.warnings.extend(self.initial_hint(candidates));
         } else if let Some(reason) = remarks.caveats.incompleteness() {
@@ -351,7 +374,8 @@ impl Pipeline {
 
     /// Returns a hint if one of the candidates, as the initial value, makes the history valid.
     fn initial_hint(&self, candidates: Vec<String>) -> Option<String> {
-        let mut trial = self.input.initial.is_none().then(|| self.clone())?;
+        let mut trial =
+            self.input.initial.is_none().then(|| Pipeline { interim: Interim::default(), ..self.clone() })?;
         trial.budget.time = HINT_TIME_MAX.min(trial.budget.time / 10);
         let found = candidates.into_iter().take(CANDIDATES_MAX).find(|candidate| {
             trial.input.initial = Some(candidate.clone());

@@ -72,6 +72,11 @@ pub fn bytes_in_memory(path: &Path, format: Option<Format>) -> Result<usize, For
 }
 
 impl Parts {
+    /// Removes the files of all parts of this process, which is about to end without dropping them.
+    pub fn remove_all() {
+        remove_directories(&std::env::temp_dir(), |owner| owner == std::process::id());
+    }
+
     /// Splits a file into parts in the temporary directory (`TMPDIR`).
     ///
     /// # Errors
@@ -187,11 +192,15 @@ impl Parts {
 
 /// Removes the temporary directories of processes that no longer exist.
 fn remove_orphans(temporary: &Path) {
+    remove_directories(temporary, |owner| !Path::new(&format!("/proc/{owner}")).exists());
+}
+
+fn remove_directories(temporary: &Path, is_owner: impl Fn(u32) -> bool) {
     let entries = std::fs::read_dir(temporary).into_iter().flatten().flatten();
     for entry in entries {
         let name = entry.file_name();
         let owner = name.to_str().and_then(|name| name.strip_prefix(PREFIX)?.split('-').next()?.parse().ok());
-        if owner.is_some_and(|owner: u32| !Path::new(&format!("/proc/{owner}")).exists()) {
+        if owner.is_some_and(&is_owner) {
             // This fails if the directory belongs to another user, which is fine.
             let _ = std::fs::remove_dir_all(entry.path());
         }

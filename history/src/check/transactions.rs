@@ -14,11 +14,12 @@ use crate::{Call, History, Verdict};
 
 /// Returns the result, the remarks on the file, and the candidates for an initial value.
 pub(super) fn check(pipeline: &Pipeline) -> Result<(Analysis, Remarks, Vec<String>), CheckError> {
+    let started = std::time::Instant::now();
     let is_own = matches!(pipeline.input.detected_format()?, Format::Ordeal | Format::Binary);
     if is_own && pipeline.model != ModelKind::Txn && pipeline.input.initial.is_none() {
         let (Imported { loaded, faults, .. }, caveats) = pipeline.input.load()?;
         let txns = Transactions::from_history(&loaded.history)?;
-        let analysis = analyze(&txns, observed::in_history(&loaded.history), pipeline)?;
+        let analysis = analyze(&txns, observed::in_history(&loaded.history), &pipeline.after(started))?;
         return Ok((analysis, Remarks { faults, warnings: loaded.warnings, caveats }, Vec::new()));
     }
     let mut feeder = Feeder {
@@ -45,7 +46,11 @@ pub(super) fn check(pipeline: &Pipeline) -> Result<(Analysis, Remarks, Vec<Strin
         }
     }
     let remarks = pipeline.input.scan(true, |op, _| feeder.add(op))?;
-    Ok((analyze(&feeder.txns, feeder.is_observed, pipeline)?, remarks, Vec::from_iter(feeder.early_read)))
+    Ok((
+        analyze(&feeder.txns, feeder.is_observed, &pipeline.after(started))?,
+        remarks,
+        Vec::from_iter(feeder.early_read),
+    ))
 }
 
 /// Decides a key-value history that consists of list-append transactions, which are too hard for the search.

@@ -6,6 +6,9 @@ mod tests;
 mod total;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::os::unix::process::CommandExt;
+use std::process::Command;
+use std::time::Instant;
 
 use clap::Args;
 use ordeal_history::check::isolation::IsolationReport;
@@ -32,6 +35,9 @@ use crate::verdict::{
     Failing, MergedCheck, PartialCheck, RequestLog, counts_of_report, describe_guarantees, diagnose,
     examine_analysis, full_stop, recorded, required, run_verdict,
 };
+
+/// Holds the [`Total`] so far, for a process that continues after a file has exceeded a limit.
+const RESUME_VARIABLE: &str = "ORDEAL_CHECK_RESUME";
 
 /// Flags of `ordeal check`.
 #[derive(Debug, Args)]
@@ -171,58 +177,80 @@ pub(super) fn execute(args: &CheckArgs) -> CommandResult {
     {
         return Ok(code.into());
     }
-    match args.what.as_slice() {
-        [one] => {
-            let checked = match check(args, one) {
-                Ok(checked) => checked,
-                Err(failure) => {
-                    if args.json {
-                        print_json(&CheckFailure::of(one, &failure), 0)?;
-                    }
-                    return Err(failure);
-                }
-            };
-            warn(&checked.warnings);
-            if args.json {
-                print_json(&checked, checked.exit)
-            } else {
-                print(&checked.text(args.verbose), checked.exit)
-            }
-        }
-        paths => check_all(args, paths),
+    let resumed = std::env::var(RESUME_VARIABLE).ok().and_then(|total| serde_json::from_str(&total).ok());
+    let mut total: Total = resumed.unwrap_or_else(Total::new);
+    for file in args.what.iter().skip(total.files) {
+        let result = check_within_limits(args, file, &total);
+        print_result(args, file, result, &mut total)?;
+    }
+    match args.what.len() {
+        1 => Ok(total.exit.into()),
+        _ if args.json => print_json(&total, total.exit),
+        _ => print(&total.text(), total.exit),
     }
 }
 
-/// Prints one line per file, then the total.
-fn check_all(args: &CheckArgs, files: &[String]) -> CommandResult {
-    let mut causes: Vec<Cause> = Vec::new();
-    let mut total = Total::new();
-    for file in files {
-        match check(args, file) {
-            Ok(checked) => {
-                warn(&checked.warnings);
-                causes.extend(checked.causes());
-                total.add_verdict(checked.verdict);
-                if args.json {
-                    print_json(&checked, 0)?;
-                } else {
-                    print(&format!("{file}: {}\n", checked.line()), 0)?;
-                }
-            }
-            Err(failure) => {
-                say(&format!("error: {}", explain(&failure.error)));
-                causes.push(failure.cause);
-                total.add_error(failure.cause);
-                if args.json {
-                    print_json(&CheckFailure::of(file, &failure), 0)?;
-                } else {
-                    print(&format!("{file}: not checked: see the error\n"), 0)?;
-                }
-            }
+/// Prints and counts the result for one file: in full if it is the only one, and otherwise in one line.
+fn print_result(
+    args: &CheckArgs,
+    file: &str,
+    result: Result<Checked, Failure>,
+    total: &mut Total,
+) -> CommandResult {
+    let is_alone = args.what.len() == 1;
+    let failure = match result {
+        Ok(checked) => {
+            warn(&checked.warnings);
+            total.add_verdict(checked.verdict);
+            total.add_causes(checked.causes());
+            return match (args.json, is_alone) {
+                (true, _) => print_json(&checked, 0),
+                (false, true) => print(&checked.text(args.verbose), 0),
+                (false, false) => print(&format!("{file}: {}\n", checked.line()), 0),
+            };
         }
+        Err(failure) => failure,
+    };
+    if args.json {
+        print_json(&CheckFailure::of(file, &failure), 0)?;
     }
-    total.exit = code_of(&causes);
-    if args.json { print_json(&total, total.exit) } else { print(&total.text(), total.exit) }
+    if is_alone {
+        return Err(failure);
+    }
+    say(&format!("error: {}", explain(&failure.error)));
+    total.add_error(failure.cause);
+    if args.json { Ok(0.into()) } else { print(&format!("{file}: not checked: see the error\n"), 0) }
+}
+
+/// Past a limit, this prints what is known of the file, and does not return.
+fn check_within_limits(args: &CheckArgs, file: &str, total: &Total) -> Result<Checked, Failure> {
+    let subject = Subject { runs_checker: true, ..args.history.open(file)? };
+    // A workload's own checker is another process, which must not be left behind.
+    if subject.own.is_some() {
+        return check(args, file, &subject);
+    }
+    let started = Instant::now();
+    subject.watchdog.watch(
+        || check(args, file, &subject),
+        |reason| {
+            let (checked, mut total) = (Checked::cut_short(&subject, &reason, started), total.clone());
+            let failure = match print_result(args, file, Ok(checked), &mut total) {
+                Ok(_) if args.what.len() == 1 => std::process::exit(total.exit.into()),
+                Ok(_) => resume(&total),
+                Err(failure) => failure,
+            };
+            say(&format!("error: {}", explain(&failure.error)));
+            std::process::exit(failure.cause.code().into())
+        },
+    )
+}
+
+/// Replaces this process, and with it the running check, by one that checks the remaining files.
+fn resume(total: &Total) -> Failure {
+    let (mut command, mut args) = (Command::new("/proc/self/exe"), std::env::args_os());
+    command.arg0(args.next().unwrap_or_default()).args(args);
+    let error = command.env(RESUME_VARIABLE, serde_json::json!(total).to_string()).exec();
+    Failure { cause: Cause::SetUp, error: anyhow::Error::new(error).context("check the remaining files") }
 }
 
 fn cause_of(verdict: RunVerdict) -> Option<Cause> {
@@ -233,28 +261,27 @@ fn cause_of(verdict: RunVerdict) -> Option<Cause> {
     }
 }
 
-fn check(args: &CheckArgs, what: &str) -> Result<Checked, Failure> {
-    let subject = Subject { runs_checker: true, ..args.history.open(what)? };
+fn check(args: &CheckArgs, what: &str, subject: &Subject) -> Result<Checked, Failure> {
     // Availability and the state of the nodes are properties of the whole run, not of some keys.
     let run = subject.run.as_ref().filter(|_| args.history.key.is_empty());
     let mut stored = run.map(Stored::of).transpose().map_err(Failure::of(Cause::BadInput))?.flatten();
     require(&mut stored, &args.require, what)?;
     let shards = stored.as_ref().map(|stored| stored.shards);
     let (mut checked, requests) = if subject.own.is_none() && spill::is_large(&subject.pipeline)? {
-        let (partial, warnings, observed) = spill::check(&subject, shards)?;
-        let (mut checked, requests) = Checked::from_key_results(&subject, partial, warnings);
+        let (partial, warnings, observed) = spill::check(subject, shards)?;
+        let (mut checked, requests) = Checked::from_key_results(subject, partial, warnings);
         if let Some(reason) = observed.warning().filter(|_| checked.verdict == RunVerdict::Valid) {
             (checked.verdict, checked.sentence) = (RunVerdict::Unknown, format!("unknown: {reason}"));
             checked.warnings.push(reason);
         }
         (checked, requests)
     } else {
-        match subject.check()? {
+        match subject.check_in_memory()? {
             check::Checked::Keys(imported, _, report) => {
                 let mut partial =
                     PartialCheck::of_run(shards).with_final_reads(subject.pipeline.final_from_ns);
                 partial.add(&imported.loaded.history, report, &subject.spans);
-                Checked::from_key_results(&subject, partial, imported.loaded.warnings)
+                Checked::from_key_results(subject, partial, imported.loaded.warnings)
             }
             check::Checked::Other(analysis) => {
                 let mut requests = RequestLog::default();
@@ -265,7 +292,7 @@ fn check(args: &CheckArgs, what: &str) -> Result<Checked, Failure> {
                 let examined =
                     failed.and_then(|run| examine_analysis(run, &subject.pipeline.input.path, &analysis));
                 let diagnosis = examined.map(|(impact, counts)| diagnose(&impact, counts, failed));
-                (Checked { diagnosis, ..Checked::of(&subject, *analysis) }, requests)
+                (Checked { diagnosis, ..Checked::of(subject, *analysis) }, requests)
             }
         }
     };
@@ -323,6 +350,23 @@ impl Checked {
             has_violations: !analysis.violations.is_empty()
                 || (subject.own.is_some() && verdict == RunVerdict::NotLinearizable),
         }
+    }
+
+    /// Returns the result of a check that exceeded a limit: the violation found so far, or else unknown.
+    fn cut_short(subject: &Subject, reason: &str, started: Instant) -> Checked {
+        let mut checked = Checked::of(subject, Analysis::new(Verdict::Unknown, reason));
+        (checked.verdict, checked.sentence) = match subject.pipeline.interim.violation() {
+            Some(violation) => {
+                checked
+                    .warnings
+                    .push(format!("{}: the result is incomplete: {reason}", printable(&subject.name)));
+                (checked.has_violations, checked.anomalies_count) = (true, 1);
+                (RunVerdict::NotLinearizable, violation)
+            }
+            None => (RunVerdict::Unknown, format!("unknown: {reason}")),
+        };
+        let check_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+        Checked { exit: code_of(&checked.causes()), keys: 0, check_ms, ..checked }
     }
 
     fn from_key_results(

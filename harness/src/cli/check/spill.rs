@@ -2,10 +2,11 @@
 //! each in turn.
 
 use std::collections::BTreeSet;
+use std::time::Instant;
 
 use ordeal_history::Budget;
 use ordeal_history::check::spill::Parts;
-use ordeal_history::check::{Pipeline, Strictness};
+use ordeal_history::check::{Interim, Pipeline, Strictness};
 
 use crate::artifacts::FaultSpan;
 use crate::cli::Failure;
@@ -34,6 +35,7 @@ pub(super) fn check(
     subject: &Subject,
     shards: Option<u32>,
 ) -> Result<(PartialCheck, Vec<String>, Observations), Failure> {
+    let started = Instant::now();
     let (parts, spans, budget) = (partition(subject)?, &subject.spans, &subject.pipeline.budget);
     let screen = Screen::new();
     let mut checker = PartChecker {
@@ -43,6 +45,8 @@ pub(super) fn check(
         final_from_ns: subject.pipeline.final_from_ns,
         screen: &screen,
         budget: *budget,
+        started,
+        interim: &subject.pipeline.interim,
         observed: Observations::default(),
     };
     checker.budget.memory_bytes /= MEMORY_DIVISOR;
@@ -98,8 +102,10 @@ struct PartChecker<'a> {
     shards: Option<u32>,
     final_from_ns: Option<u64>,
     screen: &'a Screen,
-    /// The remaining budget.
+    /// The budget of all parts, since `started`.
     budget: Budget,
+    started: Instant,
+    interim: &'a Interim,
     /// The observations in the parts checked so far.
     observed: Observations,
 }
@@ -109,8 +115,8 @@ impl PartChecker<'_> {
     fn check(&mut self, part: usize, left: usize) -> Result<PartialCheck, Failure> {
         let history = self.parts.load(part).map_err(Failure::of(Cause::BadInput))?;
         self.observed.add(&history);
-        let share = u32::try_from(left).map_or(self.budget.time, |left| self.budget.time / left);
-        let started = std::time::Instant::now();
+        let time = self.budget.time.saturating_sub(self.started.elapsed());
+        let share = u32::try_from(left).map_or(time, |left| time / left);
         let mut report =
             ordeal_history::check(&history, &Budget { time: share, ..self.budget }, &|progress| {
                 let (done, keys) = (progress.keys_done, progress.keys);
@@ -119,7 +125,7 @@ impl PartChecker<'_> {
                 });
             });
         self.parts.caveats.apply(&history, &mut report);
-        self.budget.time = self.budget.time.saturating_sub(started.elapsed());
+        self.interim.note(report.verdict, || report.sentence());
         let mut partial = PartialCheck::of_run(self.shards).with_final_reads(self.final_from_ns);
         partial.add(&history, report, self.spans);
         Ok(partial)

@@ -20,7 +20,7 @@ struct Flags {
 /// Returns the result of `ordeal check`, without its duration.
 fn check_json(argv: &[&str]) -> serde_json::Value {
     let flags = Flags::try_parse_from([&["check"], argv].concat()).expect("valid flags");
-    match check(&flags.args, argv[0]) {
+    match flags.args.history.open(argv[0]).and_then(|subject| check(&flags.args, argv[0], &subject)) {
         Ok(check_json) => {
             let mut check_json = serde_json::to_value(&check_json).expect("the result serializes");
             check_json["check_ms"].take();

@@ -1,15 +1,15 @@
 //! The total over several files: the last line of `ordeal check`.
 
-use serde::Serialize;
+use serde::{Deserialize, Serialize};
 
 use crate::artifacts::RunVerdict;
-use crate::exit::Cause;
+use crate::exit::{Cause, code_of};
 
 /// The number of files by result.
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(super) struct Total {
     version: u32,
-    files: usize,
+    pub(super) files: usize,
     valid: usize,
     not_linearizable: usize,
     #[serde(rename = "unsafe")]
@@ -39,8 +39,15 @@ impl Total {
         } += 1;
     }
 
+    /// Keeps the worst exit code.
+    pub(super) fn add_causes(&mut self, mut causes: Vec<Cause>) {
+        causes.extend(Cause::of_code(self.exit));
+        self.exit = code_of(&causes);
+    }
+
     /// Counts an error.
     pub(super) fn add_error(&mut self, cause: Cause) {
+        self.add_causes(vec![cause]);
         self.files += 1;
         *if cause == Cause::BadInput { &mut self.damaged } else { &mut self.refused } += 1;
     }

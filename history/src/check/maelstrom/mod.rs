@@ -34,7 +34,7 @@ pub use set::SetStatistics;
 
 use self::keyed::Keyed;
 use super::report::{Counts, Verdict};
-use super::{Analysis, Budget, CheckError, Pipeline};
+use super::{Analysis, Budget, CheckError, Interim, Pipeline};
 use crate::display::{Excerpts, Status, counted, is_or_are, moment};
 use crate::formats::jepsen::line::Line;
 use crate::formats::jepsen::operations::Op;
@@ -106,7 +106,10 @@ fn apply_rules(
     input: &Input,
 ) -> Result<(Analysis, Remarks, BTreeSet<String>), FormatError> {
     let mut checker = checker(pipeline);
-    let (mut findings, mut counts) = (Findings::default(), Counts::default());
+    // An earlier attempt may have misread the file.
+    pipeline.interim.set(None);
+    let mut findings = Findings { interim: pipeline.interim.clone(), ..Findings::default() };
+    let mut counts = Counts::default();
     let (mut nodes, mut keys) = (FxHashSet::default(), BTreeSet::new());
     // For each node, a final read that failed, or `None` once one has succeeded.
     let mut unread: BTreeMap<Option<Rc<str>>, Option<Witness>> = BTreeMap::new();
@@ -268,12 +271,17 @@ struct Findings {
     permitted: BTreeMap<&'static str, usize>,
     /// The key of the object that is being checked, which sentences name.
     key: Option<Rc<str>>,
+    interim: Interim,
 }
 
 impl Findings {
     /// Records an anomaly that fails the history.
     fn violation(&mut self, kind: &'static str, operations: &[&Witness], sentence: impl FnOnce() -> String) {
-        record(&mut self.violations, kind, operations, || on_key(self.key.as_deref(), sentence()));
+        record(&mut self.violations, kind, operations, || {
+            let sentence = on_key(self.key.as_deref(), sentence());
+            self.interim.set(Some(format!("invalid: {kind}: {sentence}")));
+            sentence
+        });
     }
 
     /// Records an anomaly that Maelstrom does not look for.
