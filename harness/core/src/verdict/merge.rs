@@ -58,17 +58,20 @@ impl PartialCheck {
 
     /// Adds a part. Each part must be added only once.
     pub fn add(&mut self, history: &History, mut report: Report, spans: &[FaultSpan]) {
-        self.tally.add(history, &report);
         if let Some(shards) = self.shards {
             self.asks.add(history, shards);
         }
         let named = report.anomalies.iter().flat_map(|anomaly| &anomaly.operations);
         self.named.extend(named.filter_map(|&op| history.operation(op)).cloned());
-        // The anomalies that get a proof in the merged result are among those that get one in their part.
-        let (ranked, impact) = ranked(&report, history, spans, self.final_from_ns);
-        // The gravest one is rewritten only if it also leads the merged result, so both of its forms need a proof.
-        let mut proven = failing(&anomalies(&report, history, spans), &report, history);
-        proven.extend(failing(&ranked[..ranked.len().min(1)], &report, history));
+        let (proven, impact) = std::thread::scope(|scope| {
+            scope.spawn(|| self.tally.add(history, &report));
+            // The anomalies that get a proof in the merged result are among those that get one in their part.
+            let (ranked, impact) = ranked(&report, history, spans, self.final_from_ns);
+            // The gravest one is rewritten only if it also leads the merged result, so both of its forms need a proof.
+            let mut proven = failing(&anomalies(&report, history, spans), &report, history);
+            proven.extend(failing(&ranked[..ranked.len().min(1)], &report, history));
+            (proven, impact)
+        });
         self.impacts.extend(impact);
         self.failing.extend(proven.into_iter().filter(|failing| !failing.core.is_empty()));
         for key in &mut report.keys {

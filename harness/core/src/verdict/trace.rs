@@ -79,7 +79,10 @@ impl<'a> Trace<'a> {
             let is_same_key = |access: &Access<'_>| access.key == update.key;
             let miss = reads(culprit).into_iter().find(|read| is_same_key(read) && !update.is_in(read))?;
             let updates = Vec::from_iter(related().flat_map(updates).filter(is_same_key));
-            let reads = Vec::from_iter(related().flat_map(reads).filter(is_same_key));
+            // A read that ended before the write began neither shows nor misses it.
+            let from_ns = update.operation.invoked_ns.min(final_from_ns);
+            let recent = related().filter(|it| end_ns(it) >= from_ns);
+            let reads = Vec::from_iter(recent.flat_map(reads).filter(is_same_key));
             Trace::through(update, miss, &updates, &reads, seen_ns, final_from_ns)
         })
     }

@@ -281,6 +281,10 @@ fn check(args: &CheckArgs, what: &str, subject: &Subject) -> Result<Checked, Fai
                 let mut partial =
                     PartialCheck::of_run(shards).with_final_reads(subject.pipeline.final_from_ns);
                 partial.add(&imported.loaded.history, report, &subject.spans);
+                // The process is about to end, which frees a million values much faster.
+                if args.what.len() == 1 {
+                    std::mem::forget(imported.loaded.history);
+                }
                 Checked::from_key_results(subject, partial, imported.loaded.warnings)
             }
             check::Checked::Other(analysis) => {

@@ -314,8 +314,11 @@ impl WriteOrder<'_> {
             if first_from[newer.min(by_call.len())] >= read.invoked_ns {
                 continue;
             }
-            let missed =
-                by_call[newer..].iter().take(NEWER_MAX).filter_map(|&write| self.writes[write].answered_ns);
+            let begun = by_call[newer..]
+                .iter()
+                .take(NEWER_MAX)
+                .take_while(|&&write| self.is_ordered || self.writes[write].called_ns < read.invoked_ns);
+            let missed = begun.filter_map(|&write| self.writes[write].answered_ns);
             let writes = missed.filter(|&ns| ns < read.invoked_ns).count();
             let late_ns = read.invoked_ns - first_from[newer];
             let missed = match writes {
