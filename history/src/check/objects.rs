@@ -162,7 +162,7 @@ impl<'a> Objects<'a> {
         shared.limits.memory_bytes /= rayon::current_num_threads().min(objects.len()).max(1);
         let mut warnings = Vec::new();
         let note = |problem: &Problem| {
-            problem.iter().flatten().for_each(|it| self.pipeline.interim.note_analysis(it))
+            problem.iter().flatten().for_each(|it| self.pipeline.interim.note_analysis(it));
         };
         let problems: Vec<Problem> = match model {
             ModelKind::Etcd => objects.values().map(|ops| self.etcd(ops, &mut warnings)).collect(),

@@ -119,7 +119,7 @@ fn the_last_final_read_of_each_node_is_binding() {
     );
     // In a run, any client may repeat a final read.
     let repeated = try_check("set-full", &lines("add 1; read -> [] @; p1 read -> [1] @"), |it| {
-        it.final_from_ns = Some(0)
+        it.final_from_ns = Some(0);
     });
     assert_eq!(outcome(&repeated.unwrap()), "valid, 1 stale read");
     let script = lines("add 1; read -> []; read -> [1]");

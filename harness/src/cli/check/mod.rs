@@ -177,8 +177,10 @@ pub(super) fn execute(args: &CheckArgs) -> CommandResult {
     {
         return Ok(code.into());
     }
-    let resumed = std::env::var(RESUME_VARIABLE).ok().and_then(|total| serde_json::from_str(&total).ok());
-    let mut total: Total = resumed.unwrap_or_else(Total::new);
+    let mut total = Total::new();
+    if let Ok(resumed) = std::env::var(RESUME_VARIABLE) {
+        total = serde_json::from_str(&resumed).unwrap_or(total);
+    }
     for file in args.what.iter().skip(total.files) {
         let result = check_within_limits(args, file, &total);
         print_result(args, file, result, &mut total)?;

@@ -191,7 +191,7 @@ impl<'a> Checker<'a> {
                             "but afterwards {}, as if it had never happened",
                             describe_observation(key, seen, excerpts)
                         )
-                    })
+                    });
                 }
             },
         }

@@ -90,7 +90,7 @@ pub(super) fn check(
             }
         }
         budget => {
-            unknown_reason = unknown_reason.or_else(|| transactions_unknown_reason(history, budget.as_ref()))
+            unknown_reason = unknown_reason.or_else(|| transactions_unknown_reason(history, budget.as_ref()));
         }
     }
     let counts = counts(history);
