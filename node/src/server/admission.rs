@@ -12,6 +12,8 @@ use tracing::warn;
 use super::limits::clients_max;
 use super::link::LocalNode;
 use super::log_once::LogOnce;
+use super::quarantine::Voters;
+use crate::engine::Engine;
 use crate::storage::{Identity, InitialState, KnownPeers, MarkRegistry, Origin, StorageError};
 
 /// The state needed to answer a handshake.
@@ -21,6 +23,8 @@ pub(super) struct Admission {
     pub us: Identity,
     /// The reply to an accepted handshake.
     pub welcome: Welcome,
+    /// Follows the welcome to a peer.
+    pub voters: Voters,
     /// The initial members; empty if this node joined later.
     pub founders: Vec<NodeId>,
     /// The state from which this node began.
@@ -45,7 +49,7 @@ impl Admission {
     pub(super) fn new(
         us: Identity,
         origin: Origin,
-        welcome: Welcome,
+        engine: &Engine,
         local: &LocalNode,
         known_peers: KnownPeers,
     ) -> Admission {
@@ -53,7 +57,8 @@ impl Admission {
         let (founders, initial, marks) = (local.founders.clone(), local.initial, local.marks.clone());
         Admission {
             us,
-            welcome,
+            welcome: engine.welcome(),
+            voters: Voters::of(engine),
             founders,
             initial,
             marks,

@@ -17,7 +17,7 @@ use mio::{Registry, Token};
 use ordeal_client::tls::{NodeTls, Stream};
 use ordeal_client::wire::{
     Answer, ClusterId, GroupId, HandshakeRefusal, Hello, Kind, Message, NodeId, RefusalReason, Reply,
-    Request, Role, Welcome,
+    Request, Role,
 };
 use tracing::{debug, info, warn};
 
@@ -26,7 +26,8 @@ use super::connection::{Connection, End};
 use super::inbound::{Inbound, InboundRole, body};
 use super::limits::{ACCEPTED_MAX, CLIENT_OUT_BYTES_MAX, CLIENT_VALUES_BYTES_MAX, READ_BYTES, SWEEP_EVERY};
 use super::log_once::LogOnce;
-use crate::engine::ClientKey;
+use super::quarantine::Voters;
+use crate::engine::{ClientKey, Engine};
 use crate::mover::Envelope;
 use crate::raft;
 use crate::storage::{InitialState, Mark, StorageError};
@@ -148,8 +149,8 @@ impl Incoming {
     }
 
     /// Updates the handshake reply.
-    pub(super) fn set_welcome(&mut self, welcome: Welcome) {
-        self.admission.welcome = welcome;
+    pub(super) fn set_welcome(&mut self, engine: &Engine) {
+        (self.admission.welcome, self.admission.voters) = (engine.welcome(), Voters::of(engine));
     }
 
     /// Sets how clients are answered, including those that wait.
@@ -387,6 +388,9 @@ impl Incoming {
                     let mark = self.admission.marks.mark_of(from);
                     let _queued =
                         inbound.connection.send(Kind::Pong, GroupId(0), &mark, CLIENT_OUT_BYTES_MAX);
+                    let voters = &self.admission.voters;
+                    let _queued =
+                        inbound.connection.send(Kind::Pong, GroupId(0), voters, CLIENT_OUT_BYTES_MAX);
                 }
                 inbound.role = InboundRole::Peer(from);
                 info!(%remote, peer = %from, "peer connected");

@@ -7,9 +7,10 @@
 //!      └── 50 to 200 ms ◀────┴─── error or 500 ms ───┴── error, no pong ┘
 //! ```
 //!
-//! Three extensions of the protocol use fields that older releases leave empty and ignore. The header of a hello
+//! Extensions of the protocol use fields that older releases leave empty and ignore. The header of a hello
 //! or a refusal has the sender's [`InitialState`] in place of a group. If a hello has one, the welcome's frame also
-//! holds a pong with the last [`Mark`] that the peer knows of this node. A ping carries this node's latest mark.
+//! holds a pong with the last [`Mark`] that the peer knows of this node, and another with the peer's [`Voters`].
+//! A ping carries this node's latest mark.
 
 use std::net::SocketAddr;
 use std::time::{Duration, Instant};
@@ -20,10 +21,12 @@ use ordeal_client::tls::{ClientTls, Stream};
 use ordeal_client::wire::{
     DirectoryId, GroupId, HandshakeRefusal, Hello, Kind, Message, NodeId, Role, Welcome, decode,
 };
+use serde::de::DeserializeOwned;
 use tracing::{info, warn};
 
 use super::connection::{Connection, End};
 use super::limits::{DIAL_TIMEOUT, PEER_OUT_BYTES_MAX, PING_AFTER, PONG_TIMEOUT, READ_BYTES};
+use super::quarantine::Voters;
 use crate::raft;
 use crate::storage::{Identity, InitialState, Mark, MarkRegistry};
 
@@ -58,6 +61,8 @@ pub(super) struct Link {
     pub(super) is_receiving: bool,
     /// Messages dropped since the link was last up or full, for the log.
     pub(super) dropped: u64,
+    /// What the peer reported in the last handshake; empty for an older release.
+    pub(super) voters: Voters,
 }
 
 /// The connection state.
@@ -163,7 +168,8 @@ impl Link {
                     |error| End::Handshake(format!("its certificate is not that of {}: {error}", self.to));
                 connection.stream().expect_node(self.to).map_err(foreign)?;
                 check_welcome(us, self.to, &message)?;
-                let remembered = connection.next_message().map(|message| remembered(&message)).transpose()?;
+                let remembered = extension::<Option<Mark>>(connection)?;
+                self.voters = extension(connection)?.unwrap_or_default();
                 if remembered.flatten().is_some_and(|mark| us.marks.lacks(mark)) {
                     return Err(End::Outdated);
                 }
@@ -239,10 +245,11 @@ fn ping(connection: &mut Connection, us: &LocalNode, now: Instant) -> Instant {
     now
 }
 
-/// Decodes the message that follows a welcome.
-fn remembered(message: &Message) -> Result<Option<Mark>, End> {
+/// Decodes the next message in the frame of a welcome, if there is one.
+fn extension<T: DeserializeOwned>(connection: &mut Connection) -> Result<Option<T>, End> {
+    let Some(message) = connection.next_message() else { return Ok(None) };
     match message.kind {
-        Kind::Pong => decode(&message.body).map_err(|error| End::Body { kind: Kind::Pong, error }),
+        Kind::Pong => decode(&message.body).map(Some).map_err(|error| End::Body { kind: Kind::Pong, error }),
         kind => Err(End::Kind(kind)),
     }
 }

@@ -20,6 +20,7 @@ use super::connection::End;
 use super::incoming::Event;
 use super::limits::{LINKS_MAX, PEER_OUT_BYTES_MAX, READ_BYTES, REDIAL_MS};
 use super::link::{Link, LocalNode, Phase};
+use super::quarantine::Voters;
 use crate::raft;
 use crate::storage::{InitialState, OperatorError};
 
@@ -175,6 +176,7 @@ impl Links {
                 refused: String::new(),
                 is_receiving: false,
                 dropped: 0,
+                voters: Voters::default(),
             };
             let vacant = self.links.iter().position(|link| matches!(link.phase, Phase::Vacant));
             let position = match vacant {
@@ -313,9 +315,9 @@ impl Links {
         std::mem::take(&mut self.closed)
     }
 
-    /// The peers that [`Links::take_connected`] would return.
-    pub(super) fn newly_up(&self) -> &[NodeId] {
-        &self.up
+    /// The links to the peers that [`Links::take_connected`] would return.
+    pub(super) fn newly_up(&self) -> impl Iterator<Item = &Link> {
+        self.up.iter().filter_map(|peer| self.links.get(*self.by_node.get(peer)?))
     }
 
     /// The peers whose link came up since the last call.

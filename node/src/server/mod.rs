@@ -72,7 +72,7 @@ use link::LocalNode;
 use links::Links;
 use losses::Losses;
 use memory::Memory;
-use quarantine::Quarantine;
+use quarantine::{Quarantine, Voters};
 use resources::Resources;
 use snapshots::SnapshotThread;
 
@@ -209,7 +209,7 @@ impl Server {
             initial,
             marks: monitor.marks().clone(),
         };
-        let admission = Admission::new(us, origin, engine.welcome(), &local, storage.known_peers()?);
+        let admission = Admission::new(us, origin, &engine, &local, storage.known_peers()?);
         let mut links = Links::new(local, dial, flags, FIRST_LINK, rng);
         links.set_members(engine.members(), registry, now);
         let incoming = Incoming::new(admission, FIRST_LINK + LINKS_MAX, now);
@@ -318,7 +318,8 @@ impl Server {
         let quarantine = self.quarantine.as_mut().expect("the node is quarantined");
         quarantine.log(now);
         let mut gate = quarantine.notice(now).map_or(ClientGate::Holding, ClientGate::Closed);
-        if self.links.newly_up().iter().any(|&peer| quarantine.accepted_by(peer)) {
+        self.links.newly_up().for_each(|link| quarantine.accepted_by(link.to, &link.voters));
+        if quarantine.is_over() {
             info!("all voters have accepted this copy, so its quarantine ends");
             self.monitor.trust();
             (self.quarantine, gate) = (None, ClientGate::Open);
@@ -559,9 +560,9 @@ impl Server {
                 }
                 Output::Members(members) => {
                     self.links.set_members(&members, self.poll.registry(), now);
-                    self.incoming.set_welcome(self.engine.welcome());
+                    self.incoming.set_welcome(&self.engine);
                 }
-                Output::Welcome => self.incoming.set_welcome(self.engine.welcome()),
+                Output::Welcome => self.incoming.set_welcome(&self.engine),
                 // The followers' disks work while ours does (thesis §10.2.1).
                 Output::Persist(batch) => self.disk.write(batch),
                 Output::TakeSnapshot(job) => {
@@ -631,7 +632,8 @@ fn first_members(config: &NodeConfig, storage: &Storage) -> Result<BTreeMap<Node
 /// Begins the quarantine of a copy, unless it has no peer to wait for.
 fn quarantine(monitor: &DirectoryMonitor, engine: &Engine, now: Instant) -> Option<Quarantine> {
     let is_copy = monitor.marks().is_quarantined();
-    let quarantine = is_copy.then(|| Quarantine::begin(&engine.status(0, 0), now)).flatten();
+    let quarantine =
+        is_copy.then(|| Quarantine::begin(engine.welcome().node, Voters::of(engine), now)).flatten();
     if is_copy && quarantine.is_none() {
         monitor.trust();
     }
