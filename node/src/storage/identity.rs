@@ -30,6 +30,8 @@ use super::error::{io_error, unless_full};
 pub const FORMAT: u32 = 10;
 
 pub(super) const FILE: &str = "identity";
+/// The root of every ext4 file system has this directory.
+pub(super) const LOST_AND_FOUND: &str = "lost+found";
 /// The stored value for "a replica on every node".
 const ALL: &str = "all";
 /// The stored value for the default change retention.
@@ -110,6 +112,15 @@ pub(crate) fn of(dir: &Path) -> Result<Identity, StorageError> {
     read(dir)?.map(|(identity, _)| identity).ok_or_else(missing)
 }
 
+/// Whether an entry of a data directory exists only because an empty file system is mounted there, or on one of its
+/// subdirectories.
+pub(super) fn is_part_of_empty_volume(path: &Path) -> bool {
+    let is_empty =
+        |mut items: fs::ReadDir| items.all(|item| item.is_ok_and(|it| it.file_name() == LOST_AND_FOUND));
+    let is_subdirectory = path.ends_with("wal") || path.ends_with("snapshots");
+    path.ends_with(LOST_AND_FOUND) || (is_subdirectory && fs::read_dir(path).is_ok_and(is_empty))
+}
+
 fn read(dir: &Path) -> Result<Option<(Identity, DirectoryId)>, StorageError> {
     let path = dir.join(FILE);
     let parsed = match fs::read_to_string(&path) {
@@ -131,8 +142,8 @@ fn refuse_unrelated_files(dir: &Path) -> Result<(), StorageError> {
     }
     for item in fs::read_dir(dir).map_err(io_error("list", dir))? {
         let name = item.map_err(io_error("list", dir))?.file_name().to_string_lossy().into_owned();
-        // Allow the leftovers of an interrupted first start, and a fresh ext4's `lost+found`.
-        if ![LOCK, "identity.tmp", "lost+found"].contains(&name.as_str()) {
+        // Allow the leftovers of an interrupted first start.
+        if ![LOCK, "identity.tmp"].contains(&name.as_str()) && !is_part_of_empty_volume(&dir.join(&name)) {
             return Err(StorageError::NotOurs { dir: dir.to_owned(), found: name });
         }
     }

@@ -74,11 +74,13 @@ pub(crate) fn create_restored(
 ) -> Result<(), StorageError> {
     create_dir_durably(dir)?;
     let staging = dir.join(STAGING);
-    let refuse_others =
-        |own: &str| match names(dir)?.into_iter().find(|name| name != "lost+found" && name != own) {
-            Some(_) => Err(io_error("restore into", dir)(std::io::ErrorKind::DirectoryNotEmpty.into())),
-            None => Ok(()),
-        };
+    let refuse_others = |own: &str| match names(dir)?
+        .into_iter()
+        .find(|name| name != own && !identity::is_part_of_empty_volume(&dir.join(name)))
+    {
+        Some(_) => Err(io_error("restore into", dir)(std::io::ErrorKind::DirectoryNotEmpty.into())),
+        None => Ok(()),
+    };
     refuse_others("")?;
     // Creating it excludes a second restore and a starting node.
     fs::create_dir(&staging).map_err(io_error("create", &staging))?;
@@ -90,11 +92,26 @@ pub(crate) fn create_restored(
     identity::make_private(dir);
     let others = names(&staging)?.into_iter().filter(|name| name != identity::FILE);
     for name in others.chain([identity::FILE.into()]) {
-        let from = staging.join(&name);
-        fs::rename(&from, dir.join(&name)).map_err(io_error("rename", &from))?;
+        let (from, to) = (staging.join(&name), dir.join(&name));
+        if to.is_dir() {
+            move_to_volume(&from, &to)?;
+        } else {
+            fs::rename(&from, to).map_err(io_error("rename", &from))?;
+        }
         sync_dir(dir)?;
     }
     fs::remove_dir(&staging).map_err(io_error("remove", &staging))
+}
+
+/// Moves the files of `from` into an existing directory, which may be on another file system.
+fn move_to_volume(from: &Path, to: &Path) -> Result<(), StorageError> {
+    for name in names(from)? {
+        let copy = to.join(&name);
+        let copied = fs::copy(from.join(&name), &copy).and_then(|_| fs::File::open(&copy)?.sync_all());
+        copied.map_err(io_error("write", &copy))?;
+    }
+    sync_dir(to)?;
+    fs::remove_dir_all(from).map_err(io_error("remove", from))
 }
 
 fn fill(

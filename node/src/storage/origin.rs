@@ -27,7 +27,7 @@ use tracing::warn;
 
 use super::durable::write_durably;
 use super::error::{io_error, unless_full};
-use super::fingerprint::{Fingerprint, Segment, Similarity, overlay_layers};
+use super::fingerprint::{Fingerprint, Segment, Similarity, overlay_layers, unstable_file_system};
 use super::stamp::{Stamp, TrustState};
 use super::{DirectoryMonitor, Storage, StorageError, identity};
 
@@ -89,6 +89,13 @@ impl Origin {
     ) -> Result<(Origin, DirectoryMonitor), StorageError> {
         let (dir, Evidence { stamp, similarity }) = (&storage.dir, &storage.evidence);
         let (stored, layers) = (read(dir)?, overlay_layers(dir));
+        if let Some(name) = unstable_file_system(dir).or_else(|| unstable_file_system(&dir.join("wal"))) {
+            warn!(
+                "the data is on a {name} file system, which may change inode numbers at each mount. The node then \
+                 takes its files for a copy, and does not serve until `ordeal node adopt`; hint: use a file system \
+                 such as ext4 or XFS"
+            );
+        }
         let is_in_place =
             stamp.as_ref().map_or(placement == Placement::Exclusive, |stamp| stamp.listen == Some(listen));
         let is_unrecorded_copy = stored.is_none()

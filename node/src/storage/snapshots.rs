@@ -235,7 +235,8 @@ impl SnapshotFiles for Snapshots {
         }
         for item in fs::read_dir(&self.dir).map_err(io_error("list", &self.dir))? {
             let item = item.map_err(io_error("list", &self.dir))?;
-            if !kept.contains(&item.file_name().to_string_lossy().into_owned()) {
+            let name = item.file_name().to_string_lossy().into_owned();
+            if !kept.contains(&name) && name != super::identity::LOST_AND_FOUND {
                 remove(&item.path())?;
                 removed = true;
             }
