@@ -56,7 +56,20 @@ pub enum ClientError {
     },
 }
 
+/// The reason that a quarantined node gives for refusing a client.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+pub(crate) struct Quarantined(pub(crate) String);
+
 impl ClientError {
+    /// Whether a node refused [`status`](crate::status) or [`welcome`](crate::welcome) because its data directory is a
+    /// copy that its peers have not accepted.
+    #[must_use]
+    pub fn is_quarantined(&self) -> bool {
+        let ClientError::Node { reason: LinkError::Connect(error), .. } = self else { return false };
+        error.get_ref().is_some_and(|cause| cause.is::<Quarantined>())
+    }
+
     /// Whether a write was refused because the data has reached the quota.
     #[must_use]
     pub fn is_over_quota(&self) -> bool {

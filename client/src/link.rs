@@ -6,7 +6,7 @@ use std::io::{self, ErrorKind, Read, Write};
 use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
-use crate::error::LinkError;
+use crate::error::{LinkError, Quarantined};
 use crate::tls::{self, ClientTls, Stream};
 use crate::wire::{
     Answer, ClusterId, FrameBuilder, FrameReader, GroupId, HandshakeRefusal, Hello, Kind, Message, NodeId,
@@ -71,7 +71,7 @@ impl Link {
         let message = link.next_message(deadline, timeout, deadline)?;
         // A quarantined node follows its refusal with the real reason.
         if let (Kind::Refused, Some(reason)) = (message.kind, link.inbox.front()) {
-            return Err(LinkError::Connect(io::Error::other(decode::<String>(&reason.body)?)));
+            return Err(LinkError::Connect(io::Error::other(Quarantined(decode(&reason.body)?))));
         }
         let welcome = welcome_of(message.kind, &message.body)?;
         check(&welcome, expect, &link.stream)?;

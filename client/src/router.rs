@@ -286,7 +286,7 @@ impl Router {
     }
 
     /// All endpoints in order, then the remaining members.
-    fn destinations(&self) -> Vec<Destination> {
+    pub(crate) fn destinations(&self) -> Vec<Destination> {
         let mut destinations: Vec<Destination> = self.endpoints.iter().map(Endpoint::destination).collect();
         for destination in self.members.keys().filter_map(|&node| self.destination_of(node)) {
             if destinations

@@ -345,7 +345,7 @@ fn operate(
         KvCommand::Txn(args) => txn::txn(&mut client, args, printer),
         KvCommand::List(args) => list::list(&mut client, args, printer),
         KvCommand::Backup { file } => backup::backup(&mut client, &file, terminals.stdout, printer),
-        KvCommand::Health => health::health(&mut client, printer),
+        KvCommand::Health => health::health(&mut client, health::Scope::AllNodes, printer),
         KvCommand::Status(_)
         | KvCommand::Bench(_)
         | KvCommand::Watch(_)

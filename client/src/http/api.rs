@@ -12,7 +12,7 @@ use percent_encoding::percent_decode_str;
 use super::conditions::Conditions;
 use super::metrics;
 use super::protocol::{Request, Response};
-use crate::cli::health::health;
+use crate::cli::health::{Scope, health};
 use crate::cli::list::fields;
 use crate::cli::outcome::{Printer, line_without_key};
 use crate::cli::status::{query_statuses, usage_of};
@@ -114,7 +114,7 @@ impl Api {
 
     fn health(&self, client: &mut Client) -> Response {
         let mut body = Vec::new();
-        if health(client, &mut Printer::new(true, &mut body, &mut io::sink())) != Exit::Done {
+        if health(client, Scope::Leaders, &mut Printer::new(true, &mut body, &mut io::sink())) != Exit::Done {
             return Response::json(503, body);
         }
         // A load balancer must stop using a removed node, although its gateway still reaches the others.

@@ -66,7 +66,7 @@ pub enum Response {
 pub struct NodeStatus {
     /// The node.
     pub node: NodeId,
-    /// `up`, `down`, `paused` or `crashed: …`.
+    /// `up`, `quarantined`, `down`, `paused` or `crashed: …`.
     pub state: String,
     /// The process id in the caller's pid namespace.
     pub pid: Option<i32>,

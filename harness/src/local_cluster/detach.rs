@@ -12,8 +12,8 @@ use nix::unistd::Pid;
 use ordeal_client::local::LocalCluster;
 use ordeal_client::{Client, ClientConfig};
 
-use super::control::{self, Control, Request};
-use super::{access, dir_flag};
+use super::control::{self, Control, Request, Response};
+use super::{access, dir_flag, quarantine};
 use crate::exit::Cause;
 use crate::lab::is_inside;
 use crate::run::progress::say;
@@ -25,6 +25,8 @@ pub(super) const LOG: &str = "cluster.log";
 const VARIABLE: &str = "ORDEAL_CLUSTER_DETACHED";
 /// Longer than any node may take to start, so that its own error is reported.
 const SERVE_TIMEOUT: Duration = Duration::from_secs(120);
+/// Time for the other nodes to elect leaders. Waiting does not end a quarantine.
+const QUARANTINE_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// In the detached process, leaves the terminal's session and returns true.
@@ -46,26 +48,36 @@ pub(super) fn start(dir: &Path) -> anyhow::Result<u8> {
     command.args(std::env::args_os().skip(1)).env(VARIABLE, "1");
     command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
     let mut child = command.spawn().context("start the cluster")?;
-    let deadline = Instant::now() + SERVE_TIMEOUT;
+    let (started, mut quarantined_since) = (Instant::now(), None);
     loop {
         let output = || std::fs::read_to_string(&path).unwrap_or_default();
+        let repeat_warnings = || output().lines().filter(|line| line.starts_with("warning: ")).for_each(say);
         if let Some(status) = child.try_wait()? {
             say(output().trim_end());
             let code = status.code().and_then(|code| u8::try_from(code).ok()).filter(|&code| code != 0);
             return Ok(code.unwrap_or(Cause::SetUp.code()));
         }
-        if let Some(cluster) = LocalCluster::find(dir)?.filter(|cluster| serves(dir, cluster)) {
-            output().lines().filter(|line| line.starts_with("warning: ")).for_each(say);
+        // The control socket answers once all nodes have passed their readiness check.
+        let ready =
+            LocalCluster::find(dir)?.and_then(|it| Some((it, control::send(dir, &Request::Status).ok()?)));
+        let has_quarantine =
+            matches!(&ready, Some((_, Response::Status(nodes))) if quarantine::among(nodes).next().is_some());
+        quarantined_since = has_quarantine.then(|| quarantined_since.unwrap_or_else(Instant::now));
+        if let Some((cluster, _)) = ready.filter(|(cluster, _)| serves(dir, cluster)) {
+            repeat_warnings();
             access::announce(dir, &cluster)?;
             say(&format!("hint: stop it with: ordeal cluster down{}", dir_flag(dir)));
             return Ok(0);
         }
-        if Instant::now() >= deadline {
+        if started.elapsed() >= SERVE_TIMEOUT
+            || quarantined_since.is_some_and(|it| it.elapsed() >= QUARANTINE_TIMEOUT)
+        {
+            repeat_warnings();
             kill(Pid::from_raw(child.id().try_into()?), Signal::SIGTERM)?;
             child.wait()?;
             bail!(
                 "the cluster did not serve within {} s, and was stopped\nhint: ordeal cluster logs{}",
-                SERVE_TIMEOUT.as_secs(),
+                started.elapsed().as_secs(),
                 dir_flag(dir)
             );
         }
@@ -74,10 +86,6 @@ pub(super) fn start(dir: &Path) -> anyhow::Result<u8> {
 }
 
 fn serves(dir: &Path, cluster: &LocalCluster) -> bool {
-    // The control socket answers once all nodes have passed their readiness check.
-    if control::send(dir, &Request::Status).is_err() {
-        return false;
-    }
     // Alarms are ignored, since clearing them takes a running cluster.
     let health = || Client::new(ClientConfig::new(&cluster.endpoints))?.health();
     let is_available = || health().is_ok_and(|health| health.unavailable.is_empty());

@@ -7,6 +7,7 @@ mod detach;
 mod forward;
 mod logs;
 mod pids;
+mod quarantine;
 mod restore;
 mod split;
 mod up;
@@ -190,7 +191,10 @@ pub fn run(args: ClusterArgs) -> anyhow::Result<u8> {
     match control::send(&cluster.dir, &request)? {
         Response::Done(message) => print(&format!("{message}\n"))?,
         Response::Status(nodes) if json => print(&as_json(&nodes)?)?,
-        Response::Status(nodes) => print(&as_table(&nodes))?,
+        Response::Status(nodes) => {
+            print(&as_table(&nodes))?;
+            quarantine::among(&nodes).for_each(|node| quarantine::warn(node, &cluster.dir));
+        }
         Response::Refused(reason) => bail!("{reason}"),
     }
     Ok(0)

@@ -17,7 +17,7 @@ use serde::{Deserialize, Serialize};
 
 use super::access::{self, HttpArgs};
 use super::control::{Control, Next, NodeStatus, Request, Response};
-use super::{detach, dir_flag, forward, split};
+use super::{detach, dir_flag, forward, quarantine, split};
 use crate::cluster::{Action, Cluster, ClusterConfig, NodeState};
 use crate::lab::disk::Disks;
 use crate::lab::sandbox::exec::is_ignored;
@@ -251,6 +251,7 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     }
     let (shutdown, ended) = mpsc::channel();
     stop_on_signals(shutdown.clone())?;
+    quarantine::warn_at_start(&cluster, &args.dir);
     access::announce(&args.dir, &access::find(&args.dir)?)?;
     if !args.detach {
         say("hint: Ctrl-C stops the cluster and keeps its data");
@@ -471,6 +472,11 @@ fn status(cluster: &Cluster, lab: &dyn Lab, active_faults: &[String]) -> Vec<Nod
         };
         let (state, pid) = match cluster.state(node) {
             NodeState::Down => ("down".to_owned(), None),
+            NodeState::Up { pid }
+                if !views.contains_key(&node) && quarantine::is_quarantined(cluster, node) =>
+            {
+                (quarantine::STATE.to_owned(), Some(pid))
+            }
             NodeState::Up { pid } => ("up".to_owned(), Some(pid)),
             NodeState::Paused { pid } => ("paused".to_owned(), Some(pid)),
             NodeState::Crashed { how: reason, .. } => (format!("crashed: {reason}"), None),

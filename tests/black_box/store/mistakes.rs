@@ -80,9 +80,7 @@ impl ThreeNodes {
 
     fn await_quarantine(&self, id: usize) {
         let answer = || ordeal_client::welcome(&self.endpoint(id), TIMEOUT);
-        wait_until("the node refuses clients", || {
-            answer().is_err_and(|error| error.to_string().contains("quarantined"))
-        });
+        wait_until("the node refuses clients", || answer().is_err_and(|error| error.is_quarantined()));
     }
 
     /// Waits until a node exits with code 13, and returns its log.
@@ -101,7 +99,7 @@ impl ThreeNodes {
     }
 }
 
-fn shell(dir: &Path, script: &str) {
+pub(super) fn shell(dir: &Path, script: &str) {
     execute(Command::new("sh").args(["-ec", script, ORDEAL]).current_dir(dir)).exits(0);
 }
 
@@ -208,6 +206,30 @@ fn peers_refuse_a_copy_from_before_the_cluster_moved_and_a_snapshot_of_the_disk(
             .reports_error("went back in time");
         execute(ordeal(["node", "adopt"]).arg(&data)).exits(13).reports_error("went back in time");
     }
+}
+
+#[test]
+fn a_moved_node_does_not_wait_for_a_member_that_was_removed_while_it_was_down() {
+    let mut three = ThreeNodes::serving();
+    let [port] = ports();
+    let member = format!("n4=127.0.0.1:{port}");
+    let fourth =
+        start(three.cluster.dir.path(), 4, port, &["--join".to_owned(), format!("--member={member}")]);
+    three.cluster.kv(&["member", "add", &member]).exits(0);
+    wait_until("n3 knows that n4 votes", || {
+        let status = ordeal_client::status(&three.endpoint(3), TIMEOUT).unwrap();
+        status.groups.iter().all(|group| group.voters.len() == 4 && group.outgoing.is_empty())
+    });
+    three.kill(&[3]);
+    three.cluster.kv(&["member", "remove", "n4", "--timeout", "20s"]).exits(0);
+    drop(fourth);
+    three.kill(&[1, 2]);
+    three.shell("for id in 1 2 3; do mv $id old$id; cp -a old$id $id; done");
+    three.start(&[1, 2, 3]);
+    three.put("moved");
+    (2..=3).for_each(|id| three.await_key(id, "moved"));
+    three.kill(&[1]);
+    assert!(three.has("before"));
 }
 
 #[test]

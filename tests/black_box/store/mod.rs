@@ -6,6 +6,7 @@ mod copies;
 mod listing;
 mod mistakes;
 mod operating;
+mod volumes;
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader};
