@@ -2,7 +2,7 @@
 //!
 //! Every node that serves reads is asked for every object, because a replica that has diverged shows only to
 //! those who read it. A replica may also just be catching up, so a read is repeated while the nodes disagree.
-//! The checker takes each node's last answer.
+//! The retries and the checker both compare each node's last answer, even if it came by a redirection.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::{Mutex, MutexGuard, PoisonError};
@@ -57,8 +57,11 @@ impl Stopped for Vec<Worker> {
         self.retain(Worker::is_roaming);
         self.iter_mut().for_each(Worker::begin_final_reads);
         let (mut pending, mut unread, mut since) = (Vec::from_iter(0..reads.len()), Vec::new(), None);
+        let mut answers: BTreeMap<NodeId, Answers> = BTreeMap::new();
         while !pending.is_empty() && !give_up() {
-            let answers = read_replicas(&mut replicas, &reads, &pending, give_up)?;
+            for (node, latest) in read_replicas(&mut replicas, &reads, &pending, give_up)? {
+                answers.entry(node).or_default().extend(latest);
+            }
             replicas.retain(|node, _| !answers[node].is_empty());
             let of = |at: usize| answers.values().filter_map(move |answers| answers.get(&at));
             if since.is_none() {

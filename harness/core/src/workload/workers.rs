@@ -367,7 +367,10 @@ impl Worker {
                 completion => completion,
             };
         padding::compact(op, &mut completion);
-        let node = self.client.node().filter(|_| completion.is_ok()).map(|node| node.to_string());
+        // A final read counts for the node that was asked. The server that it was redirected to may be deposed, and
+        // could then never be asked again.
+        let asked = self.role.node().filter(|_| self.is_final);
+        let node = asked.or(self.client.node()).filter(|_| completion.is_ok()).map(|node| node.to_string());
         journal.complete(id, Sender { node: node.as_deref(), ..sender }, op, &completion, None)?;
         self.tally.note(&completion);
         if let Completion::Unknown(_) = completion {
