@@ -24,6 +24,9 @@ def perform(connection: HTTPConnection, op: dict[str, Any]) -> dict[str, Any]:
     else:
         connection.request("PUT", path, op["value"].encode())
     response = connection.getresponse()
+    if response.length is None and not response.chunked:
+        # http.client takes a connection that closes within the headers for an empty body.
+        raise HTTPException("closed before the end of the headers")
     body = response.read().decode()
     if op["f"] == "read" and response.status in (200, 404):
         return {"type": "ok", "value": body if response.status == 200 else None}

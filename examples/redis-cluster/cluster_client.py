@@ -14,6 +14,14 @@ class Refused(Exception):
     """The command had no effect."""
 
 
+def read_line(connection: TextIO) -> str:
+    """Reads a whole line. No value in these workloads contains a line break."""
+    text = connection.readline()
+    if not text.endswith("\r\n"):
+        raise ConnectionError("closed before the end of the reply")
+    return text[:-2]
+
+
 def call(*args: str, host: str = IP, hops: int = 2) -> str | None:
     if host not in connections:
         try:
@@ -23,16 +31,14 @@ def call(*args: str, host: str = IP, hops: int = 2) -> str | None:
     connection = connections[host]
     connection.write(f"*{len(args)}\r\n" + "".join(f"${len(arg)}\r\n{arg}\r\n" for arg in args))
     connection.flush()
-    reply = connection.readline().rstrip()
-    if not reply:
-        raise ConnectionError("closed")
+    reply = read_line(connection)
     if reply.startswith("-MOVED") and hops:
         return call(*args, host=reply.split()[2].split(":")[0], hops=hops - 1)
     if reply.startswith("-"):
         raise Refused(reply.split()[0])
     if reply == "$-1":
         return None
-    return connection.readline()[:-2] if reply.startswith("$") else reply[1:]
+    return read_line(connection) if reply.startswith("$") else reply[1:]
 
 
 def perform(op: dict[str, Any]) -> str | bool | None:

@@ -53,6 +53,9 @@ def perform(connection: HTTPConnection, op: dict[str, Any], fsync: str) -> dict[
     else:
         connection.request("PUT", f"{path}?fsync={fsync}", op["value"].encode())
     response = connection.getresponse()
+    if response.length is None and not response.chunked:
+        # http.client takes a connection that closes within the headers for an empty body.
+        raise HTTPException("closed before the end of the headers")
     body = response.read().decode(errors="replace")
     if op["f"] == "read" and response.status in (200, 404):
         return {"type": "ok", "value": body if response.status == 200 else None}

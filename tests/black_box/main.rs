@@ -7,6 +7,7 @@ mod bad_input;
 mod causes;
 mod check_limits;
 mod cleanup;
+mod clients;
 mod coverage;
 mod crash_test;
 mod damage;

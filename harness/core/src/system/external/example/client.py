@@ -22,7 +22,10 @@ def perform(op: dict[str, Any]) -> dict[str, Any]:
     try:
         with connection, connection.makefile("rb") as replies:
             connection.sendall(json.dumps(op).encode() + b"\n")
-            return {"type": "ok", "value": json.loads(replies.readline())}
+            reply = replies.readline()
+            if not reply.endswith(b"\n"):
+                raise ConnectionError("closed before the end of the reply")
+            return {"type": "ok", "value": json.loads(reply)}
     except (OSError, ValueError) as error:
         # The server may have applied the operation, or may still do so.
         return {"type": "unknown", "error": str(error)}
