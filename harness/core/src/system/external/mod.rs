@@ -30,7 +30,7 @@ use ordeal_history::models::ModelKind;
 use serde::Serialize;
 
 use self::client::process::{ProcessClient, Shared};
-use self::client::{Adapter, Calls, NodeClient};
+use self::client::{Adapter, Calls, LastSeen, NodeClient};
 use self::dry_run::sample_place;
 #[doc(hidden)]
 pub use self::file::SetError;
@@ -456,8 +456,9 @@ impl ExternalSystem {
         ensure!(!targets.is_empty(), "a client needs at least one node");
         let hosts = self.hosts.get().unwrap_or(targets);
         let mut clients: Vec<(NodeId, Box<dyn Client>)> = Vec::new();
+        let seen = LastSeen::default();
         for &node in targets.keys() {
-            let client = self.node_client(node, hosts, timeout)?;
+            let client = self.node_client(node, hosts, timeout, &seen)?;
             clients.push((node, Box::new(Adapter { client, hosts: hosts.clone() })));
         }
         Ok(Calls { client: RoundRobin::new(clients, first), timeout })
@@ -468,11 +469,12 @@ impl ExternalSystem {
         node: NodeId,
         hosts: &Hosts,
         timeout: Duration,
+        seen: &LastSeen,
     ) -> anyhow::Result<Box<dyn NodeClient>> {
         let (spec, ip) = (&self.file.client, *hosts.get(&node).context("the node is not in this cluster")?);
         let scope = self.scope().at(node, hosts).with("timeout_ms", timeout.as_millis().to_string());
         let Some(argv) = &spec.command else {
-            return spec.builtin.context("the system file has no [client]")?.client(&scope, ip);
+            return spec.builtin.context("the system file has no [client]")?.client(&scope, ip, seen);
         };
         let command = scope.command(argv, &spec.env)?;
         Ok(Box::new(ProcessClient::new(

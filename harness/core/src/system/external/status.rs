@@ -80,7 +80,7 @@ impl ExternalSystem {
             let mut clients = self.probe_clients.0.lock().unwrap_or_else(PoisonError::into_inner);
             let key = (node, function.to_owned());
             if !clients.contains_key(&key) {
-                let client = self.node_client(node, self.hosts()?, timeout)?;
+                let client = self.node_client(node, self.hosts()?, timeout, &super::LastSeen::default())?;
                 clients.insert(key.clone(), Arc::new(Mutex::new(client)));
             }
             Arc::clone(&clients[&key])

@@ -13,6 +13,8 @@ mod zookeeper;
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, SocketAddr};
+use std::sync::Arc;
+use std::sync::atomic::AtomicI64;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -24,6 +26,9 @@ use super::template::{Hosts, Scope};
 use crate::node_id::NodeId;
 use crate::op::{Client, Completion, Keys, Op, Rejected, Value as Json, reject, unsupported};
 use crate::system::{RoundRobin, SystemClient};
+
+/// The latest position in the servers' log that a client has seen, which it takes from node to node.
+pub(super) type LastSeen = Arc<AtomicI64>;
 
 /// A client of one node. It connects on first use, and again after an error.
 pub(super) trait NodeClient: Send {
@@ -73,7 +78,12 @@ impl Builtin {
     }
 
     /// Creates a client of the node at `ip`, without connecting.
-    pub(super) fn client(self, scope: &Scope<'_>, ip: IpAddr) -> anyhow::Result<Box<dyn NodeClient>> {
+    pub(super) fn client(
+        self,
+        scope: &Scope<'_>,
+        ip: IpAddr,
+        seen: &LastSeen,
+    ) -> anyhow::Result<Box<dyn NodeClient>> {
         let mut options: BTreeMap<String, String> = scope.file.client.options.clone();
         let mut choose = |name: &str, choices: &[&'static str]| {
             let Some(template) = options.remove(name) else { return Ok(choices[0]) };
@@ -91,7 +101,7 @@ impl Builtin {
             Builtin::Redis => Box::new(redis::Redis::new(connection, connect("sentinel"))),
             Builtin::Zookeeper => {
                 let sync = choose("reads", &["sync", "local"])? == "sync";
-                Box::new(zookeeper::ZooKeeper { connection, sync })
+                Box::new(zookeeper::ZooKeeper { connection, sync, zxid: Arc::clone(seen) })
             }
             Builtin::Postgres => {
                 let level = choose("isolation", &["serializable", "repeatable-read", "read-committed"])?;

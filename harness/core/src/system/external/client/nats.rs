@@ -4,7 +4,7 @@
 //! creates. A log's offsets are its stream's sequence numbers. Queues are in a work-queue stream, which
 //! deletes a message once it is acknowledged, and each has a durable pull consumer.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
@@ -22,10 +22,16 @@ const QUEUES: Stream = Stream { name: "queues", retention: "workqueue" };
 const REPLICAS_MAX: usize = 3;
 /// How long a consumer waits for an acknowledgement before it delivers a message again.
 const ACK_WAIT: Duration = Duration::from_secs(1);
+/// More than a queue ever holds.
+const DRAIN_BATCH: usize = 1_000;
+const DRAIN_PAUSE: Duration = Duration::from_millis(20);
 
 const CONSUMER_NOT_FOUND: u64 = 10014;
+/// The server also gives this code for any error of its store.
 const MESSAGE_NOT_FOUND: u64 = 10037;
 const STREAM_NOT_FOUND: u64 = 10059;
+
+const UNREADABLE: &str = "the server finds no message, although the stream has one";
 
 pub(super) struct Nats {
     connection: Connection,
@@ -94,7 +100,7 @@ impl NodeClient for Nats {
             ("queue", "enqueue") => self.publish(QUEUES, op, deadline).map(|_| Json::Null),
             ("queue", "dequeue") => self.dequeue(key, deadline),
             ("queue", "ack") => self.acknowledge(op, deadline).map(|()| Json::Null),
-            ("queue", "drain") => self.scan(QUEUES, key, 0, deadline).map(values),
+            ("queue", "drain") => self.drain(key, deadline).or_else(|error| reject(format!("{error:#}"))),
             _ => unsupported(),
         }
     }
@@ -123,11 +129,13 @@ impl Nats {
         deadline: Instant,
     ) -> anyhow::Result<Vec<(u64, Json)>> {
         let get = format!("$JS.API.STREAM.MSG.GET.{}", stream.name);
+        let last = self.last_sequence(stream, key, deadline).or_else(|error| reject(format!("{error:#}")))?;
         let (mut messages, mut next) = (Vec::new(), from.max(1));
         loop {
             let request = json!({"seq": next, "next_by_subj": stream.subject(key)});
             let reply = match self.api(&get, &request.to_string(), deadline) {
-                Err(error) if has_code(&error, MESSAGE_NOT_FOUND) => return Ok(messages),
+                Err(error) if has_code(&error, MESSAGE_NOT_FOUND) && next > last => return Ok(messages),
+                Err(error) if has_code(&error, MESSAGE_NOT_FOUND) => return reject(UNREADABLE),
                 reply => reply.or_else(|error| reject(format!("{error:#}")))?,
             };
             let sequence = reply["message"]["seq"].as_u64().context("the reply lacks a message")?;
@@ -137,17 +145,95 @@ impl Nats {
         }
     }
 
-    fn dequeue(&mut self, key: &str, deadline: Instant) -> anyhow::Result<Json> {
+    /// Returns the sequence number of a key's last message, or 0 if it has none.
+    fn last_sequence(&mut self, stream: Stream, key: &str, deadline: Instant) -> anyhow::Result<u64> {
+        let (get, subject) = (format!("$JS.API.STREAM.MSG.GET.{}", stream.name), stream.subject(key));
+        // The key's first message may arrive between the two requests.
+        for _ in 0..2 {
+            match self.api(&get, &json!({"last_by_subj": subject}).to_string(), deadline) {
+                Err(error) if has_code(&error, MESSAGE_NOT_FOUND) => {}
+                reply => return reply?["message"]["seq"].as_u64().context("the reply lacks a message"),
+            }
+            let filter = json!({"subjects_filter": subject}).to_string();
+            let info = self.api(&format!("$JS.API.STREAM.INFO.{}", stream.name), &filter, deadline)?;
+            if info["state"]["subjects"][&subject].as_u64().unwrap_or(0) == 0 {
+                return Ok(0);
+            }
+        }
+        bail!(UNREADABLE)
+    }
+
+    /// Returns the messages that the queue's consumer delivers, once it owes no other that the stream holds. None is
+    /// acknowledged, so a drain that fails has no effect.
+    fn drain(&mut self, key: &str, deadline: Instant) -> anyhow::Result<Json> {
+        let (mut received, mut stored, mut owed) = (BTreeMap::new(), None, 0);
+        let mut poll = || loop {
+            for message in self.peek(key, deadline)? {
+                received.insert(message.sequence()?, element(&message.payload));
+            }
+            let info = self.api(&format!("$JS.API.CONSUMER.INFO.{}.{key}", QUEUES.name), "", deadline)?;
+            let count =
+                |field: &str| info[field].as_u64().with_context(|| format!("the reply lacks {field}"));
+            owed = count("num_pending")?
+                .saturating_add(count("num_ack_pending")?)
+                .saturating_sub(received.len() as u64);
+            if owed > 0 && stored.is_none() {
+                stored = Some(self.scan(QUEUES, key, 0, deadline)?);
+            }
+            if owed == 0 || stored.iter().flatten().all(|(sequence, _)| received.contains_key(sequence)) {
+                return Ok(());
+            }
+            // The others may be with another client, or wait for their redelivery.
+            ensure!(Instant::now() + DRAIN_PAUSE < deadline, "timed out");
+            std::thread::sleep(DRAIN_PAUSE);
+        };
+        match poll() {
+            Ok(()) => Ok(received.into_values().collect()),
+            Err(error) if owed > 0 => {
+                Err(error.context("the consumer does not deliver its pending messages"))
+            }
+            Err(error) => Err(error),
+        }
+    }
+
+    /// Pulls all available messages, and hands them back for immediate redelivery.
+    fn peek(&mut self, key: &str, deadline: Instant) -> anyhow::Result<Vec<Message>> {
+        let (next, reply_to) = (self.pull_subject(key, deadline)?, self.inbox.next_subject());
+        let request = json!({"batch": DRAIN_BATCH, "no_wait": true}).to_string();
+        let handshake = |socket: &mut Socket| self.inbox.subscribe(socket);
+        self.connection.with(deadline, handshake, |socket| {
+            socket.send(format!("PUB {next} {reply_to} {}\r\n{request}\r\n", request.len()).as_bytes())?;
+            let mut messages = Vec::new();
+            while messages.len() < DRAIN_BATCH {
+                let message = receive(socket)?;
+                if message.subject == reply_to {
+                    ensure!(message.ends_pull(), "unexpected reply: {}", message.status.unwrap_or_default());
+                    break;
+                }
+                messages.extend((message.subject == QUEUES.subject(key)).then_some(message));
+            }
+            let subjects = messages.iter().flat_map(|message| &message.reply_to);
+            socket
+                .send(String::from_iter(subjects.map(|it| format!("PUB {it} 4\r\n-NAK\r\n"))).as_bytes())?;
+            Ok(messages)
+        })
+    }
+
+    /// Returns the subject on which a queue's consumer takes requests, and creates the consumer if necessary.
+    fn pull_subject(&mut self, key: &str, deadline: Instant) -> anyhow::Result<String> {
         if !self.consumers.contains(key) {
             self.create_consumer(key, deadline).or_else(|error| reject(format!("consumer: {error:#}")))?;
             self.consumers.insert(key.to_owned());
         }
-        let next = format!("$JS.API.CONSUMER.MSG.NEXT.{}.{key}", QUEUES.name);
+        Ok(format!("$JS.API.CONSUMER.MSG.NEXT.{}.{key}", QUEUES.name))
+    }
+
+    fn dequeue(&mut self, key: &str, deadline: Instant) -> anyhow::Result<Json> {
+        let next = self.pull_subject(key, deadline)?;
         let message =
             self.request(&next, r#"{"batch":1,"no_wait":true}"#, Some(&QUEUES.subject(key)), deadline)?;
         match &message.status {
-            // No message is available, or other requests wait for all that are.
-            Some(status) if status.starts_with("404") || status.starts_with("408") => Ok(Json::Null),
+            Some(_) if message.ends_pull() => Ok(Json::Null),
             None if message.reply_to.is_some() => Ok(element(&self.delivered.insert(message).payload)),
             status => bail!("unexpected reply: {}", status.as_deref().unwrap_or("no status")),
         }
@@ -234,6 +320,20 @@ impl Nats {
     }
 }
 
+impl Message {
+    /// Whether it says that no message is available, or that other requests wait for all that are.
+    fn ends_pull(&self) -> bool {
+        self.status.as_ref().is_some_and(|status| status.starts_with("404") || status.starts_with("408"))
+    }
+
+    /// Reads a delivery's position from `$JS.ACK.[DOMAIN.ACCOUNT.]STREAM.CONSUMER.DELIVERIES.SEQUENCE...`.
+    fn sequence(&self) -> anyhow::Result<u64> {
+        let tokens = self.reply_to.iter().flat_map(|subject| subject.split('.'));
+        let sequence = tokens.skip_while(|token| *token != QUEUES.name).nth(3);
+        sequence.and_then(|it| it.parse().ok()).context("the delivery lacks a sequence number")
+    }
+}
+
 impl Stream {
     fn subject(self, key: &str) -> String {
         format!("{}.{key}", self.name)
@@ -285,3 +385,6 @@ fn receive(socket: &mut Socket) -> anyhow::Result<Message> {
         });
     }
 }
+
+#[cfg(test)]
+mod tests;

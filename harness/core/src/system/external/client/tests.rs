@@ -1,7 +1,7 @@
 //! How clients classify replies, lost replies and broken client processes.
 
 use std::io::{Read, Write};
-use std::net::TcpListener;
+use std::net::{Shutdown, TcpListener};
 use std::process::Command;
 use std::sync::Arc;
 
@@ -26,6 +26,101 @@ fn write(client: &mut Calls, key: &str) -> &'static str {
         Outcome::Ok(..) => "ok",
         Outcome::Failed(_) => "fail",
         Outcome::Unknown(_) => "unknown",
+    }
+}
+
+pub(super) fn soon() -> Instant {
+    Instant::now() + Duration::from_secs(30)
+}
+
+/// Runs a client against a server that sends `replies` and closes. Also returns what the server received.
+fn against<T>(replies: &[u8], client: impl FnOnce(Connection) -> T) -> (T, Vec<u8>) {
+    let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+    std::thread::scope(|scope| {
+        let server = scope.spawn(|| {
+            let (mut stream, mut received) = (listener.accept().unwrap().0, Vec::new());
+            stream.write_all(replies).unwrap();
+            let _reset = stream.shutdown(Shutdown::Write).and_then(|()| stream.read_to_end(&mut received));
+            received
+        });
+        (client(Connection::to(listener.local_addr().unwrap())), server.join().unwrap())
+    })
+}
+
+/// Cuts the server's replies at every byte. Without the last one, the outcome must be unknown.
+pub(super) fn assert_needs_whole_reply<T: PartialEq + std::fmt::Debug>(
+    replies: &[u8],
+    expected: &T,
+    client: impl Fn(Connection) -> anyhow::Result<T>,
+) {
+    assert_eq!(&against(replies, &client).0.unwrap(), expected);
+    for length in 0..replies.len() {
+        let error =
+            against(&replies[..length], &client).0.expect_err(&replies[..length].escape_ascii().to_string());
+        assert!(length + 1 < replies.len() || !error.is::<Rejected>(), "{error}");
+    }
+}
+
+/// A new session, and the data `123` at `zxid`.
+fn zookeeper_replies(zxid: i64) -> Vec<u8> {
+    let data = [&[0, 0, 0, 1][..], &zxid.to_be_bytes(), &[0; 4], b"\0\0\0\x03123", &[0; 68]].concat();
+    [&[0, 0, 0, 37][..], &[0; 37], &u32::try_from(data.len()).unwrap().to_be_bytes(), &data].concat()
+}
+
+#[test]
+fn a_truncated_reply_is_never_an_answer() {
+    fn check<C: NodeClient>(replies: &[u8], client: fn(Connection) -> C) {
+        let read = |connection| client(connection).call("k", &Call::Read, soon());
+        assert_needs_whole_reply(replies, &Answer::Value(Some("123".into())), read);
+    }
+    let body = r#"{"header":{},"kvs":[{"value":"MTIz"}]}"#;
+    for rest in [
+        format!("Content-Length: {}\r\n\r\n{body}", body.len()),
+        format!("Transfer-Encoding: chunked\r\n\r\n{:x}\r\n{body}\r\n0\r\n\r\n", body.len()),
+        format!("\r\n{body}"),
+    ] {
+        check(format!("HTTP/1.1 200 OK\r\n{rest}").as_bytes(), |connection| etcd::Etcd {
+            connection,
+            serializable: false,
+        });
+    }
+    check(b"*1\r\n$6\r\nmaster\r\n$3\r\n123\r\n", |connection| redis::Redis::new(connection, None));
+    check(b"{\"id\":1,\"type\":\"ok\",\"value\":\"123\"}\n", |connection| {
+        json::JsonLines::new(connection, None)
+    });
+    check(&zookeeper_replies(1), |connection| zookeeper::ZooKeeper {
+        connection,
+        sync: false,
+        zxid: Arc::default(),
+    });
+    let (ready, row) = (&b"Z\0\0\0\x05I"[..], b"D\0\0\0\x0d\0\x01\0\0\0\x03123");
+    check(&[ready, ready, row, ready, ready].concat(), |connection| postgres::Postgres {
+        connection,
+        isolation: "serializable".to_owned(),
+    });
+    assert_eq!(write(&mut shell(r#"read line; printf '{"id":1,"type":"ok"}'"#).0, "k"), "unknown");
+}
+
+#[test]
+fn zookeeper_tells_each_server_the_highest_zxid_that_it_has_seen() {
+    let seen = LastSeen::default();
+    let sent = [7, -1, 9].map(|zxid| {
+        let client = |connection| zookeeper::ZooKeeper { connection, sync: false, zxid: Arc::clone(&seen) };
+        let (_, received) =
+            against(&zookeeper_replies(zxid), |it| client(it).call("k", &Call::Read, soon()).unwrap());
+        i64::from_be_bytes(received[8..16].try_into().unwrap())
+    });
+    assert_eq!(sent, [0, 7, 7]);
+}
+
+#[test]
+fn the_redis_preset_knows_the_crash_banner_of_valkey() {
+    use crate::system::{ExternalSystem, System};
+    let redis = ExternalSystem::load("redis", &[]).unwrap();
+    for name in ["REDIS", "VALKEY"] {
+        assert!(
+            redis.is_crash_line(&format!("=== {name} BUG REPORT START: Cut & paste starting from here ==="))
+        );
     }
 }
 

@@ -1,14 +1,16 @@
 //! ZooKeeper's client protocol. Each key is a znode below the root, and each connection is a new session.
+//! It names the last zxid that the client has seen at any node, so a server that is further behind refuses it.
 //!
 //! A conditional write names the version that it read, but a znode that is deleted and created again starts
 //! over at version 0. Every delete therefore also raises the version of the root, which such a write checks.
 
+use std::sync::atomic::Ordering::Relaxed;
 use std::time::Instant;
 
 use anyhow::{Context, bail, ensure};
 use ordeal_history::{Answer, Call, Value};
 
-use super::{Connection, NodeClient, Socket, reject, take, take_i32, text, unsupported};
+use super::{Connection, LastSeen, NodeClient, Socket, reject, take, take_i32, text, unsupported};
 
 const CREATE: i32 = 1;
 const DELETE: i32 = 2;
@@ -35,6 +37,13 @@ pub(super) struct ZooKeeper {
     pub(super) connection: Connection,
     /// Whether each read is preceded by `sync`.
     pub(super) sync: bool,
+    pub(super) zxid: LastSeen,
+}
+
+/// An open connection.
+struct Session<'a> {
+    socket: &'a mut Socket,
+    zxid: &'a LastSeen,
 }
 
 /// The versions of a znode and of the root, which together change with every write to the znode.
@@ -51,48 +60,55 @@ struct Record(Vec<u8>);
 impl NodeClient for ZooKeeper {
     fn call(&mut self, key: &str, call: &Call, deadline: Instant) -> anyhow::Result<Answer> {
         let path = &format!("/{key}");
-        self.connection.with(deadline, open_session, |socket| match call {
+        let perform = |session: &mut Session<'_>| match call {
             Call::Read => {
                 if self.sync {
-                    request(socket, &Record::request(SYNC, path))?;
+                    request(session, &Record::request(SYNC, path))?;
                 }
-                Ok(Answer::Value(get(socket, path)?.map(|(value, _)| value)))
+                Ok(Answer::Value(get(session, path)?.map(|(value, _)| value)))
             }
             Call::Write(value) => {
                 let set = Record::request(SET_DATA, path).buffer(value.as_bytes()).int(ANY_VERSION);
-                if request(socket, &set)?.is_none() {
-                    replace(socket, path, None, value)?;
+                if request(session, &set)?.is_none() {
+                    replace(session, path, None, value)?;
                 }
                 Ok(Answer::Done)
             }
             Call::Append(suffix) => {
-                let (old, versions) = get_for_update(socket, path)?.unzip();
+                let (old, versions) = get_for_update(session, path)?.unzip();
                 let new = format!("{}{suffix}", old.as_deref().unwrap_or_default());
-                replace(socket, path, versions, &new).map(|()| Answer::Done)
+                replace(session, path, versions, &new).map(|()| Answer::Done)
             }
             Call::Cas { expected, new } => {
-                let (old, versions) = get_for_update(socket, path)?.unzip();
+                let (old, versions) = get_for_update(session, path)?.unzip();
                 // This read may be stale, so a mismatch says nothing about the current value.
                 if old != *expected {
                     return reject("read another value");
                 }
-                replace(socket, path, versions, new).map(|()| Answer::CasDone)
+                replace(session, path, versions, new).map(|()| Answer::CasDone)
             }
-            Call::Delete => delete(socket, path).map(|()| Answer::Done),
+            Call::Delete => delete(session, path).map(|()| Answer::Done),
             Call::Txn(_) => unsupported(),
-        })
+        };
+        let zxid = &self.zxid;
+        self.connection.with(
+            deadline,
+            |socket| open_session(&mut Session { socket, zxid }),
+            |socket| perform(&mut Session { socket, zxid }),
+        )
     }
 }
 
-fn open_session(socket: &mut Socket) -> anyhow::Result<()> {
+fn open_session(session: &mut Session<'_>) -> anyhow::Result<()> {
     // Protocol version, last zxid seen, timeout, session id, password, read-only flag.
-    let hello = Record::default().int(0).raw(&[0; 8]).int(SESSION_TIMEOUT_MS).raw(&[0; 8]);
-    exchange(socket, &hello.buffer(&[0; 16]).raw(&[0])).map(drop)
+    let zxid = session.zxid.load(Relaxed).to_be_bytes();
+    let hello = Record::default().int(0).raw(&zxid).int(SESSION_TIMEOUT_MS).raw(&[0; 8]);
+    exchange(session, &hello.buffer(&[0; 16]).raw(&[0])).map(drop)
 }
 
 /// Returns the data and version of a znode.
-fn get(socket: &mut Socket, path: &str) -> anyhow::Result<Option<(Value, i32)>> {
-    let Some(body) = request(socket, &Record::request(GET_DATA, path).raw(&[0]))? else { return Ok(None) };
+fn get(session: &mut Session<'_>, path: &str) -> anyhow::Result<Option<(Value, i32)>> {
+    let Some(body) = request(session, &Record::request(GET_DATA, path).raw(&[0]))? else { return Ok(None) };
     let body = &mut &body[..];
     let length = usize::try_from(take_i32(body)?).unwrap_or(0);
     let value = text(take(body, length)?);
@@ -102,37 +118,42 @@ fn get(socket: &mut Socket, path: &str) -> anyhow::Result<Option<(Value, i32)>> 
 }
 
 /// Reads the root first, so that its version predates any delete that the read of the znode misses.
-fn get_for_update(socket: &mut Socket, path: &str) -> anyhow::Result<Option<(Value, Versions)>> {
-    let (_, root) = get(socket, ROOT)?.context("the root does not exist")?;
-    Ok(get(socket, path)?.map(|(value, znode)| (value, Versions { znode, root })))
+fn get_for_update(session: &mut Session<'_>, path: &str) -> anyhow::Result<Option<(Value, Versions)>> {
+    let (_, root) = get(session, ROOT)?.context("the root does not exist")?;
+    Ok(get(session, path)?.map(|(value, znode)| (value, Versions { znode, root })))
 }
 
 /// Writes a znode if it has `versions`, or creates it if `versions` is `None`.
-fn replace(socket: &mut Socket, path: &str, versions: Option<Versions>, value: &str) -> anyhow::Result<()> {
+fn replace(
+    session: &mut Session<'_>,
+    path: &str,
+    versions: Option<Versions>,
+    value: &str,
+) -> anyhow::Result<()> {
     let Some(Versions { znode, root }) = versions else {
         let create = Record::request(CREATE, path).buffer(value.as_bytes());
         // An ACL of one entry, and no flags.
         let create = create.int(1).int(ALL_PERMISSIONS).buffer(b"world").buffer(b"anyone").int(0);
-        return request(socket, &create)?.map_or_else(|| reject("no such znode"), |_| Ok(()));
+        return request(session, &create)?.map_or_else(|| reject("no such znode"), |_| Ok(()));
     };
     let set = Record::multi().step(SET_DATA, path).buffer(value.as_bytes()).int(znode);
-    match multi(socket, set.step(CHECK, ROOT).int(root))? {
+    match multi(session, set.step(CHECK, ROOT).int(root))? {
         None => Ok(()),
         Some(_) => reject("conflict with another write"),
     }
 }
 
-fn delete(socket: &mut Socket, path: &str) -> anyhow::Result<()> {
+fn delete(session: &mut Session<'_>, path: &str) -> anyhow::Result<()> {
     let delete = Record::multi().step(DELETE, path).int(ANY_VERSION);
-    match multi(socket, delete.step(SET_DATA, ROOT).buffer(b"").int(ANY_VERSION))? {
+    match multi(session, delete.step(SET_DATA, ROOT).buffer(b"").int(ANY_VERSION))? {
         None | Some(NO_NODE) => Ok(()),
         Some(code) => bail!("ZooKeeper error {code}"),
     }
 }
 
 /// Applies all steps or none. If none, returns the error code of the first, which is 0 if a later one failed.
-fn multi(socket: &mut Socket, steps: Record) -> anyhow::Result<Option<i32>> {
-    let results = request(socket, &steps.int(ERROR).raw(&[1]).int(-1))?.context("no such znode")?;
+fn multi(session: &mut Session<'_>, steps: Record) -> anyhow::Result<Option<i32>> {
+    let results = request(session, &steps.int(ERROR).raw(&[1]).int(-1))?.context("no such znode")?;
     let results = &mut &results[..];
     let kind = take_i32(results)?;
     let _is_last = take(results, 1)?;
@@ -140,11 +161,11 @@ fn multi(socket: &mut Socket, steps: Record) -> anyhow::Result<Option<i32>> {
 }
 
 /// Returns the body of the reply, or `None` if the znode does not exist.
-fn request(socket: &mut Socket, record: &Record) -> anyhow::Result<Option<Vec<u8>>> {
-    let reply = exchange(socket, record)?;
+fn request(session: &mut Session<'_>, record: &Record) -> anyhow::Result<Option<Vec<u8>>> {
+    let reply = exchange(session, record)?;
     let reply = &mut &reply[..];
     ensure!(take_i32(reply)? == XID, "unexpected reply");
-    let _zxid = take(reply, 8)?;
+    session.zxid.fetch_max(i64::from_be_bytes(take(reply, 8)?.try_into()?), Relaxed);
     match take_i32(reply)? {
         0 => Ok(Some(reply.to_vec())),
         NO_NODE => Ok(None),
@@ -153,10 +174,10 @@ fn request(socket: &mut Socket, record: &Record) -> anyhow::Result<Option<Vec<u8
     }
 }
 
-fn exchange(socket: &mut Socket, record: &Record) -> anyhow::Result<Vec<u8>> {
-    socket.send(&Record::default().buffer(&record.0).0)?;
-    let length = take_i32(&mut &socket.exactly(4)?[..])?;
-    socket.exactly(length.try_into()?)
+fn exchange(session: &mut Session<'_>, record: &Record) -> anyhow::Result<Vec<u8>> {
+    session.socket.send(&Record::default().buffer(&record.0).0)?;
+    let length = take_i32(&mut &session.socket.exactly(4)?[..])?;
+    session.socket.exactly(length.try_into()?)
 }
 
 impl Record {

@@ -1,0 +1,92 @@
+//! Drains of a real server's consumers, and replies that hide an error.
+
+use std::io::{BufRead, BufReader, Write};
+use std::net::TcpListener;
+use std::process::{Child, Command, Stdio};
+
+use test_support::{Need, require};
+
+use super::super::tests::{assert_needs_whole_reply, soon};
+use super::*;
+
+struct Server(Child);
+
+impl Drop for Server {
+    fn drop(&mut self) {
+        let _ = self.0.kill().and_then(|()| self.0.wait());
+    }
+}
+
+#[test]
+fn a_drain_returns_only_what_the_consumer_delivers() {
+    if !require(&[Need::Program("nats-server")]) {
+        return;
+    }
+    let (dir, mut command) = (tempfile::tempdir().unwrap(), Command::new("sh"));
+    command.args(["-c", "PATH=$PATH:/usr/sbin; exec nats-server -js -sd . -a 127.0.0.1 -p -1"]);
+    let mut server = Server(command.current_dir(&dir).stderr(Stdio::piped()).spawn().unwrap());
+    let mut log = BufReader::new(server.0.stderr.take().unwrap()).lines();
+    let address = log.find_map(|line| line.unwrap().split_once("client connections on ")?.1.parse().ok());
+    let mut nats = Nats::new(Connection::to(address.unwrap()), 1);
+    nats.create_stream(QUEUES, soon()).unwrap();
+    let config = json!({
+        "durable_name": "stuck",
+        "filter_subject": "queues.stuck",
+        "ack_policy": "explicit",
+        "max_ack_pending": 1,
+    });
+    let request = json!({"stream_name": "queues", "config": config}).to_string();
+    nats.api("$JS.API.CONSUMER.DURABLE.CREATE.queues.stuck", &request, soon()).unwrap();
+    for key in ["working", "stuck"] {
+        (1..=3).for_each(|message| {
+            nats.publish(QUEUES, &Op::write("enqueue", message).on(key), soon()).unwrap();
+        });
+        // It is never acknowledged.
+        nats.dequeue(key, soon()).unwrap();
+    }
+    for _again in 0..2 {
+        assert_eq!(nats.drain("working", soon()).unwrap(), json!([1, 2, 3]));
+    }
+    assert_eq!(nats.drain("empty", soon()).unwrap(), json!([]));
+    assert_eq!(nats.scan(QUEUES, "stuck", 0, soon()).unwrap().len(), 3);
+    assert!(nats.drain("stuck", Instant::now() + ACK_WAIT).is_err());
+}
+
+#[test]
+fn a_store_error_is_not_the_end_of_a_stream() {
+    let absent = json!({"error": {"err_code": MESSAGE_NOT_FOUND}});
+    let [first, second] = [1, 2].map(|sequence| json!({"message": {"seq": sequence, "data": "Nw=="}}));
+    let (empty, filled) = (json!({"state": {}}), json!({"state": {"subjects": {"logs.k": 2}}}));
+    for (replies, expected) in [
+        (vec![&second, &first, &second, &absent], Ok(2)),
+        (vec![&absent, &empty, &absent], Ok(0)),
+        (vec![&second, &first, &absent], Err(UNREADABLE)),
+        (vec![&absent, &filled, &absent, &filled], Err(UNREADABLE)),
+    ] {
+        let listener = TcpListener::bind("127.0.0.1:0").unwrap();
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                let mut stream = &listener.accept().unwrap().0;
+                stream.write_all(b"INFO {}\r\n").unwrap();
+                let requests =
+                    BufReader::new(stream).lines().map(Result::unwrap).filter(|it| it.starts_with("PUB"));
+                for (request, reply) in requests.zip(replies.iter().map(ToString::to_string)) {
+                    let inbox = request.split(' ').nth(2).unwrap();
+                    stream
+                        .write_all(format!("MSG {inbox} 1 {}\r\n{reply}\r\n", reply.len()).as_bytes())
+                        .unwrap();
+                }
+            });
+            let read =
+                Nats::new(Connection::to(listener.local_addr().unwrap()), 1).scan(LOGS, "k", 0, soon());
+            assert_eq!(read.map(|it| it.len()).map_err(|it| it.to_string()), expected.map_err(str::to_owned));
+        });
+    }
+}
+
+#[test]
+fn a_truncated_delivery_is_no_message() {
+    assert_needs_whole_reply(b"INFO {}\r\nMSG queues.q 1 ack 3\r\n123\r\n", &json!(123), |connection| {
+        Nats { consumers: ["q".to_owned()].into(), ..Nats::new(connection, 1) }.dequeue("q", soon())
+    });
+}
