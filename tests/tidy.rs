@@ -117,7 +117,7 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
         ],
     ),
     ("shrink", &["plan", "rng"]),
-    ("export", &["artifacts", "plan", "report", "shrink", "system", "verdict", "exit"]),
+    ("export", &["artifacts", "plan", "report", "run", "shrink", "system", "verdict", "exit"]),
     ("doctor", &["lab", "system", "exit"]),
     ("local_cluster", &["cluster", "system", "lab", "run", "exit", "rng"]),
     (

@@ -13,6 +13,7 @@ mod crash_test;
 mod damage;
 mod documentation;
 mod example;
+mod exports;
 mod help;
 mod hints;
 mod histories;

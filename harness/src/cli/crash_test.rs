@@ -158,10 +158,13 @@ impl CrashTestArgs {
     /// Reads the settings of a kept image. Flags override them, so that a fix can be tried.
     fn stored_settings(&self, dir: &Path) -> Result<(Overrides, Options), Failure> {
         let read = || anyhow::Ok(Script::with_options(&std::fs::read_to_string(dir.join(SETTINGS))?)?);
-        let (script, mut kept) = read().context(SETTINGS).map_err(not_an_image(dir))?;
+        let (mut script, mut kept) = read().context(SETTINGS).map_err(not_an_image(dir))?;
         // The copy of the system file has the parameters that were in effect.
-        (kept.system, kept.set) =
-            (kept.system.map(|_| dir.join(FILE_NAME).display().to_string()), Vec::new());
+        let copy = Some(dir.join(FILE_NAME)).filter(|path| path.exists());
+        // The settings of an export name its files by relative paths.
+        kept.system = kept.system.map(|name| copy.unwrap_or_else(|| dir.join(name)).display().to_string());
+        script.asked.node_bin = script.asked.node_bin.map(|path| dir.join(path));
+        kept.set.clear();
         let (overrides, options) = setup::layer(self.flags()?, (script.asked, kept));
         apply_file(overrides, options)
     }

@@ -1,4 +1,4 @@
-//! `ordeal export`: a bug report of a failing run, with the files that reproduce it.
+//! `ordeal export`: a bug report of a failing run or crash test, with the files that reproduce it.
 
 use std::fs;
 use std::os::unix::fs::PermissionsExt;
@@ -12,7 +12,7 @@ use super::output::print;
 use super::{CommandResult, Failure, StoreArgs};
 use crate::artifacts::{LATEST, RunDir, RunState, Store, Summary};
 use crate::exit::Cause;
-use crate::export::{Export, SCHEDULE};
+use crate::export::{CrashExport, RunExport, SCHEDULE, SetUp, Written};
 use crate::run::progress::say;
 use crate::run::replay::applicable;
 use crate::system::printable;
@@ -21,24 +21,28 @@ use crate::system::printable;
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:
   ordeal export latest -o lost-write
-      write README.md, the schedule, the system's files, the logs and report.html
+      write README.md, the script `reproduce`, the system's files, the logs and report.html
+  ordeal export ordeal-runs/crash-tests/latest/failure-1 -o torn-log
+      export a finding of a crash test, with its disk image
   ordeal export latest -o lost-write --include lib
       also copy a directory that the system file does not name
+
+The system is started once from a copy of the export, to check that it is complete.
 
 Run `ordeal shrink` or `ordeal replay` first: the export has the shrunk schedule, and the rate at which it failed. Home \
 directories, the values of your environment variables and settings that look like credentials are removed. Read the \
 files before you publish them.
 
 Exit codes: 0 written, 3 the run is missing, damaged or did not fail, 2 the directory is not empty, 13 it cannot be \
-written.")]
+written, or the system starts from the original files but not from the export.")]
 pub struct ExportArgs {
-    /// The name or path of a run
+    /// The name or path of a run, a crash test, or one of its findings
     #[arg(value_name = "RUN", default_value = LATEST)]
     run: String,
     /// The directory to create
     #[arg(short, long, value_name = "DIR")]
     output: PathBuf,
-    /// Also copy this file or directory from the directory of the system file; can be repeated
+    /// Also copy this file or directory; can be repeated
     #[arg(long, value_name = "PATH")]
     include: Vec<PathBuf>,
     #[command(flatten)]
@@ -46,8 +50,36 @@ pub struct ExportArgs {
 }
 
 pub(super) fn execute(args: &ExportArgs) -> CommandResult {
-    let run = Store::at(&args.store.store).find(&args.run).map_err(Failure::of(Cause::BadInput))?;
-    let (summary, out) = (failed(&run).map_err(Failure::of(Cause::BadInput))?, &args.output);
+    let store = &args.store.store;
+    match Store::at(store).find(&args.run) {
+        Ok(run) => export_run(&run, args),
+        Err(no_run) => {
+            let found = CrashExport::find(store, &args.run).and_then(|found| Ok(found.ok_or(no_run)?));
+            let export = found.map_err(Failure::of(Cause::BadInput))?;
+            write_atomically(&args.output, |dir| export.write(dir, &args.include))
+        }
+    }
+}
+
+fn export_run(run: &RunDir, args: &ExportArgs) -> CommandResult {
+    let summary = failed(run).map_err(Failure::of(Cause::BadInput))?;
+    let required_ops = summary.require_ops.map(|count| format!(" --require-ops {count}")).unwrap_or_default();
+    let export = RunExport::of(run, summary).map_err(Failure::of(Cause::BadInput))?;
+    let required = run.read_requirements().map_err(Failure::of(Cause::BadInput))?;
+    let command = super::shrink::command(
+        SCHEDULE,
+        applicable(&required, &export.schedule.script, &export.schedule.options),
+    ) + &required_ops;
+    if export.rate.is_none() {
+        let name = shell_word(&args.run);
+        say(&format!(
+            "warning: the reproduction rate is unknown; `ordeal replay {name}` or `ordeal shrink {name}` measures it"
+        ));
+    }
+    write_atomically(&args.output, |dir| export.write(dir, &command, &args.include))
+}
+
+fn write_atomically(out: &Path, write: impl FnOnce(&Path) -> anyhow::Result<Written>) -> CommandResult {
     if out.symlink_metadata().is_ok() && !fs::read_dir(out).is_ok_and(|mut entries| entries.next().is_none())
     {
         let error = anyhow!(
@@ -56,26 +88,32 @@ pub(super) fn execute(args: &ExportArgs) -> CommandResult {
         );
         return Err(Failure { cause: Cause::Usage, error });
     }
-    let required_ops = summary.require_ops.map(|count| format!(" --require-ops {count}")).unwrap_or_default();
-    let export = Export::of(&run, summary).map_err(Failure::of(Cause::BadInput))?;
-    let required = run.read_requirements().map_err(Failure::of(Cause::BadInput))?;
-    let command = super::shrink::command(SCHEDULE, applicable(&required, &export.script, &export.options))
-        + &required_ops;
-    if export.rate.is_none() {
-        let name = shell_word(&args.run);
-        say(&format!(
-            "warning: the reproduction rate is unknown; `ordeal replay {name}` or `ordeal shrink {name}` measures it"
-        ));
-    }
-    // An export that fails leaves nothing behind.
+    // An export that cannot be written leaves nothing behind.
     let context = || format!("write {}", out.display());
     let part = create_staging_dir(out).with_context(context).map_err(Failure::of(Cause::SetUp))?;
-    let notes = export.write(part.path(), &command, &args.include).map_err(|error| {
+    let Written { notes, set_up } = write(part.path()).map_err(|error| {
         let is_output = error.chain().count() == 1 && error.is::<std::io::Error>();
         Failure { cause: if is_output { Cause::SetUp } else { Cause::BadInput }, error }
     })?;
     publish(part.path(), out).with_context(context).map_err(Failure::of(Cause::SetUp))?;
     notes.iter().for_each(|note| say(&printable(&format!("note: {note}"))));
+    let explain = |headline: &str, error: anyhow::Error| {
+        format!("{headline}: {error:#}").lines().for_each(|line| say(&printable(line)));
+    };
+    match set_up {
+        SetUp::Works => {}
+        SetUp::Unchecked(error) => {
+            explain("warning: the export is not checked, because its system does not start here", error);
+        }
+        SetUp::Broken(error) => {
+            explain("error: the system does not start from the export", error);
+            say(&printable(&format!(
+                "hint: repair the files in {}, or export again with --include for those that are missing",
+                out.display()
+            )));
+            return Ok(Cause::SetUp.code().into());
+        }
+    }
     print(&format!("{}\n", out.join("README.md").display()), 0)
 }
 

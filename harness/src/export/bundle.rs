@@ -1,253 +1,200 @@
-//! Collects the files that a schedule needs on another machine, and makes their paths relative.
-//!
-//! The directory of a system file may hold anything, so only the files that it names are taken, and those beside them
-//! that these mention.
+//! The part of an export that runs: the settings, the system's files, and the script that reproduces the failure.
 
-use std::collections::BTreeSet;
 use std::fs;
-use std::path::{Component, Path, PathBuf};
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
 use toml::{Table, Value};
 
+use super::files::{Files, file_name, normalize};
+use super::paths::{self, Layout};
 use super::redact::{Redactor, is_secret_name};
-use crate::artifacts::RunDir;
 use crate::plan::{Options, Script};
 use crate::system::external::FILE_NAME;
 
-/// The directory of the files in an export.
-pub(super) const DIR: &str = "system";
+/// The directory of the system's files in an export.
+const DIR: &str = "system";
+pub(super) const REPRODUCE: &str = "reproduce";
 
-const BYTES_MAX: u64 = 64 << 20;
-const FILES_MAX: usize = 1_000;
-/// Scripts import each other by their names without these endings.
-const SCRIPT_ENDINGS: [&str; 8] = ["py", "sh", "js", "mjs", "rb", "lua", "pl", "tcl"];
+/// A schedule, or the settings of a crash test.
+#[derive(Clone)]
+pub(crate) struct Schedule {
+    pub(crate) script: Script,
+    pub(crate) options: Options,
+}
 
-/// The files of the system under test.
-#[derive(Default)]
+/// A schedule and the files that it needs.
 pub(super) struct Bundle {
-    /// The directory to which they are relative.
-    pub(super) system_dir: Option<PathBuf>,
+    /// Refers to the copies.
+    pub(super) schedule: Schedule,
+    /// Refers to the original files.
+    pub(super) original: Schedule,
     /// The system file.
     pub(super) table: Option<Table>,
-    files: BTreeSet<PathBuf>,
-    bytes: u64,
+    pub(super) files: Files,
     /// The programs and values that a reader has to supply.
     pub(super) notes: Vec<String>,
+    /// Whether a credential or a test executable was left out on purpose.
+    pub(super) needs_input: bool,
+}
+
+impl Schedule {
+    pub(super) fn read(path: &Path) -> anyhow::Result<Schedule> {
+        let read = || anyhow::Ok(Script::with_options(&fs::read_to_string(path)?)?);
+        let (script, options) = read().with_context(|| path.display().to_string())?;
+        Ok(Schedule { script, options })
+    }
+
+    pub(super) fn text(&self) -> String {
+        self.options.schedule(&self.script)
+    }
 }
 
 impl Bundle {
-    /// Collects the files, and points the schedule at their copies.
-    pub(super) fn of(
-        run: &RunDir,
-        script: &mut Script,
-        options: &mut Options,
-        included: &[PathBuf],
-    ) -> anyhow::Result<Bundle> {
-        let mut bundle = Bundle::default();
+    /// Collects the files. `stored` is the directory with the system file that was in effect.
+    pub(super) fn of(stored: &Path, mut original: Schedule, included: &[PathBuf]) -> anyhow::Result<Bundle> {
+        let (mut files, mut table) = (Files::default(), None);
+        let Schedule { script, options } = &mut original;
         if options.system.is_some() && !options.is_maelstrom() {
-            bundle.add_system_file(run)?;
-            // The stored file has the parameters that were in effect.
-            (options.system, options.set) = (Some(format!("{DIR}/{FILE_NAME}")), Vec::new());
+            let path = stored.join(FILE_NAME);
+            let (read, here) = read_system_file(&path).with_context(|| path.display().to_string())?;
+            (options.system, options.set) = (Some(path.display().to_string()), Vec::new());
+            files = Files::new(&here);
+            paths::collect_table(&mut files, table.insert(read));
+        } else if let Some(path) = &script.asked.node_bin {
+            files = Files::new(&path.with_file_name("."));
+            files.add(&normalize(path));
+            script.asked.node_args.iter().for_each(|argument| paths::collect_argument(&mut files, argument));
+        }
+        for path in included {
+            let hint = "hint: name a file or directory that the system file or the node's program needs";
+            ensure!(
+                path.exists() && files.here.is_absolute(),
+                "--include {}: not a file of the system\n{hint}",
+                path.display()
+            );
+            files.include(&normalize(path));
+        }
+        let notes = std::mem::take(&mut files.notes);
+        let mut bundle =
+            Bundle { schedule: original.clone(), original, table, files, notes, needs_input: false };
+        bundle.point_at_copies();
+        Ok(bundle)
+    }
+
+    /// Returns a redactor that also replaces `dirs` with `alias`.
+    pub(super) fn redactor(&self, dirs: &[&Path], alias: &str) -> Redactor {
+        let mut aliases = Vec::from_iter(dirs.iter().map(|dir| (dir.to_path_buf(), alias)));
+        aliases.push((self.files.here.clone(), DIR));
+        aliases.extend(std::env::current_exe().map(|path| (path, "ordeal")));
+        Redactor::new(&aliases, std::env::vars_os())
+    }
+
+    /// Writes the files, the schedule under `name`, and a script that runs `command`.
+    pub(super) fn write(
+        &mut self,
+        out: &Path,
+        name: &str,
+        command: &str,
+        redactor: &Redactor,
+    ) -> anyhow::Result<()> {
+        self.write_files(&out.join(DIR), redactor)?;
+        // The other settings are our own words, which a variable may hold by chance.
+        for text in self.schedule.script.asked.node_args.iter_mut().chain(&mut self.schedule.options.set) {
+            *text = redactor.text(text);
+        }
+        fs::write(out.join(name), self.schedule.text())?;
+        let script = format!(
+            "#!/bin/sh\n# Reproduces the failure that README.md describes. Any arguments are passed to Ordeal.\n\
+             cd -- \"$(dirname -- \"$0\")\" && exec {command} \"$@\"\n"
+        );
+        fs::write(out.join(REPRODUCE), script)?;
+        Ok(fs::set_permissions(out.join(REPRODUCE), PermissionsExt::from_mode(0o755))?)
+    }
+
+    /// Returns a top-level string of the system file.
+    pub(super) fn declared(&self, key: &str) -> Option<&str> {
+        self.table.as_ref()?.get(key)?.as_str()
+    }
+
+    fn point_at_copies(&mut self) {
+        let (layout, Schedule { script, options }) = (Layout::of(&self.files), &mut self.schedule);
+        let (here, mut removed) = (layout.place(&self.files.here), Vec::new());
+        if let Some(table) = &mut self.table {
+            options.system = Some(format!("{DIR}/{FILE_NAME}"));
+            paths::visit(table, &mut |parent, key, text| {
+                if parent == "env" && is_secret_name(key) && !text.contains("{{") {
+                    text.clear();
+                    removed.push(format!("The value of {key} was removed from {DIR}/{FILE_NAME}."));
+                }
+                *text = layout.rewrite(text, "{{ here }}");
+            });
+            table.extend(here.file_name().map(|_| ("here".to_owned(), here.display().to_string().into())));
         } else if let Some(path) = &mut script.asked.node_bin {
-            bundle.system_dir = path.parent().map(Path::to_owned);
-            *path = Path::new(DIR).join(file_name(path));
-            bundle.add(Path::new(&file_name(path)));
-            for argument in &mut script.asked.node_args {
-                bundle.relocate(argument, DIR);
+            let base = PathBuf::from_iter(Path::new(DIR).iter().chain(&here));
+            if !self.files.copied.contains(&normalize(path)) {
+                removed.push(format!("Name the executable {} with --node-bin.", file_name(path)));
             }
+            *path = base.join(file_name(path));
+            script
+                .asked
+                .node_args
+                .iter_mut()
+                .for_each(|it| *it = layout.rewrite(it, &base.to_string_lossy()));
         }
         for (flag, path) in
             [("--test-bin", &mut options.test_bin), ("--upgrade-from", &mut options.upgrade_from)]
         {
             if let Some(path) = path {
                 *path = file_name(path).into();
-                bundle
-                    .notes
+                removed
                     .push(format!("The executable {} is not included: name it with {flag}.", path.display()));
             }
         }
-        for path in included {
-            let system_dir = bundle
-                .system_dir
-                .as_ref()
-                .and_then(|system_dir| system_dir.canonicalize().ok())
-                .unwrap_or_default();
-            let inside = path
-                .canonicalize()
-                .ok()
-                .and_then(|path| Some(path.strip_prefix(&system_dir).ok()?.to_owned()));
-            let inside = inside.filter(|it| it.is_relative()).with_context(|| {
-                format!("--include {}: not found in the directory of the system's files", path.display())
-            })?;
-            bundle.add(&inside);
-        }
-        Ok(bundle)
+        self.needs_input = !removed.is_empty();
+        self.notes.append(&mut removed);
     }
 
-    pub(super) fn write(&mut self, out: &Path, redactor: &Redactor) -> anyhow::Result<()> {
-        let Some(system_dir) = &self.system_dir else { return Ok(()) };
-        let dir = out.join(DIR);
-        fs::create_dir(&dir)?;
-        for name in &self.files {
-            let (from, to) = (system_dir.join(name), dir.join(name));
-            let bytes = fs::read(&from).with_context(|| from.display().to_string())?;
-            let text = String::from_utf8_lossy(&bytes);
-            let (redacted, is_text) = (redactor.text(&text), std::str::from_utf8(&bytes).is_ok());
-            if redacted != text {
-                let action = if is_text { "was changed" } else { "is not included" };
-                self.notes.push(format!(
-                    "{DIR}/{} {action}, because it has private paths or values.",
-                    name.display()
-                ));
+    fn write_files(&mut self, dir: &Path, redactor: &Redactor) -> anyhow::Result<()> {
+        let layout = Layout::of(&self.files);
+        let mut write = |name: &Path, bytes: &[u8], mode: u32| {
+            let (text, to) = (String::from_utf8_lossy(bytes), dir.join(name));
+            let (redacted, is_text) = (redactor.text(&text), str::from_utf8(bytes).is_ok());
+            let has_credential = redactor.has_credential(&text);
+            let remark = match (is_text, has_credential) {
+                (true, _) => "was changed, because it has private paths or values",
+                (false, true) => "is not included, because it contains a credential",
+                (false, false) => "is a binary file, so private paths or values remain in it",
+            };
+            self.needs_input |= has_credential;
+            self.notes.extend((redacted != text).then(|| format!("{DIR}/{} {remark}.", name.display())));
+            if has_credential && !is_text {
+                return Ok(());
             }
-            if is_text || redacted == text {
-                fs::create_dir_all(to.parent().unwrap_or(&dir))?;
-                fs::write(&to, if is_text { redacted.as_bytes() } else { &bytes })?;
-                fs::set_permissions(&to, from.metadata()?.permissions())?;
-            }
+            fs::create_dir_all(to.parent().unwrap_or(dir))?;
+            fs::write(&to, if is_text { redacted.as_bytes() } else { bytes })?;
+            fs::set_permissions(&to, PermissionsExt::from_mode(mode & 0o777))
+        };
+        // The original system file has the credentials.
+        for from in self.files.copied.iter().filter(|path| !path.ends_with(FILE_NAME)) {
+            let bytes = fs::read(from).with_context(|| from.display().to_string())?;
+            write(&layout.place(from), &bytes, from.metadata()?.permissions().mode())?;
         }
         if let Some(table) = &self.table {
-            let (text, redacted) = (table.to_string(), redactor.text(&table.to_string()));
-            if redacted != text {
-                self.notes
-                    .push(format!("{DIR}/{FILE_NAME} was changed, because it has private paths or values."));
-            }
-            fs::write(dir.join(FILE_NAME), redacted)?;
+            fs::create_dir_all(dir.join(layout.place(&self.files.here)))?;
+            write(Path::new(FILE_NAME), table.to_string().as_bytes(), 0o644)?;
         }
         Ok(())
     }
-
-    fn add_system_file(&mut self, run: &RunDir) -> anyhow::Result<()> {
-        let path = run.path().join(FILE_NAME);
-        let parsed =
-            fs::read_to_string(&path).map_err(anyhow::Error::from).and_then(|it| Ok(it.parse::<Table>()?));
-        let mut table = parsed.with_context(|| path.display().to_string())?;
-        let system_dir = table.remove("here");
-        ensure!(system_dir.as_ref().is_none_or(Value::is_str), "{}: `here` is not a path", path.display());
-        self.system_dir = Some(
-            run.path()
-                .join(system_dir.as_ref().and_then(Value::as_str).unwrap_or("."))
-                .components()
-                .collect(),
-        );
-        table.iter_mut().for_each(|(key, value)| self.visit(key, key, value));
-        self.table = Some(table);
-        Ok(())
-    }
-
-    /// Rewrites the strings of a value with the name `key` in the table `parent`.
-    fn visit(&mut self, parent: &str, key: &str, value: &mut Value) {
-        match value {
-            Value::Table(table) => table.iter_mut().for_each(|(inner, value)| self.visit(key, inner, value)),
-            Value::Array(values) => values.iter_mut().for_each(|value| self.visit(parent, key, value)),
-            Value::String(text) if parent == "env" && is_secret_name(key) && !text.contains("{{") => {
-                text.clear();
-                self.notes.push(format!("The value of {key} was removed from {DIR}/{FILE_NAME}."));
-            }
-            Value::String(_)
-                if ["name", "description", "install", "workloads", "faults"].contains(&parent) => {}
-            // A parameter is not a template.
-            Value::String(text) => {
-                self.relocate(text, if parent == "parameters" { "." } else { "{{ here }}" });
-            }
-            _ => {}
-        }
-    }
-
-    /// Adds the files that a text names, and replaces their directory with `base`.
-    fn relocate(&mut self, text: &mut String, base: &str) {
-        let system_dir = self.system_dir.clone().unwrap_or_default();
-        let prefix = format!("{}/", system_dir.display());
-        let absolute = text.replace("{{system_dir}}/", &prefix).replace("{{ here }}/", &prefix);
-        let words = absolute.replace(&prefix, "\0");
-        for word in words.split(|it: char| it.is_whitespace() || ":=,\"'".contains(it)) {
-            match word.strip_prefix('\0') {
-                Some(name) if !name.contains('{') => self.add(Path::new(name)),
-                // A bare word may be a directory by chance, as in the working directory of a preset's run.
-                None if is_inside(Path::new(word)) && system_dir.join(word).is_file() => {
-                    self.add(Path::new(word));
-                }
-                _ => {}
-            }
-        }
-        *text = text.replace(&prefix, &format!("{base}/"));
-        let home = std::env::var_os("HOME").map(PathBuf::from).filter(|home| home.parent().is_some());
-        let is_private =
-            |path: &Path| path.starts_with("/home") || home.as_ref().is_some_and(|it| path.starts_with(it));
-        if is_private(Path::new(text)) && !text.contains([':', ' ']) {
-            *text = file_name(Path::new(text));
-            self.notes.push(format!(
-                "{text} was in a home directory and is not included: put it on the PATH, or set its path."
-            ));
-        }
-    }
-
-    /// Adds a file or a directory, and the files beside it that it mentions.
-    fn add(&mut self, name: &Path) {
-        let name = PathBuf::from_iter(name.components().filter(|part| *part != Component::CurDir));
-        let system_dir = self.system_dir.clone().unwrap_or_default();
-        if name.as_os_str().is_empty() || name == Path::new(FILE_NAME) || self.files.contains(&name) {
-            return;
-        }
-        let path = system_dir.join(&name);
-        let stays_inside = path
-            .canonicalize()
-            .ok()
-            .zip(system_dir.canonicalize().ok())
-            .map(|(it, system_dir)| it.starts_with(system_dir));
-        let size = path.metadata().map_or(0, |metadata| metadata.len());
-        let obstacle = match stays_inside {
-            None => Some("is missing"),
-            Some(stays) if !stays || !is_inside(&name) => {
-                Some("is outside the directory of the system's files")
-            }
-            _ if self.bytes + size > BYTES_MAX || self.files.len() >= FILES_MAX => {
-                Some("exceeds the size limit")
-            }
-            _ => None,
-        };
-        if let Some(obstacle) = obstacle {
-            let note = format!("{DIR}/{} is not included, because it {obstacle}.", name.display());
-            self.notes.extend((!self.notes.contains(&note) && self.notes.len() < 20).then_some(note));
-        } else if path.is_dir() && !path.is_symlink() {
-            entries(&path).iter().for_each(|entry| self.add(&name.join(entry)));
-        } else if path.is_file() {
-            self.bytes += size;
-            self.files.insert(name.clone());
-            let (text, dir) = (fs::read_to_string(&path).unwrap_or_default(), name.with_file_name(""));
-            let words = |is_part: fn(char) -> bool| BTreeSet::from_iter(text.split(move |it| !is_part(it)));
-            let names = words(|it| it.is_alphanumeric() || "._-".contains(it));
-            let stems = words(|it| it.is_alphanumeric() || it == '_');
-            for entry in entries(&system_dir.join(&dir))
-                .iter()
-                .filter(|entry| system_dir.join(&dir).join(entry).is_file())
-            {
-                let imported = entry.rsplit_once('.').filter(|(_, ending)| SCRIPT_ENDINGS.contains(ending));
-                if (entry.contains('.') && names.contains(&**entry))
-                    || imported.is_some_and(|it| stems.contains(it.0))
-                {
-                    self.add(&dir.join(entry));
-                }
-            }
-        }
-    }
 }
 
-/// Returns the names in a directory, without hidden files and caches.
-fn entries(dir: &Path) -> Vec<String> {
-    let names = fs::read_dir(dir)
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter_map(|entry| entry.file_name().into_string().ok());
-    names.filter(|name| !name.starts_with('.') && name != "__pycache__").collect()
-}
-
-fn is_inside(path: &Path) -> bool {
-    path.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir))
-}
-
-fn file_name(path: &Path) -> String {
-    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+/// Returns a stored system file, and the base of its relative paths.
+fn read_system_file(path: &Path) -> anyhow::Result<(Table, PathBuf)> {
+    let mut table: Table = fs::read_to_string(path)?.parse()?;
+    // The parameters have the values that were drawn.
+    table.remove("vary");
+    let here = table.remove("here");
+    let here = here.as_ref().map_or(Some("."), Value::as_str).context("`here` is not a path")?;
+    Ok((table, path.with_file_name("").join(here)))
 }

@@ -13,14 +13,18 @@ const SECRET_WORDS: [&str; 8] =
 const VALUE_CHARS_MIN: usize = 12;
 const SECRET_CHARS_MIN: usize = 6;
 /// Paths that are the same on other machines.
-const SYSTEM_DIRS: [&str; 7] = ["/usr", "/bin", "/sbin", "/lib", "/etc", "/opt", "/dev"];
+const SYSTEM_DIRS: [&str; 11] =
+    ["/usr", "/bin", "/sbin", "/lib", "/lib64", "/etc", "/opt", "/dev", "/proc", "/sys", "/run"];
+/// The shell sets these by itself.
+const SHELL_VARIABLES: [&str; 3] = ["_", "PWD", "OLDPWD"];
 const HOME_PARENTS: [&str; 2] = ["/home/", "/Users/"];
 const REMOVED: &str = "REMOVED";
 
-/// Texts with their replacements, the longest first.
+/// The texts to replace, the longest first.
 pub(super) struct Redactor {
     paths: Vec<(String, String)>,
-    values: Vec<(String, String)>,
+    /// Each value, and whether it is a credential.
+    values: Vec<(String, bool)>,
 }
 
 impl Redactor {
@@ -39,22 +43,21 @@ impl Redactor {
             environment.filter_map(|(name, value)| name.into_string().ok().zip(value.into_string().ok()))
         {
             let name = name.replace(|it: char| !it.is_ascii_alphanumeric(), "_");
-            let is_shared =
-                SYSTEM_DIRS.iter().any(|dir| Path::new(&value).starts_with(dir)) && !value.contains(':');
+            let is_shared = is_system_path(Path::new(&value)) && !value.contains(':');
             let chars_min = if is_secret_name(&name) { SECRET_CHARS_MIN } else { VALUE_CHARS_MIN };
             if name == "HOME" && is_specific(Path::new(&value)) {
                 paths.push((value.trim_end_matches('/').to_owned(), "~".to_owned()));
-            } else if ["PWD", "OLDPWD"].contains(&name.as_str())
-                && is_specific(Path::new(&value))
+            } else if name == "PWD" && is_specific(Path::new(&value)) && !is_shared {
+                working_dirs.push((value, ".".to_owned()));
+            } else if value.chars().count() >= chars_min
                 && !is_shared
+                && !SHELL_VARIABLES.contains(&name.as_str())
             {
-                working_dirs.push((value, format!("${name}")));
-            } else if value.chars().count() >= chars_min && !is_shared {
                 // A page has the value in its escaped forms.
                 let json = serde_json::Value::from(value.as_str()).to_string().replace('<', "\\u003c");
                 let mut forms = vec![Escaped(&value).to_string(), json[1..json.len() - 1].to_owned(), value];
                 forms.dedup();
-                values.extend(forms.into_iter().map(|form| (form, format!("${name}"))));
+                values.extend(forms.into_iter().map(|form| (form, is_secret_name(&name))));
             }
         }
         // A directory that already has a name keeps it.
@@ -73,8 +76,8 @@ impl Redactor {
         let replace_path =
             |text: String, (path, name): &(String, String)| replace_paths(text, path, |_| Some((0, name)));
         let text = aliases.into_iter().fold(text.to_owned(), replace_path);
-        let text = self.values.iter().fold(text, |text, (value, name)| match text.contains(value) {
-            true => text.replace(value, name),
+        let text = self.values.iter().fold(text, |text, (value, _)| match text.contains(value) {
+            true => text.replace(value, REMOVED),
             false => text,
         });
         let text = home.into_iter().fold(text, replace_path);
@@ -82,6 +85,11 @@ impl Redactor {
             let user = |rest: &str| rest.find(|it| !is_name_char(it)).unwrap_or(rest.len());
             replace_paths(text, parent, |rest| Some((user(rest), "~")).filter(|(length, _)| *length > 0))
         })
+    }
+
+    /// Whether a text has the value of a variable that is named like a credential.
+    pub(super) fn has_credential(&self, text: &str) -> bool {
+        self.values.iter().any(|(value, is_credential)| *is_credential && text.contains(value))
     }
 
     /// Also removes the value of any `NAME=VALUE` or `NAME: VALUE` whose name suggests a credential.
@@ -132,6 +140,18 @@ pub(super) fn is_secret_name(name: &str) -> bool {
     SECRET_WORDS.iter().any(|word| name.contains(word))
 }
 
+/// Returns whether a path belongs to the operating system or its packages.
+pub(super) fn is_system_path(path: &Path) -> bool {
+    SYSTEM_DIRS.iter().any(|dir| path.starts_with(dir))
+}
+
+/// Returns the home directory that holds a path.
+pub(super) fn home_of(path: &Path) -> Option<&Path> {
+    let own = std::env::var_os("HOME").map(PathBuf::from);
+    let holds_homes = |dir: &Path| HOME_PARENTS.iter().any(|parent| dir == Path::new(parent));
+    path.ancestors().find(|dir| own.as_deref() == Some(dir) || dir.parent().is_some_and(holds_homes))
+}
+
 fn is_name_char(character: char) -> bool {
     character.is_alphanumeric() || "._-".contains(character)
 }
@@ -168,6 +188,7 @@ mod tests {
             ("API_TOKEN", "a<b\"cde"),
             ("COMPANY", "an internal name"),
             ("LEVEL", "info"),
+            ("_", "/root/work/projects"),
         ];
         let environment = environment.into_iter().map(|(name, value)| (name.into(), value.into()));
         let redactor = Redactor::new(
@@ -177,9 +198,9 @@ mod tests {
         for (line, expected) in [
             ("open /root/work/project/runs/1/nodes/n1", "open run/nodes/n1"),
             ("/root/.cargo:/home/ann.b/bin /rootfs /home/", "~/.cargo:~/bin /rootfs /home/"),
-            ("/root/work/project/a /root/work/projects", "$PWD/a ~/work/projects"),
-            ("info /usr/bin/bash an internal name", "info /usr/bin/bash $COMPANY"),
-            ("a<b\"cde a&lt;b&quot;cde a\\u003cb\\\"cde", "$API_TOKEN $API_TOKEN $API_TOKEN"),
+            ("/root/work/project/a /root/work/projects", "./a ~/work/projects"),
+            ("info /usr/bin/bash an internal name", "info /usr/bin/bash REMOVED"),
+            ("a<b\"cde a&lt;b&quot;cde a\\u003cb\\\"cde", "REMOVED REMOVED REMOVED"),
             (
                 "DB_PASSWORD=hunter22 {\"api_key\": \"é=x:yyyy\"} token=1234567",
                 "DB_PASSWORD=REMOVED {\"api_key\": \"REMOVED\"} token=1234567",

@@ -41,7 +41,7 @@ impl<'a> Scope<'a> {
     /// Creates a scope with the parameters, `ports` and `here`.
     pub(super) fn new(file: &'a SystemFile, here: &'a Path) -> Scope<'a> {
         let parameters = file.parameters.iter().map(|(name, parameter)| {
-            let text = parameter.value.as_str();
+            let text = &*parameter.value.replace("{{ here }}", &here.to_string_lossy());
             (name.clone(), text.parse().map_or_else(|_| text.into(), Value::Bool))
         });
         let ports = file.ports.iter().map(|(name, port)| (name.clone(), Value::Integer(port.get().into())));
@@ -186,8 +186,8 @@ impl<'a> Scope<'a> {
         };
         let found = dirs.iter().map(|dir| dir.join(program)).find(is_executable).ok_or_else(|| {
             let hint = match &self.file.install {
-                Some(install) if !program.contains('/') => super::printable(install),
-                _ => format!("name a program on PATH, or a path relative to {}", self.here.display()),
+                Some(install) => super::printable(install),
+                None => format!("name a program on PATH, or a path relative to {}", self.here.display()),
             };
             MissingProgram { program: program.to_owned(), hint }
         })?;

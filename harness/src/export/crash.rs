@@ -1,0 +1,173 @@
+//! Exports a finding of a crash test. The export is itself a directory for `ordeal crash-test --recheck`.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+use ordeal_harness_core::crash_test::SETTINGS;
+use regex_lite::Regex;
+use serde::Deserialize;
+
+use super::bundle::{Bundle, Schedule};
+use super::check::{SetUp, Trial, copy_tree};
+use super::files::file_name;
+use super::redact::Redactor;
+use super::{Written, copy_lines, markdown};
+
+const COMMAND: &str = "ordeal crash-test --recheck .";
+const STATE: &str = "state.json";
+const RESULT: &str = "result.json";
+const DISK: &str = "disk";
+
+/// A kept image.
+pub(crate) struct CrashExport {
+    dir: PathBuf,
+    settings: Schedule,
+}
+
+/// The JSON result of a crash test or a recheck.
+#[derive(Deserialize)]
+struct TestResult {
+    system: String,
+    disk: String,
+    exit: u8,
+    findings: Vec<Finding>,
+}
+
+/// An image's own file has only the fields that describe the crash.
+#[derive(Clone, Deserialize)]
+struct Finding {
+    class: String,
+    state: String,
+    needs: String,
+    kind: Option<String>,
+    what: Option<String>,
+    #[serde(default)]
+    output: Vec<String>,
+    image: Option<PathBuf>,
+}
+
+impl CrashExport {
+    /// Finds an image by its name or path, or by that of its test, which stands for the most serious finding.
+    pub(crate) fn find(store: &Path, name: &str) -> anyhow::Result<Option<CrashExport>> {
+        let candidates = [store.join("crash-tests").join(name), store.join(name), name.into()];
+        let Some(mut dir) =
+            candidates.into_iter().find(|it| it.join(STATE).is_file() || it.join(RESULT).is_file())
+        else {
+            return Ok(None);
+        };
+        if !dir.join(STATE).is_file() {
+            let image = read::<TestResult>(&dir.join(RESULT))?.findings.into_iter().find_map(|it| it.image);
+            let hint = "hint: only a finding with a `recheck` line can be exported";
+            dir.push(file_name(
+                &image.with_context(|| format!("crash test {name} has no failing image\n{hint}"))?,
+            ));
+        }
+        Ok(Some(CrashExport { settings: Schedule::read(&dir.join(SETTINGS))?, dir: dir.canonicalize()? }))
+    }
+
+    /// Fills an empty directory.
+    pub(crate) fn write(&self, out: &Path, included: &[PathBuf]) -> anyhow::Result<Written> {
+        let mut bundle = Bundle::of(&self.dir, self.settings.clone(), included)?;
+        let redactor = bundle.redactor(self.dir.parent().as_slice(), "test");
+        let state: Finding = read(&self.dir.join(STATE))?;
+        bundle.write(out, SETTINGS, COMMAND, &redactor)?;
+        self.copy_disk(out, &bundle)?;
+        for name in [STATE, "history.jsonl"] {
+            copy_lines(&self.dir.join(name), &out.join(name), |line| redactor.history_line(line))?;
+        }
+        for name in ["calls.txt", "server.log"] {
+            copy_lines(&self.dir.join(name), &out.join(name), |line| redactor.log_line(line))?;
+        }
+        bundle.notes.push(format!("{DISK}/ has the server's files, from which nothing private was removed."));
+
+        let trial = Trial::of(out, &bundle)?;
+        let set_up = trial.set_up(&bundle);
+        // A server that cannot start at all would seem to fail on the image.
+        let recheck = matches!(set_up, SetUp::Works)
+            .then(|| trial.run("crash-test", &["--recheck", "."]))
+            .transpose()?;
+        let recheck: Option<TestResult> =
+            recheck.and_then(|output| serde_json::from_slice(&output.stdout).ok());
+        let mut test = read::<TestResult>(&self.dir.with_file_name(RESULT)).ok();
+        let is_this = |it: &Finding| it.image.as_deref().and_then(Path::file_name) == self.dir.file_name();
+        test.iter_mut().for_each(|test| test.findings.retain(is_this));
+        let result = test.as_ref().or(recheck.as_ref());
+        let finding = result.and_then(|it| it.findings.first()).unwrap_or(&state);
+        let outcome = match &recheck {
+            Some(it) if it.findings.iter().any(|again| again.kind == finding.kind) => {
+                format!(
+                    "A failure has exit code {}. The image failed in the same way when it was exported.",
+                    it.exit
+                )
+            }
+            _ => {
+                let note = |it: &TestResult| {
+                    format!("The exported image did not fail in the same way: exit code {}.", it.exit)
+                };
+                bundle.notes.extend(recheck.as_ref().map(note));
+                "A failure has exit code 10 for wrong data, and 12 for a server that does not recover."
+                    .to_owned()
+            }
+        };
+        let instructions = markdown::instructions(&bundle, COMMAND, &outcome, &set_up, &redactor);
+        fs::write(out.join("README.md"), report(&bundle, result, finding, instructions, &redactor))?;
+        Ok(Written { notes: bundle.notes, set_up })
+    }
+
+    /// The system's `[files]` are part of the image, and may name the directory on which it was mounted. That is also
+    /// the server's working directory.
+    fn copy_disk(&self, out: &Path, bundle: &Bundle) -> anyhow::Result<()> {
+        copy_tree(&self.dir.join(DISK), &out.join(DISK))?;
+        let test = regex_lite::escape(&self.dir.parent().unwrap_or(&self.dir).to_string_lossy());
+        let mount = Regex::new(&format!(r#"({test}|/[^\s"'=:,/][^\s"'=:,]*)/scratch/n1/data"#))?;
+        let disk = out.join(DISK).canonicalize()?;
+        let names = bundle
+            .table
+            .iter()
+            .filter_map(|table| table.get("files")?.as_table())
+            .flat_map(toml::Table::keys);
+        for path in
+            names.filter_map(|name| disk.join(name).canonicalize().ok()).filter(|it| it.starts_with(&disk))
+        {
+            if let Some(text) = fs::read_to_string(&path).ok().filter(|text| mount.is_match(text)) {
+                fs::write(&path, &*mount.replace_all(&text, "/proc/self/cwd"))?;
+            }
+        }
+        Ok(())
+    }
+}
+
+fn report(
+    bundle: &Bundle,
+    result: Option<&TestResult>,
+    finding: &Finding,
+    instructions: String,
+    redactor: &Redactor,
+) -> String {
+    let system = result.map(|it| &*it.system).or(bundle.declared("name")).unwrap_or("ordeal");
+    let crash = [("crash", &finding.class), ("state", &finding.state), ("needs", &finding.needs)];
+    let disk_model = result.map(|it| it.disk.clone());
+    markdown::join(&[
+        markdown::title(system, finding.kind.as_deref().unwrap_or("failure after a crash"), redactor),
+        "Found by Ordeal, which restarts a server on the disk states that a crash could leave.".to_owned(),
+        "## Expected".to_owned(),
+        "After a crash, the server starts again and serves every write that it had acknowledged.".to_owned(),
+        "## Seen".to_owned(),
+        markdown::text(finding.what.as_deref().unwrap_or("See server.log and history.jsonl."), redactor),
+        markdown::block(&markdown::rows(crash.map(|(label, value)| (label, value.clone())).into()), redactor),
+        String::from_iter((!finding.output.is_empty()).then_some("The server's last lines:")),
+        markdown::block(&finding.output, redactor),
+        instructions,
+        markdown::settings(system, Vec::new(), disk_model, bundle, redactor),
+        "## Files".to_owned(),
+        "`disk/` is the data directory after the crash, and `calls.txt` lists the file-system calls that led to it. \
+         `server.log` has the output of the restarted server, and `history.jsonl` the operations."
+            .to_owned(),
+    ])
+}
+
+fn read<T: serde::de::DeserializeOwned>(path: &Path) -> anyhow::Result<T> {
+    let read = || anyhow::Ok(serde_json::from_slice(&fs::read(path)?)?);
+    read().with_context(|| path.display().to_string())
+}

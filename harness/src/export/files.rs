@@ -1,0 +1,211 @@
+//! Finds the files that a system needs.
+//!
+//! The directory of a system file may hold anything, so only the files that it names are taken, and those that these
+//! mention. All paths here are absolute and have no `..`.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Component, Path, PathBuf};
+use std::sync::LazyLock;
+
+use regex_lite::Regex;
+
+use super::redact::{is_secret_name, is_system_path};
+
+const BYTES_MAX: u64 = 64 << 20;
+const FILES_MAX: usize = 1_000;
+const NOTES_MAX: usize = 20;
+/// The directories that are searched for the names in one text.
+const SEARCHED_DIRS_MAX: usize = 100;
+/// Scripts import each other by their names without these endings.
+const SCRIPT_ENDINGS: [&str; 10] = ["py", "sh", "js", "mjs", "cjs", "ts", "rb", "lua", "pl", "tcl"];
+/// An import of a directory loads these.
+const PACKAGE_FILES: [&str; 5] = ["__init__.py", "__main__.py", "index.js", "package.json", "init.lua"];
+
+/// A statement that loads modules, with any list that continues on the following lines.
+static IMPORT: LazyLock<Regex> = LazyLock::new(|| {
+    Regex::new(r"(?m)(from\s+\S+\s+|\b)(_*import\w*|require\w*|^use\b)(\s*[({][^)}]*)?.*|-m\s+\S+")
+        .expect("valid")
+});
+
+/// The files found so far.
+#[derive(Default)]
+pub(super) struct Files {
+    /// The base of the system's relative paths.
+    pub(super) here: PathBuf,
+    pub(super) copied: BTreeSet<PathBuf>,
+    /// The programs that cannot be copied, and that a reader has to install.
+    pub(super) programs: BTreeSet<PathBuf>,
+    pub(super) notes: Vec<String>,
+    bytes: u64,
+}
+
+impl Files {
+    pub(super) fn new(here: &Path) -> Files {
+        Files { here: normalize(here), ..Files::default() }
+    }
+
+    pub(super) fn resolve(&self, name: impl AsRef<Path>) -> PathBuf {
+        normalize(&self.here.join(name))
+    }
+
+    /// Adds a file with those that it mentions, or a directory. A `*` in the last part matches any text.
+    pub(super) fn add(&mut self, path: &Path) {
+        let (name, dir) = (file_name(path), path.parent().unwrap_or(path));
+        let target = path.canonicalize().unwrap_or_else(|_| path.to_owned());
+        if self.here.starts_with(&target) || self.copied.contains(path) || self.is_on_any_machine(path) {
+            return;
+        }
+        if let Some(((start, _), (_, end))) = name.split_once('*').zip(name.rsplit_once('*')) {
+            let is_match =
+                |it: &String| it.starts_with(start) && it.ends_with(end) && (name != "*" || dir != self.here);
+            let matches = Vec::from_iter(entries(dir).into_iter().filter(is_match));
+            return matches.iter().for_each(|it| self.add(&dir.join(it)));
+        }
+        let size = path.metadata().map_or(0, |metadata| metadata.len());
+        let obstacle = if !path.exists() {
+            "is missing"
+        } else if self.is_installed(path) || self.is_on_any_machine(&target) {
+            "belongs to an installation"
+        } else if self.may_be_private(&target) {
+            "may be private"
+        } else if self.bytes + size > BYTES_MAX || self.copied.len() >= FILES_MAX {
+            "exceeds the size limit"
+        } else {
+            return self.include(path);
+        };
+        let is_program = is_executable(path);
+        self.programs.extend(is_program.then(|| path.to_owned()));
+        let remedy =
+            if is_program { format!(": put {} on the PATH", program_name(path)) } else { String::new() };
+        let shown = path.strip_prefix(&self.here).unwrap_or(Path::new(&name)).display();
+        self.note(format!("{shown} is not included, because it {obstacle}{remedy}."));
+    }
+
+    /// Adds a file or directory, wherever it is.
+    pub(super) fn include(&mut self, path: &Path) {
+        if path.is_dir() {
+            let all = entries(path).into_iter().map(|name| path.join(name));
+            // A link that nobody named could lead anywhere, or in a circle.
+            let is_local = |it: &PathBuf| {
+                it.is_file()
+                    && it.canonicalize().is_ok_and(|it| it.starts_with(&self.here) || it.starts_with(path))
+            };
+            Vec::from_iter(all.filter(|it| !it.is_symlink() || is_local(it)))
+                .iter()
+                .for_each(|it| self.add(it));
+        } else if path.is_file() && self.copied.insert(path.to_owned()) {
+            self.bytes += path.metadata().map_or(0, |metadata| metadata.len());
+            if !path.canonicalize().is_ok_and(|it| it.starts_with(&self.here)) {
+                self.note(format!("{} was copied from outside the system's directory.", file_name(path)));
+            }
+            self.add_mentioned(&fs::read_to_string(path).unwrap_or_default(), path.parent().unwrap_or(path));
+        }
+    }
+
+    /// Adds the files that a text mentions, from `dir`, the system's directory, and the directories that it mentions.
+    pub(super) fn add_mentioned(&mut self, text: &str, dir: &Path) {
+        let imports = String::from_iter(IMPORT.find_iter(text).flat_map(|it| [it.as_str(), "\n"]));
+        let (names, modules) = (words(text, "._-"), words(&imports, "_-"));
+        let mut dirs = vec![dir.to_owned(), self.here.clone()];
+        let climbs = names.contains("..") || text.contains(".parent.parent") || text.contains(".parents[");
+        dirs.extend(dir.parent().filter(|_| climbs).map(Path::to_owned));
+        let mut searched = BTreeSet::new();
+        while let Some(current) = dirs.pop().filter(|_| searched.len() < SEARCHED_DIRS_MAX) {
+            if self.is_installed(&current)
+                || self.is_on_any_machine(&current)
+                || !searched.insert(current.clone())
+            {
+                continue;
+            }
+            for name in entries(&current) {
+                let (path, is_named) = (current.join(&name), names.contains(&*name));
+                let script = name.rsplit_once('.').filter(|(_, ending)| SCRIPT_ENDINGS.contains(ending));
+                if path.is_dir() {
+                    dirs.extend((is_named || modules.contains(&*name)).then_some(path));
+                } else if (is_named && (name.contains('.') || is_executable(&path)))
+                    || script.is_some_and(|(stem, _)| modules.contains(stem))
+                    || (PACKAGE_FILES.contains(&&*name) && !self.here.starts_with(&current))
+                {
+                    self.add(&path);
+                }
+            }
+        }
+    }
+
+    /// Adds the programs in a directory of the search path that `text` or a script mentions.
+    pub(super) fn add_programs(&mut self, dir: &Path, text: &str) {
+        let scripts = self.copied.iter().filter_map(|path| fs::read_to_string(path).ok());
+        let text = scripts.fold(text.to_owned(), |all, script| all + "\n" + &script);
+        let names = words(&text, "._-");
+        let paths =
+            entries(dir).into_iter().filter(|name| names.contains(&**name)).map(|name| dir.join(name));
+        paths.filter(|path| is_executable(path)).for_each(|path| self.add(&path));
+    }
+
+    fn note(&mut self, note: String) {
+        self.notes.extend((!self.notes.contains(&note) && self.notes.len() < NOTES_MAX).then_some(note));
+    }
+
+    fn is_on_any_machine(&self, path: &Path) -> bool {
+        is_system_path(path) && !(path.starts_with(&self.here) && is_system_path(&self.here))
+    }
+
+    /// Whether a path is in a Python or conda environment, or is a program beside its libraries. A copy would not work.
+    fn is_installed(&self, path: &Path) -> bool {
+        path.ancestors().take_while(|dir| !self.here.starts_with(dir)).any(|dir| {
+            let is_prefix =
+                path.starts_with(dir.join("bin")) && dir.join("lib").is_dir() && !dir.starts_with(&self.here);
+            is_prefix || dir.join("pyvenv.cfg").exists() || dir.join("conda-meta").exists()
+        })
+    }
+
+    /// Whether a path outside the system's directory is hidden, or named like a credential.
+    fn may_be_private(&self, path: &Path) -> bool {
+        let name = file_name(path);
+        let mut parts = path.ancestors().take_while(|dir| !self.here.starts_with(dir));
+        let is_key = is_secret_name(&name) || name.ends_with(".key") || name.ends_with(".pem");
+        !path.starts_with(&self.here) && (is_key || parts.any(|part| file_name(part).starts_with('.')))
+    }
+}
+
+/// Returns the name under which another machine has a program. Outside an environment, `python` is rare.
+pub(super) fn program_name(path: &Path) -> String {
+    let name = file_name(path);
+    if name == "python" { "python3".to_owned() } else { name }
+}
+
+pub(super) fn file_name(path: &Path) -> String {
+    path.file_name().unwrap_or_default().to_string_lossy().into_owned()
+}
+
+/// Makes a path absolute and removes `..`, without following links.
+pub(super) fn normalize(path: &Path) -> PathBuf {
+    let mut normal = PathBuf::new();
+    for part in std::path::absolute(path).unwrap_or_default().components() {
+        match part {
+            Component::ParentDir => _ = normal.pop(),
+            part => normal.push(part),
+        }
+    }
+    normal
+}
+
+fn words<'a>(text: &'a str, punctuation: &str) -> BTreeSet<&'a str> {
+    text.split(|it: char| !it.is_alphanumeric() && !punctuation.contains(it)).collect()
+}
+
+/// Returns the names in a directory, without hidden files, caches and stored runs.
+fn entries(dir: &Path) -> BTreeSet<String> {
+    let names = fs::read_dir(dir)
+        .into_iter()
+        .flatten()
+        .flatten()
+        .filter_map(|entry| entry.file_name().into_string().ok());
+    names.filter(|name| !name.starts_with('.') && name != "__pycache__" && name != "ordeal-runs").collect()
+}
+
+fn is_executable(path: &Path) -> bool {
+    path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
+}

@@ -1,0 +1,228 @@
+//! Exports a failing run.
+
+use std::fs::{self, File};
+use std::io::{BufWriter, Write};
+use std::path::{Path, PathBuf};
+
+use anyhow::Context;
+
+use super::bundle::{Bundle, Schedule};
+use super::check::Trial;
+use super::redact::Redactor;
+use super::{Written, copy_lines, markdown};
+use crate::artifacts::{Diagnosis, IncidentKind, Reproduction, RunDir, RunVerdict, Summary};
+use crate::exit::Cause;
+use crate::report::diagnosis::data_rows;
+use crate::report::html_filtered;
+use crate::shrink::Rate;
+use crate::system::split_quote;
+use crate::verdict::{diagnosis, reload};
+
+/// The faults and elections that are listed, counted back from the failure.
+const INCIDENTS_MAX: usize = 40;
+/// The lines of its node that are shown on each side of a rare line.
+const CONTEXT_LINES: u64 = 3;
+/// The name of the schedule in an export.
+pub(crate) const SCHEDULE: &str = "schedule";
+
+/// A run, with the schedule that reproduces it best.
+pub(crate) struct RunExport<'a> {
+    run: &'a RunDir,
+    summary: Summary,
+    pub(crate) schedule: Schedule,
+    is_shrunk: bool,
+    pub(crate) rate: Option<Reproduction>,
+}
+
+impl<'a> RunExport<'a> {
+    /// Takes the shrunk schedule if there is one.
+    pub(crate) fn of(run: &'a RunDir, summary: Summary) -> anyhow::Result<RunExport<'a>> {
+        let is_shrunk = run.shrunk().exists();
+        let path = if is_shrunk { run.shrunk() } else { run.schedule() };
+        Ok(RunExport {
+            run,
+            summary,
+            schedule: Schedule::read(&path)?,
+            is_shrunk,
+            rate: run.read_reproduction(&path),
+        })
+    }
+
+    /// Fills an empty directory. `command` runs the schedule.
+    pub(crate) fn write(
+        mut self,
+        out: &Path,
+        command: &str,
+        included: &[PathBuf],
+    ) -> anyhow::Result<Written> {
+        let recorded_dir = std::mem::replace(&mut self.summary.dir, self.run.path().display().to_string());
+        let mut bundle = Bundle::of(self.run.path(), self.schedule.clone(), included)?;
+        let redactor = bundle.redactor(&[self.run.path(), Path::new(&recorded_dir)], "run");
+        bundle.write(out, SCHEDULE, command, &redactor)?;
+        let set_up = Trial::of(out, &bundle)?.set_up(&bundle);
+
+        let mut logs = BufWriter::new(File::create(out.join("logs.txt"))?);
+        for mut line in self.run.log_lines(Vec::new()) {
+            line.text = redactor.log_line(&line.text);
+            writeln!(logs, "{line}")?;
+        }
+        logs.flush()?;
+        if self.run.history().exists() {
+            copy_lines(&self.run.history(), &out.join("history.jsonl"), |line| redactor.history_line(line))?;
+        }
+        let page = match self.run.history().exists() {
+            true => html_filtered(&reload(self.run, self.summary.clone())?, &|line| redactor.log_line(&line)),
+            // A nightly may have kept only the report.
+            false => {
+                fs::read_to_string(self.run.report()).context("the run has neither a history nor a report")?
+            }
+        };
+        fs::write(out.join("report.html"), redactor.page(&page))?;
+        let instructions = markdown::instructions(&bundle, command, &rate(&self), &set_up, &redactor);
+        let report = report(&self, diagnosis(&self.summary).as_ref(), &bundle, instructions, &redactor);
+        fs::write(out.join("README.md"), report)?;
+        Ok(Written { notes: bundle.notes, set_up })
+    }
+}
+
+fn report(
+    export: &RunExport<'_>,
+    diagnosis: Option<&Diagnosis>,
+    bundle: &Bundle,
+    instructions: String,
+    redactor: &Redactor,
+) -> String {
+    let text = |text: &str| markdown::text(text, redactor);
+    let block = |lines: Vec<String>| markdown::block(&lines, redactor);
+    let summary = &export.summary;
+    let kind = diagnosis
+        .and_then(|it| it.kinds.first().cloned())
+        .unwrap_or_else(|| format!("exit code {}", summary.exit));
+    let mut blocks = vec![
+        markdown::title(&summary.system, &kind, redactor),
+        "Found by Ordeal, which injects faults into a cluster on one machine and checks what its clients saw.".to_owned(),
+        "## Expected".to_owned(),
+        text(&expectation(export)),
+        "## Seen".to_owned(),
+    ];
+    for finding in &summary.findings {
+        let (sentence, output) = split_quote(&finding.what);
+        // A line that starts with the label cannot become a heading or a list.
+        blocks.push(format!("Exit code {}: {}", finding.code, text(&sentence)));
+        blocks.extend((!output.is_empty()).then(|| block(output.into_iter().map(str::to_owned).collect())));
+    }
+    let rows = Vec::from_iter(
+        diagnosis.into_iter().flat_map(data_rows).map(|(label, value)| format!("{label:<12} {value}")),
+    );
+    if !rows.is_empty() {
+        blocks.extend(["The operations, by their ids in `history.jsonl`:".to_owned(), block(rows)]);
+    }
+
+    blocks.push(instructions);
+    blocks.push("The faults of that schedule:".to_owned());
+    let faults = Vec::from_iter(export.schedule.script.faults.iter().map(ToString::to_string));
+    blocks.push(block(if faults.is_empty() { vec!["none".to_owned()] } else { faults }));
+
+    blocks.push(settings(export, bundle, redactor));
+    blocks.extend([
+        "## Faults and elections until the failure".to_owned(),
+        block(incidents(export, diagnosis)),
+    ]);
+    let excerpts = diagnosis.map(|diagnosis| excerpts(export, diagnosis)).unwrap_or_default();
+    if !excerpts.is_empty() {
+        blocks.push("## Log excerpts".to_owned());
+        blocks.push(
+            "Lines marked `>` are from the time of the failure, and rare in the rest of the run.".to_owned(),
+        );
+        blocks.push(block(excerpts));
+    }
+    blocks.push("## Files".to_owned());
+    blocks.push(
+        "`report.html` draws the operations, the faults and the logs, and needs no network. `logs.txt` has the logs of \
+         all nodes, and `history.jsonl` the operations. They and the times above are those of the original run."
+            .to_owned(),
+    );
+    markdown::join(&blocks)
+}
+
+fn expectation(export: &RunExport<'_>) -> String {
+    let summary = &export.summary;
+    let workload = export.run.workload_name(&summary.settings);
+    let models =
+        Vec::from_iter(export.schedule.options.consistency_models.iter().map(ToString::to_string)).join(", ");
+    match summary.verdict {
+        RunVerdict::NotLinearizable if !models.is_empty() => format!("The {workload} workload sees a history that is {models}."),
+        RunVerdict::NotLinearizable if summary.verdict_name() == summary.verdict.to_string() => {
+            "Operations are linearizable: each takes effect at one point between its call and its reply, so an \
+             acknowledged write is seen by every later read until it is overwritten."
+                .to_owned()
+        }
+        RunVerdict::NotLinearizable => format!("The history passes the check of the {workload} workload."),
+        RunVerdict::Unsafe => "The nodes keep the safety rules of their protocol, such as one leader per term.".to_owned(),
+        _ if summary.exit == Cause::Cluster.code() => {
+            "No node exits by itself, and the cluster serves again once the faults have ended.".to_owned()
+        }
+        _ => "The run meets its requirements.".to_owned(),
+    }
+}
+
+fn rate(export: &RunExport<'_>) -> String {
+    let origin = if export.is_shrunk {
+        "was shrunk from that of the original run"
+    } else {
+        "is that of the original run"
+    };
+    let repeats = if export.schedule.options.repeat == Some(true) {
+        ", and repeats its faults until its time is over"
+    } else {
+        ""
+    };
+    let rate = match export.rate {
+        Some(it) => {
+            let (rate, seconds) =
+                (Rate { failed: it.failed, plays: it.replays }, it.time_ms / u64::from(it.replays) / 1_000);
+            format!("Replays take about {seconds} s, and failed in the same way in {rate}.")
+        }
+        None => "Its reproduction rate was not measured.".to_owned(),
+    };
+    format!("A failure has exit code {}. The schedule {origin}{repeats}. {rate}", export.summary.exit)
+}
+
+fn settings(export: &RunExport<'_>, bundle: &Bundle, redactor: &Redactor) -> String {
+    let (summary, settings) = (&export.summary, &export.summary.settings);
+    let mut rows = vec![
+        (
+            "cluster",
+            format!("nodes: {}, clients: {}, seed: {}", settings.nodes, settings.clients, settings.seed),
+        ),
+        ("workload", export.run.workload_name(settings)),
+        ("faults", Vec::from_iter(settings.faults.iter().map(ToString::to_string)).join(", ")),
+    ];
+    let needed = export.run.read_coverage().and_then(|coverage| coverage.disk_model);
+    let [needed, chosen] = [needed, export.schedule.options.disk_model]
+        .map(|model| model.map(|it| format!("{it:?}").to_lowercase()));
+    rows.extend(needed.map(|model| ("power losses", format!("all within the disk model {model}"))));
+    markdown::settings(&summary.system, rows, chosen, bundle, redactor)
+}
+
+fn incidents(export: &RunExport<'_>, diagnosis: Option<&Diagnosis>) -> Vec<String> {
+    let until_ns = diagnosis.map_or(u64::MAX, |diagnosis| diagnosis.until_ns);
+    let mut all = export.run.incidents();
+    all.retain(|incident| incident.at_ns <= until_ns && incident.kind != IncidentKind::Phase);
+    let omitted = all.len().saturating_sub(INCIDENTS_MAX);
+    let note = (omitted > 0).then(|| format!("({omitted} earlier events are in logs.txt)"));
+    let none = all.is_empty().then(|| "none".to_owned());
+    note.into_iter()
+        .chain(none)
+        .chain(all[omitted..].iter().map(|incident| incident.line().to_string()))
+        .collect()
+}
+
+/// Returns each rare line between the neighbouring lines of its node.
+fn excerpts(export: &RunExport<'_>, diagnosis: &Diagnosis) -> Vec<String> {
+    let lines = export.run.log_lines(Vec::new()).filter_map(|line| {
+        let distance = diagnosis.rare_lines.iter().filter_map(|rare| rare.line.distance(&line)).min()?;
+        (distance <= CONTEXT_LINES).then(|| format!("{} {line}", if distance == 0 { '>' } else { ' ' }))
+    });
+    lines.collect()
+}
