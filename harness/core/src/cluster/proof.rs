@@ -1,5 +1,6 @@
 //! Reads process states from `/proc`, to verify that a signal had its effect.
 
+use std::collections::BTreeMap;
 use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
@@ -29,6 +30,16 @@ pub(super) fn threads(pids: impl IntoIterator<Item = i32>) -> Option<Threads> {
         count.stopped += usize::from(state_of(&stat) == Some('T'));
     }
     (count.all > 0).then_some(count)
+}
+
+/// Returns how long each thread of some processes has waited for a processor, if the kernel counts that.
+pub(super) fn cpu_waits(pids: impl IntoIterator<Item = i32>) -> BTreeMap<PathBuf, Duration> {
+    let tasks = pids.into_iter().filter_map(|pid| std::fs::read_dir(format!("/proc/{pid}/task")).ok());
+    let wait = |task: std::fs::DirEntry| {
+        let text = std::fs::read_to_string(task.path().join("schedstat")).ok()?;
+        Some((task.path(), Duration::from_nanos(text.split_whitespace().nth(1)?.parse().ok()?)))
+    };
+    tasks.flatten().flatten().filter_map(wait).collect()
 }
 
 pub(super) fn parent(pid: i32) -> Option<i32> {

@@ -354,6 +354,11 @@ impl Cluster {
         Duration::from_nanos(last_ns.map_or(0, |last_ns| (self.clock)().saturating_sub(last_ns)))
     }
 
+    /// Returns how long each thread of the nodes has waited for a processor.
+    pub(crate) fn cpu_waits(&self) -> BTreeMap<PathBuf, Duration> {
+        super::proof::cpu_waits(self.slots.values().flat_map(|slot| slot.process.pids()))
+    }
+
     /// Returns whether a running node accepts connections.
     pub(crate) fn is_listening(&self, node: NodeId) -> bool {
         self.lifecycle().is_listening(self, node)

@@ -6,6 +6,7 @@
 
 mod abilities;
 mod probes;
+mod stall;
 
 use std::collections::BTreeMap;
 use std::sync::{MutexGuard, PoisonError};
@@ -23,6 +24,7 @@ use crate::workload::Observers;
 use abilities::{Abilities, Ability};
 pub(super) use probes::client_setup;
 use probes::{Probes, Survey};
+use stall::StallClock;
 
 /// A cluster is stuck if nothing gets better for the longest of this time, so many failovers and so many starts.
 const STALL_MIN: Duration = Duration::from_secs(30);
@@ -118,7 +120,7 @@ impl Check<'_> {
 
     /// Waits until a new cluster serves, and notes what its nodes can do.
     pub(super) fn take_baseline(mut self) -> anyhow::Result<()> {
-        self.state.probes = Probes::connect(self.cluster, &self.run.config.settings)?;
+        self.state.probes.connect(self.cluster, &self.run.config.settings, Duration::ZERO)?;
         let (nodes, limit) = (self.cluster.nodes(), self.run.stall_limit(self.cluster));
         let serves = self.poll_until(nodes, limit, |check| check.survey.takes_writes);
         ensure!(serves || (self.give_up)(), "the cluster does not serve within {} s", limit.as_secs());
@@ -174,7 +176,7 @@ impl Check<'_> {
             return false;
         }
         self.survey.progress = Instant::now();
-        let began = Instant::now();
+        let (began, mut clock) = (Instant::now(), StallClock::default());
         while !(self.give_up)() {
             self.run.supervise(self.cluster, true);
             let nodes = self.cluster.expected_nodes();
@@ -190,7 +192,8 @@ impl Check<'_> {
                 return !nodes.is_empty() || self.cluster.has_quorum();
             }
             let limit = self.limit(&nodes, &missing);
-            if self.survey.progress.elapsed() >= limit {
+            let stall = clock.read(self.survey.progress, Instant::now(), || self.cluster.cpu_waits());
+            if stall >= limit {
                 return self.report(&missing, limit);
             }
             if began.elapsed() >= STALLS_MAX * limit.max(STALL_MIN) {
@@ -198,6 +201,7 @@ impl Check<'_> {
                 self.run.session.report(Cause::Undecided, description);
                 return self.survey.takes_writes;
             }
+            self.set_timeout(began.elapsed() >= 2 * LONG_WAIT);
             self.announce(&missing);
             self.pause();
         }
@@ -321,6 +325,13 @@ impl Check<'_> {
             self.run.session.screen.progress(|| line.clone());
         }
         *self.run.waiting_for() = Some(line);
+    }
+
+    /// Short timeouts notice a recovery sooner, but a slow answer is an answer too.
+    fn set_timeout(&mut self, is_long: bool) {
+        let least = LONG_WAIT * u32::from(is_long);
+        let connected = self.state.probes.connect(self.cluster, &self.run.config.settings, least);
+        self.run.session.report_error(connected);
     }
 
     fn pause(&self) {

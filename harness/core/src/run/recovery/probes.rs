@@ -81,19 +81,28 @@ pub(in crate::run) fn client_setup(cluster: &Cluster, settings: &Settings, prefe
 }
 
 impl Probes {
-    pub(super) fn connect(cluster: &Cluster, settings: &Settings) -> anyhow::Result<Probes> {
-        let (system, setup) = (cluster.system(), |node| client_setup(cluster, settings, node));
-        let (capabilities, first) = (system.capabilities(), setup(NodeId(1)));
-        let takes_reads = capabilities.takes_probe_writes && capabilities.takes_probe_reads;
-        let readers = cluster.nodes().iter().filter(|_| takes_reads);
-        let readers = readers.map(|&node| Ok((node, system.connect(setup(node), Routing::Replica)?)));
-        Ok(Probes {
-            timeout: first.deadline,
-            writer: capabilities.takes_probe_writes.then(|| system.client(first)).transpose()?,
-            readers: readers.collect::<anyhow::Result<_>>()?,
-            keys: if settings.groups == 1 { 1 } else { settings.groups * KEYS_PER_GROUP },
-            marker: 0,
-        })
+    /// Creates clients whose timeout is at least `least`, unless the present ones have that timeout.
+    pub(super) fn connect(
+        &mut self,
+        cluster: &Cluster,
+        settings: &Settings,
+        least: Duration,
+    ) -> anyhow::Result<()> {
+        let first = client_setup(cluster, settings, NodeId(1));
+        let deadline = first.deadline.max(least);
+        if std::mem::replace(&mut self.timeout, deadline) == deadline {
+            return Ok(());
+        }
+        let (system, setup) = (cluster.system(), |prefer| ClientSetup { prefer, deadline, ..first.clone() });
+        let capabilities = system.capabilities();
+        self.writer = capabilities.takes_probe_writes.then(|| system.client(setup(NodeId(1)))).transpose()?;
+        for &node in
+            cluster.nodes().iter().filter(|_| self.writer.is_some() && capabilities.takes_probe_reads)
+        {
+            self.readers.insert(node, system.connect(setup(node), Routing::Replica)?);
+        }
+        self.keys = if settings.groups == 1 { 1 } else { settings.groups * KEYS_PER_GROUP };
+        Ok(())
     }
 
     pub(super) fn begin(&self, clients: Option<&Observers>) -> Survey {
