@@ -41,6 +41,8 @@ pub struct Coverage {
     pub write_outage_ms: Option<u64>,
     /// The reasons why a run that passed tested little.
     pub weak: Vec<Weakness>,
+    /// The nodes on which the run gave up, because they kept crashing or did not recover.
+    pub lost_nodes: Vec<String>,
     /// Advice for a run that passed with few episodes.
     pub hint: Option<String>,
     /// How often each situation was reached.

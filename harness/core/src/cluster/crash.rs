@@ -18,13 +18,22 @@ pub(crate) struct Crash {
     pub(crate) signal: Option<FatalSignal>,
     /// Whether the exit looks like a clean shutdown on SIGTERM or SIGINT.
     pub(crate) is_clean: bool,
+    pub(crate) was_starting: bool,
     /// The end of its output, once it has exited.
     pub(crate) last_lines: Vec<String>,
 }
 
 impl Crash {
     pub(super) fn new(node: NodeId, cause: String) -> Crash {
-        Crash { node, at: Instant::now(), cause, signal: None, is_clean: false, last_lines: Vec::new() }
+        Crash {
+            node,
+            at: Instant::now(),
+            cause,
+            signal: None,
+            is_clean: false,
+            was_starting: false,
+            last_lines: Vec::new(),
+        }
     }
 
     pub(crate) fn is_corruption(&self) -> bool {
@@ -42,9 +51,10 @@ impl Crash {
         let starts = ["error: ", "panic: ", "fatal error: ", "Caused by: ", "java."];
         let error = last_lines.iter().rfind(|line| starts.iter().any(|start| line.starts_with(start)));
         let tail = panic.or(error).or(last_lines.last()).map(|line| quote_tail(line)).unwrap_or_default();
+        let moment = if self.was_starting { ", while starting" } else { "" };
         match self.signal.filter(|signal| !cause.contains(&signal.to_string())) {
-            Some(signal) => format!("{node} exited unexpectedly: {signal}, {cause}{tail}"),
-            None => format!("{node} exited unexpectedly: {cause}{tail}"),
+            Some(signal) => format!("{node} exited unexpectedly: {signal}, {cause}{moment}{tail}"),
+            None => format!("{node} exited unexpectedly: {cause}{moment}{tail}"),
         }
     }
 }

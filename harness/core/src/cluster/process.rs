@@ -525,6 +525,7 @@ impl Process {
         let status = statuses[first];
         let cause = status.map_or_else(|| "unknown exit status".to_owned(), describe);
         let _ = self.log().note(&format!("{} has ended: {cause}", self.node));
+        let was_starting = self.hub.is_starting(self.node);
         self.hub.exited(self.node);
         life.current.roots.clear();
         life.current.ended = status.or(Some(ExitStatus::from_raw(0)));
@@ -551,6 +552,7 @@ impl Process {
             let crash = life.crash(self.node, &cause);
             crash.is_clean = logged.is_none() && (exited_on(Signal::SIGTERM) || exited_on(Signal::SIGINT));
             (crash.signal, crash.last_lines) = (crash.signal.or(signal), self.log().tail());
+            crash.was_starting = was_starting;
             if !matched_pattern {
                 crash.cause.clone_from(&cause);
             }

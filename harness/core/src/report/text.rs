@@ -63,13 +63,12 @@ pub fn brief(summary: &Summary) -> String {
 
     let outcome = summary.outcome();
     lines.extend(outcome.history.iter().map(|history| row("history", history)));
-    let verdict = wrap(&split_quote(&outcome.to_string()).0, 4);
-    let output = outcome.problems.iter().find_map(|problem| split_quote(&problem.what).1.pop());
-    let mut notes = Vec::from_iter(outcome.other_problems().map(|it| row("also", &split_quote(&it.what).0)));
+    let verdict = wrap(&in_one_line(&outcome.to_string(), summary), 4);
+    let mut notes =
+        Vec::from_iter(outcome.other_problems().map(|it| row("also", &in_one_line(&it.what, summary))));
     notes.extend(
         summary.stopped.iter().map(|stop| row("stopped", &format!("at the first violation: {stop}"))),
     );
-    notes.extend(output.map(|line| row("last output", line)));
     notes.extend(warnings(summary, diagnosed.as_ref()).map(|warning| row("warning", warning)));
     let weak = Vec::from_iter(weak_rows(summary).iter().map(|(label, value)| row(label, value)));
     notes.splice(..0, weak);
@@ -87,6 +86,15 @@ pub fn brief(summary: &Summary) -> String {
     let diagnosis_rows = diagnosed.iter().flat_map(diagnosis_rows).take(space - notes.len());
     let diagnosis_rows = Vec::from_iter(diagnosis_rows.map(|(label, value)| row(&label, &value)));
     [lines, notes, diagnosis_rows, verdict].concat().join("\n") + "\n"
+}
+
+/// Appends the last line that a message quotes, with paths relative to the run.
+fn in_one_line(message: &str, summary: &Summary) -> String {
+    let (own, quoted) = split_quote(message);
+    quoted.last().map_or_else(
+        || own.clone(),
+        |line| format!("{own}: {}", line.replace(&format!("{}/", summary.dir), "")),
+    )
 }
 
 /// The rows of a diagnosis for the default summary, the most useful first.
@@ -111,10 +119,14 @@ fn warnings<'a>(
         .filter(move |warning| stated.as_ref().is_none_or(|start| !warning.starts_with(start)))
 }
 
+/// Says why the run tested less than it might have.
 fn weak_rows(summary: &Summary) -> Vec<(&'static str, String)> {
-    let Coverage { weak, hint, .. } = summary.run_dir().read_coverage().unwrap_or_default();
+    let Coverage { weak, hint, lost_nodes, .. } = summary.run_dir().read_coverage().unwrap_or_default();
     let weak = weak.into_iter().flat_map(|it| [("weak", it.reason), ("", format!("try {}", it.hint))]);
-    weak.chain(hint.map(|hint| ("hint", hint))).collect()
+    let has_quorum = 2 * lost_nodes.len() < summary.settings.nodes as usize;
+    let sequel = if has_quorum { "" } else { "; without a majority, the faults ended" };
+    let lost = (!lost_nodes.is_empty()).then(|| ("gave up on", format!("{}{sequel}", lost_nodes.join(", "))));
+    weak.chain(hint.map(|hint| ("hint", hint))).chain(lost).collect()
 }
 
 /// The assumptions on which the verdict rests.

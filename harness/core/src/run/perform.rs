@@ -54,6 +54,7 @@ impl Run<'_> {
             let result = self.observed(cluster, || self.drive(cluster, stats));
             self.coverage().snapshots_installed =
                 super::monitor::snapshots_installed(cluster, &cluster.all_nodes());
+            self.coverage().lost_nodes = cluster.lost().iter().map(ToString::to_string).collect();
             self.monitor
                 .violations()
                 .into_iter()

@@ -274,7 +274,7 @@ pub fn cause_of(action: &Action) -> Cause {
 /// Returns what is equal for two crashes with the same cause.
 fn symptom(crash: &Crash) -> (Option<&str>, Vec<String>) {
     let code = crash.cause.strip_prefix("exit code ");
-    let description = Crash { node: NodeId(1), ..crash.clone() }.describe();
+    let description = Crash { node: NodeId(1), was_starting: false, ..crash.clone() }.describe();
     (code, description.lines().map(|line| mask::template_within(line, usize::MAX)).collect())
 }
 

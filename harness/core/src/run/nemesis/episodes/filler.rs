@@ -28,6 +28,9 @@ pub(super) fn fill_log(cx: &mut Context<'_>) -> Step<bool> {
         return Ok(false);
     }
     cx.allow(TIME_MAX);
+    if cx.deadline < Instant::now() + TIME_MAX / 2 {
+        return Ok(false);
+    }
     let mut setup = client_setup(cx.cluster, &cx.run.config.settings, cx.leader);
     setup.members.retain(|node, _| *node == cx.leader || cx.is_up(*node));
     let (system, stop, deadline) = (cx.cluster.system(), cx.run.session.stop, cx.deadline);
