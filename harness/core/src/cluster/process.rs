@@ -43,6 +43,8 @@ const STOP_TIME_MAX: Duration = Duration::from_secs(2);
 /// How long after a disk or resource fault the exit of an external system, or of a node that is starting, is still
 /// attributed to the fault.
 const ATTRIBUTION_WINDOW: Duration = Duration::from_secs(10);
+/// The same in multiples of the first start, if that is longer.
+const ATTRIBUTION_STARTS: u32 = 4;
 
 /// The supervisor of a node.
 pub(super) struct Process {
@@ -68,6 +70,8 @@ struct Life {
     corrupted: bool,
     /// Whether its files are on a simulated disk, and only the node itself has ever changed them.
     has_intact_files: bool,
+    /// How long after a fault its exit is still attributed to that fault.
+    attribution_window: Duration,
     /// An allowance that applies from the next start.
     next_allowance: Option<ExitAllowance>,
     current: Incarnation,
@@ -126,6 +130,7 @@ impl Process {
             crashed_after: Vec::new(),
             corrupted: false,
             has_intact_files: false,
+            attribution_window: ATTRIBUTION_WINDOW,
             next_allowance: None,
             current: Incarnation::default(),
         });
@@ -317,9 +322,22 @@ impl Process {
     pub(super) fn withdraw_allowance(&self, allowance: ExitAllowance) {
         // A start that has failed may not have ended yet.
         let may_exit_late = self.tree.is_some() || self.hub.is_starting(self.node);
-        let current = &mut self.life().current;
-        if current.allowances.remove(&allowance) && may_exit_late {
-            current.allowed_until = Some(Instant::now() + ATTRIBUTION_WINDOW);
+        let mut life = self.life();
+        if life.current.allowances.remove(&allowance) && may_exit_late {
+            life.current.allowed_until = Some(Instant::now() + life.attribution_window);
+        }
+    }
+
+    /// A server that starts slowly also shuts down slowly.
+    pub(super) fn scale_attribution(&self, start_time: Duration) {
+        self.life().attribution_window = ATTRIBUTION_WINDOW.max(ATTRIBUTION_STARTS * start_time);
+    }
+
+    /// Keeps attributing an exit to a fault that has just ended, if there is one.
+    pub(super) fn extend_attribution(&self) {
+        let (mut life, now) = (self.life(), Instant::now());
+        if life.current.allowed_until.is_some_and(|until| now < until) {
+            life.current.allowed_until = life.current.allowed_until.max(Some(now + ATTRIBUTION_WINDOW));
         }
     }
 

@@ -52,6 +52,11 @@ impl Cluster {
         Ok(())
     }
 
+    /// Notes that a node does not work yet. It may be shutting down over a fault that allowed that.
+    pub(crate) fn mark_recovering(&self, node: NodeId) {
+        self.slots[&node].process.extend_attribution();
+    }
+
     pub(crate) fn mark_lost(&self, node: NodeId) {
         self.slots[&node].is_lost.store(true, Ordering::Relaxed);
     }

@@ -119,6 +119,7 @@ impl Cluster {
         cluster.lifecycle().boot(&cluster, give_up)?;
         // Nodes may have started one after another.
         cluster.start_time = cluster.since_last_start();
+        cluster.slots.values().for_each(|slot| slot.process.scale_attribution(cluster.start_time));
         Ok(cluster)
     }
 

@@ -240,6 +240,7 @@ impl Check<'_> {
                 self.survey.show(Ability::Serves, node);
             }
         }
+        self.missing(nodes).into_keys().for_each(|node| self.cluster.mark_recovering(node));
     }
 
     fn missing(&self, nodes: &[NodeId]) -> BTreeMap<NodeId, Ability> {
@@ -306,6 +307,9 @@ impl Check<'_> {
             let reason = format!("{node} did not recover within {limit} s without faults: it {lack}{lag}");
             report(format!("recovery of {node}"), reason);
             self.cluster.mark_lost(node);
+        }
+        if !self.cluster.has_quorum() {
+            session.stop.set();
         }
         true
     }
