@@ -9,7 +9,7 @@ trap 'rm -rf "$work"' EXIT
 
 step() { printf '\n=== %s (%ss)\n' "$1" "$SECONDS"; }
 
-# As root on Debian, installs the tools and servers that the tests need.
+# Installs the tools and servers that the tests need. Debian's packages need root.
 install_servers() {
   local apt packages=(iptables iproute2 xfsprogs e2fsprogs xz-utils python3-venv chromium curl
     prometheus shellcheck etcd-server redis-server zookeeper postgresql nats-server unionfs-fuse)
@@ -18,4 +18,8 @@ install_servers() {
     "${apt[@]}" update
     DEBIAN_FRONTEND=noninteractive "${apt[@]}" install -y --no-install-recommends "${packages[@]}" >/dev/null
   fi
+  # Debian's etcd has a real bug that a run can find (docs/findings.md), so it cannot serve as a control.
+  micromamba create --quiet --yes --override-channels --channel=conda-forge --prefix "$work/etcd" \
+    --file benches/real-bugs/locks/etcd-3.4.16.conda.txt
+  export ORDEAL_CONTROL_ETCD=$work/etcd/bin/etcd
 }

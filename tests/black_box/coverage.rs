@@ -20,9 +20,9 @@ const EPISODES: [(&str, &str); 31] = [
     ("swap-quorum", "leads in term"),
     ("late-acks", "waited for a sync"),
     ("late-appends", "leads in term"),
-    ("lagging-follower", "caught up to index"),
+    ("lagging-follower", "installed a snapshot"),
     ("interrupt-catch-up", "committed"),
-    ("paused-leader", "pause n"),
+    ("paused-leader", "after it was replaced"),
     ("restart-followers", "leads in term"),
     ("slow-clock", "clocks n"),
     ("late-confirmation", "pause n"),
@@ -174,6 +174,7 @@ fn etcd_takes_every_admin_action() {
         assert_reached(&summary, name, evidence);
     }
     let episodes = summary["coverage"]["episodes"].to_string();
+    assert!(episodes.contains("installed a snapshot"), "{episodes}");
     assert!(episodes.contains("caught up to index"), "the probe of the applied index works: {episodes}");
 }
 

@@ -25,6 +25,9 @@ fn follow(page: &str, skips: impl Fn(&str) -> bool) -> usize {
     let bin = dir.0.path().join("bin");
     std::fs::create_dir(&bin).unwrap();
     execute(Command::new("cp").arg(ORDEAL).arg(&bin)).exits(0);
+    if let Some(etcd) = std::env::var_os("ORDEAL_CONTROL_ETCD") {
+        std::os::unix::fs::symlink(etcd, bin.join("etcd")).unwrap();
+    }
     let mut command = Command::new("sh");
     command.env_clear().env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH").unwrap()));
     let mut shell =
@@ -42,10 +45,8 @@ fn follow(page: &str, skips: impl Fn(&str) -> bool) -> usize {
         writeln!(input, "{{ {line}\n}} </dev/null >output 2>&1; echo $?").unwrap();
         let code = codes.next().unwrap().unwrap();
         let expected = line.split_once("# exits with ").map_or("0", |(_, code)| code);
-        // Some etcd releases have a real bug that a run can find.
-        let is_known_bug = code == "10" && line.contains("--system etcd");
         let output = std::fs::read_to_string(dir.0.path().join("output")).unwrap();
-        assert!(code == expected || is_known_bug, "{page}: `{line}` exited with {code}:\n{output}");
+        assert!(code == expected, "{page}: `{line}` exited with {code}:\n{output}");
         (count, violations) = (count + 1, violations + usize::from(code == "10"));
     }
     assert!(count >= 4, "{page} has {count} commands");
@@ -54,7 +55,8 @@ fn follow(page: &str, skips: impl Fn(&str) -> bool) -> usize {
 
 #[test]
 fn the_readme_works_as_written() {
-    let has_etcd = Example::needing("etcd").is_some();
+    // Debian's etcd has a real stale read that a run can find, so the line needs a release without it.
+    let has_etcd = require(&[Need::KernelNetwork, Need::Command("test -x \"$ORDEAL_CONTROL_ETCD\"")]);
     // CI runs the cargo commands.
     let skips = |line: &str| line.starts_with("cargo ") || (line.contains("--system etcd") && !has_etcd);
     assert!(follow("README.md", skips) >= 2);

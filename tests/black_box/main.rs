@@ -39,6 +39,7 @@ mod systems;
 #[path = "../../examples/tickets/tests/tickets.rs"]
 mod tickets;
 mod triggers;
+mod verdicts;
 mod watch;
 mod workloads;
 
