@@ -122,7 +122,7 @@ impl Check<'_> {
     pub(super) fn take_baseline(mut self) -> anyhow::Result<()> {
         self.state.probes.connect(self.cluster, &self.run.config.settings, Duration::ZERO)?;
         let (nodes, limit) = (self.cluster.nodes(), self.run.stall_limit(self.cluster));
-        let serves = self.poll_until(nodes, limit, |check| check.survey.takes_writes);
+        let serves = self.poll_until(nodes, nodes, limit, |check| check.survey.takes_writes);
         ensure!(serves || (self.give_up)(), "the cluster does not serve within {} s", limit.as_secs());
         // A node that caches the first value for ever must not pass for one that shows new writes.
         self.survey = self.state.probes.renew_marker(&self.survey);
@@ -131,7 +131,7 @@ impl Check<'_> {
             [Ability::Applies, Ability::Reads].map(count).iter().all(|count| [0, nodes.len()].contains(count))
                 && count(Ability::Reads) == count(Ability::ShowsWrites)
         };
-        self.poll_until(nodes, BASELINE_TIME + self.cluster.start_time.min(LONG_WAIT), is_uniform);
+        self.poll_until(nodes, nodes, BASELINE_TIME + self.cluster.start_time.min(LONG_WAIT), is_uniform);
         (self.state.baseline, self.state.pids) = (self.survey.shown.clone(), self.survey.pids.clone());
         nodes.iter().for_each(|&node| _ = self.state.baseline.add(Ability::Runs, node));
         Ok(())
@@ -164,7 +164,7 @@ impl Check<'_> {
     /// Returns whether a node works again within `limit`. Other faults may be active, so it need not.
     pub(super) fn has_recovered(mut self, node: NodeId, limit: Duration) -> bool {
         let nodes = self.cluster.expected_nodes();
-        self.poll_until_with(&nodes, &|other| other == node, limit, |check| {
+        self.poll_until(&nodes, &self.nodes_to_read(&[node]), limit, |check| {
             check.survey.takes_writes && check.missing(&[node]).is_empty()
         })
     }
@@ -180,9 +180,7 @@ impl Check<'_> {
         while !(self.give_up)() {
             self.run.supervise(self.cluster, true);
             let nodes = self.cluster.expected_nodes();
-            // A node that served no reads may take a whole timeout to refuse one.
-            let (baseline, is_first) = (self.state.baseline.clone(), self.survey.pids.is_empty());
-            self.poll(&nodes, &|node| all_nodes && (!is_first || baseline.has(Ability::Reads, node)));
+            self.poll(&nodes, &self.nodes_to_read(if all_nodes { &nodes } else { &[] }));
             let mut missing = self.missing(&nodes);
             missing.retain(|_, ability| all_nodes || *ability == Ability::Runs);
             if self.survey.takes_writes && missing.is_empty() {
@@ -208,14 +206,10 @@ impl Check<'_> {
         false
     }
 
-    fn poll_until(&mut self, nodes: &[NodeId], limit: Duration, is_done: impl Fn(&Self) -> bool) -> bool {
-        self.poll_until_with(nodes, &|_| true, limit, is_done)
-    }
-
-    fn poll_until_with(
+    fn poll_until(
         &mut self,
         nodes: &[NodeId],
-        reads: &dyn Fn(NodeId) -> bool,
+        reads: &[NodeId],
         limit: Duration,
         is_done: impl Fn(&Self) -> bool,
     ) -> bool {
@@ -229,7 +223,7 @@ impl Check<'_> {
         }
     }
 
-    fn poll(&mut self, nodes: &[NodeId], reads: &dyn Fn(NodeId) -> bool) {
+    fn poll(&mut self, nodes: &[NodeId], reads: &[NodeId]) {
         let writers = self.clients.filter(|_| self.state.had_writes);
         self.state.probes.write(&mut self.survey, writers);
         for view in self.state.probes.ask(self.cluster, &mut self.survey, nodes, reads) {
@@ -243,6 +237,22 @@ impl Check<'_> {
         self.missing(nodes).into_keys().for_each(|node| self.cluster.mark_recovering(node));
     }
 
+    /// Returns the nodes at which a read is worth its time. One that is not answered takes a whole timeout.
+    fn nodes_to_read(&self, nodes: &[NodeId]) -> Vec<NodeId> {
+        let (baseline, is_first) = (&self.state.baseline, self.survey.pids.is_empty());
+        let is_useful = |&node: &NodeId| match self.trusts_index() && baseline.has(Ability::Applies, node) {
+            true => self.since.elapsed() >= LONG_WAIT,
+            false => !is_first || baseline.has(Ability::Reads, node),
+        };
+        nodes.iter().copied().filter(is_useful).collect()
+    }
+
+    /// Whether a node that has caught up need not answer a read. After an election, reads may hang for seconds, so
+    /// only the check at the end of a run waits for both.
+    fn trusts_index(&self) -> bool {
+        self.clients.is_some()
+    }
+
     fn missing(&self, nodes: &[NodeId]) -> BTreeMap<NodeId, Ability> {
         let mut shown = self.survey.shown.clone();
         // A probe that gives no answer says nothing against a node that shows new writes.
@@ -253,6 +263,12 @@ impl Check<'_> {
             if self.survey.lag(node).is_none() && self.since.elapsed() >= LONG_WAIT {
                 shown.add(Ability::Applies, node);
             }
+        }
+        for &node in
+            nodes.iter().filter(|&&node| self.trusts_index() && self.survey.shown.has(Ability::Applies, node))
+        {
+            shown.add(Ability::Reads, node);
+            shown.add(Ability::ShowsWrites, node);
         }
         let mut missing = self.state.baseline.missing(&shown, nodes);
         // A change may need the node that is lost.

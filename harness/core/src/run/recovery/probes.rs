@@ -150,18 +150,18 @@ impl Probes {
         }
     }
 
-    /// Asks `nodes` at once, and reads the marker at those that `reads` selects. Returns their statuses.
+    /// Asks `nodes` at once, and reads the marker at those in `reads`. Returns their statuses.
     pub(super) fn ask(
         &mut self,
         cluster: &Cluster,
         survey: &mut Survey,
         nodes: &[NodeId],
-        reads: &dyn Fn(NodeId) -> bool,
+        reads: &[NodeId],
     ) -> Vec<NodeView> {
         nodes.iter().for_each(|&node| survey.note_process(node, &cluster.state(node)));
         let (mut readers, timeout) = (BTreeMap::from_iter(self.readers.iter_mut()), self.timeout);
         readers.retain(|node, _| {
-            survey.marked.is_some() && reads(**node) && !survey.shown.has(Ability::ShowsWrites, **node)
+            survey.marked.is_some() && reads.contains(node) && !survey.shown.has(Ability::ShowsWrites, **node)
         });
         let answers: Vec<(NodeId, Answers)> = std::thread::scope(|scope| {
             let running = nodes.iter().filter(|node| survey.pids.contains_key(node));
