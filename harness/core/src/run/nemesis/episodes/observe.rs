@@ -272,8 +272,10 @@ impl Context<'_> {
         nodes: &[NodeId],
         is_rough: bool,
     ) -> Step<NodeId> {
-        let (needs_measurement, (mut quiet, mut limit)) =
-            (self.failover.needs_measurement(), (QUIET_MAX, self.timeout_failovers()));
+        // The clients may not notice a failover that closed connections set off, so that proves nothing.
+        let is_conclusive = !is_rough || self.leaders.is_certain;
+        let needs_measurement = self.failover.needs_measurement() && is_conclusive;
+        let (mut quiet, mut limit) = (QUIET_MAX, self.timeout_failovers());
         if needs_measurement {
             let limits = self.failover.attempt_limits();
             self.extend(limits.1);
@@ -292,7 +294,9 @@ impl Context<'_> {
                 self.run.coverage().failover_ms =
                     self.failover.median().and_then(|it| it.as_millis().try_into().ok());
             }
-            None if self.failover.is_possible() => self.failover.note_leaderless(since.elapsed()),
+            None if self.failover.is_possible() && is_conclusive => {
+                self.failover.note_leaderless(since.elapsed())
+            }
             None => {}
         }
         if needs_measurement {
