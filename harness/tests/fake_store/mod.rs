@@ -223,8 +223,8 @@ impl FakeStore {
     }
 
     /// The harness probes the cluster before the clients start, and again before the final reads.
-    fn refuses(&self, call: &Call) -> bool {
-        let is_read = matches!(call, Call::Read);
+    fn refuses(&self, key: &str, call: &Call) -> bool {
+        let is_read = matches!(call, Call::Read) && !key.starts_with("probe-");
         if self.bug != Bug::RefusesLastReads || !is_read {
             return false;
         }
@@ -242,7 +242,7 @@ impl SystemClient for FakeClient {
         if empties && self.fake.bug == Bug::StopsReplying {
             self.fake.availability.lock().unwrap().silent = true;
         }
-        if self.fake.is_unavailable() || self.fake.refuses(call) {
+        if self.fake.is_unavailable() || self.fake.refuses(key, call) {
             return (Outcome::Failed("away".to_owned()), Some(self.node));
         }
         if let Call::Txn(txn) = call {
