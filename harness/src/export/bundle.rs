@@ -134,7 +134,7 @@ impl Bundle {
         } else if let Some(path) = &mut script.asked.node_bin {
             let base = PathBuf::from_iter(Path::new(DIR).iter().chain(&here));
             if !self.files.copied.contains(&normalize(path)) {
-                removed.push(format!("Name the executable {} with --node-bin.", file_name(path)));
+                removed.push(format!("Pass the executable {} to `ordeal run --node-bin`.", file_name(path)));
             }
             *path = base.join(file_name(path));
             script
