@@ -295,7 +295,7 @@ impl Context<'_> {
                     self.failover.median().and_then(|it| it.as_millis().try_into().ok());
             }
             None if self.failover.is_possible() && is_conclusive => {
-                self.failover.note_leaderless(since.elapsed())
+                self.failover.note_leaderless(since.elapsed());
             }
             None => {}
         }
