@@ -58,9 +58,10 @@ impl Summary {
             RunVerdict::NotJudged => format!("{verdict}: too little was recorded to judge it"),
             _ => format!("{verdict}: {sentence}"),
         };
-        let headline = match cause {
-            Some(Cause::Interrupted) => "the run was stopped before its end".to_owned(),
-            _ => problems[0].what.clone(),
+        // The finding of a signal says no more than the title.
+        let headline = match problems[0].what == title {
+            true => "the run was stopped before its end".to_owned(),
+            false => problems[0].what.clone(),
         };
         RunOutcome { exit, title: title.to_owned(), headline, history: Some(history), problems }
     }
