@@ -25,7 +25,7 @@ const QUARANTINE_HINT: &str =
 /// A quarantined node holds back its answer for a second after it starts.
 const SURVEY_TIMEOUT: Duration = Duration::from_millis(1_250);
 
-/// What a health check asks.
+/// The request of a health check.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Scope {
     /// The shards' leaders, so that a silent follower causes no delay.

@@ -24,7 +24,7 @@ pub(crate) use self::run::{RunExport, SCHEDULE};
 
 /// The result of an export.
 pub(crate) struct Written {
-    /// What a reader has to supply, and what was changed.
+    /// Notes on the files that a reader must supply, and on changes.
     pub(crate) notes: Vec<String>,
     pub(crate) set_up: SetUp,
 }

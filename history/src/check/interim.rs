@@ -1,4 +1,4 @@
-//! What a check that is still running has found, for a caller that may have to end it early.
+//! The findings of a check that is still running, for a caller that may have to end it early.
 
 use std::sync::{Arc, Mutex, PoisonError};
 

@@ -61,7 +61,7 @@ pub(super) struct Link {
     pub(super) is_receiving: bool,
     /// Messages dropped since the link was last up or full, for the log.
     pub(super) dropped: u64,
-    /// What the peer reported in the last handshake; empty for an older release.
+    /// The report of the peer in the last handshake; empty for an older release.
     pub(super) voters: Voters,
 }
 
