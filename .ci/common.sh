@@ -4,6 +4,8 @@
 export CARGO_INCREMENTAL=0
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")
 export CARGO_TARGET_DIR=$target
+# All steps share one debug build, which includes the mutants.
+build=(--locked --features mutants)
 work=$(mktemp -d)
 trap 'rm -rf "$work"' EXIT
 
