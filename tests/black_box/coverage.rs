@@ -137,11 +137,15 @@ fn clients_alone_show_a_failover_of_etcd() {
     let file = example.read("etcd/system.toml");
     let (from, to) = (file.find("[leader]").unwrap(), file.find("[client]").unwrap());
     example.write("etcd/system.toml", &[&file[..from], &file[to..]].concat());
-    // A node whose loss changes nothing is not tried again, so one of three episodes hits the leader. There
-    // are more, with a longer limit, because an election can take several rounds and the leader can move.
-    let settings = "set system etcd/system.toml\nset set election_ms=500\nset faults partition\nset time 10s";
-    example.write("episodes", &schedule(settings, &["depose-leader"; 8]).replace("for 1\n", "for 15\n"));
-    let summary = example.json("run --schedule episodes --workload register --clients 24", 0);
+    // A node whose loss changes nothing is not tried again, so the search finds a leader that stays in place. Without
+    // pre-vote, every follower that rejoins would force an election.
+    example.edit("etcd/system.toml", "\"--strict-reconfig", "\"--pre-vote\", \"--strict-reconfig");
+    // An outage shows once three writes have failed at one node. Here, each node has eight clients that write, and each
+    // of them times out at least twice before the election.
+    let settings = "set system etcd/system.toml\nset set election_ms=2000\nset op-timeout 800ms\n\
+                    set faults partition\nset time 36s";
+    example.write("episodes", &schedule(settings, &["depose-leader"; 5]).replace("for 1\n", "for 15\n"));
+    let summary = example.json("run --schedule episodes --workload register --clients 72 --rate 150", 0);
     assert_reached(&summary, "depose-leader", "acknowledges writes after");
     assert!(summary["coverage"]["failover_ms"].as_u64() >= Some(400), "{}", summary["coverage"]);
 }
