@@ -171,6 +171,7 @@ impl Content {
                 *block = old;
             }
         }
+        self.zero_padding();
         (self.size_synced, self.size_min) = (self.size, self.size);
     }
 
@@ -240,8 +241,18 @@ impl Content {
             }
         }
         self.resize(size);
+        self.zero_padding();
         self.sync();
         lost
+    }
+
+    /// A reverted block may predate a truncation. Its bytes beyond the end must not return when the file grows.
+    fn zero_padding(&mut self) {
+        if let Some(last @ Some(_)) = self.blocks.get_mut(self.size / BLOCK)
+            && bytes_of(last)[self.size % BLOCK..] != ZEROS[self.size % BLOCK..]
+        {
+            bytes_mut(last)[self.size % BLOCK..].fill(0);
+        }
     }
 
     /// Returns the allocated blocks with their offsets.

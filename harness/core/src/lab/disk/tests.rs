@@ -8,7 +8,7 @@ use super::call::Change;
 use super::content::{BLOCK, Content};
 use super::state::State;
 use super::tree::{Node, ROOT, Tree};
-use super::{DiskFault, DiskModel, Loss, Lost, Torn};
+use super::{DiskFault, DiskModel, Loss, Lost, Piece, Torn};
 
 fn name(text: &str) -> &OsStr {
     OsStr::new(text)
@@ -63,6 +63,24 @@ fn an_unsynced_truncation_is_undone() {
     assert_eq!(all(&mut state, ino)[8..], *b"aa\0\0\0\0\0\0\0\0\0\0");
     state.lose_power(&Loss::ALL);
     assert_eq!(all(&mut state, ino), [b'a'; 2 * BLOCK]);
+}
+
+/// SQLite discards its WAL index like this, and would trust the stale header.
+#[test]
+fn a_truncation_that_survives_hides_the_old_bytes_for_good() {
+    let losses: [fn(&mut Content); 3] = [
+        |file| _ = file.lose_power(1, Torn::Block, &mut |it| matches!(it, Piece::Size { .. })),
+        |file| _ = file.lose_power_ordered(1, Torn::Sector, &mut |it| matches!(it, Piece::Size { .. })),
+        Content::fail_sync,
+    ];
+    let grown = losses.map(|lose| {
+        let mut file = Content::of(&[b'a'; 2 * BLOCK]);
+        file.set_size(3);
+        lose(&mut file);
+        file.write(6, b"b");
+        file.read(0, usize::MAX)
+    });
+    assert_eq!(grown, [b"aaa\0\0\0b"; 3]);
 }
 
 #[test]
