@@ -12,6 +12,7 @@ mod coverage;
 mod crash_test;
 mod damage;
 mod documentation;
+mod dry_runs;
 mod example;
 mod exports;
 mod help;
