@@ -1,7 +1,8 @@
 //! The part of the harness that serves every system under test. Use it through `ordeal-harness`.
 //!
 //! ```text
-//!   run ─▶ plan        settings and faults, drawn from the seed
+//!   run ─▶ spec        the resolved test, and the adapter of its kind of system
+//!    │  ─▶ plan        settings and faults, drawn from the seed
 //!    │  ─▶ workload    operations, and the client threads that send them
 //!    │  ─▶ cluster ─▶ lab       node processes; fault injection
 //!    │        ├─────▶ system    how to start and query the system under test
@@ -30,6 +31,8 @@ pub mod plan;
 pub mod report;
 pub mod rng;
 pub mod run;
+#[doc(hidden)]
+pub mod spec;
 pub mod system;
 pub mod verdict;
 pub mod workload;

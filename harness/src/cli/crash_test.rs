@@ -2,22 +2,23 @@
 
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use clap::Args;
 use ordeal_harness_core::crash_test::{self, Config, Fault, KeptImage, SETTINGS};
-use ordeal_history::Budget;
+use ordeal_harness_core::spec::{Adapter, Environment, Layer, TestSpec};
 use ordeal_history::check::isolation::ConsistencyModel;
 
 use super::output::{print, print_json};
 use super::{CommandResult, Failure, StoreArgs, time};
 use crate::exit::Cause;
 use crate::lab::{self, LabKind, NetChoice};
-use crate::plan::{Options, Overrides, Script};
+use crate::plan::Script;
 use crate::rng::fresh_seed;
+use crate::run::adapter;
 use crate::run::replay::{Entry, enter};
-use crate::run::{RunConfig, setup};
 use crate::system::external::FILE_NAME;
 
 const TIME_DEFAULT: Duration = Duration::from_secs(30);
@@ -105,11 +106,7 @@ pub struct CrashTestArgs {
 }
 
 pub(super) fn execute(args: &CrashTestArgs) -> CommandResult {
-    let (overrides, options) = match &args.recheck {
-        Some(dir) => args.stored_settings(dir)?,
-        None => args.new_settings()?,
-    };
-    let config = args.config(&overrides, options)?;
+    let config = args.config()?;
     let kept = args.recheck.as_deref().map(|dir| KeptImage::read(&config, dir).map_err(not_an_image(dir)));
     let kept = kept.transpose()?;
     if let Entry::Elsewhere(code) = enter_sandbox().map_err(Failure::of(Cause::SetUp))? {
@@ -125,73 +122,61 @@ pub(super) fn execute(args: &CrashTestArgs) -> CommandResult {
 
 impl CrashTestArgs {
     /// Returns the flags in the form that `ordeal run` has.
-    fn flags(&self) -> Result<(Overrides, Options), Failure> {
-        let workload = self.workload.as_ref().map(|name| Options::read_either("workload", name)).transpose();
-        let (mut overrides, mut options) =
+    fn flags(&self) -> Result<Layer, Failure> {
+        let workload = self.workload.as_ref().map(|name| Layer::read("workload", name)).transpose();
+        let mut layer =
             workload.map_err(|error| Failure::of(Cause::Usage)(anyhow!(error)))?.unwrap_or_default();
+        let Layer { overrides, options } = &mut layer;
         (overrides.nodes, overrides.clients) = (Some(1), self.clients);
+        overrides.seed = self.recheck.is_none().then(|| self.seed.unwrap_or_else(fresh_seed));
         (overrides.node_bin, overrides.node_args) = (self.node_bin.clone(), self.node_args.clone());
         (options.system, options.set) = (self.system.clone(), self.set.clone());
         options.consistency_models.clone_from(&self.consistency_models);
-        Ok((overrides, options))
+        Ok(layer)
     }
 
-    fn new_settings(&self) -> Result<(Overrides, Options), Failure> {
-        let (mut overrides, mut options) = self.flags()?;
-        let seed = *overrides.seed.insert(self.seed.unwrap_or_else(fresh_seed));
-        if let Some(name) = &self.system {
-            let system = super::system::load(name, &options.set)?;
-            if let Some(nodes @ 2..) = system.summary().min_nodes {
-                let hint = "hint: `ordeal run --faults power` tests a cluster";
-                let error = anyhow!("{name} needs {nodes} nodes, but crash-test runs one\n{hint}");
-                return Err(Failure { cause: Cause::Usage, error });
-            }
-            options.set.splice(..0, setup::draw_parameters(&system, &options.set, seed));
+    /// Resolves the settings. Flags override those of a kept image, so that a fix can be tried.
+    fn resolve(&self) -> Result<(Arc<dyn Adapter>, Layer), Failure> {
+        let stored = self.recheck.as_deref().map(stored_settings).transpose()?;
+        let (flags, is_new) = (self.flags()?, stored.is_none());
+        let seed = flags.overrides.seed;
+        let mut layer = flags.over(stored.unwrap_or_default());
+        let adapter = adapter(&mut layer.options, seed)?;
+        let name = layer.options.system.as_deref().unwrap_or_default();
+        if adapter.own_network().is_some() {
+            let error = anyhow!("{name} nodes keep no files\nhint: name a system file or a preset");
+            return Err(Failure { cause: Cause::BadInput, error });
         }
-        let (mut overrides, options) = apply_file(overrides, options)?;
-        overrides.clients.get_or_insert(CLIENTS_DEFAULT);
-        overrides.rate.get_or_insert(RATE_DEFAULT);
-        overrides.op_timeout.get_or_insert(OP_TIMEOUT_DEFAULT);
-        Ok((setup::aimed_defaults(overrides, &options, seed), options))
+        if let nodes @ 2.. = adapter.nodes_min() {
+            let hint = "hint: `ordeal run --faults power` tests a cluster";
+            let error = anyhow!("{name} needs {nodes} nodes, but crash-test runs one\n{hint}");
+            return Err(Failure { cause: Cause::Usage, error });
+        }
+        let mut layer = adapter.complete(layer).map_err(Failure::of(Cause::Usage))?;
+        // A system file's strategy is about faults between nodes.
+        layer.options.strategy = None;
+        if is_new {
+            layer.overrides.clients.get_or_insert(CLIENTS_DEFAULT);
+            layer.overrides.rate.get_or_insert(RATE_DEFAULT);
+            layer.overrides.op_timeout.get_or_insert(OP_TIMEOUT_DEFAULT);
+            layer.fill_aimed_defaults();
+            adapter.tune(&mut layer);
+        }
+        Ok((adapter, layer))
     }
 
-    /// Reads the settings of a kept image. Flags override them, so that a fix can be tried.
-    fn stored_settings(&self, dir: &Path) -> Result<(Overrides, Options), Failure> {
-        let read = || anyhow::Ok(Script::with_options(&std::fs::read_to_string(dir.join(SETTINGS))?)?);
-        let (mut script, mut kept) = read().context(SETTINGS).map_err(not_an_image(dir))?;
-        // The copy of the system file has the parameters that were in effect.
-        let copy = Some(dir.join(FILE_NAME)).filter(|path| path.exists());
-        // The settings of an export name its files by relative paths.
-        kept.system = kept.system.map(|name| copy.unwrap_or_else(|| dir.join(name)).display().to_string());
-        script.asked.node_bin = script.asked.node_bin.map(|path| dir.join(path));
-        kept.set.clear();
-        let (overrides, options) = setup::layer(self.flags()?, (script.asked, kept));
-        apply_file(overrides, options)
-    }
-
-    fn config(&self, overrides: &Overrides, options: Options) -> Result<Config, Failure> {
-        let settings = overrides.settings(0, Vec::new());
+    fn config(&self) -> Result<Config, Failure> {
+        let (adapter, layer) = self.resolve()?;
+        let (settings, mut overrides) = (layer.settings(), layer.overrides.clone());
         settings.check().map_err(Failure::of(Cause::Usage))?;
-        let run_config = RunConfig {
-            settings: settings.clone(),
-            written: None,
-            left_out: Vec::new(),
-            store: self.store.store.clone(),
-            net: NetChoice::Auto,
-            node_bin: super::run::node_bin(overrides)?,
-            node_args: overrides.node_args.clone(),
-            budget: Budget::default(),
-            require_ops: None,
-            require: Vec::new(),
-            stop_at_violation: false,
-            pcap: false,
-        };
-        let node_bin = overrides.node_bin.as_ref().map(|_| run_config.node_bin.clone());
+        let spec =
+            TestSpec::new(adapter, layer, (settings, Vec::new()), Environment::at(self.store.store.clone()))?;
+        overrides.node_bin = overrides.node_bin.map(|_| spec.node_bin.clone());
         Ok(Config {
-            system: setup::system(&run_config, &options).map_err(Failure::of(Cause::SetUp))?,
-            settings_text: options.schedule(&Overrides { node_bin, ..overrides.clone() }),
-            settings,
-            options,
+            system: spec.adapter.open(&spec).map_err(Failure::of(Cause::SetUp))?.system,
+            settings_text: spec.options.schedule(&overrides),
+            settings: spec.plan.settings,
+            options: spec.options,
             faults: self.faults.clone(),
             operations: self.operations,
             states: self.states,
@@ -203,13 +188,18 @@ impl CrashTestArgs {
     }
 }
 
-fn apply_file(overrides: Overrides, options: Options) -> Result<(Overrides, Options), Failure> {
-    let system = options.system.as_ref().map(|name| super::system::load(name, &options.set)).transpose()?;
-    let (overrides, mut options) =
-        setup::apply_file(system.as_ref(), overrides, options).map_err(Failure::of(Cause::Usage))?;
-    // A system file's strategy is about faults between nodes.
-    options.strategy = None;
-    Ok((overrides, options))
+/// Reads the settings of a kept image.
+fn stored_settings(dir: &Path) -> Result<Layer, Failure> {
+    let read = || anyhow::Ok(Script::with_options(&std::fs::read_to_string(dir.join(SETTINGS))?)?);
+    let (Script { asked: mut overrides, .. }, mut options) =
+        read().context(SETTINGS).map_err(not_an_image(dir))?;
+    // The copy of the system file has the parameters that were in effect.
+    let copy = Some(dir.join(FILE_NAME)).filter(|path| path.exists());
+    // The settings of an export name its files by relative paths.
+    options.system = options.system.map(|name| copy.unwrap_or_else(|| dir.join(name)).display().to_string());
+    overrides.node_bin = overrides.node_bin.map(|path| dir.join(path));
+    options.set.clear();
+    Ok(Layer { overrides, options })
 }
 
 fn enter_sandbox() -> anyhow::Result<Entry> {

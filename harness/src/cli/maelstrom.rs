@@ -1,19 +1,21 @@
-//! `ordeal maelstrom test`: Maelstrom's command line, translated into that of `ordeal run`.
+//! `ordeal maelstrom test`: Maelstrom's command line, translated into the request for a run.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
+use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
-use clap::{Args, Parser, Subcommand, ValueEnum, value_parser};
+use clap::{Args, Subcommand, ValueEnum, value_parser};
+use ordeal_harness_core::spec::{Checks, Environment, Layer, Request};
 use ordeal_history::display::shell_word;
 
-use super::run::{self, RunArgs};
+use super::run::{Output, execute_request};
 use super::{CommandResult, Failure, StoreArgs};
 use crate::exit::Cause;
 use crate::plan::maelstrom::{CLIENTS_MAX, NODES_MAX, Nemesis, Parameters, SYSTEM, node_name, number};
-use crate::plan::{FaultKind, KEYS_MAX, WorkloadKind};
+use crate::plan::{FaultKind, FaultSet, KEYS_MAX, Options, Overrides, Strategy, WorkloadKind};
 use crate::run::hint;
 use crate::run::progress::say;
 use crate::system::maelstrom::check_executable;
@@ -85,15 +87,8 @@ struct TestArgs {
     seed: Option<u64>,
     #[command(flatten, next_help_heading = "Output")]
     store: StoreArgs,
-    /// Print the schedule and start nothing
-    #[arg(long)]
-    dry_run: bool,
-    /// Print the result of each test as one line of JSON
-    #[arg(long)]
-    json: bool,
-    /// Print the full summary
-    #[arg(short, long)]
-    verbose: bool,
+    #[command(flatten)]
+    output: Output,
     /// Arguments for every node; put -- before any that start with a dash
     #[arg(value_name = "ARG", help_heading = "Arguments")]
     args: Vec<String>,
@@ -118,19 +113,14 @@ struct JepsenFlags {
     logging_json: bool,
 }
 
-#[derive(Parser)]
-#[command(no_binary_name = true)]
-struct RunLine {
-    #[command(flatten)]
-    args: RunArgs,
-}
-
 pub(super) fn execute(MaelstromArgs { command: Command::Test(args) }: &MaelstromArgs) -> CommandResult {
-    let flags = args.flags()?;
+    let (flags, faults) = args.settings()?;
     for number in 0..args.test_count {
-        let seed = args.seed.map(|seed| format!("--seed={}", seed.wrapping_add(number)));
-        let line = RunLine::try_parse_from(flags.iter().chain(&seed)).map_err(Failure::of(Cause::Usage))?;
-        let code = run::execute_as(&line.args.in_store(&args.store), |text| args.reword_hints(&text))?;
+        let (mut flags, environment) = (flags.clone(), Environment::at(args.store.store.clone()));
+        flags.overrides.seed = args.seed.map(|seed| seed.wrapping_add(number));
+        let request =
+            Request { flags, schedule: None, faults: faults.clone(), checks: Checks::default(), environment };
+        let code = execute_request(request, &args.output, |text| args.reword_hints(&text))?;
         if code != ExitCode::SUCCESS {
             return Ok(code);
         }
@@ -149,8 +139,8 @@ impl TestArgs {
         })
     }
 
-    /// Returns the flags of `ordeal run`, without the seed and the store.
-    fn flags(&self) -> Result<Vec<String>, Failure> {
+    /// Returns the settings without the seed, and the fault kinds.
+    fn settings(&self) -> Result<(Layer, FaultSet), Failure> {
         let mut parameters = self.parameters.clone();
         if self.node_count.is_some() {
             parameters.nodes.clear();
@@ -171,32 +161,30 @@ impl TestArgs {
             let error = anyhow!("--concurrency gives {clients} clients\nhint: the limit is {CLIENTS_MAX}");
             return Err(Failure { cause: Cause::Usage, error });
         }
-        let is_aimed = parameters.nemesis.contains(&Nemesis::Episodes);
-        let mut flags = vec![
-            format!("--system={SYSTEM}"),
-            format!("--node-bin={bin}"),
-            format!("--workload={}", self.workload),
-            format!("--nodes={nodes}"),
-            format!("--clients={clients}"),
-            format!("--time={:.0}ms", self.time_limit * 1e3),
-            format!("--faults={}", faults(&parameters.nemesis, nodes)),
-            format!("--strategy={}", if is_aimed { "aimed" } else { "uniform" }),
-        ];
         // A positive whole rate is a setting of the run, which `--rate` can override in a replay of the schedule.
-        flags.extend(
-            parameters
-                .rate
-                .take_if(|rate| *rate > 0.0 && rate.fract() == 0.0)
-                .map(|rate| format!("--rate={rate}")),
-        );
-        flags.extend(self.key_count.map(|count| format!("--keys={count}")));
-        let models = self.consistency_models.iter().filter(|_| self.workload.has_isolation_levels());
-        flags.extend(models.map(|model| format!("--consistency-models={}", model.trim())));
-        flags.extend(parameters.assignments().iter().map(|assignment| format!("--set={assignment}")));
-        flags.extend(self.args.iter().map(|arg| format!("--node-arg={arg}")));
-        let switches = [("--dry-run", self.dry_run), ("--json", self.json), ("--verbose", self.verbose)];
-        flags.extend(switches.into_iter().filter(|(_, is_set)| *is_set).map(|(flag, _)| flag.to_owned()));
-        Ok(flags)
+        let rate = parameters.rate.take_if(|rate| *rate > 0.0 && rate.fract() == 0.0);
+        let overrides = Overrides {
+            node_bin: Some(bin.into()),
+            node_args: self.args.clone(),
+            workload: Some(self.workload),
+            nodes: Some(nodes),
+            clients: Some(clients),
+            time: Some(Duration::from_secs_f64((self.time_limit * 1e3).round() / 1e3)),
+            rate: rate.and_then(|rate| rate.to_string().parse().ok()),
+            keys: self.key_count,
+            ..Overrides::default()
+        };
+        let mut options = Options::default();
+        let is_aimed = parameters.nemesis.contains(&Nemesis::Episodes);
+        options.strategy = Some(if is_aimed { Strategy::Aimed } else { Strategy::Uniform });
+        (options.system, options.set) = (Some(SYSTEM.to_owned()), parameters.assignments());
+        for model in self.consistency_models.iter().filter(|_| self.workload.has_isolation_levels()) {
+            let layer = Layer::read("consistency-models", model.trim()).map_err(anyhow::Error::msg);
+            options
+                .consistency_models
+                .extend(layer.map_err(Failure::of(Cause::Usage))?.options.consistency_models);
+        }
+        Ok((Layer { overrides, options }, faults(&parameters.nemesis, nodes)))
     }
 }
 
@@ -215,8 +203,7 @@ fn read_nodes(path: &Path) -> anyhow::Result<Vec<String>> {
     Ok(names)
 }
 
-/// Returns the value of `--faults`.
-fn faults(nemesis: &[Nemesis], nodes: u32) -> String {
+fn faults(nemesis: &[Nemesis], nodes: u32) -> FaultSet {
     let mut kinds = BTreeSet::from_iter(nemesis.iter().filter_map(|it| it.kind()));
     if kinds.is_empty() && !nemesis.is_empty() {
         kinds.extend([FaultKind::Partition, FaultKind::Packets, FaultKind::Pause]);
@@ -226,15 +213,11 @@ fn faults(nemesis: &[Nemesis], nodes: u32) -> String {
         let reason = kind.unsupported(nodes, 1);
         reason.inspect(|reason| say(&format!("warning: no {kind} faults: {reason}"))).is_none()
     });
-    if kinds.is_empty() {
-        "none".to_owned()
-    } else {
-        Vec::from_iter(kinds.iter().map(ToString::to_string)).join(",")
-    }
+    FaultSet::Named(kinds.into_iter().collect())
 }
 
 pub(super) fn workloads() -> impl TypedValueParser<Value = WorkloadKind> {
-    let kinds = WorkloadKind::value_variants().iter().filter(|kind| kind.is_maelstrom());
+    let kinds = WorkloadKind::value_variants().iter().filter(|kind| kind.is_of_maelstrom());
     PossibleValuesParser::new(kinds.filter_map(ValueEnum::to_possible_value))
         .try_map(|name| WorkloadKind::from_str(&name, false))
 }

@@ -19,20 +19,21 @@ mod replay;
 mod report;
 mod run;
 mod scenarios;
+mod settings;
 mod show;
 mod shrink;
 mod system;
 mod time;
 mod watchdog;
-mod workload;
 
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
+use ordeal_harness_core::spec::FileAdapter;
 
 use crate::doctor::{self, DoctorArgs};
-use crate::exit::Cause;
+use crate::exit::Failure;
 use crate::local_cluster;
 use crate::local_cluster::ClusterArgs;
 use crate::run::progress::{explain, say};
@@ -87,7 +88,7 @@ impl HarnessCommand {
             HarnessCommand::Convert(args) => convert::execute(&args),
             HarnessCommand::Report(args) => report::execute(&args),
             HarnessCommand::Cluster(args) => {
-                local_cluster::run(args).map(ExitCode::from).map_err(system::failure)
+                local_cluster::run(args).map(ExitCode::from).map_err(FileAdapter::failure)
             }
             HarnessCommand::System(args) => system::execute(&args),
             HarnessCommand::Doctor(args) => Ok(doctor::run(&args)),
@@ -125,20 +126,6 @@ fn exit_code(result: CommandResult) -> ExitCode {
         say(&format!("error: {}", explain(&failure.error)));
         ExitCode::from(failure.cause.code())
     })
-}
-
-/// A command's error, with the cause that determines its exit code.
-#[derive(Debug)]
-pub(crate) struct Failure {
-    cause: Cause,
-    error: anyhow::Error,
-}
-
-impl Failure {
-    /// Returns a function that wraps an error with this cause.
-    fn of<E: Into<anyhow::Error>>(cause: Cause) -> impl Fn(E) -> Failure {
-        move |error| Failure { cause, error: error.into() }
-    }
 }
 
 type CommandResult = Result<ExitCode, Failure>;

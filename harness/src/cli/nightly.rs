@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use anyhow::{Context, anyhow, ensure};
 use clap::{Args, Subcommand};
+use ordeal_harness_core::spec::FileAdapter;
 
 use super::output::{print, print_json};
 use super::{CommandResult, Failure};
@@ -18,7 +19,6 @@ use crate::nightly::{profiles, runner};
 use crate::plan::maelstrom;
 use crate::run::child::dry_run;
 use crate::run::progress::{explain, say};
-use crate::system::ExternalSystem;
 
 const BUDGET_MS: u64 = 8 * 3_600_000;
 const MAX_DISK_BYTES: u64 = 5 << 30;
@@ -202,8 +202,7 @@ fn merge(dirs: &[PathBuf], output: &Output) -> CommandResult {
 impl NightlyArgs {
     /// Resolves and checks the flags and the configuration file, without touching the store.
     fn settings(&self) -> Result<Settings, Failure> {
-        let (system, defaults) = self.target.defaults()?;
-        let file = self.target.system_file()?;
+        let (system, defaults, file) = self.target.defaults()?;
         let budget_ms = self.budget.map_or(BUDGET_MS, |time| time.0);
         let max_disk_bytes = self.output.max_disk.unwrap_or(MAX_DISK_BYTES);
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
@@ -216,7 +215,7 @@ impl NightlyArgs {
             mutant: std::env::var("ORDEAL_MUTANT").ok().filter(|name| !name.is_empty()),
             budget_ms,
             run_ms: self.run_time.map_or_else(|| default_run_ms(file.as_ref(), budget_ms), |time| time.0),
-            start_timeout_ms: file.map_or(0, |file| 1_000 * file.start_timeout().as_secs()),
+            start_timeout_ms: file.map_or(0, |file| 1_000 * file.system.start_timeout().as_secs()),
             jobs: self.jobs.unwrap_or(fewest),
             jobs_range: self.jobs.is_none().then_some((fewest, most)),
             require_coverage: self.require_coverage,
@@ -314,9 +313,9 @@ impl NightlyArgs {
 }
 
 impl Target {
-    /// Returns the system's name, and its profiles and canary.
-    fn defaults(&self) -> Result<(String, Config), Failure> {
-        let (name, mut config) = self.all_profiles()?;
+    /// Returns the system's name, and its profiles and canary, and its file.
+    fn defaults(&self) -> Result<(String, Config, Option<FileAdapter>), Failure> {
+        let (name, mut config, file) = self.all_profiles()?;
         if self.workload.is_some() {
             config.profiles.retain(|profile| profile.args.iter().all(|arg| !arg.starts_with("--workload")));
         }
@@ -324,27 +323,25 @@ impl Target {
         if self.workload.is_some() || self.consistency_models.is_some() || self.strategy.is_some() {
             config.canary = Some(Vec::new());
         }
-        Ok((name, config))
+        Ok((name, config, file))
     }
 
-    fn all_profiles(&self) -> Result<(String, Config), Failure> {
-        if let Some(test) = &self.test {
-            return Ok((format!("test {test}"), profiles::for_test()));
-        }
-        let Some(name) = &self.system else {
-            return Ok(("ordeal".to_owned(), profiles::for_store(&self.node_arg)));
+    fn all_profiles(&self) -> Result<(String, Config, Option<FileAdapter>), Failure> {
+        let (name, config, file) = match self.system.as_deref() {
+            None => ("ordeal".to_owned(), profiles::for_store(&self.node_arg), None),
+            Some(name @ maelstrom::SYSTEM) => {
+                let workload = self.workload.as_deref().unwrap_or("lin-kv");
+                (format!("{name} {workload}"), profiles::for_maelstrom(), None)
+            }
+            Some(name) => {
+                let file = super::system::load(name, &self.set)?;
+                (file.summary.name.clone(), profiles::for_system(&file.summary), Some(file))
+            }
         };
-        if name == maelstrom::SYSTEM {
-            let workload = self.workload.as_deref().unwrap_or("lin-kv");
-            return Ok((format!("{name} {workload}"), profiles::for_maelstrom()));
-        }
-        let summary = super::system::load(name, &self.set)?.summary();
-        Ok((summary.name.clone(), profiles::for_system(&summary)))
-    }
-
-    fn system_file(&self) -> Result<Option<ExternalSystem>, Failure> {
-        let name = self.system.as_ref().filter(|name| *name != maelstrom::SYSTEM);
-        name.map(|name| super::system::load(name, &self.set)).transpose()
+        Ok(match &self.test {
+            Some(test) => (format!("test {test}"), profiles::for_test(), file),
+            None => (name, config, file),
+        })
     }
 
     fn args(&self) -> Result<Vec<String>, Failure> {
@@ -398,13 +395,14 @@ impl Output {
     }
 }
 
-/// Returns the length of a run without `--run-time`. The dry run reports an invalid time in the system file.
-fn default_run_ms(file: Option<&ExternalSystem>, budget_ms: u64) -> u64 {
+/// Returns the length of a run without `--run-time`.
+fn default_run_ms(file: Option<&FileAdapter>, budget_ms: u64) -> u64 {
     let share_ms = |parts: u64, seconds_max| (budget_ms / parts / 1_000).clamp(2, seconds_max) * 1_000;
-    match file.and_then(|file| file.defaults().ok()?.remove("time")).as_deref() {
+    match file.map(|file| (file.defaults.options.auto_time, file.defaults.overrides.time)) {
         // The budget needs runs of a known length. The scheduler gives the episodes their turns across runs.
-        Some("auto") => share_ms(4, 300),
-        time => time.and_then(|time| time.parse().ok()).map_or(share_ms(8, 30), |Time(ms)| ms),
+        Some((true, _)) => share_ms(4, 300),
+        Some((_, Some(time))) => u64::try_from(time.as_millis()).unwrap_or(u64::MAX),
+        _ => share_ms(8, 30),
     }
 }
 

@@ -7,10 +7,10 @@ use super::output::{print, print_json};
 use super::{CommandResult, Failure, StoreArgs};
 use crate::artifacts::{LATEST, Reproduction, RunDir, Store, Summary};
 use crate::exit::{Cause, code_of};
-use crate::lab::NetChoice;
+use crate::lab::{self, NetChoice, router};
 use crate::run::pool::Pool;
 use crate::run::progress::say;
-use crate::run::replay::{Replay, choose_for, has};
+use crate::run::replay::{Replay, has};
 use crate::shrink::Rate;
 use crate::system::printable;
 
@@ -145,9 +145,8 @@ pub(super) fn execute(args: &ReplayArgs) -> CommandResult {
 /// Finds a run and prepares its replays. A missing run fails before the network is tried.
 pub(super) fn load(store: &Store, name: &str, net: NetChoice) -> Result<(RunDir, Replay), Failure> {
     let run = store.find(name).map_err(Failure::of(Cause::BadInput))?;
-    // `Replay::of` reports a damaged schedule.
-    let choice =
-        choose_for(&run.read_options().unwrap_or_default(), net).map_err(Failure::of(Cause::SetUp))?;
+    let choice = if run.is_routed() { Ok(router::choice()) } else { lab::choose(net) };
+    let choice = choice.map_err(Failure::of(Cause::SetUp))?;
     let replay = Replay::of(&run, choice).map_err(Failure::of(Cause::BadInput))?;
     Ok((run, replay))
 }

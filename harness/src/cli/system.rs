@@ -7,16 +7,17 @@ use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
+use ordeal_harness_core::spec::FileAdapter;
 use serde_json::json;
 
 use super::output::{print, print_json};
 use super::{CommandResult, Failure};
 use crate::exit::Cause;
 use crate::lab::NetChoice;
+use crate::run::preflight;
 use crate::run::replay::{Entry, enter};
-use crate::run::{preflight, setup};
-use crate::system::external::{EXAMPLE, FILE_NAME, InvalidFile, PRESETS, SetError, SystemSummary};
-use crate::system::{ExternalSystem, printable};
+use crate::system::external::{EXAMPLE, FILE_NAME, PRESETS, SystemSummary};
+use crate::system::printable;
 
 /// Arguments of `ordeal system`.
 #[derive(Debug, Args)]
@@ -69,35 +70,18 @@ pub(super) fn execute(args: &SystemArgs) -> CommandResult {
         SystemCommand::Init { dir, from } => {
             print(&init(dir, from.as_deref()).map_err(Failure::of(Cause::SetUp))?, 0)
         }
-        SystemCommand::Check { system, set } => check(load(system, set)?).map_err(Failure::of(Cause::SetUp)),
+        SystemCommand::Check { system, set } => check(&load(system, set)?).map_err(Failure::of(Cause::SetUp)),
     }
 }
 
-/// Loads a system file. A bad `--set` is a usage error, and anything else is bad input.
-pub(super) fn load(name: &str, set: &[String]) -> Result<ExternalSystem, Failure> {
-    let system = ExternalSystem::load(name, set).map_err(failure)?;
-    crate::workload::registry::register_file(&system)
-        .context(name.to_owned())
-        .map_err(Failure::of(Cause::BadInput))?;
-    setup::file_defaults(&system).context(name.to_owned()).map_err(Failure::of(Cause::BadInput))?;
-    Ok(system)
-}
-
-/// Chooses the exit code for an error that may come from loading a system file.
-pub(super) fn failure(error: anyhow::Error) -> Failure {
-    let cause = if error.is::<SetError>() {
-        Cause::Usage
-    } else if error.is::<InvalidFile>() {
-        Cause::BadInput
-    } else {
-        Cause::SetUp
-    };
-    Failure { cause, error }
+/// Loads a system file without drawing its parameters.
+pub(super) fn load(name: &str, set: &[String]) -> Result<FileAdapter, Failure> {
+    FileAdapter::load(name, &mut set.to_vec(), None)
 }
 
 fn list(only: Option<&str>, as_json: bool) -> CommandResult {
     let names = only.map_or_else(|| PRESETS.map(|(name, _)| name).to_vec(), |name| vec![name]);
-    let systems = names.iter().map(|name| Ok(load(name, &[])?.summary()));
+    let systems = names.iter().map(|name| Ok(load(name, &[])?.summary));
     let systems = systems.collect::<Result<Vec<_>, Failure>>()?;
     if as_json {
         return print_json(&json!({"version": 1, "systems": systems}), 0);
@@ -143,11 +127,11 @@ fn init(dir: &Path, preset: Option<&str>) -> anyhow::Result<String> {
     Ok(format!("{report}next: ordeal system check {file} && ordeal run --system {file}\n"))
 }
 
-fn check(system: ExternalSystem) -> anyhow::Result<ExitCode> {
-    system.check_network(NetChoice::Auto)?;
+fn check(file: &FileAdapter) -> anyhow::Result<ExitCode> {
+    file.system.check_network(NetChoice::Auto)?;
     if let Entry::Elsewhere(code) = enter(NetChoice::Kernel)? {
         return Ok(code.into());
     }
-    preflight::check(system, &|step, found| _ = print(&format!("ok  {step:<12} {found}\n"), 0))?;
+    preflight::check(file, &|step, found| _ = print(&format!("ok  {step:<12} {found}\n"), 0))?;
     Ok(ExitCode::SUCCESS)
 }

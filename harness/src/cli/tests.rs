@@ -209,7 +209,7 @@ fn the_time_flag_truncates_a_schedule() {
         let Top { command: HarnessCommand::Run(args) } = Top::try_parse_from(argv).unwrap() else {
             panic!("a run")
         };
-        let written = args.config().ok().and_then(|(config, _)| config.written).expect("a schedule");
+        let written = resolved(&args).expect("a schedule").plan.faults;
         Vec::from_iter(written.iter().map(|planned| (planned.at_ms, planned.for_ms)))
     };
     assert_eq!(faults(&["--time", "3s"]), [(1_000, 2_000)]);
@@ -278,7 +278,7 @@ fn requirements_are_validated_before_the_run() {
         let error = match Top::try_parse_from([&["ordeal", "run"], argv].concat()) {
             Err(error) => error.to_string(),
             Ok(Top { command: HarnessCommand::Run(args) }) => {
-                let failure = args.config().expect_err("an invalid requirement");
+                let failure = resolved(&args).err().expect("an invalid requirement");
                 assert_eq!(failure.cause, Cause::Usage, "{argv:?}");
                 failure.error.to_string()
             }
@@ -295,8 +295,8 @@ fn requirements_are_validated_before_the_run() {
     let Ok(Top { command: HarnessCommand::Run(args) }) = Top::try_parse_from(argv) else {
         panic!("it parses")
     };
-    let (config, _) = args.config().expect("valid requirements");
-    let parsed: Vec<String> = config.require.iter().map(ToString::to_string).collect();
+    let spec = resolved(&args).expect("valid requirements");
+    let parsed: Vec<String> = spec.checks.require.iter().map(ToString::to_string).collect();
     assert_eq!(parsed, ["gap<1s", "kill.lost<5%", "first<2s"]);
 }
 
@@ -309,12 +309,16 @@ fn membership_faults_need_every_node_in_every_group() {
         let Ok(Top { command: HarnessCommand::Run(args) }) = Top::try_parse_from(argv) else {
             panic!("it parses")
         };
-        args.config().map(|(config, _)| config.plan().count(FaultKind::Members))
+        resolved(&args).map(|spec| spec.plan.count(FaultKind::Members))
     };
     assert_eq!(config("3", "all").expect("the others are left"), 0);
     assert!(config("5", "all").expect("each node is in both groups") > 0);
     let error = config("3", "members").expect_err("it is refused").error.to_string();
     assert!(error.contains("each group has nodes of its own\nhint: leave --replicas out"), "{error}");
+}
+
+fn resolved(args: &run::RunArgs) -> Result<ordeal_harness_core::spec::TestSpec, Failure> {
+    run::resolve(args.request()?)
 }
 
 fn plan() -> Plan {
@@ -323,7 +327,7 @@ fn plan() -> Plan {
     else {
         panic!("the default run parses")
     };
-    draw(&args.config().expect("valid defaults").0.settings)
+    resolved(&args).expect("valid defaults").plan
 }
 
 /// Creates the files that a killed harness leaves behind.

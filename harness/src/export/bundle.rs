@@ -56,8 +56,8 @@ impl Bundle {
     pub(super) fn of(stored: &Path, mut original: Schedule, included: &[PathBuf]) -> anyhow::Result<Bundle> {
         let (mut files, mut table) = (Files::default(), None);
         let Schedule { script, options } = &mut original;
-        if options.system.is_some() && !options.is_maelstrom() {
-            let path = stored.join(FILE_NAME);
+        let path = stored.join(FILE_NAME);
+        if path.exists() {
             let (read, here) = read_system_file(&path).with_context(|| path.display().to_string())?;
             (options.system, options.set) = (Some(path.display().to_string()), Vec::new());
             files = Files::new(&here);

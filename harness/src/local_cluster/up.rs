@@ -231,7 +231,7 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     let store = OrdealSystem::new(options(args.node_bin, &current)?);
     let system: Arc<dyn System> = match (external, certificates) {
         (Some(system), _) => Arc::new(system),
-        (None, Some(certificates)) => Arc::new(store.with_tls(certificates)?),
+        (None, Some(certificates)) => Arc::new(certificates.secure(store)?),
         (None, None) => Arc::new(store),
     };
     let config = ClusterConfig {

@@ -1,6 +1,6 @@
 //! A run, from its settings to its verdict.
 //!
-//! `setup` resolves the system under test, and [`replay`] runs a stored schedule again. `pool` runs several at
+//! [`replay`] runs a stored schedule again. `pool` runs several at
 //! once, each in a `child` process.
 
 pub(crate) mod child;
@@ -8,15 +8,21 @@ pub(crate) mod hint;
 pub(crate) mod pool;
 pub(crate) mod preflight;
 pub mod replay;
-pub(crate) mod setup;
 
 pub use ordeal_harness_core::run::*;
 // A path of the first release.
 #[doc(hidden)]
 pub use replay as again;
 
+use std::sync::Arc;
+
+use ordeal_harness_core::spec::{Adapter, FileAdapter, MaelstromAdapter, TestSpec};
+use ordeal_harness_store::adapter::spec::StoreAdapter;
+
 use crate::artifacts::Summary;
+use crate::exit::{Cause, Failure};
 use crate::plan::Options;
+use crate::plan::maelstrom::Parameters;
 use progress::Screen;
 use replay::Entry;
 
@@ -42,11 +48,28 @@ pub fn execute(config: &RunConfig) -> anyhow::Result<Ended> {
 /// # Errors
 /// As [`execute`].
 pub fn execute_with(config: &RunConfig, options: &Options) -> anyhow::Result<Ended> {
-    match replay::enter_for(options, config.net)? {
-        Entry::Elsewhere(code) => Ok(Ended::Elsewhere(code)),
-        Entry::Here(choice) => {
-            let system = setup::system(config, options)?;
-            Ok(Ended::Here(Box::new(execute_here(config, options, choice, system, &Screen::new())?)))
-        }
+    if let Some(code) = replay::delegate(options)? {
+        return Ok(Ended::Elsewhere(code));
     }
+    let adapter = adapter(&mut options.clone(), None).map_err(|failure| failure.error)?;
+    execute_spec(&TestSpec::of(adapter, config, options))
+}
+
+/// Executes a test, in the sandbox if its network needs one.
+pub(crate) fn execute_spec(spec: &TestSpec) -> anyhow::Result<Ended> {
+    let own = spec.adapter.own_network().map(Entry::Here);
+    Ok(match own.map_or_else(|| replay::enter(spec.environment.net), Ok)? {
+        Entry::Elsewhere(code) => Ended::Elsewhere(code),
+        Entry::Here(choice) => Ended::Here(Box::new(execute_here(spec, choice, &Screen::new())?)),
+    })
+}
+
+/// Returns the adapter of the system that the options name. Given a seed, a system file draws the parameters that
+/// vary, and adds them to the options.
+pub(crate) fn adapter(options: &mut Options, seed: Option<u64>) -> Result<Arc<dyn Adapter>, Failure> {
+    Ok(match (Parameters::of(options), &options.system) {
+        (Some(parameters), _) => Arc::new(MaelstromAdapter(parameters.map_err(Failure::of(Cause::Usage))?)),
+        (None, Some(name)) => Arc::new(FileAdapter::load(name, &mut options.set, seed)?),
+        (None, None) => Arc::new(StoreAdapter),
+    })
 }

@@ -7,14 +7,14 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use ordeal_client::wire::{NodeId, ReadLevel};
+use ordeal_harness_core::spec::FileAdapter;
 use ordeal_history::models::{OpResult, Txn, TxnOp, TxnRet};
 use ordeal_history::{Answer, Call, Outcome};
 
-use super::setup;
 use crate::cluster::{Cluster, ClusterConfig};
 use crate::lab::disk::Disks;
 use crate::lab::{self, LabKind};
-use crate::system::{ClientSetup, Contact, ExternalSystem, System, SystemClient};
+use crate::system::{ClientSetup, Contact, System, SystemClient};
 use crate::workload::{registry, trial};
 
 /// How long an operation, or the election of a leader, may take.
@@ -25,26 +25,26 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(100);
 const ATTEMPTS_MAX: u32 = 3;
 
 /// Runs the steps inside the sandbox, and calls `passed` with the name and result of each.
-pub(crate) fn check(system: ExternalSystem, passed: &dyn Fn(&str, &str)) -> anyhow::Result<()> {
+pub(crate) fn check(file: &FileAdapter, passed: &dyn Fn(&str, &str)) -> anyhow::Result<()> {
     passed("file", "all keys and templates are valid");
-    system.check_installed()?;
-    passed("programs", &system.name());
+    file.system.check_installed()?;
+    passed("programs", &file.system.name());
     let mut dir = tempfile::tempdir().context("create a temporary directory")?;
-    let result = check_cluster(&Arc::new(system), dir.path(), passed);
+    let result = check_cluster(file, dir.path(), passed);
     // Error messages refer to the logs.
     dir.disable_cleanup(result.is_err());
     result
 }
 
 fn check_cluster(
-    system: &Arc<ExternalSystem>,
+    FileAdapter { system, summary, defaults }: &FileAdapter,
     dir: &Path,
     passed: &dyn Fn(&str, &str),
 ) -> anyhow::Result<()> {
     // The same defaults as a run.
-    let (overrides, mut options) = setup::file_defaults(system)?;
-    options.system = Some(system.summary().name);
-    let settings = setup::aimed_defaults(overrides, &options, 0).settings(0, Vec::new());
+    let mut layer = defaults.clone();
+    layer.fill_aimed_defaults();
+    let (settings, options, capabilities) = (layer.settings(), layer.options, system.capabilities());
     settings.check()?;
     system.check_size(settings.nodes)?;
     let (nodes, since) = (settings.node_ids(), Instant::now());
@@ -53,13 +53,13 @@ fn check_cluster(
         nodes,
         spares: Vec::new(),
         dir: dir.to_owned(),
-        ready_timeout: system.start_timeout(),
+        ready_timeout: capabilities.start_timeout,
         disks: Disks::Plain,
         clocks: false,
     };
     let cluster = Cluster::start(config, lab, system.clone(), Arc::new(|| 0))?;
     passed("start", &format!("a cluster of {} accepts writes after {:.1?}", settings.nodes, since.elapsed()));
-    if system.has_leader_probe() {
+    if capabilities.reports_leader {
         passed("leader", &find_leaders(&cluster)?);
     }
     for (gauge, table) in system.gauges() {
@@ -76,7 +76,7 @@ fn check_cluster(
         seed: 0,
         deadline: TIMEOUT,
     };
-    let (capabilities, mut names) = (system.capabilities(), system.summary().workloads);
+    let mut names = summary.workloads.clone();
     let mix = registry::find("mixed", &capabilities)?.companions(&capabilities.features);
     let mixed_workloads = mix.iter().map(|entry| entry.workload().name().to_owned());
     names.extend(Vec::from_iter(mixed_workloads.filter(|name| !names.contains(name))));
@@ -113,15 +113,13 @@ fn check_cluster(
             ),
         }
     }
-    for name in system.summary().actions {
-        let answer = system.action(&name, NodeId(1));
+    for name in &summary.actions {
+        let answer = system.action(name, NodeId(1));
         passed("action", &format!("{name}: {}", answer.with_context(|| format!("[actions.{name}]"))?));
     }
     let followers =
         Vec::from_iter(cluster.nodes().iter().copied().filter(|&node| Some(node) != cluster.leader(1)));
-    if let Some(&to) =
-        followers.first().filter(|_| system.summary().faults.iter().any(|kind| kind == "transfer"))
-    {
+    if let Some(&to) = followers.first().filter(|_| summary.faults.iter().any(|kind| kind == "transfer")) {
         let (admin, contact) =
             (system.steward().context("[admin]")?, Contact { members: cluster.members(), deadline: TIMEOUT });
         admin.transfer(&contact, 1, to).map_err(|error| anyhow::anyhow!("[admin] `transfer`: {error}"))?;

@@ -3,10 +3,10 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, bail};
-use ordeal_history::Budget;
+use ordeal_harness_core::spec::{Checks, Environment, Layer, TestSpec};
 
 use super::progress::Screen;
-use super::{RunConfig, execute_here, setup};
+use super::{adapter, execute_here};
 use crate::artifacts::{Diagnosis, Event, FaultCount, Requirement, RunDir, RunState, Store, Summary};
 use crate::exit::Cause;
 use crate::lab::sandbox::host;
@@ -45,23 +45,6 @@ pub fn enter(net: NetChoice) -> anyhow::Result<Entry> {
 pub(crate) fn delegate(options: &Options) -> anyhow::Result<Option<u8>> {
     let test = options.test_bin.as_ref().zip(options.test.as_ref()).filter(|_| host::hosted().is_none());
     test.map(|(executable, name)| host::delegate(executable, name)).transpose()
-}
-
-/// Like [`enter`], but Maelstrom nodes need no namespaces.
-pub(crate) fn enter_for(options: &Options, net: NetChoice) -> anyhow::Result<Entry> {
-    if let Some(code) = delegate(options)? {
-        return Ok(Entry::Elsewhere(code));
-    }
-    if options.is_maelstrom() { choose_for(options, net).map(Entry::Here) } else { enter(net) }
-}
-
-/// Chooses the network backend of a run with these options.
-pub(crate) fn choose_for(options: &Options, net: NetChoice) -> anyhow::Result<Choice> {
-    if !options.is_maelstrom() {
-        return lab::choose(net);
-    }
-    let reason = "the router of Maelstrom messages".to_owned();
-    Ok(Choice { kind: LabKind::Proxy, why: reason, pids: false, untreated: None })
 }
 
 /// A stored run that can be replayed.
@@ -119,9 +102,10 @@ impl Replay {
         let text = std::fs::read_to_string(&path).with_context(|| path.display().to_string())?;
         let (script, mut options) =
             Script::with_options(&text).with_context(|| path.display().to_string())?;
-        if let (false, Some(system)) = (options.is_maelstrom(), &mut options.system) {
-            // The original file may have changed since.
-            *system = std::path::absolute(dir.path().join(FILE_NAME))?.display().to_string();
+        // The original file may have changed since.
+        let copy = std::path::absolute(dir.path().join(FILE_NAME))?;
+        if copy.exists() {
+            options.system = Some(copy.display().to_string());
         }
         let (code, missed, require_ops) = (summary.exit, missed(&summary.faults), summary.require_ops);
         // The run may have been moved.
@@ -140,29 +124,18 @@ impl Replay {
     pub fn run(&self, script: &Script, store: PathBuf) -> anyhow::Result<Summary> {
         let settings = script.asked.settings(0, fault_kinds(script, &self.options));
         settings.check()?;
-        check_written_for(&script.faults, &settings, &setup::nodes(&settings, &self.options)?)?;
-        let node_bin = match &script.asked.node_bin {
-            Some(path) => path.clone(),
-            None => host::ordeal_executable()?,
-        };
-        let config = RunConfig {
-            written: Some(script.faults.clone()),
-            left_out: Vec::new(),
-            store,
-            net: NetChoice::Auto,
-            node_bin,
-            node_args: script.asked.node_args.clone(),
-            budget: Budget::default(),
+        let mut layer = Layer { overrides: script.asked.clone(), options: self.options.clone() };
+        let adapter = adapter(&mut layer.options, None).map_err(|failure| failure.error)?;
+        check_written_for(&script.faults, &settings, &adapter.nodes(&settings)?)?;
+        let spec = TestSpec::new(adapter, layer, (settings, script.faults.clone()), Environment::at(store));
+        let checks = Checks {
             require_ops: self.require_ops,
             require: self.require.clone(),
             stop_at_violation: self.stops_early(script),
-            pcap: false,
-            settings,
+            ..Checks::default()
         };
-        lab::apart(self.choice.kind, || {
-            let system = setup::system(&config, &self.options)?;
-            execute_here(&config, &self.options, self.choice.clone(), system, &Screen::silent())
-        })
+        let spec = TestSpec { checks, ..spec.map_err(|failure| failure.error)? };
+        lab::apart(self.choice.kind, || execute_here(&spec, self.choice.clone(), &Screen::silent()))
     }
 
     /// Returns the flags with which `ordeal run` replays a schedule.

@@ -9,6 +9,7 @@ use serde::de::DeserializeOwned;
 
 use super::workload::{WORKLOAD_VERSION, WorkloadRecord};
 use super::{Event, Requirement, Results, StoreError, Summary, read_events};
+use crate::lab::router;
 use crate::lab::router::NetworkCounts;
 use crate::plan::{Options, Plan, Script, Settings};
 
@@ -153,7 +154,7 @@ impl RunDir {
     #[doc(hidden)]
     #[must_use]
     pub fn is_routed(&self) -> bool {
-        self.read_options().is_ok_and(|options| options.is_maelstrom())
+        self.path.join(router::journal::FILES[0]).exists()
     }
 
     /// Serializes a value that has `settings`, with the workload's name in place of a placeholder.

@@ -18,7 +18,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
 
-use super::lifecycle::Lifecycle;
+use super::lifecycle::{Lifecycle, ReadyProbe};
 use super::process::{Process, describe};
 use super::{Cluster, NodeState};
 use crate::lab::directory;
@@ -43,17 +43,39 @@ impl Lifecycle for ExternalSystem {
                 self.write_files(&place, &place.dir).with_context(|| format!("prepare {node}"))?;
             }
             if !self.starts_in_order() {
-                cluster.initialize_once(self, node)?;
+                self.initialize_once(cluster, node)?;
             }
         }
         Ok(())
+    }
+
+    fn initialize_once(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<()> {
+        let place = cluster.place(node);
+        let marker = place.dir.with_file_name(MARKER);
+        if !marker.exists() {
+            self.initialize(&place).with_context(|| format!("prepare {node}"))?;
+            fs::write(marker, "")?;
+        }
+        Ok(())
+    }
+
+    fn has_setup(&self) -> bool {
+        ExternalSystem::has_setup(self)
+    }
+
+    fn lock_files(&self) -> &[String] {
+        ExternalSystem::lock_files(self)
+    }
+
+    fn ready_probe(&self) -> Option<&dyn ReadyProbe> {
+        Some(self)
     }
 
     /// Starts all nodes and waits until the cluster accepts a write.
     fn boot(&self, cluster: &Cluster, give_up: &dyn Fn() -> bool) -> anyhow::Result<()> {
         let marker = cluster.config.dir.join(MARKER);
         for &node in cluster.nodes() {
-            cluster.initialize_once(self, node)?;
+            self.initialize_once(cluster, node)?;
             cluster.spawn_node(node, false).with_context(|| format!("start {node}"))?;
             if self.starts_in_order() && !marker.exists() {
                 cluster.await_ready(self, node, give_up)?;
@@ -101,8 +123,8 @@ impl Lifecycle for ExternalSystem {
         cluster.address(node).is_some_and(|address| self.is_listening(address.ip()))
     }
 
-    fn commands(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<Vec<Command>> {
-        self.node_commands(&cluster.place(node), !cluster.config.dir.join(MARKER).exists())
+    fn commands(&self, cluster: &Cluster, node: NodeId, bootstrap: bool) -> anyhow::Result<Vec<Command>> {
+        self.node_commands(&cluster.place(node), bootstrap)
     }
 
     fn log_files(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<Vec<std::path::PathBuf>> {
@@ -141,17 +163,13 @@ impl Lifecycle for ExternalSystem {
     }
 }
 
-impl Cluster {
-    pub(super) fn initialize_once(&self, system: &ExternalSystem, node: NodeId) -> anyhow::Result<()> {
-        let place = self.place(node);
-        let marker = place.dir.with_file_name(MARKER);
-        if !marker.exists() {
-            system.initialize(&place).with_context(|| format!("prepare {node}"))?;
-            fs::write(marker, "")?;
-        }
-        Ok(())
+impl ReadyProbe for ExternalSystem {
+    fn probe(&self, node: NodeId, output: &dyn Fn() -> String) -> anyhow::Result<()> {
+        self.check_ready(node, output)
     }
+}
 
+impl Cluster {
     fn await_ready(
         &self,
         system: &ExternalSystem,

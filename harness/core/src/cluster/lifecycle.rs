@@ -9,11 +9,33 @@ use anyhow::{Context, anyhow};
 
 use super::Cluster;
 use crate::node_id::NodeId;
+use crate::system::System;
 
-pub(super) trait Lifecycle {
+/// The defaults are those of a node that prints a line when it is ready.
+pub(crate) trait Lifecycle {
     /// Fills the data directories. The disks are not mounted yet.
     fn prepare(&self, _cluster: &Cluster) -> anyhow::Result<()> {
         Ok(())
+    }
+
+    /// Runs the steps that a new node needs before its first start, unless they have run.
+    fn initialize_once(&self, _cluster: &Cluster, _node: NodeId) -> anyhow::Result<()> {
+        Ok(())
+    }
+
+    /// Returns whether `boot` creates something that clients need.
+    fn has_setup(&self) -> bool {
+        false
+    }
+
+    /// Returns the files that a service manager removes from the data directory before it starts a node.
+    fn lock_files(&self) -> &[String] {
+        &[]
+    }
+
+    /// Returns the probe that shows whether a node is ready, if the node prints no line for that.
+    fn ready_probe(&self) -> Option<&dyn ReadyProbe> {
+        None
     }
 
     /// Starts all nodes and waits until they are ready, or until `give_up` returns true.
@@ -36,8 +58,8 @@ pub(super) trait Lifecycle {
         Ok(Vec::new())
     }
 
-    /// Returns the commands of a node's processes, the main one first.
-    fn commands(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<Vec<Command>> {
+    /// Returns the commands of a node's processes, the main one first. `bootstrap` marks a cluster's first start.
+    fn commands(&self, cluster: &Cluster, node: NodeId, _bootstrap: bool) -> anyhow::Result<Vec<Command>> {
         Ok(vec![cluster.system.command(&cluster.place(node))])
     }
 
@@ -74,17 +96,26 @@ pub(super) trait Lifecycle {
     }
 }
 
+/// A request that succeeds once a node is ready.
+pub(crate) trait ReadyProbe {
+    fn probe(&self, node: NodeId, output: &dyn Fn() -> String) -> anyhow::Result<()>;
+}
+
 struct ReadyLine;
 
 impl Lifecycle for ReadyLine {}
 
+/// Adapts a [`System`]. This is the one place that asks a running system what kind it is.
+pub(crate) fn lifecycle_of(system: &dyn System) -> &dyn Lifecycle {
+    match (system.external(), system.maelstrom()) {
+        (Some(system), _) => system,
+        (None, Some(system)) => system,
+        (None, None) => &ReadyLine,
+    }
+}
+
 impl Cluster {
-    /// The one place that asks which adapter a system has.
     pub(super) fn lifecycle(&self) -> &dyn Lifecycle {
-        match (self.system.external(), self.system.maelstrom()) {
-            (Some(system), _) => system,
-            (None, Some(system)) => system,
-            (None, None) => &ReadyLine,
-        }
+        lifecycle_of(&*self.system)
     }
 }

@@ -10,7 +10,7 @@ mod crash;
 mod external;
 mod faults;
 mod freeze;
-mod lifecycle;
+pub(crate) mod lifecycle;
 mod log;
 mod log_files;
 mod process;

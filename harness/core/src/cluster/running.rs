@@ -219,7 +219,9 @@ impl Cluster {
     ) -> anyhow::Result<(i32, mpsc::Receiver<String>)> {
         let slot = self.slot(node)?;
         slot.disk.iter().for_each(Disk::clear_faults);
-        let (commands, non_root) = (self.lifecycle().commands(self, node)?, self.capabilities.non_root);
+        let bootstrap = !self.config.dir.join(super::external::MARKER).exists();
+        let (commands, non_root) =
+            (self.lifecycle().commands(self, node, bootstrap)?, self.capabilities.non_root);
         let pages = commands.iter().filter(|_| self.config.clocks).map(|_| Page::new().map(Arc::new));
         let pages = pages.collect::<anyhow::Result<Vec<_>>>()?;
         let (namespace, lab) = (self.lab.namespace(node), Arc::clone(&self.lab));

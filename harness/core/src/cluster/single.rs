@@ -42,9 +42,7 @@ impl SingleNode {
             clocks: false,
         };
         let cluster = Cluster::prepare(config, lab, system, Arc::new(|| 0))?;
-        if let Some(system) = cluster.system.external() {
-            cluster.initialize_once(system, NODE)?;
-        }
+        cluster.lifecycle().initialize_once(&cluster, NODE)?;
         Ok(SingleNode { cluster, stdout: None })
     }
 
@@ -63,17 +61,14 @@ impl SingleNode {
 
     /// Returns whether a first start has a command of its own.
     pub(crate) fn has_bootstrap_command(&self) -> bool {
-        let place = self.cluster.place(NODE);
-        self.cluster.system.external().is_some_and(|system| {
-            let [first, later] =
-                [true, false].map(|it| format!("{:?}", system.node_commands(&place, it).ok()));
-            first != later
-        })
+        let commands = |bootstrap| self.cluster.lifecycle().commands(&self.cluster, NODE, bootstrap).ok();
+        format!("{:?}", commands(true)) != format!("{:?}", commands(false))
     }
 
     /// Waits for the ready line of a node that prints one. Clients of other nodes have to retry.
     pub(crate) fn await_ready_line(&mut self) -> anyhow::Result<()> {
-        let Some(stdout) = self.stdout.take().filter(|_| self.cluster.system.external().is_none()) else {
+        let Some(stdout) = self.stdout.take().filter(|_| self.cluster.lifecycle().ready_probe().is_none())
+        else {
             return Ok(());
         };
         let address = self.cluster.lifecycle().await_address(&self.cluster, NODE, &stdout)?;
@@ -81,9 +76,9 @@ impl SingleNode {
         Ok(())
     }
 
-    /// Runs the readiness probe of a system file once.
+    /// Runs the readiness probe once.
     pub(crate) fn check_ready(&self) -> anyhow::Result<()> {
-        self.cluster.system.external().map_or(Ok(()), |system| system.check_ready(NODE, || self.output()))
+        self.cluster.lifecycle().ready_probe().map_or(Ok(()), |ready| ready.probe(NODE, &|| self.output()))
     }
 
     /// Returns how the node has crashed, if it has.

@@ -8,6 +8,7 @@ use anyhow::Context;
 
 use super::Config;
 use super::journal::{Journal, JournalWriter};
+use crate::cluster::lifecycle::lifecycle_of;
 use crate::cluster::single::{NODE, SingleNode};
 use crate::lab::disk::image::Image;
 use crate::lab::disk::write_back::WriteBack;
@@ -88,7 +89,7 @@ impl Node {
     }
 
     pub(super) fn without_lock_files(&self, mut image: Image) -> Image {
-        let lock_files = self.system().external().map(|system| system.lock_files()).unwrap_or_default();
+        let lock_files = lifecycle_of(self.system()).lock_files();
         lock_files.iter().for_each(|path| image.remove(Path::new(path)));
         image
     }

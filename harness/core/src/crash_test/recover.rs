@@ -11,6 +11,7 @@ use super::journal::Journal;
 use super::node::{Life, Node};
 use super::oracle::{self, Outcome};
 use super::problem::Problem;
+use crate::cluster::lifecycle::lifecycle_of;
 use crate::lab::disk::image::Image;
 use crate::op::Completion;
 use crate::system::printable;
@@ -65,7 +66,7 @@ impl Restart<'_> {
         let mut life = self.node.mount(self.image.clone(), (&journal, origin), Some(self.timeout))?;
         life.server.spawn(bootstrap)?;
         let recorder = self.history.cut(self.time_ns, &history, origin)?;
-        let has_setup = self.node.system().external().is_some_and(|system| system.has_setup());
+        let has_setup = lifecycle_of(self.node.system()).has_setup();
         let mut outcome = match has_setup && !self.is_booted {
             // What clients need may not exist yet.
             true => self.retry(&life, || Ok(life.server.check_ready().map_err(|it| format!("{it:#}"))))?,

@@ -22,7 +22,6 @@ use super::tester::Tester;
 use crate::lab::disk::call::CallKind;
 use crate::lab::disk::image::Image;
 use crate::rng::{Stream, generator};
-use crate::system::external::ExternalSystem;
 
 /// One correct recovery in this many is crashed again.
 const SECOND_CRASH_ONE_IN: u64 = 4;
@@ -51,15 +50,11 @@ pub(super) struct Search<'a> {
 
 impl<'a> Search<'a> {
     pub(super) fn new(tester: Tester<'a>, recording: Recording) -> anyhow::Result<Search<'a>> {
-        let declared = tester.node.system().external().map(|system| system.summary().faults);
+        let declared = tester.node.system().capabilities();
         let mut search = Search {
             rng: generator(tester.config.settings.seed, Stream::Power),
-            loses_power: declared.is_none_or(|faults| faults.iter().any(|fault| fault == "power")),
-            tears_sectors: tester
-                .node
-                .system()
-                .external()
-                .is_some_and(ExternalSystem::tolerates_torn_sectors),
+            loses_power: declared.tolerates_power_loss,
+            tears_sectors: declared.tolerates_torn_sectors,
             points: VecDeque::new(),
             files: VecDeque::new(),
             syncs: VecDeque::new(),

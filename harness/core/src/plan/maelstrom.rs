@@ -140,20 +140,17 @@ struct Assignments {
     parameters: Parameters,
 }
 
-impl Options {
-    #[doc(hidden)]
-    pub fn is_maelstrom(&self) -> bool {
-        self.system.as_deref() == Some(SYSTEM)
-    }
-}
-
 impl Parameters {
+    /// Returns the parameters of a test, or `None` if its nodes are not Maelstrom's.
+    pub fn of(options: &Options) -> Option<Result<Parameters, SettingsError>> {
+        (options.system.as_deref() == Some(SYSTEM)).then(|| Parameters::read(&options.set))
+    }
+
     /// Parses the assignments of `--set`. Of several to one key, the last counts.
-    #[doc(hidden)]
-    pub fn of(options: &Options) -> Result<Parameters, SettingsError> {
+    pub(crate) fn read(set: &[String]) -> Result<Parameters, SettingsError> {
         let key = |assignment: &str| assignment.split('=').next().map(str::to_owned);
         let mut keys = BTreeSet::new();
-        let last = options.set.iter().rev().filter(|assignment| keys.insert(key(assignment)));
+        let last = set.iter().rev().filter(|assignment| keys.insert(key(assignment)));
         let flags =
             last.filter(|it| !it.ends_with("=false")).map(|it| format!("--{}", it.trim_end_matches("=true")));
         Assignments::try_parse_from(flags).map(|it| it.parameters).or_else(|error| {

@@ -12,7 +12,7 @@ mod lexer;
 pub mod maelstrom;
 mod options;
 mod overrides;
-mod script;
+pub(crate) mod script;
 mod settings;
 mod slot;
 mod swarm;

@@ -10,7 +10,7 @@ use ordeal_history::check::isolation::ConsistencyModel;
 
 use super::lexer::quoted;
 use super::overrides::parse_flag;
-use super::{FaultSet, Overrides, Settings, WorkloadKind};
+use super::{FaultSet, Settings, WorkloadKind};
 use crate::lab::disk::DiskModel;
 
 /// How faults and clients are chosen.
@@ -136,8 +136,12 @@ impl Options {
         self.strategy == Some(Strategy::Aimed)
     }
 
-    #[doc(hidden)]
-    pub fn has_uniform_nemesis(&self) -> bool {
+    /// Whether drawn faults are episodes.
+    pub(crate) fn runs_episodes(&self) -> bool {
+        self.is_aimed() && !self.has_uniform_nemesis()
+    }
+
+    pub(crate) fn has_uniform_nemesis(&self) -> bool {
         self.nemesis == ["uniform"]
     }
 
@@ -159,17 +163,8 @@ impl Options {
         format!("{self}{}", String::from_iter(text.split_inclusive('\n').filter(is_kept)))
     }
 
-    /// Parses the flag `--NAME=VALUE` into whichever of the two types has it.
-    #[doc(hidden)]
-    pub fn read_either(name: &str, value: &str) -> Result<(Overrides, Options), String> {
-        match Options::read(name, value) {
-            Some(options) => Ok((Overrides::default(), options?)),
-            None => Ok((Overrides::read(name, value)?, Options::default())),
-        }
-    }
-
     /// Parses `set NAME VALUE`. Returns `None` if `name` is not one of these options.
-    pub(super) fn read(name: &str, value: &str) -> Option<Result<Options, String>> {
+    pub(crate) fn read(name: &str, value: &str) -> Option<Result<Options, String>> {
         if name == "faults" {
             let faults = value.parse::<FaultSet>().map_err(|error| error.to_string());
             return Some(faults.map(|faults| Options { episode_faults: Some(faults), ..Options::default() }));

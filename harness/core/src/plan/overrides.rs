@@ -137,7 +137,7 @@ impl Overrides {
     }
 
     /// Parses `set NAME VALUE`.
-    pub(super) fn read(name: &str, value: &str) -> Result<Overrides, String> {
+    pub(crate) fn read(name: &str, value: &str) -> Result<Overrides, String> {
         parse_flag::<Line>(name, value).map(|line| line.overrides)
     }
 }

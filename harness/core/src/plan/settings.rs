@@ -115,7 +115,7 @@ impl WorkloadKind {
 
     /// Whether it is one of Maelstrom's workloads.
     #[doc(hidden)]
-    pub fn is_maelstrom(self) -> bool {
+    pub fn is_of_maelstrom(self) -> bool {
         use WorkloadKind::{Append, Bank, Cas, ListAppend, Mixed, Register};
         !matches!(self, Register | Append | Cas | Bank | Mixed | ListAppend)
     }
@@ -128,7 +128,7 @@ impl WorkloadKind {
 
     /// Whether it is checked for linearizability.
     pub(crate) fn is_linearizable(self) -> bool {
-        self == Self::LinKv || !(self.is_maelstrom() || self.has_isolation_levels())
+        self == Self::LinKv || !(self.is_of_maelstrom() || self.has_isolation_levels())
     }
 }
 
@@ -158,7 +158,7 @@ impl Settings {
     /// # Errors
     /// The first invalid value, with its limits.
     pub fn check(&self) -> Result<(), SettingsError> {
-        let (nodes_max, clients_max, keys_min) = match self.workload.is_maelstrom() {
+        let (nodes_max, clients_max, keys_min) = match self.workload.is_of_maelstrom() {
             true => (MAELSTROM_NODES_MAX, MAELSTROM_CLIENTS_MAX, 1),
             false => (NODES_MAX, CLIENTS_MAX, self.clients.div_ceil(CLIENTS_PER_KEY_MAX)),
         };

@@ -82,7 +82,8 @@ pub(super) fn diagram(page: &mut String, summary: &Summary, history: &History, a
 
 /// Writes a link to the stderr of each node.
 pub(super) fn logs(page: &mut String, dir: &RunDir, count: u32) {
-    let nodes = dir.read_options().ok().and_then(|options| Parameters::of(&options).ok()?.nodes(count).ok());
+    let nodes =
+        dir.read_options().ok().and_then(|options| Parameters::read(&options.set).ok()?.nodes(count).ok());
     let links =
         nodes.iter().flatten().map(|(id, name)| format!("<a href=\"nodes/{id}/log\">{}</a>", cell(name)));
     let _ = writeln!(

@@ -18,6 +18,7 @@ mod record;
 mod recovery;
 #[doc(hidden)]
 pub mod session;
+pub(crate) mod transport;
 
 // Paths of the first release.
 #[doc(hidden)]
@@ -38,10 +39,11 @@ use anyhow::Context;
 use ordeal_history::Budget;
 
 use crate::artifacts::{Coverage, Requirement, Summary};
-use crate::lab::{Choice, LabKind, NetChoice};
+use crate::lab::{Choice, NetChoice};
 use crate::latch::Latch;
 use crate::plan::{FaultKind, LeftOut, Options, PLAN_VERSION, Plan, PlannedFault, Settings, draw};
-use crate::system::{System, printable};
+use crate::spec::{Checks, Target, TestSpec};
+use crate::system::System;
 use crate::verdict::RunFacts;
 use crate::verdict::weak::Expected;
 use crate::workload::registry::{self, Entry};
@@ -52,6 +54,7 @@ use interrupt::Interrupt;
 use monitor::Monitor;
 use progress::Screen;
 use session::Session;
+use transport::Transport;
 
 // Names of the first release.
 #[doc(hidden)]
@@ -101,8 +104,8 @@ impl RunConfig {
 /// The driver of a session that follows a plan.
 struct Run<'a> {
     session: Session<'a>,
-    config: &'a RunConfig,
-    options: &'a Options,
+    spec: &'a TestSpec,
+    transport: Box<dyn Transport>,
     choice: Choice,
     /// The workload, and those that run beside it.
     workloads: Vec<Entry>,
@@ -118,47 +121,38 @@ struct Run<'a> {
 /// # Errors
 /// If the run cannot start. Later errors are in the summary.
 pub fn execute_in(config: &RunConfig, choice: Choice, system: Arc<dyn System>) -> anyhow::Result<Summary> {
-    execute_here(config, &Options::default(), choice, system, &Screen::new())
+    execute_here(&TestSpec::of(Arc::new(system), config, &Options::default()), choice, &Screen::new())
 }
 
 #[doc(hidden)]
-pub fn execute_here(
-    config: &RunConfig,
-    options: &Options,
-    choice: Choice,
-    system: Arc<dyn System>,
-    screen: &Screen,
-) -> anyhow::Result<Summary> {
-    check_changes(config, system.as_ref())?;
+pub fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> anyhow::Result<Summary> {
+    let (TestSpec { plan, options, environment, .. }, settings) = (spec, spec.settings());
+    let Checks { budget, require_ops, require, .. } = &spec.checks;
+    let Target { system, transport } = spec.adapter.open(spec)?;
+    check_changes(settings, system.as_ref())?;
     let capabilities = system.capabilities();
-    nemesis::episodes::validate(
-        config.written.as_deref().unwrap_or_default(),
-        &config.settings,
-        &capabilities.actions,
-    )?;
-    let workload = registry::find(&options.workload_name(&config.settings), &capabilities)?;
+    nemesis::episodes::validate(&plan.faults, settings, &capabilities.actions)?;
+    let workload = registry::find(&options.workload_name(settings), &capabilities)?;
     let workloads = [vec![workload.clone()], workload.companions(&capabilities.features)].concat();
-    screen.say(&first_line(&choice, config, system.as_ref()));
-    let warning = memory::free_bytes().and_then(|free| memory::low_memory_warning(&config.settings, free));
-    warning.iter().for_each(|warning| screen.say(warning));
     let stop = Arc::new(Latch::new());
     let interrupt = Interrupt::watch(Arc::clone(&stop)).context("watch for signals")?;
     let session =
-        Session::create(&config.store, config.plan(), &workloads, system, screen, &interrupt, &stop)?;
-    session.dir.write_requirements(&config.require)?;
-    let (seed, path) = (config.settings.seed, session.dir.path().display());
-    screen.say(&format!("seed {seed} (--seed {seed} repeats the plan), run {path}"));
-    if !options.set.is_empty() && session.system.router().is_none() {
-        screen.say(&printable(&format!("parameters: {}", options.set.join(", "))));
-    }
+        Session::create(&environment.store, plan.clone(), &workloads, system, screen, &interrupt, &stop)?;
+    session.dir.write_requirements(require)?;
+    let (seed, path) = (settings.seed, session.dir.path().display());
+    let kinds = Vec::from_iter(settings.faults.iter().map(FaultKind::to_string)).join(", ");
+    let run = format!("seed {seed} (--seed {seed} repeats the plan), run {path}");
+    let lines = transport.introduce(spec, &choice, if kinds.is_empty() { "none" } else { &kinds }, run);
+    let warning = memory::free_bytes().and_then(|free| memory::low_memory_warning(settings, free));
+    lines.iter().chain(&warning).for_each(|line| screen.say(line));
     if options.auto_time {
         let (count, minutes) = (session.plan.faults.len(), Options::AUTO_TIME_MAX.as_secs() / 60);
         screen.say(&format!("time: until {count} episodes have run, at most {minutes} minutes"));
     }
     let run = Run {
         session,
-        config,
-        options,
+        spec,
+        transport,
         choice,
         workloads,
         monitor: Monitor::default(),
@@ -170,7 +164,7 @@ pub fn execute_here(
     let mut facts = RunFacts {
         lab: Some(run.choice.kind),
         lab_reason: run.choice.why.clone(),
-        require_ops: config.require_ops,
+        require_ops: *require_ops,
         ..RunFacts::default()
     };
     run.session.report_error(run.perform(&mut facts.course));
@@ -182,18 +176,18 @@ pub fn execute_here(
             .map(|planned| planned.fault.kind())
             .chain(nemesis::episodes::kinds(faults))
             .collect(),
-        fails_over: capabilities.fails_over && config.settings.nodes >= 3,
+        fails_over: capabilities.fails_over && settings.nodes >= 3,
         is_time_auto: options.auto_time,
         is_required: options.require_coverage == Some(true),
     };
-    let summary = run.session.conclude(facts, Some((run.coverage().clone(), expected)), &config.budget)?;
+    let summary = run.session.conclude(facts, Some((run.coverage().clone(), expected)), budget)?;
     screen.clear();
     Ok(summary)
 }
 
 /// Refuses admin faults if the system under test has no admin API.
-fn check_changes(config: &RunConfig, system: &dyn System) -> anyhow::Result<()> {
-    let change = config.settings.faults.iter().find(|kind| kind.is_change());
+fn check_changes(settings: &Settings, system: &dyn System) -> anyhow::Result<()> {
+    let change = settings.faults.iter().find(|kind| kind.is_change());
     match (change, system.steward()) {
         (Some(kind), None) => anyhow::bail!(
             "fault `{kind}` is unavailable: {} has no API for membership changes or leadership transfer\n\
@@ -202,27 +196,6 @@ fn check_changes(config: &RunConfig, system: &dyn System) -> anyhow::Result<()> 
         ),
         (Some(_), Some(_)) | (None, _) => Ok(()),
     }
-}
-
-/// Describes the network backend and why it was chosen, the faults, and the kinds that are left out.
-fn first_line(choice: &Choice, config: &RunConfig, system: &dyn System) -> String {
-    let kind = match choice.kind {
-        LabKind::Kernel => "kernel",
-        LabKind::Proxy => "proxy",
-    };
-    let names: Vec<String> = config.settings.faults.iter().map(FaultKind::to_string).collect();
-    let faults = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-    if system.router().is_some() {
-        let Settings { workload, nodes, clients, .. } = config.settings;
-        return format!("workload {workload}; nodes: {nodes}; clients: {clients}; faults: {faults}");
-    }
-    let left_out: Vec<String> =
-        config.left_out.iter().map(|(kind, reason)| format!("{kind} ({reason})")).collect();
-    let left_out = match left_out.is_empty() {
-        true => String::new(),
-        false => format!("; left out: {}", left_out.join(", ")),
-    };
-    format!("network: {kind} ({}); faults: {faults}{left_out}", choice.why)
 }
 
 impl Run<'_> {

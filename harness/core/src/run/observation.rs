@@ -23,10 +23,10 @@ impl Run<'_> {
         // The name without the version, so that the memory outlasts an upgrade.
         let name = self.session.system.name();
         let name = name.split(" (").next().unwrap_or_default();
-        if let Some(path) = &self.options.memory {
+        if let Some(path) = &self.spec.options.memory {
             cluster.hub.remember(Memories::read(path)?.systems.remove(name).unwrap_or_default());
         }
-        if let Some(model) = self.options.disk_model {
+        if let Some(model) = self.spec.options.disk_model {
             cluster.disks().for_each(|disk| disk.set_model(model));
         }
         let connections = self.watch_connections(cluster)?;
@@ -37,15 +37,17 @@ impl Run<'_> {
         let stored = self
             .cover(cluster, &own)
             .and_then(|()| Ok(self.session.dir.write_observations(&cluster.hub.take_journal())?));
-        let remembered = self.options.memory.iter().try_for_each(|path| {
+        let remembered = self.spec.options.memory.iter().try_for_each(|path| {
             Memories::update(path, |memories| memories.systems.entry(name.to_owned()).or_default().add(&own))
         });
         result.and(stored).and(remembered)
     }
 
     fn watch_connections(&self, cluster: &Cluster) -> anyhow::Result<Option<ConnectionWatch>> {
-        let has_links = self.choice.kind == LabKind::Kernel && self.session.system.router().is_none();
-        if !has_links || cluster.nodes().len() < 2 || self.session.plan.faults.is_empty() {
+        if self.choice.kind != LabKind::Kernel
+            || cluster.nodes().len() < 2
+            || self.session.plan.faults.is_empty()
+        {
             return Ok(None);
         }
         let hub = Arc::clone(&cluster.hub);

@@ -4,7 +4,6 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, PoisonError};
 use std::time::{Duration, Instant};
 
-use anyhow::Context;
 use ordeal_history::Recorder;
 
 use super::Run;
@@ -14,11 +13,9 @@ use super::nemesis::schedule::heal;
 use crate::artifacts::{Event, spans};
 use crate::cluster::Cluster;
 use crate::exit::Cause;
-use crate::lab::router::Router;
-use crate::lab::{self, Keep, Lab};
 use crate::latch::Latch;
 use crate::node_id::NodeId;
-use crate::plan::{FaultKind, seconds};
+use crate::plan::seconds;
 use crate::system::NodeView;
 use crate::verdict::RunStats;
 use crate::workload::registry::Entry;
@@ -40,17 +37,9 @@ const PROBE_PAUSE: Duration = Duration::from_millis(20);
 impl Run<'_> {
     /// Starts the cluster, runs clients and faults, heals, reads every key, and stops.
     pub(super) fn perform(&self, stats: &mut RunStats) -> anyhow::Result<()> {
-        if let Some(router) = self.session.system.router() {
-            return self.perform_routed(router, stats);
-        }
-        let settings = &self.config.settings;
-        let nodes: Vec<NodeId> = settings.node_ids().into_iter().chain(self.session.spare()).collect();
-        let lab = lab::open(self.choice.kind, &nodes).context("set up the network")?;
-        let pcap = self.config.pcap || self.session.plan.counts_messages();
-        if pcap || settings.faults.contains(&FaultKind::Packets) {
-            lab.keep(&Keep { dir: self.session.dir.path().to_owned(), origin: self.session.origin, pcap })?;
-        }
-        self.session.with_cluster(lab, |cluster| {
+        let lab = self.transport.open(self.spec, &self.session, &self.choice)?;
+        let nodes = self.spec.adapter.nodes(self.spec.settings())?;
+        let result = self.session.with_cluster(nodes, lab, |cluster| {
             let result = self.observed(cluster, || self.drive(cluster, stats));
             self.coverage().snapshots_installed =
                 super::monitor::snapshots_installed(cluster, &cluster.all_nodes());
@@ -60,23 +49,8 @@ impl Run<'_> {
                 .into_iter()
                 .for_each(|description| self.session.report(Cause::NotLinearizable, description));
             result
-        })
-    }
-
-    /// The same on the system's own router, which also counts messages.
-    fn perform_routed(&self, router: &Arc<Router>, stats: &mut RunStats) -> anyhow::Result<()> {
-        let session = &self.session;
-        router.keep(&Keep { dir: session.dir.path().to_owned(), origin: session.origin, pcap: false })?;
-        let aliases = router.nodes().iter().filter(|(id, name)| id.to_string() != *name);
-        let aliases = Vec::from_iter(aliases.map(|(id, name)| format!("{name} is {id}")));
-        if !aliases.is_empty() {
-            session.screen.say(&format!("in faults and file names, {}", aliases.join(", ")));
-        }
-        let result = session.with_cluster(Arc::clone(router) as Arc<dyn Lab>, |cluster| {
-            self.observed(cluster, || self.drive(cluster, stats))
         });
-        let written = router.counts().and_then(|counts| Ok(session.dir.write_network_counts(&counts)?));
-        result.and(written)
+        result.and(self.transport.close(&self.session))
     }
 
     /// Final reads of an untouched cluster would pass, so a run that tested nothing must not be called valid.
@@ -90,7 +64,7 @@ impl Run<'_> {
         }
         let is_effect = |event: &Event| matches!(event, Event::FaultBegan { .. } | Event::Stopped { .. });
         let sent = completed + failed + unknown;
-        if is_starved(completed, sent, self.options.is_aimed()) {
+        if is_starved(completed, sent, self.spec.options.is_aimed()) {
             session.report(
                 Cause::Undecided,
                 format!("only {completed} of {sent} operations completed; try a longer --op-timeout"),
@@ -107,12 +81,12 @@ impl Run<'_> {
     }
 
     pub(super) fn time(&self) -> Duration {
-        Duration::from_millis(self.config.settings.time_ms)
+        Duration::from_millis(self.spec.settings().time_ms)
     }
 
     /// Returns the time of which episodes take their shares.
     pub(super) fn time_scale(&self) -> Duration {
-        if self.options.auto_time { AUTO_TIME_SCALE } else { self.time() }
+        if self.spec.options.auto_time { AUTO_TIME_SCALE } else { self.time() }
     }
 
     fn drive(&self, cluster: &Cluster, stats: &mut RunStats) -> anyhow::Result<()> {
@@ -139,12 +113,13 @@ impl Run<'_> {
         let checker = self.online_checker();
         let parts = self.parts(cluster)?;
         self.poll_status(cluster);
-        let load = Box::new(Load::start(parts)?);
+        let load =
+            Box::new(Load::start(parts, &|part, is_aimed| self.transport.start_clients(part, is_aimed))?);
         let watched = self.with_online_checker(cluster, checker, || self.under_load(cluster, &load));
         // Clients are stopped and the cluster is healed even after an error.
         let tally = Arc::clone(load.tally());
         let stopped = load.stop(&is_over);
-        if stopped.is_ok() && session.check_clients().is_ok() && (probes || self.options.is_aimed()) {
+        if stopped.is_ok() && session.check_clients().is_ok() && (probes || self.spec.options.is_aimed()) {
             session.report_error(self.require_progress(tally.counts()));
         }
         self.heal(cluster)?;
@@ -231,14 +206,20 @@ impl Run<'_> {
     fn parts(&self, cluster: &Cluster) -> anyhow::Result<Vec<Part>> {
         let session = &self.session;
         let part = |(at, entry): (usize, &Entry)| {
-            let (mut settings, mut recorder) = (self.config.settings.clone(), Arc::clone(&session.recorder));
+            let (mut settings, mut recorder) = (self.spec.settings().clone(), Arc::clone(&session.recorder));
             if at > 0 {
                 let path = session.dir.companion_history(entry.workload().name());
                 settings = Part::companion_settings(&settings);
                 recorder = Arc::new(Recorder::create_empty(&path, session.origin)?);
             }
             let files = (recorder, &*session.dir.nodes());
-            Part::new(entry.clone(), (&settings, self.options), &session.system, cluster.members(), files)
+            Part::new(
+                entry.clone(),
+                (&settings, &self.spec.options),
+                &session.system,
+                cluster.members(),
+                files,
+            )
         };
         self.workloads.iter().enumerate().map(part).collect()
     }
@@ -300,7 +281,8 @@ impl Run<'_> {
                 self.session.events.write(&Event::Interrupted { at_ns: self.session.now_ns() })?;
             }
             // A late schedule runs to its end, with the clients still active.
-            let over = (self.options.auto_time || start.elapsed() >= self.time()) && faults_over.is_set();
+            let over =
+                (self.spec.options.auto_time || start.elapsed() >= self.time()) && faults_over.is_set();
             if stopped || over {
                 return Ok(());
             }
@@ -318,7 +300,7 @@ impl Run<'_> {
     fn progress_line(&self, elapsed: Duration, clients: &dyn Clients) -> String {
         let (ok, failed, unknown) = clients.tally().counts();
         let (elapsed, time) = (seconds(millis(elapsed) / 100 * 100), seconds(millis(self.time())));
-        let position = match self.options.auto_time {
+        let position = match self.spec.options.auto_time {
             true => {
                 let (done, all) = (self.coverage().episodes.len(), self.session.plan.faults.len());
                 format!("{elapsed}, episode {} of {all}", all.min(done + 1))

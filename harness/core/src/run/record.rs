@@ -2,19 +2,9 @@
 
 use std::time::Duration;
 
-use super::{Run, RunConfig};
+use super::Run;
 use crate::artifacts::{Event, StoreError};
-use crate::plan::{Fault, Overrides, PlannedFault, Script, TIME_MS_MIN, has_episodes};
-
-impl RunConfig {
-    /// The settings as `set` lines, including the node's binary and arguments.
-    #[doc(hidden)]
-    pub fn overrides(&self) -> Overrides {
-        let own = crate::lab::sandbox::host::ordeal_executable().ok();
-        let node_bin = Some(self.node_bin.clone()).filter(|node_bin| own.as_ref() != Some(node_bin));
-        Overrides { node_bin, node_args: self.node_args.clone(), ..Overrides::of(&self.settings) }
-    }
-}
+use crate::plan::{Fault, PlannedFault, Script, TIME_MS_MIN, has_episodes};
 
 impl Run<'_> {
     pub(super) fn write_planned(&self) -> Result<(), StoreError> {
@@ -47,6 +37,7 @@ impl Run<'_> {
         faults.sort_by_key(|planned| planned.at_ms);
         // From here on, the run is one of the length that it turned out to have.
         let time_ms = self
+            .spec
             .options
             .auto_time
             .then(|| faults.iter().map(PlannedFault::until_ms).fold(TIME_MS_MIN, u64::max));
@@ -64,7 +55,7 @@ impl Run<'_> {
         time_ms: Option<u64>,
         comment: &str,
     ) -> Result<(), StoreError> {
-        let (mut overrides, mut options) = (self.config.overrides(), self.options.clone());
+        let (mut overrides, mut options) = (self.spec.overrides(), self.spec.options.clone());
         if let Some(time_ms) = time_ms {
             (overrides.time, options.auto_time) = (Some(Duration::from_millis(time_ms)), false);
         }

@@ -101,14 +101,14 @@ impl<'a> Session<'a> {
     #[doc(hidden)]
     pub fn with_cluster(
         &self,
+        nodes: Vec<NodeId>,
         lab: Arc<dyn Lab>,
         drive: impl FnOnce(&Cluster) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         self.phase("start")?;
         let (settings, origin) = (&self.plan.settings, self.origin);
-        let routed = self.system.router().map(|router| router.nodes());
         let config = ClusterConfig {
-            nodes: routed.map_or_else(|| settings.node_ids(), |it| it.iter().map(|(id, _)| *id).collect()),
+            nodes,
             spares: Vec::from_iter(self.spare()),
             dir: self.dir.nodes(),
             ready_timeout: self.system.capabilities().start_timeout,

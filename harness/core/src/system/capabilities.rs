@@ -60,6 +60,10 @@ pub struct Capabilities {
     pub non_root: bool,
     /// The guarantees that it expects of its file system.
     pub disk_model: DiskModel,
+    /// Whether it keeps acknowledged data through a power loss.
+    pub tolerates_power_loss: bool,
+    /// Whether it also does so if a sector is written only in part.
+    pub tolerates_torn_sectors: bool,
     /// Whether it survives bit flips that pass TCP's checksum.
     pub tolerates_corrupt_packets: bool,
     /// Whether a schedule may change the rate of its monotonic clock, or make that clock leap.
@@ -71,8 +75,12 @@ pub struct Capabilities {
     /// Whether a node checks its files before it acts on them. Otherwise a corrupted node may fail at any time,
     /// and its files are never restored.
     pub detects_corruption: bool,
+    /// Whether a node on a copied directory refuses the handshake of the built-in store's protocol.
+    pub quarantines_copies: bool,
     /// How long a node may take to exit after SIGTERM.
     pub stop_timeout: Duration,
+    /// Whether its status says which node leads.
+    pub reports_leader: bool,
     /// Whether another node takes over from a leader that has failed.
     pub fails_over: bool,
     /// Whether a node with a new address can join. Otherwise a membership change removes a node, and adds it
@@ -98,12 +106,16 @@ impl Default for Capabilities {
             forks: false,
             non_root: false,
             disk_model: DiskModel::Strict,
+            tolerates_power_loss: true,
+            tolerates_torn_sectors: false,
             tolerates_corrupt_packets: true,
             allows_clock_drift: true,
             polls_clock: true,
             survives_descriptor_limit: true,
             detects_corruption: true,
+            quarantines_copies: false,
             stop_timeout: Duration::from_secs(5),
+            reports_leader: true,
             fails_over: true,
             admits_spares: true,
             actions: Vec::new(),

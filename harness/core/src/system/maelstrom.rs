@@ -29,18 +29,16 @@ pub struct MaelstromSystem {
     args: Vec<String>,
     /// The neighbours of each node, which the broadcast workload sends after `init`.
     topology: Option<Value>,
-    recovery_time: Duration,
-    fails_over: bool,
+    capabilities: Capabilities,
     pub(crate) router: Arc<Router>,
 }
 
 impl MaelstromSystem {
-    #[doc(hidden)]
-    pub fn new(
+    pub(crate) fn new(
         bin: PathBuf,
         args: Vec<String>,
         topology: Option<Value>,
-        recovery_time: Duration,
+        capabilities: Capabilities,
         config: RouterConfig,
     ) -> anyhow::Result<MaelstromSystem> {
         check_executable(&bin).with_context(|| format!("start {}", config.nodes[0].1))?;
@@ -50,13 +48,14 @@ impl MaelstromSystem {
         ensure!(needed <= hard, "the nodes need {needed} file descriptors\nhint: raise `ulimit -Hn`");
         setrlimit(Resource::RLIMIT_NOFILE, soft.max(needed), hard)?;
         let router = Arc::new(Router::start(config)?);
-        Ok(MaelstromSystem { bin, args, topology, recovery_time, fails_over: true, router })
+        Ok(MaelstromSystem { bin, args, topology, capabilities, router })
     }
 
     /// Declares whether the nodes have a leader that another one can replace.
     #[must_use]
-    pub fn failing_over(self, fails_over: bool) -> MaelstromSystem {
-        MaelstromSystem { fails_over, ..self }
+    pub fn failing_over(mut self, fails_over: bool) -> MaelstromSystem {
+        self.capabilities.fails_over = fails_over;
+        self
     }
 
     /// Starts nodes with `spawn` and initializes them. `check` returns an error if waiting for a node is
@@ -130,22 +129,11 @@ impl System for MaelstromSystem {
     }
 
     fn capabilities(&self) -> Capabilities {
-        Capabilities {
-            takes_probe_writes: false,
-            recovers: false,
-            fails_over: self.fails_over,
-            recovery_time: self.recovery_time,
-            tolerates_corrupt_packets: false,
-            ..Capabilities::default()
-        }
+        self.capabilities.clone()
     }
 
     fn check_protocol(&self) -> anyhow::Result<()> {
         self.router.check()
-    }
-
-    fn router(&self) -> Option<&Arc<Router>> {
-        Some(&self.router)
     }
 
     fn maelstrom(&self) -> Option<&MaelstromSystem> {

@@ -15,7 +15,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::Arc;
 use std::time::Duration;
 
 use ordeal_client::wire::{AdminChange, CommandId, Configuration, Decision, MoveStage, NodeId, ReadLevel};
@@ -28,7 +27,6 @@ pub use external::ExternalSystem;
 pub use maelstrom::MaelstromSystem;
 pub use signals::FatalSignal;
 
-use crate::lab::router::Router;
 use crate::op::Client;
 
 // Names of the first release.
@@ -107,12 +105,6 @@ pub trait System: Send + Sync {
     /// The first such error.
     fn check_protocol(&self) -> anyhow::Result<()> {
         Ok(())
-    }
-
-    /// Returns the router that carries all messages, if the nodes have no sockets.
-    #[doc(hidden)]
-    fn router(&self) -> Option<&Arc<Router>> {
-        None
     }
 
     /// Text that a node logs once for every snapshot that it installs from a peer.

@@ -8,10 +8,10 @@ use ordeal_history::display::{Row, printable, shortened};
 use ordeal_history::models::ModelKind;
 use ordeal_history::{Budget, Counts, Verdict};
 
+use super::rules::Rules;
 use crate::artifacts::workload::{HistoryRecord, OwnResult, WORKLOAD_VERSION, WorkloadRecord};
 use crate::artifacts::{Event, RunDir};
 use crate::op::Completion;
-use crate::plan::maelstrom::Parameters;
 use crate::system::Capabilities;
 use crate::workload::Recording;
 use crate::workload::registry::{self, Entry};
@@ -56,11 +56,7 @@ pub fn record(dir: &RunDir) -> anyhow::Result<WorkloadRecord> {
 /// Returns the histories of a run, that of its own workload first.
 pub fn of_run(dir: &RunDir, budget: &Budget) -> anyhow::Result<Vec<RunHistory>> {
     let options = dir.read_options()?;
-    let strictness = match dir.is_routed() {
-        true if Parameters::of(&options)?.strict => Strictness::Strict,
-        true => Strictness::Maelstrom,
-        false => Strictness::Standard,
-    };
+    let strictness = Rules::of(&options)?.strictness;
     let final_from_ns = final_from_ns(dir);
     let history = |(at, record): (usize, HistoryRecord)| {
         let (mut path, mut models) = (dir.history(), options.consistency_models.clone());

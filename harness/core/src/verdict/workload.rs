@@ -17,7 +17,7 @@ use super::histories::{self, RunHistory};
 use super::history_check::{HistoryCheck, check_history};
 use super::impact::Impact;
 use super::kind_counts::{KindCounts, counts_of_analysis, counts_of_report};
-use super::maelstrom;
+use super::rules::{Rules, measure};
 use crate::artifacts::workload::{CheckRecord, OwnResult, WorkloadRecord};
 use crate::artifacts::{AnomalyRecord, FaultSpan, Results, RunDir, Summary};
 use crate::exit::{Cause, explain};
@@ -111,16 +111,16 @@ pub(super) fn check_run(
     };
     let mut check = check_one(&all[0], own.clone().unwrap_or_default(), spans, progress)?;
     (check.result.own, check.error) = (own.clone().unwrap_or_default(), own.err());
-    if dir.is_routed() {
-        check.results =
-            Some(maelstrom::measure(dir, &all[0].rows()?, check.set.as_ref(), &mut check.causes)?);
+    let rules = Rules::of(&dir.read_options()?)?;
+    if let Some(required) = rules.availability {
+        check.results = Some(measure(dir, required, &all[0].rows()?, check.set.as_ref(), &mut check.causes));
     }
     if check.checked.report.verdict == Verdict::Valid && !all[0].record.key_value {
         // A system that refuses every request of some kind would otherwise pass. A queue that pops has no `ack`.
         let description = all[0].recording.never_succeeded(&["ack"])?;
         check.causes.extend(description.map(|description| (Cause::Undecided, printable(&description))));
     }
-    if !dir.is_routed() {
+    if rules.reads_every_node {
         check.checked.warnings.extend(unread_nodes(dir, &check.checked.history)?);
     }
     for (at, history) in all.iter().enumerate().skip(1).filter(|(_, it)| !it.recording.is_empty()) {

@@ -8,7 +8,6 @@ use anyhow::{Context as _, bail, ensure};
 use ordeal_history::check::isolation::ConsistencyModel;
 use ordeal_history::{Budget, Header, Recorder, Verdict};
 
-use super::maelstrom::MaelstromClients;
 use super::part::Part;
 use super::registry::Entry;
 use super::{Clients, Members, Observers, Recording, Stopped, Tally, Workers};
@@ -23,13 +22,14 @@ const TRIAL_TIME_MAX: Duration = Duration::from_secs(15);
 pub(crate) struct Load(Vec<Box<dyn Clients>>);
 
 impl Load {
-    pub(crate) fn start(parts: Vec<Part>) -> anyhow::Result<Load> {
-        let start = |(at, part): (usize, Part)| -> anyhow::Result<Box<dyn Clients>> {
+    /// `start` starts the clients of one part, pinned to nodes if its second argument is true.
+    pub(crate) fn start(
+        parts: Vec<Part>,
+        start: &dyn Fn(Part, bool) -> anyhow::Result<Box<dyn Clients>>,
+    ) -> anyhow::Result<Load> {
+        let start = |(at, part): (usize, Part)| {
             let is_aimed = at == 0 && part.setup.options.is_aimed();
-            Ok(match part.system.router().cloned() {
-                Some(router) => Box::new(MaelstromClients::start(part, router)?),
-                None => Box::new(Workers::start_part(part, is_aimed)?),
-            })
+            start(part, is_aimed)
         };
         Ok(Load(parts.into_iter().enumerate().map(start).collect::<anyhow::Result<_>>()?))
     }

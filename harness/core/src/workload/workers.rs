@@ -130,7 +130,7 @@ impl Workers {
     }
 
     /// Starts the workers of a workload, with the roles of the aimed strategy if `is_aimed`.
-    pub(super) fn start_part(part: Part, is_aimed: bool) -> anyhow::Result<Workers> {
+    pub(crate) fn start_part(part: Part, is_aimed: bool) -> anyhow::Result<Workers> {
         let (nodes, count) = (Vec::from_iter(part.members.keys().copied()), part.setup.settings.clients);
         let role = |number: u32| {
             let pinned = (number - number.div_ceil(3)) as usize;

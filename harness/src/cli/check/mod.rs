@@ -11,6 +11,7 @@ use std::process::Command;
 use std::time::Instant;
 
 use clap::Args;
+use ordeal_harness_core::spec::check_measurable;
 use ordeal_history::check::isolation::IsolationReport;
 use ordeal_history::check::{self, Analysis};
 use ordeal_history::display::printable;
@@ -20,7 +21,6 @@ use serde::Serialize;
 use self::total::Total;
 use super::input::{HistoryArgs, Subject, warn};
 use super::output::{print, print_json};
-use super::run::check_measurable;
 use super::{CommandResult, Failure};
 use crate::artifacts::{
     AnomalyRecord, Availability, Diagnosis, Event, Requirement, RunDir, RunState, RunVerdict, Store,
@@ -472,7 +472,7 @@ fn require(stored: &mut Option<Stored>, requirements: &[Requirement], what: &str
         );
         return Err(Failure { cause: Cause::Usage, error });
     };
-    check_measurable(requirements, &stored.kinds)?;
+    check_measurable(requirements, &stored.kinds).map_err(Failure::of(Cause::Usage))?;
     stored.requirements.extend(requirements);
     Ok(())
 }

@@ -11,8 +11,8 @@ use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
 use tempfile::TempDir;
 
-#[doc(hidden)]
-pub use crate::node_id::NodeId;
+use super::OrdealSystem;
+use crate::node_id::NodeId;
 
 /// A directory with `NAME.pem` and `NAME-key.pem` for `ca`, `client` and each node.
 #[derive(Debug)]
@@ -24,6 +24,12 @@ pub struct Certificates {
 }
 
 impl Certificates {
+    /// Makes the nodes of a system and this process's clients use TLS.
+    pub fn secure(self, system: OrdealSystem) -> anyhow::Result<OrdealSystem> {
+        self.of_client().install()?;
+        Ok(OrdealSystem { certificates: Some(std::sync::Arc::new(self)), ..system })
+    }
+
     /// Uses the certificates in `dir`, or generates them if it does not exist. They never expire.
     #[doc(hidden)]
     pub fn open(dir: &Path, nodes: &[NodeId]) -> anyhow::Result<Certificates> {

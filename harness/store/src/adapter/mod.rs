@@ -4,9 +4,10 @@ pub(super) mod admin;
 #[doc(hidden)]
 pub mod certificates;
 pub(super) mod load;
-mod streams;
 #[doc(hidden)]
-pub mod tuning;
+pub mod spec;
+mod streams;
+mod tuning;
 pub(super) mod txn;
 
 use std::collections::BTreeMap;
@@ -62,20 +63,6 @@ impl OrdealSystem {
     #[must_use]
     pub fn new(options: OrdealOptions) -> Self {
         OrdealSystem { options, old: Arc::default(), certificates: None }
-    }
-
-    /// Makes the nodes and this process's clients use TLS.
-    #[doc(hidden)]
-    pub fn with_tls(self, certificates: Certificates) -> anyhow::Result<Self> {
-        certificates.of_client().install()?;
-        Ok(OrdealSystem { certificates: Some(Arc::new(certificates)), ..self })
-    }
-
-    /// Starts `nodes` from an older executable, if there is one, until each is upgraded.
-    #[doc(hidden)]
-    pub fn upgrading(self, from: Option<&Path>, nodes: Vec<NodeId>) -> Self {
-        self.old().extend(nodes.into_iter().filter_map(|node| Some((node, from?.to_owned()))));
-        self
     }
 
     fn old(&self) -> MutexGuard<'_, BTreeMap<NodeId, PathBuf>> {
@@ -179,9 +166,7 @@ impl System for OrdealSystem {
     }
 
     fn capabilities(&self) -> Capabilities {
-        let mut capabilities = Capabilities::default();
-        capabilities.features = Feature::ALL.into();
-        capabilities
+        capabilities()
     }
 
     fn snapshot_marker(&self) -> Option<&str> {
@@ -301,6 +286,13 @@ impl OrdealSystem {
         config.dial = contact.members.clone();
         Client::new(config).map_err(|error| error.to_string())
     }
+}
+
+fn capabilities() -> Capabilities {
+    let mut capabilities = Capabilities::default();
+    capabilities.features = Feature::ALL.into();
+    capabilities.quarantines_copies = true;
+    capabilities
 }
 
 /// A quarter of the deadline, so that a dead node costs one attempt in four. Capped at half a second, which

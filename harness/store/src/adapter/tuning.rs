@@ -22,8 +22,7 @@ const NEWER_CHOICES: &[&[&str]] = &[
 ];
 
 /// Draws node arguments. A row is skipped if the user has `given` one of its flags.
-#[doc(hidden)]
-pub fn draw(rng: &mut Pcg64Mcg, node_bin: Option<&Path>, given: &[String]) -> Vec<String> {
+pub(super) fn draw(rng: &mut Pcg64Mcg, node_bin: Option<&Path>, given: &[String]) -> Vec<String> {
     let name = |arg: &str| arg.split('=').next().unwrap_or_default().to_owned();
     // Another binary may be older. It is searched for the flag's name, because a dry run must not execute it.
     let binary = node_bin

@@ -111,7 +111,7 @@ impl Driver<'_> {
         let settings = &self.session.plan.settings;
         let lab =
             Arc::new(ProxyLab::framed(&settings.node_ids(), settings.seed).context("set up the network")?);
-        self.session.with_cluster(Arc::clone(&lab) as Arc<dyn Lab>, |cluster| {
+        self.session.with_cluster(settings.node_ids(), Arc::clone(&lab) as Arc<dyn Lab>, |cluster| {
             let (monitor, stop) = (Monitor::new(cluster, Arc::clone(&lab)), Latch::new());
             let result = std::thread::scope(|scope| {
                 scope.spawn(|| monitor.run(&stop));

@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use std::time::Instant;
 
 /// The name of the log in a run directory, and its name after rotation.
-const FILES: [&str; 2] = ["messages.log", "messages.log.old"];
+pub(crate) const FILES: [&str; 2] = ["messages.log", "messages.log.old"];
 /// The size at which the log is rotated.
 const FILE_BYTES_MAX: usize = 64 << 20;
 /// The bytes of a body that are kept.

@@ -32,8 +32,18 @@ pub(crate) use services::SERVICES;
 use self::event_loop::{EventLoop, WAKER};
 use self::journal::Journal;
 use self::pipes::Pipes;
-use super::{Impairment, Impairments, Keep, Lab, LabKind, Link, all_links, same_impairment};
+use super::{Choice, Impairment, Impairments, Keep, Lab, LabKind, Link, all_links, same_impairment};
 use crate::node_id::NodeId;
+
+/// Returns the network backend of a run through a router, which needs no namespaces.
+pub fn choice() -> Choice {
+    Choice {
+        kind: LabKind::Proxy,
+        why: "the router of Maelstrom messages".to_owned(),
+        pids: false,
+        untreated: None,
+    }
+}
 
 /// The settings of a router.
 #[derive(Debug, Clone)]

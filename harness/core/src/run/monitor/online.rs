@@ -87,8 +87,8 @@ impl Run<'_> {
     /// Creates a checker for the events recorded from now on, if one was requested and it supports the
     /// workload. It requires unique values that only plain writes set.
     pub(crate) fn online_checker(&self) -> Option<OnlineChecker> {
-        let is_supported = self.config.settings.workload == WorkloadKind::Register;
-        (is_supported && self.config.stop_at_violation)
+        let is_supported = self.spec.settings().workload == WorkloadKind::Register;
+        (is_supported && self.spec.checks.stop_at_violation)
             .then(|| OnlineChecker::of(self.session.recorder.tap(WAITING_MAX)))
     }
 

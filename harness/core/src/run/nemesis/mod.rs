@@ -30,10 +30,8 @@ use active::ActiveFaults;
 use admin::{CHANGE_TIMEOUT, Changes, Pending, restore};
 use schedule::{Schedule, ScheduleError};
 use target::Observed;
-#[doc(hidden)]
-pub use tolerated::make_tolerated;
-#[doc(hidden)]
-pub use trigger::check_triggers;
+pub(crate) use tolerated::make_tolerated;
+pub(crate) use trigger::check_triggers;
 
 /// How long a serving cluster may take to restore its initial membership.
 const RESTORE_TIME_MAX: Duration = Duration::from_secs(20);
@@ -56,12 +54,12 @@ impl Run<'_> {
         let target = Observed { cluster, tally: clients.tally() };
         std::thread::scope(|scope| {
             let faults = scope.spawn(|| {
-                let ended = if has_episodes(&self.session.plan.faults) || self.options.upgrade_from.is_some()
-                {
-                    vec![Some(episodes::run(self, cluster, clients.observers(), start).map(|()| None))]
-                } else {
-                    self.all_faults(&target, start)
-                };
+                let ended =
+                    if has_episodes(&self.session.plan.faults) || self.spec.options.upgrade_from.is_some() {
+                        vec![Some(episodes::run(self, cluster, clients.observers(), start).map(|()| None))]
+                    } else {
+                        self.all_faults(&target, start)
+                    };
                 over.set();
                 ended
             });
@@ -138,7 +136,7 @@ impl Run<'_> {
         pending: Option<Pending>,
     ) -> anyhow::Result<bool> {
         // Without spares, an episode always completes its change.
-        if !self.config.settings.faults.contains(&FaultKind::Members)
+        if !self.spec.settings().faults.contains(&FaultKind::Members)
             || !cluster.system().capabilities().admits_spares
         {
             return Ok(true);

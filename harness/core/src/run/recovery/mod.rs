@@ -85,7 +85,7 @@ impl Run<'_> {
     /// Returns how long a healed cluster may go without progress.
     pub(super) fn stall_limit(&self, cluster: &Cluster) -> Duration {
         let measured = self.coverage().failover_ms.map(Duration::from_millis);
-        let failover = self.options.failover.max(measured).unwrap_or_default();
+        let failover = self.spec.options.failover.max(measured).unwrap_or_default();
         STALL_MIN.max(failover.saturating_mul(STALL_FAILOVERS)).max(STALL_STARTS * cluster.start_time)
     }
 
@@ -120,7 +120,7 @@ impl Check<'_> {
 
     /// Waits until a new cluster serves, and notes what its nodes can do.
     pub(super) fn take_baseline(mut self) -> anyhow::Result<()> {
-        self.state.probes.connect(self.cluster, &self.run.config.settings, Duration::ZERO)?;
+        self.state.probes.connect(self.cluster, self.run.spec.settings(), Duration::ZERO)?;
         let (nodes, limit) = (self.cluster.nodes(), self.run.stall_limit(self.cluster));
         let serves = self.poll_until(nodes, nodes, limit, |check| check.survey.takes_writes);
         ensure!(serves || (self.give_up)(), "the cluster does not serve within {} s", limit.as_secs());
@@ -350,7 +350,7 @@ impl Check<'_> {
     /// Short timeouts notice a recovery sooner, but a slow answer is an answer too.
     fn set_timeout(&mut self, is_long: bool) {
         let least = LONG_WAIT * u32::from(is_long);
-        let connected = self.state.probes.connect(self.cluster, &self.run.config.settings, least);
+        let connected = self.state.probes.connect(self.cluster, self.run.spec.settings(), least);
         self.run.session.report_error(connected);
     }
 

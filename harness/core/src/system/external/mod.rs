@@ -150,16 +150,21 @@ impl ExternalSystem {
                 anyhow!("{error}\nhint: name a system file or a preset: {presets}").context(invalid())
             })?,
         };
-        let mut file = SystemFile::parse(&text).map_err(|error| {
+        let file = SystemFile::parse(&text).map_err(|error| {
             anyhow!("{error:#}\nhint: docs/systems.md describes the keys of a system file").context(invalid())
         })?;
-        set.iter().try_for_each(|assignment| file.set(assignment))?;
         let here = file.here.as_ref().map_or_else(|| dir.clone(), |here| dir.join(here));
         let (version, hosts, clients, probe_clients) = Default::default();
         let data_suffixes = file.data_files.join(" ");
-        let system = ExternalSystem { file, here, data_suffixes, version, hosts, clients, probe_clients };
-        let error = system.dry_run().into_iter().find(|error| !error.is::<MissingProgram>());
-        error.map_or(Ok(system), |error| Err(error.context(invalid())))
+        let mut system = ExternalSystem { file, here, data_suffixes, version, hosts, clients, probe_clients };
+        system.assign(name, set).map(|()| system)
+    }
+
+    /// Applies assignments to the file that was loaded as `name`, and checks that its templates render.
+    pub(crate) fn assign(&mut self, name: &str, set: &[String]) -> anyhow::Result<()> {
+        set.iter().try_for_each(|assignment| self.file.set(assignment))?;
+        let error = self.dry_run().into_iter().find(|error| !error.is::<MissingProgram>());
+        error.map_or(Ok(()), |error| Err(error.context(InvalidFile(name.to_owned()))))
     }
 
     #[doc(hidden)]
@@ -263,8 +268,7 @@ impl ExternalSystem {
     }
 
     /// Returns the node's main program if it is a wrapper script. Clock faults do not survive its `exec`.
-    #[doc(hidden)]
-    pub fn wrapper_script(&self) -> Option<PathBuf> {
+    pub(crate) fn wrapper_script(&self) -> Option<PathBuf> {
         let commands = self.node_commands(&sample_place(NodeId(1)), true).ok()?;
         let program = PathBuf::from(commands[0].get_program());
         let mut magic = [0; 2];
@@ -277,11 +281,6 @@ impl ExternalSystem {
         self.file.start_timeout.map_or(START_TIMEOUT, |timeout| timeout.0)
     }
 
-    #[doc(hidden)]
-    pub fn has_leader_probe(&self) -> bool {
-        self.file.leader.is_some()
-    }
-
     /// Returns the gauges that the file has a probe for, with the names of their tables.
     #[doc(hidden)]
     pub fn gauges(&self) -> impl Iterator<Item = (Gauge, &'static str)> {
@@ -292,19 +291,9 @@ impl ExternalSystem {
         all.into_iter().filter_map(|(probe, gauge, table)| probe.as_ref().map(|_| (gauge, table)))
     }
 
-    /// Returns the suffixes of the files that the `damage` fault may corrupt.
-    #[doc(hidden)]
-    pub fn data_files(&self) -> &[String] {
-        &self.file.data_files
-    }
-
     /// Returns the files that a service manager removes from the data directory before it starts the server.
     pub(crate) fn lock_files(&self) -> &[String] {
         &self.file.lock_files
-    }
-
-    pub(crate) fn tolerates_torn_sectors(&self) -> bool {
-        self.file.tolerates_torn_sectors
     }
 
     /// Returns the absolute paths of a node's `log_files`.
@@ -542,12 +531,16 @@ impl System for ExternalSystem {
             forks: true,
             non_root: file.non_root,
             disk_model: file.disk,
+            tolerates_power_loss: file.faults().iter().any(|fault| fault == "power"),
+            tolerates_torn_sectors: file.tolerates_torn_sectors,
             tolerates_corrupt_packets: file.tolerates_corrupt_packets,
             allows_clock_drift: file.tolerates_clock_drift,
             polls_clock: false,
             survives_descriptor_limit: false,
             detects_corruption: false,
+            quarantines_copies: false,
             stop_timeout: STOP_TIMEOUT,
+            reports_leader: file.leader.is_some(),
             fails_over: file.fails_over.unwrap_or(true),
             admits_spares: false,
             actions: file.actions.keys().cloned().collect(),

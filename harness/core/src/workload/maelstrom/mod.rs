@@ -15,8 +15,8 @@ pub(crate) use driver::MaelstromClients;
 use super::builtin::{Builtin, ConsistencyOptions};
 use super::{Generator, Setup};
 use crate::op::Op;
+use crate::plan::WorkloadKind;
 use crate::plan::maelstrom::Parameters;
-use crate::plan::{Options, WorkloadKind};
 
 pub(super) const WORKLOADS: &[Builtin] = &[
     Builtin::new(
@@ -118,8 +118,8 @@ fn message(op: &Op) -> (Value, Option<&'static str>) {
 
 /// Returns the parameters of a Maelstrom test. With a system file, `--set` has other keys, and the defaults apply.
 fn parameters(setup: &Setup) -> Parameters {
-    let defaults = |_| Parameters::of(&Options::default()).expect("the defaults are valid");
-    Parameters::of(&setup.options).unwrap_or_else(defaults)
+    let defaults = |_| Parameters::read(&[]).expect("the defaults are valid");
+    Parameters::read(&setup.options.set).unwrap_or_else(defaults)
 }
 
 fn keys(setup: &Setup) -> keyed::Keys {

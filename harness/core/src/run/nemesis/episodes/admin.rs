@@ -26,7 +26,7 @@ pub(super) fn reconfigure(cx: &mut Context<'_>) -> Step {
     if !cx.capabilities.admits_spares {
         return replace_member(cx);
     }
-    let spare = cx.run.config.settings.spare();
+    let spare = cx.run.spec.settings().spare();
     if let Some(node) = spare {
         cx.cluster
             .act(&Action::Start { node })
@@ -140,7 +140,7 @@ pub(super) fn action(cx: &mut Context<'_>) -> Step {
 fn change_members(cx: &mut Context<'_>) -> Step {
     let admin = cx.cluster.system().steward().ok_or(Halt::NotReached)?;
     let (sides, old, group) = (cx.sides(), cx.leader, cx.group);
-    let (spare, addresses) = (cx.run.config.settings.spare(), cx.cluster.lab().members());
+    let (spare, addresses) = (cx.run.spec.settings().spare(), cx.cluster.lab().members());
     let (subject, adds) = match spare {
         Some(node) if cx.coin() => (node, true),
         _ => (sides.pivot[0], false),
@@ -235,7 +235,7 @@ pub(super) fn transfer(cx: &mut Context<'_>) -> Step {
 
 /// Moves shards while clients retry old writes, and removes a leader or restarts everything midway.
 pub(super) fn interrupt_migration(cx: &mut Context<'_>) -> Step {
-    let shards = cx.run.config.settings.shards;
+    let shards = cx.run.spec.settings().shards;
     let first = cx.rng.random_range(0..shards);
     cx.clients.lose_replies(true);
     cx.serve(10)?;

@@ -173,7 +173,7 @@ impl<'a> Context<'a> {
             deposed: None,
             last_deposed: None,
             is_measuring: false,
-            failover: Failover::new(run.options.failover, fails_over, run.time_scale()),
+            failover: Failover::new(run.spec.options.failover, fails_over, run.time_scale()),
             leaders: Leaders::of(cluster),
             baseline: None,
             findings: RefCell::default(),
@@ -239,7 +239,7 @@ impl<'a> Context<'a> {
             self.clients.begin_faults();
         }
         self.drops = !self.allows(FaultKind::Packets);
-        self.group = self.rng.random_range(1..=self.run.config.settings.groups);
+        self.group = self.rng.random_range(1..=self.run.spec.settings().groups);
         self.nodes = self.cluster.nodes().to_vec();
         self.nodes.shuffle(&mut self.rng);
         // A bare quorum leaves out the last nodes.
@@ -266,7 +266,7 @@ impl<'a> Context<'a> {
         // A schedule that was shrunk has a shorter time, which must not cut its episodes short.
         let usual = usual.max(self.recorded);
         // A failover time that the user gave must fit.
-        let least = self.run.options.failover.map_or(BUDGET.1, |_| 2 * unit + BUDGET.1);
+        let least = self.run.spec.options.failover.map_or(BUDGET.1, |_| 2 * unit + BUDGET.1);
         self.share().map_or(usual, |share| usual.min(share.max(least))) + self.slow_start()
     }
 
@@ -355,7 +355,7 @@ impl<'a> Context<'a> {
     }
 
     pub(super) fn allows(&self, kind: FaultKind) -> bool {
-        self.run.config.settings.faults.contains(&kind)
+        self.run.spec.settings().faults.contains(&kind)
     }
 
     /// Whether links can be blocked so that a quorum remains.

@@ -48,7 +48,7 @@ pub(super) fn crash_point(cx: &mut Context<'_>) -> Step {
     cx.done.during = Some(situation.clone());
     let latency = Duration::from_millis(*SYNC_LATENCIES_MS.choose(&mut cx.rng).expect("there are latencies"));
     cx.cluster.disks().for_each(|disk| disk.set_latency(latency));
-    let outcome = match (situation.as_str(), scripts::situation(&situation, &cx.run.config.settings)) {
+    let outcome = match (situation.as_str(), scripts::situation(&situation, cx.run.spec.settings())) {
         (_, Some(script)) => search.in_script(cx, script),
         (CATCH_UP, _) => search.in_catch_up(cx),
         (BARE_QUORUM | RESTART, _) => search.on_bare_quorum(cx, situation == RESTART),

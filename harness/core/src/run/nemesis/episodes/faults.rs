@@ -107,7 +107,7 @@ impl Context<'_> {
             seed: rng.random(),
             faults: vec![kind],
             time_ms: 30_000,
-            ..self.run.config.settings.clone()
+            ..self.run.spec.settings().clone()
         };
         let mut fault = plan::draw(&settings)
             .faults
@@ -199,7 +199,7 @@ impl Context<'_> {
         if !self.allows(FaultKind::Packets) {
             return Ok(());
         }
-        let longest = Duration::from_millis(self.run.config.settings.op_timeout_ms / HOPS_PER_TIMEOUT);
+        let longest = Duration::from_millis(self.run.spec.settings().op_timeout_ms / HOPS_PER_TIMEOUT);
         self.link_delay = self.failover().mul_f64(delay).min(longest).max(Duration::from_millis(1));
         let delay_ms = u32::try_from(self.link_delay.as_millis()).expect("the operation timeout is bounded");
         let impairment = Impairment { delay_us: delay_ms * 1_000, ..Impairment::default() };

@@ -31,7 +31,7 @@ pub(super) fn fill_log(cx: &mut Context<'_>) -> Step<bool> {
     if cx.deadline < Instant::now() + TIME_MAX / 2 {
         return Ok(false);
     }
-    let mut setup = client_setup(cx.cluster, &cx.run.config.settings, cx.leader);
+    let mut setup = client_setup(cx.cluster, cx.run.spec.settings(), cx.leader);
     setup.members.retain(|node, _| *node == cx.leader || cx.is_up(*node));
     let (system, stop, deadline) = (cx.cluster.system(), cx.run.session.stop, cx.deadline);
     let written = AtomicU64::new(0);

@@ -73,7 +73,7 @@ pub(super) fn run(
         }
         let is_untimed = planned.is_untimed_episode();
         waiting.retain(|kind, last| *last >= at && !cx.injected.contains(kind));
-        let is_rationed = is_untimed && !run.options.auto_time;
+        let is_rationed = is_untimed && !run.spec.options.auto_time;
         cx.waiting = if is_rationed { waiting.len().try_into().expect("there are few kinds") } else { 0 };
         let is_first_turn = catalogue::main_kind(episode).is_some_and(|kind| waiting.remove(&kind).is_some());
         // When time runs short, the kinds that are waiting come first.

@@ -24,7 +24,6 @@ const CRASH: &str = "crash-leader";
 
 /// Draws rounds of the episodes that `--nemesis` names, or else of all that the settings allow and of the actions.
 /// `kill_points` adds the episode `kill-point`, if kills are allowed.
-#[doc(hidden)]
 pub fn draw(
     settings: &Settings,
     options: &Options,
@@ -64,7 +63,6 @@ pub fn draw(
 }
 
 /// Returns whether `--first` accepts a name.
-#[doc(hidden)]
 pub fn can_come_first(name: &str) -> bool {
     find(name).is_some() || FaultKind::ALL.iter().any(|kind| kind.to_string() == name)
 }
@@ -104,7 +102,6 @@ fn open(round: &mut [&str], first: &[String], rng: &mut Pcg64Mcg) {
 }
 
 /// Checks that the episodes of a schedule exist and can run.
-#[doc(hidden)]
 pub fn validate(faults: &[PlannedFault], settings: &Settings, actions: &[String]) -> anyhow::Result<()> {
     if !has_episodes(faults) {
         return Ok(());

@@ -30,7 +30,7 @@ pub(super) fn finish(cx: &mut Context<'_>, start: Instant) -> Result<(), Schedul
 fn next_turn(cx: &Context<'_>) -> Option<Duration> {
     let (nodes, left) = (cx.cluster.nodes().len() as u64, cx.cluster.system().outdated().len() as u64);
     (left > 0)
-        .then(|| Duration::from_millis(cx.run.config.settings.time_ms * (nodes - left + 1) / (nodes + 1)))
+        .then(|| Duration::from_millis(cx.run.spec.settings().time_ms * (nodes - left + 1) / (nodes + 1)))
 }
 
 fn attempt(cx: &mut Context<'_>) -> Result<bool, ScheduleError> {
@@ -38,7 +38,7 @@ fn attempt(cx: &mut Context<'_>) -> Result<bool, ScheduleError> {
     if run.session.stop.is_set() {
         return Ok(false);
     }
-    let seed = run.config.settings.seed ^ cx.cluster.system().outdated().len() as u64;
+    let seed = run.spec.settings().seed ^ cx.cluster.system().outdated().len() as u64;
     let before = cx.cluster.system().outdated().len();
     cx.perform(&replace, seed, false).inspect_err(|_| run.session.stop.set())?;
     let replaced = cx.cluster.system().outdated().len() < before;

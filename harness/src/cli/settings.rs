@@ -1,9 +1,11 @@
-//! The flags of `ordeal run` that take more values than [`Overrides`] can hold: any `--workload`, and `--time auto`.
+//! The flags of `ordeal run` that are settings. Two take more values than [`Overrides`] can hold: any `--workload`,
+//! and `--time auto`.
 
 use std::ffi::OsStr;
 
 use clap::builder::{PossibleValue, StringValueParser, TypedValueParser};
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, ValueEnum};
+use ordeal_harness_core::spec::Layer;
 
 use crate::plan::{Options, Overrides, WorkloadKind, span};
 use crate::workload::registry;
@@ -12,18 +14,14 @@ const FLAG: &str = "workload";
 const TIME_FLAG: &str = "time";
 const AUTO: &str = "auto";
 
-/// The overrides, and the name of a workload that is not a [`WorkloadKind`].
+/// The settings on a command line.
 #[derive(Debug, Clone)]
-pub(super) struct Named {
-    pub(super) overrides: Overrides,
-    pub(super) workload: Option<String>,
-    pub(super) auto_time: bool,
-}
+pub(super) struct Flags(pub(super) Layer);
 
 #[derive(Clone)]
 struct AnyName;
 
-impl Args for Named {
+impl Args for Flags {
     fn augment_args(command: Command) -> Command {
         let command = Overrides::augment_args(command).mut_arg(TIME_FLAG, |arg| {
             let help = format!(
@@ -33,11 +31,12 @@ impl Args for Named {
             );
             arg.value_parser(|text: &str| if text == AUTO { Ok(Options::AUTO_TIME_MAX) } else { span(text) }).help(help)
         });
-        command.mut_arg(FLAG, |arg| {
+        let command = command.mut_arg(FLAG, |arg| {
             let help = "Operations that clients send; a system file or a test may add others \
                         [default: mixed; uniform: register]";
             arg.value_parser(AnyName).help(help)
-        })
+        });
+        Options::augment_args(command.next_help_heading("Faults"))
     }
 
     fn augment_args_for_update(command: Command) -> Command {
@@ -45,7 +44,7 @@ impl Args for Named {
     }
 }
 
-impl FromArgMatches for Named {
+impl FromArgMatches for Flags {
     fn from_arg_matches(matches: &ArgMatches) -> Result<Self, clap::Error> {
         let name = matches.get_raw(FLAG).and_then(|mut values| values.next_back()?.to_str());
         let workload = name.filter(|name| WorkloadKind::from_str(name, false).is_err()).map(str::to_owned);
@@ -53,7 +52,9 @@ impl FromArgMatches for Named {
             matches.get_raw(TIME_FLAG).and_then(|mut values| values.next_back()).is_some_and(|it| it == AUTO);
         let mut overrides = Overrides::from_arg_matches(matches)?;
         overrides.time.take_if(|_| auto_time);
-        Ok(Named { overrides, workload, auto_time })
+        let mut options = Options::from_arg_matches(matches)?;
+        (options.workload, options.auto_time) = (workload, auto_time);
+        Ok(Flags(Layer { overrides, options }))
     }
 
     fn update_from_arg_matches(&mut self, matches: &ArgMatches) -> Result<(), clap::Error> {

@@ -1,0 +1,95 @@
+//! How the harness and the nodes reach each other: over sockets on a network backend, or through a router of
+//! messages.
+
+use std::sync::Arc;
+
+use anyhow::Context;
+
+use super::session::Session;
+use crate::lab::router::Router;
+use crate::lab::{self, Choice, Keep, Lab, LabKind};
+use crate::node_id::NodeId;
+use crate::plan::{FaultKind, Settings};
+use crate::spec::TestSpec;
+use crate::system::printable;
+use crate::workload::maelstrom::MaelstromClients;
+use crate::workload::{Clients, Part, Workers};
+
+pub(crate) trait Transport: Send + Sync {
+    /// Returns the lines with which a run begins. `faults` lists its fault kinds, and `run` names its directory.
+    fn introduce(&self, spec: &TestSpec, choice: &Choice, faults: &str, run: String) -> Vec<String>;
+
+    /// Sets up the network between the nodes.
+    fn open(&self, spec: &TestSpec, session: &Session<'_>, choice: &Choice) -> anyhow::Result<Arc<dyn Lab>>;
+
+    /// Starts the clients of one workload.
+    fn start_clients(&self, part: Part, is_aimed: bool) -> anyhow::Result<Box<dyn Clients>>;
+
+    /// Stores what the network has counted.
+    fn close(&self, _session: &Session<'_>) -> anyhow::Result<()> {
+        Ok(())
+    }
+}
+
+/// Nodes that listen on sockets, with one thread for each client.
+pub(crate) struct Sockets;
+
+impl Transport for Sockets {
+    fn introduce(&self, spec: &TestSpec, choice: &Choice, faults: &str, run: String) -> Vec<String> {
+        let kind = match choice.kind {
+            LabKind::Kernel => "kernel",
+            LabKind::Proxy => "proxy",
+        };
+        let mut lines = vec![format!("network: {kind} ({}); faults: {faults}", choice.why), run];
+        let left_out =
+            Vec::from_iter(spec.left_out.iter().map(|(kind, reason)| format!("{kind} ({reason})")));
+        if !left_out.is_empty() {
+            lines[0] += &format!("; left out: {}", left_out.join(", "));
+        }
+        if !spec.options.set.is_empty() {
+            lines.push(printable(&format!("parameters: {}", spec.options.set.join(", "))));
+        }
+        lines
+    }
+
+    fn open(&self, spec: &TestSpec, session: &Session<'_>, choice: &Choice) -> anyhow::Result<Arc<dyn Lab>> {
+        let nodes: Vec<NodeId> = spec.settings().node_ids().into_iter().chain(session.spare()).collect();
+        let lab = lab::open(choice.kind, &nodes).context("set up the network")?;
+        let pcap = spec.environment.pcap || spec.plan.counts_messages();
+        if pcap || spec.settings().faults.contains(&FaultKind::Packets) {
+            lab.keep(&Keep { dir: session.dir.path().to_owned(), origin: session.origin, pcap })?;
+        }
+        Ok(lab)
+    }
+
+    fn start_clients(&self, part: Part, is_aimed: bool) -> anyhow::Result<Box<dyn Clients>> {
+        Ok(Box::new(Workers::start_part(part, is_aimed)?))
+    }
+}
+
+impl Transport for Arc<Router> {
+    fn introduce(&self, spec: &TestSpec, _: &Choice, faults: &str, run: String) -> Vec<String> {
+        let Settings { workload, nodes, clients, .. } = spec.settings();
+        let mut lines =
+            vec![format!("workload {workload}; nodes: {nodes}; clients: {clients}; faults: {faults}"), run];
+        let aliases = self.nodes().iter().filter(|(id, name)| id.to_string() != *name);
+        let aliases = Vec::from_iter(aliases.map(|(id, name)| format!("{name} is {id}")));
+        lines.extend(
+            (!aliases.is_empty()).then(|| format!("in faults and file names, {}", aliases.join(", "))),
+        );
+        lines
+    }
+
+    fn open(&self, _: &TestSpec, session: &Session<'_>, _: &Choice) -> anyhow::Result<Arc<dyn Lab>> {
+        self.keep(&Keep { dir: session.dir.path().to_owned(), origin: session.origin, pcap: false })?;
+        Ok(self.clone())
+    }
+
+    fn start_clients(&self, part: Part, _: bool) -> anyhow::Result<Box<dyn Clients>> {
+        Ok(Box::new(MaelstromClients::start(part, Arc::clone(self))?))
+    }
+
+    fn close(&self, session: &Session<'_>) -> anyhow::Result<()> {
+        Ok(session.dir.write_network_counts(&self.counts()?)?)
+    }
+}

@@ -1,0 +1,86 @@
+//! The [`Adapter`] trait: what a kind of system contributes to a test before it runs.
+
+use std::sync::Arc;
+
+use super::{Layer, TestSpec};
+use crate::lab::{Choice, NetChoice};
+use crate::node_id::NodeId;
+use crate::plan::{self, FaultSet, Options, PlannedFault, Settings};
+use crate::run::transport::{Sockets, Transport};
+use crate::system::{Capabilities, System};
+
+/// A kind of system. Only [`open`](Self::open) may start anything, since a dry run calls the rest.
+pub trait Adapter: Send + Sync {
+    /// Creates the system for one run.
+    fn open(&self, spec: &TestSpec) -> anyhow::Result<Target>;
+
+    /// Returns what the system declares about itself.
+    fn capabilities(&self, settings: &Settings) -> Capabilities;
+
+    /// Fills in the system's defaults, and refuses settings that do not apply to it.
+    fn complete(&self, layer: Layer) -> anyhow::Result<Layer> {
+        Ok(layer)
+    }
+
+    /// Adds the system's own defaults for the aimed strategy.
+    fn tune(&self, _layer: &mut Layer) {}
+
+    /// Returns the fault kinds that the machine and the system allow.
+    fn allowed_faults(
+        &self,
+        settings: &Settings,
+        net: NetChoice,
+        _: (&FaultSet, &Options),
+    ) -> plan::Capabilities {
+        machine_faults(settings, net)
+    }
+
+    /// Draws the faults of the uniform strategy, if the system has a way of its own.
+    fn draw_faults(&self, _settings: &Settings, _nodes: &[NodeId]) -> Option<Vec<PlannedFault>> {
+        None
+    }
+
+    /// Returns the ids of the nodes, without the spare.
+    fn nodes(&self, settings: &Settings) -> anyhow::Result<Vec<NodeId>> {
+        Ok(settings.node_ids())
+    }
+
+    /// Returns the size of its smallest cluster.
+    fn nodes_min(&self) -> u32 {
+        1
+    }
+
+    /// Returns the network backend of a system that brings its own. Its nodes have no sockets and no disks.
+    fn own_network(&self) -> Option<Choice> {
+        None
+    }
+}
+
+/// A system that is ready to start, and the way to its nodes.
+pub struct Target {
+    pub system: Arc<dyn System>,
+    pub(crate) transport: Box<dyn Transport>,
+}
+
+impl Target {
+    /// Returns a target whose nodes listen on sockets.
+    pub fn new(system: Arc<dyn System>) -> Target {
+        Target { system, transport: Box::new(Sockets) }
+    }
+}
+
+/// The adapter of a user's [`System`].
+impl Adapter for Arc<dyn System> {
+    fn open(&self, _spec: &TestSpec) -> anyhow::Result<Target> {
+        Ok(Target::new(Arc::clone(self)))
+    }
+
+    fn capabilities(&self, _settings: &Settings) -> Capabilities {
+        System::capabilities(&**self)
+    }
+}
+
+pub(super) fn machine_faults(settings: &Settings, net: NetChoice) -> plan::Capabilities {
+    let machine = crate::run::capabilities(settings.nodes, settings.groups, net);
+    plan::Capabilities { replicas: settings.replicas, ..machine }
+}

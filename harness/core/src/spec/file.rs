@@ -1,0 +1,172 @@
+//! The adapter of a system that a system file describes.
+
+use std::sync::Arc;
+
+use anyhow::{Context, anyhow, ensure};
+use rand::seq::IndexedRandom;
+
+use super::adapter::machine_faults;
+use super::{Adapter, Layer, Target, TestSpec};
+use crate::exit::{Cause, Failure};
+use crate::lab::NetChoice;
+use crate::plan::{self, FaultKind, FaultSet, Options, Settings, WorkloadKind};
+use crate::rng::{Stream, derive, generator};
+use crate::system::external::{InvalidFile, PRESETS, SetError, SystemSummary};
+use crate::system::{Capabilities, ExternalSystem, System};
+use crate::workload::registry;
+
+/// The flags for which a system file can give defaults.
+const DEFAULT_FLAGS: [&str; 10] = [
+    "nodes",
+    "clients",
+    "keys",
+    "rate",
+    "time",
+    "op-timeout",
+    "workload",
+    "consistency-models",
+    "strategy",
+    "failover",
+];
+
+/// A loaded system file. It serves one run.
+pub struct FileAdapter {
+    pub system: Arc<ExternalSystem>,
+    pub summary: SystemSummary,
+    /// The file's `[defaults]`.
+    pub defaults: Layer,
+}
+
+impl FileAdapter {
+    /// Loads a preset or a file, and registers its workloads. Given a seed, it draws the parameters in `[vary]` that
+    /// are not in `set`, and adds them to it.
+    pub fn load(name: &str, set: &mut Vec<String>, seed: Option<u64>) -> Result<FileAdapter, Failure> {
+        let mut system = ExternalSystem::load(name, set).map_err(Self::failure)?;
+        if let Some(seed) = seed {
+            let drawn = draw_parameters(&system, set, seed);
+            system.assign(name, &drawn).map_err(Self::failure)?;
+            set.splice(..0, drawn);
+        }
+        let defaults = registry::register_file(&system).and_then(|()| read_defaults(&system));
+        let defaults = defaults.context(name.to_owned()).map_err(Failure::of(Cause::BadInput))?;
+        Ok(FileAdapter { summary: system.summary(), system: Arc::new(system), defaults })
+    }
+
+    /// Chooses the exit code for an error that may come from loading a system file.
+    pub fn failure(error: anyhow::Error) -> Failure {
+        let cause = match (error.is::<SetError>(), error.is::<InvalidFile>()) {
+            (true, _) => Cause::Usage,
+            (_, true) => Cause::BadInput,
+            _ => Cause::SetUp,
+        };
+        Failure { cause, error }
+    }
+
+    /// Returns why the system does not get faults of a kind.
+    fn refusal(&self, kind: FaultKind, wanted: &FaultSet, options: &Options) -> Option<String> {
+        let is_declared = self.summary.faults.contains(&kind.to_string());
+        let reason = match kind {
+            _ if kind.is_of_groups() => "built-in store only",
+            _ if kind.is_change() && !is_declared => "not in the system file's [admin] or `faults`",
+            FaultKind::Members if !options.runs_episodes() => {
+                "only the episode `reconfigure` changes these members"
+            }
+            FaultKind::Transfer if !options.runs_episodes() && !wanted.names(kind) => {
+                "only if named in --faults"
+            }
+            FaultKind::Damage if self.system.damaged_endings().is_empty() => {
+                "the system file has no `data_files`"
+            }
+            // Few systems claim to survive corruption.
+            FaultKind::Damage if !wanted.names(kind) => "only if named in --faults",
+            FaultKind::Damage => return None,
+            _ if !is_declared => "not in the system file's `faults`",
+            FaultKind::Clocks => &format!("{} is a wrapper script", self.system.wrapper_script()?.display()),
+            _ => return None,
+        };
+        Some(reason.to_owned())
+    }
+}
+
+impl Adapter for FileAdapter {
+    fn open(&self, spec: &TestSpec) -> anyhow::Result<Target> {
+        self.system.check_installed()?;
+        self.system.check_network(spec.environment.net)?;
+        Ok(Target::new(self.system.clone()))
+    }
+
+    fn capabilities(&self, _settings: &Settings) -> Capabilities {
+        self.system.capabilities()
+    }
+
+    fn complete(&self, mut layer: Layer) -> anyhow::Result<Layer> {
+        let (SystemSummary { name: system, workloads, .. }, mut defaults) =
+            (&self.summary, self.defaults.clone());
+        let promised = std::mem::take(&mut defaults.options.consistency_models);
+        layer.infer_workload();
+        let mut layer = layer.over(defaults);
+        let (name, entry) = (layer.workload_name(), layer.check_workload(&self.system.capabilities())?);
+        layer.refuse_store_flags(false)?;
+        ensure!(
+            workloads.contains(&name)
+                || (entry.consistency_options().is_none() && layer.options.test.is_some()),
+            "{system} does not support the workload {name}\nhint: its workloads are {}",
+            workloads.join(", ")
+        );
+        let settings = layer.settings();
+        self.system.check_size(settings.nodes)?;
+        if settings.workload.is_of_maelstrom() {
+            // Only Maelstrom's transport has the higher limits of these workloads.
+            Settings { workload: WorkloadKind::PLACEHOLDER, ..settings }.check()?;
+        }
+        if layer.options.consistency_models.is_empty() {
+            layer.options.consistency_models.extend(promised.into_iter().filter(|model| entry.takes(model)));
+        }
+        // Availability is measured per shard, and another system's shards are unknown.
+        layer.overrides.shards = Some(1);
+        // The stored schedule must work from any directory.
+        if let Some(name) = &mut layer.options.system
+            && PRESETS.iter().all(|(preset, _)| preset != name)
+        {
+            *name = std::path::absolute(&name)?.display().to_string();
+        }
+        Ok(layer)
+    }
+
+    fn allowed_faults(
+        &self,
+        settings: &Settings,
+        net: NetChoice,
+        (wanted, options): (&FaultSet, &Options),
+    ) -> plan::Capabilities {
+        let mut allowed = machine_faults(settings, net);
+        let refused = |kind| Some((kind, self.refusal(kind, wanted, options)?));
+        allowed.refused.extend(FaultKind::ALL.into_iter().filter_map(refused));
+        allowed
+    }
+
+    fn nodes_min(&self) -> u32 {
+        self.summary.min_nodes.unwrap_or(1)
+    }
+}
+
+/// Draws the parameters in `[vary]` that are not `pinned`, as assignments for `--set`.
+fn draw_parameters(system: &ExternalSystem, pinned: &[String], seed: u64) -> Vec<String> {
+    let mut rng = generator(derive(seed, Stream::Settings), Stream::Settings);
+    let is_pinned =
+        |name: &str| pinned.iter().any(|it| it.split_once('=').is_some_and(|(key, _)| key == name));
+    let draw = |(name, values): (String, Vec<String>)| {
+        // Pinning one parameter must not change the others.
+        let value = values.choose(&mut rng)?;
+        (!is_pinned(&name)).then(|| format!("{name}={value}"))
+    };
+    system.summary().vary.into_iter().filter_map(draw).collect()
+}
+
+fn read_defaults(system: &ExternalSystem) -> anyhow::Result<Layer> {
+    let hint = format!("hint: it takes these flags of `ordeal run`: {}", DEFAULT_FLAGS.join(", "));
+    system.defaults()?.into_iter().try_fold(Layer::default(), |defaults, (flag, value)| {
+        ensure!(DEFAULT_FLAGS.contains(&flag.as_str()), "[defaults]: unknown key {flag:?}\n{hint}");
+        Ok(defaults.over(Layer::read(&flag, &value).map_err(|error| anyhow!("[defaults]: {error}\n{hint}"))?))
+    })
+}

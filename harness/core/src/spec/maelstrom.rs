@@ -1,0 +1,112 @@
+//! The adapter of nodes that were written for Maelstrom.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+
+use super::{Adapter, Layer, Target, TestSpec};
+use crate::lab::router::{self, RouterConfig};
+use crate::lab::{Choice, NetChoice};
+use crate::node_id::NodeId;
+use crate::plan::maelstrom::Parameters;
+use crate::plan::{
+    self, FaultKind, FaultSet, Options, Overrides, PlannedFault, Settings, Strategy, WorkloadKind,
+};
+use crate::system::{Capabilities, MaelstromSystem};
+use crate::workload::{maelstrom, registry};
+
+/// Maelstrom nodes, with the flags of `ordeal maelstrom test` that are not settings of every run.
+pub struct MaelstromAdapter(pub Parameters);
+
+impl Adapter for MaelstromAdapter {
+    fn open(&self, spec: &TestSpec) -> anyhow::Result<Target> {
+        let (parameters, settings) = (&self.0, spec.settings());
+        let nodes = parameters.nodes(settings.nodes)?;
+        let names = Vec::from_iter(nodes.iter().map(|(_, name)| name.as_str()));
+        let topology = maelstrom::topology(settings.workload, parameters, &names);
+        let router = RouterConfig {
+            nodes,
+            latency: parameters.latency(),
+            seed: settings.seed,
+            log_sent: parameters.log_net_send,
+            log_received: parameters.log_net_recv,
+            log_stderr: parameters.log_stderr,
+        };
+        let (bin, args) = (spec.node_bin.clone(), spec.node_args.clone());
+        let system = MaelstromSystem::new(bin, args, topology, self.capabilities(settings), router)?;
+        Ok(Target { transport: Box::new(Arc::clone(&system.router)), system: Arc::new(system) })
+    }
+
+    fn capabilities(&self, settings: &Settings) -> Capabilities {
+        Capabilities {
+            takes_probe_writes: false,
+            recovers: false,
+            reports_leader: false,
+            // No other workload needs a leader.
+            fails_over: settings.workload == WorkloadKind::LinKv,
+            recovery_time: self.0.recovery_time(),
+            tolerates_corrupt_packets: false,
+            ..Capabilities::default()
+        }
+    }
+
+    fn complete(&self, mut layer: Layer) -> anyhow::Result<Layer> {
+        let node_bin = layer.overrides.node_bin.as_ref();
+        node_bin.context("--system maelstrom needs a node\nhint: name it with --node-bin")?;
+        let workload = *layer.overrides.workload.get_or_insert(WorkloadKind::LinKv);
+        let name = layer.workload_name();
+        ensure!(
+            registry::of_maelstrom().iter().any(|builtin| builtin.name == name),
+            "Maelstrom nodes do not support the workload {name}\nhint: see `ordeal maelstrom test --help`"
+        );
+        layer.check_workload(&Capabilities::default())?;
+        layer.refuse_store_flags(true)?;
+        let named = u32::try_from(self.0.nodes.len()).ok().filter(|count| *count > 0);
+        let nodes = *layer.overrides.nodes.get_or_insert(named.unwrap_or(5));
+        let mut timeout = Duration::from_secs(5);
+        if workload == WorkloadKind::LinKv {
+            timeout = (10 * self.0.latency().mean).clamp(Duration::from_secs(1), Duration::from_secs(60));
+        }
+        layer.options.strategy.get_or_insert(Strategy::Uniform);
+        layer.overrides = layer.overrides.or(Overrides {
+            clients: Some(nodes),
+            time: Some(Duration::from_secs(60)),
+            rate: Some(5),
+            keys: Some(10),
+            shards: Some(1),
+            op_timeout: Some(timeout),
+            ..Overrides::default()
+        });
+        Ok(layer)
+    }
+
+    /// The faults that Maelstrom does not have must be named.
+    fn allowed_faults(
+        &self,
+        settings: &Settings,
+        _: NetChoice,
+        (wanted, _): (&FaultSet, &Options),
+    ) -> plan::Capabilities {
+        let refused = FaultKind::ALL.into_iter().filter_map(|kind| match kind {
+            FaultKind::Partition => None,
+            FaultKind::Kill | FaultKind::Pause | FaultKind::Packets => {
+                (!wanted.names(kind)).then(|| (kind, "only if named in --faults".to_owned()))
+            }
+            _ => Some((kind, "Maelstrom nodes take only kill, pause, partition and packets".to_owned())),
+        });
+        plan::Capabilities { refused: refused.collect(), ..plan::Capabilities::of(settings.nodes, 1) }
+    }
+
+    fn draw_faults(&self, settings: &Settings, nodes: &[NodeId]) -> Option<Vec<PlannedFault>> {
+        Some(self.0.draw(settings, nodes))
+    }
+
+    fn nodes(&self, settings: &Settings) -> anyhow::Result<Vec<NodeId>> {
+        Ok(self.0.nodes(settings.nodes)?.into_iter().map(|(id, _)| id).collect())
+    }
+
+    fn own_network(&self) -> Option<Choice> {
+        Some(router::choice())
+    }
+}

@@ -1,0 +1,132 @@
+//! The specification of a test, and how it is resolved.
+//!
+//! ```text
+//!   flags, schedule ─▶ Layer ─▶ the defaults of an Adapter ─▶ resolve ─▶ TestSpec ─▶ run
+//! ```
+//!
+//! Every way in becomes a [`TestSpec`], and everything after planning reads only that. What differs between kinds
+//! of system is behind [`Adapter`]: `file` implements it for system files, and `maelstrom` for Maelstrom nodes.
+
+mod adapter;
+mod file;
+mod layer;
+mod maelstrom;
+mod resolve;
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use ordeal_history::Budget;
+
+pub use adapter::{Adapter, Target};
+pub use file::FileAdapter;
+pub use layer::Layer;
+pub use maelstrom::MaelstromAdapter;
+pub use resolve::{Request, check_measurable, resolve};
+
+use crate::artifacts::Requirement;
+use crate::exit::{Cause, Failure};
+use crate::lab::NetChoice;
+use crate::lab::sandbox::host;
+use crate::plan::{LeftOut, Options, Overrides, PLAN_VERSION, Plan, PlannedFault, Settings};
+use crate::run::RunConfig;
+
+/// A resolved test. Unlike the released types that it holds, it can gain fields.
+#[derive(Clone)]
+pub struct TestSpec {
+    pub adapter: Arc<dyn Adapter>,
+    /// The settings and the faults, in their stored form.
+    pub plan: Plan,
+    /// The settings that are stored only as `set` lines of the schedule.
+    pub options: Options,
+    /// The unavailable kinds of `all`, with the reason.
+    pub left_out: Vec<LeftOut>,
+    pub node_bin: PathBuf,
+    pub node_args: Vec<String>,
+    pub checks: Checks,
+    pub environment: Environment,
+}
+
+/// What a run must satisfy besides its workload's checker, and what checking may cost.
+#[derive(Debug, Clone, Default)]
+pub struct Checks {
+    pub budget: Budget,
+    pub require_ops: Option<usize>,
+    pub require: Vec<Requirement>,
+    pub stop_at_violation: bool,
+}
+
+/// Where a test runs and what it keeps. A schedule stores none of it.
+#[derive(Debug, Clone)]
+pub struct Environment {
+    /// The directory of runs.
+    pub store: PathBuf,
+    pub net: NetChoice,
+    pub pcap: bool,
+}
+
+impl Environment {
+    /// Returns the defaults for a directory of runs.
+    pub fn at(store: PathBuf) -> Environment {
+        Environment { store, net: NetChoice::Auto, pcap: false }
+    }
+}
+
+impl TestSpec {
+    /// Creates a test from complete settings, with the default checks.
+    pub fn new(
+        adapter: Arc<dyn Adapter>,
+        layer: Layer,
+        (settings, faults): (Settings, Vec<PlannedFault>),
+        environment: Environment,
+    ) -> Result<TestSpec, Failure> {
+        Ok(TestSpec {
+            adapter,
+            plan: Plan { version: PLAN_VERSION, scenario: None, settings, faults },
+            options: layer.options,
+            left_out: Vec::new(),
+            node_bin: node_bin(&layer.overrides)?,
+            node_args: layer.overrides.node_args,
+            checks: Checks::default(),
+            environment,
+        })
+    }
+
+    /// Translates the configuration of the public API.
+    pub fn of(adapter: Arc<dyn Adapter>, config: &RunConfig, options: &Options) -> TestSpec {
+        let RunConfig { left_out, store, net, node_bin, node_args, pcap, .. } = config.clone();
+        let RunConfig { budget, require_ops, require, stop_at_violation, .. } = config.clone();
+        TestSpec {
+            adapter,
+            plan: config.plan(),
+            options: options.clone(),
+            left_out,
+            node_bin,
+            node_args,
+            checks: Checks { budget, require_ops, require, stop_at_violation },
+            environment: Environment { store, net, pcap },
+        }
+    }
+
+    pub fn settings(&self) -> &Settings {
+        &self.plan.settings
+    }
+
+    /// Returns the overrides that reproduce the settings, with the nodes' executable unless it is our own.
+    pub fn overrides(&self) -> Overrides {
+        let own = host::ordeal_executable().ok();
+        let node_bin = Some(self.node_bin.clone()).filter(|node_bin| own.as_ref() != Some(node_bin));
+        Overrides { node_bin, node_args: self.node_args.clone(), ..Overrides::of(self.settings()) }
+    }
+}
+
+/// Returns the absolute path of the nodes' executable.
+pub fn node_bin(overrides: &Overrides) -> Result<PathBuf, Failure> {
+    let path = match &overrides.node_bin {
+        Some(path) => path.canonicalize().map_err(|error| {
+            anyhow::anyhow!("--node-bin {}: {error}\nhint: name an executable file", path.display())
+        }),
+        None => host::ordeal_executable().map_err(Into::into),
+    };
+    path.map_err(Failure::of(Cause::SetUp))
+}

@@ -1,0 +1,239 @@
+//! Resolves what was asked for into a [`TestSpec`]: completes the settings, chooses the fault kinds, draws the faults
+//! and refuses what cannot work. It starts nothing.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::{Context, bail, ensure};
+use ordeal_history::check::Consistency;
+use ordeal_history::check::isolation::ConsistencyModel;
+
+use super::{Adapter, Checks, Environment, Layer, TestSpec};
+use crate::artifacts::Requirement;
+use crate::exit::{Cause, Failure};
+use crate::lab::NetChoice;
+use crate::node_id::NodeId;
+use crate::plan::script::{check_written_for, repeated};
+use crate::plan::{
+    FaultKind, FaultSet, LeftOut, Options, PlannedFault, Settings, Strategy, WorkloadKind, draw,
+    has_episodes, kinds, swarm,
+};
+use crate::run::nemesis::{check_triggers, episodes, make_tolerated};
+use crate::run::progress::say;
+
+/// A test as it was asked for.
+pub struct Request {
+    /// The settings of the command line.
+    pub flags: Layer,
+    /// The settings and the faults of a schedule.
+    pub schedule: Option<(Layer, Vec<PlannedFault>)>,
+    /// The kinds to draw faults from, if there is no schedule.
+    pub faults: FaultSet,
+    pub checks: Checks,
+    pub environment: Environment,
+}
+
+impl Request {
+    /// Returns the flags over the settings of the schedule.
+    pub fn layer(&self) -> Layer {
+        self.flags.clone().over(self.schedule.as_ref().map(|(layer, _)| layer.clone()).unwrap_or_default())
+    }
+
+    /// Completes the settings and repeats the faults of a schedule.
+    fn complete(
+        &self,
+        adapter: &dyn Adapter,
+        mut layer: Layer,
+        written: &mut Option<Vec<PlannedFault>>,
+    ) -> anyhow::Result<Layer> {
+        if self.checks.stop_at_violation {
+            layer.overrides.workload.get_or_insert(WorkloadKind::Register);
+        }
+        let mut layer = adapter.complete(layer)?;
+        // The run stores the rounds that it executed.
+        if layer.options.repeat.take() == Some(true) {
+            let hint = "--repeat repeats the faults of a schedule\nhint: add --schedule FILE";
+            let faults = written.as_mut().context(hint)?;
+            *faults = repeated(faults, layer.settings().time_ms);
+        }
+        let Checks { require, require_ops, .. } = &self.checks;
+        let is_uniform = match written {
+            Some(faults) => !has_episodes(faults),
+            // Availability and throughput limits assume quiet time between faults.
+            None => self.faults == FaultSet::Swarm || !require.is_empty() || require_ops.is_some(),
+        };
+        layer.options.strategy.get_or_insert(if is_uniform { Strategy::Uniform } else { Strategy::Aimed });
+        let faults = written.as_deref().unwrap_or_default();
+        if is_uniform {
+            warn_if_longer(faults, layer.overrides.time);
+        }
+        resolve_upgrade(&mut layer.options, faults)?;
+        if layer.options.is_aimed() {
+            layer.fill_aimed_defaults();
+            adapter.tune(&mut layer);
+        }
+        Ok(layer)
+    }
+
+    /// Returns the final settings, the faults and the kinds that are left out.
+    fn plan(
+        &self,
+        adapter: &dyn Adapter,
+        layer: &mut Layer,
+        written: Option<Vec<PlannedFault>>,
+    ) -> anyhow::Result<(Settings, Vec<PlannedFault>, Vec<LeftOut>)> {
+        let (mut settings, options, net) = (layer.settings(), &mut layer.options, self.environment.net);
+        settings.check()?;
+        let wanted = match &written {
+            Some(faults) if has_episodes(faults) => options.episode_faults.clone().unwrap_or(FaultSet::All),
+            Some(faults) => FaultSet::Named(kinds(faults)),
+            None => self.faults.clone(),
+        };
+        let allowed = adapter.allowed_faults(&settings, net, (&wanted, options));
+        let left_out;
+        (settings.faults, left_out) =
+            wanted.resolve_for(&allowed, written.is_none() && !options.runs_episodes())?;
+        let (nodes, declared) = (adapter.nodes(&settings)?, adapter.capabilities(&settings));
+        options.auto_time &= options.upgrade_from.is_none();
+        let faults = written.unwrap_or_else(|| self.draw(adapter, &mut settings, options, &nodes));
+        // As a file's default, `auto` applies only to episodes.
+        options.auto_time &= has_episodes(&faults);
+        ensure!(
+            options.auto_time || !self.flags.options.auto_time,
+            "--time auto needs episodes, and no --upgrade-from\nhint: give a duration, such as --time 2m"
+        );
+        if options.auto_time {
+            settings.time_ms = 1_000 * Options::AUTO_TIME_MAX.as_secs();
+        }
+        options.episode_faults = has_episodes(&faults).then(|| FaultSet::Named(settings.faults.clone()));
+        episodes::validate(&faults, &settings, &declared.actions)?;
+        check_measurable(&self.checks.require, &settings.faults)?;
+        let is_routed = adapter.own_network().is_some();
+        self.check_flags(options, &settings, &faults, is_routed)?;
+        check_written_for(&faults, &settings, &nodes)?;
+        check_triggers(&faults, settings.nodes, (declared.reports_leader, is_routed), net)?;
+        Ok((settings, faults, left_out))
+    }
+
+    /// Draws the faults from the seed. A swarm also narrows the kinds in `settings`.
+    fn draw(
+        &self,
+        adapter: &dyn Adapter,
+        settings: &mut Settings,
+        options: &Options,
+        nodes: &[NodeId],
+    ) -> Vec<PlannedFault> {
+        if let Some(faults) = adapter.draw_faults(settings, nodes).filter(|_| !options.runs_episodes()) {
+            return faults;
+        }
+        let mut declared = adapter.capabilities(settings);
+        let swarmed = (self.faults == FaultSet::Swarm).then(|| swarm(settings));
+        swarmed.iter().for_each(|faults| settings.faults = kinds(faults));
+        if !options.runs_episodes() {
+            let mut faults = swarmed.unwrap_or_else(|| draw(settings).faults);
+            faults.iter_mut().for_each(|planned| make_tolerated(&mut planned.fault, &declared));
+            return faults;
+        }
+        // An action is not a fault kind, so a list of kinds does not include it.
+        declared.actions.retain(|_| !matches!(self.faults, FaultSet::Named(_)));
+        // Without power losses there is no `crash-point`, although the machine may be able to watch the files.
+        let kill_points = !declared.tolerates_power_loss
+            && !crate::run::capabilities(1, 1, self.environment.net).refused.contains_key(&FaultKind::Power);
+        episodes::draw(settings, options, &declared, kill_points)
+    }
+
+    fn check_flags(
+        &self,
+        options: &Options,
+        settings: &Settings,
+        faults: &[PlannedFault],
+        is_routed: bool,
+    ) -> anyhow::Result<()> {
+        let (Environment { net, pcap, .. }, is_online) = (&self.environment, self.checks.stop_at_violation);
+        ensure!(
+            self.flags.options.nemesis.is_empty()
+                || (self.schedule.is_none() && (options.has_uniform_nemesis() || has_episodes(faults))),
+            "--nemesis chooses episodes\nhint: use --strategy aimed, and no --schedule"
+        );
+        if let Some(name) = options.first.iter().find(|name| !episodes::can_come_first(name)) {
+            bail!(
+                "--first: {name:?} is neither an episode nor a fault kind\nhint: docs/faults.md lists both"
+            );
+        }
+        let is_weaker = |model: &ConsistencyModel| model.consistency() < Some(Consistency::Linearizable);
+        ensure!(
+            !is_online || !options.consistency_models.iter().any(is_weaker),
+            "--stop-at-violation checks only linearizability\nhint: use --consistency-models linearizable"
+        );
+        ensure!(
+            !pcap || !is_routed,
+            "--pcap: Maelstrom nodes send no packets\nhint: leave it out; messages.log has every message"
+        );
+        ensure!(
+            !pcap || *net != NetChoice::Proxy,
+            "--pcap: the proxy backend cannot capture packets\nhint: leave out either --pcap or --net proxy"
+        );
+        ensure!(
+            !is_online || settings.workload == WorkloadKind::Register,
+            "--stop-at-violation: workload {} cannot be checked online\nhint: use --workload register",
+            options.workload_name(settings)
+        );
+        Ok(())
+    }
+}
+
+/// Resolves a request. `layer` is [`Request::layer`], with a seed and the parameters that the adapter has drawn.
+pub fn resolve(request: Request, adapter: Arc<dyn Adapter>, layer: Layer) -> Result<TestSpec, Failure> {
+    let (usage, time) = (Failure::of(Cause::Usage), request.flags.overrides.time);
+    let mut written = request.schedule.as_ref().map(|(_, faults)| truncated(faults.clone(), time));
+    let mut layer = request.complete(&*adapter, layer, &mut written).map_err(&usage)?;
+    let (settings, faults, left_out) = request.plan(&*adapter, &mut layer, written).map_err(usage)?;
+    let spec = TestSpec::new(adapter, layer, (settings, faults), request.environment)?;
+    Ok(TestSpec { left_out, checks: request.checks, ..spec })
+}
+
+/// Rejects a requirement that applies to none of the run's faults, because it would hold vacuously.
+pub fn check_measurable(requirements: &[Requirement], faults: &[FaultKind]) -> anyhow::Result<()> {
+    let vacuous =
+        requirements.iter().find(|requirement| !faults.iter().any(|kind| requirement.is_about(*kind)));
+    let Some(vacuous) = vacuous else { return Ok(()) };
+    let names: Vec<String> = faults.iter().map(FaultKind::to_string).collect();
+    let available = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
+    bail!(
+        "--require {vacuous}: the run has no such fault\nhint: its faults are {available}; --faults adds others"
+    )
+}
+
+/// Drops the faults that start after `--time`, and shortens those that end after it.
+fn truncated(mut faults: Vec<PlannedFault>, time: Option<Duration>) -> Vec<PlannedFault> {
+    let Some(time) = time else { return faults };
+    let (time_ms, all) = (u64::try_from(time.as_millis()).unwrap_or(u64::MAX), faults.len());
+    faults.retain(|planned| planned.at_ms < time_ms);
+    for planned in &mut faults {
+        planned.for_ms = planned.for_ms.min(time_ms - planned.at_ms);
+    }
+    if let late @ 1.. = all - faults.len() {
+        say(&format!("{late} of {all} faults of the schedule start after --time and are skipped"));
+    }
+    faults
+}
+
+/// Warns if the faults outlast the run. A recorded schedule may do so slightly; one with a typo, by hours.
+fn warn_if_longer(faults: &[PlannedFault], time: Option<Duration>) {
+    let last = Duration::from_millis(faults.iter().map(PlannedFault::until_ms).max().unwrap_or(0));
+    if let Some(time) = time.filter(|time| last > *time) {
+        say(&format!("the faults of the schedule last for {last:.1?}, longer than the run's {time:.1?}"));
+    }
+}
+
+/// Checks `--upgrade-from`, and makes its path absolute for the stored schedule.
+fn resolve_upgrade(options: &mut Options, faults: &[PlannedFault]) -> anyhow::Result<()> {
+    let Some(old) = &options.upgrade_from else { return Ok(()) };
+    ensure!(
+        options.runs_episodes() && (faults.is_empty() || has_episodes(faults)),
+        "--upgrade-from replaces nodes between episodes\nhint: use --strategy aimed, and no timed faults"
+    );
+    ensure!(old.is_file(), "--upgrade-from {}: not a file\nhint: name an older `ordeal`", old.display());
+    options.upgrade_from = Some(old.canonicalize()?);
+    Ok(())
+}
