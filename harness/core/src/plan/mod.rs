@@ -2,6 +2,7 @@
 //!
 //! A plan is the same on every machine. Roles such as "leader" are resolved when a fault is injected.
 
+mod declare;
 mod event_trigger;
 mod fault_kind;
 mod fault_set;

@@ -5,10 +5,10 @@ use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Parser, ValueEnum};
+use clap::{Parser, ValueEnum};
 use ordeal_history::check::isolation::ConsistencyModel;
 
-use super::lexer::quoted;
+use super::declare::{millis, name, path, settings, text};
 use super::overrides::parse_flag;
 use super::{FaultSet, Settings, WorkloadKind};
 use crate::lab::disk::DiskModel;
@@ -23,71 +23,72 @@ pub enum Strategy {
     Uniform,
 }
 
-/// Run options. An absent value means the behaviour of the first release, which old schedules rely on.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
-#[non_exhaustive]
-pub struct Options {
-    /// Test another system: a preset (etcd, nats, postgres, redis, zookeeper), a system file (see `ordeal system`),
-    /// or maelstrom for the node in --node-bin (see `ordeal maelstrom test`)
-    #[arg(long, value_name = "NAME|FILE", help_heading = "Cluster and workload")]
-    pub system: Option<String>,
-    /// Set a parameter of the system file; can be repeated
-    #[arg(long, value_name = "KEY=VALUE", help_heading = "Cluster and workload")]
-    pub set: Vec<String>,
-    /// The workload, if its name is not a [`WorkloadKind`]. The kind in the settings is then a placeholder.
-    #[arg(skip)]
-    pub workload: Option<String>,
-    /// Take the workload, the nemesis and all defaults from a Rust test in this test executable
-    #[arg(long, value_name = "PATH", requires = "test", help_heading = "Cluster and workload")]
-    pub test_bin: Option<PathBuf>,
-    /// The full name of that test; NAME#2 is its second call of `Test::run`
-    #[arg(long, value_name = "NAME", requires = "test_bin", help_heading = "Cluster and workload")]
-    pub test: Option<String>,
-    /// Run only these episodes, separated by commas [default: all that the faults allow]. `uniform` instead injects
-    /// the faults of that strategy, and changes nothing else
-    #[arg(long, value_name = "EPISODES", value_delimiter = ',')]
-    pub nemesis: Vec<String>,
-    /// Run these episodes, or episodes with these fault kinds, right after the failover time is measured
-    #[arg(long, value_name = "NAMES", value_delimiter = ',')]
-    pub first: Vec<String>,
-    /// Repeat the faults of --schedule on the same cluster, as often as they fit into --time
-    #[arg(long, value_name = "BOOL")]
-    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    pub repeat: Option<bool>,
-    /// Connect nodes and clients with mutual TLS, using generated certificates
-    #[arg(long, value_name = "BOOL", help_heading = "Cluster and workload")]
-    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    pub tls: Option<bool>,
-    /// How faults and clients are chosen [default: aimed; uniform with --require, --require-ops, --faults
-    /// swarm, or a schedule without episodes]
-    #[arg(long, value_enum)]
-    pub strategy: Option<Strategy>,
-    /// The fault kinds that the episodes of a schedule may use (`set faults`).
-    #[arg(skip)]
-    pub episode_faults: Option<FaultSet>,
-    /// Whether the run lasts until each episode has had a turn (`--time auto`).
-    #[arg(skip)]
-    pub auto_time: bool,
-    /// Failover time, the unit of the waits in episodes [default: measured]
-    #[arg(long, value_name = "TIME", value_parser = super::span)]
-    pub failover: Option<Duration>,
-    /// Exit with code 14 if the run is valid but weak: no failover, a fault kind never injected, or few operations
-    #[arg(long, value_name = "BOOL", help_heading = "Checking")]
-    #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
-    pub require_coverage: Option<bool>,
-    /// The system's promise: linearizable, sequential, durable or acknowledged for keys, sets, logs and counters; for
-    /// transactions an isolation level, such as snapshot-isolation [default: see docs/workloads.md]
-    #[arg(long, value_name = "MODELS", value_delimiter = ',', help_heading = "Checking")]
-    pub consistency_models: Vec<ConsistencyModel>,
-    /// Start the nodes from this older executable, and replace them one at a time during the run
-    #[arg(long, value_name = "PATH")]
-    pub upgrade_from: Option<PathBuf>,
-    /// Prefer the crash points and events that earlier runs with this file have not tried, and add to it
-    #[arg(long, value_name = "FILE")]
-    pub memory: Option<PathBuf>,
-    /// What a power loss may do to unsynced data [default: the system's own model]
-    #[arg(long, value_enum, value_name = "MODEL")]
-    pub disk_model: Option<DiskModel>,
+settings! {
+    /// Run options. An absent value means the behaviour of the first release, which old schedules rely on.
+    #[non_exhaustive]
+    pub struct Options {
+        /// Test another system: a preset (etcd, nats, postgres, redis, zookeeper), a system file (see `ordeal system`),
+        /// or maelstrom for the node in --node-bin (see `ordeal maelstrom test`)
+        #[arg(long, value_name = "NAME|FILE", help_heading = "Cluster and workload")]
+        system: Option<String> = Option::or => "system" text;
+        /// Set a parameter of the system file; can be repeated
+        #[arg(long, value_name = "KEY=VALUE", help_heading = "Cluster and workload")]
+        set: Vec<String> = append => "set" Vec::clone;
+        /// The workload, if its name is not a [`WorkloadKind`]. The kind in the settings is then a placeholder.
+        #[arg(skip)]
+        workload: Option<String> = Option::or => "workload" text;
+        /// Take the workload, the nemesis and all defaults from a Rust test in this test executable
+        #[arg(long, value_name = "PATH", requires = "test", help_heading = "Cluster and workload")]
+        test_bin: Option<PathBuf> = Option::or => "test-bin" path;
+        /// The full name of that test; NAME#2 is its second call of `Test::run`
+        #[arg(long, value_name = "NAME", requires = "test_bin", help_heading = "Cluster and workload")]
+        test: Option<String> = Option::or => "test" text;
+        /// Start the nodes from this older executable, and replace them one at a time during the run
+        #[arg(long, value_name = "PATH")]
+        upgrade_from: Option<PathBuf> = Option::or => "upgrade-from" path;
+        /// What a power loss may do to unsynced data [default: the system's own model]
+        #[arg(long, value_enum, value_name = "MODEL")]
+        disk_model: Option<DiskModel> = Option::or => "disk-model" name;
+        /// Whether the run lasts until each episode has had a turn (`--time auto`).
+        #[arg(skip)]
+        auto_time: bool = bool::max => "time" auto;
+        /// Repeat the faults of --schedule on the same cluster, as often as they fit into --time
+        #[arg(long, value_name = "BOOL")]
+        #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        repeat: Option<bool> = Option::or => "repeat" if_true;
+        /// Connect nodes and clients with mutual TLS, using generated certificates
+        #[arg(long, value_name = "BOOL", help_heading = "Cluster and workload")]
+        #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        tls: Option<bool> = Option::or => "tls" if_true;
+        /// Exit with code 14 if the run is valid but weak: no failover, a fault kind never injected, or few operations
+        #[arg(long, value_name = "BOOL", help_heading = "Checking")]
+        #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        require_coverage: Option<bool> = Option::or => "require-coverage" if_true;
+        /// How faults and clients are chosen [default: aimed; uniform with --require, --require-ops, --faults
+        /// swarm, or a schedule without episodes]
+        #[arg(long, value_enum)]
+        strategy: Option<Strategy> = Option::or => "strategy" if_aimed;
+        /// The fault kinds that the episodes of a schedule may use (`set faults`).
+        #[arg(skip)]
+        episode_faults: Option<FaultSet> = Option::or => "faults" kinds;
+        /// The system's promise: linearizable, sequential, durable or acknowledged for keys, sets, logs and counters; for
+        /// transactions an isolation level, such as snapshot-isolation [default: see docs/workloads.md]
+        #[arg(long, value_name = "MODELS", value_delimiter = ',', help_heading = "Checking")]
+        consistency_models: Vec<ConsistencyModel> = replace => "consistency-models" list;
+        /// Failover time, the unit of the waits in episodes [default: measured]
+        #[arg(long, value_name = "TIME", value_parser = super::span)]
+        failover: Option<Duration> = Option::or => "failover" millis;
+        /// Run only these episodes, separated by commas [default: all that the faults allow]. `uniform` instead injects
+        /// the faults of that strategy, and changes nothing else
+        #[arg(long, value_name = "EPISODES", value_delimiter = ',')]
+        nemesis: Vec<String> = replace;
+        /// Run these episodes, or episodes with these fault kinds, right after the failover time is measured
+        #[arg(long, value_name = "NAMES", value_delimiter = ',')]
+        first: Vec<String> = prepend;
+        /// Prefer the crash points and events that earlier runs with this file have not tried, and add to it
+        #[arg(long, value_name = "FILE")]
+        memory: Option<PathBuf> = Option::or;
+    }
 }
 
 #[derive(Parser)]
@@ -102,34 +103,6 @@ impl Options {
     pub const AUTO_TIME_MAX: Duration = Duration::from_secs(30 * 60);
     /// A run with fewer episodes suggests `--time auto`, which has at least this many.
     pub const EPISODES_MIN: usize = 10;
-
-    /// Fills absent values from `other`.
-    #[must_use]
-    pub fn or(self, other: Options) -> Options {
-        Options {
-            system: self.system.or(other.system),
-            set: [other.set, self.set].concat(),
-            workload: self.workload.or(other.workload),
-            test_bin: self.test_bin.or(other.test_bin),
-            test: self.test.or(other.test),
-            nemesis: if self.nemesis.is_empty() { other.nemesis } else { self.nemesis },
-            first: [self.first, other.first].concat(),
-            require_coverage: self.require_coverage.or(other.require_coverage),
-            repeat: self.repeat.or(other.repeat),
-            tls: self.tls.or(other.tls),
-            strategy: self.strategy.or(other.strategy),
-            episode_faults: self.episode_faults.or(other.episode_faults),
-            auto_time: self.auto_time || other.auto_time,
-            failover: self.failover.or(other.failover),
-            consistency_models: match self.consistency_models.is_empty() {
-                true => other.consistency_models,
-                false => self.consistency_models,
-            },
-            upgrade_from: self.upgrade_from.or(other.upgrade_from),
-            memory: self.memory.or(other.memory),
-            disk_model: self.disk_model.or(other.disk_model),
-        }
-    }
 
     #[doc(hidden)]
     pub fn is_aimed(&self) -> bool {
@@ -185,46 +158,35 @@ impl Options {
     }
 }
 
-/// The `set` lines.
-impl fmt::Display for Options {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        self.system.iter().try_for_each(|system| writeln!(f, "set system {}", quoted(system)))?;
-        self.set.iter().try_for_each(|assignment| writeln!(f, "set set {}", quoted(assignment)))?;
-        self.workload.iter().try_for_each(|name| writeln!(f, "set workload {}", quoted(name)))?;
-        if let Some((path, name)) = self.test_bin.as_ref().zip(self.test.as_ref()) {
-            writeln!(f, "set test-bin {}\nset test {}", quoted(&path.to_string_lossy()), quoted(name))?;
-        }
-        if let Some(path) = &self.upgrade_from {
-            writeln!(f, "set upgrade-from {}", quoted(&path.to_string_lossy()))?;
-        }
-        if let Some(model) = self.disk_model.and_then(|model| model.to_possible_value()) {
-            writeln!(f, "set disk-model {}", model.get_name())?;
-        }
-        if self.auto_time {
-            writeln!(f, "set time auto")?;
-        }
-        if self.repeat == Some(true) {
-            writeln!(f, "set repeat true")?;
-        }
-        if self.tls == Some(true) {
-            writeln!(f, "set tls true")?;
-        }
-        if self.require_coverage == Some(true) {
-            writeln!(f, "set require-coverage true")?;
-        }
-        if self.is_aimed() {
-            writeln!(f, "set strategy aimed")?;
-        }
-        if let Some(FaultSet::Named(kinds)) = &self.episode_faults
-            && !kinds.is_empty()
-        {
-            let names: Vec<String> = kinds.iter().map(ToString::to_string).collect();
-            writeln!(f, "set faults {}", names.join(","))?;
-        }
-        if !self.consistency_models.is_empty() {
-            let names: Vec<String> = self.consistency_models.iter().map(ToString::to_string).collect();
-            writeln!(f, "set consistency-models {}", names.join(","))?;
-        }
-        self.failover.map_or(Ok(()), |time| writeln!(f, "set failover {}ms", time.as_millis()))
-    }
+fn replace<T>(above: Vec<T>, below: Vec<T>) -> Vec<T> {
+    if above.is_empty() { below } else { above }
+}
+
+fn append(above: Vec<String>, below: Vec<String>) -> Vec<String> {
+    [below, above].concat()
+}
+
+fn prepend(above: Vec<String>, below: Vec<String>) -> Vec<String> {
+    [above, below].concat()
+}
+
+fn auto(is_auto: &bool) -> Option<String> {
+    is_auto.then(|| "auto".to_owned())
+}
+
+fn if_true(value: &Option<bool>) -> Option<String> {
+    text(&value.filter(|value| *value))
+}
+
+/// A schedule without the line is uniform.
+fn if_aimed(strategy: &Option<Strategy>) -> Option<String> {
+    name(&strategy.filter(|strategy| *strategy == Strategy::Aimed))
+}
+
+fn kinds(faults: &Option<FaultSet>) -> Option<String> {
+    if let Some(FaultSet::Named(kinds)) = faults { list(kinds) } else { None }
+}
+
+fn list<T: ToString>(values: &[T]) -> Option<String> {
+    (!values.is_empty()).then(|| Vec::from_iter(values.iter().map(T::to_string)).join(","))
 }

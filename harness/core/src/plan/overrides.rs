@@ -1,59 +1,59 @@
 //! Optional settings, given as flags of `ordeal run` or as `set` lines of a schedule.
 
-use std::fmt;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Parser, ValueEnum};
+use clap::Parser;
 
-use super::lexer::quoted;
+use super::declare::{millis, name, path, settings, text};
 use super::{FaultKind, ReadLevel, Settings, WorkloadKind};
 
-/// Optional run settings. An absent value means the default.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Args)]
-pub struct Overrides {
-    /// Nodes of the cluster [default: 3 or 5, by seed; uniform: 5]
-    #[arg(long, value_name = "N")]
-    pub nodes: Option<u32>,
-    /// Clients, one thread each [default: 12 per node; uniform: 10]
-    #[arg(long, value_name = "N")]
-    pub clients: Option<u32>,
-    /// Duration of the workload and the faults [default: 30s]
-    #[arg(long, value_name = "TIME", value_parser = span)]
-    pub time: Option<Duration>,
-    /// Seed of every random choice [default: random, and printed]
-    #[arg(long, value_name = "S")]
-    pub seed: Option<u64>,
-    /// Operations that clients send [default: mixed; uniform: register]
-    #[arg(long, value_enum)]
-    pub workload: Option<WorkloadKind>,
-    /// Requests per second over all clients [default: 600; uniform: 1000]
-    #[arg(long, value_name = "N")]
-    pub rate: Option<u32>,
-    /// Keys live at once [default: a quarter of the clients; uniform: half]
-    #[arg(long, value_name = "N")]
-    pub keys: Option<u32>,
-    /// Read consistency; stale reads are a control that must fail the check [default: linearizable]
-    #[arg(long, value_enum)]
-    pub read_level: Option<ReadLevel>,
-    /// Data groups of the cluster [default: 1]
-    #[arg(long, value_name = "N")]
-    pub groups: Option<u32>,
-    /// Nodes that belong to each data group [default: all]
-    #[arg(long, value_name = "N")]
-    pub replicas: Option<u32>,
-    /// Shards of the cluster [default: 8 a group]
-    #[arg(long, value_name = "N")]
-    pub shards: Option<u32>,
-    /// How long one operation may take before its outcome counts as unknown [default: 500ms; uniform: 2s]
-    #[arg(long, value_name = "TIME", value_parser = span)]
-    pub op_timeout: Option<Duration>,
-    /// Executable of the nodes [default: this one]
-    #[arg(long, value_name = "PATH")]
-    pub node_bin: Option<PathBuf>,
-    /// An argument for every node; can be repeated
-    #[arg(long = "node-arg", value_name = "ARG", allow_hyphen_values = true)]
-    pub node_args: Vec<String>,
+settings! {
+    /// Optional run settings. An absent value means the default.
+    pub struct Overrides {
+        /// Seed of every random choice [default: random, and printed]
+        #[arg(long, value_name = "S")]
+        seed: Option<u64> = Option::or => "seed" text;
+        /// Nodes of the cluster [default: 3 or 5, by seed; uniform: 5]
+        #[arg(long, value_name = "N")]
+        nodes: Option<u32> = Option::or => "nodes" text;
+        /// Data groups of the cluster [default: 1]
+        #[arg(long, value_name = "N")]
+        groups: Option<u32> = Option::or => "groups" text;
+        /// Nodes that belong to each data group [default: all]
+        #[arg(long, value_name = "N")]
+        replicas: Option<u32> = Option::or => "replicas" text;
+        /// Shards of the cluster [default: 8 a group]
+        #[arg(long, value_name = "N")]
+        shards: Option<u32> = Option::or => "shards" text;
+        /// Clients, one thread each [default: 12 per node; uniform: 10]
+        #[arg(long, value_name = "N")]
+        clients: Option<u32> = Option::or => "clients" text;
+        /// Keys live at once [default: a quarter of the clients; uniform: half]
+        #[arg(long, value_name = "N")]
+        keys: Option<u32> = Option::or => "keys" text;
+        /// Requests per second over all clients [default: 600; uniform: 1000]
+        #[arg(long, value_name = "N")]
+        rate: Option<u32> = Option::or => "rate" text;
+        /// Operations that clients send [default: mixed; uniform: register]
+        #[arg(long, value_enum)]
+        workload: Option<WorkloadKind> = Option::or => "workload" name;
+        /// Read consistency; stale reads are a control that must fail the check [default: linearizable]
+        #[arg(long, value_enum)]
+        read_level: Option<ReadLevel> = Option::or => "read-level" name;
+        /// How long one operation may take before its outcome counts as unknown [default: 500ms; uniform: 2s]
+        #[arg(long, value_name = "TIME", value_parser = span)]
+        op_timeout: Option<Duration> = Option::or => "op-timeout" millis;
+        /// Duration of the workload and the faults [default: 30s]
+        #[arg(long, value_name = "TIME", value_parser = span)]
+        time: Option<Duration> = Option::or => "time" millis;
+        /// Executable of the nodes [default: this one]
+        #[arg(long, value_name = "PATH")]
+        node_bin: Option<PathBuf> = Option::or => "node-bin" path;
+        /// An argument for every node; can be repeated
+        #[arg(long = "node-arg", value_name = "ARG", allow_hyphen_values = true)]
+        node_args: Vec<String> = join_arguments => "node-arg" Vec::clone;
+    }
 }
 
 /// One line of a schedule, parsed as a flag.
@@ -86,34 +86,6 @@ impl Overrides {
         }
     }
 
-    /// Fills absent values from `other`. Node arguments are appended to those of `other`.
-    #[must_use]
-    pub fn or(self, mut other: Overrides) -> Overrides {
-        // A node refuses a repeated flag. Only `--member` and `--dial`, whose values contain `=`, may repeat.
-        let name = |arg: &str| arg.split('=').next().map(str::to_owned);
-        other.node_args.retain(|old| {
-            !old.starts_with("--")
-                || old.matches('=').count() != 1
-                || self.node_args.iter().all(|new| name(new) != name(old))
-        });
-        Overrides {
-            nodes: self.nodes.or(other.nodes),
-            clients: self.clients.or(other.clients),
-            time: self.time.or(other.time),
-            seed: self.seed.or(other.seed),
-            workload: self.workload.or(other.workload),
-            rate: self.rate.or(other.rate),
-            keys: self.keys.or(other.keys),
-            read_level: self.read_level.or(other.read_level),
-            groups: self.groups.or(other.groups),
-            replicas: self.replicas.or(other.replicas),
-            shards: self.shards.or(other.shards),
-            op_timeout: self.op_timeout.or(other.op_timeout),
-            node_bin: self.node_bin.or(other.node_bin),
-            node_args: [other.node_args, self.node_args].concat(),
-        }
-    }
-
     /// Returns the settings with these fault kinds, using defaults for absent values.
     #[must_use]
     pub fn settings(&self, seed: u64, faults: Vec<FaultKind>) -> Settings {
@@ -142,39 +114,6 @@ impl Overrides {
     }
 }
 
-/// Prints the `set` lines of a schedule.
-impl fmt::Display for Overrides {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let number = |value: Option<u32>| value.map(|value| value.to_string());
-        let time = |value: Option<Duration>| value.map(|value| format!("{}ms", value.as_millis()));
-        fn name<T: ValueEnum>(value: Option<T>) -> Option<String> {
-            Some(value?.to_possible_value()?.get_name().to_owned())
-        }
-        let flags = [
-            ("seed", self.seed.map(|seed| seed.to_string())),
-            ("nodes", number(self.nodes)),
-            ("groups", number(self.groups)),
-            ("replicas", number(self.replicas)),
-            ("shards", number(self.shards)),
-            ("clients", number(self.clients)),
-            ("keys", number(self.keys)),
-            ("rate", number(self.rate)),
-            ("workload", name(self.workload)),
-            ("read-level", name(self.read_level)),
-            ("op-timeout", time(self.op_timeout)),
-            ("time", time(self.time)),
-            ("node-bin", self.node_bin.as_ref().map(|path| path.display().to_string())),
-        ];
-        let args = self.node_args.iter().map(|arg| ("node-arg", Some(arg.clone())));
-        for (name, value) in flags.into_iter().chain(args) {
-            if let Some(value) = value {
-                writeln!(f, "set {name} {}", quoted(&value))?;
-            }
-        }
-        Ok(())
-    }
-}
-
 /// Parses a duration such as `30s`, `1.5s`, `500ms` or `2m`.
 ///
 /// # Errors
@@ -189,4 +128,15 @@ pub(super) fn parse_flag<T: Parser>(name: &str, value: &str) -> Result<T, String
         let text = error.to_string();
         text.lines().next().unwrap_or_default().trim_start_matches("error: ").to_owned()
     })
+}
+
+/// A node refuses a repeated flag. Only `--member` and `--dial`, whose values contain `=`, may repeat.
+fn join_arguments(above: Vec<String>, mut below: Vec<String>) -> Vec<String> {
+    let name = |arg: &str| arg.split('=').next().map(str::to_owned);
+    below.retain(|old| {
+        !old.starts_with("--")
+            || old.matches('=').count() != 1
+            || above.iter().all(|new| name(new) != name(old))
+    });
+    [below, above].concat()
 }
