@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::AtomicUsize;
 use std::sync::{Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
@@ -135,6 +136,8 @@ pub enum Event {
 pub struct EventLog {
     path: PathBuf,
     file: Mutex<File>,
+    /// The number of faults that have been given a number.
+    pub(super) faults: AtomicUsize,
 }
 
 impl EventLog {
@@ -146,7 +149,7 @@ impl EventLog {
         let file = OpenOptions::new().append(true).create_new(true).open(path);
         let file = file.map_err(|source| StoreError::io(path, source))?;
         file.lock().map_err(|source| StoreError::io(path, source))?;
-        Ok(EventLog { path: path.to_owned(), file: Mutex::new(file) })
+        Ok(EventLog { path: path.to_owned(), file: Mutex::new(file), faults: AtomicUsize::new(0) })
     }
 
     /// Adds an event.

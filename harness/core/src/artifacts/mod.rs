@@ -7,6 +7,8 @@ mod availability;
 mod coverage;
 mod diagnosis;
 mod events;
+#[doc(hidden)]
+pub mod fault_log;
 mod incidents;
 mod logs;
 mod measure;

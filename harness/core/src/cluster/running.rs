@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, Mutex, OnceLock, PoisonError, mpsc};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -54,6 +54,8 @@ pub struct Cluster {
     pub(super) damage_target: Mutex<Option<Target>>,
     /// How long the first start of a node took.
     pub(crate) start_time: Duration,
+    /// Counts the completed operations, once clients run.
+    pub(crate) completed: OnceLock<Box<dyn Fn() -> u64 + Send + Sync>>,
 }
 
 /// The cluster's state for one node.
@@ -147,7 +149,7 @@ impl Cluster {
             slots.insert(node, Slot::new(process));
         }
         let spawner = Spawner::new()?;
-        let (network, damage_target, start_time) = Default::default();
+        let (network, damage_target, start_time, completed) = Default::default();
         let mut cluster = Cluster {
             config,
             lab,
@@ -160,6 +162,7 @@ impl Cluster {
             network,
             damage_target,
             start_time,
+            completed,
         };
         cluster.lifecycle().prepare(&cluster)?;
         if cluster.config.disks == Disks::Forgetting {

@@ -13,6 +13,7 @@ use super::context::client::{ClientFactory, Shared};
 use super::context::monitor::Monitor;
 use super::context::{ActiveFaults, RequestedFaults, Testbed};
 use super::{Halt, Scenario, Step};
+use crate::artifacts::fault_log::FaultLog;
 use crate::artifacts::{Summary, WireCounts};
 use crate::cluster::Cluster;
 use crate::exit::Cause;
@@ -155,10 +156,9 @@ impl Driver<'_> {
             client: factory.client(super::context::expect::AGREE_TIME_MAX)?,
             factory,
             monitor,
-            events: &self.session.events,
+            log: FaultLog { events: &self.session.events, now_ns: &now_ns },
             screen: self.session.screen,
             stop: self.session.stop,
-            now_ns: &now_ns,
             began: Instant::now(),
             rng: generator(self.session.plan.settings.seed, Stream::Script),
             words: 0,

@@ -10,11 +10,12 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use super::active::ActiveFaults;
-use super::injector::{ScheduleError, note_not_verified};
+use super::injector::ScheduleError;
 use super::roles;
 use super::target::FaultTarget;
-use super::trigger::{POLL_INTERVAL, TRIGGER_NOT_FIRED, Watch, note_missed};
-use crate::artifacts::{Event, EventLog};
+use super::trigger::{POLL_INTERVAL, TRIGGER_NOT_FIRED, Watch};
+use crate::artifacts::EventLog;
+use crate::artifacts::fault_log::FaultLog;
 use crate::cluster::{Action, Evidence, NodeState, NotVerified};
 use crate::exit::Cause;
 use crate::latch::Latch;
@@ -111,7 +112,7 @@ impl Changes<'_> {
         for (fault, planned) in of_kind {
             let Some(due) = self.wait_for(planned) else {
                 if !self.stop.is_set() {
-                    note_missed(self.events, (self.now_ns)(), fault, planned, TRIGGER_NOT_FIRED)?;
+                    self.log().skipped(fault, &planned.fault, TRIGGER_NOT_FIRED)?;
                 }
                 return Ok(None);
             };
@@ -170,6 +171,10 @@ impl Changes<'_> {
         Some(if planned.anchor.is_some() { Instant::now() } else { due })
     }
 
+    fn log(&self) -> FaultLog<'_> {
+        FaultLog { events: self.events, now_ns: self.now_ns }
+    }
+
     /// Returns the time at which the workload ends.
     fn end(&self) -> Instant {
         self.start + Duration::from_millis(self.plan.settings.time_ms)
@@ -202,23 +207,11 @@ impl Changes<'_> {
             }
             _ => unreachable!("{fault} does not use the admin API"),
         };
+        let (fault, done) = ((change.fault, change.kind, change.name.clone()), Some(change.done.clone()));
         match &outcome {
-            Outcome::Verified => self.events.write(&Event::FaultBegan {
-                fault: change.fault,
-                kind: change.kind,
-                name: change.name.clone(),
-                links: BTreeSet::new(),
-                evidence: change.evidence.clone(),
-                done: Some(change.done.clone()),
-            })?,
+            Outcome::Verified => self.log().began(fault, BTreeSet::new(), change.evidence.clone(), done)?,
             Outcome::Missed(NotVerified { action, reason, .. }) => {
-                self.events.write(&Event::FaultMissed {
-                    at_ns: (self.now_ns)(),
-                    fault: change.fault,
-                    kind: change.kind,
-                    name: change.name.clone(),
-                    reason: format!("{action}: {reason}"),
-                })?;
+                self.log().missed(fault, &format!("{action}: {reason}"))?
             }
         }
         Ok(outcome)
@@ -324,7 +317,7 @@ impl Changes<'_> {
             }
         }
         if began {
-            self.events.write(&Event::FaultUndone { fault: change.fault, evidence })?;
+            self.log().undone(change.fault, evidence)?;
         }
         Ok(true)
     }
@@ -368,7 +361,7 @@ impl Changes<'_> {
         name: String,
         reason: NotVerified,
     ) -> Result<ScheduleError, ScheduleError> {
-        note_not_verified(self.events, (self.now_ns)(), fault, &reason)?;
+        self.events.not_verified((self.now_ns)(), fault, &reason)?;
         Ok(ScheduleError::new(cause, name, reason))
     }
 }

@@ -7,7 +7,8 @@ use std::time::Instant;
 
 use super::roles::{self, Found};
 use super::target::{FaultTarget, running};
-use crate::artifacts::{Event, EventLog, StoreError};
+use crate::artifacts::StoreError;
+use crate::artifacts::fault_log::FaultLog;
 use crate::cluster::{Action, Evidence, NodeState, NotVerified};
 use crate::exit::Cause;
 use crate::lab::limits::ResourceLimit;
@@ -62,21 +63,15 @@ impl ScheduleError {
 pub(super) struct Injector<'a> {
     spare: Option<NodeId>,
     target: &'a dyn FaultTarget,
-    events: &'a EventLog,
-    now_ns: &'a (dyn Fn() -> u64 + Sync),
+    pub(super) log: FaultLog<'a>,
     /// By fault number, each with the time at which it began.
     active: BTreeMap<usize, (Injection, u64)>,
     impairments: Impairments,
 }
 
 impl<'a> Injector<'a> {
-    pub(super) fn new(
-        spare: Option<NodeId>,
-        target: &'a dyn FaultTarget,
-        events: &'a EventLog,
-        now_ns: &'a (dyn Fn() -> u64 + Sync),
-    ) -> Self {
-        Injector { spare, target, events, now_ns, active: BTreeMap::new(), impairments: Impairments::new() }
+    pub(super) fn new(spare: Option<NodeId>, target: &'a dyn FaultTarget, log: FaultLog<'a>) -> Self {
+        Injector { spare, target, log, active: BTreeMap::new(), impairments: Impairments::new() }
     }
 
     /// The numbers of the active faults, ascending.
@@ -113,7 +108,7 @@ impl<'a> Injector<'a> {
         done: Option<PlannedFault>,
     ) -> Result<(), ScheduleError> {
         if let Some(reason) = self.conflict(&steps) {
-            return self.miss(fault, kind, name, reason.to_owned());
+            return Ok(self.log.missed((fault, kind, name), reason)?);
         }
         let (mut evidence, mut applied, mut unmet) = (Vec::new(), Vec::new(), NO_VICTIM.to_owned());
         for (action, undo) in steps {
@@ -130,11 +125,11 @@ impl<'a> Injector<'a> {
             }
         }
         if evidence.is_empty() {
-            return self.miss(fault, kind, name, unmet);
+            return Ok(self.log.missed((fault, kind, name), &unmet)?);
         }
         let links = cut_links(applied.iter().map(|(action, _)| action));
-        self.active.insert(fault, (Injection { name: name.clone(), steps: applied }, (self.now_ns)()));
-        Ok(self.events.write(&Event::FaultBegan { fault, kind, name, links, evidence, done })?)
+        self.active.insert(fault, (Injection { name: name.clone(), steps: applied }, (self.log.now_ns)()));
+        Ok(self.log.began((fault, kind, name), links, evidence, done)?)
     }
 
     /// Undoes a fault, and returns whether it was active.
@@ -145,19 +140,18 @@ impl<'a> Injector<'a> {
         let mut evidence = Vec::new();
         for (action, undo) in steps {
             let ended_ns = self.ended_by_restart(&action, began_ns);
-            let (since, asked_ns) = (Instant::now(), (self.now_ns)());
+            let (since, asked_ns) = (Instant::now(), (self.log.now_ns)());
             match (self.act(&undo), ended_ns) {
                 (Ok(proof), Some(ns)) => evidence.push(Evidence { asked_ns: ns, applied_ns: ns, ..proof }),
                 (Ok(proof), None) => evidence.push(proof),
                 // The fault is over, although its node has failed.
                 (Err(failed), _) if self.is_excused(&undo, since) => {
-                    let (ns, proof) = ((self.now_ns)(), failed.to_string());
-                    evidence.push(Evidence { asked_ns, applied_ns: ns, verified_ns: ns, proof });
+                    evidence.push(self.log.evidence(asked_ns, failed.to_string()))
                 }
                 (Err(reason), _) => return Err(self.fail(&undo, fault, format!("undo {name}"), reason)?),
             }
         }
-        self.events.write(&Event::FaultUndone { fault, evidence })?;
+        self.log.undone(fault, evidence)?;
         Ok(true)
     }
 
@@ -257,16 +251,6 @@ impl<'a> Injector<'a> {
         }
     }
 
-    pub(super) fn miss(
-        &self,
-        fault: usize,
-        kind: FaultKind,
-        name: String,
-        reason: String,
-    ) -> Result<(), ScheduleError> {
-        Ok(self.events.write(&Event::FaultMissed { at_ns: (self.now_ns)(), fault, kind, name, reason })?)
-    }
-
     fn fail(
         &self,
         action: &Action,
@@ -274,19 +258,9 @@ impl<'a> Injector<'a> {
         name: String,
         reason: NotVerified,
     ) -> Result<ScheduleError, StoreError> {
-        note_not_verified(self.events, (self.now_ns)(), Some(fault), &reason)?;
+        self.log.events.not_verified((self.log.now_ns)(), Some(fault), &reason)?;
         Ok(ScheduleError::new(cause_of(action), name, reason))
     }
-}
-
-pub(crate) fn note_not_verified(
-    events: &EventLog,
-    at_ns: u64,
-    fault: Option<usize>,
-    failed: &NotVerified,
-) -> Result<(), StoreError> {
-    let NotVerified { action, reason, .. } = failed.clone();
-    events.write(&Event::NotVerified { at_ns, fault, action, reason })
 }
 
 fn cut_links<'a>(actions: impl IntoIterator<Item = &'a Action>) -> BTreeSet<Link> {

@@ -20,8 +20,8 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 
 use super::Run;
-use crate::artifacts::Event;
-use crate::cluster::{Cluster, Evidence};
+use crate::artifacts::fault_log::FaultLog;
+use crate::cluster::Cluster;
 use crate::exit::Cause;
 use crate::latch::Latch;
 use crate::plan::{FaultKind, has_episodes};
@@ -29,7 +29,6 @@ use crate::workload::Clients;
 use active::ActiveFaults;
 use admin::{CHANGE_TIMEOUT, Changes, Pending, restore};
 use schedule::{Schedule, ScheduleError};
-use target::Observed;
 pub(crate) use tolerated::make_tolerated;
 pub(crate) use trigger::check_triggers;
 
@@ -51,14 +50,15 @@ impl Run<'_> {
         let over = Latch::new();
         let _ = clients.observers().hub.set(Arc::clone(&cluster.hub));
         cluster.hub.set_situation(episodes::STEADY);
-        let target = Observed { cluster, tally: clients.tally() };
+        let tally = Arc::clone(clients.tally());
+        let _ = cluster.completed.set(Box::new(move || tally.counts().0));
         std::thread::scope(|scope| {
             let faults = scope.spawn(|| {
                 let ended =
                     if has_episodes(&self.session.plan.faults) || self.spec.options.upgrade_from.is_some() {
                         vec![Some(episodes::run(self, cluster, clients.observers(), start).map(|()| None))]
                     } else {
-                        self.all_faults(&target, start)
+                        self.all_faults(cluster, start)
                     };
                 over.set();
                 ended
@@ -90,7 +90,7 @@ impl Run<'_> {
     }
 
     /// Returns the result of each thread, or `None` if it panicked. The first failure stops the others.
-    fn all_faults(&self, target: &Observed<'_>, start: Instant) -> Vec<Option<Outcome>> {
+    fn all_faults(&self, target: &Cluster, start: Instant) -> Vec<Option<Outcome>> {
         let (active_faults, now_ns) = (ActiveFaults::default(), || self.session.now_ns());
         let changes = Changes {
             plan: &self.session.plan,
@@ -111,7 +111,7 @@ impl Run<'_> {
         // A change may need every node.
         let change = |kind| match changes.run(kind) {
             Err(ScheduleError::NotVerified { .. } | ScheduleError::NotStarted { .. })
-                if target.cluster.has_any_failed(start) =>
+                if target.has_any_failed(start) =>
             {
                 Ok(None)
             }
@@ -153,10 +153,8 @@ impl Run<'_> {
             return Ok(false);
         }
         if let Some(Pending { fault, began: true }) = pending {
-            let now_ns = self.session.now_ns();
-            let proof = "the initial membership is restored".to_owned();
-            let evidence = vec![Evidence { asked_ns, applied_ns: now_ns, verified_ns: now_ns, proof }];
-            self.session.events.write(&Event::FaultUndone { fault, evidence })?;
+            let log = FaultLog { events: &self.session.events, now_ns: &|| self.session.now_ns() };
+            log.undone(fault, vec![log.evidence(asked_ns, "the initial membership is restored")])?;
         }
         Ok(true)
     }

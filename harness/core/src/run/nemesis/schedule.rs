@@ -5,10 +5,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use super::active::ActiveFaults;
+use super::injector::Injector;
 pub use super::injector::ScheduleError;
-use super::injector::{Injector, note_not_verified};
 use super::target::FaultTarget;
-use super::trigger::{POLL_INTERVAL, TRIGGER_NOT_FIRED, Watch, note_missed, note_strike};
+use super::trigger::{POLL_INTERVAL, TRIGGER_NOT_FIRED, Watch, note_strike};
+use crate::artifacts::fault_log::FaultLog;
 use crate::artifacts::{EventLog, StoreError};
 use crate::cluster::{Action, NodeState, NotVerified};
 use crate::exit::Cause;
@@ -22,9 +23,6 @@ use crate::run::session::cause_of;
 pub struct Schedule<'a> {
     plan: &'a Plan,
     target: &'a dyn FaultTarget,
-    events: &'a EventLog,
-    /// Returns the nanoseconds since the run began.
-    now_ns: &'a (dyn Fn() -> u64 + Sync),
     /// The active faults, shared with the admin threads.
     active_faults: &'a ActiveFaults,
     injector: Injector<'a>,
@@ -51,10 +49,8 @@ impl<'a> Schedule<'a> {
         Schedule {
             plan,
             target,
-            events,
-            now_ns,
             active_faults,
-            injector: Injector::new(plan.settings.spare(), target, events, now_ns),
+            injector: Injector::new(plan.settings.spare(), target, FaultLog { events, now_ns }),
             watches: BTreeMap::new(),
         }
     }
@@ -77,7 +73,7 @@ impl<'a> Schedule<'a> {
                         steps.insert((now_ms() + ms(POLL_INTERVAL), Step::Begin, fault));
                     } else {
                         self.release(fault);
-                        note_missed(self.events, (self.now_ns)(), fault, planned, TRIGGER_NOT_FIRED)?;
+                        self.injector.log.skipped(fault, &planned.fault, TRIGGER_NOT_FIRED)?;
                     }
                 }
                 Step::Begin => {
@@ -130,7 +126,7 @@ impl<'a> Schedule<'a> {
         let hits = self.watches.get(&number).map(Watch::hits).unwrap_or_default();
         let fault = match self.injector.resolve(&planned.fault.aimed_at(&hits)) {
             Ok(fault) => fault,
-            Err(reason) => return Ok(note_missed(self.events, (self.now_ns)(), number, planned, &reason)?),
+            Err(reason) => return Ok(self.injector.log.skipped(number, &planned.fault, &reason)?),
         };
         // In a replay the event may happen on another node.
         let stored = if hits.is_empty() { self.without_spare(fault.clone()) } else { planned.fault.clone() };
@@ -194,7 +190,7 @@ pub(crate) fn heal(
         Ok(_) => Ok(()),
         Err(_) if is_excused(&action) => Ok(()),
         Err(reason) => {
-            let noted = note_not_verified(events, now_ns(), None, &reason);
+            let noted = events.not_verified(now_ns(), None, &reason);
             failed.push((cause_of(&action), reason));
             noted
         }

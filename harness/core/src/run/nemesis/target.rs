@@ -7,7 +7,6 @@ use crate::cluster::{Action, Cluster, Evidence, NodeState, NotVerified};
 use crate::lab::{Impairments, Link};
 use crate::node_id::NodeId;
 use crate::system::{Moving, NodeView, leaders};
-use crate::workload::Tally;
 
 // A name of the first release.
 #[doc(hidden)]
@@ -122,6 +121,10 @@ impl FaultTarget for Cluster {
         Cluster::born_since(self, node, since_ns)
     }
 
+    fn answered(&self) -> u64 {
+        self.completed.get().map_or(0, |count| count())
+    }
+
     fn passed(&self, link: Link, message: &str) -> u64 {
         self.lab().passed(link, message)
     }
@@ -137,67 +140,6 @@ impl FaultTarget for Cluster {
     fn open_move(&self, shard: u32, steps: u32) -> Result<Moving, NotVerified> {
         let action = Action::MoveShard { shard, steps };
         Cluster::open_move(self, shard, steps).map_err(|error| NotVerified::from_error(&action, &error))
-    }
-}
-
-/// A cluster together with the count of its clients' operations.
-pub(crate) struct Observed<'a> {
-    pub(crate) cluster: &'a Cluster,
-    pub(crate) tally: &'a Tally,
-}
-
-impl FaultTarget for Observed<'_> {
-    fn cluster(&self) -> Option<&Cluster> {
-        Some(self.cluster)
-    }
-
-    fn impair(
-        &self,
-        action: &Action,
-        before: &Impairments,
-        after: &Impairments,
-    ) -> Result<Evidence, NotVerified> {
-        self.cluster.impair(action, before, after)
-    }
-
-    fn act(&self, action: &Action) -> Result<Evidence, NotVerified> {
-        self.cluster.act(action)
-    }
-
-    fn states(&self) -> BTreeMap<NodeId, NodeState> {
-        self.cluster.states()
-    }
-
-    fn views(&self) -> BTreeMap<NodeId, NodeView> {
-        self.cluster.views()
-    }
-
-    fn remedies(&self) -> Vec<Action> {
-        self.cluster.remedies()
-    }
-
-    fn born_since(&self, node: NodeId, since_ns: u64) -> Option<u64> {
-        self.cluster.born_since(node, since_ns)
-    }
-
-    fn passed(&self, link: Link, message: &str) -> u64 {
-        FaultTarget::passed(self.cluster, link, message)
-    }
-
-    fn hold_sync(&self, node: NodeId, count: Option<u64>) {
-        self.cluster.hold_sync(node, count);
-    }
-
-    fn holds_sync(&self, node: NodeId) -> bool {
-        self.cluster.holds_sync(node)
-    }
-
-    fn open_move(&self, shard: u32, steps: u32) -> Result<Moving, NotVerified> {
-        FaultTarget::open_move(self.cluster, shard, steps)
-    }
-
-    fn answered(&self) -> u64 {
-        self.tally.counts().0
     }
 }
 

@@ -5,7 +5,6 @@ use std::time::{Duration, Instant};
 use anyhow::bail;
 
 use super::target::FaultTarget;
-use crate::artifacts::{Event, EventLog, StoreError};
 use crate::lab::{LabKind, NetChoice, choose, disk};
 use crate::observe::{Hit, Kind, Trap};
 use crate::plan::{EventTrigger, Fault, PlannedFault, Trigger};
@@ -124,16 +123,4 @@ pub fn check_triggers(
         bail!("the trigger `{}` can never fire: {reason}", trigger.to_string().trim_end_matches(':'));
     }
     Ok(())
-}
-
-/// Logs a missed fault with the reason.
-pub(crate) fn note_missed(
-    events: &EventLog,
-    at_ns: u64,
-    fault: usize,
-    planned: &PlannedFault,
-    reason: &str,
-) -> Result<(), StoreError> {
-    let (kind, name, reason) = (planned.fault.kind(), planned.fault.to_string(), reason.to_owned());
-    events.write(&Event::FaultMissed { at_ns, fault, kind, name, reason })
 }

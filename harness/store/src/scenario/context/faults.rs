@@ -86,17 +86,19 @@ impl Testbed<'_> {
     }
 
     fn cut_quickly(&mut self, links: BTreeSet<Link>, name: String) -> Step {
-        let asked_ns = (self.now_ns)();
+        let asked_ns = (self.log.now_ns)();
         self.lab.cut(&links)?;
-        let applied_ns = (self.now_ns)();
         self.requested.quick_cuts |= !links.is_empty();
-        let proof = "the proxy counts the frames dropped on cut links".to_owned();
-        self.record_cut(links, name, Evidence { asked_ns, applied_ns, verified_ns: applied_ns, proof })
+        self.record_cut(
+            links,
+            name,
+            self.log.evidence(asked_ns, "the proxy counts the frames dropped on cut links"),
+        )
     }
 
     fn record_cut(&mut self, links: BTreeSet<Link>, name: String, evidence: Evidence) -> Step {
         if let Some(fault) = self.faults.cut.take() {
-            self.events.write(&Event::FaultUndone { fault, evidence: vec![evidence.clone()] })?;
+            self.log.undone(fault, vec![evidence.clone()])?;
         }
         if !links.is_empty() {
             let fault = self.begin(FaultKind::Partition, name, links.clone(), evidence)?;
@@ -108,11 +110,7 @@ impl Testbed<'_> {
 
     /// Sends SIGKILL.
     pub(crate) fn crash(&mut self, node: NodeId) -> Step {
-        self.local_readers.remove(&node);
-        let evidence = self.act(&Action::Kill { node })?;
-        let fault = self.begin(FaultKind::Kill, format!("kill {node}"), BTreeSet::new(), evidence)?;
-        self.faults.down.insert(node, fault);
-        Ok(())
+        self.crash_all(&[node])
     }
 
     /// Sends SIGKILL to several nodes concurrently.
@@ -136,7 +134,7 @@ impl Testbed<'_> {
         let evidence = self.act_on_all(nodes, |node| Action::Start { node })?;
         for (node, evidence) in nodes.iter().zip(evidence) {
             if let Some(fault) = self.faults.down.remove(node) {
-                self.events.write(&Event::FaultUndone { fault, evidence: vec![evidence] })?;
+                self.log.undone(fault, vec![evidence])?;
             }
         }
         self.check()
@@ -157,7 +155,7 @@ impl Testbed<'_> {
         let nodes: Vec<NodeId> = self.faults.paused.keys().copied().collect();
         let evidence = self.act_on_all(&nodes, |node| Action::Resume { node })?;
         for (fault, evidence) in std::mem::take(&mut self.faults.paused).into_values().zip(evidence) {
-            self.events.write(&Event::FaultUndone { fault, evidence: vec![evidence] })?;
+            self.log.undone(fault, vec![evidence])?;
         }
         self.check()
     }
@@ -203,7 +201,7 @@ impl Testbed<'_> {
         self.lab.set_mute(&nodes.iter().copied().collect())?;
         let names: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
         let phase = format!("dropping replies to clients from: {}", names.join(" "));
-        Ok(self.events.write(&Event::Phase { at_ns: (self.now_ns)(), phase })?)
+        Ok(self.log.events.write(&Event::Phase { at_ns: (self.log.now_ns)(), phase })?)
     }
 
     fn set_profile(&mut self, profile: FaultProfile) -> Step {
@@ -216,7 +214,7 @@ impl Testbed<'_> {
             (false, true) => "network: long reordering",
             (true, true) => "network: unreliable, long reordering",
         };
-        Ok(self.events.write(&Event::Phase { at_ns: (self.now_ns)(), phase: what.to_owned() })?)
+        Ok(self.log.events.write(&Event::Phase { at_ns: (self.log.now_ns)(), phase: what.to_owned() })?)
     }
 
     /// Clears all faults.
@@ -242,11 +240,9 @@ impl Testbed<'_> {
         links: BTreeSet<Link>,
         evidence: Evidence,
     ) -> Step<usize> {
-        let fault = self.faults.next;
-        self.faults.next += 1;
+        let fault = self.log.next_number();
         self.progress(|| name.clone());
-        let evidence = vec![evidence];
-        self.events.write(&Event::FaultBegan { fault, kind, name, links, evidence, done: None })?;
+        self.log.began((fault, kind, name), links, vec![evidence], None)?;
         Ok(fault)
     }
 

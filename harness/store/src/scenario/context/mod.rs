@@ -18,7 +18,8 @@ use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
 use super::{Halt, Layout, Step};
-use crate::artifacts::{EventLog, Measure};
+use crate::artifacts::Measure;
+use crate::artifacts::fault_log::FaultLog;
 use crate::cluster::Cluster;
 use crate::exit::Cause;
 use crate::lab::{FaultProfile, Link, ProxyLab};
@@ -46,11 +47,10 @@ pub struct Testbed<'a> {
     pub(super) lab: Arc<ProxyLab>,
     pub(super) factory: ClientFactory,
     pub(super) monitor: &'a Monitor<'a>,
-    pub(super) events: &'a EventLog,
+    pub(super) log: FaultLog<'a>,
     pub(super) screen: &'a Screen,
     /// Set when the scenario must stop.
     pub(super) stop: &'a Latch,
-    pub(super) now_ns: &'a (dyn Fn() -> u64 + Sync),
     pub(super) began: Instant,
     pub(super) rng: Pcg64Mcg,
     /// The default client. It reaches all nodes and has the agreement timeout.
@@ -89,7 +89,6 @@ pub(super) struct RequestedFaults {
 /// The numbers of the active faults in the event log.
 #[derive(Debug, Default)]
 pub(super) struct ActiveFaults {
-    pub(super) next: usize,
     pub(super) cut: Option<usize>,
     pub(super) down: BTreeMap<NodeId, usize>,
     pub(super) paused: BTreeMap<NodeId, usize>,

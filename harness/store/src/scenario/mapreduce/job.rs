@@ -20,8 +20,6 @@ use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
 use rand::RngExt;
 
-use crate::artifacts::Event;
-use crate::cluster::Evidence;
 use crate::exit::Cause;
 use crate::lab::sandbox::exec::{Launch, SELF};
 use crate::lab::{Lab, Link, PROBE_TIMEOUT, ProxyLab, SILENCE};
@@ -176,7 +174,7 @@ impl<'s, 'a> Job<'s, 'a> {
 
     /// Kills, pauses or partitions a process, unless it has exited.
     pub(super) fn inject(&mut self, role: Role, kind: FaultKind) -> Step {
-        let asked_ns = (self.testbed.now_ns)();
+        let asked_ns = (self.testbed.log.now_ns)();
         self.check()?;
         let Some(process) = self.processes.get_mut(&role) else { return Ok(()) };
         let proof = match kind {
@@ -189,7 +187,7 @@ impl<'s, 'a> Job<'s, 'a> {
             FaultKind::Pause => process.signal(Signal::SIGSTOP, WaitPidFlag::WSTOPPED)?,
             _ => self.set_partitioned(role, true)?,
         };
-        let evidence = self.evidence(asked_ns, proof);
+        let evidence = self.testbed.log.evidence(asked_ns, proof);
         let number = self.testbed.begin(kind, format!("{kind} {role}"), BTreeSet::new(), evidence)?;
         self.faults.insert(role, (kind, number));
         Ok(())
@@ -197,7 +195,7 @@ impl<'s, 'a> Job<'s, 'a> {
 
     /// Restarts, resumes or reconnects a process.
     pub(super) fn recover(&mut self, role: Role) -> Step {
-        let asked_ns = (self.testbed.now_ns)();
+        let asked_ns = (self.testbed.log.now_ns)();
         let Some((kind, fault)) = self.faults.remove(&role) else { return Ok(()) };
         let proof = match kind {
             FaultKind::Kill => {
@@ -210,8 +208,7 @@ impl<'s, 'a> Job<'s, 'a> {
             }
             _ => self.set_partitioned(role, false)?,
         };
-        let evidence = vec![self.evidence(asked_ns, proof)];
-        Ok(self.testbed.events.write(&Event::FaultUndone { fault, evidence })?)
+        Ok(self.testbed.log.undone(fault, vec![self.testbed.log.evidence(asked_ns, proof)])?)
     }
 
     /// Checks the invariants until `is_done` holds.
@@ -340,11 +337,6 @@ impl<'s, 'a> Job<'s, 'a> {
             }
         }
         Ok(format!("probes to all nodes {}", if is_cut { "are lost" } else { "arrive" }))
-    }
-
-    fn evidence(&self, asked_ns: u64, proof: String) -> Evidence {
-        let now_ns = (self.testbed.now_ns)();
-        Evidence { asked_ns, applied_ns: now_ns, verified_ns: now_ns, proof }
     }
 
     fn log(&self, role: Role) -> PathBuf {

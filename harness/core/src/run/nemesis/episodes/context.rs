@@ -13,6 +13,7 @@ use rand_pcg::Pcg64Mcg;
 
 use super::failover::Failover;
 use super::leaders::Leaders;
+use crate::artifacts::fault_log::FaultLog;
 use crate::cluster::{Cluster, NodeState};
 use crate::lab::Link;
 use crate::node_id::NodeId;
@@ -101,7 +102,6 @@ pub struct Context<'a> {
     /// Whether blocked links drop packets. Otherwise they hold them, which is far quicker to switch.
     pub(super) drops: bool,
     pub(super) injector: Injector<'a>,
-    pub(super) next_fault: usize,
     pub(super) blocked: (BTreeSet<Link>, Option<FaultId>),
     /// Nodes whose syncs are held, and since when.
     pub(super) stalled: BTreeMap<NodeId, u64>,
@@ -161,8 +161,11 @@ impl<'a> Context<'a> {
             nodes: cluster.nodes().to_vec(),
             leader: cluster.nodes()[0],
             drops: false,
-            injector: Injector::new(run.session.spare(), cluster, &run.session.events, now_ns),
-            next_fault: 0,
+            injector: Injector::new(
+                run.session.spare(),
+                cluster,
+                FaultLog { events: &run.session.events, now_ns },
+            ),
             blocked: Default::default(),
             stalled: BTreeMap::new(),
             injected: BTreeSet::new(),

@@ -8,7 +8,6 @@ use rand::seq::IndexedRandom;
 use rand_pcg::Pcg64Mcg;
 
 use super::context::{Context, FaultId, HOP, Step};
-use crate::artifacts::Event;
 use crate::cluster::{Action, Evidence, NodeState};
 use crate::lab::disk::{Loss, Torn};
 use crate::lab::{Impairment, Link, all_links};
@@ -38,7 +37,7 @@ impl Context<'_> {
         match self.resolve(fault) {
             Ok(resolved) => self.injector.inject(id.0, &resolved, None)?,
             Err(reason) => {
-                self.injector.miss(id.0, fault.kind(), fault.to_string(), reason.clone())?;
+                self.injector.log.skipped(id.0, fault, &reason)?;
                 return Err(self.not_reached(format!("`{fault}` was skipped: {reason}")));
             }
         }
@@ -89,9 +88,8 @@ impl Context<'_> {
         self.injected.insert(kind);
     }
 
-    pub(super) fn next_id(&mut self) -> FaultId {
-        self.next_fault += 1;
-        FaultId(self.next_fault - 1)
+    pub(super) fn next_id(&self) -> FaultId {
+        FaultId(self.injector.log.next_number())
     }
 
     /// Draws one fault as the uniform strategy would.
@@ -173,20 +171,12 @@ impl Context<'_> {
 
     /// Logs a fault that began at `since_ns`, is verified, and ends now.
     pub(super) fn log(&mut self, kind: FaultKind, name: String, since_ns: u64, proof: &str) -> Step {
-        let (fault, events, now_ns) = (self.next_id().0, &self.run.session.events, self.run.session.now_ns());
-        let at = |ns| {
-            vec![Evidence { asked_ns: ns, applied_ns: ns, verified_ns: now_ns, proof: proof.to_owned() }]
-        };
+        let (fault, log) = (self.next_id().0, self.injector.log);
+        let end = log.evidence((log.now_ns)(), proof);
+        let start = Evidence { asked_ns: since_ns, applied_ns: since_ns, ..end.clone() };
         self.note_verified(kind, format!("{name}: {proof}"));
-        events.write(&Event::FaultBegan {
-            fault,
-            kind,
-            name,
-            links: BTreeSet::new(),
-            evidence: at(since_ns),
-            done: None,
-        })?;
-        Ok(events.write(&Event::FaultUndone { fault, evidence: at(now_ns) })?)
+        log.began((fault, kind, name), BTreeSet::new(), vec![start], None)?;
+        Ok(log.undone(fault, vec![end])?)
     }
 
     /// Delays every link by one [`HOP`] if packet faults are allowed, so that messages can be caught in
