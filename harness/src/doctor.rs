@@ -12,12 +12,12 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use nix::sys::resource::{Resource, getrlimit};
 use nix::sys::statvfs::statvfs;
+use ordeal_harness_core::internal::{StepKind, this_program};
 use serde::{Deserialize, Serialize};
 
 use crate::exit::Cause;
 use crate::lab::clocks;
-use crate::lab::sandbox::exec::this_program;
-use crate::lab::sandbox::probe::{StepKind, Trial};
+use crate::lab::sandbox::probe::Trial;
 use crate::lab::{LabKind, NetChoice, choose};
 use crate::system::{ExternalSystem, System};
 

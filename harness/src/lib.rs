@@ -22,6 +22,7 @@
 //! files.
 
 pub mod cli;
+mod compat;
 pub mod doctor;
 mod export;
 pub mod local_cluster;
@@ -32,14 +33,13 @@ pub mod system;
 mod test;
 pub mod workload;
 
-use ordeal_harness_core::node_id;
 pub use ordeal_harness_core::{artifacts, cluster, exit, lab, latch, op, plan, report, rng, verdict};
 pub use ordeal_harness_store::scenario;
 
 // What a test with its own workload needs (docs/workloads.md).
 pub use artifacts::Summary;
 pub use op::{Client, Completion, Op, Value, json};
-pub use ordeal_harness_core::run::nemesis::episodes::{Context as NemesisContext, Halt, Nemesis, Step};
+pub use ordeal_harness_core::internal::episodes::{Context as NemesisContext, Halt, Nemesis, Step};
 pub use ordeal_harness_core::workload::{
     Checker, Context, Generator, Linearizable, Operation, Recording, Setup, Workload,
 };
@@ -49,12 +49,5 @@ pub use ordeal_history::linear::Model;
 pub use ordeal_history::models::ModelKind;
 pub use test::Test;
 
-// Paths of the first release.
 #[doc(hidden)]
-pub use artifacts as store;
-#[doc(hidden)]
-pub use local_cluster as byhand;
-#[doc(hidden)]
-pub use local_cluster as manual;
-#[doc(hidden)]
-pub use rng as chance;
+pub use crate::compat::root::*;

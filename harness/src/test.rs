@@ -13,13 +13,12 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use clap::{CommandFactory, FromArgMatches, Parser};
+use ordeal_harness_core::internal::host::Request;
+use ordeal_harness_core::internal::{episodes, registry};
 
 use crate::artifacts::Summary;
 use crate::cli::HarnessCommand;
 use crate::exit::{Cause, explain};
-use crate::lab::sandbox::host::Request;
-use crate::run::nemesis::episodes;
-use crate::workload::registry;
 use crate::{Nemesis, Workload};
 
 thread_local! {

@@ -95,21 +95,6 @@ pub fn explain(error: &anyhow::Error) -> String {
     causes + &hints
 }
 
-/// An error, with the cause that determines its exit code.
-#[doc(hidden)]
-#[derive(Debug)]
-pub struct Failure {
-    pub cause: Cause,
-    pub error: anyhow::Error,
-}
-
-impl Failure {
-    /// Returns a function that wraps an error with this cause.
-    pub fn of<E: Into<anyhow::Error>>(cause: Cause) -> impl Fn(E) -> Failure {
-        move |error| Failure { cause, error: error.into() }
-    }
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -11,28 +11,31 @@
 //!    └───▶ artifacts, report    the run directory; the summary and report.html
 //! ```
 //!
-//! The adapter of the built-in store depends on this crate, so nothing here can name it. Hidden public items are
-//! for the harness's other crates, and may change.
+//! The adapter of the built-in store depends on this crate, so nothing here can name it. `internal` is
+//! for the harness's other crates and may change, as may hidden methods outside `compat`.
 
 pub mod artifacts;
 pub mod cluster;
-#[doc(hidden)]
-pub mod crash_test;
+mod compat;
+#[expect(missing_docs, reason = "exported only by `internal`")]
+mod crash_test;
 pub mod exit;
+#[expect(missing_docs, reason = "exported only by `internal`")]
+mod failure;
+#[doc(hidden)]
+pub mod internal;
 pub mod lab;
 pub mod latch;
 mod mask;
-#[doc(hidden)]
-pub mod node_id;
-#[doc(hidden)]
-pub mod observe;
+mod node_id;
+mod observe;
 pub mod op;
 pub mod plan;
 pub mod report;
 pub mod rng;
 pub mod run;
-#[doc(hidden)]
-pub mod spec;
+#[expect(missing_docs, reason = "exported only by `internal`")]
+mod spec;
 pub mod system;
 pub mod verdict;
 pub mod workload;

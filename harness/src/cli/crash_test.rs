@@ -7,8 +7,9 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use clap::Args;
-use ordeal_harness_core::crash_test::{self, Config, Fault, KeptImage, SETTINGS};
-use ordeal_harness_core::spec::{Adapter, Environment, Layer, TestSpec};
+use ordeal_harness_core::internal::FILE_NAME;
+use ordeal_harness_core::internal::crash_test::{self, Config, Fault, KeptImage, SETTINGS};
+use ordeal_harness_core::internal::spec::{Adapter, Environment, Layer, TestSpec};
 use ordeal_history::check::isolation::ConsistencyModel;
 
 use super::output::{print, print_json};
@@ -19,7 +20,6 @@ use crate::plan::Script;
 use crate::rng::fresh_seed;
 use crate::run::adapter;
 use crate::run::replay::{Entry, enter};
-use crate::system::external::FILE_NAME;
 
 const TIME_DEFAULT: Duration = Duration::from_secs(30);
 /// Enough for writes to overlap, and few enough for a quick check of each state.

@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use clap::Args;
+use ordeal_harness_core::internal::printable;
 use ordeal_history::display::shell_word;
 
 use super::output::print;
@@ -15,7 +16,6 @@ use crate::exit::Cause;
 use crate::export::{CrashExport, RunExport, SCHEDULE, SetUp, Written};
 use crate::run::progress::say;
 use crate::run::replay::applicable;
-use crate::system::printable;
 
 /// Flags of `ordeal export`.
 #[derive(Debug, Args)]

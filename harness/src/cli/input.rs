@@ -11,6 +11,8 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use clap::Args;
 use clap::builder::BoolishValueParser;
+use ordeal_harness_core::internal::FILE_NAME;
+use ordeal_harness_core::internal::histories::{self, RunHistory};
 use ordeal_history::check::isolation::ConsistencyModel;
 use ordeal_history::check::{Analysis, CheckError, Checked, Pipeline, Strictness};
 use ordeal_history::display::{Timeline, printable, shell_word};
@@ -23,9 +25,7 @@ use super::{Failure, StoreArgs, time};
 use crate::artifacts::{FaultSpan, RunDir, RunState, Store, spans};
 use crate::exit::Cause;
 use crate::run::progress::{Screen, say};
-use crate::system::external::FILE_NAME;
 use crate::verdict::Observations;
-use crate::verdict::histories::{self, RunHistory};
 
 #[derive(Debug, Args)]
 pub(super) struct HistoryArgs {

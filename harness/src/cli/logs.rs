@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use clap::Args;
+use ordeal_harness_core::internal::{histories, recorded};
 use ordeal_history::display::printable;
 use ordeal_history::{Budget, OpId};
 use regex_lite::Regex;
@@ -15,7 +16,6 @@ use crate::artifacts::{LATEST, LogLine, RunDir, Store};
 use crate::exit::Cause;
 use crate::report::{call_text, result_text};
 use crate::run::progress::say;
-use crate::verdict::{histories, recorded};
 
 /// The characters of an operation's argument or result that are shown.
 const VALUE_CHARS: usize = 60;

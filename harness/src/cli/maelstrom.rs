@@ -8,17 +8,19 @@ use std::time::Duration;
 use anyhow::{Context, anyhow, ensure};
 use clap::builder::{PossibleValuesParser, TypedValueParser};
 use clap::{Args, Subcommand, ValueEnum, value_parser};
-use ordeal_harness_core::spec::{Checks, Environment, Layer, Request};
+use ordeal_harness_core::internal::check_executable;
+use ordeal_harness_core::internal::maelstrom::{
+    CLIENTS_MAX, NODES_MAX, Nemesis, Parameters, SYSTEM, node_name, number,
+};
+use ordeal_harness_core::internal::spec::{Checks, Environment, Layer, Request};
 use ordeal_history::display::shell_word;
 
 use super::run::{Output, execute_request};
 use super::{CommandResult, Failure, StoreArgs};
 use crate::exit::Cause;
-use crate::plan::maelstrom::{CLIENTS_MAX, NODES_MAX, Nemesis, Parameters, SYSTEM, node_name, number};
 use crate::plan::{FaultKind, FaultSet, KEYS_MAX, Options, Overrides, Strategy, WorkloadKind};
 use crate::run::hint;
 use crate::run::progress::say;
-use crate::system::maelstrom::check_executable;
 
 const EXAMPLES: &str = "Examples:
   ordeal maelstrom test -w echo --bin ./node --node-count 1 --time-limit 10

@@ -30,10 +30,10 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::{Args, Subcommand};
-use ordeal_harness_core::spec::FileAdapter;
+use ordeal_harness_core::internal::Failure;
+use ordeal_harness_core::internal::spec::FileAdapter;
 
 use crate::doctor::{self, DoctorArgs};
-use crate::exit::Failure;
 use crate::local_cluster;
 use crate::local_cluster::ClusterArgs;
 use crate::run::progress::{explain, say};

@@ -5,7 +5,8 @@ use std::time::Instant;
 
 use anyhow::{Context, anyhow, ensure};
 use clap::{Args, Subcommand};
-use ordeal_harness_core::spec::FileAdapter;
+use ordeal_harness_core::internal::maelstrom;
+use ordeal_harness_core::internal::spec::FileAdapter;
 
 use super::output::{print, print_json};
 use super::{CommandResult, Failure};
@@ -16,9 +17,9 @@ use crate::nightly::report::{Report, duration};
 use crate::nightly::shard::Shard;
 use crate::nightly::store::{Store, is_in_last_night, read_records};
 use crate::nightly::{profiles, runner};
-use crate::plan::maelstrom;
 use crate::run::child::dry_run;
 use crate::run::progress::{explain, say};
+use crate::system::System;
 
 const BUDGET_MS: u64 = 8 * 3_600_000;
 const MAX_DISK_BYTES: u64 = 5 << 30;
@@ -215,7 +216,8 @@ impl NightlyArgs {
             mutant: std::env::var("ORDEAL_MUTANT").ok().filter(|name| !name.is_empty()),
             budget_ms,
             run_ms: self.run_time.map_or_else(|| default_run_ms(file.as_ref(), budget_ms), |time| time.0),
-            start_timeout_ms: file.map_or(0, |file| 1_000 * file.system.start_timeout().as_secs()),
+            start_timeout_ms: file
+                .map_or(0, |file| 1_000 * file.system.capabilities().start_timeout.as_secs()),
             jobs: self.jobs.unwrap_or(fewest),
             jobs_range: self.jobs.is_none().then_some((fewest, most)),
             require_coverage: self.require_coverage,

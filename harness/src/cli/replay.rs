@@ -1,18 +1,18 @@
 //! `ordeal replay`: reruns a stored schedule and measures how often its result reproduces.
 
 use clap::Args;
+use ordeal_harness_core::internal::{printable, router};
 use serde::Serialize;
 
 use super::output::{print, print_json};
 use super::{CommandResult, Failure, StoreArgs};
 use crate::artifacts::{LATEST, Reproduction, RunDir, Store, Summary};
 use crate::exit::{Cause, code_of};
-use crate::lab::{self, NetChoice, router};
+use crate::lab::{self, NetChoice};
 use crate::run::pool::Pool;
 use crate::run::progress::say;
 use crate::run::replay::{Replay, has};
 use crate::shrink::Rate;
-use crate::system::printable;
 
 /// Flags of `ordeal replay`.
 #[derive(Debug, Args)]

@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail};
 use clap::Args;
+use ordeal_harness_core::internal::html_around;
 use ordeal_history::Budget;
 use ordeal_history::check::Checked;
 
@@ -16,7 +17,7 @@ use super::output::print;
 use super::{CommandResult, Failure, time};
 use crate::artifacts::{LATEST, RunDir, RunState, Store};
 use crate::exit::Cause;
-use crate::report::{CheckedHistory, GENERATOR, analysis_page, html_around, html_of_file};
+use crate::report::{CheckedHistory, GENERATOR, analysis_page, html_of_file};
 use crate::verdict::{Concluded, RunFacts, conclude, packets_around, reload};
 
 /// The [`GENERATOR`] tag occurs within this many bytes of the start of a report.

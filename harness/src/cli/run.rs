@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::Args;
-use ordeal_harness_core::observe::memory::Memories;
-use ordeal_harness_core::spec::{self, Checks, Environment, Layer, Request, TestSpec};
+use ordeal_harness_core::internal::Memories;
+use ordeal_harness_core::internal::spec::{self, Checks, Environment, Layer, Request, TestSpec};
 use ordeal_history::Budget;
 
 use super::output::{print, print_json};

@@ -5,10 +5,10 @@ use std::ffi::OsStr;
 
 use clap::builder::{PossibleValue, StringValueParser, TypedValueParser};
 use clap::{Arg, ArgMatches, Args, Command, FromArgMatches, ValueEnum};
-use ordeal_harness_core::spec::Layer;
+use ordeal_harness_core::internal::registry;
+use ordeal_harness_core::internal::spec::Layer;
 
 use crate::plan::{Options, Overrides, WorkloadKind, span};
-use crate::workload::registry;
 
 const FLAG: &str = "workload";
 const TIME_FLAG: &str = "time";

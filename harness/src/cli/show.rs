@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::Args;
+use ordeal_harness_core::internal::{ranked, recorded};
 use ordeal_history::check::{Analysis, Checked};
 use ordeal_history::display::{self, Excerpts, Status, counted, moment, printable, shortened};
 use ordeal_history::formats::Caveats;
@@ -18,7 +19,7 @@ use crate::exit::Cause;
 use crate::plan::Plan;
 use crate::report::{call_text, result_text, text};
 use crate::run::progress::say;
-use crate::verdict::{failing, full_stop, metrics, ranked, recorded, window};
+use crate::verdict::{failing, full_stop, metrics, window};
 
 /// The most counterexamples that `--failing` shows.
 const FAILING_MAX: usize = 3;

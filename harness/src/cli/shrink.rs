@@ -5,6 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use clap::Args;
+use ordeal_harness_core::internal::{has_episodes, printable, repeated};
 use ordeal_history::display::{counted, shell_word};
 
 use super::output::print;
@@ -13,12 +14,11 @@ use crate::artifacts::{LATEST, Reproduction, Requirement, RunDir, RunState, Stor
 use crate::exit::Cause;
 use crate::lab::NetChoice;
 use crate::nightly::problem;
-use crate::plan::{Options, Script, has_episodes, kinds, repeated, seconds};
+use crate::plan::{Options, Script, kinds, seconds};
 use crate::run::pool::Pool;
 use crate::run::progress::{explain, say};
 use crate::run::replay::{Replay, has, shown_ms, window_ms};
 use crate::shrink::{Oracle, Trial, shrink};
-use crate::system::printable;
 
 /// Flags of `ordeal shrink`.
 #[derive(Debug, Args)]

@@ -7,7 +7,8 @@ use std::process::ExitCode;
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
-use ordeal_harness_core::spec::FileAdapter;
+use ordeal_harness_core::internal::spec::FileAdapter;
+use ordeal_harness_core::internal::{EXAMPLE, FILE_NAME, PRESETS, SystemSummary, printable};
 use serde_json::json;
 
 use super::output::{print, print_json};
@@ -16,8 +17,6 @@ use crate::exit::Cause;
 use crate::lab::NetChoice;
 use crate::run::preflight;
 use crate::run::replay::{Entry, enter};
-use crate::system::external::{EXAMPLE, FILE_NAME, PRESETS, SystemSummary};
-use crate::system::printable;
 
 /// Arguments of `ordeal system`.
 #[derive(Debug, Args)]

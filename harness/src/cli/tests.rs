@@ -9,8 +9,9 @@ use ordeal_history::Budget;
 
 use super::*;
 use crate::artifacts::{EventLog, RunDir, RunVerdict, Store, Summary};
+use crate::exit::Cause;
 use crate::lab::{Choice, LabKind};
-use crate::plan::{FaultKind, Overrides, Plan, Script, draw};
+use crate::plan::{FaultKind, Overrides, Plan, Script};
 use crate::run::replay::Replay;
 use crate::verdict::{RunFacts, conclude};
 
@@ -317,7 +318,7 @@ fn membership_faults_need_every_node_in_every_group() {
     assert!(error.contains("each group has nodes of its own\nhint: leave --replicas out"), "{error}");
 }
 
-fn resolved(args: &run::RunArgs) -> Result<ordeal_harness_core::spec::TestSpec, Failure> {
+fn resolved(args: &run::RunArgs) -> Result<ordeal_harness_core::internal::spec::TestSpec, Failure> {
     run::resolve(args.request()?)
 }
 

@@ -5,13 +5,13 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
+use ordeal_harness_core::internal::FILE_NAME;
 use toml::{Table, Value};
 
 use super::files::{Files, file_name, normalize};
 use super::paths::{self, Layout};
 use super::redact::{Redactor, is_secret_name};
 use crate::plan::{Options, Script};
-use crate::system::external::FILE_NAME;
 
 /// The directory of the system's files in an export.
 const DIR: &str = "system";

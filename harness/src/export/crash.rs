@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use ordeal_harness_core::crash_test::SETTINGS;
+use ordeal_harness_core::internal::crash_test::SETTINGS;
 use regex_lite::Regex;
 use serde::Deserialize;
 

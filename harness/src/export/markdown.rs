@@ -1,9 +1,10 @@
 //! The sections that all bug reports have. Text from a test is redacted, and then escaped or put in a code block.
 
+use ordeal_harness_core::internal::escape::{head, markdown, markdown_block};
+
 use super::bundle::{Bundle, REPRODUCE};
 use super::check::SetUp;
 use super::redact::Redactor;
-use crate::report::escape::{head, markdown, markdown_block};
 
 const LINE_CHARS_MAX: usize = 300;
 

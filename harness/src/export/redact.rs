@@ -4,7 +4,7 @@ use std::cmp::Reverse;
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
-use crate::report::escape::Escaped;
+use ordeal_harness_core::internal::escape::Escaped;
 
 /// Parts of the names under which credentials are kept.
 const SECRET_WORDS: [&str; 8] =

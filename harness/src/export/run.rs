@@ -5,6 +5,8 @@ use std::io::{BufWriter, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
+use ordeal_harness_core::internal::diagnosis::data_rows;
+use ordeal_harness_core::internal::{html_filtered, split_quote};
 
 use super::bundle::{Bundle, Schedule};
 use super::check::Trial;
@@ -12,10 +14,7 @@ use super::redact::Redactor;
 use super::{Written, copy_lines, markdown};
 use crate::artifacts::{Diagnosis, IncidentKind, Reproduction, RunDir, RunVerdict, Summary};
 use crate::exit::Cause;
-use crate::report::diagnosis::data_rows;
-use crate::report::html_filtered;
 use crate::shrink::Rate;
-use crate::system::split_quote;
 use crate::verdict::{diagnosis, reload};
 
 /// The faults and elections that are listed, counted back from the failure.

@@ -11,13 +11,13 @@ use anyhow::Context;
 use clap::Args;
 use ordeal_client::local::LocalCluster;
 use ordeal_client::tls::NodeTls;
+use ordeal_client::wire::NodeId;
 use ordeal_client::{ClientConfig, http};
+use ordeal_harness_core::internal::FILE_NAME;
+use ordeal_harness_store::internal::Certificates;
 
 use super::{control, forward, is_default_dir, print, quote};
-use crate::node_id::NodeId;
 use crate::run::progress::say;
-use crate::system::external::FILE_NAME;
-use crate::system::ordeal::certificates::Certificates;
 
 /// Holds the last default address of the gateway, which the next start tries first.
 const HTTP_ADDRESS: &str = "http-address";

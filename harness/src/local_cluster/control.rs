@@ -14,11 +14,11 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail};
 use ordeal_client::local::LocalCluster;
+use ordeal_client::wire::NodeId;
 use serde::{Deserialize, Serialize};
 
 use super::{dir_flag, pids};
 use crate::lab::Impairment;
-use crate::node_id::NodeId;
 
 const LINE_BYTES_MAX: u64 = 1 << 20;
 /// Long enough for a node to start or a partition to be verified.

@@ -11,13 +11,13 @@ use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
 use ordeal_client::local::LocalCluster;
 use ordeal_client::{Client, ClientConfig};
+use ordeal_harness_core::internal::FILE_NAME;
 
 use super::control::{self, Control, Request, Response};
 use super::{access, dir_flag, quarantine};
 use crate::exit::Cause;
 use crate::lab::is_inside;
 use crate::run::progress::say;
-use crate::system::external::FILE_NAME;
 
 /// The output of the detached process, in the cluster's directory.
 pub(super) const LOG: &str = "cluster.log";

@@ -10,10 +10,10 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 use clap::Args;
 use ordeal_client::local::LocalCluster;
+use ordeal_client::wire::NodeId;
 use ordeal_history::display::printable;
 
 use super::{ClusterDir, control, detach, split};
-use crate::node_id::NodeId;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 

@@ -19,9 +19,9 @@ use std::path::{Path, PathBuf};
 use anyhow::bail;
 use clap::{Args, Subcommand};
 use ordeal_client::local::LocalCluster;
+use ordeal_client::wire::NodeId;
 
 use crate::lab::Impairment;
-use crate::node_id::NodeId;
 use control::{NodeStatus, Request, Response};
 pub use up::UpArgs;
 

@@ -3,10 +3,11 @@
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use ordeal_client::wire::NodeId;
+
 use super::control::NodeStatus;
 use super::dir_flag;
 use crate::cluster::Cluster;
-use crate::node_id::NodeId;
 use crate::run::progress::say;
 
 /// The state of such a node in a status.

@@ -3,9 +3,9 @@
 use std::collections::BTreeSet;
 
 use anyhow::{Context, bail};
+use ordeal_client::wire::NodeId;
 
 use crate::lab::Link;
-use crate::node_id::NodeId;
 
 /// Returns the links that `text` cuts. Nodes that it does not name keep their links.
 ///

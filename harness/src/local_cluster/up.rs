@@ -13,6 +13,8 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 use nix::sys::signal::Signal;
 use ordeal_client::wire::{ClusterId, NodeId};
+use ordeal_harness_core::internal::{FILE_NAME, is_ignored};
+use ordeal_harness_store::internal::Certificates;
 use serde::{Deserialize, Serialize};
 
 use super::access::{self, HttpArgs};
@@ -20,14 +22,11 @@ use super::control::{Control, Next, NodeStatus, Request, Response};
 use super::{detach, dir_flag, forward, quarantine, split};
 use crate::cluster::{Action, Cluster, ClusterConfig, NodeState};
 use crate::lab::disk::Disks;
-use crate::lab::sandbox::exec::is_ignored;
 use crate::lab::{
     Impairment, Keep, Lab, LabKind, Link, NetChoice, all_links, choose, is_inside, reexec_inside,
 };
 use crate::rng::{fresh_cluster_id, fresh_seed};
 use crate::run::progress::say;
-use crate::system::external::FILE_NAME;
-use crate::system::ordeal::certificates::Certificates;
 use crate::system::{ExternalSystem, OrdealOptions, OrdealSystem, System};
 
 /// The largest cluster that is useful on one machine.
@@ -420,8 +419,7 @@ fn execute(
         let evidence = cluster.act(action)?;
         Ok(format!("{action}: {}", rewrite_evidence(lab, action, &evidence.proof)))
     };
-    let clear_impairments =
-        || Action::Treat { links: all_links(cluster.nodes()), treatment: Impairment::default(), seed: 0 };
+    let clear_impairments = || Action::impair(all_links(cluster.nodes()), Impairment::default(), 0);
     let is_impaired = *request == Request::Heal && active_faults.packets.is_some();
     if is_impaired {
         // Held packets would block the verification of the heal, and cut links may block this one.
@@ -458,7 +456,7 @@ fn to_action(request: Request, nodes: &[NodeId]) -> anyhow::Result<Action> {
         Request::Partition(text) => Action::Cut { links: split::parse_links(&text, nodes)? },
         Request::Packets(links, impairment) => {
             let links = if links == "all" { all_links(nodes) } else { split::parse_links(&links, nodes)? };
-            Action::Treat { links, treatment: impairment, seed: fresh_seed() }
+            Action::impair(links, impairment, fresh_seed())
         }
         Request::Status | Request::Down => bail!("{request:?} is not an action on a node"),
     })

@@ -6,14 +6,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ordeal_harness_core::internal::escape::head;
+use ordeal_harness_core::internal::split_quote;
 use regex_lite::Regex;
 
 use super::printable;
 use super::record::{LOST, is_bug, is_inconclusive};
 use crate::artifacts::{Effect, Event, Finding, LogLine, RunDir, RunVerdict, Summary};
 use crate::exit::Cause;
-use crate::report::escape::head;
-use crate::system::split_quote;
 
 pub(super) const OUTPUT_BYTES_MAX: usize = 2_000;
 const SIGNATURE_CHARS_MAX: usize = 160;

@@ -1,8 +1,8 @@
 //! The profiles and the canary of a night without a configuration file.
 
+use ordeal_harness_core::internal::{SystemSummary, registry};
+
 use super::config::{Config, Profile, flag_name};
-use crate::system::external::SystemSummary;
-use crate::workload::registry;
 
 /// The profile that runs before all others.
 pub(super) const DEFAULT: &str = "default";

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, VecDeque};
 
+use ordeal_harness_core::internal::episodes::can_come_first;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 
@@ -15,7 +16,6 @@ use super::outcome::scenario_situation;
 use super::profiles::DEFAULT;
 use super::record::{ProfileStats, Recipe, Record};
 use crate::rng::{Stream, generator};
-use crate::run::nemesis::episodes::can_come_first;
 use crate::scenario::{Scenario, catalog};
 
 const SHORTENED_MS_MIN: u64 = 8_000;

@@ -17,7 +17,7 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
-use ordeal_harness_core::observe::memory::Memories;
+use ordeal_harness_core::internal::Memories;
 
 use super::config::is_plain_name;
 use super::record::{self, Record, VERSION};

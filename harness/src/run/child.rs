@@ -8,8 +8,9 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use anyhow::{Context, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
+use ordeal_harness_core::internal::this_program;
 
-use crate::lab::sandbox::exec::{SELF, this_program};
+use crate::lab::sandbox::exec::SELF;
 
 pub(crate) const STDOUT: &str = "stdout.txt";
 pub(crate) const STDERR: &str = "stderr.txt";

@@ -9,20 +9,20 @@ pub(crate) mod pool;
 pub(crate) mod preflight;
 pub mod replay;
 
-pub use ordeal_harness_core::run::*;
-// A path of the first release.
 #[doc(hidden)]
-pub use replay as again;
+pub use crate::compat::again;
+pub use ordeal_harness_core::run::*;
 
 use std::sync::Arc;
 
-use ordeal_harness_core::spec::{Adapter, FileAdapter, MaelstromAdapter, TestSpec};
-use ordeal_harness_store::adapter::spec::StoreAdapter;
+use ordeal_harness_core::internal::Failure;
+use ordeal_harness_core::internal::maelstrom::Parameters;
+use ordeal_harness_core::internal::spec::{Adapter, FileAdapter, MaelstromAdapter, TestSpec};
+use ordeal_harness_store::internal::StoreAdapter;
 
 use crate::artifacts::Summary;
-use crate::exit::{Cause, Failure};
+use crate::exit::Cause;
 use crate::plan::Options;
-use crate::plan::maelstrom::Parameters;
 use progress::Screen;
 use replay::Entry;
 
@@ -60,7 +60,7 @@ pub(crate) fn execute_spec(spec: &TestSpec) -> anyhow::Result<Ended> {
     let own = spec.adapter.own_network().map(Entry::Here);
     Ok(match own.map_or_else(|| replay::enter(spec.environment.net), Ok)? {
         Entry::Elsewhere(code) => Ended::Elsewhere(code),
-        Entry::Here(choice) => Ended::Here(Box::new(execute_here(spec, choice, &Screen::new())?)),
+        Entry::Here(choice) => Ended::Here(Box::new(spec.run(choice, &Screen::new())?)),
     })
 }
 

@@ -7,7 +7,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use ordeal_client::wire::{NodeId, ReadLevel};
-use ordeal_harness_core::spec::FileAdapter;
+use ordeal_harness_core::internal::spec::FileAdapter;
+use ordeal_harness_core::internal::{registry, trial};
 use ordeal_history::models::{OpResult, Txn, TxnOp, TxnRet};
 use ordeal_history::{Answer, Call, Outcome};
 
@@ -15,7 +16,6 @@ use crate::cluster::{Cluster, ClusterConfig};
 use crate::lab::disk::Disks;
 use crate::lab::{self, LabKind};
 use crate::system::{ClientSetup, Contact, System, SystemClient};
-use crate::workload::{registry, trial};
 
 /// How long an operation, or the election of a leader, may take.
 const TIMEOUT: Duration = Duration::from_secs(10);

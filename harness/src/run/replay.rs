@@ -3,23 +3,19 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, bail};
-use ordeal_harness_core::spec::{Checks, Environment, Layer, TestSpec};
+use ordeal_harness_core::internal::spec::{Checks, Environment, Layer, TestSpec};
+use ordeal_harness_core::internal::{FILE_NAME, check_written_for, has_episodes, host};
 
+use super::adapter;
 use super::progress::Screen;
-use super::{adapter, execute_here};
 use crate::artifacts::{Diagnosis, Event, FaultCount, Requirement, RunDir, RunState, Store, Summary};
 use crate::exit::Cause;
-use crate::lab::sandbox::host;
 use crate::lab::{self, Choice, LabKind, NetChoice};
-use crate::plan::{
-    FaultKind, FaultSet, Options, Script, WorkloadKind, check_written_for, has_episodes, kinds,
-};
-use crate::system::external::FILE_NAME;
+use crate::plan::{FaultKind, FaultSet, Options, Script, WorkloadKind, kinds};
 use crate::verdict::diagnosis;
 
-// Names of the first release.
 #[doc(hidden)]
-pub use self::Replay as Again;
+pub use crate::compat::Again;
 
 /// The process in which a command executes its runs.
 pub enum Entry {
@@ -135,7 +131,7 @@ impl Replay {
             ..Checks::default()
         };
         let spec = TestSpec { checks, ..spec.map_err(|failure| failure.error)? };
-        lab::apart(self.choice.kind, || execute_here(&spec, self.choice.clone(), &Screen::silent()))
+        lab::apart(self.choice.kind, || spec.run(self.choice.clone(), &Screen::silent()))
     }
 
     /// Returns the flags with which `ordeal run` replays a schedule.
@@ -154,7 +150,8 @@ impl Replay {
 
     /// Describes the failure that a replay must show.
     pub(crate) fn failure(&self) -> String {
-        let kind = self.kind.as_ref().map(|kind| format!(" ({})", crate::system::printable(kind)));
+        let kind =
+            self.kind.as_ref().map(|kind| format!(" ({})", ordeal_harness_core::internal::printable(kind)));
         format!("exit code {}{}", self.code, kind.unwrap_or_default())
     }
 
@@ -181,18 +178,6 @@ impl Replay {
         // Episodes choose their own faults, so their counts are not comparable.
         let missed_more = self.options.episode_faults.is_none() && missed(&summary.faults) > self.missed;
         !self.is_same(summary) && (has(summary, Cause::SetUp.code()) || missed_more)
-    }
-
-    // Names of the first release.
-    #[doc(hidden)]
-    pub fn play(&self, script: &Script, store: PathBuf) -> anyhow::Result<Summary> {
-        self.run(script, store)
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn says_nothing(&self, summary: &Summary) -> bool {
-        self.is_inconclusive(summary)
     }
 }
 

@@ -6,9 +6,11 @@
 
 use std::time::Duration;
 
+use ordeal_harness_core::internal::round_ms;
+
 use super::steps::close_gaps;
 use super::{FIRST_REPLAYS_MAX, Rate, Search};
-use crate::plan::{Fault, PlannedFault, Script, TIME_MS_MIN, round_ms};
+use crate::plan::{Fault, PlannedFault, Script, TIME_MS_MIN};
 
 /// The time for which a candidate is repeated, unless the original run was shorter.
 const TIME_MS_MAX: u64 = 24_000;
@@ -226,11 +228,13 @@ mod tests {
             let time_ms = u64::try_from(script.asked.time?.as_millis()).unwrap();
             self.left_ms = self.left_ms.checked_sub(time_ms + OVERHEAD_MS)?;
             let mut is_armed = false;
-            let failed = crate::plan::repeated(&script.faults, time_ms).into_iter().find(|planned| {
-                let Fault::Episode { seed, .. } = planned.fault else { return false };
-                is_armed |= seed == self.first;
-                is_armed && seed == self.last && self.rng.random_bool(0.25)
-            });
+            let failed = ordeal_harness_core::internal::repeated(&script.faults, time_ms).into_iter().find(
+                |planned| {
+                    let Fault::Episode { seed, .. } = planned.fault else { return false };
+                    is_armed |= seed == self.first;
+                    is_armed && seed == self.last && self.rng.random_bool(0.25)
+                },
+            );
             Some(Trial { failed: failed.is_some(), at_ms: failed.map(|planned| planned.until_ms() - 1) })
         }
 

@@ -11,13 +11,14 @@ mod steps;
 use std::collections::BTreeMap;
 use std::fmt;
 
-use crate::plan::{Overrides, PlannedFault, Script, has_episodes, kinds};
+use ordeal_harness_core::internal::has_episodes;
+
+use crate::plan::{Overrides, PlannedFault, Script, kinds};
 
 pub use odds::{Odds, Rate};
 
-// Names of the first release.
 #[doc(hidden)]
-pub use self::{Shrunk as Short, Trial as Seen};
+pub use crate::compat::shrink::*;
 
 /// The replays that estimate the failure rate of the original schedule.
 const FIRST_REPLAYS: u32 = 5;

@@ -2,8 +2,10 @@
 
 use std::time::Duration;
 
+use ordeal_harness_core::internal::{has_episodes, round_ms};
+
 use super::Search;
-use crate::plan::{CLIENTS_PER_KEY_MAX, Overrides, Script, TIME_MS_MIN, has_episodes, round_ms};
+use crate::plan::{CLIENTS_PER_KEY_MAX, Overrides, Script, TIME_MS_MIN};
 
 /// The time kept after the latest observed failure, because other replays may fail a little later.
 const MARGIN_MS: u64 = 1_000;

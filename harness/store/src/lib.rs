@@ -2,8 +2,11 @@
 //! Use them through `ordeal-harness`.
 
 pub mod adapter;
+mod compat;
+#[doc(hidden)]
+pub mod internal;
 pub mod scenario;
 
 use ordeal_harness_core::{
-    artifacts, cluster, exit, lab, latch, node_id, op, plan, rng, run, system, verdict, workload,
+    artifacts, cluster, exit, lab, latch, op, plan, rng, run, system, verdict, workload,
 };

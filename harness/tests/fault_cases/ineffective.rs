@@ -88,7 +88,7 @@ pub fn impairs_nothing() {
     for text in ["delay=10ms", "loss=10%", "duplicate=10%", "reorder=10%", "corrupt=5%", "rate=1mbit", "hold"]
     {
         let links = set(&[link(1, 2)]);
-        let action = Action::Treat { links, treatment: text.parse().unwrap(), seed: 7 };
+        let action = Action::impair(links, text.parse().unwrap(), 7);
         let error = cluster.act(&action).expect_err("a fault without effect is an error");
         assert!(error.reason.starts_with("n1→n2: "), "{text}: {error}");
         assert!(backend.impairment.lock().unwrap().is_none(), "{text} is undone");

@@ -22,7 +22,7 @@ fn require_nfqueue() {
 
 fn impair(links: &BTreeSet<Link>, text: &str) -> Action {
     let impairment: Impairment = text.parse().expect("a valid impairment");
-    Action::Treat { links: links.clone(), treatment: impairment, seed: 7 }
+    Action::impair(links.clone(), impairment, 7)
 }
 
 /// Returns how long one node takes to connect to another and get a reply.

@@ -91,7 +91,7 @@ pub fn damaged() {
     std::fs::write(cluster.data_dir(node).join("log"), [1; 2 * 4096]).unwrap();
     let crashes_after = |what: &str| {
         std::fs::write(cluster.data_dir(node).join("if-damaged"), what).unwrap();
-        act(&cluster, &Action::Damage { node, harm: Corruption::Torn, seed: 1 });
+        act(&cluster, &Action::damage(node, Corruption::Torn, 1));
         let proof = act(&cluster, &Action::StartDamaged { node }).proof;
         assert!(proof.ends_with("with its files restored"), "{proof}");
         cluster.crashed().into_iter().map(|(_, how)| how).collect::<Vec<_>>()

@@ -7,8 +7,8 @@ mod availability;
 mod coverage;
 mod diagnosis;
 mod events;
-#[doc(hidden)]
-pub mod fault_log;
+#[expect(missing_docs, reason = "exported only by `internal`")]
+pub(crate) mod fault_log;
 mod incidents;
 mod logs;
 mod measure;
@@ -19,8 +19,7 @@ mod results;
 mod rundir;
 mod stop;
 mod summary;
-#[doc(hidden)]
-pub mod workload;
+pub(crate) mod workload;
 
 use std::fs;
 use std::io;
@@ -46,12 +45,8 @@ pub use summary::{
     AnomalyRecord, FaultCount, Finding, Latency, Operations, RunVerdict, SUMMARY_VERSION, Summary,
 };
 
-// Names of the first release.
 #[doc(hidden)]
-pub use self::{
-    FaultUnavailability as FaultAbsence, KindUnavailability as KindAbsence, Metric as Figure,
-    REQUIREMENT_SYNTAX as REQUIREMENTS_TELL, RunVerdict as Word, Unavailability as Absence,
-};
+pub use crate::compat::artifacts::*;
 
 /// The free space that a run needs: a history of 30 s, a report, and the logs of a few nodes.
 pub const FREE_BYTES_MIN: u64 = 64 << 20;

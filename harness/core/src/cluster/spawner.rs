@@ -12,7 +12,7 @@ use std::thread::JoinHandle;
 use anyhow::Context;
 
 use crate::lab::clocks::{self, Page};
-use crate::lab::sandbox::exec::Launch;
+use crate::lab::sandbox::command::Launch;
 
 struct SpawnRequest {
     command: Command,

@@ -28,9 +28,8 @@ use super::directory;
 use super::sandbox::command::run_lab_exec;
 use crate::mask;
 
-// Names of the first release.
 #[doc(hidden)]
-pub use self::{Corruption as Harm, backup_and_corrupt as harm, delete_backup as forget, restore as mend};
+pub use crate::compat::corruption::*;
 
 const SECTOR: usize = 512;
 const BLOCK: usize = 4096;

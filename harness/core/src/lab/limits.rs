@@ -5,9 +5,8 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-// The name of the first release.
 #[doc(hidden)]
-pub use self::ResourceLimit as Strain;
+pub use crate::compat::Strain;
 
 /// A resource limit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash, Serialize, Deserialize)]

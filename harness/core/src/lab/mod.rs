@@ -10,29 +10,12 @@ pub(crate) mod directory;
 pub mod disk;
 pub mod limits;
 pub mod net;
-#[doc(hidden)]
-pub mod router;
+#[expect(missing_docs, reason = "exported only by `internal`")]
+pub(crate) mod router;
 pub mod sandbox;
 
-// Paths of the first release.
 #[doc(hidden)]
-pub use corruption as damage;
-#[doc(hidden)]
-pub use limits as strain;
-#[doc(hidden)]
-pub use net::impairment as packets;
-#[doc(hidden)]
-pub use net::kernel;
-#[doc(hidden)]
-pub use net::partition as shape;
-#[doc(hidden)]
-pub use net::proxy;
-#[doc(hidden)]
-pub use sandbox::enter;
-#[doc(hidden)]
-pub use sandbox::exec;
-#[doc(hidden)]
-pub use sandbox::probe as trial;
+pub use crate::compat::lab::*;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -50,13 +33,6 @@ pub use net::partition::Shape;
 pub use net::proxy::{Count, CutMode, Direction, FaultProfile, Frames, ProxyLab, Tally, Traffic};
 pub use sandbox::command::{Choice, is_inside};
 pub use sandbox::enter::{NetChoice, choose, reexec_inside};
-
-// Names of the first release.
-#[doc(hidden)]
-pub use self::{
-    CutMode as Manner, Direction as Way, FaultProfile as Weather, Impairment as Treatment,
-    PROBE_TIMEOUT as PATIENCE,
-};
 
 /// How long a link must stay silent to count as cut: 100 times a probe's usual latency.
 pub const SILENCE: Duration = Duration::from_millis(100);

@@ -9,9 +9,8 @@ use super::{Completion, Op};
 impl Op {
     /// Returns the operation for a key-value call. The value of a `cas` is `[expected, new]`. A transaction
     /// that is more than reads and appends of integers has no JSON form, and its value is null.
-    #[doc(hidden)]
     #[must_use]
-    pub fn of_call(key: &str, call: Call) -> Op {
+    pub(crate) fn of_call(key: &str, call: Call) -> Op {
         let micro_op = |op: &TxnOp<ordeal_history::Value, ordeal_history::Value>| match op {
             TxnOp::Get(name) => Some(json!(["r", format!("{key}{name}"), null])),
             TxnOp::Append(name, element) => {

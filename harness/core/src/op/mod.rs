@@ -5,7 +5,8 @@
 //! which results an operation can have, and `emulation` performs it on plain keys.
 
 mod call;
-mod emulation;
+pub(crate) mod emulation;
+pub(crate) mod reject;
 mod shape;
 
 use std::sync::Arc;
@@ -14,8 +15,8 @@ use std::time::Instant;
 use ordeal_history::{Answer, Call, Claim};
 pub use serde_json::{Value, json};
 
-#[doc(hidden)]
-pub use emulation::{Emulation, Keys};
+pub(crate) use emulation::{Emulation, Keys};
+pub(crate) use reject::{reject, unsupported};
 pub(crate) use shape::{DEPTH_MAX, Shape, is_storable};
 
 use crate::node_id::NodeId;
@@ -162,16 +163,4 @@ impl Completion {
         let reason = format!("{error:#}");
         if error.is::<Rejected>() { Completion::Failed(reason) } else { Completion::Unknown(reason) }
     }
-}
-
-/// Returns the error of an operation that definitely had no effect.
-#[doc(hidden)]
-pub fn reject<T>(reason: impl Into<String>) -> anyhow::Result<T> {
-    Err(Rejected(reason.into()).into())
-}
-
-/// Rejects an operation that a client does not have.
-#[doc(hidden)]
-pub fn unsupported<T>() -> anyhow::Result<T> {
-    reject("the client does not support this operation")
 }

@@ -61,8 +61,7 @@ impl Capabilities {
 
 impl FaultSet {
     /// Whether a kind was requested by name.
-    #[doc(hidden)]
-    pub fn names(&self, kind: FaultKind) -> bool {
+    pub(crate) fn names(&self, kind: FaultKind) -> bool {
         matches!(self, FaultSet::Named(kinds) | FaultSet::AllAnd(kinds) if kinds.contains(&kind))
     }
 
@@ -78,8 +77,7 @@ impl FaultSet {
     }
 
     /// Like [`FaultSet::resolve`]. Only a uniform plan needs extra nodes for faults that overlap by chance.
-    #[doc(hidden)]
-    pub fn resolve_for(
+    pub(crate) fn resolve_for(
         &self,
         capabilities: &Capabilities,
         is_uniform: bool,

@@ -146,12 +146,6 @@ impl<'a> Words<'a> {
         let found = self.peek().map_or_else(|| "the line ends".to_owned(), |word| format!("`{word}`"));
         SyntaxError { word: self.at + 1, found, expected: expected.to_owned() }
     }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn wrong(&self, expected: &str) -> SyntaxError {
-        self.error(expected)
-    }
 }
 
 /// Formats a value, as a JSON string if it would otherwise be misread.

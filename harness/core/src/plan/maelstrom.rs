@@ -22,20 +22,16 @@ use crate::rng::{Stream, generator};
 pub use super::settings::{MAELSTROM_CLIENTS_MAX as CLIENTS_MAX, MAELSTROM_NODES_MAX as NODES_MAX};
 
 /// The value of `--system` that selects Maelstrom nodes.
-#[doc(hidden)]
 pub const SYSTEM: &str = "maelstrom";
 
 /// The flags of `maelstrom test` that no setting of a run stands for.
 #[derive(Debug, Clone, PartialEq, Args)]
-#[doc(hidden)]
 pub struct Parameters {
     /// Names of the nodes [default: n1,n2,n3,n4,n5]
     #[arg(long, short, visible_alias = "node", value_name = "NAMES", value_delimiter = ',', value_parser = node_name)]
-    #[doc(hidden)]
     pub nodes: Vec<String>,
     /// Requests per second over all clients; 0 sends none [default: 5]
     #[arg(long, value_name = "RATE", value_parser = rate)]
-    #[doc(hidden)]
     pub rate: Option<f64>,
     /// Mean latency of messages that involve no client, in milliseconds
     #[arg(long, value_name = "MS", default_value = "0", value_parser = |text: &str| number(text, 0.0, 60_000.0))]
@@ -45,7 +41,6 @@ pub struct Parameters {
     latency_dist: Distribution,
     /// Faults to inject, separated by commas [default: none]
     #[arg(long, value_name = "FAULTS", value_parser = NemesisParser, value_delimiter = ',')]
-    #[doc(hidden)]
     pub nemesis: Vec<Nemesis>,
     /// Mean time between the start of a fault and its end, and between faults, in seconds
     #[arg(long, value_name = "SECONDS", default_value = "10", value_parser = |text: &str| number(text, 0.05, 86_400.0))]
@@ -70,21 +65,17 @@ pub struct Parameters {
     pub(crate) strict: bool,
     /// Print what nodes write to stderr
     #[arg(long)]
-    #[doc(hidden)]
     pub log_stderr: bool,
     /// Print messages when they are sent
     #[arg(long)]
-    #[doc(hidden)]
     pub log_net_send: bool,
     /// Print messages when they are delivered
     #[arg(long)]
-    #[doc(hidden)]
     pub log_net_recv: bool,
 }
 
 /// A value of `--nemesis`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-#[doc(hidden)]
 pub enum Nemesis {
     /// Maelstrom's partitions
     Partition,
@@ -164,26 +155,22 @@ impl Parameters {
     }
 
     /// Returns the assignments for the values that differ from the defaults.
-    #[doc(hidden)]
     pub fn assignments(&self) -> Vec<String> {
         let defaults = Assignments::parse_from([""; 0]).parameters.values();
         let changed = self.values().into_iter().filter(|value| !defaults.contains(value));
         changed.map(|(key, value)| format!("{key}={value}")).collect()
     }
 
-    #[doc(hidden)]
     pub fn latency(&self) -> Latency {
         Latency { mean: Duration::from_secs_f64(self.latency / 1e3), distribution: self.latency_dist }
     }
 
-    #[doc(hidden)]
     pub fn recovery_time(&self) -> Duration {
         Duration::from_secs_f64(self.recovery_time)
     }
 
     /// Returns the id and the name of each node. Without names they are `n0`, `n1` and so on. Unless all
     /// names have that form, the ids count from `n1`.
-    #[doc(hidden)]
     pub fn nodes(&self, count: u32) -> Result<Vec<(NodeId, String)>, SettingsError> {
         let names = match self.nodes.as_slice() {
             [] => (0..count).map(|id| NodeId(id).to_string()).collect(),
@@ -199,7 +186,6 @@ impl Parameters {
 
     /// Draws timed faults of the kinds in `settings`. Partitions, message faults and process faults each have
     /// a track, on which faults and quiet times alternate.
-    #[doc(hidden)]
     pub fn draw(&self, settings: &Settings, nodes: &[NodeId]) -> Vec<PlannedFault> {
         use Nemesis::{Duplicate, Kill, Loss, OneWay, Partition, Pause, Reorder};
         let (mut rng, mut faults) = (generator(settings.seed, Stream::Faults), Vec::new());
@@ -257,7 +243,6 @@ impl Parameters {
 }
 
 impl Nemesis {
-    #[doc(hidden)]
     pub fn kind(self) -> Option<FaultKind> {
         match self {
             Nemesis::Partition | Nemesis::OneWay => Some(FaultKind::Partition),
@@ -292,12 +277,7 @@ impl Nemesis {
             Nemesis::Episodes => unreachable!("episodes have no track"),
         };
         let victims = Victims::Role { role: Role::All, otherwise: Vec::new() };
-        Fault::Packets {
-            reach: Reach::Around,
-            victims,
-            treatment: impairment,
-            seed: rng.random_range(0..1 << 32),
-        }
+        Fault::packets(Reach::Around, victims, impairment, rng.random_range(0..1 << 32))
     }
 }
 
@@ -339,7 +319,6 @@ impl Fault {
 }
 
 /// Parses a number within limits. As in Clojure, it may be a ratio such as `9/10`.
-#[doc(hidden)]
 pub fn number(text: &str, low: f64, high: f64) -> Result<f64, String> {
     let number = match text.split_once('/') {
         Some((above, below)) => above
@@ -365,7 +344,6 @@ fn share(text: &str) -> Result<f64, String> {
 }
 
 /// Parses the name of a node.
-#[doc(hidden)]
 pub fn node_name(text: &str) -> Result<String, String> {
     let text = text.trim();
     let is_plain = (1..=32).contains(&text.len())

@@ -6,11 +6,11 @@ mod declare;
 mod event_trigger;
 mod fault_kind;
 mod fault_set;
-mod faults;
+pub(crate) mod faults;
 mod generate;
 mod lexer;
-#[doc(hidden)]
-pub mod maelstrom;
+#[expect(missing_docs, reason = "exported only by `internal`")]
+pub(crate) mod maelstrom;
 mod options;
 mod overrides;
 pub(crate) mod script;
@@ -34,19 +34,14 @@ pub(crate) use event_trigger::{EventTrigger, Sequence, Source};
 pub use fault_kind::FaultKind;
 pub use fault_set::{Capabilities, FaultSet, LeftOut};
 pub(crate) use faults::Injection;
-#[doc(hidden)]
-pub use faults::episode::has_episodes;
+pub(crate) use faults::episode::has_episodes;
 pub use faults::packets::{ImpairedLinks, Reach};
 pub use faults::partition::{Cut, Ways};
 pub use generate::draw;
 pub use lexer::{SyntaxError, Words};
 pub use options::{Options, Strategy};
 pub use overrides::{Overrides, span};
-#[doc(hidden)]
-pub use script::check_written_for;
 pub use script::{Script, ScriptError, check_written, kinds};
-#[doc(hidden)]
-pub use script::{repeated, round_ms};
 pub use settings::{
     CLIENTS_MAX, CLIENTS_PER_KEY_MAX, KEYS_MAX, NODES_MAX, RATE_MAX, ReadLevel, Settings, SettingsError,
     TIME_MS_MAX, TIME_MS_MIN, VOTERS_MIN, WorkloadKind,
@@ -56,12 +51,8 @@ pub use text::seconds;
 pub use trigger::Trigger;
 pub use victims::{Role, Victims};
 
-// Names of the first release.
 #[doc(hidden)]
-pub use self::{
-    Capabilities as Means, ImpairedLinks as Treated, Overrides as Asked, SyntaxError as Unread,
-    Trigger as Anchor,
-};
+pub use crate::compat::plan::*;
 
 /// The version of `plan.json`.
 pub const PLAN_VERSION: u32 = 2;
@@ -272,12 +263,6 @@ impl PlannedFault {
             }
             Some(Trigger::Leads { .. } | Trigger::Passed { .. } | Trigger::BeforeSync { .. }) => self.clone(),
         }
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn as_it_came(&self, at_ms: u64, answered: u64) -> PlannedFault {
-        self.as_executed(at_ms, answered)
     }
 
     /// Returns the event triggers of the fault, or of the steps of an episode.

@@ -45,7 +45,6 @@ pub fn kinds(faults: &[PlannedFault]) -> Vec<FaultKind> {
 }
 
 /// Returns the length of one round of faults that are repeated.
-#[doc(hidden)]
 #[must_use]
 pub fn round_ms(faults: &[PlannedFault]) -> u64 {
     // An episode ends with a cluster that serves, but other faults need time for that.
@@ -54,7 +53,6 @@ pub fn round_ms(faults: &[PlannedFault]) -> u64 {
 }
 
 /// Returns as many rounds of the faults as fit into `time_ms`, and at least one.
-#[doc(hidden)]
 #[must_use]
 pub fn repeated(faults: &[PlannedFault], time_ms: u64) -> Vec<PlannedFault> {
     let round_ms = round_ms(faults);

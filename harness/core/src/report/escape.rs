@@ -3,7 +3,6 @@
 use std::fmt;
 
 /// Escapes text for HTML and SVG, in content and attributes. Control characters become a box.
-#[doc(hidden)]
 pub struct Escaped<'a>(pub &'a str);
 
 impl fmt::Display for Escaped<'_> {
@@ -25,14 +24,12 @@ impl fmt::Display for Escaped<'_> {
 }
 
 /// Escapes one line of text for Markdown.
-#[doc(hidden)]
 pub fn markdown(text: &str) -> String {
     let text = ordeal_history::display::printable(&text.replace(['\n', '\t'], " "));
     text.chars().flat_map(|c| "\\`*_[]<>&#|~$!@".contains(c).then_some('\\').into_iter().chain([c])).collect()
 }
 
 /// Formats lines as a code block of Markdown. Unlike a fence, an indented block cannot be closed by its content.
-#[doc(hidden)]
 pub fn markdown_block(lines: impl IntoIterator<Item = impl AsRef<str>>) -> String {
     let line =
         |line: &str| format!("    {}", ordeal_history::display::printable(&line.replace('\t', "    ")));
@@ -49,7 +46,6 @@ pub(crate) fn tail(text: &str, chars_max: usize) -> String {
 }
 
 /// Keeps the first `chars_max` characters.
-#[doc(hidden)]
 pub fn head(text: &str, chars_max: usize) -> String {
     let surplus = text.chars().count().saturating_sub(chars_max);
     match surplus {

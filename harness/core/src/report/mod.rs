@@ -10,17 +10,15 @@ mod availability;
 mod bands;
 mod counterexample;
 mod cycle;
-#[doc(hidden)]
-pub mod diagnosis;
+pub(crate) mod diagnosis;
 mod entry;
-#[doc(hidden)]
-pub mod escape;
+pub(crate) mod escape;
 mod lanes;
 mod logs;
 mod markup;
 mod messages;
 mod packets;
-mod page;
+pub(crate) mod page;
 mod plots;
 mod run;
 mod sequence;
@@ -31,12 +29,9 @@ mod timeline;
 
 pub use entry::{call_text, result_text};
 pub use page::{CheckedHistory, GENERATOR, analysis_page, html, html_of_file};
-#[doc(hidden)]
-pub use page::{STYLE, html_around, html_filtered};
 
-// Names of the first release.
 #[doc(hidden)]
-pub use self::{CheckedHistory as Paper, call_text as asked, result_text as came};
+pub use crate::compat::report::*;
 
 #[cfg(test)]
 mod tests;

@@ -139,7 +139,7 @@ fn run_heading(summary: &Summary, is_isolation: bool) -> String {
 pub fn html_of_file(of: &CheckedHistory<'_>) -> String {
     let &CheckedHistory { name, history, report, .. } = of;
     let verdict = run_verdict(report.verdict, report.counts.known());
-    let (anomalies, _) = verdict::ranked(report, history, &[], None);
+    let (anomalies, _) = verdict::workload::ranked(report, history, &[], None);
     let sentence = match (verdict, anomalies.first()) {
         (RunVerdict::NotLinearizable, Some(first)) => first.sentence.clone(),
         (RunVerdict::NotJudged, _) => "The history has no completed operations.".to_owned(),

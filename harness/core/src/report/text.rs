@@ -12,7 +12,7 @@ use crate::system::split_quote;
 use crate::verdict::diagnosis;
 
 #[doc(hidden)]
-pub use self::incidents as troubles;
+pub use crate::compat::troubles;
 
 /// The size of the default summary.
 const LINES_MAX: usize = 12;

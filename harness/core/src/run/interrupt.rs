@@ -81,10 +81,4 @@ impl Interrupt {
     pub fn is_requested(&self) -> bool {
         self.is_requested.load(Ordering::SeqCst)
     }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn asked(&self) -> bool {
-        self.is_requested()
-    }
 }

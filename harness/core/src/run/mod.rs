@@ -8,29 +8,19 @@
 mod capabilities;
 pub mod interrupt;
 mod memory;
-#[doc(hidden)]
-pub mod monitor;
+pub(crate) mod monitor;
 pub mod nemesis;
 mod observation;
 pub mod perform;
 pub mod progress;
 mod record;
 mod recovery;
-#[doc(hidden)]
-pub mod session;
+#[expect(missing_docs, reason = "exported only by `internal`")]
+pub(crate) mod session;
 pub(crate) mod transport;
 
-// Paths of the first release.
 #[doc(hidden)]
-pub use nemesis::active as trouble;
-#[doc(hidden)]
-pub use nemesis::admin as changes;
-#[doc(hidden)]
-pub use nemesis::schedule;
-#[doc(hidden)]
-pub use nemesis::target as stage;
-#[doc(hidden)]
-pub use progress as screen;
+pub use crate::compat::run::*;
 
 use std::path::PathBuf;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
@@ -55,10 +45,6 @@ use monitor::Monitor;
 use progress::Screen;
 use session::Session;
 use transport::Transport;
-
-// Names of the first release.
-#[doc(hidden)]
-pub use self::{RunConfig as Order, capabilities::capabilities as means};
 
 /// The configuration of a run.
 #[derive(Debug, Clone)]
@@ -124,8 +110,7 @@ pub fn execute_in(config: &RunConfig, choice: Choice, system: Arc<dyn System>) -
     execute_here(&TestSpec::of(Arc::new(system), config, &Options::default()), choice, &Screen::new())
 }
 
-#[doc(hidden)]
-pub fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> anyhow::Result<Summary> {
+pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> anyhow::Result<Summary> {
     let (TestSpec { plan, options, environment, .. }, settings) = (spec, spec.settings());
     let Checks { budget, require_ops, require, .. } = &spec.checks;
     let Target { system, transport } = spec.adapter.open(spec)?;

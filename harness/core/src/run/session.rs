@@ -30,24 +30,16 @@ use crate::workload::registry::Entry;
 const SIGNAL_DELAY_MAX: Duration = Duration::from_secs(1);
 
 /// One run in progress.
-#[doc(hidden)]
 pub struct Session<'a> {
-    #[doc(hidden)]
     pub plan: Plan,
-    #[doc(hidden)]
     pub dir: RunDir,
     pub(crate) origin: Instant,
-    #[doc(hidden)]
     pub recorder: Arc<Recorder>,
-    #[doc(hidden)]
     pub events: EventLog,
-    #[doc(hidden)]
     pub system: Arc<dyn System>,
-    #[doc(hidden)]
     pub screen: &'a Screen,
     pub(crate) interrupt: &'a Interrupt,
     /// Set when clients and faults must stop.
-    #[doc(hidden)]
     pub stop: &'a Latch,
     findings: Mutex<Vec<(Cause, String)>>,
     reported_crashes: Mutex<Vec<Crash>>,
@@ -56,7 +48,6 @@ pub struct Session<'a> {
 impl<'a> Session<'a> {
     /// Creates the run directory with the plan, an empty history and an empty event log. A scenario has no
     /// `workloads`.
-    #[doc(hidden)]
     pub fn create(
         store: &Path,
         plan: Plan,
@@ -98,7 +89,6 @@ impl<'a> Session<'a> {
     }
 
     /// Starts the plan's cluster on a network, runs `drive`, and stops the cluster whatever `drive` returns.
-    #[doc(hidden)]
     pub fn with_cluster(
         &self,
         nodes: Vec<NodeId>,
@@ -128,7 +118,6 @@ impl<'a> Session<'a> {
     }
 
     /// Checks the history and writes the verdict and the report. A passing run drops its data directories.
-    #[doc(hidden)]
     pub fn conclude(
         &self,
         mut facts: RunFacts,
@@ -186,18 +175,15 @@ impl<'a> Session<'a> {
         self.system.check_protocol()
     }
 
-    #[doc(hidden)]
     pub fn now_ns(&self) -> u64 {
         elapsed_ns(self.origin)
     }
 
-    #[doc(hidden)]
     pub fn phase(&self, phase: &str) -> anyhow::Result<()> {
         Ok(self.events.write(&Event::Phase { at_ns: self.now_ns(), phase: phase.to_owned() })?)
     }
 
     /// Records and prints a reason why the run fails, unless it is already known.
-    #[doc(hidden)]
     pub fn report(&self, cause: Cause, description: impl Into<String>) {
         let (finding, mut findings) = ((cause, description.into()), self.findings());
         if !findings.contains(&finding) {
@@ -207,7 +193,6 @@ impl<'a> Session<'a> {
     }
 
     /// Records an error of the harness itself.
-    #[doc(hidden)]
     pub fn report_error(&self, result: anyhow::Result<()>) {
         if let Err(error) = result.context("set-up failed") {
             self.report(Cause::SetUp, explain(&error));
@@ -263,7 +248,6 @@ impl<'a> Session<'a> {
 }
 
 /// Classifies a failed action. A node that does not restart is the system's failure; anything else is ours.
-#[doc(hidden)]
 pub fn cause_of(action: &Action) -> Cause {
     match action {
         Action::Start { .. } | Action::StartAll { .. } | Action::StartDamaged { .. } => Cause::Cluster,

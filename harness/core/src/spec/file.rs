@@ -7,7 +7,8 @@ use rand::seq::IndexedRandom;
 
 use super::adapter::machine_faults;
 use super::{Adapter, Layer, Target, TestSpec};
-use crate::exit::{Cause, Failure};
+use crate::exit::Cause;
+use crate::failure::Failure;
 use crate::lab::NetChoice;
 use crate::plan::{self, FaultKind, FaultSet, Options, Settings, WorkloadKind};
 use crate::rng::{Stream, derive, generator};

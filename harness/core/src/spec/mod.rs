@@ -24,12 +24,14 @@ pub use layer::Layer;
 pub use maelstrom::MaelstromAdapter;
 pub use resolve::{Request, check_measurable, resolve};
 
-use crate::artifacts::Requirement;
-use crate::exit::{Cause, Failure};
-use crate::lab::NetChoice;
+use crate::artifacts::{Requirement, Summary};
+use crate::exit::Cause;
+use crate::failure::Failure;
 use crate::lab::sandbox::host;
+use crate::lab::{Choice, NetChoice};
 use crate::plan::{LeftOut, Options, Overrides, PLAN_VERSION, Plan, PlannedFault, Settings};
 use crate::run::RunConfig;
+use crate::run::progress::Screen;
 
 /// A resolved test. Unlike the released types that it holds, it can gain fields.
 #[derive(Clone)]
@@ -106,6 +108,11 @@ impl TestSpec {
             checks: Checks { budget, require_ops, require, stop_at_violation },
             environment: Environment { store, net, pcap },
         }
+    }
+
+    /// Runs the test in this process.
+    pub fn run(&self, choice: Choice, screen: &Screen) -> anyhow::Result<Summary> {
+        crate::run::execute_here(self, choice, screen)
     }
 
     pub fn settings(&self) -> &Settings {

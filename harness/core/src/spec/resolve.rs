@@ -10,7 +10,8 @@ use ordeal_history::check::isolation::ConsistencyModel;
 
 use super::{Adapter, Checks, Environment, Layer, TestSpec};
 use crate::artifacts::Requirement;
-use crate::exit::{Cause, Failure};
+use crate::exit::Cause;
+use crate::failure::Failure;
 use crate::lab::NetChoice;
 use crate::node_id::NodeId;
 use crate::plan::script::{check_written_for, repeated};

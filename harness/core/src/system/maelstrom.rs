@@ -150,7 +150,6 @@ pub(crate) fn stray_reply(origin: &Origin, kind: &str) -> String {
 }
 
 /// Checks that a file can be executed, and explains the usual reasons why not.
-#[doc(hidden)]
 pub fn check_executable(bin: &Path) -> anyhow::Result<()> {
     let word = shell_word(&bin.to_string_lossy());
     ensure!(bin.is_file(), "{word} is not a file\nhint: give the path of the node's executable or script");

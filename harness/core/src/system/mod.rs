@@ -5,10 +5,10 @@
 
 mod capabilities;
 mod clients;
-#[doc(hidden)]
-pub mod external;
-#[doc(hidden)]
-pub mod maelstrom;
+#[expect(missing_docs, reason = "exported only by `internal`")]
+pub(crate) mod external;
+pub(crate) mod maelstrom;
+pub(crate) mod quote;
 mod signals;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,16 +25,14 @@ pub(crate) use clients::RoundRobin;
 pub use clients::{KeyValueClient, Routing};
 pub use external::ExternalSystem;
 pub use maelstrom::MaelstromSystem;
+pub(crate) use quote::{printable, quote_tail, split_quote};
 pub use signals::FatalSignal;
 
 use crate::op::Client;
 
-// Names of the first release.
 #[doc(hidden)]
-pub use self::ClusterAdmin as Steward;
+pub use crate::compat::Steward;
 
-/// Starts a line of a program's output within a message.
-const QUOTE: &str = "  | ";
 const NO_SHARDS: &str = "the system cannot migrate shards";
 
 /// A system under test.
@@ -462,27 +460,4 @@ pub fn leaders(views: &BTreeMap<NodeId, NodeView>) -> BTreeMap<u32, (u64, NodeId
         }
     }
     leaders
-}
-
-/// Makes a line from another program safe for a terminal: escapes control characters and limits the length.
-#[doc(hidden)]
-pub fn printable(line: &str) -> String {
-    ordeal_history::display::printable(&line.chars().take(400).collect::<String>().replace('\t', "    "))
-}
-
-/// Formats the last lines of a program's output for the end of an error message.
-#[doc(hidden)]
-pub fn quote_tail(output: &str) -> String {
-    let lines: Vec<&str> = output.lines().filter(|line| !line.trim().is_empty()).collect();
-    lines[lines.len().saturating_sub(10)..]
-        .iter()
-        .map(|line| format!("\n{QUOTE}{}", printable(line)))
-        .collect()
-}
-
-/// Separates a message from the lines that [`quote_tail`] added to it.
-#[doc(hidden)]
-pub fn split_quote(message: &str) -> (String, Vec<&str>) {
-    let own = Vec::from_iter(message.lines().filter(|line| !line.starts_with(QUOTE)));
-    (own.join("\n"), message.lines().filter_map(|line| line.strip_prefix(QUOTE)).collect())
 }

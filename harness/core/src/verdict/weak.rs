@@ -12,7 +12,6 @@ const COMPLETED_PERCENT_MIN: usize = 15;
 const COMPLETED_MIN: usize = 100;
 
 /// The coverage that a run was meant to have.
-#[doc(hidden)]
 pub struct Expected {
     /// The kinds that its plan injects, given enough time.
     pub(crate) kinds: Vec<FaultKind>,

@@ -13,9 +13,8 @@ use super::key_workload::{Draw, KeyState, KeyWorkload};
 
 pub use super::key_workload::Accounts;
 
-// A name of the first release.
 #[doc(hidden)]
-pub use self::read_all as look;
+pub use crate::compat::look;
 
 /// Accounts per bank. With five, two transfers often share one account and seldom both.
 const ACCOUNTS: u32 = 5;

@@ -17,9 +17,8 @@ use crate::plan::{CLIENTS_PER_KEY_MAX, WorkloadKind};
 
 pub use super::key_workload::{Draw, KeyState, KeyWorkload, Lifetime, OPS_PER_KEY_MAX, UNKNOWN_PER_KEY_MAX};
 
-// A name of the first release.
 #[doc(hidden)]
-pub use super::key_workload::KeyState as Known;
+pub use crate::compat::Known;
 
 impl WorkloadKind {
     /// The workload of the keys in one slot of the [`KeyPool`].
@@ -118,19 +117,9 @@ impl KeyPool {
         self.update(drawn, |live| live.known.remember(value));
     }
 
-    #[doc(hidden)]
-    pub fn saw(&self, drawn: &Drawn, value: Value) {
-        self.observe_value(drawn, value);
-    }
-
     /// Records the balances that a bank had.
     pub fn observe_accounts(&self, drawn: &Drawn, accounts: Accounts) {
         self.update(drawn, |live| live.known.accounts = Some(accounts));
-    }
-
-    #[doc(hidden)]
-    pub fn saw_accounts(&self, drawn: &Drawn, accounts: Accounts) {
-        self.observe_accounts(drawn, accounts);
     }
 
     /// Records an operation with an unknown outcome.

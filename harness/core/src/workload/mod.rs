@@ -13,16 +13,15 @@ mod final_reads;
 mod ids;
 mod journal;
 mod key_value;
-mod key_workload;
+pub(crate) mod key_workload;
 pub mod keys;
 mod linearizable;
 mod list_append;
 mod listing;
-mod load;
+pub(crate) mod load;
 mod lock;
 mod log;
-#[doc(hidden)]
-pub mod maelstrom;
+pub(crate) mod maelstrom;
 mod objects;
 mod observers;
 mod pacer;
@@ -31,8 +30,8 @@ mod part;
 mod process;
 mod queue;
 pub(crate) mod recovery;
-#[doc(hidden)]
-pub mod registry;
+#[expect(missing_docs, reason = "exported only by `internal`")]
+pub(crate) mod registry;
 mod relay;
 mod rw_register;
 mod service;
@@ -63,16 +62,13 @@ pub use key_workload::{Draw, KeyWorkload};
 pub use keys::KeyPool;
 pub use linearizable::Linearizable;
 pub(crate) use load::Load;
-#[doc(hidden)]
-pub use load::trial;
 pub(crate) use observers::Observers;
 pub(crate) use part::Part;
 pub(crate) use traffic::{Baseline, Effect};
 pub use workers::{Tally, Workers, WorkersConfig};
 
-// Paths and names of earlier releases.
 #[doc(hidden)]
-pub use self::{Workers as Lanes, WorkersConfig as LanesConfig, calls as generator, workers as lanes};
+pub use crate::compat::workload::*;
 
 /// A generator of operations, and the checker of their history.
 pub trait Workload: Send + Sync {

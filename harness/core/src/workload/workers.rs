@@ -30,9 +30,8 @@ use crate::plan::{Options, Settings};
 use crate::rng::{Stream, generator};
 use crate::system::{Routing, System, printable};
 
-// Names of the first release.
 #[doc(hidden)]
-pub use self::{Worker as Lane, Workers as Lanes, WorkersConfig as LanesConfig};
+pub use crate::compat::workers::*;
 
 const STARTS_AT_ONCE: usize = 8;
 /// A final read of a whole set, log or queue takes longer than other operations.

@@ -11,7 +11,8 @@ use std::process::Command;
 use std::time::Instant;
 
 use clap::Args;
-use ordeal_harness_core::spec::check_measurable;
+use ordeal_harness_core::internal::spec::check_measurable;
+use ordeal_harness_core::internal::{counts_of_report, diagnose, diagnosis, examine_analysis, recorded};
 use ordeal_history::check::isolation::IsolationReport;
 use ordeal_history::check::{self, Analysis};
 use ordeal_history::display::printable;
@@ -28,12 +29,10 @@ use crate::artifacts::{
 };
 use crate::exit::{Cause, code_of};
 use crate::plan::{FaultKind, Options, Settings};
-use crate::report::diagnosis;
 use crate::report::text::availability;
 use crate::run::progress::{explain, say};
 use crate::verdict::{
-    Failing, MergedCheck, PartialCheck, RequestLog, counts_of_report, describe_guarantees, diagnose,
-    examine_analysis, full_stop, recorded, required, run_verdict,
+    Failing, MergedCheck, PartialCheck, RequestLog, describe_guarantees, full_stop, required, run_verdict,
 };
 
 /// Holds the [`Total`] so far, for a process that continues after a file has exceeded a limit.

@@ -2,10 +2,11 @@
 
 use std::fmt::{self, Write};
 
+use ordeal_harness_core::internal::STYLE as COMMON_STYLE;
+use ordeal_harness_core::internal::escape::Escaped;
+
 use super::{Finding, Link, Report, Status, duration, plural};
 use crate::nightly::outcome::scenario_situation;
-use crate::report::STYLE as COMMON_STYLE;
-use crate::report::escape::Escaped;
 
 const STYLE: &str = include_str!("style.css");
 /// Nights in the strip of a group.

@@ -2,8 +2,9 @@
 //!
 //! The file has a `failure` or an `error` exactly if the exit code is not 0.
 
+use ordeal_harness_core::internal::escape::Escaped;
+
 use super::{Report, Status};
-use crate::report::escape::Escaped;
 
 struct Case<'a> {
     class: &'a str,

@@ -1,8 +1,9 @@
 //! The summary for terminals, and its Markdown form for CI.
 
+use ordeal_harness_core::internal::escape::{head, markdown as escape, markdown_block};
+
 use super::{Report, Status};
 use crate::nightly::printable;
-use crate::report::escape::{head, markdown as escape, markdown_block};
 
 /// Groups per section. The page has all of them.
 const TERMINAL_GROUPS_MAX: usize = 5;

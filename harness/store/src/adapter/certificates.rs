@@ -7,16 +7,15 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use ordeal_client::tls::{ClientTlsArgs, NodeTlsArgs};
+use ordeal_client::wire::NodeId;
 use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
 use tempfile::TempDir;
 
 use super::OrdealSystem;
-use crate::node_id::NodeId;
 
 /// A directory with `NAME.pem` and `NAME-key.pem` for `ca`, `client` and each node.
 #[derive(Debug)]
-#[doc(hidden)]
 pub struct Certificates {
     dir: PathBuf,
     /// The parent of `dir`, if it is deleted with this value.
@@ -31,7 +30,6 @@ impl Certificates {
     }
 
     /// Uses the certificates in `dir`, or generates them if it does not exist. They never expire.
-    #[doc(hidden)]
     pub fn open(dir: &Path, nodes: &[NodeId]) -> anyhow::Result<Certificates> {
         if !dir.exists() {
             // Renamed when complete, so that an interruption leaves no partial set.
@@ -44,20 +42,17 @@ impl Certificates {
     }
 
     /// Generates certificates for one run.
-    #[doc(hidden)]
     pub fn temporary(nodes: &[NodeId]) -> anyhow::Result<Certificates> {
         let parent = TempDir::with_prefix("ordeal-tls-").context("create a directory for certificates")?;
         let Certificates { dir, .. } = Certificates::open(&parent.path().join("tls"), nodes)?;
         Ok(Certificates { dir, _temporary: Some(parent) })
     }
 
-    #[doc(hidden)]
     pub fn of_client(&self) -> ClientTlsArgs {
         let file = |name| Some(self.dir.join(name));
         ClientTlsArgs { cacert: file("ca.pem"), cert: file("client.pem"), key: file("client-key.pem") }
     }
 
-    #[doc(hidden)]
     pub fn of_node(&self, node: NodeId) -> NodeTlsArgs {
         let mut args = NodeTlsArgs::default();
         args.cert_file = Some(self.dir.join(format!("{node}.pem")));

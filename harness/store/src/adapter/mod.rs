@@ -1,11 +1,10 @@
 //! The adapter for the built-in store. It uses only the node's flags, its output and the public client.
 
 pub(super) mod admin;
-#[doc(hidden)]
-pub mod certificates;
+#[expect(missing_docs, reason = "exported only by `internal`")]
+pub(crate) mod certificates;
 pub(super) mod load;
-#[doc(hidden)]
-pub mod spec;
+pub(crate) mod spec;
 mod streams;
 mod tuning;
 pub(super) mod txn;

@@ -4,7 +4,8 @@ use std::sync::Arc;
 
 use anyhow::ensure;
 use ordeal_client::wire::ClusterId;
-use ordeal_harness_core::spec::{Adapter, Layer, Target, TestSpec};
+use ordeal_harness_core::internal::registry::{self, ConsistencyOptions};
+use ordeal_harness_core::internal::spec::{Adapter, Layer, Target, TestSpec};
 use ordeal_history::check::Consistency;
 
 use super::certificates::Certificates;
@@ -12,7 +13,6 @@ use super::{OrdealOptions, OrdealSystem, tuning};
 use crate::plan::Settings;
 use crate::rng::{Stream, derive, generator};
 use crate::system::Capabilities;
-use crate::workload::registry::{self, ConsistencyOptions};
 
 /// The adapter of the built-in store.
 pub struct StoreAdapter;

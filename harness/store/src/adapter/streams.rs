@@ -3,11 +3,11 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use ordeal_client::wire::{Interest, Mark, Version};
+use ordeal_client::wire::{Interest, Mark, NodeId, Version};
 use ordeal_client::{Client as StoreClient, ClientConfig, ClientError, ListOptions, Watch, WatchPosition};
+use ordeal_harness_core::internal::{reject, unsupported};
 
-use crate::node_id::NodeId;
-use crate::op::{Client, Completion, Op, Value, json, reject, unsupported};
+use crate::op::{Client, Completion, Op, Value, json};
 use crate::system::KeyValueClient;
 
 /// A revision is a version's index plus this times its epoch.

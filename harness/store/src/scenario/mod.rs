@@ -17,11 +17,8 @@ use crate::exit::Cause;
 pub use context::Testbed;
 pub use perform::{ScenarioContext, perform};
 
-// Names of the first release.
 #[doc(hidden)]
-pub use ScenarioContext as Commission;
-#[doc(hidden)]
-pub use Testbed as Stage;
+pub use crate::compat::{Commission, Stage};
 
 /// A scenario.
 #[derive(Clone, Copy)]

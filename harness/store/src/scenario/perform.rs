@@ -7,13 +7,13 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use anyhow::Context;
+use ordeal_harness_core::internal::{FaultLog, Session};
 use ordeal_history::Budget;
 
 use super::context::client::{ClientFactory, Shared};
 use super::context::monitor::Monitor;
 use super::context::{ActiveFaults, RequestedFaults, Testbed};
 use super::{Halt, Scenario, Step};
-use crate::artifacts::fault_log::FaultLog;
 use crate::artifacts::{Summary, WireCounts};
 use crate::cluster::Cluster;
 use crate::exit::Cause;
@@ -23,7 +23,6 @@ use crate::plan::{PLAN_VERSION, Plan, ReadLevel, Settings, WorkloadKind};
 use crate::rng::{Stream, generator};
 use crate::run::interrupt::Interrupt;
 use crate::run::progress::Screen;
-use crate::run::session::Session;
 use crate::system::System;
 use crate::verdict::RunFacts;
 

@@ -69,11 +69,11 @@ impl Cluster {
         let mut remedies = Vec::new();
         for (&node, slot) in &self.slots {
             if slot.active_limit.lock().unwrap_or_else(PoisonError::into_inner).is_some() {
-                remedies.push(Action::Relieve { node });
+                remedies.push(Action::clear_limit(node));
             }
             if slot.clocks.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|page| page.is_faulty())
             {
-                remedies.push(Action::RightClocks { node });
+                remedies.push(Action::reset_clocks(node));
             }
         }
         remedies

@@ -145,11 +145,6 @@ impl Cluster {
     pub fn clear_disk_faults(&self) {
         self.disks().for_each(Disk::clear_faults);
     }
-
-    #[doc(hidden)]
-    pub fn mend_disks(&self) {
-        self.clear_disk_faults();
-    }
 }
 
 fn describe_reaction(ended: Option<ExitStatus>) -> String {

@@ -50,18 +50,6 @@ impl ClockFunction {
             ClockFunction { from: now, ahead, slope: -ONE / 2, ..ClockFunction::default() }
         }
     }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn apart(from: i64, ahead: i64) -> ClockFunction {
-        ClockFunction::with_offset(from, ahead)
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn back(&self, now: i64) -> ClockFunction {
-        self.corrected(now)
-    }
 }
 
 #[cfg(test)]

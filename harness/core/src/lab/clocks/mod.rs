@@ -34,9 +34,8 @@ pub use install::install;
 pub use page::{ClockReading, Page};
 pub use start::{refused, spawn};
 
-// Names of the first release.
 #[doc(hidden)]
-pub use self::{ClockFault as Wrong, ClockFunction as Course, ClockReading as Told, install as graft};
+pub use crate::compat::clocks::*;
 
 /// Clock faults are not supported on this architecture.
 ///

@@ -134,12 +134,6 @@ impl Page {
         self.state.lock().unwrap_or_else(PoisonError::into_inner).is_faulty
     }
 
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_wrong(&self) -> bool {
-        self.is_faulty()
-    }
-
     fn update(
         &self,
         clock: ClockId,
@@ -181,11 +175,6 @@ impl Page {
         }
         self.write(REQUEST, &[0])?;
         anyhow::bail!("it did not read its clock within {timeout:?}")
-    }
-
-    #[doc(hidden)]
-    pub fn ask(&self, clock: ClockId, timeout: Duration) -> anyhow::Result<ClockReading> {
-        self.read_clock(clock, timeout)
     }
 
     /// Requests a reading of `clock`.

@@ -6,8 +6,8 @@ use anyhow::Context;
 use nix::unistd::Pid;
 
 use super::{Page, install};
+use crate::lab::sandbox::command::Launch;
 use crate::lab::sandbox::command::stdout_or_error;
-use crate::lab::sandbox::exec::Launch;
 
 /// Spawns a traced `lab-exec` command and installs `clocks` in its program. The program may die with the
 /// calling thread.

@@ -36,11 +36,8 @@ pub use mount::{Disk, refused};
 pub(crate) use serve::is_being_killed;
 pub(crate) use view::DiskView;
 
-// Names of the first release.
 #[doc(hidden)]
-pub use self::DiskFault as Trouble;
-#[doc(hidden)]
-pub use self_test as reference;
+pub use crate::compat::disk::*;
 
 /// The file system under the nodes' data directories.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -185,16 +185,6 @@ impl Disk {
         self.state().clear_faults();
     }
 
-    #[doc(hidden)]
-    pub fn spoil(&self, fault: DiskFault) {
-        self.inject(fault);
-    }
-
-    #[doc(hidden)]
-    pub fn mend(&self) {
-        self.clear_faults();
-    }
-
     /// Blocks syncs from the `count`th next one on, or releases them with `None`.
     pub fn hold(&self, count: Option<u64>) {
         self.state().hold(count);

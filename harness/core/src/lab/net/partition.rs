@@ -9,9 +9,8 @@ use serde::{Deserialize, Serialize};
 use crate::lab::{Link, all_links};
 use crate::node_id::NodeId;
 
-// The name of the first release.
 #[doc(hidden)]
-pub use self::ParseShapeError as NoShape;
+pub use crate::compat::NoShape;
 
 /// The shape of a network partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]

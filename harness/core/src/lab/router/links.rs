@@ -12,9 +12,7 @@ use crate::rng::{Stream, derive};
 
 /// The latency of messages that involve no client.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
-#[doc(hidden)]
 pub struct Latency {
-    #[doc(hidden)]
     pub mean: Duration,
     pub(crate) distribution: Distribution,
 }

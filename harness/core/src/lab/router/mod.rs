@@ -47,26 +47,18 @@ pub fn choice() -> Choice {
 
 /// The settings of a router.
 #[derive(Debug, Clone)]
-#[doc(hidden)]
 pub struct RouterConfig {
     /// The nodes, and the name that each has in messages.
-    #[doc(hidden)]
     pub nodes: Vec<(NodeId, String)>,
-    #[doc(hidden)]
     pub latency: Latency,
-    #[doc(hidden)]
     pub seed: u64,
     /// The output to copy to the harness's stderr.
-    #[doc(hidden)]
     pub log_sent: bool,
-    #[doc(hidden)]
     pub log_received: bool,
-    #[doc(hidden)]
     pub log_stderr: bool,
 }
 
 /// A handle to the event loop, which ends when this is dropped.
-#[doc(hidden)]
 pub struct Router {
     nodes: Vec<(NodeId, String)>,
     commands: mpsc::Sender<Command>,

@@ -2,6 +2,7 @@
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output, Stdio};
 
 use anyhow::{Context, ensure};
@@ -34,7 +35,6 @@ pub struct Choice {
 pub const SELF: &str = "/proc/self/exe";
 
 /// A command that runs this program again, or the helper of a test executable.
-#[doc(hidden)]
 pub fn this_program() -> Command {
     if let Some(request) = super::host::hosted() {
         return Command::new(&request.helper);
@@ -94,4 +94,47 @@ pub(crate) fn sandbox_command(choice: &Choice, arguments: &[OsString]) -> anyhow
     command.arg("--").args(arguments);
     command.env(OUTSIDE, outside).env(CHOICE, serde_json::to_string(choice)?);
     Ok(command)
+}
+
+/// The environment that `lab-exec` prepares before it executes a program.
+#[derive(Debug, Default)]
+pub struct Launch<'a> {
+    /// The network namespace to enter.
+    pub(crate) namespace: Option<&'a Path>,
+    /// Whether the program must see a user id other than 0.
+    pub(crate) non_root: bool,
+    /// The program's clock page. The program stops before its first instruction so that the page can be
+    /// mapped.
+    pub(crate) clocks: Option<PathBuf>,
+}
+
+impl Launch<'_> {
+    /// Wraps `command` in `lab-exec`. The process will die with the thread that spawns it.
+    pub fn wrap(&self, command: &Command) -> Command {
+        let mut outer = this_program();
+        outer.args(["lab-exec", "--die-with-parent"]).arg(std::process::id().to_string());
+        // The child changes directory itself, because the harness must never wait for its own FUSE mounts.
+        let paths = [
+            ("--netns", self.namespace),
+            ("--dir", command.get_current_dir()),
+            ("--clocks", self.clocks.as_deref()),
+        ];
+        for (flag, path) in paths {
+            if let Some(path) = path {
+                outer.arg(flag).arg(path);
+            }
+        }
+        outer.args(self.non_root.then_some("--non-root"));
+        outer.arg("--").arg(command.get_program()).args(command.get_args());
+        for (name, value) in command.get_envs() {
+            match value {
+                Some(value) => outer.env(name, value),
+                None => outer.env_remove(name),
+            };
+        }
+        for name in VARIABLES {
+            outer.env_remove(name);
+        }
+        outer
+    }
 }

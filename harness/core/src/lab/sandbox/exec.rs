@@ -13,7 +13,6 @@ use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::fs::File;
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
 use std::process::{Command, ExitCode};
 
 use anyhow::{Context, bail};
@@ -27,14 +26,13 @@ use nix::sys::signal::{SigSet, Signal};
 use nix::sys::stat::Mode as Permissions;
 use nix::unistd::{Gid, Uid, getegid, geteuid, getppid};
 
-use super::command::VARIABLES;
+use super::command::this_program;
 use super::probe::Trial;
 use super::signals::{FORWARDED, Reap, SETUP_FAILED, SignalForwarder};
 use crate::lab::disk::self_test;
 use crate::lab::{corruption, directory};
 
-pub use super::command::{SELF, this_program};
-pub use super::signals::is_ignored;
+pub use super::command::SELF;
 
 /// The user and group id of `nobody`.
 const NOBODY: u32 = 65_534;
@@ -63,51 +61,6 @@ pub fn execute(words: impl IntoIterator<Item = OsString>) -> u8 {
             eprintln!("ordeal lab-exec: {error:#}");
             SETUP_FAILED
         }
-    }
-}
-
-/// The environment that `lab-exec` prepares before it executes a program.
-#[derive(Debug, Default)]
-#[doc(hidden)]
-pub struct Launch<'a> {
-    /// The network namespace to enter.
-    pub(crate) namespace: Option<&'a Path>,
-    /// Whether the program must see a user id other than 0.
-    pub(crate) non_root: bool,
-    /// The program's clock page. The program stops before its first instruction so that the page can be
-    /// mapped.
-    pub(crate) clocks: Option<PathBuf>,
-}
-
-impl Launch<'_> {
-    /// Wraps `command` in `lab-exec`. The process will die with the thread that spawns it.
-    #[doc(hidden)]
-    pub fn wrap(&self, command: &Command) -> Command {
-        let mut outer = this_program();
-        outer.args(["lab-exec", "--die-with-parent"]).arg(std::process::id().to_string());
-        // The child changes directory itself, because the harness must never wait for its own FUSE mounts.
-        let paths = [
-            ("--netns", self.namespace),
-            ("--dir", command.get_current_dir()),
-            ("--clocks", self.clocks.as_deref()),
-        ];
-        for (flag, path) in paths {
-            if let Some(path) = path {
-                outer.arg(flag).arg(path);
-            }
-        }
-        outer.args(self.non_root.then_some("--non-root"));
-        outer.arg("--").arg(command.get_program()).args(command.get_args());
-        for (name, value) in command.get_envs() {
-            match value {
-                Some(value) => outer.env(name, value),
-                None => outer.env_remove(name),
-            };
-        }
-        for name in VARIABLES {
-            outer.env_remove(name);
-        }
-        outer
     }
 }
 

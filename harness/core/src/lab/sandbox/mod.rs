@@ -3,7 +3,9 @@
 pub(crate) mod command;
 pub mod enter;
 pub mod exec;
-#[doc(hidden)]
-pub mod host;
+#[expect(missing_docs, reason = "exported only by `internal`")]
+pub(crate) mod host;
 pub mod probe;
-mod signals;
+pub(crate) mod signals;
+#[expect(missing_docs, reason = "exported only by `internal`")]
+pub(crate) mod step_kind;

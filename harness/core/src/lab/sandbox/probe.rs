@@ -9,6 +9,7 @@ use anyhow::{Context, bail};
 use serde::{Deserialize, Serialize};
 
 use super::command::{Choice, is_inside, sandbox_command};
+use super::step_kind::StepKind;
 use crate::lab::net::impairment::Impairment;
 use crate::lab::net::kernel::{KernelLab, tool};
 use crate::lab::{Lab, LabKind, Link, PROBE_TIMEOUT};
@@ -35,22 +36,6 @@ pub struct Step {
     pub what: String,
     /// Why it failed, if it did.
     pub failed: Option<String>,
-}
-
-/// The meaning of each of a trial's steps.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-#[doc(hidden)]
-pub enum StepKind {
-    FindIp,
-    Veth,
-    Bridge,
-    Partition,
-}
-
-impl StepKind {
-    /// In the order of [`Trial::steps`].
-    #[doc(hidden)]
-    pub const ALL: [StepKind; 4] = [StepKind::FindIp, StepKind::Veth, StepKind::Bridge, StepKind::Partition];
 }
 
 impl Trial {

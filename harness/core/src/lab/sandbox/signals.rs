@@ -57,7 +57,6 @@ impl SignalForwarder {
 }
 
 /// Returns whether the `/proc` status of a process shows `signal` as ignored.
-#[doc(hidden)]
 pub fn is_ignored(signal: Signal, status: &str) -> bool {
     let set = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
     let set = set.and_then(|set| u64::from_str_radix(set.trim(), 16).ok());

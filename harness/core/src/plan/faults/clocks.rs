@@ -22,20 +22,17 @@ pub(super) const DESCRIPTOR: Descriptor = Descriptor {
 
 pub(super) fn inject(nodes: &[NodeId], fault: ClockFault) -> Injection {
     Injection::per_node("clocks", nodes, &format!(" {fault}"), |node| {
-        (Action::SetClocks { node, wrong: fault }, Action::RightClocks { node })
+        (Action::set_clocks(node, fault), Action::reset_clocks(node))
     })
 }
 
 fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
-    Ok(Fault::Clocks { victims: Victims::read(words)?, wrong: words.read(ClockFault::EXPECTED)? })
+    Ok(Fault::clocks(Victims::read(words)?, words.read(ClockFault::EXPECTED)?))
 }
 
 fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
     let mut rng = generator(settings.seed, Stream::Clocks);
-    draw_variants(settings, count, variants(&mut rng), rng, |victims, fault| Fault::Clocks {
-        victims,
-        wrong: fault,
-    })
+    draw_variants(settings, count, variants(&mut rng), rng, |victims, fault| Fault::clocks(victims, fault))
 }
 
 fn variants(rng: &mut Pcg64Mcg) -> Vec<ClockFault> {

@@ -24,7 +24,7 @@ pub(super) fn inject(nodes: &[NodeId], corruption: Corruption, seed: u64) -> Inj
     Injection::per_node("damage to files of", nodes, &format!(" ({corruption})"), |node| {
         // Each node loses different data.
         let seed = seed.wrapping_add(u64::from(node.0));
-        (Action::Damage { node, harm: corruption, seed }, Action::StartDamaged { node })
+        (Action::damage(node, corruption, seed), Action::StartDamaged { node })
     })
 }
 
@@ -32,7 +32,7 @@ fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     let expected = format!("one of {}", Corruption::ALL.map(|kind| kind.to_string()).join(", "));
     let (victims, corruption) = (Victims::read(words)?, words.read(&expected)?);
     let seed = if words.take("draw") { words.read("a number like 17")? } else { 0 };
-    Ok(Fault::Damage { victims, harm: corruption, seed })
+    Ok(Fault::damage(victims, corruption, seed))
 }
 
 /// One node at a time, so that the others have the data.
@@ -48,7 +48,7 @@ fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
             nodes.shuffle(&mut rng);
             let extent = if rng.random_bool(0.5) { Extent::Leader } else { Extent::One };
             let seed = u64::from(rng.random::<u32>());
-            let fault = Fault::Damage { victims: extent.victims(nodes), harm: corruption, seed };
+            let fault = Fault::damage(extent.victims(nodes), corruption, seed);
             PlannedFault { at_ms, for_ms: 0, anchor: None, fault }
         })
         .collect()

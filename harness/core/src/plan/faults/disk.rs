@@ -30,7 +30,7 @@ const SLOW_MS: std::ops::RangeInclusive<u64> = 20..=300;
 
 pub(super) fn inject(nodes: &[NodeId], fault: DiskFault) -> Injection {
     Injection::per_node("disk fault on", nodes, &format!(" ({fault})"), |node| {
-        (Action::SpoilDisk { node, trouble: fault }, Action::MendDisk { node })
+        (Action::disk_fault(node, fault), Action::clear_disk_fault(node))
     })
 }
 
@@ -53,7 +53,7 @@ fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     } else {
         return Err(words.error("`full`, `slow` or `fails`"));
     };
-    Ok(Fault::Disk { victims, trouble: fault })
+    Ok(Fault::disk(victims, fault))
 }
 
 fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
@@ -69,7 +69,7 @@ fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
             1 => DiskFault::Full,
             _ => DiskFault::Slow { ms: rng.random_range(SLOW_MS) },
         };
-        let fault = Fault::Disk { victims: extent.victims(nodes), trouble: disk_fault };
+        let fault = Fault::disk(extent.victims(nodes), disk_fault);
         // A node exits on the first error and is restarted at once.
         let for_ms = if fault.is_moment() { 0 } else { for_ms };
         faults.push(PlannedFault { at_ms, for_ms, anchor: None, fault });

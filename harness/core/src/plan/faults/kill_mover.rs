@@ -29,12 +29,6 @@ impl Moment {
             Moment::Over => "as soon as the shard is served again",
         }
     }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn told(self) -> &'static str {
-        self.description()
-    }
 }
 
 impl fmt::Display for Part {

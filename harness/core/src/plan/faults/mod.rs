@@ -3,7 +3,7 @@
 mod clocks;
 mod damage;
 mod disk;
-pub(super) mod episode;
+pub(crate) mod episode;
 mod join_leave;
 mod kill;
 pub(super) mod kill_mover;

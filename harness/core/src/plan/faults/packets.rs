@@ -84,12 +84,6 @@ impl Fault {
         let links = reach.links(cluster, victims.named());
         Some(ImpairedLinks { name: format!("packets {place}: {impairment}"), links })
     }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn treated(&self, cluster: &[NodeId]) -> Option<ImpairedLinks> {
-        self.impaired_links(cluster)
-    }
 }
 
 /// Parses the words after `packets`.
@@ -97,7 +91,7 @@ fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     let (reach, victims) = (words.one_of(&Reach::ALL)?, Victims::read(words)?);
     let impairment = words.read("what becomes of packets, like delay=20ms,loss=1%")?;
     let seed = if words.take("seed") { words.read("a number like 7")? } else { 0 };
-    Ok(Fault::Packets { reach, victims, treatment: impairment, seed })
+    Ok(Fault::packets(reach, victims, impairment, seed))
 }
 
 impl fmt::Display for Reach {
@@ -157,7 +151,7 @@ fn impairments(rng: &mut Pcg64Mcg) -> Vec<(Impairment, Scope)> {
 }
 
 pub(crate) fn inject(impaired: ImpairedLinks, impairment: Impairment, seed: u64) -> Injection {
-    let impair = |impairment| Action::Treat { links: impaired.links.clone(), treatment: impairment, seed };
+    let impair = |impairment| Action::impair(impaired.links.clone(), impairment, seed);
     Injection { steps: vec![(impair(impairment), impair(Impairment::default()))], name: impaired.name }
 }
 
@@ -180,12 +174,7 @@ fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
             _ => (Reach::Along, Victims::Nodes(order[..2].to_vec())),
         };
         let seed = rng.random_range(0..1 << 32);
-        PlannedFault {
-            at_ms,
-            for_ms,
-            anchor: None,
-            fault: Fault::Packets { reach, victims, treatment: impairment, seed },
-        }
+        PlannedFault { at_ms, for_ms, anchor: None, fault: Fault::packets(reach, victims, impairment, seed) }
     };
     times.into_iter().map(&mut draw).collect()
 }

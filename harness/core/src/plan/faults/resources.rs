@@ -25,7 +25,7 @@ pub(super) const OLD_KEYWORD: &str = "strain";
 
 pub(super) fn inject(nodes: &[NodeId], limit: ResourceLimit) -> Injection {
     Injection::per_node("limit", nodes, &format!(" {limit}"), |node| {
-        (Action::Strain { node, strain: limit }, Action::Relieve { node })
+        (Action::limit(node, limit), Action::clear_limit(node))
     })
 }
 

@@ -18,7 +18,6 @@ const TERMS_COMPARED: usize = 16;
 
 /// Everything that nodes have reported so far.
 #[derive(Debug, Default)]
-#[doc(hidden)]
 pub struct InvariantMonitor {
     leaders: BTreeMap<(u32, u64), NodeId>,
     /// By group and index.
@@ -28,25 +27,19 @@ pub struct InvariantMonitor {
     /// By group and index: the voters according to a fully applied log that ends there.
     voters: BTreeMap<u32, BTreeMap<u64, (BTreeSet<NodeId>, NodeId)>>,
     /// The number of times that two nodes had equal states at the same index.
-    #[doc(hidden)]
     pub compared: u64,
     /// The largest log of any node, in bytes of commands.
-    #[doc(hidden)]
     pub log_bytes_max: u64,
     /// The newest snapshot of any node.
-    #[doc(hidden)]
     pub snapshot_max: u64,
     /// The longest delay of a poll, which indicates an overloaded machine.
-    #[doc(hidden)]
     pub stall_max: Duration,
     /// The violations found.
-    #[doc(hidden)]
     pub broken: Vec<String>,
 }
 
 impl InvariantMonitor {
     /// Records a node's status and checks it.
-    #[doc(hidden)]
     pub fn note(&mut self, view: &NodeView) {
         for replica in &view.groups {
             if replica.leads {

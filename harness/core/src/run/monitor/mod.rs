@@ -1,8 +1,7 @@
 //! Checks that run alongside the workload.
 
 pub(super) mod diagnostics;
-#[doc(hidden)]
-pub mod invariants;
+pub(crate) mod invariants;
 pub(super) mod online;
 
 use std::collections::BTreeMap;

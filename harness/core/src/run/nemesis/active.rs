@@ -3,9 +3,8 @@
 use std::sync::{Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-// Names of the first release.
 #[doc(hidden)]
-pub use self::ActiveFaults as Trouble;
+pub use crate::compat::Trouble;
 
 /// How long a fault may still affect the cluster after it is undone. A cut connection resumes at the kernel's
 /// next retransmission, which can take as long as the cut did: at most 3 s.

@@ -25,9 +25,8 @@ use crate::run::session::cause_of;
 use crate::system::leaders;
 use migration::MigrationKill;
 
-// A name of the first release.
 #[doc(hidden)]
-pub use self::CHANGE_TIMEOUT as CALM_TIME_MAX;
+pub use crate::compat::CALM_TIME_MAX;
 
 /// The timeout of a change with no other fault active: 100 times the usual duration, to allow for a busy
 /// machine.

@@ -5,8 +5,7 @@
 
 pub mod active;
 pub mod admin;
-#[doc(hidden)]
-pub mod episodes;
+pub(crate) mod episodes;
 mod injector;
 pub(super) mod roles;
 pub mod schedule;

@@ -199,8 +199,7 @@ pub(crate) fn heal(
     target.remedies().into_iter().try_for_each(&mut act)?;
     let states = target.states();
     let nodes: Vec<NodeId> = states.keys().copied().collect();
-    let clear_impairments =
-        Action::Treat { links: all_links(&nodes), treatment: Impairment::default(), seed: 0 };
+    let clear_impairments = Action::impair(all_links(&nodes), Impairment::default(), 0);
     [Action::Heal, clear_impairments].into_iter().try_for_each(&mut act)?;
     for (node, state) in states {
         match state {

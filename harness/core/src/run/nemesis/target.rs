@@ -8,9 +8,8 @@ use crate::lab::{Impairments, Link};
 use crate::node_id::NodeId;
 use crate::system::{Moving, NodeView, leaders};
 
-// A name of the first release.
 #[doc(hidden)]
-pub use self::FaultTarget as Stage;
+pub use crate::compat::Stage;
 
 /// The cluster operations that the nemesis uses.
 pub trait FaultTarget: Send + Sync {

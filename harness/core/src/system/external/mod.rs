@@ -32,7 +32,6 @@ use serde::Serialize;
 use self::client::process::{ProcessClient, Shared};
 use self::client::{Adapter, Calls, LastSeen, NodeClient};
 use self::dry_run::sample_place;
-#[doc(hidden)]
 pub use self::file::SetError;
 use self::file::{Nodes, Program, SystemFile};
 use self::status::ProbeClients;
@@ -41,14 +40,13 @@ use super::{
     Capabilities, ClientSetup, ClusterAdmin, Feature, Gauge, NodeView, Place, RoundRobin, Routing, System,
     SystemClient, printable,
 };
-use crate::lab::sandbox::exec::Launch;
+use crate::lab::sandbox::command::Launch;
 use crate::lab::{self, LabKind, NetChoice};
 use crate::node_id::NodeId;
 use crate::op::Client;
 use file::Builtin;
 
 /// The embedded system files, by name.
-#[doc(hidden)]
 pub const PRESETS: [(&str, &str); 5] = [
     ("etcd", include_str!("presets/etcd.toml")),
     ("nats", include_str!("presets/nats.toml")),
@@ -58,7 +56,6 @@ pub const PRESETS: [(&str, &str); 5] = [
 ];
 
 /// The files that `ordeal system init` writes.
-#[doc(hidden)]
 pub const EXAMPLE: [(&str, &str); 3] = [
     (FILE_NAME, include_str!("example/system.toml")),
     ("server.py", include_str!("example/server.py")),
@@ -66,7 +63,6 @@ pub const EXAMPLE: [(&str, &str); 3] = [
 ];
 
 /// The name of the system file in a run, cluster or example directory.
-#[doc(hidden)]
 pub const FILE_NAME: &str = "system.toml";
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -94,32 +90,23 @@ pub struct ExternalSystem {
 
 /// The declarations of a system file, as `ordeal system list --json` prints them.
 #[derive(Debug, Serialize)]
-#[doc(hidden)]
 pub struct SystemSummary {
-    #[doc(hidden)]
     pub name: String,
-    #[doc(hidden)]
     pub description: String,
     /// The first is the default.
-    #[doc(hidden)]
     pub workloads: Vec<String>,
     pub features: Vec<Feature>,
-    #[doc(hidden)]
     pub faults: Vec<String>,
     /// Arguments of `ordeal run` with which the run must find a violation. Empty if there is no canary.
-    #[doc(hidden)]
     pub canary: Vec<String>,
     pub min_nodes: Option<u32>,
-    #[doc(hidden)]
     pub max_nodes: Option<u32>,
     /// The values from which each run draws a parameter.
     pub vary: BTreeMap<String, Vec<String>>,
     pub actions: Vec<String>,
     /// Each parameter's value, or its choices with the current one first.
-    #[doc(hidden)]
     pub parameters: toml::Table,
     /// Why the system cannot run on this machine.
-    #[doc(hidden)]
     pub missing: Option<String>,
 }
 
@@ -133,7 +120,6 @@ pub(crate) struct WorkloadPrograms {
 /// The context of every error in a system file.
 #[derive(Debug, thiserror::Error)]
 #[error("system {0:?}")]
-#[doc(hidden)]
 pub struct InvalidFile(String);
 
 impl ExternalSystem {
@@ -276,8 +262,7 @@ impl ExternalSystem {
         (magic == *b"#!").then_some(program)
     }
 
-    #[doc(hidden)]
-    pub fn start_timeout(&self) -> Duration {
+    pub(crate) fn start_timeout(&self) -> Duration {
         self.file.start_timeout.map_or(START_TIMEOUT, |timeout| timeout.0)
     }
 

@@ -83,7 +83,6 @@ pub(super) const WORKLOADS: &[Builtin] = &[
 ];
 
 /// Returns the neighbours of each node, if the workload tells nodes about them.
-#[doc(hidden)]
 pub fn topology(workload: WorkloadKind, parameters: &Parameters, names: &[&str]) -> Option<Value> {
     let neighbours = |node: usize| {
         Value::from_iter(

@@ -5,13 +5,12 @@ use std::collections::BTreeMap;
 use std::thread::ScopedJoinHandle;
 use std::time::{Duration, Instant};
 
+use ordeal_client::wire::NodeId;
 use ordeal_history::{Answer, Call, Outcome, Value};
 
 use super::client::RecordingClient;
 use super::{Testbed, ms};
 use crate::cluster::NodeState;
-#[doc(hidden)]
-pub use crate::node_id::NodeId;
 use crate::scenario::{Halt, Step};
 use crate::system::NodeView;
 

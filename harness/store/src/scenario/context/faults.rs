@@ -2,14 +2,14 @@
 
 use std::collections::BTreeSet;
 
+use ordeal_client::wire::NodeId;
+use ordeal_harness_core::internal::cause_of;
+
 use super::Testbed;
 use crate::artifacts::Event;
 use crate::cluster::{Action, Cluster, Evidence, NodeState};
 use crate::lab::{CutMode, FaultProfile, Lab, Link, all_links};
-#[doc(hidden)]
-pub use crate::node_id::NodeId;
 use crate::plan::FaultKind;
-use crate::run::session::cause_of;
 use crate::scenario::{Halt, Step};
 
 impl Testbed<'_> {

@@ -14,18 +14,17 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use ordeal_client::wire::NodeId;
+use ordeal_harness_core::internal::FaultLog;
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
 use super::{Halt, Layout, Step};
 use crate::artifacts::Measure;
-use crate::artifacts::fault_log::FaultLog;
 use crate::cluster::Cluster;
 use crate::exit::Cause;
 use crate::lab::{FaultProfile, Link, ProxyLab};
 use crate::latch::Latch;
-#[doc(hidden)]
-pub use crate::node_id::NodeId;
 use crate::run::progress::Screen;
 use crate::system::SystemClient;
 use admin::AdminClient;

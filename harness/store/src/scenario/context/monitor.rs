@@ -4,13 +4,12 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
+use ordeal_client::wire::NodeId;
+use ordeal_harness_core::internal::InvariantMonitor;
+
 use crate::cluster::{Cluster, NodeState};
 use crate::lab::ProxyLab;
 use crate::latch::Latch;
-#[doc(hidden)]
-pub use crate::node_id::NodeId;
-#[doc(hidden)]
-pub use crate::run::monitor::invariants::InvariantMonitor;
 use crate::system::NodeView;
 
 /// The polling interval. It doubles above seven nodes, because each poll costs every node some CPU time.

@@ -18,17 +18,16 @@ use anyhow::{Context, anyhow};
 use nix::sys::signal::{Signal, kill};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
+use ordeal_client::wire::NodeId;
+use ordeal_harness_core::internal::{Launch, quote_tail};
 use rand::RngExt;
 
 use crate::exit::Cause;
-use crate::lab::sandbox::exec::{Launch, SELF};
+use crate::lab::sandbox::exec::SELF;
 use crate::lab::{Lab, Link, PROBE_TIMEOUT, ProxyLab, SILENCE};
-#[doc(hidden)]
-pub use crate::node_id::NodeId;
 use crate::plan::FaultKind;
 use crate::scenario::context::Testbed;
 use crate::scenario::{Halt, Step};
-use crate::system::quote_tail;
 
 /// Runs before every mapper and reducer. It logs the worker's pid, runs the script for this attempt if there is
 /// one, and blocks while the task is held.

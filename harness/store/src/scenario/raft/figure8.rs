@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
-#[doc(hidden)]
-pub use crate::node_id::NodeId;
+use ordeal_client::wire::NodeId;
+
 use crate::scenario::context::Testbed;
 use crate::scenario::context::client::RecordingClient;
 use crate::scenario::{Halt, Layout, Scenario, Step};

@@ -14,12 +14,8 @@ use serde::{Deserialize, Serialize};
 pub use journal::{PacketOutcome, PacketRecord, Window};
 pub use text::ParseImpairmentError;
 
-// Names of the first release.
 #[doc(hidden)]
-pub use self::{
-    ConnectionFault as Broken, Impairment as Treatment, PacketOutcome as Befell, PacketRecord as Sighting,
-    ParseImpairmentError as TreatmentError,
-};
+pub use crate::compat::impairment::*;
 
 /// The name of the packet log in a run directory.
 pub const JOURNAL: &str = "packets.log";

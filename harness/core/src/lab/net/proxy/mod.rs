@@ -36,11 +36,10 @@ use self::frames::FrameFaults;
 pub use self::profile::{CutMode, FaultProfile};
 use self::switch::{Command, Handle, Switch};
 pub use self::traffic::{Count, Direction, Frames, Tally, Traffic};
-// Names of the first release.
-#[doc(hidden)]
-pub use self::{CutMode as Manner, Direction as Way, FaultProfile as Weather};
 use super::impairment::Impairment;
 use super::impairment::stats::ProbeStats;
+#[doc(hidden)]
+pub use crate::compat::proxy::*;
 use crate::lab::{Impairments, Lab, LabKind, Link, SILENCE, all_links, check_links, same_impairment};
 use crate::node_id::NodeId;
 use crate::rng::{Stream, derive};
@@ -131,16 +130,6 @@ impl ProxyLab {
     /// If the proxy thread has exited.
     pub fn set_cut_mode(&self, cut_mode: CutMode) -> anyhow::Result<()> {
         self.send_command(Command::CutMode(cut_mode))
-    }
-
-    #[doc(hidden)]
-    pub fn set_weather(&self, profile: FaultProfile) -> anyhow::Result<()> {
-        self.set_profile(profile)
-    }
-
-    #[doc(hidden)]
-    pub fn set_manner(&self, cut_mode: CutMode) -> anyhow::Result<()> {
-        self.set_cut_mode(cut_mode)
     }
 
     /// Drops the replies of exactly these nodes to their clients.

@@ -191,14 +191,14 @@ fn choose_fault(cx: &mut Context<'_>, event: &Pattern, is_starting: bool, rng: &
         Partition => {
             Fault::Cut { victims: Victims::IT, ways: *Ways::ALL.choose(rng).expect("there are ways") }
         }
-        Packets if rng.random_bool(0.8) => Fault::Packets {
-            reach: *[Reach::Around, Reach::From, Reach::To].choose(rng).expect("there are reaches"),
-            victims: Victims::IT,
-            treatment: Impairment { hold: true, ..Impairment::default() },
-            seed: 0,
-        },
+        Packets if rng.random_bool(0.8) => Fault::packets(
+            *[Reach::Around, Reach::From, Reach::To].choose(rng).expect("there are reaches"),
+            Victims::IT,
+            Impairment { hold: true, ..Impairment::default() },
+            0,
+        ),
         Clocks if cx.cluster.system().assumes_bounded_drift() => {
-            Fault::Clocks { victims: Victims::IT, wrong: ClockFault::Jump { ms: -3_600_000 } }
+            Fault::clocks(Victims::IT, ClockFault::Jump { ms: -3_600_000 })
         }
         kind => cx.sample_with(kind, rng),
     };

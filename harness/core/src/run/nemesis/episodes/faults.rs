@@ -194,8 +194,7 @@ impl Context<'_> {
         let delay_ms = u32::try_from(self.link_delay.as_millis()).expect("the operation timeout is bounded");
         let impairment = Impairment { delay_us: delay_ms * 1_000, ..Impairment::default() };
         let victims = Victims::Role { role: Role::All, otherwise: Vec::new() };
-        self.inject(&Fault::Packets { reach: Reach::Around, victims, treatment: impairment, seed: 0 })
-            .map(drop)
+        self.inject(&Fault::packets(Reach::Around, victims, impairment, 0)).map(drop)
     }
 
     /// Makes blocked links drop packets for the rest of the episode, if partitions are allowed.
@@ -219,11 +218,7 @@ impl Context<'_> {
         }
         let id = (!links.is_empty()).then(|| self.next_id());
         if let Some(id) = id {
-            let hold = |hold| Action::Treat {
-                links: links.clone(),
-                treatment: Impairment { hold, ..Impairment::default() },
-                seed: 0,
-            };
+            let hold = |hold| Action::impair(links.clone(), Impairment { hold, ..Impairment::default() }, 0);
             let (kind, verb, step) = match self.drops {
                 true => (FaultKind::Partition, "cut", (Action::Cut { links: links.clone() }, Action::Heal)),
                 false => (FaultKind::Packets, "packets held:", (hold(true), hold(false))),

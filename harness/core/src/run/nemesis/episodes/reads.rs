@@ -43,7 +43,7 @@ pub(super) fn slow_clock(cx: &mut Context<'_>) -> Step {
         Fault::Clocks { wrong: clock_fault, .. } if !can_replace => clock_fault,
         _ => ClockFault::Pace { percent: 10 },
     };
-    let fault = Fault::Clocks { victims: Victims::Nodes(vec![old]), wrong: clock_fault };
+    let fault = Fault::clocks(Victims::Nodes(vec![old]), clock_fault);
     if !can_replace {
         cx.inject(&fault)?;
         return cx.wait(2.0);

@@ -44,7 +44,7 @@ pub(super) fn restart_all(cx: &mut Context<'_>) -> Step {
 /// Fails a sync or fills a disk, then cuts the power in case the node carried on.
 pub(super) fn disk_error(cx: &mut Context<'_>) -> Step {
     on_bare_quorum(cx, None, |cx, victim| {
-        let fault = |disk_fault| Fault::Disk { victims: Victims::Nodes(vec![victim]), trouble: disk_fault };
+        let fault = |disk_fault| Fault::disk(Victims::Nodes(vec![victim]), disk_fault);
         let failed = (cx.coin() || cx.coin()).then(|| cx.try_inject(&fault(DiskFault::Errors { from: 1 })));
         // A system that rarely syncs does not notice that syncs fail.
         let fault = match failed.transpose()?.filter(|id| cx.is_active(*id)) {

@@ -107,7 +107,7 @@ pub(super) fn fault(cx: &mut Context<'_>, hit: &Hit, rng: &mut Pcg64Mcg) -> Faul
         extents.extend([Role::Majority, Role::All].map(|role| Victims::Role { role, otherwise: Vec::new() }));
     }
     let victims = extents.choose(rng).expect("there are extents").clone();
-    let disk = |disk_fault| Fault::Disk { victims: Victims::IT, trouble: disk_fault };
+    let disk = |disk_fault| Fault::disk(Victims::IT, disk_fault);
     // A power loss after a call undoes it unless it was synced, and a kill does not.
     let kill = if matches!(hit.pattern.kind, Kind::Call(Side::After, _)) { 2.0 } else { 0.7 };
     let mut faults = vec![

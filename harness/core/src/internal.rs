@@ -1,0 +1,44 @@
+//! Plumbing for the other crates of the harness. It may change in any release.
+
+pub use crate::artifacts::fault_log::FaultLog;
+pub use crate::failure::Failure;
+pub use crate::lab::sandbox::command::{Launch, this_program};
+pub use crate::lab::sandbox::signals::is_ignored;
+pub use crate::lab::sandbox::step_kind::StepKind;
+pub use crate::observe::memory::Memories;
+pub use crate::op::emulation::{Emulation, Keys};
+pub use crate::op::reject::{reject, unsupported};
+pub use crate::plan::faults::episode::has_episodes;
+pub use crate::plan::script::{check_written_for, repeated, round_ms};
+pub use crate::report::page::{STYLE, html_around, html_filtered};
+pub use crate::run::monitor::invariants::InvariantMonitor;
+pub use crate::run::session::{Session, cause_of};
+pub use crate::system::external::{EXAMPLE, FILE_NAME, PRESETS, SystemSummary};
+pub use crate::system::maelstrom::check_executable;
+pub use crate::system::quote::{printable, quote_tail, split_quote};
+pub use crate::verdict::diagnosis::diagnose;
+pub use crate::verdict::impact::Impact;
+pub use crate::verdict::kind_counts::{KindCounts, counts_of_report};
+pub use crate::verdict::workload::{examine_analysis, ranked, recorded};
+pub use crate::workload::load::trial;
+
+macro_rules! expose {
+    ($($name:ident = $($path:ident)::+;)*) => {$(
+        pub mod $name {
+            pub use crate::$($path)::+::*;
+        }
+    )*};
+}
+
+expose! {
+    crash_test = crash_test;
+    diagnosis = report::diagnosis;
+    episodes = run::nemesis::episodes;
+    escape = report::escape;
+    histories = verdict::histories;
+    host = lab::sandbox::host;
+    maelstrom = plan::maelstrom;
+    registry = workload::registry;
+    router = lab::router;
+    spec = spec;
+}

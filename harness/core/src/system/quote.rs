@@ -1,0 +1,24 @@
+//! Quotes the output of other programs in messages.
+
+/// Starts a line of a program's output within a message.
+const QUOTE: &str = "  | ";
+
+/// Makes a line from another program safe for a terminal: escapes control characters and limits the length.
+pub fn printable(line: &str) -> String {
+    ordeal_history::display::printable(&line.chars().take(400).collect::<String>().replace('\t', "    "))
+}
+
+/// Formats the last lines of a program's output for the end of an error message.
+pub fn quote_tail(output: &str) -> String {
+    let lines: Vec<&str> = output.lines().filter(|line| !line.trim().is_empty()).collect();
+    lines[lines.len().saturating_sub(10)..]
+        .iter()
+        .map(|line| format!("\n{QUOTE}{}", printable(line)))
+        .collect()
+}
+
+/// Separates a message from the lines that [`quote_tail`] added to it.
+pub fn split_quote(message: &str) -> (String, Vec<&str>) {
+    let own = Vec::from_iter(message.lines().filter(|line| !line.starts_with(QUOTE)));
+    (own.join("\n"), message.lines().filter_map(|line| line.strip_prefix(QUOTE)).collect())
+}
