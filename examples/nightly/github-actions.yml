@@ -1,5 +1,5 @@
 # Copy to .github/workflows/nightly.yml. Four machines test for five hours, and one job merges their results.
-# The merged store is cached, so the next night replays its failures and knows which ones are new.
+# The merged results are cached, so the next night replays their failures and knows which ones are new.
 name: nightly
 
 on:

@@ -17,6 +17,6 @@ set -eu
 
 shards=ordeal-shards/$SLURM_ARRAY_JOB_ID
 mkdir -p "$shards"
-# Starting from the last merged store, a shard replays the earlier failures and knows which ones are new.
+# Starting from the last merged results, a shard replays the earlier failures and knows which ones are new.
 [ ! -d ordeal-nightly ] || cp -a ordeal-nightly "$shards/$SLURM_ARRAY_TASK_ID"
 exec ordeal nightly --shard auto --store "$shards/$SLURM_ARRAY_TASK_ID" "$@"
