@@ -11,8 +11,9 @@ use super::example::Example;
 use super::local_cluster::can_delay;
 use super::{ChildGuard, ORDEAL, execute, ordeal};
 
-/// Runs the `sh` blocks of a page in one shell, in an empty directory, except the lines that `skips` selects.
-/// A line must succeed unless it ends in `# exits with CODE`. Returns the number of lines that found a violation.
+/// Runs the `sh` blocks of a page in one shell, except the lines that `skips` selects. The shell's directory
+/// has only the binary and `examples`. A line must succeed unless it ends in `# exits with CODE`. Returns the
+/// number of lines that found a violation.
 fn follow(page: &str, skips: impl Fn(&str) -> bool) -> usize {
     struct Cleanup(tempfile::TempDir);
     impl Drop for Cleanup {
@@ -28,6 +29,8 @@ fn follow(page: &str, skips: impl Fn(&str) -> bool) -> usize {
     if let Some(etcd) = std::env::var_os("ORDEAL_CONTROL_ETCD") {
         std::os::unix::fs::symlink(etcd, bin.join("etcd")).unwrap();
     }
+    let examples = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples");
+    std::os::unix::fs::symlink(examples, dir.0.path().join("examples")).unwrap();
     let mut command = Command::new("sh");
     command.env_clear().env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH").unwrap()));
     let mut shell =
@@ -55,11 +58,17 @@ fn follow(page: &str, skips: impl Fn(&str) -> bool) -> usize {
 
 #[test]
 fn the_readme_works_as_written() {
-    // Debian's etcd has a real stale read that a run can find, so the line needs a release without it.
-    let has_etcd = require(&[Need::KernelNetwork, Need::Command("test -x \"$ORDEAL_CONTROL_ETCD\"")]);
+    // The first example needs etcd 3.4.16, which loses writes on a single node. Debian's release has the fix.
+    let has_etcd = require(&[Need::SimulatedDisks, Need::Command("test -x \"$ORDEAL_CONTROL_ETCD\"")]);
     // CI runs the cargo commands.
-    let skips = |line: &str| line.starts_with("cargo ") || (line.contains("--system etcd") && !has_etcd);
-    assert!(follow("README.md", skips) >= 2);
+    let skips = |line: &str| line.starts_with("cargo ") || (line.contains("etcd-single.toml") && !has_etcd);
+    assert!(follow("README.md", skips) >= 2 + usize::from(has_etcd));
+}
+
+#[test]
+fn the_readme_shows_its_system_file_unchanged() {
+    let block = concat!("```toml\n", include_str!("../../examples/etcd-single.toml"), "```\n");
+    assert!(include_str!("../../README.md").contains(block), "README.md lacks this block:\n{block}");
 }
 
 #[test]
