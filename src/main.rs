@@ -1,6 +1,7 @@
 //! `ordeal`: parses the command line and dispatches to the crate that implements the command.
 
 mod completions;
+mod help;
 #[cfg(feature = "mutants")]
 mod mutants;
 
@@ -62,7 +63,7 @@ Examples:
   ordeal cluster up --detach  # start a local cluster";
 
 fn main() -> ExitCode {
-    let cli = || with_whole_paragraphs(Ordeal::command());
+    let cli = || help::arranged(Ordeal::command());
     let matches = cli().get_matches();
     let command = Ordeal::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()).command;
     if let Err(error) = check_mutant() {
@@ -98,26 +99,4 @@ fn check_mutant() -> Result<(), String> {
     }
 }
 
-/// Lets clap wrap the text after the flags at the terminal's width rather than at the source's.
-fn with_whole_paragraphs(command: clap::Command) -> clap::Command {
-    let command = match command.get_after_help().map(|help| joined(&help.to_string())) {
-        Some(help) => command.after_help(help),
-        None => command,
-    };
-    command.mut_subcommands(with_whole_paragraphs)
-}
 
-/// Joins the lines of each paragraph. Indented lines, which are commands and tables, stay as they are.
-fn joined(help: &str) -> String {
-    let mut text = String::new();
-    let mut is_prose = false;
-    for line in help.lines() {
-        let continues = is_prose && !line.is_empty() && !line.starts_with(' ');
-        if !text.is_empty() {
-            text.push(if continues { ' ' } else { '\n' });
-        }
-        text += line;
-        is_prose = !line.is_empty() && !line.starts_with(' ');
-    }
-    text
-}

@@ -308,12 +308,23 @@ fn tracing_hint() -> &'static str {
 fn fuse(net: LabKind) -> anyhow::Result<String> {
     if let Some(why) = crate::lab::disk::refused(net) {
         let hint = match net {
-            LabKind::Kernel => "apt install fuse3, or start the container with --device /dev/fuse",
+            LabKind::Kernel => fuse_hint(std::path::Path::new("/dev/fuse")),
             LabKind::Proxy => "they need the kernel backend; see the checks above",
         };
         anyhow::bail!("{why}; runs leave out `power` and `disk`\nhint: {hint}");
     }
     Ok("a file system was mounted: `--faults power,disk`".to_owned())
+}
+
+/// Ordeal mounts without `fusermount`, so no package helps: only the device and the right to mount matter.
+fn fuse_hint(device: &std::path::Path) -> &'static str {
+    match std::fs::File::options().read(true).write(true).open(device).map_err(|error| error.kind()) {
+        Err(std::io::ErrorKind::PermissionDenied) => {
+            "as root: chmod 666 /dev/fuse; a container also needs --device /dev/fuse"
+        }
+        Err(_) => "as root: modprobe fuse; a container needs --device /dev/fuse",
+        Ok(_) => "AppArmor or seccomp forbids the mount; a container needs --security-opt apparmor=unconfined",
+    }
 }
 
 fn system(name: &str, set: &[String]) -> anyhow::Result<String> {

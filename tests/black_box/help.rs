@@ -1,4 +1,4 @@
-//! Every `--help` has two examples, and none of them is a usage error.
+//! Every `--help` has two examples, and none of them is a usage error. Every `-h` fits a screen.
 
 use super::{execute, ordeal};
 
@@ -11,6 +11,8 @@ fn every_help_has_two_examples_that_work() {
         let help = execute(ordeal(path.iter().map(String::as_str).chain(["--help"])).env("COLUMNS", "200"))
             .exits(0)
             .stdout;
+        let brief = execute(ordeal(path.iter().map(String::as_str).chain(["-h"])).env("COLUMNS", "100")).exits(0).stdout;
+        assert!(brief.lines().count() <= 45, "`-h` is too long:\n{brief}");
         let children = subcommands(&help);
         for example in examples(&help, &path) {
             assert_accepted(&example, dir.path());
@@ -22,8 +24,9 @@ fn every_help_has_two_examples_that_work() {
 }
 
 pub(super) fn subcommands(help: &str) -> Vec<String> {
-    let lines = help.lines().skip_while(|line| *line != "Commands:").skip(1);
-    let names = lines.take_while(|line| line.starts_with("  ")).filter(|line| !line.starts_with("   "));
+    let headings = ["Commands:", "Testing:", "Inspecting:", "The built-in store:", "Installing:"];
+    let sections = help.split("\n\n").filter(|section| headings.iter().any(|it| section.starts_with(it)));
+    let names = sections.flat_map(str::lines).filter(|line| line.starts_with("  ") && !line.starts_with("   "));
     let names = names.filter_map(|line| line.split_whitespace().next());
     names.filter(|name| *name != "help").map(str::to_owned).collect()
 }

@@ -388,7 +388,7 @@ fn bad_input_and_a_full_disk_leave_earlier_results_intact() {
     }
     fixture.run("nightly --store s --resume").exits(2).reports_error("no unfinished night");
     fixture.run("nightly --store s --system etcd").exits(2).reports_error("etcd");
-    fixture.run("nightly merge . --store s").exits(3).reports_error("not a nightly store");
+    fixture.run("nightly merge . --store s").exits(3).reports_error("has no nightly results");
     fixture.write("index.html", "mine");
     fixture.run("nightly --store .").exits(13).reports_error("index.html");
     assert_eq!((fixture.read("s/report.json"), fixture.list("s/nights").len()), (before, 1));

@@ -16,7 +16,7 @@ use crate::run::progress::say;
     ordeal list\n      \
         list the runs in ./ordeal-runs, oldest first\n  \
     ordeal list --store /tmp/runs --json\n      \
-        list another store, as one JSON object per line")]
+        list another directory, as one JSON object per line")]
 pub struct ListArgs {
     /// Print one JSON object per line
     #[arg(long)]

@@ -41,15 +41,15 @@ use crate::run::progress::{explain, say};
 /// The commands of the harness.
 #[derive(Debug, Subcommand)]
 pub enum HarnessCommand {
-    /// Start a cluster, inject faults and check the history of its clients
+    /// Start a cluster, inject faults and check what its clients saw
     Run(Box<run::RunArgs>),
-    /// Test unattended for a time budget, group the failures and write one report
+    /// Test unattended, group the failures and write one report
     Nightly(Box<nightly::NightlyArgs>),
     /// Test a node that was written for Maelstrom or Gossip Glomers
     Maelstrom(Box<maelstrom::MaelstromArgs>),
-    /// Rerun the schedule of a stored run and measure how often the result reproduces
+    /// Rerun a stored run and measure how often its result recurs
     Replay(replay::ReplayArgs),
-    /// Reduce the schedule of a failing run to the faults that it needs
+    /// Reduce a failing run to the faults that it needs
     Shrink(shrink::ShrinkArgs),
     /// List the scenarios for `ordeal run --scenario`
     Catalog(catalog::CatalogArgs),
@@ -57,17 +57,17 @@ pub enum HarnessCommand {
     List(list::ListArgs),
     /// Show the result of a run, or the operations of a history
     Show(show::ShowArgs),
-    /// Check recorded histories for linearizability or transactional isolation
+    /// Check histories for linearizability or transactional isolation
     Check(check::CheckArgs),
     /// Write a history in another format
     Convert(convert::ConvertArgs),
-    /// Print the path of a run's HTML report or open it, or create a report for a history file
+    /// Find or open a run's HTML report, or create one for a history
     Report(report::ReportArgs),
-    /// Operate a local cluster manually: up, kill, pause, partition, heal, down
+    /// Operate a local cluster: up, kill, pause, partition, heal, down
     Cluster(ClusterArgs),
-    /// Describe another system to test: list the presets, write an example, check a system file
+    /// List the presets, or write or check a system file
     System(system::SystemArgs),
-    /// Check what this machine supports, and show how to install what is missing
+    /// Show what this machine supports, and how to install the rest
     Doctor(DoctorArgs),
 }
 
@@ -101,11 +101,11 @@ impl HarnessCommand {
 #[derive(Debug, Subcommand)]
 #[non_exhaustive]
 pub enum ExtraCommand {
-    /// Restart a single node on the disk states that a power loss could leave, and check its recovery
+    /// Restart one node on the disk states that a power loss can leave
     CrashTest(Box<crash_test::CrashTestArgs>),
-    /// Print the logs of a run's nodes on one clock, merged with its faults and leader changes
+    /// Print a run's logs, faults and leader changes on one clock
     Logs(logs::LogsArgs),
-    /// Write a bug report of a failing run, with the files that reproduce it on another machine
+    /// Write a bug report that reproduces a failure on another machine
     Export(export::ExportArgs),
 }
 

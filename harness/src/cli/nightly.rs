@@ -38,7 +38,7 @@ const CONFIG_HINT: &str = "hint: `ordeal nightly --dry-run` prints a valid confi
     ordeal nightly --dry-run\n      \
         print the profiles in the format of --config\n\n\
     Exit codes: the most severe one of all runs (see `ordeal run --help`); 14 if the canary passed or nothing was\n\
-    tested, 13 if a run hung or the store is in use or full, 3 for an invalid file, 130 if interrupted.")]
+    tested, 13 if a run hung or the directory is in use or full, 3 for an invalid file, 130 if interrupted.")]
 pub struct NightlyArgs {
     #[command(subcommand)]
     command: Option<Command>,
@@ -85,15 +85,15 @@ pub struct NightlyArgs {
 
 #[derive(Debug, Subcommand)]
 enum Command {
-    /// Merge the stores of several machines into one report
+    /// Merge the results of several machines into one report
     #[command(after_help = "Examples:\n  \
         ordeal nightly merge shard-1 shard-2\n      \
             add both to ordeal-nightly and write its report\n  \
         ordeal nightly merge a b --store all --junit junit.xml\n      \
             choose the destination and write a result file for CI\n\n\
-        Merging a store again changes nothing. The exit code is that of the newest night; a missing shard is 13.")]
+        Merging a directory again changes nothing. The exit code is that of the newest night; a missing shard is 13.")]
     Merge {
-        /// Stores to read
+        /// Results directories to read
         #[arg(value_name = "DIR", required = true)]
         dirs: Vec<PathBuf>,
         #[command(flatten)]
@@ -141,7 +141,7 @@ struct Output {
     /// Directory for the report, the failures and the results of all nights
     #[arg(long, value_name = "DIR", default_value = "ordeal-nightly")]
     store: PathBuf,
-    /// Size limit of the store, including runs in progress [default: 5GiB]
+    /// Size limit of the results directory, including runs in progress [default: 5GiB]
     #[arg(long, value_name = "SIZE", value_parser = parse_size)]
     max_disk: Option<u64>,
     /// Also write the result as JUnit XML
@@ -178,7 +178,7 @@ fn merge(dirs: &[PathBuf], output: &Output) -> CommandResult {
         let records = read_records(dir).map_err(Failure::of(Cause::BadInput))?;
         if records.is_empty() {
             let error =
-                anyhow!("{} has no nights\nhint: run `ordeal nightly` with this store first", dir.display());
+                anyhow!("{} has no nights\nhint: run `ordeal nightly` with this --store first", dir.display());
             return Err(Failure { cause: Cause::BadInput, error });
         }
         sources.push((dir.as_path(), records));
@@ -309,7 +309,7 @@ impl NightlyArgs {
             bytes_min >> 20
         );
         let (budget, store) = (duration(settings.budget_ms), self.output.store.display());
-        say(&format!("{verb} night {id}: budget {budget}, jobs {jobs}, store {store}"));
+        say(&format!("{verb} night {id}: budget {budget}, jobs {jobs}, results in {store}"));
         Ok(())
     }
 }
@@ -428,7 +428,7 @@ fn check_one_system<'a>(records: impl Iterator<Item = &'a Record>) -> anyhow::Re
     let systems = std::collections::BTreeSet::from_iter(records.map(|record| &record.settings.system));
     ensure!(
         systems.len() <= 1,
-        "one store cannot hold the systems {systems:?}\nhint: use a --store for each"
+        "one directory cannot hold the systems {systems:?}\nhint: use a --store for each"
     );
     Ok(())
 }

@@ -62,6 +62,8 @@ const SCENARIO_CONFLICTS: &[&str] = &[
 #[command(after_help = "Examples:\n  \
     ordeal run --seed 42\n      \
         thirty seconds of fault episodes against the built-in store\n  \
+    ordeal run --system etcd --time auto\n      \
+        test etcd until each episode has had a turn\n  \
     ordeal run --workload cas --faults partition --time 1m --dry-run\n      \
         print the schedule and start nothing\n  \
     ordeal run --schedule faults.txt\n      \
@@ -79,13 +81,13 @@ const SCENARIO_CONFLICTS: &[&str] = &[
 pub struct RunArgs {
     #[command(flatten, next_help_heading = "Cluster and workload")]
     settings: Flags,
-    /// Fault kinds: all, none, swarm (a subset chosen by the seed), or a comma-separated list of kill, pause,
+    /// Fault kinds: all, none, or a list such as kill,partition. swarm lets the seed choose. The kinds are kill, pause,
     /// partition, packets, power, disk, damage, clocks, resources, members, transfer, move-shards, join-leave
     /// and kill-mover. The last three need --groups 2 or more; `ordeal doctor` shows what this machine
     /// supports
     #[arg(long, value_name = "FAULTS", default_value = "all")]
     faults: FaultSet,
-    /// Run the faults in this file; flags override its settings. --dry-run prints a schedule, and every run
+    /// Run the faults in this file. Flags override its settings. --dry-run prints a schedule, and every run
     /// stores one
     #[arg(long, value_name = "FILE", conflicts_with = "faults")]
     schedule: Option<PathBuf>,
@@ -132,7 +134,7 @@ pub(super) struct Output {
     /// Print the result as one line of JSON
     #[arg(long)]
     json: bool,
-    /// Print the full summary, with availability per fault kind
+    /// Print the full summary. It includes the availability per fault kind
     #[arg(short, long)]
     verbose: bool,
 }

@@ -32,7 +32,7 @@ impl Args for Flags {
             arg.value_parser(|text: &str| if text == AUTO { Ok(Options::AUTO_TIME_MAX) } else { span(text) }).help(help)
         });
         let command = command.mut_arg(FLAG, |arg| {
-            let help = "Operations that clients send; a system file or a test may add others \
+            let help = "Operations that clients send. A system file or a test may add others \
                         [default: mixed; uniform: register]";
             arg.value_parser(AnyName).help(help)
         });

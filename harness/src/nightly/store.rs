@@ -50,7 +50,7 @@ impl Store {
             && !path.exists()
         {
             bail!(
-                "{} is not a nightly store, and already contains {name}\nhint: use --store with a new directory",
+                "{} has no nightly results, and already contains {name}\nhint: use --store with a new directory",
                 dir.display()
             );
         }
@@ -146,13 +146,13 @@ impl Store {
 /// Reads the records of a store, oldest first.
 pub(crate) fn read_records(dir: &Path) -> anyhow::Result<Vec<Record>> {
     let entries = fs::read_dir(dir.join(NIGHTS)).with_context(|| {
-        format!("{} is not a nightly store\nhint: name the --store of `ordeal nightly`", dir.display())
+        format!("{} has no nightly results\nhint: name the --store of `ordeal nightly`", dir.display())
     })?;
     let mut records = Vec::new();
     for entry in entries {
         let path = entry?.path();
         if path.is_file() && path.extension().is_some_and(|extension| extension == "json") {
-            let hint = "hint: move the file out of the store to continue without that night";
+            let hint = "hint: move the file out of the directory to continue without that night";
             records.push(read_record(&path).with_context(|| format!("{}\n{hint}", path.display()))?);
         }
     }

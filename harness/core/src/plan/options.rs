@@ -27,8 +27,8 @@ settings! {
     /// Run options. An absent value means the behaviour of the first release, which old schedules rely on.
     #[non_exhaustive]
     pub struct Options {
-        /// Test another system: a preset (etcd, nats, postgres, redis, zookeeper), a system file (see `ordeal system`),
-        /// or maelstrom for the node in --node-bin (see `ordeal maelstrom test`)
+        /// Test a system file or a preset: etcd, nats, postgres, redis, zookeeper. `ordeal system` describes them;
+        /// maelstrom tests the node in --node-bin [default: the built-in store]
         #[arg(long, value_name = "NAME|FILE", help_heading = "Cluster and workload")]
         system: Option<String> = Option::or => "system" text;
         /// Set a parameter of the system file; can be repeated
