@@ -3,9 +3,9 @@
 //! There are no other faults. Those that need real processes are rejected by name.
 
 use ordeal_client::wire::{GroupId, NodeId};
-use ordeal_harness::lab::Shape;
-use ordeal_harness::lab::disk::DiskFault;
-use ordeal_harness::plan::{self, MembersChange, PlannedFault, ReadLevel, Role, Trigger, Victims, kinds};
+use ordeal_harness_core::lab::Shape;
+use ordeal_harness_core::lab::disk::DiskFault;
+use ordeal_harness_core::plan::{self, MembersChange, PlannedFault, ReadLevel, Role, Trigger, Victims, kinds};
 
 use crate::crashes::{CrashMode, PowerLoss};
 use crate::plan::Plan;
