@@ -21,6 +21,7 @@ mod caller;
 mod classify;
 pub mod cli;
 mod client;
+mod compat;
 mod config;
 pub mod duration;
 mod error;
@@ -51,9 +52,7 @@ pub use shards::{CONTROLLER, members_of};
 pub use watch::{Watch, WatchEvent, WatchPosition};
 
 #[doc(hidden)]
-pub use WatchEvent as Told;
-#[doc(hidden)]
-pub use WatchPosition as Behind;
+pub use crate::compat::root::*;
 
 #[cfg(doctest)]
 #[doc = include_str!("../../docs/client.md")]

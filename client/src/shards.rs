@@ -124,17 +124,6 @@ impl Client {
         }
     }
 
-    /// The name in earlier releases.
-    #[doc(hidden)]
-    pub fn reshape(
-        &mut self,
-        id: CommandId,
-        base: u64,
-        change: &AdminChange,
-    ) -> Result<Decision, ClientError> {
-        self.reconfigure(id, base, change)
-    }
-
     fn request_configuration(&mut self, body: RequestBody) -> Result<Configuration, ClientError> {
         match self.request_from(Target::Any, body)? {
             (_, Reply::Configuration(configuration)) => Ok(*configuration),

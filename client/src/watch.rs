@@ -192,13 +192,6 @@ impl Watch {
         }
     }
 
-    /// The name in earlier releases.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn behind(&self) -> WatchPosition {
-        self.position()
-    }
-
     /// That position with one shard's mark replaced.
     pub(crate) fn position_with(&self, shard: ShardId, mark: Mark) -> WatchPosition {
         match self.position() {

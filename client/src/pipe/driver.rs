@@ -37,7 +37,7 @@ const CONNECTIONS_MAX: usize = 64;
 ///     let operation = Operation::Write { key: vec![b'k'], op: WriteOp::Append(vec![b'v']) };
 ///     pipeline.submit(token, operation).expect("far below the limit");
 /// }
-/// while pipeline.under_way() > 0 {
+/// while pipeline.in_flight() > 0 {
 ///     pipeline.turn(Duration::from_millis(100))?;
 ///     while let Some(done) = pipeline.done() {
 ///         println!("{}: {:?}", done.token, done.outcome);
@@ -124,13 +124,6 @@ impl Pipeline {
     #[must_use]
     pub fn in_flight(&self) -> usize {
         self.core.in_flight()
-    }
-
-    /// The name in earlier releases.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn under_way(&self) -> usize {
-        self.in_flight()
     }
 
     /// The next outcome.

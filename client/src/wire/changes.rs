@@ -41,13 +41,6 @@ impl Mark {
     pub const fn after(version: Version) -> Mark {
         Mark { version, told: Mark::ALL }
     }
-
-    /// The name in earlier releases.
-    #[doc(hidden)]
-    #[must_use]
-    pub const fn behind(version: Version) -> Mark {
-        Mark::after(version)
-    }
 }
 
 impl Default for Mark {

@@ -291,23 +291,10 @@ impl FrameReader {
         }
     }
 
-    /// The name in earlier releases.
-    #[doc(hidden)]
-    pub fn rest(&mut self) {
-        self.shrink();
-    }
-
     /// Whether part of a frame is buffered. Call it after [`FrameReader::next_frame`] returns `None`.
     #[must_use]
     pub fn has_partial_frame(&self) -> bool {
         self.start < self.bytes.len()
-    }
-
-    /// The name in earlier releases.
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_amid_frame(&self) -> bool {
-        self.has_partial_frame()
     }
 
     /// The messages of the next whole frame, or `None` until more bytes are fed.

@@ -59,4 +59,4 @@ pub use usage::{Alarm, Usage};
 pub use writer::FrameWriter;
 
 #[doc(hidden)]
-pub use RejectReason as Objection;
+pub use crate::compat::wire::*;

@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::ids::{CommandId, DirectoryId, GroupId, MoveId, NodeId, ShardId};
 
 #[doc(hidden)]
-pub use RejectReason as Objection;
+pub use crate::compat::shards::*;
 
 /// Maximum shards. Every configuration and handshake lists all their owners.
 pub const SHARDS_MAX: u32 = 4_096;
