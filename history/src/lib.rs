@@ -9,6 +9,7 @@
 //! The crate knows nothing of Raft or of Ordeal's wire protocol.
 
 pub mod check;
+mod compat;
 pub mod display;
 pub mod formats;
 pub mod history;
@@ -33,13 +34,5 @@ pub use operation::{
 pub use recorder::tap::{Tap, TapOverflow};
 pub use recorder::{RecordError, Recorder};
 
-// Names and module paths of earlier releases.
 #[doc(hidden)]
-pub use {
-    check::explain::frontier::{Impasse, impasse},
-    check::guarantees::{Kept, Promise, PromiseReport, Promises, promises},
-    check::{objects, online, report, spill as parts},
-    display::txn as txn_words,
-    formats::jsonl as file,
-    models::{key as model, tagged as txn_model},
-};
+pub use crate::compat::root::*;

@@ -25,9 +25,8 @@ use crate::models::draining::Draining;
 use crate::models::versioned::Versioned;
 use crate::models::{Bank, Counter, Lock, ModelKind, Set, Store, Txn, TxnOp, independent_groups};
 
-// The name in earlier releases.
 #[doc(hidden)]
-pub use self::check_object as judge_object;
+pub use crate::compat::objects::*;
 
 /// The models of [`check_object`]. [`ModelKind`] lists all models.
 #[derive(Debug, Clone, PartialEq, Eq)]

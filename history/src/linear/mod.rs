@@ -35,9 +35,8 @@ pub use self::parts::{Keyed, decide_in_parts};
 pub use self::search::decide;
 pub use self::tester::Tester;
 
-// Names of earlier releases.
 #[doc(hidden)]
-pub use self::{Counterexample as Core, ObservedStates as Sights, minimize::minimize as smallest_core};
+pub use crate::compat::linear::*;
 
 /// A sequential specification. A value of the type is one state.
 pub trait Model: Clone + Eq + Hash + Send + Sync {

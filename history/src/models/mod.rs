@@ -29,6 +29,5 @@ pub use register::{Register, RegisterOp, RegisterRet};
 pub use set::{Set, SetOp, SetRet};
 pub use store::{Appendable, Compare, OpResult, Store, Test, Txn, TxnOp, TxnRet, independent_groups};
 
-// Names of earlier releases.
 #[doc(hidden)]
-pub use store::{Grows, Told, tied};
+pub use crate::compat::models::*;

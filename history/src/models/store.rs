@@ -14,10 +14,6 @@ use stateright::semantics::SequentialSpec;
 use crate::linear::Model;
 use crate::operation::{Value, Version};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{Appendable as Grows, OpResult as Told, independent_groups as tied};
-
 /// The keys that exist, with their values.
 #[derive(Debug, Clone, PartialEq, Eq, Hash)]
 pub struct Store<K: Ord, V> {

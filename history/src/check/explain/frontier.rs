@@ -16,10 +16,6 @@ use crate::models::key::KeyModel;
 use crate::models::tagged::{Seen, TxnModel, before};
 use crate::operation::{Answer, Call, OpId, Operation, Value};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{Frontier as Impasse, frontier as impasse};
-
 /// The largest counterexample whose orders are enumerated.
 pub(super) const CORE_MAX: usize = 10;
 

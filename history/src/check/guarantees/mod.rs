@@ -18,13 +18,6 @@ use crate::check::report::{AnomalyKind, Report, Verdict};
 use crate::history::History;
 use crate::operation::{Call, Operation};
 
-// Names of earlier releases.
-#[doc(hidden)]
-pub use self::{
-    Guarantee as Promise, GuaranteeReport as PromiseReport, GuaranteeStatus as Kept, Guarantees as Promises,
-    check_guarantees as promises,
-};
-
 /// A consistency guarantee weaker than linearizability.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
