@@ -15,6 +15,7 @@
 //! I/O. The workspace's `tests/tidy.rs` enforces these dependencies.
 
 pub mod cli;
+mod compat;
 pub mod config;
 pub mod controller;
 pub mod engine;

@@ -197,11 +197,6 @@ impl SnapshotJob {
         self.state.snapshot_in_pieces(take);
     }
 
-    #[doc(hidden)]
-    pub fn give_state(&self, take: &mut dyn FnMut(&[u8])) {
-        self.stream_state(take);
-    }
-
     /// The result after `bytes` of state were streamed to disk.
     #[must_use]
     pub fn written(&self, bytes: u64) -> TakenSnapshot {

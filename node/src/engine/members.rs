@@ -61,12 +61,6 @@ impl Engine {
         self.groups.iter().any(|group| group.raft.is_transferring())
     }
 
-    #[doc(hidden)]
-    #[must_use]
-    pub fn hands_over(&self) -> bool {
-        self.is_transferring()
-    }
-
     /// Reports the members if they changed, and returns whether they did.
     pub(super) fn report_members(&mut self) -> bool {
         if self.members.are_current(&self.groups) {

@@ -178,12 +178,6 @@ impl Engine {
             && self.groups.iter().map(|group| group.ready.events.len()).sum::<usize>() >= FLUSH_FIRST_EVENTS
     }
 
-    #[doc(hidden)]
-    #[must_use]
-    pub fn applies_much_next(&self) -> bool {
-        self.has_large_apply_pending()
-    }
-
     /// Whether the last turn ended before all was done: then the next one needs no input.
     #[must_use]
     pub fn has_more(&self) -> bool {
@@ -195,12 +189,6 @@ impl Engine {
     #[must_use]
     pub fn has_urgent_snapshot(&self) -> bool {
         self.capacity.waits_for_disk || self.groups.iter().any(|group| group.is_late || group.frees_space)
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn hurries_snapshots(&self) -> bool {
-        self.has_urgent_snapshot()
     }
 
     /// The handshake reply for new connections.
@@ -252,11 +240,6 @@ impl Engine {
     #[inline]
     pub fn brief_status(&self, group: GroupId) -> Option<(Term, raft::Role, Index, Index)> {
         self.groups.get(group).map(|group| group.raft.brief_status())
-    }
-
-    #[doc(hidden)]
-    pub fn standing(&self, group: GroupId) -> Option<(Term, raft::Role, Index, Index)> {
-        self.brief_status(group)
     }
 
     /// The latest configuration in the local replica's log.

@@ -24,7 +24,7 @@ use ordeal_client::wire::{Reply, SESSION_WINDOW_MAX, SessionId, encode};
 use super::digest;
 
 #[doc(hidden)]
-pub use SequenceStatus as Turn;
+pub use crate::compat::session::*;
 
 /// Maximum sessions per shard. Opening another expires the least recently used, whose client must open a new
 /// one. 10,000 clients with eight writes in flight take 13 MB.
@@ -133,11 +133,6 @@ impl Session {
     pub fn advance_to(&mut self, settled: u64, used: u64) {
         self.used = self.used.max(used);
         self.settle(settled);
-    }
-
-    #[doc(hidden)]
-    pub fn become_later(&mut self, settled: u64, used: u64) {
-        self.advance_to(settled, used);
     }
 
     /// Drops the replies up to `settled`.

@@ -83,11 +83,6 @@ impl Kv {
         self.moments = last.wrapping_add(1).wrapping_sub(index);
     }
 
-    #[doc(hidden)]
-    pub fn go_on_from(&mut self, last: u64, index: u64) {
-        self.rebase_time(last, index);
-    }
-
     /// The offset from log index to moment.
     #[must_use]
     pub fn moments(&self) -> u64 {

@@ -6,9 +6,7 @@ use serde::{Deserialize, Serialize};
 use crate::shard::moving::{Cursor, MigrationOutcome, Seal};
 
 #[doc(hidden)]
-pub use ChunkRange as Way;
-#[doc(hidden)]
-pub use Envelope as Letter;
+pub use crate::compat::message::*;
 
 /// The range that a chunk covers.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -33,27 +33,7 @@ pub use message::{Envelope, Message};
 use recipient::Receiving;
 
 #[doc(hidden)]
-pub use Action as Wish;
-#[doc(hidden)]
-pub use BACKLOG_MAX as CROWD;
-#[doc(hidden)]
-pub use CHUNK_BYTES as PARCEL_BYTES;
-#[doc(hidden)]
-pub use CHUNKS_MAX as PARCELS_MAX;
-#[doc(hidden)]
-pub use DECISION_TIMEOUT_TICKS as ASK_TICKS;
-#[doc(hidden)]
-pub use DIRTY_MAX as NOTED_MAX;
-#[doc(hidden)]
-pub use Envelope as Letter;
-#[doc(hidden)]
-pub use FREEZE_CHANGES_MAX as LEFT_MAX;
-#[doc(hidden)]
-pub use IMPORT_TIMEOUT_TICKS as FORSAKEN_TICKS;
-#[doc(hidden)]
-pub use RESENDS_BEFORE_BACKOFF as LOST_TRIES_MAX;
-#[doc(hidden)]
-pub use RETRY_TICKS as AGAIN_TICKS;
+pub use crate::compat::mover::*;
 
 /// Maximum concurrent exports per group, not counting stalled ones; also the maximum per recipient.
 pub const EXPORTS_MAX: usize = 4;
@@ -191,11 +171,6 @@ impl Mover {
         self.throttled.retain(|_, (_, at)| *at + RETRY_TICKS > self.now);
     }
 
-    #[doc(hidden)]
-    pub fn look(&mut self, machine: &Machine, configuration: &Configuration) {
-        self.reconcile(machine, configuration);
-    }
-
     /// Handles a message. For an open migration, only the other participating group is accepted.
     pub fn handle(&mut self, machine: &Machine, from: GroupId, message: Message) {
         match message {
@@ -213,11 +188,6 @@ impl Mover {
         }
     }
 
-    #[doc(hidden)]
-    pub fn hear(&mut self, machine: &Machine, from: GroupId, message: Message) {
-        self.handle(machine, from, message);
-    }
-
     /// Whether the recipient recently reported that it adopted this frozen shard.
     #[must_use]
     pub fn is_taken(&self, shard: ShardId, id: MoveId) -> bool {
@@ -227,11 +197,6 @@ impl Mover {
     /// Drains the pending actions, in order.
     pub fn actions(&mut self) -> impl Iterator<Item = Action> {
         self.actions.drain(..)
-    }
-
-    #[doc(hidden)]
-    pub fn wishes(&mut self) -> impl Iterator<Item = Action> {
-        self.actions()
     }
 
     fn send_message(&mut self, to: GroupId, message: Message) {

@@ -15,7 +15,7 @@ pub use ordeal_client::wire::{ADDRESS_BYTES_MAX, MEMBERS_MAX};
 use serde::{Deserialize, Serialize};
 
 #[doc(hidden)]
-pub use InvalidChange as Unfit;
+pub use crate::compat::membership::*;
 
 /// The members of a group. Empty on a joining node that has not yet heard from the group.
 ///

@@ -114,9 +114,7 @@ pub use ready::{Event, HardState, Persist, ProposeError, Ready, Role, Status, Ti
 pub use transfer::TransferError;
 
 #[doc(hidden)]
-pub use ChangeStatus as Changing;
-#[doc(hidden)]
-pub use InvalidChange as Unfit;
+pub use crate::compat::raft::*;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -484,12 +482,6 @@ impl Raft {
             || self.durability.has_work(self.hard_state, &self.log)
     }
 
-    #[doc(hidden)]
-    #[must_use]
-    pub fn has_news(&self) -> bool {
-        self.may_have_ready()
-    }
-
     /// Returns the replica's status.
     #[must_use]
     pub fn status(&self) -> Status {
@@ -512,12 +504,6 @@ impl Raft {
     #[must_use]
     pub fn brief_status(&self) -> (Term, Role, Index, Index) {
         (self.hard_state.term, self.role(), self.commit, self.applied)
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn standing(&self) -> (Term, Role, Index, Index) {
-        self.brief_status()
     }
 
     /// Returns each follower's progress. Empty unless this replica leads.

@@ -34,12 +34,6 @@ impl Raft {
         self.quiescence.quiesced
     }
 
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_at_rest(&self) -> bool {
-        self.is_quiesced()
-    }
-
     /// The peers that depend on our node heartbeats while this group is quiesced.
     #[must_use]
     pub fn heartbeat_dependents(&self) -> Vec<NodeId> {
@@ -53,23 +47,11 @@ impl Raft {
         }
     }
 
-    #[doc(hidden)]
-    #[must_use]
-    pub fn counting_on_us(&self) -> Vec<NodeId> {
-        self.heartbeat_dependents()
-    }
-
     /// Whether node heartbeats must stop, because they would hide that this leader stepped down with a
     /// stalled disk.
     #[must_use]
     pub fn suppresses_node_heartbeats(&self) -> bool {
         self.quiescence.stepped_down && self.leader.is_none() && self.disk_stalls()
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn wants_silence(&self) -> bool {
-        self.suppresses_node_heartbeats()
     }
 
     /// Steps down because the disk stalled. Quiesced followers are not notified.

@@ -77,12 +77,6 @@ impl Raft {
         matches!(&self.state, State::Leader(leader) if leader.pending_transfer.is_some())
     }
 
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_handing_over(&self) -> bool {
-        self.is_transferring()
-    }
-
     /// Refuses proposals during a transfer, so that the transferee can catch up, and during repair.
     pub(super) fn check_keeps_leading(&self) -> Result<(), ProposeError> {
         if self.is_transferring() || self.is_repairing() { Err(ProposeError::Busy) } else { Ok(()) }

@@ -10,7 +10,7 @@ use super::machine::Machine;
 use crate::mutant::mutant;
 
 #[doc(hidden)]
-pub use ChangeBatch as Told;
+pub use crate::compat::changes::*;
 
 /// A batch of changes.
 #[derive(Debug, Clone, PartialEq, Eq)]

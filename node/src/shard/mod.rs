@@ -43,4 +43,4 @@ pub(crate) use size::{Footprint, KEY_OVERHEAD_BYTES};
 pub use snapshot::{SNAPSHOT_VERSION, SnapshotError};
 
 #[doc(hidden)]
-pub use ChangeBatch as Told;
+pub use crate::compat::shard::*;

@@ -26,9 +26,7 @@ use ordeal_client::wire::{GroupId, Mark, MoveId, SessionId, ShardId};
 use serde::{Deserialize, Serialize};
 
 #[doc(hidden)]
-pub use Chunk as Parcel;
-#[doc(hidden)]
-pub use MigrationOutcome as Fate;
+pub use crate::compat::moving::*;
 
 /// A position in a shard's copy. Everything before it has been received.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

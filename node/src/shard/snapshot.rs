@@ -63,12 +63,6 @@ impl Machine {
         bytes
     }
 
-    #[doc(hidden)]
-    #[must_use]
-    pub fn snapshot_of_about(&self, bytes: usize) -> Vec<u8> {
-        self.snapshot_with_capacity(bytes)
-    }
-
     /// Like [`Machine::snapshot`], streaming the output to `take`.
     pub fn snapshot_in_pieces(&self, take: &mut dyn FnMut(&[u8])) {
         let mut pieces = Pieces { take, bytes: Vec::new() };

@@ -75,11 +75,6 @@ impl Machine {
         leaving.chain(self.arriving.keys().copied())
     }
 
-    #[doc(hidden)]
-    pub fn on_their_way(&self) -> impl Iterator<Item = ShardId> {
-        self.migrating_shards()
-    }
-
     /// The status of each migration, in shard order.
     #[must_use]
     pub fn moves(&self) -> Vec<MoveStatus> {
@@ -118,12 +113,6 @@ impl Machine {
         }
     }
 
-    #[doc(hidden)]
-    #[must_use]
-    pub fn fate(&self, shard: ShardId, id: MoveId, epoch: u64) -> MigrationOutcome {
-        self.migration_outcome(shard, id, epoch)
-    }
-
     /// Whether the migration has finished in this group.
     #[must_use]
     pub fn is_spent(&self, shard: ShardId, id: MoveId) -> bool {
@@ -143,18 +132,6 @@ impl Machine {
         let held = self.held.get(&shard)?;
         let export = held.leaving.as_ref()?;
         Some(export.chunk((shard, held.epoch), &held.kv, from, bytes_max))
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn is_parcel(&self, shard: ShardId, from: &Cursor, to: &Cursor, bytes: &[u8]) -> bool {
-        self.is_valid_chunk(shard, from, to, bytes)
-    }
-
-    #[doc(hidden)]
-    #[must_use]
-    pub fn parcel(&self, shard: ShardId, from: &Cursor, bytes_max: usize) -> Option<Chunk> {
-        self.chunk(shard, from, bytes_max)
     }
 
     /// Counts an export's unsent changes up to `limit`, weighting large values more. Returns `limit` during

@@ -78,7 +78,7 @@ use crate::engine::Batch;
 use crate::raft::Recovered;
 
 #[doc(hidden)]
-pub use KnownPeers as Acquaintances;
+pub use crate::compat::storage::*;
 
 /// Storage settings.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -212,11 +212,6 @@ impl Storage {
     /// If the `peers` file cannot be read.
     pub fn known_peers(&self) -> Result<KnownPeers, StorageError> {
         KnownPeers::of(&self.dir)
-    }
-
-    #[doc(hidden)]
-    pub fn acquaintances(&self) -> Result<KnownPeers, StorageError> {
-        self.known_peers()
     }
 
     /// Makes a batch durable.

@@ -5,7 +5,9 @@
 use ordeal_client::wire::{GroupId, NodeId};
 use ordeal_harness_core::lab::Shape;
 use ordeal_harness_core::lab::disk::DiskFault;
-use ordeal_harness_core::plan::{self, MembersChange, PlannedFault, ReadLevel, Role, Trigger, Victims, kinds};
+use ordeal_harness_core::plan::{
+    self, MembersChange, PlannedFault, ReadLevel, Role, Trigger, Victims, kinds,
+};
 
 use crate::crashes::{CrashMode, PowerLoss};
 use crate::plan::Plan;
