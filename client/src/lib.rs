@@ -27,6 +27,8 @@ pub mod duration;
 mod error;
 mod health;
 pub mod http;
+#[doc(hidden)]
+pub mod internal;
 mod link;
 mod list;
 pub mod local;
@@ -35,8 +37,7 @@ mod pipe;
 mod retry;
 mod router;
 mod shards;
-#[doc(hidden)]
-pub mod table;
+mod table;
 pub mod tls;
 mod watch;
 pub mod wire;

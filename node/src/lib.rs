@@ -37,5 +37,3 @@ mod stderr;
     reason = "uses the disk; the bans are for the sans-I/O modules"
 )]
 pub mod storage;
-
-use ordeal_wal::mutant;

@@ -77,12 +77,13 @@ mod frame;
 mod group;
 mod groups;
 mod inspect;
+#[doc(hidden)]
+pub mod internal;
 mod layout;
 mod log;
 pub mod media;
 mod mmap;
-#[doc(hidden)]
-pub mod mutant;
+mod mutant;
 mod prepare;
 mod read;
 mod recovered;

@@ -1,4 +1,4 @@
-//! The switch for injected bugs in this crate and in the node (docs/mutants.md). Not a stable API.
+//! The switch for injected bugs in this crate and in the node (docs/mutants.md).
 
 use std::sync::LazyLock;
 

@@ -46,7 +46,6 @@ impl ConnectArgs {
 }
 
 /// Fails if the two variables lead to different running clusters, since either may be left over.
-#[doc(hidden)]
 pub fn check_against_directory(saved: &[String]) -> Result<(), (String, String)> {
     let Some(dir) = std::env::var_os("ORDEAL_CLUSTER").filter(|dir| !dir.is_empty()) else { return Ok(()) };
     let Ok(Some(local)) = LocalCluster::find(dir.as_ref()) else { return Ok(()) };

@@ -5,7 +5,7 @@ mod backup;
 mod bar;
 mod bench;
 mod configuration;
-mod connect;
+pub(crate) mod connect;
 pub(crate) mod health;
 mod joining;
 pub(crate) mod list;
@@ -15,9 +15,6 @@ mod shards;
 pub(crate) mod status;
 mod txn;
 mod watch;
-
-#[doc(hidden)]
-pub use connect::check_against_directory;
 
 use std::ffi::OsString;
 use std::io::{self, ErrorKind, IsTerminal, Read, Write};

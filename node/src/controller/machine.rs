@@ -12,12 +12,12 @@ use ordeal_client::wire::{
     self, AdminChange, Cause, CommandId, Configuration, Decision, DirectoryId, GROUPS_MAX, GroupId, Members,
     MoveEnd, MoveId, NodeId, RejectReason, ShardId,
 };
+use ordeal_wal::internal::mutant;
 
 use super::Command;
 use super::config::{State, Step};
 use super::history::{HISTORY_BYTES_MAX, History};
 use crate::kv::digest;
-use crate::mutant::mutant;
 
 /// The replicated state machine of group 0.
 ///

@@ -15,11 +15,11 @@
 //! Messages for a group that does not exist here yet are dropped and later retransmitted.
 
 use ordeal_client::wire::{AdminChange, GroupId, NodeId, RefusalReason, Reply};
+use ordeal_wal::internal::mutant;
 
 use super::config::CONTROLLER;
 use super::group::Group;
 use super::node::Engine;
-use crate::mutant::mutant;
 use crate::raft::{Membership, Recovered, Role};
 
 impl Engine {

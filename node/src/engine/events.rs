@@ -4,6 +4,7 @@
 use std::collections::VecDeque;
 
 use ordeal_client::wire::{GroupId, RefusalReason, Reply};
+use ordeal_wal::internal::mutant;
 
 use super::changes::confirm_position;
 use super::config::EngineConfig;
@@ -13,7 +14,6 @@ use super::scans::Pins;
 use super::state::{Effect, State};
 use super::turn::Turn;
 use super::waiters::{Awaited, Waiter, Waiters};
-use crate::mutant::mutant;
 use crate::raft::{Entry, Event, Payload, Role};
 
 /// Per-entry overhead in the WAL, so that empty entries also count towards a snapshot.

@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use ordeal_client::wire::{
     GroupId, GroupStatus, NodeId, PeerMode, PeerStatus, RefusalReason, Reply, RoleName, ShardId,
 };
+use ordeal_wal::internal::mutant;
 
 use super::backoff::Backoff;
 use super::changes::GroupWatches;
@@ -16,7 +17,6 @@ use super::tracked::Tracked;
 use super::waiters::{Waiter, Waiters};
 use super::writes::Writes;
 use crate::mover::Mover;
-use crate::mutant::mutant;
 use crate::raft::{
     FollowerMode, FollowerStatus, Index, LogId, Message, Persist, Raft, Ready, Recovered, Role, Term, Ticket,
 };

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
 
 use ordeal_client::wire::{Answer, GroupId, NodeId, NodeStatus, RefusalReason, Reply, Welcome};
+use ordeal_wal::internal::mutant;
 
 use super::capacity::Capacity;
 use super::changes::Watches;
@@ -20,7 +21,6 @@ use super::scans::Pins;
 use super::space::Space;
 use super::turn::Turn;
 use super::waiters::{Waiter, Waiters};
-use crate::mutant::mutant;
 use crate::raft::{self, Index, Membership, Message, Persist, Recovered, Term, Ticket};
 
 /// This many events take about 20 µs, longer than flushing the messages queued before them.

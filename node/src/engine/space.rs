@@ -6,10 +6,10 @@
 use std::ops::RangeInclusive;
 
 use ordeal_client::wire::{GroupId, RefusalReason, Reply};
+use ordeal_wal::internal::mutant;
 
 use super::backoff::Backoff;
 use super::node::Engine;
-use crate::mutant::mutant;
 use crate::raft::{Raft, Role};
 
 /// Backoff between leadership transfers on a full disk, from 30 s to an hour. Each costs a term and reserved

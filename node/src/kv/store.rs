@@ -6,13 +6,13 @@ use ordeal_client::wire::txn::Txn;
 use ordeal_client::wire::{
     Mark, RefusalReason, Reply, SESSION_WINDOW_MAX, SessionId, VALUE_BYTES_MAX, Version, WriteOp,
 };
+use ordeal_wal::internal::mutant;
 
 use super::digest;
 use super::history::{Event, History, Kept};
 use super::item::Item;
 use super::parts::Parts;
 use super::session::{Claim, SequenceStatus, Session, Sessions};
-use crate::mutant::mutant;
 
 /// A [`WriteOp`] that borrows from its encoded command.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

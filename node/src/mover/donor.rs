@@ -4,13 +4,13 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use ordeal_client::wire::{Configuration, GroupId, Move, MoveEnd, MoveId, ShardId};
+use ordeal_wal::internal::mutant;
 
 use super::message::{ChunkRange, Message};
 use super::{
     Action, CATCH_UP_TICKS, CHUNK_BYTES, CHUNKS_MAX, DECISION_TIMEOUT_TICKS, DIRTY_MAX, EXPORTS_MAX,
     FREEZE_CHANGES_MAX, IMPORT_TIMEOUT_TICKS, Mover, RESEND_TICKS, RESENDS_BEFORE_BACKOFF, Throttled,
 };
-use crate::mutant::mutant;
 use crate::shard::Machine;
 use crate::shard::moving::{Cursor, MigrationOutcome, Stage, Step};
 

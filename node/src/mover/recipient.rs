@@ -2,10 +2,10 @@
 //! progress and decision.
 
 use ordeal_client::wire::{Configuration, GroupId, MoveEnd, MoveId, ShardId};
+use ordeal_wal::internal::mutant;
 
 use super::message::{ChunkRange, Message};
 use super::{IMPORT_TIMEOUT_TICKS, Mover, RETRY_TICKS, Throttled};
-use crate::mutant::mutant;
 use crate::shard::Machine;
 use crate::shard::moving::{Cursor, MigrationOutcome, Seal, Stage, Step};
 

@@ -13,8 +13,9 @@
 
 use std::sync::Arc;
 
+use ordeal_wal::internal::mutant;
+
 use super::{Entry, LogId, Membership, Payload, Raft};
-use crate::mutant::mutant;
 
 /// The id of the bootstrap entry.
 const FIRST: LogId = LogId { index: 1, term: 1 };

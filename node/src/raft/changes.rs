@@ -9,11 +9,11 @@ use std::collections::VecDeque;
 use std::sync::Arc;
 
 use ordeal_client::wire::NodeId;
+use ordeal_wal::internal::mutant;
 
 use super::membership::{Change, InvalidChange, Membership};
 use super::progress::{Mode, Progress};
 use super::{Entry, Index, Payload, Raft, State};
-use crate::mutant::mutant;
 
 /// The configurations in the log, starting with the one in effect at the latest snapshot.
 ///

@@ -1,8 +1,9 @@
 //! Advances the commit index (§5.3, §5.4.2) and delivers committed entries to the state machine.
 
+use ordeal_wal::internal::mutant;
+
 use super::log::weight;
 use super::{Event, Index, LogId, Raft, State};
-use crate::mutant::mutant;
 
 impl Raft {
     /// "If there exists an N such that N > commitIndex, a majority of matchIndex[i] ≥ N, and log[N].term ==

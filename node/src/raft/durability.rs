@@ -13,9 +13,10 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
+use ordeal_wal::internal::mutant;
+
 use super::log::Log;
 use super::{Config, HardState, Index, Persist, Raft, Snapshot, Term, Ticket};
-use crate::mutant::mutant;
 
 /// The slowest write rate that does not count as a stall: 25 MB/s with 10 ms ticks.
 const BYTES_PER_TICK: u64 = 256 << 10;

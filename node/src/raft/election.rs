@@ -12,6 +12,7 @@
 //! and it replaces the vote at the same time.
 
 use ordeal_client::wire::NodeId;
+use ordeal_wal::internal::mutant;
 use rand::RngExt;
 
 use super::progress::Progress;
@@ -19,7 +20,6 @@ use super::quorum::Votes;
 use super::reads::Reads;
 use super::repair::Repairing;
 use super::{Event, HardState, Leader, Lease, LogId, Message, Payload, Raft, State, Term};
-use crate::mutant::mutant;
 
 /// Why an election starts.
 #[derive(Debug, Clone, Copy)]

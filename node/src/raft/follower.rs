@@ -4,10 +4,10 @@
 //! never truncated, and a `previous` that was compacted away counts as a match.
 
 use ordeal_client::wire::NodeId;
+use ordeal_wal::internal::mutant;
 
 use super::snapshot::INDEX_MAX;
 use super::{AppendResult, Entry, Index, LogId, Message, Payload, Raft, Term};
-use crate::mutant::mutant;
 
 /// The smallest unit that the WAL writes.
 const BLOCK_BYTES: usize = 4096;

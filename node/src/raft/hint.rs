@@ -9,10 +9,10 @@
 //! [`Raft::leader_heard`] is the hint given to clients.
 
 use ordeal_client::wire::NodeId;
+use ordeal_wal::internal::mutant;
 use rand::RngExt;
 
 use super::{LogId, Raft, State};
-use crate::mutant::mutant;
 
 /// Maximum random delay between a hint and the pre-vote, which staggers the candidates.
 const HINT_TICKS_MAX: u32 = 3;

@@ -24,8 +24,9 @@
 
 use std::collections::VecDeque;
 
+use ordeal_wal::internal::mutant;
+
 use super::{Raft, State};
-use crate::mutant::mutant;
 
 /// How many overdue ticks the driver may deliver after a later message.
 pub const LATE_TICKS_MAX: u32 = 5;

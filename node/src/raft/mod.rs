@@ -120,6 +120,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use ordeal_client::wire::NodeId;
+use ordeal_wal::internal::mutant;
 use rand_pcg::Pcg32;
 
 use changes::Memberships;
@@ -135,8 +136,6 @@ use reads::{Confirmed, Reader, Reads};
 use repair::{Repair, Repairing};
 use snapshot::Partial;
 use transfer::Transfer;
-
-use crate::mutant::mutant;
 
 /// One member of one group.
 #[derive(Debug, Clone)]

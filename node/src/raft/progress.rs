@@ -10,8 +10,9 @@
 
 use std::collections::VecDeque;
 
+use ordeal_wal::internal::mutant;
+
 use super::{Config, Index, Snapshot};
-use crate::mutant::mutant;
 
 /// A follower, as its leader sees it.
 #[derive(Debug, Clone)]

@@ -4,9 +4,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ordeal_client::wire::NodeId;
+use ordeal_wal::internal::mutant;
 
 use super::{MEMBERS_MAX, Membership};
-use crate::mutant::mutant;
 
 impl Membership {
     /// Whether the nodes selected by `are` form a majority of both halves. False for an empty configuration.

@@ -9,11 +9,11 @@
 use std::collections::VecDeque;
 
 use ordeal_client::wire::NodeId;
+use ordeal_wal::internal::mutant;
 
 use super::reads::Reader;
 use super::snapshot::INDEX_MAX;
 use super::{Event, Index, Message, ProposeError, Raft, State, Term};
-use crate::mutant::mutant;
 
 /// Reads that wait for the leader's answer.
 #[derive(Debug, Clone)]

@@ -11,9 +11,9 @@
 use std::collections::VecDeque;
 
 use ordeal_client::wire::NodeId;
+use ordeal_wal::internal::mutant;
 
 use super::{Event, Index, Message, ProposeError, Raft, State};
-use crate::mutant::mutant;
 
 /// The origin of a read.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -4,11 +4,11 @@
 //! together are batched, and none waits for a batch to fill.
 
 use ordeal_client::wire::NodeId;
+use ordeal_wal::internal::mutant;
 
 use super::progress::Mode;
 use super::snapshot::STUCK_TIMEOUTS;
 use super::{AppendResult, Entry, LogId, Message, Payload, Raft, Snapshot, State, Term};
-use crate::mutant::mutant;
 
 impl Raft {
     /// Sends heartbeats and runs CheckQuorum: "a leader steps down if an election timeout elapses without a

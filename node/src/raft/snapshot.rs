@@ -6,13 +6,13 @@
 use std::sync::Arc;
 
 use ordeal_client::wire::NodeId;
+use ordeal_wal::internal::mutant;
 
 use super::changes::Memberships;
 use super::durability::Origin;
 use super::log::Log;
 use super::progress::{Mode, Progress, Transfer};
 use super::{Entry, Index, Leader, LogId, Lost, Membership, Message, Raft, Snapshot, State, Term};
-use crate::mutant::mutant;
 
 /// Sanity limit on the size of a received snapshot.
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 40;

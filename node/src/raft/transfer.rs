@@ -5,9 +5,9 @@
 //! finish within an election timeout, the leader resumes.
 
 use ordeal_client::wire::NodeId;
+use ordeal_wal::internal::mutant;
 
 use super::{Message, ProposeError, Raft, State, Term};
-use crate::mutant::mutant;
 
 /// A transfer in progress.
 #[derive(Debug, Clone)]

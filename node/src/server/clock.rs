@@ -2,8 +2,9 @@
 
 use std::time::{Duration, Instant, SystemTime};
 
+use ordeal_wal::internal::mutant;
+
 use super::limits::CATCH_UP_TICKS_MAX;
-use crate::mutant::mutant;
 
 /// Converts elapsed time to ticks.
 #[derive(Debug)]

@@ -5,9 +5,9 @@
 //! owner, has a later version.
 
 use ordeal_client::wire::{Change, Interest, Mark, RefusalReason, ShardId, Version};
+use ordeal_wal::internal::mutant;
 
 use super::machine::Machine;
-use crate::mutant::mutant;
 
 #[doc(hidden)]
 pub use crate::compat::changes::*;

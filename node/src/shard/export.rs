@@ -6,13 +6,13 @@ use std::ops::Bound;
 use std::sync::Arc;
 
 use ordeal_client::wire::{GroupId, Mark, MoveId, Reply, SessionId, ShardId, encode};
+use ordeal_wal::internal::mutant;
 use serde::{Deserialize, Serialize};
 use serde_bytes::Bytes;
 
 use super::moving::{Chunk, Cursor, Part};
 use super::records::{Record, push, push_event, push_items, push_session};
 use crate::kv::{Item, Kv, REPLY_BYTES, Session, digest};
-use crate::mutant::mutant;
 
 /// An export in progress.
 ///

@@ -3,12 +3,12 @@
 use std::collections::BTreeMap;
 
 use ordeal_client::wire::{GroupId, Mark, MoveId, SessionId, ShardId, Version, encode, shard_of};
+use ordeal_wal::internal::mutant;
 
 use super::moving::{Cursor, Seal};
 use super::records::{NewValue, Record, Records, event_of, items_of, keys_of};
 use super::snapshot::SnapshotError;
 use crate::kv::{Event, Item, Kept, Kv, Session, digest};
-use crate::mutant::mutant;
 
 /// An import in progress.
 #[derive(Debug, Clone, PartialEq, Eq)]

@@ -12,6 +12,7 @@ use std::sync::Arc;
 
 use ordeal_client::wire::txn::Txn;
 use ordeal_client::wire::{GroupId, MoveId, RefusalReason, Reply, SessionId, ShardId, Version, shard_of};
+use ordeal_wal::internal::mutant;
 
 use super::Command;
 use super::export::{Changed, Export};
@@ -19,7 +20,6 @@ use super::import::Import;
 use crate::kv::digest;
 use crate::kv::parts::look_ahead;
 use crate::kv::{Claim, Kept, Kv, Op};
-use crate::mutant::mutant;
 
 pub use ordeal_client::wire::EPOCH_FIRST;
 

@@ -2,10 +2,10 @@
 
 use ordeal_client::wire::scan::{PAGE_BYTES, PAGE_ENTRIES_MAX, PAGE_EXAMINED_MAX};
 use ordeal_client::wire::{KeyValue, RefusalReason, Scan, ScanPage, ShardId, Version};
+use ordeal_wal::internal::mutant;
 
 use super::machine::{Held, Machine, refusal};
 use crate::kv::parts::Parts;
-use crate::mutant::mutant;
 
 /// A copy-on-write snapshot of a shard's keys.
 #[derive(Debug, Clone)]

@@ -11,6 +11,7 @@ use std::borrow::Cow;
 use std::sync::Arc;
 
 use ordeal_client::wire::{DecodeError, SessionId, ShardId, shard_of};
+use ordeal_wal::internal::mutant;
 
 use super::Machine;
 use super::export::Export;
@@ -20,7 +21,6 @@ use super::records::{
     Record, Records, Sink, event_of, items_of, push, push_history, push_items, push_session,
 };
 use crate::kv::{Item, Kept, Kv, RUN_BYTES, Session};
-use crate::mutant::mutant;
 
 /// Version of the format: the first four bytes.
 pub const SNAPSHOT_VERSION: u32 = 6;

@@ -4,12 +4,12 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ordeal_client::wire::{GroupId, MoveId, MoveStage, MoveStatus, ShardId};
+use ordeal_wal::internal::mutant;
 
 use super::export::Export;
 use super::import::{Contents, Import, range_of};
 use super::machine::{Away, Held, Leftover, LeftoverOf, Machine};
 use super::moving::{Chunk, Cursor, MigrationOutcome, Seal, Stage, Step};
-use crate::mutant::mutant;
 
 impl Machine {
     /// Applies a step. A step whose precondition fails has no effect.

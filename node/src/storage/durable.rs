@@ -6,11 +6,11 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt, OpenOptionsExt};
 use std::path::Path;
 use std::time::{Duration, Instant};
 
+use ordeal_wal::internal::mutant;
 use rustix::fs::{OFlags, fcntl_setfl};
 
 use super::StorageError;
 use super::error::io_error;
-use crate::mutant::mutant;
 
 /// Suffix of a temporary file.
 pub(super) const TEMP_SUFFIX: &str = ".tmp";

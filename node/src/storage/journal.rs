@@ -9,6 +9,7 @@ use std::sync::Arc;
 
 use nix::errno::Errno;
 use ordeal_client::wire::GroupId;
+use ordeal_wal::internal::mutant;
 use ordeal_wal::media::Media;
 use ordeal_wal::{Begun, Synced, Wal, WalError};
 
@@ -16,7 +17,6 @@ use super::error::unless_full;
 use super::recovery::{self, Memory};
 use super::{SnapshotFiles, StorageError, entry};
 use crate::engine::Batch;
-use crate::mutant::mutant;
 use crate::raft::{Entry, LogId, Payload, Persist, Recovered};
 
 /// A turn with more than this is written in several frames, so that they fit into segments of the usual

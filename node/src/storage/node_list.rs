@@ -15,11 +15,11 @@ use std::path::Path;
 use std::str::FromStr;
 
 use ordeal_client::wire::NodeId;
+use ordeal_wal::internal::mutant;
 
 use super::StorageError;
 use super::durable::{private_file, sync_dir, write_durably};
 use super::error::io_error;
-use crate::mutant::mutant;
 
 /// A file's name and title line.
 #[derive(Debug, Clone, Copy)]

@@ -1,0 +1,4 @@
+//! Items that only Ordeal's other crates use. They may change in any release.
+
+pub use crate::cli::connect::check_against_directory;
+pub use crate::table::align;
