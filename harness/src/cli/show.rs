@@ -436,7 +436,7 @@ fn aligned(rows: &[Row]) -> String {
         ["", "called", "took", "client", "operation", "key", "call", "result", "node", "active faults"];
     let mut table = vec![head.map(str::to_owned)];
     table.extend(rows.iter().map(Row::cells));
-    ordeal_client::table::align(&table, 0..0)
+    ordeal_client::internal::align(&table, 0..0)
 }
 
 impl Row {
