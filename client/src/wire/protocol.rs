@@ -324,6 +324,14 @@ pub enum RefusalReason {
     },
 }
 
+impl RefusalReason {
+    /// The refusal of an invalid request.
+    #[must_use]
+    pub fn invalid(reason: impl Into<String>) -> Self {
+        RefusalReason::Unfit(reason.into())
+    }
+}
+
 /// Formats `NotLeader`. A lasting lack of a leader means that no majority is up.
 fn not_leader(group: GroupId, leader: Option<&(NodeId, String)>) -> String {
     match leader {

@@ -342,7 +342,7 @@ impl Shared {
                 let entry = KeyValue { key: scan.prefix.clone(), value: Vec::new(), version: version(1) };
                 Reply::Page(Box::new(ScanPage { at: version(1), entries: vec![entry], next: None }))
             }
-            RequestBody::Usage => Reply::Refused(RefusalReason::Unfit("unsupported".to_owned())),
+            RequestBody::Usage => Reply::Refused(RefusalReason::invalid("unsupported")),
         }
     }
 

@@ -58,7 +58,7 @@ pub(super) struct Watches {
 pub(super) fn confirm_position(machine: &Machine, shard: ShardId, mark: Mark) -> Reply {
     match machine.position(shard) {
         Ok(now) if mark.version <= now => Reply::Changes { changes: Vec::new(), upto: mark },
-        Ok(now) => Reply::Refused(RefusalReason::Unfit(format!(
+        Ok(now) => Reply::Refused(RefusalReason::invalid(format!(
             "position {mark} is in the future: {shard} is at {now}"
         ))),
         Err(reason) => Reply::Refused(reason),
@@ -87,7 +87,7 @@ impl Engine {
                 let own = shard_of(key, self.config.shards);
                 if own != shard {
                     let text = format!("the watched key is in shard {own}, not {shard}");
-                    return Err(Reply::Refused(RefusalReason::Unfit(text)));
+                    return Err(Reply::Refused(RefusalReason::invalid(text)));
                 }
             }
             Interest::Prefix(prefix) => check_length("prefix", prefix, KEY_BYTES_MAX)?,

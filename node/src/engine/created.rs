@@ -60,7 +60,7 @@ impl Engine {
     /// On the controller's leader, checks that an admin command names existing nodes and groups. Everything
     /// else is validated when it is applied.
     pub(super) fn check_placement(&self, change: &AdminChange) -> Result<(), Reply> {
-        let invalid = |text: String| Err(Reply::Refused(RefusalReason::Unfit(text)));
+        let invalid = |text: String| Err(Reply::Refused(RefusalReason::invalid(text)));
         let controller = &self.groups[CONTROLLER];
         if controller.raft.status().role != Role::Leader {
             return Ok(());

@@ -110,7 +110,7 @@ impl Group {
                     Some(configuration) => Reply::Configuration(Box::new(configuration)),
                     None => {
                         let text = format!("there is no such configuration, the newest is {newest}");
-                        Reply::Refused(RefusalReason::Unfit(text))
+                        Reply::Refused(RefusalReason::invalid(text))
                     }
                 }
             }

@@ -80,6 +80,14 @@ pub enum Input {
     SnapshotRestored(Restored),
 }
 
+impl Input {
+    /// A migration message for `group`.
+    #[must_use]
+    pub fn envelope(from: NodeId, group: GroupId, envelope: Box<Envelope>) -> Self {
+        Input::Letter { from, group, letter: envelope }
+    }
+}
+
 /// An action for the driver. A `Send` need not wait for any `Persist`: messages that depend on a write are
 /// emitted only after `Input::Persisted`.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -137,6 +145,13 @@ pub enum Output {
         /// The reply.
         answer: Answer,
     },
+}
+
+impl Output {
+    /// A migration message to send to `group` by way of the node `to`.
+    pub(crate) fn envelope(to: NodeId, group: GroupId, envelope: Envelope) -> Self {
+        Output::Letter { to, group, letter: Box::new(envelope) }
+    }
 }
 
 /// A copy of a group's state, to be serialized in the background. A group has one such job at a time.

@@ -120,7 +120,7 @@ impl Engine {
             Ok(ChangeStatus::UnderWay) => Reply::Members { done: false },
             Err(ChangeError::NotLeader { leader }) => member.not_leader(&self.config, leader),
             Err(ChangeError::Busy) => Reply::Refused(RefusalReason::MembersBusy),
-            Err(ChangeError::Unfit(invalid)) => Reply::Refused(RefusalReason::Unfit(invalid.to_string())),
+            Err(ChangeError::Unfit(invalid)) => Reply::Refused(RefusalReason::invalid(invalid.to_string())),
         })
     }
 
@@ -129,7 +129,7 @@ impl Engine {
         match member.raft.transfer(to) {
             Ok(to) => Reply::Transferring { to },
             Err(TransferError::NotLeader { leader }) => member.not_leader(&self.config, leader),
-            Err(error @ TransferError::NoHeir) => Reply::Refused(RefusalReason::Unfit(error.to_string())),
+            Err(error @ TransferError::NoHeir) => Reply::Refused(RefusalReason::invalid(error.to_string())),
         }
     }
 }
@@ -139,5 +139,5 @@ fn logged_address(groups: &Groups, node: NodeId) -> Option<String> {
 }
 
 fn no_such(group: GroupId) -> Reply {
-    Reply::Refused(RefusalReason::Unfit(format!("there is no group {group}")))
+    Reply::Refused(RefusalReason::invalid(format!("there is no group {group}")))
 }

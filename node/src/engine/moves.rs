@@ -235,7 +235,7 @@ impl Engine {
         } else if envelope.writer == from
             && let Some(to) = member.raft.status().leader.filter(|&to| to != self.config.node)
         {
-            self.outputs.push_back(Output::Letter { to, group, letter: Box::new(envelope) });
+            self.outputs.push_back(Output::envelope(to, group, envelope));
         }
     }
 
@@ -294,7 +294,7 @@ impl Engine {
         if let Some(node) =
             leader.or_else(|| self.moves.destination_for(to)).filter(|&to| to != self.config.node)
         {
-            self.outputs.push_back(Output::Letter { to: node, group: to, letter: Box::new(envelope) });
+            self.outputs.push_back(Output::envelope(node, to, envelope));
         }
     }
 

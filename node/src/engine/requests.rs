@@ -121,7 +121,7 @@ impl Engine {
         let command = controller::Command::Admin { id, base, change }.encode();
         // Every replica must apply every entry, so an undecodable command must not enter the log.
         controller::Command::decode(&command)
-            .map_err(|error| Reply::Refused(RefusalReason::Unfit(error.to_string())))?;
+            .map_err(|error| Reply::Refused(RefusalReason::invalid(error.to_string())))?;
         self.propose_to(CONTROLLER, client, request, command)
     }
 
@@ -208,7 +208,7 @@ impl Engine {
 
 /// Checks that `bytes` encode a single-shard transaction whose first key is `key`.
 fn check_txn(bytes: &[u8], key: &[u8], shards: u32) -> Result<(), Reply> {
-    let invalid = |text: String| Reply::Refused(RefusalReason::Unfit(text));
+    let invalid = |text: String| Reply::Refused(RefusalReason::invalid(text));
     let txn = Txn::from_bytes(bytes).map_err(|error| invalid(error.to_string()))?;
     txn.shard(shards).map_err(|error| invalid(error.to_string()))?;
     let is_first = txn.keys().next() == Some(key);

@@ -170,7 +170,7 @@ impl Mover {
         (receiving.next, receiving.proposed, receiving.log_end) = (range.to, self.now, None);
         let step = match seal {
             Some(seal) => Step::Adopt { seal, bytes },
-            None => Step::Parcel { bytes },
+            None => Step::chunk(bytes),
         };
         self.propose(shard, id, step);
     }

@@ -191,5 +191,5 @@ pub(super) fn check_addresses(body: &RequestBody) -> Option<RefusalReason> {
         _ => return None,
     };
     let invalid = addresses.into_iter().find(|address| address.parse::<SocketAddr>().is_err())?;
-    Some(RefusalReason::Unfit(format!("`{invalid:.64}` is not an address like 127.0.0.1:7101")))
+    Some(RefusalReason::invalid(format!("`{invalid:.64}` is not an address like 127.0.0.1:7101")))
 }

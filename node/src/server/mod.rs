@@ -495,7 +495,7 @@ impl Server {
                     self.engine.handle(Input::Peer { from, group, message });
                 }
                 Event::Migration { from, group, envelope } => {
-                    self.engine.handle(Input::Letter { from, group, letter: envelope });
+                    self.engine.handle(Input::envelope(from, group, envelope));
                 }
                 Event::Control(command) => self.engine.handle(Input::Control(command)),
                 Event::Mark { from, mark } => self.monitor.marks().remember(from, mark),

@@ -77,7 +77,7 @@ enum StepHead {
     ExportCancel,
     Unfreeze,
     ImportBegin { epoch: u64, from: GroupId },
-    Parcel { bytes: usize },
+    Chunk { bytes: usize },
     Adopt { seal: Seal, bytes: usize },
     Refuse { epoch: u64 },
 }
@@ -204,7 +204,7 @@ fn step_parts(step: Step<'_>) -> (StepHead, &[u8]) {
         Step::ExportCancel => (StepHead::ExportCancel, &[]),
         Step::Unfreeze => (StepHead::Unfreeze, &[]),
         Step::ImportBegin { epoch, from } => (StepHead::ImportBegin { epoch, from }, &[]),
-        Step::Parcel { bytes } => (StepHead::Parcel { bytes: bytes.len() }, bytes),
+        Step::Parcel { bytes } => (StepHead::Chunk { bytes: bytes.len() }, bytes),
         Step::Adopt { seal, bytes } => (StepHead::Adopt { seal, bytes: bytes.len() }, bytes),
         Step::Refuse { epoch } => (StepHead::Refuse { epoch }, &[]),
     }
@@ -232,7 +232,7 @@ impl<'a> Payload<'a> {
             StepHead::ExportCancel => Step::ExportCancel,
             StepHead::Unfreeze => Step::Unfreeze,
             StepHead::ImportBegin { epoch, from } => Step::ImportBegin { epoch, from },
-            StepHead::Parcel { bytes } => Step::Parcel { bytes: self.take(bytes)? },
+            StepHead::Chunk { bytes } => Step::chunk(self.take(bytes)?),
             StepHead::Adopt { seal, bytes } => Step::Adopt { seal, bytes: self.take(bytes)? },
             StepHead::Refuse { epoch } => Step::Refuse { epoch },
         })

@@ -122,6 +122,13 @@ pub enum Step<'a> {
     },
 }
 
+impl<'a> Step<'a> {
+    /// The step that applies an encoded chunk.
+    pub(crate) fn chunk(bytes: &'a [u8]) -> Self {
+        Step::Parcel { bytes }
+    }
+}
+
 /// A summary of a frozen shard, which its copy must match.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Seal {

@@ -146,7 +146,7 @@ fn migrate(from: &mut Machine, to: &mut Machine, id: u64) {
         match from.seal(SHARD).filter(|_| is_last) {
             Some(seal) => steps(to, id, &[Step::Adopt { seal, bytes }]),
             None if chunk.to == cursor => steps(from, id, &[Step::Freeze]),
-            None => steps(to, id, &[Step::Parcel { bytes }]),
+            None => steps(to, id, &[Step::chunk(bytes)]),
         }
         // Either side may restart from a snapshot at any time.
         *to = Machine::restore(&to.snapshot()).expect("a valid snapshot");
@@ -207,7 +207,7 @@ fn changes_evicted_during_a_move_are_reported_as_such_by_the_next_owner() {
     for round in 0..100 {
         let Stage::Arriving { cursor, .. } = two.stage(SHARD) else { panic!("the shard is arriving") };
         let chunk = one.chunk(SHARD, &cursor, 10 * CHUNK_BYTES).expect("the shard is leaving");
-        steps(&mut two, 1, &[Step::Parcel { bytes: &chunk.bytes }]);
+        steps(&mut two, 1, &[Step::chunk(&chunk.bytes)]);
         write(&mut one, if round == 50 { 9_000 } else { 1 });
     }
     migrate(&mut one, &mut two, 1);

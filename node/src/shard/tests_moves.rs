@@ -74,7 +74,7 @@ fn copy(from: &Machine, to: &mut Machine, id: u64) {
         if chunk.to == cursor {
             return;
         }
-        steps(to, id, &[Step::Parcel { bytes: &chunk.bytes }]);
+        steps(to, id, &[Step::chunk(&chunk.bytes)]);
     }
 }
 

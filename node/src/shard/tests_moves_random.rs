@@ -130,7 +130,7 @@ impl World {
                 };
                 assert_eq!(of, MoveId(id), "one move at a time");
                 let chunk = seen.chunk(SHARD, &cursor, self.chunk_bytes).expect("the shard is leaving");
-                self.send(to, step(id, Step::Parcel { bytes: &chunk.bytes }));
+                self.send(to, step(id, Step::chunk(&chunk.bytes)));
                 let left =
                     seen.left_to_send(SHARD, &cursor, FREEZE_CHANGES_MAX + 1).expect("the shard is leaving");
                 if stale.is_none() && self.one_in(20) {
@@ -186,7 +186,7 @@ impl World {
         let left = seen.left_to_send(SHARD, &chunk.to, 1).expect("the shard is frozen");
         let bytes = &chunk.bytes;
         let seal = seen.seal(SHARD).expect("the shard is frozen");
-        self.send(to, step(id, if left == 0 { Step::Adopt { seal, bytes } } else { Step::Parcel { bytes } }));
+        self.send(to, step(id, if left == 0 { Step::Adopt { seal, bytes } } else { Step::chunk(bytes) }));
     }
 
     /// Opens the next move from the shard's current owner.

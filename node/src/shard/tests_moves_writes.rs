@@ -51,7 +51,7 @@ fn concurrent_writes_migrate_with_their_cached_replies() {
             let (bytes, seal) = (&chunk.bytes, one.seal(SHARD));
             let is_last = one.left_to_send(SHARD, &chunk.to, 1) == Some(0);
             let last = seal.filter(|_| is_last).map(|seal| Step::Adopt { seal, bytes });
-            steps(&mut two, 1, &[last.unwrap_or(Step::Parcel { bytes })]);
+            steps(&mut two, 1, &[last.unwrap_or(Step::chunk(bytes))]);
         }
         assert_eq!(two.stage(SHARD), Stage::Owned { epoch: 2 }, "seed {seed}");
         clients.retry_all(&mut one);
@@ -94,7 +94,7 @@ fn the_changes_of_one_entry_are_split_across_chunks() {
         parts += u32::from(matches!(chunk.to, Cursor::Changes { .. }));
         let (bytes, seal) = (&chunk.bytes, one.seal(SHARD).expect("the shard is frozen"));
         let is_last = one.left_to_send(SHARD, &chunk.to, 1) == Some(0);
-        steps(&mut two, 1, &[if is_last { Step::Adopt { seal, bytes } } else { Step::Parcel { bytes } }]);
+        steps(&mut two, 1, &[if is_last { Step::Adopt { seal, bytes } } else { Step::chunk(bytes) }]);
     }
     // The history retains 4 MiB of these changes.
     assert_eq!((two.stage(SHARD), parts), (Stage::Owned { epoch: 2 }, 13 + 3));
@@ -124,7 +124,7 @@ impl Two {
             let chunk = self.groups[from].chunk(SHARD, &cursor, CHUNK_BYTES).expect("the shard is frozen");
             let left = self.groups[from].left_to_send(SHARD, &chunk.to, 1).expect("the shard is frozen");
             let (bytes, seal) = (&chunk.bytes, self.groups[from].seal(SHARD).expect("the shard is frozen"));
-            self.send(to, id, if left == 0 { Step::Adopt { seal, bytes } } else { Step::Parcel { bytes } });
+            self.send(to, id, if left == 0 { Step::Adopt { seal, bytes } } else { Step::chunk(bytes) });
         }
         self.send(from, id, Step::ExportDone);
         assert_eq!(self.groups[to].stage(SHARD), Stage::Owned { epoch });
@@ -189,7 +189,7 @@ fn chunks_apply_in_order_and_nothing_is_served_before_the_last() {
         let before = two.digest();
         for other in parts.iter().filter(|other| *other != part) {
             let bytes = &other.bytes;
-            steps(&mut two, 1, &[Step::Parcel { bytes }, Step::Adopt { seal, bytes }]);
+            steps(&mut two, 1, &[Step::chunk(bytes), Step::Adopt { seal, bytes }]);
         }
         steps(&mut two, 1, &[Step::ImportBegin { epoch: 2, from: FROM }]);
         assert_eq!(two.digest(), before, "only chunk {number} is accepted");
@@ -201,7 +201,7 @@ fn chunks_apply_in_order_and_nothing_is_served_before_the_last() {
         assert_eq!(two.migration_outcome(SHARD, MoveId(1), 2), MigrationOutcome::Open);
         let bytes = &part.bytes;
         let is_last = number + 1 == parts.len();
-        steps(&mut two, 1, &[if is_last { Step::Adopt { seal, bytes } } else { Step::Parcel { bytes } }]);
+        steps(&mut two, 1, &[if is_last { Step::Adopt { seal, bytes } } else { Step::chunk(bytes) }]);
     }
     assert_eq!(two.stage(SHARD), Stage::Owned { epoch: 2 });
     clients.retry_all(&mut two);

@@ -298,7 +298,7 @@ impl World {
                 let move_id = envelope.message.move_id().0;
                 self.trace
                     .record(self.now_us, &[ids, move_id], || format!("{to} <- {from} {group}: {envelope:?}"));
-                self.input(to, Input::Letter { from, group, letter: envelope });
+                self.input(to, Input::envelope(from, group, envelope));
             }
             Packet::Control(command) => {
                 self.trace.record(self.now_us, &[ids | Kind::Control as u64], || {

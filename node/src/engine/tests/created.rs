@@ -258,7 +258,7 @@ fn an_invalid_request_creates_no_group() {
         let body = RequestBody::Admin { id: ordeal_client::wire::CommandId(id), base, change };
         rig.call(at, body).pop().expect("an answer")
     };
-    let invalid = |text: &str| Reply::Refused(RefusalReason::Unfit(text.to_owned()));
+    let invalid = |text: &str| Reply::Refused(RefusalReason::invalid(text));
     assert_eq!(vote_request(1, creation(3, [4, 5, 7])), invalid("n7 is not a member of the cluster"));
     let members = [(N4, "n4.test:4000".to_owned())].into();
     assert_eq!(vote_request(2, AdminChange::Join([(G3, members)].into())), invalid("g3 has never existed"));

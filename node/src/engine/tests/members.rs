@@ -90,13 +90,13 @@ fn invalid_membership_changes_are_rejected_with_a_reason() {
     let body = |group, change| RequestBody::ChangeMembers { group, change };
     let remove = MemberChange::Remove { node: one };
     let reply = rig.call(one, body(GROUPS[0], remove.clone()));
-    assert_eq!(reply, [Reply::Refused(RefusalReason::Unfit("n1 is the last voter".to_owned()))]);
+    assert_eq!(reply, [Reply::Refused(RefusalReason::invalid("n1 is the last voter"))]);
     let reply = rig.call(one, body(GroupId(9), remove));
-    assert_eq!(reply, [Reply::Refused(RefusalReason::Unfit("there is no group g9".to_owned()))]);
+    assert_eq!(reply, [Reply::Refused(RefusalReason::invalid("there is no group g9"))]);
     let reply = rig.call(one, RequestBody::Transfer { group: GROUPS[0], to: None });
     assert_eq!(
         reply,
-        [Reply::Refused(RefusalReason::Unfit("no reachable voter to transfer leadership to".to_owned()))]
+        [Reply::Refused(RefusalReason::invalid("no reachable voter to transfer leadership to"))]
     );
     assert_eq!(
         rig.call(one, body(GROUPS[0], add(1))),

@@ -183,7 +183,7 @@ impl Rig {
             Output::Letter { to, group, letter: envelope } => {
                 if !self.isolated.contains(&id) && !self.isolated.contains(&to) {
                     let receiver = self.engines.get_mut(&to).expect("a node");
-                    receiver.handle(Input::Letter { from: id, group, letter: envelope });
+                    receiver.handle(Input::envelope(id, group, envelope));
                 }
             }
             Output::Control { to, command } => {
