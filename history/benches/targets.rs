@@ -1,7 +1,7 @@
 //! Times the checker on its target workloads, on one core.
 //!
 //! `cargo bench -p ordeal-history --bench targets [-- NAME…]` selects rows by prefix. The rows for public
-//! histories are skipped unless `../shared/data` has them.
+//! histories are skipped unless `ORDEAL_CORPUS` names a directory with them.
 
 use std::cmp::Reverse;
 use std::collections::BinaryHeap;
@@ -355,7 +355,7 @@ fn online() {
 /// Prints the total and the longest time for a set of files.
 fn time_files(name: &str, files: &[PathBuf], format: Format, checker: fn(&History) -> Verdict) {
     if files.is_empty() {
-        println!("{name:<44} skipped: no ../shared/data");
+        println!("{name:<44} skipped: not in ORDEAL_CORPUS");
         return;
     }
     let mut times: Vec<(Duration, String, Verdict)> = files
@@ -389,7 +389,8 @@ fn time_files(name: &str, files: &[PathBuf], format: Format, checker: fn(&Histor
 }
 
 fn files(subdirectory: &str, suffix: &str) -> Vec<PathBuf> {
-    let directory = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/data").join(subdirectory);
+    let Some(corpus) = std::env::var_os("ORDEAL_CORPUS") else { return Vec::new() };
+    let directory = Path::new(&corpus).join(subdirectory);
     let mut files: Vec<PathBuf> = fs::read_dir(directory)
         .into_iter()
         .flatten()

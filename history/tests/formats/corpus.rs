@@ -1,5 +1,4 @@
-//! Checks the public histories of Porcupine and Knossos, if they are present in `ORDEAL_CORPUS` or in
-//! `../shared/data` next to the repository.
+//! Checks the public histories of Porcupine and Knossos, if `ORDEAL_CORPUS` names a directory with them.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -10,8 +9,10 @@ use ordeal_history::{Answer, Budget, Call, History, Verdict, check};
 
 /// Returns a directory of the corpus. If it is missing, the test is skipped.
 fn directory(name: &str) -> Option<PathBuf> {
-    let default = Path::new(env!("CARGO_MANIFEST_DIR")).join("../../shared/data");
-    let corpus = std::env::var_os("ORDEAL_CORPUS").map_or(default, PathBuf::from);
+    let Some(corpus) = std::env::var_os("ORDEAL_CORPUS").map(PathBuf::from) else {
+        test_support::skip_without_corpus("ORDEAL_CORPUS is not set");
+        return None;
+    };
     let directory = corpus.join(name);
     if !directory.is_dir() {
         test_support::skip_without_corpus(&format!("no recorded histories in {}", directory.display()));
