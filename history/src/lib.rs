@@ -9,6 +9,7 @@
 //! The crate knows nothing of Raft or of Ordeal's wire protocol.
 
 pub mod check;
+mod cold_sort;
 mod compat;
 pub mod display;
 pub mod formats;

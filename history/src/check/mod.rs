@@ -54,6 +54,7 @@ use crate::check::problem::at_the_end;
 use crate::check::report::{Anomaly, Counts, KeyReport, Report, Verdict};
 use crate::check::verify::confirm;
 use crate::check::witness::{Certificate, core_of};
+use crate::cold_sort::ColdSort;
 use crate::history::History;
 use crate::linear::{Limit, Limits};
 use crate::operation::{Claim, OpId, Operation};
@@ -119,7 +120,7 @@ fn check_noting(
         keys.par_iter().map(|key| guarded(key, || checker.conclude(key))).collect();
     let (keys, anomalies): (Vec<KeyReport>, Vec<Vec<Anomaly>>) = checked.into_iter().unzip();
     let mut anomalies: Vec<Anomaly> = anomalies.into_iter().flatten().collect();
-    anomalies.sort_by_cached_key(Anomaly::rank);
+    anomalies.cold_sort_by_key(Anomaly::rank);
     let verdict = Verdict::of_keys(keys.iter().map(|key| key.verdict));
     let elapsed_ms = u64::try_from(checker.start.elapsed().as_millis()).unwrap_or(u64::MAX);
     Report { verdict, counts, keys, anomalies, elapsed_ms }

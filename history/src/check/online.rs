@@ -14,6 +14,7 @@ use std::sync::Arc;
 use rustc_hash::FxHashMap;
 
 use crate::check::fast::zones::{Zone, order};
+use crate::cold_sort::ColdSort;
 use crate::operation::{Answer, Call, Event, OpId, Outcome, Value};
 
 /// A violation found by the online checker.
@@ -131,7 +132,7 @@ impl Online {
     pub fn left_out(&self) -> Vec<Arc<str>> {
         let left_out = self.keys.iter().filter(|(_, key)| key.is_skipped);
         let mut keys: Vec<Arc<str>> = left_out.map(|(key, _)| Arc::clone(key)).collect();
-        keys.sort_unstable();
+        keys.cold_sort_by(Ord::cmp);
         keys
     }
 

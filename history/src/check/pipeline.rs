@@ -15,6 +15,7 @@ use super::observed::{self, NOTHING_OBSERVED};
 use super::promises::{self, FinalReads};
 use super::report::{Report, Verdict};
 use super::{Analysis, Budget, Consistency, Interim, Progress, Strictness, maelstrom, transactions};
+use crate::cold_sort::ColdSort;
 use crate::display::{self, Excerpts, Status, moment, printable, shell_word};
 use crate::formats::{Caveats, Format, FormatError, Imported, Input};
 use crate::history::History;
@@ -459,7 +460,7 @@ impl Caveats {
                 .flat_map(|operation| operation.answered_ns().into_iter().chain([operation.invoked_ns]));
             // The sentence would quote times that are not in the file.
             if times.any(|time_ns| moment(time_ns) != moment(self.written_ns(time_ns))) {
-                operations.sort_by_key(|operation| operation.id);
+                operations.cold_sort_by_key(|operation| operation.id);
                 let excerpts = Excerpts::of(&operations);
                 let described: Vec<String> =
                     operations.iter().map(|operation| self.describe(operation, &excerpts)).collect();

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use serde::{Serialize, Serializer};
 
 use crate::check::witness::Certificate;
+use crate::cold_sort::ColdSort;
 use crate::display::{counted, is_or_are};
 use crate::history::History;
 use crate::operation::{OpId, Operation};
@@ -219,9 +220,9 @@ impl Report {
             counts.add(part.counts);
             elapsed_ms += part.elapsed_ms;
         }
-        keys.sort_by(|one, other| one.key.cmp(&other.key));
-        anomalies.sort_by(|one, other| one.key.cmp(&other.key));
-        anomalies.sort_by_cached_key(Anomaly::rank);
+        keys.cold_sort_by(|one, other| one.key.cmp(&other.key));
+        anomalies.cold_sort_by(|one, other| one.key.cmp(&other.key));
+        anomalies.cold_sort_by_key(Anomaly::rank);
         let verdict = Verdict::of_keys(keys.iter().map(|key| key.verdict));
         Report { verdict, counts, keys, anomalies, elapsed_ms }
     }
@@ -268,7 +269,7 @@ impl Report {
             .iter()
             .filter(|operation| operation.key == anomaly.key && !anomaly.operations.contains(&operation.id))
             .collect();
-        others.sort_by_key(|operation| (gap_ns(operation, start_ns, anomaly.at_ns), operation.id));
+        others.cold_sort_by_key(|operation| (gap_ns(operation, start_ns, anomaly.at_ns), operation.id));
         chosen.extend(others.iter().take(n.saturating_sub(chosen.len())).map(|operation| operation.id));
         chosen.into_iter().collect()
     }

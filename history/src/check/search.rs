@@ -6,6 +6,7 @@ use std::time::{Duration, Instant};
 
 use super::report::Verdict;
 use super::{Analysis, Budget};
+use crate::cold_sort::ColdSort;
 use crate::display::{Excerpts, Row, Status, counted, moment};
 use crate::formats::jepsen::line::Function;
 use crate::formats::jepsen::operations::Op;
@@ -59,7 +60,7 @@ pub(super) fn search<M: Model>(
         let mut core = may_minimize.then(|| minimize(initial, trace, &limits)).flatten().unwrap_or_default();
         // The completion that makes the minimized history fail is its last one.
         core.answered
-            .sort_by_key(|&at| std::cmp::Reverse(trace[at].returned.as_ref().map(|(time, _)| *time)));
+            .cold_sort_by_key(|&at| std::cmp::Reverse(trace[at].returned.as_ref().map(|(time, _)| *time)));
         core.answered.extend(stuck.culprit.filter(|_| core.answered.is_empty()));
         Found::Invalid { reason: None, culprits: core.answered, open: core.open }
     })
@@ -123,7 +124,7 @@ impl Found {
         let mut analysis = Analysis::new(Verdict::Invalid, &format!("{reason} {blamed}"));
         analysis.counterexample = all.map(|(op, _)| op.id).collect();
         analysis.open = open.iter().map(|op| op.id).collect();
-        lines.sort_by_key(|(id, ..)| *id);
+        lines.cold_sort_by_key(|(id, ..)| *id);
         let hidden = analysis.counterexample.len() - lines.len();
         analysis
             .explanation

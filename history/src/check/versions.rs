@@ -4,6 +4,7 @@
 use std::collections::{HashMap, HashSet};
 
 use crate::check::report::{Anomaly, AnomalyKind, lateness};
+use crate::cold_sort::ColdSort;
 use crate::display::{
     Excerpts, describe_call, describe_observation, from_node, moment, observed, span, value_after,
 };
@@ -39,7 +40,7 @@ pub(crate) fn broken(operations: &[&Operation]) -> Vec<Anomaly> {
             }
         }
     }
-    found.sort_by_cached_key(Anomaly::rank);
+    found.cold_sort_by_key(Anomaly::rank);
     found.truncate(PER_KEY_MAX);
     found
 }

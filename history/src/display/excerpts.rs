@@ -6,6 +6,8 @@
 use std::collections::{BTreeSet, HashMap, HashSet};
 use std::ops::Range;
 
+use crate::cold_sort::ColdSort;
+
 /// The most places at which one value is shown to depart from the others.
 const DIFFERENCES_MAX: usize = 3;
 /// The most named elements that are kept of one value.
@@ -43,7 +45,7 @@ impl<'a> Excerpts<'a> {
             single.filter(|it| (1..=ELEMENT_BYTES_MAX).contains(&it.len()) && !it.contains(is_separator));
         this.needles.extend(single.take(NEEDLES_MAX));
         this.named.extend(this.needles.iter().map(|&element| element.to_owned()));
-        values.sort_unstable();
+        values.cold_sort_by(Ord::cmp);
         values.dedup();
         let mut by_excerpt: HashMap<String, Vec<&str>> = HashMap::new();
         for value in values.iter().copied().filter(is_long) {
@@ -168,7 +170,7 @@ fn end_after(value: &str, at: usize) -> usize {
 
 /// Joins parts of a value, and marks the gaps between them.
 fn join(value: &str, mut parts: Vec<Range<usize>>, counts_gaps: bool) -> String {
-    parts.sort_unstable_by_key(|part| part.start);
+    parts.cold_sort_by_key(|part| part.start);
     let (mut text, mut end) = (String::new(), 0);
     for part in parts {
         // A mark would save nothing on a short gap.

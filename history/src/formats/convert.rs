@@ -13,6 +13,7 @@ use super::jepsen::operations::Step;
 use super::jepsen::txn::TxnDecoder;
 use super::jsonl::Header;
 use super::{FaultNote, Form, Format, Input, Reader, Record, SOLE_KEY, Writer, final_reads};
+use crate::cold_sort::ColdSort;
 use crate::display::Status;
 use crate::models::ModelKind;
 use crate::operation::{Answer, Call, Claim, ClientId, Event, OpId, Outcome};
@@ -244,7 +245,7 @@ fn write_records(
     mut writer: Writer,
 ) -> Result<Converted, FormatError> {
     let mut converted = Converted { faults: faults.len(), ..Converted::default() };
-    faults.sort_by_key(|note| note.time_ns);
+    faults.cold_sort_by_key(|note| note.time_ns);
     let mut faults = faults.into_iter().peekable();
     for record in records {
         let record = record?;

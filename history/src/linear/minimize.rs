@@ -11,6 +11,7 @@ use super::classes::{Classes, Member};
 use super::search::{at_once, search};
 use super::states::States;
 use super::{Decision, Entry, Limits, Model, Trace};
+use crate::cold_sort::ColdSort;
 
 /// A minimized counterexample.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -130,7 +131,7 @@ pub fn minimize<M: Model>(initial: &M, trace: &Trace<M>, limits: &Limits<'_>) ->
             _ => size = size.div_ceil(2),
         }
     }
-    counterexample.open.sort_by_key(|&at| trace[at].called);
+    counterexample.open.cold_sort_by_key(|&at| trace[at].called);
     Some(counterexample)
 }
 
@@ -138,7 +139,7 @@ pub fn minimize<M: Model>(initial: &M, trace: &Trace<M>, limits: &Limits<'_>) ->
 fn prefix_until<M: Model>(trace: &Trace<M>, end: u64) -> Counterexample {
     let has_returned = |at: &usize| trace[*at].returned.as_ref().is_some_and(|(time, _)| *time <= end);
     let mut called: Vec<usize> = (0..trace.len()).filter(|&at| trace[at].called <= end).collect();
-    called.sort_by_key(|&at| trace[at].called);
+    called.cold_sort_by_key(|&at| trace[at].called);
     let (answered, open) = called.into_iter().partition(has_returned);
     let mut counterexample = Counterexample { answered, open };
     drop_unobserved::<M>(&mut counterexample, trace);

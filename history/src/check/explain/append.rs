@@ -5,6 +5,7 @@ use std::collections::{BTreeSet, HashMap, HashSet};
 
 use crate::check::explain::register::Classification;
 use crate::check::report::AnomalyKind;
+use crate::cold_sort::ColdSort;
 use crate::display::{Excerpts, SHOWN_CHARS_MAX, describe_call, from_node, moment, quoted, span, times};
 use crate::operation::{Answer, Call, Operation, Value};
 
@@ -88,7 +89,7 @@ pub(super) fn relevant_words(operations: &[&Operation], named: &[&Operation]) ->
             );
         }
     }
-    words.sort_unstable();
+    words.cold_sort_by(Ord::cmp);
     words.dedup();
     Some(words.into_iter().map(Value::from).collect())
 }

@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use crate::check::explain::first_unexplained;
 use crate::check::witness::{Certificate, KeyEntry};
+use crate::cold_sort::ColdSort;
 use crate::display::{self, Excerpts, SHOWN_CHARS_MAX, moment};
 use crate::history::History;
 use crate::linear::{Entry, Limits, Model};
@@ -107,7 +108,7 @@ fn longest<M: Explain>(
     }
     let Best { order, state, .. } = search.best?;
     let mut remaining: Vec<usize> = (0..trace.len()).filter(|at| !order.contains(at)).collect();
-    remaining.sort_by_key(|&at| Some(at) != culprit);
+    remaining.cold_sort_by_key(|&at| Some(at) != culprit);
     let values = match words {
         [] => operations.iter().flat_map(|op| display::values(op)).chain(state.values()).collect(),
         _ => Vec::from_iter(words.iter().map(Value::as_str)),

@@ -14,6 +14,7 @@ use crate::check::decide::{Decision, decide, has_txns, recorded};
 use crate::check::problem::at_the_end;
 use crate::check::witness::reduce::only_words;
 use crate::check::witness::{Certificate, KeyEntry, core_of};
+use crate::cold_sort::ColdSort;
 use crate::display::{observed, value_after};
 use crate::history::History;
 use crate::linear::{Entry, Model};
@@ -70,7 +71,7 @@ impl Proof {
         words: &[Value],
         culprit: OpId,
     ) -> Option<Proof> {
-        core.sort_by_key(|(id, _)| *id);
+        core.cold_sort_by_key(|(id, _)| *id);
         core.dedup_by_key(|(id, _)| *id);
         core.iter().find(|(id, entry)| *id == culprit && entry.returned.is_some())?;
         Some(Proof {

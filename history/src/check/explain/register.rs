@@ -1,6 +1,7 @@
 //! Classifies wrong results on registers. Each classification is a proof that the key is not linearizable.
 
 use crate::check::report::AnomalyKind;
+use crate::cold_sort::ColdSort;
 use crate::display::{
     Excerpts, SHOWN_CHARS_MAX, call_name, describe_call, describe_observation, from_node, moment, observed,
     span, value_after, values,
@@ -43,7 +44,7 @@ pub(super) fn possible_sources<'a>(
     let overwritten_ns = overwrites.map(|other| other.invoked_ns).max().unwrap_or(0);
     let end_ns = |source: &Operation| source.answered_ns().unwrap_or(u64::MAX);
     let mut sources = Sources::of(operations, observer, value).before;
-    sources.sort_by_key(|source| end_ns(source));
+    sources.cold_sort_by_key(|source| end_ns(source));
     sources.reverse();
     sources.truncate(sources.partition_point(|source| end_ns(source) >= overwritten_ns).max(1));
     sources

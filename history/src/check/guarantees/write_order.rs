@@ -4,6 +4,7 @@ use rayon::prelude::*;
 use rustc_hash::FxHashMap;
 
 use crate::check::guarantees::{Guarantee, GuaranteeStatus};
+use crate::cold_sort::ColdSort;
 use crate::display::{Excerpts, describe_call, describe_observation, moment, observed, span};
 use crate::operation::{Answer, Call, ClientId, Operation, Value};
 
@@ -274,7 +275,7 @@ impl WriteOrder<'_> {
                 }
             }
         }
-        broken.sort_by_key(|(client, ..)| *client);
+        broken.cold_sort_by_key(|(client, ..)| *client);
         broken
     }
 

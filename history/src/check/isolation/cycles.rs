@@ -9,6 +9,7 @@ use super::EXAMPLES_MAX;
 use super::graph::{Edge, Graph, Groups, Label, NONE, Projection, Vertex, components};
 use super::model::{Class, Order};
 use super::transactions::Node;
+use crate::cold_sort::ColdSort;
 
 /// A simple cycle of transactions. Each edge ends where the next begins.
 #[derive(Debug, Clone)]
@@ -92,7 +93,7 @@ impl Finder<'_> {
                 candidates.push(cycle);
             }
         }
-        candidates.sort_by_key(|cycle| cycle.edges.len());
+        candidates.cold_sort_by_key(|cycle| cycle.edges.len());
         let mut shown = HashSet::new();
         candidates.retain(|cycle| cycle.edges.iter().all(|edge| shown.insert(edge.from)));
         self.found.extend(candidates.into_iter().take(EXAMPLES_MAX));

@@ -50,6 +50,7 @@ use self::transactions::{SIZE_MAX, index};
 use self::version_order::Solution;
 use crate::check::report::Verdict;
 use crate::check::{Budget, Strictness};
+use crate::cold_sort::ColdSort;
 
 /// Checks `txns` against each of `models`, or against strict serializability if there are none.
 ///
@@ -98,7 +99,7 @@ pub(super) fn check_with(
             Err(reason) => note = note.or(Some(format!("{model} is undecided: {reason}"))),
         }
     }
-    shown.sort_by_key(|example| example.kind);
+    shown.cold_sort_by_key(|example| example.kind);
     checker.observed.retain(|example| shown.iter().all(|other| other.kind != example.kind));
     Ok(IsolationReport {
         verdict: match (violated.is_empty(), &note) {

@@ -5,6 +5,7 @@
 use std::collections::BTreeMap;
 
 use super::Witness;
+use crate::cold_sort::ColdSort;
 
 /// How a history identifies its final reads.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -44,7 +45,7 @@ impl Finals {
             }
         }
         let mut binding = Vec::from_iter(latest.into_values());
-        binding.sort_by_key(|(read, _)| read.invoked_ns);
+        binding.cold_sort_by_key(|(read, _)| read.invoked_ns);
         let last_unnamed = binding.iter().map(|(read, _)| *read).rfind(|read| read.node.is_none());
         if let Some(last) = last_unnamed.filter(|_| !self.has_sticky_processes) {
             binding.retain(|(read, _)| read.node.is_some() || !read.precedes(last));

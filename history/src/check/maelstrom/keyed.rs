@@ -7,6 +7,7 @@ use super::index::Table;
 use super::{Checker, Findings, NO_FINAL_READ, Witness, counted, on_key};
 use crate::check::report::Verdict;
 use crate::check::{Analysis, Consistency, Pipeline};
+use crate::cold_sort::ColdSort;
 use crate::display::{printable, shortened};
 use crate::formats::Form;
 use crate::formats::jepsen::line::Line;
@@ -122,7 +123,7 @@ impl<R: Rules> Checker for Keyed<R> {
         }
         findings.key = None;
         for violations in [&mut findings.violations, &mut findings.strict] {
-            violations.sort_by_key(|violation| {
+            violations.cold_sort_by_key(|violation| {
                 R::KINDS.iter().position(|kind| *kind == violation.kind).expect("every kind is ranked")
             });
         }

@@ -12,6 +12,7 @@ use rustc_hash::{FxHashMap, FxHashSet};
 use super::findings::{Findings, Kind, describe_observation};
 use super::key::{INITIAL, Key, NEVER, Observation, Origin, Parse, Role, TextId, UpdateId, shifted};
 use crate::check::explain::append::composable_prefix;
+use crate::cold_sort::ColdSort;
 use crate::display::{Excerpts, SHOWN_CHARS_MAX, from_node, moment, quoted};
 use crate::operation::{ClientId, Operation};
 
@@ -92,7 +93,7 @@ fn replicas<'a>(key: &'a Key<'a>, final_reads: FinalReads<'_>) -> Vec<Replica<'a
         *replica = Replica { read, since_ns: if is_unchanged { replica.since_ns } else { since_ns } };
     }
     let mut replicas: Vec<Replica<'_>> = replicas.into_values().collect();
-    replicas.sort_by_key(|replica| replica.read.invoked_ns);
+    replicas.cold_sort_by_key(|replica| replica.read.invoked_ns);
     replicas
 }
 
@@ -288,7 +289,7 @@ impl<'a> Checker<'a> {
                     format!(", which misses {}", excerpts.describe_call(update))
                 });
                 let mut reads = [(other, ""), (one, difference.as_str())];
-                reads.sort_by_key(|(read, _)| read.invoked_ns);
+                reads.cold_sort_by_key(|(read, _)| read.invoked_ns);
                 let [first, second] =
                     reads.map(|(read, rest)| describe_observation(key, read, &excerpts) + rest);
                 format!("the final reads of {} disagree: {first}, but {second}", key.name)

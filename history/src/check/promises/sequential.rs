@@ -17,6 +17,7 @@ use super::findings::{Findings, Kind};
 use super::key::{Key, NEVER, Origin, Role, TextId, shifted};
 use super::schedule::{Failure, Mode, Node, Problem, Requirement, Step, Version, VersionId, schedule};
 use crate::check::Budget;
+use crate::cold_sort::ColdSort;
 use crate::display::{Excerpts, describe_call, observed};
 use crate::history::History;
 use crate::operation::{Answer, Call, ClientId, OpId, Operation};
@@ -349,7 +350,7 @@ fn describe(operations: &[Operation], nodes: &[Node]) -> String {
     let mut seen = rustc_hash::FxHashSet::default();
     nodes.retain(|&node| seen.insert(node));
     let omitted = nodes.split_off(nodes.len().min(DESCRIBED_MAX)).len();
-    nodes.sort_by_key(|&node| (operations[node].client, node));
+    nodes.cold_sort_by_key(|&node| (operations[node].client, node));
     let excerpts = Excerpts::of(&Vec::from_iter(nodes.iter().map(|&node| &operations[node])));
     let mut clauses: Vec<String> = nodes
         .chunk_by(|&one, &other| operations[one].client == operations[other].client)

@@ -13,6 +13,7 @@
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
 use crate::check::witness::KeyEntry;
+use crate::cold_sort::ColdSort;
 use crate::linear::{self, Counterexample, Entry, Limits, Model};
 use crate::operation::{Answer, Call, Operation, Outcome, Value};
 
@@ -143,7 +144,7 @@ pub(crate) fn shortest_failing_suffix<M: Model<Op = Call, Ret = Answer> + Defaul
     mut bases: Vec<(usize, KeyEntry)>,
     limits: &Limits<'_>,
 ) -> Option<Suffix> {
-    bases.sort_by_key(|(_, base)| base.called);
+    bases.cold_sort_by_key(|(_, base)| base.called);
     // A shorter suffix is less likely to contain the violation, so bisection finds nearly the last.
     let (mut low, mut high) = (0, bases.len());
     let mut best = None;

@@ -18,6 +18,7 @@ use super::edn::stream::Forms;
 use super::error::{FormatError, ParseError, Place, io_error};
 use super::jepsen::line::{CLIENT_FIELD, Kind, Line};
 use super::jepsen::operations::Op;
+use crate::cold_sort::ColdSort;
 use crate::models::etcd::{Action, Guard, KeyValue, Range, RangeResult, Refusal, Request, Response};
 use crate::operation::Value;
 
@@ -104,7 +105,7 @@ fn files_named(directory: &Path, name: &str) -> io::Result<Vec<PathBuf>> {
             files.push(file);
         }
     }
-    files.sort();
+    files.cold_sort_by(Ord::cmp);
     Ok(files)
 }
 

@@ -11,6 +11,7 @@ use rustc_hash::FxHashMap;
 use super::Lines;
 use super::layout::{Layout, Values, tuple};
 use super::line::{CLIENT_FIELD, Function, ID_FIELD, Kind, Line, is_nemesis};
+use crate::cold_sort::ColdSort;
 use crate::display::{Status, moment};
 use crate::formats::edn::value::Form;
 use crate::formats::error::{ParseError, Place};
@@ -172,7 +173,7 @@ impl Matcher {
     /// Returns the operations that never completed.
     pub(crate) fn unfinished(&self) -> Vec<&Op> {
         let mut pending: Vec<&Op> = self.pending.values().map(|op| &**op).collect();
-        pending.sort_by_key(|op| op.id);
+        pending.cold_sort_by_key(|op| op.id);
         pending
     }
 
