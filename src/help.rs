@@ -53,7 +53,10 @@ fn arrange(mut command: Command, path: &str) -> Command {
     if let Some(after) = command.get_after_help().map(|help| joined(&help.to_string())) {
         command = match COMMON_FLAGS.iter().find(|(name, _)| *name == path) {
             Some((_, common)) => {
-                let brief = format!("{}\n\n`ordeal {path} --help` has all flags and more examples.", first_examples(&after));
+                let brief = format!(
+                    "{}\n\n`ordeal {path} --help` has all flags and more examples.",
+                    first_examples(&after)
+                );
                 command.mut_args(|arg| shortened(arg, common)).after_help(brief).after_long_help(after)
             }
             None => command.after_help(after),
@@ -72,7 +75,9 @@ fn shortened(arg: Arg, common: &str) -> Arg {
     }
     let help = arg.get_help().map(ToString::to_string).unwrap_or_default();
     let (text, default) = help.split_at(help.find(" [default: ").unwrap_or(help.len()));
-    let Some((sentence, _)) = text.split_once(". ").filter(|(sentence, _)| !sentence.ends_with("e.g")) else { return arg };
+    let Some((sentence, _)) = text.split_once(". ").filter(|(sentence, _)| !sentence.ends_with("e.g")) else {
+        return arg;
+    };
     let long = arg.get_long_help().cloned().unwrap_or_else(|| help.clone().into());
     arg.help(format!("{sentence}{default}")).long_help(long)
 }
@@ -117,7 +122,8 @@ mod tests {
             assert_eq!(names.filter(|name| *name == command.get_name()).count(), 1, "{}", command.get_name());
         }
         for (path, flags) in COMMON_FLAGS {
-            let command = path.split(' ').fold(&program, |parent, name| parent.find_subcommand(name).expect(path));
+            let command =
+                path.split(' ').fold(&program, |parent, name| parent.find_subcommand(name).expect(path));
             for flag in flags.split(' ') {
                 assert!(command.get_arguments().any(|arg| arg.get_long() == Some(flag)), "{path} --{flag}");
             }

@@ -98,5 +98,3 @@ fn check_mutant() -> Result<(), String> {
             .to_owned()),
     }
 }
-
-

@@ -323,7 +323,9 @@ fn fuse_hint(device: &std::path::Path) -> &'static str {
             "as root: chmod 666 /dev/fuse; a container also needs --device /dev/fuse"
         }
         Err(_) => "as root: modprobe fuse; a container needs --device /dev/fuse",
-        Ok(_) => "AppArmor or seccomp forbids the mount; a container needs --security-opt apparmor=unconfined",
+        Ok(_) => {
+            "AppArmor or seccomp forbids the mount; a container needs --security-opt apparmor=unconfined"
+        }
     }
 }
 

@@ -11,7 +11,9 @@ fn every_help_has_two_examples_that_work() {
         let help = execute(ordeal(path.iter().map(String::as_str).chain(["--help"])).env("COLUMNS", "200"))
             .exits(0)
             .stdout;
-        let brief = execute(ordeal(path.iter().map(String::as_str).chain(["-h"])).env("COLUMNS", "100")).exits(0).stdout;
+        let brief = execute(ordeal(path.iter().map(String::as_str).chain(["-h"])).env("COLUMNS", "100"))
+            .exits(0)
+            .stdout;
         assert!(brief.lines().count() <= 45, "`-h` is too long:\n{brief}");
         let children = subcommands(&help);
         for example in examples(&help, &path) {
@@ -26,7 +28,8 @@ fn every_help_has_two_examples_that_work() {
 pub(super) fn subcommands(help: &str) -> Vec<String> {
     let headings = ["Commands:", "Testing:", "Inspecting:", "The built-in store:", "Installing:"];
     let sections = help.split("\n\n").filter(|section| headings.iter().any(|it| section.starts_with(it)));
-    let names = sections.flat_map(str::lines).filter(|line| line.starts_with("  ") && !line.starts_with("   "));
+    let names =
+        sections.flat_map(str::lines).filter(|line| line.starts_with("  ") && !line.starts_with("   "));
     let names = names.filter_map(|line| line.split_whitespace().next());
     names.filter(|name| *name != "help").map(str::to_owned).collect()
 }

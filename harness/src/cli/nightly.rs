@@ -177,8 +177,10 @@ fn merge(dirs: &[PathBuf], output: &Output) -> CommandResult {
     for dir in dirs {
         let records = read_records(dir).map_err(Failure::of(Cause::BadInput))?;
         if records.is_empty() {
-            let error =
-                anyhow!("{} has no nights\nhint: run `ordeal nightly` with this --store first", dir.display());
+            let error = anyhow!(
+                "{} has no nights\nhint: run `ordeal nightly` with this --store first",
+                dir.display()
+            );
             return Err(Failure { cause: Cause::BadInput, error });
         }
         sources.push((dir.as_path(), records));

@@ -368,6 +368,7 @@ mod tests {
             set: assignments.split_whitespace().map(Into::into).collect(),
             ..Options::default()
         })
+        .expect("the assignments name a Maelstrom workload")
     }
 
     #[test]

@@ -309,6 +309,7 @@ mod tests {
 
     #[test]
     fn a_signal_ignored_by_nohup_is_detected() {
+        use super::super::signals::is_ignored;
         let status = "SigBlk:\t0000000000000001\nSigIgn:\t0000000000001001\nSigCgt:\t0000000000000002\n";
         assert!(is_ignored(Signal::SIGHUP, status));
         assert!(!is_ignored(Signal::SIGINT, status));

@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Mutex;
 
 use super::*;
-use crate::artifacts::{read_events, spans};
+use crate::artifacts::{Event, read_events, spans};
 use crate::plan::{PlannedFault, Settings, draw};
 use crate::run::nemesis::schedule::tests::plan_of;
 use crate::system::{GroupView, Moving, NodeView};
