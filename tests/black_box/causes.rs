@@ -197,11 +197,7 @@ fn power_losses_alone_are_not_reported_as_disk_faults() {
     let Some(example) = Example::with_simulated_disk("true") else { return };
     let summary = example
         .json("run --faults power --nemesis power-after-ack,restart-all --nodes 3 --time 4s --seed 1", 0);
-    assert!(
-        summary["coverage"]["episodes"].to_string().contains("stall the syncs"),
-        "{}",
-        summary["coverage"]
-    );
+    assert!(summary["coverage"]["episodes"].to_string().contains("sync stall of"), "{}", summary["coverage"]);
     assert_eq!(Vec::from_iter(summary["faults"].as_array().unwrap().iter().map(|it| &it["kind"])), ["power"]);
 }
 

@@ -16,6 +16,8 @@ pub use crate::run::session::{Session, cause_of};
 pub use crate::system::external::{EXAMPLE, FILE_NAME, PRESETS, SystemSummary};
 pub use crate::system::maelstrom::check_executable;
 pub use crate::system::quote::{printable, quote_tail, split_quote};
+pub use crate::threads::{Lock, alongside, concurrently};
+pub use crate::units::{millis, nanos};
 pub use crate::verdict::diagnosis::diagnose;
 pub use crate::verdict::impact::Impact;
 pub use crate::verdict::kind_counts::{KindCounts, counts_of_report};

@@ -37,5 +37,9 @@ pub mod run;
 #[expect(missing_docs, reason = "exported only by `internal`")]
 mod spec;
 pub mod system;
+#[expect(missing_docs, reason = "exported only by `internal`")]
+mod threads;
+#[expect(missing_docs, reason = "exported only by `internal`")]
+mod units;
 pub mod verdict;
 pub mod workload;

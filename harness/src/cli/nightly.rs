@@ -5,8 +5,8 @@ use std::time::Instant;
 
 use anyhow::{Context, anyhow, ensure};
 use clap::{Args, Subcommand};
-use ordeal_harness_core::internal::maelstrom;
 use ordeal_harness_core::internal::spec::FileAdapter;
+use ordeal_harness_core::internal::{maelstrom, millis};
 
 use super::output::{print, print_json};
 use super::{CommandResult, Failure};
@@ -405,7 +405,7 @@ fn default_run_ms(file: Option<&FileAdapter>, budget_ms: u64) -> u64 {
     match file.map(|file| (file.defaults.options.auto_time, file.defaults.overrides.time)) {
         // The budget needs runs of a known length. The scheduler gives the episodes their turns across runs.
         Some((true, _)) => share_ms(4, 300),
-        Some((_, Some(time))) => u64::try_from(time.as_millis()).unwrap_or(u64::MAX),
+        Some((_, Some(time))) => millis(time),
         _ => share_ms(8, 30),
     }
 }

@@ -13,7 +13,7 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 use nix::sys::signal::Signal;
 use ordeal_client::wire::{ClusterId, NodeId};
-use ordeal_harness_core::internal::{FILE_NAME, is_ignored};
+use ordeal_harness_core::internal::{FILE_NAME, is_ignored, nanos};
 use ordeal_harness_store::internal::Certificates;
 use serde::{Deserialize, Serialize};
 
@@ -242,7 +242,7 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
         clocks: false,
     };
     let origin = Instant::now();
-    let clock = Arc::new(move || u64::try_from(origin.elapsed().as_nanos()).unwrap_or(u64::MAX));
+    let clock = Arc::new(move || nanos(origin.elapsed()));
     let cluster = Arc::new(Cluster::start(config, Arc::clone(&lab), system, clock)?);
     // Only now, so that arguments with which no node starts are not remembered.
     if current != manifest {

@@ -7,6 +7,7 @@ use std::path::Path;
 use std::str::FromStr;
 
 use anyhow::{Context, bail, ensure};
+use ordeal_harness_core::internal::millis;
 use serde::{Deserialize, Serialize};
 
 use super::shard::Shard;
@@ -158,7 +159,7 @@ impl FromStr for Time {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        match super::millis(crate::plan::span(text)?) {
+        match millis(crate::plan::span(text)?) {
             ms @ 1_000..=TIME_MS_MAX => Ok(Time(ms)),
             _ => Err("expected a time from 1s to 720h".to_owned()),
         }

@@ -27,10 +27,6 @@ pub(crate) mod shard;
 pub(crate) mod store;
 mod triage;
 
-fn millis(time: std::time::Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
-}
-
 /// Makes text safe for one line of a terminal.
 fn printable(text: &str) -> String {
     ordeal_history::display::printable(&text.replace(['\n', '\t'], " "))

@@ -13,6 +13,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use nix::sys::signal::Signal;
+use ordeal_harness_core::internal::millis;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::config::{Settings, Time, flag_name};
@@ -23,7 +24,7 @@ use super::report::{Report, duration};
 use super::scheduler::{Draw, Scheduler};
 use super::store::{MEMORY, Store, WORK, at};
 use super::triage::{self, RATE_REPLAYS, Stored};
-use super::{millis, printable, retention};
+use super::{printable, retention};
 use crate::exit::Cause;
 use crate::plan::TIME_MS_MIN;
 use crate::run::child::{self, Process, STDERR};

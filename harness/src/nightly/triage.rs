@@ -6,6 +6,7 @@ use std::collections::VecDeque;
 use super::config::{Settings, flag_name};
 use super::record::{Group, Recipe, Record, Triage, by_signature, is_bug, is_inconclusive};
 use crate::plan::Script;
+use ordeal_harness_core::internal::millis;
 
 /// Flags of `ordeal run` that affect the result and are not part of a schedule. Each takes a value.
 const UNSCHEDULED: [&str; 5] = ["--net", "--require", "--require-ops", "--check-time", "--check-memory"];
@@ -61,7 +62,7 @@ impl Recipe {
 
     /// The time that the schedule sets, or zero.
     pub(super) fn time_ms(&self) -> u64 {
-        self.script().and_then(|script| script.asked.time).map_or(0, super::millis)
+        self.script().and_then(|script| script.asked.time).map_or(0, millis)
     }
 
     fn script(&self) -> Option<Script> {

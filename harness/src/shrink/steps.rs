@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ordeal_harness_core::internal::{has_episodes, round_ms};
+use ordeal_harness_core::internal::{has_episodes, millis, round_ms};
 
 use super::Search;
 use crate::plan::{CLIENTS_PER_KEY_MAX, Overrides, Script, TIME_MS_MIN};
@@ -110,7 +110,7 @@ impl Search<'_> {
     }
 
     pub(super) fn time_ms(&self) -> u64 {
-        self.best.asked.time.map_or(0, |time| u64::try_from(time.as_millis()).unwrap_or(u64::MAX))
+        self.best.asked.time.map_or(0, |time| millis(time))
     }
 }
 

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
 use std::path::{Path, PathBuf};
+use std::sync::Mutex;
 use std::sync::atomic::AtomicUsize;
-use std::sync::{Mutex, PoisonError};
 
 use serde::{Deserialize, Serialize};
 
@@ -14,6 +14,7 @@ use crate::cluster::Evidence;
 use crate::lab::Link;
 use crate::node_id::NodeId;
 use crate::plan::{FaultKind, PlannedFault};
+use crate::threads::Lock;
 
 /// An event of a run. Times are nanoseconds of the run, as in its history.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -159,7 +160,7 @@ impl EventLog {
     pub fn write(&self, event: &Event) -> Result<(), StoreError> {
         let mut line = serde_json::to_vec(event).expect("our types always have a JSON form");
         line.push(b'\n');
-        let mut file = self.file.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut file = self.file.locked();
         let written = file.metadata().and_then(|before| {
             // A partial line would corrupt the next one, which may succeed once space is freed.
             file.write_all(&line).inspect_err(|_| drop(file.set_len(before.len())))

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::mpsc::{self, Receiver, RecvTimeoutError, Sender};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -14,6 +14,7 @@ use rustix::process::{Resource, Rlimit};
 
 use super::process::Process;
 use super::{NodeState, describe_state};
+use crate::threads::Lock;
 
 /// The period of CPU throttling.
 const THROTTLE_PERIOD: Duration = Duration::from_millis(50);
@@ -95,7 +96,7 @@ fn throttle(
     let is_over = |pause| ended.recv_timeout(pause) != Err(RecvTimeoutError::Timeout);
     for round in 0u64.. {
         {
-            let _guard = action_lock.lock().unwrap_or_else(PoisonError::into_inner);
+            let _guard = action_lock.locked();
             // A node that is paused or down needs no throttling.
             let pid = match process.state() {
                 NodeState::Up { .. } => process.signal(Signal::SIGSTOP),

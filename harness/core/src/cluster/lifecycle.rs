@@ -5,11 +5,12 @@ use std::net::SocketAddr;
 use std::process::Command;
 use std::sync::mpsc;
 
-use anyhow::{Context, anyhow};
+use anyhow::Context;
 
 use super::Cluster;
 use crate::node_id::NodeId;
 use crate::system::System;
+use crate::threads::concurrently;
 
 /// The defaults are those of a node that prints a line when it is ready.
 pub(crate) trait Lifecycle {
@@ -40,16 +41,9 @@ pub(crate) trait Lifecycle {
 
     /// Starts all nodes and waits until they are ready, or until `give_up` returns true.
     fn boot(&self, cluster: &Cluster, _give_up: &dyn Fn() -> bool) -> anyhow::Result<()> {
-        let started: Vec<_> = std::thread::scope(|scope| {
-            let start = |&node: &NodeId| {
-                scope.spawn(move || cluster.start_node(node, false).with_context(|| format!("start {node}")))
-            };
-            let threads: Vec<_> = cluster.nodes().iter().map(start).collect();
-            threads.into_iter().map(std::thread::ScopedJoinHandle::join).collect()
-        });
-        for result in started {
-            result.map_err(|_| anyhow!("a thread that starts a node panicked"))??;
-        }
+        concurrently(cluster.nodes(), |&node| {
+            cluster.start_node(node, false).with_context(|| format!("start {node}"))
+        })?;
         Ok(())
     }
 

@@ -27,6 +27,7 @@ use crate::lab::router::{Router, Supervisor};
 use crate::node_id::NodeId;
 use crate::observe::Hub;
 use crate::system::{FatalSignal, System, printable, quote_tail};
+use crate::threads::Lock;
 
 /// How long to wait for a dead node's pipes to drain. Only a surviving child can hold them open.
 const DRAIN_TIME_MAX: Duration = Duration::from_millis(500);
@@ -138,26 +139,26 @@ impl Process {
     }
 
     pub(super) fn crashes(&self) -> Vec<Crash> {
-        self.life().crashes.clone()
+        self.life.locked().crashes.clone()
     }
 
     /// Returns how long each of its latest starts lasted, as far back as all of them ended in a crash.
     pub(super) fn crashed_after(&self) -> Vec<Duration> {
-        self.life().crashed_after.clone()
+        self.life.locked().crashed_after.clone()
     }
 
     /// Returns whether it was killed because it never became ready.
     pub(super) fn has_hung(&self) -> bool {
-        self.life().current.hung
+        self.life.locked().current.hung
     }
 
     /// Returns whether it was removed from the cluster, or runs on outdated files.
     pub(super) fn is_discarded(&self) -> bool {
-        self.life().current.allowances.contains(&ExitAllowance::Discarded)
+        self.life.locked().current.allowances.contains(&ExitAllowance::Discarded)
     }
 
     pub(super) fn state(&self) -> NodeState {
-        self.life().state.clone()
+        self.life.locked().state.clone()
     }
 
     /// Starts the node by consuming `spawns`, and returns the main pid and the lines of stdout. `on_end` runs
@@ -181,7 +182,7 @@ impl Process {
             let child = &mut children[index];
             let (pid, exited) = (Pid::from_raw(child.id().cast_signed()), exited.clone());
             if index == 0 {
-                let _ = self.log().begin(&format!("{} starts as pid {pid}", self.node));
+                let _ = self.log.locked().begin(&format!("{} starts as pid {pid}", self.node));
             }
             self.copy(
                 child.stdout.take().context("stdout is not piped")?,
@@ -225,7 +226,7 @@ impl Process {
         router: &Router,
     ) -> anyhow::Result<()> {
         let (mut life, child) = (self.stopped_life()?, spawn()?);
-        let _ = self.log().begin(&format!("{} starts as pid {}", self.node, child.id()));
+        let _ = self.log.locked().begin(&format!("{} starts as pid {}", self.node, child.id()));
         life.begin(vec![child.id().cast_signed()], false);
         self.hub.started(self.node);
         router.attach(self.node, child, Box::new(Arc::clone(self)));
@@ -249,7 +250,7 @@ impl Process {
                 _ if Instant::now() >= deadline => break None,
                 Ok(line) => {
                     if let Some(address) = self.system.ready(&line) {
-                        self.life().current.may_refuse = false;
+                        self.life.locked().current.may_refuse = false;
                         return Ok(Some(address));
                     }
                 }
@@ -263,7 +264,7 @@ impl Process {
         let _ = self.end(Signal::SIGKILL, END_TIME_MAX);
         let cause = format!("killed, because it was not ready within {timeout:?}");
         {
-            let mut life = self.life();
+            let mut life = self.life.locked();
             life.current.hung = true;
             life.crash(self.node, &cause);
         }
@@ -272,12 +273,12 @@ impl Process {
 
     /// Signals all processes of the node and returns the main pid.
     pub(super) fn signal(&self, signal: Signal) -> anyhow::Result<i32> {
-        self.signal_locked(&mut self.life(), signal)
+        self.signal_locked(&mut self.life.locked(), signal)
     }
 
     /// Sends a signal that should end the node, and waits for the exit.
     pub(super) fn end(&self, signal: Signal, timeout: Duration) -> Option<ExitStatus> {
-        let mut life = self.life();
+        let mut life = self.life.locked();
         // An external system's shutdown that has to be forced is still a shutdown.
         if self.tree.is_none() || life.current.requested_signal.is_none() {
             life.current.requested_signal = Some(signal);
@@ -289,12 +290,12 @@ impl Process {
     }
 
     pub(super) fn wait_for_end(&self, timeout: Duration) -> Option<ExitStatus> {
-        self.ended(self.life(), timeout)
+        self.ended(self.life.locked(), timeout)
     }
 
     /// Returns all processes of the node.
     pub(super) fn pids(&self) -> BTreeSet<i32> {
-        let roots = self.life().current.roots.clone();
+        let roots = self.life.locked().current.roots.clone();
         self.tree.as_ref().map_or_else(|| roots.iter().copied().collect(), |tree| tree.members(&roots))
     }
 
@@ -315,14 +316,14 @@ impl Process {
 
     /// Allows the node to exit.
     pub(super) fn allow_exit(&self, allowance: ExitAllowance) {
-        self.life().current.allowances.insert(allowance);
+        self.life.locked().current.allowances.insert(allowance);
     }
 
     /// Withdraws an allowance. An earlier exit stays allowed.
     pub(super) fn withdraw_allowance(&self, allowance: ExitAllowance) {
         // A start that has failed may not have ended yet.
         let may_exit_late = self.tree.is_some() || self.hub.is_starting(self.node);
-        let mut life = self.life();
+        let mut life = self.life.locked();
         if life.current.allowances.remove(&allowance) && may_exit_late {
             life.current.allowed_until = Some(Instant::now() + life.attribution_window);
         }
@@ -330,12 +331,12 @@ impl Process {
 
     /// A server that starts slowly also shuts down slowly.
     pub(super) fn scale_attribution(&self, start_time: Duration) {
-        self.life().attribution_window = ATTRIBUTION_WINDOW.max(ATTRIBUTION_STARTS * start_time);
+        self.life.locked().attribution_window = ATTRIBUTION_WINDOW.max(ATTRIBUTION_STARTS * start_time);
     }
 
     /// Keeps attributing an exit to a fault that has just ended, if there is one.
     pub(super) fn extend_attribution(&self) {
-        let (mut life, now) = (self.life(), Instant::now());
+        let (mut life, now) = (self.life.locked(), Instant::now());
         if life.current.allowed_until.is_some_and(|until| now < until) {
             life.current.allowed_until = life.current.allowed_until.max(Some(now + ATTRIBUTION_WINDOW));
         }
@@ -343,41 +344,41 @@ impl Process {
 
     /// Allows the node to exit from the moment that it is next started.
     pub(super) fn allow_exit_after_next_start(&self, allowance: ExitAllowance) {
-        self.life().next_allowance = Some(allowance);
+        self.life.locked().next_allowance = Some(allowance);
     }
 
     pub(super) fn set_corrupted(&self, corrupted: bool) {
-        self.life().corrupted = corrupted;
+        self.life.locked().corrupted = corrupted;
     }
 
     pub(super) fn set_intact_files(&self, are_intact: bool) {
-        self.life().has_intact_files = are_intact;
+        self.life.locked().has_intact_files = are_intact;
     }
 
     pub(super) fn is_corrupted(&self) -> bool {
-        self.life().corrupted
+        self.life.locked().corrupted
     }
 
     /// Returns whether an injected fault allows the node to exit now.
     pub(super) fn is_exit_allowed(&self) -> bool {
-        self.life().is_exit_allowed()
+        self.life.locked().is_exit_allowed()
     }
 
     /// Returns whether the node is down because it exited over an injected fault.
     pub(super) fn has_failed_stop(&self) -> bool {
-        self.life().current.failed_stop
+        self.life.locked().current.failed_stop
     }
 
     /// Returns whether the node exited over a fault that has since been cleared, so that nothing will restart
     /// it.
     pub(super) fn has_failed_late(&self) -> bool {
-        let current = &self.life().current;
+        let current = &self.life.locked().current;
         current.failed_stop
             && current.allowances.iter().all(|allowance| *allowance == ExitAllowance::FailedSync)
     }
 
     pub(super) fn set_paused(&self, paused: bool) {
-        let mut life = self.life();
+        let mut life = self.life.locked();
         if let NodeState::Up { pid } | NodeState::Paused { pid } = life.state {
             life.state = if paused { NodeState::Paused { pid } } else { NodeState::Up { pid } };
         }
@@ -385,17 +386,17 @@ impl Process {
 
     /// Returns the node's output since its last start.
     pub(super) fn output(&self) -> String {
-        self.log().since_start()
+        self.log.locked().since_start()
     }
 
     /// Returns the end of the node's output, to be appended to an error message.
     pub(super) fn log_tail(&self) -> String {
-        quote_tail(&self.log().tail().join("\n"))
+        quote_tail(&self.log.locked().tail().join("\n"))
     }
 
     /// Like `log_tail`, but shorter, and starting at the last `error:` if there is one.
     fn last_error(&self) -> String {
-        let lines = self.log().tail();
+        let lines = self.log.locked().tail();
         let error = lines.iter().rposition(|line| line.starts_with("error:"));
         quote_tail(&lines[error.unwrap_or(lines.len().saturating_sub(3))..].join("\n"))
     }
@@ -491,7 +492,7 @@ impl Process {
 
     fn take_line(&self, line: &[u8]) {
         // Keep reading even if the log cannot be written, or the node would block.
-        let _ = self.log().add(line);
+        let _ = self.log.locked().add(line);
         let text = String::from_utf8_lossy(line);
         self.hub.log(self.node, text.trim_end());
         self.check_crash_patterns(text.trim_end());
@@ -499,13 +500,13 @@ impl Process {
 
     fn check_crash_patterns(&self, line: &str) {
         if self.system.is_corruption_line(line) {
-            let mut life = self.life();
+            let mut life = self.life.locked();
             if std::mem::take(&mut life.has_intact_files) {
                 life.crashes.push(Crash::new(self.node, format!("{CORRUPTION_REPORT}: {}", printable(line))));
             }
         }
         if self.system.is_crash_line(line) {
-            let mut life = self.life();
+            let mut life = self.life.locked();
             let is_stopping = life.current.requested_signal == Some(Signal::SIGTERM);
             if !life.is_exit_allowed() && !is_stopping && life.current.crash.is_none() {
                 life.current.matched_pattern = true;
@@ -513,7 +514,7 @@ impl Process {
             }
         }
         if let Some(signal) = FatalSignal::of_line(line).filter(|signal| !self.accepts(*signal)) {
-            self.life().crash(self.node, &format!("its log reports {signal}")).signal = Some(signal);
+            self.life.locked().crash(self.node, &format!("its log reports {signal}")).signal = Some(signal);
         }
     }
 
@@ -525,11 +526,11 @@ impl Process {
     fn await_exit(&self, exits: &mpsc::Receiver<usize>) -> usize {
         let first = exits.recv().unwrap_or(0);
         let Some(tree) = &self.tree else { return first };
-        if self.life().current.requested_signal == Some(Signal::SIGTERM) {
+        if self.life.locked().current.requested_signal == Some(Signal::SIGTERM) {
             exits.iter().for_each(drop);
         }
         let (roots, killed) = {
-            let current = &self.life().current;
+            let current = &self.life.locked().current;
             (current.roots.clone(), current.killed.clone())
         };
         tree.destroy(&roots, killed, END_TIME_MAX);
@@ -538,11 +539,11 @@ impl Process {
 
     /// Reaps the children and classifies the exit of the one at index `first`.
     fn reap(&self, mut children: Vec<Child>, first: usize) {
-        let mut life = self.life();
+        let mut life = self.life.locked();
         let statuses: Vec<_> = children.iter_mut().map(|child| child.wait().ok()).collect();
         let status = statuses[first];
         let cause = status.map_or_else(|| "unknown exit status".to_owned(), describe);
-        let _ = self.log().note(&format!("{} has ended: {cause}", self.node));
+        let _ = self.log.locked().note(&format!("{} has ended: {cause}", self.node));
         let was_starting = self.hub.is_starting(self.node);
         self.hub.exited(self.node);
         life.current.roots.clear();
@@ -569,13 +570,13 @@ impl Process {
             life.current.crash = logged;
             let crash = life.crash(self.node, &cause);
             crash.is_clean = logged.is_none() && (exited_on(Signal::SIGTERM) || exited_on(Signal::SIGINT));
-            (crash.signal, crash.last_lines) = (crash.signal.or(signal), self.log().tail());
+            (crash.signal, crash.last_lines) = (crash.signal.or(signal), self.log.locked().tail());
             crash.was_starting = was_starting;
             if !matched_pattern {
                 crash.cause.clone_from(&cause);
             }
             life.crashed_after.extend(started.map(|at| at.elapsed()));
-            life.state = NodeState::Crashed { how: cause, last_words: self.log().tail() };
+            life.state = NodeState::Crashed { how: cause, last_words: self.log.locked().tail() };
         }
         self.changed.notify_all();
     }
@@ -586,26 +587,18 @@ impl Process {
     }
 
     fn stopped_life(&self) -> anyhow::Result<MutexGuard<'_, Life>> {
-        let life = self.life();
+        let life = self.life.locked();
         if let NodeState::Up { pid } | NodeState::Paused { pid } = life.state {
             bail!("it runs already, as pid {pid}");
         }
         Ok(life)
-    }
-
-    fn life(&self) -> MutexGuard<'_, Life> {
-        self.life.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn log(&self) -> MutexGuard<'_, NodeLog> {
-        self.log.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
 impl Supervisor for Arc<Process> {
     fn stderr(&self, lines: &[u8]) {
         // A log that cannot be written must not block the node.
-        let _ = self.log().add(lines);
+        let _ = self.log.locked().add(lines);
         String::from_utf8_lossy(lines).lines().for_each(|line| self.hub.log(self.node, line));
     }
 

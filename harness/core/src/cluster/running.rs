@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, PoisonError, mpsc};
+use std::sync::{Arc, Mutex, OnceLock, mpsc};
 use std::time::Duration;
 
 use anyhow::Context;
@@ -29,6 +29,7 @@ use crate::lab::{Lab, LabKind};
 use crate::node_id::NodeId;
 use crate::observe::{Hub, Phase, Release};
 use crate::system::{Capabilities, Gauge, NodeView, Place, System, leaders};
+use crate::threads::{Lock, concurrently};
 
 /// Nanoseconds since the run began.
 pub type Clock = Arc<dyn Fn() -> u64 + Send + Sync>;
@@ -237,11 +238,11 @@ impl Cluster {
                 pages.get(index).cloned(),
             )
         });
-        slot.start_times.lock().unwrap_or_else(PoisonError::into_inner).push((self.clock)());
+        slot.start_times.locked().push((self.clock)());
         let paths = self.lifecycle().log_files(self, node)?;
         let files = (!paths.is_empty()).then(|| LogFiles::new(&paths, slot.disk.as_ref().map(Disk::view)));
         let started = slot.process.start(spawns, may_refuse, files, move || lab.ended(node))?;
-        *slot.clocks.lock().unwrap_or_else(PoisonError::into_inner) = pages;
+        *slot.clocks.locked() = pages;
         Ok(started)
     }
 
@@ -327,7 +328,7 @@ impl Cluster {
     /// Returns the time of a node's first start after `since_ns`.
     #[must_use]
     pub fn born_since(&self, node: NodeId, since_ns: u64) -> Option<u64> {
-        let start_times = self.slots.get(&node)?.start_times.lock().unwrap_or_else(PoisonError::into_inner);
+        let start_times = self.slots.get(&node)?.start_times.locked();
         start_times.iter().copied().find(|&at_ns| at_ns > since_ns)
     }
 
@@ -354,8 +355,7 @@ impl Cluster {
 
     /// Returns the time since any node was last started.
     pub(crate) fn since_last_start(&self) -> Duration {
-        let last =
-            |slot: &Slot| slot.start_times.lock().unwrap_or_else(PoisonError::into_inner).last().copied();
+        let last = |slot: &Slot| slot.start_times.locked().last().copied();
         let last_ns = self.slots.values().filter_map(last).max();
         Duration::from_nanos(last_ns.map_or(0, |last_ns| (self.clock)().saturating_sub(last_ns)))
     }
@@ -383,14 +383,9 @@ impl Cluster {
         let is_up = |node: &NodeId| matches!(self.state(*node), NodeState::Up { .. });
         let running = self.slots.keys().copied().filter(is_up);
         let places: Vec<_> = running.filter_map(|node| Some((node, self.address(node)?))).collect();
-        std::thread::scope(|scope| {
-            let query = |(node, address)| (node, scope.spawn(move || self.view(node, address, VIEW_TIMEOUT)));
-            let threads: Vec<_> = places.into_iter().map(query).collect();
-            let answer = |(node, thread): (NodeId, std::thread::ScopedJoinHandle<'_, Option<NodeView>>)| {
-                Some((node, thread.join().ok()??))
-            };
-            threads.into_iter().filter_map(answer).collect()
-        })
+        let ask =
+            |(node, address)| anyhow::Ok(self.view(node, address, VIEW_TIMEOUT).map(|view| (node, view)));
+        concurrently(places, ask).into_iter().flatten().flatten().collect()
     }
 
     /// Probes one node.
@@ -431,7 +426,7 @@ impl Cluster {
             for slot in self.slots.values() {
                 scope.spawn(|| {
                     // Ends CPU throttling.
-                    drop(slot.active_limit.lock().unwrap_or_else(PoisonError::into_inner).take());
+                    drop(slot.active_limit.locked().take());
                     let process = &slot.process;
                     // A paused node cannot handle SIGTERM. This fails harmlessly if the node is down.
                     let _ = process.signal(Signal::SIGCONT);

@@ -6,13 +6,14 @@
 use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Child, Command, Stdio};
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
 
 use anyhow::Context;
 
 use crate::lab::clocks::{self, Page};
 use crate::lab::sandbox::command::Launch;
+use crate::threads::Lock;
 
 struct SpawnRequest {
     command: Command,
@@ -54,7 +55,7 @@ impl Spawner {
         let name = command.get_program().display().to_string();
         let (reply, child) = mpsc::channel();
         {
-            let requests = self.requests.lock().unwrap_or_else(PoisonError::into_inner);
+            let requests = self.requests.locked();
             let requests = requests.as_ref().context("the cluster is shut down")?;
             let launch = Launch { namespace, non_root, clocks: clocks.as_deref().map(Page::path) };
             let mut command = launch.wrap(command);
@@ -67,8 +68,8 @@ impl Spawner {
 
     /// Ends the thread, which kills its remaining children.
     pub(super) fn end(&self) {
-        self.requests.lock().unwrap_or_else(PoisonError::into_inner).take();
-        if let Some(thread) = self.thread.lock().unwrap_or_else(PoisonError::into_inner).take() {
+        self.requests.locked().take();
+        if let Some(thread) = self.thread.locked().take() {
             let _ = thread.join();
         }
     }

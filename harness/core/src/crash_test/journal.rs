@@ -8,13 +8,15 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
 
 use crate::lab::disk::call::{CallKind, Change, FileCall};
 use crate::lab::disk::image::Image;
+use crate::threads::Lock;
+use crate::units::nanos;
 
 /// A journal ends when it reaches either limit.
 const BYTES_MAX: u64 = 512 << 20;
@@ -81,7 +83,7 @@ impl JournalWriter {
         };
         let event =
             if has_failed { Event::FailedSync(call.clone()) } else { Event::Call(call.clone(), range) };
-        let mut writing = self.lock();
+        let mut writing = self.0.locked();
         let ino =
             if let Change::Write { ino, .. } | Change::Sync { ino } = change { Some(*ino) } else { None };
         if writing.push(event, ino) {
@@ -95,18 +97,18 @@ impl JournalWriter {
     }
 
     pub(super) fn mark(&self, description: &'static str) {
-        self.lock().push(Event::Mark(description), None);
+        self.0.locked().push(Event::Mark(description), None);
     }
 
     /// Returns whether the workload should stop, so that the shutdown still fits.
     pub(super) fn is_half_full(&self) -> bool {
-        let writing = self.lock();
+        let writing = self.0.locked();
         writing.bytes >= BYTES_MAX / 2 || writing.entries.len() >= ENTRIES_MAX / 2 || writing.error.is_some()
     }
 
     /// Ends the journal of the changes to `initial`. Later calls are ignored.
     pub(super) fn finish(&self, initial: Image) -> anyhow::Result<Journal> {
-        let mut writing = self.lock();
+        let mut writing = self.0.locked();
         let (path, now_ns) = (writing.path.clone(), writing.now_ns());
         let end_ns = *writing.end_ns.get_or_insert(now_ns);
         writing.error.take().map_or_else(|| writing.file.flush(), Err).with_context(|| {
@@ -114,10 +116,6 @@ impl JournalWriter {
         })?;
         let entries = std::mem::take(&mut writing.entries);
         Ok(Journal { path, entries, end_ns, checkpoints: BTreeMap::from([(0, initial)]).into() })
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Writing> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -135,7 +133,7 @@ impl Writing {
     }
 
     fn now_ns(&self) -> u64 {
-        u64::try_from(self.origin.elapsed().as_nanos()).expect("584 years fit")
+        nanos(self.origin.elapsed())
     }
 }
 
@@ -178,7 +176,7 @@ impl Journal {
     /// Lets every other sync take effect at the start of its `latency` rather than at the end. A write that
     /// arrives during a sync may or may not be covered by it.
     pub(super) fn advance_syncs(&mut self, latency: Duration) {
-        let latency_ns = u64::try_from(latency.as_nanos()).expect("a latency is short");
+        let latency_ns = nanos(latency);
         let syncs = self.entries.iter_mut().filter(|entry| entry.event.is(CallKind::Sync));
         syncs.step_by(2).for_each(|entry| entry.time_ns = entry.time_ns.saturating_sub(latency_ns));
         self.entries.sort_by_key(|entry| entry.time_ns);

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
@@ -17,6 +17,7 @@ use super::{Kind, Pattern};
 use crate::lab::disk::call::{CallKind, FileCall, FilePath, Side};
 use crate::mask;
 use crate::node_id::NodeId;
+use crate::threads::Lock;
 
 /// A call is never held for longer, in case the fault itself waits for the node.
 const HOLD_TIME_MAX: Duration = Duration::from_secs(4);
@@ -127,7 +128,7 @@ impl Hub {
 
     /// Reports an event that is not a call or a log line.
     pub(crate) fn event(&self, node: NodeId, kind: Kind, text: &str) {
-        let mut state = self.state();
+        let mut state = self.state.locked();
         if kind == Kind::Ack {
             state.nodes.entry(node).or_default().warming_until_ns = 0;
         }
@@ -135,12 +136,12 @@ impl Hub {
     }
 
     pub(crate) fn started(&self, node: NodeId) {
-        self.state().nodes.entry(node).or_default().is_running = true;
+        self.state.locked().nodes.entry(node).or_default().is_running = true;
         self.event(node, Kind::Start, "");
     }
 
     pub(crate) fn exited(&self, node: NodeId) {
-        let mut state = self.state();
+        let mut state = self.state.locked();
         state.journal.add_exit((self.clock)(), node);
         let node_state = state.nodes.entry(node).or_default();
         *node_state =
@@ -148,22 +149,22 @@ impl Hub {
     }
 
     pub(crate) fn set_phase(&self, node: NodeId, phase: Phase) {
-        self.state().nodes.entry(node).or_default().phase = phase;
+        self.state.locked().nodes.entry(node).or_default().phase = phase;
     }
 
     /// Lets a node count as starting until it answers a probe or a write. Many servers listen before they recover.
     pub(crate) fn await_answer(&self, node: NodeId) {
-        self.state().nodes.entry(node).or_default().warming_until_ns = (self.clock)() + WARM_UP_NS;
+        self.state.locked().nodes.entry(node).or_default().warming_until_ns = (self.clock)() + WARM_UP_NS;
     }
 
     pub(crate) fn is_starting(&self, node: NodeId) -> bool {
-        self.state().nodes.get(&node).is_some_and(|node| node.is_starting((self.clock)()))
+        self.state.locked().nodes.get(&node).is_some_and(|node| node.is_starting((self.clock)()))
     }
 
     /// Reports the answer of a leader probe.
     pub(crate) fn probed(&self, node: NodeId, leads: bool) {
         let before = {
-            let mut state = self.state();
+            let mut state = self.state.locked();
             let node_state = state.nodes.entry(node).or_default();
             node_state.warming_until_ns = 0;
             node_state.leads.replace(leads)
@@ -176,7 +177,7 @@ impl Hub {
     pub(crate) fn log(&self, node: NodeId, line: &str) {
         let second = (self.clock)() / 1_000_000_000;
         {
-            let mut state = self.state();
+            let mut state = self.state.locked();
             state.lines = (second, if state.lines.0 == second { state.lines.1 + 1 } else { 1 });
             if state.lines.1 > LINES_PER_SECOND_MAX && state.traps.is_empty() {
                 return;
@@ -184,7 +185,7 @@ impl Hub {
         }
         let template = mask::template(line);
         if !template.is_empty() {
-            self.state().observe((self.clock)(), node, Kind::Log, &[line, &template]);
+            self.state.locked().observe((self.clock)(), node, Kind::Log, &[line, &template]);
         }
     }
 
@@ -197,7 +198,7 @@ impl Hub {
         is_killed: &dyn Fn() -> bool,
     ) -> Release {
         let (kind, from) = (Kind::Call(side, call.kind), call.from.as_ref().unwrap_or(&call.path));
-        let mut state = self.state();
+        let mut state = self.state.locked();
         let texts = [&*call.path.raw, &call.path.masked, &from.raw, &from.masked];
         let fired = state.observe((self.clock)(), node, kind, &texts);
         // Another thread's sync of the same file would do the work of the one that is held.
@@ -226,7 +227,7 @@ impl Hub {
 
     /// Arms a trap, which fires on the first event that `filter` accepts.
     pub(crate) fn arm(self: &Arc<Self>, filter: impl FnMut(&Seen<'_>) -> bool + Send + 'static) -> Trap {
-        let mut state = self.state();
+        let mut state = self.state.locked();
         let id = state.new_id();
         state.traps.insert(id, Armed { filter: Box::new(filter), gathers: false, hits: Vec::new() });
         Trap { hub: Arc::clone(self), id }
@@ -234,7 +235,7 @@ impl Hub {
 
     /// Returns the call at which a node is held.
     pub(crate) fn held(&self, node: NodeId) -> Option<(Side, CallKind)> {
-        self.state().holds.values().find_map(|hold| match hold.kind {
+        self.state.locked().holds.values().find_map(|hold| match hold.kind {
             Kind::Call(side, call) if hold.node == node && hold.release.is_none() => Some((side, call)),
             _ => None,
         })
@@ -247,28 +248,29 @@ impl Hub {
 
     /// Returns whether the start of a node should return at once, because a fault is due during a start.
     pub(crate) fn interrupts_start(&self, node: NodeId) -> bool {
-        let is_starting = self.state().nodes.get(&node).is_some_and(|node| node.phase == Phase::Starting);
+        let is_starting =
+            self.state.locked().nodes.get(&node).is_some_and(|node| node.phase == Phase::Starting);
         is_starting && self.is_start_struck()
     }
 
     /// Returns whether a trap has fired on a node that is starting.
     pub(crate) fn is_start_struck(&self) -> bool {
-        self.state().traps.values().flat_map(|trap| &trap.hits).any(|hit| hit.is_starting)
+        self.state.locked().traps.values().flat_map(|trap| &trap.hits).any(|hit| hit.is_starting)
     }
 
     /// Names the situation to which later events are attributed.
     pub(crate) fn set_situation(&self, situation: &str) {
-        situation.clone_into(&mut self.state().situation);
+        situation.clone_into(&mut self.state.locked().situation);
     }
 
     pub(crate) fn remember(&self, earlier: Memory) {
-        self.state().earlier = earlier;
+        self.state.locked().earlier = earlier;
     }
 
     /// Returns the memory of this run together with that of earlier ones.
     pub(crate) fn memory(&self) -> Memory {
         let (mut node_state, own) = {
-            let state = self.state();
+            let state = self.state.locked();
             (state.earlier.clone(), state.own.clone())
         };
         node_state.add(&own);
@@ -277,7 +279,7 @@ impl Hub {
 
     /// Reads or changes the memory of this run.
     pub(crate) fn with_own<T>(&self, work: impl FnOnce(&mut Memory) -> T) -> T {
-        work(&mut self.state().own)
+        work(&mut self.state.locked().own)
     }
 
     /// Counts a fault that hit a class.
@@ -287,15 +289,15 @@ impl Hub {
 
     /// Returns the number of classes and pairs of calls that were new when they were seen.
     pub(crate) fn novelty(&self) -> u64 {
-        self.state().novelty
+        self.state.locked().novelty
     }
 
     pub(crate) fn take_journal(&self) -> Vec<u8> {
-        std::mem::take(&mut self.state().journal.bytes)
+        std::mem::take(&mut self.state.locked().journal.bytes)
     }
 
     fn release_where(&self, selected: impl Fn(&Hold) -> bool, release: Release) -> bool {
-        let mut state = self.state();
+        let mut state = self.state.locked();
         let holds = state.holds.values_mut().filter(|hold| hold.release.is_none() && selected(hold));
         let count = holds.fold(0, |count, hold| {
             hold.release = Some(release);
@@ -303,10 +305,6 @@ impl Hub {
         });
         self.released.notify_all();
         count > 0
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
@@ -378,12 +376,12 @@ impl Hit {
 impl Trap {
     /// Returns the events that fired it, in order.
     pub(crate) fn hits(&self) -> Vec<Hit> {
-        self.hub.state().traps[&self.id].hits.clone()
+        self.hub.state.locked().traps[&self.id].hits.clone()
     }
 
     /// Lets the other nodes run into the same class of event, and holds their calls too.
     pub(crate) fn gather(&self, pattern: Pattern) {
-        let mut state = self.hub.state();
+        let mut state = self.hub.state.locked();
         let trap = state.traps.get_mut(&self.id).expect("a trap is armed until it is dropped");
         trap.filter = Box::new(move |seen| seen.kind == pattern.kind && seen.texts[1] == pattern.text);
         trap.gathers = true;
@@ -392,7 +390,7 @@ impl Trap {
 
 impl Drop for Trap {
     fn drop(&mut self) {
-        self.hub.state().traps.remove(&self.id);
+        self.hub.state.locked().traps.remove(&self.id);
         self.hub.release_where(|hold| hold.trap == self.id, Release::Proceed);
     }
 }

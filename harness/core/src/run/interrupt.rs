@@ -1,7 +1,7 @@
 //! SIGINT and SIGTERM: the first asks the run to end early, the second ends it at once.
 
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -10,6 +10,7 @@ use signal_hook::iterator::Signals;
 use super::progress::say;
 use crate::exit::Cause;
 use crate::latch::Latch;
+use crate::threads::Lock;
 
 /// Signals closer together than this count as one, since a terminal and a parent may both forward a Ctrl-C.
 const SAME_SIGNAL: Duration = Duration::from_millis(300);
@@ -36,16 +37,16 @@ impl Interrupt {
     /// Like [`watch`](Self::watch). The first caller in a process decides which `notice` a signal prints.
     pub(crate) fn watch_with_notice(stop: Arc<Latch>, notice: &'static str) -> std::io::Result<Interrupt> {
         static WATCH: Mutex<Option<Interrupt>> = Mutex::new(None);
-        let mut installed = WATCH.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut installed = WATCH.locked();
         if installed.is_none() {
             let interrupt = Interrupt::default();
             interrupt.listen(notice)?;
             *installed = Some(interrupt);
         }
         let interrupt = installed.clone().expect("initialized above");
-        *interrupt.stop() = stop;
+        *interrupt.stop.locked() = stop;
         if interrupt.is_requested() {
-            interrupt.stop().set();
+            interrupt.stop.locked().set();
         }
         Ok(interrupt)
     }
@@ -60,7 +61,7 @@ impl Interrupt {
                     None => {
                         first = Some(Instant::now());
                         watch.is_requested.store(true, Ordering::SeqCst);
-                        watch.stop().set();
+                        watch.stop.locked().set();
                         say(notice);
                     }
                     Some(first) if first.elapsed() < SAME_SIGNAL => {}
@@ -70,10 +71,6 @@ impl Interrupt {
             }
         })?;
         Ok(())
-    }
-
-    fn stop(&self) -> MutexGuard<'_, Arc<Latch>> {
-        self.stop.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
     /// Returns whether the user has interrupted the run.

@@ -23,7 +23,7 @@ pub(crate) mod transport;
 pub use crate::compat::run::*;
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use anyhow::Context;
 use ordeal_history::Budget;
@@ -34,6 +34,7 @@ use crate::latch::Latch;
 use crate::plan::{FaultKind, LeftOut, Options, PLAN_VERSION, Plan, PlannedFault, Settings, draw};
 use crate::spec::{Checks, Target, TestSpec};
 use crate::system::System;
+use crate::threads::Lock;
 use crate::verdict::RunFacts;
 use crate::verdict::weak::Expected;
 use crate::workload::registry::{self, Entry};
@@ -165,7 +166,7 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
         is_time_auto: options.auto_time,
         is_required: options.require_coverage == Some(true),
     };
-    let summary = run.session.conclude(facts, Some((run.coverage().clone(), expected)), budget)?;
+    let summary = run.session.conclude(facts, Some((run.coverage.locked().clone(), expected)), budget)?;
     screen.clear();
     Ok(summary)
 }
@@ -183,12 +184,4 @@ fn check_changes(settings: &Settings, system: &dyn System) -> anyhow::Result<()>
     }
 }
 
-impl Run<'_> {
-    fn waiting_for(&self) -> MutexGuard<'_, Option<String>> {
-        self.waiting_for.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn coverage(&self) -> MutexGuard<'_, Coverage> {
-        self.coverage.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-}
+impl Run<'_> {}

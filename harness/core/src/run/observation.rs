@@ -12,6 +12,7 @@ use crate::lab::net::kernel::connections::{ConnectionWatch, Transition};
 use crate::observe::memory::{Class, Memories, Memory};
 use crate::observe::{Hit, Kind, Pattern};
 use crate::plan::FaultKind;
+use crate::threads::Lock;
 
 impl Run<'_> {
     /// Runs `drive`, and afterwards stores the events whatever it returned.
@@ -59,7 +60,7 @@ impl Run<'_> {
 
     fn cover(&self, cluster: &Cluster, own: &Memory) -> anyhow::Result<()> {
         let (events, plan) = (self.session.dir.read_events()?, &self.session.plan);
-        let mut coverage = self.coverage();
+        let mut coverage = self.coverage.locked();
         for (name, class) in own.events.iter().chain(&own.templates) {
             for pattern in Pattern::of_class(name) {
                 let list = match pattern.kind {

@@ -1,7 +1,7 @@
 //! Drives a session from a plan: workload and faults, then healing, recovery and final reads.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use ordeal_history::Recorder;
@@ -17,6 +17,8 @@ use crate::latch::Latch;
 use crate::node_id::NodeId;
 use crate::plan::seconds;
 use crate::system::NodeView;
+use crate::threads::Lock;
+use crate::units::millis;
 use crate::verdict::RunStats;
 use crate::workload::registry::Entry;
 use crate::workload::{Clients, Load, Part};
@@ -41,9 +43,9 @@ impl Run<'_> {
         let nodes = self.spec.adapter.nodes(self.spec.settings())?;
         let result = self.session.with_cluster(nodes, lab, |cluster| {
             let result = self.observed(cluster, || self.drive(cluster, stats));
-            self.coverage().snapshots_installed =
+            self.coverage.locked().snapshots_installed =
                 super::monitor::snapshots_installed(cluster, &cluster.all_nodes());
-            self.coverage().lost_nodes = cluster.lost().iter().map(ToString::to_string).collect();
+            self.coverage.locked().lost_nodes = cluster.lost().iter().map(ToString::to_string).collect();
             self.monitor
                 .violations()
                 .into_iter()
@@ -96,7 +98,7 @@ impl Run<'_> {
             result = self.clients_and_faults(cluster, stats);
         }
         // A server may not shut down while the probes are connected.
-        *self.recovery.lock().unwrap_or_else(PoisonError::into_inner) = Default::default();
+        *self.recovery.locked() = Default::default();
         result
     }
 
@@ -160,7 +162,7 @@ impl Run<'_> {
             check.require(true);
         }
         let [reads, writes] = clients.service.longest_outages().map(|time| time.map(millis));
-        let mut coverage = self.coverage();
+        let mut coverage = self.coverage.locked();
         (coverage.read_outage_ms, coverage.write_outage_ms) = (reads, writes);
         Ok(pending)
     }
@@ -302,18 +304,14 @@ impl Run<'_> {
         let (elapsed, time) = (seconds(millis(elapsed) / 100 * 100), seconds(millis(self.time())));
         let position = match self.spec.options.auto_time {
             true => {
-                let (done, all) = (self.coverage().episodes.len(), self.session.plan.faults.len());
+                let (done, all) = (self.coverage.locked().episodes.len(), self.session.plan.faults.len());
                 format!("{elapsed}, episode {} of {all}", all.min(done + 1))
             }
             false => format!("{elapsed} of {time}"),
         };
         let counts = || format!("{ok} operations completed, {failed} failed, {unknown} unknown");
-        format!("{position}: {}", self.waiting_for().clone().unwrap_or_else(counts))
+        format!("{position}: {}", self.waiting_for.locked().clone().unwrap_or_else(counts))
     }
-}
-
-pub(super) fn millis(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Episodes keep the cluster serving most of the time, so under 2% of completions means that it never worked.

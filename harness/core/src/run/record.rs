@@ -5,6 +5,7 @@ use std::time::Duration;
 use super::Run;
 use crate::artifacts::{Event, StoreError};
 use crate::plan::{Fault, PlannedFault, Script, TIME_MS_MIN, has_episodes};
+use crate::threads::Lock;
 
 impl Run<'_> {
     pub(super) fn write_planned(&self) -> Result<(), StoreError> {
@@ -15,7 +16,7 @@ impl Run<'_> {
     pub(super) fn write_executed(&self) -> Result<(), StoreError> {
         let (events, planned) = (self.session.dir.read_events()?, &self.session.plan.faults);
         let mut faults: Vec<PlannedFault> = if has_episodes(planned) {
-            let spans = &self.coverage().episodes;
+            let spans = &self.coverage.locked().episodes;
             let timed = spans.iter().map(|span| PlannedFault {
                 at_ms: planned[0].at_ms + (span.from_ns - spans[0].from_ns) / 1_000_000,
                 for_ms: (span.until_ns - span.from_ns).div_ceil(1_000_000),
@@ -59,7 +60,7 @@ impl Run<'_> {
         if let Some(time_ms) = time_ms {
             (overrides.time, options.auto_time) = (Some(Duration::from_millis(time_ms)), false);
         }
-        options.failover = options.failover.or(self.coverage().failover_ms.map(Duration::from_millis));
+        options.failover = options.failover.or(self.coverage.locked().failover_ms.map(Duration::from_millis));
         self.session.dir.write_schedule_with(&Script { asked: overrides, faults }, &options, comment)
     }
 }

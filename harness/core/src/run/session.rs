@@ -4,7 +4,7 @@
 //! Once a session exists, errors become findings. Whatever was recorded is always checked.
 
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
@@ -22,6 +22,8 @@ use crate::node_id::NodeId;
 use crate::plan::{FaultKind, Plan};
 use crate::report;
 use crate::system::System;
+use crate::threads::Lock;
+use crate::units::nanos;
 use crate::verdict::weak::{Expected, few_episodes_hint, weaknesses};
 use crate::verdict::{RunFacts, conclude, histories};
 use crate::workload::registry::Entry;
@@ -105,7 +107,7 @@ impl<'a> Session<'a> {
             disks: self.plan.disks(),
             clocks: settings.faults.contains(&FaultKind::Clocks),
         };
-        let (system, clock) = (Arc::clone(&self.system), Arc::new(move || elapsed_ns(origin)));
+        let (system, clock) = (Arc::clone(&self.system), Arc::new(move || nanos(origin.elapsed())));
         let cluster = Cluster::start_unless(config, lab, system, clock, &|| self.interrupt.is_requested())?;
         self.report_error(drive(&cluster));
         self.report_error(self.check_clients());
@@ -131,7 +133,7 @@ impl<'a> Session<'a> {
         let synced = self.recorder.sync().map_err(Into::into);
         facts.broke_off = synced.is_err();
         self.report_error(synced);
-        facts.causes.splice(..0, self.findings().clone());
+        facts.causes.splice(..0, self.findings.locked().clone());
         facts.system = self.system.name();
         // The diagnosis names the episodes. An error shows when the complete coverage is written.
         coverage.iter().for_each(|(coverage, _)| _ = self.dir.write_coverage(coverage));
@@ -176,7 +178,7 @@ impl<'a> Session<'a> {
     }
 
     pub fn now_ns(&self) -> u64 {
-        elapsed_ns(self.origin)
+        nanos(self.origin.elapsed())
     }
 
     pub fn phase(&self, phase: &str) -> anyhow::Result<()> {
@@ -185,7 +187,7 @@ impl<'a> Session<'a> {
 
     /// Records and prints a reason why the run fails, unless it is already known.
     pub fn report(&self, cause: Cause, description: impl Into<String>) {
-        let (finding, mut findings) = ((cause, description.into()), self.findings());
+        let (finding, mut findings) = ((cause, description.into()), self.findings.locked());
         if !findings.contains(&finding) {
             self.screen.say(&finding.1);
             findings.push(finding);
@@ -202,7 +204,7 @@ impl<'a> Session<'a> {
     /// Records crashes that are not yet known, and returns whether there were any. Each is an event, but crashes that
     /// differ only in nodes and numbers are one finding.
     pub(crate) fn report_crashes(&self, cluster: &Cluster) -> bool {
-        let mut reported = self.reported_crashes.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut reported = self.reported_crashes.locked();
         let new = || {
             let mut crashes = cluster.crashes();
             crashes.retain(|crash| reported.iter().all(|old| (old.node, old.at) != (crash.node, crash.at)));
@@ -223,27 +225,23 @@ impl<'a> Session<'a> {
             reported.push(crash.clone());
             if !crash.is_corruption() {
                 let Crash { node, at, cause, last_lines, .. } = crash.clone();
-                let at_ns = self.now_ns().saturating_sub(elapsed_ns(at));
+                let at_ns = self.now_ns().saturating_sub(nanos(at.elapsed()));
                 let event = Event::Crashed { at_ns, node, how: cause, last_words: last_lines };
                 self.report_error(self.events.write(&event).map_err(Into::into));
             }
         }
         // A fatal signal is the most serious failure of a cluster.
         let fatal = Vec::from_iter(reported.iter().filter(|it| it.signal.is_some()).map(Crash::describe));
-        self.findings().sort_by_key(|(_, description)| !fatal.contains(description));
+        self.findings.locked().sort_by_key(|(_, description)| !fatal.contains(description));
         !crashes.is_empty()
     }
 
     pub(crate) fn has_finding(&self, cause: Cause) -> bool {
-        self.findings().iter().any(|(other, _)| *other == cause)
+        self.findings.locked().iter().any(|(other, _)| *other == cause)
     }
 
     pub(crate) fn has_findings(&self) -> bool {
-        !self.findings().is_empty()
-    }
-
-    fn findings(&self) -> MutexGuard<'_, Vec<(Cause, String)>> {
-        self.findings.lock().unwrap_or_else(PoisonError::into_inner)
+        !self.findings.locked().is_empty()
     }
 }
 
@@ -260,8 +258,4 @@ fn symptom(crash: &Crash) -> (Option<&str>, Vec<String>) {
     let code = crash.cause.strip_prefix("exit code ");
     let description = Crash { node: NodeId(1), was_starting: false, ..crash.clone() }.describe();
     (code, description.lines().map(|line| mask::template_within(line, usize::MAX)).collect())
-}
-
-fn elapsed_ns(origin: Instant) -> u64 {
-    u64::try_from(origin.elapsed().as_nanos()).expect("584 years fit")
 }

@@ -21,6 +21,7 @@ use crate::plan::{
 };
 use crate::run::nemesis::{check_triggers, episodes, make_tolerated};
 use crate::run::progress::say;
+use crate::units::millis;
 
 /// A test as it was asked for.
 pub struct Request {
@@ -208,7 +209,7 @@ pub fn check_measurable(requirements: &[Requirement], faults: &[FaultKind]) -> a
 /// Drops the faults that start after `--time`, and shortens those that end after it.
 fn truncated(mut faults: Vec<PlannedFault>, time: Option<Duration>) -> Vec<PlannedFault> {
     let Some(time) = time else { return faults };
-    let (time_ms, all) = (u64::try_from(time.as_millis()).unwrap_or(u64::MAX), faults.len());
+    let (time_ms, all) = (millis(time), faults.len());
     faults.retain(|planned| planned.at_ms < time_ms);
     for planned in &mut faults {
         planned.for_ms = planned.for_ms.min(time_ms - planned.at_ms);

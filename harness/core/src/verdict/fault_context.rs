@@ -6,6 +6,7 @@ use std::cmp::Reverse;
 use ordeal_history::Operation;
 use ordeal_history::display::{call_name, counted, moment};
 
+use super::metrics::end_ns;
 use crate::artifacts::FaultSpan;
 use crate::plan::FaultKind;
 
@@ -102,11 +103,6 @@ fn title(span: &FaultSpan) -> String {
 fn name(operation: &Operation) -> String {
     let noun = if operation.key.is_empty() { "operation" } else { call_name(&operation.call) };
     format!("{noun} {}", operation.id)
-}
-
-/// Returns when the client stopped waiting, with or without an answer.
-fn end_ns(operation: &Operation) -> u64 {
-    operation.returned.as_ref().map_or(operation.invoked_ns, |(ns, _)| *ns)
 }
 
 #[cfg(test)]

@@ -5,13 +5,14 @@
 //! The retries and the checker both compare each node's last answer, even if it came by a redirection.
 
 use std::collections::{BTreeMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use super::Stopped;
-use super::workers::{Worker, join};
+use super::workers::Worker;
 use crate::node_id::NodeId;
 use crate::op::{Completion, Op, Value};
+use crate::threads::{Lock, concurrently};
 
 /// The pause after a failed read. An election takes a few such pauses.
 const RETRY_PAUSE: Duration = Duration::from_millis(50);
@@ -76,7 +77,7 @@ impl Stopped for Vec<Worker> {
         }
         let answered = read(&mut self, &reads, &unread, CLUSTER_SILENCE_MAX, give_up)?;
         let since = Instant::now();
-        each(self.iter_mut(), |worker| {
+        concurrently(self.iter_mut(), |worker| {
             while let Some((op, pause)) = worker.part.final_op(worker.number)?
                 && since.elapsed() < DEPENDENT_TIME_MAX
                 && !give_up()
@@ -86,7 +87,7 @@ impl Stopped for Vec<Worker> {
                     std::thread::sleep(RETRY_PAUSE);
                 }
             }
-            Ok(())
+            anyhow::Ok(())
         })?;
         Ok(unread.len() - answered.len())
     }
@@ -98,8 +99,8 @@ fn read_replicas(
     pending: &[usize],
     give_up: GiveUp<'_>,
 ) -> anyhow::Result<BTreeMap<NodeId, Answers>> {
-    let answers = each(replicas.iter_mut(), |(node, workers)| {
-        Ok((*node, read(workers, reads, pending, NODE_SILENCE_MAX, give_up)?))
+    let answers = concurrently(replicas.iter_mut(), |(node, workers)| {
+        anyhow::Ok((*node, read(workers, reads, pending, NODE_SILENCE_MAX, give_up)?))
     });
     Ok(answers?.into_iter().collect())
 }
@@ -114,24 +115,24 @@ fn read(
 ) -> anyhow::Result<Answers> {
     let queue = Mutex::new(VecDeque::from_iter(pending.iter().copied()));
     let (answers, progress) = (Mutex::new(Answers::new()), Mutex::new(Instant::now()));
-    each(workers.iter_mut(), |worker| {
+    concurrently(workers.iter_mut(), |worker| {
         let mut failures = 0;
-        while !give_up() && lock(&progress).elapsed() < silence_max {
-            let Some(at) = lock(&queue).pop_front() else { break };
+        while !give_up() && progress.locked().elapsed() < silence_max {
+            let Some(at) = queue.locked().pop_front() else { break };
             if let Some(answer) = comparable(&worker.invoke_once(&reads[at])?) {
-                lock(&answers).insert(at, answer);
-                (*lock(&progress), failures) = (Instant::now(), 0);
+                answers.locked().insert(at, answer);
+                (*progress.locked(), failures) = (Instant::now(), 0);
                 continue;
             }
             // Retried last, so that an unreadable key does not block the others. A node with only some of the
             // shards refuses many reads, so the pause grows.
-            lock(&queue).push_back(at);
+            queue.locked().push_back(at);
             failures += 1;
             std::thread::sleep((RETRY_PAUSE * failures * failures / 16).min(4 * RETRY_PAUSE));
         }
-        Ok(())
+        anyhow::Ok(())
     })?;
-    Ok(answers.into_inner().unwrap_or_else(PoisonError::into_inner))
+    Ok(std::mem::take(&mut answers.locked()))
 }
 
 /// Ignores versions, and the order of a list, which may be a set.
@@ -146,19 +147,4 @@ fn comparable(completion: &Completion) -> Option<String> {
         Completion::Ok(value) => Some(value.to_string()),
         Completion::Failed(_) | Completion::Unknown(_) => None,
     }
-}
-
-/// Runs `work` on a thread for each item.
-fn each<I: Send, T: Send>(
-    items: impl Iterator<Item = I>,
-    work: impl Fn(I) -> anyhow::Result<T> + Sync,
-) -> anyhow::Result<Vec<T>> {
-    std::thread::scope(|scope| {
-        let threads = Vec::from_iter(items.map(|item| scope.spawn(|| work(item))));
-        join(threads.into_iter().map(std::thread::ScopedJoinHandle::join))
-    })
-}
-
-fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
-    mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }

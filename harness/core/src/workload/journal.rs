@@ -1,12 +1,13 @@
 //! Records operations: key-value calls in Ordeal's own format, and all others as Jepsen's JSON lines.
 
 use std::fmt::Write;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use ordeal_history::{ClientId, OpId, Recorder};
 use serde_json::json;
 
 use crate::op::{Completion, Op};
+use crate::threads::Lock;
 
 /// The history of one workload.
 pub(crate) struct Journal {
@@ -90,7 +91,7 @@ impl Journal {
         if let Some(node) = sender.node {
             write!(line, r#""node":"{node}","#)?;
         }
-        let _guard = self.ordering_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.ordering_lock.locked();
         write!(line, r#""time":{}}}"#, self.recorder.now_ns())?;
         Ok(self.recorder.append(line)?)
     }

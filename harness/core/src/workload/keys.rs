@@ -5,7 +5,7 @@
 //! strategy) a slot belongs to at most four workers and every key is short-lived.
 
 use std::collections::VecDeque;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use ordeal_history::{Call, Outcome, Value};
 use rand::RngExt;
@@ -14,6 +14,7 @@ use rand_pcg::Pcg64Mcg;
 use super::key_workload::Accounts;
 use super::{bank, calls, list_append};
 use crate::plan::{CLIENTS_PER_KEY_MAX, WorkloadKind};
+use crate::threads::Lock;
 
 pub use super::key_workload::{Draw, KeyState, KeyWorkload, Lifetime, OPS_PER_KEY_MAX, UNKNOWN_PER_KEY_MAX};
 
@@ -92,7 +93,7 @@ impl KeyPool {
 
     /// Draws a key for a worker and counts the operation.
     pub fn draw(&self, worker: u32, rng: &mut Pcg64Mcg) -> Drawn {
-        let mut slots = self.lock();
+        let mut slots = self.slots.locked();
         let count = u32::try_from(slots.live.len()).expect("bounded by the settings");
         let start = rng.random_range(0..count);
         let slot = match self.workers {
@@ -147,12 +148,17 @@ impl KeyPool {
     }
 
     pub(super) fn final_reads(&self) -> VecDeque<(Arc<str>, Call)> {
-        self.lock().all.iter().map(|(key, slot)| (Arc::clone(key), self.kind.in_slot(*slot).read())).collect()
+        self.slots
+            .locked()
+            .all
+            .iter()
+            .map(|(key, slot)| (Arc::clone(key), self.kind.in_slot(*slot).read()))
+            .collect()
     }
 
     /// Does nothing if the key has been replaced since it was drawn.
     fn update(&self, drawn: &Drawn, change: impl FnOnce(&mut Live)) {
-        let mut slots = self.lock();
+        let mut slots = self.slots.locked();
         if let Some(live) = slots.live.get_mut(drawn.slot).filter(|live| live.name == drawn.key) {
             change(live);
             self.replace_if_expired(&mut slots, drawn.slot);
@@ -167,10 +173,6 @@ impl KeyPool {
         {
             slots.live[slot] = slots.new_key(self.kind, slot);
         }
-    }
-
-    fn lock(&self) -> MutexGuard<'_, Slots> {
-        self.slots.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
 use super::Part;
@@ -16,6 +16,7 @@ use crate::observe::{Hub, Kind};
 use crate::op::{Completion, Op};
 use crate::rng::{Stream, derive};
 use crate::system::ClientSetup;
+use crate::threads::Lock;
 
 /// How far clients may fall behind their rate and still catch up. More would turn every outage into a flood.
 const CATCH_UP_MAX: Duration = Duration::from_secs(1);
@@ -242,7 +243,7 @@ impl Observers {
     }
 
     fn throttle(&self) -> Option<MutexGuard<'_, Throttle>> {
-        self.throttle.as_ref().map(|throttle| throttle.lock().unwrap_or_else(PoisonError::into_inner))
+        self.throttle.as_ref().map(|throttle| throttle.locked())
     }
 }
 

@@ -4,13 +4,14 @@
 //! using another, so requests keep arriving throughout an outage and a worker is left for a burst. Other
 //! pools keep half of their workers in reserve while nothing succeeds.
 
-use std::sync::{Condvar, Mutex, MutexGuard, PoisonError};
+use std::sync::{Condvar, Mutex, PoisonError};
 use std::time::{Duration, Instant};
 
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
 use crate::op::Completion;
+use crate::threads::Lock;
 
 /// Minimum gap after a refusal, so that refusals do not fill the history.
 const REFUSAL_BACKOFF: Duration = Duration::from_millis(25);
@@ -75,8 +76,8 @@ impl Pacer {
 
     /// Waits until the caller should send a request. Returns `false` once the pacer is stopped.
     pub(super) fn acquire(&self, rng: &mut Pcg64Mcg) -> bool {
-        let _line = self.line.lock().unwrap_or_else(PoisonError::into_inner);
-        let mut state = self.state();
+        let _line = self.line.locked();
+        let mut state = self.state.locked();
         while !state.stopped {
             let now = Instant::now();
             let gap = self.spacing(state.in_flight, state.sent_since_success).max(state.gap_min);
@@ -100,7 +101,7 @@ impl Pacer {
 
     /// Ends a request.
     pub(super) fn release(&self, completion: Option<&Completion>) {
-        let mut state = self.state();
+        let mut state = self.state.locked();
         if state.last_sent + self.spacing(state.in_flight, state.sent_since_success) > state.due {
             self.changed.notify_one();
         }
@@ -114,42 +115,42 @@ impl Pacer {
 
     /// Makes the gaps between requests this many times as long as the requested rate has them.
     pub(super) fn slow_down(&self, factor: f64) {
-        self.state().slowdown = factor;
+        self.state.locked().slowdown = factor;
     }
 
     pub(super) fn set_gap_min(&self, gap: Duration) {
-        self.state().gap_min = gap;
+        self.state.locked().gap_min = gap;
         self.changed.notify_one();
     }
 
     /// Schedules the next request for `time` from now.
     pub(super) fn defer(&self, time: Duration) {
-        self.state().due = Instant::now() + time;
+        self.state.locked().due = Instant::now() + time;
         self.changed.notify_one();
     }
 
     /// Lets idle workers send at once.
     pub(super) fn burst(&self) {
-        self.state().burst = BURST;
+        self.state.locked().burst = BURST;
         self.changed.notify_one();
     }
 
     /// Takes the requests of a burst, for clients that do not wait in [`Pacer::acquire`].
     pub(super) fn take_burst(&self) -> u32 {
-        std::mem::take(&mut self.state().burst)
+        std::mem::take(&mut self.state.locked().burst)
     }
 
     /// Whether the next request has been deferred beyond `now`.
     pub(super) fn is_deferred(&self, now: Instant) -> bool {
-        self.state().due > now
+        self.state.locked().due > now
     }
 
     pub(super) fn is_stopped(&self) -> bool {
-        self.state().stopped
+        self.state.locked().stopped
     }
 
     pub(super) fn stop(&self) {
-        self.state().stopped = true;
+        self.state.locked().stopped = true;
         self.changed.notify_one();
     }
 
@@ -165,10 +166,6 @@ impl Pacer {
             }
             Rationing::Reserve { .. } | Rationing::None => Duration::ZERO,
         }
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

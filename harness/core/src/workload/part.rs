@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -15,6 +15,7 @@ use super::{Context, Generator, Members, Setup};
 use crate::op::{Client, Completion, DEPTH_MAX, Op, is_storable};
 use crate::plan::{Options, Settings};
 use crate::system::{ClientSetup, RoundRobin, Routing, System};
+use crate::threads::Lock;
 
 /// The clients of a workload that runs beside another, and the divisor of the run's rate that they get.
 const COMPANION_CLIENTS: u32 = 3;
@@ -86,7 +87,7 @@ impl Part {
 
     pub(super) fn next(&self, mut context: Context<'_>) -> anyhow::Result<Op> {
         context.count = self.drawn.fetch_add(1, Ordering::Relaxed);
-        let op = self.generator().next(&mut context)?;
+        let op = self.generator.locked().next(&mut context)?;
         self.adopt(op)
     }
 
@@ -96,15 +97,15 @@ impl Part {
         op: &Op,
         completion: &Completion,
     ) -> anyhow::Result<Option<Op>> {
-        self.generator().complete(client, op, completion).map(|op| self.adopt(op)).transpose()
+        self.generator.locked().complete(client, op, completion).map(|op| self.adopt(op)).transpose()
     }
 
     pub(super) fn final_reads(&self) -> anyhow::Result<Vec<Op>> {
-        self.generator().final_reads()?.into_iter().map(|op| self.adopt(op)).collect()
+        self.generator.locked().final_reads()?.into_iter().map(|op| self.adopt(op)).collect()
     }
 
     pub(super) fn final_op(&self, client: usize) -> anyhow::Result<Option<(Op, Duration)>> {
-        self.generator().final_op(client).map(|(op, pause)| Ok((self.adopt(op)?, pause))).transpose()
+        self.generator.locked().final_op(client).map(|(op, pause)| Ok((self.adopt(op)?, pause))).transpose()
     }
 
     /// Creates the workload's own client if it has one, and else the system's.
@@ -131,9 +132,5 @@ impl Part {
             op.origin = Some((Arc::clone(&self.name), self.entry.builtin().and_then(|it| it.emulation)));
         }
         Ok(op)
-    }
-
-    fn generator(&self) -> MutexGuard<'_, Box<dyn Generator>> {
-        self.generator.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }

@@ -14,6 +14,7 @@ use crate::op::{Completion, Op, Value};
 use crate::plan::{Options, Settings};
 use crate::rng::{Stream, generator};
 use crate::system::System;
+use crate::units::millis;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The operations that are drawn to find writes for recovered servers, and the most writes that are kept.
@@ -85,7 +86,7 @@ impl Driver {
         process: u64,
         timeout: Duration,
     ) -> anyhow::Result<RecoveryClient> {
-        let timeout_ms = u64::try_from(timeout.as_millis()).unwrap_or(u64::MAX);
+        let timeout_ms = millis(timeout);
         let settings =
             Settings { op_timeout_ms: self.settings.op_timeout_ms.min(timeout_ms), ..self.settings.clone() };
         let setup =

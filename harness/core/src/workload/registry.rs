@@ -1,6 +1,6 @@
 //! The workloads by name: the built-in ones, and those that a system file or a Rust test adds.
 
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use anyhow::{Context, bail, ensure};
 use clap::ValueEnum;
@@ -10,6 +10,7 @@ use super::process::ProcessWorkload;
 use super::{Workload, key_value, maelstrom};
 use crate::plan::WorkloadKind;
 use crate::system::{Capabilities, ExternalSystem, Feature, printable};
+use crate::threads::Lock;
 
 pub use super::builtin::{Builtin, ConsistencyOptions};
 
@@ -88,7 +89,7 @@ pub fn of_maelstrom() -> &'static [Builtin] {
 
 /// Finds a workload. A bank is made of guarded transactions if the system has them, and else of transfers.
 pub fn find(name: &str, system: &Capabilities) -> anyhow::Result<Entry> {
-    let registered = REGISTERED.lock().unwrap_or_else(PoisonError::into_inner);
+    let registered = REGISTERED.locked();
     if let Some(workload) = registered.iter().rfind(|workload| workload.name() == name) {
         return Ok(Entry::Custom(Arc::clone(workload)));
     }
@@ -112,7 +113,7 @@ pub fn register(workload: Arc<dyn Workload>) -> anyhow::Result<()> {
         WorkloadKind::from_str(name, false).is_err(),
         "`{name}` is the name of a built-in workload\nhint: choose another"
     );
-    REGISTERED.lock().unwrap_or_else(PoisonError::into_inner).push(workload);
+    REGISTERED.locked().push(workload);
     Ok(())
 }
 

@@ -1,10 +1,11 @@
 //! The service that the clients get: which nodes answer them, and how long reads and writes go unanswered.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use crate::node_id::NodeId;
+use crate::threads::Lock;
 
 /// The operations that tell whether a node serves.
 const SAMPLE: u32 = 12;
@@ -35,7 +36,7 @@ struct Outage {
 impl Service {
     /// Starts counting anew, and calls the clients that have left these nodes back.
     pub(crate) fn watch(&self, nodes: &[NodeId]) {
-        let mut state = self.state();
+        let mut state = self.0.locked();
         (state.watched, state.counts) = (nodes.iter().copied().collect(), BTreeMap::new());
     }
 
@@ -53,39 +54,36 @@ impl Service {
 
     /// Returns the longest times for which no read and no write succeeded, if any was sent.
     pub(crate) fn longest_outages(&self) -> [Option<Duration>; 2] {
-        self.state().outages.each_ref().map(|it| it.longest.max(it.since.map(|since| since.elapsed())))
+        self.0.locked().outages.each_ref().map(|it| it.longest.max(it.since.map(|since| since.elapsed())))
     }
 
     /// Forgets the outages so far, such as the wait for a client's process.
     pub(crate) fn reset_outages(&self) {
-        self.state().outages = Default::default();
+        self.0.locked().outages = Default::default();
     }
 
     pub(super) fn is_watched(&self, node: NodeId) -> bool {
-        self.state().watched.contains(&node)
+        self.0.locked().watched.contains(&node)
     }
 
     pub(super) fn note_sent(&self, is_write: bool) {
-        self.state().outages[usize::from(is_write)].since.get_or_insert_with(Instant::now);
+        self.0.locked().outages[usize::from(is_write)].since.get_or_insert_with(Instant::now);
     }
 
     pub(super) fn note_success(&self, is_write: bool) {
-        let outage = &mut self.state().outages[usize::from(is_write)];
+        let outage = &mut self.0.locked().outages[usize::from(is_write)];
         outage.longest = outage.longest.max(outage.since.take().map(|since| since.elapsed()));
     }
 
     /// Counts an operation that was sent to `node`.
     pub(super) fn note_outcome(&self, node: NodeId, is_write: bool, is_ok: bool) {
-        let mut state = self.state();
+        let mut state = self.0.locked();
         let (ok, all) = state.counts.entry((node, is_write)).or_default();
         (*ok, *all) = (*ok + u32::from(is_ok), *all + 1);
     }
 
     fn counts(&self, node: NodeId) -> [(u32, u32); 2] {
-        [false, true].map(|is_write| self.state().counts.get(&(node, is_write)).copied().unwrap_or_default())
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
+        [false, true]
+            .map(|is_write| self.0.locked().counts.get(&(node, is_write)).copied().unwrap_or_default())
     }
 }

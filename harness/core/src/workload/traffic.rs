@@ -6,10 +6,11 @@
 //! is found with a cumulative sum (Page, 1954) against the share of writes that fail without faults.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use crate::node_id::NodeId;
+use crate::threads::Lock;
 
 /// The writes that are kept for each node.
 const WRITES_MAX: usize = 4_096;
@@ -64,7 +65,7 @@ struct Write {
 
 impl Traffic {
     pub(super) fn note_sent(&self, client: usize, node: NodeId) {
-        let mut state = self.state();
+        let mut state = self.0.locked();
         state.open.insert(client, node);
         let writes = state.writes.entry(node).or_default();
         writes.push_back(Write { client, sent: Instant::now(), ended: None });
@@ -74,7 +75,7 @@ impl Traffic {
     }
 
     pub(super) fn note_ended(&self, client: usize, is_ok: bool) {
-        let mut state = self.state();
+        let mut state = self.0.locked();
         let writes = state.open.remove(&client).and_then(|node| state.writes.get_mut(&node));
         if let Some(write) = writes.and_then(|writes| writes.iter_mut().rfind(|write| write.client == client))
         {
@@ -84,7 +85,7 @@ impl Traffic {
 
     /// Summarizes the writes that were sent after `since`, or else all.
     pub(crate) fn baseline(&self, since: Option<Instant>) -> Baseline {
-        let state = self.state();
+        let state = self.0.locked();
         let is_counted = |write: &&Write| write.ended.is_some() && Some(write.sent) >= since;
         let by_node = state.writes.values().map(|writes| Vec::from_iter(writes.iter().filter(is_counted)));
         let ended =
@@ -99,7 +100,7 @@ impl Traffic {
     /// Returns the nodes that acknowledged a write that was sent after `since`, quickest first. A leader is usually
     /// quicker than the nodes that forward to it.
     pub(crate) fn quickest(&self, since: Instant) -> Vec<NodeId> {
-        let state = self.state();
+        let state = self.0.locked();
         let mut nodes = Vec::from_iter(state.writes.iter().filter_map(|(&node, writes)| {
             let recent = writes.iter().rev().take_while(|write| write.sent >= since);
             Some((median(recent.filter_map(Write::latency).collect())?, node))
@@ -111,7 +112,7 @@ impl Traffic {
     /// Returns the effect on `nodes` of a fault that began at `since`. A write that takes longer than `slow` counts
     /// as failed.
     pub(crate) fn effect(&self, nodes: &[NodeId], since: Instant, failing: f64, slow: Duration) -> Effect {
-        let (state, now) = (self.state(), Instant::now());
+        let (state, now) = (self.0.locked(), Instant::now());
         let of_node = |&node: &NodeId| {
             let outcomes = state
                 .writes
@@ -122,10 +123,6 @@ impl Traffic {
             Some(effect(node, &Vec::from_iter(outcomes), since, failing, slow))
         };
         nodes.iter().filter_map(of_node).max().unwrap_or(Effect::None)
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 

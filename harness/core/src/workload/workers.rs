@@ -29,6 +29,7 @@ use crate::op::{Client, Completion, Op};
 use crate::plan::{Options, Settings};
 use crate::rng::{Stream, generator};
 use crate::system::{Routing, System, printable};
+use crate::threads::{all_joined, concurrently};
 
 #[doc(hidden)]
 pub use crate::compat::workers::*;
@@ -153,15 +154,12 @@ impl Workers {
                 let (op, since) = (worker.draw()?, Instant::now());
                 worker.perform_while(op, &|| since.elapsed() < WARM_UP_TIME_MAX)?;
             }
-            Ok(worker)
+            anyhow::Ok(worker)
         };
         // A client may start a process and wait for its first reply.
         let mut workers = Vec::new();
         for batch in Vec::from_iter((0..).zip(roles)).chunks(STARTS_AT_ONCE) {
-            workers.extend(std::thread::scope(|scope| {
-                let threads = Vec::from_iter(batch.iter().map(|&slot| scope.spawn(move || worker(slot))));
-                join(threads.into_iter().map(std::thread::ScopedJoinHandle::join))
-            })?);
+            workers.extend(concurrently(batch, |&slot| worker(slot))?);
         }
         let threads = workers.into_iter().map(|worker| {
             let (observers, role) = (Arc::clone(&observers), worker.role);
@@ -189,7 +187,7 @@ impl Workers {
     /// If the history could not be recorded.
     pub fn stop(self) -> anyhow::Result<Vec<Worker>> {
         self.observers.stop();
-        join(self.threads.into_iter().map(JoinHandle::join))
+        all_joined(self.threads.into_iter().map(JoinHandle::join))
     }
 }
 
@@ -215,14 +213,6 @@ impl Clients for Workers {
         }
         Ok(Box::new(workers))
     }
-}
-
-/// Joins all threads, and then returns the first error.
-pub(super) fn join<T>(
-    threads: impl Iterator<Item = std::thread::Result<anyhow::Result<T>>>,
-) -> anyhow::Result<Vec<T>> {
-    let panicked = |_| Err(anyhow!("a client or the generator panicked; see its message above"));
-    Vec::from_iter(threads).into_iter().map(|ended| ended.unwrap_or_else(panicked)).collect()
 }
 
 impl Worker {

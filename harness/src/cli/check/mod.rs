@@ -12,7 +12,9 @@ use std::time::Instant;
 
 use clap::Args;
 use ordeal_harness_core::internal::spec::check_measurable;
-use ordeal_harness_core::internal::{counts_of_report, diagnose, diagnosis, examine_analysis, recorded};
+use ordeal_harness_core::internal::{
+    counts_of_report, diagnose, diagnosis, examine_analysis, millis, recorded,
+};
 use ordeal_history::check::isolation::IsolationReport;
 use ordeal_history::check::{self, Analysis};
 use ordeal_history::display::printable;
@@ -370,7 +372,7 @@ impl Checked {
             }
             None => (RunVerdict::Unknown, format!("unknown: {reason}")),
         };
-        let check_ms = u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX);
+        let check_ms = millis(started.elapsed());
         Checked { exit: code_of(&checked.causes()), keys: 0, check_ms, ..checked }
     }
 

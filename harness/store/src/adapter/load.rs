@@ -5,6 +5,7 @@ use std::time::{Duration, Instant};
 use anyhow::ensure;
 use ordeal_client::wire::WriteOp;
 use ordeal_client::{ClientConfig, Operation, Pipeline, Prefer};
+use ordeal_harness_core::internal::concurrently;
 
 use super::OrdealSystem;
 use crate::system::{ClientSetup, Flood};
@@ -41,17 +42,8 @@ impl OrdealSystem {
 impl Flood for Clients {
     fn pour(&mut self, writes: usize, time: Duration) -> anyhow::Result<usize> {
         let until = Instant::now() + time;
-        let results: Vec<anyhow::Result<usize>> = std::thread::scope(|scope| {
-            let mut threads = Vec::new();
-            for (number, client) in self.0.iter_mut().enumerate() {
-                threads.push(scope.spawn(move || write_until(client, number, writes, until)));
-            }
-            let join = |thread: std::thread::ScopedJoinHandle<'_, _>| {
-                thread.join().unwrap_or_else(|_| Err(anyhow::anyhow!("a bulk write thread panicked")))
-            };
-            threads.into_iter().map(join).collect()
-        });
-        results.into_iter().sum()
+        let write = |(number, client)| write_until(client, number, writes, until);
+        Ok(concurrently(self.0.iter_mut().enumerate(), write)?.into_iter().sum())
     }
 }
 

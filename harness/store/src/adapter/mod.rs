@@ -13,13 +13,14 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::{Path, PathBuf};
 use std::process::Command;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ordeal_client::wire::{
     ClusterId, GroupId, MemberChange, NodeId, ReadLevel, RoleName, ShardId, Version as WireVersion,
 };
 use ordeal_client::{CasAnswer, Client, ClientConfig, ClientError, Prefer, Written};
+use ordeal_harness_core::internal::Lock;
 use ordeal_history::{Answer, Call, Claim, Outcome, Value, Version};
 
 use crate::system::{
@@ -64,10 +65,6 @@ impl OrdealSystem {
         OrdealSystem { options, old: Arc::default(), certificates: None }
     }
 
-    fn old(&self) -> MutexGuard<'_, BTreeMap<NodeId, PathBuf>> {
-        self.old.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     pub(super) fn cluster(&self) -> ClusterId {
         self.options.cluster
     }
@@ -81,7 +78,7 @@ impl System for OrdealSystem {
 
     fn command(&self, place: &Place) -> Command {
         let options = &self.options;
-        let mut command = Command::new(self.old().get(&place.node).unwrap_or(&options.exe));
+        let mut command = Command::new(self.old.locked().get(&place.node).unwrap_or(&options.exe));
         command.args(["node", "start", "--id", &place.node.to_string()]);
         command.args(["--cluster", &options.cluster.to_string(), "--listen", &place.listen]);
         command.arg("--dir").arg(&place.dir);
@@ -173,11 +170,11 @@ impl System for OrdealSystem {
     }
 
     fn outdated(&self) -> Vec<NodeId> {
-        self.old().keys().copied().collect()
+        self.old.locked().keys().copied().collect()
     }
 
     fn upgrade(&self, node: NodeId) {
-        self.old().remove(&node);
+        self.old.locked().remove(&node);
     }
 
     fn retries_writes(&self) -> bool {

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use anyhow::ensure;
 use ordeal_client::wire::ClusterId;
+use ordeal_harness_core::internal::Lock;
 use ordeal_harness_core::internal::registry::{self, ConsistencyOptions};
 use ordeal_harness_core::internal::spec::{Adapter, Layer, Target, TestSpec};
 use ordeal_history::check::Consistency;
@@ -33,7 +34,7 @@ impl Adapter for StoreAdapter {
             system = Certificates::temporary(&nodes)?.secure(system)?;
         }
         if let Some(old) = &spec.options.upgrade_from {
-            system.old().extend(settings.node_ids().into_iter().map(|node| (node, old.clone())));
+            system.old.locked().extend(settings.node_ids().into_iter().map(|node| (node, old.clone())));
         }
         Ok(Target::new(Arc::new(system)))
     }

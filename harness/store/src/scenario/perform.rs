@@ -7,10 +7,11 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use anyhow::Context;
-use ordeal_harness_core::internal::{FaultLog, Session};
+use ordeal_harness_core::internal::{FaultLog, Session, alongside, concurrently};
 use ordeal_history::Budget;
 
 use super::context::client::{ClientFactory, Shared};
+use super::context::expect::AGREE_TIME_MAX;
 use super::context::monitor::Monitor;
 use super::context::{ActiveFaults, RequestedFaults, Testbed};
 use super::{Halt, Scenario, Step};
@@ -112,18 +113,16 @@ impl Driver<'_> {
         let lab =
             Arc::new(ProxyLab::framed(&settings.node_ids(), settings.seed).context("set up the network")?);
         self.session.with_cluster(settings.node_ids(), Arc::clone(&lab) as Arc<dyn Lab>, |cluster| {
-            let (monitor, stop) = (Monitor::new(cluster, Arc::clone(&lab)), Latch::new());
-            let result = std::thread::scope(|scope| {
-                scope.spawn(|| monitor.run(&stop));
-                let result = self.run_script(cluster, &lab, &monitor, facts);
-                stop.set();
-                result
-            });
-            match result {
+            let monitor = Monitor::new(cluster, Arc::clone(&lab));
+            let poll = |(), stop: &Latch| {
+                monitor.run(stop);
+                Ok(())
+            };
+            match alongside([()], poll, || self.run_script(cluster, &lab, &monitor, facts)) {
                 Err(Halt::Fails(cause, what)) => self.session.report(cause, what),
                 Err(Halt::World(error)) => return Err(error),
                 // The session reports interrupts and crashes.
-                Ok(()) | Err(Halt::Stopped) => {}
+                Ok(_) | Err(Halt::Stopped) => {}
             }
             Ok(())
         })
@@ -152,7 +151,7 @@ impl Driver<'_> {
             admin: None,
             cluster,
             lab: Arc::clone(lab),
-            client: factory.client(super::context::expect::AGREE_TIME_MAX)?,
+            client: factory.client(AGREE_TIME_MAX)?,
             factory,
             monitor,
             log: FaultLog { events: &self.session.events, now_ns: &now_ns },
@@ -247,24 +246,16 @@ fn without_effect(requested: RequestedFaults, traffic: &Traffic) -> Vec<(Cause, 
 fn read_all(factory: &ClientFactory) -> Step<usize> {
     let keys = factory.written();
     let (next, read) = (AtomicUsize::new(0), AtomicUsize::new(0));
-    std::thread::scope(|scope| {
-        let threads: Vec<_> = (0..READERS)
-            .map(|_| {
-                scope.spawn(|| -> Step {
-                    let mut client = factory.client(super::context::expect::AGREE_TIME_MAX)?;
-                    while let Some(key) = keys.get(next.fetch_add(1, Ordering::Relaxed)) {
-                        for _ in 0..READ_TRIES {
-                            if client.get(key)?.is_some() {
-                                read.fetch_add(1, Ordering::Relaxed);
-                                break;
-                            }
-                        }
-                    }
-                    Ok(())
-                })
-            })
-            .collect();
-        threads.into_iter().try_for_each(|thread| thread.join().unwrap_or(Err(Halt::Stopped)))
+    concurrently(factory.clients(READERS, AGREE_TIME_MAX)?, |mut client| {
+        while let Some(key) = keys.get(next.fetch_add(1, Ordering::Relaxed)) {
+            for _ in 0..READ_TRIES {
+                if client.get(key)?.is_some() {
+                    read.fetch_add(1, Ordering::Relaxed);
+                    break;
+                }
+            }
+        }
+        Step::Ok(())
     })?;
     Ok(keys.len() - read.into_inner())
 }

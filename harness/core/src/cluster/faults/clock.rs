@@ -1,6 +1,6 @@
 //! Injects and clears clock faults, and verifies them with a reading taken inside the node.
 
-use std::sync::{Arc, PoisonError};
+use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, ensure};
@@ -9,6 +9,7 @@ use super::Verification;
 use crate::cluster::{Action, Cluster, NodeState, Unmet, describe_state};
 use crate::lab::clocks::{ClockFault, Page};
 use crate::node_id::NodeId;
+use crate::threads::Lock;
 
 /// How long to wait for a node to read its clock. Any node with timers does so far more often.
 const READING_TIME_MAX: Duration = Duration::from_secs(2);
@@ -68,11 +69,10 @@ impl Cluster {
     pub fn remedies(&self) -> Vec<Action> {
         let mut remedies = Vec::new();
         for (&node, slot) in &self.slots {
-            if slot.active_limit.lock().unwrap_or_else(PoisonError::into_inner).is_some() {
+            if slot.active_limit.locked().is_some() {
                 remedies.push(Action::clear_limit(node));
             }
-            if slot.clocks.lock().unwrap_or_else(PoisonError::into_inner).iter().any(|page| page.is_faulty())
-            {
+            if slot.clocks.locked().iter().any(|page| page.is_faulty()) {
                 remedies.push(Action::reset_clocks(node));
             }
         }
@@ -81,7 +81,7 @@ impl Cluster {
 
     fn clocks(&self, node: NodeId) -> anyhow::Result<Vec<Arc<Page>>> {
         ensure!(self.config.clocks, "this cluster was started without clock faults");
-        let clocks = self.slot(node)?.clocks.lock().unwrap_or_else(PoisonError::into_inner).clone();
+        let clocks = self.slot(node)?.clocks.locked().clone();
         ensure!(!clocks.is_empty(), "it has not been started yet");
         Ok(clocks)
     }

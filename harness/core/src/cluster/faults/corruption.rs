@@ -5,8 +5,6 @@
 //! of an external system keeps its corrupted files unless an episode knows that it refused them, so only one node
 //! at a time is corrupted.
 
-use std::sync::PoisonError;
-
 use anyhow::Context;
 
 use super::Verification;
@@ -14,6 +12,7 @@ use crate::cluster::{Cluster, NodeState, Unmet};
 use crate::lab::corruption::{Corruption, Target};
 use crate::lab::{corruption, directory};
 use crate::node_id::NodeId;
+use crate::threads::Lock;
 
 impl Cluster {
     /// Returns the node that runs, or refuses to run, on corrupted files.
@@ -34,7 +33,7 @@ impl Cluster {
             let is_immutable = is_watched && self.hub.memory().class(&format!("write {class}")).is_none();
             Target { class, is_immutable }
         });
-        *self.damage_target.lock().unwrap_or_else(PoisonError::into_inner) = target;
+        *self.damage_target.locked() = target;
     }
 
     pub(crate) fn damage(&self, node: NodeId, kind: Corruption, seed: u64) -> Verification {
@@ -51,7 +50,7 @@ impl Cluster {
         // The corruption is synced, so it would wait behind a held sync.
         self.hold_sync(node, None);
         self.slot(node)?.process.set_intact_files(false);
-        let target = self.damage_target.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let target = self.damage_target.locked().take();
         let suffixes = self.system.damaged_endings();
         let done = corruption::corrupt(&self.data_dir(node), suffixes, target.as_ref(), kind, seed);
         if let Some(Target { class, .. }) = &target

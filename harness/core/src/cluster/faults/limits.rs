@@ -2,7 +2,6 @@
 //! of descriptors while it starts.
 
 use std::collections::BTreeSet;
-use std::sync::PoisonError;
 
 use anyhow::{Context, bail, ensure};
 use rustix::process::{Pid, Rlimit, prlimit};
@@ -14,11 +13,12 @@ use crate::cluster::running::Slot;
 use crate::cluster::{Cluster, NodeState, describe_state};
 use crate::lab::limits::ResourceLimit;
 use crate::node_id::NodeId;
+use crate::threads::Lock;
 
 impl Cluster {
     pub(crate) fn set_resource_limit(&self, node: NodeId, resource_limit: ResourceLimit) -> Verification {
         let slot = self.slot(node)?;
-        let mut active_limit = slot.active_limit.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut active_limit = slot.active_limit.locked();
         ensure!(active_limit.is_none(), "it is already limited");
         // A thread that waits for its disk does not stop.
         self.hold_sync(node, None);
@@ -34,7 +34,7 @@ impl Cluster {
                 Ok((applied, format!("pid {pid}: {proof} for {} % of the time", 100 - percent)))
             }
             ResourceLimit::Files { more } => {
-                let _guard = slot.action_lock.lock().unwrap_or_else(PoisonError::into_inner);
+                let _guard = slot.action_lock.locked();
                 let pid = running(slot)?;
                 // Any server needs some descriptors to start.
                 if !self.capabilities.survives_descriptor_limit || self.hub.is_starting(node) {
@@ -55,7 +55,7 @@ impl Cluster {
                 Ok(((self.clock)(), proof))
             }
             ResourceLimit::Memory { more_mb } => {
-                let _guard = slot.action_lock.lock().unwrap_or_else(PoisonError::into_inner);
+                let _guard = slot.action_lock.locked();
                 let pid = running(slot)?;
                 slot.process.allow_exit(ExitAllowance::Resources);
                 let has = address_space(pid)?;
@@ -70,7 +70,7 @@ impl Cluster {
 
     pub(crate) fn clear_resource_limit(&self, node: NodeId) -> Verification {
         let slot = self.slot(node)?;
-        let active_limit = slot.active_limit.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let active_limit = slot.active_limit.locked().take();
         let limited = match active_limit.context("it is not limited")? {
             // The thread takes the node's lock, so it must end before we do.
             ActiveLimit::Time(throttle) => {
@@ -79,7 +79,7 @@ impl Cluster {
             }
             ActiveLimit::Limited { resource_kind, main, before } => Some((resource_kind, main, before)),
         };
-        let _guard = slot.action_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = slot.action_lock.locked();
         let applied = (self.clock)();
         if limited.is_some() {
             slot.process.withdraw_allowance(ExitAllowance::Resources);

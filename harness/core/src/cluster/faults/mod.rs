@@ -11,7 +11,6 @@ pub(super) mod power;
 
 use std::collections::BTreeSet;
 use std::os::unix::process::ExitStatusExt;
-use std::sync::PoisonError;
 use std::time::Duration;
 
 use anyhow::{Context, bail, ensure};
@@ -23,6 +22,7 @@ use super::{Action, Cluster, Evidence, NodeState, NotVerified, Unmet, describe_s
 use crate::lab::{Impairment, Link, PROBE_TIMEOUT, all_links};
 use crate::node_id::NodeId;
 use crate::observe::Release;
+use crate::threads::Lock;
 
 /// The time at which an action was applied, and the evidence.
 pub(super) type Verification = anyhow::Result<(u64, String)>;
@@ -113,7 +113,7 @@ impl Cluster {
         work: impl FnOnce(&Self, NodeId) -> Verification,
     ) -> Verification {
         let slot = self.slot(node)?;
-        let _guard = slot.action_lock.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = slot.action_lock.locked();
         work(self, node)
     }
 
@@ -179,7 +179,7 @@ impl Cluster {
     }
 
     fn cut(&self, links: &BTreeSet<Link>) -> Verification {
-        let _guard = self.network.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.network.locked();
         self.lab.cut(links)?;
         let applied = (self.clock)();
         let arrived = self.lab.survey(links, PROBE_TIMEOUT)?;
@@ -200,7 +200,7 @@ impl Cluster {
     }
 
     fn set_impairment(&self, links: &BTreeSet<Link>, impairment: &Impairment, seed: u64) -> Verification {
-        let _guard = self.network.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.network.locked();
         let result = self.lab.treat(links, impairment, seed);
         let applied = (self.clock)();
         let verification = result.and_then(|()| self.lab.prove_treated(links, impairment));

@@ -1,11 +1,11 @@
 //! Changes the set of network impairments and verifies the links that changed.
 
 use std::collections::{BTreeSet, HashMap};
-use std::sync::PoisonError;
 
 use super::Verification;
 use crate::cluster::{Action, Cluster, Evidence, NotVerified, Unmet};
 use crate::lab::{Impairment, Impairments, Link};
+use crate::threads::Lock;
 
 impl Cluster {
     /// Carries out `action`, an [`Action::Treat`] that changes the impairments from `before` to `after`.
@@ -28,7 +28,7 @@ impl Cluster {
         if corrupts && !self.capabilities.tolerates_corrupt_packets {
             return Err(Unmet("the system does not declare `tolerates_corrupt_packets`").into());
         }
-        let _guard = self.network.lock().unwrap_or_else(PoisonError::into_inner);
+        let _guard = self.network.locked();
         self.lab.impair(after)?;
         let applied_ns = (self.clock)();
         let mut changes: HashMap<(bool, Impairment), BTreeSet<Link>> = HashMap::new();

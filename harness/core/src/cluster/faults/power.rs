@@ -1,15 +1,15 @@
 //! Power loss: nodes are killed at the same moment, and their disks lose unsynced data.
 
 use std::collections::BTreeSet;
-use std::sync::PoisonError;
 
-use anyhow::{Context, bail};
+use anyhow::Context;
 
 use super::Verification;
 use crate::cluster::running::Slot;
 use crate::cluster::{Cluster, NodeState};
 use crate::lab::disk::{Disk, Loss};
 use crate::node_id::NodeId;
+use crate::threads::{Lock, concurrently};
 
 impl Cluster {
     /// A node that is already down loses its page cache too.
@@ -17,10 +17,7 @@ impl Cluster {
         let slots: Vec<(NodeId, &Slot)> =
             nodes.iter().map(|&node| Ok((node, self.slot(node)?))).collect::<anyhow::Result<_>>()?;
         // Locking in id order cannot deadlock: all other holders of several locks use `try_lock`.
-        let _guards: Vec<_> = slots
-            .iter()
-            .map(|(_, slot)| slot.action_lock.lock().unwrap_or_else(PoisonError::into_inner))
-            .collect();
+        let _guards: Vec<_> = slots.iter().map(|(_, slot)| slot.action_lock.locked()).collect();
         let killed = self.at_once(&slots, |node, slot| match slot.process.state() {
             NodeState::Up { .. } | NodeState::Paused { .. } => match self.kill(node) {
                 Err(_) if matches!(slot.process.state(), NodeState::Down | NodeState::Crashed { .. }) => {
@@ -60,18 +57,7 @@ impl Cluster {
         slots: &[(NodeId, &Slot)],
         work: impl Fn(NodeId, &Slot) -> anyhow::Result<String> + Sync,
     ) -> anyhow::Result<Vec<String>> {
-        std::thread::scope(|scope| {
-            let work = &work;
-            let start = |&(node, slot): &(NodeId, _)| {
-                scope.spawn(move || work(node, slot).with_context(|| node.to_string()))
-            };
-            let threads: Vec<_> = slots.iter().map(start).collect();
-            let ended: Vec<_> = threads.into_iter().map(std::thread::ScopedJoinHandle::join).collect();
-            ended
-                .into_iter()
-                .map(|ended| ended.unwrap_or_else(|_| bail!("a worker thread panicked")))
-                .collect()
-        })
+        concurrently(slots, |&(node, slot)| work(node, slot).with_context(|| node.to_string()))
     }
 
     /// Unmounts the disks and writes their contents to the data directories. The nodes must have exited.

@@ -14,7 +14,7 @@ use std::fs::File;
 use std::os::fd::AsRawFd;
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -22,6 +22,7 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 use nix::time::{ClockId, clock_gettime};
 
 use super::{ClockFault, ClockFunction};
+use crate::threads::Lock;
 
 pub(super) const PAGE_BYTES: u64 = 4096;
 
@@ -109,7 +110,7 @@ impl Page {
     /// # Errors
     /// If the page cannot be written.
     pub fn set(&self, fault: Option<ClockFault>) -> anyhow::Result<()> {
-        let mut state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut state = self.state.locked();
         state.is_faulty = fault.is_some();
         state.generation = state.generation.wrapping_add(1);
         self.write(GENERATION, &[state.generation])?;
@@ -131,7 +132,7 @@ impl Page {
     /// Returns whether a fault is active.
     #[must_use]
     pub fn is_faulty(&self) -> bool {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner).is_faulty
+        self.state.locked().is_faulty
     }
 
     fn update(
@@ -188,7 +189,7 @@ impl Page {
         if self.read::<1>(READY)? == [0] {
             return Ok(None);
         }
-        let state = self.state.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self.state.locked();
         let reading = ClockReading {
             raw: i64::from_le_bytes(self.read(RAW)?),
             seen: i64::from_le_bytes(self.read(SEEN)?),

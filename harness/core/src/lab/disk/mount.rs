@@ -3,7 +3,7 @@
 use std::fs;
 use std::io;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, SystemTime};
 
 use anyhow::{Context, bail};
@@ -16,6 +16,7 @@ use super::tree::Tree;
 use super::{DiskFault, DiskModel, DiskView, Loss, Lost};
 use crate::lab::sandbox::command::{sandbox_command, stdout_of};
 use crate::lab::{Choice, LabKind, is_inside};
+use crate::threads::Lock;
 
 const DEVICE: &str = "/dev/fuse";
 /// Some threads answer while others wait in slow or held calls.
@@ -89,7 +90,7 @@ impl Disk {
         let filesystem = FuseDisk { state: Arc::clone(&self.state), since: SystemTime::now() };
         let session = Session::new(filesystem, &self.dir, &config).and_then(Session::spawn);
         let session = session.with_context(|| format!("mount a disk over {}", self.dir.display()))?;
-        *self.session() = Some(session);
+        *self.session.locked() = Some(session);
         Ok(())
     }
 
@@ -100,7 +101,7 @@ impl Disk {
 
     /// The kernel writes back its dirty pages first.
     pub(crate) fn unmount(&self) -> anyhow::Result<()> {
-        let Some(session) = self.session().take() else { return Ok(()) };
+        let Some(session) = self.session.locked().take() else { return Ok(()) };
         let ended = session.umount_and_join();
         ended.with_context(|| format!("unmount {}: a file may still be open", self.dir.display()))
     }
@@ -111,7 +112,7 @@ impl Disk {
     /// If the disk is in use or cannot be remounted.
     pub fn lose_power(&self, loss: &Loss) -> anyhow::Result<Lost> {
         self.unmount()?;
-        let lost = self.state().lose_power(loss);
+        let lost = self.state.locked().lose_power(loss);
         self.mount()?;
         Ok(lost)
     }
@@ -121,7 +122,7 @@ impl Disk {
     /// # Errors
     /// If the disk is in use or the files cannot be written.
     pub fn close(&self) -> anyhow::Result<()> {
-        if self.session().is_none() {
+        if self.session.locked().is_none() {
             return Ok(());
         }
         self.unmount()?;
@@ -135,7 +136,7 @@ impl Disk {
             fs::remove_dir_all(&new)?;
         }
         fs::create_dir(&new)?;
-        self.state().tree.write(&new)?;
+        self.state.locked().tree.write(&new)?;
         fs::remove_dir_all(&self.dir)?;
         fs::rename(&new, &self.dir)
     }
@@ -143,76 +144,68 @@ impl Disk {
     /// Passes each later change to `sink`, in order and before its caller continues, or stops that with `None`.
     /// Returns what `inspect` makes of the tree that those changes apply to.
     pub(super) fn record<T>(&self, sink: Option<Sink>, inspect: impl FnOnce(&Tree) -> T) -> T {
-        let mut state = self.state();
+        let mut state = self.state.locked();
         state.sink = sink;
         inspect(&state.tree)
     }
 
     pub(crate) fn watch(&self, watcher: Watcher) {
-        self.state().watcher = Some(Arc::new(watcher));
+        self.state.locked().watcher = Some(Arc::new(watcher));
     }
 
     pub(crate) fn set_latency(&self, latency: Duration) {
-        self.state().latency = latency;
+        self.state.locked().latency = latency;
     }
 
     pub(crate) fn set_model(&self, model: DiskModel) {
-        self.state().tree.model = model;
+        self.state.locked().tree.model = model;
     }
 
     /// Returns whether a power loss has lost something that ext4 might have kept.
     pub(crate) fn has_lost_beyond_ext4(&self) -> bool {
-        self.state().beyond_ext4
+        self.state.locked().beyond_ext4
     }
 
     /// Fails the first sync that `selects` accepts. It sees the changes of a disk that is being recorded.
     pub(crate) fn fail_one_sync(&self, selects: Selector) {
-        self.state().fails_once = Some(selects);
+        self.state.locked().fails_once = Some(selects);
     }
 
     /// Makes everything on the disk durable.
     pub(crate) fn sync_all(&self) {
-        self.state().tree.sync_all();
+        self.state.locked().tree.sync_all();
     }
 
     /// Injects a fault, which lasts until [`clear_faults`](Self::clear_faults).
     pub fn inject(&self, fault: DiskFault) {
-        self.state().inject(fault);
+        self.state.locked().inject(fault);
     }
 
     /// Clears all faults and releases held syncs.
     pub fn clear_faults(&self) {
-        self.state().clear_faults();
+        self.state.locked().clear_faults();
     }
 
     /// Blocks syncs from the `count`th next one on, or releases them with `None`.
     pub fn hold(&self, count: Option<u64>) {
-        self.state().hold(count);
+        self.state.locked().hold(count);
     }
 
     /// Returns whether a caller is blocked on a held sync.
     #[must_use]
     pub fn holds(&self) -> bool {
-        self.state().holding
+        self.state.locked().holding
     }
 
     /// Returns the number of failed syncs.
     #[must_use]
     pub fn failed(&self) -> u64 {
-        self.state().failed
+        self.state.locked().failed
     }
 
     /// Returns the number of completed syncs of files and directories.
     #[must_use]
     pub fn syncs(&self) -> u64 {
-        self.state().syncs
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn session(&self) -> MutexGuard<'_, Option<BackgroundSession>> {
-        self.session.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.locked().syncs
     }
 }

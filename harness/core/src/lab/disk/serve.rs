@@ -4,7 +4,7 @@ use std::ffi::OsStr;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io;
 use std::path::Path;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant, SystemTime};
 
 use fuser::{
@@ -20,6 +20,7 @@ use super::call::{Change, Side};
 use super::content::BLOCK;
 use super::state::{BYTES, State};
 use super::tree::Node;
+use crate::threads::Lock;
 
 /// The file that a probe writes.
 pub(super) const PROBE_FILE: &str = "ordeal-probe";
@@ -40,10 +41,6 @@ pub(super) struct FuseDisk {
 }
 
 impl FuseDisk {
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     fn attributes(&self, ino: u64, node: &Node) -> FileAttr {
         let (size, mode, nlink, modified) = match node {
             Node::File { content, mode, links, .. } => {
@@ -80,43 +77,43 @@ impl FuseDisk {
     /// Performs a change for the thread that asked for it.
     fn change(&self, request: &Request, change: &Change) -> Result<(), Errno> {
         let (watched, covered) = {
-            let mut state = self.state();
+            let mut state = self.state.locked();
             (state.watcher.clone().map(|watcher| (watcher, state.describe(change))), state.begin(change))
         };
         let watch = |side| match &watched {
             Some((watcher, call)) if call.path.raw != PROBE_FILE => watcher(side, call, request.pid()),
             _ => Ok(()),
         };
-        watch(Side::Before).inspect_err(|&error| self.state().fail(change, error))?;
+        watch(Side::Before).inspect_err(|&error| self.state.locked().fail(change, error))?;
         if matches!(change, Change::Sync { .. } | Change::SyncDirectory { .. }) {
             self.wait(request.pid())?;
         }
         {
-            let mut state = self.state();
+            let mut state = self.state.locked();
             state.finish(change, covered)?;
             state.unanswered += 1;
         }
         // The call has happened, whatever becomes of its caller.
         let _ = watch(Side::After);
-        self.state().unanswered -= 1;
+        self.state.locked().unanswered -= 1;
         Ok(())
     }
 
     /// Performs a change that adds a name, and replies with its entry.
     fn add(&self, request: &Request, change: &Change, (parent, name): (INodeNo, &OsStr), reply: ReplyEntry) {
-        let (added, state) = (self.change(request, change), self.state());
+        let (added, state) = (self.change(request, change), self.state.locked());
         self.entry(added.and_then(|()| state.tree.lookup(parent.0, name)), reply);
     }
 
     /// Blocks while a sync is slow or held. If the caller is killed meanwhile, the sync does not happen.
     fn wait(&self, caller: u32) -> Result<(), Errno> {
         let delay = {
-            let state = self.state();
+            let state = self.state.locked();
             state.delay + state.latency
         };
         let due = Instant::now() + delay;
         let must_wait = || {
-            let mut state = self.state();
+            let mut state = self.state.locked();
             Instant::now() < due || state.is_held() || (!delay.is_zero() && state.unanswered > 0)
         };
         while must_wait() {
@@ -176,11 +173,11 @@ impl Filesystem for FuseDisk {
     }
 
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        self.entry(self.state().tree.lookup(parent.0, name), reply);
+        self.entry(self.state.locked().tree.lookup(parent.0, name), reply);
     }
 
     fn getattr(&self, _: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
-        match self.state().tree.node(ino.0) {
+        match self.state.locked().tree.node(ino.0) {
             Ok(node) => reply.attr(&CACHE_TTL, &self.attributes(ino.0, node)),
             Err(error) => reply.error(code(error)),
         }
@@ -210,7 +207,7 @@ impl Filesystem for FuseDisk {
             mode.map(|mode| Change::Chmod { ino: ino.0, mode }),
         );
         let changed = resize.iter().chain(&chmod).try_for_each(|change| self.change(request, change));
-        let state = self.state();
+        let state = self.state.locked();
         match changed.and_then(|()| state.tree.node(ino.0)) {
             Ok(node) => reply.attr(&CACHE_TTL, &self.attributes(ino.0, node)),
             Err(error) => reply.error(code(error)),
@@ -263,7 +260,7 @@ impl Filesystem for FuseDisk {
     }
 
     fn readlink(&self, _: &Request, ino: INodeNo, reply: ReplyData) {
-        match self.state().tree.file(ino.0) {
+        match self.state.locked().tree.file(ino.0) {
             Ok(target) => reply.data(&target.read(0, usize::MAX)),
             Err(error) => reply.error(code(error)),
         }
@@ -329,7 +326,7 @@ impl Filesystem for FuseDisk {
         reply: ReplyCreate,
     ) {
         let created = self.change(request, &Change::Create { parent: parent.0, name: name.to_owned(), mode });
-        let state = self.state();
+        let state = self.state.locked();
         match created.and_then(|()| state.tree.lookup(parent.0, name)) {
             Ok((ino, node)) => {
                 let attributes = self.attributes(ino, node);
@@ -340,7 +337,7 @@ impl Filesystem for FuseDisk {
     }
 
     fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, _kill_suid_gid: bool, reply: ReplyOpen) {
-        match self.state().tree.opened(ino.0) {
+        match self.state.locked().tree.opened(ino.0) {
             Ok(()) => reply.opened(FileHandle(0), OPEN_FLAGS),
             Err(error) => reply.error(code(error)),
         }
@@ -356,7 +353,7 @@ impl Filesystem for FuseDisk {
         _flush: bool,
         reply: ReplyEmpty,
     ) {
-        self.state().tree.closed(ino.0);
+        self.state.locked().tree.closed(ino.0);
         reply.ok();
     }
 
@@ -371,7 +368,8 @@ impl Filesystem for FuseDisk {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        let read = self.state().tree.file(ino.0).map(|file| file.read(to_usize(offset), size as usize));
+        let read =
+            self.state.locked().tree.file(ino.0).map(|file| file.read(to_usize(offset), size as usize));
         match read {
             Ok(bytes) => reply.data(&bytes),
             Err(error) => reply.error(code(error)),
@@ -406,7 +404,7 @@ impl Filesystem for FuseDisk {
     }
 
     fn readdir(&self, _: &Request, ino: INodeNo, _: FileHandle, offset: u64, mut reply: ReplyDirectory) {
-        let state = self.state();
+        let state = self.state.locked();
         let names = match state.tree.names(ino.0) {
             Ok(names) => names,
             Err(error) => return reply.error(code(error)),
@@ -424,7 +422,7 @@ impl Filesystem for FuseDisk {
     }
 
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
-        let state = self.state();
+        let state = self.state.locked();
         let used = state.tree.bytes().div_ceil(BLOCK);
         let all = if state.full { used } else { BYTES / BLOCK };
         let (all, free) = (all as u64, all.saturating_sub(used) as u64);

@@ -2,10 +2,11 @@
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use super::state::State;
 use super::tree::{Node, ROOT};
+use crate::threads::Lock;
 
 /// The files of a disk as its node sees them, synced or not.
 pub(crate) struct DiskView {
@@ -21,7 +22,7 @@ impl DiskView {
 
     /// Returns the name, inode and size of each file in a directory.
     pub(crate) fn list(&self, dir: &Path) -> Vec<(OsString, u64, u64)> {
-        let tree = &self.state.lock().unwrap_or_else(PoisonError::into_inner).tree;
+        let tree = &self.state.locked().tree;
         let inside = dir.strip_prefix(&self.dir).ok();
         let inode = inside
             .and_then(|path| path.iter().try_fold(ROOT, |at, name| Some(tree.lookup(at, name).ok()?.0)));
@@ -35,7 +36,7 @@ impl DiskView {
 
     /// Returns up to `length` bytes of a file.
     pub(crate) fn read(&self, inode: u64, offset: u64, length: usize) -> Vec<u8> {
-        let tree = &self.state.lock().unwrap_or_else(PoisonError::into_inner).tree;
+        let tree = &self.state.locked().tree;
         match (tree.node(inode), usize::try_from(offset)) {
             (Ok(Node::File { content, .. }), Ok(offset)) if offset < content.size() => {
                 content.read(offset, length)

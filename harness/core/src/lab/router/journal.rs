@@ -6,6 +6,8 @@ use std::io::{self, BufRead, BufReader, BufWriter, Write};
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use crate::units::nanos;
+
 /// The name of the log in a run directory, and its name after rotation.
 pub(crate) const FILES: [&str; 2] = ["messages.log", "messages.log.old"];
 /// The size at which the log is rotated.
@@ -44,7 +46,7 @@ impl Journal {
     }
 
     pub(super) fn ns(&self, time: Instant) -> u64 {
-        u64::try_from(time.saturating_duration_since(self.origin).as_nanos()).unwrap_or(u64::MAX)
+        nanos(time.saturating_duration_since(self.origin))
     }
 
     pub(super) fn write(&mut self, record: &Record<'_>) -> io::Result<()> {

@@ -5,13 +5,14 @@ pub(crate) mod invariants;
 pub(super) mod online;
 
 use std::collections::BTreeMap;
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::Mutex;
 
 use super::session::Session;
 use crate::artifacts::Event;
 use crate::cluster::Cluster;
 use crate::node_id::NodeId;
 use crate::system::NodeView;
+use crate::threads::Lock;
 use invariants::InvariantMonitor;
 
 /// Receives every status that the run fetches from a node. Checks invariants and logs leader changes.
@@ -29,7 +30,7 @@ struct State {
 
 impl Monitor {
     pub(super) fn observe(&self, session: &Session<'_>, view: &NodeView) {
-        let (mut state, node) = (self.state(), view.node);
+        let (mut state, node) = (self.state.locked(), view.node);
         if session.system.has_raft_invariants() {
             state.invariants.note(view);
         }
@@ -44,11 +45,7 @@ impl Monitor {
     }
 
     pub(super) fn violations(&self) -> Vec<String> {
-        self.state().invariants.broken.clone()
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.state.locked().invariants.broken.clone()
     }
 }
 

@@ -15,6 +15,7 @@ use crate::cluster::Cluster;
 use crate::latch::Latch;
 use crate::plan::WorkloadKind;
 use crate::run::Run;
+use crate::threads::alongside;
 
 /// The most events that may be queued for the checker: half a second at the highest rate, about 10 MB.
 const WAITING_MAX: usize = 1 << 16;
@@ -74,15 +75,6 @@ impl OnlineChecker {
     }
 }
 
-/// Sets the latch when dropped, including on a panic.
-struct SetOnDrop<'a>(&'a Latch);
-
-impl Drop for SetOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.set();
-    }
-}
-
 impl Run<'_> {
     /// Creates a checker for the events recorded from now on, if one was requested and it supports the
     /// workload. It requires unique values that only plain writes set.
@@ -102,19 +94,8 @@ impl Run<'_> {
         checker: Option<OnlineChecker>,
         work: impl FnOnce() -> T,
     ) -> anyhow::Result<T> {
-        let over = Latch::new();
-        std::thread::scope(|scope| {
-            let thread = checker.map(|checker| scope.spawn(|| self.check_online(cluster, checker, &over)));
-            let done = {
-                let _set_on_drop = SetOnDrop(&over);
-                work()
-            };
-            match thread.map(std::thread::ScopedJoinHandle::join) {
-                None => Ok(done),
-                Some(Ok(noted)) => Ok(noted.map(|()| done)?),
-                Some(Err(_)) => anyhow::bail!("the online checker panicked; see its message above"),
-            }
-        })
+        let check = |checker, over: &Latch| Ok(self.check_online(cluster, checker, over)?);
+        alongside(checker, check, || Ok(work())).map(|(_, done)| done)
     }
 
     fn check_online(

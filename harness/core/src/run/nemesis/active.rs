@@ -1,7 +1,9 @@
 //! Tracks active faults, which are the only acceptable reason why an admin change does not finish in time.
 
-use std::sync::{Mutex, MutexGuard, PoisonError};
+use std::sync::{Mutex, MutexGuard};
 use std::time::{Duration, Instant};
+
+use crate::threads::Lock;
 
 #[doc(hidden)]
 pub use crate::compat::Trouble;
@@ -27,12 +29,12 @@ struct State {
 impl ActiveFaults {
     /// Records the start of a fault.
     pub fn begins(&self) {
-        self.state().in_force += 1;
+        self.state.locked().in_force += 1;
     }
 
     /// Records the end of a fault.
     pub fn ends(&self) {
-        let mut state = self.state();
+        let mut state = self.state.locked();
         state.in_force = state.in_force.checked_sub(1).expect("only an active fault can end");
         state.last_end = Some(Instant::now());
     }
@@ -40,17 +42,13 @@ impl ActiveFaults {
     /// Returns whether any fault was active since `moment`, or recently enough to still have had an effect.
     #[must_use]
     pub fn since(&self, moment: Instant) -> bool {
-        let state = self.state();
+        let state = self.state.locked();
         state.in_force > 0 || state.last_end.is_some_and(|end| end + GRACE_PERIOD >= moment)
     }
 
     /// Acquires the lock for choosing a process and stopping it.
     pub fn turn(&self) -> MutexGuard<'_, ()> {
-        self.turn.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
+        self.turn.locked()
     }
 }
 

@@ -23,6 +23,7 @@ use crate::node_id::NodeId;
 use crate::plan::{Fault, FaultKind, MembersChange, Plan, PlannedFault, Victims};
 use crate::run::session::cause_of;
 use crate::system::leaders;
+use crate::units::millis;
 use migration::MigrationKill;
 
 #[doc(hidden)]
@@ -116,7 +117,7 @@ impl Changes<'_> {
                 return Ok(None);
             };
             let until = due + Duration::from_millis(planned.for_ms);
-            let at_ms = u64::try_from(self.start.elapsed().as_millis()).unwrap_or(u64::MAX);
+            let at_ms = millis(self.start.elapsed());
             let mut change = Change {
                 fault,
                 kind,

@@ -18,6 +18,7 @@ use crate::latch::Latch;
 use crate::node_id::NodeId;
 use crate::plan::{Fault, FaultKind, Plan, PlannedFault, Trigger, Victims};
 use crate::run::session::cause_of;
+use crate::units::millis;
 
 /// A schedule in progress.
 pub struct Schedule<'a> {
@@ -61,7 +62,7 @@ impl<'a> Schedule<'a> {
     /// # Errors
     /// At the first fault that could not be verified. Active faults are then left to [`heal_all`].
     pub fn run(mut self, start: Instant, stop: &Latch) -> Result<(), ScheduleError> {
-        let now_ms = || ms(start.elapsed());
+        let now_ms = || millis(start.elapsed());
         let mut steps = beginnings(self.plan);
         while let Some((at_ms, step, fault)) = steps.pop_first() {
             let stopped = stop.wait_until(start + Duration::from_millis(at_ms));
@@ -70,7 +71,7 @@ impl<'a> Schedule<'a> {
                 Step::Begin if stopped => self.release(fault),
                 Step::Begin if !self.has_fired(fault) => {
                     if now_ms() < self.plan.settings.time_ms {
-                        steps.insert((now_ms() + ms(POLL_INTERVAL), Step::Begin, fault));
+                        steps.insert((now_ms() + millis(POLL_INTERVAL), Step::Begin, fault));
                     } else {
                         self.release(fault);
                         self.injector.log.skipped(fault, &planned.fault, TRIGGER_NOT_FIRED)?;
@@ -159,10 +160,6 @@ fn beginnings(plan: &Plan) -> BTreeSet<(u64, Step, usize)> {
     let faults = plan.faults.iter().enumerate();
     let steps = faults.filter(|(_, planned)| !planned.fault.kind().is_change());
     steps.map(|(number, planned)| (planned.at_ms, Step::Begin, number)).collect()
-}
-
-fn ms(time: Duration) -> u64 {
-    u64::try_from(time.as_millis()).unwrap_or(u64::MAX)
 }
 
 /// Heals the cluster: clears remaining faults, restores links, and resumes and starts nodes. Continues after

@@ -9,7 +9,7 @@ mod probes;
 mod stall;
 
 use std::collections::BTreeMap;
-use std::sync::{MutexGuard, PoisonError};
+use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
@@ -20,6 +20,8 @@ use crate::artifacts::Event;
 use crate::cluster::Cluster;
 use crate::exit::Cause;
 use crate::node_id::NodeId;
+use crate::threads::Lock;
+use crate::units::nanos;
 use crate::workload::Observers;
 use abilities::{Abilities, Ability};
 pub(super) use probes::client_setup;
@@ -74,7 +76,7 @@ impl Run<'_> {
         clients: Option<&'a Observers>,
         give_up: &'a dyn Fn() -> bool,
     ) -> Check<'a> {
-        let state = self.recovery.lock().unwrap_or_else(PoisonError::into_inner);
+        let state = self.recovery.locked();
         if let Some(clients) = clients.filter(|_| state.baseline.count(Ability::Serves) > 0) {
             clients.service.watch(cluster.nodes());
         }
@@ -84,7 +86,7 @@ impl Run<'_> {
 
     /// Returns how long a healed cluster may go without progress.
     pub(super) fn stall_limit(&self, cluster: &Cluster) -> Duration {
-        let measured = self.coverage().failover_ms.map(Duration::from_millis);
+        let measured = self.coverage.locked().failover_ms.map(Duration::from_millis);
         let failover = self.spec.options.failover.max(measured).unwrap_or_default();
         STALL_MIN.max(failover.saturating_mul(STALL_FAILOVERS)).max(STALL_STARTS * cluster.start_time)
     }
@@ -297,7 +299,7 @@ impl Check<'_> {
     fn report(&mut self, missing: &BTreeMap<NodeId, Ability>, limit: Duration) -> bool {
         let (session, limit) = (&self.run.session, limit.as_secs());
         // The diagnosis looks at the time before this event.
-        let at_ns = self.since.duration_since(session.origin).as_nanos().try_into().expect("584 years fit");
+        let at_ns = nanos(self.since.duration_since(session.origin));
         let report = |action: String, reason: String| {
             session.report(Cause::Cluster, &reason);
             let event = Event::NotVerified { at_ns, fault: None, action, reason };
@@ -344,7 +346,7 @@ impl Check<'_> {
         if self.run.session.stop.is_set() {
             self.run.session.screen.progress(|| line.clone());
         }
-        *self.run.waiting_for() = Some(line);
+        *self.run.waiting_for.locked() = Some(line);
     }
 
     /// Short timeouts notice a recovery sooner, but a slow answer is an answer too.
@@ -361,7 +363,7 @@ impl Check<'_> {
 
 impl Drop for Check<'_> {
     fn drop(&mut self) {
-        *self.run.waiting_for() = None;
+        *self.run.waiting_for.locked() = None;
         if let Some(clients) = self.clients {
             clients.service.watch(&[]);
             clients.trickle(false);

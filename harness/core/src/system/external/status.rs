@@ -1,7 +1,7 @@
 //! Asks a running node of a system file for its status: readiness, role, applied index and snapshots.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
@@ -13,6 +13,7 @@ use super::{ExternalSystem, PROBE_TIMEOUT};
 use crate::node_id::NodeId;
 use crate::op::Op;
 use crate::system::{Gauge, GroupView, NodeView};
+use crate::threads::Lock;
 
 /// The default time limit of `[applied]` and `[snapshots]`.
 const GAUGE_TIMEOUT: Duration = Duration::from_millis(300);
@@ -77,7 +78,7 @@ impl ExternalSystem {
         timeout: Duration,
     ) -> anyhow::Result<Json> {
         let client = {
-            let mut clients = self.probe_clients.0.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut clients = self.probe_clients.0.locked();
             let key = (node, function.to_owned());
             if !clients.contains_key(&key) {
                 let client = self.node_client(node, self.hosts()?, timeout, &super::LastSeen::default())?;
@@ -87,7 +88,7 @@ impl ExternalSystem {
         };
         let mut op = Op::new(function, body);
         op.origin = Some(("probe".into(), None));
-        let mut client = client.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut client = client.locked();
         client
             .invoke(&op, Instant::now() + timeout)
             .with_context(|| format!("ask the client for `{function}`"))

@@ -2,13 +2,13 @@
 //! falls.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use ordeal_client::wire::{
     AdminChange, Cause as ChangeCause, CommandId, Configuration, Decision, GroupId, Members, MoveEnd, NodeId,
     ReadLevel, ShardId,
 };
+use ordeal_harness_core::internal::Lock;
 
 use super::client::ClientFactory;
 use crate::scenario::{Halt, Step};
@@ -50,7 +50,7 @@ impl ClientFactory {
 
     /// Records a configuration, and checks that its number has never named a different one.
     fn note(&self, configuration: &Configuration) -> Step {
-        let mut recorded = self.shared.configurations.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut recorded = self.shared.configurations.locked();
         let before = recorded.entry(configuration.number).or_insert_with(|| configuration.clone());
         if before != configuration {
             return Halt::violation(format!(
@@ -58,7 +58,7 @@ impl ClientFactory {
                 configuration.number
             ));
         }
-        let mut members = self.shared.members.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut members = self.shared.members.locked();
         let reported = configuration.groups.iter().filter(|(_, info)| !info.members.is_empty());
         members.extend(reported.map(|(group, info)| (*group, info.members.clone())));
         Ok(())
@@ -70,8 +70,7 @@ impl AdminClient {
     fn timed<T>(&mut self, what: &'static str, send: impl FnOnce(&mut dyn Administrator) -> T) -> T {
         let since = Instant::now();
         let answer = send(&mut *self.client);
-        let mut longest =
-            self.factory.shared.slowest_admin_request.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut longest = self.factory.shared.slowest_admin_request.locked();
         *longest = (*longest).max((since.elapsed(), what));
         answer
     }
@@ -147,7 +146,7 @@ impl AdminClient {
 
     /// Builds the change that adds groups with their last known members.
     pub(crate) fn joining(&self, groups: &[u32]) -> AdminChange {
-        let recorded = self.factory.shared.members.lock().unwrap_or_else(PoisonError::into_inner);
+        let recorded = self.factory.shared.members.locked();
         let members = |group: &u32| -> (GroupId, Members) {
             (GroupId(*group), recorded.get(&GroupId(*group)).cloned().unwrap_or_default())
         };

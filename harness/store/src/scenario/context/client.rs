@@ -2,10 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicU32, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use ordeal_client::wire::{Configuration, GroupId, Members, NodeId, ReadLevel};
+use ordeal_harness_core::internal::Lock;
 use ordeal_history::{Answer, Call, ClientId, Outcome, Recorder, Value};
 
 use crate::rng::{Stream, derive};
@@ -52,6 +53,11 @@ impl ClientFactory {
     pub(crate) fn client(&self, timeout: Duration) -> Step<RecordingClient> {
         let all: Vec<NodeId> = self.members.keys().copied().collect();
         self.client_at(&all, timeout)
+    }
+
+    /// Creates `count` clients that reach all nodes.
+    pub(crate) fn clients(&self, count: usize, timeout: Duration) -> Step<Vec<RecordingClient>> {
+        (0..count).map(|_| self.client(timeout)).collect()
     }
 
     /// Creates a client that reaches only `nodes`, and tries the first one first.
@@ -117,12 +123,12 @@ impl ClientFactory {
 
     /// Keys that were written, or may have been.
     pub(crate) fn written(&self) -> Vec<Arc<str>> {
-        self.shared.written.lock().unwrap_or_else(PoisonError::into_inner).iter().cloned().collect()
+        self.shared.written.locked().iter().cloned().collect()
     }
 
     /// Adds a key to the final reads.
     pub(crate) fn mark_written(&self, key: &str) {
-        self.shared.written.lock().unwrap_or_else(PoisonError::into_inner).insert(Arc::from(key));
+        self.shared.written.locked().insert(Arc::from(key));
     }
 }
 

@@ -2,10 +2,10 @@
 //! majority.
 
 use std::collections::BTreeMap;
-use std::thread::ScopedJoinHandle;
 use std::time::{Duration, Instant};
 
 use ordeal_client::wire::NodeId;
+use ordeal_harness_core::internal::concurrently;
 use ordeal_history::{Answer, Call, Outcome, Value};
 
 use super::client::RecordingClient;
@@ -210,15 +210,9 @@ impl Testbed<'_> {
     pub(crate) fn must_not_complete(&mut self, requests: Vec<Request>) -> Step {
         let count = requests.len();
         let since = Instant::now();
-        let results: Vec<Step<(String, Outcome)>> = std::thread::scope(|scope| {
-            let request =
-                |mut request: Request| scope.spawn(move || Ok((request.key.clone(), request.perform()?)));
-            let threads: Vec<ScopedJoinHandle<'_, Step<(String, Outcome)>>> =
-                requests.into_iter().map(request).collect();
-            threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped))).collect()
-        });
-        for result in results {
-            if let (key, Outcome::Ok(..)) = result? {
+        let perform = |mut request: Request| Step::Ok((request.key.clone(), request.perform()?));
+        for result in concurrently(requests, perform)? {
+            if let (key, Outcome::Ok(..)) = result {
                 return Halt::violation(format!("an operation on {key} was acknowledged without a majority"));
             }
         }

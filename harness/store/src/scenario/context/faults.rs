@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ordeal_client::wire::NodeId;
-use ordeal_harness_core::internal::cause_of;
+use ordeal_harness_core::internal::{cause_of, concurrently};
 
 use super::Testbed;
 use crate::artifacts::Event;
@@ -252,11 +252,7 @@ impl Testbed<'_> {
 
     fn act_on_all(&self, nodes: &[NodeId], action: impl Fn(NodeId) -> Action) -> Step<Vec<Evidence>> {
         let cluster = self.cluster;
-        std::thread::scope(|scope| {
-            let actions = nodes.iter().map(|&node| action(node));
-            let threads: Vec<_> = actions.map(|action| scope.spawn(move || act(cluster, &action))).collect();
-            threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped))).collect()
-        })
+        concurrently(nodes.iter().map(|&node| action(node)), |action| act(cluster, &action))
     }
 }
 

@@ -4,10 +4,10 @@
 //! nodes only form the controller's majority and any other group can be shut down whole.
 
 use std::collections::BTreeMap;
-use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use ordeal_client::wire::{AdminChange, Configuration, GroupId, NodeId, ShardId, shard_of};
+use ordeal_harness_core::internal::{Lock, concurrently};
 
 use super::admin::{AdminClient, is_settled, owned};
 use super::client::RecordingClient;
@@ -42,9 +42,6 @@ const LEADERS_TIME_MAX: Duration = Duration::from_secs(5);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// The timeout of a get while a group is down.
 pub(crate) const SHORT_TIMEOUT: Duration = Duration::from_secs(2);
-
-/// A key and the result of reading it. The outer `None` means that the read failed.
-type Read<'a> = (&'a String, Option<Option<String>>);
 
 /// The expected value of each key.
 #[derive(Debug, Clone, Default)]
@@ -270,8 +267,7 @@ impl Testbed<'_> {
         self.owners_agree(&settled)?;
         let history = self.admin()?.history()?;
         self.note("configurations", history.len() as f64, "");
-        let (longest, what) =
-            *self.factory.shared.slowest_admin_request.lock().unwrap_or_else(PoisonError::into_inner);
+        let (longest, what) = *self.factory.shared.slowest_admin_request.locked();
         self.note(&format!("slowest admin request ({what})"), ms(longest), "ms");
         Ok(())
     }
@@ -358,22 +354,12 @@ impl Testbed<'_> {
     /// time out.
     pub(crate) fn answered_only_by(&mut self, expected: &ExpectedValues, groups: &[u32]) -> Step {
         let now = self.admin()?.newest()?;
-        let mut clients = Vec::new();
-        for key in expected.0.keys() {
-            clients.push((key, self.factory.client(SHORT_TIMEOUT)?));
-        }
+        let clients = expected.0.keys().zip(self.factory.clients(expected.0.len(), SHORT_TIMEOUT)?);
         let since = Instant::now();
-        let answered: Vec<Step<Read<'_>>> = std::thread::scope(|scope| {
-            let mut threads = Vec::new();
-            for (key, mut client) in clients {
-                threads.push(scope.spawn(move || Ok((key, client.get(key)?))));
-            }
-            threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped))).collect()
-        });
+        let answered = concurrently(clients, |(key, mut client)| Step::Ok((key, client.get(key)?)))?;
         self.at_most("time until all gets end", ms(since.elapsed()), ms(SHORT_TIMEOUT * 2), "ms");
         let mut served = 0;
-        for answer in answered {
-            let (key, value) = answer?;
+        for (key, value) in answered {
             let owner = now.owner(self.shard_of(key));
             let is_up = owner.is_some_and(|owner| groups.contains(&owner.group.0));
             match (is_up, value) {

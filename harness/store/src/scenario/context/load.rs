@@ -4,6 +4,7 @@ use std::sync::Mutex;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
+use ordeal_harness_core::internal::{Lock, alongside};
 use ordeal_history::{Call, Outcome, Value};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
@@ -13,7 +14,7 @@ use super::client::{RecordingClient, is_ok};
 use super::groups::ExpectedValues;
 use crate::latch::Latch;
 use crate::rng::{Stream, derive};
-use crate::scenario::{Halt, Step};
+use crate::scenario::Step;
 
 /// The settings of a background load.
 #[derive(Debug, Clone)]
@@ -69,26 +70,14 @@ impl Testbed<'_> {
         load: &Load,
         script: impl FnOnce(&mut Self) -> Step,
     ) -> Step<LoadResult> {
-        let mut clients = Vec::new();
-        for number in 0..load.clients {
-            let seed =
-                derive(self.factory.seed, Stream::Retries(u32::MAX / 2 + u32::try_from(number).unwrap_or(0)));
-            clients.push((self.factory.client(load.timeout)?, Pcg64Mcg::seed_from_u64(seed)));
-        }
-        let (stop, totals) = (Latch::new(), Totals::default());
-        std::thread::scope(|scope| -> Step {
-            let mut threads = Vec::new();
-            for (number, (client, rng)) in clients.into_iter().enumerate() {
-                let client = Generator { number, client, rng, load, totals: &totals };
-                let stop = &stop;
-                threads.push(scope.spawn(move || client.run(stop)));
-            }
-            let result = script(self);
-            stop.set();
-            let results: Vec<Step> =
-                threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped))).collect();
-            result.and_then(|()| results.into_iter().collect())
-        })?;
+        let (totals, seed) = (Totals::default(), self.factory.seed);
+        let clients = self.factory.clients(load.clients, load.timeout)?.into_iter().enumerate();
+        let generate = |(number, client), stop: &Latch| {
+            let stream = Stream::Retries(u32::MAX / 2 + u32::try_from(number).unwrap_or(0));
+            let rng = Pcg64Mcg::seed_from_u64(derive(seed, stream));
+            Generator { number, client, rng, load, totals: &totals }.run(stop)
+        };
+        alongside(clients, generate, || script(self))?;
         self.check()?;
         let result = totals.result();
         let answers_min = load.clients as f64 * ANSWERS_MIN;
@@ -153,7 +142,7 @@ impl Generator<'_> {
             appended.push_str(&word);
         }
         if self.load.kind == Kind::Append && all_acknowledged {
-            let mut expected = self.totals.expected.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+            let mut expected = self.totals.expected.locked();
             expected.0.insert(own, appended);
         }
         Ok(())

@@ -1,11 +1,11 @@
 //! Polls every node's status directly, bypassing network faults, and checks the safety invariants.
 
 use std::collections::BTreeMap;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex, MutexGuard};
 use std::time::{Duration, Instant};
 
 use ordeal_client::wire::NodeId;
-use ordeal_harness_core::internal::InvariantMonitor;
+use ordeal_harness_core::internal::{InvariantMonitor, Lock, concurrently};
 
 use crate::cluster::{Cluster, NodeState};
 use crate::lab::ProxyLab;
@@ -48,17 +48,14 @@ impl<'a> Monitor<'a> {
         let up = states.into_iter().filter(|(_, state)| matches!(state, NodeState::Up { .. }));
         let addresses: Vec<_> = up.filter_map(|(node, _)| Some((node, self.lab.direct(node)?))).collect();
         let system = self.cluster.system();
-        let views: BTreeMap<NodeId, NodeView> = std::thread::scope(|scope| {
-            let request = |(node, address)| (node, scope.spawn(move || system.view(address, VIEW_TIMEOUT)));
-            let threads: Vec<_> = addresses.into_iter().map(request).collect();
-            threads.into_iter().filter_map(|(node, thread)| Some((node, thread.join().ok()??))).collect()
-        });
+        let ask = |(node, address)| anyhow::Ok(system.view(address, VIEW_TIMEOUT).map(|view| (node, view)));
+        let views = BTreeMap::from_iter(concurrently(addresses, ask).into_iter().flatten().flatten());
         let mut invariants = self.invariants();
         views.values().for_each(|view| invariants.note(view));
         views
     }
 
     pub(crate) fn invariants(&self) -> MutexGuard<'_, InvariantMonitor> {
-        self.invariants.lock().unwrap_or_else(PoisonError::into_inner)
+        self.invariants.locked()
     }
 }

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 use crate::scenario::context::Testbed;
 use crate::scenario::context::client::RecordingClient;
 use crate::scenario::{Halt, Layout, Scenario, Step};
+use ordeal_harness_core::internal::concurrently;
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario(
@@ -63,33 +64,28 @@ struct Counters {
     turns: AtomicU64,
 }
 
-fn lock(testbed: &mut Testbed<'_>, clients: u32, unreliable: bool) -> Step {
+fn lock(testbed: &mut Testbed<'_>, clients: usize, unreliable: bool) -> Step {
     testbed.one_leader()?;
     if unreliable {
         testbed.unreliable_for_all(true)?;
     }
     let time = if unreliable { TIME_UNRELIABLE } else { TIME };
     let (counters, until) = (Counters::default(), Instant::now() + time);
-    std::thread::scope(|scope| {
-        let mut threads = Vec::new();
-        for number in 0..clients {
-            let (mut client, counters) = (testbed.factory.client(TIMEOUT)?, &counters);
-            threads.push(scope.spawn(move || -> Step {
-                for turn in 0u32.. {
-                    // A unique name per turn, so that a delayed operation of an earlier turn cannot be
-                    // mistaken for this one's.
-                    let name = format!("c{number}-{turn}");
-                    if Instant::now() >= until || !acquire(&mut client, &name, until)? {
-                        break;
-                    }
-                    hold(&mut client, &name, counters)?;
-                    release(&mut client, &name)?;
+    concurrently(
+        testbed.factory.clients(clients, TIMEOUT)?.into_iter().enumerate(),
+        |(number, mut client)| {
+            for turn in 0u32.. {
+                // A unique name per turn, so that a delayed operation of an earlier turn cannot be mistaken for this one's.
+                let name = format!("c{number}-{turn}");
+                if Instant::now() >= until || !acquire(&mut client, &name, until)? {
+                    break;
                 }
-                Ok(())
-            }));
-        }
-        threads.into_iter().try_for_each(|thread| thread.join().unwrap_or(Err(Halt::Stopped)))
-    })?;
+                hold(&mut client, &name, &counters)?;
+                release(&mut client, &name)?;
+            }
+            Step::Ok(())
+        },
+    )?;
     testbed.at_least("lock acquisitions", counters.turns.into_inner() as f64, 3.0, "");
     Ok(())
 }

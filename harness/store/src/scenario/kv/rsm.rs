@@ -1,9 +1,9 @@
 //! Operations that are pending when their leader is lost (`kvraft1/rsm`). The counter is a key to which each
 //! operation appends a word.
 
-use std::thread::ScopedJoinHandle;
 use std::time::{Duration, Instant};
 
+use ordeal_harness_core::internal::alongside;
 use ordeal_history::{Call, Outcome, Value};
 
 use crate::scenario::context::client::{RecordingClient, is_ok};
@@ -115,21 +115,11 @@ fn while_pending(
     clients: Vec<RecordingClient>,
     action: impl FnOnce(&mut Testbed<'_>) -> Step<Instant>,
 ) -> Step<(Vec<TimedOutcome>, Instant)> {
-    std::thread::scope(|scope| {
-        let submit = |(number, mut client): (usize, RecordingClient)| {
-            let call = Call::Append(Value::from(format!("pending-{number},")));
-            scope.spawn(move || {
-                let outcome = client.request(&format!("crowd{number}"), &call)?;
-                Ok((outcome, Instant::now()))
-            })
-        };
-        let threads: Vec<ScopedJoinHandle<'_, Step<TimedOutcome>>> =
-            clients.into_iter().enumerate().map(submit).collect();
-        let moment = action(testbed);
-        let results = threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped)));
-        let results: Vec<TimedOutcome> = results.collect::<Step<_>>()?;
-        Ok((results, moment?))
-    })
+    let submit = |(number, mut client): (usize, RecordingClient), _: &_| {
+        let call = Call::Append(Value::from(format!("pending-{number},")));
+        Ok((client.request(&format!("crowd{number}"), &call)?, Instant::now()))
+    };
+    alongside(clients.into_iter().enumerate(), submit, || action(testbed))
 }
 
 /// The time from `moment` until the last operation ended.

@@ -7,7 +7,9 @@ use std::time::{Duration, Instant};
 use crate::exit::Cause;
 use crate::scenario::context::Testbed;
 use crate::scenario::context::client::RecordingClient;
+use crate::scenario::context::expect::AGREE_TIME_MAX;
 use crate::scenario::{Halt, Layout, Scenario, Step};
+use ordeal_harness_core::internal::concurrently;
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario {
@@ -68,25 +70,17 @@ fn concurrent(testbed: &mut Testbed<'_>) -> Step {
     testbed.one_leader()?;
     let successes = AtomicU64::new(0);
     let until = Instant::now() + Duration::from_secs(1);
-    std::thread::scope(|scope| {
-        let mut threads = Vec::new();
-        for _ in 0..10 {
-            let (mut client, successes) =
-                (testbed.factory.client(crate::scenario::context::expect::AGREE_TIME_MAX)?, &successes);
-            threads.push(scope.spawn(move || -> Step {
-                while Instant::now() < until {
-                    let Some(current) = client.get("count")? else { continue };
-                    let count: u64 = current.as_deref().unwrap_or("0").parse().unwrap_or(0);
-                    match client.cas("count", current.as_deref(), &(count + 1).to_string())? {
-                        Some(true) => successes.fetch_add(1, Ordering::Relaxed),
-                        Some(false) => 0,
-                        None => return Halt::limit_missed("no answer on a healthy network"),
-                    };
-                }
-                Ok(())
-            }));
+    concurrently(testbed.factory.clients(10, AGREE_TIME_MAX)?, |mut client| {
+        while Instant::now() < until {
+            let Some(current) = client.get("count")? else { continue };
+            let count: u64 = current.as_deref().unwrap_or("0").parse().unwrap_or(0);
+            match client.cas("count", current.as_deref(), &(count + 1).to_string())? {
+                Some(true) => successes.fetch_add(1, Ordering::Relaxed),
+                Some(false) => 0,
+                None => return Halt::limit_missed("no answer on a healthy network"),
+            };
         }
-        threads.into_iter().try_for_each(|thread| thread.join().unwrap_or(Err(Halt::Stopped)))
+        Ok(())
     })?;
     let (counter, succeeded) =
         (testbed.client.get("count")?.flatten().unwrap_or_default(), successes.into_inner());

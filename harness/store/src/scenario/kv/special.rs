@@ -5,8 +5,10 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use crate::lab::Lab;
+use crate::scenario::context::expect::AGREE_TIME_MAX;
 use crate::scenario::context::{ELECTION, Testbed, ms};
 use crate::scenario::{Halt, Layout, SHORT_LOGS, Scenario, Step};
+use ordeal_harness_core::internal::concurrently;
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     scenario(
@@ -101,23 +103,19 @@ fn one_key(testbed: &mut Testbed<'_>) -> Step {
     const WORDS: u32 = 10;
     testbed.one_leader()?;
     testbed.unreliable_for_all(true)?;
-    std::thread::scope(|scope| {
-        let mut threads = Vec::new();
-        for writer in 0..5u32 {
-            let mut client = testbed.factory.client(crate::scenario::context::expect::AGREE_TIME_MAX)?;
-            threads.push(scope.spawn(move || -> Step {
-                for word in 0..WORDS {
-                    if !client.append("shared", &format!("c{writer}-{word},"))? {
-                        return Halt::limit_missed(format!(
-                            "client {writer}: append {word} did not complete within 10 s"
-                        ));
-                    }
+    concurrently(
+        testbed.factory.clients(5, AGREE_TIME_MAX)?.into_iter().enumerate(),
+        |(writer, mut client)| {
+            for word in 0..WORDS {
+                if !client.append("shared", &format!("c{writer}-{word},"))? {
+                    return Halt::limit_missed(format!(
+                        "client {writer}: append {word} did not complete within 10 s"
+                    ));
                 }
-                Ok(())
-            }));
-        }
-        threads.into_iter().try_for_each(|thread| thread.join().unwrap_or(Err(Halt::Stopped)))
-    })?;
+            }
+            Ok(())
+        },
+    )?;
     let found = testbed.client.get("shared")?.flatten().unwrap_or_default();
     for writer in 0..5u32 {
         let own = format!("c{writer}-");

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use ordeal_client::wire::Kind;
+use ordeal_harness_core::internal::concurrently;
 use ordeal_history::{Call, Value};
 
 use crate::scenario::context::expect::Request;
@@ -205,14 +206,7 @@ fn prepare_requests(testbed: &mut Testbed<'_>, count: usize) -> Step<Vec<Request
 
 /// Submits the operations concurrently, and returns whether all were acknowledged.
 fn submit_all(requests: &mut [Request]) -> Step<bool> {
-    let results: Vec<Step<bool>> = std::thread::scope(|scope| {
-        let request = |request: &mut Request| {
-            request.perform().map(|outcome| crate::scenario::context::client::is_ok(&outcome))
-        };
-        let threads: Vec<_> = requests.iter_mut().map(|one| scope.spawn(move || request(one))).collect();
-        threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped))).collect()
-    });
-    results.into_iter().try_fold(true, |all, result| Ok(all & result?))
+    Ok(concurrently(requests, Request::perform)?.iter().all(crate::scenario::context::client::is_ok))
 }
 
 /// Repeats a step until it completes within one term.

@@ -6,7 +6,9 @@ use std::time::Duration;
 
 use crate::latch::Latch;
 use crate::scenario::context::Testbed;
-use crate::scenario::{Halt, Layout, Scenario, Step};
+use crate::scenario::context::client::RecordingClient;
+use crate::scenario::{Layout, Scenario, Step};
+use ordeal_harness_core::internal::alongside;
 
 pub(crate) const SCENARIOS: &[Scenario] = &[
     Scenario {
@@ -42,34 +44,15 @@ const PAUSE: Duration = Duration::from_millis(5);
 fn churn(testbed: &mut Testbed<'_>, unreliable: bool) -> Step {
     testbed.unreliable(unreliable)?;
     testbed.one_leader()?;
-    let mut clients = Vec::new();
-    for _ in 0..CLIENTS {
-        clients.push(testbed.factory.client(TIMEOUT)?);
-    }
-    let (stop, acknowledged) = (Latch::new(), AtomicU64::new(0));
-    std::thread::scope(|scope| -> Step {
-        let mut threads = Vec::new();
-        for (number, mut client) in clients.into_iter().enumerate() {
-            let (stop, acknowledged) = (&stop, &acknowledged);
-            threads.push(scope.spawn(move || -> Step {
-                for iteration in 0u64.. {
-                    if stop.wait(PAUSE) {
-                        break;
-                    }
-                    let key = format!("churn{number}-{iteration}");
-                    if client.put(&key, &key)? {
-                        acknowledged.fetch_add(1, Ordering::Relaxed);
-                    }
-                }
-                Ok(())
-            }));
+    let (clients, acknowledged) = (testbed.factory.clients(CLIENTS, TIMEOUT)?, AtomicU64::new(0));
+    let write = |(number, mut client): (usize, RecordingClient), stop: &Latch| {
+        for iteration in (0u64..).take_while(|_| !stop.wait(PAUSE)) {
+            let key = format!("churn{number}-{iteration}");
+            acknowledged.fetch_add(client.put(&key, &key)?.into(), Ordering::Relaxed);
         }
-        let result = rounds(testbed);
-        stop.set();
-        let results: Vec<Step> =
-            threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped))).collect();
-        result.and_then(|()| results.into_iter().collect())
-    })?;
+        Ok(())
+    };
+    alongside(clients.into_iter().enumerate(), write, || rounds(testbed))?;
     testbed.connect_all_quickly()?;
     let down = testbed.down();
     testbed.restart_all(&down)?;

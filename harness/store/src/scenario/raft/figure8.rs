@@ -5,6 +5,7 @@ use std::sync::mpsc::{Receiver, SyncSender, sync_channel};
 use std::time::{Duration, Instant};
 
 use ordeal_client::wire::NodeId;
+use ordeal_harness_core::internal::alongside;
 
 use crate::scenario::context::Testbed;
 use crate::scenario::context::client::RecordingClient;
@@ -59,24 +60,16 @@ struct Writer {
 
 /// Runs `inject` with a writer for every node.
 fn with_writers(testbed: &mut Testbed<'_>, inject: impl FnOnce(&mut Testbed<'_>, &[Writer]) -> Step) -> Step {
-    let mut clients = Vec::new();
+    let (mut writers, mut clients) = (Vec::new(), Vec::new());
     for node in testbed.nodes() {
-        clients.push((node, testbed.factory.client_at(&[node], TIMEOUT)?));
+        // One request may queue while another is pending.
+        let (keys, queue) = sync_channel(1);
+        writers.push(Writer { node, keys });
+        clients.push((testbed.factory.client_at(&[node], TIMEOUT)?, queue));
     }
-    std::thread::scope(|scope| {
-        let (mut writers, mut threads) = (Vec::new(), Vec::new());
-        for (node, client) in clients {
-            // One request may queue while another is pending.
-            let (keys, queue) = sync_channel(1);
-            writers.push(Writer { node, keys });
-            threads.push(scope.spawn(move || write(client, &queue)));
-        }
-        let result = inject(testbed, &writers);
-        drop(writers);
-        let results = threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped)));
-        let results: Vec<Step> = results.collect();
-        result.and_then(|()| results.into_iter().collect())
-    })
+    // Dropping the writers ends the threads.
+    alongside(clients, |(client, queue), _| write(client, &queue), move || inject(testbed, &writers))
+        .map(drop)
 }
 
 fn write(mut client: RecordingClient, keys: &Receiver<String>) -> Step {
@@ -171,23 +164,13 @@ fn unreliable_agree(testbed: &mut Testbed<'_>) -> Step {
     const ROUNDS: u32 = 49;
     testbed.unreliable(true)?;
     let timeout = crate::scenario::context::expect::AGREE_TIME_MAX;
-    let mut clients =
-        (0..4).map(|_| testbed.factory.client(timeout)).collect::<Step<Vec<RecordingClient>>>()?;
+    let mut clients = testbed.factory.clients(4, timeout)?;
     for round in 0..ROUNDS {
-        let acknowledged = std::thread::scope(|scope| {
-            let request = |(number, client): (usize, &mut RecordingClient)| {
-                let word = format!("h{number}-{round},");
-                client.append(&format!("u{number}"), &word)
-            };
-            let threads: Vec<_> =
-                clients.iter_mut().enumerate().map(|one| scope.spawn(move || request(one))).collect();
-            let own = testbed.agree(1);
-            let results = threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped)));
-            let results = results.collect::<Step<Vec<bool>>>()?;
-            own?;
-            Ok::<_, Halt>(results.into_iter().all(|acknowledged| acknowledged))
-        })?;
-        if !acknowledged {
+        let append = |(number, client): (usize, &mut RecordingClient), _: &_| {
+            client.append(&format!("u{number}"), &format!("h{number}-{round},"))
+        };
+        let (acknowledged, _) = alongside(clients.iter_mut().enumerate(), append, || testbed.agree(1))?;
+        if acknowledged.contains(&false) {
             return Halt::limit_missed(format!(
                 "round {round}: not all of five operations completed within 10 s"
             ));

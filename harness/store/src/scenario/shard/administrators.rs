@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use ordeal_client::wire::{
     AdminChange, Cause as ChangeCause, CommandId, Configuration, Decision, GroupId, NodeId,
 };
+use ordeal_harness_core::internal::alongside;
 
 use super::reconfigure::{FEW, sixty_keys};
 use crate::lab::Lab;
@@ -235,14 +236,12 @@ fn recovery(testbed: &mut Testbed<'_>, options: Recovery) -> Step {
 
 /// An admin client toggles B. Then A, a party to the migrations, is killed and the client is cut off.
 fn run_recovery(testbed: &mut Testbed<'_>, options: Recovery) -> Step {
-    let (mut first, stop) = (testbed.admin_via_last_node()?, Latch::new());
-    std::thread::scope(|scope| -> Step {
-        let thread = scope.spawn(|| first.toggle(B, &stop));
-        let result = cut_off_in_the_middle(testbed);
-        stop.set();
-        thread.join().map_err(|_| Halt::Stopped)?;
-        result
-    })?;
+    let mut first = testbed.admin_via_last_node()?;
+    let toggle = |first: &mut TrackedAdmin, stop: &Latch| {
+        first.toggle(B, stop);
+        Ok(())
+    };
+    alongside([&mut first], toggle, || cut_off_in_the_middle(testbed))?;
     testbed.restart_groups(&[A])?;
     // The change must finish without the client that requested it.
     let now = testbed.settle(MOVES_TIME_MAX)?;
@@ -296,30 +295,18 @@ fn concurrent(testbed: &mut Testbed<'_>, unreliable: bool) -> Step {
     testbed.keep_only(&[A])?;
     let expected = sixty_keys(testbed, 8)?;
     testbed.unreliable_for_all(unreliable)?;
-    let stop = Latch::new();
     let mut admins = Vec::new();
     // Two clients compete for group C.
     for group in [1, B, C, C] {
         admins.push((group, TrackedAdmin::new(testbed.factory.admin()?)));
     }
-    let commands: Vec<Command> = std::thread::scope(|scope| -> Step<Vec<Command>> {
-        let threads: Vec<_> = admins
-            .into_iter()
-            .map(|(group, mut tracked)| {
-                let stop = &stop;
-                scope.spawn(move || {
-                    tracked.toggle(group, stop);
-                    tracked.retry_unanswered();
-                    tracked.commands
-                })
-            })
-            .collect();
-        let result = testbed.pause(4 * ELECTION);
-        stop.set();
-        let commands = threads.into_iter().map(|thread| thread.join().map_err(|_| Halt::Stopped));
-        let commands: Step<Vec<Vec<Command>>> = commands.collect();
-        result.and(commands).map(|commands| commands.into_iter().flatten().collect())
-    })?;
+    let toggle = |(group, mut tracked): (u32, TrackedAdmin), stop: &Latch| {
+        tracked.toggle(group, stop);
+        tracked.retry_unanswered();
+        Ok(tracked.commands)
+    };
+    let (commands, ()) = alongside(admins, toggle, || testbed.pause(4 * ELECTION))?;
+    let commands = Vec::from_iter(commands.into_iter().flatten());
     testbed.unreliable_for_all(false)?;
     let conflicts =
         commands.iter().filter(|command| matches!(command.reply, Some(Decision::Conflict { .. }))).count();

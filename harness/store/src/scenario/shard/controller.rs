@@ -6,6 +6,7 @@
 use std::collections::BTreeSet;
 
 use ordeal_client::wire::{Cause as ChangeCause, Configuration, GroupId, Owner, ShardId};
+use ordeal_harness_core::internal::concurrently;
 
 use crate::scenario::context::Testbed;
 use crate::scenario::context::admin::{AdminClient, is_even, owned};
@@ -174,26 +175,21 @@ fn concurrent(testbed: &mut Testbed<'_>) -> Step {
     for number in 1..=4 {
         admins.push((number, testbed.factory.admin()?));
     }
-    let created: Vec<u64> = std::thread::scope(|scope| -> Step<Vec<u64>> {
-        let run_admin = |(number, mut admin): (u32, AdminClient)| -> Step<Vec<u64>> {
-            let temporary = number + 4;
-            let numbers = [admin.join(&[temporary])?, admin.join(&[number])?, admin.leave(&[temporary])?];
-            for changed in &numbers {
-                let reported = admin.at(changed.number)?;
-                if !matches!(reported.cause, ChangeCause::Asked { command, .. } if command == changed.id) {
-                    return Halt::violation(format!(
-                        "{:?} was reported to have created {reported:?}, which has another cause",
-                        changed.id
-                    ));
-                }
+    let run_admin = |(number, mut admin): (u32, AdminClient)| -> Step<Vec<u64>> {
+        let temporary = number + 4;
+        let numbers = [admin.join(&[temporary])?, admin.join(&[number])?, admin.leave(&[temporary])?];
+        for changed in &numbers {
+            let reported = admin.at(changed.number)?;
+            if !matches!(reported.cause, ChangeCause::Asked { command, .. } if command == changed.id) {
+                return Halt::violation(format!(
+                    "{:?} was reported to have created {reported:?}, which has another cause",
+                    changed.id
+                ));
             }
-            Ok(numbers.iter().map(|changed| changed.number).collect())
-        };
-        let threads: Vec<_> = admins.into_iter().map(|admin| scope.spawn(move || run_admin(admin))).collect();
-        let numbers: Step<Vec<Vec<u64>>> =
-            threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped))).collect();
-        Ok(numbers?.into_iter().flatten().collect())
-    })?;
+        }
+        Ok(numbers.iter().map(|changed| changed.number).collect())
+    };
+    let created = concurrently(admins, run_admin)?.concat();
     if created.iter().collect::<BTreeSet<_>>().len() != created.len() {
         return Halt::violation(format!("two changes got the same configuration number: {created:?}"));
     }

@@ -3,6 +3,7 @@
 use std::time::{Duration, Instant};
 
 use ordeal_client::wire::{AdminChange, GroupId, Owner, ShardId};
+use ordeal_harness_core::internal::alongside;
 use ordeal_history::{Call, Value};
 
 use crate::scenario::context::client::is_ok;
@@ -118,21 +119,19 @@ fn retry_across_move(testbed: &mut Testbed<'_>) -> Step {
         let nodes = testbed.nodes_of(from);
         let applied = testbed.applied(from);
         testbed.drop_replies(&nodes)?;
-        let acknowledged = std::thread::scope(|scope| -> Step<Vec<bool>> {
-            let mut threads = Vec::new();
-            for (key, client) in keys.iter().zip(&mut clients) {
-                let word = Value::from(format!("r{round},"));
-                threads.push(scope.spawn(move || client.request(key, &Call::Append(word))));
-            }
-            testbed.has_applied(from, applied + keys.len() as u64)?;
-            testbed.join(&[to])?;
-            testbed.leave(&[from])?;
-            testbed.settle(MOVES_TIME_MAX)?;
-            testbed.drop_replies(&[])?;
-            let results = threads.into_iter().map(|thread| thread.join().unwrap_or(Err(Halt::Stopped)));
-            results.map(|outcome| Ok(is_ok(&outcome?))).collect()
-        })?;
-        if acknowledged.contains(&false) {
+        let call = Call::Append(Value::from(format!("r{round},")));
+        let (outcomes, ()) = alongside(
+            keys.iter().zip(&mut clients),
+            |(key, client), _| client.request(key, &call),
+            || {
+                testbed.has_applied(from, applied + keys.len() as u64)?;
+                testbed.join(&[to])?;
+                testbed.leave(&[from])?;
+                testbed.settle(MOVES_TIME_MAX)?;
+                testbed.drop_replies(&[])
+            },
+        )?;
+        if !outcomes.iter().all(is_ok) {
             return Halt::limit_missed("a write timed out although its shard's new owner is available");
         }
         expected.0.values_mut().for_each(|value| value.push_str(&format!("r{round},")));

@@ -17,6 +17,7 @@ use ordeal_client::wire::frame::{FRAME_BYTES_MAX, HEADER_BYTES};
 use super::datagram;
 use super::rotating::{self, RotatingFile};
 use crate::lab::Link;
+use crate::units::nanos;
 
 /// About a million packets. At least the latest half is always kept.
 const BYTES_MAX: usize = 64 << 20;
@@ -86,7 +87,7 @@ impl Journal {
 
     /// Converts an instant to nanoseconds since the start of the run.
     pub(crate) fn time(&self, at: Instant) -> u64 {
-        u64::try_from(at.saturating_duration_since(self.origin).as_nanos()).expect("584 years fit")
+        nanos(at.saturating_duration_since(self.origin))
     }
 
     /// Sets the links that are cut and those that are impaired.

@@ -11,7 +11,7 @@ use std::net::Ipv4Addr;
 use std::os::fd::AsRawFd;
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 
 use anyhow::Context;
 use nix::sys::memfd::{MFdFlags, memfd_create};
@@ -19,6 +19,7 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 use super::namespace::Namespace;
 use super::tool::{self, PendingCommand};
 use super::{METER_PORT, PROBE_PORT, queue};
+use crate::threads::Lock;
 
 /// The candidate programs, the system's default first. Each is tested by its effect, because either variant
 /// may accept rules that the kernel then ignores.
@@ -68,7 +69,7 @@ impl RuleSetter {
 
     /// Sets exactly these rules.
     pub(crate) fn replace(&self, firewall: &Firewall, rules: &Rules) -> anyhow::Result<()> {
-        let ready = self.ready.lock().unwrap_or_else(PoisonError::into_inner).take();
+        let ready = self.ready.locked().take();
         let pending = match ready {
             Some((name, pending)) if name == firewall.name => pending,
             Some(_) | None => self.namespace.within(|| PendingCommand::new(self.command(firewall)))?,
@@ -83,7 +84,7 @@ impl RuleSetter {
         let prepare = move || {
             // If this fails, the next change starts the program itself and reports the error.
             if let Ok(pending) = namespace.within(|| PendingCommand::new(command)) {
-                *ready.lock().unwrap_or_else(PoisonError::into_inner) = Some((name, pending));
+                *ready.locked() = Some((name, pending));
             }
         };
         let _ = std::thread::Builder::new().name("firewall".to_owned()).spawn(prepare);

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::net::{SocketAddr, UdpSocket};
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
@@ -12,6 +12,7 @@ use crate::lab::net::impairment::Impairment;
 use crate::lab::net::impairment::stats::{ProbeStats, verify_all};
 use crate::lab::{Link, PROBE_TIMEOUT, SILENCE};
 use crate::node_id::NodeId;
+use crate::threads::Lock;
 
 /// The minimum interval between two probes on a link.
 const PACE: Duration = Duration::from_millis(1);
@@ -86,7 +87,7 @@ impl Meter {
         links: &BTreeSet<Link>,
         is_done: impl Fn(&BTreeSet<Link>) -> anyhow::Result<bool>,
     ) -> anyhow::Result<()> {
-        let mut round = self.round.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut round = self.round.locked();
         *round += 1;
         let mut by_link: BTreeMap<Link, LinkProbes> =
             links.iter().map(|&link| (link, LinkProbes::default())).collect();
@@ -118,7 +119,7 @@ impl Meter {
         backoff: u32,
         deadline: Instant,
     ) -> anyhow::Result<BTreeMap<Link, ProbeStats>> {
-        let mut round = self.round.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut round = self.round.locked();
         *round += 1;
         let mut by_link: BTreeMap<Link, LinkProbes> =
             links.iter().map(|&link| (link, LinkProbes::default())).collect();

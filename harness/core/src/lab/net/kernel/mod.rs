@@ -19,7 +19,7 @@ use std::fmt::Write;
 use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
 use std::path::PathBuf;
 use std::process::Command;
-use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
@@ -37,6 +37,7 @@ use crate::lab::{
     Impairments, Keep, Lab, LabKind, Link, PROBE_TIMEOUT, all_links, check_links, same_impairment,
 };
 use crate::node_id::NodeId;
+use crate::threads::Lock;
 
 /// The port of every node. Each has its own network namespace, so there are no conflicts.
 const PORT: u16 = 7000;
@@ -156,15 +157,11 @@ impl KernelLab {
         Ok(())
     }
 
-    fn state(&self) -> MutexGuard<'_, State> {
-        self.state.lock().unwrap_or_else(PoisonError::into_inner)
-    }
-
     /// Updates, in parallel, the rules of every node whose rules have changed.
     fn apply(&self, state: &mut State) -> anyhow::Result<()> {
         let Some(firewall) = &self.firewall else { return Ok(()) };
         if let Some(journal) = &state.journal {
-            journal.lock().unwrap_or_else(PoisonError::into_inner).set_faults(&state.cut, &state.impaired);
+            journal.locked().set_faults(&state.cut, &state.impaired);
         }
         let all = all_links(&Vec::from_iter(self.networks.keys().copied()));
         let mut changes: Vec<(NodeId, Rules)> = Vec::new();
@@ -290,13 +287,13 @@ impl Lab for KernelLab {
 
     fn cut(&self, links: &BTreeSet<Link>) -> anyhow::Result<()> {
         check_links(links, |node| self.networks.contains_key(&node))?;
-        let mut state = self.state();
+        let mut state = self.state.locked();
         state.cut.clone_from(links);
         self.apply(&mut state)
     }
 
     fn treat(&self, links: &BTreeSet<Link>, impairment: &Impairment, seed: u64) -> anyhow::Result<()> {
-        self.state().queues_all = false;
+        self.state.locked().queues_all = false;
         self.impair(&same_impairment(links, impairment, seed))
     }
 
@@ -307,7 +304,7 @@ impl Lab for KernelLab {
             impairments.values().all(|(impairment, _)| impairment.broken.is_none()),
             "the kernel network impairs packets and cannot break connections\nhint: use --net proxy"
         );
-        let mut state = self.state();
+        let mut state = self.state.locked();
         if state.shaper.is_none() && !links.is_empty() {
             state.shaper = Some(self.open_shaper(state.journal.clone())?);
         }
@@ -329,21 +326,21 @@ impl Lab for KernelLab {
         }
         self.meter.ping(links, |arrived| {
             anyhow::ensure!(arrived.is_empty(), "probes arrive over held links: {arrived:?}");
-            Ok(self.state().shaper.as_ref().context("no link is held")?.holding()?.is_superset(links))
+            Ok(self.state.locked().shaper.as_ref().context("no link is held")?.holding()?.is_superset(links))
         })?;
         Ok(format!("packets wait in the queue on all {} held links", links.len()))
     }
 
     fn prove_treated(&self, links: &BTreeSet<Link>, impairment: &Impairment) -> anyhow::Result<String> {
         check_links(links, |node| self.networks.contains_key(&node))?;
-        if impairment.is_none() && self.state().shaper.is_none() {
+        if impairment.is_none() && self.state.locked().shaper.is_none() {
             return Ok("no packet has been impaired".to_owned());
         }
         self.meter.prove(links, impairment)
     }
 
     fn keep(&self, keep: &Keep) -> anyhow::Result<()> {
-        let mut state = self.state();
+        let mut state = self.state.locked();
         let journal = Arc::new(Mutex::new(Journal::create(keep.journal(), keep.origin)?));
         if keep.pcap {
             let ports: Vec<String> = self.networks.keys().map(|&node| port_of(node)).collect();
@@ -355,9 +352,8 @@ impl Lab for KernelLab {
     }
 
     fn passed(&self, link: Link, message: &str) -> u64 {
-        let journal = self.state().journal.clone();
-        journal
-            .map_or(0, |journal| journal.lock().unwrap_or_else(PoisonError::into_inner).passed(link, message))
+        let journal = self.state.locked().journal.clone();
+        journal.map_or(0, |journal| journal.locked().passed(link, message))
     }
 
     fn probe(&self, link: Link, timeout: Duration) -> anyhow::Result<bool> {

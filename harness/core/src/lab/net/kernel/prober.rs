@@ -11,6 +11,7 @@ use anyhow::{Context, bail};
 
 use crate::lab::{Link, SILENCE};
 use crate::node_id::NodeId;
+use crate::threads::Lock;
 
 /// The interval between retransmissions. Several fit within [`SILENCE`].
 const RESEND_INTERVAL: Duration = Duration::from_millis(20);
@@ -54,7 +55,7 @@ impl Prober {
         silent: &BTreeSet<Link>,
         timeout: Duration,
     ) -> anyhow::Result<BTreeSet<Link>> {
-        let mut round = self.round.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
+        let mut round = self.round.locked();
         *round += 1;
         let controls: BTreeSet<Link> = links.iter().map(|link| Link { from: HARNESS, to: link.to }).collect();
         let probed: BTreeSet<Link> = links.union(&controls).copied().collect();

@@ -8,7 +8,7 @@ use std::net::Ipv4Addr;
 use std::os::fd::{AsRawFd, OwnedFd};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::Instant;
 
@@ -24,6 +24,7 @@ use crate::lab::Link;
 use crate::lab::net::impairment::datagram;
 use crate::lab::net::impairment::journal::Journal;
 use crate::lab::net::impairment::rotating::RotatingFile;
+use crate::threads::Lock;
 
 /// The limit for the current and the rotated file together: about 300,000 packets.
 const BYTES_MAX: usize = 64 << 20;
@@ -109,7 +110,7 @@ impl Worker {
         if datagram::udp_port(packet).is_some_and(|port| [PROBE_PORT, METER_PORT].contains(&port)) {
             return;
         }
-        let mut journal = self.journal.lock().unwrap_or_else(PoisonError::into_inner);
+        let mut journal = self.journal.locked();
         let now = Instant::now();
         self.file.write(&pcap_record(journal.time(now), frame));
         if let Some(link) = link(from, to) {

@@ -10,7 +10,7 @@ use std::net::Ipv4Addr;
 use std::os::fd::{AsFd, AsRawFd, OwnedFd};
 use std::os::unix::net::UnixStream;
 use std::sync::mpsc::{Receiver, Sender, channel};
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -30,6 +30,7 @@ use crate::lab::net::impairment::model::{Arrival, LinkModel, PacketDecision};
 use crate::lab::{Impairments, Link};
 use crate::node_id::NodeId;
 use crate::rng::{Stream, derive};
+use crate::threads::Lock;
 
 /// The number of packets read from one queue before the others get a turn.
 const BATCH_PACKETS: usize = 64;
@@ -279,7 +280,7 @@ impl Worker {
         if let Some(journal) = &self.journal
             && datagram::udp_port(&bytes) != Some(METER_PORT)
         {
-            let mut journal = journal.lock().unwrap_or_else(PoisonError::into_inner);
+            let mut journal = journal.locked();
             let at_ns = journal.time(now);
             journal.record(&PacketRecord {
                 at_ns,
@@ -327,7 +328,7 @@ impl Worker {
         self.impairments = links;
         self.ports.iter_mut().for_each(|port| port.queue.flush());
         if let Some(journal) = &self.journal {
-            journal.lock().unwrap_or_else(PoisonError::into_inner).flush();
+            journal.locked().flush();
         }
     }
 

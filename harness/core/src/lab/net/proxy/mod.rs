@@ -25,7 +25,7 @@ use std::net::{Ipv4Addr, SocketAddr, SocketAddrV4, TcpStream};
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-use std::sync::{Arc, Mutex, PoisonError, mpsc};
+use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
 
@@ -43,6 +43,7 @@ pub use crate::compat::proxy::*;
 use crate::lab::{Impairments, Lab, LabKind, Link, SILENCE, all_links, check_links, same_impairment};
 use crate::node_id::NodeId;
 use crate::rng::{Stream, derive};
+use crate::threads::{Lock, concurrently};
 use route::Route;
 
 /// The timeout for a command. The proxy thread never blocks, so it expires only if the thread has exited.
@@ -105,7 +106,7 @@ impl ProxyLab {
     /// Returns a node's real address, which bypasses the proxy, or `None` while the node is down.
     #[must_use]
     pub fn direct(&self, node: NodeId) -> Option<SocketAddr> {
-        self.direct.lock().unwrap_or_else(PoisonError::into_inner).get(&node).copied()
+        self.direct.locked().get(&node).copied()
     }
 
     /// Returns an address that refuses all connections for as long as this proxy exists.
@@ -218,13 +219,13 @@ impl Lab for ProxyLab {
     }
 
     fn listening(&self, node: NodeId, address: SocketAddr) {
-        self.direct.lock().unwrap_or_else(PoisonError::into_inner).insert(node, address);
+        self.direct.locked().insert(node, address);
         // If the proxy thread has exited, the next cut or probe reports it.
         let _ = self.send_command(Command::Target(node, Some(address)));
     }
 
     fn ended(&self, node: NodeId) {
-        self.direct.lock().unwrap_or_else(PoisonError::into_inner).remove(&node);
+        self.direct.locked().remove(&node);
         let _ = self.send_command(Command::Target(node, None));
     }
 
@@ -273,35 +274,24 @@ impl Lab for ProxyLab {
     fn survey(&self, silent: &BTreeSet<Link>, timeout: Duration) -> anyhow::Result<BTreeSet<Link>> {
         let links = all_links(&self.nodes);
         let start = Instant::now();
-        std::thread::scope(|scope| {
-            let probe = |link: Link| {
-                let answers = move || {
-                    if silent.contains(&link) {
-                        return self.probe_once(link, SILENCE.min(timeout));
-                    }
-                    loop {
-                        let left = timeout.saturating_sub(start.elapsed()).max(Duration::from_millis(1));
-                        if self.probe_once(link, left)? {
-                            return Ok(true);
-                        }
-                        if start.elapsed() >= timeout {
-                            return Ok(false);
-                        }
-                        std::thread::sleep(PROBE_INTERVAL);
-                    }
-                };
-                (link, scope.spawn(answers))
-            };
-            let threads: Vec<_> = links.into_iter().map(probe).collect();
-            let mut arrived = BTreeSet::new();
-            for (link, thread) in threads {
-                let answered = thread.join().map_err(|_| anyhow::anyhow!("the probe of {link} panicked"))?;
-                if answered.with_context(|| format!("probe {link}"))? {
-                    arrived.insert(link);
-                }
+        let answers = |link: Link| {
+            if silent.contains(&link) {
+                return self.probe_once(link, SILENCE.min(timeout));
             }
-            Ok(arrived)
-        })
+            loop {
+                let left = timeout.saturating_sub(start.elapsed()).max(Duration::from_millis(1));
+                if self.probe_once(link, left)? {
+                    return Ok(true);
+                }
+                if start.elapsed() >= timeout {
+                    return Ok(false);
+                }
+                std::thread::sleep(PROBE_INTERVAL);
+            }
+        };
+        let probe =
+            |link| anyhow::Ok(answers(link).with_context(|| format!("probe {link}"))?.then_some(link));
+        Ok(concurrently(links, probe)?.into_iter().flatten().collect())
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
 use std::sync::mpsc::Sender;
-use std::sync::{Arc, Mutex, PoisonError};
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use mio::event::Event;
@@ -18,6 +18,7 @@ use super::route::Route;
 use super::traffic::Traffic;
 use crate::lab::Link;
 use crate::node_id::NodeId;
+use crate::threads::Lock;
 
 /// The connection limit. 9 nodes with 8 links and 100 clients each need about 1,000. Each costs two
 /// descriptors and up to 64 KiB.
@@ -67,21 +68,21 @@ pub(super) struct Handle {
 
 impl Handle {
     pub(super) fn send_command(&self, command: Command) -> io::Result<()> {
-        self.commands.lock().unwrap_or_else(PoisonError::into_inner).push_back(command);
+        self.commands.locked().push_back(command);
         self.waker.wake()
     }
 
     /// Marks the next connection from this loopback port as a probe.
     pub(super) fn expect_probe(&self, port: u16, forward_to: Option<SocketAddr>) {
-        self.probes.lock().unwrap_or_else(PoisonError::into_inner).insert(port, forward_to);
+        self.probes.locked().insert(port, forward_to);
     }
 
     pub(super) fn forget_probe(&self, port: u16) {
-        self.probes.lock().unwrap_or_else(PoisonError::into_inner).remove(&port);
+        self.probes.locked().remove(&port);
     }
 
     fn probe(&self, port: u16) -> Option<Option<SocketAddr>> {
-        self.probes.lock().unwrap_or_else(PoisonError::into_inner).get(&port).copied()
+        self.probes.locked().get(&port).copied()
     }
 }
 
@@ -189,8 +190,7 @@ impl Switch {
     }
 
     fn handle_commands(&mut self) -> Turn {
-        let commands =
-            std::mem::take(&mut *self.handle.commands.lock().unwrap_or_else(PoisonError::into_inner));
+        let commands = std::mem::take(&mut *self.handle.commands.locked());
         for command in commands {
             match command {
                 Command::Cut(links, done) => {

@@ -1,6 +1,6 @@
 //! The episodes by name: the built-in ones, one for each action of the system, and those that a test registers.
 
-use std::sync::{Mutex, PoisonError};
+use std::sync::Mutex;
 
 use anyhow::ensure;
 
@@ -9,6 +9,7 @@ use super::scripts::{Episode, LINKS, Nemesis, SCRIPTS, episode};
 use super::{admin, compose, crash_points, general, storage};
 use crate::plan::FaultKind::{self, Kill, Packets, Partition, Pause, Power};
 use crate::plan::KILL_POINT;
+use crate::threads::Lock;
 
 static REGISTERED: Mutex<Vec<&'static dyn Nemesis>> = Mutex::new(Vec::new());
 
@@ -59,7 +60,7 @@ pub fn register(nemesis: Box<dyn Nemesis>) -> anyhow::Result<()> {
         is_plain && find(name).is_none_or(|existing| existing.name() != name),
         "a nemesis needs a new name of letters, digits and `-`, not {name:?}"
     );
-    REGISTERED.lock().unwrap_or_else(PoisonError::into_inner).push(Box::leak(nemesis));
+    REGISTERED.locked().push(Box::leak(nemesis));
     Ok(())
 }
 
@@ -80,7 +81,7 @@ pub(super) fn main_kind(episode: &dyn Nemesis) -> Option<FaultKind> {
 }
 
 pub(super) fn find(name: &str) -> Option<&'static dyn Nemesis> {
-    let registered = REGISTERED.lock().unwrap_or_else(PoisonError::into_inner);
+    let registered = REGISTERED.locked();
     let mut all = built_in().map(|episode| episode as &dyn Nemesis).chain(registered.iter().copied());
     all.find(|episode| episode.name() == name).or(name.starts_with(ACTION_PREFIX).then_some(&ACTION))
 }

@@ -23,6 +23,7 @@ use crate::rng::{Stream, generator};
 use crate::run::Run;
 use crate::run::nemesis::injector::{Injector, ScheduleError};
 use crate::system::Capabilities;
+use crate::threads::Lock;
 use crate::workload::{Baseline, Observers};
 
 /// Failover times to wait for something that is expected to happen.
@@ -142,7 +143,7 @@ impl<'a> Context<'a> {
         end: Instant,
     ) -> Self {
         let fails_over = cluster.nodes().len() >= 3 && cluster.system().capabilities().fails_over;
-        run.coverage().deposed_leader_reads = fails_over.then_some(0);
+        run.coverage.locked().deposed_leader_reads = fails_over.then_some(0);
         Context {
             run,
             cluster,

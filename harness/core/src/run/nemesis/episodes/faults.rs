@@ -14,6 +14,7 @@ use crate::lab::{Impairment, Link, all_links};
 use crate::node_id::NodeId;
 use crate::plan::{self, Fault, FaultKind, Injection, Reach, Role, Settings, Victims};
 use crate::run::nemesis::make_tolerated;
+use crate::threads::Lock;
 
 /// A client's request crosses up to four links, and must not time out because they are slow.
 const HOPS_PER_TIMEOUT: u64 = 8;
@@ -158,7 +159,7 @@ impl Context<'_> {
     /// Logs the stalls that a node ran into.
     fn log_stalls(&mut self) -> Step {
         for (node, since_ns) in std::mem::take(&mut self.stalled) {
-            let (name, proof) = (format!("stall the syncs of {node}"), "the node waited for a sync");
+            let (name, proof) = (format!("sync stall of {node}"), "the node waited for a sync");
             match (self.cluster.holds_sync(node), self.allows(FaultKind::Disk)) {
                 (true, true) => self.log(FaultKind::Disk, name, since_ns, proof)?,
                 // It only times a power loss, and the user asked for no disk fault.
@@ -234,7 +235,7 @@ impl Context<'_> {
 
     pub(super) fn count_deposed_reads(&mut self) {
         if let Some((node, before)) = self.deposed.take() {
-            *self.run.coverage().deposed_leader_reads.get_or_insert(0) +=
+            *self.run.coverage.locked().deposed_leader_reads.get_or_insert(0) +=
                 self.clients.reads_sent(node) - before;
         }
     }

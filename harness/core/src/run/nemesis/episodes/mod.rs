@@ -36,6 +36,7 @@ use crate::artifacts::EpisodeSpan;
 use crate::cluster::Cluster;
 use crate::plan::{Fault, FaultKind, PlannedFault, Sequence};
 use crate::run::Run;
+use crate::threads::Lock;
 use crate::workload::Observers;
 pub use catalogue::register;
 pub use context::{Context, Halt, Step};
@@ -60,7 +61,8 @@ pub(super) fn run(
     let (session, end) = (&run.session, start + run.time());
     let now_ns = || session.now_ns();
     let mut cx = Context::new(run, cluster, clients, &now_ns, end);
-    episodes(&session.plan.faults).for_each(|(_, text, ..)| run.coverage().count(Sequence::of(text).0, 0));
+    episodes(&session.plan.faults)
+        .for_each(|(_, text, ..)| run.coverage.locked().count(Sequence::of(text).0, 0));
     // The position of the last episode of each kind that has not had its turn.
     let positions = episodes(&session.plan.faults).enumerate();
     let mut waiting =
@@ -77,7 +79,8 @@ pub(super) fn run(
         cx.waiting = if is_rationed { waiting.len().try_into().expect("there are few kinds") } else { 0 };
         let is_first_turn = catalogue::main_kind(episode).is_some_and(|kind| waiting.remove(&kind).is_some());
         // When time runs short, the kinds that are waiting come first.
-        let mean = start.elapsed().checked_div(run.coverage().episodes.len().try_into().unwrap_or(u32::MAX));
+        let mean =
+            start.elapsed().checked_div(run.coverage.locked().episodes.len().try_into().unwrap_or(u32::MAX));
         if !is_first_turn
             && !cx.failover.needs_measurement()
             && cx.share().is_some_and(|share| Some(share) < mean)
@@ -108,7 +111,7 @@ pub(super) fn run(
         shares.spend(short_name, began.elapsed());
     }
     upgrade::finish(&mut cx, start)?;
-    let mut coverage = run.coverage();
+    let mut coverage = run.coverage.locked();
     coverage.leaderless_ms =
         cx.failover.longest_leaderless().and_then(|time| time.as_millis().try_into().ok());
     coverage.lowest_rate = clients.lowest_rate();
@@ -156,7 +159,7 @@ fn run_one(
         until_ns: run.session.now_ns(),
         ..EpisodeSpan::default()
     };
-    let mut coverage = run.coverage();
+    let mut coverage = run.coverage.locked();
     if let Ok(findings) = &result {
         span.reached = findings.missing.is_none() && !findings.evidence.is_empty();
         (span.evidence, span.missing) = (findings.evidence.clone(), findings.missing.clone());

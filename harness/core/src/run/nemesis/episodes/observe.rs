@@ -12,6 +12,7 @@ use super::context::{Context, Halt, Step, TIMEOUT_FAILOVERS};
 use crate::cluster::NodeState;
 use crate::node_id::NodeId;
 use crate::system::{Gauge, GroupView};
+use crate::threads::Lock;
 use crate::workload::Effect;
 
 const POLLS_PER_FAILOVER: u32 = 50;
@@ -291,7 +292,7 @@ impl Context<'_> {
             }
             Some(successor) => {
                 self.failover.note(successor.since.saturating_duration_since(since));
-                self.run.coverage().failover_ms =
+                self.run.coverage.locked().failover_ms =
                     self.failover.median().and_then(|it| it.as_millis().try_into().ok());
             }
             None if self.failover.is_possible() && is_conclusive => {

@@ -18,6 +18,7 @@ use crate::observe::memory::Class;
 use crate::observe::{Hit, Hub, Kind, Seen, Trap};
 use crate::plan::{EventTrigger, Fault, FaultKind, Victims};
 use crate::run::nemesis::trigger::note_strike;
+use crate::threads::Lock;
 
 /// The failover times for which a call is held before the fault, so that other nodes can run into the same call, and
 /// so that whatever does not wait for a sync gets ahead of it.
@@ -136,7 +137,7 @@ impl Strikes {
         if let Some((trigger, _)) = self.given.front().filter(|_| !cx.given.steps.is_empty()) {
             let trigger = trigger.to_string().trim_end_matches(':').to_owned();
             let halt = cx.not_reached(format!("`{trigger}` never fired"));
-            cx.run.coverage().unfired_triggers.push(trigger);
+            cx.run.coverage.locked().unfired_triggers.push(trigger);
             return Err(halt);
         }
         if !self.has_struck {

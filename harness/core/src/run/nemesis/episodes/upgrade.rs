@@ -8,6 +8,7 @@ use rand::seq::IndexedRandom;
 use super::context::{Context, Halt, Step};
 use crate::plan::{Fault, FaultKind, Victims};
 use crate::run::nemesis::injector::ScheduleError;
+use crate::threads::Lock;
 
 /// Replaces the nodes whose turn has come.
 pub(super) fn advance(cx: &mut Context<'_>, start: Instant) -> Result<(), ScheduleError> {
@@ -42,7 +43,7 @@ fn attempt(cx: &mut Context<'_>) -> Result<bool, ScheduleError> {
     let before = cx.cluster.system().outdated().len();
     cx.perform(&replace, seed, false).inspect_err(|_| run.session.stop.set())?;
     let replaced = cx.cluster.system().outdated().len() < before;
-    run.coverage().count("node upgraded", replaced.into());
+    run.coverage.locked().count("node upgraded", replaced.into());
     Ok(replaced)
 }
 
