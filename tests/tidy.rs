@@ -23,7 +23,7 @@ const CRATE_EDGES: [(&str, &[&str]); 8] = [
 ];
 
 /// The simulator checks histories and reads schedules. The compatibility test imports every crate.
-const DEV_EDGES: [(&str, &[&str]); 2] = [("node", &["history", "harness"]), (".", &["history", "wal"])];
+const DEV_EDGES: [(&str, &[&str]); 2] = [("node", &["history", "harness-core"]), (".", &["history", "wal"])];
 
 /// Which modules of `node` each module may import.
 const NODE_MODULES: &[(&str, &[&str])] = &[
@@ -41,14 +41,23 @@ const NODE_MODULES: &[(&str, &[&str])] = &[
     ("cli", &["config", "server", "storage", "engine", "inspect", "stderr"]),
 ];
 
-/// Which modules of `harness` each module may import. `exit`, `rng` and `latch` import nothing.
+/// Modules that every module may import.
+const SHARED_MODULES: [&str; 3] = ["node_id", "threads", "units"];
+/// Modules that only re-export, and so may name every module.
+const FACADES: [&str; 4] = ["lib", "main", "compat", "internal"];
+
+/// Which modules of `harness` each module may import.
 const HARNESS_MODULES: &[(&str, &[&str])] = &[
     ("exit", &[]),
     ("rng", &[]),
     ("latch", &[]),
     ("mask", &[]),
     ("node_id", &[]),
+    ("threads", &["latch"]),
+    ("units", &[]),
+    ("failure", &["exit"]),
     ("op", &[]),
+    ("spec", &["plan", "system", "lab", "workload", "artifacts", "run", "failure", "exit"]),
     ("lab", &["rng", "mask"]),
     ("observe", &["lab", "mask"]),
     ("system", &["lab", "op"]),
@@ -62,6 +71,7 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
     (
         "run",
         &[
+            "spec",
             "plan",
             "workload",
             "cluster",
@@ -254,7 +264,7 @@ fn module_violations(sources: &[Source], base: &str, modules: &[(&str, &[&str])]
     for source in sources {
         let Some(inside) = source.path.strip_prefix(base) else { continue };
         let module = inside.split(['/', '.']).next().unwrap_or_default();
-        if module == "lib" || module == "main" {
+        if FACADES.contains(&module) {
             continue;
         }
         let Some((_, allowed)) = modules.iter().find(|(name, _)| *name == module) else {
@@ -265,8 +275,8 @@ fn module_violations(sources: &[Source], base: &str, modules: &[(&str, &[&str])]
             for (_, rest) in line.match_indices("crate::").map(|(at, word)| (at, &line[at + word.len()..])) {
                 let target: String = rest.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
                 let is_listed = modules.iter().any(|(name, _)| *name == target);
-                if is_listed && target != module && target != "node_id" && !allowed.contains(&target.as_str())
-                {
+                let is_allowed = allowed.iter().chain(&SHARED_MODULES).any(|name| *name == target);
+                if is_listed && target != module && !is_allowed {
                     violations.push(format!("{}:{number}: {module} must not import {target}", source.path));
                 }
             }

@@ -5,6 +5,24 @@
 //! that each requested fault happened. Comments that start with `suite:` explain where a script differs from
 //! the original.
 
+/// Declares a family's `SCENARIOS`. The doc comment of each is its description. A field that neither it nor `defaults`
+/// sets is that of [`THREE_NODES`].
+macro_rules! scenarios {
+    (
+        defaults { $($shared:ident: $default:expr),* }
+        $($(#[doc = $what:literal])+ $name:literal { $($field:ident: $value:expr),* $(,)? })*
+    ) => {
+        const FAMILY: $crate::scenario::Scenario =
+            $crate::scenario::Scenario { $($shared: $default,)* ..$crate::scenario::THREE_NODES };
+        pub(crate) const SCENARIOS: &[$crate::scenario::Scenario] = &[$($crate::scenario::Scenario {
+            name: $name,
+            what: concat!($($what),+).trim_ascii_start(),
+            $($field: $value,)*
+            ..FAMILY
+        }),*];
+    };
+}
+
 mod context;
 mod kv;
 mod mapreduce;
@@ -40,6 +58,18 @@ pub struct Scenario {
     /// The script.
     pub script: fn(&mut Testbed<'_>) -> Step,
 }
+
+/// One group on three nodes with default arguments.
+const THREE_NODES: Scenario = Scenario {
+    name: "",
+    what: "",
+    source: "",
+    seconds: 0,
+    nodes: 3,
+    node_args: &[],
+    layout: Layout::ONE,
+    script: |_| Err(Halt::World(anyhow::anyhow!("the scenario has no script"))),
+};
 
 /// How keys are spread over a scenario's cluster.
 #[derive(Clone, Copy)]

@@ -12,7 +12,7 @@ use ordeal_harness_core::internal::{Lock, concurrently};
 use super::admin::{AdminClient, is_settled, owned};
 use super::client::RecordingClient;
 use super::{Testbed, ms};
-use crate::scenario::{Halt, Layout, Scenario, Step};
+use crate::scenario::{Halt, Layout, Step};
 
 /// The suite's groups 100, 101 and 102.
 pub(crate) const A: u32 = 2;
@@ -22,18 +22,6 @@ pub(crate) const C: u32 = 4;
 /// Twelve nodes in groups of three, with the suite's ten shards.
 pub(crate) const NODES: u32 = 12;
 pub(crate) const LAYOUT: Layout = Layout { groups: 4, replicas: Some(3), shards: 10 };
-
-/// Builds a scenario with this layout.
-pub(crate) const fn scenario(
-    name: &'static str,
-    what: &'static str,
-    source: &'static str,
-    seconds: u32,
-    node_args: &'static [&'static str],
-    script: fn(&mut Testbed<'_>) -> Step,
-) -> Scenario {
-    Scenario { name, what, source, seconds, nodes: NODES, node_args, layout: LAYOUT, script }
-}
 
 /// The time limit for unobstructed migrations.
 pub(crate) const MOVES_TIME_MAX: Duration = Duration::from_secs(10);

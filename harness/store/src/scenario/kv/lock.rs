@@ -6,43 +6,24 @@ use std::time::{Duration, Instant};
 
 use crate::scenario::context::Testbed;
 use crate::scenario::context::client::RecordingClient;
-use crate::scenario::{Halt, Layout, Scenario, Step};
+use crate::scenario::{Halt, Step};
 use ordeal_harness_core::internal::concurrently;
 
-pub(crate) const SCENARIOS: &[Scenario] = &[
-    scenario(
-        "lock-one-client",
-        "One client acquires and releases a lock for 2 s.",
-        "TestOneClientReliable lock",
-        |testbed| lock(testbed, 1, false),
-    ),
-    scenario(
-        "lock-many-clients",
-        "Ten clients compete for a lock for 2 s; at most one holds it at a time.",
-        "TestManyClientsReliable lock",
-        |testbed| lock(testbed, 10, false),
-    ),
-    scenario(
-        "lock-one-client-unreliable",
-        "One client acquires and releases a lock over a network that loses requests and replies.",
-        "TestOneClientUnreliable lock",
-        |testbed| lock(testbed, 1, true),
-    ),
-    scenario(
-        "lock-many-clients-unreliable",
-        "Ten clients compete for a lock over a lossy network; at most one holds it at a time.",
-        "TestManyClientsUnreliable lock",
-        |testbed| lock(testbed, 10, true),
-    ),
-];
+scenarios! {
+    defaults { seconds: 6 }
 
-const fn scenario(
-    name: &'static str,
-    what: &'static str,
-    source: &'static str,
-    script: fn(&mut Testbed<'_>) -> Step,
-) -> Scenario {
-    Scenario { name, what, source, seconds: 6, nodes: 3, node_args: &[], layout: Layout::ONE, script }
+    /// One client acquires and releases a lock for 2 s.
+    "lock-one-client" { source: "TestOneClientReliable lock", script: |testbed| lock(testbed, 1, false) }
+    /// Ten clients compete for a lock for 2 s; at most one holds it at a time.
+    "lock-many-clients" { source: "TestManyClientsReliable lock", script: |testbed| lock(testbed, 10, false) }
+    /// One client acquires and releases a lock over a network that loses requests and replies.
+    "lock-one-client-unreliable" {
+        source: "TestOneClientUnreliable lock", script: |testbed| lock(testbed, 1, true)
+    }
+    /// Ten clients compete for a lock over a lossy network; at most one holds it at a time.
+    "lock-many-clients-unreliable" {
+        source: "TestManyClientsUnreliable lock", script: |testbed| lock(testbed, 10, true)
+    }
 }
 
 const TIME: Duration = Duration::from_secs(2);

@@ -8,60 +8,30 @@ use ordeal_history::{Call, Outcome, Value};
 
 use crate::scenario::context::client::{RecordingClient, is_ok};
 use crate::scenario::context::{ELECTION, Testbed, ms};
-use crate::scenario::{Halt, Layout, Scenario, Step};
+use crate::scenario::{Halt, Step};
 
-pub(crate) const SCENARIOS: &[Scenario] = &[
-    scenario(
-        "rsm-leader-partition",
-        "A hundred operations wait at an isolated leader; none is acknowledged during the partition, and all end in time.",
-        "TestLeaderPartition 4A, TestLeaderFailure 4A",
-        8,
-        &[],
-        leader_partition,
-    ),
-    scenario(
-        "rsm-restart-replay",
-        "After 100 increments all nodes are killed and restarted; the next increment gives 101.",
-        "TestRestartReplay 4A, TestBasic 4A",
-        4,
-        &[],
-        restart_replay,
-    ),
-    scenario(
-        "rsm-shutdown",
-        "All nodes are killed with a hundred operations pending; each ends within 11 s.",
-        "TestShutdown 4A",
-        6,
-        &[],
-        shutdown,
-    ),
-    scenario(
-        "rsm-restart-submit",
-        "All nodes are killed twice, the second time with a hundred operations pending; no reply goes to the wrong request.",
-        "TestRestartSubmit 4A, TestConcurrent 4A",
-        8,
-        &[],
-        restart_submit,
-    ),
-    scenario(
-        "rsm-snapshot",
-        "After 100 increments with a 1000-byte log all nodes are killed and restarted; the next increment gives 101.",
-        "TestSnapshot 4C",
-        4,
-        &["--snapshot-bytes", "1000"],
-        snapshot,
-    ),
-];
+scenarios! {
+    defaults {}
 
-const fn scenario(
-    name: &'static str,
-    what: &'static str,
-    source: &'static str,
-    seconds: u32,
-    node_args: &'static [&'static str],
-    script: fn(&mut Testbed<'_>) -> Step,
-) -> Scenario {
-    Scenario { name, what, source, seconds, nodes: 3, node_args, layout: Layout::ONE, script }
+    /// A hundred operations wait at an isolated leader; none is acknowledged during the partition, and all
+    /// end in time.
+    "rsm-leader-partition" {
+        source: "TestLeaderPartition 4A, TestLeaderFailure 4A", seconds: 8, script: leader_partition
+    }
+    /// After 100 increments all nodes are killed and restarted; the next increment gives 101.
+    "rsm-restart-replay" { source: "TestRestartReplay 4A, TestBasic 4A", seconds: 4, script: restart_replay }
+    /// All nodes are killed with a hundred operations pending; each ends within 11 s.
+    "rsm-shutdown" { source: "TestShutdown 4A", seconds: 6, script: shutdown }
+    /// All nodes are killed twice, the second time with a hundred operations pending; no reply goes to the
+    /// wrong request.
+    "rsm-restart-submit" {
+        source: "TestRestartSubmit 4A, TestConcurrent 4A", seconds: 8, script: restart_submit
+    }
+    /// After 100 increments with a 1000-byte log all nodes are killed and restarted; the next increment gives
+    /// 101.
+    "rsm-snapshot" {
+        source: "TestSnapshot 4C", seconds: 4, node_args: &["--snapshot-bytes", "1000"], script: snapshot
+    }
 }
 
 const MANY: usize = 100;

@@ -8,41 +8,19 @@ use crate::exit::Cause;
 use crate::scenario::context::Testbed;
 use crate::scenario::context::client::RecordingClient;
 use crate::scenario::context::expect::AGREE_TIME_MAX;
-use crate::scenario::{Halt, Layout, Scenario, Step};
+use crate::scenario::{Halt, Step};
 use ordeal_harness_core::internal::concurrently;
 
-pub(crate) const SCENARIOS: &[Scenario] = &[
-    Scenario {
-        name: "single-put",
-        what: "A compare-and-set succeeds once with the current value, and fails with any other.",
-        source: "TestReliablePut kvsrv1",
-        seconds: 1,
-        nodes: 1,
-        node_args: &[],
-        layout: Layout::ONE,
-        script: reliable,
-    },
-    Scenario {
-        name: "single-concurrent-puts",
-        what: "Ten clients increment a counter for 1 s; it ends equal to the number of successes.",
-        source: "TestPutConcurrentReliable kvsrv1",
-        seconds: 2,
-        nodes: 1,
-        node_args: &[],
-        layout: Layout::ONE,
-        script: concurrent,
-    },
-    Scenario {
-        name: "single-unreliable-puts",
-        what: "A hundred compare-and-sets over a network that loses requests and replies: each takes effect once.",
-        source: "TestUnreliableNet kvsrv1",
-        seconds: 15,
-        nodes: 1,
-        node_args: &[],
-        layout: Layout::ONE,
-        script: unreliable,
-    },
-];
+scenarios! {
+    defaults { nodes: 1 }
+
+    /// A compare-and-set succeeds once with the current value, and fails with any other.
+    "single-put" { source: "TestReliablePut kvsrv1", seconds: 1, script: reliable }
+    /// Ten clients increment a counter for 1 s; it ends equal to the number of successes.
+    "single-concurrent-puts" { source: "TestPutConcurrentReliable kvsrv1", seconds: 2, script: concurrent }
+    /// A hundred compare-and-sets over a network that loses requests and replies: each takes effect once.
+    "single-unreliable-puts" { source: "TestUnreliableNet kvsrv1", seconds: 15, script: unreliable }
+}
 
 fn reliable(testbed: &mut Testbed<'_>) -> Step {
     testbed.one_leader()?;

@@ -7,69 +7,31 @@ use std::time::{Duration, Instant};
 use crate::lab::Lab;
 use crate::scenario::context::expect::AGREE_TIME_MAX;
 use crate::scenario::context::{ELECTION, Testbed, ms};
-use crate::scenario::{Halt, Layout, SHORT_LOGS, Scenario, Step};
+use crate::scenario::{Halt, SHORT_LOGS, Step};
 use ordeal_harness_core::internal::concurrently;
 
-pub(crate) const SCENARIOS: &[Scenario] = &[
-    scenario(
-        "kv-speed",
-        "A thousand sequential appends average at most 33.3 ms, or three per 100 ms heartbeat.",
-        "TestSpeed 3A/4B",
-        (10, 3),
-        &[],
-        speed,
-    ),
-    scenario(
-        "kv-speed-snapshots",
-        "A thousand sequential appends with a 1000-byte log average at most 33.3 ms.",
-        "TestSpeed 3B/4C",
-        (10, 3),
-        SHORT_LOGS,
-        speed,
-    ),
-    scenario(
-        "kv-unreliable-one-key",
-        "Five clients append ten words each to one key over an unreliable network; every word appears once, in its client's order.",
-        "TestUnreliableOneKey 3A",
-        (10, 3),
-        &[],
-        one_key,
-    ),
-    scenario(
-        "one-partition",
-        "The leader is in the minority: its clients block while the majority's proceed, and complete once the partition heals.",
-        "TestOnePartition 3A/4B",
-        (8, 5),
-        &[],
-        one_partition,
-    ),
-    scenario(
-        "snapshot-rpc",
-        "A node that missed fifty puts catches up from a snapshot, and is immediately needed for a majority.",
-        "TestSnapshotRPC 3B/4C",
-        (8, 3),
-        SHORT_LOGS,
-        snapshot_rpc,
-    ),
-    scenario(
-        "snapshot-size",
-        "Four hundred puts to one key leave a snapshot of at most 500 bytes: old values and replies do not accumulate.",
-        "TestSnapshotSize 3B/4C",
-        (8, 3),
-        SHORT_LOGS,
-        snapshot_size,
-    ),
-];
+scenarios! {
+    defaults {}
 
-const fn scenario(
-    name: &'static str,
-    what: &'static str,
-    source: &'static str,
-    (seconds, nodes): (u32, u32),
-    node_args: &'static [&'static str],
-    script: fn(&mut Testbed<'_>) -> Step,
-) -> Scenario {
-    Scenario { name, what, source, seconds, nodes, node_args, layout: Layout::ONE, script }
+    /// A thousand sequential appends average at most 33.3 ms, or three per 100 ms heartbeat.
+    "kv-speed" { source: "TestSpeed 3A/4B", seconds: 10, script: speed }
+    /// A thousand sequential appends with a 1000-byte log average at most 33.3 ms.
+    "kv-speed-snapshots" { source: "TestSpeed 3B/4C", seconds: 10, node_args: SHORT_LOGS, script: speed }
+    /// Five clients append ten words each to one key over an unreliable network; every word appears once, in
+    /// its client's order.
+    "kv-unreliable-one-key" { source: "TestUnreliableOneKey 3A", seconds: 10, script: one_key }
+    /// The leader is in the minority: its clients block while the majority's proceed, and complete once the
+    /// partition heals.
+    "one-partition" { source: "TestOnePartition 3A/4B", seconds: 8, nodes: 5, script: one_partition }
+    /// A node that missed fifty puts catches up from a snapshot, and is immediately needed for a majority.
+    "snapshot-rpc" {
+        source: "TestSnapshotRPC 3B/4C", seconds: 8, node_args: SHORT_LOGS, script: snapshot_rpc
+    }
+    /// Four hundred puts to one key leave a snapshot of at most 500 bytes: old values and replies do not
+    /// accumulate.
+    "snapshot-size" {
+        source: "TestSnapshotSize 3B/4C", seconds: 8, node_args: SHORT_LOGS, script: snapshot_size
+    }
 }
 
 /// 8 × 1000 bytes, as in the suite.

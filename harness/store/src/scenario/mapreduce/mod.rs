@@ -9,102 +9,36 @@ use rand::RngExt;
 use rand::seq::SliceRandom;
 
 use super::context::Testbed;
-use super::{Halt, Layout, Scenario, Step};
+use super::{Halt, Step};
 use crate::plan::FaultKind;
 use job::{Job, Options, Role};
 
-pub(super) const SCENARIOS: &[Scenario] = &[
-    Scenario {
-        name: "mr-word-count",
-        what: "Three workers count words; the output equals a sequential run's.",
-        source: "test-mr.sh wc",
-        script: |testbed| run(testbed, WORD_COUNT, 3),
-        ..BASE
-    },
-    Scenario {
-        name: "mr-indexer",
-        what: "Two workers build an inverted index; the output equals a sequential run's.",
-        source: "test-mr.sh indexer",
-        script: |testbed| run(testbed, INDEXER, 2),
-        ..BASE
-    },
-    Scenario {
-        name: "mr-map-parallelism",
-        what: "Two workers run exactly two map tasks at a time.",
-        source: "test-mr.sh mtiming",
-        script: |testbed| parallelism(testbed, 'm'),
-        ..BASE
-    },
-    Scenario {
-        name: "mr-reduce-parallelism",
-        what: "Two workers run exactly two reduce tasks at a time.",
-        source: "test-mr.sh rtiming",
-        script: |testbed| parallelism(testbed, 'r'),
-        ..BASE
-    },
-    Scenario {
-        name: "mr-job-count",
-        what: "Without faults, four workers that join in pairs run each of eight maps once.",
-        source: "test-mr.sh jobcount",
-        script: job_count,
-        ..BASE
-    },
-    Scenario {
-        name: "mr-early-exit",
-        what: "While one reducer is slow, no process exits and no partial output is visible.",
-        source: "test-mr.sh early_exit",
-        seconds: 4,
-        script: early_exit,
-        ..BASE
-    },
-    Scenario {
-        name: "mr-crash",
-        what: "A third of all attempts kill their worker and a third stall; the output is still correct.",
-        source: "test-mr.sh crash",
-        seconds: 8,
-        script: crash,
-        ..BASE
-    },
-    Scenario {
-        name: "mr-straggler",
-        what: "A map and a reduce attempt hang while their workers stay alive; backup attempts finish the job.",
-        script: straggler,
-        ..BASE
-    },
-    Scenario {
-        name: "mr-late-map",
-        what: "A paused worker finishes a map task after its replacement has committed; its output is ignored.",
-        seconds: 4,
-        script: |testbed| late_attempt(testbed, 'm'),
-        ..BASE
-    },
-    Scenario {
-        name: "mr-late-reduce",
-        what: "A paused worker finishes a reduce task after its replacement has committed; its output is ignored.",
-        seconds: 4,
-        script: |testbed| late_attempt(testbed, 'r'),
-        ..BASE
-    },
-    Scenario {
-        name: "mr-faults",
-        what: "A worker, the coordinator and the store's leader are each killed, paused and partitioned during a job.",
-        seconds: 12,
-        nodes: 3,
-        script: faults,
-        ..BASE
-    },
-];
+scenarios! {
+    defaults { source: "not in the suite", seconds: 2, nodes: 1 }
 
-const BASE: Scenario = Scenario {
-    name: "",
-    what: "",
-    source: "not in the suite",
-    seconds: 2,
-    nodes: 1,
-    node_args: &[],
-    layout: Layout::ONE,
-    script: |_| Ok(()),
-};
+    /// Three workers count words; the output equals a sequential run's.
+    "mr-word-count" { source: "test-mr.sh wc", script: |testbed| run(testbed, WORD_COUNT, 3) }
+    /// Two workers build an inverted index; the output equals a sequential run's.
+    "mr-indexer" { source: "test-mr.sh indexer", script: |testbed| run(testbed, INDEXER, 2) }
+    /// Two workers run exactly two map tasks at a time.
+    "mr-map-parallelism" { source: "test-mr.sh mtiming", script: |testbed| parallelism(testbed, 'm') }
+    /// Two workers run exactly two reduce tasks at a time.
+    "mr-reduce-parallelism" { source: "test-mr.sh rtiming", script: |testbed| parallelism(testbed, 'r') }
+    /// Without faults, four workers that join in pairs run each of eight maps once.
+    "mr-job-count" { source: "test-mr.sh jobcount", script: job_count }
+    /// While one reducer is slow, no process exits and no partial output is visible.
+    "mr-early-exit" { source: "test-mr.sh early_exit", seconds: 4, script: early_exit }
+    /// A third of all attempts kill their worker and a third stall; the output is still correct.
+    "mr-crash" { source: "test-mr.sh crash", seconds: 8, script: crash }
+    /// A map and a reduce attempt hang while their workers stay alive; backup attempts finish the job.
+    "mr-straggler" { script: straggler }
+    /// A paused worker finishes a map task after its replacement has committed; its output is ignored.
+    "mr-late-map" { seconds: 4, script: |testbed| late_attempt(testbed, 'm') }
+    /// A paused worker finishes a reduce task after its replacement has committed; its output is ignored.
+    "mr-late-reduce" { seconds: 4, script: |testbed| late_attempt(testbed, 'r') }
+    /// A worker, the coordinator and the store's leader are each killed, paused and partitioned during a job.
+    "mr-faults" { seconds: 12, nodes: 3, script: faults }
+}
 
 /// Leases and backups are slow enough that even a busy machine runs each task once.
 const WORD_COUNT: Options = Options {

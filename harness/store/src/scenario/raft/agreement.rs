@@ -8,89 +8,32 @@ use ordeal_history::{Call, Value};
 
 use crate::scenario::context::expect::Request;
 use crate::scenario::context::{ELECTION, Testbed, ms};
-use crate::scenario::{Halt, Layout, Scenario, Step};
+use crate::scenario::{Halt, Step};
 
-pub(crate) const SCENARIOS: &[Scenario] = &[
-    scenario(
-        "basic-agree",
-        "Three sequential operations take consecutive indexes, and none is applied before it is submitted.",
-        "TestBasicAgree 2B/3B",
-        (1, 3),
-        basic_agree,
-    ),
-    scenario(
-        "rpc-bytes",
-        "Ten values of 5000 bytes are sent to each follower about once, measured on the wire.",
-        "TestRPCBytes 2B/3B",
-        (1, 3),
-        rpc_bytes,
-    ),
-    scenario(
-        "follower-failure",
-        "Followers are disconnected one by one; the leader alone acknowledges nothing.",
-        "TestFollowerFailure 2B/3B",
-        (7, 3),
-        follower_failure,
-    ),
-    scenario(
-        "leader-failure",
-        "Two leaders are disconnected in turn; afterwards no node acknowledges anything.",
-        "TestLeaderFailure 2B/3B",
-        (7, 3),
-        leader_failure,
-    ),
-    scenario(
-        "fail-agree",
-        "A follower misses four operations, and catches up within 10 s of reconnecting.",
-        "TestFailAgree 2B/3B",
-        (4, 3),
-        fail_agree,
-    ),
-    scenario(
-        "fail-no-agree",
-        "With three of four followers disconnected nothing is acknowledged; after they reconnect all five agree.",
-        "TestFailNoAgree 2B/3B",
-        (5, 5),
-        fail_no_agree,
-    ),
-    scenario(
-        "concurrent-starts",
-        "Five clients append concurrently in one term; every node applies each word.",
-        "TestConcurrentStarts 2B/3B",
-        (1, 3),
-        concurrent_starts,
-    ),
-    scenario(
-        "rejoin",
-        "An isolated leader with three uncommitted operations rejoins after its successor is isolated.",
-        "TestRejoin 2B/3B",
-        (6, 3),
-        rejoin,
-    ),
-    scenario(
-        "backup",
-        "Logs diverge twice by a hundred entries, and are then repaired.",
-        "TestBackup 2B/3B",
-        (15, 5),
-        backup,
-    ),
-    scenario(
-        "count",
-        "An election, twelve operations and an idle second each need few messages, counted on the wire.",
-        "TestCount 2B/3B",
-        (3, 3),
-        count,
-    ),
-];
+scenarios! {
+    defaults {}
 
-const fn scenario(
-    name: &'static str,
-    what: &'static str,
-    source: &'static str,
-    (seconds, nodes): (u32, u32),
-    script: fn(&mut Testbed<'_>) -> Step,
-) -> Scenario {
-    Scenario { name, what, source, seconds, nodes, node_args: &[], layout: Layout::ONE, script }
+    /// Three sequential operations take consecutive indexes, and none is applied before it is submitted.
+    "basic-agree" { source: "TestBasicAgree 2B/3B", seconds: 1, script: basic_agree }
+    /// Ten values of 5000 bytes are sent to each follower about once, measured on the wire.
+    "rpc-bytes" { source: "TestRPCBytes 2B/3B", seconds: 1, script: rpc_bytes }
+    /// Followers are disconnected one by one; the leader alone acknowledges nothing.
+    "follower-failure" { source: "TestFollowerFailure 2B/3B", seconds: 7, script: follower_failure }
+    /// Two leaders are disconnected in turn; afterwards no node acknowledges anything.
+    "leader-failure" { source: "TestLeaderFailure 2B/3B", seconds: 7, script: leader_failure }
+    /// A follower misses four operations, and catches up within 10 s of reconnecting.
+    "fail-agree" { source: "TestFailAgree 2B/3B", seconds: 4, script: fail_agree }
+    /// With three of four followers disconnected nothing is acknowledged; after they reconnect all five
+    /// agree.
+    "fail-no-agree" { source: "TestFailNoAgree 2B/3B", seconds: 5, nodes: 5, script: fail_no_agree }
+    /// Five clients append concurrently in one term; every node applies each word.
+    "concurrent-starts" { source: "TestConcurrentStarts 2B/3B", seconds: 1, script: concurrent_starts }
+    /// An isolated leader with three uncommitted operations rejoins after its successor is isolated.
+    "rejoin" { source: "TestRejoin 2B/3B", seconds: 6, script: rejoin }
+    /// Logs diverge twice by a hundred entries, and are then repaired.
+    "backup" { source: "TestBackup 2B/3B", seconds: 15, nodes: 5, script: backup }
+    /// An election, twelve operations and an idle second each need few messages, counted on the wire.
+    "count" { source: "TestCount 2B/3B", seconds: 3, script: count }
 }
 
 /// Divergent entries on each side. suite: 50.

@@ -8,20 +8,17 @@ use ordeal_client::wire::{Kind, NodeId};
 
 use crate::lab::{Direction, Link};
 use crate::scenario::context::{Testbed, ms};
-use crate::scenario::{Halt, Layout, Scenario, Step};
+use crate::scenario::{Halt, Step};
 use crate::system::Flood;
 
-pub(crate) const SCENARIOS: &[Scenario] = &[Scenario {
-    name: "backup-ten-thousand",
-    what: "Two leaders in turn accept 5,000 to 10,000 writes that never commit; each log is repaired in a few round trips.",
-    source: "TestBackup 2B/3B",
-    seconds: 25,
-    nodes: 5,
+scenarios! {
     // A long timeout lets the isolated leader accept all writes before it steps down.
-    node_args: &["--election-timeout", "3s"],
-    layout: Layout::ONE,
-    script: backup,
-}];
+    defaults { nodes: 5, node_args: &["--election-timeout", "3s"] }
+
+    /// Two leaders in turn accept 5,000 to 10,000 writes that never commit; each log is repaired in a few
+    /// round trips.
+    "backup-ten-thousand" { source: "TestBackup 2B/3B", seconds: 25, script: backup }
+}
 
 /// Clients and pending writes per client. A session allows 256 pending writes, and a node 10,000.
 const CLIENTS: usize = 40;

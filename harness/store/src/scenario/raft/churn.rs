@@ -5,33 +5,24 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::Duration;
 
 use crate::latch::Latch;
+use crate::scenario::Step;
 use crate::scenario::context::Testbed;
 use crate::scenario::context::client::RecordingClient;
-use crate::scenario::{Layout, Scenario, Step};
 use ordeal_harness_core::internal::alongside;
 
-pub(crate) const SCENARIOS: &[Scenario] = &[
-    Scenario {
-        name: "churn-reliable",
-        what: "Three clients write while nodes are randomly isolated, killed, restarted and reconnected; no acknowledged write is lost.",
-        source: "TestReliableChurn 2C/3C",
-        seconds: 20,
-        nodes: 5,
-        node_args: &[],
-        layout: Layout::ONE,
-        script: |testbed| churn(testbed, false),
-    },
-    Scenario {
-        name: "churn-unreliable",
-        what: "Like churn-reliable, with messages between nodes dropped and delayed.",
-        source: "TestUnreliableChurn 2C/3C",
-        seconds: 20,
-        nodes: 5,
-        node_args: &[],
-        layout: Layout::ONE,
-        script: |testbed| churn(testbed, true),
-    },
-];
+scenarios! {
+    defaults { nodes: 5 }
+
+    /// Three clients write while nodes are randomly isolated, killed, restarted and reconnected; no
+    /// acknowledged write is lost.
+    "churn-reliable" {
+        source: "TestReliableChurn 2C/3C", seconds: 20, script: |testbed| churn(testbed, false)
+    }
+    /// Like churn-reliable, with messages between nodes dropped and delayed.
+    "churn-unreliable" {
+        source: "TestUnreliableChurn 2C/3C", seconds: 20, script: |testbed| churn(testbed, true)
+    }
+}
 
 const ROUNDS: u32 = 20;
 const ROUND: Duration = Duration::from_millis(700);

@@ -4,53 +4,28 @@ use std::time::Duration;
 
 use crate::exit::Cause;
 use crate::scenario::context::{ELECTION, Testbed};
-use crate::scenario::{Halt, Layout, Scenario, Step};
+use crate::scenario::{Halt, Step};
 
-pub(crate) const SCENARIOS: &[Scenario] = &[
-    Scenario {
-        name: "initial-election",
-        what: "Three nodes elect one leader and agree on its term; neither changes while the cluster is idle.",
-        source: "TestInitialElection 2A/3A",
-        seconds: 12,
-        nodes: 3,
-        node_args: &[],
-        layout: Layout::ONE,
-        script: initial_election,
-    },
-    Scenario {
-        name: "re-election",
-        what: "The leader is isolated, reconnected, and isolated with a follower; only a majority has a leader, and an isolated leader steps down.",
+scenarios! {
+    defaults {}
+
+    /// Three nodes elect one leader and agree on its term; neither changes while the cluster is idle.
+    "initial-election" { source: "TestInitialElection 2A/3A", seconds: 12, script: initial_election }
+    /// The leader is isolated, reconnected, and isolated with a follower; only a majority has a leader, and
+    /// an isolated leader steps down.
+    "re-election" { source: "TestReElection 2A/3A", seconds: 5, script: re_election }
+    /// Like re-election, with cuts that reset connections instead of dropping frames.
+    "re-election-resets" {
         source: "TestReElection 2A/3A",
         seconds: 5,
-        nodes: 3,
-        node_args: &[],
-        layout: Layout::ONE,
-        script: re_election,
-    },
-    Scenario {
-        name: "re-election-resets",
-        what: "Like re-election, with cuts that reset connections instead of dropping frames.",
-        source: "TestReElection 2A/3A",
-        seconds: 5,
-        nodes: 3,
-        node_args: &[],
-        layout: Layout::ONE,
         script: |testbed| {
             testbed.cut_by_resets()?;
             re_election(testbed)
         },
-    },
-    Scenario {
-        name: "many-elections",
-        what: "In each of nine rounds three random nodes of seven are isolated, and the rest elect a leader.",
-        source: "TestManyElections 2A/3A",
-        seconds: 10,
-        nodes: 7,
-        node_args: &[],
-        layout: Layout::ONE,
-        script: many_elections,
-    },
-];
+    }
+    /// In each of nine rounds three random nodes of seven are isolated, and the rest elect a leader.
+    "many-elections" { source: "TestManyElections 2A/3A", seconds: 10, nodes: 7, script: many_elections }
+}
 
 /// How long an idle cluster keeps its leader. suite: 2 s, and a change is only a warning; here it fails.
 const IDLE: Duration = Duration::from_secs(10);

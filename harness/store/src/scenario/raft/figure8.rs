@@ -9,40 +9,19 @@ use ordeal_harness_core::internal::alongside;
 
 use crate::scenario::context::Testbed;
 use crate::scenario::context::client::RecordingClient;
-use crate::scenario::{Halt, Layout, Scenario, Step};
+use crate::scenario::{Halt, Step};
 
-pub(crate) const SCENARIOS: &[Scenario] = &[
-    Scenario {
-        name: "figure8",
-        what: "In up to 1000 rounds every node gets a write and the leader is killed soon after; restarts keep a majority up.",
-        source: "TestFigure8 2C/3C",
-        seconds: 35,
-        nodes: 5,
-        node_args: &[],
-        layout: Layout::ONE,
-        script: figure8,
-    },
-    Scenario {
-        name: "unreliable-agree",
-        what: "49 rounds of five concurrent operations, with messages between nodes dropped and delayed.",
-        source: "TestUnreliableAgree 2C/3C",
-        seconds: 15,
-        nodes: 5,
-        node_args: &[],
-        layout: Layout::ONE,
-        script: unreliable_agree,
-    },
-    Scenario {
-        name: "figure8-unreliable",
-        what: "Like figure8, with partitions instead of kills, an unreliable network, and replies delayed by seconds.",
-        source: "TestFigure8Unreliable 2C/3C",
-        seconds: 60,
-        nodes: 5,
-        node_args: &[],
-        layout: Layout::ONE,
-        script: figure8_unreliable,
-    },
-];
+scenarios! {
+    defaults { nodes: 5 }
+
+    /// In up to 1000 rounds every node gets a write and the leader is killed soon after; restarts keep a
+    /// majority up.
+    "figure8" { source: "TestFigure8 2C/3C", seconds: 35, script: figure8 }
+    /// 49 rounds of five concurrent operations, with messages between nodes dropped and delayed.
+    "unreliable-agree" { source: "TestUnreliableAgree 2C/3C", seconds: 15, script: unreliable_agree }
+    /// Like figure8, with partitions instead of kills, an unreliable network, and replies delayed by seconds.
+    "figure8-unreliable" { source: "TestFigure8Unreliable 2C/3C", seconds: 60, script: figure8_unreliable }
+}
 
 const TURNS: u32 = 1_000;
 /// Ends the fault loop early on a busy machine, where restarts are slow.

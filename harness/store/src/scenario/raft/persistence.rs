@@ -1,40 +1,18 @@
 //! Recovery after SIGKILL: TestPersist1 to TestPersist3.
 
+use crate::scenario::Step;
 use crate::scenario::context::{ELECTION, Testbed};
-use crate::scenario::{Layout, Scenario, Step};
 
-pub(crate) const SCENARIOS: &[Scenario] = &[
-    Scenario {
-        name: "persist-1",
-        what: "Kills and restarts all nodes, then the leader twice, then a follower, committing in between.",
-        source: "TestPersist1 2C/3C",
-        seconds: 6,
-        nodes: 3,
-        node_args: &[],
-        layout: Layout::ONE,
-        script: persist_1,
-    },
-    Scenario {
-        name: "persist-2",
-        what: "Five rounds of kills after which the next majority has the latest entry only on one node's disk.",
-        source: "TestPersist2 2C/3C",
-        seconds: 20,
-        nodes: 5,
-        node_args: &[],
-        layout: Layout::ONE,
-        script: persist_2,
-    },
-    Scenario {
-        name: "persist-3",
-        what: "Two nodes commit an entry while the third is isolated; both are killed, and only the leader restarts.",
-        source: "TestPersist3 2C/3C",
-        seconds: 4,
-        nodes: 3,
-        node_args: &[],
-        layout: Layout::ONE,
-        script: persist_3,
-    },
-];
+scenarios! {
+    defaults {}
+
+    /// Kills and restarts all nodes, then the leader twice, then a follower, committing in between.
+    "persist-1" { source: "TestPersist1 2C/3C", seconds: 6, script: persist_1 }
+    /// Five rounds of kills after which the next majority has the latest entry only on one node's disk.
+    "persist-2" { source: "TestPersist2 2C/3C", seconds: 20, nodes: 5, script: persist_2 }
+    /// Two nodes commit an entry while the third is isolated; both are killed, and only the leader restarts.
+    "persist-3" { source: "TestPersist3 2C/3C", seconds: 4, script: persist_3 }
+}
 
 fn persist_1(testbed: &mut Testbed<'_>) -> Step {
     testbed.agree(3)?;

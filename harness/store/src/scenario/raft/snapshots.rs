@@ -9,68 +9,41 @@ use rand::RngExt;
 
 use crate::exit::Cause;
 use crate::scenario::context::Testbed;
-use crate::scenario::{Halt, Layout, Scenario, Step};
+use crate::scenario::{Halt, Step};
 
-pub(crate) const SCENARIOS: &[Scenario] = &[
-    scenario(
-        "snapshot-basic",
-        "With a snapshot every ten entries the log stays short, and no snapshot needs to be sent.",
-        "TestSnapshotBasic 2D/3D",
-        6,
-        basic,
-    ),
-    scenario(
-        "snapshot-install",
-        "In each of thirty rounds a node, every third time the leader, is isolated until it needs a snapshot.",
-        "TestSnapshotInstall 2D/3D",
-        25,
-        |testbed| install(testbed, Outage::CutOff, false),
-    ),
-    scenario(
-        "snapshot-install-unreliable",
-        "Like snapshot-install, with messages between nodes dropped and delayed.",
-        "TestSnapshotInstallUnreliable 2D/3D",
-        65,
-        |testbed| install(testbed, Outage::CutOff, true),
-    ),
-    scenario(
-        "snapshot-install-crash",
-        "In each of thirty rounds a node, every third time the leader, is down until it needs a snapshot.",
-        "TestSnapshotInstallCrash 2D/3D",
-        25,
-        |testbed| install(testbed, Outage::Killed, false),
-    ),
-    scenario(
-        "snapshot-install-crash-unreliable",
-        "Like snapshot-install-crash, with messages between nodes dropped and delayed.",
-        "TestSnapshotInstallUnCrash 2D/3D",
-        65,
-        |testbed| install(testbed, Outage::Killed, true),
-    ),
-    scenario(
-        "snapshot-all-crash",
-        "Five rounds in which all nodes are killed after a snapshot; no index is ever reused.",
-        "TestSnapshotAllCrash 2D/3D",
-        6,
-        all_crash,
-    ),
-    scenario(
-        "snapshot-init",
-        "All nodes are killed twice after one snapshot, with a single operation in between.",
-        "TestSnapshotInit 2D/3D",
-        4,
-        init,
-    ),
-];
+scenarios! {
+    defaults { node_args: SHORT_LOGS }
 
-const fn scenario(
-    name: &'static str,
-    what: &'static str,
-    source: &'static str,
-    seconds: u32,
-    script: fn(&mut Testbed<'_>) -> Step,
-) -> Scenario {
-    Scenario { name, what, source, seconds, nodes: 3, node_args: SHORT_LOGS, layout: Layout::ONE, script }
+    /// With a snapshot every ten entries the log stays short, and no snapshot needs to be sent.
+    "snapshot-basic" { source: "TestSnapshotBasic 2D/3D", seconds: 6, script: basic }
+    /// In each of thirty rounds a node, every third time the leader, is isolated until it needs a snapshot.
+    "snapshot-install" {
+        source: "TestSnapshotInstall 2D/3D",
+        seconds: 25,
+        script: |testbed| install(testbed, Outage::CutOff, false),
+    }
+    /// Like snapshot-install, with messages between nodes dropped and delayed.
+    "snapshot-install-unreliable" {
+        source: "TestSnapshotInstallUnreliable 2D/3D",
+        seconds: 65,
+        script: |testbed| install(testbed, Outage::CutOff, true),
+    }
+    /// In each of thirty rounds a node, every third time the leader, is down until it needs a snapshot.
+    "snapshot-install-crash" {
+        source: "TestSnapshotInstallCrash 2D/3D",
+        seconds: 25,
+        script: |testbed| install(testbed, Outage::Killed, false),
+    }
+    /// Like snapshot-install-crash, with messages between nodes dropped and delayed.
+    "snapshot-install-crash-unreliable" {
+        source: "TestSnapshotInstallUnCrash 2D/3D",
+        seconds: 65,
+        script: |testbed| install(testbed, Outage::Killed, true),
+    }
+    /// Five rounds in which all nodes are killed after a snapshot; no index is ever reused.
+    "snapshot-all-crash" { source: "TestSnapshotAllCrash 2D/3D", seconds: 6, script: all_crash }
+    /// All nodes are killed twice after one snapshot, with a single operation in between.
+    "snapshot-init" { source: "TestSnapshotInit 2D/3D", seconds: 4, script: init }
 }
 
 /// A snapshot every ten entries or 250 bytes. About five entries are kept after it.

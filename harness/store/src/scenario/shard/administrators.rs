@@ -19,82 +19,65 @@ use crate::scenario::context::admin::{AdminClient, is_settled, leaving};
 use crate::scenario::context::groups::{A, B, C, MOVES_TIME_MAX, NODES};
 use crate::scenario::context::load::{Kind, Load, TIMEOUT};
 use crate::scenario::context::{ELECTION, Testbed, ms};
-use crate::scenario::{Halt, Scenario, Step};
+use crate::scenario::{Halt, Step};
 
-pub(crate) const SCENARIOS: &[Scenario] = &[
-    scenario(
-        "recover-administrator",
-        "Five times an admin client is cut off while a group that its change needs is down; the change finishes without it.",
-        "TestRecoverCtrler 5B",
-        40,
-        |testbed| recovery(testbed, Recovery { rounds: 5, restarts: false, clients: 0, unreliable: false }),
-    ),
-    scenario(
-        "concurrent-administrators-reliable",
-        "Four admin clients add and remove groups concurrently; no change is lost.",
-        "TestConcurrentReliable 5C",
-        10,
-        |testbed| concurrent(testbed, false),
-    ),
-    scenario(
-        "concurrent-administrators-unreliable",
-        "Four admin clients add and remove groups over a lossy network; each command applies at most once.",
-        "TestAcquireLockConcurrentUnreliable 5C, TestAcquireLockConcurrentReliable N25L",
-        15,
-        |testbed| concurrent(testbed, true),
-    ),
-    scenario(
-        "partition-administrator-join",
-        "An admin client adds a group that is down and is cut off; the change finishes later, and a retry does not repeat it.",
-        "TestPartitionControllerJoin 5C",
-        15,
-        partition_join,
-    ),
-    scenario(
-        "partition-recovery-reliable-no-clerk",
-        "Five times an admin client is cut off during a change, another makes the next change, and the first reconnects.",
-        "TestPartitionRecoveryReliableNoClerk 5C, TestPartitionRecovery N25L",
-        40,
-        |testbed| recovery(testbed, Recovery { rounds: 5, restarts: true, clients: 0, unreliable: false }),
-    ),
-    scenario(
-        "partition-recovery-unreliable-no-clerk",
-        "Three rounds of admin client partitions over an unreliable network.",
-        "TestPartitionRecoveryUnreliableNoClerk 5C",
-        35,
-        |testbed| recovery(testbed, Recovery { rounds: 3, restarts: true, clients: 0, unreliable: true }),
-    ),
-    scenario(
-        "partition-recovery-reliable-clerks",
-        "Five rounds of admin client partitions while five clients put and get.",
-        "TestPartitionRecoveryReliableClerks 5C",
-        40,
-        |testbed| recovery(testbed, Recovery { rounds: 5, restarts: true, clients: 5, unreliable: false }),
-    ),
-    scenario(
-        "partition-recovery-unreliable-clerks",
-        "Three rounds of admin client partitions while five clients put and get over an unreliable network.",
-        "TestPartitionRecoveryUnreliableClerks 5C",
-        35,
-        |testbed| recovery(testbed, Recovery { rounds: 3, restarts: true, clients: 5, unreliable: true }),
-    ),
-    scenario(
-        "no-lease",
-        "An admin client never waits for one that has exited or is cut off, and a change based on an old configuration is rejected.",
-        "TestLeaseBasicRelease TestLeaseBasicExpire TestLeaseBasicRefresh N25L",
-        12,
-        no_lease,
-    ),
-];
+scenarios! {
+    defaults { nodes: NODES, layout: FEW }
 
-const fn scenario(
-    name: &'static str,
-    what: &'static str,
-    source: &'static str,
-    seconds: u32,
-    script: fn(&mut Testbed<'_>) -> Step,
-) -> Scenario {
-    Scenario { name, what, source, seconds, nodes: NODES, node_args: &[], layout: FEW, script }
+    /// Five times an admin client is cut off while a group that its change needs is down; the change finishes
+    /// without it.
+    "recover-administrator" {
+        source: "TestRecoverCtrler 5B",
+        seconds: 40,
+        script: |testbed| recovery(testbed, Recovery { rounds: 5, restarts: false, clients: 0, unreliable: false }),
+    }
+    /// Four admin clients add and remove groups concurrently; no change is lost.
+    "concurrent-administrators-reliable" {
+        source: "TestConcurrentReliable 5C", seconds: 10, script: |testbed| concurrent(testbed, false)
+    }
+    /// Four admin clients add and remove groups over a lossy network; each command applies at most once.
+    "concurrent-administrators-unreliable" {
+        source: "TestAcquireLockConcurrentUnreliable 5C, TestAcquireLockConcurrentReliable N25L",
+        seconds: 15,
+        script: |testbed| concurrent(testbed, true),
+    }
+    /// An admin client adds a group that is down and is cut off; the change finishes later, and a retry does
+    /// not repeat it.
+    "partition-administrator-join" {
+        source: "TestPartitionControllerJoin 5C", seconds: 15, script: partition_join
+    }
+    /// Five times an admin client is cut off during a change, another makes the next change, and the first
+    /// reconnects.
+    "partition-recovery-reliable-no-clerk" {
+        source: "TestPartitionRecoveryReliableNoClerk 5C, TestPartitionRecovery N25L",
+        seconds: 40,
+        script: |testbed| recovery(testbed, Recovery { rounds: 5, restarts: true, clients: 0, unreliable: false }),
+    }
+    /// Three rounds of admin client partitions over an unreliable network.
+    "partition-recovery-unreliable-no-clerk" {
+        source: "TestPartitionRecoveryUnreliableNoClerk 5C",
+        seconds: 35,
+        script: |testbed| recovery(testbed, Recovery { rounds: 3, restarts: true, clients: 0, unreliable: true }),
+    }
+    /// Five rounds of admin client partitions while five clients put and get.
+    "partition-recovery-reliable-clerks" {
+        source: "TestPartitionRecoveryReliableClerks 5C",
+        seconds: 40,
+        script: |testbed| recovery(testbed, Recovery { rounds: 5, restarts: true, clients: 5, unreliable: false }),
+    }
+    /// Three rounds of admin client partitions while five clients put and get over an unreliable network.
+    "partition-recovery-unreliable-clerks" {
+        source: "TestPartitionRecoveryUnreliableClerks 5C",
+        seconds: 35,
+        script: |testbed| recovery(testbed, Recovery { rounds: 3, restarts: true, clients: 5, unreliable: true }),
+    }
+    /// An admin client never waits for one that has exited or is cut off, and a change based on an old
+    /// configuration is rejected.
+    "no-lease" {
+        source: "TestLeaseBasicRelease TestLeaseBasicExpire TestLeaseBasicRefresh N25L",
+        seconds: 12,
+        script: no_lease,
+    }
 }
 
 /// The timeout of an admin client that will be cut off.

@@ -4,61 +4,46 @@
 
 use std::time::{Duration, Instant};
 
-use crate::scenario::context::groups::{A, B, C, ExpectedValues, MOVES_TIME_MAX, scenario};
+use crate::scenario::context::groups::{A, B, C, ExpectedValues, LAYOUT, MOVES_TIME_MAX, NODES};
 use crate::scenario::context::load::{Kind, Load};
 use crate::scenario::context::{ELECTION, Testbed};
-use crate::scenario::{SHORT_LOGS, Scenario, Step};
+use crate::scenario::{SHORT_LOGS, Step};
 
-pub(crate) const SCENARIOS: &[Scenario] = &[
-    scenario(
-        "concurrent-1",
-        "Ten clients append while groups join and leave; all groups are killed during migrations, and another change follows.",
-        "TestConcurrent1 shardkv",
-        15,
-        SHORT_LOGS,
-        concurrent_1,
-    ),
-    scenario(
-        "concurrent-2",
-        "Ten clients append while shards migrate to one group, to two others and back; then two groups are killed and restarted.",
-        "TestConcurrent2 shardkv",
-        20,
-        &[],
-        concurrent_2,
-    ),
-    scenario(
-        "concurrent-3",
-        "For 12 s groups join, leave, crash and restart while ten clients append continuously.",
-        "TestConcurrent3 shardkv",
-        25,
-        SHORT_LOGS,
-        concurrent_3,
-    ),
-    scenario(
-        "unreliable-1",
-        "Checks and appends over an unreliable network while groups join and leave.",
-        "TestUnreliable1 shardkv",
-        20,
-        SHORT_LOGS,
-        unreliable_1,
-    ),
-    scenario(
-        "unreliable-2",
-        "Ten clients append over an unreliable network while groups join and leave.",
-        "TestUnreliable2 shardkv",
-        15,
-        SHORT_LOGS,
-        |testbed| unreliable_2(testbed, Kind::Append),
-    ),
-    scenario(
-        "unreliable-3",
-        "Ten clients put, append and get ten shared keys over an unreliable network while groups join and leave.",
-        "TestUnreliable3 shardkv",
-        15,
-        SHORT_LOGS,
-        |testbed| unreliable_2(testbed, Kind::Mixed),
-    ),
-];
+scenarios! {
+    defaults { nodes: NODES, layout: LAYOUT }
+
+    /// Ten clients append while groups join and leave; all groups are killed during migrations, and another
+    /// change follows.
+    "concurrent-1" {
+        source: "TestConcurrent1 shardkv", seconds: 15, node_args: SHORT_LOGS, script: concurrent_1
+    }
+    /// Ten clients append while shards migrate to one group, to two others and back; then two groups are
+    /// killed and restarted.
+    "concurrent-2" { source: "TestConcurrent2 shardkv", seconds: 20, script: concurrent_2 }
+    /// For 12 s groups join, leave, crash and restart while ten clients append continuously.
+    "concurrent-3" {
+        source: "TestConcurrent3 shardkv", seconds: 25, node_args: SHORT_LOGS, script: concurrent_3
+    }
+    /// Checks and appends over an unreliable network while groups join and leave.
+    "unreliable-1" {
+        source: "TestUnreliable1 shardkv", seconds: 20, node_args: SHORT_LOGS, script: unreliable_1
+    }
+    /// Ten clients append over an unreliable network while groups join and leave.
+    "unreliable-2" {
+        source: "TestUnreliable2 shardkv",
+        seconds: 15,
+        node_args: SHORT_LOGS,
+        script: |testbed| unreliable_2(testbed, Kind::Append),
+    }
+    /// Ten clients put, append and get ten shared keys over an unreliable network while groups join and
+    /// leave.
+    "unreliable-3" {
+        source: "TestUnreliable3 shardkv",
+        seconds: 15,
+        node_args: SHORT_LOGS,
+        script: |testbed| unreliable_2(testbed, Kind::Mixed),
+    }
+}
 
 /// suite: its sleep after a change, by which time migrations must be over.
 const MOVED_IN: Duration = Duration::from_secs(3);

@@ -11,34 +11,16 @@ use ordeal_harness_core::internal::concurrently;
 use crate::scenario::context::Testbed;
 use crate::scenario::context::admin::{AdminClient, is_even, owned};
 use crate::scenario::context::groups::MOVES_TIME_MAX;
-use crate::scenario::{Halt, Layout, Scenario, Step};
+use crate::scenario::{Halt, Layout, Step};
 
-pub(crate) const SCENARIOS: &[Scenario] = &[
-    scenario(
-        "controller-basic",
-        "Groups join and leave one by one and shards are moved manually; past configurations never change, whichever node is down.",
-        "TestBasic shardctrler",
-        25,
-        basic,
-    ),
-    scenario(
-        "controller-multi",
-        "Several groups join or leave in a single configuration; the next leader reports the same history.",
-        "TestMulti shardctrler",
-        15,
-        multi,
-    ),
-];
+scenarios! {
+    defaults { nodes: 5, layout: Layout { groups: 12, replicas: Some(3), shards: 10 } }
 
-const fn scenario(
-    name: &'static str,
-    what: &'static str,
-    source: &'static str,
-    seconds: u32,
-    script: fn(&mut Testbed<'_>) -> Step,
-) -> Scenario {
-    let layout = Layout { groups: 12, replicas: Some(3), shards: 10 };
-    Scenario { name, what, source, seconds, nodes: 5, node_args: &[], layout, script }
+    /// Groups join and leave one by one and shards are moved manually; past configurations never change,
+    /// whichever node is down.
+    "controller-basic" { source: "TestBasic shardctrler", seconds: 25, script: basic }
+    /// Several groups join or leave in a single configuration; the next leader reports the same history.
+    "controller-multi" { source: "TestMulti shardctrler", seconds: 15, script: multi }
 }
 
 /// The group that never leaves, since shards need an owner.

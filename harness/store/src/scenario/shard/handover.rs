@@ -7,53 +7,30 @@ use ordeal_harness_core::internal::alongside;
 use ordeal_history::{Call, Value};
 
 use crate::scenario::context::client::is_ok;
-use crate::scenario::context::groups::{A, B, C, ExpectedValues, MOVES_TIME_MAX, scenario};
+use crate::scenario::context::groups::{A, B, C, ExpectedValues, LAYOUT, MOVES_TIME_MAX, NODES};
 use crate::scenario::context::load::{Kind, Load, TIMEOUT};
 use crate::scenario::context::{ELECTION, Testbed, ms};
-use crate::scenario::{Halt, SHORT_LOGS, Scenario, Step};
+use crate::scenario::{Halt, SHORT_LOGS, Step};
 
-pub(crate) const SCENARIOS: &[Scenario] = &[
-    scenario(
-        "ping-pong",
-        "A shard migrates back and forth under writes while migration messages are seconds late; stale ones must not delete it.",
-        "not in the suite",
-        30,
-        SHORT_LOGS,
-        ping_pong,
-    ),
-    scenario(
-        "retry-across-move",
-        "Writes whose replies are lost are retried after their shards migrate; each applies once.",
-        "not in the suite",
-        12,
-        &[],
-        retry_across_move,
-    ),
-    scenario(
-        "opposite-moves",
-        "Two groups repeatedly swap all their shards, and both leaders are killed during the migrations.",
-        "not in the suite",
-        25,
-        &[],
-        opposite_moves,
-    ),
-    scenario(
-        "restart-without-controller",
-        "All groups are killed during migrations and restarted while the controller is down; they still serve their shards.",
-        "not in the suite",
-        12,
-        SHORT_LOGS,
-        restart_without_controller,
-    ),
-    scenario(
-        "stopped-over-two-configurations",
-        "A group is paused through several configurations; other groups' shards stay available, and it catches up.",
-        "not in the suite",
-        20,
-        &[],
-        paused_over_two,
-    ),
-];
+scenarios! {
+    defaults { nodes: NODES, layout: LAYOUT }
+
+    /// A shard migrates back and forth under writes while migration messages are seconds late; stale ones
+    /// must not delete it.
+    "ping-pong" { source: "not in the suite", seconds: 30, node_args: SHORT_LOGS, script: ping_pong }
+    /// Writes whose replies are lost are retried after their shards migrate; each applies once.
+    "retry-across-move" { source: "not in the suite", seconds: 12, script: retry_across_move }
+    /// Two groups repeatedly swap all their shards, and both leaders are killed during the migrations.
+    "opposite-moves" { source: "not in the suite", seconds: 25, script: opposite_moves }
+    /// All groups are killed during migrations and restarted while the controller is down; they still serve
+    /// their shards.
+    "restart-without-controller" {
+        source: "not in the suite", seconds: 12, node_args: SHORT_LOGS, script: restart_without_controller
+    }
+    /// A group is paused through several configurations; other groups' shards stay available, and it catches
+    /// up.
+    "stopped-over-two-configurations" { source: "not in the suite", seconds: 20, script: paused_over_two }
+}
 
 /// The shard that single-shard scenarios use.
 const SHARD: ShardId = ShardId(0);

@@ -12,124 +12,73 @@ use crate::scenario::context::admin::{is_even, owned};
 use crate::scenario::context::groups::{A, B, C, ExpectedValues, MOVES_TIME_MAX, NODES};
 use crate::scenario::context::load::{Kind, Load, TIMEOUT};
 use crate::scenario::context::{ELECTION, Testbed, ms};
-use crate::scenario::{Halt, Layout, Scenario, Step};
+use crate::scenario::{Halt, Layout, Step};
 
-pub(crate) const SCENARIOS: &[Scenario] = &[
-    scenario(
-        "init-query",
-        "The first configuration balances shards over all groups; after the others leave, one group owns them all.",
-        "TestInitQuery 5A",
-        (5, FEW, &[]),
-        init_query,
-    ),
-    scenario(
-        "static-one-group",
-        "One group of three owns all shards; every key is readable after its leader is killed.",
-        "TestStaticOneShardGroup 5A",
-        (6, FEW, &[]),
-        static_one_group,
-    ),
-    scenario(
-        "join-basic",
-        "A join makes one configuration; while either group is down, exactly the other's keys are readable.",
-        "TestJoinBasic 5A",
-        (15, FEW, &[]),
-        join_basic,
-    ),
-    scenario(
-        "delete-basic",
-        "Half of sixty 1000-byte keys migrate; the two groups together store barely more than one did.",
-        "TestDeleteBasic 5A",
-        (12, FEW, SHORTEST),
-        delete_basic,
-    ),
-    scenario(
-        "join-leave-basic",
-        "A group leaves, is killed, restarts and joins again.",
-        "TestJoinLeaveBasic 5A",
-        (15, FEW, &[]),
-        join_leave_basic,
-    ),
-    scenario(
-        "many-join-leave-reliable",
-        "Eight groups join one by one and leave one by one.",
-        "TestManyJoinLeaveReliable 5A",
-        (20, MANY, &[]),
-        |testbed| many_join_leave(testbed, false),
-    ),
-    scenario(
-        "many-join-leave-unreliable",
-        "Eight groups join and leave one by one over an unreliable network.",
-        "TestManyJoinLeaveUnreliable 5A",
-        (40, MANY, &[]),
-        |testbed| many_join_leave(testbed, true),
-    ),
-    scenario(
-        "groups-shutdown",
-        "Three groups are killed and restarted just after rebalancing.",
-        "TestShutdown 5A",
-        (8, FEW, &[]),
-        shutdown,
-    ),
-    scenario(
-        "progress-shutdown",
-        "Two of four groups are killed; all keys of the others are read within 2 s.",
-        "TestProgressShutdown 5A",
-        (8, FEW, &[]),
-        progress_shutdown,
-    ),
-    scenario(
-        "progress-join",
-        "While a group keeps joining and leaving, at least 100 gets of unmoved keys complete in 4 s.",
-        "TestProgressJoin 5A",
-        (12, FEW, &[]),
-        progress_join,
-    ),
-    scenario(
-        "one-concurrent-clerk-reliable",
-        "A client puts and gets while eight groups join and leave.",
-        "TestOneConcurrentClerkReliable 5A",
-        (20, MANY, &[]),
-        |testbed| concurrent_clients(testbed, 1, false),
-    ),
-    scenario(
-        "many-concurrent-clerks-reliable",
-        "Ten clients put and get while eight groups join and leave.",
-        "TestManyConcurrentClerkReliable 5A",
-        (20, MANY, &[]),
-        |testbed| concurrent_clients(testbed, 10, false),
-    ),
-    scenario(
-        "one-concurrent-clerk-unreliable",
-        "A client puts and gets over an unreliable network while eight groups join and leave.",
-        "TestOneConcurrentClerkUnreliable 5A",
-        (25, MANY, &[]),
-        |testbed| concurrent_clients(testbed, 1, true),
-    ),
-    scenario(
-        "many-concurrent-clerks-unreliable",
-        "Ten clients put and get over an unreliable network while eight groups join and leave.",
-        "TestManyConcurrentClerkUnreliable 5A",
-        (25, MANY, &[]),
-        |testbed| concurrent_clients(testbed, 10, true),
-    ),
-    scenario(
-        "join-leave-blocked",
-        "A join and a leave each block while a group that they need is down, and finish within 2 s of its restart.",
-        "TestJoinLeave5B 5B",
-        (15, FEW, &[]),
-        join_leave_blocked,
-    ),
-];
+scenarios! {
+    defaults { nodes: NODES, layout: FEW }
 
-const fn scenario(
-    name: &'static str,
-    what: &'static str,
-    source: &'static str,
-    (seconds, layout, node_args): (u32, Layout, &'static [&'static str]),
-    script: fn(&mut Testbed<'_>) -> Step,
-) -> Scenario {
-    Scenario { name, what, source, seconds, nodes: NODES, node_args, layout, script }
+    /// The first configuration balances shards over all groups; after the others leave, one group owns them
+    /// all.
+    "init-query" { source: "TestInitQuery 5A", seconds: 5, script: init_query }
+    /// One group of three owns all shards; every key is readable after its leader is killed.
+    "static-one-group" { source: "TestStaticOneShardGroup 5A", seconds: 6, script: static_one_group }
+    /// A join makes one configuration; while either group is down, exactly the other's keys are readable.
+    "join-basic" { source: "TestJoinBasic 5A", seconds: 15, script: join_basic }
+    /// Half of sixty 1000-byte keys migrate; the two groups together store barely more than one did.
+    "delete-basic" { source: "TestDeleteBasic 5A", seconds: 12, node_args: SHORTEST, script: delete_basic }
+    /// A group leaves, is killed, restarts and joins again.
+    "join-leave-basic" { source: "TestJoinLeaveBasic 5A", seconds: 15, script: join_leave_basic }
+    /// Eight groups join one by one and leave one by one.
+    "many-join-leave-reliable" {
+        source: "TestManyJoinLeaveReliable 5A",
+        seconds: 20,
+        layout: MANY,
+        script: |testbed| many_join_leave(testbed, false),
+    }
+    /// Eight groups join and leave one by one over an unreliable network.
+    "many-join-leave-unreliable" {
+        source: "TestManyJoinLeaveUnreliable 5A",
+        seconds: 40,
+        layout: MANY,
+        script: |testbed| many_join_leave(testbed, true),
+    }
+    /// Three groups are killed and restarted just after rebalancing.
+    "groups-shutdown" { source: "TestShutdown 5A", seconds: 8, script: shutdown }
+    /// Two of four groups are killed; all keys of the others are read within 2 s.
+    "progress-shutdown" { source: "TestProgressShutdown 5A", seconds: 8, script: progress_shutdown }
+    /// While a group keeps joining and leaving, at least 100 gets of unmoved keys complete in 4 s.
+    "progress-join" { source: "TestProgressJoin 5A", seconds: 12, script: progress_join }
+    /// A client puts and gets while eight groups join and leave.
+    "one-concurrent-clerk-reliable" {
+        source: "TestOneConcurrentClerkReliable 5A",
+        seconds: 20,
+        layout: MANY,
+        script: |testbed| concurrent_clients(testbed, 1, false),
+    }
+    /// Ten clients put and get while eight groups join and leave.
+    "many-concurrent-clerks-reliable" {
+        source: "TestManyConcurrentClerkReliable 5A",
+        seconds: 20,
+        layout: MANY,
+        script: |testbed| concurrent_clients(testbed, 10, false),
+    }
+    /// A client puts and gets over an unreliable network while eight groups join and leave.
+    "one-concurrent-clerk-unreliable" {
+        source: "TestOneConcurrentClerkUnreliable 5A",
+        seconds: 25,
+        layout: MANY,
+        script: |testbed| concurrent_clients(testbed, 1, true),
+    }
+    /// Ten clients put and get over an unreliable network while eight groups join and leave.
+    "many-concurrent-clerks-unreliable" {
+        source: "TestManyConcurrentClerkUnreliable 5A",
+        seconds: 25,
+        layout: MANY,
+        script: |testbed| concurrent_clients(testbed, 10, true),
+    }
+    /// A join and a leave each block while a group that they need is down, and finish within 2 s of its
+    /// restart.
+    "join-leave-blocked" { source: "TestJoinLeave5B 5B", seconds: 15, script: join_leave_blocked }
 }
 
 /// The suite's twelve shards.

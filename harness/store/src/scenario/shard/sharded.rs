@@ -6,69 +6,43 @@
 
 use std::time::{Duration, Instant};
 
-use crate::scenario::context::groups::{A, B, C, ExpectedValues, MOVES_TIME_MAX, scenario};
+use crate::scenario::context::groups::{A, B, C, ExpectedValues, LAYOUT, MOVES_TIME_MAX, NODES};
 use crate::scenario::context::{ELECTION, Testbed};
-use crate::scenario::{Halt, SHORT_LOGS, Scenario, Step};
+use crate::scenario::{Halt, SHORT_LOGS, Step};
 use crate::system::{GroupView, NodeView};
 
-pub(crate) const SCENARIOS: &[Scenario] = &[
-    scenario(
-        "static-shards",
-        "Two groups share ten shards; while one is down, exactly the other's keys are readable.",
-        "TestStaticShards shardkv",
-        8,
-        &[],
-        static_shards,
-    ),
-    scenario(
-        "join-leave",
-        "A group joins, and the first one leaves and is killed; all keys stay readable and writable.",
-        "TestJoinLeave shardkv",
-        8,
-        &[],
-        join_leave,
-    ),
-    scenario(
-        "shards-snapshot",
-        "Shards migrate with short logs and then all groups are killed; snapshots preserve ownership.",
-        "TestSnapshot shardkv",
-        12,
-        SHORT_LOGS,
-        snapshot,
-    ),
-    scenario(
-        "miss-change",
-        "One node per group misses several configurations, and is then needed for a majority.",
-        "TestMissChange shardkv",
-        20,
-        SHORT_LOGS,
-        miss_change,
-    ),
-    scenario(
-        "challenge1-delete",
-        "Thirty keys of 1000 bytes migrate repeatedly; donors delete their copies.",
-        "TestChallenge1Delete shardkv",
-        25,
-        SHORTEST,
-        challenge1_delete,
-    ),
-    scenario(
-        "challenge2-unaffected",
-        "While a leaving group is down, the other group's shards stay available.",
-        "TestChallenge2Unaffected shardkv",
-        12,
-        SHORT_LOGS,
-        challenge2_unaffected,
-    ),
-    scenario(
-        "challenge2-partial",
-        "Two groups leave while one of them is down; the other's shards are served as soon as they migrate.",
-        "TestChallenge2Partial shardkv",
-        12,
-        SHORT_LOGS,
-        challenge2_partial,
-    ),
-];
+scenarios! {
+    defaults { nodes: NODES, layout: LAYOUT }
+
+    /// Two groups share ten shards; while one is down, exactly the other's keys are readable.
+    "static-shards" { source: "TestStaticShards shardkv", seconds: 8, script: static_shards }
+    /// A group joins, and the first one leaves and is killed; all keys stay readable and writable.
+    "join-leave" { source: "TestJoinLeave shardkv", seconds: 8, script: join_leave }
+    /// Shards migrate with short logs and then all groups are killed; snapshots preserve ownership.
+    "shards-snapshot" { source: "TestSnapshot shardkv", seconds: 12, node_args: SHORT_LOGS, script: snapshot }
+    /// One node per group misses several configurations, and is then needed for a majority.
+    "miss-change" {
+        source: "TestMissChange shardkv", seconds: 20, node_args: SHORT_LOGS, script: miss_change
+    }
+    /// Thirty keys of 1000 bytes migrate repeatedly; donors delete their copies.
+    "challenge1-delete" {
+        source: "TestChallenge1Delete shardkv", seconds: 25, node_args: SHORTEST, script: challenge1_delete
+    }
+    /// While a leaving group is down, the other group's shards stay available.
+    "challenge2-unaffected" {
+        source: "TestChallenge2Unaffected shardkv",
+        seconds: 12,
+        node_args: SHORT_LOGS,
+        script: challenge2_unaffected,
+    }
+    /// Two groups leave while one of them is down; the other's shards are served as soon as they migrate.
+    "challenge2-partial" {
+        source: "TestChallenge2Partial shardkv",
+        seconds: 12,
+        node_args: SHORT_LOGS,
+        script: challenge2_partial,
+    }
+}
 
 /// Like a `maxraftstate` of 1: nearly all state is in the snapshot. Four of every eight entries are kept.
 const SHORTEST: &[&str] = &["--snapshot-entries", "8", "--snapshot-bytes", "1", "--kept-changes", "1"];
