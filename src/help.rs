@@ -23,7 +23,7 @@ const COMMON_FLAGS: [(&str, &str); 12] = [
     ("check", "model consistency-models format key timeout memory store verbose json"),
     ("convert", "to force json model format key"),
     ("report", "output open again around model format store"),
-    ("kv bench", "clients rate time value-bytes reads keys json"),
+    ("kv bench", "clients rate time value-bytes reads keys"),
     ("mr run", "input output mapper reducer combiner reducers workers memory json"),
     ("mr coordinator", "input output mapper reducer combiner reducers endpoints json"),
     ("node start", "id cluster dir listen member join groups replicas shards http"),

@@ -57,7 +57,7 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
     ("units", &[]),
     ("failure", &["exit"]),
     ("op", &[]),
-    ("spec", &["plan", "system", "lab", "workload", "artifacts", "run", "failure", "exit"]),
+    ("spec", &["plan", "system", "lab", "workload", "artifacts", "run", "failure", "exit", "rng"]),
     ("lab", &["rng", "mask"]),
     ("observe", &["lab", "mask"]),
     ("system", &["lab", "op"]),

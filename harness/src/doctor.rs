@@ -308,7 +308,7 @@ fn tracing_hint() -> &'static str {
 fn fuse(net: LabKind) -> anyhow::Result<String> {
     if let Some(why) = crate::lab::disk::refused(net) {
         let hint = match net {
-            LabKind::Kernel => fuse_hint(std::path::Path::new("/dev/fuse")),
+            LabKind::Kernel => fuse_hint(Path::new("/dev/fuse")),
             LabKind::Proxy => "they need the kernel backend; see the checks above",
         };
         anyhow::bail!("{why}; runs leave out `power` and `disk`\nhint: {hint}");
@@ -317,14 +317,14 @@ fn fuse(net: LabKind) -> anyhow::Result<String> {
 }
 
 /// Ordeal mounts without `fusermount`, so no package helps: only the device and the right to mount matter.
-fn fuse_hint(device: &std::path::Path) -> &'static str {
+fn fuse_hint(device: &Path) -> &'static str {
     match std::fs::File::options().read(true).write(true).open(device).map_err(|error| error.kind()) {
         Err(std::io::ErrorKind::PermissionDenied) => {
-            "as root: chmod 666 /dev/fuse; a container also needs --device /dev/fuse"
+            "as root, run `chmod 666 /dev/fuse`; in Docker, start the container with --device /dev/fuse"
         }
-        Err(_) => "as root: modprobe fuse; a container needs --device /dev/fuse",
+        Err(_) => "as root, run `modprobe fuse`; in Docker, start the container with --device /dev/fuse",
         Ok(_) => {
-            "AppArmor or seccomp forbids the mount; a container needs --security-opt apparmor=unconfined"
+            "AppArmor or seccomp forbids it; in Docker, start the container with --security-opt apparmor=unconfined"
         }
     }
 }
@@ -363,6 +363,18 @@ mod tests {
         let line = serde_json::to_string(&report).unwrap();
         assert!(line.starts_with("{\"version\":1,"), "{line}");
         assert_eq!(serde_json::from_str::<Report>(&line).unwrap(), report);
+    }
+
+    #[test]
+    fn the_fuse_hint_follows_from_the_device() {
+        // Not even root may open the first for writing.
+        for (device, hint) in [
+            ("/proc/sys/kernel/osrelease", "chmod 666"),
+            ("/dev/absent", "modprobe"),
+            ("/dev/null", "AppArmor"),
+        ] {
+            assert!(fuse_hint(Path::new(device)).contains(hint), "{device}");
+        }
     }
 
     #[test]
