@@ -10,8 +10,8 @@ use ordeal_history::{
     AnomalyKind, Answer, Budget, Call, Certificate, History, OpId, Report, Verdict, check, verdict,
 };
 
-use crate::generator::{Config, MIXES, Mix, make_stale, mutate, valid};
-use crate::oracles::{brute_force_accepts, stateright_accepts};
+use crate::checker::generator::{Config, MIXES, Mix, make_stale, mutate, valid};
+use crate::checker::oracles::{brute_force_accepts, stateright_accepts};
 
 fn run_checker(history: &History) -> Report {
     check(history, &Budget { time: Duration::from_secs(20), memory_bytes: 1 << 28 }, &|_| {})

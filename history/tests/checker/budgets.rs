@@ -6,8 +6,8 @@ use std::time::{Duration, Instant};
 
 use ordeal_history::{Budget, History, Report, Verdict, check, check_until};
 
-use crate::generator::{Config, MIXES, Mix, drop_replies, make_stale, valid};
-use crate::script::history;
+use crate::checker::generator::{Config, MIXES, Mix, drop_replies, make_stale, valid};
+use crate::checker::script::history;
 
 /// Returns concurrent successful compare-and-sets from each of six values to every other. Any order of them
 /// ends at the starting value, but another value is read, so the search must try every subset.

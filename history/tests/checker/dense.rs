@@ -13,7 +13,7 @@ use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64;
 use stateright::semantics::SequentialSpec;
 
-use crate::script;
+use crate::checker::script;
 
 /// Returns a linearizable history. At each tick a random client invokes, takes effect or returns.
 fn dense(count: usize, clients: u32, timeout_percent: u32, seed: u64) -> History {

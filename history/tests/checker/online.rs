@@ -4,7 +4,7 @@
 use ordeal_history::check::online::Online;
 use ordeal_history::{Budget, Event, History, Verdict, check};
 
-use crate::generator::{Config, Mix, make_stale, mutate, valid};
+use crate::checker::generator::{Config, Mix, make_stale, mutate, valid};
 
 /// Returns the events in time order, with calls before returns at equal times.
 fn events_of(history: &History) -> Vec<Event> {
@@ -117,7 +117,9 @@ fn memory_does_not_grow_with_the_run() {
 #[test]
 fn reading_the_value_of_a_pending_cas_is_valid() {
     let mut online = Online::default();
-    for event in events_of(&crate::script::history("c1 0-10 write a\nc1 20-50 cas a b\nc2 25-30 read b")) {
+    for event in
+        events_of(&crate::checker::script::history("c1 0-10 write a\nc1 20-50 cas a b\nc2 25-30 read b"))
+    {
         assert_eq!(online.push(&event), None, "{event:?}");
     }
 }

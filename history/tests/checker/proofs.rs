@@ -3,8 +3,8 @@
 use ordeal_history::check::Proof;
 use ordeal_history::{AnomalyKind, Answer, Budget, Call, Certificate, OpId, check};
 
-use crate::generator::{Config, MIXES, drop_replies, make_stale, mutate, valid};
-use crate::script::{check_script, history};
+use crate::checker::generator::{Config, MIXES, drop_replies, make_stale, mutate, valid};
+use crate::checker::script::{check_script, history};
 
 fn configs() -> impl Iterator<Item = (Config, u64)> {
     let config =

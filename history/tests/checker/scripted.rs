@@ -6,7 +6,7 @@ use ordeal_history::AnomalyKind::{
 };
 use ordeal_history::OpId;
 
-use crate::script::{assert_anomaly, assert_valid, check_script, history};
+use crate::checker::script::{assert_anomaly, assert_valid, check_script, history};
 
 #[test]
 fn linearizable_histories_are_valid() {

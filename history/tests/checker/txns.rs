@@ -4,7 +4,7 @@ use ordeal_history::linear::all_orders;
 use ordeal_history::models::tagged::TxnModel;
 use ordeal_history::{AnomalyKind, Certificate, Frontier, Report, Verdict, frontier};
 
-use crate::txn_script::{assert_anomaly, assert_valid, check_script, history};
+use crate::checker::txn_script::{assert_anomaly, assert_valid, check_script, history};
 
 /// Opens a bank of two accounts with a balance of 10 each.
 const OPEN: &str = "c1 0-10 if a=- b=- then a:=10 b:=10 else a b → yes @1.1 @1.1\n";

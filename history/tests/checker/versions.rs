@@ -3,7 +3,7 @@
 use ordeal_history::AnomalyKind::{BrokenClaim, LostUpdate, StaleRead};
 use ordeal_history::{AnomalyKind, OpId};
 
-use crate::script::{assert_anomaly, assert_valid, check_script};
+use crate::checker::script::{assert_anomaly, assert_valid, check_script};
 
 fn broken(script: &str, sentence: &str) {
     assert_anomaly(script, BrokenClaim, &format!("inconsistent versions on k17: {sentence}"));

@@ -2,7 +2,7 @@
 
 use ordeal_history::formats::{Format, FormatError, Place};
 
-use crate::samples::{self, SAMPLES, read, read_as};
+use crate::formats::samples::{self, SAMPLES, read, read_as};
 
 fn check(text: &str, place: (usize, usize), message: &str) {
     let error = read(text).expect_err(text);

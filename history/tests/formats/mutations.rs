@@ -2,7 +2,7 @@
 //! panicking and in bounded memory.
 //!
 //! `ORDEAL_SEED` sets the seed. For a longer run:
-//! `ORDEAL_MUTATIONS=10000000 cargo test -p ordeal-history --release --test formats mutations`.
+//! `ORDEAL_MUTATIONS=10000000 cargo test -p ordeal-history --release --test history formats::mutations`.
 
 use std::io::Cursor;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -13,8 +13,8 @@ use ordeal_history::formats::{Format, Reader, Writer};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64;
 
-use crate::binary::sample;
-use crate::samples::SAMPLES;
+use crate::formats::binary::sample;
+use crate::formats::samples::SAMPLES;
 
 fn from_env(name: &str, default: u64) -> u64 {
     std::env::var(name).ok().map_or(default, |text| text.parse().expect("a number"))

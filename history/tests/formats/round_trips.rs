@@ -218,7 +218,7 @@ proptest! {
 fn a_chain_of_conversions_keeps_the_history() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let jepsen = directory.path().join("a.edn");
-    std::fs::write(&jepsen, crate::samples::JEPSEN).expect("the write succeeds");
+    std::fs::write(&jepsen, crate::formats::samples::JEPSEN).expect("the write succeeds");
     let first = collect(Reader::open(&jepsen, None).expect("a good file")).expect("a good file");
     let mut before = jepsen;
     let chain = [Format::Binary, Format::Elle, Format::Ordeal, Format::Binary, Format::Jepsen];
@@ -312,10 +312,11 @@ fn jepsen_export_replaces_crashed_processes_and_orders_equal_times() {
 fn text_export_matches_jepsen() {
     let directory = tempfile::tempdir().expect("a temporary directory");
     let path = directory.path().join("history.txt");
-    let mut reader = Reader::on(Path::new("x"), crate::samples::TEXT.as_bytes(), None).expect("a good file");
+    let mut reader =
+        Reader::on(Path::new("x"), crate::formats::samples::TEXT.as_bytes(), None).expect("a good file");
     let writer = Writer::create(&path, Format::JepsenText, &header()).expect("a fresh file");
     convert(&mut reader, vec![], writer).expect("the write succeeds");
-    assert_eq!(std::fs::read_to_string(&path).expect("valid UTF-8"), crate::samples::TEXT);
+    assert_eq!(std::fs::read_to_string(&path).expect("valid UTF-8"), crate::formats::samples::TEXT);
 }
 
 #[test]

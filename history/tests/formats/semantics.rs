@@ -3,7 +3,7 @@
 use ordeal_history::formats::{SOLE_KEY, is_report, load};
 use ordeal_history::{Answer, Call, ClientId, History, Outcome, Value};
 
-use crate::samples::{self, SAMPLES, read, read_as};
+use crate::formats::samples::{self, SAMPLES, read, read_as};
 
 fn history(text: &str) -> History {
     read(text).unwrap_or_else(|error| panic!("{error}")).loaded.history

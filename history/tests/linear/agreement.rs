@@ -14,7 +14,7 @@ use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64;
 use stateright::semantics::{ConsistencyTester, LinearizabilityTester, SequentialSpec};
 
-use crate::generator::{Generate, TraceOf, trace};
+use crate::linear::generator::{Generate, TraceOf, trace};
 
 /// Each model gets a ninth of this number of histories. They take about 20 seconds on two cores.
 const HISTORIES: u64 = 90_000;

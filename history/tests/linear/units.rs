@@ -6,7 +6,7 @@ use ordeal_history::models::*;
 use ordeal_history::{Answer, Call};
 use stateright::semantics::SequentialSpec;
 
-use crate::agreement::with_limits;
+use crate::linear::agreement::with_limits;
 
 fn check<S: SequentialSpec + Clone>(initial: &S, steps: Vec<(S::Op, S::Ret)>, expected: bool) {
     assert_eq!(initial.clone().is_valid_history(steps), expected);

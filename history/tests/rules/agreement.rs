@@ -7,8 +7,8 @@ use ordeal_history::check::report::Verdict;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64;
 
-use crate::check;
-use crate::simulation::{MODELS, history};
+use crate::rules::check;
+use crate::rules::simulation::{MODELS, history};
 
 const PROMISES: [Consistency; 3] = [Consistency::Durable, Consistency::Sequential, Consistency::Linearizable];
 

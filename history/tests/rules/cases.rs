@@ -7,7 +7,7 @@ use ordeal_history::check::report::Verdict;
 use ordeal_history::check::{Analysis, CheckError};
 use ordeal_history::models::ModelKind;
 
-use crate::{check, try_check};
+use crate::rules::{check, try_check};
 
 /// Turns steps, which `;` separates, into JSON lines that are 1 ms apart.
 ///

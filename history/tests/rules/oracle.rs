@@ -5,8 +5,8 @@ use ordeal_history::check::report::Verdict;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64;
 
-use crate::cases::lines;
-use crate::check;
+use crate::rules::cases::lines;
+use crate::rules::check;
 
 /// A set of writes, with one bit for each.
 type Writes = u32;

@@ -4,7 +4,7 @@ use ordeal_history::formats::{Conversion, Format, Input};
 
 use super::oracle::{FINAL_FROM_NS, PROMISES, arbitrary};
 use super::{check_file, write};
-use crate::script::history;
+use crate::checker::script::history;
 
 #[test]
 fn every_verdict_survives_a_chain_of_conversions() {

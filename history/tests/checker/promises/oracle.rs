@@ -12,7 +12,7 @@ use rand_pcg::Pcg64;
 
 use super::check_promise;
 use super::simulation::has_order;
-use crate::script::history;
+use crate::checker::script::history;
 
 pub const PROMISES: [Consistency; 4] = [Acknowledged, Durable, Sequential, Linearizable];
 pub const FINAL_FROM_NS: u64 = 1_000_000_000;

@@ -3,7 +3,7 @@
 use ordeal_history::check::{Analysis, Consistency, check_durability};
 
 use super::check_promise;
-use crate::script::history;
+use crate::checker::script::history;
 
 /// The final reads of the scripts begin at 100 ms.
 const FINAL_FROM_NS: Option<u64> = Some(100_000_000);

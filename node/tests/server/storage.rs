@@ -1,8 +1,6 @@
 //! Tests `storage` against a model, with random multi-group writes and restarts. Disk usage must stay
 //! bounded.
 
-#![expect(clippy::disallowed_methods, reason = "the test modifies files directly")]
-
 use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;

@@ -1,9 +1,9 @@
-//! Tests of in-process nodes with real sockets and files.
+//! Tests of in-process nodes and their storage, with real sockets and files.
 
 #![expect(
     clippy::disallowed_types,
     clippy::disallowed_methods,
-    reason = "the tests dial nodes, act as fake nodes, and wait for them"
+    reason = "the tests dial nodes, act as fake nodes, wait for them and modify their files"
 )]
 
 mod bad_input;
@@ -14,4 +14,5 @@ mod links;
 mod pipeline;
 mod quiesce;
 mod repair;
+mod storage;
 mod support;
