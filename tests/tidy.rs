@@ -215,7 +215,13 @@ fn every_file_has_a_module_header() {
 fn nothing_is_silenced_unfinished_or_unsafe() {
     let violations = word_violations(&sources());
     assert!(violations.is_empty(), "{violations:#?}");
-    let violation = ["#[al\u{6c}ow(dead_code)]", "tod\u{6f}!()", "unsaf\u{65} { }", "use bincod\u{65}::x;"];
+    let violation = [
+        "#[al\u{6c}ow(dead_code)]",
+        "#[ig\u{6e}ore]",
+        "tod\u{6f}!()",
+        "unsaf\u{65} { }",
+        "use bincod\u{65}::x;",
+    ];
     for text in violation {
         assert_eq!(word_violations(&[source("node/src/x.rs", text)]).len(), 1, "{text}");
     }
@@ -330,6 +336,8 @@ fn shape_violations(sources: &[Source]) -> Vec<String> {
 fn word_violations(sources: &[Source]) -> Vec<String> {
     // Spelled in parts, so that this file does not violate the rule itself.
     let silenced = [concat!("#[al", "low("), concat!("#![al", "low("), concat!("#[ig", "nore")];
+    // `.ci/run` runs the long tests with a second command.
+    let long = concat!("#[ig", "nore = \"long\"]");
     let unfinished = [concat!("tod", "o!("), concat!("unimple", "mented!("), concat!("FIX", "ME")];
     let unsafe_keyword = concat!("unsa", "fe ");
     let codec = concat!("binc", "ode::");
@@ -339,7 +347,7 @@ fn word_violations(sources: &[Source]) -> Vec<String> {
         for (number, line) in code_lines(source) {
             let mut report = |what: &str| violations.push(format!("{}:{number}: {what}", source.path));
             for word in silenced.iter().chain(&unfinished) {
-                if line.contains(word) {
+                if line.contains(word) && line.trim() != long {
                     report(word);
                 }
             }

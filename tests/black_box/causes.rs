@@ -93,6 +93,7 @@ fn the_write_that_zookeeper_lost_is_traced_without_stamps() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_lost_write_leads_to_its_log_line_and_to_an_export_that_reproduces() {
     let Some(example) = example(VERBOSE_SERVER) else { return };
     example.edit("system.toml", "fails_over", "log_files = [\"server-*.out\"]\nfails_over");
@@ -165,6 +166,7 @@ fn a_lost_write_leads_to_its_log_line_and_to_an_export_that_reproduces() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_node_that_prints_a_gigabyte_costs_little_memory_and_disk() {
     let flood = "import sys\nfor _ in range(1 << 16): sys.stdout.buffer.write(b'<\\x1b\\xff' + b'x' * 16380 + b'\\n')";
     let Some(example) = example(&format!("{flood}\nargs = parser.parse_args()")) else { return };

@@ -66,6 +66,7 @@ fn weak_kinds(summary: &Value) -> Vec<&str> {
 }
 
 #[test]
+#[ignore = "long"]
 fn every_episode_reaches_its_situation_and_shows_the_evidence() {
     let example = Example::new();
     if !require(&[Need::PacketFaults, Need::SimulatedDisks, Need::ClockFaults]) {
@@ -84,6 +85,7 @@ fn every_episode_reaches_its_situation_and_shows_the_evidence() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_fixed_primary_is_no_failover_and_the_verdict_says_so() {
     let Some(example) = Example::needing("system.toml") else { return };
     let run = "run --system . --faults partition --nemesis depose-leader --time 3s";
@@ -131,6 +133,7 @@ fn a_short_run_names_the_kinds_that_it_never_injected_and_keeps_the_given_failov
 }
 
 #[test]
+#[ignore = "long"]
 fn clients_alone_show_a_failover_of_etcd() {
     let Some(example) = Example::needing("etcd") else { return };
     example.run("system init etcd --from etcd").exits(0);
@@ -151,6 +154,7 @@ fn clients_alone_show_a_failover_of_etcd() {
 }
 
 #[test]
+#[ignore = "long"]
 fn redis_cluster_loses_writes_when_one_of_its_leaders_is_replaced() {
     let Some(example) = Example::needing("redis") else { return };
     example.write("system.toml", include_str!("../../examples/redis-cluster/system.toml"));
@@ -162,6 +166,7 @@ fn redis_cluster_loses_writes_when_one_of_its_leaders_is_replaced() {
 }
 
 #[test]
+#[ignore = "long"]
 fn etcd_takes_every_admin_action() {
     let Some(example) = Example::needing("etcd") else { return };
     let settings = "set system etcd\nset set election_ms=300\nset set snapshot_count=20\n\
@@ -183,6 +188,7 @@ fn etcd_takes_every_admin_action() {
 }
 
 #[test]
+#[ignore = "long"]
 fn every_damage_episode_corrupts_a_file() {
     let Some(example) = Example::needing("system.toml") else { return };
     example.edit("system.toml", "workloads", "data_files = [\".pad\"]\nworkloads");
@@ -197,6 +203,7 @@ fn every_damage_episode_corrupts_a_file() {
 }
 
 #[test]
+#[ignore = "long"]
 fn older_files_keep_a_node_of_the_store_out_but_make_etcd_lose_writes() {
     let example = Example::new();
     let settings = "set nodes 3\nset faults kill,partition\nset failover 300ms\nset time 1s";

@@ -47,6 +47,7 @@ fn sqlite_with_full_syncs_passes() {
 }
 
 #[test]
+#[ignore = "long"]
 fn postgres_passes() {
     let Some(example) = example_if("ls /usr/lib/postgresql/*/bin/initdb") else { return };
     assert_passes(&example, "--system postgres", 4);
@@ -110,6 +111,7 @@ fn a_server_that_does_not_restart_fails_with_its_escaped_output() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_crash_of_the_first_start_is_marked_and_can_be_skipped() {
     let Some(example) = example_if(SQLITE) else { return };
     let refusal = "def main() -> None:\n    import os\n    if os.path.exists('data.db') and not os.path.getsize('data.db'):\n        sys.exit('empty file')\n";

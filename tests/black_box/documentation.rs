@@ -57,6 +57,7 @@ fn follow(page: &str, skips: impl Fn(&str) -> bool) -> usize {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_readme_works_as_written() {
     // The first example needs etcd 3.4.16, which loses writes on a single node. Debian's release has the fix.
     let has_etcd = require(&[Need::SimulatedDisks, Need::Command("test -x \"$ORDEAL_CONTROL_ETCD\"")]);
@@ -72,6 +73,7 @@ fn the_readme_shows_its_system_file_unchanged() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_tutorial_works_as_written() {
     if Example::needing("system.toml").is_some() {
         assert_eq!(follow("docs/tutorial.md", |_| false), 1);
@@ -79,6 +81,7 @@ fn the_tutorial_works_as_written() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_cluster_pages_work_as_written() {
     let can_delay = can_delay("auto");
     follow("docs/cluster.md", |line| line.contains("cluster packets") && !can_delay);

@@ -17,6 +17,7 @@ const FILES: [(&str, &str); 3] = [
 ];
 
 #[test]
+#[ignore = "long"]
 fn plans_and_usage_errors_are_as_recorded() {
     // A plan has only the faults that the machine supports.
     if !require(&[Need::PacketFaults, Need::SimulatedDisks, Need::ClockFaults]) {

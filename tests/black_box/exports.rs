@@ -74,6 +74,7 @@ fn reproduce_elsewhere(example: Example) -> CommandOutput {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_run_reproduces_without_its_original_files() {
     let Some((example, flags)) = scattered_system() else { return };
     example.write("faults", "0.2 on answer 20: power n1 for 0\n");
@@ -83,6 +84,7 @@ fn a_run_reproduces_without_its_original_files() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_crash_test_reproduces_without_its_original_files_and_an_incomplete_export_fails() {
     let Some((example, flags)) = scattered_system() else { return };
     let kind = example.json(&format!("{CRASH_TEST} {flags}"), 10)["findings"][0]["kind"].take();

@@ -3,6 +3,7 @@
 use super::{execute, ordeal};
 
 #[test]
+#[ignore = "long"]
 fn every_help_has_two_examples_that_work() {
     let dir = tempfile::tempdir().expect("a directory");
     let mut seen = 0;

@@ -122,6 +122,7 @@ fn assert_fields(value: &Value, expected: &Value) {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_failure_is_new_and_shrunk_then_known_then_no_longer_seen() {
     let fixture = Fixture::new("canary = []");
     fixture.buggy_node();
@@ -149,6 +150,7 @@ fn a_failure_is_new_and_shrunk_then_known_then_no_longer_seen() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_known_crash_neither_ends_its_run_nor_excuses_other_problems() {
     // The id that earlier releases gave `cluster failure: panic in wal.rs: entry # is torn`.
     let fixture = Fixture::new("canary = []\nknown = [{signature = '3f9f112a', reason = 'filed'}]");
@@ -245,6 +247,7 @@ fn shards_merge_to_their_sum_and_node_output_stays_text() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_night_survives_a_second_nightly_and_kill_9() {
     let fixture = Fixture::new("canary = []");
     let line = format!("{NIGHT} --store s");
@@ -267,6 +270,7 @@ fn a_night_survives_a_second_nightly_and_kill_9() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_night_fails_if_its_canary_passes_or_it_tests_nothing() {
     let fixture = Fixture::new("canary = ['--net=proxy', '--schedule=faults']");
     let report = fixture.night("s", "", "quick: passed");
@@ -281,6 +285,7 @@ fn a_night_fails_if_its_canary_passes_or_it_tests_nothing() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_night_reports_its_weak_profiles_first() {
     let fixture = Fixture::new("canary = []");
     // The trigger never fires, so no pause is injected.
@@ -295,6 +300,7 @@ fn a_night_reports_its_weak_profiles_first() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_default_profile_runs_first_and_a_night_that_leaves_one_out_is_weak() {
     let default = PROFILE.replace("quick", "default");
     let fixture = Fixture::new(&format!("canary = []\n{default}weight = 0.001"));
@@ -315,6 +321,7 @@ fn the_default_profile_runs_first_and_a_night_that_leaves_one_out_is_weak() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_night_uses_the_time_of_a_system_file_and_groups_its_checker_by_reason() {
     let Some(example) = Example::needing("system.toml") else { return };
     let fixture = Fixture(example.0);
@@ -436,6 +443,7 @@ fn a_strategy_applies_to_every_run_and_turns_the_canary_off() {
 }
 
 #[test]
+#[ignore = "long"]
 fn an_upgrade_replaces_every_node_and_so_does_its_replay() {
     let fixture = Fixture::new("");
     for name in ["old", "new"] {

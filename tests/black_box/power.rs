@@ -13,6 +13,7 @@ fn run(faults: &str, seed: &str, more: &[&str]) -> CommandOutput {
 }
 
 #[test]
+#[ignore = "long"]
 fn unsynced_writes_are_lost_by_a_power_loss_but_not_by_a_kill() {
     if !require(&[Need::SimulatedDisks]) {
         return;
@@ -49,6 +50,7 @@ fn disk_faults_are_left_out_if_fuse_cannot_be_mounted() {
 }
 
 #[test]
+#[ignore = "long"]
 fn nodes_that_sync_survive_power_loss_and_disk_faults() {
     if require(&[Need::SimulatedDisks]) {
         let valid = run("power,disk", "2", &[]).exits(0);

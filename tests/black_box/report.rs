@@ -174,6 +174,7 @@ fn assert_one_story(summary: &serde_json::Value) {
 }
 
 #[test]
+#[ignore = "long"]
 fn headline_proof_and_highlights_of_a_run_agree() {
     let Some(browser) = Browser::new() else { return };
     for strategy in ["aimed", "uniform"] {

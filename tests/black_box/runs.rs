@@ -62,6 +62,7 @@ fn assert_membership_changes(net: &str, seed: &str, workload: &str) {
 }
 
 #[test]
+#[ignore = "long"]
 fn membership_changes_and_leadership_transfers_work() {
     assert_membership_changes("auto", "10", "register");
     assert_membership_changes("proxy", "11", "append");
@@ -146,6 +147,7 @@ fn uniform_plans_are_those_of_the_first_release() {
 }
 
 #[test]
+#[ignore = "long"]
 fn episodes_reach_their_situations_and_are_stored_for_replay() {
     let dir = tempfile::tempdir().unwrap();
     let run_here = |args: &[&str]| execute(ordeal(args).current_dir(dir.path()));
@@ -188,6 +190,7 @@ fn doctor_reports_the_network_backend() {
 /// One run meets a generous requirement and breaks an impossible one: a success on every shard each
 /// millisecond.
 #[test]
+#[ignore = "long"]
 fn availability_requirements_are_met_or_broken() {
     let dir = tempfile::tempdir().expect("a directory");
     let run_here = |args: &[&str]| execute(ordeal(args).current_dir(dir.path()));
@@ -218,6 +221,7 @@ fn availability_requirements_are_met_or_broken() {
 /// Shards migrate and groups join and leave while clients write. Every change is verified and the run is
 /// valid.
 #[test]
+#[ignore = "long"]
 fn shards_move_and_no_client_notices() {
     let dir = tempfile::tempdir().expect("a directory");
     let args = ["run", "--groups", "2", "--faults", "move-shards,join-leave", "--time", "12s", "--json"];

@@ -3,6 +3,7 @@
 use super::{execute, ordeal};
 
 #[test]
+#[ignore = "long"]
 fn quick_scenarios_are_run_and_stored() {
     let dir = tempfile::tempdir().expect("a directory");
     let names = ["basic-agree", "rejoin", "persist-3", "kv-unreliable-one-key"];

@@ -10,6 +10,7 @@ fn json(result: &CommandOutput) -> serde_json::Value {
 
 /// The simulator's tests run the same file.
 #[test]
+#[ignore = "long"]
 fn a_schedule_is_run_and_stored_with_its_resolved_targets() {
     let dir = tempfile::tempdir().expect("a directory");
     let run_here = |args: &[&str]| execute(ordeal(args).current_dir(dir.path()));
@@ -39,6 +40,7 @@ fn a_schedule_is_run_and_stored_with_its_resolved_targets() {
 
 /// A node that cannot open files waits, as on a full disk. If it exited instead, the exit code would be 12.
 #[test]
+#[ignore = "long"]
 fn nodes_survive_running_out_of_descriptors() {
     let dir = tempfile::tempdir().expect("a directory");
     let file = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/descriptors.schedule");
@@ -49,6 +51,7 @@ fn nodes_survive_running_out_of_descriptors() {
 
 /// A negative control: replays find the stale reads again, and shrinking removes faults.
 #[test]
+#[ignore = "long"]
 fn a_failing_run_is_replayed_and_shrunk() {
     let dir = tempfile::tempdir().expect("a directory");
     let run_here = |args: &[&str]| execute(ordeal(args).current_dir(dir.path()));

@@ -10,6 +10,7 @@ use super::example::Example;
 use super::{ChildGuard, execute, json, processes_of, wait_until};
 
 #[test]
+#[ignore = "long"]
 fn every_preset_starts_and_answers_its_workloads() {
     for preset in ["etcd", "redis", "zookeeper", "postgres", "nats"] {
         if let Some(example) = Example::needing(preset) {
@@ -19,6 +20,7 @@ fn every_preset_starts_and_answers_its_workloads() {
 }
 
 #[test]
+#[ignore = "long"]
 fn etcd_survives_a_power_loss_only_with_fsync() {
     let Some(example) = Example::needing("etcd") else { return };
     fs::write(example.0.path().join("faults"), "0.5 on answer 20: power n1 for 0\n").expect("a schedule");
@@ -108,6 +110,7 @@ fn mistakes_in_the_file_and_the_flags_are_named() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_failed_start_shows_its_cause_and_log_and_leaves_no_process() {
     if Example::needing("system.toml").is_none() {
         return;
@@ -183,6 +186,7 @@ fn faults_reach_a_daemonized_child() {
 }
 
 #[test]
+#[ignore = "long"]
 fn settings_are_drawn_by_the_seed_unless_they_are_pinned() {
     let Some(example) = Example::needing("system.toml") else { return };
     example.edit("system.toml", "[defaults]", "[vary]\nsize = [1, 2, 3]\nlimit = [10, 20]\n[defaults]");

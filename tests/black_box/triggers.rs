@@ -84,6 +84,7 @@ fn struck(summary: &Value, list: &str) -> Vec<String> {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_held_call_is_struck_exactly_and_the_schedule_replays() {
     let Some(example) = example() else { return };
     for (trigger, code) in
@@ -106,6 +107,7 @@ fn a_held_call_is_struck_exactly_and_the_schedule_replays() {
 }
 
 #[test]
+#[ignore = "long"]
 fn crash_points_find_a_window_between_two_calls_and_pass_the_repair() {
     let Some(example) = example() else { return };
     // Episodes with a time all run, however slow the machine is.
@@ -129,6 +131,7 @@ fn crash_points_find_a_window_between_two_calls_and_pass_the_repair() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_system_without_power_losses_is_killed_at_its_calls() {
     let Some(example) = example() else { return };
     assert!(!example.run("run --system saver.toml --dry-run").exits(0).stdout.contains("kill-point"));
@@ -143,6 +146,7 @@ fn a_system_without_power_losses_is_killed_at_its_calls() {
 }
 
 #[test]
+#[ignore = "long"]
 fn every_kind_of_event_fires_and_is_stored() {
     let Some(example) = example() else { return };
     let schedule = r#"
@@ -195,6 +199,7 @@ fn a_trigger_that_cannot_fire_is_refused_and_one_that_did_not_is_reported() {
 }
 
 #[test]
+#[ignore = "long"]
 fn composed_episodes_are_stored_as_steps_and_remembered() {
     let Some(example) = example() else { return };
     example.write(

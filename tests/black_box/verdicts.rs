@@ -43,6 +43,7 @@ fn assert_problems(example: &Example, code: i32, expected: &[&str]) -> Value {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_last_line_the_report_and_the_list_name_the_crash() {
     if !can_run() {
         return;
@@ -59,6 +60,7 @@ fn the_last_line_the_report_and_the_list_name_the_crash() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_failed_sync_excuses_an_abort_but_no_fatal_signal() {
     if !can_run() || !require(&[Need::SimulatedDisks]) {
         return;
@@ -83,6 +85,7 @@ fn a_failed_sync_excuses_an_abort_but_no_fatal_signal() {
 
 /// Most of these cases wait for over half a minute, so they run side by side.
 #[test]
+#[ignore = "long"]
 fn every_node_must_recover_and_gets_the_time_that_it_needs() {
     if !can_run() {
         return;
@@ -115,6 +118,7 @@ fn every_node_must_recover_and_gets_the_time_that_it_needs() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_node_that_refuses_to_restart_hides_neither_a_crash_nor_lost_data() {
     if !can_run() {
         return;
@@ -130,6 +134,7 @@ fn a_node_that_refuses_to_restart_hides_neither_a_crash_nor_lost_data() {
 }
 
 #[test]
+#[ignore = "long"]
 fn time_auto_gives_each_episode_a_turn_and_a_short_run_suggests_it() {
     if !can_run() {
         return;

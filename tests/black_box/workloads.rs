@@ -39,6 +39,7 @@ impl Fixture {
 }
 
 #[test]
+#[ignore = "long"]
 fn every_workload_is_valid_on_the_store_and_keeps_its_name() {
     let fixture = Fixture::new();
     for name in ["set", "log", "queue", "counter", "ids", "lock", "watch", "listing", "rw-register"] {
@@ -66,6 +67,7 @@ fn the_default_mix_uses_the_whole_api_and_reads_every_node() {
 }
 
 #[test]
+#[ignore = "long"]
 fn durable_permits_stale_reads_but_no_loss() {
     let fixture = Fixture::new();
     let stale = fixture
@@ -101,6 +103,7 @@ fn a_consistency_model_that_does_not_fit_the_workload_is_refused() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_python_generator_and_checker_find_an_injected_bug() {
     let fixture = Fixture::new();
     fixture.run("system check system.toml").exits(0);
@@ -118,6 +121,7 @@ fn a_python_generator_and_checker_find_an_injected_bug() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_broken_generator_or_checker_gives_an_error_and_keeps_the_history() {
     let generator = |then: &str| {
         format!(
@@ -148,6 +152,7 @@ fn a_broken_generator_or_checker_gives_an_error_and_keeps_the_history() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_commands_reach_the_workload_of_a_rust_test() {
     let (store, executable) = (tempfile::tempdir().unwrap(), std::env::current_exe().unwrap());
     let in_store = |line: &str| {

@@ -1,11 +1,11 @@
 //! Runs each test case in its own process, because cases handle signals, enter namespaces and own child
 //! processes.
 //!
-//! Supports libtest's filters, `--list` and `--nocapture`. Each case has a timeout, so a hang fails the test
+//! Supports libtest's filters, `--list`, `--ignored` and `--nocapture`. Each case has a timeout, so a hang fails the test
 //! instead of stalling the build.
 
 use std::process::{Command, ExitCode, Output, Stdio};
-use std::sync::mpsc;
+use std::sync::{Mutex, mpsc};
 use std::time::{Duration, Instant};
 
 use nix::sys::prctl;
@@ -18,17 +18,29 @@ pub const SKIPPED: i32 = 77;
 /// The longest case takes 15 s on an idle machine; a busy one is ten times slower.
 const CASE_TIME_MAX: Duration = Duration::from_secs(150);
 
+/// The cases spend most of their time waiting.
+const CASES_AT_ONCE: usize = 4;
+
 /// Runs the cases that `args` select, each as `<this program> case <name>`.
 pub fn run(names: &[&str], args: &[&str]) -> ExitCode {
     let filters: Vec<&str> = args.iter().copied().filter(|word| !word.starts_with('-')).collect();
     let chosen = |name: &str| filters.is_empty() || filters.iter().any(|filter| name.contains(filter));
-    let wanted: Vec<&str> = names.iter().copied().filter(|name| chosen(name)).collect();
+    let wanted =
+        Vec::from_iter(names.iter().copied().filter(|name| chosen(name) && !args.contains(&"--ignored")));
     if args.contains(&"--list") {
         wanted.iter().for_each(|name| println!("{name}: test"));
         return ExitCode::SUCCESS;
     }
     let show = args.contains(&"--nocapture");
-    let failed: Vec<&str> = wanted.into_iter().filter(|name| !passes(name, show)).collect();
+    let queue = Mutex::new(wanted.into_iter());
+    let next = || queue.lock().expect("taking a name does not panic").next();
+    let work = || Vec::from_iter(std::iter::from_fn(next).filter(|name| !passes(name, show)));
+    let failed = std::thread::scope(|scope| {
+        let threads = Vec::from_iter((0..if show { 1 } else { CASES_AT_ONCE }).map(|_| scope.spawn(work)));
+        Vec::from_iter(
+            threads.into_iter().flat_map(|thread| thread.join().expect("the runner does not panic")),
+        )
+    });
     if failed.is_empty() {
         return ExitCode::SUCCESS;
     }
@@ -46,6 +58,8 @@ fn passes(name: &str, show: bool) -> bool {
     let start = Instant::now();
     let (in_time, output) = run_case(name, show);
     let took = start.elapsed().as_millis();
+    // Keeps the lines of one case together.
+    let _stdout = std::io::stdout().lock();
     let stdout = String::from_utf8_lossy(&output.stdout);
     match output.status.code() {
         Some(0) => {

@@ -2,8 +2,8 @@
 //! explores every order of deliveries, losses, writes, timeouts and crashes against Figure 3.
 //!
 //! ```sh
-//! cargo test -p ordeal-node --test model -- --nocapture                                   # small bounds
-//! ORDEAL_MODEL=large cargo test -p ordeal-node --test model --release -- --nocapture      # larger bounds
+//! cargo test -p ordeal-node --test model -- --include-ignored --nocapture  # small bounds
+//! ORDEAL_MODEL=large cargo test -p ordeal-node --test model --release -- --include-ignored --nocapture  # larger bounds
 //! ```
 //!
 //! Not modelled: snapshots (except a corrupt one), membership changes, torn writes, and duplicates of a
@@ -55,6 +55,7 @@ fn two_terms_three_campaigns() {
 }
 
 #[test]
+#[ignore = "long"]
 fn figure_8() {
     search("Figure 8", scenarios::figure_8());
 }

@@ -97,6 +97,7 @@ fn curl_reads_and_writes_keys() {
 }
 
 #[test]
+#[ignore = "long"]
 fn the_harness_finds_it_linearizable_and_stale_reads_not() {
     let system = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/http/system.toml");
     let bin = format!("bin={ORDEAL}");

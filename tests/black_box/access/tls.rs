@@ -176,6 +176,7 @@ fn a_node_beyond_loopback_without_tls_warns() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_run_with_tls_is_valid_and_stores_the_option() {
     let store = tempfile::tempdir().unwrap();
     let run = ["run", "--tls", "--seed", "1", "--time", "6s", "--op-timeout", "5s"];

@@ -5,6 +5,7 @@ use super::concurrently;
 const CASES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/cases/maelstrom");
 
 #[test]
+#[ignore = "long"]
 fn every_case_has_its_exit_code() {
     let table = std::fs::read_to_string(format!("{CASES}/EXPECTED.tsv")).unwrap();
     concurrently(table.lines().skip(1), |fixture, row| {

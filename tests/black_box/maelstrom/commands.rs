@@ -10,6 +10,7 @@ use crate::report::Browser;
 use crate::{ChildGuard, json, wait_until};
 
 #[test]
+#[ignore = "long"]
 fn a_failure_is_checked_again_replayed_and_shrunk() {
     let Some(fixture) = Fixture::new() else { return };
     let flags = "--nemesis partition --nemesis-interval 0.4 --recovery-time 0.5 --node-count 2 broken";

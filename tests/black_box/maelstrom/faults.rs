@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::{Fixture, concurrently};
 
 #[test]
+#[ignore = "long"]
 fn a_node_that_resends_survives_every_fault_of_the_network() {
     let Some(fixture) = Fixture::new() else { return };
     let flags = "--nemesis one-way,loss,duplicate,reorder,pause --time-limit 5 --strict";

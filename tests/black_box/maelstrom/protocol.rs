@@ -25,6 +25,7 @@ fn a_file_that_cannot_run_is_named() {
 }
 
 #[test]
+#[ignore = "long"]
 fn a_node_that_never_answers_init_is_named_and_stopped() {
     let Some(fixture) = Fixture::new() else { return };
     fixture.script("#!/bin/sh\nwhile read -r line; do :; done\n");

@@ -69,6 +69,7 @@ fn a_rate_of_zero_sends_only_the_final_reads() {
 }
 
 #[test]
+#[ignore = "long"]
 fn every_example_passes_even_the_strict_checks() {
     concurrently(WORKLOADS, |fixture, (workload, flags, _)| {
         fixture.example(workload, &format!("{flags} --strict"), 0);
@@ -76,6 +77,7 @@ fn every_example_passes_even_the_strict_checks() {
 }
 
 #[test]
+#[ignore = "long"]
 fn every_bug_has_a_counterexample() {
     concurrently(WORKLOADS, |fixture, (workload, flags, counterexample)| {
         fixture.example(workload, &format!("{flags} broken"), 10);
@@ -85,6 +87,7 @@ fn every_bug_has_a_counterexample() {
 }
 
 #[test]
+#[ignore = "long"]
 fn challenges_1_to_4_run() {
     let challenges = [
         ("echo", "--node-count 1 --time-limit 10"),
@@ -98,6 +101,7 @@ fn challenges_1_to_4_run() {
 }
 
 #[test]
+#[ignore = "long"]
 fn challenges_3d_and_3e_report_their_metrics() {
     let Some(fixture) = Fixture::new() else { return };
     let metrics = challenge(&fixture, "broadcast", "--node-count 25 --rate 100 --latency 100");
@@ -107,6 +111,7 @@ fn challenges_3d_and_3e_report_their_metrics() {
 }
 
 #[test]
+#[ignore = "long"]
 fn challenges_5_and_6_run() {
     let total = "--availability total --consistency-models";
     let challenges = [

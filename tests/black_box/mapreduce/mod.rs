@@ -291,6 +291,7 @@ fn scenarios(names: &str, mutant: &str, code: i32) -> Vec<Value> {
 }
 
 #[test]
+#[ignore = "long"]
 fn jobs_survive_stragglers_late_attempts_and_faults() {
     let summaries = scenarios("straggler late-reduce faults", "", 0);
     for kind in ["kill", "pause", "partition"] {

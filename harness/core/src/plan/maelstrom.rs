@@ -364,11 +364,7 @@ mod tests {
     use crate::plan::{Overrides, Script};
 
     fn parameters(assignments: &str) -> Result<Parameters, SettingsError> {
-        Parameters::of(&Options {
-            set: assignments.split_whitespace().map(Into::into).collect(),
-            ..Options::default()
-        })
-        .expect("the assignments name a Maelstrom workload")
+        Parameters::read(&Vec::from_iter(assignments.split_whitespace().map(Into::into)))
     }
 
     #[test]

@@ -96,7 +96,11 @@ fn title(span: &FaultSpan) -> String {
         return format!("the packet fault ({rest})");
     }
     // `kill n3` names its kind, but `isolate n2 (…)` does not.
-    if span.name.contains(&kind) { format!("the {}", span.name) } else { format!("the {kind} {}", span.name) }
+    match span.kind {
+        _ if span.name.contains(&kind) => format!("the {}", span.name),
+        FaultKind::Partition => format!("the partition {}", span.name),
+        _ => format!("the {kind} fault ({})", span.name),
+    }
 }
 
 /// The outline of a history has neither keys nor calls.

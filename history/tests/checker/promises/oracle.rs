@@ -63,6 +63,7 @@ pub fn arbitrary(seed: u64) -> String {
 }
 
 #[test]
+#[ignore = "long"]
 fn every_promise_agrees_with_its_definition() {
     // The histories by the number of promises that they keep.
     let mut counts = [0; 5];

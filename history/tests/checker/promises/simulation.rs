@@ -175,6 +175,7 @@ fn lagging_replicas_are_durable_whatever_the_values() {
 }
 
 #[test]
+#[ignore = "long"]
 fn long_histories_of_lagging_replicas_are_sequential() {
     for (seed, (clients, keys, lag, has_deletes)) in (0..).zip([
         (5, 3, 10, false),
