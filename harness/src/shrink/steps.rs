@@ -110,7 +110,7 @@ impl Search<'_> {
     }
 
     pub(super) fn time_ms(&self) -> u64 {
-        self.best.asked.time.map_or(0, |time| millis(time))
+        self.best.asked.time.map_or(0, millis)
     }
 }
 

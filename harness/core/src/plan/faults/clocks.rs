@@ -32,7 +32,7 @@ fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
 
 fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
     let mut rng = generator(settings.seed, Stream::Clocks);
-    draw_variants(settings, count, variants(&mut rng), rng, |victims, fault| Fault::clocks(victims, fault))
+    draw_variants(settings, count, variants(&mut rng), rng, Fault::clocks)
 }
 
 fn variants(rng: &mut Pcg64Mcg) -> Vec<ClockFault> {

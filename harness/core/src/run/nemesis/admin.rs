@@ -211,7 +211,7 @@ impl Changes<'_> {
         match &outcome {
             Outcome::Verified => self.log().began(fault, BTreeSet::new(), change.evidence.clone(), done)?,
             Outcome::Missed(NotVerified { action, reason, .. }) => {
-                self.log().missed(fault, &format!("{action}: {reason}"))?
+                self.log().missed(fault, &format!("{action}: {reason}"))?;
             }
         }
         Ok(outcome)

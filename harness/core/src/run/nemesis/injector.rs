@@ -146,7 +146,7 @@ impl<'a> Injector<'a> {
                 (Ok(proof), None) => evidence.push(proof),
                 // The fault is over, although its node has failed.
                 (Err(failed), _) if self.is_excused(&undo, since) => {
-                    evidence.push(self.log.evidence(asked_ns, failed.to_string()))
+                    evidence.push(self.log.evidence(asked_ns, failed.to_string()));
                 }
                 (Err(reason), _) => return Err(self.fail(&undo, fault, format!("undo {name}"), reason)?),
             }
