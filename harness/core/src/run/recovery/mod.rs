@@ -202,7 +202,7 @@ impl Check<'_> {
                 return self.survey.takes_writes;
             }
             self.set_timeout(began.elapsed() >= 2 * LONG_WAIT);
-            self.announce(&missing);
+            self.announce(&missing, stall, limit);
             self.pause();
         }
         false
@@ -332,7 +332,7 @@ impl Check<'_> {
         true
     }
 
-    fn announce(&self, missing: &BTreeMap<NodeId, Ability>) {
+    fn announce(&self, missing: &BTreeMap<NodeId, Ability>, stall: Duration, limit: Duration) {
         if self.since.elapsed() < LONG_WAIT {
             return;
         }
@@ -342,6 +342,10 @@ impl Check<'_> {
             Some((node, ability)) => format!("waiting for {node}, which {}", ability.lack()),
             None => "waiting for the cluster to take writes".to_owned(),
         };
+        let (stall, limit) = (stall.as_secs(), limit.as_secs());
+        let is_starved = self.survey.progress.elapsed().as_secs() > stall + LONG_WAIT.as_secs();
+        let starved = if is_starved { ", not counting waits for a processor" } else { "" };
+        let line = format!("{line} ({stall} of at most {limit} s without progress{starved})");
         // Until then, another thread shows the progress.
         if self.run.session.stop.is_set() {
             self.run.session.screen.progress(|| line.clone());
