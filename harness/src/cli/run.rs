@@ -125,7 +125,7 @@ pub struct RunArgs {
     output: Output,
 }
 
-/// What a test prints.
+/// The output of a test.
 #[derive(Debug, Args)]
 pub(super) struct Output {
     /// Print the schedule and start nothing

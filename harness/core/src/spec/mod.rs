@@ -49,7 +49,7 @@ pub struct TestSpec {
     pub environment: Environment,
 }
 
-/// What a run must satisfy besides its workload's checker, and what checking may cost.
+/// The requirements of a run besides its workload's checker, and the budget of the checks.
 #[derive(Debug, Clone, Default)]
 pub struct Checks {
     pub budget: Budget,

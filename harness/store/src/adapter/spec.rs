@@ -1,4 +1,4 @@
-//! What the built-in store contributes to the specification of a test.
+//! The built-in store's part of the specification of a test.
 
 use std::sync::Arc;
 
