@@ -11,7 +11,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use mimalloc::MiMalloc;
 use ordeal_client::cli::KvArgs;
 use ordeal_harness::cli::{ExtraCommand, HarnessCommand};
-use ordeal_harness::lab::sandbox::exec::LabExecArgs;
+use ordeal_harness::lab::sandbox::exec;
 use ordeal_mapreduce::cli::MrArgs;
 use ordeal_node::cli::NodeArgs;
 
@@ -50,9 +50,6 @@ enum Command {
     Completions(completions::CompletionsArgs),
     /// Write the man pages.
     Man(completions::ManArgs),
-    /// Enter a namespace and execute another program. The harness starts its children with it.
-    #[command(hide = true)]
-    LabExec(LabExecArgs),
 }
 
 const EXAMPLES: &str = "\
@@ -63,6 +60,10 @@ Examples:
   ordeal cluster up --detach  # start a local cluster";
 
 fn main() -> ExitCode {
+    // Every process that the harness starts passes through here, and building the parser takes milliseconds.
+    if std::env::args_os().nth(1).is_some_and(|word| word == "lab-exec") {
+        return exec::execute(std::env::args_os().skip(2)).into();
+    }
     let cli = || help::arranged(Ordeal::command());
     let matches = cli().get_matches();
     let command = Ordeal::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()).command;
@@ -80,7 +81,6 @@ fn main() -> ExitCode {
         Command::Node(args) => ordeal_node::cli::run(args),
         Command::Completions(args) => completions::completions(&args, cli()),
         Command::Man(args) => completions::man(&args, cli()),
-        Command::LabExec(args) => ordeal_harness::lab::sandbox::exec::run(args),
     }
 }
 
