@@ -16,7 +16,7 @@ const GROUPS: [(&str, &str); 4] = [
 /// The flags that `-h` shows, for each command whose whole help is longer than a screen.
 const COMMON_FLAGS: [(&str, &str); 12] = [
     ("run", "system set workload nodes time seed faults schedule store dry-run json verbose"),
-    ("crash-test", "system set faults seed recheck time states fail-fast store json"),
+    ("crash-test", "system set setup run check faults seed recheck time states fail-fast store json"),
     ("nightly", "budget jobs config fail-fast resume dry-run system set store junit json"),
     ("maelstrom test", "bin workload node-count concurrency time-limit rate latency nemesis seed json"),
     ("show", "failing around window limit json model key store"),

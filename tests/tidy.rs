@@ -41,6 +41,9 @@ const NODE_MODULES: &[(&str, &[&str])] = &[
     ("cli", &["config", "server", "storage", "engine", "inspect", "stderr"]),
 ];
 
+/// The only files that may make unchecked system calls.
+const UNSAFE_FILES: [&str; 2] = ["wal/src/mmap.rs", "harness/core/src/lab/disk/seccomp.rs"];
+
 /// Modules that every module may import.
 const SHARED_MODULES: [&str; 3] = ["node_id", "threads", "units"];
 /// Modules that only re-export, and so may name every module.
@@ -124,6 +127,7 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
             "exit",
             "rng",
             "mask",
+            "latch",
         ],
     ),
     ("shrink", &["plan", "rng"]),
@@ -351,8 +355,8 @@ fn word_violations(sources: &[Source]) -> Vec<String> {
                     report(word);
                 }
             }
-            if line.contains(unsafe_keyword) && source.path != "wal/src/mmap.rs" {
-                report("only wal/src/mmap.rs may");
+            if line.contains(unsafe_keyword) && !UNSAFE_FILES.contains(&&*source.path) {
+                report("only the WAL's mapping and the seccomp filter may");
             }
             if line.contains(codec) && source.path != "client/src/wire/codec.rs" {
                 report("only client/src/wire/codec.rs names the codec");

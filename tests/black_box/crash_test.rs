@@ -123,6 +123,36 @@ fn a_crash_of_the_first_start_is_marked_and_can_be_skipped() {
 }
 
 #[test]
+fn a_kill_of_a_server_that_writes_to_a_mapping_loses_nothing() {
+    let Some(example) = example_if("true") else { return };
+    // Some states never recover. The timeout matters only to those.
+    let flags = "--seed 1 --operations 200 --states 4 --recovery-timeout 2s --node-arg --sync=never";
+    let result = example.json(&format!("crash-test {flags}"), 10);
+    let findings = result["findings"].as_array().expect("findings");
+    assert!(findings.iter().all(|it| it["needs"] != "kill" || it["kind"] == "no recovery"), "{result}");
+}
+
+#[test]
+fn a_socket_that_prevents_a_restart_is_kept_for_the_recheck() {
+    let Some(example) = example_if(SQLITE) else { return };
+    let bind = "def main() -> None:\n    socket.socket(socket.AF_UNIX).bind('control')\n";
+    example.edit("sqlite_server.py", "def main() -> None:\n", bind);
+    first_finding(&example, "--system .", 12);
+    example.json("crash-test --recheck ordeal-runs/crash-tests/latest/failure-1", 12);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_first_start_may_write_300_mib_and_call_syncfs() {
+    let Some(example) = example_if(SQLITE) else { return };
+    let fill = "def main() -> None:\n    import os\n    if not os.path.exists('reserve'):\n        \
+        assert os.system('dd if=/dev/zero of=reserve bs=1M count=300 && sync -f .') == 0\n    \
+        assert os.path.getsize('reserve') == 300 << 20\n";
+    example.edit("sqlite_server.py", "def main() -> None:\n", fill);
+    assert_passes(&example, "--system . --skip-first-start", 3);
+}
+
+#[test]
 fn a_server_that_writes_no_file_is_not_called_valid() {
     let Some(example) = example_if(SQLITE) else { return };
     example.edit("sqlite_server.py", "\"data.db\"", "\":memory:\"");

@@ -9,6 +9,7 @@ mod check_limits;
 mod cleanup;
 mod clients;
 mod coverage;
+mod crash_commands;
 mod crash_test;
 mod damage;
 mod documentation;

@@ -6,15 +6,18 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use clap::Args;
+use clap::{Args, ValueEnum};
 use ordeal_harness_core::internal::FILE_NAME;
-use ordeal_harness_core::internal::crash_test::{self, Config, Fault, KeptImage, SETTINGS};
+use ordeal_harness_core::internal::crash_test::{
+    self, COMMANDS, Commands, Config, Fault, KeptImage, Program, SETTINGS, Server,
+};
 use ordeal_harness_core::internal::spec::{Adapter, Environment, Layer, TestSpec};
 use ordeal_history::check::isolation::ConsistencyModel;
 
 use super::output::{print, print_json};
 use super::{CommandResult, Failure, StoreArgs, time};
 use crate::exit::Cause;
+use crate::lab::disk::DiskModel;
 use crate::lab::{self, LabKind, NetChoice};
 use crate::plan::Script;
 use crate::rng::fresh_seed;
@@ -30,6 +33,8 @@ const OP_TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
 /// Flags of `ordeal crash-test`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
+    ordeal crash-test --setup 'echo old > f' --run 'echo new > f' --check 'test -s f'\n      \
+        find the crash that leaves an empty file\n  \
     ordeal crash-test --system examples/sqlite\n      \
         thirty seconds of crash states of SQLite\n  \
     ordeal crash-test --system redis --set appendfsync=no --states 10\n      \
@@ -37,10 +42,11 @@ const OP_TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
     ordeal crash-test --faults power,damage,sync-error --time 5m\n      \
         test the built-in store, also with damaged files and failed syncs\n  \
     ordeal crash-test --recheck ordeal-runs/crash-tests/latest/failure-1\n      \
-        restart the server on an image that failed\n\n\
-    Exit codes: 0 valid, 10 acknowledged data was lost or wrong data served, 11 unknown, or nothing was tested,\n\
+        check an image that failed again\n\n\
+    Exit codes: 0 valid, 10 data was lost or wrong, or --check failed, 11 unknown, or nothing was tested,\n\
     12 the server exited or did not recover, 13 set-up failed, 2 usage, 3 bad input file, 130 interrupted.\n\
     docs/crash-test.md explains the states and the findings.")]
+#[command(group = clap::ArgGroup::new("checked").args(["run", "recheck"]))]
 pub struct CrashTestArgs {
     /// A preset or a system file (see `ordeal system`) [default: the built-in store]
     #[arg(long, value_name = "NAME|FILE")]
@@ -48,6 +54,17 @@ pub struct CrashTestArgs {
     /// Set a parameter of the system file, or its disk model with disk=strict or disk=ext4; can be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
+    /// Shell command that prepares the simulated directory. Its results are durable
+    #[arg(long, value_name = "CMD", requires = "run", help_heading = "Commands")]
+    setup: Option<String>,
+    /// Shell command to crash, in place of a server. Each line that it prints is an acknowledgement
+    #[arg(long, value_name = "CMD", requires = "check", help_heading = "Commands")]
+    run: Option<String>,
+    /// Shell command that must succeed after each crash. It reads the acknowledgements on stdin
+    #[arg(long, value_name = "CMD", requires = "checked", help_heading = "Commands", conflicts_with_all = [
+        "system", "skip_first_start", "workload", "operations", "clients", "consistency_models", "node_bin", "node_args",
+    ])]
+    check: Option<String>,
     /// What happens to the disk, separated by commas
     #[arg(long, value_enum, value_delimiter = ',', default_value = "power")]
     faults: Vec<Fault>,
@@ -71,7 +88,7 @@ pub struct CrashTestArgs {
     /// Stop at the first finding
     #[arg(long, help_heading = "Budget")]
     fail_fast: bool,
-    /// How long a restarted server may take to answer [default: 10s, or up to ten times its first start]
+    /// How long a restarted server or a check may take [default: 10s, or up to ten times its first start]
     #[arg(long, value_name = "TIME", value_parser = positive_time, help_heading = "Budget")]
     recovery_timeout: Option<Duration>,
     /// Operations that clients send [default: the system file's, or mixed]
@@ -166,24 +183,76 @@ impl CrashTestArgs {
     }
 
     fn config(&self) -> Result<Config, Failure> {
+        let (program, seed) = match self.commands()? {
+            Some(commands) => (Program::Commands(commands), self.seed.unwrap_or_else(fresh_seed)),
+            None => self
+                .server()
+                .map(|server| (server.settings.seed, server))
+                .map(|(seed, it)| (Program::Server(it.into()), seed))?,
+        };
+        Ok(Config {
+            program,
+            seed,
+            faults: self.faults.clone(),
+            states: self.states,
+            time: self.time.or(self.states.is_none().then_some(TIME_DEFAULT)),
+            fail_fast: self.fail_fast,
+            recovery_timeout: self.recovery_timeout,
+        })
+    }
+
+    /// Returns the commands, if the test has them in place of a server. `--check` overrides that of a kept image.
+    fn commands(&self) -> Result<Option<Commands>, Failure> {
+        let usage = |message: &str| Failure { cause: Cause::Usage, error: anyhow!("{message}") };
+        let mut commands = match (&self.recheck, &self.run, &self.check) {
+            (Some(dir), ..) if dir.join(COMMANDS).exists() => {
+                Commands::read(dir).map_err(not_an_image(dir))?
+            }
+            (_, Some(run), Some(check)) => {
+                let here = std::env::current_dir()
+                    .context("the current directory")
+                    .map_err(Failure::of(Cause::SetUp))?;
+                Commands::new(self.setup.clone(), run.clone(), check.clone(), here)
+            }
+            (.., Some(_)) => {
+                return Err(usage(
+                    "--check needs the image of a test that had --run\nhint: leave out --check",
+                ));
+            }
+            _ => return Ok(None),
+        };
+        commands.check = self.check.clone().unwrap_or(commands.check);
+        if commands.run.trim().is_empty() || commands.check.trim().is_empty() {
+            return Err(usage("--run and --check need a command\nhint: is a shell variable unset?"));
+        }
+        if self.faults.contains(&Fault::Damage) {
+            return Err(usage(
+                "--faults damage needs a server\nhint: a check fails on any damaged file; leave this fault out",
+            ));
+        }
+        for setting in &self.set {
+            let model = setting.strip_prefix("disk=").and_then(|name| DiskModel::from_str(name, false).ok());
+            commands.disk = model.ok_or_else(|| {
+                usage("commands have no parameters\nhint: --set takes only disk=ext4 or disk=strict")
+            })?;
+        }
+        Ok(Some(commands))
+    }
+
+    fn server(&self) -> Result<Server, Failure> {
         let (adapter, layer) = self.resolve()?;
         let (settings, mut overrides) = (layer.settings(), layer.overrides.clone());
         settings.check().map_err(Failure::of(Cause::Usage))?;
         let spec =
             TestSpec::new(adapter, layer, (settings, Vec::new()), Environment::at(self.store.store.clone()))?;
         overrides.node_bin = overrides.node_bin.map(|_| spec.node_bin.clone());
-        Ok(Config {
+        Ok(Server {
             system: spec.adapter.open(&spec).map_err(Failure::of(Cause::SetUp))?.system,
             settings_text: spec.options.schedule(&overrides),
             settings: spec.plan.settings,
             options: spec.options,
-            faults: self.faults.clone(),
             operations: self.operations,
-            states: self.states,
-            time: self.time.or(self.states.is_none().then_some(TIME_DEFAULT)),
             skip_first_start: self.skip_first_start,
-            fail_fast: self.fail_fast,
-            recovery_timeout: self.recovery_timeout,
         })
     }
 }

@@ -105,12 +105,7 @@ impl Bundle {
             *text = redactor.text(text);
         }
         fs::write(out.join(name), self.schedule.text())?;
-        let script = format!(
-            "#!/bin/sh\n# Reproduces the failure that README.md describes. Any arguments are passed to Ordeal.\n\
-             cd -- \"$(dirname -- \"$0\")\" && exec {command} \"$@\"\n"
-        );
-        fs::write(out.join(REPRODUCE), script)?;
-        Ok(fs::set_permissions(out.join(REPRODUCE), PermissionsExt::from_mode(0o755))?)
+        write_script(out, command)
     }
 
     /// Returns a top-level string of the system file.
@@ -187,6 +182,16 @@ impl Bundle {
         }
         Ok(())
     }
+}
+
+/// Writes the script that runs `command` in an export.
+pub(super) fn write_script(out: &Path, command: &str) -> anyhow::Result<()> {
+    let script = format!(
+        "#!/bin/sh\n# Reproduces the failure that README.md describes. Any arguments are passed to Ordeal.\n\
+             cd -- \"$(dirname -- \"$0\")\" && exec {command} \"$@\"\n"
+    );
+    fs::write(out.join(REPRODUCE), script)?;
+    Ok(fs::set_permissions(out.join(REPRODUCE), PermissionsExt::from_mode(0o755))?)
 }
 
 /// Returns a stored system file, and the base of its relative paths.

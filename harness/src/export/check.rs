@@ -1,7 +1,7 @@
 //! Tries a copy of an export in another directory, as its reader would.
 
 use std::ffi::OsString;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Command, Output};
 use std::{env, fs};
 
@@ -34,9 +34,13 @@ pub(super) struct Trial {
 
 impl Trial {
     pub(super) fn of(export: &Path, bundle: &Bundle) -> anyhow::Result<Trial> {
-        let dir = tempfile::tempdir()?;
+        Trial::new(export, bundle.files.programs.iter().filter_map(|path| path.parent().map(Path::to_owned)))
+    }
+
+    /// `installed` are directories with programs that are not on the `PATH`.
+    pub(super) fn new(export: &Path, installed: impl IntoIterator<Item = PathBuf>) -> anyhow::Result<Trial> {
+        let (dir, installed) = (tempfile::tempdir()?, installed.into_iter());
         copy_tree(&export.join("."), dir.path())?;
-        let installed = bundle.files.programs.iter().filter_map(|path| path.parent().map(Path::to_owned));
         let search_path =
             env::join_paths(installed.chain(env::split_paths(&env::var_os("PATH").unwrap_or_default())))?;
         Ok(Trial { dir, search_path })

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use ordeal_harness_core::internal::crash_test::SETTINGS;
+use ordeal_harness_core::internal::crash_test::{COMMANDS, SETTINGS};
 use regex_lite::Regex;
 use serde::Deserialize;
 
@@ -12,35 +12,34 @@ use super::bundle::{Bundle, Schedule};
 use super::check::{SetUp, Trial, copy_tree};
 use super::files::file_name;
 use super::redact::Redactor;
-use super::{Written, copy_lines, markdown};
+use super::{Written, commands, copy_lines, markdown};
 
-const COMMAND: &str = "ordeal crash-test --recheck .";
-const STATE: &str = "state.json";
+pub(super) const COMMAND: &str = "ordeal crash-test --recheck .";
+pub(super) const STATE: &str = "state.json";
 const RESULT: &str = "result.json";
 const DISK: &str = "disk";
 
 /// A kept image.
 pub(crate) struct CrashExport {
     dir: PathBuf,
-    settings: Schedule,
 }
 
 /// The JSON result of a crash test or a recheck.
 #[derive(Deserialize)]
-struct TestResult {
+pub(super) struct TestResult {
     system: String,
     disk: String,
-    exit: u8,
-    findings: Vec<Finding>,
+    pub(super) exit: u8,
+    pub(super) findings: Vec<Finding>,
 }
 
 /// An image's own file has only the fields that describe the crash.
 #[derive(Clone, Deserialize)]
-struct Finding {
+pub(super) struct Finding {
     class: String,
     state: String,
     needs: String,
-    kind: Option<String>,
+    pub(super) kind: Option<String>,
     what: Option<String>,
     #[serde(default)]
     output: Vec<String>,
@@ -63,12 +62,18 @@ impl CrashExport {
                 &image.with_context(|| format!("crash test {name} has no failing image\n{hint}"))?,
             ));
         }
-        Ok(Some(CrashExport { settings: Schedule::read(&dir.join(SETTINGS))?, dir: dir.canonicalize()? }))
+        Ok(Some(CrashExport { dir: dir.canonicalize()? }))
     }
 
     /// Fills an empty directory.
     pub(crate) fn write(&self, out: &Path, included: &[PathBuf]) -> anyhow::Result<Written> {
-        let mut bundle = Bundle::of(&self.dir, self.settings.clone(), included)?;
+        let mut test = read::<TestResult>(&self.dir.with_file_name(RESULT)).ok();
+        let is_this = |it: &Finding| it.image.as_deref().and_then(Path::file_name) == self.dir.file_name();
+        test.iter_mut().for_each(|test| test.findings.retain(is_this));
+        if self.dir.join(COMMANDS).exists() {
+            return commands::write(&self.dir, out, included, test.and_then(|mut test| test.findings.pop()));
+        }
+        let mut bundle = Bundle::of(&self.dir, Schedule::read(&self.dir.join(SETTINGS))?, included)?;
         let redactor = bundle.redactor(self.dir.parent().as_slice(), "test");
         let state: Finding = read(&self.dir.join(STATE))?;
         bundle.write(out, SETTINGS, COMMAND, &redactor)?;
@@ -89,9 +94,6 @@ impl CrashExport {
             .transpose()?;
         let recheck: Option<TestResult> =
             recheck.and_then(|output| serde_json::from_slice(&output.stdout).ok());
-        let mut test = read::<TestResult>(&self.dir.with_file_name(RESULT)).ok();
-        let is_this = |it: &Finding| it.image.as_deref().and_then(Path::file_name) == self.dir.file_name();
-        test.iter_mut().for_each(|test| test.findings.retain(is_this));
         let result = test.as_ref().or(recheck.as_ref());
         let finding = result.and_then(|it| it.findings.first()).unwrap_or(&state);
         let outcome = match &recheck {
@@ -138,6 +140,23 @@ impl CrashExport {
     }
 }
 
+impl Finding {
+    /// Returns the section of a report that describes the failure. `caption` introduces the output.
+    pub(super) fn seen(&self, caption: &str, redactor: &Redactor) -> String {
+        let crash = [("crash", &self.class), ("state", &self.state), ("needs", &self.needs)];
+        markdown::join(&[
+            "## Seen".to_owned(),
+            markdown::text(self.what.as_deref().unwrap_or("See the files below."), redactor),
+            markdown::block(
+                &markdown::rows(crash.map(|(label, value)| (label, value.clone())).into()),
+                redactor,
+            ),
+            String::from_iter((!self.output.is_empty()).then_some(caption)),
+            markdown::block(&self.output, redactor),
+        ])
+    }
+}
+
 fn report(
     bundle: &Bundle,
     result: Option<&TestResult>,
@@ -146,18 +165,13 @@ fn report(
     redactor: &Redactor,
 ) -> String {
     let system = result.map(|it| &*it.system).or(bundle.declared("name")).unwrap_or("ordeal");
-    let crash = [("crash", &finding.class), ("state", &finding.state), ("needs", &finding.needs)];
     let disk_model = result.map(|it| it.disk.clone());
     markdown::join(&[
         markdown::title(system, finding.kind.as_deref().unwrap_or("failure after a crash"), redactor),
         "Found by Ordeal, which restarts a server on the disk states that a crash could leave.".to_owned(),
         "## Expected".to_owned(),
         "After a crash, the server starts again and serves every write that it had acknowledged.".to_owned(),
-        "## Seen".to_owned(),
-        markdown::text(finding.what.as_deref().unwrap_or("See server.log and history.jsonl."), redactor),
-        markdown::block(&markdown::rows(crash.map(|(label, value)| (label, value.clone())).into()), redactor),
-        String::from_iter((!finding.output.is_empty()).then_some("The server's last lines:")),
-        markdown::block(&finding.output, redactor),
+        finding.seen("The server's last lines:", redactor),
         instructions,
         markdown::settings(system, Vec::new(), disk_model, bundle, redactor),
         "## Files".to_owned(),
@@ -167,7 +181,7 @@ fn report(
     ])
 }
 
-fn read<T: serde::de::DeserializeOwned>(path: &Path) -> anyhow::Result<T> {
+pub(super) fn read<T: serde::de::DeserializeOwned>(path: &Path) -> anyhow::Result<T> {
     let read = || anyhow::Ok(serde_json::from_slice(&fs::read(path)?)?);
     read().with_context(|| path.display().to_string())
 }

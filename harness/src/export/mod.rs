@@ -5,6 +5,7 @@
 
 mod bundle;
 mod check;
+mod commands;
 mod crash;
 mod files;
 mod markdown;

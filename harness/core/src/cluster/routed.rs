@@ -11,6 +11,7 @@ use super::lifecycle::Lifecycle;
 use super::process::describe;
 use super::running::KILL_TIME_MAX;
 use super::{Cluster, describe_state};
+use crate::lab::sandbox::command::Launch;
 use crate::node_id::NodeId;
 use crate::system::MaelstromSystem;
 
@@ -42,7 +43,7 @@ impl Cluster {
     ) -> anyhow::Result<()> {
         let spawn = |node| {
             let command = self.system.command(&self.place(node));
-            let spawn = || self.spawner.start(&command, Stdio::piped(), None, false, None);
+            let spawn = || self.spawner.start(&command, Stdio::piped(), &Launch::default(), None);
             self.slot(node)?.process.start_routed(spawn, &system.router)
         };
         system.start(nodes, spawn, &|node| {

@@ -25,6 +25,7 @@ use crate::lab::corruption::Target;
 use crate::lab::directory::DISPLACED;
 use crate::lab::disk::call::FileCall;
 use crate::lab::disk::{Disk, Disks, is_being_killed, self_test};
+use crate::lab::sandbox::command::Launch;
 use crate::lab::{Lab, LabKind};
 use crate::node_id::NodeId;
 use crate::observe::{Hub, Phase, Release};
@@ -47,6 +48,8 @@ pub struct Cluster {
     pub(super) capabilities: Capabilities,
     pub(super) clock: Clock,
     pub(super) spawner: Spawner,
+    /// The socket of a simulated disk that the caller has mounted over the data directory.
+    pub(super) outer_disk: Option<String>,
     pub(crate) hub: Arc<Hub>,
     pub(super) slots: BTreeMap<NodeId, Slot>,
     /// Serializes network changes and their verification.
@@ -158,6 +161,7 @@ impl Cluster {
             capabilities,
             clock,
             spawner,
+            outer_disk: None,
             hub,
             slots,
             network,
@@ -230,13 +234,13 @@ impl Cluster {
         let pages = pages.collect::<anyhow::Result<Vec<_>>>()?;
         let (namespace, lab) = (self.lab.namespace(node), Arc::clone(&self.lab));
         let spawns = commands.iter().enumerate().map(|(index, command)| {
-            self.spawner.start(
-                command,
-                Stdio::null(),
-                namespace.as_deref(),
+            let launch = Launch {
+                namespace: namespace.as_deref(),
                 non_root,
-                pages.get(index).cloned(),
-            )
+                clocks: None,
+                disk: slot.disk.as_ref().map(Disk::socket).or(self.outer_disk.as_deref()),
+            };
+            self.spawner.start(command, Stdio::null(), &launch, pages.get(index).cloned())
         });
         slot.start_times.locked().push((self.clock)());
         let paths = self.lifecycle().log_files(self, node)?;

@@ -11,7 +11,7 @@ use super::external::MARKER;
 use super::running::KILL_TIME_MAX;
 use super::{Cluster, ClusterConfig};
 use crate::lab::Lab;
-use crate::lab::disk::Disks;
+use crate::lab::disk::{Disk, Disks};
 use crate::node_id::NodeId;
 use crate::system::System;
 
@@ -44,6 +44,11 @@ impl SingleNode {
         let cluster = Cluster::prepare(config, lab, system, Arc::new(|| 0))?;
         cluster.lifecycle().initialize_once(&cluster, NODE)?;
         Ok(SingleNode { cluster, stdout: None })
+    }
+
+    /// Names the simulated disk that is mounted over the data directory.
+    pub(crate) fn use_disk(&mut self, disk: &Disk) {
+        self.cluster.outer_disk = Some(disk.socket().to_owned());
     }
 
     /// Starts the node for the first time, and runs the system's setup steps.

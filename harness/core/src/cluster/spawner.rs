@@ -4,7 +4,6 @@
 //! cluster. It is also the only one that may trace its children, which it does to install their clock pages.
 
 use std::os::unix::process::CommandExt;
-use std::path::Path;
 use std::process::{Child, Command, Stdio};
 use std::sync::{Arc, Mutex, mpsc};
 use std::thread::JoinHandle;
@@ -43,13 +42,12 @@ impl Spawner {
         Ok(Spawner { requests: Mutex::new(Some(requests)), thread: Mutex::new(Some(thread)) })
     }
 
-    /// Spawns `command` in `namespace` and in a new process group, with piped output.
+    /// Spawns `command` in a new process group, with piped output.
     pub(super) fn start(
         &self,
         command: &Command,
         stdin: Stdio,
-        namespace: Option<&Path>,
-        non_root: bool,
+        launch: &Launch<'_>,
         clocks: Option<Arc<Page>>,
     ) -> anyhow::Result<Child> {
         let name = command.get_program().display().to_string();
@@ -57,7 +55,7 @@ impl Spawner {
         {
             let requests = self.requests.locked();
             let requests = requests.as_ref().context("the cluster is shut down")?;
-            let launch = Launch { namespace, non_root, clocks: clocks.as_deref().map(Page::path) };
+            let launch = Launch { clocks: clocks.as_deref().map(Page::path), ..*launch };
             let mut command = launch.wrap(command);
             // In its own group, a node does not receive the terminal's Ctrl-C.
             command.stdin(stdin).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);

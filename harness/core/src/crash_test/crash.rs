@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use super::findings::Needs;
 use super::record::Recording;
-use super::states::{self, Survivors};
+use super::states::{Survivors, name};
 use crate::lab::disk::image::Image;
 use crate::system::printable;
 
@@ -12,8 +12,11 @@ use crate::system::printable;
 const CALLS_MAX: usize = 10_000;
 const PIECES_MAX: usize = 200;
 
+#[derive(Clone)]
 pub(super) struct Crash {
     pub(super) point: usize,
+    /// What was acknowledged before this time must survive.
+    pub(super) time_ns: u64,
     pub(super) class: String,
     pub(super) image: Image,
     pub(super) needs: Needs,
@@ -25,8 +28,15 @@ pub(super) struct Crash {
 impl Crash {
     /// Crashes the disk, which is `before` at the point.
     pub(super) fn new(recording: &Recording, point: usize, before: &Image, survivors: &Survivors) -> Crash {
+        let latest_ns = recording.journal.time_ns(point);
+        let (survivors, time_ns) = match (survivors, recording.journal.kill_time_ns(point)) {
+            (Survivors::Everything, Some(time_ns)) => (survivors, time_ns),
+            (Survivors::Everything, None) => (&Survivors::WrittenBack, latest_ns),
+            _ => (survivors, latest_ns),
+        };
         let mut crash = Crash {
             point,
+            time_ns,
             class: recording.journal.class(point),
             image: survivors.apply(before).0,
             needs: Crash::needs(before, survivors),
@@ -45,6 +55,7 @@ impl Crash {
     pub(super) fn needs(disk: &Image, survivors: &Survivors) -> Needs {
         match survivors {
             Survivors::Everything => Needs::Kill,
+            Survivors::WrittenBack => Needs::Ext4,
             Survivors::PartOfSector { .. } => Needs::TornSector,
             _ => Needs::power_loss(disk.model(), survivors.torn()),
         }
@@ -63,16 +74,16 @@ impl Crash {
             let acknowledged = recording.history.acknowledged(entry.time_ns);
             line(format!("{:>7} {seconds:>12.6} {acknowledged:>12}  {}", at + 1, entry.event));
         }
-        let acknowledged = recording.history.acknowledged(recording.journal.time_ns(self.point));
+        let acknowledged = recording.history.acknowledged(self.time_ns);
         let next = entries.get(self.point).map_or("the end".to_owned(), |entry| entry.event.to_string());
         line(format!("crash with {acknowledged} acknowledged writes, before: {next}"));
         let Some((before, survivors)) = &self.origin else {
             line(self.description.clone());
             return text;
         };
-        let (lost, paths) = (survivors.apply(before).1, before.paths());
+        let (lost, namer) = (survivors.apply(before).1, before.namer());
         for piece in lost.iter().take(PIECES_MAX) {
-            line(format!("lost: {}", states::name(piece, survivors.torn(), &paths)));
+            line(format!("lost: {}", name(&namer, *piece, survivors.torn())));
         }
         if lost.len() > PIECES_MAX {
             line(format!("lost: {} more pieces", lost.len() - PIECES_MAX));

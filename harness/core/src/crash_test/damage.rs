@@ -7,7 +7,6 @@ use rand::seq::IndexedRandom;
 use rand_pcg::Pcg64Mcg;
 
 use crate::lab::disk::Torn;
-use crate::lab::disk::call::Change;
 use crate::lab::disk::image::{File, Image};
 use crate::mask;
 
@@ -50,6 +49,5 @@ pub(super) fn damage(image: &Image, files: &[File], rng: &mut Pcg64Mcg) -> (Imag
             (block + at, vec![old[at] ^ 1 << bit], description)
         }
     };
-    let damaged = image.clone().apply(&Change::Write { ino: *ino, offset, bytes }, false);
-    (damaged.lose_power(Torn::Block, |_| true), description)
+    (image.clone().overwrite(*ino, offset, &bytes), description)
 }

@@ -25,6 +25,8 @@ enum Events {
     KeyValue(Vec<Operation>),
     /// Jepsen's JSON lines, as text and parsed.
     Lines(Vec<(String, Value)>),
+    /// The stdout of a command, and the end of each line in it.
+    Output(Vec<u8>, Vec<usize>),
 }
 
 impl History {
@@ -33,6 +35,33 @@ impl History {
         let mut history = history.with_context(|| path.display().to_string())?;
         history.acknowledged_ns.sort_unstable();
         Ok(history)
+    }
+
+    /// Reads another history of the same workload.
+    pub(super) fn read_like(&self, path: &Path) -> anyhow::Result<History> {
+        History::read(path, matches!(self.events, Events::KeyValue(_)))
+    }
+
+    /// Takes each line that a command has printed, given by its time and its end, for an acknowledgement.
+    pub(super) fn of_output(bytes: Vec<u8>, lines: &[(u64, usize)]) -> History {
+        let (acknowledged_ns, ends) = lines.iter().copied().unzip();
+        History { events: Events::Output(bytes, ends), acknowledged_ns, free_process: 0 }
+    }
+
+    /// Reads lines that were all printed before the crash.
+    pub(super) fn read_output(path: &Path) -> anyhow::Result<History> {
+        let bytes = std::fs::read(path).with_context(|| path.display().to_string())?;
+        let ends = (1..).zip(&bytes).filter(|(end, byte)| **byte == b'\n' || *end == bytes.len());
+        let lines = Vec::from_iter(ends.map(|(end, _)| (0, end)));
+        Ok(History::of_output(bytes, &lines))
+    }
+
+    /// Returns the lines that a command has printed before `time_ns`.
+    pub(super) fn printed(&self, time_ns: u64) -> &[u8] {
+        match (&self.events, self.acknowledged(time_ns).checked_sub(1)) {
+            (Events::Output(bytes, ends), Some(last)) => &bytes[..ends[last]],
+            _ => &[],
+        }
     }
 
     /// Creates an empty history file, replacing any older one.
@@ -62,6 +91,7 @@ impl History {
         match &self.events {
             Events::KeyValue(operations) => cut_calls(operations, time_ns, &recorder)?,
             Events::Lines(lines) => cut_lines(lines, time_ns, &recorder)?,
+            Events::Output(..) => {}
         }
         Ok(recorder)
     }

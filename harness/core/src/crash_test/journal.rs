@@ -1,10 +1,10 @@
-//! The file-system calls of one life of the server, from which the disk at any point can be rebuilt.
+//! The file-system calls of one life of the program, from which the disk at any point can be rebuilt.
 //!
-//! The file has a line of JSON for each call, followed by the raw bytes of a write. Memory holds an index and a
+//! The file has a line of JSON for each call, followed by the raw bytes of a write unless they are all zeros.
+//! Memory holds an index and a
 //! bounded number of checkpoints. *Point* `n` lies after the first `n` entries.
 
-use std::cell::RefCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, HashMap};
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, BufWriter, Read, Write};
 use std::path::{Path, PathBuf};
@@ -13,14 +13,17 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 
-use crate::lab::disk::call::{CallKind, Change, FileCall};
+use super::names::Names;
+use crate::lab::disk::call::{CallKind, Change, FileCall, FilePath};
 use crate::lab::disk::image::Image;
+use crate::lab::disk::{Failure, Time};
 use crate::threads::Lock;
 use crate::units::nanos;
 
-/// A journal ends when it reaches either limit.
-const BYTES_MAX: u64 = 512 << 20;
-const ENTRIES_MAX: usize = 500_000;
+/// A journal ends when it reaches its limit, in bytes or in entries. A workload gets its own, however much the first
+/// start has used.
+const LIMIT: (u64, usize) = (2 << 30, 1_000_000);
+const WORKLOAD_LIMIT: (u64, usize) = (512 << 20, 500_000);
 const CHECKPOINTS_MAX: usize = 32;
 
 /// Appends to a journal. Clones share it.
@@ -33,7 +36,10 @@ pub(super) struct Journal {
     entries: Vec<Entry>,
     end_ns: u64,
     /// The disk at some points, always including 0.
-    checkpoints: RefCell<BTreeMap<usize, Image>>,
+    checkpoints: Mutex<BTreeMap<usize, Image>>,
+    /// The entries that write a mapping back.
+    mapped: Vec<usize>,
+    is_cut_short: bool,
 }
 
 pub(super) struct Entry {
@@ -42,14 +48,16 @@ pub(super) struct Entry {
     pub(super) event: Event,
     /// The file that is written or synced.
     pub(super) ino: Option<u64>,
-    /// Its position in the file.
-    position: u64,
+    /// For the write-back of a mapping, the earliest time at which the program may have made the change.
+    dirty_since_ns: Option<u64>,
+    /// Its position in the file, if it changes the disk.
+    position: Option<u64>,
 }
 
 pub(super) enum Event {
     /// A call, with the offset and length of a write.
     Call(FileCall, Option<(usize, usize)>),
-    FailedSync(FileCall),
+    Failed(FileCall, Failure),
     /// Something that the harness did.
     Mark(&'static str),
 }
@@ -60,6 +68,9 @@ struct Writing {
     origin: Instant,
     bytes: u64,
     entries: Vec<Entry>,
+    limit: (u64, usize),
+    /// Everything that was written to a mapping before this time has been recorded.
+    written_back_ns: u64,
     /// Set when no more entries are accepted.
     end_ns: Option<u64>,
     error: Option<io::Error>,
@@ -69,71 +80,131 @@ impl JournalWriter {
     pub(super) fn create(path: &Path, origin: Instant) -> anyhow::Result<JournalWriter> {
         let file = BufWriter::new(File::create(path).with_context(|| format!("create {}", path.display()))?);
         let (path, entries) = (path.to_owned(), Vec::new());
-        let writing = Writing { path, file, origin, bytes: 0, entries, end_ns: None, error: None };
+        let writing = Writing {
+            path,
+            file,
+            origin,
+            bytes: 0,
+            entries,
+            limit: LIMIT,
+            written_back_ns: 0,
+            end_ns: None,
+            error: None,
+        };
         Ok(JournalWriter(Arc::new(Mutex::new(writing))))
     }
 
-    pub(super) fn append(&self, change: &Change, call: &FileCall, has_failed: bool) {
-        let (header, bytes, range) = match change {
-            Change::Write { ino, offset, bytes } => {
-                let header = Change::Write { ino: *ino, offset: *offset, bytes: Vec::new() };
-                (header, &bytes[..], Some((*offset, bytes.len())))
-            }
-            other => (other.clone(), &[][..], None),
+    pub(super) fn append(&self, change: &Change, call: &FileCall, time: Time) {
+        let range = if let Change::Write { offset, bytes, .. } = change {
+            Some((*offset, bytes.len()))
+        } else {
+            None
         };
-        let event =
-            if has_failed { Event::FailedSync(call.clone()) } else { Event::Call(call.clone(), range) };
-        let mut writing = self.0.locked();
-        let ino =
-            if let Change::Write { ino, .. } | Change::Sync { ino } = change { Some(*ino) } else { None };
-        if writing.push(event, ino) {
-            let line =
-                serde_json::to_string(&(header, bytes.len())).expect("a change has a JSON form") + "\n";
-            writing.bytes += (line.len() + bytes.len()) as u64;
-            let written =
-                writing.file.write_all(line.as_bytes()).and_then(|()| writing.file.write_all(bytes));
-            writing.error = writing.error.take().or(written.err());
-        }
+        self.0.locked().push(Event::Call(call.clone(), range), Some((change, Some(time))));
+    }
+
+    pub(super) fn append_failure(&self, change: &Change, call: &FileCall, failure: Failure) {
+        self.0
+            .locked()
+            .push(Event::Failed(call.clone(), failure), change.is_sync().then_some((change, None)));
     }
 
     pub(super) fn mark(&self, description: &'static str) {
         self.0.locked().push(Event::Mark(description), None);
     }
 
-    /// Returns whether the workload should stop, so that the shutdown still fits.
-    pub(super) fn is_half_full(&self) -> bool {
-        let writing = self.0.locked();
-        writing.bytes >= BYTES_MAX / 2 || writing.entries.len() >= ENTRIES_MAX / 2 || writing.error.is_some()
+    /// Notes a write-back of all mappings, unless `write_back` returns false.
+    pub(super) fn note_write_back(&self, write_back: impl FnOnce() -> bool) {
+        let start_ns = self.0.locked().now_ns();
+        if write_back() {
+            self.0.locked().written_back_ns = start_ns;
+        }
     }
 
-    /// Ends the journal of the changes to `initial`. Later calls are ignored.
+    pub(super) fn begin_workload(&self) {
+        let mut writing = self.0.locked();
+        writing.limit = (writing.bytes + WORKLOAD_LIMIT.0, writing.entries.len() + WORKLOAD_LIMIT.1);
+    }
+
+    /// Returns whether the workload should stop, so that the shutdown still fits.
+    pub(super) fn is_half_full(&self) -> bool {
+        self.0.locked().has_less_room_than((WORKLOAD_LIMIT.0 / 2, WORKLOAD_LIMIT.1 / 2))
+    }
+
+    pub(super) fn is_full(&self) -> bool {
+        self.0.locked().has_less_room_than((1, 1))
+    }
+
+    /// Ignores all later calls.
+    pub(super) fn cut_short(&self) {
+        let mut writing = self.0.locked();
+        writing.end_ns = writing.end_ns.or(Some(writing.now_ns()));
+    }
+
+    /// Ends the journal of the changes to `initial`. The disk must be unmounted, so that no mapping has changes left.
     pub(super) fn finish(&self, initial: Image) -> anyhow::Result<Journal> {
         let mut writing = self.0.locked();
-        let (path, now_ns) = (writing.path.clone(), writing.now_ns());
-        let end_ns = *writing.end_ns.get_or_insert(now_ns);
+        let (path, is_cut_short) = (writing.path.clone(), writing.end_ns.is_some());
         writing.error.take().map_or_else(|| writing.file.flush(), Err).with_context(|| {
             format!("write {}\nhint: free some space, or use --store DIR on another disk", path.display())
         })?;
-        let entries = std::mem::take(&mut writing.entries);
-        Ok(Journal { path, entries, end_ns, checkpoints: BTreeMap::from([(0, initial)]).into() })
+        let (entries, end_ns) =
+            (std::mem::take(&mut writing.entries), writing.end_ns.unwrap_or(writing.now_ns()));
+        let checkpoints = BTreeMap::from([(0, initial)]).into();
+        let mut journal = Journal { path, entries, end_ns, checkpoints, mapped: Vec::new(), is_cut_short };
+        journal.index();
+        Ok(journal)
     }
 }
 
 impl Writing {
-    /// Returns whether the entry was accepted.
-    fn push(&mut self, event: Event, ino: Option<u64>) -> bool {
+    fn push(&mut self, event: Event, change: Option<(&Change, Option<Time>)>) {
         let time_ns = self.now_ns();
-        if self.bytes >= BYTES_MAX || self.entries.len() >= ENTRIES_MAX {
+        if self.has_less_room_than((1, 1)) {
             self.end_ns.get_or_insert(time_ns);
         }
-        if self.end_ns.is_none() {
-            self.entries.push(Entry { time_ns, event, ino, position: self.bytes });
+        if self.end_ns.is_some() {
+            return;
         }
-        self.end_ns.is_none()
+        let (ino, is_mapped) = match change {
+            Some((Change::Write { ino, is_mapped, .. }, _)) => (Some(*ino), *is_mapped),
+            Some((Change::Sync { ino, .. }, _)) => (Some(*ino), false),
+            _ => (None, false),
+        };
+        let (dirty_since_ns, position) =
+            (is_mapped.then_some(self.written_back_ns), change.map(|_| self.bytes));
+        self.entries.push(Entry { time_ns, event, ino, dirty_since_ns, position });
+        self.error = change.and_then(|(change, time)| self.write(change, time).err());
+    }
+
+    fn write(&mut self, change: &Change, time: Option<Time>) -> io::Result<()> {
+        let (header, bytes) = match *change {
+            Change::Write { ino, offset, ref bytes, .. } => {
+                (&Change::write(ino, offset, Vec::new()), &bytes[..])
+            }
+            _ => (change, &[][..]),
+        };
+        let stored = if bytes.iter().all(|byte| *byte == 0) { &[] } else { bytes };
+        let line = serde_json::to_string(&(header, time, bytes.len(), stored.len()))? + "\n";
+        self.bytes += (line.len() + stored.len()) as u64;
+        self.file.write_all(line.as_bytes()).and_then(|()| self.file.write_all(stored))
+    }
+
+    fn has_less_room_than(&self, (bytes, entries): (u64, usize)) -> bool {
+        self.bytes + bytes > self.limit.0
+            || self.entries.len() + entries > self.limit.1
+            || self.error.is_some()
+            || self.end_ns.is_some()
     }
 
     fn now_ns(&self) -> u64 {
         nanos(self.origin.elapsed())
+    }
+}
+
+impl Entry {
+    pub(super) fn is_mapped(&self) -> bool {
+        self.dirty_since_ns.is_some()
     }
 }
 
@@ -151,6 +222,47 @@ impl Journal {
         self.entries.get(point).map_or(self.end_ns, |next| next.time_ns)
     }
 
+    /// Returns the last moment at which a kill would have left the disk as at `point`. There is none if a mapping may
+    /// have had changes all that time, which a kill keeps and the disk has not seen.
+    pub(super) fn kill_time_ns(&self, point: usize) -> Option<u64> {
+        let clean_until_ns = match self.mapped.get(self.mapped.partition_point(|at| *at < point)) {
+            Some(&next) => self.entries[next].dirty_since_ns?,
+            None if self.is_cut_short && !self.mapped.is_empty() => return None,
+            None => u64::MAX,
+        };
+        let start_ns = point.checked_sub(1).map_or(0, |at| self.entries[at].time_ns);
+        (clean_until_ns >= start_ns).then(|| clean_until_ns.min(self.time_ns(point)))
+    }
+
+    /// Returns whether the call before a point may have destroyed data.
+    pub(super) fn follows_destruction(&self, point: usize) -> bool {
+        let kinds = [CallKind::Remove, CallKind::Rename, CallKind::Truncate];
+        point.checked_sub(1).is_some_and(|at| kinds.into_iter().any(|kind| self.entries[at].event.is(kind)))
+    }
+
+    /// Returns whether the program went on after the last entry.
+    pub(super) fn is_cut_short(&self) -> bool {
+        self.is_cut_short
+    }
+
+    pub(super) fn learn_names(&self) -> Names {
+        let calls = self.entries.iter().filter_map(|entry| entry.event.call());
+        Names::learn(calls.map(|call| &*call.path.raw))
+    }
+
+    /// Masks the paths of all calls anew.
+    pub(super) fn mask_with(&mut self, names: &Names) {
+        let mut paths: HashMap<String, Arc<FilePath>> = HashMap::new();
+        for entry in &mut self.entries {
+            if let Event::Call(FileCall { path, .. }, _) | Event::Failed(FileCall { path, .. }, _) =
+                &mut entry.event
+            {
+                let masked = |raw: &String| Arc::new(FilePath { raw: raw.clone(), masked: names.mask(raw) });
+                *path = Arc::clone(paths.entry(path.raw.clone()).or_insert_with_key(masked));
+            }
+        }
+    }
+
     /// Returns the class of a point: the calls around it, with masked paths.
     pub(super) fn class(&self, point: usize) -> String {
         let previous =
@@ -162,7 +274,7 @@ impl Journal {
     /// Rebuilds the disk at a point.
     pub(super) fn image(&self, point: usize) -> anyhow::Result<Image> {
         let stride = self.entries.len().div_ceil(CHECKPOINTS_MAX).max(1);
-        let mut checkpoints = self.checkpoints.borrow_mut();
+        let mut checkpoints = self.checkpoints.locked();
         let (&from, image) = checkpoints.range(..=point).next_back().expect("point 0 has a checkpoint");
         let (mut from, mut image) = (from, image.clone());
         while from + stride <= point {
@@ -170,6 +282,7 @@ impl Journal {
             from += stride;
             checkpoints.insert(from, image.clone());
         }
+        drop(checkpoints);
         self.replay(image, from, point)
     }
 
@@ -180,29 +293,34 @@ impl Journal {
         let syncs = self.entries.iter_mut().filter(|entry| entry.event.is(CallKind::Sync));
         syncs.step_by(2).for_each(|entry| entry.time_ns = entry.time_ns.saturating_sub(latency_ns));
         self.entries.sort_by_key(|entry| entry.time_ns);
+        self.index();
     }
 
     /// Applies the calls between two points to an image.
     pub(super) fn replay(&self, image: Image, from: usize, to: usize) -> anyhow::Result<Image> {
-        let replay = |mut image: Image| {
-            let (mut file, mut line) = (BufReader::new(File::open(&self.path)?), String::new());
-            let mut position = 0;
-            for entry in self.entries[from..to].iter().filter(|entry| !matches!(entry.event, Event::Mark(_)))
-            {
-                line.clear();
-                file.seek_relative(entry.position.cast_signed() - position)?;
-                file.read_line(&mut line)?;
-                let (mut change, length): (Change, usize) = serde_json::from_str(&line)?;
-                position = (entry.position + (line.len() + length) as u64).cast_signed();
-                if let Change::Write { bytes, .. } = &mut change {
-                    bytes.resize(length, 0);
-                    file.read_exact(bytes)?;
-                }
-                image = image.apply(&change, matches!(entry.event, Event::FailedSync(_)));
+        let mut file =
+            BufReader::new(File::open(&self.path).with_context(|| self.path.display().to_string())?);
+        let (mut line, mut at, mut error) = (String::new(), 0, None);
+        let mut read = |position: u64| {
+            line.clear();
+            file.seek_relative(position.cast_signed() - at)?;
+            file.read_line(&mut line)?;
+            let (mut change, time, length, stored): (Change, Option<Time>, usize, usize) =
+                serde_json::from_str(&line)?;
+            at = (position + (line.len() + stored) as u64).cast_signed();
+            if let Change::Write { bytes, .. } = &mut change {
+                *bytes = vec![0; length];
+                file.read_exact(&mut bytes[..stored])?;
             }
-            anyhow::Ok(image)
+            anyhow::Ok((change, time))
         };
-        replay(image).with_context(|| format!("read {}", self.path.display()))
+        let positions = self.entries[from..to].iter().filter_map(|entry| entry.position);
+        let image = image.apply(positions.map_while(|it| read(it).map_err(|it| error = Some(it)).ok()));
+        error.map_or(Ok(image), Err).with_context(|| format!("read {}", self.path.display()))
+    }
+
+    fn index(&mut self) {
+        self.mapped = (0..self.entries.len()).filter(|at| self.entries[*at].is_mapped()).collect();
     }
 }
 
@@ -210,9 +328,13 @@ impl Event {
     pub(super) fn class(&self) -> String {
         match self {
             Event::Call(call, _) => format!("{} {}", call.kind, call.path.masked),
-            Event::FailedSync(call) => format!("failed sync {}", call.path.masked),
+            Event::Failed(call, _) => format!("failed {} {}", call.kind, call.path.masked),
             Event::Mark(description) => (*description).to_owned(),
         }
+    }
+
+    fn call(&self) -> Option<&FileCall> {
+        if let Event::Call(call, _) = self { Some(call) } else { None }
     }
 
     pub(super) fn is(&self, kind: CallKind) -> bool {
@@ -230,7 +352,10 @@ impl std::fmt::Display for Event {
                 write!(f, "{} {}, {length} bytes at {offset}", call.kind, call.path.raw)
             }
             Event::Call(call, None) => write!(f, "{} {}", call.kind, call.path.raw),
-            Event::FailedSync(call) => write!(f, "sync {}, which fails", call.path.raw),
+            Event::Failed(call, Failure::Io) => write!(f, "{} {} fails", call.kind, call.path.raw),
+            Event::Failed(call, Failure::Full) => {
+                write!(f, "the disk is full at {} {}", call.kind, call.path.raw)
+            }
             Event::Mark(description) => f.write_str(description),
         }
     }

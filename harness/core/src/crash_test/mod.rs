@@ -1,82 +1,107 @@
-//! Crash tests of a single node: records one workload, builds the disk states that a crash could leave, restarts
-//! the server on each, and checks what it serves against what it had acknowledged.
+//! Crash tests of one server or one command: records it, builds the disk states that a crash could leave, and checks
+//! each against what had been acknowledged.
 //!
 //! ```text
-//!   record ─▶ journal, history ─▶ search ─▶ crash ─▶ tester ─▶ recover ─▶ oracle
-//!                                   │                   └────▶ findings ─▶ summary
-//!                                   └─▶ points, states, damage
+//!   record ─▶ journal, history ─▶ search ─▶ crash ─▶ tester ─▶ runner ─▶ recover ─▶ oracle
+//!                                   │                   │         └────▶ commands ─▶ shell
+//!                                   │                   └─▶ milder, findings ─▶ kept, summary
+//!                                   └─▶ points, names, states, damage
 //! ```
 //!
-//! Every start of the server is recorded, so a recovery can be crashed like the first life. Every image is legal
-//! under the system's disk model, except those of the optional faults, after which the server may refuse to serve.
+//! A restart of a server can be recorded too, and crashed like its first life. Every image is legal under the disk
+//! model, except those of the optional faults, after which a server may refuse to serve.
 
+mod commands;
 mod crash;
 mod damage;
 mod findings;
 mod history;
 mod journal;
+mod kept;
+mod limit;
+mod milder;
+mod names;
 mod node;
 mod oracle;
 mod points;
 mod problem;
 mod record;
 mod recover;
+mod runner;
 mod search;
+mod shell;
 mod states;
 mod summary;
 mod tester;
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
-use anyhow::Context;
+use anyhow::anyhow;
 
-use self::findings::{DISK, Finding, KeptState, Needs};
-use self::history::History;
-use self::node::Node;
+pub use self::commands::{COMMANDS, Commands};
+use self::findings::{Finding, Needs};
+use self::history::HISTORY;
+pub use self::kept::KeptImage;
+use self::limit::Limit;
 use self::oracle::Outcome;
 use self::record::{JOURNAL, Recording};
 use self::recover::Restart;
+use self::runner::Runner;
 use self::search::Search;
 use self::summary::RESULT;
 pub use self::summary::Summary;
-use self::tester::Tester;
+use self::tester::{TIMEOUT_MAX, Tester};
 use crate::artifacts::Store;
-use crate::lab::disk::image::Image;
+use crate::lab::disk::call::CallKind;
+use crate::lab::disk::{DiskModel, self_test};
 use crate::plan::{Options, Settings};
 use crate::run::interrupt::Interrupt;
 use crate::run::progress::Screen;
 use crate::system::System;
-use crate::workload::recovery::Script;
-use crate::workload::registry;
-use history::HISTORY;
 
-/// The file of a kept image that holds [`Config::settings_text`].
+/// The file of a kept image that holds [`Server::settings_text`].
 pub const SETTINGS: &str = "settings";
-/// The directory of a test in which the server runs.
+/// The directory of a test in which the program runs.
 const SCRATCH: &str = "scratch";
-const INTERRUPTED: &str = "interrupted: stopping the server; interrupt again to exit now";
+const INTERRUPTED: &str = "interrupted: stopping the program; interrupt again to exit now";
+
+/// Each worker holds its own copy of a server in memory.
+const WORKERS_MAX: usize = 16;
 
 /// The settings of a crash test.
 pub struct Config {
-    pub system: Arc<dyn System>,
-    pub settings: Settings,
-    pub options: Options,
-    /// Both of them and the node's arguments, as the `set` lines of a schedule.
-    pub settings_text: String,
+    pub program: Program,
+    pub seed: u64,
     pub faults: Vec<Fault>,
-    /// The length of the workload.
-    pub operations: u64,
     /// The budget. The search ends at either limit.
     pub states: Option<u64>,
     pub time: Option<Duration>,
     /// Whether the search also ends at the first finding.
     pub fail_fast: bool,
+    pub recovery_timeout: Option<Duration>,
+}
+
+/// The program under test.
+pub enum Program {
+    Server(Box<Server>),
+    Commands(Commands),
+}
+
+/// A server and its workload.
+pub struct Server {
+    pub system: Arc<dyn System>,
+    pub settings: Settings,
+    pub options: Options,
+    /// Both of them and the node's arguments, as the `set` lines of a schedule.
+    pub settings_text: String,
+    /// The length of the workload.
+    pub operations: u64,
     /// Whether crashes begin only once the server has started on its empty directory.
     pub skip_first_start: bool,
-    pub recovery_timeout: Option<Duration>,
 }
 
 /// What happens to the disk.
@@ -89,27 +114,58 @@ pub enum Fault {
     Damage,
     /// One failed sync, and a later power loss. The server may refuse to serve
     SyncError,
+    /// One failed write. The server may refuse to serve
+    WriteError,
+    /// A disk that becomes full. With space again, the server must recover
+    Full,
 }
 
-/// A failing image that a test has kept.
-pub struct KeptImage {
-    dir: PathBuf,
-    state: KeptState,
-    image: Image,
-    history: History,
+impl Fault {
+    fn allows_refusal(self) -> bool {
+        !matches!(self, Fault::Power | Fault::Full)
+    }
+
+    fn can_hit(self, call: CallKind) -> bool {
+        match self {
+            Fault::SyncError => call == CallKind::Sync,
+            Fault::WriteError => call == CallKind::Write,
+            Fault::Full => matches!(call, CallKind::Write | CallKind::Allocate | CallKind::Mkdir),
+            Fault::Power | Fault::Damage => false,
+        }
+    }
+}
+
+impl Program {
+    fn server(&self) -> Option<&Server> {
+        if let Program::Server(server) = self { Some(server) } else { None }
+    }
+
+    fn disk_model(&self) -> DiskModel {
+        match self {
+            Program::Server(server) => server.system.capabilities().disk_model,
+            Program::Commands(commands) => commands.disk,
+        }
+    }
+
+    fn save(&self, dir: &Path) -> anyhow::Result<()> {
+        match self {
+            Program::Server(server) => server.system.save(dir),
+            Program::Commands(commands) => commands.save(dir),
+        }
+    }
 }
 
 /// Runs a crash test in a new directory below `store`. The process must be inside the sandbox.
 pub fn run(config: &Config, store: &Path) -> anyhow::Result<Summary> {
     let (screen, interrupt) = (Screen::new(), Interrupt::watch_with_notice(Arc::default(), INTERRUPTED)?);
     let store = Store::prepare(&store.join("crash-tests"))?;
-    let dir = store.create_run(jiff::Zoned::now().datetime(), config.settings.seed)?.path().to_owned();
+    let dir = store.create_run(jiff::Zoned::now().datetime(), config.seed)?.path().to_owned();
     let _lock = lock(&dir);
     let mut summary = Summary::new(config, dir.clone());
-    let tested = Node::new(config, &dir.join(SCRATCH), interrupt.clone())
-        .and_then(|node| record_and_search(config, &node, &screen, &mut summary));
+    let tested = record_and_search((config, &screen, &interrupt), &mut summary);
     screen.clear();
-    match tested {
+    let note_limit = |limit: Limit| summary.note_undecided(limit::KIND, limit.reason, limit::HINT);
+    match tested.or_else(|error| error.downcast().map(note_limit)) {
         // Error messages refer to the logs in the scratch directory.
         Err(error) if summary.findings.is_empty() && !interrupt.is_requested() => return Err(error),
         Err(error) if !interrupt.is_requested() => {
@@ -129,105 +185,115 @@ pub fn run(config: &Config, store: &Path) -> anyhow::Result<Summary> {
     Ok(summary)
 }
 
-impl KeptImage {
-    /// Reads the directory of a finding.
-    pub fn read(config: &Config, dir: &Path) -> anyhow::Result<KeptImage> {
-        let (dir, capabilities) = (dir.canonicalize()?, config.system.capabilities());
-        let entry = registry::find(&config.options.workload_name(&config.settings), &capabilities)?;
-        let (state, disk) = (KeptState::read(&dir)?, dir.join(DISK));
-        let image =
-            Image::read(&disk, capabilities.disk_model).with_context(|| disk.display().to_string())?;
-        let history = History::read(&dir.join(HISTORY), entry.is_key_value())?;
-        Ok(KeptImage { dir, state, image, history })
-    }
-
-    /// Restarts the server on a copy of the image, and checks it. The process must be inside the sandbox.
-    pub fn recheck(self, config: &Config) -> anyhow::Result<Summary> {
-        let KeptImage { dir, state, image, history } = self;
-        let interrupt = Interrupt::watch_with_notice(Arc::default(), INTERRUPTED)?;
-        // The image may contain the path at which it was mounted, so it gets that again if it has not moved.
-        let temporary = tempfile::tempdir().context("create a temporary directory")?;
-        let locked =
-            dir.parent().filter(|test| test.join(JOURNAL).is_file()).and_then(|it| Some((it, lock(it)?)));
-        let test = locked.as_ref().map_or(temporary.path(), |(test, _)| test);
-        let node = Node::new(config, &test.join(SCRATCH), interrupt.clone())?;
-        let script = Script { reads: state.reads.into_iter().map(Into::into).collect(), writes: Vec::new() };
-        let restart = Restart {
-            node: &node,
-            image: &image,
-            history: &history,
-            script: &script,
-            time_ns: state.time_ns,
-            is_booted: state.is_booted,
-            may_refuse: state.needs.fault() != Fault::Power,
-            timeout: config.recovery_timeout.unwrap_or(Duration::from_millis(state.timeout_ms)),
-            continues: false,
-        };
-        let outcome = restart.run("recheck")?.outcome;
-        let _ = fs::remove_dir_all(test.join(SCRATCH));
-        let mut summary = Summary::new(config, dir);
-        (summary.is_recheck, summary.states.tried) = (true, u64::from(!interrupt.is_requested()));
-        summary.acknowledged_writes = history.acknowledged(state.time_ns);
-        match outcome {
-            _ if interrupt.is_requested() => {}
-            Outcome::Valid => {}
-            Outcome::Refused => summary.states.refused = 1,
-            Outcome::Unknown(reason) => {
-                summary.note_undecided("checker-gave-up", reason, "record fewer --operations");
-            }
-            Outcome::Invalid(problem) => {
-                summary.states.failed = 1;
-                let writes = summary.acknowledged_writes;
-                summary.findings.push(Finding::new(problem, &state.class, state.needs, &state.state, writes));
-            }
-        }
-        summary.conclude(interrupt.is_requested());
-        Ok(summary)
-    }
-}
-
 /// Reserves the scratch directory of the test in `dir`, unless it is in use.
 fn lock(dir: &Path) -> Option<File> {
     File::open(dir).ok().filter(|file| file.try_lock().is_ok())
 }
 
-fn record_and_search(
-    config: &Config,
-    node: &Node,
-    screen: &Screen,
-    summary: &mut Summary,
-) -> anyhow::Result<()> {
-    let dir = summary.dir.clone();
-    config.system.save(&dir)?;
+/// Tests the simulated disk, and prepares the directory in which the program runs.
+fn prepare<'a>(config: &'a Config, scratch: &Path, interrupt: &Interrupt) -> anyhow::Result<Runner<'a>> {
+    self_test::prove(&scratch.join("self-test"))?;
+    Runner::new(config, scratch, interrupt)
+}
+
+fn record_and_search(context: (&Config, &Screen, &Interrupt), summary: &mut Summary) -> anyhow::Result<()> {
+    let ((config, screen, interrupt), dir) = (context, summary.dir.clone());
+    let scratch = dir.join(SCRATCH);
+    let runner = prepare(config, &scratch, interrupt)?;
+    config.program.save(&dir)?;
     screen.progress(|| "preparing the data directory".to_owned());
-    let (recording, mut problem) =
-        record::record(node, &node.install()?, (&dir, config.operations), None, screen)?;
+    let (mut recording, mut problem) = runner.record(&runner.install()?, &dir, None, screen)?;
     summary.calls = recording.journal.calls();
     summary.acknowledged_writes = recording.history.acknowledged(u64::MAX);
-    if node.interrupt.is_requested() {
+    if interrupt.is_requested() {
         return Ok(());
     }
-    // The checkers of other workloads need final reads.
-    if node.driver.entry.is_key_value()
-        && let Outcome::Invalid(found) = oracle::check(&node.driver, &dir.join(HISTORY), u64::MAX)?
-    {
-        problem = Some(found);
-    }
+    let first_start = match &runner {
+        Runner::Commands(_) => check_both_ends(&runner, &mut recording, config)?,
+        Runner::Server(node) => {
+            // The checkers of other workloads need final reads.
+            if node.driver.entry.is_key_value()
+                && let Outcome::Invalid(found) = oracle::check(&node.driver, &dir.join(HISTORY), u64::MAX)?
+            {
+                problem = Some(found);
+            }
+            Duration::from_nanos(recording.booted_ns)
+        }
+    };
     if let Some(problem) = problem {
+        if !recording.unsupported.is_empty() {
+            return Err(limit::blame(anyhow!("{}", problem.with_output()), recording.unsupported));
+        }
+        let writes = summary.acknowledged_writes;
         summary.findings.push(Finding::new(
             problem,
             "while recording",
             Needs::NoCrash,
             "no fault was injected",
-            summary.acknowledged_writes,
+            writes,
         ));
         return Ok(());
     }
-    if !is_testable(&recording, summary) {
+    if !is_testable(config, &recording, summary) {
         return Ok(());
     }
-    let first_start = Duration::from_nanos(recording.booted_ns);
-    Search::new(Tester::new((config, node, screen), summary, first_start), recording)?.run()?;
+    let search = Search::new(Tester::new(context, &recording, summary, first_start))?;
+    // A worker also waits, for mounts and for a server's start.
+    let wanted = (std::thread::available_parallelism().map_or(1, usize::from) * 3 / 2).min(WORKERS_MAX);
+    let workers = config.states.and_then(|it| usize::try_from(it).ok()).map_or(wanted, |it| it.min(wanted));
+    let work = |runner: &Runner<'_>, is_first| search.work(runner, &scratch, is_first);
+    let exhausted = runner.in_parallel((config, &scratch, interrupt), workers - 1, work)?;
+    drop(search);
+    summary.exhausted = !exhausted.contains(&false);
+    note_gaps(config, &recording, summary);
+    Ok(())
+}
+
+/// Runs the check before and after the recorded command, and returns the longer time.
+fn check_both_ends(
+    runner: &Runner<'_>,
+    recording: &mut Recording,
+    config: &Config,
+) -> anyhow::Result<Duration> {
+    let ends =
+        [(recording.without_crash()?, "after --run"), ((recording.journal.image(0)?, 0), "before --run")];
+    let mut longest = Duration::ZERO;
+    // A run that was stopped has been crashed.
+    for ((image, time_ns), moment) in &ends[usize::from(recording.journal.is_cut_short())..] {
+        let restart = Restart {
+            image,
+            history: &recording.history,
+            script: &recording.script,
+            time_ns: *time_ns,
+            is_booted: true,
+            may_refuse: false,
+            timeout: config.recovery_timeout.unwrap_or(TIMEOUT_MAX),
+            continues: false,
+        };
+        let since = Instant::now();
+        recording.unsupported.extend(check_without_crash(runner, &restart, moment)?);
+        longest = longest.max(since.elapsed());
+    }
+    Ok(longest)
+}
+
+/// Requires that the check passes, and returns the unsupported calls that it has done without.
+fn check_without_crash(
+    runner: &Runner<'_>,
+    restart: &Restart<'_>,
+    moment: &str,
+) -> anyhow::Result<BTreeSet<&'static str>> {
+    let recovery = runner.restart(restart, "control")?;
+    let Outcome::Invalid(problem) = recovery.outcome else { return Ok(recovery.unsupported) };
+    let hint = "hint: the check must accept the files before and after --run; it reads the lines that were printed by then on stdin";
+    Err(limit::blame(
+        anyhow!("--check fails without a crash, {moment}: {}\n{hint}", problem.with_output()),
+        recovery.unsupported,
+    ))
+}
+
+/// Notes what the search has not covered.
+fn note_gaps(config: &Config, recording: &Recording, summary: &mut Summary) {
     let hint = "raise --time or --states";
     if summary.classes.seen == 0 {
         summary.note_undecided(
@@ -235,7 +301,10 @@ fn record_and_search(
             "the recording has nothing that these faults apply to",
             "try other --faults",
         );
-    } else if summary.states.with_writes == 0 {
+    } else if summary.states.with_writes == 0
+        && summary.acknowledged_writes > 0
+        && config.faults.iter().any(|it| config.program.server().is_some() || *it == Fault::Power)
+    {
         summary.note_undecided(
             "no-writes-at-risk",
             "no state that was tried had an acknowledged write to lose",
@@ -251,12 +320,35 @@ fn record_and_search(
             hint,
         );
     }
-    Ok(())
+    if recording.journal.is_cut_short() {
+        summary.note_weakness(
+            "cut-short",
+            "the recording was stopped at its limit of time or size",
+            "let the program do less",
+        );
+    }
+    if recording.misses_syncs {
+        let reason = "`sync` and `syncfs` had no effect, because this kernel or container refuses seccomp notifications";
+        summary.note_weakness("syncs-not-seen", reason, "a finding counts only if the program uses neither");
+    }
 }
 
 /// Returns whether a crash of the recording could show anything, and otherwise notes why not.
-fn is_testable(recording: &Recording, summary: &mut Summary) -> bool {
-    if summary.calls == 0 {
+fn is_testable(config: &Config, recording: &Recording, summary: &mut Summary) -> bool {
+    if config.program.server().is_none() {
+        if summary.calls > 0 {
+            return true;
+        }
+        let hint = "the command must keep its files in its working directory, $HOME or $TMPDIR";
+        summary.note_undecided("no-calls", "--run changed nothing on the simulated disk", hint);
+    } else if recording.journal.time_ns(usize::MAX) < recording.booted_ns {
+        let reason = "the first start wrote more than Ordeal records";
+        summary.note_undecided(
+            "cut-short",
+            reason,
+            "create the files in an [[init]] step, or make them smaller",
+        );
+    } else if summary.calls == 0 {
         let hint = "the server must keep its files in its working directory, {{ dir }}";
         summary.note_undecided("no-calls", "the server changed nothing in its data directory", hint);
     } else if summary.acknowledged_writes == 0 {

@@ -2,29 +2,29 @@
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use anyhow::Context;
 
-use super::Config;
+use super::Server;
 use super::journal::{Journal, JournalWriter};
+use super::problem::last_lines;
 use crate::cluster::lifecycle::lifecycle_of;
 use crate::cluster::single::{NODE, SingleNode};
+use crate::lab::disk::Disk;
 use crate::lab::disk::image::Image;
-use crate::lab::disk::write_back::WriteBack;
-use crate::lab::disk::{Disk, self_test};
 use crate::lab::{self, Lab, LabKind};
 use crate::run::interrupt::Interrupt;
-use crate::system::{System, printable};
+use crate::system::System;
 use crate::workload::recovery::Driver;
 use crate::workload::registry;
 
 const FIRST_START_TIME_MAX: Duration = Duration::from_secs(20);
-const OUTPUT_LINES_MAX: usize = 8;
 
 /// The place in which the server runs. Its paths and addresses are the same for every start, because a server
 /// may store them.
-pub(super) struct Node {
+pub(super) struct Node<'a> {
+    pub(super) server: &'a Server,
     pub(super) driver: Driver,
     pub(super) interrupt: Interrupt,
     lab: Arc<dyn Lab>,
@@ -33,18 +33,16 @@ pub(super) struct Node {
 /// One start of the server. The fields are dropped in this order, so nothing uses the disk when it is unmounted.
 pub(super) struct Life {
     pub(super) server: SingleNode,
-    pub(super) write_back: Option<WriteBack>,
     pub(super) disk: Disk,
-    pub(super) journal: JournalWriter,
-    initial: Image,
+    /// The journal, if this start is recorded, and the disk that it began with.
+    recording: Option<(JournalWriter, Image)>,
 }
 
-impl Node {
-    /// Sets up the network, and tests the simulated disk. All files go into `dir`.
-    pub(super) fn new(config: &Config, dir: &Path, interrupt: Interrupt) -> anyhow::Result<Node> {
-        self_test::prove(&dir.join("self-test"))?;
+impl<'a> Node<'a> {
+    /// Sets up the network. All files go into `dir`.
+    pub(super) fn new(server: &'a Server, dir: &Path, interrupt: Interrupt) -> anyhow::Result<Node<'a>> {
         let lab = lab::open(LabKind::Kernel, &[NODE]).context("set up the network")?;
-        let Config { settings, options, system, .. } = config;
+        let Server { settings, options, system, .. } = server;
         let driver = Driver {
             entry: registry::find(&options.workload_name(settings), &system.capabilities())?,
             settings: settings.clone(),
@@ -53,7 +51,7 @@ impl Node {
             members: lab.members(),
             dir: dir.to_owned(),
         };
-        Ok(Node { driver, interrupt, lab })
+        Ok(Node { server, driver, interrupt, lab })
     }
 
     pub(super) fn system(&self) -> &dyn System {
@@ -72,20 +70,21 @@ impl Node {
             .with_context(|| format!("read {}", dir.display()))
     }
 
-    /// Mounts an image. The server is not started yet.
+    /// Mounts an image. The server is not started yet. A first start has no `ready_timeout`, and slow syncs.
     pub(super) fn mount(
         &self,
         image: Image,
-        (journal, origin): (&Path, Instant),
+        journal: Option<JournalWriter>,
         ready_timeout: Option<Duration>,
     ) -> anyhow::Result<Life> {
-        let server = self.prepare(ready_timeout.unwrap_or(FIRST_START_TIME_MAX))?;
+        let mut server = self.prepare(ready_timeout.unwrap_or(FIRST_START_TIME_MAX))?;
         let image = self.without_lock_files(image);
-        let journal = JournalWriter::create(journal, origin)?;
-        let sink = journal.clone();
-        let sink = Box::new(move |change: &_, call: &_| sink.append(change, call, false));
-        let disk = image.mount(&server.cluster.data_dir(NODE), sink)?;
-        Ok(Life { server, write_back: None, disk, journal, initial: image })
+        let disk = image.mount(&server.cluster.data_dir(NODE), ready_timeout.is_none())?;
+        server.use_disk(&disk);
+        if let Some(sink) = journal.clone() {
+            disk.record(Box::new(move |change, call, time| sink.append(change, call, time)));
+        }
+        Ok(Life { server, disk, recording: journal.map(|journal| (journal, image)) })
     }
 
     pub(super) fn without_lock_files(&self, mut image: Image) -> Image {
@@ -103,19 +102,13 @@ impl Node {
 impl Life {
     /// Returns the server's last lines of output, which are safe for a terminal.
     pub(super) fn last_output(&self) -> Vec<String> {
-        let output = self.server.output();
-        let lines = output.lines().filter(|line| !line.trim().is_empty() && !line.starts_with("--- n1 "));
-        let mut lines = Vec::from_iter(lines.rev().take(OUTPUT_LINES_MAX).map(printable));
-        lines.reverse();
-        lines
+        last_lines(&self.server.output())
     }
 
-    /// Ends the journal, kills the server and unmounts the disk.
-    pub(super) fn end(mut self) -> anyhow::Result<Journal> {
-        let journal = self.journal.finish(self.initial.clone());
+    /// Kills the server, unmounts the disk and ends the journal.
+    pub(super) fn end(&mut self) -> anyhow::Result<Option<Journal>> {
         self.server.kill()?;
-        self.write_back = None;
         self.disk.unmount()?;
-        journal
+        self.recording.take().map(|(journal, initial)| journal.finish(initial)).transpose()
     }
 }

@@ -60,9 +60,7 @@ pub(super) fn classes(journal: &Journal, history: &History, rng: &mut Pcg64Mcg) 
     });
     let class = |(name, mut points): (String, Vec<usize>)| {
         // The second state lets a removal overtake the writes before it.
-        let previous = points[0].checked_sub(1).map(|at| &journal.entries()[at].event);
-        let first =
-            usize::from(previous.is_some_and(|it| it.is(CallKind::Remove) || it.is(CallKind::Rename)));
+        let first = usize::from(journal.follows_destruction(points[0]));
         points.shuffle(rng);
         let point = |(first_state, at)| Point { at, first_state, states_tried: 0 };
         Class { name, pending: (first..).zip(points).map(point).collect() }

@@ -6,9 +6,14 @@ use ordeal_history::display::{printable, shortened};
 use serde::Serialize;
 
 use crate::exit::Cause;
+use crate::mask;
 use crate::verdict::full_stop;
 
 const SENTENCE_CHARS_MAX: usize = 600;
+const OUTPUT_LINES_MAX: usize = 8;
+const FAILED_CHECK: &str = "failed check";
+const NO_RECOVERY: &str = "no recovery";
+const SLOW_CHECK: &str = "check timed out";
 
 /// The failure of one recovery.
 #[derive(Debug, Clone, Serialize)]
@@ -18,7 +23,7 @@ pub(super) struct Problem {
     pub(super) kind: String,
     #[serde(rename = "what")]
     pub(super) description: String,
-    /// The server's last lines.
+    /// The program's last lines.
     pub(super) output: Vec<String>,
 }
 
@@ -35,6 +40,50 @@ impl Problem {
 
     pub(super) fn unavailable(timeout: Duration, reason: &str) -> Problem {
         let description = format!("The server did not serve within {timeout:.1?}: {reason}");
-        Problem { cause: Cause::Cluster, kind: "no recovery".to_owned(), description, output: Vec::new() }
+        Problem { cause: Cause::Cluster, kind: NO_RECOVERY.to_owned(), description, output: Vec::new() }
     }
+
+    pub(super) fn failed_check(ending: &str, log: &str) -> Problem {
+        Problem {
+            output: last_lines(log),
+            ..Problem::violation(FAILED_CHECK, &format!("The check {ending}"))
+        }
+    }
+
+    pub(super) fn slow_check(timeout: Duration, log: &str) -> Problem {
+        let description = format!("The check did not end within {timeout:.1?}.");
+        Problem { cause: Cause::Cluster, kind: SLOW_CHECK.to_owned(), description, output: last_lines(log) }
+    }
+
+    pub(super) fn is_timeout(&self) -> bool {
+        [NO_RECOVERY, SLOW_CHECK].contains(&&*self.kind)
+    }
+
+    pub(super) fn is_of_check(&self) -> bool {
+        [FAILED_CHECK, SLOW_CHECK].contains(&&*self.kind)
+    }
+
+    /// Returns the output, if that is what explains the problem.
+    pub(super) fn evidence(&self) -> &[String] {
+        if self.cause == Cause::Cluster || self.is_of_check() { &self.output } else { &[] }
+    }
+
+    /// Returns whether both are of one kind, and end with the same message apart from its numbers.
+    pub(super) fn is_like(&self, other: &Problem) -> bool {
+        let message = |it: &Problem| it.evidence().last().map(|line| mask::template(line));
+        self.kind == other.kind && message(self) == message(other)
+    }
+
+    pub(super) fn with_output(&self) -> String {
+        self.evidence().iter().fold(self.description.clone(), |text, line| format!("{text}\n  | {line}"))
+    }
+}
+
+/// Returns the last lines of a log, which are safe for a terminal.
+pub(super) fn last_lines(log: &str) -> Vec<String> {
+    let lines = log.lines().filter(|line| !line.trim().is_empty() && !line.starts_with("--- n1 "));
+    let shown = |line| printable(&shortened(line, SENTENCE_CHARS_MAX));
+    let mut lines = Vec::from_iter(lines.rev().take(OUTPUT_LINES_MAX).map(shown));
+    lines.reverse();
+    lines
 }

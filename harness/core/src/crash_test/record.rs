@@ -1,7 +1,8 @@
 //! Records a life of the server: its first start, the workload with the system's actions, and its shutdown.
 
+use std::collections::BTreeSet;
 use std::path::Path;
-use std::rc::Rc;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
@@ -9,15 +10,19 @@ use ordeal_history::Recorder;
 
 use super::findings::Needs;
 use super::history::{HISTORY, History};
-use super::journal::{Event, Journal};
+use super::journal::{Journal, JournalWriter};
+use super::names::Names;
 use super::node::{Life, Node};
 use super::problem::Problem;
+use super::runner::Runner;
+use super::{Fault, limit};
 use crate::cluster::single::NODE;
-use crate::lab::disk::call::CallKind;
+use crate::lab::disk::call::Change;
 use crate::lab::disk::image::Image;
-use crate::lab::disk::write_back::WriteBack;
-use crate::lab::disk::{DiskFault, DiskModel};
+use crate::lab::disk::{Disk, DiskFault, DiskModel, Failure};
+use crate::latch::Latch;
 use crate::run::progress::Screen;
+use crate::threads::alongside;
 use crate::workload::recovery::Script;
 
 pub(super) const JOURNAL: &str = "calls.journal";
@@ -31,80 +36,108 @@ const WORKLOAD_TIME_MIN: Duration = Duration::from_secs(10);
 const SYNC_LATENCY_MS: u64 = 2;
 /// The pause before the shutdown, for work that a server does when it is idle.
 const IDLE_TIME: Duration = Duration::from_millis(100);
+/// The shortest pause between two write-backs of the mappings.
+const WRITE_BACK_PAUSE: Duration = Duration::from_micros(500);
 const OPERATIONS_AFTER_FAILURE: u64 = 50;
 
 /// The calls and the operations of one life, on one clock.
 pub(super) struct Recording {
-    pub(super) journal: Rc<Journal>,
+    pub(super) journal: Arc<Journal>,
     pub(super) history: History,
-    pub(super) script: Rc<Script>,
+    pub(super) script: Arc<Script>,
     /// The end of the first start, including the system's setup steps.
     pub(super) booted_ns: u64,
     /// The crash that this life recovered from.
     pub(super) earlier: Option<EarlierCrash>,
+    pub(super) names: Arc<Names>,
+    /// The calls that the disk has refused, although ext4 supports them.
+    pub(super) unsupported: BTreeSet<&'static str>,
+    pub(super) misses_syncs: bool,
 }
 
 pub(super) struct EarlierCrash {
     pub(super) description: String,
     pub(super) calls: String,
     pub(super) needs: Needs,
-    pub(super) journal: Rc<Journal>,
+    pub(super) journal: Arc<Journal>,
     pub(super) point: usize,
 }
 
-/// The sync that fails: the one of this class after `skipped` others.
-pub(super) struct FailingSync {
+/// The call that fails: the one of this class after `skipped` others.
+pub(super) struct FailingCall {
+    pub(super) fault: Fault,
     pub(super) class: String,
     pub(super) skipped: usize,
+    pub(super) names: Arc<Names>,
 }
 
-/// Records `operations` operations into `dir`. Also returns the server's crash, if it had one.
+/// Records the workload into `dir`. Also returns the server's crash, if it had one.
 pub(super) fn record(
-    node: &Node,
+    node: &Node<'_>,
     image: &Image,
-    (dir, operations): (&Path, u64),
-    failing: Option<FailingSync>,
+    dir: &Path,
+    failing: Option<FailingCall>,
     screen: &Screen,
 ) -> anyhow::Result<(Recording, Option<Problem>)> {
     let (origin, is_key_value) = (Instant::now(), node.driver.entry.is_key_value());
     let recorder = History::create(&dir.join(HISTORY), is_key_value, origin)?;
-    let mut life = node.mount(image.clone(), (&dir.join(JOURNAL), origin), None)?;
-    life.write_back = Some(WriteBack::start(&life.server.cluster.data_dir(NODE))?);
+    let journal = JournalWriter::create(&dir.join(JOURNAL), origin)?;
+    let mut life = node.mount(image.clone(), Some(journal.clone()), None)?;
     life.disk.inject(DiskFault::Slow { ms: SYNC_LATENCY_MS });
-    failing.into_iter().for_each(|failing| failing.arm(&life));
-    let (mut script, mut booted_ns, mut crash) = (Script::default(), u64::MAX, None);
+    failing.into_iter().for_each(|failing| failing.arm(&life.disk, &journal));
     screen.progress(|| "starting the server".to_owned());
-    match life.server.boot(&|| node.interrupt.is_requested() || life.disk.failed() > 0) {
-        Ok(()) => {
-            booted_ns = recorder.now_ns();
-            script = run_workload(node, &life, recorder, operations, screen)?;
-            std::thread::sleep(IDLE_TIME);
-            crash = life.server.crash().map(|cause| Problem::crash(&cause, life.last_output()));
-            life.journal.mark(SHUTDOWN);
-            life.server.cluster.stop();
+    let (script, booted_ns, crash) = with_write_back(&life.disk, &journal, || {
+        match life.server.boot(&|| node.interrupt.is_requested() || life.disk.failed() > 0) {
+            Ok(()) => {}
+            Err(_) if life.disk.failed() > 0 => return Ok((Script::default(), u64::MAX, None)),
+            Err(error) => return Err(limit::blame(error, life.disk.unsupported())),
         }
-        Err(_) if life.disk.failed() > 0 => {}
-        Err(error) => return Err(error),
-    }
+        let booted_ns = recorder.now_ns();
+        journal.begin_workload();
+        let script = run_workload(node, (&life, &journal), recorder, screen)?;
+        std::thread::sleep(IDLE_TIME);
+        let crash = life.server.crash().map(|cause| Problem::crash(&cause, life.last_output()));
+        journal.note_write_back(|| life.disk.write_back());
+        journal.mark(SHUTDOWN);
+        life.server.cluster.stop();
+        Ok((script, booted_ns, crash))
+    })?;
     let log = life.server.output();
-    let mut journal = life.end()?;
+    let mut journal = life.end()?.expect("this life is recorded");
     journal.advance_syncs(Duration::from_millis(SYNC_LATENCY_MS));
     std::fs::write(dir.join("server.log"), log).context("save the server's log")?;
     let history = History::read(&dir.join(HISTORY), is_key_value)?;
     Ok((
-        Recording { journal: Rc::new(journal), history, script: Rc::new(script), booted_ns, earlier: None },
+        Recording { script: Arc::new(script), booted_ns, ..Recording::new(journal, history, &life.disk) },
         crash,
     ))
 }
 
+/// Runs `work` while the kernel is made to write mappings back again and again.
+pub(super) fn with_write_back<T>(
+    disk: &Disk,
+    journal: &JournalWriter,
+    work: impl FnOnce() -> anyhow::Result<T>,
+) -> anyhow::Result<T> {
+    let repeat = |(), ended: &Latch| {
+        while !ended.is_set() {
+            let since = Instant::now();
+            journal.note_write_back(|| disk.write_back());
+            std::thread::sleep(since.elapsed().clamp(WRITE_BACK_PAUSE, IDLE_TIME));
+        }
+        Ok(())
+    };
+    alongside([()], repeat, work).map(|(_, result)| result)
+}
+
 fn run_workload(
-    node: &Node,
-    life: &Life,
+    node: &Node<'_>,
+    (life, journal): (&Life, &JournalWriter),
     recorder: Recorder,
-    mut operations: u64,
     screen: &Screen,
 ) -> anyhow::Result<Script> {
     let (system, disk, since) = (node.system(), &life.disk, Instant::now());
+    let mut operations = node.server.operations;
     let time_max = WORKLOAD_TIME_MIN.max(Duration::from_secs(operations / RATE_MIN));
     let (actions, interrupt) = (system.capabilities().actions, &node.interrupt);
     let mut due = (1..).zip(&actions).peekable();
@@ -126,7 +159,7 @@ fn run_workload(
             done >= operations
                 || since.elapsed() >= time_max
                 || node.interrupt.is_requested()
-                || life.journal.is_half_full()
+                || journal.is_half_full()
                 || life.server.crash().is_some()
                 || system.check_protocol().is_err()
         })
@@ -136,17 +169,41 @@ fn run_workload(
 }
 
 impl Recording {
+    /// Creates the recording of a program without a first start, and learns the names of its files.
+    pub(super) fn new(mut journal: Journal, history: History, disk: &Disk) -> Recording {
+        let names = journal.learn_names();
+        journal.mask_with(&names);
+        Recording {
+            journal: Arc::new(journal),
+            history,
+            script: Arc::default(),
+            booted_ns: 0,
+            earlier: None,
+            names: Arc::new(names),
+            unsupported: disk.unsupported(),
+            misses_syncs: disk.misses_syncs(),
+        }
+    }
+
+    /// Returns the disk and the time at the end, or at the start if the program did not get there.
+    pub(super) fn without_crash(&self) -> anyhow::Result<(Image, u64)> {
+        match self.journal.is_cut_short() {
+            true => Ok((self.journal.image(0)?, 0)),
+            false => Ok((self.journal.image(self.journal.entries().len())?, u64::MAX)),
+        }
+    }
+
     /// Rebuilds the disk at a point as if it had always had another model. That is not possible after a power loss.
     pub(super) fn image_under(
         &self,
         model: DiskModel,
         point: usize,
-        node: &Node,
+        runner: &Runner<'_>,
     ) -> anyhow::Result<Option<Image>> {
         let initial = match &self.earlier {
             None => self.journal.image(0)?.with_model(model),
             Some(EarlierCrash { needs: Needs::Kill, journal, point, .. }) => {
-                node.without_lock_files(journal.replay(journal.image(0)?.with_model(model), 0, *point)?)
+                runner.without_lock_files(journal.replay(journal.image(0)?.with_model(model), 0, *point)?)
             }
             Some(_) => return Ok(None),
         };
@@ -154,19 +211,20 @@ impl Recording {
     }
 }
 
-impl FailingSync {
-    fn arm(mut self, life: &Life) {
-        let journal = life.journal.clone();
-        life.disk.fail_one_sync(Box::new(move |change, call| {
-            if call.kind != CallKind::Sync || Event::Call(call.clone(), None).class() != self.class {
-                return false;
+impl FailingCall {
+    pub(super) fn arm(mut self, disk: &Disk, journal: &JournalWriter) {
+        let (journal, failure) =
+            (journal.clone(), if self.fault == Fault::Full { Failure::Full } else { Failure::Io });
+        disk.fail_once(Box::new(move |change, call| {
+            let is_of_class = self.fault.can_hit(call.kind)
+                && !matches!(change, Change::Write { is_mapped: true, .. })
+                && format!("{} {}", call.kind, self.names.mask(&call.path.raw)) == self.class;
+            if is_of_class && self.skipped == 0 {
+                journal.append_failure(change, call, failure);
+                return Some(failure);
             }
-            let Some(skipped) = self.skipped.checked_sub(1) else {
-                journal.append(change, call, true);
-                return true;
-            };
-            self.skipped = skipped;
-            false
+            self.skipped -= usize::from(is_of_class);
+            None
         }));
     }
 }

@@ -1,5 +1,6 @@
 //! Restarts the server on one image, reads everything, and checks that against the history before the crash.
 
+use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -7,7 +8,7 @@ use std::time::{Duration, Instant};
 use ordeal_history::Recorder;
 
 use super::history::History;
-use super::journal::Journal;
+use super::journal::{Journal, JournalWriter};
 use super::node::{Life, Node};
 use super::oracle::{self, Outcome};
 use super::problem::Problem;
@@ -23,7 +24,6 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// A restart after a crash.
 pub(super) struct Restart<'a> {
-    pub(super) node: &'a Node,
     pub(super) image: &'a Image,
     pub(super) history: &'a History,
     pub(super) script: &'a Script,
@@ -42,61 +42,74 @@ pub(super) struct Restart<'a> {
 /// The result of a restart. Its files last until the next restart.
 pub(super) struct Recovery {
     pub(super) outcome: Outcome,
-    pub(super) journal: Journal,
+    /// Its calls, if it has continued with new writes.
+    pub(super) journal: Option<Journal>,
     /// The history up to the crash, and the operations after it.
     pub(super) history: PathBuf,
     pub(super) log: String,
+    pub(super) unsupported: BTreeSet<&'static str>,
 }
 
 impl Restart<'_> {
     /// Performs the restart. `name` distinguishes its files from those that are still in use.
-    pub(super) fn run(&self, name: &str) -> anyhow::Result<Recovery> {
-        let (recovery, has_other_command) = self.start(name, !self.is_booted)?;
+    pub(super) fn run(&self, node: &Node<'_>, name: &str) -> anyhow::Result<Recovery> {
+        let (recovery, has_other_command) = self.start(node, name, !self.is_booted)?;
         // After a crash during the first start, an operator would try both commands.
         match recovery.outcome {
-            Outcome::Invalid(_) if has_other_command => Ok(self.start(name, false)?.0),
+            Outcome::Invalid(_) if has_other_command => Ok(self.start(node, name, false)?.0),
             _ => Ok(recovery),
         }
     }
 
-    fn start(&self, name: &str, bootstrap: bool) -> anyhow::Result<(Recovery, bool)> {
-        let [history, journal] =
-            ["jsonl", "journal"].map(|suffix| self.node.path(&format!("{name}.{suffix}")));
+    fn start(&self, node: &Node<'_>, name: &str, bootstrap: bool) -> anyhow::Result<(Recovery, bool)> {
+        let [history, journal] = ["jsonl", "journal"].map(|suffix| node.path(&format!("{name}.{suffix}")));
         let origin = History::origin(self.time_ns)?;
-        let mut life = self.node.mount(self.image.clone(), (&journal, origin), Some(self.timeout))?;
+        let journal = self.continues.then(|| JournalWriter::create(&journal, origin)).transpose()?;
+        let mut life = node.mount(self.image.clone(), journal, Some(self.timeout))?;
         life.server.spawn(bootstrap)?;
         let recorder = self.history.cut(self.time_ns, &history, origin)?;
-        let has_setup = lifecycle_of(self.node.system()).has_setup();
+        let has_setup = lifecycle_of(node.system()).has_setup();
         let mut outcome = match has_setup && !self.is_booted {
             // What clients need may not exist yet.
-            true => self.retry(&life, || Ok(life.server.check_ready().map_err(|it| format!("{it:#}"))))?,
-            false => self.read_and_check(&mut life, recorder, &history)?,
+            true => {
+                self.retry(node, &life, || Ok(life.server.check_ready().map_err(|it| format!("{it:#}"))))?
+            }
+            false => self.read_and_check(node, &mut life, recorder, &history)?,
         };
         if let Outcome::Invalid(problem) = &mut outcome {
             problem.output = life.last_output();
         }
-        self.node.system().check_protocol()?;
+        node.system().check_protocol()?;
         let (log, has_other_command) =
             (life.server.output(), bootstrap && life.server.has_bootstrap_command());
-        Ok((Recovery { outcome, journal: life.end()?, history, log }, has_other_command))
+        Ok((
+            Recovery { outcome, journal: life.end()?, history, log, unsupported: life.disk.unsupported() },
+            has_other_command,
+        ))
     }
 
-    fn read_and_check(&self, life: &mut Life, recorder: Recorder, path: &Path) -> anyhow::Result<Outcome> {
-        let (driver, recorder) = (&self.node.driver, Arc::new(recorder));
+    fn read_and_check(
+        &self,
+        node: &Node<'_>,
+        life: &mut Life,
+        recorder: Recorder,
+        path: &Path,
+    ) -> anyhow::Result<Outcome> {
+        let (driver, recorder) = (&node.driver, Arc::new(recorder));
         // A client process starts while the server does.
         let mut client = driver.connect(Arc::clone(&recorder), self.history.free_process, self.timeout)?;
         if life.server.await_ready_line().is_err() {
-            return self.retry(life, || Ok(Err("it printed no ready line".to_owned())));
+            return self.retry(node, life, || Ok(Err("it printed no ready line".to_owned())));
         }
         if driver.system.capabilities().takes_probe_writes && !self.may_refuse {
-            match self.retry(life, || Ok(reason(client.probe())))? {
+            match self.retry(node, life, || Ok(reason(client.probe())))? {
                 Outcome::Valid => {}
                 outcome => return Ok(outcome),
             }
         }
         let (final_from_ns, mut served, mut answers) = (recorder.now_ns(), Outcome::Valid, 0);
         for read in &self.script.reads {
-            served = self.retry(life, || client.perform(read, true).map(reason))?;
+            served = self.retry(node, life, || client.perform(read, true).map(reason))?;
             if !matches!(served, Outcome::Valid) {
                 break;
             }
@@ -131,6 +144,7 @@ impl Restart<'_> {
     /// Repeats a request until it succeeds, the server exits, or the time is up.
     fn retry(
         &self,
+        node: &Node<'_>,
         life: &Life,
         mut request: impl FnMut() -> anyhow::Result<Result<(), String>>,
     ) -> anyhow::Result<Outcome> {
@@ -140,8 +154,8 @@ impl Restart<'_> {
             if let Some(cause) = life.server.crash() {
                 break Problem::crash(&cause, Vec::new());
             }
-            self.node.system().check_protocol()?;
-            if since.elapsed() >= self.timeout || self.node.interrupt.is_requested() {
+            node.system().check_protocol()?;
+            if since.elapsed() >= self.timeout || node.interrupt.is_requested() {
                 break Problem::unavailable(self.timeout, &printable(&reason));
             }
             std::thread::sleep((since.elapsed() / 10).clamp(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX));

@@ -1,296 +1,424 @@
-//! Chooses the crashes. Each selected fault gets an equal share of the time.
+//! Chooses the crashes, for any number of workers. Each selected fault gets an equal share of the time.
 
 use std::collections::{BTreeMap, HashMap, VecDeque};
-use std::rc::Rc;
+use std::path::Path;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use rand::RngExt;
-use rand::seq::IndexedRandom;
+use rand::seq::{IndexedRandom, SliceRandom};
+use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
-use super::Fault;
 use super::crash::Crash;
-use super::damage;
 use super::findings::Needs;
-use super::history::History;
-use super::journal::Event;
+use super::journal::{Event, Journal};
 use super::points::{self, Class, Point, SyncPoint, SyncPoints};
-use super::record::{EarlierCrash, FailingSync, Recording, SHUTDOWN, record};
+use super::record::{EarlierCrash, FailingCall, Recording, SHUTDOWN};
 use super::recover::Recovery;
+use super::runner::Runner;
 use super::states::Survivors;
 use super::tester::Tester;
+use super::{Fault, Program, damage};
 use crate::lab::disk::call::CallKind;
 use crate::lab::disk::image::Image;
 use crate::rng::{Stream, generator};
+use crate::threads::Lock;
 
 /// One correct recovery in this many is crashed again.
 const SECOND_CRASH_ONE_IN: u64 = 4;
-/// One first crash in this many tears a file before its sync.
+/// One power loss in this many tears a file before its sync.
 const TEAR_ONE_IN: u64 = 3;
-/// After a failed sync, the power is lost at this many of the next acknowledgements, and at the end.
+/// After a failed call, the crash comes at this many of the next acknowledgements, and at the end.
 const CRASHES_AFTER_FAILURE: usize = 3;
+/// The most calls of one class that are made to fail.
+const FAILURES_MAX: usize = 64;
 
+/// The state of the search.
 pub(super) struct Search<'a> {
-    tester: Tester<'a>,
-    recording: Recording,
-    rng: Pcg64Mcg,
-    /// Whether the system promises to survive more than a kill.
+    pub(super) tester: Tester<'a>,
+    /// Whether the program promises to survive more than a kill.
     loses_power: bool,
     tears_sectors: bool,
-    /// For each fault, the classes in the order of their next turn.
+    sync_points: SyncPoints,
+    queues: Mutex<Queues>,
+}
+
+/// The states that are left, in the order of the next turns.
+#[derive(Default)]
+struct Queues {
+    /// One point of each class, first those just after something was destroyed.
+    kills: VecDeque<usize>,
     points: VecDeque<Class>,
     files: VecDeque<(String, usize)>,
-    syncs: VecDeque<(String, usize)>,
-    sync_points: SyncPoints,
-    turns: u64,
+    /// Each class of calls, with the positions in it that have not failed yet.
+    failures: BTreeMap<Fault, VecDeque<(String, Vec<usize>)>>,
+    /// Until each class has had its kill, kills and power losses take turns.
+    is_turn_of_kill: bool,
+    power_losses: u64,
     first_crashes: u64,
     /// How often each class of points in a recovery has been tried.
     recovery_classes: HashMap<String, u64>,
 }
 
+/// One thread of the search.
+struct Worker<'a, 'b> {
+    search: &'b Search<'a>,
+    tester: &'b Tester<'a>,
+    runner: &'b Runner<'b>,
+    scratch: &'b Path,
+    rng: Pcg64Mcg,
+}
+
 impl<'a> Search<'a> {
-    pub(super) fn new(tester: Tester<'a>, recording: Recording) -> anyhow::Result<Search<'a>> {
-        let declared = tester.node.system().capabilities();
+    pub(super) fn new(tester: Tester<'a>) -> anyhow::Result<Search<'a>> {
+        let declared = tester.config.program.server().map(|server| server.system.capabilities());
         let mut search = Search {
-            rng: generator(tester.config.settings.seed, Stream::Power),
-            loses_power: declared.tolerates_power_loss,
-            tears_sectors: declared.tolerates_torn_sectors,
-            points: VecDeque::new(),
-            files: VecDeque::new(),
-            syncs: VecDeque::new(),
-            sync_points: SyncPoints::default(),
-            turns: 0,
-            first_crashes: 0,
-            recovery_classes: HashMap::new(),
+            loses_power: declared.as_ref().is_none_or(|it| it.tolerates_power_loss),
+            tears_sectors: declared.is_some_and(|it| it.tolerates_torn_sectors),
+            sync_points: SyncPoints::of(&tester.recording.journal),
+            queues: Mutex::default(),
             tester,
-            recording,
         };
-        search.find_classes()?;
+        search.queues = search.find_classes()?.into();
         Ok(search)
     }
 
-    /// Tries states until the budget is used up or none is left.
-    pub(super) fn run(mut self) -> anyhow::Result<()> {
-        let mut spent = BTreeMap::from_iter(self.tester.config.faults.iter().map(|it| (*it, Duration::ZERO)));
-        while !self.tester.is_over() {
-            let Some((&fault, time)) = spent.iter_mut().min_by_key(|(_, time)| **time) else { break };
-            let since = Instant::now();
-            let has_more = match fault {
-                Fault::Power => self.crash_next_point()?,
-                Fault::Damage => self.damage_next_file()?,
-                Fault::SyncError => self.fail_next_sync()?,
-            };
-            *time += since.elapsed();
-            spent.retain(|other, _| has_more || *other != fault);
-        }
-        self.tester.summary.exhausted = spent.is_empty();
-        Ok(())
+    /// Tries states until the budget is used up or none is left, and returns whether none is.
+    pub(super) fn work(&self, runner: &Runner<'_>, scratch: &Path, is_first: bool) -> anyhow::Result<bool> {
+        let (tester, number) = (&self.tester, self.tester.ledger().join());
+        let seed = generator(tester.config.seed, Stream::Power).random::<u64>().wrapping_add(number);
+        let mut worker = Worker { search: self, tester, runner, scratch, rng: Pcg64Mcg::seed_from_u64(seed) };
+        let (result, mut ledger) = (worker.run(is_first), tester.ledger());
+        ledger.workers -= 1;
+        ledger.has_error |= result.is_err();
+        result
     }
 
-    fn find_classes(&mut self) -> anyhow::Result<()> {
-        let (faults, Recording { journal, history, .. }) = (&self.tester.config.faults, &self.recording);
-        if faults.contains(&Fault::Power) {
-            self.points = points::classes(journal, history, &mut self.rng).into();
-            self.sync_points = SyncPoints::of(journal);
-            if self.tester.config.skip_first_start {
-                let is_later = |point: &Point| journal.time_ns(point.at) > self.recording.booted_ns;
-                self.points.iter_mut().for_each(|class| class.pending.retain(is_later));
-                self.points.retain(|class| !class.pending.is_empty());
+    fn find_classes(&self) -> anyhow::Result<Queues> {
+        let (Tester { config, recording, .. }, mut queues) = (&self.tester, Queues::default());
+        let (journal, mut rng) = (&recording.journal, generator(config.seed, Stream::Power));
+        let mut unreachable = 0;
+        for &fault in &config.faults {
+            match (fault, &config.program) {
+                (Fault::Power, _) => {
+                    queues.points = points::classes(journal, &recording.history, &mut rng).into();
+                    retain_points(&mut queues.points, |point| self.is_allowed(point.at));
+                    let count = queues.points.len();
+                    let can_kill = |point: &Point| journal.kill_time_ns(point.at).is_some();
+                    retain_points(&mut queues.points, |point| self.loses_power || can_kill(point));
+                    unreachable = count - queues.points.len();
+                    let latest = |class: &Class| class.pending.iter().map(|it| (can_kill(it), it.at)).max();
+                    let kills = queues.points.iter().filter(|_| self.loses_power).filter_map(latest);
+                    let mut kills = Vec::from_iter(kills.map(|(_, at)| at));
+                    kills.sort_by_key(|at| !journal.follows_destruction(*at));
+                    queues.kills = kills.into();
+                }
+                (Fault::Damage, Program::Server(server)) => {
+                    // A shutdown may merge or delete files.
+                    for point in shutdown(journal).into_iter().chain([journal.entries().len()]) {
+                        let classes =
+                            damage::file_classes(&journal.image(point)?, server.system.damaged_endings());
+                        queues.files.extend(classes.into_keys().map(|class| (class, point)));
+                    }
+                }
+                (Fault::Damage, Program::Commands(_)) => {}
+                _ => _ = queues.failures.insert(fault, self.failing_classes(fault, &mut rng)),
             }
         }
-        if faults.contains(&Fault::Damage) {
-            let shutdown = journal.entries().iter().position(|it| matches!(it.event, Event::Mark(SHUTDOWN)));
-            // A shutdown may merge or delete files.
-            for point in shutdown.into_iter().chain([journal.entries().len()]) {
-                let classes =
-                    damage::file_classes(&journal.image(point)?, self.tester.node.system().damaged_endings());
-                self.files.extend(classes.into_keys().map(|class| (class, point)));
-            }
+        let summary = &mut self.tester.ledger().summary;
+        summary.classes.untried.extend(queues.points.iter().map(|class| class.name.clone()));
+        summary.classes.untried.extend(queues.files.iter().map(|(class, _)| damage_class(class)));
+        for (fault, classes) in &queues.failures {
+            summary.classes.untried.extend(classes.iter().map(|(class, _)| failure_class(*fault, class)));
         }
-        if faults.contains(&Fault::SyncError) {
-            let mut counts = BTreeMap::new();
-            for entry in journal.entries().iter().filter(|entry| entry.event.is(CallKind::Sync)) {
-                *counts.entry(entry.event.class()).or_default() += 1;
-            }
-            self.syncs = counts.into_iter().collect();
-            // Here the commonest come first: they are the ones that acknowledgements wait for.
-            self.syncs.make_contiguous().sort_by_key(|(_, count)| std::cmp::Reverse(*count));
-        }
-        let summary = &mut *self.tester.summary;
-        summary.classes.untried.extend(self.points.iter().map(|class| class.name.clone()));
-        summary.classes.untried.extend(self.files.iter().map(|(class, _)| damage_class(class)));
-        summary.classes.untried.extend(self.syncs.iter().map(|(class, _)| failure_class(class)));
         summary.classes.seen = summary.classes.untried.len();
         if !self.loses_power {
             let reason = "only kills were tried, because the system file's `faults` lack \"power\"";
             summary.note_weakness("no-power-loss", reason, "add it if the system promises durability");
         }
-        Ok(())
+        if unreachable > 0 {
+            let reason = format!(
+                "{unreachable} classes were left out: a shared mapping had changes that Ordeal had not seen"
+            );
+            summary.note_weakness(
+                "shared-mapping",
+                reason,
+                "`ordeal run --faults kill` kills the real process",
+            );
+        }
+        Ok(queues)
     }
 
-    /// Tries one new state of the next class. Returns whether any class is left.
-    fn crash_next_point(&mut self) -> anyhow::Result<bool> {
-        self.turns += 1;
-        if self.turns.is_multiple_of(TEAR_ONE_IN) && self.loses_power && self.tear_a_file()? {
-            return Ok(true);
-        }
-        let Some(mut class) = self.points.pop_front() else { return Ok(false) };
-        while !self.tester.is_over()
-            && let Some(mut point) = class.pending.pop_front()
-        {
-            let before = self.recording.journal.image(point.at)?;
-            let states = self.states(&before, point.at as u64);
-            let survivors = &states[(point.first_state + point.states_tried) % states.len()];
-            let crash = Crash::new(&self.recording, point.at, &before, survivors);
-            point.states_tried += 1;
-            class.pending.extend((point.states_tried < states.len()).then_some(point));
-            if self.test_if_new(&crash)? {
-                break;
+    /// Lists the classes of the calls that a fault can hit. The commonest come first, since acknowledgements wait for
+    /// them.
+    fn failing_classes(&self, fault: Fault, rng: &mut Pcg64Mcg) -> VecDeque<(String, Vec<usize>)> {
+        let (journal, mut positions) = (&self.tester.recording.journal, BTreeMap::<String, Vec<bool>>::new());
+        for (point, entry) in journal.entries().iter().enumerate() {
+            if matches!(&entry.event, Event::Call(call, _) if fault.can_hit(call.kind)) && !entry.is_mapped()
+            {
+                positions.entry(entry.event.class()).or_default().push(self.is_allowed(point));
             }
         }
-        self.points.extend((!class.pending.is_empty()).then_some(class));
-        Ok(true)
+        let mut classes = Vec::from_iter(positions);
+        classes.sort_by_key(|(_, calls)| std::cmp::Reverse(calls.len()));
+        let draw = |(class, calls): (String, Vec<bool>)| {
+            let mut allowed = Vec::from_iter((0..calls.len()).filter(|at| calls[*at]));
+            // Another life of a server may make fewer calls.
+            if self.tester.config.program.server().is_some() {
+                allowed.truncate(allowed.len().div_ceil(2));
+            }
+            allowed.shuffle(rng);
+            allowed.truncate(FAILURES_MAX);
+            (!allowed.is_empty()).then_some((class, allowed))
+        };
+        classes.into_iter().filter_map(draw).collect()
     }
 
-    /// Keeps a part of what a sync was about to make durable. Returns whether that gave a new state.
-    fn tear_a_file(&mut self) -> anyhow::Result<bool> {
-        let Some(SyncPoint { at, ino, hottest }) = self.sync_points.draw(&mut self.rng) else {
-            return Ok(false);
+    fn is_allowed(&self, point: usize) -> bool {
+        let Tester { config, recording, .. } = &self.tester;
+        config.program.server().is_none_or(|server| !server.skip_first_start)
+            || recording.journal.time_ns(point) > recording.booted_ns
+    }
+
+    /// Lists the states of a point, at which the disk is `image`.
+    fn states(&self, journal: &Journal, point: usize, image: &Image, salt: u64) -> Vec<Survivors> {
+        match self.loses_power {
+            true => Survivors::list(image, self.tester.config.seed ^ salt.rotate_left(32)),
+            false => journal.kill_time_ns(point).map(|_| Survivors::Everything).into_iter().collect(),
+        }
+    }
+}
+
+impl Worker<'_, '_> {
+    fn run(&mut self, is_first: bool) -> anyhow::Result<bool> {
+        let mut spent = BTreeMap::from_iter(self.tester.config.faults.iter().map(|it| (*it, Duration::ZERO)));
+        while !self.tester.is_over() && (is_first || !self.tester.ledger().is_serial) {
+            let Some((&fault, time)) = spent.iter_mut().min_by_key(|(_, time)| **time) else { break };
+            let since = Instant::now();
+            let has_more = match fault {
+                Fault::Power => self.crash_next_point()?,
+                Fault::Damage => self.damage_next_file()?,
+                Fault::SyncError | Fault::WriteError | Fault::Full => self.fail_next_call(fault)?,
+            };
+            *time += since.elapsed();
+            spent.retain(|other, _| has_more || *other != fault);
+        }
+        Ok(spent.is_empty() || (!is_first && self.tester.ledger().is_serial))
+    }
+
+    /// Tries one new state. Returns whether any is left.
+    fn crash_next_point(&mut self) -> anyhow::Result<bool> {
+        let (recording, mut queues) = (self.tester.recording, self.search.queues.locked());
+        let kill =
+            if queues.is_turn_of_kill || queues.points.is_empty() { queues.kills.pop_front() } else { None };
+        queues.is_turn_of_kill = kill.is_none();
+        queues.power_losses += u64::from(kill.is_none());
+        let tears = queues.power_losses.is_multiple_of(TEAR_ONE_IN) && self.search.loses_power;
+        drop(queues);
+        let crash = match kill {
+            Some(at) => {
+                Some(Crash::new(recording, at, &recording.journal.image(at)?, &Survivors::Everything))
+            }
+            None if tears => self.tear_a_file()?,
+            None => None,
         };
-        let before = self.recording.journal.image(at)?;
-        let survivors = match self.tears_sectors && self.rng.random_bool(0.5) {
+        match crash.filter(|crash| !self.tester.is_duplicate(crash)) {
+            // A class counts as tried only once it has had a power loss.
+            Some(crash) => self.test(&crash, kill.is_none()).map(|()| true),
+            None if kill.is_some() => {
+                self.search.queues.locked().is_turn_of_kill = true;
+                Ok(true)
+            }
+            None => self.crash_next_class(),
+        }
+    }
+
+    fn crash_next_class(&mut self) -> anyhow::Result<bool> {
+        let (recording, mut found) = (self.tester.recording, None);
+        let Some(mut class) = self.search.queues.locked().points.pop_front() else {
+            return Ok(!self.search.queues.locked().kills.is_empty());
+        };
+        while found.is_none()
+            && !self.tester.is_over()
+            && let Some(mut point) = class.pending.pop_front()
+        {
+            let before = recording.journal.image(point.at)?;
+            let states = self.search.states(&recording.journal, point.at, &before, point.at as u64);
+            let survivors = &states[(point.first_state + point.states_tried) % states.len()];
+            let crash = Crash::new(recording, point.at, &before, survivors);
+            point.states_tried += 1;
+            class.pending.extend((point.states_tried < states.len()).then_some(point));
+            match self.tester.is_duplicate(&crash) {
+                true => _ = self.tester.ledger().summary.classes.untried.remove(&crash.class),
+                false => found = Some(crash),
+            }
+        }
+        self.search.queues.locked().points.extend((!class.pending.is_empty()).then_some(class));
+        found.map_or(Ok(()), |crash| self.test(&crash, true)).map(|()| true)
+    }
+
+    /// Keeps a part of what a sync was about to make durable.
+    fn tear_a_file(&mut self) -> anyhow::Result<Option<Crash>> {
+        let drawn = self.search.sync_points.draw(&mut self.rng).filter(|it| self.search.is_allowed(it.at));
+        let Some(SyncPoint { at, ino, hottest }) = drawn else { return Ok(None) };
+        let before = self.tester.recording.journal.image(at)?;
+        let survivors = match self.search.tears_sectors && self.rng.random_bool(0.5) {
             true => Survivors::tearing_sector(&before, ino, hottest, &mut self.rng),
             false => Survivors::tearing(&before, ino, &mut self.rng),
         };
-        let Some(survivors) = survivors else { return Ok(false) };
-        self.test_if_new(&Crash::new(&self.recording, at, &before, &survivors))
+        Ok(survivors.map(|survivors| Crash::new(self.tester.recording, at, &before, &survivors)))
     }
 
-    /// Tests a crash of the recording, and returns true, unless its image is a duplicate.
-    fn test_if_new(&mut self, crash: &Crash) -> anyhow::Result<bool> {
-        let is_booted = self.recording.journal.time_ns(crash.point) > self.recording.booted_ns;
-        if self.tester.config.skip_first_start && !is_booted {
-            return Ok(false);
-        }
-        self.tester.summary.classes.untried.remove(&crash.class);
-        if self.tester.is_duplicate(&self.recording, crash) {
-            return Ok(false);
-        }
-        self.first_crashes += 1;
+    /// Tests a crash of the first recording, and sometimes crashes the recovery too.
+    fn test(&mut self, crash: &Crash, covers_class: bool) -> anyhow::Result<()> {
+        let (recording, mut queues) = (self.tester.recording, self.search.queues.locked());
+        queues.first_crashes += u64::from(covers_class);
         // A torn sector always needs a repair.
-        let continues = (self.first_crashes.is_multiple_of(SECOND_CRASH_ONE_IN)
+        let continues = (queues.first_crashes.is_multiple_of(SECOND_CRASH_ONE_IN)
             || crash.needs == Needs::TornSector)
-            && is_booted;
-        if let Some(recovery) = self.tester.test(&self.recording, crash, continues)?.filter(|_| continues) {
-            self.crash_again(crash, recovery)?;
+            && crash.time_ns > recording.booted_ns
+            && covers_class;
+        drop(queues);
+        let recovery = self.test_once(recording, crash, covers_class, continues)?;
+        recovery.map_or(Ok(()), |recovery| self.crash_again(crash, recovery))
+    }
+
+    fn test_once(
+        &self,
+        recording: &Recording,
+        crash: &Crash,
+        covers_class: bool,
+        continues: bool,
+    ) -> anyhow::Result<Option<Recovery>> {
+        if !self.tester.admit() {
+            return Ok(None);
         }
-        Ok(true)
+        if covers_class {
+            self.tester.ledger().summary.classes.untried.remove(&crash.class);
+        }
+        self.tester.test(self.runner, recording, crash, continues)
     }
 
     /// Crashes a recovery after its new writes, before them and among them, at points of the classes tried least.
     fn crash_again(&mut self, first: &Crash, recovery: Recovery) -> anyhow::Result<()> {
-        let (description, calls) = (first.description.clone(), first.calls(&self.recording));
-        let (journal, point) = (Rc::clone(&self.recording.journal), first.point);
+        let (earlier, Some(mut journal)) = (self.tester.recording, recovery.journal) else { return Ok(()) };
+        journal.mask_with(&earlier.names);
+        let (description, calls) = (first.description.clone(), first.calls(earlier));
         let recording = Recording {
-            journal: Rc::new(recovery.journal),
-            history: History::read(&recovery.history, self.tester.node.driver.entry.is_key_value())?,
-            script: Rc::clone(&self.recording.script),
+            journal: Arc::new(journal),
+            history: earlier.history.read_like(&recovery.history)?,
             booted_ns: 0,
-            earlier: Some(EarlierCrash { description, calls, needs: first.needs, journal, point }),
+            earlier: Some(EarlierCrash {
+                description,
+                calls,
+                needs: first.needs,
+                journal: Arc::clone(&earlier.journal),
+                point: first.point,
+            }),
+            script: Arc::clone(&earlier.script),
+            names: Arc::clone(&earlier.names),
+            unsupported: recovery.unsupported,
+            misses_syncs: earlier.misses_syncs,
         };
-        let end = recording.journal.entries().len();
+        let (journal, end) = (&recording.journal, recording.journal.entries().len());
         // The calls of a repair often look like those of the new writes, which outnumber them.
-        let acknowledged = |point| recording.history.acknowledged(recording.journal.time_ns(point));
+        let acknowledged = |point| recording.history.acknowledged(journal.time_ns(point));
         let repaired = (1..end).find(|point| acknowledged(*point) > acknowledged(0)).unwrap_or(end);
         let inner = [1..repaired, repaired..end].map(|points| {
-            points.min_by_key(|point| {
-                (
-                    self.recovery_classes.get(&recording.journal.class(*point)).copied(),
-                    self.rng.random::<u32>(),
-                )
-            })
+            let tried = &self.search.queues.locked().recovery_classes;
+            points.min_by_key(|point| (tried.get(&journal.class(*point)).copied(), self.rng.random::<u32>()))
         });
         // A repair's first sync makes its view of the damage durable, often before it has acted on it.
-        let synced =
-            (1..repaired).find(|point| recording.journal.entries()[point - 1].event.is(CallKind::Sync));
+        let synced = (1..repaired).find(|point| journal.entries()[point - 1].event.is(CallKind::Sync));
         for point in [Some(end), synced].into_iter().chain(inner).flatten() {
-            if self.tester.is_over() {
-                break;
+            let before = journal.image(point)?;
+            let states = self.search.states(journal, point, &before, self.rng.random());
+            let chosen = if point == end { states.first() } else { states.choose(&mut self.rng) };
+            if let Some(survivors) = chosen.filter(|_| !self.tester.is_over()) {
+                *self.search.queues.locked().recovery_classes.entry(journal.class(point)).or_default() += 1;
+                self.test_once(&recording, &Crash::new(&recording, point, &before, survivors), false, false)?;
             }
-            let (before, seed) = (recording.journal.image(point)?, self.rng.random());
-            let states = self.states(&before, seed);
-            let survivors = if point == end { states.first() } else { states.choose(&mut self.rng) };
-            let crash = Crash::new(&recording, point, &before, survivors.expect("a point has a state"));
-            *self.recovery_classes.entry(recording.journal.class(point)).or_default() += 1;
-            self.tester.test(&recording, &crash, false)?;
         }
         Ok(())
     }
 
     fn damage_next_file(&mut self) -> anyhow::Result<bool> {
-        let Some((class, point)) = self.files.pop_front() else { return Ok(false) };
-        let before = self.recording.journal.image(point)?;
-        let files = &damage::file_classes(&before, self.tester.node.system().damaged_endings())[&class];
-        let (image, description) = damage::damage(&before, files, &mut self.rng);
-        let crash = Crash {
-            point,
-            class: damage_class(&class),
-            image,
-            needs: Needs::Damage,
-            description,
-            origin: None,
+        let (recording, mut queues) = (self.tester.recording, self.search.queues.locked());
+        let Some(((class, point), server)) =
+            queues.files.pop_front().zip(self.tester.config.program.server())
+        else {
+            return Ok(false);
         };
-        self.tester.summary.classes.untried.remove(&crash.class);
-        self.tester.test(&self.recording, &crash, false)?;
-        self.files.push_back((class, point));
-        Ok(true)
+        queues.files.push_back((class.clone(), point));
+        drop(queues);
+        let (before, journal) = (recording.journal.image(point)?, &recording.journal);
+        let files = &damage::file_classes(&before, server.system.damaged_endings())[&class];
+        let (image, description) = damage::damage(&before, files, &mut self.rng);
+        let (class, time_ns) =
+            (damage_class(&class), journal.kill_time_ns(point).unwrap_or(journal.time_ns(point)));
+        let crash = Crash { point, time_ns, class, image, needs: Needs::Damage, description, origin: None };
+        self.test_once(recording, &crash, true, false).map(|_| true)
     }
 
-    /// Records the workload again with one failed sync, as in CuttleFS (Rebello et al., ATC 2020).
-    fn fail_next_sync(&mut self) -> anyhow::Result<bool> {
-        let Some((class, count)) = self.syncs.pop_front() else { return Ok(false) };
-        let failing =
-            FailingSync { class: class.clone(), skipped: self.rng.random_range(0..count.div_ceil(2)) };
-        let (Tester { node, config, screen, .. }, initial) = (&self.tester, self.recording.journal.image(0)?);
-        let (recording, _) =
-            record(node, &initial, (&node.driver.dir, config.operations), Some(failing), screen)?;
+    /// Records the program again with one failed call, as in CuttleFS (Rebello et al., ATC 2020).
+    fn fail_next_call(&mut self, fault: Fault) -> anyhow::Result<bool> {
+        let (first, mut queues) = (self.tester.recording, self.search.queues.locked());
+        let classes = queues.failures.entry(fault).or_default();
+        let Some((class, mut positions)) = classes.pop_front() else { return Ok(false) };
+        let skipped = positions.pop().expect("a class has a position");
+        classes.extend((!positions.is_empty()).then(|| (class.clone(), positions)));
+        drop(queues);
+        let failing = FailingCall { fault, class: class.clone(), skipped, names: Arc::clone(&first.names) };
+        let (initial, screen) = (first.journal.image(0)?, self.tester.screen);
+        let (recording, _) = self
+            .tester
+            .share_machine(|| self.runner.record(&initial, self.scratch, Some(failing), screen))?;
         let Recording { journal, history, .. } = &recording;
-        let Some(failed) = journal.entries().iter().position(|it| matches!(it.event, Event::FailedSync(_)))
+        // This life may have made fewer such calls.
+        let Some(failed) = journal.entries().iter().position(|it| matches!(it.event, Event::Failed(..)))
         else {
-            // This life made fewer such syncs.
-            self.syncs.extend((count > 1).then_some((class, count / 2)));
             return Ok(true);
         };
-        let acknowledged = |point: usize| history.acknowledged(journal.time_ns(point));
-        let end = journal.entries().len();
-        let later = (failed + 1..end).filter(|point| acknowledged(*point) > acknowledged(point - 1));
-        for point in Vec::from_iter(later.take(CRASHES_AFTER_FAILURE).chain([end])) {
-            if self.tester.is_over() {
-                break;
+        let (acknowledged, end) =
+            (|point: usize| history.acknowledged(journal.time_ns(point)), journal.entries().len());
+        // Only a failed sync needs a power loss to show. The others show in how the program ends.
+        let later = (failed + 1..end)
+            .filter(|point| fault == Fault::SyncError && acknowledged(*point) > acknowledged(point - 1));
+        let stop = shutdown(journal).filter(|point| fault != Fault::SyncError && *point > failed);
+        for point in later.take(CRASHES_AFTER_FAILURE).chain(stop).chain([end]) {
+            let before = journal.image(point)?;
+            let survivors = match fault == Fault::SyncError && self.search.loses_power {
+                true => Survivors::Nothing,
+                false if journal.kill_time_ns(point).is_some() => Survivors::Everything,
+                false => continue,
+            };
+            let mut crash = Crash::new(&recording, point, &before, &survivors);
+            if point == end && survivors == Survivors::Everything {
+                "the program ends".clone_into(&mut crash.description);
             }
-            let before = recording.journal.image(point)?;
-            let mut crash = Crash::new(&recording, point, &before, &self.states(&before, 0)[0]);
-            (crash.class, crash.needs) = (failure_class(&class), Needs::SyncError);
-            crash.description = format!("call {} fails; {}", failed + 1, crash.description);
-            self.tester.summary.classes.untried.remove(&crash.class);
-            self.tester.test(&recording, &crash, false)?;
+            (crash.class, crash.needs) = (failure_class(fault, &class), Needs::of(fault));
+            crash.description =
+                format!("call {}: {}; {}", failed + 1, journal.entries()[failed].event, crash.description);
+            self.test_once(&recording, &crash, true, false)?;
         }
-        self.syncs.push_back((class, count));
         Ok(true)
     }
+}
 
-    fn states(&self, image: &Image, salt: u64) -> Vec<Survivors> {
-        match self.loses_power {
-            true => Survivors::list(image, self.tester.config.settings.seed ^ salt.rotate_left(32)),
-            false => vec![Survivors::Everything],
-        }
-    }
+fn retain_points(classes: &mut VecDeque<Class>, keeps: impl Fn(&Point) -> bool) {
+    classes.iter_mut().for_each(|class| class.pending.retain(&keeps));
+    classes.retain(|class| !class.pending.is_empty());
+}
+
+/// Returns the point at which a server is asked to shut down.
+fn shutdown(journal: &Journal) -> Option<usize> {
+    journal.entries().iter().position(|it| matches!(it.event, Event::Mark(SHUTDOWN)))
 }
 
 fn damage_class(files: &str) -> String {
     format!("damage to {files}")
 }
 
-fn failure_class(syncs: &str) -> String {
-    format!("failed {syncs}")
+fn failure_class(fault: Fault, calls: &str) -> String {
+    if fault == Fault::Full { format!("full disk at {calls}") } else { format!("failed {calls}") }
 }

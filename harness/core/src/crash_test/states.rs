@@ -1,14 +1,11 @@
 //! The states that a crash can leave: which unsynced pieces survive. They follow ALICE (Pillai et al., OSDI 2014).
 
-use std::collections::BTreeMap;
-
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
-use crate::lab::disk::call::Change;
-use crate::lab::disk::image::Image;
-use crate::lab::disk::{Piece, Torn};
+use crate::lab::disk::image::{Image, Namer};
+use crate::lab::disk::{DiskModel, Piece, Torn};
 
 /// The most states of one kind at one point.
 const OF_A_KIND_MAX: usize = 8;
@@ -21,6 +18,8 @@ pub(super) enum Survivors {
     Nothing,
     /// Only the process dies. What was not synced stays that way, so a second crash can still lose it.
     Everything,
+    /// A power loss that takes only the changes to mappings which the kernel has not written back.
+    WrittenBack,
     /// Names and sizes, but no data.
     Metadata,
     AllBut(Piece, Torn),
@@ -54,7 +53,7 @@ impl Survivors {
     pub(super) fn list(image: &Image, seed: u64) -> Vec<Survivors> {
         let (blocks, sectors) = (image.unsynced(Torn::Block), image.unsynced(Torn::Sector));
         if blocks.is_empty() {
-            return vec![Survivors::Everything];
+            return vec![Survivors::Everything, Survivors::Nothing];
         }
         let mut rng = Pcg64Mcg::seed_from_u64(seed);
         let prefixes = |pieces: &[Piece], torn| {
@@ -64,7 +63,7 @@ impl Survivors {
         };
         let all_but = |pieces: &[Piece], data: bool, torn| {
             let pieces = pieces.iter().filter(|piece| is_data(piece) == data);
-            pieces.map(|piece| Survivors::AllBut(piece.clone(), torn)).collect()
+            pieces.map(|piece| Survivors::AllBut(*piece, torn)).collect()
         };
         let mut random = |torn| {
             [10, 50, 50, 90].map(|percent| Survivors::Random { percent, torn, seed: rng.random() }).into()
@@ -80,7 +79,7 @@ impl Survivors {
             all_but(&blocks, false, Torn::Block),
             all_but(&blocks, true, Torn::Block),
             all_but(&sectors, true, Torn::Sector),
-            blocks.iter().cloned().map(Survivors::Only).collect(),
+            blocks.iter().copied().map(Survivors::Only).collect(),
             files,
             prefixes(&blocks, Torn::Block),
             prefixes(&sectors, Torn::Sector),
@@ -100,7 +99,7 @@ impl Survivors {
         let pieces = |torn| Vec::from_iter(image.unsynced(torn).into_iter().filter(is_of_file));
         let torn =
             if pieces(Torn::Block).len() < 2 || rng.random_ratio(1, 3) { Torn::Sector } else { Torn::Block };
-        let piece = pieces(torn).choose(rng)?.clone();
+        let piece = *pieces(torn).choose(rng)?;
         Some(match piece {
             Piece::Data { ino, offset } if rng.random_ratio(1, 3) => {
                 Survivors::AllButTail { ino, offset, torn }
@@ -135,32 +134,35 @@ impl Survivors {
 
     /// Returns the image after the crash, and the pieces that were lost.
     pub(super) fn apply(&self, image: &Image) -> (Image, Vec<Piece>) {
-        let seed = match self {
+        let mut random = match *self {
             Survivors::Everything => return (image.clone(), Vec::new()),
-            Survivors::Random { seed, .. } => *seed,
-            _ => 0,
+            Survivors::Random { percent, seed, .. } => Some(image.random_survivors(percent, seed)),
+            _ => None,
         };
-        let (mut rng, mut data_seen, mut lost) = (Pcg64Mcg::seed_from_u64(seed), 0, Vec::new());
+        let (is_ordered, mut data_seen, mut lost) = (image.model() == DiskModel::Ext4, 0, Vec::new());
         let after = image.lose_power(self.torn(), |piece| {
             data_seen += usize::from(is_data(&piece));
             let survives = match self {
                 Survivors::Nothing => false,
-                Survivors::Everything => true,
+                Survivors::Everything | Survivors::WrittenBack => true,
                 Survivors::PartOfSector { ino, offset, keeps_rest, .. } => {
                     *keeps_rest || !is_data(&piece) || piece == Piece::Data { ino: *ino, offset: *offset }
                 }
                 Survivors::Metadata => !is_data(&piece),
                 Survivors::AllBut(other, _) => piece != *other,
+                Survivors::Only(last @ Piece::Record { .. }) if is_ordered => piece <= *last,
                 Survivors::Only(other) => piece == *other || (is_data(other) && !is_data(&piece)),
                 Survivors::AllButTail { ino: file, offset: from, .. } => {
                     !matches!(piece, Piece::Data { ino, offset } if ino == *file && offset >= *from)
                 }
                 Survivors::Prefix(count, _) => !is_data(&piece) || data_seen <= *count,
-                Survivors::Random { percent, .. } => rng.random_ratio(*percent, 100),
+                Survivors::Random { .. } => random.as_mut().is_some_and(|survives| survives(piece)),
             };
-            lost.extend((!survives).then_some(piece));
+            lost.extend((!survives && piece != Piece::Times).then_some(piece));
             survives
         });
+        lost.sort_unstable();
+        lost.dedup();
         let Survivors::PartOfSector { ino, offset, lost: words, .. } = *self else { return (after, lost) };
         (with_words(after, ino, offset, &synced_sector(image, ino, offset), words), lost)
     }
@@ -178,20 +180,27 @@ impl Survivors {
 
     /// Describes the state of an image in one clause.
     pub(super) fn describe(&self, image: &Image) -> String {
-        let (paths, bytes) = (image.paths(), self.torn().bytes());
+        let (namer, bytes) = (image.namer(), self.torn().bytes());
         match self {
             Survivors::Nothing => "nothing unsynced survives".to_owned(),
             Survivors::Everything => "everything that was written survives".to_owned(),
+            Survivors::WrittenBack => "all survives but the latest changes to shared mappings".to_owned(),
             Survivors::Metadata => "unsynced names and sizes survive, but no unsynced data".to_owned(),
-            Survivors::AllBut(piece, torn) => format!("all survives but {}", name(piece, *torn, &paths)),
+            Survivors::AllBut(piece, torn) => format!("all survives but {}", name(&namer, *piece, *torn)),
             Survivors::Only(piece) if is_data(piece) => {
-                format!("of the unsynced data, only {} survives", name(piece, Torn::Block, &paths))
+                format!("of the unsynced data, only {} survives", namer.piece(*piece, Torn::Block))
+            }
+            Survivors::Only(piece) if namer.has_neighbours(*piece).1 => {
+                format!(
+                    "no unsynced data survives, and the metadata up to {}",
+                    namer.piece(*piece, Torn::Block)
+                )
             }
             Survivors::Only(piece) => {
-                format!("nothing unsynced survives but {}", name(piece, Torn::Block, &paths))
+                format!("nothing unsynced survives but {}", namer.piece(*piece, Torn::Block))
             }
             Survivors::AllButTail { ino, offset, .. } => {
-                format!("all survives but the unsynced data of {} from byte {offset} on", path(*ino, &paths))
+                format!("all survives but the unsynced data of {} from byte {offset} on", namer.path(*ino))
             }
             Survivors::Prefix(count, _) => {
                 format!("the first {count} unsynced pieces of {bytes} bytes survive")
@@ -204,7 +213,7 @@ impl Survivors {
                     (0..64).filter(|at| lost >> at & 1 == 1).map(|at| (offset + at * WORD_BYTES).to_string());
                 let starts = Vec::from_iter(starts).join(", ");
                 let (path, kept) = (
-                    path(*ino, &paths),
+                    namer.path(*ino),
                     if *keeps_rest { "all survives" } else { "only one sector survives," },
                 );
                 format!("{kept} but without the {WORD_BYTES} bytes at {starts} of {path}")
@@ -213,19 +222,9 @@ impl Survivors {
     }
 }
 
-/// Names a piece of an image with these `paths`.
-pub(super) fn name(piece: &Piece, torn: Torn, paths: &BTreeMap<u64, String>) -> String {
-    match piece {
-        Piece::Names => "the unsynced changes of names".to_owned(),
-        Piece::Name { dir, name } => {
-            format!("the change of the name {}{}", path(*dir, paths), name.display())
-        }
-        Piece::Size { ino } => format!("the new size of {}", path(*ino, paths)),
-        Piece::Data { ino, offset } => {
-            let unit = if torn == Torn::Sector { "sector" } else { "block" };
-            format!("the {unit} at {offset} of {}", path(*ino, paths))
-        }
-    }
+/// Names a piece that is lost, with what it takes along.
+pub(super) fn name(namer: &Namer<'_>, piece: Piece, torn: Torn) -> String {
+    namer.piece(piece, torn) + if namer.has_neighbours(piece).0 { " and all later metadata" } else { "" }
 }
 
 /// Returns the bytes that a sector has if its unsynced write is lost. They are fewer if the write appended.
@@ -237,16 +236,7 @@ fn synced_sector(image: &Image, ino: u64, offset: usize) -> Vec<u8> {
 /// Writes the words of `old` that have a bit in `lost`, durably.
 fn with_words(image: Image, ino: u64, offset: usize, old: &[u8], lost: u64) -> Image {
     let words = old.chunks(WORD_BYTES).enumerate().filter(|(at, _)| lost >> at & 1 == 1);
-    let writes = words.map(|(at, bytes)| Change::Write {
-        ino,
-        offset: offset + at * WORD_BYTES,
-        bytes: bytes.to_vec(),
-    });
-    writes.fold(image, |image, write| image.apply(&write, false)).lose_power(Torn::Block, |_| true)
-}
-
-fn path(ino: u64, paths: &BTreeMap<u64, String>) -> &str {
-    paths.get(&ino).map_or("(deleted)", String::as_str)
+    words.fold(image, |image, (at, bytes)| image.overwrite(ino, offset + at * WORD_BYTES, bytes))
 }
 
 fn is_data(piece: &Piece) -> bool {
@@ -258,7 +248,8 @@ mod tests {
     use std::collections::BTreeSet;
 
     use super::*;
-    use crate::lab::disk::DiskModel;
+    use crate::lab::disk::Time;
+    use crate::lab::disk::call::Change;
 
     /// Returns the first byte of each block of a file in all its states, after an append of two blocks.
     fn outcomes(model: DiskModel, is_synced: bool) -> BTreeSet<String> {
@@ -266,9 +257,9 @@ mod tests {
         std::fs::write(dir.path().join("log"), [b'a'; 4096]).unwrap();
         let image = Image::read(dir.path(), model).unwrap();
         let ino = image.files()[0].ino;
-        let append = Change::Write { ino, offset: 4096, bytes: [[b'b'; 4096], [b'c'; 4096]].concat() };
-        let changes = [append].into_iter().chain(is_synced.then_some(Change::Sync { ino }));
-        let image = changes.fold(image, |image, change| image.apply(&change, false));
+        let append = Change::write(ino, 4096, [[b'b'; 4096], [b'c'; 4096]].concat());
+        let changes = [append].into_iter().chain(is_synced.then_some(Change::Sync { ino, data_only: true }));
+        let image = image.apply(changes.map(|change| (change, Some(Time::now()))));
         let starts = |state: &Survivors| {
             let bytes = state.apply(&image).0.bytes(ino, 0, usize::MAX);
             bytes.chunks(4096).map(|block| char::from(block[0].max(b'0'))).collect()
@@ -283,7 +274,7 @@ mod tests {
         let image = Image::read(dir.path(), DiskModel::Ext4).unwrap();
         let (ino, mut rng) = (image.files()[0].ino, Pcg64Mcg::seed_from_u64(1));
         assert_eq!(Survivors::tearing_sector(&image, ino, 0, &mut rng), None, "nothing is unsynced");
-        let image = image.apply(&Change::Write { ino, offset: 0, bytes: vec![b'b'; 24] }, false);
+        let image = image.apply([(Change::write(ino, 0, vec![b'b'; 24]), Some(Time::now()))]);
         let outcomes = BTreeSet::from_iter((0..200).map(|_| {
             let (torn, _) = Survivors::tearing_sector(&image, ino, 0, &mut rng).unwrap().apply(&image);
             assert_eq!(torn.unsynced(Torn::Sector), []);

@@ -4,16 +4,19 @@ use std::collections::BTreeSet;
 use std::fmt::{self, Write};
 use std::path::PathBuf;
 
+use ordeal_history::display::shortened;
 use serde::Serialize;
 
-use super::Config;
 use super::findings::{Finding, Needs};
+use super::{Config, Program};
 use crate::exit::{Cause, code_of};
 use crate::lab::disk::DiskModel;
+use crate::system::printable;
 
 pub(super) const RESULT: &str = "result.json";
 const VERSION: u32 = 1;
 const FINDINGS_SHOWN: usize = 3;
+const COMMAND_CHARS_MAX: usize = 100;
 
 /// The result of a crash test.
 #[derive(Debug, Serialize)]
@@ -39,6 +42,8 @@ pub struct Summary {
     pub(super) dir: PathBuf,
     #[serde(skip)]
     pub(super) is_recheck: bool,
+    #[serde(skip)]
+    is_server: bool,
     #[serde(skip)]
     is_undecided: bool,
 }
@@ -75,14 +80,19 @@ struct Weakness {
 
 impl Summary {
     pub(super) fn new(config: &Config, dir: PathBuf) -> Summary {
+        let (system, workload) = match &config.program {
+            Program::Server(server) => (server.system.name(), server.options.workload_name(&server.settings)),
+            Program::Commands(commands) => ("commands".to_owned(), commands.run.clone()),
+        };
         Summary {
             version: VERSION,
             verdict: "unknown",
             exit: 0,
-            system: config.system.name(),
-            workload: config.options.workload_name(&config.settings),
-            seed: config.settings.seed,
-            disk: config.system.capabilities().disk_model,
+            system,
+            workload,
+            seed: config.seed,
+            disk: config.program.disk_model(),
+            is_server: config.program.server().is_some(),
             calls: 0,
             acknowledged_writes: 0,
             states: States::default(),
@@ -138,15 +148,21 @@ impl Summary {
     fn write_counts(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let States { tried, second_crash, refused, skipped, seconds, per_second, .. } = self.states;
         let disk = if self.disk == DiskModel::Ext4 { "ext4" } else { "strict" };
-        writeln!(
-            f,
-            "  system    {}, {disk} disk, workload {}, seed {}",
-            self.system, self.workload, self.seed
-        )?;
+        let (Summary { system, workload, seed, .. }, unit) =
+            (self, if self.is_server { "writes" } else { "lines" });
+        match self.is_server {
+            true => writeln!(f, "  system    {system}, {disk} disk, workload {workload}, seed {seed}")?,
+            false if self.is_recheck => {}
+            false => writeln!(
+                f,
+                "  command   {}\n  disk      {disk}, seed {seed}",
+                printable(&shortened(workload, COMMAND_CHARS_MAX))
+            )?,
+        }
         if self.is_recheck {
             return Ok(());
         }
-        writeln!(f, "  recorded  {} calls, {} acknowledged writes", self.calls, self.acknowledged_writes)?;
+        writeln!(f, "  recorded  {} calls, {} acknowledged {unit}", self.calls, self.acknowledged_writes)?;
         let mut states = format!("{tried} tried in {seconds:.1} s ({per_second:.1} a second)");
         for (count, description) in
             [(second_crash, "after a second crash"), (refused, "refused by the server")]
@@ -179,10 +195,11 @@ impl fmt::Display for Summary {
             writeln!(f, "  weak      {reason}\n            hint: {hint}")?;
         }
         // Different kinds come before repetitions.
-        let mut kinds = BTreeSet::new();
-        let (new, repeated): (Vec<_>, Vec<_>) =
-            self.findings.iter().partition(|it| kinds.insert(&it.problem.kind));
-        new.iter().chain(&repeated).take(FINDINGS_SHOWN).try_for_each(|finding| write!(f, "\n{finding}"))?;
+        let is_new = |(at, it): &(usize, &Finding)| {
+            !self.findings[..*at].iter().any(|other| other.problem.is_like(&it.problem))
+        };
+        let (new, repeated): (Vec<_>, Vec<_>) = self.findings.iter().enumerate().partition(is_new);
+        new.iter().chain(&repeated).take(FINDINGS_SHOWN).try_for_each(|(_, it)| write!(f, "\n{it}"))?;
         match self.findings.len().saturating_sub(FINDINGS_SHOWN) {
             0 => Ok(()),
             more => writeln!(f, "\nand {more} more in {}", self.dir.join(RESULT).display()),
@@ -193,18 +210,16 @@ impl fmt::Display for Summary {
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let repeats = if self.states > 1 { format!(" ({} states)", self.states) } else { String::new() };
-        writeln!(f, "{}, {}{repeats}\n  {}", self.problem.kind, self.class, self.problem.description)?;
-        if self.problem.cause == Cause::Cluster {
-            self.problem.output.iter().try_for_each(|line| writeln!(f, "  | {line}"))?;
-        }
+        writeln!(f, "{}, {}{repeats}\n  {}", self.problem.kind, self.class, self.problem.with_output())?;
         let milder = match self.needs {
             Needs::Strict | Needs::StrictTorn if self.minimized => "; not reproduced on ext4",
             Needs::Ext4 | Needs::Ext4Torn if self.minimized => "; a process kill is not enough",
-            Needs::Ext4 | Needs::Ext4Torn | Needs::Strict | Needs::StrictTorn => "; less may be enough",
+            Needs::Ext4 => "; a kill was not tried",
+            Needs::Ext4Torn | Needs::Strict | Needs::StrictTorn => "; less may be enough",
             _ => "",
         };
         writeln!(f, "  state     {}\n  needs     {}{milder}", self.state, self.needs.words())?;
-        if self.acknowledged_writes == 0 {
+        if self.acknowledged_writes == 0 && !self.problem.is_of_check() {
             writeln!(f, "  at risk   nothing: no write had been acknowledged yet")?;
         }
         self.recheck.iter().try_for_each(|command| writeln!(f, "  recheck   {command}"))

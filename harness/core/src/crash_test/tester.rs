@@ -1,116 +1,211 @@
-//! Tests single crashes within the budget: skips duplicates, counts outcomes, and turns a failure into a finding
-//! with the mildest conditions that reproduce it.
+//! Tests single crashes within the budget: skips duplicates, counts outcomes, and turns a failure into a finding.
+//!
+//! Workers test in parallel. A program may use something outside its disk, so a new finding is confirmed while the
+//! other workers wait.
 
-use std::collections::{HashMap, HashSet};
+use std::collections::{BTreeSet, HashMap};
+use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use super::crash::Crash;
 use super::findings::{Finding, Needs};
-use super::node::Node;
 use super::oracle::Outcome;
 use super::problem::Problem;
 use super::record::Recording;
 use super::recover::{Recovery, Restart};
-use super::states::Survivors;
+use super::runner::Runner;
 use super::summary::Summary;
-use super::{Config, Fault};
-use crate::lab::disk::DiskModel;
+use super::{Config, Fault, Program, limit, milder};
+use crate::run::interrupt::Interrupt;
 use crate::run::progress::Screen;
+use crate::system::printable;
+use crate::threads::Lock;
 
 /// The number of images that are remembered. They are forgotten all at once.
-const IMAGES_MAX: usize = 1 << 14;
-/// The most states that are tried for each milder condition.
-const MILDER_STATES_MAX: usize = 6;
+const IMAGES_MAX: usize = 1 << 16;
 /// A server that may refuse gets this many times as long as the slowest recovery, and at least the minimum.
 const REFUSAL_FACTOR: u32 = 3;
 const REFUSAL_TIME_MIN: Duration = Duration::from_millis(500);
 /// The range of the default recovery timeout. The first start includes set-up steps, which a restart does not repeat.
 const TIMEOUT_MIN: Duration = Duration::from_secs(10);
-const TIMEOUT_MAX: Duration = Duration::from_secs(60);
+pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(60);
 
 pub(super) struct Tester<'a> {
     pub(super) config: &'a Config,
-    pub(super) node: &'a Node,
     pub(super) screen: &'a Screen,
-    pub(super) summary: &'a mut Summary,
+    /// The recording without a fault.
+    pub(super) recording: &'a Recording,
+    pub(super) interrupt: &'a Interrupt,
     timeout: Duration,
-    slowest: Duration,
     since: Instant,
+    ledger: Mutex<Ledger<'a>>,
+    /// Shared by the workers that run the program, or held by one that must be alone.
+    machine: RwLock<()>,
+}
+
+/// The progress of all workers.
+pub(super) struct Ledger<'a> {
+    pub(super) summary: &'a mut Summary,
+    /// The number of workers that have not ended.
+    pub(super) workers: usize,
+    /// Whether all but the first must end, because they disturb each other.
+    pub(super) is_serial: bool,
+    pub(super) has_error: bool,
+    started: u64,
+    slowest: Duration,
     /// The most acknowledged writes with which an image was tried, by its digest.
-    images: HashMap<u64, usize>,
+    images: HashMap<(u64, Option<usize>), usize>,
+    /// The unsupported calls that the program has done without.
+    harmless: BTreeSet<&'static str>,
+}
+
+/// A state that has failed.
+struct Failure {
+    crash: Crash,
+    problem: Problem,
+    recovery: Recovery,
+    /// Whether other workers may have run at the same time.
+    had_company: bool,
+}
+
+impl Ledger<'_> {
+    /// Counts a new worker, and returns its number.
+    pub(super) fn join(&mut self) -> u64 {
+        self.workers += 1;
+        self.workers as u64
+    }
 }
 
 impl<'a> Tester<'a> {
-    /// Starts the budget. `first_start` is the time that the server took to start on an empty disk.
+    /// Starts the budget. `first_start` is the time that the program took to start or check without a crash.
     pub(super) fn new(
-        (config, node, screen): (&'a Config, &'a Node, &'a Screen),
+        (config, screen, interrupt): (&'a Config, &'a Screen, &'a Interrupt),
+        recording: &'a Recording,
         summary: &'a mut Summary,
         first_start: Duration,
     ) -> Tester<'a> {
         let timeout = config
             .recovery_timeout
             .unwrap_or((first_start * 10).clamp(TIMEOUT_MIN, TIMEOUT_MAX).max(first_start * 2));
-        let (since, images) = (Instant::now(), HashMap::new());
-        Tester { config, node, screen, summary, timeout, slowest: first_start, since, images }
+        let (images, harmless) = (HashMap::new(), recording.unsupported.clone());
+        let ledger = Ledger {
+            summary,
+            workers: 0,
+            is_serial: false,
+            has_error: false,
+            started: 0,
+            slowest: first_start,
+            images,
+            harmless,
+        };
+        let (since, machine) = (Instant::now(), RwLock::new(()));
+        Tester { config, screen, recording, interrupt, timeout, since, ledger: ledger.into(), machine }
+    }
+
+    pub(super) fn ledger(&self) -> MutexGuard<'_, Ledger<'a>> {
+        self.ledger.locked()
     }
 
     pub(super) fn is_over(&self) -> bool {
-        self.node.interrupt.is_requested()
-            || (self.config.fail_fast && !self.summary.findings.is_empty())
-            || self.config.states.is_some_and(|states| self.summary.states.tried >= states)
-            || self.config.time.is_some_and(|time| self.since.elapsed() >= time)
+        self.is_over_for(&self.ledger())
+    }
+
+    /// Runs the program beside the other workers.
+    pub(super) fn share_machine<T>(&self, work: impl FnOnce() -> T) -> T {
+        let _shared = self.machine.read().unwrap_or_else(PoisonError::into_inner);
+        work()
     }
 
     /// Returns whether the same image was tried before with as much to lose, and remembers it otherwise.
-    pub(super) fn is_duplicate(&mut self, recording: &Recording, crash: &Crash) -> bool {
-        let acknowledged = recording.history.acknowledged(recording.journal.time_ns(crash.point));
-        let digest = crash.image.digest();
-        if self.images.get(&digest).is_some_and(|earlier| *earlier >= acknowledged) {
-            self.summary.states.skipped += 1;
+    pub(super) fn is_duplicate(&self, crash: &Crash) -> bool {
+        let acknowledged = self.recording.history.acknowledged(crash.time_ns);
+        // A check may also object to more than was acknowledged.
+        let is_check = matches!(self.config.program, Program::Commands(_));
+        let (key, mut ledger) = ((crash.image.digest(), is_check.then_some(acknowledged)), self.ledger());
+        if ledger.images.get(&key).is_some_and(|earlier| *earlier >= acknowledged) {
+            ledger.summary.states.skipped += 1;
             return true;
         }
-        if self.images.len() >= IMAGES_MAX {
-            self.images.clear();
+        if ledger.images.len() >= IMAGES_MAX {
+            ledger.images.clear();
         }
-        self.images.insert(digest, acknowledged);
+        ledger.images.insert(key, acknowledged);
         false
     }
 
-    /// Restarts the server after a crash. Returns the recovery if it was correct.
+    /// Takes one state from the budget, unless that is used up.
+    pub(super) fn admit(&self) -> bool {
+        let mut ledger = self.ledger();
+        let is_admitted = !self.is_over_for(&ledger);
+        ledger.started += u64::from(is_admitted);
+        is_admitted
+    }
+
+    /// Checks a crash that has been admitted. Returns the recovery if it was correct.
     pub(super) fn test(
-        &mut self,
+        &self,
+        runner: &Runner<'_>,
         recording: &Recording,
         crash: &Crash,
         continues: bool,
     ) -> anyhow::Result<Option<Recovery>> {
-        let (restart, since) = (Restart { continues, ..self.restart(recording, crash) }, Instant::now());
-        let recovery = restart.run(if recording.earlier.is_some() { "second" } else { "first" })?;
+        let restart = Restart { continues, ..self.restart(recording, crash) };
+        let name = if recording.earlier.is_some() { "second" } else { "first" };
+        let began_in_company = self.ledger().workers > 1;
+        let (since, recovery) = self.share_machine(|| (Instant::now(), runner.restart(&restart, name)));
+        let (recovery, mut ledger) = (recovery?, self.ledger());
         // The signal may have reached the client too.
-        if self.node.interrupt.is_requested() {
+        if self.interrupt.is_requested() {
             return Ok(None);
         }
-        let states = &mut self.summary.states;
+        let states = &mut ledger.summary.states;
         states.tried += 1;
         states.second_crash += u64::from(recording.earlier.is_some());
-        states.with_writes += u64::from(recording.history.acknowledged(restart.time_ns) > 0);
+        states.with_writes += u64::from(recording.history.acknowledged(crash.time_ns) > 0);
+        self.show_progress(ledger.summary);
         match &recovery.outcome {
-            Outcome::Valid => self.slowest = self.slowest.max(since.elapsed()),
-            Outcome::Refused => states.refused += 1,
+            Outcome::Valid => {
+                ledger.slowest = ledger.slowest.max(since.elapsed());
+                ledger.harmless.extend(&recovery.unsupported);
+                return Ok(Some(recovery));
+            }
+            Outcome::Refused => ledger.summary.states.refused += 1,
             Outcome::Unknown(reason) => {
-                states.unknown += 1;
-                self.summary.note_undecided("checker-gave-up", reason, "try fewer --operations or --clients");
+                ledger.summary.states.unknown += 1;
+                ledger.summary.note_undecided(
+                    "checker-gave-up",
+                    reason,
+                    "try fewer --operations or --clients",
+                );
+            }
+            Outcome::Invalid(_) if !recovery.unsupported.is_subset(&ledger.harmless) => {
+                let reason = limit::reason(recovery.unsupported.difference(&ledger.harmless).copied());
+                ledger.summary.states.unknown += 1;
+                ledger.summary.note_undecided(limit::KIND, reason, limit::HINT);
             }
             Outcome::Invalid(problem) => {
-                states.failed += 1;
-                self.report(recording, crash, problem, &recovery)?;
+                let had_company = began_in_company || ledger.workers > 1;
+                drop(ledger);
+                self.report(
+                    runner,
+                    recording,
+                    Failure { crash: crash.clone(), problem: problem.clone(), recovery, had_company },
+                )?;
             }
         }
-        self.show_progress();
-        Ok(matches!(recovery.outcome, Outcome::Valid).then_some(recovery))
+        Ok(None)
     }
 
-    fn show_progress(&mut self) {
-        let Summary { states, classes, .. } = &mut *self.summary;
+    fn is_over_for(&self, ledger: &Ledger<'_>) -> bool {
+        self.interrupt.is_requested()
+            || ledger.has_error
+            || (self.config.fail_fast && !ledger.summary.findings.is_empty())
+            || self.config.states.is_some_and(|states| ledger.started >= states)
+            || self.config.time.is_some_and(|time| self.since.elapsed() >= time)
+    }
+
+    fn show_progress(&self, summary: &mut Summary) {
+        let Summary { states, classes, .. } = summary;
         states.seconds = self.since.elapsed().as_secs_f64();
         states.per_second = states.tried as f64 / states.seconds;
         self.screen.progress(|| {
@@ -119,96 +214,153 @@ impl<'a> Tester<'a> {
         });
     }
 
-    fn restart<'b>(&self, recording: &'b Recording, crash: &'b Crash) -> Restart<'b>
-    where
-        'a: 'b,
-    {
-        let (time_ns, may_refuse) =
-            (recording.journal.time_ns(crash.point), crash.needs.fault() != Fault::Power);
-        let refusal_timeout = (self.slowest * REFUSAL_FACTOR).max(REFUSAL_TIME_MIN).min(self.timeout);
+    fn restart<'b>(&self, recording: &'b Recording, crash: &'b Crash) -> Restart<'b> {
+        let may_refuse =
+            crash.needs.fault().allows_refusal() && matches!(self.config.program, Program::Server(_));
         Restart {
-            node: self.node,
             image: &crash.image,
             history: &recording.history,
             script: &recording.script,
-            time_ns,
-            is_booted: time_ns > recording.booted_ns,
+            time_ns: crash.time_ns,
+            is_booted: crash.time_ns > recording.booted_ns,
             may_refuse,
-            timeout: if may_refuse { refusal_timeout } else { self.timeout },
+            timeout: if may_refuse { self.short_timeout() } else { self.timeout },
             continues: false,
         }
     }
 
-    fn report(
-        &mut self,
-        recording: &Recording,
-        crash: &Crash,
-        problem: &Problem,
-        recovery: &Recovery,
-    ) -> anyhow::Result<()> {
-        let writes = recording.history.acknowledged(recording.journal.time_ns(crash.point));
-        let is_same = |it: &&mut Finding| it.class == crash.class && it.covers(problem, writes);
-        if let Some(existing) = self.summary.findings.iter_mut().find(is_same) {
-            existing.states += 1;
+    /// Returns how long to wait where running out of time is no failure.
+    fn short_timeout(&self) -> Duration {
+        (self.ledger().slowest * REFUSAL_FACTOR).max(REFUSAL_TIME_MIN).min(self.timeout)
+    }
+
+    /// Counts a failure if a finding covers it already, or if no more are wanted.
+    fn is_known(&self, recording: &Recording, Failure { crash, problem, .. }: &Failure) -> bool {
+        let (writes, summary) = (recording.history.acknowledged(crash.time_ns), &mut self.ledger().summary);
+        if self.config.fail_fast && !summary.findings.is_empty() {
+            summary.states.tried -= 1;
+            return true;
+        }
+        let known =
+            summary.findings.iter_mut().find(|it| it.class == crash.class && it.covers(problem, writes));
+        summary.states.failed += u64::from(known.is_some());
+        known.map(|finding| finding.states += 1).is_some()
+    }
+
+    fn report(&self, runner: &Runner<'_>, recording: &Recording, failure: Failure) -> anyhow::Result<()> {
+        if self.is_known(recording, &failure) {
             return Ok(());
         }
-        let mut finding =
-            Finding::new(problem.clone(), &crash.class, crash.needs, &crash.description, writes);
-        if let Some(dir) = finding.image_dir(&self.summary.findings, &self.summary.dir) {
-            self.screen.say(&crate::system::printable(&format!("found: {}, {}", problem.kind, crash.class)));
-            let evidence = (&self.restart(recording, crash), recovery);
-            finding.keep(&dir, self.config, evidence, &crash.calls(recording))?;
-            let is_first_loss = recording.earlier.as_ref().is_none_or(|it| it.needs == Needs::Kill);
-            if is_first_loss && crash.needs.fault() == Fault::Power {
-                if let Some((milder, problem, recovery)) = self.milder(recording, crash, problem)? {
-                    finding = Finding::new(problem, &milder.class, milder.needs, &milder.description, writes);
-                    let evidence = (&self.restart(recording, &milder), &recovery);
-                    finding.keep(&dir, self.config, evidence, &milder.calls(recording))?;
-                }
-                finding.minimized = !self.node.interrupt.is_requested();
-            }
+        let _alone = self.machine.write().unwrap_or_else(PoisonError::into_inner);
+        if self.is_known(recording, &failure) {
+            return Ok(());
         }
-        self.summary.findings.push(finding);
+        let dir = finding(recording, &failure).image_dir(self.ledger().summary);
+        let is_first_loss = recording.earlier.as_ref().is_none_or(|it| it.needs == Needs::Kill);
+        let (milder, is_minimal) =
+            match dir.is_some() && is_first_loss && failure.crash.needs.fault() == Fault::Power {
+                true => self.find_milder(runner, recording, &failure)?,
+                false => (None, false),
+            };
+        let Some(failure) = self.confirm(runner, recording, milder.unwrap_or(failure))? else {
+            return Ok(());
+        };
+        let (mut finding, Failure { crash, problem, recovery, .. }) =
+            (finding(recording, &failure), &failure);
+        finding.minimized = is_minimal;
+        if let Some(dir) = dir {
+            self.screen.say(&printable(&format!("found: {}, {}", problem.kind, crash.class)));
+            let evidence = (&self.restart(recording, crash), recovery);
+            finding.keep(&dir, (self.config, self.recording), evidence, &crash.calls(recording))?;
+        }
+        let summary = &mut self.ledger().summary;
+        summary.states.failed += 1;
+        summary.findings.push(finding);
+        self.show_progress(summary);
         Ok(())
     }
 
-    /// Looks for a failure with the same exit code at the same point, under milder conditions.
-    fn milder(
+    /// Repeats a failure of a new kind, which other workers may have caused. If it does not recur, they stop.
+    fn confirm(
         &self,
+        runner: &Runner<'_>,
         recording: &Recording,
-        crash: &Crash,
-        problem: &Problem,
-    ) -> anyhow::Result<Option<(Crash, Problem, Recovery)>> {
-        let Some((before, survivors)) = &crash.origin else { return Ok(None) };
-        let mut disks = vec![before.clone()];
-        if before.model() == DiskModel::Strict {
-            disks.extend(recording.image_under(DiskModel::Ext4, crash.point, self.node)?);
+        failure: Failure,
+    ) -> anyhow::Result<Option<Failure>> {
+        let is_familiar =
+            || self.ledger().summary.findings.iter().any(|it| it.problem.is_like(&failure.problem));
+        if !failure.had_company || self.interrupt.is_requested() || is_familiar() {
+            return Ok(Some(failure));
         }
-        let mut candidates = Vec::new();
-        for disk in &disks {
-            let states =
-                [survivors.clone()].into_iter().chain(Survivors::list(disk, self.config.settings.seed));
-            candidates.extend(states.map(|state| (Crash::needs(disk, &state), disk, state)));
+        let confirmed = self.fail(runner, recording, failure.crash, ("again", self.timeout))?;
+        if confirmed.is_none() && !self.interrupt.is_requested() {
+            let (mut ledger, Problem { kind, description, .. }) = (self.ledger(), failure.problem);
+            let reason =
+                format!("a state failed beside other checks, and passed alone: {kind}: {description}");
+            ledger.summary.note_weakness(
+                "interference",
+                reason,
+                "the rest ran one at a time; `taskset -c 0` starts so",
+            );
+            ledger.is_serial = true;
         }
-        candidates.retain(|(needs, ..)| *needs < crash.needs);
-        candidates.sort_by_key(|(needs, ..)| *needs);
-        let mut seen = HashSet::new();
-        for level in candidates.chunk_by(|one, other| one.0 == other.0) {
-            let crashes =
-                level.iter().map(|(_, disk, state)| Crash::new(recording, crash.point, disk, state));
-            for milder in crashes.filter(|it| seen.insert(it.image.digest())).take(MILDER_STATES_MAX) {
-                self.screen.progress(|| format!("trying the failure with {}", milder.needs.words()));
-                let recovery = self.restart(recording, &milder).run("milder")?;
-                match &recovery.outcome {
-                    _ if self.node.interrupt.is_requested() => return Ok(None),
-                    Outcome::Invalid(found) if found.cause == problem.cause => {
-                        let found = found.clone();
-                        return Ok(Some((milder, found, recovery)));
-                    }
-                    _ => {}
+        Ok(confirmed)
+    }
+
+    /// Looks for a failure with the same exit code under milder conditions. Also returns whether all were tried.
+    fn find_milder(
+        &self,
+        runner: &Runner<'_>,
+        recording: &Recording,
+        Failure { crash, problem, .. }: &Failure,
+    ) -> anyhow::Result<(Option<Failure>, bool)> {
+        let (candidates, has_kill) = milder::candidates(runner, recording, crash, self.config.seed)?;
+        let timeout = if problem.is_timeout() { self.timeout } else { self.short_timeout() };
+        for candidate in candidates {
+            // The explanation of a finding may take half of the budget more.
+            if self.config.time.is_some_and(|time| self.since.elapsed() >= time + time / 2) {
+                return Ok((None, false));
+            }
+            self.screen.progress(|| format!("trying the failure with {}", candidate.needs.words()));
+            let is_same = |found: &Failure| match found.crash.point == crash.point {
+                true => {
+                    (found.problem.cause, found.problem.is_timeout()) == (problem.cause, problem.is_timeout())
                 }
+                false => found.problem.is_like(problem),
+            };
+            if let Some(found) = self.fail(runner, recording, candidate, ("milder", timeout))?.filter(is_same)
+            {
+                let is_complete = has_kill || found.crash.needs == Needs::Kill;
+                return Ok((Some(found), is_complete));
             }
         }
-        Ok(None)
+        Ok((None, has_kill && !self.interrupt.is_requested()))
     }
+
+    /// Checks a state outside the budget, and returns its failure.
+    fn fail(
+        &self,
+        runner: &Runner<'_>,
+        recording: &Recording,
+        crash: Crash,
+        (name, timeout): (&str, Duration),
+    ) -> anyhow::Result<Option<Failure>> {
+        if self.interrupt.is_requested() {
+            return Ok(None);
+        }
+        let restart = self.restart(recording, &crash);
+        let timeout = if restart.may_refuse { restart.timeout } else { timeout };
+        let recovery = runner.restart(&Restart { timeout, ..restart }, name)?;
+        Ok(match &recovery.outcome {
+            Outcome::Invalid(problem) if !self.interrupt.is_requested() => {
+                Some(Failure { crash, problem: problem.clone(), recovery, had_company: false })
+            }
+            _ => None,
+        })
+    }
+}
+
+fn finding(recording: &Recording, Failure { crash, problem, .. }: &Failure) -> Finding {
+    let writes = recording.history.acknowledged(crash.time_ns);
+    Finding::new(problem.clone(), &crash.class, crash.needs, &crash.description, writes)
 }

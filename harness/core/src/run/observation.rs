@@ -1,5 +1,6 @@
 //! Connects a run to the events of its cluster: loads the memory, and stores what was seen and struck.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use super::Run;
@@ -85,6 +86,13 @@ impl Run<'_> {
         coverage
             .unfired_triggers
             .extend(unfired.map(|trigger| trigger.to_string().trim_end_matches(':').to_owned()));
+        let refused = BTreeSet::from_iter(cluster.disks().flat_map(Disk::unsupported));
+        let missed = cluster.disks().any(Disk::misses_syncs).then_some("sync and syncfs on this machine");
+        for call in refused.into_iter().chain(missed) {
+            self.session.screen.say(&format!(
+                "note: the simulated disk does not support {call}; a failure may be due to that"
+            ));
+        }
         if events.iter().any(|event| matches!(event, Event::FaultBegan { kind: FaultKind::Power, .. })) {
             coverage.disk_model = Some(if cluster.disks().any(Disk::has_lost_beyond_ext4) {
                 DiskModel::Strict

@@ -6,28 +6,103 @@ use std::fmt;
 use std::sync::Arc;
 
 use nix::errno::Errno;
+use nix::libc::{S_IFDIR, S_IFMT};
 use serde::{Deserialize, Serialize};
 
+use super::inode::Time;
 use super::tree::{ROOT, Tree};
 use crate::mask;
+
+/// Stands for the path of a file that has none.
+pub(super) const UNNAMED: &str = "(unnamed)";
 
 /// A request that changes a disk. Inodes are numbered in order of creation, so applying the same changes to the
 /// same tree gives the same state.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Change {
-    Create { parent: u64, name: OsString, mode: u32 },
-    MakeDirectory { parent: u64, name: OsString, mode: u32 },
-    MakeNode { parent: u64, name: OsString, mode: u32 },
-    Symlink { parent: u64, name: OsString, target: OsString },
-    Link { ino: u64, parent: u64, name: OsString },
-    Remove { parent: u64, name: OsString },
-    Rename { parent: u64, name: OsString, to: u64, new_name: OsString },
-    Write { ino: u64, offset: usize, bytes: Vec<u8> },
-    Resize { ino: u64, size: usize },
-    Allocate { ino: u64, offset: usize, length: usize, mode: i32 },
-    Chmod { ino: u64, mode: u32 },
-    Sync { ino: u64 },
-    SyncDirectory { ino: u64 },
+    /// Creates and opens a file. One from `O_TMPFILE` has no name.
+    Create {
+        parent: u64,
+        name: Option<OsString>,
+        mode: u32,
+    },
+    /// Creates a directory, a socket, a pipe or a closed file. `mode` has the type.
+    MakeNode {
+        parent: u64,
+        name: OsString,
+        mode: u32,
+    },
+    Symlink {
+        parent: u64,
+        name: OsString,
+        target: OsString,
+    },
+    Link {
+        ino: u64,
+        parent: u64,
+        name: OsString,
+    },
+    Remove {
+        parent: u64,
+        name: OsString,
+    },
+    Rename {
+        parent: u64,
+        name: OsString,
+        to: u64,
+        new_name: OsString,
+        exchanges: bool,
+    },
+    /// `is_mapped` marks the write-back of a mapping, which was written to earlier.
+    Write {
+        ino: u64,
+        offset: usize,
+        bytes: Vec<u8>,
+        is_mapped: bool,
+    },
+    Resize {
+        ino: u64,
+        size: usize,
+    },
+    Allocate {
+        ino: u64,
+        offset: usize,
+        length: usize,
+        mode: i32,
+    },
+    SetAttributes {
+        ino: u64,
+        set: NewAttributes,
+    },
+    /// Sets or removes an extended attribute. `flags` are those of `setxattr`.
+    SetExtended {
+        ino: u64,
+        name: OsString,
+        value: Option<Vec<u8>>,
+        flags: i32,
+    },
+    Sync {
+        ino: u64,
+        data_only: bool,
+    },
+    SyncDirectory {
+        ino: u64,
+    },
+    SyncAll,
+    /// The close of a file that was truncated to nothing.
+    Close {
+        ino: u64,
+    },
+}
+
+/// The arguments of `chmod`, `chown` or `utimensat`.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct NewAttributes {
+    pub(super) mode: Option<u32>,
+    pub(super) uid: Option<u32>,
+    pub(super) gid: Option<u32>,
+    pub(super) accessed: Option<Time>,
+    pub(super) modified: Option<Time>,
 }
 
 /// The kind of a file-system call.
@@ -43,7 +118,11 @@ pub(crate) enum CallKind {
     Truncate,
     Allocate,
     Chmod,
+    /// Sets an owner, a time or an extended attribute.
+    Setattr,
     Sync,
+    /// It is recorded, but no caller waits for it.
+    Close,
 }
 
 /// A moment of a call.
@@ -80,12 +159,23 @@ pub(crate) struct FileCall {
 #[derive(Debug, Default)]
 pub(super) struct Paths(HashMap<u64, Arc<FilePath>>);
 
+impl Change {
+    pub(crate) fn write(ino: u64, offset: usize, bytes: Vec<u8>) -> Change {
+        Change::Write { ino, offset, bytes, is_mapped: false }
+    }
+
+    pub(crate) fn is_sync(&self) -> bool {
+        matches!(self, Change::Sync { .. } | Change::SyncDirectory { .. } | Change::SyncAll)
+    }
+}
+
 impl Side {
     pub(crate) const BOTH: [Side; 2] = [Side::Before, Side::After];
 }
 
 impl CallKind {
-    pub(crate) const ALL: [CallKind; 10] = [
+    /// The kinds that a fault can be aimed at.
+    pub(crate) const ALL: [CallKind; 11] = [
         CallKind::Create,
         CallKind::Mkdir,
         CallKind::Link,
@@ -95,12 +185,16 @@ impl CallKind {
         CallKind::Truncate,
         CallKind::Allocate,
         CallKind::Chmod,
+        CallKind::Setattr,
         CallKind::Sync,
     ];
 
     /// Returns whether a full disk can refuse it.
     pub(crate) fn needs_space(self) -> bool {
-        !matches!(self, CallKind::Remove | CallKind::Chmod | CallKind::Sync)
+        !matches!(
+            self,
+            CallKind::Remove | CallKind::Chmod | CallKind::Setattr | CallKind::Sync | CallKind::Close
+        )
     }
 }
 
@@ -116,7 +210,9 @@ impl fmt::Display for CallKind {
             CallKind::Truncate => "truncate",
             CallKind::Allocate => "allocate",
             CallKind::Chmod => "chmod",
+            CallKind::Setattr => "setattr",
             CallKind::Sync => "sync",
+            CallKind::Close => "close",
         })
     }
 }
@@ -132,28 +228,46 @@ impl Paths {
     pub(super) fn describe(&mut self, tree: &Tree, change: &Change) -> FileCall {
         let mut from = None;
         let (kind, path) = match change {
-            Change::Create { parent, name, .. } | Change::MakeNode { parent, name, .. } => {
-                (CallKind::Create, self.child(tree, *parent, name))
+            Change::Create { parent, name, .. } => {
+                (CallKind::Create, self.child(tree, *parent, name.as_deref().unwrap_or(UNNAMED.as_ref())))
             }
-            Change::MakeDirectory { parent, name, .. } => (CallKind::Mkdir, self.child(tree, *parent, name)),
+            Change::MakeNode { parent, name, mode } => {
+                let kind = if mode & S_IFMT == S_IFDIR { CallKind::Mkdir } else { CallKind::Create };
+                (kind, self.child(tree, *parent, name))
+            }
             Change::Symlink { parent, name, .. } | Change::Link { parent, name, .. } => {
                 (CallKind::Link, self.child(tree, *parent, name))
             }
             Change::Remove { parent, name } => (CallKind::Remove, self.child(tree, *parent, name)),
-            Change::Rename { parent, name, to, new_name } => {
+            Change::Rename { parent, name, to, new_name, .. } => {
                 from = Some(self.child(tree, *parent, name));
                 (CallKind::Rename, self.child(tree, *to, new_name))
             }
             Change::Write { ino, .. } => (CallKind::Write, self.of(tree, *ino)),
             Change::Resize { ino, .. } => (CallKind::Truncate, self.of(tree, *ino)),
             Change::Allocate { ino, .. } => (CallKind::Allocate, self.of(tree, *ino)),
-            Change::Chmod { ino, .. } => (CallKind::Chmod, self.of(tree, *ino)),
-            Change::Sync { ino } | Change::SyncDirectory { ino } => (CallKind::Sync, self.of(tree, *ino)),
+            Change::SetAttributes { ino, set } if set.mode.is_some() => {
+                (CallKind::Chmod, self.of(tree, *ino))
+            }
+            Change::SetAttributes { ino, .. } | Change::SetExtended { ino, .. } => {
+                (CallKind::Setattr, self.of(tree, *ino))
+            }
+            Change::Sync { ino, .. } | Change::SyncDirectory { ino } => (CallKind::Sync, self.of(tree, *ino)),
+            Change::Close { ino } => (CallKind::Close, self.of(tree, *ino)),
+            Change::SyncAll => (CallKind::Sync, FilePath::new("(everything)".to_owned())),
         };
         FileCall { kind, path, from }
     }
 
-    /// Must be called when paths have changed.
+    /// Must be called when an inode is about to lose a name.
+    pub(super) fn remove(&mut self, tree: &Tree, name: (u64, &OsStr)) {
+        match tree.lookup(name) {
+            Ok(ino) if tree.entries(ino).is_ok_and(|entries| !entries.is_empty()) => self.clear(),
+            Ok(ino) => _ = self.0.remove(&ino),
+            Err(_) => {}
+        }
+    }
+
     pub(super) fn clear(&mut self) {
         self.0.clear();
     }
@@ -162,11 +276,19 @@ impl Paths {
         FilePath::new(join(&self.of(tree, parent).raw, name))
     }
 
-    fn of(&mut self, tree: &Tree, ino: u64) -> Arc<FilePath> {
+    /// Takes note of a name that a file has just got.
+    pub(super) fn add(&mut self, tree: &Tree, ino: u64, (parent, name): (u64, &OsStr)) {
+        let slash = if tree.entries(ino).is_ok() { "/" } else { "" };
+        if let Some(dir) = self.0.get(&parent) {
+            self.0.insert(ino, FilePath::new(join(&dir.raw, name) + slash));
+        }
+    }
+
+    pub(super) fn of(&mut self, tree: &Tree, ino: u64) -> Arc<FilePath> {
         if !self.0.contains_key(&ino) {
             self.fill(tree);
         }
-        Arc::clone(self.0.entry(ino).or_insert_with(|| FilePath::new("(deleted)".to_owned())))
+        Arc::clone(self.0.entry(ino).or_insert_with(|| FilePath::new(UNNAMED.to_owned())))
     }
 
     fn fill(&mut self, tree: &Tree) {
@@ -174,8 +296,8 @@ impl Paths {
         self.0.entry(ROOT).or_insert_with(|| FilePath::new("./".to_owned()));
         while let Some(dir) = waiting.pop() {
             let parent = Arc::clone(&self.0[&dir]);
-            for (name, &ino) in tree.names(dir).into_iter().flatten() {
-                let is_directory = tree.names(ino).is_ok();
+            for (name, &ino) in tree.entries(dir).into_iter().flatten() {
+                let is_directory = tree.entries(ino).is_ok();
                 let path = || join(&parent.raw, name) + if is_directory { "/" } else { "" };
                 self.0.entry(ino).or_insert_with(|| FilePath::new(path()));
                 waiting.extend(is_directory.then_some(ino));

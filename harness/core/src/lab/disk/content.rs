@@ -1,36 +1,37 @@
-//! The contents of one file: the current blocks, and an undo log back to the last sync.
+//! The contents of one file: what a reader sees, what is durable, and what a power loss leaves of the difference.
 
-use std::collections::BTreeMap;
-use std::sync::Arc;
-use std::time::SystemTime;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ops::Range;
 
+use super::blocks::{BLOCK, Blocks, ZEROS, spans};
+use super::ordered::{Append, Cut, Dirty, Replay, Step, StepKind};
 use super::{Lost, Piece, Survives, Torn};
 
-/// The size of a page in the page cache.
-pub(super) const BLOCK: usize = 4096;
+/// A file keeps this many steps. An older one becomes durable, as it would by write-back.
+const STEPS_MAX: usize = 16;
 
-/// A block, or `None` for all zeros. It is copied on write.
-type Block = Option<Arc<[u8; BLOCK]>>;
-
-pub(super) static ZEROS: [u8; BLOCK] = [0; BLOCK];
-
-/// The contents of a file.
-///
-/// `blocks` covers exactly `size` bytes, padded with zeros. `before` holds the durable version of every block
-/// that was written since the last sync.
+/// The contents of a file. A *stamp* is a position in the [journal](super::journal).
 #[derive(Debug, Clone, Default)]
 pub(super) struct Content {
-    /// Programs compare these to tell whether a derived file is current. A power loss does not roll it back.
-    pub(super) modified: Option<SystemTime>,
-    size: usize,
-    blocks: Vec<Block>,
-    size_synced: usize,
-    /// The smallest size since the last sync. Everything beyond it was appended.
-    size_min: usize,
-    /// The end of what `truncate` or `fallocate` has added. It matters only while it exceeds `size_min`.
-    size_reserved: usize,
-    before: BTreeMap<usize, Block>,
-    truncations: u64,
+    /// Whether the file has been truncated to nothing since it was last closed.
+    pub(super) is_replaced: bool,
+    /// The stamp of a change that has zeroed a part of a block. ext4 writes that block when it commits the change.
+    pub(super) zeroed_at: Option<u64>,
+    /// The last block of the latest zeroed range. ext4 may or may not have written it.
+    pub(super) zeroed_edge: Option<usize>,
+    now: Blocks,
+    durable: Blocks,
+    /// The blocks that were written since the last sync.
+    dirty: BTreeMap<usize, Dirty>,
+    /// The blocks that were truncated or punched since then.
+    dropped: BTreeSet<usize>,
+    /// The blocks that `fallocate` has reserved.
+    reserved: Vec<Range<usize>>,
+    /// On ext4, the journalled changes since the last sync, and the appends since the last of them.
+    steps: Vec<Step>,
+    appends: Vec<Append>,
+    /// Counts the changes that a running sync cannot be told apart from.
+    reshapes: u64,
     failed_syncs: u64,
 }
 
@@ -39,108 +40,174 @@ pub(super) struct Content {
 pub(super) struct Unsynced {
     blocks: Vec<usize>,
     size: usize,
-    truncations: u64,
+    reshapes: u64,
     failed_syncs: u64,
 }
 
 impl Content {
     /// Creates durable contents.
     pub(super) fn of(bytes: &[u8]) -> Content {
-        let mut content = Content { modified: Some(SystemTime::now()), ..Content::default() };
-        content.write(0, bytes);
+        let mut content = Content::default();
+        content.write(0, bytes, 0);
         content.sync();
         content
     }
 
     pub(super) fn size(&self) -> usize {
-        self.size
+        self.now.size
+    }
+
+    /// Returns what a reader sees.
+    pub(super) fn blocks(&self) -> &Blocks {
+        &self.now
     }
 
     /// Reads up to `length` bytes.
     pub(super) fn read(&self, offset: usize, length: usize) -> Vec<u8> {
-        let end = offset.saturating_add(length).min(self.size);
-        let mut bytes = Vec::with_capacity(end.saturating_sub(offset));
-        let mut at = offset;
-        while at < end {
-            let (index, within) = (at / BLOCK, at % BLOCK);
-            let until = BLOCK.min(within + end - at);
-            bytes.extend_from_slice(&bytes_of(&self.blocks[index])[within..until]);
-            at += until - within;
-        }
-        bytes
+        self.now.read(offset, length)
     }
 
-    pub(super) fn write(&mut self, offset: usize, mut bytes: &[u8]) {
-        if offset + bytes.len() > self.size {
-            self.resize(offset + bytes.len());
-        }
-        let mut at = offset;
-        while !bytes.is_empty() {
-            let (index, within) = (at / BLOCK, at % BLOCK);
-            let (piece, rest) = bytes.split_at(bytes.len().min(BLOCK - within));
-            self.write_block(index, within, piece);
-            (at, bytes) = (at + piece.len(), rest);
+    /// Returns the bytes of the written and reserved blocks.
+    pub(super) fn allocated(&self) -> usize {
+        let unwritten = self.reserved.iter().map(|it| it.len() - self.now.map.range(it.clone()).count());
+        (self.now.map.len() + unwritten.sum::<usize>()) * BLOCK
+    }
+
+    pub(super) fn is_synced(&self) -> bool {
+        self.dirty.is_empty()
+            && self.dropped.is_empty()
+            && self.steps.is_empty()
+            && self.size() == self.durable.size
+    }
+
+    /// Returns whether writing the file back changes its metadata, beyond what the journal has already.
+    pub(super) fn has_new_blocks(&self) -> bool {
+        self.dirty.values().any(|dirty| dirty.is_new)
+    }
+
+    /// Returns whether the size on disk may be less than `size`.
+    pub(super) fn may_be_shorter_than(&self, size: usize) -> bool {
+        size > self.durable.size || !self.steps.is_empty()
+    }
+
+    pub(super) fn has_delayed_blocks(&self) -> bool {
+        self.dirty.values().any(|dirty| dirty.is_delayed)
+    }
+
+    pub(super) fn write(&mut self, offset: usize, mut bytes: &[u8], stamp: u64) {
+        for (index, within) in spans(offset..offset + bytes.len()) {
+            let is_new = !self.now.map.contains_key(&index);
+            let is_delayed = is_new && !self.reserved.iter().any(|range| range.contains(&index));
+            let (end, piece) = (index * BLOCK + within.end, bytes.split_off(..within.len()));
+            let dirty = self.dirty.entry(index).or_insert(Dirty { stamp, end, is_new, is_delayed });
+            (dirty.stamp, dirty.end) = (stamp, dirty.end.max(end));
+            if end > self.now.size && (!dirty.is_new || self.zeroed_edge == Some(index)) {
+                self.appends.pop_if(|last| last.stamp == stamp);
+                self.appends.push(Append { stamp, size: end, is_certain: !dirty.is_new });
+            }
+            self.now.write(index, within.start, piece.expect("the spans cover the bytes"));
+            self.now.size = self.now.size.max(end);
         }
     }
 
-    fn write_block(&mut self, index: usize, within: usize, piece: &[u8]) {
-        let block = &mut self.blocks[index];
-        if let Ok(whole) = <&[u8; BLOCK]>::try_from(piece) {
-            let new = (*whole != ZEROS).then(|| Arc::new(*whole));
-            let old = std::mem::replace(block, new);
-            self.before.entry(index).or_insert(old);
-        } else {
-            self.before.entry(index).or_insert_with(|| block.clone());
-            let block = bytes_mut(block);
-            block[within..within + piece.len()].copy_from_slice(piece);
+    /// Truncates the file or extends it with a hole.
+    pub(super) fn resize(&mut self, size: usize) {
+        if size <= self.now.size {
+            self.dropped.extend(self.now.map.range(size / BLOCK..).map(|(index, _)| index));
+            self.forget(size.div_ceil(BLOCK)..usize::MAX);
+            self.dirty.entry(size / BLOCK).and_modify(|dirty| dirty.end = dirty.end.min(size));
+        }
+        self.now.resize(size);
+        self.reshapes += 1;
+    }
+
+    /// Turns whole blocks into a hole.
+    pub(super) fn punch(&mut self, indexes: Range<usize>) {
+        self.dropped.extend(self.now.map.range(indexes.clone()).map(|(index, _)| index));
+        self.now.punch(indexes.clone());
+        self.forget(indexes);
+        self.reshapes += 1;
+    }
+
+    /// Overwrites bytes with zeros, except in holes and beyond the end.
+    pub(super) fn zero(&mut self, bytes: Range<usize>, stamp: u64) {
+        for (index, within) in spans(bytes.start..bytes.end.min(self.now.size)) {
+            if self.now.map.contains_key(&index) {
+                self.write(index * BLOCK + within.start, &ZEROS[within], stamp);
+            }
         }
     }
 
-    /// Truncates the file or extends it with zeros.
-    pub(super) fn set_size(&mut self, size: usize) {
-        if size > self.size {
-            self.size_reserved = size;
-        }
-        self.resize(size);
+    pub(super) fn reserve(&mut self, indexes: Range<usize>) {
+        self.dirty.range_mut(indexes.clone()).for_each(|(_, dirty)| dirty.is_delayed = false);
+        let touches = |other: &mut Range<usize>| other.start <= indexes.end && indexes.start <= other.end;
+        let touching = self.reserved.extract_if(.., touches);
+        let merged = touching.fold(indexes.clone(), |all, it| all.start.min(it.start)..all.end.max(it.end));
+        self.reserved.push(merged);
     }
 
-    fn resize(&mut self, size: usize) {
-        let count = size.div_ceil(BLOCK);
-        for index in count..self.blocks.len() {
-            let old = self.blocks[index].take();
-            self.before.entry(index).or_insert(old);
+    fn forget(&mut self, indexes: Range<usize>) {
+        self.dirty.extract_if(indexes.clone(), |_, _| true).for_each(drop);
+        let rest =
+            |it: &Range<usize>| [it.start..it.end.min(indexes.start), it.start.max(indexes.end)..it.end];
+        self.reserved = self.reserved.iter().flat_map(rest).filter(|it| !it.is_empty()).collect();
+    }
+
+    /// Notes a journalled change that is about to be made. Returns a stamp if the journal must commit up to it.
+    pub(super) fn add_step(&mut self, stamp: u64, kind: StepKind) -> Option<u64> {
+        let (is_flush, with_tails) =
+            (kind == StepKind::Flush, matches!(kind, StepKind::Flush | StepKind::WriteBack));
+        let step = self.take_step(stamp, kind, with_tails);
+        self.steps.push(step);
+        for dirty in self.dirty.values_mut().filter(|dirty| is_flush && dirty.is_delayed) {
+            (dirty.is_new, dirty.is_delayed) = (false, false);
         }
-        self.blocks.resize(count, None);
-        if size < self.size && !size.is_multiple_of(BLOCK) {
-            let within = size % BLOCK;
-            self.write_block(count - 1, within, &ZEROS[within..]);
+        self.reshapes += 1;
+        let oldest = (self.steps.len() > STEPS_MAX).then(|| self.steps.remove(0))?;
+        let cut = Cut { committed: oldest.stamp, reached: oldest.stamp, possible: oldest.stamp };
+        Replay::new(&mut self.durable, 0, Torn::Block, cut).apply(&oldest, &mut |_| true);
+        let is_durable = |index: usize| {
+            (index + 1) * BLOCK <= self.durable.size
+                && self.durable.map.get(&index) == self.now.map.get(&index)
+        };
+        self.dirty.retain(|index, dirty| dirty.stamp >= oldest.stamp || !is_durable(*index));
+        Some(oldest.stamp)
+    }
+
+    /// A flush also writes the last block, whose tail a truncation has zeroed.
+    fn take_step(&mut self, stamp: u64, kind: StepKind, with_tails: bool) -> Step {
+        let in_place = Dirty { stamp, end: 0, is_new: false, is_delayed: false };
+        let tails = self.dropped.iter().filter(|_| with_tails).map(|index| (*index, in_place));
+        let dirty = tails.chain(self.dirty.iter().map(|(index, dirty)| (*index, *dirty)));
+        let written =
+            dirty.filter_map(|(index, dirty)| Some((index, (dirty, self.now.map.get(&index)?.clone()))));
+        Step {
+            stamp,
+            kind,
+            size: self.now.size,
+            written: written.collect(),
+            appends: std::mem::take(&mut self.appends),
         }
-        self.truncations += u64::from(size < self.size);
-        self.size = size;
-        (self.size_min, self.size_reserved) = (self.size_min.min(size), self.size_reserved.min(size));
+    }
+
+    /// Returns the blocks that may differ from the durable ones, and considers them clean.
+    fn take_changed(&mut self) -> BTreeSet<usize> {
+        (self.steps, self.appends, self.zeroed_at) = (Vec::new(), Vec::new(), None);
+        let mut changed = std::mem::take(&mut self.dropped);
+        changed.extend(std::mem::take(&mut self.dirty).into_keys());
+        changed
     }
 
     pub(super) fn sync(&mut self) {
-        self.before.clear();
-        (self.size_synced, self.size_min) = (self.size, self.size);
-    }
-
-    /// Makes the size durable that was set explicitly, but no data. What a truncation removed cannot return.
-    pub(super) fn commit_size(&mut self) {
-        for (index, old) in self.before.range_mut(self.size_min / BLOCK..).filter(|(_, old)| old.is_some()) {
-            bytes_mut(old)[self.size_min.saturating_sub(index * BLOCK)..].fill(0);
+        for index in self.take_changed() {
+            self.durable.copy(index, &self.now);
         }
-        self.size_min = self.size_min.max(self.size_reserved);
-        self.size_synced = self.size_min;
+        self.durable.size = self.now.size;
     }
 
     pub(super) fn unsynced(&self) -> Unsynced {
-        Unsynced {
-            blocks: self.before.keys().copied().collect(),
-            size: self.size,
-            truncations: self.truncations,
-            failed_syncs: self.failed_syncs,
-        }
+        let Content { reshapes, failed_syncs, .. } = *self;
+        Unsynced { blocks: self.dirty.keys().copied().collect(), size: self.now.size, reshapes, failed_syncs }
     }
 
     /// Returns whether a failed sync has discarded data since another one began, which must then fail too.
@@ -148,125 +215,78 @@ impl Content {
         self.failed_syncs != covered.failed_syncs
     }
 
-    /// Ends a sync that began earlier, and returns whether everything is durable. A block that was written both
-    /// before and since becomes durable as it is now, and so does a file that was truncated since.
-    pub(super) fn sync_only(&mut self, covered: &Unsynced) -> bool {
-        if self.truncations != covered.truncations {
-            self.sync();
-            return true;
+    /// Ends a sync that began earlier. A block that was written both before and since becomes durable as it is now,
+    /// and so does a file that was resized since.
+    pub(super) fn sync_only(&mut self, covered: &Unsynced) {
+        if self.reshapes != covered.reshapes {
+            return self.sync();
         }
-        covered.blocks.iter().for_each(|index| _ = self.before.remove(index));
         // A later sync may have ended first.
-        let size = covered.size.max(self.size_min);
-        (self.size_synced, self.size_min) = (size, size);
-        self.before.is_empty() && size == self.size
+        let is_truncated = !self.dropped.is_empty() || self.durable.size > self.now.size;
+        let size = if is_truncated { covered.size } else { covered.size.max(self.durable.size) };
+        for index in std::mem::take(&mut self.dropped) {
+            self.durable.copy(index, &self.now);
+        }
+        for &index in &covered.blocks {
+            self.durable.copy(index, &self.now);
+            match self.dirty.get_mut(&index) {
+                Some(dirty) if self.now.size.min((index + 1) * BLOCK) > size => {
+                    (dirty.is_new, dirty.is_delayed) = (false, false);
+                }
+                _ => _ = self.dirty.remove(&index),
+            }
+        }
+        self.durable.resize(size);
+        self.steps.clear();
+        self.appends.retain(|append| append.size > size);
     }
 
     /// Discards unsynced writes. As on Linux file systems after a failed sync, the kernel's page cache still
     /// shows them and considers them clean.
     pub(super) fn fail_sync(&mut self) {
         self.failed_syncs += 1;
-        for (index, old) in std::mem::take(&mut self.before) {
-            if let Some(block) = self.blocks.get_mut(index) {
-                *block = old;
-            }
-        }
-        self.zero_padding();
-        (self.size_synced, self.size_min) = (self.size, self.size);
+        self.take_changed();
+        self.durable.resize(self.now.size);
+        self.now = self.durable.clone();
     }
 
-    /// Like `lose_power`, but the size on disk never covers appended data that was lost. A size that was set
-    /// explicitly is one journalled update, and survives whole or not at all.
-    pub(super) fn lose_power_ordered(&mut self, ino: u64, torn: Torn, survives: &mut Survives<'_>) -> Lost {
-        let (is_truncated, is_reserved) =
-            (self.size_min < self.size_synced, self.size_reserved > self.size_min);
-        if (is_truncated || is_reserved) && !survives(Piece::Size { ino }) {
-            // A lost truncation takes with it everything that was written later.
-            let old_end = if is_truncated { 0 } else { self.size_synced };
-            let mut is_kept =
-                |piece| matches!(piece, Piece::Data { offset, .. } if offset < old_end) && survives(piece);
-            return self.lose_power(ino, torn, &mut is_kept);
-        }
-        if is_reserved {
-            self.commit_size();
-        }
-        let (start, size) = (self.size_min, self.size);
-        let mut end = start;
-        while end < size && survives(Piece::Data { ino, offset: end }) {
-            end = size.min((end + 1).next_multiple_of(torn.bytes()));
-        }
-        let appended = self.read(start, end - start);
-        self.resize(start);
-        self.size_synced = start;
-        let mut lost = self.lose_power(ino, torn, survives);
-        self.write(start, &appended);
-        self.sync();
-        lost += Lost { bytes: size - end, bytes_kept: end - start, ..Lost::default() };
-        lost
-    }
-
-    /// Zeroes a range, up to the end of the file.
-    pub(super) fn zero(&mut self, offset: usize, length: usize) {
-        let end = offset.saturating_add(length).min(self.size);
-        for at in (offset..end).step_by(BLOCK) {
-            self.write(at, &ZEROS[..BLOCK.min(end - at)]);
-        }
-    }
-
-    /// Keeps or reverts each unsynced piece independently. The result is durable.
+    /// Keeps or reverts the size and each unsynced piece independently. The result is durable.
     pub(super) fn lose_power(&mut self, ino: u64, torn: Torn, survives: &mut Survives<'_>) -> Lost {
-        let mut lost = Lost::default();
-        let size = if self.size == self.size_synced || survives(Piece::Size { ino }) {
-            self.size
-        } else {
-            self.size_synced
-        };
-        for (index, old) in std::mem::take(&mut self.before) {
-            if index >= self.blocks.len() {
-                self.blocks.resize(index + 1, None);
-            }
-            let now = &mut self.blocks[index];
-            for from in (0..BLOCK).step_by(torn.bytes()) {
-                let piece = from..from + torn.bytes();
-                if bytes_of(now)[piece.clone()] == bytes_of(&old)[piece.clone()] {
-                    continue;
-                }
-                if survives(Piece::Data { ino, offset: index * BLOCK + from }) {
-                    lost.bytes_kept += torn.bytes();
-                } else {
-                    lost.bytes += torn.bytes();
-                    let now = bytes_mut(now);
-                    now[piece.clone()].copy_from_slice(&bytes_of(&old)[piece]);
-                }
-            }
+        let keeps_size = self.now.size == self.durable.size || survives(Piece::Size { ino });
+        let (size, changed) =
+            (if keeps_size { self.now.size } else { self.durable.size }, self.take_changed());
+        let mut replay = Replay::new(&mut self.durable, ino, torn, Cut::default());
+        for index in changed {
+            replay.overwrite(index, self.now.bytes(index), survives);
         }
-        self.resize(size);
-        self.zero_padding();
-        self.sync();
+        let lost = replay.lost;
+        self.restart(size);
         lost
     }
 
-    /// A reverted block may predate a truncation. Its bytes beyond the end must not return when the file grows.
-    fn zero_padding(&mut self) {
-        if let Some(last @ Some(_)) = self.blocks.get_mut(self.size / BLOCK)
-            && bytes_of(last)[self.size % BLOCK..] != ZEROS[self.size % BLOCK..]
-        {
-            bytes_mut(last)[self.size % BLOCK..].fill(0);
+    /// Like `lose_power`, in an order that ext4 allows after its journal has ended at `cut`.
+    pub(super) fn lose_power_ordered(
+        &mut self,
+        ino: u64,
+        torn: Torn,
+        cut: Cut,
+        survives: &mut Survives<'_>,
+    ) -> Lost {
+        let last = self.take_step(u64::MAX, StepKind::WriteBack, false);
+        let mut replay = Replay::new(&mut self.durable, ino, torn, cut);
+        for step in self.steps.iter().chain([&last]) {
+            replay.apply(step, survives);
         }
+        let lost = replay.lost;
+        self.take_changed();
+        self.restart(self.durable.size);
+        lost
     }
 
-    /// Returns the allocated blocks with their offsets.
-    pub(super) fn blocks(&self) -> impl Iterator<Item = (usize, &[u8])> {
-        let allocated =
-            self.blocks.iter().enumerate().filter_map(|(index, block)| Some((index, block.as_ref()?)));
-        allocated.map(|(index, block)| (index * BLOCK, &block[..BLOCK.min(self.size - index * BLOCK)]))
+    fn restart(&mut self, size: usize) {
+        self.is_replaced = false;
+        self.durable.resize(size);
+        self.now = self.durable.clone();
+        self.forget(size.div_ceil(BLOCK)..usize::MAX);
     }
-}
-
-fn bytes_of(block: &Block) -> &[u8; BLOCK] {
-    block.as_deref().unwrap_or(&ZEROS)
-}
-
-fn bytes_mut(block: &mut Block) -> &mut [u8; BLOCK] {
-    Arc::make_mut(block.get_or_insert_with(|| Arc::new(ZEROS)))
 }

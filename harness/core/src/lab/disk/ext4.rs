@@ -27,38 +27,45 @@ pub(super) struct Ext4Guarantees {
 
 impl Ext4Guarantees {
     /// Takes note of a change that is about to be applied to `tree`.
-    pub(super) fn note(&mut self, tree: &mut Tree, change: &Change) {
+    pub(super) fn note(&mut self, tree: &Tree, change: &Change) {
         let mut write = |ino: u64, end: usize| {
             self.written.insert(ino);
             self.grown.extend(tree.file(ino).is_ok_and(|file| end > file.size()).then_some(ino));
         };
         match change {
-            Change::Write { ino, offset, bytes } => write(*ino, offset.saturating_add(bytes.len())),
+            Change::Write { ino, offset, bytes, .. } => write(*ino, offset.saturating_add(bytes.len())),
             Change::Allocate { ino, offset, length, .. } => write(*ino, offset.saturating_add(*length)),
             Change::Resize { ino, .. } => {
                 write(*ino, usize::MAX);
                 self.resized.insert(*ino);
             }
             Change::Create { parent, .. }
-            | Change::MakeDirectory { parent, .. }
             | Change::MakeNode { parent, .. }
             | Change::Symlink { parent, .. }
             | Change::Link { parent, .. }
             | Change::Remove { parent, .. } => _ = self.dirty.insert(*parent),
-            Change::Rename { parent, name, to, new_name } => {
+            Change::Rename { parent, name, to, new_name, .. } => {
                 self.dirty.extend([parent, to]);
-                if let (Ok((ino, _)), Ok(_)) = (tree.lookup(*parent, name), tree.lookup(*to, new_name)) {
+                if let (Ok(ino), Ok(_)) = (tree.lookup((*parent, name)), tree.lookup((*to, new_name))) {
                     self.flushed.extend(self.written.get(&ino));
                 }
             }
-            Change::Sync { ino } | Change::SyncDirectory { ino } => {
+            Change::Sync { ino, .. } | Change::SyncDirectory { ino } => {
+                // An append within a block has its size in the journal.
+                self.flushed.extend(&self.grown);
                 self.committed.append(&mut self.dirty);
                 self.flushed.append(&mut self.resized);
                 for set in [&mut self.committed, &mut self.grown, &mut self.written, &mut self.flushed] {
                     set.remove(ino);
                 }
             }
-            Change::Chmod { .. } => {}
+            Change::SetAttributes { ino, .. } | Change::SetExtended { ino, .. } => {
+                self.dirty.insert(*ino);
+            }
+            Change::Close { .. } => {}
+            Change::SyncAll => {
+                *self = Ext4Guarantees { has_discarded: self.has_discarded, ..Self::default() }
+            }
         }
     }
 
@@ -71,7 +78,7 @@ impl Ext4Guarantees {
     /// Returns whether a power loss may have broken one of the promises.
     pub(super) fn are_broken_by(&self, lost: Lost, is_partial: bool) -> bool {
         self.has_discarded
-            || (lost.names > 0 && (lost.names_kept > 0 || !self.committed.is_empty()))
+            || (lost.names > 0 && (is_partial || !self.committed.is_empty()))
             || (lost.bytes > 0 && !self.flushed.is_empty())
             || (lost.bytes > 0 && is_partial && !self.grown.is_empty())
     }
@@ -86,9 +93,10 @@ mod tests {
 
     #[test]
     fn a_name_that_only_a_file_sync_covered_needs_the_strict_model() {
-        let create = Change::Create { parent: ROOT, name: "log".into(), mode: 0o600 };
-        let write = Change::Write { ino: ROOT + 1, offset: 0, bytes: vec![1; 10] };
-        let (sync, sync_directory) = (Change::Sync { ino: ROOT + 1 }, Change::SyncDirectory { ino: ROOT });
+        let create = Change::Create { parent: ROOT, name: Some("log".into()), mode: 0o600 };
+        let write = Change::write(ROOT + 1, 0, vec![1; 10]);
+        let (sync, sync_directory) =
+            (Change::Sync { ino: ROOT + 1, data_only: false }, Change::SyncDirectory { ino: ROOT });
         for (changes, is_beyond) in [
             (vec![&create, &write], false),
             (vec![&create, &write, &sync], true),

@@ -3,12 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{DefaultHasher, Hash, Hasher};
 use std::io;
-use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use super::call::Change;
-use super::state::{Sink, State};
-use super::tree::{Node, ROOT, Tree};
+use nix::errno::Errno;
+
+use super::call::{Change, UNNAMED};
+use super::inode::{Body, Time};
+use super::journal::{Edit, RecordKind};
+use super::mount::THREADS;
+use super::state::State;
+use super::tree::{ROOT, Tree};
 use super::{Disk, DiskModel, Piece, Torn};
 
 /// The contents of a disk.
@@ -23,26 +27,36 @@ pub(crate) struct File {
     pub(crate) blocks: Vec<usize>,
 }
 
+/// Puts the files and the unsynced pieces of an image into words.
+pub(crate) struct Namer<'a> {
+    tree: &'a Tree,
+    paths: BTreeMap<u64, String>,
+}
+
 impl Image {
     /// Loads a directory, which must not be a simulated disk, as durable contents.
     pub(crate) fn read(dir: &Path, model: DiskModel) -> io::Result<Image> {
-        Tree::read(dir, model).map(Image)
+        Tree::load(dir, model).map(Image)
     }
 
     /// Writes plain files into a new directory.
     pub(crate) fn write(&self, dir: &Path) -> io::Result<()> {
         std::fs::create_dir(dir)?;
-        if let Node::Directory { mode, .. } = self.0.node(ROOT)? {
-            std::fs::set_permissions(dir, PermissionsExt::from_mode(mode & 0o777 | 0o700))?;
-        }
-        self.0.write(dir)
+        self.0.save(dir)
     }
 
-    /// Mounts a copy over `dir`, and passes each change of it to `sink`.
-    pub(crate) fn mount(&self, dir: &Path, sink: Sink) -> anyhow::Result<Disk> {
-        let disk = Disk::of_tree(dir, self.0.clone())?;
-        disk.record(Some(sink), |_| ());
-        Ok(disk)
+    /// Returns the contents of a disk, all of them durable.
+    pub(crate) fn of(disk: &Disk) -> Image {
+        let mut tree = disk.tree();
+        tree.sync_all();
+        Image(tree)
+    }
+
+    /// Mounts a copy over `dir`. Each thread costs a millisecond, so it gets several only if calls `may_wait`.
+    pub(crate) fn mount(&self, dir: &Path, may_wait: bool) -> anyhow::Result<Disk> {
+        let mut tree = self.0.clone();
+        tree.open.clear();
+        Disk::of_tree(dir, tree, if may_wait { THREADS } else { 1 })
     }
 
     pub(crate) fn model(&self) -> DiskModel {
@@ -54,98 +68,162 @@ impl Image {
         self
     }
 
-    /// Applies a change that was recorded. Only a sync can be one that failed.
-    pub(crate) fn apply(self, change: &Change, has_failed: bool) -> Image {
+    /// Applies changes that were recorded, each with its time, or without one if it failed.
+    pub(crate) fn apply(self, changes: impl IntoIterator<Item = (Change, Option<Time>)>) -> Image {
         let mut state = State::new(self.0);
-        state.fails_from = has_failed.then_some(0);
-        // Opens are not recorded, so a file that was open without a name may be gone. No restart can see it.
-        let _ = state.apply(change);
+        for (change, time) in changes {
+            match time {
+                // Opens are not recorded, so a file that was open without a name may be gone. No restart can see it.
+                Some(time) => _ = state.apply_at(&change, time),
+                None => state.fail(&change, Errno::EIO),
+            }
+        }
         Image(state.tree)
+    }
+
+    /// Changes bytes of a file behind the back of the file system. The result is durable.
+    pub(crate) fn overwrite(mut self, ino: u64, offset: usize, bytes: &[u8]) -> Image {
+        self.0.file_mut(ino).into_iter().for_each(|file| file.write(offset, bytes, 0));
+        self.0.sync_all();
+        self
     }
 
     /// Returns the image after a power loss.
     pub(crate) fn lose_power(&self, torn: Torn, mut survives: impl FnMut(Piece) -> bool) -> Image {
         let mut tree = self.0.clone();
-        tree.lose_pieces(torn, &mut survives);
+        tree.lose_power(torn, &mut survives);
         Image(tree)
     }
 
-    /// Returns everything that a power loss could drop.
+    /// Returns a choice for [`Image::lose_power`] in which each piece survives with a probability.
+    pub(crate) fn random_survivors(&self, percent: u32, seed: u64) -> impl FnMut(Piece) -> bool + use<> {
+        self.0.random_survivors(percent, seed)
+    }
+
+    /// Returns everything that a power loss could drop, apart from [`Piece::Times`].
     pub(crate) fn unsynced(&self, torn: Torn) -> Vec<Piece> {
-        let mut pieces = Vec::new();
+        let mut pieces = BTreeSet::new();
         self.lose_power(torn, |piece| {
-            pieces.push(piece);
+            pieces.extend((piece != Piece::Times).then_some(piece));
             true
         });
-        // A journal is asked for even if it is empty.
-        pieces.retain(|piece| *piece != Piece::Names || self.0.has_unsynced_names());
-        pieces
+        pieces.into_iter().collect()
     }
 
     /// Removes a file, if it exists.
     pub(crate) fn remove(&mut self, path: &Path) {
         let Some((dir, name)) = path.parent().zip(path.file_name()) else { return };
-        let child = |dir, name| self.0.lookup(dir, name).map(|(ino, _)| ino);
+        let child = |dir, name| self.0.lookup((dir, name));
         if let Ok(parent) = dir.iter().filter(|name| *name != ".").try_fold(ROOT, child) {
-            let _ = self.0.remove(parent, name);
+            let _ = self.0.remove((parent, name));
         }
     }
 
-    /// Returns a hash of the names and contents that a program would see.
+    /// Returns a hash of what a program would see, without the times that it has not chosen.
     pub(crate) fn digest(&self) -> u64 {
         let mut hasher = DefaultHasher::new();
-        for (path, ino) in self.walk(false) {
-            path.hash(&mut hasher);
-            if let Ok(Node::File { content, mode, .. }) = self.0.node(ino) {
-                (mode, content.size()).hash(&mut hasher);
-                content.blocks().filter(|(_, bytes)| !is_zero(bytes)).for_each(|it| it.hash(&mut hasher));
+        for (path, ino) in self.walk() {
+            let Ok(inode) = self.0.inode(ino) else { continue };
+            let it = &inode.attributes;
+            (path, it.mode, &it.extended, inode.links, it.has_chosen_time.then_some(it.modified))
+                .hash(&mut hasher);
+            if let Some(content) = inode.content() {
+                content.size().hash(&mut hasher);
+                content
+                    .blocks()
+                    .nonzero()
+                    .for_each(|(offset, bytes)| (offset, crc32fast::hash(bytes)).hash(&mut hasher));
             }
         }
         hasher.finish()
     }
 
-    /// Returns the path of each inode. One whose name was removed but not synced has its old path.
-    pub(crate) fn paths(&self) -> BTreeMap<u64, String> {
-        let all = self.walk(true).into_iter().chain(self.walk(false));
-        all.map(|(path, ino)| (ino, path)).collect()
+    /// Returns the names of its files and unsynced pieces.
+    pub(crate) fn namer(&self) -> Namer<'_> {
+        let mut paths = BTreeMap::from_iter(self.walk().into_iter().map(|(path, ino)| (ino, path)));
+        // A file whose name was removed but not synced has its last path.
+        for edit in self.0.journal.records.iter().rev().flat_map(|record| record.edits()) {
+            if let Some((old, dir)) = edit.old.zip(paths.get(&edit.dir)) {
+                let slash = if self.0.entries(old).is_ok() { "/" } else { "" };
+                let path = format!("{dir}{}{slash}", edit.name.display());
+                paths.entry(old).or_insert(path);
+            }
+        }
+        Namer { tree: &self.0, paths }
     }
 
     pub(crate) fn files(&self) -> Vec<File> {
         let file = |(path, ino)| {
-            let Ok(Node::File { content, .. }) = self.0.node(ino) else { return None };
-            let blocks = content.blocks().filter(|(_, bytes)| !is_zero(bytes)).map(|(offset, _)| offset);
+            let blocks = self.0.file(ino).ok()?.blocks().nonzero().map(|(offset, _)| offset);
             Some(File { path, ino, blocks: blocks.collect() })
         };
-        self.walk(false).into_iter().filter_map(file).collect()
+        self.walk().into_iter().filter_map(file).collect()
     }
 
     /// Reads up to `length` bytes of a file.
     pub(crate) fn bytes(&self, ino: u64, offset: usize, length: usize) -> Vec<u8> {
-        match self.0.node(ino) {
-            Ok(Node::File { content, .. }) => content.read(offset, length),
-            _ => Vec::new(),
-        }
+        self.0.file(ino).map(|content| content.read(offset, length)).unwrap_or_default()
     }
 
     /// Lists all entries. The path of a directory ends with a slash, and that of the root is empty.
-    fn walk(&self, with_synced: bool) -> Vec<(String, u64)> {
-        let (mut entries, mut visited, mut next) = (vec![(String::new(), ROOT)], BTreeSet::new(), 0);
-        while let Some((dir, ino)) = entries.get(next).cloned() {
+    fn walk(&self) -> Vec<(String, u64)> {
+        let (mut all, mut next) = (vec![(String::new(), ROOT)], 0);
+        while let Some((dir, ino)) = all.get(next).cloned() {
             next += 1;
-            // Half of a rename can give a directory two names.
-            if let Ok(Node::Directory { names, synced, .. }) = self.0.node(ino)
-                && visited.insert(ino)
-            {
-                for (name, &child) in names.iter().chain(synced.iter().filter(|_| with_synced)) {
-                    let slash = if self.0.names(child).is_ok() { "/" } else { "" };
-                    entries.push((format!("{dir}{}{slash}", name.to_string_lossy()), child));
+            if let Ok(Body::Directory { entries, .. }) = self.0.inode(ino).map(|inode| &inode.body) {
+                for (name, &child) in entries {
+                    let slash = if self.0.entries(child).is_ok() { "/" } else { "" };
+                    all.push((format!("{dir}{}{slash}", name.to_string_lossy()), child));
                 }
             }
         }
-        entries
+        all
     }
 }
 
-fn is_zero(bytes: &[u8]) -> bool {
-    bytes == &super::content::ZEROS[..bytes.len()]
+impl Namer<'_> {
+    pub(crate) fn path(&self, ino: u64) -> &str {
+        self.paths.get(&ino).map_or(UNNAMED, |path| if path.is_empty() { "./" } else { path })
+    }
+
+    pub(crate) fn piece(&self, piece: Piece, torn: Torn) -> String {
+        match piece {
+            Piece::Record { stamp } => {
+                self.record(stamp).unwrap_or_else(|| "a change of metadata".to_owned())
+            }
+            Piece::Times => "the latest file times".to_owned(),
+            Piece::Size { ino } => format!("the new size of {}", self.path(ino)),
+            Piece::Attributes { ino } => format!("the new attributes of {}", self.path(ino)),
+            Piece::Data { ino, offset } => {
+                let unit = if torn == Torn::Sector { "sector" } else { "block" };
+                format!("the {unit} at {offset} of {}", self.path(ino))
+            }
+        }
+    }
+
+    /// Returns whether other changes are lost with a piece, and whether others survive with it.
+    pub(crate) fn has_neighbours(&self, piece: Piece) -> (bool, bool) {
+        let (Piece::Record { stamp }, DiskModel::Ext4) = (piece, self.tree.model) else {
+            return (false, false);
+        };
+        let mut stamps = self.tree.journal.records.iter().map(|record| record.stamp);
+        (stamps.clone().next_back() != Some(stamp), stamps.next() != Some(stamp))
+    }
+
+    fn record(&self, stamp: u64) -> Option<String> {
+        let record = self.tree.journal.records.iter().find(|record| record.stamp == stamp)?;
+        let name =
+            |edit: &Edit| format!("{}{}", self.paths.get(&edit.dir).map_or("", |it| it), edit.name.display());
+        Some(match (&record.kind, record.edits()) {
+            (RecordKind::Size, _) => self.piece(Piece::Size { ino: record.ino }, Torn::Block),
+            (RecordKind::Attributes, _) => self.piece(Piece::Attributes { ino: record.ino }, Torn::Block),
+            (_, [edit]) if edit.new.is_some() => format!("the creation of {}", name(edit)),
+            (_, [edit]) => format!("the removal of {}", name(edit)),
+            (_, [from, to]) if from.new.is_some() => {
+                format!("the exchange of {} and {}", name(from), name(to))
+            }
+            (_, [from, to]) => format!("the rename of {} to {}", name(from), name(to)),
+            _ => format!("the new hole in {}", self.path(record.ino)),
+        })
+    }
 }

@@ -1,13 +1,14 @@
 //! Simulated disks: an in-memory FUSE file system under each data directory, which tracks what was synced.
 //!
 //! ```text
-//!   node ── write, mmap, msync, rename ──▶ kernel, page cache ──▶ /dev/fuse ──▶ serve ──▶ tree ─▶ content
-//!                                                                                ▲
-//!   cluster ── power loss, failed or slow syncs, full disk ─▶ Disk ──────────────┘
+//!   node ── write, mmap, fsync, rename ──▶ kernel, page cache ──▶ serve ──▶ device ──▶ state ──▶ tree
+//!        └─ sync, syncfs ──────────────────────────────────▶ intercept ─────▲         ▲
+//!   cluster ── power loss, failed or slow syncs, full disk ──▶ Disk ──────────────────┘
 //! ```
 //!
-//! [`Disk`] mounts one. `serve` turns the kernel's requests into the changes of `call`. `state` applies them under
-//! the active faults, and `tree` and `content` hold the data. [`self_test`] is a self-test.
+//! [`Disk`] mounts one. `serve` turns the kernel's requests into the changes of `call`, and `state` applies them under
+//! the active faults. `tree`, `inode` and `content` hold the data, `journal` tracks what is durable, and `power` and
+//! `ordered` decide what a power loss leaves. docs/disk-model.md has the rules. [`self_test`] is a self-test.
 //!
 //! The page cache is the kernel's, so killing a process loses nothing. A power loss unmounts the file system,
 //! discards unsynced data and mounts it again.
@@ -15,25 +16,36 @@
 //! No harness thread may access such a directory. It would wait for other threads of its own process, and a
 //! process that is killed in that state can never exit. Use a child process.
 
+mod blocks;
 pub(crate) mod call;
 mod content;
+mod device;
 mod ext4;
 pub(crate) mod image;
+mod inode;
+pub(super) mod intercept;
+mod journal;
 mod mount;
+mod ordered;
+mod plain;
+mod power;
+mod seccomp;
 pub mod self_test;
 mod serve;
 mod state;
 mod tree;
 mod view;
-pub(crate) mod write_back;
+mod write_back;
 
 use std::fmt;
 use std::ops::AddAssign;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use device::is_being_killed;
+pub(crate) use inode::Time;
 pub use mount::{Disk, refused};
-pub(crate) use serve::is_being_killed;
+pub(crate) use state::Failure;
 pub(crate) use view::DiskView;
 
 #[doc(hidden)]
@@ -57,8 +69,8 @@ pub enum DiskModel {
     /// Only POSIX's: a name is durable once its directory is synced, and unsynced sectors survive
     /// independently. A failed sync discards its data.
     Strict,
-    /// Like ext4 with `data=ordered`: any sync commits all names, an unsynced append survives as a prefix,
-    /// and renaming over a file flushes the new one. A failed sync leaves its data unsynced.
+    /// Like ext4 with `data=ordered`: changes of metadata survive in order, and renaming over a file flushes the new
+    /// one. A failed sync leaves its data unsynced.
     Ext4,
 }
 
@@ -66,23 +78,19 @@ pub enum DiskModel {
 type Survives<'a> = dyn FnMut(Piece) -> bool + 'a;
 
 /// A part of the unsynced state that survives a power loss, or is lost, as a whole.
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Piece {
-    /// All changed names, which a journal commits together.
-    Names,
-    /// One changed entry of a directory.
-    Name {
-        dir: u64,
-        name: std::ffi::OsString,
-    },
-    Size {
-        ino: u64,
-    },
+    /// The metadata that one call has changed. On ext4, all later changes are lost with it.
+    Record { stamp: u64 },
+    /// The file times that calls have set in passing. On ext4, also the growth of files after the last record that
+    /// survives.
+    Times,
+    /// The size of a file, where no record has it.
+    Size { ino: u64 },
+    /// Under the strict model, the attributes that were set.
+    Attributes { ino: u64 },
     /// A block or a sector.
-    Data {
-        ino: u64,
-        offset: usize,
-    },
+    Data { ino: u64, offset: usize },
 }
 
 /// The effect of a power loss on unsynced data.
@@ -148,7 +156,7 @@ impl Torn {
     pub fn bytes(self) -> usize {
         match self {
             Torn::Sector => 512,
-            Torn::Block => content::BLOCK,
+            Torn::Block => blocks::BLOCK,
         }
     }
 }

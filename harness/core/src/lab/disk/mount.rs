@@ -1,15 +1,18 @@
 //! Mounts a node's simulated disk, remounts it after a power loss, and finally saves it as plain files.
 
+use std::collections::BTreeSet;
 use std::fs;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock};
-use std::time::{Duration, SystemTime};
+use std::time::Duration;
 
 use anyhow::{Context, bail};
 use fuser::{BackgroundSession, Config, MountOption, Session};
 
 use super::call::Watcher;
+use super::device::Device;
+use super::intercept::Interceptor;
 use super::serve::FuseDisk;
 use super::state::{Selector, Sink, State};
 use super::tree::Tree;
@@ -18,9 +21,11 @@ use crate::lab::sandbox::command::{sandbox_command, stdout_of};
 use crate::lab::{Choice, LabKind, is_inside};
 use crate::threads::Lock;
 
+/// The name under which the disks appear among the mounts.
+pub(super) const SOURCE: &str = "ordeal";
 const DEVICE: &str = "/dev/fuse";
 /// Some threads answer while others wait in slow or held calls.
-const THREADS: usize = 4;
+pub(super) const THREADS: usize = 4;
 
 /// Returns why simulated disks are unavailable, if they are. Tries to mount one.
 #[must_use]
@@ -49,8 +54,9 @@ fn try_mount() -> anyhow::Result<()> {
 /// The disk of one node.
 #[derive(Debug)]
 pub struct Disk {
-    dir: PathBuf,
-    state: Arc<Mutex<State>>,
+    device: Arc<Device>,
+    interceptor: Interceptor,
+    threads: usize,
     /// `None` while the disk is unmounted.
     session: Mutex<Option<BackgroundSession>>,
 }
@@ -65,18 +71,24 @@ impl Disk {
     }
 
     pub(crate) fn with_model(dir: &Path, model: DiskModel) -> anyhow::Result<Disk> {
-        Disk::of_tree(dir, Tree::read(dir, model).with_context(|| format!("read {}", dir.display()))?)
+        Disk::of_tree(
+            dir,
+            Tree::load(dir, model).with_context(|| format!("read {}", dir.display()))?,
+            THREADS,
+        )
     }
 
-    pub(super) fn of_tree(dir: &Path, tree: Tree) -> anyhow::Result<Disk> {
+    pub(super) fn of_tree(dir: &Path, tree: Tree, threads: usize) -> anyhow::Result<Disk> {
         if !is_inside() {
             bail!("a simulated disk can only be mounted inside the harness's sandbox");
         }
-        let disk = Disk {
-            dir: dir.to_owned(),
-            state: Arc::new(Mutex::new(State::new(tree))),
-            session: Mutex::new(None),
-        };
+        Disk::mount_tree(dir, tree, threads)
+    }
+
+    pub(super) fn mount_tree(dir: &Path, tree: Tree, threads: usize) -> anyhow::Result<Disk> {
+        let device = Arc::new(Device::new(dir.to_owned(), State::new(tree)));
+        let interceptor = Interceptor::start(Arc::clone(&device)).context("listen for syncs")?;
+        let disk = Disk { device, interceptor, threads, session: Mutex::new(None) };
         disk.mount()?;
         Ok(disk)
     }
@@ -84,26 +96,27 @@ impl Disk {
     fn mount(&self) -> anyhow::Result<()> {
         let mut config = Config::default();
         config.mount_options =
-            vec![MountOption::FSName("ordeal".to_owned()), MountOption::NoAtime, MountOption::NoDev];
-        config.n_threads = Some(THREADS);
+            vec![MountOption::FSName(SOURCE.to_owned()), MountOption::NoAtime, MountOption::NoDev];
+        config.n_threads = Some(self.threads);
         config.clone_fd = true;
-        let filesystem = FuseDisk { state: Arc::clone(&self.state), since: SystemTime::now() };
-        let session = Session::new(filesystem, &self.dir, &config).and_then(Session::spawn);
-        let session = session.with_context(|| format!("mount a disk over {}", self.dir.display()))?;
+        let filesystem = FuseDisk(Arc::clone(&self.device));
+        let session = Session::new(filesystem, &self.device.dir, &config).and_then(Session::spawn);
+        let session = session.with_context(|| format!("mount a disk over {}", self.device.dir.display()))?;
         *self.session.locked() = Some(session);
         Ok(())
     }
 
     pub(crate) fn view(&self) -> DiskView {
-        let dir = std::path::absolute(&self.dir).unwrap_or_else(|_| self.dir.clone());
-        DiskView { dir, state: Arc::clone(&self.state) }
+        let dir = std::path::absolute(&self.device.dir).unwrap_or_else(|_| self.device.dir.clone());
+        DiskView { dir, device: Arc::clone(&self.device) }
     }
 
     /// The kernel writes back its dirty pages first.
     pub(crate) fn unmount(&self) -> anyhow::Result<()> {
         let Some(session) = self.session.locked().take() else { return Ok(()) };
+        self.device.stop_write_back();
         let ended = session.umount_and_join();
-        ended.with_context(|| format!("unmount {}: a file may still be open", self.dir.display()))
+        ended.with_context(|| format!("unmount {}: a file may still be open", self.device.dir.display()))
     }
 
     /// Simulates a power loss. The node must have exited.
@@ -112,7 +125,7 @@ impl Disk {
     /// If the disk is in use or cannot be remounted.
     pub fn lose_power(&self, loss: &Loss) -> anyhow::Result<Lost> {
         self.unmount()?;
-        let lost = self.state.locked().lose_power(loss);
+        let lost = self.device.state.locked().lose_power(loss);
         self.mount()?;
         Ok(lost)
     }
@@ -126,86 +139,107 @@ impl Disk {
             return Ok(());
         }
         self.unmount()?;
-        self.replace().with_context(|| format!("write {}", self.dir.display()))
+        self.replace().with_context(|| format!("write {}", self.device.dir.display()))
     }
 
     /// Writes to a sibling directory first, so that a complete copy always exists.
     fn replace(&self) -> io::Result<()> {
-        let new = self.dir.with_extension("new");
+        let new = self.device.dir.with_extension("new");
         if new.exists() {
             fs::remove_dir_all(&new)?;
         }
         fs::create_dir(&new)?;
-        self.state.locked().tree.write(&new)?;
-        fs::remove_dir_all(&self.dir)?;
-        fs::rename(&new, &self.dir)
+        self.device.state.locked().tree.save(&new)?;
+        fs::remove_dir_all(&self.device.dir)?;
+        fs::rename(&new, &self.device.dir)
     }
 
-    /// Passes each later change to `sink`, in order and before its caller continues, or stops that with `None`.
-    /// Returns what `inspect` makes of the tree that those changes apply to.
-    pub(super) fn record<T>(&self, sink: Option<Sink>, inspect: impl FnOnce(&Tree) -> T) -> T {
-        let mut state = self.state.locked();
-        state.sink = sink;
-        inspect(&state.tree)
+    /// Passes each later change to `sink`, in order and before its caller continues.
+    pub(crate) fn record(&self, sink: Sink) {
+        self.device.state.locked().sink = Some(sink);
+    }
+
+    pub(super) fn tree(&self) -> Tree {
+        self.device.state.locked().tree.clone()
     }
 
     pub(crate) fn watch(&self, watcher: Watcher) {
-        self.state.locked().watcher = Some(Arc::new(watcher));
+        self.device.state.locked().watcher = Some(Arc::new(watcher));
     }
 
     pub(crate) fn set_latency(&self, latency: Duration) {
-        self.state.locked().latency = latency;
+        self.device.state.locked().latency = latency;
     }
 
     pub(crate) fn set_model(&self, model: DiskModel) {
-        self.state.locked().tree.model = model;
+        self.device.state.locked().tree.model = model;
     }
 
     /// Returns whether a power loss has lost something that ext4 might have kept.
     pub(crate) fn has_lost_beyond_ext4(&self) -> bool {
-        self.state.locked().beyond_ext4
+        self.device.state.locked().beyond_ext4
     }
 
-    /// Fails the first sync that `selects` accepts. It sees the changes of a disk that is being recorded.
-    pub(crate) fn fail_one_sync(&self, selects: Selector) {
-        self.state.locked().fails_once = Some(selects);
+    /// Returns the name by which a process that is being launched sends its syncs here.
+    pub(crate) fn socket(&self) -> &str {
+        &self.interceptor.name
+    }
+
+    /// Makes the kernel write back all that has been written to mappings so far. Returns whether that succeeded.
+    pub(crate) fn write_back(&self) -> bool {
+        self.device.write_back()
+    }
+
+    /// Returns the calls that were refused although ext4 supports them.
+    pub(crate) fn unsupported(&self) -> BTreeSet<&'static str> {
+        self.device.state.locked().unsupported.clone()
+    }
+
+    /// Returns whether `sync` and `syncfs` have no effect here, because the kernel refused to intercept them.
+    pub(crate) fn misses_syncs(&self) -> bool {
+        self.device.state.locked().misses_syncs
+    }
+
+    /// Fails the first call that `selects` accepts. It sees the changes of a disk that is being recorded.
+    pub(crate) fn fail_once(&self, selects: Selector) {
+        self.device.state.locked().fails_once = Some(selects);
     }
 
     /// Makes everything on the disk durable.
     pub(crate) fn sync_all(&self) {
-        self.state.locked().tree.sync_all();
+        self.device.state.locked().tree.sync_all();
     }
 
     /// Injects a fault, which lasts until [`clear_faults`](Self::clear_faults).
     pub fn inject(&self, fault: DiskFault) {
-        self.state.locked().inject(fault);
+        self.device.state.locked().inject(fault);
     }
 
     /// Clears all faults and releases held syncs.
     pub fn clear_faults(&self) {
-        self.state.locked().clear_faults();
+        self.device.state.locked().clear_faults();
     }
 
     /// Blocks syncs from the `count`th next one on, or releases them with `None`.
     pub fn hold(&self, count: Option<u64>) {
-        self.state.locked().hold(count);
+        self.device.state.locked().hold(count);
     }
 
     /// Returns whether a caller is blocked on a held sync.
     #[must_use]
     pub fn holds(&self) -> bool {
-        self.state.locked().holding
+        self.device.state.locked().holding
     }
 
     /// Returns the number of failed syncs.
     #[must_use]
     pub fn failed(&self) -> u64 {
-        self.state.locked().failed
+        self.device.state.locked().failed
     }
 
     /// Returns the number of completed syncs of files and directories.
     #[must_use]
     pub fn syncs(&self) -> u64 {
-        self.state.locked().syncs
+        self.device.state.locked().syncs
     }
 }

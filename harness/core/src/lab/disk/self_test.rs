@@ -17,7 +17,7 @@ use std::time::Instant;
 use anyhow::{Context, bail, ensure};
 use serde::{Deserialize, Serialize};
 
-use super::serve::PROBE_FILE;
+use super::device::PROBE_FILE;
 use super::{Disk, Loss};
 use crate::lab::sandbox::command::run_lab_exec;
 

@@ -3,145 +3,132 @@
 use std::ffi::OsStr;
 use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io;
+use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
-use std::sync::{Arc, Mutex};
-use std::time::{Duration, Instant, SystemTime};
+use std::sync::{Arc, MutexGuard};
+use std::time::{Duration, SystemTime};
 
 use fuser::{
-    BsdFileFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, KernelConfig,
-    LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData, ReplyDirectory, ReplyEmpty,
-    ReplyEntry, ReplyOpen, ReplyStatfs, ReplyWrite, Request, TimeOrNow, WriteFlags,
+    BsdFileFlags, FileAttr, FileHandle, FileType, Filesystem, FopenFlags, Generation, INodeNo, InitFlags,
+    IoctlFlags, KernelConfig, LockOwner, OpenFlags, Owner, RenameFlags, ReplyAttr, ReplyCreate, ReplyData,
+    ReplyDirectory, ReplyEmpty, ReplyEntry, ReplyIoctl, ReplyLseek, ReplyOpen, ReplyStatfs, ReplyWrite,
+    ReplyXattr, Request, TimeOrNow, WriteFlags,
 };
 use nix::errno::Errno;
 use nix::libc;
-use nix::sys::signal::Signal;
 
-use super::call::{Change, Side};
-use super::content::BLOCK;
+use super::blocks::BLOCK;
+use super::call::{Change, NewAttributes};
+use super::device::Device;
+use super::inode::{Body, Inode, Time};
 use super::state::{BYTES, State};
-use super::tree::Node;
+use super::tree::{NAME_BYTES_MAX, Tree};
 use crate::threads::Lock;
 
-/// The file that a probe writes.
-pub(super) const PROBE_FILE: &str = "ordeal-probe";
-
-/// The polling interval of a held or slow sync.
-const POLL_INTERVAL: Duration = Duration::from_millis(1);
 /// The cache lifetime of names and attributes.
 const CACHE_TTL: Duration = Duration::from_secs(365 * 24 * 60 * 60);
 /// The limit on concurrent write-back requests. The default is 16.
 const BACKGROUND_MAX: u16 = 64;
-const NAME_BYTES_MAX: u32 = 255;
+/// The handle of a file that is open for reading and writing.
+const MAPPABLE: FileHandle = FileHandle(1);
+/// The namespaces of extended attributes, without that of ACLs.
+const XATTR_PREFIXES: [&str; 3] = ["user.", "trusted.", "security."];
 
 /// A mounted disk.
-pub(super) struct FuseDisk {
-    pub(super) state: Arc<Mutex<State>>,
-    /// Stands for every time but the last modification of a file.
-    pub(super) since: SystemTime,
-}
+pub(super) struct FuseDisk(pub(super) Arc<Device>);
 
 impl FuseDisk {
-    fn attributes(&self, ino: u64, node: &Node) -> FileAttr {
-        let (size, mode, nlink, modified) = match node {
-            Node::File { content, mode, links, .. } => {
-                (content.size() as u64, *mode, *links, content.modified)
-            }
-            Node::Directory { mode, .. } => (0, *mode, 1, None),
-        };
-        FileAttr {
-            ino: INodeNo(ino),
-            size,
-            blocks: size.div_ceil(512),
-            atime: self.since,
-            mtime: modified.unwrap_or(self.since),
-            ctime: self.since,
-            crtime: self.since,
-            kind: file_type(node),
-            perm: u16::try_from(mode & 0o7777).expect("twelve bits"),
-            nlink,
-            uid: 0,
-            gid: 0,
-            rdev: 0,
-            blksize: 4096,
-            flags: 0,
-        }
+    fn state(&self) -> MutexGuard<'_, State> {
+        self.0.state.locked()
     }
 
-    fn entry(&self, found: Result<(u64, &Node), Errno>, reply: ReplyEntry) {
-        match found {
-            Ok((ino, node)) => reply.entry(&CACHE_TTL, &self.attributes(ino, node), Generation(0)),
-            Err(error) => reply.error(code(error)),
-        }
-    }
-
-    /// Performs a change for the thread that asked for it.
     fn change(&self, request: &Request, change: &Change) -> Result<(), Errno> {
-        let (watched, covered) = {
-            let mut state = self.state.locked();
-            (state.watcher.clone().map(|watcher| (watcher, state.describe(change))), state.begin(change))
-        };
-        let watch = |side| match &watched {
-            Some((watcher, call)) if call.path.raw != PROBE_FILE => watcher(side, call, request.pid()),
-            _ => Ok(()),
-        };
-        watch(Side::Before).inspect_err(|&error| self.state.locked().fail(change, error))?;
-        if matches!(change, Change::Sync { .. } | Change::SyncDirectory { .. }) {
-            self.wait(request.pid())?;
-        }
-        {
-            let mut state = self.state.locked();
-            state.finish(change, covered)?;
-            state.unanswered += 1;
-        }
-        // The call has happened, whatever becomes of its caller.
-        let _ = watch(Side::After);
-        self.state.locked().unanswered -= 1;
-        Ok(())
+        self.0.change(request.pid(), change).map(drop)
     }
 
     /// Performs a change that adds a name, and replies with its entry.
     fn add(&self, request: &Request, change: &Change, (parent, name): (INodeNo, &OsStr), reply: ReplyEntry) {
-        let (added, state) = (self.change(request, change), self.state.locked());
-        self.entry(added.and_then(|()| state.tree.lookup(parent.0, name)), reply);
-    }
-
-    /// Blocks while a sync is slow or held. If the caller is killed meanwhile, the sync does not happen.
-    fn wait(&self, caller: u32) -> Result<(), Errno> {
-        let delay = {
-            let state = self.state.locked();
-            state.delay + state.latency
-        };
-        let due = Instant::now() + delay;
-        let must_wait = || {
-            let mut state = self.state.locked();
-            Instant::now() < due || state.is_held() || (!delay.is_zero() && state.unanswered > 0)
-        };
-        while must_wait() {
-            std::thread::sleep(POLL_INTERVAL);
-            if is_being_killed(caller) {
-                return Err(Errno::EINTR);
-            }
+        match self.change(request, change) {
+            Ok(()) => self.lookup(request, parent, name, reply),
+            Err(error) => reply.error(code(error)),
         }
-        Ok(())
+    }
+
+    fn create_and_open(&self, request: &Request, change: &Change, flags: i32, reply: ReplyCreate) {
+        let (created, mut state) = (self.0.change(request.pid(), change), self.state());
+        match created.and_then(|ino| attributes(&state.tree, ino)) {
+            Ok(attributes) => {
+                let handle = handle(&mut state, attributes.ino, flags);
+                reply.created(&CACHE_TTL, &attributes, Generation(0), handle, OPEN_FLAGS);
+            }
+            Err(error) => reply.error(code(error)),
+        }
+    }
+
+    /// Refuses a call that ext4 supports.
+    fn refuse(&self, call: &'static str, error: Errno) -> fuser::Errno {
+        self.state().unsupported.insert(call);
+        code(error)
     }
 }
 
-/// Returns whether a thread has a pending SIGKILL. It cannot die until its request is answered.
-pub(crate) fn is_being_killed(thread: u32) -> bool {
-    let Ok(status) = std::fs::read_to_string(format!("/proc/{thread}/status")) else { return true };
-    let pending = status.lines().filter_map(|line| line.split_once("Pnd:"));
-    let mut signals = pending.filter_map(|(_, set)| u64::from_str_radix(set.trim(), 16).ok());
-    signals.any(|set| set & 1 << (Signal::SIGKILL as i32 - 1) != 0)
+fn attributes(tree: &Tree, ino: u64) -> Result<FileAttr, Errno> {
+    let inode = tree.inode(ino)?;
+    let (size, allocated, nlink) = match &inode.body {
+        Body::File(content) => (content.size(), content.allocated(), inode.links),
+        Body::Directory { subdirectories, .. } => (BLOCK, BLOCK, inode.links * (2 + subdirectories)),
+    };
+    let it = &inode.attributes;
+    Ok(FileAttr {
+        ino: INodeNo(ino),
+        size: size as u64,
+        blocks: allocated as u64 / 512,
+        atime: it.accessed.into(),
+        mtime: it.modified.into(),
+        ctime: it.changed.into(),
+        crtime: it.changed.into(),
+        kind: file_type(inode),
+        perm: u16::try_from(it.mode & 0o7777).expect("twelve bits"),
+        nlink,
+        uid: it.uid,
+        gid: it.gid,
+        rdev: 0,
+        blksize: 4096,
+        flags: 0,
+    })
 }
 
-fn file_type(node: &Node) -> FileType {
-    let Node::File { mode, .. } = node else { return FileType::Directory };
-    match mode & libc::S_IFMT {
+fn handle(state: &mut State, ino: INodeNo, flags: i32) -> FileHandle {
+    if flags & libc::O_ACCMODE != libc::O_RDWR {
+        return FileHandle(0);
+    }
+    *state.mappable.entry(ino.0).or_default() += 1;
+    MAPPABLE
+}
+
+fn file_type(inode: &Inode) -> FileType {
+    match inode.kind() {
+        libc::S_IFDIR => FileType::Directory,
         libc::S_IFLNK => FileType::Symlink,
         libc::S_IFSOCK => FileType::Socket,
         libc::S_IFIFO => FileType::NamedPipe,
         _ => FileType::RegularFile,
     }
+}
+
+/// Replies with a value or a list of extended attributes, or with its size if the caller has no buffer.
+fn reply_xattr(bytes: Result<Vec<u8>, Errno>, room: u32, reply: ReplyXattr) {
+    match bytes.map(|bytes| (u32::try_from(bytes.len()).unwrap_or(u32::MAX), bytes)) {
+        Ok((size, _)) if room == 0 => reply.size(size),
+        Ok((size, bytes)) if size <= room => reply.data(&bytes),
+        Ok(_) => reply.error(fuser::Errno::ERANGE),
+        Err(error) => reply.error(code(error)),
+    }
+}
+
+fn check_namespace(name: &OsStr) -> Result<(), Errno> {
+    let is_known = XATTR_PREFIXES.iter().any(|prefix| name.as_bytes().starts_with(prefix.as_bytes()));
+    is_known.then_some(()).ok_or(Errno::EOPNOTSUPP)
 }
 
 /// Returns the position of a directory entry. It does not change when other entries are removed, and the hash
@@ -169,16 +156,22 @@ impl Filesystem for FuseDisk {
     fn init(&mut self, _: &Request, config: &mut KernelConfig) -> io::Result<()> {
         // This fails only for zero.
         let _ = config.set_max_background(BACKGROUND_MAX);
+        // Otherwise the kernel asks for the attribute `security.capability` before every write.
+        let _ = config.add_capabilities(InitFlags::FUSE_HANDLE_KILLPRIV_V2);
         Ok(())
     }
 
     fn lookup(&self, _: &Request, parent: INodeNo, name: &OsStr, reply: ReplyEntry) {
-        self.entry(self.state.locked().tree.lookup(parent.0, name), reply);
+        let tree = &self.state().tree;
+        match tree.lookup((parent.0, name)).and_then(|ino| attributes(tree, ino)) {
+            Ok(attributes) => reply.entry(&CACHE_TTL, &attributes, Generation(0)),
+            Err(error) => reply.error(code(error)),
+        }
     }
 
     fn getattr(&self, _: &Request, ino: INodeNo, _: Option<FileHandle>, reply: ReplyAttr) {
-        match self.state.locked().tree.node(ino.0) {
-            Ok(node) => reply.attr(&CACHE_TTL, &self.attributes(ino.0, node)),
+        match attributes(&self.state().tree, ino.0) {
+            Ok(attributes) => reply.attr(&CACHE_TTL, &attributes),
             Err(error) => reply.error(code(error)),
         }
     }
@@ -188,11 +181,11 @@ impl Filesystem for FuseDisk {
         request: &Request,
         ino: INodeNo,
         mode: Option<u32>,
-        _uid: Option<u32>,
-        _gid: Option<u32>,
+        uid: Option<u32>,
+        gid: Option<u32>,
         size: Option<u64>,
-        _atime: Option<TimeOrNow>,
-        _mtime: Option<TimeOrNow>,
+        atime: Option<TimeOrNow>,
+        mtime: Option<TimeOrNow>,
         _ctime: Option<SystemTime>,
         _fh: Option<FileHandle>,
         _crtime: Option<SystemTime>,
@@ -202,14 +195,16 @@ impl Filesystem for FuseDisk {
         _kill_suid_gid: bool,
         reply: ReplyAttr,
     ) {
-        let (resize, chmod) = (
-            size.map(|size| Change::Resize { ino: ino.0, size: to_usize(size) }),
-            mode.map(|mode| Change::Chmod { ino: ino.0, mode }),
-        );
-        let changed = resize.iter().chain(&chmod).try_for_each(|change| self.change(request, change));
-        let state = self.state.locked();
-        match changed.and_then(|()| state.tree.node(ino.0)) {
-            Ok(node) => reply.attr(&CACHE_TTL, &self.attributes(ino.0, node)),
+        // A truncation sets the times by itself.
+        let time = |time: Option<TimeOrNow>| match time.filter(|_| size.is_none())? {
+            TimeOrNow::SpecificTime(time) => Some(time.into()),
+            TimeOrNow::Now => Some(Time::now()),
+        };
+        let set = NewAttributes { mode, uid, gid, accessed: time(atime), modified: time(mtime) };
+        let resize = size.map(|size| Change::Resize { ino: ino.0, size: to_usize(size) });
+        let rest = (set != NewAttributes::default()).then_some(Change::SetAttributes { ino: ino.0, set });
+        match resize.iter().chain(&rest).try_for_each(|change| self.change(request, change)) {
+            Ok(()) => self.getattr(request, ino, None, reply),
             Err(error) => reply.error(code(error)),
         }
     }
@@ -224,7 +219,7 @@ impl Filesystem for FuseDisk {
         _: Owner,
         reply: ReplyEntry,
     ) {
-        let change = Change::MakeDirectory { parent: parent.0, name: name.to_owned(), mode };
+        let change = Change::MakeNode { parent: parent.0, name: name.to_owned(), mode: mode | libc::S_IFDIR };
         self.add(request, &change, (parent, name), reply);
     }
 
@@ -240,7 +235,7 @@ impl Filesystem for FuseDisk {
         reply: ReplyEntry,
     ) {
         if matches!(mode & libc::S_IFMT, libc::S_IFBLK | libc::S_IFCHR) {
-            return reply.error(fuser::Errno::EPERM);
+            return reply.error(self.refuse("mknod of a device", Errno::EPERM));
         }
         let change = Change::MakeNode { parent: parent.0, name: name.to_owned(), mode };
         self.add(request, &change, (parent, name), reply);
@@ -260,7 +255,7 @@ impl Filesystem for FuseDisk {
     }
 
     fn readlink(&self, _: &Request, ino: INodeNo, reply: ReplyData) {
-        match self.state.locked().tree.file(ino.0) {
+        match self.state().tree.file(ino.0) {
             Ok(target) => reply.data(&target.read(0, usize::MAX)),
             Err(error) => reply.error(code(error)),
         }
@@ -306,11 +301,15 @@ impl Filesystem for FuseDisk {
         reply: ReplyEmpty,
     ) {
         // The kernel has already checked RENAME_NOREPLACE.
-        if !RenameFlags::RENAME_NOREPLACE.contains(flags) {
-            return reply.error(fuser::Errno::EINVAL);
+        if flags.contains(RenameFlags::RENAME_WHITEOUT) {
+            return reply.error(self.refuse("rename with RENAME_WHITEOUT", Errno::EINVAL));
         }
-        let (name, new_name) = (name.to_owned(), new_name.to_owned());
-        done(self.change(request, &Change::Rename { parent: parent.0, name, to: to.0, new_name }), reply);
+        let (name, new_name, exchanges) =
+            (name.to_owned(), new_name.to_owned(), flags.contains(RenameFlags::RENAME_EXCHANGE));
+        done(
+            self.change(request, &Change::Rename { parent: parent.0, name, to: to.0, new_name, exchanges }),
+            reply,
+        );
     }
 
     fn create(
@@ -320,40 +319,58 @@ impl Filesystem for FuseDisk {
         name: &OsStr,
         mode: u32,
         _umask: u32,
-        _flags: i32,
+        flags: i32,
         _kill_suid_gid: bool,
         _: Owner,
         reply: ReplyCreate,
     ) {
-        let created = self.change(request, &Change::Create { parent: parent.0, name: name.to_owned(), mode });
-        let state = self.state.locked();
-        match created.and_then(|()| state.tree.lookup(parent.0, name)) {
-            Ok((ino, node)) => {
-                let attributes = self.attributes(ino, node);
-                reply.created(&CACHE_TTL, &attributes, Generation(0), FileHandle(0), OPEN_FLAGS);
-            }
-            Err(error) => reply.error(code(error)),
-        }
+        let change = Change::Create { parent: parent.0, name: Some(name.to_owned()), mode };
+        self.create_and_open(request, &change, flags, reply);
     }
 
-    fn open(&self, _: &Request, ino: INodeNo, _: OpenFlags, _kill_suid_gid: bool, reply: ReplyOpen) {
-        match self.state.locked().tree.opened(ino.0) {
-            Ok(()) => reply.opened(FileHandle(0), OPEN_FLAGS),
-            Err(error) => reply.error(code(error)),
+    fn tmpfile(
+        &self,
+        request: &Request,
+        parent: INodeNo,
+        mode: u32,
+        _umask: u32,
+        flags: i32,
+        _kill_suid_gid: bool,
+        _: Owner,
+        reply: ReplyCreate,
+    ) {
+        self.create_and_open(request, &Change::Create { parent: parent.0, name: None, mode }, flags, reply);
+    }
+
+    fn open(&self, _: &Request, ino: INodeNo, flags: OpenFlags, _kill_suid_gid: bool, reply: ReplyOpen) {
+        let mut state = self.state();
+        if let Err(error) = state.tree.inode(ino.0) {
+            return reply.error(code(error));
         }
+        state.tree.opened(ino.0);
+        reply.opened(handle(&mut state, ino, flags.0), OPEN_FLAGS);
     }
 
     fn release(
         &self,
         _: &Request,
         ino: INodeNo,
-        _: FileHandle,
+        handle: FileHandle,
         _: OpenFlags,
         _: Option<LockOwner>,
         _flush: bool,
         reply: ReplyEmpty,
     ) {
-        self.state.locked().tree.closed(ino.0);
+        let mut state = self.state();
+        if state.tree.file(ino.0).is_ok_and(|file| file.is_replaced) {
+            let _ = state.apply(&Change::Close { ino: ino.0 });
+        }
+        state.tree.closed(ino.0);
+        match state.mappable.get_mut(&ino.0).filter(|_| handle == MAPPABLE) {
+            Some(1) => _ = state.mappable.remove(&ino.0),
+            Some(count) => *count -= 1,
+            None => {}
+        }
         reply.ok();
     }
 
@@ -368,8 +385,7 @@ impl Filesystem for FuseDisk {
         _: Option<LockOwner>,
         reply: ReplyData,
     ) {
-        let read =
-            self.state.locked().tree.file(ino.0).map(|file| file.read(to_usize(offset), size as usize));
+        let read = self.state().tree.file(ino.0).map(|file| file.read(to_usize(offset), size as usize));
         match read {
             Ok(bytes) => reply.data(&bytes),
             Err(error) => reply.error(code(error)),
@@ -383,20 +399,22 @@ impl Filesystem for FuseDisk {
         _: FileHandle,
         offset: u64,
         bytes: &[u8],
-        _: WriteFlags,
+        flags: WriteFlags,
         _: OpenFlags,
         _: Option<LockOwner>,
         reply: ReplyWrite,
     ) {
-        let change = Change::Write { ino: ino.0, offset: to_usize(offset), bytes: bytes.to_vec() };
-        match self.change(request, &change) {
-            Ok(()) => reply.written(u32::try_from(bytes.len()).expect("a request is short")),
+        let is_mapped = flags.contains(WriteFlags::FUSE_WRITE_CACHE);
+        let change = Change::Write { ino: ino.0, offset: to_usize(offset), bytes: bytes.to_vec(), is_mapped };
+        // Newer kernels name the thread that has started a write-back.
+        match self.0.change(if is_mapped { 0 } else { request.pid() }, &change) {
+            Ok(_) => reply.written(u32::try_from(bytes.len()).expect("a request is short")),
             Err(error) => reply.error(code(error)),
         }
     }
 
-    fn fsync(&self, request: &Request, ino: INodeNo, _: FileHandle, _datasync: bool, reply: ReplyEmpty) {
-        done(self.change(request, &Change::Sync { ino: ino.0 }), reply);
+    fn fsync(&self, request: &Request, ino: INodeNo, _: FileHandle, data_only: bool, reply: ReplyEmpty) {
+        done(self.change(request, &Change::Sync { ino: ino.0, data_only }), reply);
     }
 
     fn fsyncdir(&self, request: &Request, ino: INodeNo, _: FileHandle, _datasync: bool, reply: ReplyEmpty) {
@@ -404,16 +422,16 @@ impl Filesystem for FuseDisk {
     }
 
     fn readdir(&self, _: &Request, ino: INodeNo, _: FileHandle, offset: u64, mut reply: ReplyDirectory) {
-        let state = self.state.locked();
-        let names = match state.tree.names(ino.0) {
-            Ok(names) => names,
-            Err(error) => return reply.error(code(error)),
+        let tree = &self.state().tree;
+        let Ok(Body::Directory { entries, parent, .. }) = tree.inode(ino.0).map(|inode| &inode.body) else {
+            return reply.error(fuser::Errno::ENOENT);
         };
-        let mut entries: Vec<_> =
-            names.iter().map(|(name, &child)| (cookie(name, child), name, child)).collect();
+        let named = entries.iter().map(|(name, &child)| (cookie(name, child), &**name, child));
+        let mut entries =
+            Vec::from_iter([(1, ".".as_ref(), ino.0), (2, "..".as_ref(), *parent)].into_iter().chain(named));
         entries.sort_unstable();
         for (cookie, name, child) in entries.into_iter().filter(|(cookie, ..)| *cookie > offset) {
-            let kind = state.tree.node(child).map_or(FileType::RegularFile, file_type);
+            let kind = tree.inode(child).map_or(FileType::RegularFile, file_type);
             if reply.add(INodeNo(child), cookie, kind, name) {
                 break;
             }
@@ -421,12 +439,82 @@ impl Filesystem for FuseDisk {
         reply.ok();
     }
 
+    fn lseek(&self, _: &Request, ino: INodeNo, _: FileHandle, offset: i64, whence: i32, reply: ReplyLseek) {
+        let (tree, offset) = (&self.state().tree, usize::try_from(offset).ok());
+        let found =
+            tree.file(ino.0).ok().and_then(|file| file.blocks().seek(offset?, whence == libc::SEEK_DATA));
+        match found.and_then(|offset| i64::try_from(offset).ok()) {
+            Some(offset) => reply.offset(offset),
+            None => reply.error(fuser::Errno::ENXIO),
+        }
+    }
+
+    fn setxattr(
+        &self,
+        request: &Request,
+        ino: INodeNo,
+        name: &OsStr,
+        value: &[u8],
+        flags: i32,
+        _position: u32,
+        reply: ReplyEmpty,
+    ) {
+        if let Err(error) = check_namespace(name) {
+            let is_acl = name.as_bytes().starts_with(b"system.posix_acl");
+            return reply.error(if is_acl { self.refuse("setting an ACL", error) } else { code(error) });
+        }
+        let (name, value) = (name.to_owned(), Some(value.to_vec()));
+        done(self.change(request, &Change::SetExtended { ino: ino.0, name, value, flags }), reply);
+    }
+
+    fn removexattr(&self, request: &Request, ino: INodeNo, name: &OsStr, reply: ReplyEmpty) {
+        let change = Change::SetExtended { ino: ino.0, name: name.to_owned(), value: None, flags: 0 };
+        done(check_namespace(name).and_then(|()| self.change(request, &change)), reply);
+    }
+
+    fn getxattr(&self, _: &Request, ino: INodeNo, name: &OsStr, room: u32, reply: ReplyXattr) {
+        let value = |inode: &Inode| inode.attributes.extended.get(name).cloned().ok_or(Errno::ENODATA);
+        reply_xattr(self.state().tree.inode(ino.0).and_then(value), room, reply);
+    }
+
+    fn listxattr(&self, _: &Request, ino: INodeNo, room: u32, reply: ReplyXattr) {
+        let names = |inode: &Inode| {
+            inode
+                .attributes
+                .extended
+                .keys()
+                .flat_map(|name| name.as_bytes().iter().copied().chain([0]))
+                .collect()
+        };
+        reply_xattr(self.state().tree.inode(ino.0).map(names), room, reply);
+    }
+
+    fn ioctl(
+        &self,
+        _: &Request,
+        _: INodeNo,
+        _: FileHandle,
+        _: IoctlFlags,
+        command: u32,
+        _input: &[u8],
+        _room: u32,
+        reply: ReplyIoctl,
+    ) {
+        // The second byte names the driver, and any file refuses those of terminals.
+        match command.to_le_bytes()[1] {
+            b'f' | b'X' => {
+                reply.error(self.refuse("an ioctl of ext4, such as FS_IOC_SETFLAGS", Errno::ENOTTY));
+            }
+            _ => reply.error(fuser::Errno::ENOTTY),
+        }
+    }
+
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
-        let state = self.state.locked();
-        let used = state.tree.bytes().div_ceil(BLOCK);
+        let state = self.state();
+        let used = state.tree.allocated() / BLOCK;
         let all = if state.full { used } else { BYTES / BLOCK };
         let (all, free) = (all as u64, all.saturating_sub(used) as u64);
-        reply.statfs(all, free, free, all, free, 4096, NAME_BYTES_MAX, 4096);
+        reply.statfs(all, free, free, all, free, 4096, NAME_BYTES_MAX.into(), 4096);
     }
 }
 

@@ -1,30 +1,42 @@
 //! The state of a disk: its files and its active faults.
 
-use std::path::Path;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::OsString;
+use std::os::unix::ffi::OsStrExt;
 use std::sync::Arc;
 use std::time::Duration;
 
 use nix::errno::Errno;
 use nix::fcntl::FallocateFlags;
-use rand::{RngExt, SeedableRng};
-use rand_pcg::Pcg64Mcg;
+use nix::libc::{self, S_IFLNK, S_IFMT, S_IFREG};
 
-use super::call::{Change, FileCall, Paths, Watcher};
+use super::blocks::BLOCK;
+use super::call::{Change, FileCall, NewAttributes, Paths, UNNAMED, Watcher};
 use super::content::Unsynced;
 use super::ext4::Ext4Guarantees;
+use super::inode::Time;
 use super::tree::Tree;
 use super::{DiskFault, DiskModel, Loss, Lost};
 
 /// The reported capacity.
 pub(super) const BYTES: usize = 1 << 40;
-/// The largest file. Even a sparse one costs 2 MiB of memory per GiB.
-const FILE_BYTES_MAX: usize = 64 << 30;
+/// The largest file on ext4.
+const FILE_BYTES_MAX: usize = (16 << 40) - BLOCK;
 
-/// Receives each change that succeeded.
-pub(crate) type Sink = Box<dyn FnMut(&Change, &FileCall) + Send>;
+/// Receives each change that succeeded, with its time.
+pub(crate) type Sink = Box<dyn FnMut(&Change, &FileCall, Time) + Send>;
 
-/// Accepts or declines a change that is about to be applied.
-pub(crate) type Selector = Box<dyn FnMut(&Change, &FileCall) -> bool + Send>;
+/// Decides whether a change that is about to be applied fails.
+pub(crate) type Selector = Box<dyn FnMut(&Change, &FileCall) -> Option<Failure> + Send>;
+
+/// The way in which a selected call fails.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Failure {
+    /// Only this call fails, with `EIO`.
+    Io,
+    /// The disk is full from this call on.
+    Full,
+}
 
 pub(super) struct State {
     pub(super) tree: Tree,
@@ -40,9 +52,9 @@ pub(super) struct State {
     pub(super) syncs: u64,
     /// The number of the first sync that fails.
     pub(super) fails_from: Option<u64>,
-    /// Selects a single sync that fails.
+    /// Selects a single call that fails.
     pub(super) fails_once: Option<Selector>,
-    /// The number of failed syncs.
+    /// The number of failed syncs and selected calls.
     pub(super) failed: u64,
     /// Whether files cannot grow.
     pub(super) full: bool,
@@ -57,6 +69,12 @@ pub(super) struct State {
     /// The calls that have taken effect and may be held. Meanwhile no slow sync ends, so that a crash hits the disk
     /// as it was at that call.
     pub(super) unanswered: u32,
+    /// How often each file is open for reading and writing, as a shared mapping needs.
+    pub(super) mappable: BTreeMap<u64, u64>,
+    /// The calls that were refused although ext4 supports them.
+    pub(super) unsupported: BTreeSet<&'static str>,
+    /// Whether a process runs whose `sync` and `syncfs` cannot be intercepted.
+    pub(super) misses_syncs: bool,
 }
 
 impl State {
@@ -79,6 +97,9 @@ impl State {
             held_from: None,
             holding: false,
             unanswered: 0,
+            mappable: BTreeMap::new(),
+            unsupported: BTreeSet::new(),
+            misses_syncs: false,
         }
     }
 
@@ -87,59 +108,95 @@ impl State {
         self.paths.describe(&self.tree, change)
     }
 
+    /// Returns the inode and path of each file that may have a shared mapping.
+    pub(super) fn mappable_files(&mut self) -> Vec<(u64, String)> {
+        let files = self.mappable.keys().map(|&ino| (ino, self.paths.of(&self.tree, ino).raw.clone()));
+        files.filter(|(_, path)| path != UNNAMED).collect()
+    }
+
     /// Applies a change under the active faults, and records it if it succeeds.
     pub(super) fn apply(&mut self, change: &Change) -> Result<(), Errno> {
         let call = self.sink.is_some().then(|| self.describe(change));
-        if call
-            .as_ref()
-            .is_some_and(|call| self.fails_once.take_if(|selects| selects(change, call)).is_some())
-        {
-            let fails_from = self.fails_from.replace(0);
-            let failed = self.apply(change);
-            self.fails_from = fails_from;
-            return failed;
+        let failure =
+            self.fails_once.as_mut().zip(call.as_ref()).and_then(|(selects, call)| selects(change, call));
+        if let Some(failure) = failure {
+            (self.fails_once, self.failed) = (None, self.failed + 1);
+            self.full |= failure == Failure::Full;
+            if failure == Failure::Io {
+                self.fail(change, Errno::EIO);
+                return Err(Errno::EIO);
+            }
         }
         if self.tree.model == DiskModel::Strict {
-            self.ext4.note(&mut self.tree, change);
+            self.ext4.note(&self.tree, change);
         }
-        match change {
-            Change::Create { parent, name, mode } => self.tree.create(*parent, name, *mode).map(drop),
-            Change::MakeDirectory { parent, name, mode } => {
-                self.grow(true)?;
-                self.tree.make_directory(*parent, name, *mode).map(drop)
-            }
-            Change::MakeNode { parent, name, mode } => self.tree.make_node(*parent, name, *mode).map(drop),
-            Change::Symlink { parent, name, target } => {
-                self.tree.symlink(*parent, name, Path::new(target)).map(drop)
-            }
-            Change::Link { ino, parent, name } => self.tree.link(*ino, *parent, name).map(drop),
-            Change::Remove { parent, name } => self.tree.remove(*parent, name),
-            Change::Rename { parent, name, to, new_name } => {
-                self.tree.rename((*parent, name), (*to, new_name))
-            }
-            Change::Write { ino, offset, bytes } => self.write(*ino, *offset, bytes),
-            Change::Resize { ino, size } => self.resize(*ino, *size),
-            Change::Allocate { ino, offset, length, mode } => self.allocate(*ino, *offset, *length, *mode),
-            Change::Chmod { ino, mode } => self.tree.chmod(*ino, *mode),
-            Change::Sync { ino } => self.sync(*ino),
-            Change::SyncDirectory { ino } => self.sync_names(*ino),
-        }?;
-        if let Change::Write { ino, .. } | Change::Resize { ino, .. } | Change::Allocate { ino, .. } = change
-        {
-            self.tree.file(*ino)?.modified = Some(std::time::SystemTime::now());
-        }
-        if matches!(change, Change::Remove { .. } | Change::Rename { .. }) {
-            self.paths.clear();
-        }
+        let now = Time::now();
+        self.apply_at(change, now)?;
         if let Some((sink, call)) = self.sink.as_mut().zip(call) {
-            sink(change, &call);
+            sink(change, &call, now);
         }
         Ok(())
     }
 
+    pub(super) fn apply_at(&mut self, change: &Change, now: Time) -> Result<(), Errno> {
+        self.tree.now = now;
+        match change {
+            Change::Create { parent, name, mode } => {
+                let ino = self.create(*parent, name.as_ref(), mode | S_IFREG, &[])?;
+                self.tree.opened(ino);
+                Ok(())
+            }
+            Change::MakeNode { parent, name, mode } => {
+                self.grow(mode & S_IFMT == libc::S_IFDIR)?;
+                self.create(*parent, Some(name), *mode, &[]).map(drop)
+            }
+            Change::Symlink { parent, name, target } => {
+                self.create(*parent, Some(name), S_IFLNK | 0o777, target.as_bytes()).map(drop)
+            }
+            Change::Link { ino, parent, name } => {
+                self.tree.link(*ino, (*parent, name))?;
+                self.paths.add(&self.tree, *ino, (*parent, name));
+                Ok(())
+            }
+            Change::Remove { parent, name } => {
+                self.paths.remove(&self.tree, (*parent, name));
+                self.tree.remove((*parent, name))
+            }
+            Change::Rename { parent, name, to, new_name, exchanges } => {
+                let (from, to) = ((*parent, &**name), (*to, &**new_name));
+                [from, to].into_iter().for_each(|name| self.paths.remove(&self.tree, name));
+                if *exchanges { self.tree.exchange(from, to) } else { self.tree.rename(from, to) }
+            }
+            Change::Write { ino, offset, bytes, .. } => {
+                self.check_growth(*ino, offset.saturating_add(bytes.len()))?;
+                self.tree.write(*ino, *offset, bytes)
+            }
+            Change::Resize { ino, size } => {
+                self.check_growth(*ino, *size)?;
+                self.tree.resize(*ino, *size)
+            }
+            Change::Allocate { ino, offset, length, mode } => self.allocate(*ino, *offset, *length, *mode),
+            Change::SetAttributes { ino, set } => self.set_attributes(*ino, set),
+            Change::SetExtended { ino, name, value, flags } => {
+                self.set_extended(*ino, name, value.as_ref(), *flags)
+            }
+            Change::Sync { .. } | Change::SyncDirectory { .. } | Change::SyncAll if self.count_sync() => {
+                self.fail(change, Errno::EIO);
+                Err(Errno::EIO)
+            }
+            Change::Sync { ino, data_only } => self.sync(*ino, *data_only),
+            Change::SyncDirectory { ino } => self.tree.sync_directory(*ino),
+            Change::Close { ino } => self.tree.close_replaced(*ino),
+            Change::SyncAll => {
+                self.tree.sync_all();
+                Ok(())
+            }
+        }
+    }
+
     /// Returns what a change would make durable, if it is the sync of a file. In a recording, a sync takes no time.
     pub(super) fn begin(&mut self, change: &Change) -> Option<Unsynced> {
-        let (Change::Sync { ino }, None) = (change, &self.sink) else { return None };
+        let (Change::Sync { ino, .. }, None) = (change, &self.sink) else { return None };
         Some(self.tree.file(*ino).ok()?.unsynced())
     }
 
@@ -153,13 +210,9 @@ impl State {
 
     /// Lets a change fail instead of applying it.
     pub(super) fn fail(&mut self, change: &Change, error: Errno) {
-        if let (Change::Sync { ino }, Errno::EIO) = (change, error) {
-            self.discard_unsynced(*ino);
-        }
-    }
-
-    fn discard_unsynced(&mut self, ino: u64) {
-        if let (DiskModel::Strict, Ok(file)) = (self.tree.model, self.tree.file(ino)) {
+        if let (Change::Sync { ino, .. }, Errno::EIO, DiskModel::Strict) = (change, error, self.tree.model)
+            && let Ok(file) = self.tree.file_mut(*ino)
+        {
             file.fail_sync();
             self.ext4.has_discarded = true;
         }
@@ -191,49 +244,83 @@ impl State {
     }
 
     /// Refuses growth on a full disk.
-    pub(super) fn grow(&mut self, grows: bool) -> Result<(), Errno> {
+    fn grow(&mut self, grows: bool) -> Result<(), Errno> {
         if self.full && grows {
             return Err(Errno::ENOSPC);
         }
         Ok(())
     }
 
-    pub(super) fn write(&mut self, ino: u64, offset: usize, bytes: &[u8]) -> Result<(), Errno> {
-        self.check_growth(ino, offset.saturating_add(bytes.len()))?;
-        self.tree.file(ino)?.write(offset, bytes);
-        Ok(())
-    }
-
-    pub(super) fn resize(&mut self, ino: u64, size: usize) -> Result<(), Errno> {
-        self.check_growth(ino, size)?;
-        self.tree.set_size(ino, size)
+    fn create(
+        &mut self,
+        parent: u64,
+        name: Option<&OsString>,
+        mode: u32,
+        bytes: &[u8],
+    ) -> Result<u64, Errno> {
+        let ino = self.tree.create(parent, name.map(|name| &**name), mode, bytes)?;
+        name.into_iter().for_each(|name| self.paths.add(&self.tree, ino, (parent, name)));
+        Ok(ino)
     }
 
     /// Implements `fallocate`: preallocation, hole punching and zeroing.
-    pub(super) fn allocate(
-        &mut self,
-        ino: u64,
-        offset: usize,
-        length: usize,
-        mode: i32,
-    ) -> Result<(), Errno> {
+    fn allocate(&mut self, ino: u64, offset: usize, length: usize, mode: i32) -> Result<(), Errno> {
         let mode = FallocateFlags::from_bits_retain(mode);
         let zeroing = FallocateFlags::FALLOC_FL_PUNCH_HOLE | FallocateFlags::FALLOC_FL_ZERO_RANGE;
         if !(zeroing | FallocateFlags::FALLOC_FL_KEEP_SIZE).contains(mode) {
             return Err(Errno::EOPNOTSUPP);
         }
-        let end = offset.saturating_add(length);
-        if !mode.contains(FallocateFlags::FALLOC_FL_PUNCH_HOLE) {
-            self.check_growth(ino, end)?;
+        let (end, size) = (offset.saturating_add(length), self.tree.file(ino)?.size());
+        if mode.contains(FallocateFlags::FALLOC_FL_PUNCH_HOLE) {
+            // A hole that reaches the end takes the whole last block.
+            let end = if end > size { size.next_multiple_of(BLOCK) } else { end };
+            return self.tree.punch(ino, if offset < size { offset..end } else { 0..0 });
         }
-        let file = self.tree.file(ino)?;
+        self.check_growth(ino, end)?;
+        if length > BYTES {
+            return Err(Errno::ENOSPC);
+        }
         if mode.intersects(zeroing) {
-            file.zero(offset, length);
+            self.tree.punch(ino, offset..end)?;
+            self.tree.file_mut(ino)?.zeroed_edge = Some(end / BLOCK);
         }
-        if !mode.contains(FallocateFlags::FALLOC_FL_KEEP_SIZE) && end > file.size() {
-            self.tree.set_size(ino, end)?;
+        self.tree.reserve(ino, offset..end, !mode.contains(FallocateFlags::FALLOC_FL_KEEP_SIZE))
+    }
+
+    fn set_attributes(&mut self, ino: u64, set: &NewAttributes) -> Result<(), Errno> {
+        self.tree.set_attributes(ino, |it| {
+            if set.uid.or(set.gid).is_some() && it.mode & S_IFMT == S_IFREG {
+                it.mode &= !(libc::S_ISUID | if it.mode & libc::S_IXGRP == 0 { 0 } else { libc::S_ISGID });
+            }
+            it.mode = set.mode.map_or(it.mode, |mode| it.mode & S_IFMT | mode & !S_IFMT);
+            (it.uid, it.gid) = (set.uid.unwrap_or(it.uid), set.gid.unwrap_or(it.gid));
+            (it.accessed, it.modified) =
+                (set.accessed.unwrap_or(it.accessed), set.modified.unwrap_or(it.modified));
+            it.has_chosen_time |= set.modified.is_some();
+        })
+    }
+
+    fn set_extended(
+        &mut self,
+        ino: u64,
+        name: &OsString,
+        value: Option<&Vec<u8>>,
+        flags: i32,
+    ) -> Result<(), Errno> {
+        let all = &self.tree.inode(ino)?.attributes.extended;
+        let others = all.iter().filter(|(other, _)| *other != name);
+        let bytes =
+            others.chain(value.map(|value| (name, value))).map(|(name, value)| name.len() + value.len());
+        match (all.contains_key(name), value) {
+            (true, Some(_)) if flags & libc::XATTR_CREATE != 0 => Err(Errno::EEXIST),
+            (false, _) if value.is_none() || flags & libc::XATTR_REPLACE != 0 => Err(Errno::ENODATA),
+            // ext4 has one block for them.
+            _ if bytes.sum::<usize>() > BLOCK => Err(Errno::ENOSPC),
+            (_, Some(value)) => {
+                self.tree.set_attributes(ino, |it| _ = it.extended.insert(name.clone(), value.clone()))
+            }
+            (_, None) => self.tree.set_attributes(ino, |it| _ = it.extended.remove(name)),
         }
-        Ok(())
     }
 
     /// Checks that a file may extend to `end`.
@@ -245,27 +332,16 @@ impl State {
         self.grow(grows)
     }
 
-    pub(super) fn sync(&mut self, ino: u64) -> Result<(), Errno> {
-        if !self.count_sync() {
-            let Some(covered) = self.covered.take() else { return self.tree.sync_file(ino) };
-            if self.tree.file(ino)?.has_failed_since(&covered) {
-                return Err(Errno::EIO);
-            }
-            if !self.tree.file(ino)?.sync_only(&covered) {
-                self.ext4.note_unsynced(ino);
-            }
-            self.tree.commit_journal();
-            return Ok(());
-        }
-        self.discard_unsynced(ino);
-        Err(Errno::EIO)
-    }
-
-    pub(super) fn sync_names(&mut self, ino: u64) -> Result<(), Errno> {
-        if self.count_sync() {
+    fn sync(&mut self, ino: u64, data_only: bool) -> Result<(), Errno> {
+        let (covered, file) = (self.covered.take(), self.tree.file(ino)?);
+        if covered.as_ref().is_some_and(|covered| file.has_failed_since(covered)) {
             return Err(Errno::EIO);
         }
-        self.tree.sync_names(ino)
+        self.tree.sync_file(ino, data_only, covered.as_ref())?;
+        if !self.tree.file(ino)?.is_synced() {
+            self.ext4.note_unsynced(ino);
+        }
+        Ok(())
     }
 
     /// Counts a sync and returns whether it fails.
@@ -278,8 +354,9 @@ impl State {
 
     pub(super) fn lose_power(&mut self, loss: &Loss) -> Lost {
         self.paths.clear();
-        let mut rng = Pcg64Mcg::seed_from_u64(loss.seed);
-        let lost = self.tree.lose_power(loss.torn, &mut || rng.random_range(0..100) < loss.keep_percent);
+        self.mappable.clear();
+        let mut survives = self.tree.random_survivors(loss.keep_percent.into(), loss.seed);
+        let lost = self.tree.lose_power(loss.torn, &mut survives);
         let guarantees = std::mem::take(&mut self.ext4);
         self.beyond_ext4 |=
             self.tree.model == DiskModel::Strict && guarantees.are_broken_by(lost, loss.keep_percent > 0);

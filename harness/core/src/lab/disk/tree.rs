@@ -1,412 +1,338 @@
-//! An in-memory directory tree that tracks which names and contents are durable under a [`DiskModel`].
+//! An in-memory directory tree, and the calls that change it. The [journal](super::journal) tracks what is durable.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::ffi::{OsStr, OsString};
-use std::fs::{self, OpenOptions, Permissions};
-use std::io;
-use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{FileExt, PermissionsExt, symlink};
-use std::path::Path;
+use std::ffi::OsStr;
+use std::ops::Range;
+use std::sync::Arc;
 
 use nix::errno::Errno;
-use nix::libc::{S_IFLNK, S_IFMT, S_IFREG};
+use nix::libc::{S_IFDIR, S_IFMT, S_ISGID};
 
+use super::DiskModel;
+use super::blocks::BLOCK;
 use super::content::Content;
-use super::{DiskModel, Lost, Piece, Survives, Torn};
+use super::inode::{Attributes, Body, Entries, Inode, Time};
+use super::journal::{Edit, Journal, RecordKind};
+use super::ordered::StepKind;
 
 /// The inode number that FUSE assigns to the root.
 pub(super) const ROOT: u64 = 1;
+pub(super) const NAME_BYTES_MAX: u8 = 255;
 
-type Names = BTreeMap<OsString, u64>;
+/// A directory and a name in it.
+pub(super) type Name<'a> = (u64, &'a OsStr);
 
-/// A tree of files.
+/// A tree of files. Copies share the inodes that neither changes.
 #[derive(Debug, Clone)]
 pub(super) struct Tree {
-    nodes: BTreeMap<u64, Node>,
+    pub(super) inodes: BTreeMap<u64, Arc<Inode>>,
     next: u64,
     pub(super) model: DiskModel,
-    /// The directories whose names may have changed since they were synced.
-    dirty: BTreeSet<u64>,
-    /// The files whose size was set explicitly since the journal was last committed.
-    resized: BTreeSet<u64>,
-}
-
-/// A file or a directory.
-#[derive(Debug, Clone)]
-pub(super) enum Node {
-    /// Anything but a directory; `mode` has the type. The content of a symbolic link is its target.
-    File { content: Content, mode: u32, open: u64, links: u32 },
-    /// A directory with its current and its durable entries.
-    Directory { names: Names, synced: Names, mode: u32 },
-}
-
-impl Node {
-    fn file(mode: u32, bytes: &[u8]) -> Node {
-        Node::File { content: Content::of(bytes), mode, open: 0, links: 1 }
-    }
-
-    fn directory(mode: u32) -> Node {
-        Node::Directory { names: Names::new(), synced: Names::new(), mode }
-    }
+    pub(super) journal: Journal,
+    /// How often each file is open.
+    pub(super) open: BTreeMap<u64, u64>,
+    /// The inodes without a name. They last while they are open, or while a power loss could give them one.
+    pub(super) orphans: BTreeSet<u64>,
+    /// The time of the call that is being applied.
+    pub(super) now: Time,
 }
 
 impl Tree {
     pub(super) fn new(model: DiskModel) -> Tree {
-        Tree {
-            nodes: BTreeMap::from([(ROOT, Node::directory(0o755))]),
-            next: ROOT + 1,
-            model,
-            dirty: BTreeSet::new(),
-            resized: BTreeSet::new(),
+        let now = Time::now();
+        let root = Inode { links: 1, ..Inode::new(Body::directory(ROOT), S_IFDIR | 0o755, now, 0) };
+        let (inodes, (journal, open, orphans)) = (BTreeMap::from([(ROOT, root.into())]), Default::default());
+        Tree { inodes, next: ROOT + 1, model, journal, open, orphans, now }
+    }
+
+    pub(super) fn inode(&self, ino: u64) -> Result<&Inode, Errno> {
+        self.inodes.get(&ino).map(|inode| &**inode).ok_or(Errno::ENOENT)
+    }
+
+    pub(super) fn inode_mut(&mut self, ino: u64) -> Result<&mut Inode, Errno> {
+        self.inodes.get_mut(&ino).map(Arc::make_mut).ok_or(Errno::ENOENT)
+    }
+
+    pub(super) fn file(&self, ino: u64) -> Result<&Content, Errno> {
+        self.inode(ino)?.content().ok_or(Errno::EISDIR)
+    }
+
+    pub(super) fn file_mut(&mut self, ino: u64) -> Result<&mut Content, Errno> {
+        match &mut self.inode_mut(ino)?.body {
+            Body::File(content) => Ok(content),
+            Body::Directory { .. } => Err(Errno::EISDIR),
         }
     }
 
-    /// Loads a directory as durable contents.
-    pub(super) fn read(dir: &Path, model: DiskModel) -> io::Result<Tree> {
-        let mut tree = Tree::new(model);
-        tree.read_into(ROOT, dir)?;
-        tree.chmod(ROOT, dir.metadata()?.permissions().mode())?;
-        tree.sync_all();
-        Ok(tree)
+    pub(super) fn entries(&self, ino: u64) -> Result<&Entries, Errno> {
+        self.inode(ino)?.entries().ok_or(Errno::ENOTDIR)
     }
 
-    fn read_into(&mut self, parent: u64, dir: &Path) -> io::Result<()> {
-        for entry in fs::read_dir(dir)? {
-            let entry = entry?;
-            let name = entry.file_name();
-            let (kind, mode) = (entry.file_type()?, entry.metadata()?.permissions().mode());
-            if kind.is_dir() {
-                let (ino, _) = self.make_directory(parent, &name, mode)?;
-                self.read_into(ino, &entry.path())?;
-            } else if kind.is_symlink() {
-                self.symlink(parent, &name, &fs::read_link(entry.path())?)?;
-            } else if kind.is_file() {
-                let (ino, _) = self.add(parent, &name, Node::file(mode, &fs::read(entry.path())?))?;
-                self.file(ino)?.modified = entry.metadata()?.modified().ok();
-            } else {
-                self.make_node(parent, &name, mode)?;
-            }
+    pub(super) fn lookup(&self, (dir, name): Name<'_>) -> Result<u64, Errno> {
+        if name.len() > NAME_BYTES_MAX.into() {
+            return Err(Errno::ENAMETOOLONG);
         }
-        Ok(())
+        self.entries(dir)?.get(name).copied().ok_or(Errno::ENOENT)
     }
 
-    /// Writes the tree as plain files into an empty directory.
-    pub(super) fn write(&self, dir: &Path) -> io::Result<()> {
-        self.write_from(ROOT, dir)
+    /// Returns the number that the last new inode got.
+    pub(super) fn newest(&self) -> u64 {
+        self.next - 1
     }
 
-    fn write_from(&self, ino: u64, dir: &Path) -> io::Result<()> {
-        for (name, &ino) in self.names(ino)? {
-            let path = dir.join(name);
-            match self.node(ino)? {
-                Node::Directory { mode, .. } => {
-                    fs::create_dir(&path)?;
-                    // The harness must be able to delete the copy.
-                    fs::set_permissions(&path, Permissions::from_mode(mode & 0o777 | 0o700))?;
-                    self.write_from(ino, &path)?;
-                }
-                Node::File { content, mode, .. } if mode & S_IFMT == S_IFLNK => {
-                    symlink(OsStr::from_bytes(&content.read(0, usize::MAX)), &path)?;
-                }
-                // Sockets and pipes hold no data.
-                Node::File { mode, .. } if mode & S_IFMT != S_IFREG => {}
-                Node::File { content, mode, .. } => {
-                    let file = OpenOptions::new().write(true).create_new(true).open(&path)?;
-                    file.set_permissions(Permissions::from_mode(mode & 0o777))?;
-                    file.set_len(content.size() as u64)?;
-                    content.blocks().try_for_each(|(at, bytes)| file.write_all_at(bytes, at as u64))?;
-                    content.modified.map_or(Ok(()), |time| file.set_modified(time))?;
-                }
-            }
-        }
-        Ok(())
+    /// Returns the bytes that all files occupy.
+    pub(super) fn allocated(&self) -> usize {
+        self.inodes
+            .values()
+            .filter(|it| it.links > 0)
+            .filter_map(|it| it.content())
+            .map(Content::allocated)
+            .sum()
     }
 
-    pub(super) fn node(&self, ino: u64) -> Result<&Node, Errno> {
-        self.nodes.get(&ino).ok_or(Errno::ENOENT)
-    }
-
-    pub(super) fn file(&mut self, ino: u64) -> Result<&mut Content, Errno> {
-        match self.nodes.get_mut(&ino) {
-            Some(Node::File { content, .. }) => Ok(content),
-            Some(Node::Directory { .. }) => Err(Errno::EISDIR),
-            None => Err(Errno::ENOENT),
-        }
-    }
-
-    /// Returns the entries of a directory.
-    pub(super) fn names(&self, ino: u64) -> Result<&Names, Errno> {
-        match self.node(ino)? {
-            Node::Directory { names, .. } => Ok(names),
-            Node::File { .. } => Err(Errno::ENOTDIR),
-        }
-    }
-
-    fn names_mut(&mut self, ino: u64) -> Result<&mut Names, Errno> {
-        self.dirty.insert(ino);
-        match self.nodes.get_mut(&ino) {
-            Some(Node::Directory { names, .. }) => Ok(names),
-            Some(Node::File { .. }) => Err(Errno::ENOTDIR),
-            None => Err(Errno::ENOENT),
-        }
-    }
-
-    pub(super) fn lookup(&self, parent: u64, name: &OsStr) -> Result<(u64, &Node), Errno> {
-        let ino = *self.names(parent)?.get(name).ok_or(Errno::ENOENT)?;
-        Ok((ino, self.node(ino)?))
-    }
-
-    pub(super) fn create(&mut self, parent: u64, name: &OsStr, mode: u32) -> Result<(u64, &Node), Errno> {
-        self.add(
-            parent,
-            name,
-            Node::File { content: Content::default(), mode: mode | S_IFREG, open: 1, links: 1 },
-        )
-    }
-
-    /// Creates a socket, a pipe or an empty file.
-    pub(super) fn make_node(&mut self, parent: u64, name: &OsStr, mode: u32) -> Result<(u64, &Node), Errno> {
-        self.add(parent, name, Node::file(mode, &[]))
-    }
-
-    pub(super) fn symlink(
+    /// Creates a file of the type in `mode`, with durable `bytes`. Without a name, it must be opened at once.
+    pub(super) fn create(
         &mut self,
-        parent: u64,
-        name: &OsStr,
-        target: &Path,
-    ) -> Result<(u64, &Node), Errno> {
-        self.add(parent, name, Node::file(S_IFLNK | 0o777, target.as_os_str().as_bytes()))
-    }
-
-    pub(super) fn link(&mut self, ino: u64, parent: u64, name: &OsStr) -> Result<(u64, &Node), Errno> {
-        if self.names(parent)?.contains_key(name) {
-            return Err(Errno::EEXIST);
-        }
-        *self.links(ino).ok_or(Errno::EPERM)? += 1;
-        self.names_mut(parent)?.insert(name.to_owned(), ino);
-        self.lookup(parent, name)
-    }
-
-    /// Sets the permission bits. They are durable at once.
-    pub(super) fn chmod(&mut self, ino: u64, permissions: u32) -> Result<(), Errno> {
-        let (Node::File { mode, .. } | Node::Directory { mode, .. }) =
-            self.nodes.get_mut(&ino).ok_or(Errno::ENOENT)?;
-        *mode = *mode & S_IFMT | permissions & !S_IFMT;
-        Ok(())
-    }
-
-    fn links(&mut self, ino: u64) -> Option<&mut u32> {
-        match self.nodes.get_mut(&ino)? {
-            Node::File { links, .. } => Some(links),
-            Node::Directory { .. } => None,
-        }
-    }
-
-    pub(super) fn make_directory(
-        &mut self,
-        parent: u64,
-        name: &OsStr,
+        dir: u64,
+        name: Option<&OsStr>,
         mode: u32,
-    ) -> Result<(u64, &Node), Errno> {
-        self.add(parent, name, Node::directory(mode))
-    }
-
-    fn add(&mut self, parent: u64, name: &OsStr, node: Node) -> Result<(u64, &Node), Errno> {
-        let ino = self.next;
-        let names = self.names_mut(parent)?;
-        if names.contains_key(name) {
-            return Err(Errno::EEXIST);
+        bytes: &[u8],
+    ) -> Result<u64, Errno> {
+        name.map_or(Ok(()), |name| self.check_vacant((dir, name)))?;
+        let (is_directory, parent) = (mode & S_IFMT == S_IFDIR, &self.inode(dir)?.attributes);
+        let body = if is_directory { Body::directory(dir) } else { Body::File(Content::of(bytes)) };
+        let (ino, mut inode) = (self.next, Inode::new(body, mode, self.now, self.journal.next_stamp()));
+        if parent.mode & S_ISGID != 0 {
+            inode.attributes.gid = parent.gid;
+            inode.attributes.mode |= if is_directory { S_ISGID } else { 0 };
         }
-        names.insert(name.to_owned(), ino);
         self.next += 1;
-        Ok((ino, self.nodes.entry(ino).or_insert(node)))
+        self.inodes.insert(ino, inode.into());
+        match name {
+            Some(name) => self.edit(ino, &[((dir, name), Some(ino))])?,
+            None => _ = self.orphans.insert(ino),
+        }
+        Ok(ino)
     }
 
-    pub(super) fn opened(&mut self, ino: u64) -> Result<(), Errno> {
-        match self.nodes.get_mut(&ino) {
-            Some(Node::File { open, .. }) => *open += 1,
-            Some(Node::Directory { .. }) => {}
-            None => return Err(Errno::ENOENT),
-        }
-        Ok(())
-    }
-
-    pub(super) fn closed(&mut self, ino: u64) {
-        if let Some(Node::File { open, links, .. }) = self.nodes.get_mut(&ino) {
-            *open = open.saturating_sub(1);
-            if *open == 0 && *links == 0 {
-                self.free_unreferenced();
-            }
-        }
+    pub(super) fn link(&mut self, ino: u64, name: Name<'_>) -> Result<(), Errno> {
+        self.check_vacant(name)?;
+        self.file(ino).map_err(|_| Errno::EPERM)?;
+        self.edit(ino, &[(name, Some(ino))])
     }
 
     /// Removes the name of a file, or of an empty directory.
-    pub(super) fn remove(&mut self, parent: u64, name: &OsStr) -> Result<(), Errno> {
-        if let (_, Node::Directory { names, .. }) = self.lookup(parent, name)?
-            && !names.is_empty()
-        {
-            return Err(Errno::ENOTEMPTY);
-        }
-        if let Some(links) = self.names_mut(parent)?.remove(name).and_then(|ino| self.links(ino)) {
-            *links -= 1;
-        }
-        self.free_unreferenced();
-        Ok(())
+    pub(super) fn remove(&mut self, name: Name<'_>) -> Result<(), Errno> {
+        let ino = self.lookup(name)?;
+        self.check_empty(ino)?;
+        self.edit(ino, &[(name, None)])
     }
 
-    pub(super) fn rename(&mut self, from: (u64, &OsStr), to: (u64, &OsStr)) -> Result<(), Errno> {
-        let (ino, _) = self.lookup(from.0, from.1)?;
-        match self.lookup(to.0, to.1) {
-            Ok((same, _)) if same == ino => return Ok(()),
-            Ok(_) => {
-                self.remove(to.0, to.1)?;
-                // ext4's `auto_da_alloc`.
-                if self.model == DiskModel::Ext4
-                    && let Ok(content) = self.file(ino)
-                {
-                    content.sync();
+    pub(super) fn rename(&mut self, from: Name<'_>, to: Name<'_>) -> Result<(), Errno> {
+        let ino = self.lookup(from)?;
+        match self.lookup(to) {
+            Ok(same) if same == ino => return Ok(()),
+            Ok(replaced) => {
+                self.check_empty(replaced)?;
+                if self.file(ino).is_ok_and(Content::has_delayed_blocks) {
+                    self.add_step(ino, self.journal.next_stamp(), StepKind::Flush)?;
                 }
             }
             Err(Errno::ENOENT) => {}
             Err(error) => return Err(error),
         }
-        self.names_mut(to.0)?.insert(to.1.to_owned(), ino);
-        self.names_mut(from.0)?.remove(from.1);
+        self.edit(ino, &[(from, None), (to, Some(ino))])
+    }
+
+    pub(super) fn exchange(&mut self, one: Name<'_>, other: Name<'_>) -> Result<(), Errno> {
+        let (ino, other_ino) = (self.lookup(one)?, self.lookup(other)?);
+        self.edit(ino, &[(one, Some(other_ino)), (other, Some(ino))])
+    }
+
+    pub(super) fn write(&mut self, ino: u64, offset: usize, bytes: &[u8]) -> Result<(), Errno> {
+        let size = self.file(ino)?.size();
+        self.before_change(ino, offset > size && !size.is_multiple_of(BLOCK))?;
+        let (stamp, grows) = (self.journal.stamp(), offset + bytes.len() > size);
+        self.file_mut(ino)?.write(offset, bytes, stamp);
+        if grows {
+            self.inode_mut(ino)?.data_stamp = stamp;
+        }
+        self.modify(ino, stamp)
+    }
+
+    /// Truncates a file or extends it with a hole.
+    pub(super) fn resize(&mut self, ino: u64, size: usize) -> Result<(), Errno> {
+        self.before_change(ino, !size.min(self.file(ino)?.size()).is_multiple_of(BLOCK))?;
+        self.add_step(ino, self.journal.next_stamp(), StepKind::Resize(size))?;
+        self.file_mut(ino)?.is_replaced |= size == 0;
+        self.file_mut(ino)?.resize(size);
+        self.modify(ino, self.journal.next_stamp())?;
+        self.record(ino, RecordKind::Size);
         Ok(())
     }
 
-    pub(super) fn sync_file(&mut self, ino: u64) -> Result<(), Errno> {
-        self.file(ino)?.sync();
-        self.commit_journal();
+    /// Turns the whole blocks in a range into a hole, and zeroes the rest.
+    pub(super) fn punch(&mut self, ino: u64, bytes: Range<usize>) -> Result<(), Errno> {
+        self.before_change(ino, true)?;
+        let (first, stamp) = (bytes.start.div_ceil(BLOCK), self.journal.stamp());
+        let whole = first..(bytes.end / BLOCK).max(first);
+        self.file_mut(ino)?.zero(bytes.start..bytes.end.min(whole.start * BLOCK), stamp);
+        self.file_mut(ino)?.zero(whole.end * BLOCK..bytes.end, stamp);
+        self.add_step(
+            ino,
+            self.journal.next_stamp(),
+            StepKind::Punch(whole.clone(), bytes.end.min(self.file(ino)?.size())),
+        )?;
+        self.file_mut(ino)?.punch(whole);
+        self.modify(ino, self.journal.next_stamp())?;
+        self.record(ino, RecordKind::Hole);
         Ok(())
     }
 
-    /// Truncates a file or extends it with zeros.
-    pub(super) fn set_size(&mut self, ino: u64, size: usize) -> Result<(), Errno> {
-        self.file(ino)?.set_size(size);
-        self.resized.insert(ino);
+    /// Reserves blocks, and with `extends` makes the file at least that long.
+    pub(super) fn reserve(&mut self, ino: u64, bytes: Range<usize>, extends: bool) -> Result<(), Errno> {
+        let file = self.file_mut(ino)?;
+        file.reserve(bytes.start / BLOCK..bytes.end.div_ceil(BLOCK));
+        if extends && bytes.end > file.size() {
+            return self.resize(ino, bytes.end);
+        }
+        if extends && file.may_be_shorter_than(bytes.end) {
+            self.add_step(ino, self.journal.next_stamp(), StepKind::Extend(bytes.end))?;
+            self.modify(ino, self.journal.next_stamp())?;
+            self.record(ino, RecordKind::Size);
+            return Ok(());
+        }
+        self.modify(ino, self.journal.stamp())
+    }
+
+    pub(super) fn set_attributes(
+        &mut self,
+        ino: u64,
+        set: impl FnOnce(&mut Attributes),
+    ) -> Result<(), Errno> {
+        let inode = self.touch(ino, self.journal.next_stamp())?;
+        set(&mut inode.attributes);
+        inode.has_set_attributes = true;
+        self.record(ino, RecordKind::Attributes);
         Ok(())
     }
 
-    /// On ext4, every sync makes all names and all explicit sizes durable.
-    pub(super) fn commit_journal(&mut self) {
-        let resized = std::mem::take(&mut self.resized);
+    /// Closes a file that has been truncated to nothing, which ext4 takes for a replacement of its contents.
+    pub(super) fn close_replaced(&mut self, ino: u64) -> Result<(), Errno> {
+        let file = self.file_mut(ino)?;
+        if std::mem::take(&mut file.is_replaced) && file.has_delayed_blocks() {
+            self.add_step(ino, self.journal.stamp(), StepKind::Flush)?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn opened(&mut self, ino: u64) {
+        *self.open.entry(ino).or_default() += 1;
+    }
+
+    pub(super) fn closed(&mut self, ino: u64) {
+        match self.open.get_mut(&ino) {
+            Some(count @ 2..) => *count -= 1,
+            _ => _ = self.open.remove(&ino),
+        }
+        if self.orphans.contains(&ino) {
+            self.free_orphans();
+        }
+    }
+
+    /// Changes entries as one record of the journal, which is about `ino`.
+    fn edit(&mut self, ino: u64, changes: &[(Name<'_>, Option<u64>)]) -> Result<(), Errno> {
+        let (stamp, mut edits) = (self.journal.next_stamp(), Vec::new());
+        for &((dir, name), new) in changes {
+            let old = self.lookup((dir, name)).ok();
+            let count = |ino: Option<u64>| u32::from(ino.is_some_and(|ino| self.entries(ino).is_ok()));
+            let (removed, added) = (count(old), count(new));
+            self.modify(dir, stamp)?;
+            if let Body::Directory { entries, subdirectories, .. } = &mut self.inode_mut(dir)?.body {
+                *subdirectories = *subdirectories + added - removed;
+                match new {
+                    Some(new) => entries.insert(name.to_owned(), new),
+                    None => entries.remove(name),
+                };
+            }
+            if let Some(new) = new {
+                let inode = self.touch(new, stamp)?;
+                inode.links += 1;
+                if let Body::Directory { parent, .. } = &mut inode.body {
+                    *parent = dir;
+                }
+                self.orphans.remove(&new);
+            }
+            if let Some(old) = old {
+                let inode = self.touch(old, stamp)?;
+                inode.links -= 1;
+                if inode.links == 0 {
+                    self.orphans.insert(old);
+                }
+            }
+            edits.push(Edit { dir, name: name.to_owned(), old, new });
+        }
+        self.record(ino, RecordKind::Names(edits));
+        Ok(())
+    }
+
+    /// Sets the times of an inode whose contents change.
+    fn modify(&mut self, ino: u64, stamp: u64) -> Result<(), Errno> {
+        let attributes = &mut self.touch(ino, stamp)?.attributes;
+        (attributes.modified, attributes.has_chosen_time) = (attributes.changed, false);
+        Ok(())
+    }
+
+    /// Saves the attributes of an inode that is about to change, and sets its change time.
+    fn touch(&mut self, ino: u64, stamp: u64) -> Result<&mut Inode, Errno> {
+        let (now, committed, is_ordered) =
+            (self.now, self.journal.committed(), self.model == DiskModel::Ext4);
+        let inode = self.inode_mut(ino)?;
+        inode.history.drain(..inode.history.partition_point(|(at, _)| *at <= committed));
+        if inode.history.last().is_none_or(|(at, _)| is_ordered && *at != stamp) {
+            inode.history.push((stamp, inode.attributes.clone()));
+        }
+        (inode.attributes.changed, inode.sync_stamp) = (now, stamp);
+        Ok(inode)
+    }
+
+    /// Keeps the version of a file that a commit has written. `zeroes` says whether the next commit will do so too.
+    fn before_change(&mut self, ino: u64, zeroes: bool) -> Result<(), Errno> {
+        let reached = self.journal.reached();
+        if self.file_mut(ino)?.zeroed_at.take_if(|stamp| *stamp <= reached).is_some() {
+            let data_stamp = self.inode(ino)?.data_stamp;
+            self.add_step(ino, self.journal.stamp(), StepKind::WriteBack)?;
+            self.inode_mut(ino)?.data_stamp = data_stamp;
+        }
+        if zeroes {
+            self.file_mut(ino)?.zeroed_at = Some(self.journal.stamp());
+        }
+        Ok(())
+    }
+
+    /// Orders the data of a file with a change of metadata.
+    fn add_step(&mut self, ino: u64, stamp: u64, kind: StepKind) -> Result<(), Errno> {
         if self.model == DiskModel::Ext4 {
-            resized.into_iter().for_each(|ino| _ = self.file(ino).map(Content::commit_size));
-            self.commit(|_| true);
+            let expired = self.file_mut(ino)?.add_step(stamp, kind);
+            self.inode_mut(ino)?.data_stamp = stamp;
+            expired.into_iter().for_each(|stamp| self.commit(stamp));
         }
-    }
-
-    /// Syncs a directory.
-    pub(super) fn sync_names(&mut self, ino: u64) -> Result<(), Errno> {
-        self.names(ino)?;
-        self.commit_journal();
-        self.commit(|dir| *dir == ino);
         Ok(())
     }
 
-    pub(super) fn sync_all(&mut self) {
-        self.commit(|_| true);
-        for node in self.nodes.values_mut() {
-            if let Node::File { content, .. } = node {
-                content.sync();
-            }
+    fn check_vacant(&self, name: Name<'_>) -> Result<(), Errno> {
+        match self.lookup(name) {
+            Ok(_) => Err(Errno::EEXIST),
+            Err(Errno::ENOENT) if self.inode(name.0)?.links > 0 => Ok(()),
+            Err(error) => Err(error),
         }
     }
 
-    /// Makes the names in the selected directories durable.
-    fn commit(&mut self, selected: impl Fn(&u64) -> bool) {
-        if self.dirty.is_empty() {
-            return;
+    fn check_empty(&self, ino: u64) -> Result<(), Errno> {
+        if self.entries(ino).is_ok_and(|entries| !entries.is_empty()) {
+            Err(Errno::ENOTEMPTY)
+        } else {
+            Ok(())
         }
-        for dir in self.dirty.extract_if(.., selected) {
-            if let Some(Node::Directory { names, synced, .. }) = self.nodes.get_mut(&dir) {
-                synced.clone_from(names);
-            }
-        }
-        self.free_unreferenced();
     }
-
-    /// Returns the total size of all files.
-    pub(super) fn bytes(&self) -> usize {
-        let size = |node: &Node| match node {
-            Node::File { content, .. } => content.size(),
-            Node::Directory { .. } => 0,
-        };
-        self.nodes.values().map(size).sum()
-    }
-
-    pub(super) fn has_unsynced_names(&self) -> bool {
-        let is_changed =
-            |dir| matches!(self.node(dir), Ok(Node::Directory { names, synced, .. }) if names != synced);
-        self.dirty.iter().copied().any(is_changed)
-    }
-
-    /// Simulates a power loss. Afterwards everything is durable and no file is open.
-    pub(super) fn lose_power(&mut self, torn: Torn, survives: &mut dyn FnMut() -> bool) -> Lost {
-        self.lose_pieces(torn, &mut |_| survives())
-    }
-
-    /// Like [`lose_power`](Self::lose_power), but `survives` learns which piece it decides on.
-    pub(super) fn lose_pieces(&mut self, torn: Torn, survives: &mut Survives<'_>) -> Lost {
-        let (mut lost, mut left, mut waiting) = (Lost::default(), BTreeMap::new(), vec![ROOT]);
-        // A journal commits all pending names, or none.
-        let committed = (self.model == DiskModel::Ext4).then(|| survives(Piece::Names));
-        while let Some(ino) = waiting.pop() {
-            let Some(mut node) = self.nodes.remove(&ino) else {
-                // A hard link, or a rename of which only the new name survived.
-                if let Some(Node::File { links, .. }) = left.get_mut(&ino) {
-                    *links += 1;
-                }
-                continue;
-            };
-            match &mut node {
-                Node::File { content, open, links, .. } => {
-                    lost += match self.model {
-                        DiskModel::Strict => content.lose_power(ino, torn, survives),
-                        DiskModel::Ext4 => content.lose_power_ordered(ino, torn, survives),
-                    };
-                    (*open, *links) = (0, 1);
-                }
-                Node::Directory { names, synced, .. } => {
-                    lose_names(ino, names, synced, &mut lost, &mut |name| {
-                        committed.unwrap_or_else(|| survives(name))
-                    });
-                    waiting.extend(names.values());
-                }
-            }
-            left.insert(ino, node);
-        }
-        self.nodes = left;
-        lost
-    }
-
-    /// Frees inodes that are not open and have no current or durable name.
-    fn free_unreferenced(&mut self) {
-        let mut named = BTreeSet::from([ROOT]);
-        for node in self.nodes.values() {
-            if let Node::Directory { names, synced, .. } = node {
-                named.extend(names.values().chain(synced.values()));
-            }
-        }
-        let is_open = |node: &Node| matches!(node, Node::File { open: 1.., .. });
-        self.nodes.retain(|ino, node| named.contains(ino) || is_open(node));
-    }
-}
-
-/// Keeps or reverts each entry that changed since the last sync.
-fn lose_names(dir: u64, names: &mut Names, synced: &mut Names, lost: &mut Lost, survives: &mut Survives<'_>) {
-    let all: BTreeSet<OsString> = names.keys().chain(synced.keys()).cloned().collect();
-    for name in all.into_iter().filter(|name| names.get(name) != synced.get(name)).collect::<Vec<_>>() {
-        if survives(Piece::Name { dir, name: name.clone() }) {
-            lost.names_kept += 1;
-            continue;
-        }
-        lost.names += 1;
-        match synced.get(&name) {
-            Some(&ino) => names.insert(name, ino),
-            None => names.remove(&name),
-        };
-    }
-    synced.clone_from(names);
 }

@@ -2,16 +2,16 @@
 
 use std::ffi::OsString;
 use std::path::{Path, PathBuf};
-use std::sync::{Arc, Mutex};
+use std::sync::Arc;
 
-use super::state::State;
-use super::tree::{Node, ROOT};
+use super::device::Device;
+use super::tree::ROOT;
 use crate::threads::Lock;
 
 /// The files of a disk as its node sees them, synced or not.
 pub(crate) struct DiskView {
     pub(super) dir: PathBuf,
-    pub(super) state: Arc<Mutex<State>>,
+    pub(super) device: Arc<Device>,
 }
 
 impl DiskView {
@@ -22,25 +22,21 @@ impl DiskView {
 
     /// Returns the name, inode and size of each file in a directory.
     pub(crate) fn list(&self, dir: &Path) -> Vec<(OsString, u64, u64)> {
-        let tree = &self.state.locked().tree;
+        let tree = &self.device.state.locked().tree;
         let inside = dir.strip_prefix(&self.dir).ok();
-        let inode = inside
-            .and_then(|path| path.iter().try_fold(ROOT, |at, name| Some(tree.lookup(at, name).ok()?.0)));
-        let names = inode.and_then(|inode| tree.names(inode).ok()).into_iter().flatten();
-        let files = names.filter_map(|(name, &inode)| match tree.node(inode).ok()? {
-            Node::File { content, .. } => Some((name.clone(), inode, content.size() as u64)),
-            Node::Directory { .. } => None,
-        });
+        let inode =
+            inside.and_then(|path| path.iter().try_fold(ROOT, |at, name| tree.lookup((at, name)).ok()));
+        let names = inode.and_then(|inode| tree.entries(inode).ok()).into_iter().flatten();
+        let files = names
+            .filter_map(|(name, &inode)| Some((name.clone(), inode, tree.file(inode).ok()?.size() as u64)));
         files.collect()
     }
 
     /// Returns up to `length` bytes of a file.
     pub(crate) fn read(&self, inode: u64, offset: u64, length: usize) -> Vec<u8> {
-        let tree = &self.state.locked().tree;
-        match (tree.node(inode), usize::try_from(offset)) {
-            (Ok(Node::File { content, .. }), Ok(offset)) if offset < content.size() => {
-                content.read(offset, length)
-            }
+        let tree = &self.device.state.locked().tree;
+        match (tree.file(inode), usize::try_from(offset)) {
+            (Ok(content), Ok(offset)) if offset < content.size() => content.read(offset, length),
             _ => Vec::new(),
         }
     }

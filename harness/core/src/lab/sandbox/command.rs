@@ -106,6 +106,8 @@ pub struct Launch<'a> {
     /// The program's clock page. The program stops before its first instruction so that the page can be
     /// mapped.
     pub(crate) clocks: Option<PathBuf>,
+    /// The socket of the simulated disk that receives the program's calls of `sync` and `syncfs`.
+    pub(crate) disk: Option<&'a str>,
 }
 
 impl Launch<'_> {
@@ -118,6 +120,7 @@ impl Launch<'_> {
             ("--netns", self.namespace),
             ("--dir", command.get_current_dir()),
             ("--clocks", self.clocks.as_deref()),
+            ("--disk", self.disk.map(Path::new)),
         ];
         for (flag, path) in paths {
             if let Some(path) = path {

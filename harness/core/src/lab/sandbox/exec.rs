@@ -29,7 +29,7 @@ use nix::unistd::{Gid, Uid, getegid, geteuid, getppid};
 use super::command::this_program;
 use super::probe::Trial;
 use super::signals::{FORWARDED, Reap, SETUP_FAILED, SignalForwarder};
-use crate::lab::disk::self_test;
+use crate::lab::disk::{intercept, self_test};
 use crate::lab::{corruption, directory};
 
 pub use super::command::SELF;
@@ -72,6 +72,7 @@ struct Options {
     non_root: bool,
     dir: Option<OsString>,
     clocks: Option<OsString>,
+    disk: Option<OsString>,
     parent: Option<i32>,
     netns: Option<OsString>,
     /// What to run in the sandbox, if not this program.
@@ -118,6 +119,7 @@ impl Options {
                 Some("--program") => options.program = Some(value()?),
                 Some("--dir") => options.dir = Some(value()?),
                 Some("--clocks") => options.clocks = Some(value()?),
+                Some("--disk") => options.disk = Some(value()?),
                 Some("--netns") => options.netns = Some(value()?),
                 Some("--parent" | "--die-with-parent") => {
                     let text = value()?;
@@ -196,6 +198,8 @@ impl Options {
     }
 
     fn exec(self) -> anyhow::Result<u8> {
+        // The disk's socket is in the harness's network namespace.
+        self.disk.as_deref().map_or(Ok(()), intercept::attach)?;
         if let Some(path) = &self.netns {
             let namespace =
                 File::open(path).with_context(|| format!("open network namespace {}", path.display()))?;

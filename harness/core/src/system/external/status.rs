@@ -1,6 +1,7 @@
 //! Asks a running node of a system file for its status: readiness, role, applied index and snapshots.
 
 use std::collections::BTreeMap;
+use std::path::PathBuf;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -18,12 +19,13 @@ use crate::threads::Lock;
 /// The default time limit of `[applied]` and `[snapshots]`.
 const GAUGE_TIMEOUT: Duration = Duration::from_millis(300);
 
+type ProbeKey = (Option<PathBuf>, NodeId, String);
 type SharedClient = Arc<Mutex<Box<dyn NodeClient>>>;
 
-/// The client processes that answer probes, by node and by the name of the request. They are started on first
-/// use and then kept, so that a slow runtime starts only once.
+/// The client processes that answer probes, by network namespace, node and name of the request. They are started on
+/// first use and then kept, so that a slow runtime starts only once.
 #[derive(Default)]
-pub(super) struct ProbeClients(Mutex<BTreeMap<(NodeId, String), SharedClient>>);
+pub(super) struct ProbeClients(Mutex<BTreeMap<ProbeKey, SharedClient>>);
 
 impl ExternalSystem {
     /// Runs the readiness probe once. `output` returns what the node has printed since it started.
@@ -79,7 +81,8 @@ impl ExternalSystem {
     ) -> anyhow::Result<Json> {
         let client = {
             let mut clients = self.probe_clients.0.locked();
-            let key = (node, function.to_owned());
+            // The workers of a crash test have the same addresses in separate networks.
+            let key = (std::fs::read_link("/proc/thread-self/ns/net").ok(), node, function.to_owned());
             if !clients.contains_key(&key) {
                 let client = self.node_client(node, self.hosts()?, timeout, &super::LastSeen::default())?;
                 clients.insert(key.clone(), Arc::new(Mutex::new(client)));

@@ -238,6 +238,11 @@ fn node_at(address: Ipv4Addr) -> Option<NodeId> {
     is_node.then_some(NodeId(number.into()))
 }
 
+/// Brings up the loopback device of this thread's network namespace.
+pub(crate) fn start_loopback() -> anyhow::Result<()> {
+    ip_batch("link set lo up\n").context("bring up the loopback device")
+}
+
 /// Creates the bridge and, for each node, a veth pair with one end in the node's namespace.
 fn build_bridge(networks: &BTreeMap<NodeId, NodeNetwork>) -> anyhow::Result<()> {
     let mut text = format!(

@@ -1,0 +1,201 @@
+//! Tests shell commands instead of a server: records one, and checks each state with another.
+
+use std::fs::{self, File};
+use std::io::PipeReader;
+use std::os::unix::process::ExitStatusExt;
+use std::path::{Path, PathBuf};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, anyhow, ensure};
+use serde::{Deserialize, Serialize};
+
+use super::history::History;
+use super::journal::JournalWriter;
+use super::oracle::Outcome;
+use super::problem::{Problem, last_lines};
+use super::record::{FailingCall, JOURNAL, Recording, with_write_back};
+use super::recover::{Recovery, Restart};
+use super::shell::{self, DIRS, Exit, Shell};
+use crate::lab::disk::image::Image;
+use crate::lab::disk::{Disk, DiskModel};
+use crate::lab::net::kernel::start_loopback;
+use crate::run::interrupt::Interrupt;
+use crate::run::progress::Screen;
+use crate::threads::Lock;
+use crate::units::nanos;
+
+/// The file of a kept image that holds its [`Commands`].
+pub const COMMANDS: &str = "commands.json";
+const VERSION: u32 = 1;
+/// A run is stopped at either limit.
+const RUN_TIME_MAX: Duration = Duration::from_secs(60);
+const PRINTED_BYTES_MAX: usize = 16 << 20;
+
+/// The commands of a test.
+#[derive(Debug, Clone, Serialize, Deserialize)]
+#[non_exhaustive]
+pub struct Commands {
+    version: u32,
+    pub setup: Option<String>,
+    pub run: String,
+    pub check: String,
+    pub disk: DiskModel,
+    /// The directory in which the test was started. In a file it may be relative to that file.
+    pub here: PathBuf,
+}
+
+/// Runs the commands in a scratch directory.
+pub(super) struct CommandRunner<'a> {
+    commands: &'a Commands,
+    interrupt: Interrupt,
+    scratch: PathBuf,
+    /// The mount point, which is the same for all commands, because they may store it.
+    root: PathBuf,
+}
+
+/// The stdout of a run. It is read before each call is recorded, so that lines and calls keep their order.
+struct Printed {
+    pipe: PipeReader,
+    origin: Instant,
+    bytes: Vec<u8>,
+    /// The time and the end of each line.
+    lines: Vec<(u64, usize)>,
+}
+
+impl Commands {
+    #[must_use]
+    pub fn new(setup: Option<String>, run: String, check: String, here: PathBuf) -> Commands {
+        Commands { version: VERSION, setup, run, check, disk: DiskModel::Ext4, here }
+    }
+
+    /// Reads the commands of the kept image in `dir`.
+    pub fn read(dir: &Path) -> anyhow::Result<Commands> {
+        let read = || {
+            let commands: Commands = serde_json::from_slice(&fs::read(dir.join(COMMANDS))?)?;
+            ensure!(commands.version == VERSION, "version {} is not supported", commands.version);
+            Ok(Commands { here: dir.canonicalize()?.join(&commands.here), ..commands })
+        };
+        read().context(COMMANDS)
+    }
+
+    pub fn save(&self, dir: &Path) -> anyhow::Result<()> {
+        Ok(fs::write(dir.join(COMMANDS), serde_json::to_string_pretty(self)? + "\n")?)
+    }
+}
+
+impl<'a> CommandRunner<'a> {
+    pub(super) fn new(commands: &'a Commands, scratch: &Path, interrupt: Interrupt) -> anyhow::Result<Self> {
+        start_loopback()?;
+        let root = scratch.join("disk");
+        DIRS.iter()
+            .try_for_each(|name| fs::create_dir_all(root.join(name)))
+            .context("create the mount point")?;
+        Ok(CommandRunner { commands, interrupt, scratch: scratch.to_owned(), root: root.canonicalize()? })
+    }
+
+    /// Returns the disk after the set-up command.
+    pub(super) fn install(&self) -> anyhow::Result<Image> {
+        let empty = Image::read(&self.root, self.commands.disk).context("read the mount point")?;
+        let Some(setup) = &self.commands.setup else { return Ok(empty) };
+        let disk = empty.mount(&self.root, false)?;
+        let exit = self.shell(setup, &disk).run(|| self.interrupt.is_requested())?;
+        disk.unmount()?;
+        match ending(&exit) {
+            None => Ok(Image::of(&disk)),
+            Some(ending) => Err(failure("--setup", &ending, &exit, &disk)),
+        }
+    }
+
+    /// Records the command `run` into `dir`. Unless a call is made to fail, it must succeed.
+    pub(super) fn record(
+        &self,
+        image: &Image,
+        dir: &Path,
+        failing: Option<FailingCall>,
+        screen: &Screen,
+    ) -> anyhow::Result<Recording> {
+        let (origin, (pipe, stdout), may_fail) = (Instant::now(), shell::pipe()?, failing.is_some());
+        let printed = Arc::new(Mutex::new(Printed { pipe, origin, bytes: Vec::new(), lines: Vec::new() }));
+        let (disk, journal) =
+            (image.mount(&self.root, false)?, JournalWriter::create(&dir.join(JOURNAL), origin)?);
+        let (sink, lines) = (journal.clone(), Arc::clone(&printed));
+        disk.record(Box::new(move |change, call, time| {
+            lines.locked().read();
+            sink.append(change, call, time);
+        }));
+        failing.into_iter().for_each(|failing| failing.arm(&disk, &journal));
+        let exit = with_write_back(&disk, &journal, || {
+            Shell { stdout: Some(stdout), ..self.shell(&self.commands.run, &disk) }.run(|| {
+                screen.progress(|| format!("recording: {} lines printed", printed.locked().lines.len()));
+                let is_full = printed.locked().read() >= PRINTED_BYTES_MAX || journal.is_full();
+                let is_over = is_full || origin.elapsed() >= RUN_TIME_MAX || self.interrupt.is_requested();
+                // Its processes do not die at the same moment.
+                is_over.then(|| journal.cut_short()).is_some()
+            })
+        })?;
+        disk.unmount()?;
+        fs::write(dir.join("run.log"), &exit.log).context("save the command's output")?;
+        if let Some(ending) = ending(&exit).filter(|_| exit.status.is_some() && !may_fail) {
+            return Err(failure("--run", &ending, &exit, &disk));
+        }
+        let history = printed.locked().finish();
+        Ok(Recording::new(journal.finish(image.clone())?, history, &disk))
+    }
+
+    /// Runs the check on an image. `name` distinguishes its files from those that are still in use.
+    pub(super) fn check(&self, restart: &Restart<'_>, name: &str) -> anyhow::Result<Recovery> {
+        let (history, since) = (self.scratch.join(format!("{name}.txt")), Instant::now());
+        fs::write(&history, restart.history.printed(restart.time_ns)).context("write the check's input")?;
+        let disk = restart.image.mount(&self.root, false)?;
+        let shell = Shell { stdin: Some(File::open(&history)?), ..self.shell(&self.commands.check, &disk) };
+        let exit = shell.run(|| since.elapsed() >= restart.timeout || self.interrupt.is_requested())?;
+        disk.unmount()?;
+        let outcome = match (ending(&exit), exit.status) {
+            (None, _) => Outcome::Valid,
+            (Some(ending), Some(_)) => Outcome::Invalid(Problem::failed_check(&ending, &exit.log)),
+            (Some(_), None) => Outcome::Invalid(Problem::slow_check(restart.timeout, &exit.log)),
+        };
+        Ok(Recovery { outcome, journal: None, history, log: exit.log, unsupported: disk.unsupported() })
+    }
+
+    fn shell<'b>(&'b self, text: &'b str, disk: &'b Disk) -> Shell<'b> {
+        Shell { text, disk: (disk, &self.root), here: &self.commands.here, stdin: None, stdout: None }
+    }
+}
+
+impl Printed {
+    /// Reads what has been printed, and returns the length of it all.
+    fn read(&mut self) -> usize {
+        let from = self.bytes.len();
+        shell::read_available(&mut self.pipe, &mut self.bytes);
+        let (ends, now_ns) = ((from + 1..).zip(&self.bytes[from..]), nanos(self.origin.elapsed()));
+        self.lines.extend(ends.filter(|(_, byte)| **byte == b'\n').map(|(end, _)| (now_ns, end)));
+        self.bytes.len()
+    }
+
+    fn finish(&mut self) -> History {
+        self.read();
+        if self.bytes.last().is_some_and(|byte| *byte != b'\n') {
+            self.bytes.push(b'\n');
+            self.lines.push((nanos(self.origin.elapsed()), self.bytes.len()));
+        }
+        History::of_output(std::mem::take(&mut self.bytes), &self.lines)
+    }
+}
+
+/// Says how a command has ended, unless it has succeeded.
+fn ending(exit: &Exit) -> Option<String> {
+    match exit.status.map(|status| (status.code(), status.signal())) {
+        Some((Some(0), _)) => None,
+        Some((Some(code), _)) => Some(format!("exited with code {code}")),
+        Some((None, signal)) => Some(format!("was killed by signal {}", signal.unwrap_or_default())),
+        None => Some("was stopped".to_owned()),
+    }
+}
+
+fn failure(flag: &str, ending: &str, exit: &Exit, disk: &Disk) -> anyhow::Error {
+    let output = String::from_iter(last_lines(&exit.log).iter().map(|line| format!("\n  | {line}")));
+    let hint = "hint: the commands run in a new directory; name your own files as \"$ORDEAL_HERE\"/FILE";
+    super::limit::blame(anyhow!("{flag} {ending}{output}\n{hint}"), disk.unsupported())
+}

@@ -1,0 +1,185 @@
+//! The directory in which the image of a finding is kept, and the check of such an image.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::sync::Arc;
+use std::time::Duration;
+
+use anyhow::Context;
+use ordeal_history::display::shell_word;
+use serde::{Deserialize, Serialize};
+
+use super::findings::{Finding, Needs};
+use super::history::{HISTORY, History};
+use super::oracle::Outcome;
+use super::record::{JOURNAL, Recording};
+use super::recover::{Recovery, Restart};
+use super::runner::Runner;
+use super::{Config, INTERRUPTED, Program, SCRATCH, SETTINGS, Summary, check_without_crash, limit, lock};
+use crate::lab::disk::image::Image;
+use crate::run::interrupt::Interrupt;
+use crate::workload::recovery::{SavedOp, Script};
+use crate::workload::registry;
+
+const DISK: &str = "disk";
+const STATE: &str = "state.json";
+/// The lines that a command had printed. Those of the whole run are in [`CONTROL`], with the disk that it left.
+const PRINTED: &str = "acknowledged.txt";
+const CONTROL: &str = "no-crash";
+
+/// A failing image that a test has kept.
+pub struct KeptImage {
+    dir: PathBuf,
+    state: KeptState,
+    image: Image,
+    history: History,
+    /// For commands, a state that the check must accept.
+    control: Option<(Image, History)>,
+}
+
+/// The inputs of a recheck besides the disk and the history.
+#[derive(Serialize, Deserialize)]
+struct KeptState {
+    class: String,
+    state: String,
+    needs: Needs,
+    #[serde(default)]
+    minimized: bool,
+    time_ns: u64,
+    is_booted: bool,
+    timeout_ms: u64,
+    reads: Vec<SavedOp>,
+}
+
+impl Finding {
+    /// Keeps the image of a failed restart in `dir`, which is replaced. `recording` is the one without a fault.
+    pub(super) fn keep(
+        &mut self,
+        dir: &Path,
+        (config, recording): (&Config, &Recording),
+        (restart, recovery): (&Restart<'_>, &Recovery),
+        calls: &str,
+    ) -> anyhow::Result<()> {
+        let state = KeptState {
+            class: self.class.clone(),
+            state: self.state.clone(),
+            needs: self.needs,
+            minimized: self.minimized,
+            time_ns: restart.time_ns,
+            is_booted: restart.is_booted,
+            timeout_ms: u64::try_from(restart.timeout.as_millis())?,
+            reads: restart.script.reads.iter().map(SavedOp::from).collect(),
+        };
+        let write = || {
+            let _ = fs::remove_dir_all(dir);
+            fs::create_dir(dir)?;
+            restart.image.write(&dir.join(DISK))?;
+            fs::write(dir.join("calls.txt"), calls)?;
+            fs::write(dir.join(STATE), serde_json::to_vec(&state)?)?;
+            match &config.program {
+                Program::Server(server) => {
+                    fs::copy(&recovery.history, dir.join(HISTORY))?;
+                    fs::write(dir.join("server.log"), &recovery.log)?;
+                    fs::write(dir.join(SETTINGS), &server.settings_text)?;
+                }
+                Program::Commands(_) => {
+                    fs::copy(&recovery.history, dir.join(PRINTED))?;
+                    fs::write(dir.join("check.log"), &recovery.log)?;
+                    let ((image, time_ns), control) = (recording.without_crash()?, dir.join(CONTROL));
+                    fs::create_dir(&control)?;
+                    image.write(&control.join(DISK))?;
+                    fs::write(control.join(PRINTED), recording.history.printed(time_ns))?;
+                }
+            }
+            config.program.save(dir)
+        };
+        write().with_context(|| format!("keep the image in {}", dir.display()))?;
+        self.recheck =
+            Some(format!("ordeal crash-test --recheck {}", shell_word(&dir.display().to_string())));
+        self.image = Some(dir.to_owned());
+        Ok(())
+    }
+}
+
+impl KeptImage {
+    /// Reads the directory of a finding.
+    pub fn read(config: &Config, dir: &Path) -> anyhow::Result<KeptImage> {
+        let dir = dir.canonicalize()?;
+        let read_state = |path: &Path| anyhow::Ok(serde_json::from_slice(&fs::read(path)?)?);
+        let state = read_state(&dir.join(STATE)).with_context(|| dir.join(STATE).display().to_string())?;
+        let read_image = |dir: &Path| {
+            let disk = dir.join(DISK);
+            Image::read(&disk, config.program.disk_model()).with_context(|| disk.display().to_string())
+        };
+        let (history, control) = match &config.program {
+            Program::Server(server) => {
+                let name = server.options.workload_name(&server.settings);
+                let entry = registry::find(&name, &server.system.capabilities())?;
+                (History::read(&dir.join(HISTORY), entry.is_key_value())?, None)
+            }
+            Program::Commands(_) => {
+                let control = dir.join(CONTROL);
+                let control = (read_image(&control)?, History::read_output(&control.join(PRINTED))?);
+                (History::read_output(&dir.join(PRINTED))?, Some(control))
+            }
+        };
+        Ok(KeptImage { image: read_image(&dir)?, dir, state, history, control })
+    }
+
+    /// Checks a copy of the image. The process must be inside the sandbox.
+    pub fn recheck(self, config: &Config) -> anyhow::Result<Summary> {
+        let KeptImage { dir, state, image, history, control } = self;
+        let interrupt = Interrupt::watch_with_notice(Arc::default(), INTERRUPTED)?;
+        // The image may contain the path at which it was mounted, so it gets that again if it has not moved.
+        let temporary = tempfile::tempdir().context("create a temporary directory")?;
+        let locked =
+            dir.parent().filter(|test| test.join(JOURNAL).is_file()).and_then(|it| Some((it, lock(it)?)));
+        let scratch = locked.as_ref().map_or(temporary.path(), |(test, _)| test).join(SCRATCH);
+        let runner = super::prepare(config, &scratch, &interrupt)?;
+        let script = Script { reads: state.reads.into_iter().map(Into::into).collect(), writes: Vec::new() };
+        let restart = Restart {
+            image: &image,
+            history: &history,
+            script: &script,
+            time_ns: state.time_ns,
+            is_booted: state.is_booted,
+            may_refuse: state.needs.fault().allows_refusal(),
+            timeout: config.recovery_timeout.unwrap_or(Duration::from_millis(state.timeout_ms)),
+            continues: false,
+        };
+        let recovery = check_with_control(&runner, &restart, control.as_ref());
+        let _ = fs::remove_dir_all(scratch);
+        let mut summary = Summary::new(config, dir);
+        (summary.is_recheck, summary.states.tried) = (true, u64::from(!interrupt.is_requested()));
+        summary.acknowledged_writes = history.acknowledged(state.time_ns);
+        match recovery.map(|recovery| recovery.outcome).map_err(anyhow::Error::downcast::<limit::Limit>) {
+            _ if interrupt.is_requested() => {}
+            Err(error) => summary.note_undecided(limit::KIND, error?.reason, limit::HINT),
+            Ok(Outcome::Valid) => {}
+            Ok(Outcome::Refused) => summary.states.refused = 1,
+            Ok(Outcome::Unknown(reason)) => {
+                summary.note_undecided("checker-gave-up", reason, "record fewer --operations");
+            }
+            Ok(Outcome::Invalid(problem)) => {
+                summary.states.failed = 1;
+                let writes = summary.acknowledged_writes;
+                let finding = Finding::new(problem, &state.class, state.needs, &state.state, writes);
+                summary.findings.push(Finding { minimized: state.minimized, ..finding });
+            }
+        }
+        summary.conclude(interrupt.is_requested());
+        Ok(summary)
+    }
+}
+
+/// A check that cannot pass at all would seem to fail on the image.
+fn check_with_control(
+    runner: &Runner<'_>,
+    restart: &Restart<'_>,
+    control: Option<&(Image, History)>,
+) -> anyhow::Result<Recovery> {
+    if let Some((image, history)) = control {
+        check_without_crash(runner, &Restart { image, history, ..*restart }, "after --run")?;
+    }
+    runner.restart(restart, "recheck")
+}

@@ -1,0 +1,111 @@
+//! The way of a call to the state of a disk: past its watcher, and past slow or held syncs.
+
+use std::path::PathBuf;
+use std::sync::Mutex;
+use std::sync::atomic::{AtomicU32, Ordering};
+use std::time::{Duration, Instant};
+
+use nix::errno::Errno;
+use nix::sys::signal::Signal;
+
+use super::call::{Change, Side};
+use super::state::State;
+use super::write_back::WriteBack;
+use crate::threads::Lock;
+
+/// The file that a probe writes.
+pub(super) const PROBE_FILE: &str = "ordeal-probe";
+
+/// The polling interval of a held or slow sync.
+const POLL_INTERVAL: Duration = Duration::from_millis(1);
+
+/// The part of a disk that its threads share.
+#[derive(Debug)]
+pub(super) struct Device {
+    pub(super) dir: PathBuf,
+    pub(super) state: Mutex<State>,
+    /// Started on first use.
+    write_back: Mutex<Option<WriteBack>>,
+    write_back_pid: AtomicU32,
+}
+
+impl Device {
+    pub(super) fn new(dir: PathBuf, state: State) -> Device {
+        Device { dir, state: state.into(), write_back: Mutex::default(), write_back_pid: u32::MAX.into() }
+    }
+
+    /// Performs a change for the thread that asked for it. Returns the newest inode.
+    pub(super) fn change(&self, caller: u32, change: &Change) -> Result<u64, Errno> {
+        if change.is_sync() && caller == self.write_back_pid.load(Ordering::SeqCst) {
+            return Ok(0);
+        }
+        let (watched, covered) = {
+            let mut state = self.state.locked();
+            (state.watcher.clone().map(|watcher| (watcher, state.describe(change))), state.begin(change))
+        };
+        let watch = |side| match &watched {
+            Some((watcher, call)) if call.path.raw != PROBE_FILE => watcher(side, call, caller),
+            _ => Ok(()),
+        };
+        watch(Side::Before).inspect_err(|&error| self.state.locked().fail(change, error))?;
+        if change.is_sync() {
+            self.wait(caller)?;
+        }
+        let newest = {
+            let mut state = self.state.locked();
+            state.finish(change, covered)?;
+            state.unanswered += 1;
+            state.tree.newest()
+        };
+        // The call has happened, whatever becomes of its caller.
+        let _ = watch(Side::After);
+        self.state.locked().unanswered -= 1;
+        Ok(newest)
+    }
+
+    /// Makes the kernel write back all that has been written to mappings so far. Returns whether that succeeded.
+    pub(super) fn write_back(&self) -> bool {
+        let (mut process, files) = (self.write_back.locked(), self.state.locked().mappable_files());
+        if process.is_none() && !files.is_empty() {
+            *process = WriteBack::start(&self.dir).ok();
+            process.iter().for_each(|it| self.write_back_pid.store(it.pid(), Ordering::SeqCst));
+        }
+        files.is_empty() || process.as_mut().is_some_and(|it| it.round(&files).unwrap_or(false))
+    }
+
+    /// Waits for a write-back that is under way, which holds files open, and ends its process.
+    pub(super) fn stop_write_back(&self) {
+        *self.write_back.locked() = None;
+        self.write_back_pid.store(u32::MAX, Ordering::SeqCst);
+    }
+
+    /// Blocks while a sync is slow or held. If the caller is killed meanwhile, the sync does not happen.
+    fn wait(&self, caller: u32) -> Result<(), Errno> {
+        let delay = {
+            let state = self.state.locked();
+            state.delay + state.latency
+        };
+        let due = Instant::now() + delay;
+        let must_wait = || {
+            let mut state = self.state.locked();
+            Instant::now() < due || state.is_held() || (!delay.is_zero() && state.unanswered > 0)
+        };
+        while must_wait() {
+            std::thread::sleep(POLL_INTERVAL);
+            if is_being_killed(caller) {
+                return Err(Errno::EINTR);
+            }
+        }
+        Ok(())
+    }
+}
+
+/// Returns whether a thread has a pending SIGKILL. It cannot die until its request is answered.
+pub(crate) fn is_being_killed(thread: u32) -> bool {
+    let Ok(status) = std::fs::read_to_string(format!("/proc/{thread}/status")) else { return true };
+    // An intercepted call does not keep its thread alive.
+    let is_dead = status.lines().any(|line| line.starts_with("State:\tZ"));
+    let pending = status.lines().filter_map(|line| line.split_once("Pnd:"));
+    let mut signals = pending.filter_map(|(_, set)| u64::from_str_radix(set.trim(), 16).ok());
+    is_dead || signals.any(|set| set & 1 << (Signal::SIGKILL as i32 - 1) != 0)
+}

@@ -1,0 +1,163 @@
+//! The order in which ext4 lets the data and the size of a file reach the disk (`data=ordered`).
+//!
+//! A block that exists on disk is overwritten in place, at any time. A new block needs a journal entry, which comes
+//! after all those that preceded its write. docs/disk-model.md gives the source of each rule.
+
+use std::collections::BTreeMap;
+use std::ops::Range;
+
+use super::blocks::{BLOCK, Block, Blocks};
+use super::{Lost, Piece, Survives, Torn};
+
+/// Where the journal ends after a power loss.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct Cut {
+    /// Every change up to this stamp survives.
+    pub(super) committed: u64,
+    /// Changes up to this one may have been committed along with those.
+    pub(super) reached: u64,
+    /// No change after this one survives.
+    pub(super) possible: u64,
+}
+
+/// An unsynced block.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Dirty {
+    /// The stamp of its last write.
+    pub(super) stamp: u64,
+    /// The end of what was written, as an offset in the file.
+    pub(super) end: usize,
+    /// Whether it was a hole or only reserved.
+    pub(super) is_new: bool,
+    /// Whether it still has no place on the disk.
+    pub(super) is_delayed: bool,
+}
+
+/// A journalled change of a file, with what was unsynced just before it.
+#[derive(Debug, Clone)]
+pub(super) struct Step {
+    pub(super) stamp: u64,
+    pub(super) kind: StepKind,
+    pub(super) size: usize,
+    pub(super) written: BTreeMap<usize, (Dirty, Block)>,
+    pub(super) appends: Vec<Append>,
+}
+
+/// An append within an existing block. The journal has its size without its data.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Append {
+    pub(super) stamp: u64,
+    pub(super) size: usize,
+    /// Whether the block is known to exist.
+    pub(super) is_certain: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(super) enum StepKind {
+    Resize(usize),
+    /// `fallocate` raises the size on disk to its end, even if the file is longer.
+    Extend(usize),
+    /// Frees blocks. Newer kernels also raise the size on disk to the end of the hole, which is the second field.
+    Punch(Range<usize>, usize),
+    /// A rename over another file, or the close of one that was emptied, which the delayed blocks precede.
+    Flush,
+    /// No change, but a moment at which the blocks may have been written.
+    WriteBack,
+}
+
+/// Applies the unsynced changes that survive to the durable blocks.
+pub(super) struct Replay<'a> {
+    disk: &'a mut Blocks,
+    ino: u64,
+    torn: Torn,
+    cut: Cut,
+    /// The blocks that lost steps had freed. Later writes to them went elsewhere.
+    freed: Vec<Range<usize>>,
+    is_past_cut: bool,
+    pub(super) lost: Lost,
+}
+
+impl<'a> Replay<'a> {
+    pub(super) fn new(disk: &'a mut Blocks, ino: u64, torn: Torn, cut: Cut) -> Replay<'a> {
+        Replay { disk, ino, torn, cut, freed: Vec::new(), is_past_cut: false, lost: Lost::default() }
+    }
+
+    pub(super) fn apply(&mut self, step: &Step, survives: &mut Survives<'_>) {
+        let is_kept = step.stamp <= self.cut.committed;
+        for &Append { stamp, size, is_certain } in &step.appends {
+            let may_survive = stamp <= self.cut.reached && size > self.disk.size;
+            if (is_certain && stamp <= self.cut.committed)
+                || (may_survive && survives(Piece::Size { ino: self.ino }))
+            {
+                self.disk.size = self.disk.size.max(size);
+            }
+        }
+        // Only the last versions count as lost or kept.
+        self.lost = Lost::default();
+        self.write_back(step, is_kept, survives);
+        match (&step.kind, is_kept) {
+            (StepKind::Resize(size), true) => self.disk.resize(*size),
+            (StepKind::Resize(size), false) => self.freed.push(size.div_ceil(BLOCK)..usize::MAX),
+            (StepKind::Extend(size), true) => self.disk.size = self.disk.size.max(*size),
+            (StepKind::Punch(indexes, end), true) => {
+                self.disk.punch(indexes.clone());
+                if *end > self.disk.size && survives(Piece::Size { ino: self.ino }) {
+                    self.disk.size = *end;
+                }
+            }
+            (StepKind::Punch(indexes, _), false) => self.freed.push(indexes.clone()),
+            (StepKind::Extend(_) | StepKind::Flush | StepKind::WriteBack, _) => {}
+        }
+        self.is_past_cut |= step.stamp > self.cut.possible;
+    }
+
+    /// Writes blocks in ascending order. The size follows them up to the first that is lost.
+    fn write_back(&mut self, step: &Step, is_kept: bool, survives: &mut Survives<'_>) {
+        let (sets_size, mut has_gap) = (is_kept && matches!(step.kind, StepKind::Resize(_)), false);
+        for (&index, (dirty, block)) in &step.written {
+            let is_in_place =
+                self.disk.map.contains_key(&index) && !self.freed.iter().any(|range| range.contains(&index));
+            let offset = index * BLOCK;
+            let end = step.size.min(if is_in_place { dirty.end } else { offset + BLOCK });
+            let extends = end > self.disk.size && !sets_size;
+            let is_forced = is_kept && step.kind == StepKind::Flush && dirty.is_delayed;
+            let may_journal = !self.is_past_cut && dirty.stamp <= self.cut.possible && !(extends && has_gap);
+            let is_written = if is_in_place && !is_forced {
+                self.overwrite(index, block, survives)
+            } else if is_forced || (may_journal && survives(Piece::Data { ino: self.ino, offset })) {
+                self.disk.map.insert(index, Block::clone(block));
+                self.lost.bytes_kept += end - offset;
+                true
+            } else {
+                self.lost.bytes += end - offset;
+                false
+            };
+            // A block that is written in place does not change the size by itself.
+            let size = Piece::Size { ino: self.ino };
+            match extends {
+                true if is_forced || (is_written && may_journal && (!is_in_place || survives(size))) => {
+                    self.disk.size = end
+                }
+                true => has_gap = true,
+                false => {}
+            }
+        }
+    }
+
+    /// Writes the changed pieces of a block that survive, and returns whether all do.
+    pub(super) fn overwrite(&mut self, index: usize, new: &[u8; BLOCK], survives: &mut Survives<'_>) -> bool {
+        let (unit, lost_before) = (self.torn.bytes(), self.lost.bytes);
+        for (from, piece) in (0..).step_by(unit).zip(new.chunks(unit)) {
+            if self.disk.bytes(index)[from..from + unit] == *piece {
+                continue;
+            }
+            if survives(Piece::Data { ino: self.ino, offset: index * BLOCK + from }) {
+                self.disk.write(index, from, piece);
+                self.lost.bytes_kept += unit;
+            } else {
+                self.lost.bytes += unit;
+            }
+        }
+        self.lost.bytes == lost_before
+    }
+}

@@ -1,0 +1,158 @@
+//! Exports a finding of a crash test of shell commands, with the files that the commands name.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::path::{Path, PathBuf};
+
+use anyhow::{Context, anyhow, ensure};
+use ordeal_harness_core::internal::crash_test::Commands;
+use regex_lite::Regex;
+
+use super::bundle::{REPRODUCE, write_script};
+use super::check::{SetUp, Trial, copy_tree};
+use super::crash::{COMMAND, Finding, STATE, TestResult, read};
+use super::files::{file_name, normalize};
+use super::redact::{Redactor, is_system_path};
+use super::{Written, copy_lines, markdown};
+
+/// The directory of the commands' files in an export.
+const FILES: &str = "files";
+/// A path that is absolute or begins with the variable.
+const PATH: &str = r#"("\$\{?ORDEAL_HERE\}?"|\$\{?ORDEAL_HERE\}?|\B)(/[^\s"'`;|&<>()$*:,]+)"#;
+
+/// Fills an empty directory from the kept image in `dir`. `finding` is what the test has reported about it.
+pub(super) fn write(
+    dir: &Path,
+    out: &Path,
+    included: &[PathBuf],
+    finding: Option<Finding>,
+) -> anyhow::Result<Written> {
+    let mut commands = Commands::read(dir)?;
+    let (here, mut files) = (std::mem::replace(&mut commands.here, FILES.into()), BTreeMap::new());
+    let mut aliases = vec![(here.clone(), "."), (dir.parent().unwrap_or(dir).to_owned(), "test")];
+    aliases.extend(std::env::current_exe().map(|path| (path, "ordeal")));
+    let redactor = Redactor::new(&aliases, std::env::vars_os());
+    for text in [&mut commands.run, &mut commands.check].into_iter().chain(&mut commands.setup) {
+        *text = redactor.log_line(&point_at_copies(text, &here, &mut files)?);
+    }
+    for path in included {
+        ensure!(path.exists(), "--include {}: no such file", path.display());
+        files.insert(place(&normalize(path), &here), normalize(path));
+    }
+    let mut notes = vec![
+        "disk/ and no-crash/ have the commands' files, from which nothing private was removed.".to_owned(),
+    ];
+    for (name, path) in &files {
+        let copy = out.join(FILES).join(name);
+        fs::create_dir_all(copy.parent().unwrap_or(out))?;
+        if !copy.exists() {
+            copy_tree(&path.canonicalize().with_context(|| path.display().to_string())?, &copy)?;
+        }
+        notes.push(format!("{FILES}/{} is an unchanged copy.", name.display()));
+    }
+    commands.save(out)?;
+    write_script(out, COMMAND)?;
+    // The check must read exactly the lines that it has failed on.
+    for name in ["disk", "no-crash", "acknowledged.txt"] {
+        copy_tree(&dir.join(name), &out.join(name))?;
+    }
+    for name in [STATE, "calls.txt", "check.log"] {
+        copy_lines(&dir.join(name), &out.join(name), |line| redactor.log_line(line))?;
+    }
+    let output = Trial::new(out, [])?.run("crash-test", &["--recheck", "."])?;
+    let (set_up, outcome) = match serde_json::from_slice::<TestResult>(&output.stdout) {
+        Ok(result) if !result.findings.is_empty() => (
+            SetUp::Works,
+            format!("A failure has exit code {}. The check failed again when it was exported.", result.exit),
+        ),
+        Ok(_) => {
+            notes.push("The exported image did not fail again.".to_owned());
+            (SetUp::Works, String::new())
+        }
+        Err(_) => {
+            let stderr = String::from_utf8_lossy(&output.stderr);
+            let error = anyhow!("{}", stderr.trim().trim_start_matches("error: "));
+            (SetUp::Broken(error), "The check does not run from this export, which is incomplete.".to_owned())
+        }
+    };
+    let finding = finding.map_or_else(|| read(&dir.join(STATE)), Ok)?;
+    fs::write(out.join("README.md"), report(&commands, &finding, &outcome, &notes, &redactor))?;
+    Ok(Written { notes, set_up })
+}
+
+/// Rewrites the paths of the user's files in a command, and notes each file under the name of its copy.
+fn point_at_copies(
+    text: &str,
+    here: &Path,
+    files: &mut BTreeMap<PathBuf, PathBuf>,
+) -> anyhow::Result<String> {
+    let (mut rewritten, mut from) = (String::new(), 0);
+    for found in Regex::new(PATH)?.captures_iter(text) {
+        let (start, is_absolute) = (found.get(0).map_or(0, |it| it.start()), found[1].is_empty());
+        let path = normalize(&if is_absolute { PathBuf::from(&found[2]) } else { here.join(&found[2][1..]) });
+        if !path.is_file() || (is_system_path(&path) && !path.starts_with(here)) {
+            continue;
+        }
+        let name = place(&path, here);
+        let variable = match quote_at(&text[..start]) {
+            Some('\'') if is_absolute => "'\"$ORDEAL_HERE\"'",
+            Some(_) if is_absolute => "$ORDEAL_HERE",
+            None if is_absolute => "\"$ORDEAL_HERE\"",
+            _ => &found[1],
+        };
+        rewritten += &format!("{}{variable}/{}", &text[from..start], name.display());
+        from = start + found[0].len();
+        files.insert(name, path);
+    }
+    Ok(rewritten + &text[from..])
+}
+
+/// Returns the quote that is open at the end of a shell text.
+fn quote_at(text: &str) -> Option<char> {
+    let (mut open, mut letters) = (None, text.chars());
+    while let Some(letter) = letters.next() {
+        match (open, letter) {
+            (None | Some('"'), '\\') => _ = letters.next(),
+            (None, '"' | '\'') => open = Some(letter),
+            (Some(quote), _) if quote == letter => open = None,
+            _ => {}
+        }
+    }
+    open
+}
+
+/// Returns the name of a file's copy.
+fn place(path: &Path, here: &Path) -> PathBuf {
+    path.strip_prefix(here).map_or_else(|_| file_name(path).into(), Path::to_owned)
+}
+
+fn report(
+    commands: &Commands,
+    finding: &Finding,
+    outcome: &str,
+    notes: &[String],
+    redactor: &Redactor,
+) -> String {
+    let all =
+        [("setup", commands.setup.as_ref()), ("run", Some(&commands.run)), ("check", Some(&commands.check))];
+    let mut rows = Vec::from_iter(all.into_iter().filter_map(|(label, text)| Some((label, text?.clone()))));
+    rows.extend([
+        ("disk model", format!("{:?}", commands.disk).to_lowercase()),
+        ("ordeal", env!("CARGO_PKG_VERSION").to_owned()),
+    ]);
+    markdown::join(&[
+        markdown::title("commands", finding.kind.as_deref().unwrap_or("failure after a crash"), redactor),
+        "Found by Ordeal, which checks the disk states that a crash of a command could leave.".to_owned(),
+        "## Expected".to_owned(),
+        "Wherever `run` crashes, `check` succeeds. It reads the lines that `run` had printed by then.".to_owned(),
+        markdown::block(&markdown::rows(rows), redactor),
+        finding.seen("The check's last lines:", redactor),
+        "## Reproducing it".to_owned(),
+        format!("On Linux, with `ordeal` and the programs above on the `PATH`, run `./{REPRODUCE}`. {outcome}"),
+        notes.iter().map(|note| format!("- {}\n", markdown::text(note, redactor))).collect(),
+        "## Files".to_owned(),
+        "`disk/work` is the working directory after the crash, and `calls.txt` lists the file-system calls that led to it. \
+         `acknowledged.txt` is the check's input, and `check.log` its output."
+            .to_owned(),
+    ])
+}

@@ -1,0 +1,240 @@
+//! `ordeal crash-test --run`, and through it the calls of the simulated disk: correct programs pass, and others fail.
+
+use std::path::Path;
+use std::process::Command;
+
+use serde_json::Value;
+
+use super::example::Example;
+use super::{CommandOutput, ORDEAL, execute, json, processes_of};
+
+const FAILURE: &str = "ordeal-runs/crash-tests/latest/failure-1";
+const SETUP: &str = "echo 0 > f; echo 0 > other";
+/// `f` holds the last version that was printed, or the next one.
+const CHECK: &str = r#"last=$(tail -n 1); grep -ax -e "${last:-0}" -e $((last + 1)) f"#;
+const PRELUDE: &str = "import ctypes, mmap, os
+libc = ctypes.CDLL(None)
+def put(path, flags=os.O_TRUNC):
+    fd = os.open(path, os.O_RDWR | os.O_CREAT | flags)
+    os.write(fd, data)
+    return fd
+def sync(path='.'):
+    os.fsync(os.open(path, os.O_RDONLY))
+";
+
+fn example() -> Option<Example> {
+    Example::with_simulated_disk("test -x /usr/bin/python3")
+}
+
+fn crash_test(example: &Example, [setup, run, check]: [&str; 3], flags: &str) -> CommandOutput {
+    let mut command = example.command(format!("crash-test --seed 1 --states 2000 {flags}").trim_end());
+    execute(command.args(["--setup", setup, "--run", run, "--check", check]))
+}
+
+/// Returns a command that saves two versions with these Python statements, and prints each.
+fn saving(example: &Example, statements: &str) -> String {
+    let script =
+        format!("{PRELUDE}for n in (1, 2):\n    data = b'%d\\n' % n\n    {statements}\n    print(n)\n");
+    example.write("save.py", &script);
+    "/usr/bin/python3 -S $ORDEAL_HERE/save.py".to_owned()
+}
+
+#[track_caller]
+fn result(output: CommandOutput, code: i32) -> Value {
+    json(&output.exits(code).stdout)
+}
+
+#[test]
+fn correct_ways_to_save_a_file_pass() {
+    let Some(example) = example() else { return };
+    for statements in [
+        "os.fsync(put('new')); os.rename('new', 'f'); sync()",
+        "put('f', 0); assert libc.syncfs(os.open('.', 0)) == 0",
+        "view = mmap.mmap(os.open('f', os.O_RDWR), 2); view[:] = data; os.sync()",
+        "os.fsync(put('new')); assert libc.renameat2(-100, b'new', -100, b'f', 2) == 0; sync()",
+        "fd = os.open('.', os.O_TMPFILE | os.O_RDWR); os.write(fd, data); os.fsync(fd); \
+         assert libc.linkat(-100, b'/proc/self/fd/%d' % fd, -100, b'new', 0x400) == 0; os.rename('new', 'f'); sync()",
+        "os.truncate('other', 1 << 43); os.fdatasync(put('f', 0))",
+    ] {
+        let commands = [SETUP, &saving(&example, statements), CHECK];
+        let result = result(crash_test(&example, commands, "--json --set disk=strict"), 0);
+        assert_eq!(
+            (&result["exhausted"], &result["weak"]),
+            (&true.into(), &json("[]")),
+            "{statements}: {result}"
+        );
+    }
+}
+
+#[test]
+fn a_finding_names_the_mildest_crash_that_shows_it() {
+    let Some(example) = example() else { return };
+    for (statements, needs) in [
+        ("os.fsync(put('f'))", "kill"),
+        ("os.fsync(put('new')); os.rename('new', 'f'); os.fdatasync(put('other', 0))", "ext4"),
+        (
+            "os.posix_fallocate(os.open('new', 66), 0, 2); put('new', 0); os.rename('new', 'f'); sync()",
+            "ext4",
+        ),
+        ("put('new'); os.rename('new', 'f'); sync()", "strict"),
+        // A kill keeps the pages of a mapping.
+        (
+            "view = mmap.mmap(os.open('f', os.O_RDWR), 2); view[:] = data; put('other'); globals()[n] = view",
+            "ext4",
+        ),
+    ] {
+        let commands = [SETUP, &saving(&example, statements), CHECK];
+        let disk = if needs == "strict" { "strict" } else { "ext4" };
+        let result = result(crash_test(&example, commands, &format!("--json --set disk={disk}")), 10);
+        assert_eq!(result["findings"][0]["needs"], needs, "{statements}: {result}");
+    }
+}
+
+#[test]
+fn times_and_extended_attributes_outlast_a_crash() {
+    let Some(example) = example() else { return };
+    let run = saving(
+        &example,
+        "fd = put('new'); os.setxattr(fd, 'user.n', data); n == 2 and os.utime(fd, (7, 7)); os.fsync(fd); \
+         before = os.stat('.').st_mtime_ns; os.rename('new', f'f{n}'); sync(); assert os.stat('.').st_mtime_ns > before; \
+         print(f'f{n}', os.stat(fd).st_mtime_ns, end=' ')",
+    );
+    let check = "import os, sys\nfor name, time, n in map(str.split, sys.stdin):\n    \
+        assert (os.stat(name).st_mtime_ns, int(os.getxattr(name, 'user.n'))) == (int(time), int(n))\n    \
+        assert n == '1' or int(time) == 7 * 10**9\n";
+    example.write("check.py", check);
+    let commands = [SETUP, &run, "/usr/bin/python3 -S $ORDEAL_HERE/check.py"];
+    assert_eq!(result(crash_test(&example, commands, "--json"), 0)["acknowledged_writes"], 2);
+}
+
+#[test]
+fn home_and_tmpdir_are_on_the_disk_and_random_names_share_a_class() {
+    let Some(example) = example() else { return };
+    let run = "for n in $(seq 30); do t=$(mktemp -t aXXXXXXXXb); echo $n > $t; mv $t ~/f; echo $n; done";
+    let check = r#"test -z "$(ls -A)" && test "$(cat ~/f)" -ge "$(tail -n 1 | grep . || echo 0)""#;
+    let result = result(crash_test(&example, ["echo 0 > ~/f", run, check], "--json --fail-fast"), 10);
+    assert!(result["classes"]["seen"].as_u64() < Some(10), "{result}");
+    assert_eq!(result["findings"][0]["needs"], "ext4", "{result}");
+}
+
+#[test]
+fn checks_that_run_in_parallel_have_the_same_path_and_their_own_network() {
+    let Some(example) = example() else { return };
+    let check = "import os, socket, time\nserver = socket.create_server(('127.0.0.1', 7000))\n\
+        socket.create_connection(('127.0.0.1', 7000))\ntime.sleep(0.1)\nassert open('path').read() == os.getcwd()\n";
+    example.write("check.py", check);
+    let commands = ["printf %s $PWD > path", "touch a b c d e", "/usr/bin/python3 -S $ORDEAL_HERE/check.py"];
+    assert_eq!(result(crash_test(&example, commands, "--json"), 0)["weak"], json("[]"));
+}
+
+#[test]
+fn full_disks_and_failed_calls_show_a_program_that_ignores_errors() {
+    let Some(example) = example() else { return };
+    let careful = "echo 1 > new && sync new && mv new f && sync . && echo 1";
+    for (fault, needs) in
+        [("full", "full-disk"), ("write-error", "write-error"), ("sync-error", "sync-error")]
+    {
+        let flags = format!("--json --set disk=strict --faults {fault}");
+        assert_eq!(result(crash_test(&example, [SETUP, careful, CHECK], &flags), 0)["exhausted"], true);
+        let result = result(crash_test(&example, [SETUP, &careful.replace(" &&", ";"), CHECK], &flags), 10);
+        assert_eq!(result["findings"][0]["needs"], needs, "{result}");
+    }
+}
+
+#[test]
+fn a_finding_fails_again_with_its_links_and_pipes_until_the_check_is_changed() {
+    let Some(example) = example() else { return };
+    let check = r#"printf '\033[2Jlocked\n'; ! test -p pipe -a a -ef b"#;
+    let stdout = crash_test(&example, ["touch a; mkfifo pipe", "ln a b; rm b", check], "").exits(10).stdout;
+    assert!(stdout.contains("locked") && !stdout.contains('\x1b'), "{stdout}");
+    example.json(&format!("crash-test --recheck {FAILURE}"), 10);
+    example.json(&format!("crash-test --recheck {FAILURE} --check true"), 0);
+    example
+        .run(&format!("crash-test --recheck {FAILURE} --check missing"))
+        .exits(13)
+        .reports_error("without a crash");
+}
+
+#[test]
+fn an_export_has_the_scripts_and_fails_elsewhere() {
+    let Some(example) = example() else { return };
+    example.write("check.sh", CHECK);
+    let check = format!("sh '{}/check.sh'", example.0.path().display());
+    crash_test(&example, [SETUP, &saving(&example, "put('f')"), &check], "").exits(10);
+    example.run("export crash-tests/latest -o out").exits(0);
+    for gone in ["check.sh", "save.py"] {
+        std::fs::remove_file(example.0.path().join(gone)).expect(gone);
+        assert!(example.0.path().join("out/files").join(gone).exists());
+    }
+    assert!(!example.read("out/README.md").contains(&example.0.path().display().to_string()));
+    example.json("crash-test --recheck out", 10);
+}
+
+#[test]
+fn version_1_of_a_kept_image_fails_again() {
+    let Some(example) = example() else { return };
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases/crash-commands-1.tar.xz");
+    execute(Command::new("tar").arg("-xf").arg(archive).current_dir(example.0.path())).exits(0);
+    assert_eq!(example.json("crash-test --recheck crash-commands-1", 10)["findings"][0]["needs"], "ext4");
+}
+
+#[test]
+fn a_call_that_the_disk_lacks_is_not_blamed_on_the_program() {
+    let Some(example) = example() else { return };
+    let collapse = "head -c 8192 /dev/zero > f && fallocate --collapse-range -l 4096 f";
+    let only_after_a_crash = format!("test -s f || {{ {collapse}; }}");
+    for commands in [[SETUP, collapse, "true"], [SETUP, "echo 1 > f", &only_after_a_crash]] {
+        assert_eq!(
+            result(crash_test(&example, commands, "--json"), 11)["weak"][0]["kind"],
+            "unsupported-call"
+        );
+    }
+}
+
+#[test]
+fn a_check_that_hangs_fails_and_leaves_no_process() {
+    let Some(example) = example() else { return };
+    let daemon = format!("setsid sh -c 'sleep 1000; : {}' >/dev/null 2>&1 &", example.0.path().display());
+    let commands = [SETUP, &format!("echo 1 > f; {daemon}"), &format!("{daemon} test -s f || sleep 1000")];
+    let result = result(crash_test(&example, commands, "--json --recovery-timeout 3s --fail-fast"), 12);
+    assert_eq!(result["findings"][0]["kind"], "check timed out");
+    assert_eq!(processes_of(example.0.path()), []);
+}
+
+#[test]
+fn commands_that_fail_without_a_crash_and_bad_flags_are_explained() {
+    let Some(example) = example() else { return };
+    for (commands, flags, code, text) in [
+        (["echo oops; exit 3", "true", "true"], "", 13, "--setup"),
+        ([SETUP, "exit 4", "true"], "", 13, "--run"),
+        ([SETUP, "echo 1 > f", "grep 0 f"], "", 13, "after --run"),
+        ([SETUP, "echo 1 > f", "grep 1 f"], "", 13, "before --run"),
+        ([SETUP, " ", "true"], "", 2, "--run"),
+        ([SETUP, "true", "true"], "--faults damage", 2, "damage"),
+        ([SETUP, "true", "true"], "--set a=b", 2, "disk=strict"),
+    ] {
+        crash_test(&example, commands, flags).exits(code).reports_error(text);
+    }
+    assert_eq!(
+        result(crash_test(&example, [SETUP, "echo 1", "true"], "--json"), 11)["weak"][0]["kind"],
+        "no-calls"
+    );
+    for flags in ["--run true", "--check true", "--setup true", "--run true --check true --system redis"] {
+        example.run(&format!("crash-test {flags}")).exits(2);
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn git_needs_its_safest_setting() {
+    let Some(example) = Example::with_simulated_disk("git -c core.fsync=all help -c | grep -qx core.fsync")
+    else {
+        return;
+    };
+    let bin = Path::new(ORDEAL).parent().expect("a directory").display();
+    for (fsync, code) in [("committed,-loose-object", 10), ("all", 0)] {
+        let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/git/test.sh"));
+        command.env("PATH", format!("{bin}:/usr/bin:/bin:/usr/sbin:/sbin")).current_dir(example.0.path());
+        execute(command.args([fsync, "--seed", "1", "--states", "60", "--fail-fast"])).exits(code);
+    }
+}
