@@ -81,6 +81,13 @@ fn the_tutorial_works_as_written() {
 }
 
 #[test]
+fn the_crash_test_tutorial_works_as_written() {
+    if require(&[Need::SimulatedDisks]) {
+        assert_eq!(follow("docs/crash-test-tutorial.md", |line| line.contains("examples/git")), 3);
+    }
+}
+
+#[test]
 #[ignore = "long"]
 fn the_cluster_pages_work_as_written() {
     let can_delay = can_delay("auto");
