@@ -136,7 +136,7 @@ impl<'a> Replay<'a> {
             let size = Piece::Size { ino: self.ino };
             match extends {
                 true if is_forced || (is_written && may_journal && (!is_in_place || survives(size))) => {
-                    self.disk.size = end
+                    self.disk.size = end;
                 }
                 true => has_gap = true,
                 false => {}
