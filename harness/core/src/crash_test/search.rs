@@ -21,6 +21,7 @@ use super::tester::Tester;
 use super::{Fault, Program, damage};
 use crate::lab::disk::call::CallKind;
 use crate::lab::disk::image::Image;
+use crate::latch::Latch;
 use crate::rng::{Stream, generator};
 use crate::threads::Lock;
 
@@ -32,6 +33,7 @@ const TEAR_ONE_IN: u64 = 3;
 const CRASHES_AFTER_FAILURE: usize = 3;
 /// The most calls of one class that are made to fail.
 const FAILURES_MAX: usize = 64;
+const START_POLL: Duration = Duration::from_millis(5);
 
 /// The state of the search.
 pub(super) struct Search<'a> {
@@ -41,6 +43,8 @@ pub(super) struct Search<'a> {
     tears_sectors: bool,
     sync_points: SyncPoints,
     queues: Mutex<Queues>,
+    /// Set after the first turn, which runs alone: a program that fails at once then always fails in the same way.
+    has_begun: Latch,
 }
 
 /// The states that are left, in the order of the next turns.
@@ -77,6 +81,7 @@ impl<'a> Search<'a> {
             tears_sectors: declared.is_some_and(|it| it.tolerates_torn_sectors),
             sync_points: SyncPoints::of(&tester.recording.journal),
             queues: Mutex::default(),
+            has_begun: Latch::new(),
             tester,
         };
         search.queues = search.find_classes()?.into();
@@ -85,10 +90,14 @@ impl<'a> Search<'a> {
 
     /// Tries states until the budget is used up or none is left, and returns whether none is.
     pub(super) fn work(&self, runner: &Runner<'_>, scratch: &Path, is_first: bool) -> anyhow::Result<bool> {
+        while !is_first && !self.has_begun.is_set() && !self.tester.is_over() {
+            std::thread::sleep(START_POLL);
+        }
         let (tester, number) = (&self.tester, self.tester.ledger().join());
         let seed = generator(tester.config.seed, Stream::Power).random::<u64>().wrapping_add(number);
         let mut worker = Worker { search: self, tester, runner, scratch, rng: Pcg64Mcg::seed_from_u64(seed) };
         let (result, mut ledger) = (worker.run(is_first), tester.ledger());
+        self.has_begun.set();
         ledger.workers -= 1;
         ledger.has_error |= result.is_err();
         result
@@ -201,6 +210,7 @@ impl Worker<'_, '_> {
                 Fault::SyncError | Fault::WriteError | Fault::Full => self.fail_next_call(fault)?,
             };
             *time += since.elapsed();
+            self.search.has_begun.set();
             spent.retain(|other, _| has_more || *other != fault);
         }
         Ok(spent.is_empty() || (!is_first && self.tester.ledger().is_serial))
