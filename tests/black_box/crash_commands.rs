@@ -173,7 +173,7 @@ fn an_export_has_the_scripts_and_fails_elsewhere() {
 #[test]
 fn version_1_of_a_kept_image_fails_again() {
     let Some(example) = example() else { return };
-    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases/crash-commands-1.tar.xz");
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases/crash-commands-1/image.tar.xz");
     execute(Command::new("tar").arg("-xf").arg(archive).current_dir(example.0.path())).exits(0);
     assert_eq!(example.json("crash-test --recheck crash-commands-1", 10)["findings"][0]["needs"], "ext4");
 }
@@ -232,7 +232,7 @@ fn git_needs_its_safest_setting() {
         return;
     };
     let bin = Path::new(ORDEAL).parent().expect("a directory").display();
-    for (fsync, code) in [("committed,-loose-object", 10), ("all", 0)] {
+    for (fsync, code) in [("default", 10), ("all", 0)] {
         let mut command = Command::new(Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/git/test.sh"));
         command.env("PATH", format!("{bin}:/usr/bin:/bin:/usr/sbin:/sbin")).current_dir(example.0.path());
         execute(command.args([fsync, "--seed", "1", "--states", "60", "--fail-fast"])).exits(code);

@@ -233,7 +233,7 @@ impl CrashTestArgs {
         for setting in &self.set {
             let model = setting.strip_prefix("disk=").and_then(|name| DiskModel::from_str(name, false).ok());
             commands.disk = model.ok_or_else(|| {
-                usage("commands have no parameters\nhint: --set takes only disk=ext4 or disk=strict")
+                usage("--set takes only disk=ext4 or disk=strict here\nhint: commands have no parameters")
             })?;
         }
         Ok(Some(commands))
