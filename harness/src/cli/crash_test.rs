@@ -33,7 +33,7 @@ const OP_TIMEOUT_DEFAULT: Duration = Duration::from_secs(2);
 /// Flags of `ordeal crash-test`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
-    ordeal crash-test --setup 'echo old > f' --run 'echo new > f' --check 'test -s f'\n      \
+    ordeal crash-test --setup 'id > f' --run 'date > f' --check 'test -s f'\n      \
         find the crash that leaves an empty file\n  \
     ordeal crash-test --system examples/sqlite\n      \
         thirty seconds of crash states of SQLite\n  \
@@ -55,13 +55,13 @@ pub struct CrashTestArgs {
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
     /// Shell command that prepares the simulated directory. Its results are durable
-    #[arg(long, value_name = "CMD", requires = "run", help_heading = "Commands")]
+    #[arg(long, value_name = "CMD", requires = "run", help_heading = "Shell commands")]
     setup: Option<String>,
     /// Shell command to crash, in place of a server. Each line that it prints is an acknowledgement
-    #[arg(long, value_name = "CMD", requires = "check", help_heading = "Commands")]
+    #[arg(long, value_name = "CMD", requires = "check", help_heading = "Shell commands")]
     run: Option<String>,
     /// Shell command that must succeed after each crash. It reads the acknowledgements on stdin
-    #[arg(long, value_name = "CMD", requires = "checked", help_heading = "Commands", conflicts_with_all = [
+    #[arg(long, value_name = "CMD", requires = "checked", help_heading = "Shell commands", conflicts_with_all = [
         "system", "skip_first_start", "workload", "operations", "clients", "consistency_models", "node_bin", "node_args",
     ])]
     check: Option<String>,

@@ -101,7 +101,7 @@ impl HarnessCommand {
 #[derive(Debug, Subcommand)]
 #[non_exhaustive]
 pub enum ExtraCommand {
-    /// Restart one node on the disk states that a power loss can leave
+    /// Check a command or a server on the disk states that a crash can leave
     CrashTest(Box<crash_test::CrashTestArgs>),
     /// Print a run's logs, faults and leader changes on one clock
     Logs(logs::LogsArgs),
