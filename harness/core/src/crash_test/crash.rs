@@ -15,7 +15,7 @@ const PIECES_MAX: usize = 200;
 #[derive(Clone)]
 pub(super) struct Crash {
     pub(super) point: usize,
-    /// What was acknowledged before this time must survive.
+    /// Writes acknowledged before this time must survive.
     pub(super) time_ns: u64,
     pub(super) class: String,
     pub(super) image: Image,

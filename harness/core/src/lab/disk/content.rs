@@ -30,7 +30,7 @@ pub(super) struct Content {
     /// On ext4, the journalled changes since the last sync, and the appends since the last of them.
     steps: Vec<Step>,
     appends: Vec<Append>,
-    /// Counts the changes that a running sync cannot be told apart from.
+    /// Counts resizes, holes and flushes. A sync that overlaps one covers the whole file.
     reshapes: u64,
     failed_syncs: u64,
 }
