@@ -202,6 +202,15 @@ fn a_check_that_hangs_fails_and_leaves_no_process() {
 }
 
 #[test]
+fn a_daemon_without_an_environment_is_ended_with_its_command() {
+    let Some(example) = example() else { return };
+    let script = format!("echo up; sleep 1000; : {}", example.0.path().display());
+    let daemon = format!("(setsid env -i /bin/sh -c '{script}' &) | head -1");
+    result(crash_test(&example, [SETUP, "echo 1 > g; sync", &daemon], "--json"), 0);
+    assert_eq!(processes_of(example.0.path()), []);
+}
+
+#[test]
 fn commands_that_fail_without_a_crash_and_bad_flags_are_explained() {
     let Some(example) = example() else { return };
     for (commands, flags, code, text) in [

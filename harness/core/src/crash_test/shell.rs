@@ -4,7 +4,7 @@ use std::fs::{self, File};
 use std::io::{self, PipeReader, PipeWriter, Read};
 use std::os::fd::AsFd;
 use std::os::unix::process::CommandExt;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
@@ -54,6 +54,8 @@ pub(super) struct Exit {
 struct Processes {
     shell: Child,
     marker: String,
+    /// The mount point of the disk.
+    root: PathBuf,
 }
 
 impl Shell<'_> {
@@ -89,19 +91,27 @@ impl Shell<'_> {
         let mut command = Launch { disk: Some(disk.socket()), ..Launch::default() }.wrap(&command);
         command.stdin(self.stdin.map_or_else(Stdio::null, Stdio::from)).process_group(0);
         command.stdout(self.stdout.map_or_else(|| log.try_clone(), Ok)?).stderr(log);
-        Ok(Processes { shell: command.spawn()?, marker: format!("{MARKER}={id}") })
+        Ok(Processes { shell: command.spawn()?, marker: format!("{MARKER}={id}"), root: root.to_owned() })
     }
 }
 
 impl Processes {
-    fn marked(&self) -> Vec<Pid> {
+    /// Returns those that have the marker or work on the disk. An environment can be cleared, and it reads as empty
+    /// during an `exec`.
+    fn remaining(&self) -> Vec<Pid> {
         let pids = fs::read_dir("/proc").into_iter().flatten().flatten();
         let pids = pids.filter_map(|entry| entry.file_name().to_str()?.parse().ok());
         let is_marked = |pid: &i32| {
             let variables = fs::read(format!("/proc/{pid}/environ")).unwrap_or_default();
             variables.split(|byte| *byte == 0).any(|variable| variable == self.marker.as_bytes())
         };
-        pids.filter(is_marked).map(Pid::from_raw).collect()
+        // Other threads mount their disks at the same path.
+        let namespace = fs::read_link("/proc/thread-self/ns/mnt").ok();
+        let is_on_disk = |pid: &i32| {
+            let link = |name: &str| fs::read_link(format!("/proc/{pid}/{name}")).ok();
+            link("cwd").is_some_and(|dir| dir.starts_with(&self.root)) && link("ns/mnt") == namespace
+        };
+        pids.filter(|pid| is_on_disk(pid) || is_marked(pid)).map(Pid::from_raw).collect()
     }
 }
 
@@ -111,7 +121,7 @@ impl Drop for Processes {
         let _ = killpg(group, Signal::SIGKILL);
         let _ = self.shell.wait();
         while since.elapsed() < KILL_TIME_MAX {
-            let left = self.marked();
+            let left = self.remaining();
             if left.is_empty() {
                 break;
             }

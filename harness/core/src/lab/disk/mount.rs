@@ -5,10 +5,12 @@ use std::fs;
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, Mutex, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 use fuser::{BackgroundSession, Config, MountOption, Session};
+use nix::errno::Errno;
+use nix::mount::umount;
 
 use super::call::Watcher;
 use super::device::Device;
@@ -26,6 +28,9 @@ pub(super) const SOURCE: &str = "ordeal";
 const DEVICE: &str = "/dev/fuse";
 /// Some threads answer while others wait in slow or held calls.
 pub(super) const THREADS: usize = 4;
+/// A dying process lets go of its files only after it has vanished from view.
+const BUSY_TIME_MAX: Duration = Duration::from_secs(5);
+const BUSY_POLL: Duration = Duration::from_millis(2);
 
 /// Returns why simulated disks are unavailable, if they are. Tries to mount one.
 #[must_use]
@@ -115,6 +120,10 @@ impl Disk {
     pub(crate) fn unmount(&self) -> anyhow::Result<()> {
         let Some(session) = self.session.locked().take() else { return Ok(()) };
         self.device.stop_write_back();
+        let since = Instant::now();
+        while umount(&self.device.dir) == Err(Errno::EBUSY) && since.elapsed() < BUSY_TIME_MAX {
+            std::thread::sleep(BUSY_POLL);
+        }
         let ended = session.umount_and_join();
         ended.with_context(|| format!("unmount {}: a file may still be open", self.device.dir.display()))
     }
