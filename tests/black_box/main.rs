@@ -82,7 +82,12 @@ fn execute(command: &mut Command) -> CommandOutput {
 impl CommandOutput {
     #[track_caller]
     fn exits(self, code: i32) -> CommandOutput {
-        assert_eq!(self.code, Some(code), "stdout:\n{}\nstderr:\n{}", self.stdout, self.stderr);
+        // A summary in JSON is long, and a log that is cut short should still have the reason.
+        let findings =
+            serde_json::from_str::<serde_json::Value>(&self.stdout).unwrap_or_default()["findings"]
+                .to_string();
+        let (stdout, stderr) = (&self.stdout, &self.stderr);
+        assert_eq!(self.code, Some(code), "findings: {findings}\nstderr:\n{stderr}\nstdout:\n{stdout}");
         self
     }
 
