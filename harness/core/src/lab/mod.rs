@@ -119,6 +119,14 @@ pub trait Lab: Send + Sync {
         self.treat(&links.keys().copied().collect(), &impairment, seed)
     }
 
+    /// Resets the TCP connections that are open on these links, and returns the number of sockets that it has aborted.
+    ///
+    /// # Errors
+    /// If the backend cannot do that.
+    fn reset(&self, _links: &BTreeSet<Link>) -> anyhow::Result<usize> {
+        anyhow::bail!("the {} backend cannot reset connections at once", self.kind())
+    }
+
     /// Verifies that links are `held`, or have been released, as quickly as the backend can.
     ///
     /// # Errors

@@ -4,7 +4,8 @@ use std::collections::{BTreeSet, HashMap};
 
 use super::Verification;
 use crate::cluster::{Action, Cluster, Evidence, NotVerified, Unmet};
-use crate::lab::{Impairment, Impairments, Link};
+use crate::lab::net::impairment::ConnectionFault;
+use crate::lab::{Impairment, Impairments, LabKind, Link};
 use crate::threads::Lock;
 
 impl Cluster {
@@ -22,6 +23,26 @@ impl Cluster {
         Ok(Evidence { asked_ns, applied_ns, verified_ns: (self.clock)(), proof })
     }
 
+    /// Resets the open connections on these links, and returns the evidence.
+    pub(crate) fn reset_connections(&self, links: &BTreeSet<Link>) -> anyhow::Result<String> {
+        match self.lab.reset(links)? {
+            0 => Err(Unmet("no connection was open, or the kernel cannot abort one").into()),
+            count => Ok(format!("sockets aborted: {count}")),
+        }
+    }
+
+    /// On the kernel network a reset is an act, and not a state of the link. Returns the impairments without it.
+    fn without_resets(&self, impairments: &Impairments) -> Impairments {
+        let mut rest = impairments.clone();
+        rest.retain(|_, (impairment, _)| {
+            impairment
+                .broken
+                .take_if(|it| *it == ConnectionFault::Reset && self.lab.kind() == LabKind::Kernel);
+            !impairment.is_none()
+        });
+        rest
+    }
+
     fn change_impairments(&self, before: &Impairments, after: &Impairments) -> Verification {
         // The corruption passes TCP's checksum, which most systems rely on.
         let corrupts = after.values().any(|(impairment, _)| impairment.corrupt_per_mille > 0);
@@ -29,6 +50,13 @@ impl Cluster {
             return Err(Unmet("the system does not declare `tolerates_corrupt_packets`").into());
         }
         let _guard = self.network.locked();
+        let (whole, before, after) =
+            ((before, after), &self.without_resets(before), &self.without_resets(after));
+        let is_reset =
+            |link: &&Link| whole.1.get(link) != after.get(link) && whole.1.get(link) != whole.0.get(link);
+        let reset = BTreeSet::from_iter(whole.1.keys().filter(is_reset).copied());
+        let mut proofs =
+            Vec::from_iter((!reset.is_empty()).then(|| self.reset_connections(&reset)).transpose()?);
         self.lab.impair(after)?;
         let applied_ns = (self.clock)();
         let mut changes: HashMap<(bool, Impairment), BTreeSet<Link>> = HashMap::new();
@@ -42,7 +70,6 @@ impl Cluster {
                 changes.entry((is_release, new)).or_default().insert(*link);
             }
         }
-        let mut proofs = Vec::new();
         for ((is_release, new), links) in changes {
             proofs.push(match is_release {
                 true if new.is_none() => self.lab.prove_hold(&links, false)?,
@@ -52,7 +79,13 @@ impl Cluster {
             });
         }
         if proofs.is_empty() {
-            proofs.push("another packet fault covers the same links".to_owned());
+            let was_reset = whole.0 != before;
+            let proof = if was_reset {
+                "a reset leaves nothing to undo"
+            } else {
+                "another packet fault covers the same links"
+            };
+            proofs.push(proof.to_owned());
         }
         Ok((applied_ns, proofs.join("; ")))
     }

@@ -45,7 +45,8 @@ pub struct Impairment {
     pub rate_kbit: u32,
     /// Whether all packets are held until the impairment ends, and then delivered.
     pub hold: bool,
-    /// Breaks each connection as soon as it carries data. Only the proxy backend supports this.
+    /// The proxy backend breaks each connection as soon as it carries data. The kernel backend supports only a reset,
+    /// of the connections that are open when the fault begins.
     pub broken: Option<ConnectionFault>,
 }
 

@@ -11,6 +11,7 @@ pub(crate) mod namespace;
 pub(crate) mod prober;
 mod queue;
 mod recorder;
+mod reset;
 mod shaper;
 pub(crate) mod tool;
 
@@ -37,7 +38,7 @@ use crate::lab::{
     Impairments, Keep, Lab, LabKind, Link, PROBE_TIMEOUT, all_links, check_links, same_impairment,
 };
 use crate::node_id::NodeId;
-use crate::threads::Lock;
+use crate::threads::{Lock, concurrently};
 
 /// The port of every node. Each has its own network namespace, so there are no conflicts.
 const PORT: u16 = 7000;
@@ -322,6 +323,20 @@ impl Lab for KernelLab {
         state.queues_all |= impairments.values().any(|(impairment, _)| impairment.hold);
         state.impaired = links;
         self.apply(&mut state)
+    }
+
+    fn reset(&self, links: &BTreeSet<Link>) -> anyhow::Result<usize> {
+        check_links(links, |node| self.networks.contains_key(&node))?;
+        // Both ends abort, since the link may be blocked. An end that gets the other's reset first counts once.
+        let aborted = concurrently(&self.networks, |(&node, network)| {
+            let is_peer = |&(&peer, _): &(&NodeId, _)| {
+                links.contains(&Link { from: node, to: peer })
+                    || links.contains(&Link { from: peer, to: node })
+            };
+            let peers = Vec::from_iter(self.networks.iter().filter(is_peer).map(|(_, peer)| peer.address));
+            if peers.is_empty() { Ok(0) } else { reset::abort(&network.namespace, &peers) }
+        })?;
+        Ok(aborted.into_iter().sum())
     }
 
     fn prove_hold(&self, links: &BTreeSet<Link>, held: bool) -> anyhow::Result<String> {

@@ -1,4 +1,4 @@
-//! Finds and runs `ip` and `iptables-restore`.
+//! Finds and runs `ip`, `ss` and `iptables-restore`.
 
 use std::io::{Read, Write};
 use std::path::{Path, PathBuf};
@@ -18,7 +18,7 @@ pub(crate) fn find(name: &str) -> anyhow::Result<PathBuf> {
     let dirs = std::env::split_paths(&path).chain(SYSTEM_DIRS.iter().map(PathBuf::from));
     let found = dirs.map(|dir| dir.join(name)).find(|file| is_program(file));
     found.with_context(|| {
-        let package = if name == "ip" { "iproute2" } else { "iptables" };
+        let package = if ["ip", "ss"].contains(&name) { "iproute2" } else { "iptables" };
         format!("{name} is not installed\nhint: apt-get install {package}")
     })
 }
