@@ -75,6 +75,7 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
         "run",
         &[
             "spec",
+            "crash_test",
             "plan",
             "workload",
             "cluster",

@@ -189,7 +189,9 @@ fn without_steps(episodes: &[PlannedFault]) -> Vec<PlannedFault> {
     let mut episodes = episodes.to_vec();
     for planned in &mut episodes {
         if let Fault::Episode { name, .. } = &mut planned.fault {
-            name.truncate(name.find(' ').unwrap_or(name.len()));
+            // The conditions stay.
+            let words = if name.split(' ').nth(1) == Some("with") { 3 } else { 1 };
+            *name = Vec::from_iter(name.split(' ').take(words)).join(" ");
         }
     }
     episodes

@@ -61,6 +61,29 @@ pub struct Coverage {
     pub unfired_triggers: Vec<String>,
     /// The most lenient disk model that allows everything that the run's power losses did, if it had any.
     pub disk_model: Option<DiskModel>,
+    /// The work of the durability audit, if the run had one.
+    pub audit: Option<AuditCounts>,
+}
+
+/// The work of the durability audit.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct AuditCounts {
+    /// The written values that a client was shown, and whose copies were counted.
+    pub values: u64,
+    /// Those that had too few durable copies, although they were found on enough disks later.
+    pub suspected: u64,
+    /// The suspicions after which a restart of the disks' copies found the value.
+    pub refuted: u64,
+    /// The moments at which the disks were copied.
+    pub crash_states: u64,
+    /// Those from which a cluster was restarted.
+    pub crash_states_restarted: u64,
+    /// The reasons why a part of the audit did not take place.
+    pub notes: Vec<String>,
+    /// A restart that failed, and the reason why that is no finding.
+    pub unconfirmed: Option<String>,
 }
 
 /// A class of events.
@@ -83,6 +106,9 @@ pub struct EventCount {
 pub struct EpisodeSpan {
     /// Its name in the catalogue.
     pub name: String,
+    /// The conditions under which it ran, as they follow `with` in a schedule.
+    #[serde(skip_serializing_if = "String::is_empty")]
+    pub conditions: String,
     /// The events that it waited for with their faults, as they follow its name in a schedule.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub steps: String,
@@ -112,6 +138,28 @@ pub struct Weakness {
     pub hint: String,
 }
 
+impl EpisodeSpan {
+    /// Returns the words between `episode` and `seed` in a schedule.
+    pub(crate) fn text(&self) -> String {
+        let with = if self.conditions.is_empty() { "" } else { "with" };
+        let words = [&*self.name, with, &self.conditions, &self.steps];
+        Vec::from_iter(words.into_iter().filter(|word| !word.is_empty())).join(" ")
+    }
+}
+
+impl AuditCounts {
+    fn describe(&self) -> String {
+        let AuditCounts { values, suspected, refuted, crash_states, crash_states_restarted, .. } = self;
+        let parts = [
+            (*values > 0).then(|| format!("{values} values audited")),
+            (*suspected > 0).then(|| format!("{suspected} suspected, {refuted} refuted")),
+            (*crash_states > 0)
+                .then(|| format!("{crash_states_restarted} of {crash_states} crash states restarted")),
+        ];
+        Vec::from_iter(parts.into_iter().flatten()).join(", ")
+    }
+}
+
 impl Coverage {
     /// Labels and values for display.
     #[must_use]
@@ -138,6 +186,8 @@ impl Coverage {
             ("", join(&counts[3..])),
             ("outages", self.outages()),
             ("struck", self.struck()),
+            ("durability", self.audit.as_ref().map(AuditCounts::describe).unwrap_or_default()),
+            ("audit", self.audit.as_ref().map(|it| it.notes.join("; ")).unwrap_or_default()),
             ("not reached", self.never_reached.join(", ")),
         ];
         rows.retain(|(_, value)| !value.is_empty());

@@ -3,9 +3,10 @@
 //! [`running`] starts, queries and stops the cluster, with the steps that `lifecycle` selects for the system.
 //! `faults` performs each [`Action`]. `process` supervises one node, using
 //! `spawner`, `tree`, `log`, `log_files` and the `/proc` readers in `proof`.
-//! `restart` deals with a `crash`, and `freeze` stops all nodes for inspection.
+//! `restart` deals with a `crash`, and `freeze` stops all nodes for inspection. `single` and `copy` run nodes on images.
 
 mod active_limit;
+pub(crate) mod copy;
 mod crash;
 mod external;
 mod faults;

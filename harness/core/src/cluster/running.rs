@@ -293,6 +293,10 @@ impl Cluster {
         self.slots.keys().copied().collect()
     }
 
+    pub(crate) fn config(&self) -> &ClusterConfig {
+        &self.config
+    }
+
     /// Returns the network backend.
     #[must_use]
     pub fn lab(&self) -> &Arc<dyn Lab> {

@@ -2,15 +2,18 @@
 
 use std::collections::BTreeMap;
 use std::path::Path;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use ordeal_history::{Answer, Header, Operation, Outcome, Recorder};
+use ordeal_history::{Answer, Call, Header, OpId, Operation, Outcome, Recorder};
 use serde_json::Value;
 
 use crate::op::Op;
 
 pub(super) const HISTORY: &str = "history.jsonl";
+/// A sample has this many of the keys that were written last, and as many older ones.
+const SAMPLE_KEYS: usize = 8;
 
 /// A recorded history.
 pub(super) struct History {
@@ -76,6 +79,27 @@ impl History {
     /// Returns the number of writes that were acknowledged before `time_ns`.
     pub(super) fn acknowledged(&self, time_ns: u64) -> usize {
         self.acknowledged_ns.partition_point(|at_ns| *at_ns < time_ns)
+    }
+
+    /// Chooses some of the keys that were written before `time_ns`, and `wanted`. Returns their history and their names,
+    /// or `None` if no key can be read by itself.
+    pub(super) fn sample(&self, time_ns: u64, wanted: Option<&str>) -> Option<(History, Vec<Arc<str>>)> {
+        let Events::KeyValue(operations) = &self.events else { return None };
+        let before = &operations[..operations.partition_point(|it| it.invoked_ns < time_ns)];
+        let mut seen = std::collections::HashSet::new();
+        let writes = before.iter().rev().filter(|it| !matches!(it.call, Call::Read | Call::Txn(_)));
+        let written = Vec::from_iter(writes.map(|it| &it.key).filter(|key| seen.insert(*key)));
+        let step = written.len().div_ceil(SAMPLE_KEYS);
+        let chosen = written
+            .into_iter()
+            .enumerate()
+            .filter(|(age, key)| *age < SAMPLE_KEYS || age % step == 0 || wanted == Some(&***key));
+        let keys = Vec::from_iter(chosen.map(|(_, key)| Arc::clone(key)));
+        let renumbered = (0..).zip(before.iter().filter(|it| keys.contains(&it.key)));
+        let events =
+            Events::KeyValue(renumbered.map(|(id, it)| Operation { id: OpId(id), ..it.clone() }).collect());
+        let history = History { events, acknowledged_ns: Vec::new(), free_process: self.free_process };
+        (!keys.is_empty()).then_some((history, keys))
     }
 
     /// Returns the origin of a clock that continues from `time_ns`.
@@ -169,7 +193,7 @@ fn cut_lines(lines: &[(String, Value)], time_ns: u64, recorder: &Recorder) -> an
 
 #[cfg(test)]
 mod tests {
-    use ordeal_history::{Call, Claim, ClientId};
+    use ordeal_history::{Claim, ClientId};
 
     use super::*;
 

@@ -9,8 +9,10 @@
 //! ```
 //!
 //! A restart of a server can be recorded too, and crashed like its first life. Every image is legal under the disk
-//! model, except those of the optional faults, after which a server may refuse to serve.
+//! model, except those of the optional faults, after which a server may refuse to serve. `cluster` restarts all
+//! nodes of a run in the same way.
 
+pub(crate) mod cluster;
 mod commands;
 mod crash;
 mod damage;

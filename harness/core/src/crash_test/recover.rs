@@ -19,8 +19,8 @@ use crate::system::printable;
 use crate::workload::recovery::Script;
 
 /// A request is repeated after a tenth of the time that it has waited, within these limits.
-const RETRY_PAUSE_MIN: Duration = Duration::from_millis(2);
-const RETRY_PAUSE_MAX: Duration = Duration::from_millis(200);
+pub(super) const RETRY_PAUSE_MIN: Duration = Duration::from_millis(2);
+pub(super) const RETRY_PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// A restart after a crash.
 pub(super) struct Restart<'a> {
@@ -97,7 +97,8 @@ impl Restart<'_> {
     ) -> anyhow::Result<Outcome> {
         let (driver, recorder) = (&node.driver, Arc::new(recorder));
         // A client process starts while the server does.
-        let mut client = driver.connect(Arc::clone(&recorder), self.history.free_process, self.timeout)?;
+        let mut client =
+            driver.connect(Arc::clone(&recorder), (self.history.free_process, None), self.timeout)?;
         if life.server.await_ready_line().is_err() {
             return self.retry(node, life, || Ok(Err("it printed no ready line".to_owned())));
         }
@@ -164,7 +165,7 @@ impl Restart<'_> {
     }
 }
 
-fn reason(completion: Completion) -> Result<(), String> {
+pub(super) fn reason(completion: Completion) -> Result<(), String> {
     match completion {
         Completion::Failed(reason) | Completion::Unknown(reason) => Err(reason),
         Completion::Ok(_) | Completion::Answered(..) => Ok(()),

@@ -111,6 +111,11 @@ impl<'a> Runner<'a> {
 /// Makes this thread and its children see a copy in place of `scratch`.
 fn isolate(scratch: &Path, copy: &Path) -> anyhow::Result<()> {
     Image::read(scratch, DiskModel::Strict)?.write(copy)?;
+    hide_behind(scratch, copy)
+}
+
+/// Makes this thread and its children see the directory `other` in place of `dir`.
+pub(super) fn hide_behind(dir: &Path, other: &Path) -> anyhow::Result<()> {
     unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWIPC).context("create namespaces")?;
-    mount(Some(copy), scratch, None::<&str>, MsFlags::MS_BIND, None::<&str>).context("mount the copy")
+    mount(Some(other), dir, None::<&str>, MsFlags::MS_BIND, None::<&str>).context("mount the copy")
 }

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
-use std::sync::{Arc, Condvar, Mutex, PoisonError};
+use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
@@ -33,7 +33,11 @@ pub(crate) struct Hub {
     clock: Arc<dyn Fn() -> u64 + Send + Sync>,
     state: Mutex<State>,
     released: Condvar,
+    listener: OnceLock<Listener>,
 }
+
+/// Sees each call on both sides, before any trap does.
+pub(crate) type Listener = Box<dyn Fn(NodeId, Side, &FileCall) + Send + Sync>;
 
 /// An event that fired a trap.
 #[derive(Debug, Clone)]
@@ -123,7 +127,7 @@ impl Hub {
 
     pub(crate) fn new(clock: Arc<dyn Fn() -> u64 + Send + Sync>) -> Arc<Hub> {
         let state = State { situation: Hub::BOOT.to_owned(), ..State::default() };
-        Arc::new(Hub { clock, state: Mutex::new(state), released: Condvar::new() })
+        Arc::new(Hub { clock, state: Mutex::new(state), released: Condvar::new(), listener: OnceLock::new() })
     }
 
     /// Reports an event that is not a call or a log line.
@@ -189,6 +193,10 @@ impl Hub {
         }
     }
 
+    pub(crate) fn listen(&self, listener: Listener) {
+        let _ = self.listener.set(listener);
+    }
+
     /// Reports a call, and blocks while a trap holds it.
     pub(crate) fn call(
         &self,
@@ -197,6 +205,7 @@ impl Hub {
         call: &FileCall,
         is_killed: &dyn Fn() -> bool,
     ) -> Release {
+        self.listener.get().inspect(|listener| listener(node, side, call));
         let (kind, from) = (Kind::Call(side, call.kind), call.from.as_ref().unwrap_or(&call.path));
         let mut state = self.state.locked();
         let texts = [&*call.path.raw, &call.path.masked, &from.raw, &from.masked];

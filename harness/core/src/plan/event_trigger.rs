@@ -9,7 +9,7 @@
 use std::fmt;
 use std::num::NonZeroU64;
 
-use super::{Fault, Role, SyntaxError, Victims, Words};
+use super::{Conditions, Fault, Role, SyntaxError, Victims, Words};
 use crate::lab::disk::DiskFault;
 use crate::lab::disk::call::{CallKind, Side};
 use crate::node_id::NodeId;
@@ -43,6 +43,7 @@ pub(crate) enum Source {
 /// stored schedule has those that it made.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Sequence {
+    pub(crate) conditions: Conditions,
     /// The situation in which it waits for its first event.
     pub(crate) during: Option<String>,
     /// The class of files that it corrupts.
@@ -197,11 +198,17 @@ impl Sequence {
     }
 
     pub(super) fn read(words: &mut Words<'_>) -> Result<Sequence, SyntaxError> {
+        let conditions =
+            words.take("with").then(|| words.read(Conditions::SYNTAX)).transpose()?.unwrap_or_default();
         let during = words.take("during").then(|| words.next("a situation like restart")).transpose()?;
         let file =
             words.take("file").then(|| words.string().ok_or_else(|| words.error("a class in double quotes")));
-        let mut sequence =
-            Sequence { during: during.map(str::to_owned), file: file.transpose()?, steps: Vec::new() };
+        let mut sequence = Sequence {
+            conditions,
+            during: during.map(str::to_owned),
+            file: file.transpose()?,
+            steps: Vec::new(),
+        };
         let mut is_required = matches!(words.peek(), Some("before" | "after" | "on"));
         while is_required {
             if sequence.steps.len() == STEPS_MAX {
@@ -222,6 +229,9 @@ impl Sequence {
 /// Each part has a leading space.
 impl fmt::Display for Sequence {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if self.conditions != Conditions::default() {
+            write!(f, " with {}", self.conditions)?;
+        }
         self.during.iter().try_for_each(|name| write!(f, " during {name}"))?;
         self.file.iter().try_for_each(|class| write!(f, " file {}", serde_json::Value::from(&**class)))?;
         self.steps.iter().enumerate().try_for_each(|(at, (trigger, fault))| {
@@ -255,6 +265,10 @@ mod tests {
                 r#"episode compose during transfer on elected: cut then after write "a b": packets to it hold seed 1 seed 7"#,
                 r#"episode compose during transfer on elected: cut it <> rest then after write "a b": packets to it hold seed 1 seed 7"#,
             ),
+            (
+                "episode interrupt with after=3ms,heal=gradual,syncs=0/12,waits=25%,load=reads,clock=stopped during election",
+                "episode interrupt with load=reads,waits=25%,syncs=0/12,clock=stopped,heal=gradual,after=3ms during election seed 0",
+            ),
             (r#"episode corrupt-replica file "wal/#""#, r#"episode corrupt-replica file "wal/#" seed 0"#),
         ] {
             let script: Script = written.parse().unwrap_or_else(|error| panic!("{written}: {error}"));
@@ -278,6 +292,8 @@ mod tests {
             ("on start: kill ledaer", "`ledaer`"),
             ("on start: remove it", "a node or a role"),
             ("1 kill it for 1", "a node like n3"),
+            ("episode figure-8 with load=some", "conditions like"),
+            ("episode figure-8 with waits=99999%", "conditions like"),
             ("episode compose on ack: kill then", "a trigger like"),
             ("episode compose on ack: episode compose", "a fault"),
         ] {

@@ -2,6 +2,7 @@
 //!
 //! A plan is the same on every machine. Roles such as "leader" are resolved when a fault is injected.
 
+mod conditions;
 mod declare;
 mod event_trigger;
 mod fault_kind;
@@ -30,6 +31,8 @@ use crate::lab::limits::ResourceLimit;
 use crate::lab::{Impairment, Shape};
 use crate::node_id::NodeId;
 
+pub use conditions::Variation;
+pub(crate) use conditions::{Conditions, LoadLevel};
 pub(crate) use event_trigger::{EventTrigger, Sequence, Source};
 pub use fault_kind::FaultKind;
 pub use fault_set::{Capabilities, FaultSet, LeftOut};

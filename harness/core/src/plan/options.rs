@@ -10,7 +10,7 @@ use ordeal_history::check::isolation::ConsistencyModel;
 
 use super::declare::{millis, name, path, settings, text};
 use super::overrides::parse_flag;
-use super::{FaultSet, Settings, WorkloadKind};
+use super::{FaultSet, Settings, Variation, WorkloadKind};
 use crate::lab::disk::DiskModel;
 
 /// How faults and clients are chosen.
@@ -85,6 +85,14 @@ settings! {
         /// Run these episodes, or episodes with these fault kinds, right after the failover time is measured
         #[arg(long, value_name = "NAMES", value_delimiter = ',')]
         first: Vec<String> = prepend;
+        /// The things that the seed varies, separated by commas [default: all but episodes; with a schedule, none]
+        #[arg(long, value_enum, value_name = "WHAT", value_delimiter = ',')]
+        vary: Vec<Variation> = replace => "vary" list;
+        /// Check that each value is durable before a client sees it, and restart copies of the disks after the run
+        /// [default: true, unless --faults names kinds without power; false with a schedule or the uniform strategy]
+        #[arg(long, value_name = "BOOL", help_heading = "Checking")]
+        #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        audit: Option<bool> = Option::or => "audit" if_true;
         /// Prefer the crash points and events that earlier runs with this file have not tried, and add to it
         #[arg(long, value_name = "FILE")]
         memory: Option<PathBuf> = Option::or;
@@ -112,6 +120,10 @@ impl Options {
     /// Whether drawn faults are episodes.
     pub(crate) fn runs_episodes(&self) -> bool {
         self.is_aimed() && !self.has_uniform_nemesis()
+    }
+
+    pub(crate) fn varies(&self, variation: Variation) -> bool {
+        self.vary.contains(&variation) || self.vary.contains(&Variation::All)
     }
 
     pub(crate) fn has_uniform_nemesis(&self) -> bool {

@@ -73,7 +73,7 @@ pub fn brief(summary: &Summary) -> String {
     let weak = Vec::from_iter(weak_rows(summary).iter().map(|(label, value)| row(label, value)));
     notes.splice(..0, weak);
     // Problems and the reasons for a weak verdict matter more than these details.
-    for label in ["  not reached", "  struck", "  outages"] {
+    for label in ["  not reached", "  struck", "  outages", "  durability"] {
         if lines.len() + notes.len() + verdict.len() > LINES_MAX {
             lines.retain(|line| !line.starts_with(label));
         }

@@ -2,9 +2,11 @@
 //!
 //! `session` is the lifecycle that plans and scenarios share. [`perform`] drives it from a plan.
 //! Alongside the workload, [`nemesis`] injects faults and `monitor`
-//! checks what the nodes report. `recovery` checks that they work again after the faults. `observation` stores what
+//! checks what the nodes report. `recovery` checks that they work again after the faults, and `audit` that their
+//! data is durable. `observation` stores what
 //! they did, and `record` the schedule.
 
+mod audit;
 mod capabilities;
 pub mod interrupt;
 mod memory;
@@ -97,6 +99,7 @@ struct Run<'a> {
     /// The workload, and those that run beside it.
     workloads: Vec<Entry>,
     monitor: Monitor,
+    audit: Option<audit::Audit>,
     coverage: Mutex<Coverage>,
     recovery: Mutex<recovery::Recovery>,
     /// The progress line during a long wait for recovery.
@@ -136,6 +139,7 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
         screen.say(&format!("time: until {count} episodes have run, at most {minutes} minutes"));
     }
     let run = Run {
+        audit: audit::Audit::of(spec, &capabilities, choice.kind, session.origin),
         session,
         spec,
         transport,
@@ -183,5 +187,3 @@ fn check_changes(settings: &Settings, system: &dyn System) -> anyhow::Result<()>
         (Some(_), Some(_)) | (None, _) => Ok(()),
     }
 }
-
-impl Run<'_> {}

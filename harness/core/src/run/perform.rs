@@ -7,12 +7,14 @@ use std::time::{Duration, Instant};
 use ordeal_history::Recorder;
 
 use super::Run;
+use super::audit::Audit;
 use super::monitor::invariants::have_converged;
 use super::nemesis::admin::Pending;
 use super::nemesis::schedule::heal;
 use crate::artifacts::{Event, spans};
 use crate::cluster::Cluster;
 use crate::exit::Cause;
+use crate::lab::disk::Disks;
 use crate::latch::Latch;
 use crate::node_id::NodeId;
 use crate::plan::seconds;
@@ -41,8 +43,12 @@ impl Run<'_> {
     pub(super) fn perform(&self, stats: &mut RunStats) -> anyhow::Result<()> {
         let lab = self.transport.open(self.spec, &self.session, &self.choice)?;
         let nodes = self.spec.adapter.nodes(self.spec.settings())?;
-        let result = self.session.with_cluster(nodes, lab, |cluster| {
+        let is_audited = self.audit.as_ref().is_some_and(Audit::needs_disks);
+        let (disks, mut remains) =
+            (if is_audited { Disks::Forgetting } else { self.session.plan.disks() }, None);
+        let result = self.session.with_cluster((nodes, disks), lab, |cluster| {
             let result = self.observed(cluster, || self.drive(cluster, stats));
+            remains = self.end_audit(cluster);
             self.coverage.locked().snapshots_installed =
                 super::monitor::snapshots_installed(cluster, &cluster.all_nodes());
             self.coverage.locked().lost_nodes = cluster.lost().iter().map(ToString::to_string).collect();
@@ -52,7 +58,8 @@ impl Run<'_> {
                 .for_each(|description| self.session.report(Cause::NotLinearizable, description));
             result
         });
-        result.and(self.transport.close(&self.session))
+        result.and(self.transport.close(&self.session))?;
+        remains.map_or(Ok(()), |remains| self.confirm_audit(remains))
     }
 
     /// Final reads of an untouched cluster would pass, so a run that tested nothing must not be called valid.
@@ -156,6 +163,7 @@ impl Run<'_> {
         self.recovery(cluster, Some(clients), &give_up).sample_clients();
         clients.service.reset_outages();
         session.phase("clients")?;
+        self.audit.iter().for_each(|audit| audit.begin(cluster, clients));
         let pending = self.faults_until_over(cluster, load)?;
         let mut check = self.recovery(cluster, Some(clients), &give_up).after(self.longest_fault()?);
         if check.needs_clients() && pending.is_none() {
@@ -293,6 +301,7 @@ impl Run<'_> {
             }
             if tick % TICKS_PER_VIEW == 0 {
                 self.poll_status(cluster);
+                self.audit.iter().for_each(|audit| audit.calibrate(cluster));
             }
             self.session.screen.progress(|| self.progress_line(start.elapsed(), clients));
         }

@@ -21,10 +21,7 @@ impl Run<'_> {
                 at_ms: planned[0].at_ms + (span.from_ns - spans[0].from_ns) / 1_000_000,
                 for_ms: (span.until_ns - span.from_ns).div_ceil(1_000_000),
                 anchor: None,
-                fault: Fault::Episode {
-                    name: format!("{} {}", span.name, span.steps).trim_end().to_owned(),
-                    seed: span.seed,
-                },
+                fault: Fault::Episode { name: span.text(), seed: span.seed },
             });
             timed.collect()
         } else {

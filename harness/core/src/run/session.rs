@@ -16,6 +16,7 @@ use crate::artifacts::{Coverage, Event, EventLog, Finding, RunDir, Store, Summar
 use crate::cluster::{Action, Cluster, ClusterConfig, Crash};
 use crate::exit::Cause;
 use crate::lab::Lab;
+use crate::lab::disk::Disks;
 use crate::latch::Latch;
 use crate::mask;
 use crate::node_id::NodeId;
@@ -93,7 +94,7 @@ impl<'a> Session<'a> {
     /// Starts the plan's cluster on a network, runs `drive`, and stops the cluster whatever `drive` returns.
     pub fn with_cluster(
         &self,
-        nodes: Vec<NodeId>,
+        (nodes, disks): (Vec<NodeId>, Disks),
         lab: Arc<dyn Lab>,
         drive: impl FnOnce(&Cluster) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
@@ -104,7 +105,7 @@ impl<'a> Session<'a> {
             spares: Vec::from_iter(self.spare()),
             dir: self.dir.nodes(),
             ready_timeout: self.system.capabilities().start_timeout,
-            disks: self.plan.disks(),
+            disks,
             clocks: settings.faults.contains(&FaultKind::Clocks),
         };
         let (system, clock) = (Arc::clone(&self.system), Arc::new(move || nanos(origin.elapsed())));

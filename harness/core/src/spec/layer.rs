@@ -57,7 +57,8 @@ impl Layer {
     pub fn fill_aimed_defaults(&mut self) {
         let (seed, overrides) = (self.settings().seed, &mut self.overrides);
         // Three nodes reach a bare quorum soonest, but some counting errors need five.
-        let is_large = overrides.replicas.is_some() || derive(seed, Stream::Settings).is_multiple_of(4);
+        let is_large =
+            overrides.replicas.is_some() || [0, 1, 4].contains(&(derive(seed, Stream::Settings) % 8));
         let nodes = *overrides.nodes.get_or_insert(if is_large { 5 } else { 3 });
         let clients_max = overrides
             .keys

@@ -16,7 +16,7 @@ use crate::lab::NetChoice;
 use crate::node_id::NodeId;
 use crate::plan::script::{check_written_for, repeated};
 use crate::plan::{
-    FaultKind, FaultSet, LeftOut, Options, PlannedFault, Settings, Strategy, WorkloadKind, draw,
+    FaultKind, FaultSet, LeftOut, Options, PlannedFault, Settings, Strategy, Variation, WorkloadKind, draw,
     has_episodes, kinds, swarm,
 };
 use crate::run::nemesis::{check_triggers, episodes, make_tolerated};
@@ -73,6 +73,15 @@ impl Request {
         if layer.options.is_aimed() {
             layer.fill_aimed_defaults();
             adapter.tune(&mut layer);
+        }
+        // A schedule says what it wants, and older ones want neither.
+        if layer.options.is_aimed() && written.is_none() && adapter.own_network().is_none() {
+            if layer.options.vary.is_empty() {
+                layer.options.vary = Variation::DEFAULT.into();
+            }
+            // Whoever leaves out power losses is not asking about them.
+            let spares_power = matches!(&self.faults, FaultSet::Named(kinds) if !kinds.is_empty() && !kinds.contains(&FaultKind::Power));
+            layer.options.audit.get_or_insert(!spares_power);
         }
         Ok(layer)
     }

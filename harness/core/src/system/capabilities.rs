@@ -30,6 +30,18 @@ impl Feature {
     pub const ALL: &[Feature] = &[Self::Delete, Self::List, Self::Watch, Self::WriteOnce, Self::LargeValues];
 }
 
+/// The nodes on which a value is durable before any client sees it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[non_exhaustive]
+pub enum Copies {
+    /// More than half of them.
+    Majority,
+    /// All of them.
+    All,
+    /// This many.
+    AtLeast(u32),
+}
+
 /// The declarations of a system. Start from the default and set the fields.
 #[derive(Debug, Clone, PartialEq, Eq)]
 #[non_exhaustive]
@@ -62,6 +74,8 @@ pub struct Capabilities {
     pub disk_model: DiskModel,
     /// Whether it keeps acknowledged data through a power loss.
     pub tolerates_power_loss: bool,
+    /// The durable copies that it promises, which a run then audits.
+    pub durable_copies: Option<Copies>,
     /// Whether it also does so if a sector is written only in part.
     pub tolerates_torn_sectors: bool,
     /// Whether it survives bit flips that pass TCP's checksum.
@@ -107,6 +121,7 @@ impl Default for Capabilities {
             non_root: false,
             disk_model: DiskModel::Strict,
             tolerates_power_loss: true,
+            durable_copies: None,
             tolerates_torn_sectors: false,
             tolerates_corrupt_packets: true,
             allows_clock_drift: true,

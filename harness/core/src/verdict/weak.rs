@@ -35,6 +35,7 @@ pub(crate) fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Conclud
         failover,
         missing_faults(coverage, expected, &run.summary, time),
         unfired_triggers(coverage),
+        unconfirmed_restart(coverage),
         short_episodes(coverage, time),
         missing_episodes(coverage, run, time).filter(|_| expected.is_time_auto),
         operations,
@@ -124,6 +125,11 @@ fn unfired_triggers(coverage: &Coverage) -> Option<Weakness> {
             "an event from the run's observations.jsonl, or a longer --time".to_owned(),
         )
     })
+}
+
+fn unconfirmed_restart(coverage: &Coverage) -> Option<Weakness> {
+    let hint = "--faults power, and check that a node keeps all its files in its data directory";
+    Some(weakness("unconfirmed-restart", coverage.audit.as_ref()?.unconfirmed.clone()?, hint.to_owned()))
 }
 
 fn short_episodes(coverage: &Coverage, time: &str) -> Option<Weakness> {

@@ -14,6 +14,7 @@ use rand::seq::IndexedRandom;
 use super::builtin::{Builtin, ConsistencyOptions};
 use super::key_workload::Draw;
 use super::keys::Drawn;
+use super::mix::Mix;
 use super::{Context, Generator, KeyPool, Setup, padding};
 use crate::op::{Completion, Op};
 use crate::plan::WorkloadKind;
@@ -37,9 +38,8 @@ pub(super) const WORKLOADS: &[Builtin] = &[
     },
 ];
 
-/// The percentages of the operations on keys that are written once, and on the key with large values.
-const WRITE_ONCE_PERCENT: u64 = 4;
-const LARGE_PERCENT: u64 = 2;
+/// The most draws that look for a write.
+const WRITE_DRAWS_MAX: usize = 8;
 /// The most keys that are written once. Each is read from every node at the end.
 const WRITE_ONCE_MAX: usize = 5_000;
 /// The key with large values is replaced after this many operations, which keeps its search short.
@@ -57,18 +57,20 @@ fn generator(setup: &Setup) -> Box<dyn Generator> {
     let (clients, keys) = (setup.settings.clients, setup.settings.keys);
     let name = setup.options.workload_name(&setup.settings);
     let kind = WorkloadKind::from_str(&name, false).expect("key-value workloads have a kind");
+    let mix = if kind == WorkloadKind::Mixed { Mix::of(setup) } else { Mix { keys: kind, ..Mix::default() } };
     let pool = if setup.options.is_aimed() {
-        KeyPool::shared(keys, kind)
+        KeyPool::shared(keys, mix.keys)
     } else {
-        KeyPool::new(clients, keys, kind)
+        KeyPool::new(clients, keys, mix.keys)
     };
     let features = if kind == WorkloadKind::Mixed { setup.features.clone() } else { Vec::new() };
-    Box::new(KeyValue::new(Arc::new(pool), features))
+    Box::new(KeyValue { mix, ..KeyValue::new(Arc::new(pool), features) })
 }
 
 pub(super) struct KeyValue {
     pool: Arc<KeyPool>,
     features: Vec<Feature>,
+    mix: Mix,
     /// The key of each client's open operation, if it is from the pool.
     open: HashMap<usize, Drawn>,
     written_once: Vec<String>,
@@ -77,7 +79,14 @@ pub(super) struct KeyValue {
 
 impl KeyValue {
     pub(super) fn new(pool: Arc<KeyPool>, features: Vec<Feature>) -> KeyValue {
-        KeyValue { pool, features, open: HashMap::new(), written_once: Vec::new(), large_operations: 0 }
+        KeyValue {
+            pool,
+            features,
+            mix: Mix::default(),
+            open: HashMap::new(),
+            written_once: Vec::new(),
+            large_operations: 0,
+        }
     }
 
     fn draws(&self, feature: Feature, percent: u64, context: &mut Context<'_>) -> bool {
@@ -115,20 +124,25 @@ impl KeyValue {
 impl Generator for KeyValue {
     fn next(&mut self, context: &mut Context<'_>) -> anyhow::Result<Op> {
         let (client, number) = (ClientId(u32::try_from(context.process)?), context.count);
-        if self.draws(Feature::WriteOnce, WRITE_ONCE_PERCENT, context) {
+        if self.draws(Feature::WriteOnce, self.mix.write_once_percent, context) {
             return Ok(self.write_once(context, format!("{client}-{number}")));
         }
-        if self.draws(Feature::LargeValues, LARGE_PERCENT, context) {
+        if self.draws(Feature::LargeValues, self.mix.large_percent, context) {
             return Ok(self.large(context, &format!("{client}-{number}")));
         }
         let drawn = self.pool.draw(u32::try_from(context.client)?, context.rng);
         let workload = self.pool.workload(&drawn);
-        let call = match context.read_only {
-            true => workload.read(),
-            false => workload.next(&mut Draw { rng: context.rng, known: &drawn.known, client, number }),
-        };
+        let draws = if context.write_only { WRITE_DRAWS_MAX } else { 1 };
+        let mut call = workload.read();
+        for _ in (0..draws).filter(|_| !context.read_only) {
+            call = workload.next(&mut Draw { rng: context.rng, known: &drawn.known, client, number });
+            if call != workload.read() {
+                break;
+            }
+        }
         // Only keys with compare-and-sets are short-lived enough for the search that a delete needs.
-        let deletes = matches!(call, Call::Cas { .. }) && self.draws(Feature::Delete, 10, context);
+        let deletes =
+            matches!(call, Call::Cas { .. }) && self.draws(Feature::Delete, self.mix.delete_percent, context);
         let op = Op::of_call(&drawn.key, if deletes { Call::Delete } else { call });
         self.open.insert(context.client, drawn);
         Ok(op)

@@ -11,7 +11,7 @@ use ordeal_history::{Budget, Header, Recorder, Verdict};
 use super::part::Part;
 use super::registry::Entry;
 use super::{Clients, Members, Observers, Recording, Stopped, Tally, Workers};
-use crate::plan::{Options, Settings};
+use crate::plan::{LoadLevel, Options, Settings};
 use crate::system::System;
 
 /// The size of a trial.
@@ -42,6 +42,10 @@ impl Clients for Load {
 
     fn tally(&self) -> &Arc<Tally> {
         self.0[0].tally()
+    }
+
+    fn set_level(&self, load: LoadLevel) {
+        self.0.iter().for_each(|clients| clients.set_level(load));
     }
 
     fn failed(&self) -> bool {

@@ -15,6 +15,7 @@ mod journal;
 mod key_value;
 pub(crate) mod key_workload;
 pub mod keys;
+mod level;
 mod linearizable;
 mod list_append;
 mod listing;
@@ -22,6 +23,7 @@ pub(crate) mod load;
 mod lock;
 mod log;
 pub(crate) mod maelstrom;
+mod mix;
 mod objects;
 mod observers;
 mod pacer;
@@ -53,7 +55,7 @@ use rand_pcg::Pcg64Mcg;
 
 use crate::node_id::NodeId;
 use crate::op::{Client, Completion, Op};
-use crate::plan::{Options, Settings};
+use crate::plan::{LoadLevel, Options, Settings};
 use crate::system::Feature;
 
 pub use checker::{Checker, Operation, Recording};
@@ -138,6 +140,8 @@ pub struct Context<'a> {
     pub client: usize,
     /// Whether this client should only read, so that it keeps observing a node that takes no writes.
     pub read_only: bool,
+    /// Whether it should only write, as far as the workload can arrange that.
+    pub(crate) write_only: bool,
     /// The client's name in the history, which changes after an unknown outcome.
     pub(crate) process: u64,
     /// The number of operations that all clients have drawn before.
@@ -159,8 +163,16 @@ impl Context<'_> {
 
     /// Whether to read: always for a client that only reads, and otherwise in this percentage of cases.
     pub(crate) fn reads(&mut self, percent: u64) -> bool {
-        self.read_only || self.below(100) < percent
+        self.read_only || (self.below(100) < percent && !self.write_only)
     }
+}
+
+/// Sees the operations of a workload as they happen.
+pub(crate) trait Witness: Send + Sync {
+    fn note_sent(&self, op: &Op);
+
+    /// Called once the history has the completion.
+    fn note_completed(&self, op: &Op, completion: &Completion);
 }
 
 /// Running clients, as the driver and the nemesis see them.
@@ -168,6 +180,11 @@ pub(crate) trait Clients: Sync {
     fn observers(&self) -> &Observers;
 
     fn tally(&self) -> &Arc<Tally>;
+
+    /// Changes what they send.
+    fn set_level(&self, load: LoadLevel) {
+        self.observers().set_level(load);
+    }
 
     /// Whether they have stopped by themselves, because the generator is broken or the history cannot be
     /// recorded.

@@ -5,15 +5,17 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
-use super::Part;
+use super::level::Level;
 use super::pacer::{Pacer, Rationing};
 use super::relay::{Relay, ReplyLoss};
 use super::service::Service;
 use super::throttle::Throttle;
 use super::traffic::Traffic;
+use super::{Part, Witness};
 use crate::node_id::NodeId;
 use crate::observe::{Hub, Kind};
 use crate::op::{Completion, Op};
+use crate::plan::LoadLevel;
 use crate::rng::{Stream, derive};
 use crate::system::ClientSetup;
 use crate::threads::Lock;
@@ -53,6 +55,8 @@ pub(crate) struct Observers {
     pub(crate) service: Service,
     /// Receives the acknowledgements.
     pub(crate) hub: OnceLock<Arc<Hub>>,
+    pub(crate) witness: OnceLock<Arc<dyn Witness>>,
+    level: Mutex<Level>,
     /// Only aimed clients back off, and record their traffic.
     throttle: Option<Mutex<Throttle>>,
     /// The numbers of the workers that wait for late answers.
@@ -118,6 +122,30 @@ impl Observers {
         self.pacers.values().for_each(|pacer| pacer.set_gap_min(TRICKLE_GAP * u32::from(enabled)));
     }
 
+    pub(super) fn set_level(&self, load: LoadLevel) {
+        self.change_level(|level| level.load = load);
+    }
+
+    /// Lets the clients write despite a reduced load, except those that are pinned to one node. `None` ends that.
+    /// Returns the previous demand.
+    pub(crate) fn demand_writes(&self, except: Option<NodeId>) -> Option<NodeId> {
+        self.change_level(|level| std::mem::replace(&mut level.demand, except))
+    }
+
+    pub(super) fn level_of(&self, role: Role) -> LoadLevel {
+        self.level.locked().of(role)
+    }
+
+    fn change_level<T>(&self, change: impl FnOnce(&mut Level) -> T) -> T {
+        let mut level = self.level.locked();
+        let result = change(&mut level);
+        self.pacers.iter().for_each(|(role, pacer)| pacer.set_paused(level.of(*role) == LoadLevel::Silence));
+        if level.load != LoadLevel::Full {
+            self.service.interrupt_outages();
+        }
+        result
+    }
+
     /// Lets the workers start no more operations.
     pub(super) fn stop(&self) {
         self.pacers.values().for_each(Pacer::stop);
@@ -146,6 +174,7 @@ impl Observers {
     /// Counts an operation of a client that is pinned to `node`.
     pub(super) fn note_sent(&self, client: usize, op: &Op, node: Option<NodeId>) {
         self.service.note_sent(op.is_write());
+        self.witness.get().inspect(|witness| witness.note_sent(op));
         let Some((node, counts)) = node.and_then(|node| self.nodes.get_key_value(&node)) else { return };
         if !op.is_write() {
             counts.reads_sent.fetch_add(1, Ordering::Relaxed);
@@ -161,6 +190,7 @@ impl Observers {
         completion: &Completion,
         node: Option<NodeId>,
     ) {
+        self.witness.get().inspect(|witness| witness.note_completed(op, completion));
         if completion.is_ok() {
             self.service.note_success(op.is_write());
         }
@@ -214,6 +244,8 @@ impl Observers {
             traffic: Traffic::default(),
             service: Service::default(),
             hub: OnceLock::new(),
+            witness: OnceLock::new(),
+            level: Mutex::default(),
             throttle: is_aimed.then(|| Mutex::new(Throttle::new(settings.rate, timeout, Instant::now()))),
             long_timeout_workers: part.members.keys().filter_map(last_reader).collect(),
         })

@@ -55,6 +55,8 @@ struct State {
     slowdown: f64,
     gap_min: Duration,
     burst: u32,
+    /// Whether only bursts are sent.
+    is_paused: bool,
     stopped: bool,
 }
 
@@ -69,6 +71,7 @@ impl Pacer {
             slowdown: 1.0,
             gap_min: Duration::ZERO,
             burst: 0,
+            is_paused: false,
             stopped: false,
         });
         Pacer { interval, catch_up, rationing, line: Mutex::new(()), state, changed: Condvar::new() }
@@ -84,6 +87,9 @@ impl Pacer {
             let due = state.due.max(state.last_sent + gap);
             if state.burst > 0 {
                 state.burst -= 1;
+            } else if state.is_paused {
+                state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
+                continue;
             } else if now >= due {
                 let next = state.due + self.interval.mul_f64(state.slowdown * rng.random_range(0.0..2.0));
                 state.due = next.max(now.checked_sub(self.catch_up).unwrap_or(next));
@@ -121,6 +127,15 @@ impl Pacer {
     pub(super) fn set_gap_min(&self, gap: Duration) {
         self.state.locked().gap_min = gap;
         self.changed.notify_one();
+    }
+
+    pub(super) fn set_paused(&self, is_paused: bool) {
+        let mut state = self.state.locked();
+        // The requests of a pause are not made up for.
+        if std::mem::replace(&mut state.is_paused, is_paused) && !is_paused {
+            state.due = state.due.max(Instant::now());
+            self.changed.notify_one();
+        }
     }
 
     /// Schedules the next request for `time` from now.

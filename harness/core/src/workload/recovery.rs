@@ -10,6 +10,7 @@ use serde::{Deserialize, Serialize};
 use super::registry::Entry;
 use super::workers::Worker;
 use super::{Context, Generator, Members, Part, Setup, Workers};
+use crate::node_id::NodeId;
 use crate::op::{Completion, Op, Value};
 use crate::plan::{Options, Settings};
 use crate::rng::{Stream, generator};
@@ -79,11 +80,11 @@ impl Driver {
         Ok(Script { reads: part.final_reads()?, writes })
     }
 
-    /// Creates a client whose name in the history is `process`.
+    /// Creates a client whose name in the history is `process`. Given a `replica`, it reads there.
     pub(crate) fn connect(
         &self,
         recorder: Arc<Recorder>,
-        process: u64,
+        (process, replica): (u64, Option<NodeId>),
         timeout: Duration,
     ) -> anyhow::Result<RecoveryClient> {
         let timeout_ms = millis(timeout);
@@ -93,7 +94,7 @@ impl Driver {
             Setup { settings, features: Vec::new(), options: self.options.clone(), dir: self.dir.clone() };
         let (system, members) = (Arc::clone(&self.system), self.members.clone());
         let part = Part::of(self.entry.clone(), setup, Box::new(NoGenerator), system, members, recorder);
-        Worker::alone(part, process).map(RecoveryClient)
+        Worker::alone(part, process, replica).map(RecoveryClient)
     }
 
     fn spare_writes(&self, part: &Part) -> anyhow::Result<Vec<Op>> {
@@ -101,8 +102,14 @@ impl Driver {
         let draws = if self.entry.builtin().is_some() { SPARE_DRAWS } else { 0 };
         let (mut rng, mut writes) = (generator(self.settings.seed, Stream::Script), Vec::new());
         for _ in 0..draws {
-            let op =
-                part.next(Context { client: 0, read_only: false, process: 0, count: 0, rng: &mut rng })?;
+            let op = part.next(Context {
+                client: 0,
+                read_only: false,
+                write_only: false,
+                process: 0,
+                count: 0,
+                rng: &mut rng,
+            })?;
             let is_independent = match op.call() {
                 // A guard may name a version from after the crash.
                 Some(Call::Txn(txn)) => txn.compares.is_empty(),

@@ -57,6 +57,13 @@ impl Service {
         self.0.locked().outages.each_ref().map(|it| it.longest.max(it.since.map(|since| since.elapsed())))
     }
 
+    /// Ends the outages that are under way, because the clients may stop asking.
+    pub(super) fn interrupt_outages(&self) {
+        for outage in &mut self.0.locked().outages {
+            outage.longest = outage.longest.max(outage.since.take().map(|since| since.elapsed()));
+        }
+    }
+
     /// Forgets the outages so far, such as the wait for a client's process.
     pub(crate) fn reset_outages(&self) {
         self.0.locked().outages = Default::default();

@@ -6,6 +6,7 @@ use std::collections::HashMap;
 use ordeal_history::models::ModelKind;
 
 use super::builtin::Builtin;
+use super::mix::Mix;
 use super::{Context, Generator};
 use crate::op::{Completion, Op, Shape};
 use crate::system::Feature;
@@ -18,12 +19,14 @@ pub(super) const WORKLOAD: Builtin = Builtin {
         "watch",
         "Changes a key, and follows its changes from a revision",
         || ModelKind::Watch,
-        |_| Box::<Watches>::default(),
+        |setup| Box::new(Watches { has_slow_watcher: Mix::of(setup).has_slow_watcher, ..Watches::default() }),
     )
 };
 
 #[derive(Default)]
 struct Watches {
+    /// Whether the first client falls far behind.
+    has_slow_watcher: bool,
     /// The highest revision that was acknowledged.
     latest: Option<i64>,
     /// The revision after which each client resumes.
@@ -32,7 +35,8 @@ struct Watches {
 
 impl Generator for Watches {
     fn next(&mut self, context: &mut Context<'_>) -> anyhow::Result<Op> {
-        let op = match self.latest.filter(|_| context.reads(35)) {
+        let percent = if self.has_slow_watcher && context.client == 0 { 3 } else { 35 };
+        let op = match self.latest.filter(|_| context.reads(percent)) {
             Some(latest) => {
                 let position = *self.positions.entry(context.client).or_insert(latest);
                 Op::new("watch", position).returning(Shape::PAIRS)

@@ -26,7 +26,7 @@ use super::pacer::Pacer;
 use super::registry::Entry;
 use super::{Clients, Context, KeyPool, Part, Setup, Stopped, padding};
 use crate::op::{Client, Completion, Op};
-use crate::plan::{Options, Settings};
+use crate::plan::{LoadLevel, Options, Settings};
 use crate::rng::{Stream, generator};
 use crate::system::{Routing, System, printable};
 use crate::threads::{all_joined, concurrently};
@@ -245,14 +245,12 @@ impl Worker {
         })
     }
 
-    /// Creates a worker without a thread, whose name in the history is `process`.
-    pub(super) fn alone(part: Part, process: u64) -> anyhow::Result<Worker> {
-        let role = Role::Alone(0);
+    /// Creates a worker without a thread, whose name in the history is `process`. Given a `replica`, it reads there.
+    pub(super) fn alone(part: Part, process: u64, replica: Option<NodeId>) -> anyhow::Result<Worker> {
+        let (role, routing) =
+            replica.map_or((Role::Alone(0), Routing::Any), |node| (Role::Reader(node), Routing::Replica));
         let observers = Arc::new(Observers::new(&part, &[role])?);
-        Ok(Worker {
-            process,
-            ..Worker::new(&Arc::new(part), &observers, &Arc::default(), 0, role, Routing::Any)?
-        })
+        Ok(Worker { process, ..Worker::new(&Arc::new(part), &observers, &Arc::default(), 0, role, routing)? })
     }
 
     /// Creates `count` final readers for each node, with names that none of the `workers` will reach.
@@ -300,8 +298,10 @@ impl Worker {
     }
 
     fn draw(&mut self) -> anyhow::Result<Op> {
-        let (client, process, read_only) = (self.number, self.process, matches!(self.role, Role::Reader(_)));
-        self.part.next(Context { client, read_only, process, count: 0, rng: &mut self.rng })
+        let (client, process, load) = (self.number, self.process, self.observers.level_of(self.role));
+        let read_only = matches!(self.role, Role::Reader(_)) || load == LoadLevel::Reads;
+        let write_only = load == LoadLevel::Writes;
+        self.part.next(Context { client, read_only, write_only, process, count: 0, rng: &mut self.rng })
     }
 
     /// Replaces the client, which closes its connections.

@@ -24,7 +24,7 @@ use ordeal_harness_core::internal::Lock;
 use ordeal_history::{Answer, Call, Claim, Outcome, Value, Version};
 
 use crate::system::{
-    Administrator, Capabilities, ClientSetup, ClusterAdmin, Contact, Feature, Flood, GroupView,
+    Administrator, Capabilities, ClientSetup, ClusterAdmin, Contact, Copies, Feature, Flood, GroupView,
     KeyValueClient, Moving, NodeView, Place, Routing, System, SystemClient, Unmoved,
 };
 use certificates::Certificates;
@@ -287,6 +287,7 @@ impl OrdealSystem {
 fn capabilities() -> Capabilities {
     let mut capabilities = Capabilities::default();
     capabilities.features = Feature::ALL.into();
+    capabilities.durable_copies = Some(Copies::Majority);
     capabilities.quarantines_copies = true;
     capabilities
 }

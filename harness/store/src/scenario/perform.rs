@@ -112,20 +112,24 @@ impl Driver<'_> {
         let settings = &self.session.plan.settings;
         let lab =
             Arc::new(ProxyLab::framed(&settings.node_ids(), settings.seed).context("set up the network")?);
-        self.session.with_cluster(settings.node_ids(), Arc::clone(&lab) as Arc<dyn Lab>, |cluster| {
-            let monitor = Monitor::new(cluster, Arc::clone(&lab));
-            let poll = |(), stop: &Latch| {
-                monitor.run(stop);
+        self.session.with_cluster(
+            (settings.node_ids(), self.session.plan.disks()),
+            Arc::clone(&lab) as Arc<dyn Lab>,
+            |cluster| {
+                let monitor = Monitor::new(cluster, Arc::clone(&lab));
+                let poll = |(), stop: &Latch| {
+                    monitor.run(stop);
+                    Ok(())
+                };
+                match alongside([()], poll, || self.run_script(cluster, &lab, &monitor, facts)) {
+                    Err(Halt::Fails(cause, what)) => self.session.report(cause, what),
+                    Err(Halt::World(error)) => return Err(error),
+                    // The session reports interrupts and crashes.
+                    Ok(_) | Err(Halt::Stopped) => {}
+                }
                 Ok(())
-            };
-            match alongside([()], poll, || self.run_script(cluster, &lab, &monitor, facts)) {
-                Err(Halt::Fails(cause, what)) => self.session.report(cause, what),
-                Err(Halt::World(error)) => return Err(error),
-                // The session reports interrupts and crashes.
-                Ok(_) | Err(Halt::Stopped) => {}
-            }
-            Ok(())
-        })
+            },
+        )
     }
 
     fn run_script(

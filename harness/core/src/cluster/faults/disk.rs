@@ -141,6 +141,11 @@ impl Cluster {
         })
     }
 
+    /// Makes each sync of a node take this long, as it does on a real disk. That is no fault.
+    pub(crate) fn set_sync_latency(&self, node: NodeId, latency: Duration) {
+        self.slots.get(&node).and_then(|slot| slot.disk.as_ref()).inspect(|disk| disk.set_latency(latency));
+    }
+
     /// Clears all disk faults.
     pub fn clear_disk_faults(&self) {
         self.disks().for_each(Disk::clear_faults);

@@ -62,6 +62,11 @@ impl Content {
         &self.now
     }
 
+    /// Returns what every power loss leaves.
+    pub(super) fn durable(&self) -> &Blocks {
+        &self.durable
+    }
+
     /// Reads up to `length` bytes.
     pub(super) fn read(&self, offset: usize, length: usize) -> Vec<u8> {
         self.now.read(offset, length)

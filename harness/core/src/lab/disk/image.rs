@@ -13,7 +13,8 @@ use super::journal::{Edit, RecordKind};
 use super::mount::THREADS;
 use super::state::State;
 use super::tree::{ROOT, Tree};
-use super::{Disk, DiskModel, Piece, Torn};
+use super::{Disk, DiskModel, DiskView, Piece, Torn};
+use crate::threads::Lock;
 
 /// The contents of a disk.
 #[derive(Debug, Clone)]
@@ -52,11 +53,23 @@ impl Image {
         Image(tree)
     }
 
+    /// Returns the contents of several disks at one instant, and the result of `now` at that instant.
+    pub(crate) fn of_all<T>(disks: &[DiskView], now: impl FnOnce() -> T) -> (Vec<Image>, T) {
+        // Nothing else locks two disks.
+        let states = Vec::from_iter(disks.iter().map(|disk| disk.device.state.locked()));
+        (states.iter().map(|state| Image(state.tree.clone())).collect(), now())
+    }
+
     /// Mounts a copy over `dir`. Each thread costs a millisecond, so it gets several only if calls `may_wait`.
     pub(crate) fn mount(&self, dir: &Path, may_wait: bool) -> anyhow::Result<Disk> {
         let mut tree = self.0.clone();
         tree.open.clear();
         Disk::of_tree(dir, tree, if may_wait { THREADS } else { 1 })
+    }
+
+    /// Returns the bytes that all files occupy.
+    pub(crate) fn allocated(&self) -> usize {
+        self.0.allocated()
     }
 
     pub(crate) fn model(&self) -> DiskModel {

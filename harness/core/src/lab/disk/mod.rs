@@ -25,6 +25,7 @@ pub(crate) mod image;
 mod inode;
 pub(super) mod intercept;
 mod journal;
+pub(crate) mod marks;
 mod mount;
 mod ordered;
 mod plain;

@@ -15,6 +15,7 @@ use nix::mount::umount;
 use super::call::Watcher;
 use super::device::Device;
 use super::intercept::Interceptor;
+use super::marks::{Marks, Tracker};
 use super::serve::FuseDisk;
 use super::state::{Selector, Sink, State};
 use super::tree::Tree;
@@ -176,6 +177,11 @@ impl Disk {
         self.device.state.locked().watcher = Some(Arc::new(watcher));
     }
 
+    /// Reports when marks that are written from now on become durable.
+    pub(crate) fn track(&self, marks: Box<dyn Marks>) {
+        self.device.state.locked().tracker = Some(Tracker::new(marks));
+    }
+
     pub(crate) fn set_latency(&self, latency: Duration) {
         self.device.state.locked().latency = latency;
     }
@@ -216,7 +222,9 @@ impl Disk {
 
     /// Makes everything on the disk durable.
     pub(crate) fn sync_all(&self) {
-        self.device.state.locked().tree.sync_all();
+        let State { tree, tracker, .. } = &mut *self.device.state.locked();
+        tree.sync_all();
+        tracker.iter_mut().for_each(|tracker| tracker.settle_all(tree));
     }
 
     /// Injects a fault, which lasts until [`clear_faults`](Self::clear_faults).

@@ -15,6 +15,7 @@ use super::call::{Change, FileCall, NewAttributes, Paths, UNNAMED, Watcher};
 use super::content::Unsynced;
 use super::ext4::Ext4Guarantees;
 use super::inode::Time;
+use super::marks::Tracker;
 use super::tree::Tree;
 use super::{DiskFault, DiskModel, Loss, Lost};
 
@@ -43,6 +44,7 @@ pub(super) struct State {
     paths: Paths,
     pub(super) sink: Option<Sink>,
     pub(super) watcher: Option<Arc<Watcher>>,
+    pub(super) tracker: Option<Tracker>,
     /// What the sync that is being applied covers, if not the whole file.
     covered: Option<Unsynced>,
     ext4: Ext4Guarantees,
@@ -84,6 +86,7 @@ impl State {
             paths: Paths::default(),
             sink: None,
             watcher: None,
+            tracker: None,
             covered: None,
             ext4: Ext4Guarantees::default(),
             beyond_ext4: false,
@@ -132,6 +135,7 @@ impl State {
         }
         let now = Time::now();
         self.apply_at(change, now)?;
+        self.tracker.iter_mut().for_each(|tracker| tracker.note(&self.tree, change));
         if let Some((sink, call)) = self.sink.as_mut().zip(call) {
             sink(change, &call, now);
         }
@@ -357,6 +361,7 @@ impl State {
         self.mappable.clear();
         let mut survives = self.tree.random_survivors(loss.keep_percent.into(), loss.seed);
         let lost = self.tree.lose_power(loss.torn, &mut survives);
+        self.tracker.iter_mut().for_each(|tracker| tracker.settle_all(&self.tree));
         let guarantees = std::mem::take(&mut self.ext4);
         self.beyond_ext4 |=
             self.tree.model == DiskModel::Strict && guarantees.are_broken_by(lost, loss.keep_percent > 0);

@@ -55,7 +55,7 @@ impl Run<'_> {
             let faults = scope.spawn(|| {
                 let ended =
                     if has_episodes(&self.session.plan.faults) || self.spec.options.upgrade_from.is_some() {
-                        vec![Some(episodes::run(self, cluster, clients.observers(), start).map(|()| None))]
+                        vec![Some(episodes::run(self, cluster, clients, start).map(|()| None))]
                     } else {
                         self.all_faults(cluster, start)
                     };

@@ -55,6 +55,7 @@ impl ExternalSystem {
             file.version.as_ref().and_then(|it| self.scope().command(it, &BTreeMap::new()).err()),
         );
         note("`snapshot_lag`", self.snapshot_lag().err());
+        note("`durable_copies`", self.durable_copies().err());
         note("[defaults]", self.defaults().err());
         errors
     }

@@ -54,6 +54,7 @@ pub(super) struct SystemFile {
     pub(super) start_in_order: bool,
     pub(super) snapshot_installed: Option<String>,
     pub(super) snapshot_lag: Option<Scalar>,
+    pub(super) durable_copies: Option<Scalar>,
     #[serde(default)]
     pub(super) accepted_signals: Vec<FatalSignal>,
     #[serde(default)]

@@ -404,6 +404,17 @@ impl ExternalSystem {
         text.parse().map_err(|_| anyhow!("expected a number of writes, not {}", excerpt(&text)))
     }
 
+    fn durable_copies(&self) -> anyhow::Result<Option<super::Copies>> {
+        let Some(template) = &self.file.durable_copies else { return Ok(None) };
+        let text = self.scope().render(&template.0)?;
+        match (text.as_str(), text.parse()) {
+            ("majority", _) => Ok(Some(super::Copies::Majority)),
+            ("all", _) => Ok(Some(super::Copies::All)),
+            (_, Ok(count)) => Ok((count > 0).then_some(super::Copies::AtLeast(count))),
+            _ => Err(anyhow!(r#"expected "majority", "all" or a number of nodes, not {}"#, excerpt(&text))),
+        }
+    }
+
     fn hosts(&self) -> anyhow::Result<&Hosts> {
         self.hosts.get().context("the cluster has not started")
     }
@@ -517,6 +528,7 @@ impl System for ExternalSystem {
             non_root: file.non_root,
             disk_model: file.disk,
             tolerates_power_loss: file.faults().iter().any(|fault| fault == "power"),
+            durable_copies: self.durable_copies().unwrap_or(None),
             tolerates_torn_sectors: file.tolerates_torn_sectors,
             tolerates_corrupt_packets: file.tolerates_corrupt_packets,
             allows_clock_drift: file.tolerates_clock_drift,

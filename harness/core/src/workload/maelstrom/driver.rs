@@ -237,8 +237,14 @@ impl Driver {
     fn start_idle(&mut self, at: usize) -> anyhow::Result<()> {
         let client = self.idle.swap_remove(at);
         let process = self.clients[client].name;
-        let operation =
-            self.part.next(Context { client, read_only: false, process, count: 0, rng: &mut self.rng })?;
+        let operation = self.part.next(Context {
+            client,
+            read_only: false,
+            write_only: false,
+            process,
+            count: 0,
+            rng: &mut self.rng,
+        })?;
         self.invoke(client, operation)
     }
 

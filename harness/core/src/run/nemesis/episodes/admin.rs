@@ -10,11 +10,12 @@ use super::names::ACTION_PREFIX;
 use crate::artifacts::Event;
 use crate::cluster::{Action, NotVerified};
 use crate::exit::Cause;
+use crate::node_id::NodeId;
 use crate::plan::{FaultKind, PLAN_VERSION, Plan, PlannedFault};
 use crate::run::nemesis::active::ActiveFaults;
 use crate::run::nemesis::admin::{CHANGE_TIMEOUT, Changes, restore};
 use crate::run::nemesis::injector::ScheduleError;
-use crate::system::Contact;
+use crate::system::{Contact, Moving};
 
 /// How long a healed cluster may take to finish a change.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(20);
@@ -24,15 +25,22 @@ const RETRY_PAUSE: Duration = Duration::from_millis(100);
 /// Asks a leader in the minority for changes that would give it a quorum, then completes one change for real.
 pub(super) fn reconfigure(cx: &mut Context<'_>) -> Step {
     if !cx.capabilities.admits_spares {
+        cx.run.audit.iter().for_each(|audit| audit.suspend());
         return replace_member(cx);
     }
+    with_spare(cx, change_members)
+}
+
+/// Starts the spare node, lets `body` change the members, and restores them.
+pub(super) fn with_spare(cx: &mut Context<'_>, body: fn(&mut Context<'_>) -> Step) -> Step {
+    cx.run.audit.iter().for_each(|audit| audit.begin_membership_change());
     let spare = cx.run.spec.settings().spare();
     if let Some(node) = spare {
         cx.cluster
             .act(&Action::Start { node })
             .map_err(|reason| ScheduleError::new(Cause::Cluster, "add a node".to_owned(), reason))?;
     }
-    let outcome = change_members(cx);
+    let outcome = body(cx);
     cx.heal()?;
     let limit = if cx.run.session.stop.is_set() { Duration::ZERO } else { FINISH_TIMEOUT };
     if restore(cx.cluster, &cx.run.session.plan, limit).is_some() {
@@ -137,18 +145,25 @@ pub(super) fn action(cx: &mut Context<'_>) -> Step {
     })
 }
 
-fn change_members(cx: &mut Context<'_>) -> Step {
-    let admin = cx.cluster.system().steward().ok_or(Halt::NotReached)?;
-    let (sides, old, group) = (cx.sides(), cx.leader, cx.group);
-    let (spare, addresses) = (cx.run.spec.settings().spare(), cx.cluster.lab().members());
-    let (subject, adds) = match spare {
+/// Draws a change of the members. Returns its node, whether that is added, and the request.
+pub(super) fn draw_change<'a>(
+    cx: &mut Context<'a>,
+) -> Step<(NodeId, bool, impl Fn(&Contact) -> Result<(), String> + Sync + use<'a>)> {
+    let (admin, group) = (cx.cluster.system().steward().ok_or(Halt::NotReached)?, cx.group);
+    let (subject, adds) = match cx.run.spec.settings().spare() {
         Some(node) if cx.coin() => (node, true),
-        _ => (sides.pivot[0], false),
+        _ => (cx.sides().pivot[0], false),
     };
-    let change = |contact: &Contact| match adds {
-        true => admin.add(contact, group, subject, &addresses[&subject]),
+    let change = move |contact: &Contact| match adds {
+        true => admin.add(contact, group, subject, &contact.members[&subject]),
         false => admin.remove(contact, group, subject),
     };
+    Ok((subject, adds, change))
+}
+
+fn change_members(cx: &mut Context<'_>) -> Step {
+    let (sides, old, group) = (cx.sides(), cx.leader, cx.group);
+    let (subject, adds, change) = draw_change(cx)?;
     let since_ns = cx.run.session.now_ns();
     let bystander = *cx.others(&[old, subject]).first().ok_or(Halt::NotReached)?;
     // Only a cluster that grows keeps its quorum without the bystander.
@@ -229,8 +244,15 @@ pub(super) fn transfer(cx: &mut Context<'_>) -> Step {
     if cx.done.during.is_some() {
         return Ok(());
     }
+    require_transfer(cx, followers[0])
+}
+
+/// Heals the cluster, and requires that it can transfer the leadership.
+pub(super) fn require_transfer(cx: &mut Context<'_>, to: NodeId) -> Step {
+    let (admin, group, contact) =
+        (cx.cluster.system().steward().ok_or(Halt::NotReached)?, cx.group, contact(cx, 2.0));
     let contact = Contact { deadline: contact.deadline.max(TRANSFER_TIMEOUT_MIN), ..contact };
-    require_again(cx, "a leadership transfer", || admin.transfer(&contact, group, followers[0]))
+    require_again(cx, "a leadership transfer", || admin.transfer(&contact, group, to))
 }
 
 /// Moves shards while clients retry old writes, and removes a leader or restarts everything midway.
@@ -257,6 +279,11 @@ pub(super) fn interrupt_migration(cx: &mut Context<'_>) -> Step {
         cx.restart(&[leader])?;
     }
     cx.heal()?;
+    settle(cx, moves, since_ns)
+}
+
+/// Requires that migrations which began at `since_ns` finish in the healed cluster.
+pub(super) fn settle(cx: &mut Context<'_>, moves: Vec<Moving>, since_ns: u64) -> Step {
     // The faults are over, so this wait is recovery, and the run's time does not limit it.
     (cx.group, cx.deadline) = (0, Instant::now() + FINISH_TIMEOUT * 5);
     for moving in moves {
@@ -316,7 +343,7 @@ pub(super) fn random(cx: &mut Context<'_>, kind: FaultKind) -> Step {
     Ok(())
 }
 
-fn contact(cx: &Context<'_>, failovers: f64) -> Contact {
+pub(super) fn contact(cx: &Context<'_>, failovers: f64) -> Contact {
     Contact { members: cx.cluster.lab().members(), deadline: cx.failover().mul_f64(failovers) }
 }
 

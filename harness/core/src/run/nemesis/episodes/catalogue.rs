@@ -4,19 +4,20 @@ use std::sync::Mutex;
 
 use anyhow::ensure;
 
-use super::names::{ACTION_PREFIX, COMPOSE, CRASH_POINT};
+use super::names::{ACTION_PREFIX, COMPOSE, CRASH_POINT, INTERRUPT};
 use super::scripts::{Episode, LINKS, Nemesis, SCRIPTS, episode};
-use super::{admin, compose, crash_points, general, storage};
+use super::{admin, compose, crash_points, general, interrupt, storage};
 use crate::plan::FaultKind::{self, Kill, Packets, Partition, Pause, Power};
 use crate::plan::KILL_POINT;
 use crate::threads::Lock;
 
 static REGISTERED: Mutex<Vec<&'static dyn Nemesis>> = Mutex::new(Vec::new());
 
-/// The episodes of a default plan that choose their own steps, and may run a script while they wait for an event.
+/// The episodes of a default plan that choose their own steps.
 const SEARCHES: &[Episode] = &[
     episode(CRASH_POINT, 8, 1, &[&[Power]], crash_points::crash_point),
     episode(COMPOSE, 3, 1, &[&[Kill, Pause, Partition, Packets, Power]], compose::compose),
+    episode(INTERRUPT, 6, 1, &[&[Kill, Power]], interrupt::interrupt),
 ];
 
 /// Episodes that a plan has only on request. Few systems promise to survive a rollback, and `kill-point` stands in

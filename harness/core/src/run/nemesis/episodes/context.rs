@@ -18,13 +18,13 @@ use crate::cluster::{Cluster, NodeState};
 use crate::lab::Link;
 use crate::node_id::NodeId;
 use crate::observe::Trap;
-use crate::plan::{FaultKind, Sequence};
+use crate::plan::{Conditions, FaultKind, Sequence};
 use crate::rng::{Stream, generator};
 use crate::run::Run;
 use crate::run::nemesis::injector::{Injector, ScheduleError};
 use crate::system::Capabilities;
 use crate::threads::Lock;
-use crate::workload::{Baseline, Observers};
+use crate::workload::{Baseline, Clients, Observers};
 
 /// Failover times to wait for something that is expected to happen.
 pub(super) const TIMEOUT_FAILOVERS: f64 = 4.0;
@@ -33,6 +33,8 @@ pub(super) const TIMEOUT_FAILOVERS: f64 = 4.0;
 pub(super) const HOP: f64 = 0.08;
 /// An episode may take this many failover times, and this time for restarts.
 const BUDGET: (u32, Duration) = (12, Duration::from_secs(3));
+/// The part of that which is spent in waits that the conditions may stretch.
+const STRETCHED_FAILOVERS: f64 = 4.0;
 /// In a short run, an episode may take this long although that is over a quarter of the run.
 const BUDGET_MIN: Duration = Duration::from_secs(5);
 /// The share of `--time` by which the last episode may exceed it. Healing may take as long again.
@@ -86,6 +88,8 @@ pub(super) struct Findings {
 pub struct Context<'a> {
     pub(super) run: &'a Run<'a>,
     pub(super) cluster: &'a Cluster,
+    /// The clients of all workloads, and the handle on those of the first.
+    pub(super) load: &'a dyn Clients,
     pub(super) clients: &'a Observers,
     pub(super) capabilities: Capabilities,
     pub(super) rng: Pcg64Mcg,
@@ -94,6 +98,9 @@ pub struct Context<'a> {
     /// Its explicit steps, and those that it has taken.
     pub(super) given: Sequence,
     pub(super) done: Sequence,
+    pub(super) conditions: Conditions,
+    /// The turns of each activity that `interrupt` has had, and its estimated length.
+    pub(super) activities: BTreeMap<String, (u32, Duration)>,
     /// Once this has fired, every wait ends early.
     pub(super) trap: Option<Trap>,
     /// The group under attack, its voters in random order, and its leader when the episode began.
@@ -138,7 +145,7 @@ impl<'a> Context<'a> {
     pub(super) fn new(
         run: &'a Run<'a>,
         cluster: &'a Cluster,
-        clients: &'a Observers,
+        load: &'a dyn Clients,
         now_ns: &'a (dyn Fn() -> u64 + Sync),
         end: Instant,
     ) -> Self {
@@ -147,7 +154,10 @@ impl<'a> Context<'a> {
         Context {
             run,
             cluster,
-            clients,
+            load,
+            clients: load.observers(),
+            conditions: Conditions::default(),
+            activities: BTreeMap::new(),
             capabilities: cluster.system().capabilities(),
             began: Instant::now(),
             end,
@@ -206,7 +216,11 @@ impl<'a> Context<'a> {
         };
         self.rng = generator(seed, Stream::Episodes);
         self.limit = must_fit.then(|| self.end + self.run.time_scale() / OVERRUN_DIVISOR);
-        let outcome = ended(self.prepare().and_then(|()| {
+        // Only a drawn episode draws. A stored one has the conditions that it had.
+        let draws = must_fit && self.given.conditions == Conditions::default();
+        let conditions = if draws { self.draw_conditions(seed) } else { self.given.conditions.clone() };
+        self.done.conditions = conditions.clone();
+        let outcome = ended(self.prepare(conditions).and_then(|()| {
             self.cluster.hub.set_situation(&self.name);
             episode(self)
         }));
@@ -216,6 +230,7 @@ impl<'a> Context<'a> {
             self.findings.borrow_mut().is_cut_short = Instant::now() >= self.deadline;
         }
         let findings = self.findings.take();
+        ended(self.wind_down())?;
         ended(self.recover())?;
         Ok(findings)
     }
@@ -232,7 +247,7 @@ impl<'a> Context<'a> {
         self.leader
     }
 
-    fn prepare(&mut self) -> Step {
+    fn prepare(&mut self, conditions: Conditions) -> Step {
         self.findings.take();
         self.last_deposed = None;
         self.failover.begin_episode(&mut self.rng);
@@ -250,6 +265,7 @@ impl<'a> Context<'a> {
         let lost = self.cluster.lost();
         self.nodes.sort_by_key(|node| lost.contains(node));
         self.choose_leader()?;
+        self.conditions = conditions;
         self.allow(self.budget());
         if let Some(view) = self.view(self.leader).filter(|view| view.voters.len() >= 3) {
             self.nodes.retain(|node| view.voters.contains(node));
@@ -259,7 +275,7 @@ impl<'a> Context<'a> {
         } else {
             self.clients.delay_request();
         }
-        Ok(())
+        self.apply_conditions()
     }
 
     /// Returns the time for an episode. It is shorter while other fault kinds are waiting for their first turn.
@@ -267,6 +283,7 @@ impl<'a> Context<'a> {
         let unit = self.failover();
         let usual =
             (unit * BUDGET.0 + BUDGET.1).min((self.run.time_scale() / 4).max(BUDGET_MIN).max(3 * unit));
+        let usual = usual + unit.mul_f64(STRETCHED_FAILOVERS * (self.conditions.stretch() - 1.0).max(0.0));
         // A schedule that was shrunk has a shorter time, which must not cut its episodes short.
         let usual = usual.max(self.recorded);
         // A failover time that the user gave must fit.
@@ -331,6 +348,7 @@ impl<'a> Context<'a> {
     /// could hide that it is stuck.
     pub(super) fn recover(&mut self) -> Step {
         self.heal()?;
+        self.end_conditions();
         let (run, before) = (self.run, self.clients.writes());
         // The clients notice the end of an outage sooner than a probe that has to time out.
         let left = self
@@ -355,7 +373,7 @@ impl<'a> Context<'a> {
     pub(super) fn has_recovered(&self, node: NodeId) -> bool {
         let give_up = || self.run.session.stop.is_set() || Instant::now() >= self.deadline;
         let check = self.run.recovery(self.cluster, Some(self.clients), &give_up);
-        check.has_recovered(node, self.failover().mul_f64(TIMEOUT_FAILOVERS))
+        self.with_writes(|| check.has_recovered(node, self.failover().mul_f64(TIMEOUT_FAILOVERS)))
     }
 
     pub(super) fn allows(&self, kind: FaultKind) -> bool {

@@ -47,14 +47,15 @@ pub(super) fn crash_point(cx: &mut Context<'_>) -> Step {
     cx.cluster.hub.set_situation(&situation);
     cx.done.during = Some(situation.clone());
     let latency = Duration::from_millis(*SYNC_LATENCIES_MS.choose(&mut cx.rng).expect("there are latencies"));
-    cx.cluster.disks().for_each(|disk| disk.set_latency(latency));
+    if cx.conditions.syncs_ms.is_empty() {
+        cx.cluster.nodes().iter().for_each(|&node| cx.cluster.set_sync_latency(node, latency));
+    }
     let outcome = match (situation.as_str(), scripts::situation(&situation, cx.run.spec.settings())) {
         (_, Some(script)) => search.in_script(cx, script),
         (CATCH_UP, _) => search.in_catch_up(cx),
         (BARE_QUORUM | RESTART, _) => search.on_bare_quorum(cx, situation == RESTART),
         _ => search.sweep(cx),
     };
-    cx.cluster.disks().for_each(|disk| disk.set_latency(Duration::ZERO));
     if let Some(Point { pattern, .. }) = search.target {
         cx.cluster.hub.with_own(|own| own.class_mut(&pattern.class()).map(|class| class.missed += 1));
     }

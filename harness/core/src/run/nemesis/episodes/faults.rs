@@ -10,7 +10,7 @@ use rand_pcg::Pcg64Mcg;
 use super::context::{Context, FaultId, HOP, Step};
 use crate::cluster::{Action, Evidence, NodeState};
 use crate::lab::disk::{Loss, Torn};
-use crate::lab::{Impairment, Link, all_links};
+use crate::lab::{Impairment, LabKind, Link, all_links};
 use crate::node_id::NodeId;
 use crate::plan::{self, Fault, FaultKind, Injection, Reach, Role, Settings, Victims};
 use crate::run::nemesis::make_tolerated;
@@ -35,6 +35,11 @@ impl Context<'_> {
     /// Injects a fault that the episode can do without.
     pub(super) fn try_inject(&mut self, fault: &Fault) -> Step<FaultId> {
         let id = self.next_id();
+        match (&self.run.audit, fault.kind()) {
+            (Some(audit), FaultKind::Damage) => audit.suspend(),
+            (Some(audit), FaultKind::Disk) => audit.suspend_states(),
+            _ => {}
+        }
         match self.resolve(fault) {
             Ok(resolved) => self.injector.inject(id.0, &resolved, None)?,
             Err(reason) => {
@@ -196,6 +201,26 @@ impl Context<'_> {
         let impairment = Impairment { delay_us: delay_ms * 1_000, ..Impairment::default() };
         let victims = Victims::Role { role: Role::All, otherwise: Vec::new() };
         self.inject(&Fault::packets(Reach::Around, victims, impairment, 0)).map(drop)
+    }
+
+    pub(super) fn can_reset(&self) -> bool {
+        self.nodes.len() > 1
+            && self.allows(FaultKind::Packets)
+            && self.cluster.lab().kind() == LabKind::Kernel
+    }
+
+    /// Resets the connections between a node and its peers, even on links that are blocked.
+    pub(super) fn reset_connections(&mut self, node: NodeId) -> Step {
+        let (mut links, since_ns) = (all_links(&self.cluster.all_nodes()), self.run.session.now_ns());
+        links.retain(|link| link.from == node);
+        match self.cluster.reset_connections(&links) {
+            Ok(proof) => {
+                self.log(FaultKind::Packets, format!("packets to and from {node}: reset"), since_ns, &proof)
+            }
+            Err(error) => {
+                Err(self.not_reached(format!("the connections of {node} were not reset: {error:#}")))
+            }
+        }
     }
 
     /// Makes blocked links drop packets for the rest of the episode, if partitions are allowed.

@@ -18,7 +18,7 @@ pub(super) fn degrade(cx: &mut Context<'_>, kind: FaultKind) -> Step {
         let fault = cx.sample(kind);
         let id = cx.try_inject(&fault)?;
         if cx.is_active(id) {
-            return cx.wait_at_most(2.0, || false);
+            return cx.wait_at_most(2.0 * cx.conditions.stretch().min(1.0), || false);
         }
     }
     Err(cx.not_reached(format!("every {kind} fault was skipped")))

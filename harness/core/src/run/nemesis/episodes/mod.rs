@@ -7,6 +7,7 @@
 mod admin;
 mod catalogue;
 mod compose;
+mod conditions;
 mod context;
 mod crash_points;
 mod elections;
@@ -14,6 +15,7 @@ mod failover;
 mod faults;
 mod filler;
 mod general;
+mod interrupt;
 mod leaders;
 mod names;
 mod observe;
@@ -37,7 +39,7 @@ use crate::cluster::Cluster;
 use crate::plan::{Fault, FaultKind, PlannedFault, Sequence};
 use crate::run::Run;
 use crate::threads::Lock;
-use crate::workload::Observers;
+use crate::workload::Clients;
 pub use catalogue::register;
 pub use context::{Context, Halt, Step};
 use names::COMPOSE;
@@ -55,12 +57,12 @@ pub(in crate::run) fn kinds(faults: &[PlannedFault]) -> impl Iterator<Item = Fau
 pub(super) fn run(
     run: &Run<'_>,
     cluster: &Cluster,
-    clients: &Observers,
+    load: &dyn Clients,
     start: Instant,
 ) -> Result<(), ScheduleError> {
     let (session, end) = (&run.session, start + run.time());
     let now_ns = || session.now_ns();
-    let mut cx = Context::new(run, cluster, clients, &now_ns, end);
+    let (mut cx, clients) = (Context::new(run, cluster, load, &now_ns, end), load.observers());
     episodes(&session.plan.faults)
         .for_each(|(_, text, ..)| run.coverage.locked().count(Sequence::of(text).0, 0));
     // The position of the last episode of each kind that has not had its turn.
@@ -140,8 +142,12 @@ fn run_one(
     let ((name, given), novelty) = (Sequence::of(text), cx.cluster.hub.novelty());
     (cx.name, cx.given) = (name.to_owned(), given);
     let result = cx.perform(&|cx| episode.run(cx), seed, must_fit);
+    // An episode that the end of the run has cut short may have left something undone.
+    run.audit.iter().filter(|_| !run.session.stop.is_set()).for_each(|audit| audit.resume(cx.cluster));
     // A replay of this replay waits for the same events, even those that did not come.
-    let done = std::mem::take(&mut cx.done);
+    let mut done = std::mem::take(&mut cx.done);
+    let conditions = std::mem::take(&mut done.conditions).to_string();
+    cx.given.conditions = Default::default();
     let steps = if cx.given.steps.is_empty() { done } else { cx.given.clone() };
     let (has_steps, steps) = (!steps.steps.is_empty(), steps.to_string().trim_start().to_owned());
     let novelty = cx.cluster.hub.novelty() - novelty;
@@ -153,6 +159,7 @@ fn run_one(
     }
     let mut span = EpisodeSpan {
         name: name.to_owned(),
+        conditions,
         steps,
         seed,
         from_ns,

@@ -4,6 +4,8 @@ use crate::plan::KILL_POINT;
 
 /// The episode of an action is named by this and the action's name.
 pub(super) const ACTION_PREFIX: &str = "action-";
+pub(super) const INTERRUPT: &str = "interrupt";
+pub(super) const SLOW_CLOCK: &str = "slow-clock";
 pub(super) const LONG_OUTAGE: &str = "long-outage";
 /// The episodes that can have explicit steps, and the one that can name its files.
 pub(super) const CRASH_POINT: &str = "crash-point";

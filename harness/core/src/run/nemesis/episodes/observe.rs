@@ -42,9 +42,9 @@ impl Context<'_> {
         self.failover.unit()
     }
 
-    /// Waits for this many failover times.
+    /// Waits for this many failover times, or as much longer or shorter as the episode's conditions say.
     pub fn wait(&self, time: f64) -> Step {
-        self.sleep(self.failover().mul_f64(time))
+        self.sleep(self.failover().mul_f64(time * self.conditions.stretch()))
     }
 
     pub(super) fn sleep(&self, time: Duration) -> Step {
@@ -93,7 +93,7 @@ impl Context<'_> {
     /// Lets clients complete some writes.
     pub fn serve(&self, writes: u64) -> Step {
         let target = self.clients.writes() + writes;
-        self.wait_at_most(TIMEOUT_FAILOVERS, || self.clients.writes() >= target)
+        self.with_writes(|| self.wait_at_most(TIMEOUT_FAILOVERS, || self.clients.writes() >= target))
     }
 
     /// Like [`Context::serve`], for an episode whose situation needs at least one of these writes.
@@ -202,7 +202,7 @@ impl Context<'_> {
     /// Waits for one of `nodes` to acknowledge a write.
     fn acknowledged(&self, limit: f64, nodes: &[NodeId]) -> Step<NodeId> {
         let before = self.acknowledgements(nodes);
-        self.until(limit, || self.has_acknowledged(&before))
+        self.with_writes(|| self.until(limit, || self.has_acknowledged(&before)))
             .map_err(|_| self.not_reached("no write was acknowledged"))
     }
 
@@ -216,7 +216,7 @@ impl Context<'_> {
             index = index.or(now.0);
             (now.0 > index || now.1 > writes).then_some(())
         };
-        self.until(TIMEOUT_FAILOVERS, has_advanced)
+        self.with_writes(|| self.until(TIMEOUT_FAILOVERS, has_advanced))
             .map_err(|_| self.not_reached(format!("{leader} committed nothing")))?;
         self.note(format!("{leader} committed"));
         Ok(())
@@ -227,9 +227,8 @@ impl Context<'_> {
         let gauge = || self.cluster.gauge(node, Gauge::Snapshots);
         let snapshot = || gauge().or_else(|| Some(self.view(node)?.snapshot)).unwrap_or(0);
         let before = snapshot();
-        self.wait_at_most(if before == 0 { 0.7 } else { 6.0 }, || {
-            snapshot() > before || self.wait(0.1).is_err()
-        })?;
+        let is_done = || snapshot() > before || self.sleep(self.failover() / 10).is_err();
+        self.with_writes(|| self.wait_at_most(if before == 0 { 0.7 } else { 6.0 }, is_done))?;
         if snapshot() > before {
             self.note(format!("{node} took a snapshot"));
         }
@@ -320,9 +319,11 @@ impl Context<'_> {
         // A new leader's first commits are where it may diverge from the old one, so the monitor must see
         // them.
         self.view(old);
-        self.wait_at_most(TIMEOUT_FAILOVERS, || {
-            self.view(successor.node);
-            self.clients.writes() >= target
+        self.with_writes(|| {
+            self.wait_at_most(TIMEOUT_FAILOVERS, || {
+                self.view(successor.node);
+                self.clients.writes() >= target
+            })
         })?;
         self.clients.burst(old);
         Ok(successor.node)

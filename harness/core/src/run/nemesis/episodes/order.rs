@@ -12,7 +12,9 @@ use super::catalogue::{self, find, main_kind};
 use super::names::{ACTION_PREFIX, LONG_OUTAGE, strikes_calls};
 use super::scripts::fits;
 use super::sequence::check_sequence;
-use crate::plan::{Fault, FaultKind, KILL_POINT, Options, PlannedFault, Sequence, Settings, has_episodes};
+use crate::plan::{
+    Fault, FaultKind, KILL_POINT, Options, PlannedFault, Sequence, Settings, Variation, has_episodes,
+};
 use crate::rng::{Stream, generator};
 use crate::system::Capabilities;
 
@@ -21,6 +23,8 @@ const EPISODE_MS_MIN: u64 = 250;
 /// The episodes that measure the failover time, and the one that does so if they cannot run.
 const MEASURING: [&str; 2] = ["depose-leader", "paused-leader"];
 const CRASH: &str = "crash-leader";
+/// The number of episodes on which a run with `--vary episodes` spends its time.
+const FOCUS: usize = 3;
 
 /// Draws rounds of the episodes that `--nemesis` names, or else of all that the settings allow and of the actions.
 /// `kill_points` adds the episode `kill-point`, if kills are allowed.
@@ -49,6 +53,13 @@ pub fn draw(
         length = Options::EPISODES_MIN as u64;
     }
     let mut plan = Vec::new();
+    if options.varies(Variation::Episodes) && !options.auto_time {
+        let opening;
+        (opening, round) = focus(round, &options.first, &mut rng);
+        let episode =
+            |name: &str| Fault::Episode { name: name.to_owned(), seed: rng.random_range(0..1_000_000) };
+        plan.extend(opening.map(episode).map(PlannedFault::untimed));
+    }
     while !round.is_empty() && (plan.len() as u64) < length {
         round.shuffle(&mut rng);
         if plan.is_empty() {
@@ -65,6 +76,31 @@ pub fn draw(
 /// Returns whether `--first` accepts a name.
 pub fn can_come_first(name: &str) -> bool {
     find(name).is_some() || FaultKind::ALL.iter().any(|kind| kind.to_string() == name)
+}
+
+/// Narrows a round to a few episodes, of which one is from `first`. Also returns the one that measures the failover time.
+fn focus<'a>(
+    mut round: Vec<&'a str>,
+    first: &[String],
+    rng: &mut Pcg64Mcg,
+) -> (Option<&'a str>, Vec<&'a str>) {
+    round.shuffle(rng);
+    let find_any = |names: &[&str]| round.iter().copied().find(|name| names.contains(name));
+    let opening = find_any(&MEASURING).or_else(|| find_any(&[CRASH]));
+    let is_wanted = |name: &&str| first.iter().any(|wanted| is_named(name, wanted));
+    let mut chosen = Vec::from_iter(round.iter().copied().find(is_wanted));
+    // An episode with more weight is more likely to be chosen.
+    for &name in &round {
+        if chosen.len() < FOCUS && !chosen.contains(&name) {
+            chosen.push(name);
+        }
+    }
+    (opening, chosen)
+}
+
+/// Returns whether `wanted` is the name of an episode, or that of its fault kind.
+fn is_named(episode: &str, wanted: &str) -> bool {
+    episode == wanted || find(episode).and_then(main_kind).is_some_and(|kind| kind.to_string() == wanted)
 }
 
 /// Moves the episodes that must come early to the start of a shuffled round.
@@ -89,7 +125,7 @@ fn open(round: &mut [&str], first: &[String], rng: &mut Pcg64Mcg) {
         place(&|name| name == CRASH);
     }
     for wanted in first {
-        place(&|name| name == wanted || kind(name).is_some_and(|kind| kind.to_string() == *wanted));
+        place(&|name| is_named(name, wanted));
     }
     for wanted in kinds {
         if !(wanted == FaultKind::Power && place(&strikes_calls)) {
@@ -178,6 +214,25 @@ mod tests {
     }
 
     #[test]
+    fn a_focused_plan_measures_once_and_then_repeats_three_episodes() {
+        let options =
+            Options { vary: vec![Variation::All], first: vec!["figure-8".to_owned()], ..Options::default() };
+        let mut sets = std::collections::BTreeSet::new();
+        for seed in 0..20 {
+            let settings = Overrides::default().settings(seed, FaultKind::ALL.to_vec());
+            let plan = draw(&settings, &options, &Capabilities::default(), false);
+            let names = Vec::from_iter(super::super::episodes(&plan).map(|(_, name, ..)| name.to_owned()));
+            let set = std::collections::BTreeSet::from_iter(names[1..].iter().cloned());
+            assert!(
+                MEASURING.contains(&&*names[0]) && set.len() == FOCUS && set.contains("figure-8"),
+                "{set:?}"
+            );
+            sets.insert(set);
+        }
+        assert!(sets.len() > 10, "{sets:?}");
+    }
+
+    #[test]
     fn impossible_schedules_are_refused() {
         for (text, expected) in [
             ("episode figure-9", "unknown episode"),
@@ -185,6 +240,7 @@ mod tests {
             ("episode figure-8", "packets"),
             ("episode crash-leader on ack: kill it", "cannot be followed"),
             ("episode compose during figure-8", "steady, restart"),
+            ("episode interrupt during transfer", "catch-up, snapshot"),
             ("episode compose on ack: pause it", "cannot inject `pause`"),
             ("episode restart-all\n1 kill n1 for 1", "kill n1"),
         ] {

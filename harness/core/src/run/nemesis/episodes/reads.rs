@@ -41,7 +41,7 @@ pub(super) fn slow_clock(cx: &mut Context<'_>) -> Step {
     let clock_fault = match cx.sample(FaultKind::Clocks) {
         _ if cx.cluster.system().assumes_bounded_drift() => ClockFault::Jump { ms: -3_600_000 },
         Fault::Clocks { wrong: clock_fault, .. } if !can_replace => clock_fault,
-        _ => ClockFault::Pace { percent: 10 },
+        _ => ClockFault::Pace { percent: if cx.conditions.stops_clock { 0 } else { 10 } },
     };
     let fault = Fault::clocks(Victims::Nodes(vec![old]), clock_fault);
     if !can_replace {

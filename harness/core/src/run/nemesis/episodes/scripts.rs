@@ -1,6 +1,6 @@
 //! The interface of an episode, and the built-in episodes that follow a fixed script.
 
-use super::names::{CORRUPT_REPLICA, LONG_OUTAGE};
+use super::names::{CORRUPT_REPLICA, LONG_OUTAGE, SLOW_CLOCK};
 use super::{Context, Step, admin, elections, general, reads, replication, storage};
 use crate::plan::FaultKind::{
     self, Clocks, Damage, Disk, JoinLeave, Kill, KillMover, Members, MoveShards, Packets, Partition, Pause,
@@ -61,7 +61,7 @@ pub(super) const SCRIPTS: &[Episode] = &[
     episode("interrupt-catch-up", 1, 3, &[&[Packets], CRASHES], replication::interrupt_catch_up),
     episode("paused-leader", 1, 1, &[&[Pause]], reads::paused_leader),
     episode("restart-followers", 1, 3, &[LINKS, CRASHES], reads::restart_followers),
-    episode("slow-clock", 1, 1, &[&[Clocks]], reads::slow_clock),
+    episode(SLOW_CLOCK, 1, 1, &[&[Clocks]], reads::slow_clock),
     episode("late-confirmation", 1, 3, &[&[Pause], &[Packets]], reads::late_confirmation),
     episode("power-after-ack", 1, 1, &[&[Power]], storage::power_after_ack),
     episode("restart-all", 1, 1, &[CRASHES], storage::restart_all),

@@ -3,7 +3,7 @@
 use anyhow::ensure;
 
 use super::names::{
-    BARE_QUORUM, CATCH_UP, COMPOSE, CORRUPT_REPLICA, CRASH_POINT, RESTART, STEADY, strikes_calls,
+    BARE_QUORUM, CATCH_UP, COMPOSE, CORRUPT_REPLICA, CRASH_POINT, INTERRUPT, RESTART, STEADY, strikes_calls,
 };
 use super::scripts::{SCRIPTS, situation};
 use crate::plan::{FaultKind, KILL_POINT, Sequence, Settings};
@@ -26,18 +26,21 @@ pub(super) const KINDS: &[FaultKind] = &[
 pub(super) fn check_sequence(name: &str, sequence: &Sequence, settings: &Settings) -> anyhow::Result<()> {
     ensure!(
         (sequence.file.is_none() || name == CORRUPT_REPLICA)
-            && ((sequence.during.is_none() && sequence.steps.is_empty())
+            && (((sequence.during.is_none() || name == INTERRUPT) && sequence.steps.is_empty())
                 || name == COMPOSE
                 || strikes_calls(name)),
         "episode {name} cannot be followed by `{}`\n\
-         hint: {CRASH_POINT}, {KILL_POINT} and {COMPOSE} take `during` and steps, and {CORRUPT_REPLICA} takes `file`",
+         hint: {CRASH_POINT}, {KILL_POINT} and {COMPOSE} take `during` and steps, {INTERRUPT} takes `during`, and {CORRUPT_REPLICA} takes `file`",
         sequence.to_string().trim_start().escape_debug()
     );
     if let Some(during) = &sequence.during {
         let scripts =
             SCRIPTS.iter().map(|episode| episode.name).filter(|name| situation(name, settings).is_some());
         let own = [BARE_QUORUM, CATCH_UP].into_iter().filter(|_| strikes_calls(name));
-        let valid_names = Vec::from_iter([STEADY, RESTART].into_iter().chain(own).chain(scripts));
+        let valid_names = match name {
+            INTERRUPT => Vec::from_iter(super::interrupt::activities(settings)),
+            _ => Vec::from_iter([STEADY, RESTART].into_iter().chain(own).chain(scripts)),
+        };
         ensure!(
             valid_names.contains(&during.as_str()),
             "episode {name} cannot run during `{}`\nhint: with these settings, it can during {}",

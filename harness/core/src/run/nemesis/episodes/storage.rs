@@ -104,6 +104,7 @@ fn least_damaged(cx: &Context<'_>, node: NodeId) -> Option<String> {
 pub(super) fn rollback(cx: &mut Context<'_>) -> Step {
     let Sides { pivot, rest, .. } = cx.sides();
     let (victim, kill) = (pivot[0], Fault::Kill { victims: Victims::Nodes(pivot.clone()) });
+    cx.run.audit.iter().for_each(|audit| audit.suspend());
     let down = cx.inject(&kill)?;
     cx.cluster.back_up(victim).map_err(|error| failed(Cause::SetUp, victim, &error))?;
     cx.undo(down)?;
@@ -201,7 +202,7 @@ fn lose_unsynced(cx: &mut Context<'_>, nodes: &[NodeId]) -> Step {
     cx.stall_syncs(nodes);
     cx.clients.burst(cx.leader);
     let target = cx.clients.writes() + 10;
-    cx.wait_at_most(0.4, || cx.clients.writes() >= target)?;
+    cx.with_writes(|| cx.wait_at_most(0.4, || cx.clients.writes() >= target))?;
     let outage = cx.cut_power(nodes)?;
     disconnect(cx)?;
     cx.undo(outage)

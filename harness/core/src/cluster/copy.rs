@@ -1,0 +1,68 @@
+//! A second cluster on images of the disks of another, which has stopped.
+
+use std::fs;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::Duration;
+
+use nix::sys::signal::Signal;
+
+use super::external::MARKER;
+use super::running::KILL_TIME_MAX;
+use super::{Cluster, ClusterConfig, Crash};
+use crate::lab::Lab;
+use crate::lab::disk::Disks;
+use crate::lab::disk::image::Image;
+use crate::node_id::NodeId;
+use crate::system::System;
+use crate::threads::concurrently;
+
+/// Its nodes are killed when this is dropped, and their disks are discarded.
+pub(crate) struct ClusterCopy(Cluster);
+
+impl ClusterCopy {
+    /// Mounts the images in the directory of `config`, with empty logs. No node is started. `start_time` is that of
+    /// the original.
+    pub(crate) fn mount(
+        config: &ClusterConfig,
+        (lab, system): (Arc<dyn Lab>, Arc<dyn System>),
+        images: &[(NodeId, Image)],
+        start_time: Duration,
+    ) -> anyhow::Result<ClusterCopy> {
+        fs::write(config.dir.join(MARKER), "")?;
+        for (node, _) in images {
+            let dir = config.dir.join(node.to_string());
+            let _ = fs::remove_dir_all(&dir);
+            fs::create_dir(&dir)?;
+            fs::write(dir.join(MARKER), "")?;
+        }
+        let config = ClusterConfig { disks: Disks::Plain, clocks: false, ..config.clone() };
+        let mut copy = ClusterCopy(Cluster::prepare(config, lab, system, Arc::new(|| 0))?);
+        copy.0.start_time = start_time;
+        for (node, image) in images {
+            let mut image = image.clone();
+            copy.0.lifecycle().lock_files().iter().for_each(|path| image.remove(Path::new(path)));
+            let disk = image.mount(&copy.0.data_dir(*node), false)?;
+            copy.0.slots.entry(*node).and_modify(|slot| slot.disk = Some(disk));
+        }
+        Ok(copy)
+    }
+
+    /// Starts nodes, and waits for them as a restart does.
+    pub(crate) fn start(&self, nodes: &[NodeId]) -> anyhow::Result<()> {
+        concurrently(nodes, |&node| self.0.start_node(node, false)).map(drop)
+    }
+
+    pub(crate) fn crash(&self) -> Option<Crash> {
+        self.0.crashes().into_iter().min_by_key(|crash| crash.at)
+    }
+}
+
+impl Drop for ClusterCopy {
+    fn drop(&mut self) {
+        let _ = concurrently(self.0.slots.values(), |slot| {
+            slot.process.end(Signal::SIGKILL, KILL_TIME_MAX);
+            slot.disk.iter().try_for_each(|disk| disk.unmount())
+        });
+    }
+}

@@ -1,0 +1,137 @@
+//! The conditions under which one episode runs, which follow its name in a schedule.
+//!
+//! ```text
+//! episode figure-8 with load=reads,waits=400%,syncs=0/12/3,heal=gradual seed 7
+//! ```
+
+use std::fmt;
+use std::str::FromStr;
+
+use clap::ValueEnum;
+
+use super::NODES_MAX;
+
+const WAITS_PERCENT_MAX: u32 = 1_600;
+const MS_MAX: u32 = 60_000;
+
+/// Something that a run draws from its seed, instead of keeping it constant.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[non_exhaustive]
+pub enum Variation {
+    /// Nothing
+    None,
+    /// Per episode: full load, only reads, only writes or silence
+    Load,
+    /// Per episode: waits from a quarter to eight times as long
+    Waits,
+    /// Per episode: the time that a sync takes on each node
+    Syncs,
+    /// Per episode: a clock that stops instead of running slowly
+    Clocks,
+    /// Per episode: links that are restored one by one
+    Healing,
+    /// Per run: the mix of operations, the amount of data and slow watchers
+    Workload,
+    /// Per run: a few episodes, which get many turns each
+    Episodes,
+    /// Everything
+    All,
+}
+
+/// The operations that the clients send.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub(crate) enum LoadLevel {
+    #[default]
+    Full,
+    Reads,
+    Writes,
+    Silence,
+}
+
+/// The default changes nothing, which is what a schedule without `with` means.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct Conditions {
+    pub(crate) load: LoadLevel,
+    /// The length of its waits, in percent of the usual one.
+    pub(crate) waits_percent: Option<u32>,
+    /// The time that a sync takes on the first node, the second and so on.
+    pub(crate) syncs_ms: Vec<u32>,
+    pub(crate) stops_clock: bool,
+    pub(crate) heals_gradually: bool,
+    /// For `interrupt`, the time from the start of the activity to the fault.
+    pub(crate) after_ms: Option<u32>,
+}
+
+impl Variation {
+    /// Those of a run without `--vary` and without a schedule.
+    pub(crate) const DEFAULT: [Variation; 6] =
+        [Self::Load, Self::Waits, Self::Syncs, Self::Clocks, Self::Healing, Self::Workload];
+}
+
+impl fmt::Display for Variation {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.to_possible_value().map_or(Ok(()), |value| f.write_str(value.get_name()))
+    }
+}
+
+impl LoadLevel {
+    const NAMED: [(&str, LoadLevel); 3] =
+        [("reads", LoadLevel::Reads), ("writes", LoadLevel::Writes), ("silence", LoadLevel::Silence)];
+}
+
+impl Conditions {
+    pub(super) const SYNTAX: &str =
+        "conditions like load=silence,waits=400%,syncs=0/12/3,clock=stopped,heal=gradual,after=5ms";
+
+    /// Returns the factor on the length of waits.
+    pub(crate) fn stretch(&self) -> f64 {
+        self.waits_percent.map_or(1.0, |percent| f64::from(percent) / 100.0)
+    }
+
+    fn set(&mut self, name: &str, value: &str) -> Option<()> {
+        let number = |text: &str, max: u32| text.parse().ok().filter(|number| *number <= max);
+        match (name, value) {
+            ("load", _) => self.load = LoadLevel::NAMED.iter().find(|(name, _)| *name == value)?.1,
+            ("waits", _) => self.waits_percent = Some(number(value.strip_suffix('%')?, WAITS_PERCENT_MAX)?),
+            ("syncs", _) if value.split('/').count() <= NODES_MAX as usize => {
+                self.syncs_ms = value.split('/').map(|ms| number(ms, MS_MAX)).collect::<Option<_>>()?;
+            }
+            ("clock", "stopped") => self.stops_clock = true,
+            ("heal", "gradual") => self.heals_gradually = true,
+            ("after", _) => self.after_ms = Some(number(value.strip_suffix("ms")?, MS_MAX)?),
+            _ => return None,
+        }
+        Some(())
+    }
+}
+
+impl FromStr for Conditions {
+    type Err = ();
+
+    fn from_str(text: &str) -> Result<Conditions, ()> {
+        let mut conditions = Conditions::default();
+        for part in text.split(',') {
+            part.split_once('=').and_then(|(name, value)| conditions.set(name, value)).ok_or(())?;
+        }
+        Ok(conditions)
+    }
+}
+
+/// Empty for the default.
+impl fmt::Display for Conditions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let syncs = Vec::from_iter(self.syncs_ms.iter().map(u32::to_string)).join("/");
+        let parts = [
+            LoadLevel::NAMED
+                .iter()
+                .find(|(_, load)| *load == self.load)
+                .map(|(name, _)| format!("load={name}")),
+            self.waits_percent.map(|percent| format!("waits={percent}%")),
+            (!syncs.is_empty()).then(|| format!("syncs={syncs}")),
+            self.stops_clock.then(|| "clock=stopped".to_owned()),
+            self.heals_gradually.then(|| "heal=gradual".to_owned()),
+            self.after_ms.map(|ms| format!("after={ms}ms")),
+        ];
+        f.write_str(&Vec::from_iter(parts.into_iter().flatten()).join(","))
+    }
+}

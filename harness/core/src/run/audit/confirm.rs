@@ -1,0 +1,282 @@
+//! After a run, restarts clusters from the audit's copies of the disks, and reports the first that fails.
+//!
+//! A failure counts only if it happens again, and if a copy of the stopped cluster works. Otherwise the copies may
+//! lack something that the system keeps outside its data directory.
+
+use std::fs;
+use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use super::states::Point;
+use super::values::Suspicion;
+use super::{Audit, Moment};
+use crate::artifacts::{AuditCounts, Event};
+use crate::cluster::{Cluster, ClusterConfig};
+use crate::crash_test::cluster::{ClusterState, Original, Restarted};
+use crate::exit::Cause;
+use crate::lab::disk::image::Image;
+use crate::lab::disk::{DiskModel, Torn};
+use crate::node_id::NodeId;
+use crate::plan::seconds;
+use crate::run::Run;
+use crate::system::quote_tail;
+use crate::threads::{Lock, concurrently};
+use crate::units::nanos;
+use crate::workload::recovery::Driver;
+
+/// The directory of a run that holds the disks, the logs and the history of a restart that failed.
+const DIR: &str = "crash-state";
+/// The suspicions that are tried.
+const SUSPICIONS_MAX: usize = 4;
+/// Crash states get this share of the run's time, within these bounds.
+const TIME_DIVISOR: u32 = 10;
+const TIME_BOUNDS: (Duration, Duration) = (Duration::from_millis(900), Duration::from_secs(120));
+/// A restart mostly waits for an election, so there are two sites for each core.
+const SITES_MAX: usize = 6;
+/// A failure may depend on who wins an election, so it gets several chances to happen again.
+const REPETITIONS_MAX: usize = 3;
+/// How long a bare quorum gets to take a write, on top of some failovers and starts.
+const QUORUM_TIME: Duration = Duration::from_secs(4);
+
+/// The facts about a cluster that the restarts need, taken before it stops.
+pub(in crate::run) struct Remains {
+    driver: Driver,
+    config: ClusterConfig,
+    start_time: Duration,
+    timeouts: (Duration, Duration),
+}
+
+/// A state whose restart has failed, and how it came about.
+struct Failure {
+    state: ClusterState,
+    headline: &'static str,
+    details: String,
+}
+
+impl Run<'_> {
+    /// Ends the audit of a cluster that is about to stop.
+    pub(in crate::run) fn end_audit(&self, cluster: &Cluster) -> Option<Remains> {
+        self.audit.as_ref()?.end();
+        let driver = Driver {
+            entry: self.workloads[0].clone(),
+            settings: self.spec.settings().clone(),
+            options: self.spec.options.clone(),
+            system: Arc::clone(&self.session.system),
+            members: cluster.members(),
+            dir: self.session.dir.nodes(),
+        };
+        let failover = self.coverage.locked().failover_ms.map(Duration::from_millis).unwrap_or_default();
+        let all = self.stall_limit(cluster).max(self.session.system.capabilities().start_timeout);
+        let timeouts = (QUORUM_TIME + 4 * failover + 2 * cluster.start_time, all);
+        Some(Remains { driver, config: cluster.config().clone(), start_time: cluster.start_time, timeouts })
+    }
+
+    /// Restarts the copies, once the cluster has stopped.
+    pub(in crate::run) fn confirm_audit(&self, remains: Remains) -> anyhow::Result<()> {
+        let Some(audit) = &self.audit else { return Ok(()) };
+        let (values, suspicions) =
+            audit.values.as_ref().map_or((Some(0), Vec::new()), |values| values.finish());
+        let points = audit.states.as_ref().map(|states| states.finish()).unwrap_or_default();
+        let mut counts = AuditCounts {
+            values: values.unwrap_or(0),
+            suspected: suspicions.len() as u64,
+            ..AuditCounts::default()
+        };
+        if values.is_none() {
+            audit.note(super::NOT_FOUND);
+        }
+        if audit.camera.has_refused.load(Ordering::Relaxed) {
+            audit.note("disks of over 1 GiB were not copied");
+        }
+        // A run that has failed already must not get a second finding for the same cause.
+        let result = match self.session.has_findings() || self.session.interrupt.is_requested() {
+            true => Ok(()),
+            false => self.restart_copies(remains, (suspicions, &points), &mut counts),
+        };
+        counts.notes = audit.notes.locked().clone();
+        self.coverage.locked().audit = Some(counts);
+        result
+    }
+
+    fn restart_copies(
+        &self,
+        Remains { driver, config, start_time, timeouts }: Remains,
+        (suspicions, mut points): (Vec<Suspicion>, &[Point]),
+        counts: &mut AuditCounts,
+    ) -> anyhow::Result<()> {
+        let (session, nodes) = (&self.session, config.nodes.clone());
+        let time = (session.origin.elapsed() / TIME_DIVISOR).min(TIME_BOUNDS.1);
+        if time < TIME_BOUNDS.0.max(start_time) {
+            points = &[];
+        }
+        if suspicions.is_empty() && points.is_empty() {
+            return Ok(());
+        }
+        session.phase("audit")?;
+        session.screen.progress(|| "restarting copies of the disks".to_owned());
+        session.recorder.sync()?;
+        let (dir, all) = (config.dir.clone(), [&config.nodes[..], &config.spares].concat());
+        let give_up = || session.interrupt.is_requested();
+        let original =
+            Original::new((driver, &session.dir.history()), (config, start_time), timeouts, &give_up)?;
+        let failure = match self.try_suspicions(&original, suspicions, &nodes, counts)? {
+            None => self.try_points(&original, points, time, counts)?,
+            failure => failure,
+        };
+        let Some(failure) = failure else { return Ok(()) };
+        let read = |node: NodeId| {
+            Ok((node, Image::read(&dir.join(node.to_string()).join("data"), DiskModel::Strict)?))
+        };
+        let images = all.into_iter().map(read).collect::<std::io::Result<_>>()?;
+        let stopped = Moment { time_ns: nanos(session.origin.elapsed()), images };
+        counts.unconfirmed = self.report_failure(&original, &failure, &state_of(&stopped))?;
+        Ok(())
+    }
+
+    fn try_suspicions(
+        &self,
+        original: &Original<'_>,
+        mut suspicions: Vec<Suspicion>,
+        nodes: &[NodeId],
+        counts: &mut AuditCounts,
+    ) -> anyhow::Result<Option<Failure>> {
+        suspicions.sort_by_key(|it| (it.holders.count_ones(), it.was_read));
+        suspicions.truncate(SUSPICIONS_MAX);
+        let fails_over = self.session.system.capabilities().fails_over;
+        let candidates = Vec::from_iter(suspicions.iter().map(|it| suspected_state(it, nodes, fails_over)));
+        let (count, candidates) = (candidates.len(), Mutex::new(candidates.into_iter()));
+        let (failure, refuted) = self.search(original, count, &|| candidates.locked().next())?;
+        counts.refuted = refuted;
+        Ok(failure)
+    }
+
+    fn try_points(
+        &self,
+        original: &Original<'_>,
+        points: &[Point],
+        time: Duration,
+        counts: &mut AuditCounts,
+    ) -> anyhow::Result<Option<Failure>> {
+        // Each point has its first turn before any has its second.
+        let turns =
+            points.iter().flat_map(|point| point.losses().into_iter().enumerate().map(move |it| (it, point)));
+        let mut turns = Vec::from_iter(turns);
+        turns.sort_by_key(|((turn, _), _)| *turn);
+        let (next, deadline) = (AtomicUsize::new(0), Instant::now() + time);
+        let candidate = || {
+            let &((_, loss), point) =
+                turns.get(next.fetch_add(1, Ordering::Relaxed)).filter(|_| Instant::now() < deadline)?;
+            let Point { pattern, node, moment, .. } = point;
+            let details = format!("{pattern} on {node} at {}; {node} {}", at(moment), loss.describe());
+            Some(Failure { state: point.state(loss), headline: "after a power loss of all nodes", details })
+        };
+        let (failure, passed) = self.search(original, turns.len(), &candidate)?;
+        (counts.crash_states, counts.crash_states_restarted) =
+            (turns.len() as u64, passed + u64::from(failure.is_some()));
+        Ok(failure)
+    }
+
+    /// Restarts up to `count` candidates at several sites, until one fails. Also returns the number that passed.
+    fn search(
+        &self,
+        original: &Original<'_>,
+        count: usize,
+        candidate: &(dyn Fn() -> Option<Failure> + Sync),
+    ) -> anyhow::Result<(Option<Failure>, u64)> {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from);
+        let (failure, passed) = (Mutex::new(None), AtomicU64::new(0));
+        concurrently(0..count.min(2 * cores).min(SITES_MAX), |number| {
+            let dir = self.session.dir.path().join(format!("{DIR}.{number}"));
+            let result = original.at_site(&dir, |site| {
+                let is_over = || failure.locked().is_some() || self.session.interrupt.is_requested();
+                while let Some(candidate) = (!is_over()).then(candidate).flatten() {
+                    match site.restart(&candidate.state)? {
+                        Restarted::Valid => _ = passed.fetch_add(1, Ordering::Relaxed),
+                        Restarted::Unknown => {}
+                        Restarted::Invalid(..) => _ = failure.locked().get_or_insert(candidate),
+                    }
+                }
+                Ok(())
+            });
+            let _ = fs::remove_dir_all(dir);
+            result
+        })?;
+        Ok((failure.locked().take(), passed.into_inner()))
+    }
+
+    /// Reports a failure if `control` works and the failure happens again. Otherwise returns the reason for doubt.
+    fn report_failure(
+        &self,
+        original: &Original<'_>,
+        Failure { state, headline, details }: &Failure,
+        control: &ClusterState,
+    ) -> anyhow::Result<Option<String>> {
+        let (session, dir) = (&self.session, self.session.dir.path().join(DIR));
+        let again = original.at_site(&dir, |site| {
+            // A history that is invalid by itself gives `Unknown`, and says nothing against the copy.
+            if let Restarted::Invalid(..) = site.restart(control)? {
+                return Ok(Err("so did an intact copy of the data"));
+            }
+            for _ in 0..REPETITIONS_MAX {
+                if let Restarted::Invalid(cause, effect, evidence) = site.restart(state)? {
+                    return Ok(Ok((cause, effect, evidence)));
+                }
+            }
+            Ok(Err("not when it was repeated"))
+        })?;
+        let (cause, effect, evidence) = match again {
+            Ok(failed) => failed,
+            Err(doubt) => {
+                fs::remove_dir_all(dir)?;
+                return Ok(Some(format!("a restart failed, but {doubt}: {details}")));
+            }
+        };
+        state.write(&dir)?;
+        // The summary shows the last line.
+        let last = match evidence.lines().last().filter(|_| cause == Cause::Cluster) {
+            Some(line) => format!("{details}; {line}"),
+            None => details.clone(),
+        };
+        let quote = quote_tail(&format!("{evidence}\n{last}"));
+        session.report(cause, &format!("{effect} {headline} (see {DIR}/){quote}"));
+        let (action, reason) = ("durability audit".to_owned(), format!("{effect} {headline}"));
+        session.events.write(&Event::NotVerified { at_ns: state.time_ns, fault: None, action, reason })?;
+        Ok(None)
+    }
+}
+
+/// Returns the state in which the nodes without a durable copy of a value start first.
+fn suspected_state(suspicion: &Suspicion, nodes: &[NodeId], fails_over: bool) -> Failure {
+    let Suspicion { key, value, was_read, promised, holders, moment, .. } = suspicion;
+    let holds = |(index, _): &(usize, _)| holders & (1 << index) != 0;
+    let holders = Vec::from_iter(moment.images.iter().enumerate().filter(holds).map(|(_, (node, _))| *node));
+    let mut late = Vec::from_iter(holders.iter().copied().filter(|node| nodes.contains(node) && fails_over));
+    late.truncate((nodes.len() - 1) / 2);
+    let names = Vec::from_iter(holders.iter().map(ToString::to_string)).join(", ");
+    let details = format!(
+        "{value} of key {key} was {} at {}, when it was durable on {} of the {promised} promised nodes{}",
+        if *was_read { "read" } else { "acknowledged" },
+        at(moment),
+        holders.len(),
+        if names.is_empty() { names } else { format!(" ({names})") },
+    );
+    let state = ClusterState { late, key: Some(key.clone()), ..state_of(moment) };
+    Failure { state, headline: "if the power fails just after a client has seen a write", details }
+}
+
+/// Returns the state in which every node has lost all that it had not synced.
+fn state_of(moment: &Moment) -> ClusterState {
+    let images = moment.images.iter().map(|(node, image)| (*node, image.lose_power(Torn::Block, |_| false)));
+    ClusterState {
+        time_ns: moment.time_ns,
+        images: images.collect(),
+        late: Vec::new(),
+        replica: None,
+        key: None,
+    }
+}
+
+fn at(moment: &Moment) -> String {
+    seconds(moment.time_ns / 1_000_000)
+}

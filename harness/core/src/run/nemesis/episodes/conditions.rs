@@ -1,0 +1,114 @@
+//! Draws the conditions of an episode and brings them about.
+//!
+//! Scripts that need exact timing work best under constant conditions, so each is drawn in a minority of the turns.
+
+use std::time::Duration;
+
+use rand::RngExt;
+use rand::seq::{IndexedRandom, SliceRandom};
+
+use super::context::{Context, Step};
+use super::names::{COMPOSE, SLOW_CLOCK, strikes_calls};
+use crate::plan::{Conditions, LoadLevel, Variation};
+use crate::rng::{Stream, generator};
+
+const PROBABILITY: f64 = 0.3;
+/// Waits are between a quarter and eight times as long.
+const STRETCH_DOUBLINGS: std::ops::Range<f64> = -2.0..3.0;
+/// The slowest sync, as a share of the failover time and of the operation timeout.
+const SYNC_FAILOVERS_MAX: f64 = 0.4;
+const SYNC_TIMEOUTS_MAX: f64 = 0.1;
+/// The failover times for which a reduced load lasts before the first fault, so that nodes become idle.
+const LEAD_IN: f64 = 2.0;
+/// Conditions that cost time need this many failover times for each fault kind that still waits for its turn.
+const SHARE_MIN: u32 = 8;
+/// The steps of a gradual healing, and the failover times between them.
+const HEALING_STEPS_MAX: usize = 6;
+const HEALING_PAUSE: f64 = 0.3;
+
+impl Context<'_> {
+    /// Draws the conditions of the current episode. They have a stream of their own, so that a replay, which is given
+    /// them, draws the same numbers for everything else.
+    pub(super) fn draw_conditions(&self, seed: u64) -> Conditions {
+        let (mut rng, mut conditions) = (generator(seed, Stream::Settings), Conditions::default());
+        // The failover time is that of the usual conditions.
+        if self.failover.needs_measurement() {
+            return conditions;
+        }
+        let has_time = self.share().is_none_or(|share| share >= SHARE_MIN * self.failover());
+        let [load, waits, syncs, clocks, healing] =
+            [Variation::Load, Variation::Waits, Variation::Syncs, Variation::Clocks, Variation::Healing]
+                .map(|variation| rng.random_bool(PROBABILITY) && self.run.spec.options.varies(variation));
+        let level = [LoadLevel::Reads, LoadLevel::Writes, LoadLevel::Silence].choose(&mut rng).copied();
+        // Without a probe, only writes show a failover. Most events that an episode waits for come from writes too.
+        let needs_writes = !self.leaders.has_probe || strikes_calls(&self.name) || self.name == COMPOSE;
+        if load && has_time {
+            conditions.load =
+                level.filter(|it| !needs_writes || *it == LoadLevel::Writes).unwrap_or_default();
+        }
+        let percent = whole(100.0 * rng.random_range(STRETCH_DOUBLINGS).exp2());
+        conditions.waits_percent = Some(percent).filter(|percent| waits && (has_time || *percent < 100));
+        if syncs && self.cluster.disks().next().is_some() {
+            let timeout_ms = self.run.spec.settings().op_timeout_ms as f64;
+            let slowest_ms = (self.failover().as_secs_f64() * 1e3 * SYNC_FAILOVERS_MAX)
+                .min(timeout_ms * SYNC_TIMEOUTS_MAX);
+            let latency = |_| whole((slowest_ms + 1.0).powf(rng.random()) - 1.0);
+            conditions.syncs_ms = self.cluster.nodes().iter().map(latency).collect();
+        }
+        conditions.stops_clock = clocks && self.name == SLOW_CLOCK;
+        conditions.heals_gradually = healing && has_time;
+        conditions
+    }
+
+    /// Brings about the conditions of the current episode.
+    pub(super) fn apply_conditions(&mut self) -> Step {
+        for (&node, &ms) in self.cluster.nodes().iter().zip(&self.conditions.syncs_ms) {
+            self.cluster.set_sync_latency(node, Duration::from_millis(ms.into()));
+        }
+        self.load.set_level(self.conditions.load);
+        match self.conditions.load {
+            LoadLevel::Reads | LoadLevel::Silence => self.wait(LEAD_IN),
+            LoadLevel::Full | LoadLevel::Writes => Ok(()),
+        }
+    }
+
+    /// Lets the last faults of an episode last for as long as its waits are stretched, and restores the links one by one
+    /// if it is to. The deadline may cut this short.
+    pub(super) fn wind_down(&mut self) -> Step {
+        if self.conditions.stretch() > 1.0 && !self.injector.active().is_empty() {
+            self.wait(1.0 - 1.0 / self.conditions.stretch())?;
+        }
+        if !self.conditions.heals_gradually {
+            return Ok(());
+        }
+        let mut links = Vec::from_iter(self.blocked.0.iter().copied());
+        links.shuffle(&mut self.rng);
+        let step = links.len().div_ceil(HEALING_STEPS_MAX);
+        while links.len() > step {
+            links.truncate(links.len() - step);
+            self.block(|from, to| links.iter().any(|link| (link.from, link.to) == (from, to)))?;
+            self.sleep(self.failover().mul_f64(HEALING_PAUSE))?;
+        }
+        Ok(())
+    }
+
+    pub(super) fn end_conditions(&mut self) {
+        self.conditions = Conditions::default();
+        self.load.set_level(LoadLevel::Full);
+        self.cluster.nodes().iter().for_each(|&node| self.cluster.set_sync_latency(node, Duration::ZERO));
+    }
+
+    /// Waits for something that needs writes, whatever the load. Clients that are pinned to the episode's leader keep
+    /// the reduced load, so that it can stay idle once it is cut off.
+    pub(super) fn with_writes<T>(&self, wait: impl FnOnce() -> T) -> T {
+        let outer = self.clients.demand_writes(Some(self.leader));
+        let result = wait();
+        self.clients.demand_writes(outer);
+        result
+    }
+}
+
+#[expect(clippy::cast_possible_truncation, reason = "the numbers are small, and the cast saturates")]
+pub(super) fn whole(number: f64) -> u32 {
+    number.round() as u32
+}
