@@ -4,6 +4,7 @@
 //! A profile's weight grows up to threefold while it is likely to reach situations that are rare tonight. The
 //! likelihood is its hit rate over all nights, so a situation that it never reaches stops attracting time.
 //! Within a profile, each run starts with episodes and fault kinds that the earlier ones have rarely reached.
+//! Most runs repeat only a few episodes, because a deep bug needs many turns of one.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -23,6 +24,8 @@ const SHORTENED_MS_MIN: u64 = 8_000;
 const FIRST_MAX: usize = 3;
 /// The runs after which a profile has enough results of its own.
 const OWN_RUNS_MIN: u64 = 4;
+/// Of so many runs of a profile, the first has all episodes.
+const FOCUS_CYCLE: u64 = 3;
 const BOOST_MAX: f64 = 3.0;
 
 pub(super) struct Scheduler {
@@ -42,6 +45,8 @@ struct Entry {
     past: ProfileStats,
     /// A random handicap of up to one run, so that short nights do not all run the same profiles.
     offset_ms: u64,
+    /// The runs that it has had tonight.
+    draws: u64,
     /// This shard's scenarios, least often run first.
     scenarios: VecDeque<&'static Scenario>,
 }
@@ -84,6 +89,7 @@ impl Scheduler {
                 profile: profile.clone(),
                 past: sum,
                 offset_ms,
+                draws: 0,
                 scenarios: scenarios.into(),
             });
         }
@@ -116,6 +122,12 @@ impl Scheduler {
             entry.scenarios.rotate_left(1);
         } else if entry.profile.time.is_some() || !entry.profile.has_flag("--schedule") {
             args.push(format!("--time={}", Time(time_ms)));
+            let is_free =
+                ["--vary", "--nemesis", "--schedule"].iter().all(|flag| !entry.profile.has_flag(flag));
+            if is_free && !entry.draws.is_multiple_of(FOCUS_CYCLE) {
+                args.push("--vary=all".to_owned());
+            }
+            entry.draws += 1;
             let first = entry.neglected(&tonight.profiles[&entry.profile.name], &covered, tonight.launched);
             args.extend((!first.is_empty()).then(|| format!("--first={}", first.join(","))));
         }
@@ -235,6 +247,16 @@ mod tests {
             (draw.profile.as_str(), draw.recipe.args.last().unwrap().as_str()),
             ("b", "--first=figure-8")
         );
+    }
+
+    #[test]
+    fn two_runs_in_three_repeat_a_few_episodes() {
+        let mut record = night([1.0, 0.000_001]);
+        let mut scheduler = Scheduler::new(&[], &mut record);
+        let is_focused = [(); 4].map(|()| {
+            scheduler.draw(&record, u64::MAX, |_| 0).unwrap().recipe.args.contains(&"--vary=all".to_owned())
+        });
+        assert_eq!(is_focused, [false, true, true, false]);
     }
 
     #[test]
