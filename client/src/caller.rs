@@ -194,7 +194,9 @@ impl Caller {
                 error
             }
         };
-        self.links.remove(&node);
+        if !(mutant("late-reply-answers-next-request") && matches!(error, LinkError::Timeout(_))) {
+            self.links.remove(&node);
+        }
         self.give_up_on(retry, &destination, &error);
         Ok(Err(Next::Pause))
     }

@@ -36,6 +36,11 @@ pub(crate) fn classify(
             retry.note(node, &reason.to_string());
             classify_refusal(router, group, node, reason)
         }
+        Reply::Unknown
+            if mutant("unknown-write-resubmitted") && matches!(request, RequestBody::Write { .. }) =>
+        {
+            Disposition::Stop(Stop::SessionLost { node, reason: RefusalReason::SessionUnknown })
+        }
         Reply::Unknown => {
             retry.note(node, "accepted the request but does not know its outcome");
             retry.may_be_received = true;

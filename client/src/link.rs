@@ -7,6 +7,7 @@ use std::net::{TcpStream, ToSocketAddrs};
 use std::time::{Duration, Instant};
 
 use crate::error::{LinkError, Quarantined};
+use crate::mutant::mutant;
 use crate::tls::{self, ClientTls, Stream};
 use crate::wire::{
     Answer, ClusterId, FrameBuilder, FrameReader, GroupId, HandshakeRefusal, Hello, Kind, Message, NodeId,
@@ -131,7 +132,7 @@ impl Link {
             if answer.node != self.node {
                 return Err(LinkError::WrongNode { found: answer.node, expected: self.node });
             }
-            if answer.id == id {
+            if answer.id == id || mutant("late-reply-answers-next-request") {
                 return Ok(answer);
             }
         }

@@ -210,7 +210,9 @@ fn check_end(
     // Frames are contiguous, so a blank next block means that nothing later was acknowledged.
     let is_blank = bytes::is_zero(end.at(replay.at, BLOCK)) && end.take_unread(replay.at).is_none();
     match unread {
+        Unread::Cut if mutant("wal-truncation-taken-for-end") => {}
         Unread::Cut => replay.miss_end(header.segment, is_blank),
+        Unread::Failed(_) if mutant("wal-read-error-taken-for-end") => {}
         Unread::Failed(_) if is_blank && !may_lack_votes => {}
         Unread::Failed(error) => {
             return Err(io_error("read", media.path(&segment_name(header.segment)))(error));

@@ -7,6 +7,7 @@
 use ordeal_client::wire::{
     CHANGES_BYTES_MAX, GroupId, Interest, KEY_BYTES_MAX, Mark, RefusalReason, Reply, ShardId, shard_of,
 };
+use ordeal_wal::internal::mutant;
 
 use super::group::Group;
 use super::io::ClientKey;
@@ -104,6 +105,7 @@ impl Engine {
         }
         let machine = self.groups[group].state.data().expect("the group is a data group");
         if let Some(mark) = behind.filter(|_| self.watches.checks_positions)
+            && !mutant("watch-rewound-by-lagging-leader")
             && machine.position(shard).is_ok_and(|now| mark.version > now)
         {
             return self.start_read(

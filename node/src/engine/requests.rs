@@ -8,6 +8,7 @@ use ordeal_client::wire::{
     AdminChange, CommandId, GroupId, KEY_BYTES_MAX, Owner, ReadLevel, RefusalReason, Reply, Request,
     RequestBody, ShardId, VALUE_BYTES_MAX, shard_of,
 };
+use ordeal_wal::internal::mutant;
 
 use super::config::CONTROLLER;
 use super::io::ClientKey;
@@ -100,6 +101,14 @@ impl Engine {
         let shard = shard_of(key, self.config.shards);
         let Claim { session, sequence, settled } = claim;
         let group = self.serving(shard);
+        if mutant("failed-cas-answered-locally")
+            && let Op::Cas { expected, .. } = op
+            && let Some(machine) = self.groups.get(group).filter(|g| g.leads()).and_then(|g| g.state.data())
+            && let Reply::Value(found) = machine.read(key)
+            && found.as_ref().map(|(value, _)| value.as_slice()) != expected
+        {
+            return Err(Reply::CasFailed { found });
+        }
         self.admit(group, key, op)?;
         self.propose_to(
             group,

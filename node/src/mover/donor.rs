@@ -301,6 +301,9 @@ impl Mover {
         }
         let silent = sending.frozen.map_or(0, |since| now - since.max(sending.progressed_at));
         if silent >= DECISION_TIMEOUT_TICKS {
+            if mutant("moves-unfrozen-on-timeout") {
+                return self.propose_once(shard, id, Throttled::Unfreeze, Step::Unfreeze);
+            }
             if self.throttle_allows(shard, id, Throttled::Ask) {
                 self.send_message(to, Message::Ask { shard, id, epoch: epoch + 1 });
             }

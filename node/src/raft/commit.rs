@@ -29,7 +29,13 @@ impl Raft {
         });
         let mut matched = leader.followers.values().map(|follower| follower.match_index);
         let on_first_ack = mutant("commit-on-first-ack") && matched.any(|index| index >= durable);
-        let reached = if on_first_ack { durable } else { reached };
+        let mut reached = if on_first_ack { durable } else { reached };
+        if mutant("learner-counted-for-commit") && self.membership().learners().next().is_some() {
+            let mut all: Vec<Index> =
+                leader.followers.values().map(|f| f.match_index).chain([durable]).collect();
+            all.sort_unstable_by(|a, b| b.cmp(a));
+            reached = all[self.membership().voters().len() / 2];
+        }
         // Never commit an entry of an earlier term by counting replicas (§5.4.2, Figure 8).
         if reached > self.commit
             && (self.log.term_at(reached) == Some(self.hard_state.term) || mutant("old-term-commit"))

@@ -120,7 +120,7 @@ impl Durability {
         self.durable = self.durable.min(index - 1);
         self.gaps.split_off(&index);
         self.repairs.split_off(&index);
-        for write in &mut self.in_flight {
+        for write in self.in_flight.iter_mut().filter(|_| !mutant("truncated-write-counted")) {
             write.upto = write.upto.min(index - 1);
         }
     }

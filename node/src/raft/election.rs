@@ -74,7 +74,14 @@ impl Raft {
         pre: bool,
         handed_over: bool,
     ) {
+        if mutant("learner-does-not-vote") && self.membership().learners().any(|node| node == self.config.id)
+        {
+            return;
+        }
         if term < self.hard_state.term {
+            if pre && mutant("stale-pre-vote-not-answered") {
+                return;
+            }
             return self.send_vote_reply(from, term, pre, false);
         }
         if (self.has_live_leader() || self.is_promised()) && !handed_over {
@@ -284,6 +291,8 @@ impl Raft {
     pub(super) fn become_follower(&mut self, term: Term, leader: Option<NodeId>) {
         if term > self.hard_state.term {
             self.enter_term(term, None);
+        } else if mutant("vote-cleared-within-term") {
+            self.hard_state.vote = None;
         }
         if let State::Leader(old) = &mut self.state {
             for token in old.reads.drain_tokens() {
@@ -305,7 +314,9 @@ impl Raft {
     fn enter_term(&mut self, term: Term, vote: Option<NodeId>) {
         assert!(term > self.hard_state.term, "term {} must not decrease to {term}", self.hard_state.term);
         self.hard_state = HardState { term, vote };
-        self.partial = None;
+        if !mutant("partial-snapshot-blocks-next-leader") {
+            self.partial = None;
+        }
         self.timer.since_leader = u32::MAX;
     }
 

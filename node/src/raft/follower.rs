@@ -59,6 +59,9 @@ impl Raft {
         // "5. If leaderCommit > commitIndex, set commitIndex = min(leaderCommit, index of last new entry)".
         // Entries after this request's last one may be from another leader.
         let verified = if mutant("commit-beyond-request") { self.log.last().index } else { upto };
+        if mutant("commit-index-lowered") && leader_commit > self.commit {
+            self.commit = leader_commit.min(verified);
+        }
         self.commit_upto(leader_commit.min(verified));
         let upto = if mutant("match-from-followers-end") { self.log.last().index } else { upto };
         // Never acknowledge past a lost entry (`repair`, rule 2).

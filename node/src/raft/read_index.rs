@@ -81,7 +81,8 @@ impl Raft {
 
     /// Sends a new request that covers all pending reads.
     fn send_read_index(&mut self, to: NodeId) {
-        let number = self.follower_reads.number.wrapping_add(1);
+        let is_reused = mutant("read-index-number-reused") && !self.follower_reads.in_flight.is_empty();
+        let number = self.follower_reads.number.wrapping_add(u64::from(!is_reused));
         (self.follower_reads.number, self.follower_reads.elapsed) = (number, 0);
         self.follower_reads.in_flight.extend(self.follower_reads.next.drain(..).map(|token| (number, token)));
         let message = Message::ReadIndex { term: self.hard_state.term, number: self.follower_reads.number };

@@ -28,7 +28,7 @@ impl Raft {
         let has_quorum = self.memberships.latest().has_majority(|node| {
             node == own || followers.get(&node).is_some_and(|follower| follower.silent_ticks < timeout_ticks)
         });
-        if !has_quorum {
+        if !has_quorum && !mutant("leader-stays-without-quorum") {
             return self.become_follower(self.hard_state.term, None);
         }
         if self.disk_stalls() {
@@ -188,6 +188,7 @@ impl Raft {
         follower.stalled_ticks = 0;
         match &follower.mode {
             Mode::Probe { .. } => follower.probe(follower.next_index),
+            Mode::Replicate { .. } if mutant("inflight-window-never-freed") => {}
             Mode::Replicate { .. } => follower.probe(follower.match_index + 1),
             // The follower may lack the memory for this snapshot, and a newer one may be smaller.
             Mode::Snapshot(transfer)

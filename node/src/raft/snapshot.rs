@@ -136,7 +136,8 @@ impl Raft {
         if last.index <= self.commit && !covers_lost && self.disk_stalls() {
             return; // nothing is queued behind a write that does not end
         }
-        if last.index <= self.commit && !covers_lost {
+        let known = if mutant("snapshot-compared-with-applied") { self.applied } else { self.commit };
+        if last.index <= known && !covers_lost {
             let term = self.hard_state.term;
             let reply = Message::InstallSnapshotReply { term, last, received: total_bytes, installed: true };
             return self.output.send_after_persist(from, reply);
@@ -149,6 +150,9 @@ impl Raft {
     fn collect(&mut self, from: NodeId, part: Part) {
         let Part { last, membership, total_bytes, offset, data } = part;
         let current = self.partial.as_ref().filter(|partial| partial.from == from);
+        if mutant("partial-snapshot-blocks-next-leader") && self.partial.is_some() && current.is_none() {
+            return;
+        }
         if current.is_some_and(|partial| partial.last.index > last.index) {
             return; // overtaken by a newer snapshot of this leader
         }

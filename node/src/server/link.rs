@@ -21,6 +21,7 @@ use ordeal_client::tls::{ClientTls, Stream};
 use ordeal_client::wire::{
     DirectoryId, GroupId, HandshakeRefusal, Hello, Kind, Message, NodeId, Role, Welcome, decode,
 };
+use ordeal_wal::internal::mutant;
 use serde::de::DeserializeOwned;
 use tracing::{info, warn};
 
@@ -188,6 +189,7 @@ impl Link {
                     *heard_at = now;
                 }
                 match *pinged {
+                    Some(_) if mutant("silent-link-not-redialled") => Ok(()),
                     Some(pinged) => in_time(pinged, PONG_TIMEOUT, now),
                     None if now.saturating_duration_since(*heard_at) >= PING_AFTER => {
                         *pinged = Some(ping(connection, us, now));

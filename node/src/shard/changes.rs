@@ -59,7 +59,7 @@ impl Machine {
                 return Ok(batch);
             }
         }
-        batch.upto = now.max(behind);
+        batch.upto = if mutant("watch-rewound-by-lagging-leader") { now } else { now.max(behind) };
         Ok(batch)
     }
 }

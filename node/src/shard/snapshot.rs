@@ -120,7 +120,9 @@ impl Machine {
         loop {
             match records.pull()? {
                 Record::End { digest }
-                    if digest != machine.digest() && !mutant("sessions-not-in-snapshot") =>
+                    if digest != machine.digest()
+                        && !mutant("sessions-not-in-snapshot")
+                        && !mutant("watch-history-not-restored") =>
                 {
                     return Err(SnapshotError::Nonsense("digest mismatch"));
                 }
@@ -190,6 +192,9 @@ impl Machine {
                 } else {
                     Err(SnapshotError::Nonsense("invalid start of the change history"))
                 }
+            }
+            Record::Event { .. } if mutant("watch-history-not-restored") && matches!(at, At::Held(_)) => {
+                Ok(at)
             }
             Record::Event { key, made, version, part } => {
                 let shards = self.shards;

@@ -66,6 +66,14 @@ fn applied(mut machine: Machine) -> Machine {
     machine
 }
 
+/// A new leader may not yet have applied changes that its predecessor reported.
+#[test]
+fn a_watcher_ahead_of_the_replica_keeps_its_position() {
+    let machine = example();
+    let ahead = whole(1, machine.applied() + 2);
+    assert_eq!(changes_after(&machine, ahead), ChangeBatch { changes: Vec::new(), upto: ahead, bytes: 0 });
+}
+
 #[test]
 fn a_lower_retention_limit_survives_a_snapshot_restore() {
     let mut machine = applied(Machine::keeping(SHARDS, Kept::changes(2), [SHARD]));

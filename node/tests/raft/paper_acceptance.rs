@@ -222,3 +222,13 @@ fn a_deposed_leader_cannot_overwrite_an_acknowledged_entry() {
     member.flush();
     assert_eq!(member.terms(), [1, 2]);
 }
+
+/// After lost acknowledgements, the leader resends old entries with its current commit index.
+#[test]
+fn a_resent_append_does_not_lower_the_commit_index() {
+    let mut member = Member::lone(1, 1, &[1, 1]);
+    member.step(n(2), append(1, id(2, 1), vec![entry(3, 1)], 2));
+    member.flush();
+    member.step(n(2), append(1, id(0, 0), vec![entry(1, 1)], 3));
+    assert_eq!(member.status().commit, 2);
+}

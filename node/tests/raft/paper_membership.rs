@@ -370,6 +370,24 @@ fn requests_from_non_members_are_answered() {
     }
 }
 
+/// A learner may have been promoted by an entry that it lacks, and the candidate may need its vote.
+#[test]
+fn a_learner_answers_vote_requests() {
+    let mut net = Net::new(1);
+    net.elect(1);
+    net.join(2);
+    change(net.member(1), &Change::AddLearner { node: n(2), address: String::new() }).expect("a change");
+    net.ticks(3);
+    let learner = net.member(2);
+    assert_eq!(members(learner), "n1, learners n2");
+    (0..100).for_each(|_| learner.tick());
+    learner.flush();
+    let (term, last) = (learner.status().term + 1, learner.status().last);
+    learner.step(n(1), pre_vote(term, last));
+    learner.step(n(1), vote(term, last));
+    assert_eq!(learner.flush(), [(n(1), pre_vote_reply(term, true)), (n(1), vote_reply(term, true))]);
+}
+
 /// E17 (hashicorp/raft #398, etcd db54973): a non-voter never campaigns, even on TimeoutNow.
 #[test]
 fn learners_and_unconfigured_nodes_never_campaign() {

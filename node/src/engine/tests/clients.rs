@@ -29,6 +29,19 @@ fn a_write_and_its_retry_get_the_same_reply() {
     assert_eq!(rig.call(leader, read("a", ReadLevel::Linearizable)), [value("x", made.index)]);
 }
 
+/// The first attempt has replaced the expected value, so the retry must not be compared with the state.
+#[test]
+fn the_retry_of_a_successful_cas_succeeds() {
+    let mut rig = Rig::new(3, 1);
+    let leader = rig.elect();
+    let session = rig.session(leader, "a");
+    let op = WriteOp::Cas { expected: None, new: b"x".to_vec() };
+    let cas = RequestBody::Write { session, sequence: 1, settled: 0, key: b"a".to_vec(), op };
+    let first = rig.call(leader, cas.clone());
+    assert!(matches!(first[..], [Reply::Written { .. }]), "{first:?}");
+    assert_eq!(rig.call(leader, cas), first);
+}
+
 /// A retry arrives while the first copy is in the log but unapplied. Deduplicating only on arrival would
 /// apply both.
 #[test]
