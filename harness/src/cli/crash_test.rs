@@ -11,15 +11,16 @@ use ordeal_harness_core::internal::FILE_NAME;
 use ordeal_harness_core::internal::crash_test::{
     self, COMMANDS, Commands, Config, Fault, KeptImage, Program, SETTINGS, Server,
 };
-use ordeal_harness_core::internal::spec::{Adapter, Environment, Layer, TestSpec};
+use ordeal_harness_core::internal::spec::{Adapter, Checks, Environment, Layer, Request, TestSpec};
 use ordeal_history::check::isolation::ConsistencyModel;
 
 use super::output::{print, print_json};
+use super::run::{Output, execute_request};
 use super::{CommandResult, Failure, StoreArgs, time};
 use crate::exit::Cause;
 use crate::lab::disk::DiskModel;
 use crate::lab::{self, LabKind, NetChoice};
-use crate::plan::Script;
+use crate::plan::{FaultKind, FaultSet, Script, Strategy};
 use crate::rng::fresh_seed;
 use crate::run::adapter;
 use crate::run::replay::{Entry, enter};
@@ -54,6 +55,12 @@ pub struct CrashTestArgs {
     /// Set a parameter of the system file, or its disk model with disk=strict or disk=ext4; can be repeated
     #[arg(long, value_name = "KEY=VALUE")]
     set: Vec<String>,
+    /// Test a cluster: a run with kills and power losses, after which all nodes restart on each crash state. The
+    /// result is that of `ordeal run`
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(2..), conflicts_with_all = [
+        "check", "run", "recheck", "faults", "skip_first_start", "states", "recovery_timeout", "operations",
+    ])]
+    nodes: Option<u32>,
     /// Shell command that prepares the simulated directory. Its results are durable
     #[arg(long, value_name = "CMD", requires = "run", help_heading = "Shell commands")]
     setup: Option<String>,
@@ -123,6 +130,11 @@ pub struct CrashTestArgs {
 }
 
 pub(super) fn execute(args: &CrashTestArgs) -> CommandResult {
+    if let Some(nodes) = args.nodes {
+        let mut output = Output::default();
+        output.json = args.json;
+        return execute_request(args.cluster_request(nodes)?, &output, |summary| summary);
+    }
     let config = args.config()?;
     let kept = args.recheck.as_deref().map(|dir| KeptImage::read(&config, dir).map_err(not_an_image(dir)));
     let kept = kept.transpose()?;
@@ -152,6 +164,20 @@ impl CrashTestArgs {
         Ok(layer)
     }
 
+    fn cluster_request(&self, nodes: u32) -> Result<Request, Failure> {
+        let mut flags = self.flags()?;
+        flags.overrides.nodes = Some(nodes);
+        flags.options.strategy = Some(Strategy::Aimed);
+        flags.options.audit_time = self.time.or(Some(TIME_DEFAULT));
+        Ok(Request {
+            flags,
+            schedule: None,
+            faults: FaultSet::Named(vec![FaultKind::Kill, FaultKind::Power]),
+            checks: Checks::default(),
+            environment: Environment::at(self.store.store.clone()),
+        })
+    }
+
     /// Resolves the settings. Flags override those of a kept image, so that a fix can be tried.
     fn resolve(&self) -> Result<(Arc<dyn Adapter>, Layer), Failure> {
         let stored = self.recheck.as_deref().map(stored_settings).transpose()?;
@@ -165,7 +191,7 @@ impl CrashTestArgs {
             return Err(Failure { cause: Cause::BadInput, error });
         }
         if let nodes @ 2.. = adapter.nodes_min() {
-            let hint = "hint: `ordeal run --faults power` tests a cluster";
+            let hint = format!("hint: add --nodes {nodes} to test a cluster");
             let error = anyhow!("{name} needs {nodes} nodes, but crash-test runs one\n{hint}");
             return Err(Failure { cause: Cause::Usage, error });
         }

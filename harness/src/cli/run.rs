@@ -31,6 +31,9 @@ const SCENARIO_CONFLICTS: &[&str] = &[
     "test",
     "nemesis",
     "first",
+    "vary",
+    "audit",
+    "audit_time",
     "repeat",
     "require_coverage",
     "strategy",
@@ -126,14 +129,14 @@ pub struct RunArgs {
 }
 
 /// The output of a test.
-#[derive(Debug, Args)]
+#[derive(Debug, Default, Args)]
 pub(super) struct Output {
     /// Print the schedule and start nothing
     #[arg(long)]
     dry_run: bool,
     /// Print the result as one line of JSON
     #[arg(long)]
-    json: bool,
+    pub(super) json: bool,
     /// Print the full summary. It includes the availability per fault kind
     #[arg(short, long)]
     verbose: bool,

@@ -93,6 +93,9 @@ settings! {
         #[arg(long, value_name = "BOOL", help_heading = "Checking")]
         #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         audit: Option<bool> = Option::or => "audit" if_true;
+        /// How long the audit restarts crash states [default: a tenth of the run, at most 2m]
+        #[arg(long, value_name = "TIME", value_parser = super::span, help_heading = "Checking")]
+        audit_time: Option<Duration> = Option::or => "audit-time" millis;
         /// Prefer the crash points and events that earlier runs with this file have not tried, and add to it
         #[arg(long, value_name = "FILE")]
         memory: Option<PathBuf> = Option::or;

@@ -8,9 +8,9 @@ use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use super::Moment;
 use super::states::Point;
 use super::values::Suspicion;
-use super::{Audit, Moment};
 use crate::artifacts::{AuditCounts, Event};
 use crate::cluster::{Cluster, ClusterConfig};
 use crate::crash_test::cluster::{ClusterState, Original, Restarted};
@@ -29,7 +29,7 @@ use crate::workload::recovery::Driver;
 const DIR: &str = "crash-state";
 /// The suspicions that are tried.
 const SUSPICIONS_MAX: usize = 4;
-/// Crash states get this share of the run's time, within these bounds.
+/// By default, crash states get this share of the run's time, within these bounds.
 const TIME_DIVISOR: u32 = 10;
 const TIME_BOUNDS: (Duration, Duration) = (Duration::from_millis(900), Duration::from_secs(120));
 /// A restart mostly waits for an election, so there are two sites for each core.
@@ -106,8 +106,10 @@ impl Run<'_> {
         counts: &mut AuditCounts,
     ) -> anyhow::Result<()> {
         let (session, nodes) = (&self.session, config.nodes.clone());
-        let time = (session.origin.elapsed() / TIME_DIVISOR).min(TIME_BOUNDS.1);
-        if time < TIME_BOUNDS.0.max(start_time) {
+        let share = (session.origin.elapsed() / TIME_DIVISOR).min(TIME_BOUNDS.1);
+        let is_worthwhile = share >= TIME_BOUNDS.0.max(start_time);
+        let time = self.spec.options.audit_time.or(is_worthwhile.then_some(share)).unwrap_or_default();
+        if time.is_zero() {
             points = &[];
         }
         if suspicions.is_empty() && points.is_empty() {

@@ -92,7 +92,10 @@ impl Audit {
         let has_states =
             is_aimed && settings.faults.contains(&FaultKind::Power) && capabilities.takes_probe_writes;
         let states = has_states.then(|| Arc::new(States::new(settings.seed, Arc::clone(&camera))));
-        let notes = Vec::from_iter(obstacle.map(|obstacle| format!("no values audited: {obstacle}")));
+        let mut notes = Vec::from_iter(obstacle.map(|obstacle| format!("no values audited: {obstacle}")));
+        if spec.options.audit_time.is_some() && !has_states {
+            notes.push("no crash states: they need episodes, power losses and a key-value client".to_owned());
+        }
         Some(Audit { camera, values, states, notes: notes.into() })
     }
 
