@@ -9,7 +9,7 @@ use test_support::{Need, require};
 use super::example::Example;
 
 /// Every episode of a default plan, with a text that its evidence must contain.
-const EPISODES: [(&str, &str); 31] = [
+const EPISODES: [(&str, &str); 32] = [
     ("depose-leader", "leads in term"),
     ("crash-leader", "leads in term"),
     ("restart-voter", "leads in term"),
@@ -41,6 +41,7 @@ const EPISODES: [(&str, &str); 31] = [
     ("long-outage", "was away for"),
     ("crash-point", " on n"),
     ("compose", " on n"),
+    ("interrupt", " ms earlier"),
 ];
 
 /// A schedule whose episodes all run, however long they take.
@@ -82,6 +83,44 @@ fn every_episode_reaches_its_situation_and_shows_the_evidence() {
     let summary = example.json("run --schedule episodes --seed 1", 0);
     EPISODES.iter().for_each(|(name, evidence)| assert_reached(&summary, name, evidence));
     assert_eq!(weak_kinds(&summary), [""; 0]);
+}
+
+#[test]
+#[ignore = "long"]
+fn the_stored_schedule_keeps_the_conditions_that_a_run_drew() {
+    let example = Example::new();
+    if !require(&[Need::PacketFaults, Need::SimulatedDisks]) {
+        return;
+    }
+    let turns = |summary: &Value| {
+        let episodes = summary["coverage"]["episodes"].as_array().unwrap();
+        Vec::from_iter(episodes.iter().map(|it| ["name", "conditions", "seed"].map(|key| it[key].clone())))
+    };
+    let run = "run --seed 1 --nodes 3 --time 8s --failover 100ms --nemesis partition,interrupt --audit=false";
+    let drawn = turns(&example.json(run, 0));
+    assert!(
+        drawn.iter().any(|[name, conditions, _]| name == "partition" && conditions.is_string()),
+        "{drawn:?}"
+    );
+    assert_eq!(turns(&example.json("run --schedule ordeal-runs/latest/schedule", 0)), drawn);
+
+    example.write("plain", &schedule("set nodes 3\nset time 1s", &["partition"; 6]));
+    let plain = turns(&example.json("run --schedule plain --seed 1", 0));
+    assert!(plain.len() == 6 && plain.iter().all(|[_, conditions, _]| conditions.is_null()), "{plain:?}");
+}
+
+#[test]
+fn a_reset_aborts_the_connections_of_a_node_on_the_kernel_network() {
+    let example = Example::new();
+    if !require(&[
+        Need::PacketFaults,
+        Need::Command("! zgrep -q 'INET_DIAG_DESTROY is not set' /proc/config.gz"),
+    ]) {
+        return;
+    }
+    example.write("reset", "set nodes 3\nset time 1s\n0.2 packets around n1 reset for 0.1\n");
+    example.run("run --schedule reset").exits(0);
+    assert!(example.read("ordeal-runs/latest/events.jsonl").contains("sockets aborted"));
 }
 
 #[test]

@@ -3,6 +3,7 @@
 //! A test that needs namespaces, root or a server asks `test_support` for it, and never Ordeal itself.
 
 mod access;
+mod audit;
 mod bad_input;
 mod causes;
 mod check_limits;
