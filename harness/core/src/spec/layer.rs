@@ -7,7 +7,9 @@ use anyhow::{bail, ensure};
 use ordeal_history::check::Consistency;
 use ordeal_history::check::isolation::ConsistencyModel;
 
-use crate::plan::{CLIENTS_MAX, CLIENTS_PER_KEY_MAX, Options, Overrides, ReadLevel, Settings, WorkloadKind};
+use crate::plan::{
+    CLIENTS_MAX, CLIENTS_PER_KEY_MAX, Options, Overrides, ReadLevel, Settings, Variation, WorkloadKind,
+};
 use crate::rng::{Stream, derive};
 use crate::system::Capabilities;
 use crate::workload::registry::{self, ConsistencyOptions, Entry};
@@ -55,10 +57,11 @@ impl Layer {
 
     /// Fills in the aimed strategy's defaults, some of which vary with the seed.
     pub fn fill_aimed_defaults(&mut self) {
+        let eighths: &[u64] = if self.options.varies(Variation::Workload) { &[0, 1, 4] } else { &[0, 4] };
         let (seed, overrides) = (self.settings().seed, &mut self.overrides);
         // Three nodes reach a bare quorum soonest, but some counting errors need five.
         let is_large =
-            overrides.replicas.is_some() || [0, 1, 4].contains(&(derive(seed, Stream::Settings) % 8));
+            overrides.replicas.is_some() || eighths.contains(&(derive(seed, Stream::Settings) % 8));
         let nodes = *overrides.nodes.get_or_insert(if is_large { 5 } else { 3 });
         let clients_max = overrides
             .keys

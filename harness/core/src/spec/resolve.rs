@@ -70,10 +70,6 @@ impl Request {
             warn_if_longer(faults, layer.overrides.time);
         }
         resolve_upgrade(&mut layer.options, faults)?;
-        if layer.options.is_aimed() {
-            layer.fill_aimed_defaults();
-            adapter.tune(&mut layer);
-        }
         // A schedule says what it wants, and older ones want neither.
         if layer.options.is_aimed() && written.is_none() && adapter.own_network().is_none() {
             if layer.options.vary.is_empty() {
@@ -82,6 +78,10 @@ impl Request {
             // Whoever leaves out power losses is not asking about them.
             let spares_power = matches!(&self.faults, FaultSet::Named(kinds) if !kinds.is_empty() && !kinds.contains(&FaultKind::Power));
             layer.options.audit.get_or_insert(!spares_power);
+        }
+        if layer.options.is_aimed() {
+            layer.fill_aimed_defaults();
+            adapter.tune(&mut layer);
         }
         Ok(layer)
     }
