@@ -193,7 +193,7 @@ impl<'a> Scorer<'a> {
             .or(status.is_none().then_some("killed after --run-timeout"))
             .or_else(|| stderr.lines().find(|line| line.starts_with("error: ")));
         let detail = detail.unwrap_or_default().replace(char::is_control, " ");
-        let outcome = Outcome::of(exit, summary["verdict"].as_str());
+        let outcome = Outcome::of(exit, &summary);
         let operations = summary["operations"]["completed"].as_u64();
         Ok(Trial { mutant: mutant.name.to_owned(), round, args, outcome, exit, seconds, operations, detail })
     }

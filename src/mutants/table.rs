@@ -8,12 +8,14 @@ use serde::{Deserialize, Serialize};
 
 use super::{JSON_VERSION, Mutant};
 
-/// How a run ended. The first three are detections, named after their oracle.
+/// How a run ended. The first four are detections, named after their oracle.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(super) enum Outcome {
     /// The checker rejected the clients' history.
     History,
+    /// A restart on copies of the disks failed.
+    Audit,
     /// Nodes reported an unsafe state, such as two leaders in a term or diverging replicas.
     State,
     /// A node exited unexpectedly, or the cluster did not recover.
@@ -26,10 +28,12 @@ pub(super) enum Outcome {
 }
 
 impl Outcome {
-    /// Classifies a run by its exit code and the `verdict` field of its JSON summary.
-    pub fn of(exit: Option<i32>, verdict: Option<&str>) -> Outcome {
-        match exit.zip(verdict) {
+    /// Classifies a run by its exit code and its JSON summary.
+    pub fn of(exit: Option<i32>, summary: &serde_json::Value) -> Outcome {
+        let is_audit = summary["coverage"]["audit"]["confirmed"] == true;
+        match exit.zip(summary["verdict"].as_str()) {
             Some((0, _)) => Outcome::Passed,
+            Some((10, "unsafe") | (12, _)) if is_audit => Outcome::Audit,
             Some((10, "unsafe")) => Outcome::State,
             Some((10, _)) => Outcome::History,
             Some((11, _)) => Outcome::Unknown,
@@ -39,7 +43,7 @@ impl Outcome {
     }
 
     pub fn is_detection(self) -> bool {
-        matches!(self, Outcome::History | Outcome::State | Outcome::Crash)
+        matches!(self, Outcome::History | Outcome::Audit | Outcome::State | Outcome::Crash)
     }
 }
 
@@ -47,6 +51,7 @@ impl fmt::Display for Outcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Outcome::History => "history",
+            Outcome::Audit => "audit",
             Outcome::State => "reported state",
             Outcome::Crash => "crash/liveness",
             Outcome::Passed => "passed",
@@ -239,21 +244,22 @@ impl Score {
     fn write_sets(&self, f: &mut fmt::Formatter<'_>, within: &str) -> fmt::Result {
         writeln!(
             f,
-            "| Bugs | Single runs that caught their bug | By history | By reported state | By crash/liveness \
-             | Bugs caught{within} | Bugs caught by history |"
+            "| Bugs | Single runs that caught their bug | By history | By audit | By reported state \
+             | By crash/liveness | Bugs caught{within} | Bugs caught by history |"
         )?;
-        writeln!(f, "| --- | ---: | ---: | ---: | ---: | ---: | ---: |")?;
+        writeln!(f, "| --- | ---: | ---: | ---: | ---: | ---: | ---: | ---: |")?;
         for (name, set) in [("Catalogue", &self.catalogue), ("Frozen", &self.frozen)] {
             let parts =
                 [("all", &set.all), ("without flags", &set.without_flags), ("with flags", &set.with_flags)];
             for (part, tally) in parts.into_iter().filter(|(_, tally)| tally.tested > 0) {
                 let Tally { bugs, tested, caught, caught_by_history } = tally;
-                let [history, state, crash] = [Outcome::History, Outcome::State, Outcome::Crash]
-                    .map(|oracle| bugs.count(|outcome| outcome == oracle));
+                let [history, audit, state, crash] =
+                    [Outcome::History, Outcome::Audit, Outcome::State, Outcome::Crash]
+                        .map(|oracle| bugs.count(|outcome| outcome == oracle));
                 let (runs, caught) = (share(bugs.detected(), bugs.runs()), share(*caught, *tested));
                 writeln!(
                     f,
-                    "| {name}, {part} | {runs} | {history} | {state} | {crash} | {caught} | {caught_by_history} |"
+                    "| {name}, {part} | {runs} | {history} | {audit} | {state} | {crash} | {caught} | {caught_by_history} |"
                 )?;
             }
         }

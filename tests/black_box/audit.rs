@@ -10,7 +10,7 @@ use super::example::Example;
 const QUIET: &str = "run --faults none --time 3s --seed 1";
 
 fn store() -> Option<Example> {
-    Example::with_simulated_disk("true")
+    require(&[Need::SimulatedDisks, Need::Program("python3")]).then(Example::new)
 }
 
 #[track_caller]
@@ -24,6 +24,7 @@ fn assert_audited(summary: &Value) {
 fn assert_confirmed(example: &Example, summary: &Value) {
     let finding = summary["findings"][0]["what"].as_str().unwrap();
     assert!(finding.contains("promised nodes"), "{finding}");
+    assert_eq!(summary["coverage"]["audit"]["confirmed"], true);
     assert_eq!(summary["anomalies"], Value::Array(Vec::new()));
     let kept = example.0.path().join(Path::new(summary["dir"].as_str().unwrap())).join("crash-state");
     assert!(kept.join("n1/data").is_dir() && kept.join("n1/log").is_file(), "{}", kept.display());

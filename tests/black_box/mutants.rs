@@ -53,6 +53,7 @@ mod enabled {
             end() { echo "{\"verdict\":\"$1\"}"; exit $2; }
             case "$ORDEAL_MUTANT $*" in
                 vote-twice*) end 'unsafe' 10;;
+                wal-no-salt*) echo '{"verdict":"unsafe","coverage":{"audit":{"confirmed":true}}}'; exit 10;;
                 vote-by-index-only*) end valid 12;;
                 vote-by-term-only*) end valid 13;;
                 *--seed=3???) end not_linearizable 10;;
@@ -67,15 +68,18 @@ mod enabled {
     #[test]
     fn oracles_are_counted_apart_and_a_resumed_budget_reruns_only_survivors() {
         let dir = tempfile::tempdir().unwrap();
-        let first = json(&score(dir.path(), "vote-* --jobs=3 --require-caught=3").exits(14).stdout);
+        let votes = |flags: &str| score(dir.path(), &format!("vote-not-* vote-twice vote-by-* {flags}"));
+        let first = json(&votes("--jobs=3 --require-caught=3").exits(14).stdout);
         assert_eq!(first["bugs"], json!({"state": 1, "crash": 1, "passed": 1, "unknown": 1, "error": 1}));
         assert_eq!(first["caught"], 2);
 
-        score(dir.path(), "vote-*").exits(13).reports_error("runs.jsonl");
-        score(dir.path(), "vote-* --resume -- --nodes=3").exits(13).reports_error("runs.jsonl");
-        let second = json(&score(dir.path(), "vote-* --resume --budget=1h").exits(0).stdout);
+        votes("--jobs=1").exits(13).reports_error("runs.jsonl");
+        votes("--resume -- --nodes=3").exits(13).reports_error("runs.jsonl");
+        let second = json(&votes("--resume --budget=1h").exits(0).stdout);
         assert_eq!((&second["bugs"], &second["caught"]), (&first["bugs"], &json!(4)));
         assert_eq!(fs::read_to_string(dir.path().join("calls")).unwrap().lines().count(), 5 + 3 * 2);
+        let audited = json(&score(dir.path(), "wal-no-salt --out=a").exits(0).stdout);
+        assert_eq!(audited["bugs"], json!({"audit": 1}));
     }
 
     #[test]

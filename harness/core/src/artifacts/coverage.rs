@@ -82,6 +82,8 @@ pub struct AuditCounts {
     pub crash_states_restarted: u64,
     /// The reasons why a part of the audit did not take place.
     pub notes: Vec<String>,
+    /// Whether a restart failed, and the run reports that.
+    pub confirmed: bool,
     /// A restart that failed, and the reason why that is no finding.
     pub unconfirmed: Option<String>,
 }

@@ -133,6 +133,7 @@ impl Run<'_> {
         let images = all.into_iter().map(read).collect::<std::io::Result<_>>()?;
         let stopped = Moment { time_ns: nanos(session.origin.elapsed()), images };
         counts.unconfirmed = self.report_failure(&original, &failure, &state_of(&stopped))?;
+        counts.confirmed = counts.unconfirmed.is_none();
         Ok(())
     }
 
