@@ -144,7 +144,7 @@ impl Run<'_> {
         nodes: &[NodeId],
         counts: &mut AuditCounts,
     ) -> anyhow::Result<Option<Failure>> {
-        suspicions.sort_by_key(|it| (it.holders.count_ones(), it.was_read));
+        suspicions.sort_by_key(|it| (!it.was_unsynced, it.holders.count_ones(), it.was_read));
         suspicions.truncate(SUSPICIONS_MAX);
         let fails_over = self.session.system.capabilities().fails_over;
         let candidates = Vec::from_iter(suspicions.iter().map(|it| suspected_state(it, nodes, fails_over)));

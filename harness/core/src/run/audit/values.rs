@@ -40,6 +40,8 @@ pub(super) struct Suspicion {
     pub(super) promised: u32,
     /// One bit for each disk on which it was durable.
     pub(super) holders: u64,
+    /// Whether a disk had it unsynced. Otherwise it may have been there in a compressed form.
+    pub(super) was_unsynced: bool,
     pub(super) moment: Moment,
     number: u64,
 }
@@ -126,9 +128,9 @@ impl Values {
         let promised = if ledger.is_changing { self.copies.1.min(self.copies.0) } else { self.copies.0 };
         let holders = |ledger: &Ledger| {
             let entry = ledger.open.get(&number).filter(|entry| entry.client == client)?;
-            (entry.durable.count_ones() < promised).then_some(entry.durable)
+            (entry.durable.count_ones() < promised).then_some((entry.durable, entry.written != entry.durable))
         };
-        if holders(&ledger).is_none() || !ledger.make_room() {
+        if holders(&ledger).is_none_or(|(_, was_unsynced)| !ledger.make_room(was_unsynced)) {
             return;
         }
         // The disks lock the ledger.
@@ -136,9 +138,18 @@ impl Values {
         let Some(moment) = self.camera.take() else { return };
         let mut ledger = self.ledger.locked();
         // A sync may have ended meanwhile, and the images then show nothing.
-        if let Some(holders) = holders(&ledger) {
+        if let Some((holders, was_unsynced)) = holders(&ledger) {
             let (key, value) = (key.to_owned(), format!("c{client}-{number}"));
-            ledger.suspicions.push(Suspicion { key, value, was_read, promised, holders, moment, number });
+            ledger.suspicions.push(Suspicion {
+                key,
+                value,
+                was_read,
+                promised,
+                holders,
+                was_unsynced,
+                moment,
+                number,
+            });
         }
     }
 }
@@ -149,12 +160,13 @@ impl Ledger {
     }
 
     /// Returns whether another suspicion may be added now.
-    fn make_room(&mut self) -> bool {
+    fn make_room(&mut self, was_unsynced: bool) -> bool {
         if self.last_suspicion.is_some_and(|last| last.elapsed() < SUSPICION_GAP) {
             return false;
         }
         if self.suspicions.len() >= SUSPICIONS_MAX {
-            let Some(at) = self.suspicions.iter().position(|it| !self.has_found(it)) else { return false };
+            let is_weaker = |it: &Suspicion| !self.has_found(it) || (was_unsynced && !it.was_unsynced);
+            let Some(at) = self.suspicions.iter().position(is_weaker) else { return false };
             self.suspicions.remove(at);
         }
         self.last_suspicion = Some(Instant::now());
