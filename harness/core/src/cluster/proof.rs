@@ -32,14 +32,15 @@ pub(super) fn threads(pids: impl IntoIterator<Item = i32>) -> Option<Threads> {
     (count.all > 0).then_some(count)
 }
 
-/// Returns how long each thread of some processes has waited for a processor, if the kernel counts that.
-pub(super) fn cpu_waits(pids: impl IntoIterator<Item = i32>) -> BTreeMap<PathBuf, Duration> {
+/// Returns how long each thread of some processes has run and has waited for a processor, if the kernel counts that.
+pub(super) fn cpu_times(pids: impl IntoIterator<Item = i32>) -> BTreeMap<PathBuf, [Duration; 2]> {
     let tasks = pids.into_iter().filter_map(|pid| std::fs::read_dir(format!("/proc/{pid}/task")).ok());
-    let wait = |task: std::fs::DirEntry| {
+    let times = |task: std::fs::DirEntry| {
         let text = std::fs::read_to_string(task.path().join("schedstat")).ok()?;
-        Some((task.path(), Duration::from_nanos(text.split_whitespace().nth(1)?.parse().ok()?)))
+        let mut times = text.split_whitespace().map(|ns| ns.parse().ok().map(Duration::from_nanos));
+        Some((task.path(), [times.next()??, times.next()??]))
     };
-    tasks.flatten().flatten().filter_map(wait).collect()
+    tasks.flatten().flatten().filter_map(times).collect()
 }
 
 pub(super) fn parent(pid: i32) -> Option<i32> {

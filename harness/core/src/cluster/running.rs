@@ -368,9 +368,9 @@ impl Cluster {
         Duration::from_nanos(last_ns.map_or(0, |last_ns| (self.clock)().saturating_sub(last_ns)))
     }
 
-    /// Returns how long each thread of the nodes has waited for a processor.
-    pub(crate) fn cpu_waits(&self) -> BTreeMap<PathBuf, Duration> {
-        super::proof::cpu_waits(self.slots.values().flat_map(|slot| slot.process.pids()))
+    /// Returns how long each thread of the nodes has run, and has waited for a processor.
+    pub(crate) fn cpu_times(&self) -> BTreeMap<PathBuf, [Duration; 2]> {
+        super::proof::cpu_times(self.slots.values().flat_map(|slot| slot.process.pids()))
     }
 
     /// Returns whether a running node accepts connections.

@@ -192,9 +192,10 @@ impl Check<'_> {
                 return !nodes.is_empty() || self.cluster.has_quorum();
             }
             let limit = self.limit(&nodes, &missing);
-            let stall = clock.read(self.survey.progress, Instant::now(), || self.cluster.cpu_waits());
+            let stall = clock.read(self.survey.progress, Instant::now(), || self.cluster.cpu_times());
             if stall >= limit {
-                return self.report(&missing, limit);
+                let cores = std::thread::available_parallelism().map_or(1, usize::from);
+                return self.report(&missing, limit, clock.was_crowded_out(cores.try_into().unwrap_or(1)));
             }
             if began.elapsed() >= STALLS_MAX * limit.max(STALL_MIN) {
                 let description = "the cluster was still recovering when the wait for it ended";
@@ -295,13 +296,24 @@ impl Check<'_> {
         }
     }
 
-    /// Reports what is stuck, and returns whether the cluster serves nevertheless.
-    fn report(&mut self, missing: &BTreeMap<NodeId, Ability>, limit: Duration) -> bool {
+    /// Reports what is stuck, and returns whether the cluster serves nevertheless. A node that other programs have
+    /// crowded out may merely be unable to keep up.
+    fn report(
+        &mut self,
+        missing: &BTreeMap<NodeId, Ability>,
+        limit: Duration,
+        was_crowded_out: bool,
+    ) -> bool {
         let (session, limit) = (&self.run.session, limit.as_secs());
         // The diagnosis looks at the time before this event.
         let at_ns = nanos(self.since.duration_since(session.origin));
         let report = |action: String, reason: String| {
-            session.report(Cause::Cluster, &reason);
+            match was_crowded_out {
+                true => {
+                    session.report(Cause::Undecided, format!("the machine was too busy to tell why {reason}"))
+                }
+                false => session.report(Cause::Cluster, &reason),
+            }
             let event = Event::NotVerified { at_ns, fault: None, action, reason };
             session.report_error(session.events.write(&event).map_err(Into::into));
         };
