@@ -40,7 +40,7 @@ impl Tracker {
     pub(super) fn note(&mut self, tree: &Tree, change: &Change) {
         match *change {
             Change::Write { ino, offset, ref bytes, .. } => {
-                self.scan(tree, ino, offset..offset + bytes.len())
+                self.scan(tree, ino, offset..offset + bytes.len());
             }
             Change::Sync { ino, .. } => self.settle(tree, |other| other == ino),
             Change::SyncDirectory { .. } | Change::SyncAll => self.settle_all(tree),

@@ -242,7 +242,7 @@ impl Run<'_> {
             None => details.clone(),
         };
         let quote = quote_tail(&format!("{evidence}\n{last}"));
-        session.report(cause, &format!("{effect} {headline} (see {DIR}/){quote}"));
+        session.report(cause, format!("{effect} {headline} (see {DIR}/){quote}"));
         let (action, reason) = ("durability audit".to_owned(), format!("{effect} {headline}"));
         session.events.write(&Event::NotVerified { at_ns: state.time_ns, fault: None, action, reason })?;
         Ok(None)

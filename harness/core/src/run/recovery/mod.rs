@@ -310,7 +310,8 @@ impl Check<'_> {
         let report = |action: String, reason: String| {
             match was_crowded_out {
                 true => {
-                    session.report(Cause::Undecided, format!("the machine was too busy to tell why {reason}"))
+                    session
+                        .report(Cause::Undecided, format!("the machine was too busy to tell why {reason}"));
                 }
                 false => session.report(Cause::Cluster, &reason),
             }

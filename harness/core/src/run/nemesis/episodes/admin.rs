@@ -145,10 +145,11 @@ pub(super) fn action(cx: &mut Context<'_>) -> Step {
     })
 }
 
+/// A request to the cluster's admin API.
+type Request<'a> = Box<dyn Fn(&Contact) -> Result<(), String> + Sync + 'a>;
+
 /// Draws a change of the members. Returns its node, whether that is added, and the request.
-pub(super) fn draw_change<'a>(
-    cx: &mut Context<'a>,
-) -> Step<(NodeId, bool, impl Fn(&Contact) -> Result<(), String> + Sync + use<'a>)> {
+pub(super) fn draw_change<'a>(cx: &mut Context<'a>) -> Step<(NodeId, bool, Request<'a>)> {
     let (admin, group) = (cx.cluster.system().steward().ok_or(Halt::NotReached)?, cx.group);
     let (subject, adds) = match cx.run.spec.settings().spare() {
         Some(node) if cx.coin() => (node, true),
@@ -158,7 +159,7 @@ pub(super) fn draw_change<'a>(
         true => admin.add(contact, group, subject, &contact.members[&subject]),
         false => admin.remove(contact, group, subject),
     };
-    Ok((subject, adds, change))
+    Ok((subject, adds, Box::new(change)))
 }
 
 fn change_members(cx: &mut Context<'_>) -> Step {

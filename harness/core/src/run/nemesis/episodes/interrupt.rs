@@ -239,7 +239,7 @@ fn strike(cx: &mut Context<'_>, subject: NodeId, is_over: &dyn Fn(&Context<'_>) 
     match fault {
         Interruption::Crash => cx.crash(&[victim]).map(drop)?,
         Interruption::Pause => {
-            cx.inject(&Fault::Pause { victims: Victims::Nodes(vec![victim]) }).map(drop)?
+            cx.inject(&Fault::Pause { victims: Victims::Nodes(vec![victim]) })?;
         }
         Interruption::Reset => return cx.reset_connections(victim),
         Interruption::Cut { out, inward } => {
