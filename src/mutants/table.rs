@@ -366,11 +366,11 @@ mod tests {
         assert_eq!(
             tables[2],
             [
-                "| Catalogue, all | 3 of 4 (75%) | 1 | 1 | 1 | 2 of 2 (100%) | 1 |",
-                "| Catalogue, without flags | 1 of 2 (50%) | 1 | 0 | 0 | 1 of 1 (100%) | 1 |",
-                "| Catalogue, with flags | 2 of 2 (100%) | 0 | 1 | 1 | 1 of 1 (100%) | 0 |",
-                "| Frozen, all | 2 of 6 (33%) | 1 | 0 | 1 | 2 of 3 (67%) | 2 |",
-                "| Frozen, without flags | 2 of 6 (33%) | 1 | 0 | 1 | 2 of 3 (67%) | 2 |",
+                "| Catalogue, all | 3 of 4 (75%) | 1 | 0 | 1 | 1 | 2 of 2 (100%) | 1 |",
+                "| Catalogue, without flags | 1 of 2 (50%) | 1 | 0 | 0 | 0 | 1 of 1 (100%) | 1 |",
+                "| Catalogue, with flags | 2 of 2 (100%) | 0 | 0 | 1 | 1 | 1 of 1 (100%) | 0 |",
+                "| Frozen, all | 2 of 6 (33%) | 1 | 0 | 0 | 1 | 2 of 3 (67%) | 2 |",
+                "| Frozen, without flags | 2 of 6 (33%) | 1 | 0 | 0 | 1 | 2 of 3 (67%) | 2 |",
             ]
         );
     }
