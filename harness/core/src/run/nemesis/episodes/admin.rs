@@ -191,8 +191,7 @@ fn change_members(cx: &mut Context<'_>) -> Step {
     cx.until(20.0, || change(&contact(cx, 4.0)).ok())?;
     // The bystander must find the change in its log, in its own snapshot, or in the leader's.
     if misses_change || cx.coin() {
-        cx.serve(40)?;
-        cx.next_snapshot(if misses_change { old } else { bystander })?;
+        cx.compact_log(if misses_change { old } else { bystander })?;
     }
     if misses_change {
         cx.heal()?;

@@ -121,8 +121,7 @@ impl CrashSearch {
         // Behind blocked links it would get the held messages, and no snapshot.
         let crash = cx.crash(&[victim])?;
         if cx.can_split() {
-            cx.commit(40)?;
-            cx.next_snapshot(cx.leader)?;
+            cx.compact_log(cx.leader)?;
         }
         let mut down = Some(crash);
         for _ in 0..3 {

@@ -119,10 +119,7 @@ fn actions(cx: &Context<'_>) -> Vec<String> {
 fn catch_up(cx: &mut Context<'_>, needs_snapshot: bool) -> Step {
     let follower = cx.sides().pivot[0];
     let crash = cx.crash(&[follower])?;
-    cx.commit(if needs_snapshot { 40 } else { 10 })?;
-    if needs_snapshot {
-        cx.next_snapshot(cx.leader)?;
-    }
+    if needs_snapshot { cx.compact_log(cx.leader) } else { cx.commit(10) }?;
     cx.delay_links(LINK_DELAY)?;
     let target = cx.applied(cx.leader);
     cx.undo(crash)?;

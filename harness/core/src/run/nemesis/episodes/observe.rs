@@ -28,6 +28,10 @@ const FAILING_MARGIN: f64 = 0.1;
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// A write is disturbed if it takes this long, on top of ten times its usual latency.
 const SLOW_MIN: Duration = Duration::from_millis(100);
+/// The number of entries that a log is assumed to keep behind a snapshot.
+const TRAILING_ENTRIES: u64 = 40;
+/// The longest wait for the next snapshot of a node that has taken one.
+const SNAPSHOT_TIME: Duration = Duration::from_secs(3);
 
 /// A node that serves after a fault.
 struct Successor {
@@ -222,14 +226,20 @@ impl Context<'_> {
         Ok(())
     }
 
-    /// Lets clients write until `node` has taken a snapshot, if it takes them often enough.
-    pub(super) fn next_snapshot(&self, node: NodeId) -> Step {
-        let gauge = || self.cluster.gauge(node, Gauge::Snapshots);
-        let snapshot = || gauge().or_else(|| Some(self.view(node)?.snapshot)).unwrap_or(0);
-        let before = snapshot();
-        let is_done = || snapshot() > before || self.sleep(self.failover() / 10).is_err();
-        self.with_writes(|| self.wait_at_most(if before == 0 { 0.7 } else { 6.0 }, is_done))?;
-        if snapshot() > before {
+    /// Lets clients write until `node` has compacted entries that an absent follower lacks, if it takes snapshots often
+    /// enough.
+    pub(super) fn compact_log(&self, node: NodeId) -> Step {
+        let left_at = self.view(node).map_or(0, |view| view.last);
+        self.commit(TRAILING_ENTRIES)?;
+        let count = || self.cluster.gauge(node, Gauge::Snapshots);
+        let newest = || count().or_else(|| Some(self.view(node)?.snapshot)).unwrap_or(0);
+        let before = newest();
+        let goal = if count().is_some() { before } else { before.max(left_at + TRAILING_ENTRIES) };
+        // The pace of the writes sets the time to the next snapshot, however short the failover time is.
+        let limit = if before == 0 { 0.7 } else { SNAPSHOT_TIME.div_duration_f64(self.failover()).max(6.0) };
+        let is_done = || newest() > goal || self.sleep(self.failover() / 10).is_err();
+        self.with_writes(|| self.wait_at_most(limit, is_done))?;
+        if newest() > before {
             self.note(format!("{node} took a snapshot"));
         }
         Ok(())

@@ -105,10 +105,8 @@ pub(super) fn lagging_follower(cx: &mut Context<'_>) -> Step {
         cx.prefer_drops();
         cx.isolate(&pivot)?;
     }
-    // A snapshot compacts the log only up to some entries before its end.
-    cx.commit(40)?;
     let is_far_behind = super::filler::fill_log(cx)?;
-    cx.next_snapshot(leader)?;
+    cx.compact_log(leader)?;
     let (cluster, target) = (cx.cluster, cx.applied(leader));
     let installed = || snapshots_installed(cluster, &pivot);
     let before = installed();
@@ -152,8 +150,7 @@ pub(super) fn lagging_follower(cx: &mut Context<'_>) -> Step {
 pub(super) fn interrupt_catch_up(cx: &mut Context<'_>) -> Step {
     let Sides { leading, pivot, rest } = cx.sides();
     let crash = cx.crash(&pivot)?;
-    cx.commit(40)?;
-    cx.next_snapshot(cx.leader)?;
+    cx.compact_log(cx.leader)?;
     cx.slow_links()?;
     cx.undo(crash)?;
     cx.wait_up_to(1.5)?;
