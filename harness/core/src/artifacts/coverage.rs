@@ -80,6 +80,8 @@ pub struct AuditCounts {
     pub crash_states: u64,
     /// Those from which a cluster was restarted.
     pub crash_states_restarted: u64,
+    /// Those from which one node was started alone, to find the ones that deserve a restart.
+    pub crash_states_screened: u64,
     /// The reasons why a part of the audit did not take place.
     pub notes: Vec<String>,
     /// Whether a restart failed, and the run reports that.
@@ -157,6 +159,7 @@ impl AuditCounts {
             (*suspected > 0).then(|| format!("{suspected} suspected, {refuted} refuted")),
             (*crash_states > 0)
                 .then(|| format!("{crash_states_restarted} of {crash_states} crash states restarted")),
+            (self.crash_states_screened > 0).then(|| format!("{} screened", self.crash_states_screened)),
         ];
         Vec::from_iter(parts.into_iter().flatten()).join(", ")
     }

@@ -30,7 +30,7 @@ impl ClusterCopy {
         start_time: Duration,
     ) -> anyhow::Result<ClusterCopy> {
         fs::write(config.dir.join(MARKER), "")?;
-        for (node, _) in images {
+        for node in config.nodes.iter().chain(&config.spares) {
             let dir = config.dir.join(node.to_string());
             let _ = fs::remove_dir_all(&dir);
             fs::create_dir(&dir)?;

@@ -130,6 +130,20 @@ impl Site<'_> {
         })
     }
 
+    /// Starts one node without its peers, and returns whether it stays up for as long again as its start took. That is
+    /// far cheaper than a restart, but proves nothing, since a node may need its peers.
+    pub(crate) fn starts_alone(&self, node: NodeId, image: Image) -> anyhow::Result<bool> {
+        let Original { driver, config, start_time, .. } = self.original;
+        let parts = (Arc::clone(&self.lab), Arc::clone(&driver.system));
+        let (copy, since) =
+            (ClusterCopy::mount(config, parts, &[(node, image)], *start_time)?, Instant::now());
+        if copy.start(&[node]).is_err() {
+            return Ok(false);
+        }
+        std::thread::sleep(since.elapsed().min(*start_time));
+        Ok(copy.crash().is_none())
+    }
+
     fn start_and_read(&self, copy: &ClusterCopy, state: &ClusterState) -> anyhow::Result<Restarted> {
         let Original { config, history, timeouts, .. } = self.original;
         let down = |reason: &str| {

@@ -3,17 +3,18 @@
 //! A failure counts only if it happens again, and if a copy of the stopped cluster works. Otherwise the copies may
 //! lack something that the system keeps outside its data directory.
 
+use std::collections::BTreeSet;
 use std::fs;
-use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use super::Moment;
-use super::states::Point;
+use super::states::{Loss, Point, in_turns};
 use super::values::Suspicion;
 use crate::artifacts::{AuditCounts, Event};
 use crate::cluster::{Cluster, ClusterConfig};
-use crate::crash_test::cluster::{ClusterState, Original, Restarted};
+use crate::crash_test::cluster::{ClusterState, Original, Restarted, Site};
 use crate::exit::Cause;
 use crate::lab::disk::image::Image;
 use crate::lab::disk::{DiskModel, Torn};
@@ -32,6 +33,8 @@ const SUSPICIONS_MAX: usize = 4;
 /// By default, crash states get this share of the run's time, within these bounds.
 const TIME_DIVISOR: u32 = 10;
 const TIME_BOUNDS: (Duration, Duration) = (Duration::from_millis(900), Duration::from_secs(120));
+/// The largest share of that time in which single nodes screen the states.
+const SCREENING_SHARE: f64 = 0.65;
 /// A restart mostly waits for an election, so there are two sites for each core.
 const SITES_MAX: usize = 6;
 /// A failure may depend on who wins an election, so it gets several chances to happen again.
@@ -102,7 +105,7 @@ impl Run<'_> {
     fn restart_copies(
         &self,
         Remains { driver, config, start_time, timeouts }: Remains,
-        (suspicions, mut points): (Vec<Suspicion>, &[Point]),
+        (suspicions, mut points): (Vec<Suspicion>, &[Vec<Point>]),
         counts: &mut AuditCounts,
     ) -> anyhow::Result<()> {
         let (session, nodes) = (&self.session, config.nodes.clone());
@@ -123,7 +126,7 @@ impl Run<'_> {
         let original =
             Original::new((driver, &session.dir.history()), (config, start_time), timeouts, &give_up)?;
         let failure = match self.try_suspicions(&original, suspicions, &nodes, counts)? {
-            None => self.try_points(&original, points, time, counts)?,
+            None => self.try_states(&original, &in_turns(points), (time, nodes.len() > 1), counts)?,
             failure => failure,
         };
         let Some(failure) = failure else { return Ok(()) };
@@ -149,34 +152,46 @@ impl Run<'_> {
         let fails_over = self.session.system.capabilities().fails_over;
         let candidates = Vec::from_iter(suspicions.iter().map(|it| suspected_state(it, nodes, fails_over)));
         let (count, candidates) = (candidates.len(), Mutex::new(candidates.into_iter()));
-        let (failure, refuted) = self.search(original, count, &|| candidates.locked().next())?;
+        let (failure, refuted) = self.search(original, count, &|_| Ok(candidates.locked().next()))?;
         counts.refuted = refuted;
         Ok(failure)
     }
 
-    fn try_points(
+    /// Restarts states for some time. With `screens`, it begins with those on which a single node does not start.
+    fn try_states(
         &self,
         original: &Original<'_>,
-        points: &[Point],
-        time: Duration,
+        states: &[(&Point, Loss)],
+        (time, screens): (Duration, bool),
         counts: &mut AuditCounts,
     ) -> anyhow::Result<Option<Failure>> {
-        // Each point has its first turn before any has its second.
-        let turns =
-            points.iter().flat_map(|point| point.losses().into_iter().enumerate().map(move |it| (it, point)));
-        let mut turns = Vec::from_iter(turns);
-        turns.sort_by_key(|((turn, _), _)| *turn);
-        let (next, deadline) = (AtomicUsize::new(0), Instant::now() + time);
-        let candidate = || {
-            let &((_, loss), point) =
-                turns.get(next.fetch_add(1, Ordering::Relaxed)).filter(|_| Instant::now() < deadline)?;
+        let (unscreened, waiting) =
+            (Mutex::new(0..states.len()), Mutex::new(BTreeSet::from_iter(0..states.len())));
+        let (screened, since) = (AtomicU64::new(0), Instant::now());
+        let next = |site: &Site<'_>| {
+            let is_screening =
+                || since.elapsed() < time.mul_f64(SCREENING_SHARE) && !self.session.interrupt.is_requested();
+            while let Some(index) = (screens && is_screening()).then(|| unscreened.locked().next()).flatten()
+            {
+                let (point, loss) = states[index];
+                let Some(image) = point.own_image(loss) else { continue };
+                screened.fetch_add(1, Ordering::Relaxed);
+                if !site.starts_alone(point.node, image)? && waiting.locked().remove(&index) {
+                    return Ok(Some(index));
+                }
+            }
+            anyhow::Ok((since.elapsed() < time).then(|| waiting.locked().pop_first()).flatten())
+        };
+        let failure_of = |(point, loss): (&Point, Loss)| {
             let Point { pattern, node, moment, .. } = point;
             let details = format!("{pattern} on {node} at {}; {node} {}", at(moment), loss.describe());
-            Some(Failure { state: point.state(loss), headline: "after a power loss of all nodes", details })
+            Failure { state: point.state(loss), headline: "after a power loss of all nodes", details }
         };
-        let (failure, passed) = self.search(original, turns.len(), &candidate)?;
-        (counts.crash_states, counts.crash_states_restarted) =
-            (turns.len() as u64, passed + u64::from(failure.is_some()));
+        let (failure, passed) = self
+            .search(original, states.len(), &|site| Ok(next(site)?.map(|index| failure_of(states[index]))))?;
+        counts.crash_states = states.len() as u64;
+        counts.crash_states_restarted = passed + u64::from(failure.is_some());
+        counts.crash_states_screened = screened.into_inner();
         Ok(failure)
     }
 
@@ -185,7 +200,7 @@ impl Run<'_> {
         &self,
         original: &Original<'_>,
         count: usize,
-        candidate: &(dyn Fn() -> Option<Failure> + Sync),
+        candidate: &(dyn Fn(&Site<'_>) -> anyhow::Result<Option<Failure>> + Sync),
     ) -> anyhow::Result<(Option<Failure>, u64)> {
         let cores = std::thread::available_parallelism().map_or(1, usize::from);
         let (failure, passed) = (Mutex::new(None), AtomicU64::new(0));
@@ -193,7 +208,9 @@ impl Run<'_> {
             let dir = self.session.dir.path().join(format!("{DIR}.{number}"));
             let result = original.at_site(&dir, |site| {
                 let is_over = || failure.locked().is_some() || self.session.interrupt.is_requested();
-                while let Some(candidate) = (!is_over()).then(candidate).flatten() {
+                while !is_over()
+                    && let Some(candidate) = candidate(site)?
+                {
                     match site.restart(&candidate.state)? {
                         Restarted::Valid => _ = passed.fetch_add(1, Ordering::Relaxed),
                         Restarted::Unknown => {}

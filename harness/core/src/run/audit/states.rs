@@ -1,4 +1,4 @@
-//! Copies all disks at one call of each class, and derives the states that a crash at that call could leave.
+//! Copies all disks at some calls of each class, and derives the states that a crash at that call could leave.
 //!
 //! The other nodes lose all that they have not synced. The node that made the call has its turn at each [`Loss`].
 
@@ -20,6 +20,8 @@ use crate::rng::{Stream, generator};
 use crate::threads::Lock;
 
 const CLASSES_MAX: usize = 64;
+/// The calls of one class differ in what is unsynced at the time.
+const CALLS_PER_CLASS: usize = 3;
 
 pub(super) struct States {
     camera: Arc<Camera>,
@@ -45,8 +47,8 @@ pub(super) enum Loss {
 }
 
 struct State {
-    /// How often each class was seen, and one of those times.
-    classes: HashMap<(CallKind, String), (u32, Option<Point>)>,
+    /// How often each class was seen, and a sample of those times.
+    classes: HashMap<(CallKind, String), (usize, Vec<Point>)>,
     rng: Pcg64Mcg,
     is_suspended: bool,
 }
@@ -78,29 +80,46 @@ impl States {
         if *is_suspended || (classes.len() >= CLASSES_MAX && !classes.contains_key(&class)) {
             return;
         }
-        let (seen, point) = classes.entry(class).or_default();
-        *seen = seen.saturating_add(1);
-        // Each call of a class is equally likely to be the one that is kept.
-        if rng.random_ratio(1, *seen)
+        let (seen, points) = classes.entry(class).or_default();
+        *seen += 1;
+        // Each call of a class is equally likely to be kept.
+        let slot = rng.random_range(0..*seen);
+        if slot < CALLS_PER_CLASS
             && let Some(moment) = self.camera.take()
         {
+            if points.len() == CALLS_PER_CLASS {
+                points.swap_remove(slot);
+            }
             let pattern = Pattern { kind: Kind::Call(side, call.kind), text: call.path.masked.to_string() };
-            *point = Some(Point { pattern, node, moment, seed: rng.random() });
+            points.push(Point { pattern, node, moment, seed: rng.random() });
         }
     }
 
-    /// Returns the points in random order.
-    pub(super) fn finish(&self) -> Vec<Point> {
-        let mut state = self.state.locked();
-        let mut points = Vec::from_iter(state.classes.drain().filter_map(|(_, (_, point))| point));
-        points.shuffle(&mut state.rng);
-        points
+    /// Returns the points of each class, all in random order.
+    pub(super) fn finish(&self) -> Vec<Vec<Point>> {
+        let State { classes, rng, .. } = &mut *self.state.locked();
+        let mut classes = Vec::from_iter(classes.drain().map(|(_, (_, points))| points));
+        classes.retain(|points| !points.is_empty());
+        classes.iter_mut().for_each(|points| points.shuffle(rng));
+        classes.shuffle(rng);
+        classes
     }
+}
+
+/// Returns all crash states of these classes. Each class has its first turn before any has its second.
+pub(super) fn in_turns(classes: &[Vec<Point>]) -> Vec<(&Point, Loss)> {
+    let mut turns = Vec::new();
+    for (call, point) in classes.iter().flat_map(|points| points.iter().enumerate()) {
+        let losses = point.losses().into_iter().enumerate();
+        turns.extend(losses.map(|(rank, loss)| ((call + rank, call), (point, loss))));
+    }
+    turns.sort_by_key(|(turn, _)| *turn);
+    turns.into_iter().map(|(_, state)| state).collect()
 }
 
 impl Point {
     /// Returns the losses that leave different disks, the most telling first.
-    pub(super) fn losses(&self) -> Vec<Loss> {
+    fn losses(&self) -> Vec<Loss> {
         let order = match self.pattern.kind {
             Kind::Call(_, CallKind::Sync) => {
                 [Loss::SomeSectors, Loss::Contents, Loss::Everything, Loss::Nothing]
@@ -119,15 +138,26 @@ impl Point {
         order.into_iter().filter(is_distinct).collect()
     }
 
-    pub(super) fn state(&self, loss: Loss) -> ClusterState {
-        let after = |(node, image): &(NodeId, Image)| match loss {
-            _ if *node != self.node => image.lose_power(Torn::Block, |_| false),
+    /// Returns the disk of the node that made the call.
+    pub(super) fn own_image(&self, loss: Loss) -> Option<Image> {
+        let (_, image) = self.moment.images.iter().find(|(node, _)| *node == self.node)?;
+        Some(self.after(image, loss))
+    }
+
+    fn after(&self, image: &Image, loss: Loss) -> Image {
+        match loss {
             Loss::Nothing => image.lose_power(Torn::Block, |_| true),
             Loss::Contents => image.lose_power(Torn::Block, |piece| !matches!(piece, Piece::Data { .. })),
             Loss::SomeSectors => image.lose_power(Torn::Sector, image.random_survivors(50, self.seed)),
             Loss::Everything => image.lose_power(Torn::Block, |_| false),
-        };
-        let images = self.moment.images.iter().map(|it| (it.0, after(it))).collect();
+        }
+    }
+
+    pub(super) fn state(&self, loss: Loss) -> ClusterState {
+        let loss_at = |node| if node == self.node { loss } else { Loss::Everything };
+        let images =
+            self.moment.images.iter().map(|(node, image)| (*node, self.after(image, loss_at(*node))));
+        let images = images.collect();
         ClusterState {
             time_ns: self.moment.time_ns,
             images,
