@@ -17,7 +17,7 @@ static REGISTERED: Mutex<Vec<&'static dyn Nemesis>> = Mutex::new(Vec::new());
 const SEARCHES: &[Episode] = &[
     episode(CRASH_POINT, 8, 1, &[&[Power]], crash_points::crash_point),
     episode(COMPOSE, 3, 1, &[&[Kill, Pause, Partition, Packets, Power]], compose::compose),
-    episode(INTERRUPT, 6, 1, &[&[Kill, Power]], interrupt::interrupt),
+    episode(INTERRUPT, 10, 1, &[&[Kill, Power]], interrupt::interrupt),
 ];
 
 /// Episodes that a plan has only on request. Few systems promise to survive a rollback, and `kill-point` stands in

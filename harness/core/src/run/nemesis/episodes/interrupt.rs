@@ -10,7 +10,7 @@ use rand::seq::IndexedRandom;
 
 use super::admin;
 use super::conditions::whole;
-use super::context::{Context, HOP, Halt, Step};
+use super::context::{Context, HOP, Halt, Step, TIMEOUT_FAILOVERS};
 use crate::node_id::NodeId;
 use crate::plan::{Fault, FaultKind, Settings, Victims};
 
@@ -22,6 +22,7 @@ const FIRST_LENGTH: f64 = 0.25;
 const GROWTH: f64 = 1.5;
 /// The delay of the links, which spreads the steps of an activity over time.
 const LINK_DELAY: f64 = HOP / 4.0;
+const CATCH_UP_STRIKES_MAX: usize = 4;
 
 struct Activity {
     name: &'static str,
@@ -123,7 +124,17 @@ fn catch_up(cx: &mut Context<'_>, needs_snapshot: bool) -> Step {
     cx.delay_links(LINK_DELAY)?;
     let target = cx.applied(cx.leader);
     cx.undo(crash)?;
-    strike(cx, follower, &|cx| target.is_some() && cx.applied(follower) >= target)
+    let is_over = |cx: &Context<'_>| target.is_some() && cx.applied(follower) >= target;
+    // Falling behind takes far longer than an interruption, so a catch-up that resumes is interrupted again.
+    for _ in 1..CATCH_UP_STRIKES_MAX {
+        strike(cx, follower, &is_over)?;
+        cx.heal()?;
+        if target.is_none() || is_over(cx) || !cx.has_time_for(2.0 * TIMEOUT_FAILOVERS) {
+            return Ok(());
+        }
+        cx.delay_links(LINK_DELAY)?;
+    }
+    strike(cx, follower, &is_over)
 }
 
 fn election(cx: &mut Context<'_>) -> Step {
@@ -208,8 +219,9 @@ fn strike_request(cx: &mut Context<'_>, subject: NodeId, request: impl FnOnce() 
 fn strike(cx: &mut Context<'_>, subject: NodeId, is_over: &dyn Fn(&Context<'_>) -> bool) -> Step {
     let (name, since) = (cx.done.during.clone().unwrap_or_default(), Instant::now());
     let (length, fraction) = (cx.activities[&name].1, cx.rng.random::<f64>());
-    let after_ms = cx.conditions.after_ms.unwrap_or_else(|| whole(length.as_secs_f64() * 1e3 * fraction));
-    cx.done.conditions.after_ms = Some(after_ms);
+    let after_ms =
+        cx.conditions.after_ms.take().unwrap_or_else(|| whole(length.as_secs_f64() * 1e3 * fraction));
+    cx.done.conditions.after_ms.get_or_insert(after_ms);
     let (moment, mut has_ended) = (Duration::from_millis(after_ms.into()), false);
     cx.with_writes(|| {
         while !has_ended && since.elapsed() < moment {
@@ -220,14 +232,15 @@ fn strike(cx: &mut Context<'_>, subject: NodeId, is_over: &dyn Fn(&Context<'_>) 
     })?;
     // The time just after an activity belongs to it too, so the fault comes even if it has ended.
     let measured = match has_ended {
-        true => since.elapsed(),
+        // One short turn, such as the rest of an activity that was interrupted, says little.
+        true => (length + since.elapsed()) / 2,
         false => length.max(moment.mul_f64(GROWTH)).min(cx.failover() * 4),
     };
     cx.activities.entry(name.clone()).and_modify(|(_, length)| *length = measured);
     cx.note(format!("{name} began {after_ms} ms earlier"));
 
     let any = cx.nodes[cx.rng.random_range(0..cx.nodes.len())];
-    let drawn = [subject, cx.leader, any][cx.rng.random_range(0..3)];
+    let drawn = [subject, subject, cx.leader, any][cx.rng.random_range(0..4)];
     // The spare is never crashed or cut by name.
     let mut victims = [drawn, subject].into_iter().chain(cx.nodes.clone());
     let victim = victims.find(|node| cx.nodes.contains(node) && cx.is_up(*node));
