@@ -62,6 +62,7 @@ pub use checker::{Checker, Operation, Recording};
 pub use final_reads::final_reads;
 pub use key_workload::{Draw, KeyWorkload};
 pub use keys::KeyPool;
+pub(crate) use level::Demand;
 pub use linearizable::Linearizable;
 pub(crate) use load::Load;
 pub(crate) use observers::Observers;

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
-use super::level::Level;
+use super::level::{Demand, Level};
 use super::pacer::{Pacer, Rationing};
 use super::relay::{Relay, ReplyLoss};
 use super::service::Service;
@@ -126,10 +126,13 @@ impl Observers {
         self.change_level(|level| level.load = load);
     }
 
-    /// Lets the clients write despite a reduced load, except those that are pinned to one node. `None` ends that.
-    /// Returns the previous demand.
-    pub(crate) fn demand_writes(&self, except: Option<NodeId>) -> Option<NodeId> {
-        self.change_level(|level| std::mem::replace(&mut level.demand, except))
+    /// Lets some clients write despite a reduced load. `None` ends that. Returns the previous demand.
+    pub(crate) fn demand_writes(&self, demand: Option<Demand>) -> Option<Demand> {
+        self.change_level(|level| std::mem::replace(&mut level.demand, demand))
+    }
+
+    pub(crate) fn has_pinned_writers(&self, node: NodeId) -> bool {
+        self.pacers.contains_key(&Role::Pinned(node))
     }
 
     pub(super) fn level_of(&self, role: Role) -> LoadLevel {

@@ -299,7 +299,9 @@ impl Worker {
 
     fn draw(&mut self) -> anyhow::Result<Op> {
         let (client, process, load) = (self.number, self.process, self.observers.level_of(self.role));
-        let read_only = matches!(self.role, Role::Reader(_)) || load == LoadLevel::Reads;
+        // A burst may break a silence, but a write would wake an idle node before any read reaches it.
+        let read_only =
+            matches!(self.role, Role::Reader(_)) || matches!(load, LoadLevel::Reads | LoadLevel::Silence);
         let write_only = load == LoadLevel::Writes;
         self.part.next(Context { client, read_only, write_only, process, count: 0, rng: &mut self.rng })
     }

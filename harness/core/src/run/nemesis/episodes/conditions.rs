@@ -9,10 +9,19 @@ use rand::seq::{IndexedRandom, SliceRandom};
 
 use super::context::{Context, Step};
 use super::names::{COMPOSE, SLOW_CLOCK, strikes_calls};
-use crate::plan::{Conditions, LoadLevel, Variation};
+use crate::node_id::NodeId;
+use crate::plan::LoadLevel::{self, Full, Reads, Silence, Writes};
+use crate::plan::{Conditions, Variation};
 use crate::rng::{Stream, generator};
+use crate::workload::Demand;
 
 const PROBABILITY: f64 = 0.3;
+/// The reduced loads. A silence takes long, so it is the rarest.
+const LEVELS: &[LoadLevel] = &[Reads, Reads, Writes, Writes, Silence];
+/// Those for the episodes that look for stale reads, which get them more often. Writes keep correcting a node that holds
+/// old beliefs.
+const IDLE_LEVELS: &[LoadLevel] = &[Reads, Silence];
+const STALE_READS: [&str; 2] = [SLOW_CLOCK, "paused-leader"];
 /// Waits are between a quarter and eight times as long.
 const STRETCH_DOUBLINGS: std::ops::Range<f64> = -2.0..3.0;
 /// The slowest sync, as a share of the failover time and of the operation timeout.
@@ -20,6 +29,8 @@ const SYNC_FAILOVERS_MAX: f64 = 0.4;
 const SYNC_TIMEOUTS_MAX: f64 = 0.1;
 /// The failover times for which a reduced load lasts before the first fault, so that nodes become idle.
 const LEAD_IN: f64 = 2.0;
+/// The timers that put a node into an idle state are of the order of a second, however quick its failover is.
+const SILENCE_MIN: Duration = Duration::from_millis(1_300);
 /// Conditions that cost time need this many failover times for each fault kind that still waits for its turn.
 const SHARE_MIN: u32 = 8;
 /// The steps of a gradual healing, and the failover times between them.
@@ -39,12 +50,15 @@ impl Context<'_> {
         let [load, waits, syncs, clocks, healing] =
             [Variation::Load, Variation::Waits, Variation::Syncs, Variation::Clocks, Variation::Healing]
                 .map(|variation| rng.random_bool(PROBABILITY) && self.run.spec.options.varies(variation));
-        let level = [LoadLevel::Reads, LoadLevel::Writes, LoadLevel::Silence].choose(&mut rng).copied();
+        let (load, levels) = match STALE_READS.contains(&self.name.as_str()) {
+            true => ((load || rng.random()) && self.run.spec.options.varies(Variation::Load), IDLE_LEVELS),
+            false => (load, LEVELS),
+        };
+        let level = levels.choose(&mut rng).copied();
         // Without a probe, only writes show a failover. Most events that an episode waits for come from writes too.
         let needs_writes = !self.leaders.has_probe || strikes_calls(&self.name) || self.name == COMPOSE;
         if load && has_time {
-            conditions.load =
-                level.filter(|it| !needs_writes || *it == LoadLevel::Writes).unwrap_or_default();
+            conditions.load = level.filter(|it| !needs_writes || *it == Writes).unwrap_or_default();
         }
         let percent = whole(100.0 * rng.random_range(STRETCH_DOUBLINGS).exp2());
         conditions.waits_percent = Some(percent).filter(|percent| waits && (has_time || *percent < 100));
@@ -67,8 +81,12 @@ impl Context<'_> {
         }
         self.load.set_level(self.conditions.load);
         match self.conditions.load {
-            LoadLevel::Reads | LoadLevel::Silence => self.wait(LEAD_IN),
-            LoadLevel::Full | LoadLevel::Writes => Ok(()),
+            Reads => self.wait(LEAD_IN),
+            Silence => {
+                self.extend(SILENCE_MIN);
+                self.sleep(self.failover().mul_f64(LEAD_IN * self.conditions.stretch()).max(SILENCE_MIN))
+            }
+            Full | Writes => Ok(()),
         }
     }
 
@@ -92,16 +110,35 @@ impl Context<'_> {
         Ok(())
     }
 
+    /// Lets silent clients read. Only a read can show that an idle node has missed something.
+    pub(super) fn end_silence(&self) {
+        if self.conditions.load == Silence {
+            self.load.set_level(Reads);
+        }
+    }
+
     pub(super) fn end_conditions(&mut self) {
         self.conditions = Conditions::default();
-        self.load.set_level(LoadLevel::Full);
+        self.load.set_level(Full);
         self.cluster.nodes().iter().for_each(|&node| self.cluster.set_sync_latency(node, Duration::ZERO));
     }
 
     /// Waits for something that needs writes, whatever the load. Clients that are pinned to the episode's leader keep
     /// the reduced load, so that it can stay idle once it is cut off.
     pub(super) fn with_writes<T>(&self, wait: impl FnOnce() -> T) -> T {
-        let outer = self.clients.demand_writes(Some(self.leader));
+        self.with_demand(Demand::Except(self.leader), wait)
+    }
+
+    /// Like [`Context::with_writes`], but sends no write to any other node, if that is possible.
+    pub(super) fn with_writes_at<T>(&self, node: NodeId, wait: impl FnOnce() -> T) -> T {
+        match self.leaders.is_single() && self.clients.has_pinned_writers(node) {
+            true => self.with_demand(Demand::At(node), wait),
+            false => self.with_writes(wait),
+        }
+    }
+
+    fn with_demand<T>(&self, demand: Demand, wait: impl FnOnce() -> T) -> T {
+        let outer = self.clients.demand_writes(Some(demand));
         let result = wait();
         self.clients.demand_writes(outer);
         result

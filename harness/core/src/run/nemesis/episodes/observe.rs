@@ -329,12 +329,13 @@ impl Context<'_> {
         // A new leader's first commits are where it may diverge from the old one, so the monitor must see
         // them.
         self.view(old);
-        self.with_writes(|| {
+        self.with_writes_at(successor.node, || {
             self.wait_at_most(TIMEOUT_FAILOVERS, || {
                 self.view(successor.node);
                 self.clients.writes() >= target
             })
         })?;
+        self.end_silence();
         self.clients.burst(old);
         Ok(successor.node)
     }
