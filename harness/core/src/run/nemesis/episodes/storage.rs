@@ -5,7 +5,7 @@
 
 use rand::seq::SliceRandom;
 
-use super::context::{Context, Sides, Step, TIMEOUT_FAILOVERS};
+use super::context::{Context, FaultId, Sides, Step, TIMEOUT_FAILOVERS};
 use crate::cluster::Action;
 use crate::exit::Cause;
 use crate::lab::disk::DiskFault;
@@ -41,28 +41,42 @@ pub(super) fn restart_all(cx: &mut Context<'_>) -> Step {
     if cx.allows(FaultKind::Power) { lose_unsynced(cx, &nodes) } else { cx.restart(&nodes) }
 }
 
-/// Fails a sync or fills a disk, then cuts the power in case the node carried on.
+/// Fills a disk or fails its syncs, or both in turn, and then cuts the power in case the node carried on.
 pub(super) fn disk_error(cx: &mut Context<'_>) -> Step {
     on_bare_quorum(cx, None, |cx, victim| {
         let fault = |disk_fault| Fault::disk(Victims::Nodes(vec![victim]), disk_fault);
-        let failed = (cx.coin() || cx.coin()).then(|| cx.try_inject(&fault(DiskFault::Errors { from: 1 })));
-        // A system that rarely syncs does not notice that syncs fail.
-        let fault = match failed.transpose()?.filter(|id| cx.is_active(*id)) {
-            Some(id) => id,
-            None => {
-                let id = cx.inject(&fault(DiskFault::Full))?;
-                cx.wait_at_most(2.0, || false)?;
-                id
-            }
+        let fill = |cx: &mut Context<'_>| {
+            let id = cx.inject(&fault(DiskFault::Full))?;
+            cx.wait_at_most(2.0, || false)?;
+            end_disk_fault(cx, victim, id)
         };
-        let has_carried_on = cx.is_up(victim);
-        cx.undo(fault)?;
-        // A power loss would cure a node that is stuck, before the recovery check sees it.
-        if has_carried_on && cx.allows(FaultKind::Power) && !cx.has_recovered(victim) {
-            return Err(cx.not_reached(format!("{victim} was slow to recover from the disk fault")));
+        let fails = cx.coin() || cx.coin();
+        // A full disk is cheap to try, and few systems test it.
+        let fills_first = !fails || cx.has_time_for(3.0 * TIMEOUT_FAILOVERS);
+        if fills_first {
+            fill(cx)?;
+        }
+        if fails && cx.is_up(victim) {
+            let id = cx.try_inject(&fault(DiskFault::Errors { from: 1 }))?;
+            match cx.is_active(id) {
+                true => end_disk_fault(cx, victim, id)?,
+                // A system that rarely syncs does not notice that syncs fail.
+                false if !fills_first => fill(cx)?,
+                false => {}
+            }
         }
         if cx.allows(FaultKind::Power) { lose_unsynced(cx, &[victim]) } else { Ok(()) }
     })
+}
+
+/// Undoes a disk fault. A later fault would cure a node that is stuck, before the recovery check sees it.
+fn end_disk_fault(cx: &mut Context<'_>, victim: NodeId, fault: FaultId) -> Step {
+    let has_carried_on = cx.is_up(victim);
+    cx.undo(fault)?;
+    match has_carried_on && !cx.has_recovered(victim) {
+        true => Err(cx.not_reached(format!("{victim} was slow to recover from the disk fault"))),
+        false => Ok(()),
+    }
 }
 
 /// Corrupts one class of files of one replica. A correct system waits for an intact copy.
