@@ -98,10 +98,7 @@ fn finish_change(
 
 /// Heals the cluster, and requires that a request which has worked before can finish again.
 fn require_again(cx: &mut Context<'_>, name: &str, mut request: impl FnMut() -> Result<(), String>) -> Step {
-    let findings = cx.findings.take();
-    let recovered = cx.recover();
-    cx.findings.replace(findings);
-    recovered?;
+    cx.recover_midway()?;
     let (since, limit) = (Instant::now(), cx.run.stall_limit(cx.cluster));
     // The request may need every node.
     while cx.cluster.expected_nodes() == cx.cluster.nodes()

@@ -369,6 +369,14 @@ impl<'a> Context<'a> {
         Ok(())
     }
 
+    /// Like [`Context::recover`], for an episode that goes on.
+    pub(super) fn recover_midway(&mut self) -> Step {
+        let findings = self.findings.take();
+        let recovered = self.recover();
+        self.findings.replace(findings);
+        recovered
+    }
+
     /// Returns whether a node is soon seen to work, while other faults may last.
     pub(super) fn has_recovered(&self, node: NodeId) -> bool {
         let give_up = || self.run.session.stop.is_set() || Instant::now() >= self.deadline;

@@ -22,7 +22,9 @@ const FIRST_LENGTH: f64 = 0.25;
 const GROWTH: f64 = 1.5;
 /// The delay of the links, which spreads the steps of an activity over time.
 const LINK_DELAY: f64 = HOP / 4.0;
-const CATCH_UP_STRIKES_MAX: usize = 4;
+/// A quick activity is repeated for this many failover times, so that it gets as much time as a slow one.
+const TURN_MIN: f64 = 5.0;
+const STRIKES_MAX: usize = 4;
 
 struct Activity {
     name: &'static str,
@@ -79,7 +81,18 @@ pub(super) fn interrupt(cx: &mut Context<'_>) -> Step {
     let length = cx.failover().mul_f64(FIRST_LENGTH);
     cx.activities.entry(activity.name.to_owned()).or_insert((0, length)).0 += 1;
     cx.done.during = Some(activity.name.to_owned());
-    (activity.run)(cx)
+    let since = Instant::now();
+    (activity.run)(cx)?;
+    for _ in 1..STRIKES_MAX {
+        if since.elapsed() >= cx.failover().mul_f64(TURN_MIN) || cx.failover.needs_measurement() {
+            break;
+        }
+        // The next fault could cure a node that is stuck.
+        cx.recover_midway()?;
+        cx.choose_leader()?;
+        (activity.run)(cx)?;
+    }
+    Ok(())
 }
 
 const fn activity(
@@ -126,7 +139,7 @@ fn catch_up(cx: &mut Context<'_>, needs_snapshot: bool) -> Step {
     cx.undo(crash)?;
     let is_over = |cx: &Context<'_>| target.is_some() && cx.applied(follower) >= target;
     // Falling behind takes far longer than an interruption, so a catch-up that resumes is interrupted again.
-    for _ in 1..CATCH_UP_STRIKES_MAX {
+    for _ in 1..STRIKES_MAX {
         strike(cx, follower, &is_over)?;
         cx.heal()?;
         if target.is_none() || is_over(cx) || !cx.has_time_for(2.0 * TIMEOUT_FAILOVERS) {
