@@ -60,6 +60,7 @@ fn a_cluster_restarts_on_the_crash_states_of_its_run() {
     );
     let audit = &example.json("run --schedule plan --seed 1", 0)["coverage"]["audit"];
     assert!(audit["crash_states_restarted"].as_u64() > Some(0), "{audit}");
+    assert!(audit["crash_states_screened"].as_u64() > Some(0), "{audit}");
 
     let dry = example.run("run --nodes 3 --faults kill,power --audit-time 2s --dry-run").exits(0).stdout;
     assert!(dry.contains("set audit-time"), "{dry}");

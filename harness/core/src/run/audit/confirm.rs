@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use super::Moment;
@@ -167,8 +167,10 @@ impl Run<'_> {
     ) -> anyhow::Result<Option<Failure>> {
         let (unscreened, waiting) =
             (Mutex::new(0..states.len()), Mutex::new(BTreeSet::from_iter(0..states.len())));
-        let (screened, since) = (AtomicU64::new(0), Instant::now());
+        let (screened, since) = (AtomicU64::new(0), OnceLock::new());
         let next = |site: &Site<'_>| {
+            // Setting up the sites does not count.
+            let since = since.get_or_init(Instant::now);
             let is_screening =
                 || since.elapsed() < time.mul_f64(SCREENING_SHARE) && !self.session.interrupt.is_requested();
             while let Some(index) = (screens && is_screening()).then(|| unscreened.locked().next()).flatten()
@@ -180,7 +182,10 @@ impl Run<'_> {
                     return Ok(Some(index));
                 }
             }
-            anyhow::Ok((since.elapsed() < time).then(|| waiting.locked().pop_first()).flatten())
+            // Even on a slow machine, one state is restarted.
+            let mut waiting = waiting.locked();
+            let has_time = since.elapsed() < time || waiting.len() == states.len();
+            anyhow::Ok(has_time.then(|| waiting.pop_first()).flatten())
         };
         let failure_of = |(point, loss): (&Point, Loss)| {
             let Point { pattern, node, moment, .. } = point;
