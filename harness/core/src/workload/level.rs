@@ -34,3 +34,19 @@ impl Level {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_demand_at_the_successor_sends_no_write_to_the_old_leader() {
+        let (old, new) = (NodeId(1), NodeId(2));
+        let roles = [Role::Roaming, Role::Lossy, Role::Pinned(old), Role::Pinned(new), Role::Reader(new)];
+        let writers =
+            |demand| roles.map(|role| Level { load: LoadLevel::Silence, demand }.of(role) == LoadLevel::Full);
+        assert_eq!(writers(None), [false; 5]);
+        assert_eq!(writers(Some(Demand::Except(old))), [true, true, false, true, false]);
+        assert_eq!(writers(Some(Demand::At(new))), [false, false, false, true, false]);
+    }
+}
