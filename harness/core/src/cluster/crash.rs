@@ -50,11 +50,24 @@ impl Crash {
         let panic = last_lines.iter().skip_while(|line| !line.contains("panicked at")).nth(1);
         let starts = ["error: ", "panic: ", "fatal error: ", "Caused by: ", "java."];
         let error = last_lines.iter().rfind(|line| starts.iter().any(|start| line.starts_with(start)));
-        let tail = panic.or(error).or(last_lines.last()).map(|line| quote_tail(line)).unwrap_or_default();
+        let last = last_lines.iter().rfind(|line| !line.trim().is_empty());
+        let tail = panic.or(error).or(last).map(|line| quote_tail(line)).unwrap_or_default();
         let moment = if self.was_starting { ", while starting" } else { "" };
         match self.signal.filter(|signal| !cause.contains(&signal.to_string())) {
             Some(signal) => format!("{node} exited unexpectedly: {signal}, {cause}{moment}{tail}"),
             None => format!("{node} exited unexpectedly: {cause}{moment}{tail}"),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_blank_last_line_is_not_the_explanation() {
+        let last_lines = ["[ERROR] Aborting", ""].map(str::to_owned).into();
+        let description = Crash { last_lines, ..Crash::new(NodeId(1), "exit code 1".to_owned()) }.describe();
+        assert!(description.ends_with("[ERROR] Aborting"), "{description}");
     }
 }
