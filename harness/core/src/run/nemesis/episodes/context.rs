@@ -37,6 +37,8 @@ const BUDGET: (u32, Duration) = (12, Duration::from_secs(3));
 const STRETCHED_FAILOVERS: f64 = 4.0;
 /// In a short run, an episode may take this long although that is over a quarter of the run.
 const BUDGET_MIN: Duration = Duration::from_secs(5);
+/// A node may notice the end of a fault only when a timer of a second or so expires.
+const RECOVERY_TIME_MIN: Duration = Duration::from_secs(2);
 /// The share of `--time` by which the last episode may exceed it. Healing may take as long again.
 const OVERRUN_DIVISOR: u32 = 8;
 
@@ -381,7 +383,8 @@ impl<'a> Context<'a> {
     pub(super) fn has_recovered(&self, node: NodeId) -> bool {
         let give_up = || self.run.session.stop.is_set() || Instant::now() >= self.deadline;
         let check = self.run.recovery(self.cluster, Some(self.clients), &give_up);
-        self.with_writes(|| check.has_recovered(node, self.failover().mul_f64(TIMEOUT_FAILOVERS)))
+        let limit = self.failover().mul_f64(TIMEOUT_FAILOVERS).max(RECOVERY_TIME_MIN);
+        self.with_writes(|| check.has_recovered(node, limit))
     }
 
     pub(super) fn allows(&self, kind: FaultKind) -> bool {

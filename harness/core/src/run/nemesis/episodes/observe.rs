@@ -228,21 +228,25 @@ impl Context<'_> {
 
     /// Lets clients write until `node` has compacted entries that an absent follower lacks, if it takes snapshots often
     /// enough.
-    pub(super) fn compact_log(&self, node: NodeId) -> Step {
+    pub(super) fn compact_log(&mut self, node: NodeId) -> Step {
         let left_at = self.view(node).map_or(0, |view| view.last);
         self.commit(TRAILING_ENTRIES)?;
-        let count = || self.cluster.gauge(node, Gauge::Snapshots);
-        let newest = || count().or_else(|| Some(self.view(node)?.snapshot)).unwrap_or(0);
-        let before = newest();
-        let goal = if count().is_some() { before } else { before.max(left_at + TRAILING_ENTRIES) };
-        // The pace of the writes sets the time to the next snapshot, however short the failover time is.
+        let count = |cx: &Self| cx.cluster.gauge(node, Gauge::Snapshots);
+        let newest = |cx: &Self| count(cx).or_else(|| Some(cx.view(node)?.snapshot)).unwrap_or(0);
+        let before = newest(self);
+        let goal = if count(self).is_some() { before } else { before.max(left_at + TRAILING_ENTRIES) };
+        // The pace of the writes sets the time to the next snapshot, however short the failover time is. That time is
+        // not the episode's own, unless other fault kinds are waiting for their turn.
         let limit = if before == 0 { 0.7 } else { SNAPSHOT_TIME.div_duration_f64(self.failover()).max(6.0) };
-        let is_done = || newest() > goal || self.sleep(self.failover() / 10).is_err();
-        self.with_writes(|| self.wait_at_most(limit, is_done))?;
-        if newest() > before {
+        let left = (self.waiting == 0).then(|| self.deadline.saturating_duration_since(Instant::now()));
+        left.into_iter().for_each(|left| self.allow(left + 2 * SNAPSHOT_TIME));
+        let is_done = || newest(self) > goal || self.sleep(self.failover() / 10).is_err();
+        let waited = self.with_writes(|| self.wait_at_most(limit, is_done));
+        left.into_iter().for_each(|left| self.allow(left));
+        if newest(self) > before {
             self.note(format!("{node} took a snapshot"));
         }
-        Ok(())
+        waited
     }
 
     /// Lets clients send reads to the leader that was replaced, for this many failover times.
