@@ -63,9 +63,9 @@ pub(crate) struct Conditions {
 }
 
 impl Variation {
-    /// Those of a run without `--vary` and without a schedule.
-    pub(crate) const DEFAULT: [Variation; 6] =
-        [Self::Load, Self::Waits, Self::Syncs, Self::Clocks, Self::Healing, Self::Workload];
+    /// Those of a run without `--vary` and without a schedule. The others pay off only over many runs.
+    pub(crate) const DEFAULT: [Variation; 5] =
+        [Self::Load, Self::Waits, Self::Syncs, Self::Clocks, Self::Healing];
 }
 
 impl fmt::Display for Variation {

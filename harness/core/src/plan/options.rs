@@ -85,7 +85,8 @@ settings! {
         /// Run these episodes, or episodes with these fault kinds, right after the failover time is measured
         #[arg(long, value_name = "NAMES", value_delimiter = ',')]
         first: Vec<String> = prepend;
-        /// The things that the seed varies, separated by commas [default: all but episodes; with a schedule, none]
+        /// The things that the seed varies, separated by commas [default: all but workload and episodes; with a
+        /// schedule, none]
         #[arg(long, value_enum, value_name = "WHAT", value_delimiter = ',')]
         vary: Vec<Variation> = replace => "vary" list;
         /// Check that each value is durable before a client sees it, and restart copies of the disks after the run

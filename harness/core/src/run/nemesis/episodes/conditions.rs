@@ -1,6 +1,7 @@
 //! Draws the conditions of an episode and brings them about.
 //!
-//! Scripts that need exact timing work best under constant conditions, so each is drawn in a minority of the turns.
+//! Scripts that need exact timing work best under constant conditions, so each is drawn in a minority of the turns. A
+//! short run has only one turn of most scripts, and that keeps the usual load, waits and healing.
 
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use crate::node_id::NodeId;
 use crate::plan::LoadLevel::{self, Full, Reads, Silence, Writes};
 use crate::plan::{Conditions, Variation};
 use crate::rng::{Stream, generator};
+use crate::threads::Lock;
 use crate::workload::Demand;
 
 const PROBABILITY: f64 = 0.3;
@@ -50,6 +52,8 @@ impl Context<'_> {
         let [load, waits, syncs, clocks, healing] =
             [Variation::Load, Variation::Waits, Variation::Syncs, Variation::Clocks, Variation::Healing]
                 .map(|variation| rng.random_bool(PROBABILITY) && self.run.spec.options.varies(variation));
+        let is_repeat = self.run.coverage.locked().episodes.iter().any(|it| it.name == self.name);
+        let [load, waits, healing] = [load, waits, healing].map(|is_drawn| is_drawn && is_repeat);
         let (load, levels) = match STALE_READS.contains(&self.name.as_str()) {
             true => ((load || rng.random()) && self.run.spec.options.varies(Variation::Load), IDLE_LEVELS),
             false => (load, LEVELS),
