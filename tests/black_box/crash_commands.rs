@@ -113,7 +113,12 @@ fn home_and_tmpdir_are_on_the_disk_and_random_names_share_a_class() {
     let run = "for n in $(seq 30); do t=$(mktemp -t aXXXXXXXXb); echo $n > $t; mv $t ~/f; echo $n; done";
     let check = r#"test -z "$(ls -A)" && test "$(cat ~/f)" -ge "$(tail -n 1 | grep . || echo 0)""#;
     let result = result(crash_test(&example, ["echo 0 > ~/f", run, check], "--json --fail-fast"), 10);
-    assert!(result["classes"]["seen"].as_u64() < Some(10), "{result}");
+    // The kernel reports a close late, so the order of the calls, and with it the number of classes, varies.
+    let untried = result["classes"]["untried"].as_array().unwrap().iter();
+    let classes = Vec::from_iter(untried.chain([&result["findings"][0]["class"]]).map(ToString::to_string));
+    let names = classes.concat();
+    assert!(names.contains("tmp/#") && !names.replace("tmp/#", "").contains("tmp/"), "{result}");
+    assert!(result["classes"]["seen"].as_u64() < Some(30), "30 names must not make 30 classes: {result}");
     assert_eq!(result["findings"][0]["needs"], "ext4", "{result}");
 }
 
