@@ -98,10 +98,8 @@ fn the_stored_schedule_keeps_the_conditions_that_a_run_drew() {
     };
     let run = "run --seed 1 --nodes 3 --time 8s --failover 100ms --nemesis partition,interrupt --audit=false";
     let drawn = turns(&example.json(run, 0));
-    assert!(
-        drawn.iter().any(|[name, conditions, _]| name == "partition" && conditions.is_string()),
-        "{drawn:?}"
-    );
+    let is_varied = |text: &str| ["load=", "waits=", "syncs=", "heal="].iter().any(|it| text.contains(it));
+    assert!(drawn.iter().any(|[_, conditions, _]| conditions.as_str().is_some_and(is_varied)), "{drawn:?}");
     assert_eq!(turns(&example.json("run --schedule ordeal-runs/latest/schedule", 0)), drawn);
 
     example.write("plain", &schedule("set nodes 3\nset time 1s", &["partition"; 6]));
