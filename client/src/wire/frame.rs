@@ -7,9 +7,9 @@
 //!            |         |<------------------- `length` bytes, covered by the checksum ----------->|
 //! ```
 //!
-//! The checksum covers the length as well, so that a damaged length is a damaged frame and not a wait for
-//! bytes that never come. A frame that is too long, damaged or malformed is a [`FrameError`]: the connection
-//! ends, the process never.
+//! The checksum covers the length as well, and [`FrameReader::check_partial_frame`] notices a length that has
+//! grown without waiting for that many bytes. A frame that is too long, damaged or malformed is a
+//! [`FrameError`]: the connection ends, the process never.
 
 use super::codec;
 use super::ids::GroupId;
@@ -297,6 +297,26 @@ impl FrameReader {
         self.start < self.bytes.len()
     }
 
+    /// Checks the message headers of a frame that is partly buffered. If its length has been damaged, the head of
+    /// the next frame is read as a header, which never fits: the kind that follows it makes a length of over 16 MiB.
+    ///
+    /// # Errors
+    /// As [`FrameReader::next_frame`].
+    pub fn check_partial_frame(&self) -> Result<(), FrameError> {
+        let Some((head, content)) = self.bytes[self.start..].split_first_chunk::<HEAD_BYTES>() else {
+            return Ok(());
+        };
+        let (length, mut at) = (u32::from_le_bytes([head[0], head[1], head[2], head[3]]) as usize, 0);
+        while let Some(header) = content.get(at..at + HEADER_BYTES).filter(|_| at < length) {
+            let body = u32::from_le_bytes([header[5], header[6], header[7], header[8]]) as usize;
+            at = (at + HEADER_BYTES).saturating_add(body);
+            if at > length {
+                return Err(FrameError::CutShort);
+            }
+        }
+        Ok(())
+    }
+
     /// The messages of the next whole frame, or `None` until more bytes are fed.
     ///
     /// # Errors
@@ -431,6 +451,24 @@ mod tests {
                 Ok(None) => assert!(bit < 32, "only a damaged length may wait: bit {bit}"),
                 Ok(Some(messages)) => panic!("bit {bit} went unnoticed: {messages:?}"),
             }
+        }
+    }
+
+    #[test]
+    fn a_length_that_has_grown_is_noticed_at_the_next_frame() {
+        let healthy = frame_of(&[b"one", b"two"]);
+        for end in 0..healthy.len() {
+            let mut reader = FrameReader::new();
+            reader.feed(&healthy[..end]);
+            assert_eq!(reader.check_partial_frame(), Ok(()), "after {end} bytes");
+        }
+        for bit in 7..22 {
+            let mut stream = healthy.repeat(2);
+            stream[bit / 8] ^= 1 << (bit % 8);
+            let mut reader = FrameReader::new();
+            reader.feed(&stream);
+            assert_eq!(reader.next_frame(), Ok(None), "bit {bit}");
+            assert_eq!(reader.check_partial_frame(), Err(FrameError::CutShort), "bit {bit}");
         }
     }
 

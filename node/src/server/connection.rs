@@ -211,6 +211,11 @@ impl Connection {
         self.reader.has_partial_frame()
     }
 
+    /// Fails if the message that is partly received cannot become valid.
+    pub(super) fn check_partial_frame(&self) -> Result<(), End> {
+        Ok(self.reader.check_partial_frame()?)
+    }
+
     /// Whether a read or write is pending and has made no progress since the last call.
     pub(super) fn is_stuck(&mut self) -> bool {
         !std::mem::take(&mut self.made_progress) && (self.is_receiving() || self.waiting_bytes() > 0)

@@ -163,6 +163,8 @@ impl Inbound {
         }
         // Acknowledge the progress of a large message, or its sender would time out and start over.
         if self.connection.is_receiving() && now.saturating_duration_since(self.since) >= PROGRESS_INTERVAL {
+            // After a damaged length, every later heartbeat would pass for progress.
+            self.connection.check_partial_frame()?;
             self.since = now;
             self.pong();
             events.push(Event::LongMessage(from));
