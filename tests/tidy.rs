@@ -68,7 +68,7 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
     ("cluster", &["lab", "system", "observe"]),
     ("plan", &["lab", "cluster", "observe", "rng"]),
     ("workload", &["op", "system", "lab", "plan", "observe", "rng", "latch"]),
-    ("artifacts", &["plan", "cluster", "lab", "mask", "exit"]),
+    ("artifacts", &["plan", "cluster", "system", "lab", "mask", "exit"]),
     ("verdict", &["op", "system", "workload", "plan", "artifacts", "cluster", "lab", "exit", "mask"]),
     ("report", &["system", "plan", "artifacts", "cluster", "lab", "verdict", "exit"]),
     (

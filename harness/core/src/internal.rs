@@ -2,6 +2,7 @@
 
 pub use crate::artifacts::fault_log::FaultLog;
 pub use crate::failure::Failure;
+pub use crate::lab::image::PULL_VARIABLE;
 pub use crate::lab::sandbox::command::{Launch, this_program};
 pub use crate::lab::sandbox::signals::is_ignored;
 pub use crate::lab::sandbox::step_kind::StepKind;
@@ -13,7 +14,7 @@ pub use crate::plan::script::{check_written_for, repeated, round_ms};
 pub use crate::report::page::{STYLE, html_around, html_filtered};
 pub use crate::run::monitor::invariants::InvariantMonitor;
 pub use crate::run::session::{Session, cause_of};
-pub use crate::system::external::{EXAMPLE, FILE_NAME, PRESETS, SystemSummary};
+pub use crate::system::external::{EXAMPLE, FILE_NAME, PRESETS, SystemSummary, UPGRADE_FILE_NAME};
 pub use crate::system::maelstrom::check_executable;
 pub use crate::system::quote::{printable, quote_tail, split_quote};
 pub use crate::threads::{Lock, alongside, concurrently};

@@ -196,6 +196,7 @@ impl CrashTestArgs {
             return Err(Failure { cause: Cause::Usage, error });
         }
         let mut layer = adapter.complete(layer).map_err(Failure::of(Cause::Usage))?;
+        adapter.fetch().map_err(Failure::of(Cause::SetUp))?;
         // A system file's strategy is about faults between nodes.
         layer.options.strategy = None;
         if is_new {

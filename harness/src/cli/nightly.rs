@@ -103,9 +103,9 @@ enum Command {
 
 #[derive(Debug, Args)]
 struct Target {
-    /// A name from `ordeal system list`, a system file, or maelstrom for the node in --node-bin [default: the
+    /// A name from `ordeal system list`, a system file, a compose file, or maelstrom for the node in --node-bin [default: the
     /// built-in store]
-    #[arg(long, value_name = "NAME|FILE")]
+    #[arg(long, visible_alias = "compose", value_name = "NAME|FILE")]
     system: Option<String>,
     /// Set a parameter of the system file; can be repeated
     #[arg(long, value_name = "KEY=VALUE", requires = "system")]
@@ -131,8 +131,8 @@ struct Target {
     /// An argument for every node; can be repeated
     #[arg(long, value_name = "ARG", allow_hyphen_values = true)]
     node_arg: Vec<String>,
-    /// Also test rolling upgrades from this older executable
-    #[arg(long, value_name = "PATH")]
+    /// Also test rolling upgrades from this older version, as for `ordeal run`
+    #[arg(long, value_name = "OLD")]
     upgrade_from: Option<PathBuf>,
 }
 
@@ -214,11 +214,12 @@ impl NightlyArgs {
         let mut settings = Settings {
             system,
             target: self.target.args()?,
-            upgrade_from: self.target.upgrade_from.as_deref().map(resolve).transpose()?,
+            upgrade_from: self.target.older_version()?,
             mutant: std::env::var("ORDEAL_MUTANT").ok().filter(|name| !name.is_empty()),
             budget_ms,
             run_ms: self.run_time.map_or_else(|| default_run_ms(file.as_ref(), budget_ms), |time| time.0),
             start_timeout_ms: file
+                .as_ref()
                 .map_or(0, |file| 1_000 * file.system.capabilities().start_timeout.as_secs()),
             jobs: self.jobs.unwrap_or(fewest),
             jobs_range: self.jobs.is_none().then_some((fewest, most)),
@@ -235,6 +236,7 @@ impl NightlyArgs {
         dry_run(&args)
             .context("`ordeal run` refuses these settings\nhint: see `ordeal run --help`")
             .map_err(Failure::of(Cause::Usage))?;
+        file.iter().try_for_each(|file| file.system.load_images()).map_err(Failure::of(Cause::SetUp))?;
         if let Some(path) = &self.config {
             settings.config = read_config(path, &settings.target)
                 .with_context(|| format!("{}\n{CONFIG_HINT}", path.display()))
@@ -250,7 +252,9 @@ impl NightlyArgs {
         if profiles.is_empty() {
             *profiles = defaults.profiles;
         }
-        for upgrade in settings.upgrade_from.iter().flat_map(|old| profiles::upgrades(old)) {
+        for upgrade in
+            settings.upgrade_from.iter().flat_map(|old| profiles::upgrades(old, self.target.system.is_none()))
+        {
             profiles.retain(|profile| profile.name != upgrade.name);
             profiles.push(upgrade);
         }
@@ -346,6 +350,13 @@ impl Target {
             Some(test) => (format!("test {test}"), profiles::for_test(), file),
             None => (name, config, file),
         })
+    }
+
+    /// Returns `--upgrade-from`, with an absolute path if it is a file.
+    fn older_version(&self) -> Result<Option<String>, Failure> {
+        let is_path = |old: &Path| self.system.is_none() || old.exists();
+        let text = |old: &Path| if is_path(old) { resolve(old) } else { Ok(old.display().to_string()) };
+        self.upgrade_from.as_deref().map(text).transpose()
     }
 
     fn args(&self) -> Result<Vec<String>, Failure> {

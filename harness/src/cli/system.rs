@@ -54,10 +54,13 @@ enum SystemCommand {
         ordeal system check etcd --set bin=./bin/etcd\n\n\
         Exit codes: 0 all steps passed, 2 invalid --set, 3 invalid file, 13 a step failed.")]
     Check {
-        /// A preset or system file
-        #[arg(value_name = "NAME|FILE")]
-        system: String,
-        /// Set a parameter of the system file; can be repeated
+        /// A preset, a system file or a compose file
+        #[arg(value_name = "NAME|FILE", required_unless_present = "compose")]
+        system: Option<String>,
+        /// A compose file, as for `ordeal run`
+        #[arg(long, value_name = "FILE", conflicts_with = "system")]
+        compose: Option<String>,
+        /// Set a parameter of the system file, or a variable of the compose file; can be repeated
         #[arg(long, value_name = "KEY=VALUE")]
         set: Vec<String>,
     },
@@ -69,13 +72,16 @@ pub(super) fn execute(args: &SystemArgs) -> CommandResult {
         SystemCommand::Init { dir, from } => {
             print(&init(dir, from.as_deref()).map_err(Failure::of(Cause::SetUp))?, 0)
         }
-        SystemCommand::Check { system, set } => check(&load(system, set)?).map_err(Failure::of(Cause::SetUp)),
+        SystemCommand::Check { system, compose, set } => {
+            let name = system.as_ref().or(compose.as_ref()).expect("clap requires one");
+            check(&load(name, set)?).map_err(Failure::of(Cause::SetUp))
+        }
     }
 }
 
 /// Loads a system file without drawing its parameters.
 pub(super) fn load(name: &str, set: &[String]) -> Result<FileAdapter, Failure> {
-    FileAdapter::load(name, &mut set.to_vec(), None)
+    FileAdapter::load(name, &mut set.to_vec(), None, None)
 }
 
 fn list(only: Option<&str>, as_json: bool) -> CommandResult {
@@ -92,6 +98,7 @@ fn describe(system: &SystemSummary) -> String {
     let mut text = format!("{:<12} {}\n", system.name, system.description);
     let mut row = |label: &str, value: &str| _ = writeln!(text, "  {label:<10} {}", printable(value));
     row("workloads", &system.workloads.join(", "));
+    system.roles.iter().for_each(|role| row("role", role));
     for (name, declared) in &system.parameters {
         let values = declared.as_array().map_or(std::slice::from_ref(declared), Vec::as_slice);
         let values: Vec<&str> = values.iter().filter_map(toml::Value::as_str).collect();
@@ -128,6 +135,7 @@ fn init(dir: &Path, preset: Option<&str>) -> anyhow::Result<String> {
 
 fn check(file: &FileAdapter) -> anyhow::Result<ExitCode> {
     file.system.check_network(NetChoice::Auto)?;
+    file.system.load_images()?;
     if let Entry::Elsewhere(code) = enter(NetChoice::Kernel)? {
         return Ok(code.into());
     }

@@ -5,7 +5,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use ordeal_harness_core::internal::FILE_NAME;
+use ordeal_harness_core::internal::{FILE_NAME, UPGRADE_FILE_NAME};
 use toml::{Table, Value};
 
 use super::files::{Files, file_name, normalize};
@@ -32,6 +32,8 @@ pub(super) struct Bundle {
     pub(super) original: Schedule,
     /// The system file.
     pub(super) table: Option<Table>,
+    /// That of the older version, in a rolling upgrade.
+    older: Option<Table>,
     pub(super) files: Files,
     /// The programs and values that a reader has to supply.
     pub(super) notes: Vec<String>,
@@ -54,7 +56,7 @@ impl Schedule {
 impl Bundle {
     /// Collects the files. `stored` is the directory with the system file that was in effect.
     pub(super) fn of(stored: &Path, mut original: Schedule, included: &[PathBuf]) -> anyhow::Result<Bundle> {
-        let (mut files, mut table) = (Files::default(), None);
+        let (mut files, mut table, mut older) = (Files::default(), None, None);
         let Schedule { script, options } = &mut original;
         let path = stored.join(FILE_NAME);
         if path.exists() {
@@ -62,6 +64,9 @@ impl Bundle {
             (options.system, options.set) = (Some(path.display().to_string()), Vec::new());
             files = Files::new(&here);
             paths::collect_table(&mut files, table.insert(read));
+            if let Ok((read, _)) = read_system_file(&stored.join(UPGRADE_FILE_NAME)) {
+                paths::collect_table(&mut files, older.insert(read));
+            }
         } else if let Some(path) = &script.asked.node_bin {
             files = Files::new(&path.with_file_name("."));
             files.add(&normalize(path));
@@ -78,7 +83,7 @@ impl Bundle {
         }
         let notes = std::mem::take(&mut files.notes);
         let mut bundle =
-            Bundle { schedule: original.clone(), original, table, files, notes, needs_input: false };
+            Bundle { schedule: original.clone(), original, table, older, files, notes, needs_input: false };
         bundle.point_at_copies();
         Ok(bundle)
     }
@@ -113,19 +118,33 @@ impl Bundle {
         self.table.as_ref()?.get(key)?.as_str()
     }
 
+    /// Returns the reference and the digest of each image.
+    pub(super) fn images(&self) -> std::collections::BTreeSet<String> {
+        let digests =
+            self.table.iter().chain(&self.older).filter_map(|table| table.get("digests")?.as_table());
+        digests
+            .flatten()
+            .filter_map(|(reference, id)| Some(format!("{reference} ({})", id.as_str()?)))
+            .collect()
+    }
+
     fn point_at_copies(&mut self) {
         let (layout, Schedule { script, options }) = (Layout::of(&self.files), &mut self.schedule);
         let (here, mut removed) = (layout.place(&self.files.here), Vec::new());
-        if let Some(table) = &mut self.table {
+        if self.table.is_some() {
             options.system = Some(format!("{DIR}/{FILE_NAME}"));
-            paths::visit(table, &mut |parent, key, text| {
-                if parent == "env" && is_secret_name(key) && !text.contains("{{") {
-                    text.clear();
-                    removed.push(format!("The value of {key} was removed from {DIR}/{FILE_NAME}."));
-                }
-                *text = layout.rewrite(text, "{{ here }}");
-            });
-            table.extend(here.file_name().map(|_| ("here".to_owned(), here.display().to_string().into())));
+            for table in self.table.iter_mut().chain(&mut self.older) {
+                paths::visit_env(table, &mut |name, text| {
+                    if is_secret_name(name) && !text.contains("{{") {
+                        text.clear();
+                        let note = format!("The value of {name} was removed from {DIR}/{FILE_NAME}.");
+                        removed.extend((!removed.contains(&note)).then_some(note));
+                    }
+                });
+                paths::visit(table, &mut |_, _, text| *text = layout.rewrite(text, "{{ here }}"));
+                table
+                    .extend(here.file_name().map(|_| ("here".to_owned(), here.display().to_string().into())));
+            }
         } else if let Some(path) = &mut script.asked.node_bin {
             let base = PathBuf::from_iter(Path::new(DIR).iter().chain(&here));
             if !self.files.copied.contains(&normalize(path)) {
@@ -138,6 +157,7 @@ impl Bundle {
                 .iter_mut()
                 .for_each(|it| *it = layout.rewrite(it, &base.to_string_lossy()));
         }
+        options.upgrade_from.take_if(|_| self.older.is_some());
         for (flag, path) in
             [("--test-bin", &mut options.test_bin), ("--upgrade-from", &mut options.upgrade_from)]
         {
@@ -147,8 +167,13 @@ impl Bundle {
                     .push(format!("The executable {} is not included: name it with {flag}.", path.display()));
             }
         }
+        if self.older.is_some() {
+            options.upgrade_from = Some(Path::new(DIR).join(UPGRADE_FILE_NAME));
+        }
         self.needs_input = !removed.is_empty();
         self.notes.append(&mut removed);
+        let images = self.images().into_iter().map(|image| format!("The image {image} is not included."));
+        self.notes.extend(Vec::from_iter(images));
     }
 
     fn write_files(&mut self, dir: &Path, redactor: &Redactor) -> anyhow::Result<()> {
@@ -176,9 +201,9 @@ impl Bundle {
             let bytes = fs::read(from).with_context(|| from.display().to_string())?;
             write(&layout.place(from), &bytes, from.metadata()?.permissions().mode())?;
         }
-        if let Some(table) = &self.table {
+        for (table, name) in self.table.iter().chain(&self.older).zip([FILE_NAME, UPGRADE_FILE_NAME]) {
             fs::create_dir_all(dir.join(layout.place(&self.files.here)))?;
-            write(Path::new(FILE_NAME), table.to_string().as_bytes(), 0o644)?;
+            write(Path::new(name), table.to_string().as_bytes(), 0o644)?;
         }
         Ok(())
     }

@@ -16,8 +16,21 @@ const EXTERNAL: &str = "external";
 /// Stands for the system's directory, whose name may have spaces.
 const HERE: &str = "\0";
 /// The keys of a system file that hold no paths of its own files.
-const PROSE: [&str; 7] =
-    ["name", "description", "install", "workloads", "faults", "data_files", "lock_files"];
+const PROSE: [&str; 11] = [
+    "name",
+    "description",
+    "install",
+    "workloads",
+    "faults",
+    "data_files",
+    "lock_files",
+    "image",
+    "digests",
+    "data_dir",
+    "tmpfs",
+];
+/// Nor do these, if the nodes run an image.
+const IN_IMAGE: [&str; 4] = ["process", "init", "files", "log_files"];
 
 static TAG: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"\{\{-?\s*(.*?)\s*-?\}\}|\{%.*?%\}").expect("valid"));
@@ -96,6 +109,13 @@ pub(super) fn collect_table(files: &mut Files, table: &Table) {
         let text = mark_here(&mark_here(text, &here, value_of), &here, value_of);
         match parent {
             "parameters" => {}
+            "volumes" => {
+                let source = text.split_once(':').map(|(source, _)| files.resolve(source.replace(HERE, ".")));
+                source
+                    .iter()
+                    .filter(|path| path.exists() && !text.starts_with(char::is_alphanumeric))
+                    .for_each(|path| files.add(path));
+            }
             "path" => search_path.push(files.resolve(text.replace(HERE, "."))),
             _ => {
                 let flag = texts.last().map_or("", String::as_str);
@@ -129,8 +149,39 @@ pub(super) fn visit(table: &mut Table, action: &mut dyn FnMut(&str, &str, &mut S
             _ => {}
         }
     }
-    let entries = table.iter_mut().filter(|(key, _)| !PROSE.contains(&key.as_str()));
-    entries.for_each(|(key, value)| descend(key, key, value, action));
+    fn top(table: &mut Table, has_image: bool, action: &mut dyn FnMut(&str, &str, &mut String)) {
+        let has_image = has_image || table.contains_key("image");
+        for (key, value) in table.iter_mut().filter(|(key, _)| !PROSE.contains(&key.as_str())) {
+            match value.as_array_mut().filter(|_| key == "role") {
+                Some(roles) => {
+                    roles
+                        .iter_mut()
+                        .filter_map(Value::as_table_mut)
+                        .for_each(|it| top(it, has_image, action));
+                }
+                None if has_image && IN_IMAGE.contains(&key.as_str()) => {}
+                None => descend(key, key, value, action),
+            }
+        }
+    }
+    top(table, false, action);
+}
+
+/// Calls `action` with the name and the value of each environment variable.
+pub(super) fn visit_env(table: &mut Table, action: &mut dyn FnMut(&str, &mut String)) {
+    for (key, value) in table.iter_mut() {
+        let tables = match value {
+            Value::Array(values) => values.iter_mut().filter_map(Value::as_table_mut).collect(),
+            value => Vec::from_iter(value.as_table_mut()),
+        };
+        for inner in tables {
+            let texts = inner.iter_mut().filter_map(|(name, it)| {
+                if let Value::String(text) = it { Some((name, text)) } else { None }
+            });
+            texts.filter(|_| key == "env").for_each(|(name, text)| action(name, text));
+            visit_env(inner, action);
+        }
+    }
 }
 
 fn collect_marked(files: &mut Files, text: &str, is_search_path: bool) {

@@ -197,6 +197,8 @@ fn settings(export: &RunExport<'_>, bundle: &Bundle, redactor: &Redactor) -> Str
         ("workload", export.run.workload_name(settings)),
         ("faults", Vec::from_iter(settings.faults.iter().map(ToString::to_string)).join(", ")),
     ];
+    rows.extend(export.run.read_coverage().and_then(|coverage| coverage.roles_row()));
+    rows.extend(bundle.images().into_iter().map(|image| ("image", image)));
     let needed = export.run.read_coverage().and_then(|coverage| coverage.disk_model);
     let [needed, chosen] = [needed, export.schedule.options.disk_model]
         .map(|model| model.map(|it| format!("{it:?}").to_lowercase()));

@@ -75,8 +75,8 @@ pub struct UpArgs {
     /// `--node-arg=` forgets them.
     #[arg(long, value_name = "ARG", allow_hyphen_values = true)]
     node_arg: Vec<String>,
-    /// Start a preset or a system file instead of the built-in store; the directory remembers it.
-    #[arg(long, value_name = "NAME|FILE", conflicts_with_all = ["groups", "replicas", "shards", "node_bin", "node_arg"])]
+    /// Start a preset, a system file or a compose file instead of the built-in store; the directory remembers it.
+    #[arg(long, visible_alias = "compose", value_name = "NAME|FILE", conflicts_with_all = ["groups", "replicas", "shards", "node_bin", "node_arg"])]
     system: Option<String>,
     /// Set a parameter of the system file; may be repeated.
     #[arg(long, value_name = "KEY=VALUE", requires = "system")]
@@ -285,7 +285,7 @@ fn external_system(args: &mut UpArgs) -> anyhow::Result<Option<ExternalSystem>> 
         let nodes = system.defaults()?["nodes"].parse().ok().filter(|nodes| (1..=NODES_MAX).contains(nodes));
         args.nodes = Some(nodes.with_context(|| format!("[defaults]: `nodes` must be 1 to {NODES_MAX}"))?);
     }
-    system.check_size(args.nodes.unwrap_or(1))?;
+    args.nodes.iter().try_for_each(|&nodes| system.check_size(nodes))?;
     system.check_installed()?;
     system.check_network(args.net)?;
     Ok(Some(system))

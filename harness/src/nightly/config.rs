@@ -16,8 +16,18 @@ use crate::scenario;
 const FILE_BYTES_MAX: u64 = 1 << 20;
 const TIME_MS_MAX: u64 = 30 * 24 * 3_600_000;
 /// Flags of `ordeal run` that a profile must not set.
-const RESERVED: [&str; 9] =
-    ["--seed", "--store", "--json", "--dry-run", "--time", "--scenario", "--system", "--help", "-h"];
+const RESERVED: [&str; 10] = [
+    "--seed",
+    "--store",
+    "--json",
+    "--dry-run",
+    "--time",
+    "--scenario",
+    "--system",
+    "--compose",
+    "--help",
+    "-h",
+];
 
 /// The configuration file.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]

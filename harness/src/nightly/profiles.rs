@@ -43,7 +43,9 @@ pub(crate) fn for_system(system: &SystemSummary) -> Config {
     let others = system.workloads.iter().skip(1);
     let weight = (4.0 / others.len() as f64).min(1.0);
     profiles.extend(others.map(|name| workload(name, (weight * 100.0).round() / 100.0)));
-    if (system.min_nodes.unwrap_or(1)..=system.max_nodes.unwrap_or(u32::MAX)).contains(&5) {
+    if system.roles.is_empty()
+        && (system.min_nodes.unwrap_or(1)..=system.max_nodes.unwrap_or(u32::MAX)).contains(&5)
+    {
         profiles.push(optional("five-nodes", 1.0, "--nodes=5"));
     }
     for (name, kinds) in FAULT_MIXES {
@@ -80,13 +82,12 @@ pub(crate) fn for_test() -> Config {
     }
 }
 
-/// Rolling upgrades from an older binary, without and with shard migration.
-pub(crate) fn upgrades(old: &str) -> [Profile; 2] {
+/// Rolling upgrades from an older version, and for the built-in store also with shard migration.
+pub(crate) fn upgrades(old: &str, is_store: bool) -> Vec<Profile> {
     let from = format!("--upgrade-from={old}");
-    [
-        required("upgrade", 2.0, vec![from.clone()]),
-        required("upgrade-migration", 1.0, vec![from, "--groups=2".to_owned()]),
-    ]
+    let migration =
+        is_store.then(|| required("upgrade-migration", 1.0, vec![from.clone(), "--groups=2".to_owned()]));
+    [required("upgrade", 2.0, vec![from])].into_iter().chain(migration).collect()
 }
 
 pub(super) fn required(name: &str, weight: f64, args: Vec<String>) -> Profile {

@@ -56,7 +56,8 @@ impl Drop for Process {
 pub(crate) fn command(subcommand: &str) -> Command {
     let mut command = this_program();
     command.args(["lab-exec", "--die-with-parent", &std::process::id().to_string(), "--", SELF, subcommand]);
-    command.stdin(Stdio::null());
+    // All runs of one command test the same images.
+    command.stdin(Stdio::null()).env(ordeal_harness_core::internal::PULL_VARIABLE, "missing");
     command
 }
 

@@ -57,6 +57,7 @@ pub fn execute_with(config: &RunConfig, options: &Options) -> anyhow::Result<End
 
 /// Executes a test, in the sandbox if its network needs one.
 pub(crate) fn execute_spec(spec: &TestSpec) -> anyhow::Result<Ended> {
+    spec.adapter.fetch()?;
     let own = spec.adapter.own_network().map(Entry::Here);
     Ok(match own.map_or_else(|| replay::enter(spec.environment.net), Ok)? {
         Entry::Elsewhere(code) => Ended::Elsewhere(code),
@@ -69,7 +70,9 @@ pub(crate) fn execute_spec(spec: &TestSpec) -> anyhow::Result<Ended> {
 pub(crate) fn adapter(options: &mut Options, seed: Option<u64>) -> Result<Arc<dyn Adapter>, Failure> {
     Ok(match (Parameters::of(options), &options.system) {
         (Some(parameters), _) => Arc::new(MaelstromAdapter(parameters.map_err(Failure::of(Cause::Usage))?)),
-        (None, Some(name)) => Arc::new(FileAdapter::load(name, &mut options.set, seed)?),
+        (None, Some(name)) => {
+            Arc::new(FileAdapter::load(name, &mut options.set, seed, options.upgrade_from.as_deref())?)
+        }
         (None, None) => Arc::new(StoreAdapter),
     })
 }

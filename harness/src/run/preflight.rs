@@ -29,6 +29,9 @@ pub(crate) fn check(file: &FileAdapter, passed: &dyn Fn(&str, &str)) -> anyhow::
     passed("file", "all keys and templates are valid");
     file.system.check_installed()?;
     passed("programs", &file.system.name());
+    if !file.summary.roles.is_empty() {
+        passed("roles", &file.summary.roles.join("; "));
+    }
     let mut dir = tempfile::tempdir().context("create a temporary directory")?;
     let result = check_cluster(file, dir.path(), passed);
     // Error messages refer to the logs.
@@ -58,7 +61,8 @@ fn check_cluster(
         clocks: false,
     };
     let cluster = Cluster::start(config, lab, system.clone(), Arc::new(|| 0))?;
-    passed("start", &format!("a cluster of {} accepts writes after {:.1?}", settings.nodes, since.elapsed()));
+    let state = if summary.workloads.is_empty() { "is ready" } else { "accepts writes" };
+    passed("start", &format!("a cluster of {} {state} after {:.1?}", settings.nodes, since.elapsed()));
     if capabilities.reports_leader {
         passed("leader", &find_leaders(&cluster)?);
     }
@@ -118,7 +122,7 @@ fn check_cluster(
         passed("action", &format!("{name}: {}", answer.with_context(|| format!("[actions.{name}]"))?));
     }
     let followers =
-        Vec::from_iter(cluster.nodes().iter().copied().filter(|&node| Some(node) != cluster.leader(1)));
+        Vec::from_iter(cluster.members().into_keys().filter(|&node| Some(node) != cluster.leader(1)));
     if let Some(&to) = followers.first().filter(|_| summary.faults.iter().any(|kind| kind == "transfer")) {
         let (admin, contact) =
             (system.steward().context("[admin]")?, Contact { members: cluster.members(), deadline: TIMEOUT });
@@ -138,7 +142,11 @@ fn find_leaders(cluster: &Cluster) -> anyhow::Result<String> {
         let views = cluster.views();
         let leaders = views.values().filter(|view| view.data().any(|group| group.leads));
         let names = Vec::from_iter(leaders.map(|view| view.node.to_string()));
-        if !names.is_empty() {
+        let roles = cluster.system().capabilities().roles;
+        let leads = |node: &NodeId| names.contains(&node.to_string());
+        if !names.is_empty()
+            && roles.iter().all(|it| !it.reports_leader || it.name.is_empty() || it.nodes.iter().any(leads))
+        {
             return Ok(names.join(", "));
         }
         ensure!(

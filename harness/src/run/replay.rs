@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use anyhow::{Context, bail};
 use ordeal_harness_core::internal::spec::{Checks, Environment, Layer, TestSpec};
-use ordeal_harness_core::internal::{FILE_NAME, check_written_for, has_episodes, host};
+use ordeal_harness_core::internal::{FILE_NAME, UPGRADE_FILE_NAME, check_written_for, has_episodes, host};
 
 use super::adapter;
 use super::progress::Screen;
@@ -103,6 +103,8 @@ impl Replay {
         if copy.exists() {
             options.system = Some(copy.display().to_string());
         }
+        let older = copy.with_file_name(UPGRADE_FILE_NAME);
+        options.upgrade_from = Some(older).filter(|it| it.exists()).or(options.upgrade_from);
         let (code, missed, require_ops) = (summary.exit, missed(&summary.faults), summary.require_ops);
         // The run may have been moved.
         summary.dir = dir.path().display().to_string();

@@ -8,6 +8,7 @@ use super::rundir::{read_json, write_json};
 use super::{Results, RunDir, RunOutcome, StoreError, Summary};
 use crate::lab::disk::DiskModel;
 use crate::plan::seconds;
+use crate::system::NodeRole;
 
 const COVERAGE: &str = "coverage.json";
 
@@ -63,6 +64,9 @@ pub struct Coverage {
     pub disk_model: Option<DiskModel>,
     /// The work of the durability audit, if the run had one.
     pub audit: Option<AuditCounts>,
+    /// The roles of the nodes, if the system declares any.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub roles: Vec<NodeRole>,
 }
 
 /// The work of the durability audit.
@@ -223,6 +227,13 @@ impl Coverage {
         let seen = lists.into_iter().filter(|(list, _)| !list.is_empty());
         Vec::from_iter(seen.map(|(list, noun)| format!("{} of {} {noun}", struck(list), list.len())))
             .join(", ")
+    }
+
+    /// Names the nodes of each role, if the system has roles.
+    #[must_use]
+    pub fn roles_row(&self) -> Option<(&'static str, String)> {
+        let roles = Vec::from_iter(self.roles.iter().map(ToString::to_string));
+        (!roles.is_empty()).then(|| ("roles", crate::system::printable(&roles.join("; "))))
     }
 
     /// Says which disk model a failure needs.

@@ -41,7 +41,7 @@ impl ClusterCopy {
         copy.0.start_time = start_time;
         for (node, image) in images {
             let mut image = image.clone();
-            copy.0.lifecycle().lock_files().iter().for_each(|path| image.remove(Path::new(path)));
+            copy.0.lifecycle().lock_files(*node).iter().for_each(|path| image.remove(Path::new(path)));
             let disk = image.mount(&copy.0.data_dir(*node), false)?;
             copy.0.slots.entry(*node).and_modify(|slot| slot.disk = Some(disk));
         }

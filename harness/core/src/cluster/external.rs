@@ -2,7 +2,7 @@
 //!
 //! ```text
 //!   new cluster   files, init steps ─▶ mount disks ─▶ spawn ─▶ all ready ─▶ setup steps ─▶ first write ─▶ sync disks
-//!   in order      files ─▶ mount disks ─▶ for each node: init steps, spawn, ready ─▶ setup steps ─▶ …
+//!   in order      files ─▶ mount disks ─▶ for each node in turn: init steps, spawn ─▶ all ready ─▶ …
 //!   restart       remove lock files ─▶ spawn ─▶ a port is open
 //!   rejoin        empty the directory ─▶ files, init steps ─▶ spawn ─▶ ready ─▶ sync its disk
 //! ```
@@ -12,24 +12,28 @@
 
 use std::fs;
 use std::net::SocketAddr;
-use std::process::Command;
 use std::sync::mpsc;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, anyhow, bail, ensure};
+use anyhow::{Context, bail, ensure};
 
 use super::lifecycle::{Lifecycle, ReadyProbe};
-use super::process::{Process, describe};
-use super::{Cluster, NodeState};
+use super::process::{ExitAllowance, Process, describe};
+use super::{Cluster, NodeState, boot};
 use crate::lab::directory;
 use crate::lab::disk::Disk;
+use crate::lab::machine::Root;
 use crate::node_id::NodeId;
+use crate::system::external::{NodeProcess, write_all};
 use crate::system::{ExternalSystem, System};
+use crate::threads::Lock;
 
 /// Faults continue after twice the first start's time, within these bounds, even if a restarted node has no port open.
 const LISTEN_TIME_BOUNDS: (Duration, Duration) = (Duration::from_secs(5), Duration::from_secs(30));
 const LISTEN_INTERVAL: Duration = Duration::from_millis(10);
-const READY_INTERVAL: Duration = Duration::from_millis(100);
+pub(super) const READY_INTERVAL: Duration = Duration::from_millis(100);
+/// The pause before a start that has failed is repeated.
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 /// Marks a node directory whose init steps, or a cluster directory whose setup steps, have succeeded.
 pub(super) const MARKER: &str = "initialized";
 
@@ -40,20 +44,23 @@ impl Lifecycle for ExternalSystem {
             let place = cluster.place(node);
             self.attach(&place, &cluster.config.dir)?;
             if !place.dir.with_file_name(MARKER).exists() {
-                self.write_files(&place, &place.dir).with_context(|| format!("prepare {node}"))?;
+                let written = self.version_of(node).write_files(&place, &place.dir);
+                written.with_context(|| format!("prepare {}", self.label(node)))?;
             }
-            if !self.starts_in_order() {
+            if !self.initializes_late(node) {
                 self.initialize_once(cluster, node)?;
             }
         }
-        Ok(())
+        if cluster.config.dir.join(MARKER).exists() { Ok(()) } else { boot::prepare_jobs(self) }
     }
 
     fn initialize_once(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<()> {
         let place = cluster.place(node);
         let marker = place.dir.with_file_name(MARKER);
         if !marker.exists() {
-            self.initialize(&place).with_context(|| format!("prepare {node}"))?;
+            let initialized =
+                cluster.mount_root(self, node).and_then(|()| self.version_of(node).initialize(&place));
+            initialized.with_context(|| format!("prepare {}", self.label(node)))?;
             fs::write(marker, "")?;
         }
         Ok(())
@@ -63,8 +70,8 @@ impl Lifecycle for ExternalSystem {
         ExternalSystem::has_setup(self)
     }
 
-    fn lock_files(&self) -> &[String] {
-        ExternalSystem::lock_files(self)
+    fn lock_files(&self, node: NodeId) -> &[String] {
+        ExternalSystem::lock_files(self.version_of(node), node)
     }
 
     fn ready_probe(&self) -> Option<&dyn ReadyProbe> {
@@ -74,14 +81,7 @@ impl Lifecycle for ExternalSystem {
     /// Starts all nodes and waits until the cluster accepts a write.
     fn boot(&self, cluster: &Cluster, give_up: &dyn Fn() -> bool) -> anyhow::Result<()> {
         let marker = cluster.config.dir.join(MARKER);
-        for &node in cluster.nodes() {
-            self.initialize_once(cluster, node)?;
-            cluster.spawn_node(node, false).with_context(|| format!("start {node}"))?;
-            if self.starts_in_order() && !marker.exists() {
-                cluster.await_ready(self, node, give_up)?;
-            }
-        }
-        cluster.nodes().iter().try_for_each(|&node| cluster.await_ready(self, node, give_up))?;
+        boot::start_all(cluster, self, !marker.exists(), give_up)?;
         let timeout = self.start_timeout();
         if let Some(&first) = cluster.nodes().first().filter(|_| !marker.exists()) {
             self.set_up(&cluster.place(first))?;
@@ -94,6 +94,7 @@ impl Lifecycle for ExternalSystem {
                 cluster.config.dir.display()
             );
         }
+        cluster.nodes().iter().for_each(|&node| cluster.note_started(self, node));
         // Servers assume that their installation reached the disk long before the first power loss.
         cluster.disks().for_each(Disk::sync_all);
         Ok(())
@@ -109,35 +110,68 @@ impl Lifecycle for ExternalSystem {
         let address = cluster.address(node).context("the node has no address")?;
         let limit = (2 * cluster.start_time).clamp(LISTEN_TIME_BOUNDS.0, LISTEN_TIME_BOUNDS.1);
         let (process, deadline) = (&cluster.slot(node)?.process, Instant::now() + limit);
-        while !self.is_listening(address.ip())
-            && Instant::now() < deadline
-            && !cluster.hub.interrupts_start(node)
-        {
-            stays_alive(process, LISTEN_INTERVAL)?;
+        while Instant::now() < deadline && !cluster.hub.interrupts_start(node) {
+            if self.is_listening(node, address.ip()) {
+                cluster.note_started(self, node);
+                break;
+            }
+            if let Err(error) = stays_alive(process, LISTEN_INTERVAL) {
+                ensure!(process.has_failed_late() && self.tolerated_exits(node).0, error);
+                std::thread::sleep(RETRY_PAUSE);
+                cluster.spawn_node(node, false)?;
+            }
         }
         cluster.hub.await_answer(node);
         Ok(address)
     }
 
     fn is_listening(&self, cluster: &Cluster, node: NodeId) -> bool {
-        cluster.address(node).is_some_and(|address| self.is_listening(address.ip()))
+        let is_listening = cluster.address(node).is_some_and(|address| self.is_listening(node, address.ip()));
+        if is_listening {
+            cluster.note_started(self, node);
+        }
+        is_listening
     }
 
-    fn commands(&self, cluster: &Cluster, node: NodeId, bootstrap: bool) -> anyhow::Result<Vec<Command>> {
-        self.node_commands(&cluster.place(node), bootstrap)
+    fn processes(
+        &self,
+        cluster: &Cluster,
+        node: NodeId,
+        bootstrap: bool,
+    ) -> anyhow::Result<Vec<NodeProcess>> {
+        self.version_of(node).node_processes(&cluster.place(node), bootstrap)
+    }
+
+    fn before_start(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<()> {
+        let (slot, changed) = (cluster.slot(node)?, self.take_changed_files(&cluster.place(node))?);
+        if !changed.is_empty() {
+            // Only a child process may write to a simulated disk.
+            let files = tempfile::tempdir_in(&cluster.config.dir)?;
+            write_all(files.path(), &changed)?;
+            directory::add(files.path(), &cluster.data_dir(node))?;
+        }
+        // A node that can never start must become a crash in the end.
+        let is_early =
+            || slot.starting_since.locked().get_or_insert_with(Instant::now).elapsed() < self.start_timeout();
+        if self.tolerated_exits(node).0 && is_early() {
+            slot.process.allow_exit_after_next_start(ExitAllowance::Restarts);
+        }
+        cluster.mount_root(self, node)
     }
 
     fn log_files(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<Vec<std::path::PathBuf>> {
-        self.log_paths(&cluster.place(node))
+        self.version_of(node).log_paths(&cluster.place(node))
     }
 
     fn rejoin(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<String> {
         let (slot, place) = (cluster.slot(node)?, cluster.place(node));
         // Only a child process may write to a simulated disk.
         let files = tempfile::tempdir_in(&cluster.config.dir)?;
-        self.write_files(&place, files.path())?;
+        self.version_of(node).write_files(&place, files.path())?;
         directory::overwrite(files.path(), &place.dir)?;
-        self.initialize(&place)?;
+        *slot.root.locked() = None;
+        cluster.mount_root(self, node)?;
+        self.version_of(node).initialize(&place)?;
         let (pid, _) = cluster.spawn_node(node, false)?;
         let deadline = Instant::now() + self.start_timeout();
         while let Err(error) = self.check_ready(node, || slot.process.output()) {
@@ -154,10 +188,14 @@ impl Lifecycle for ExternalSystem {
 
     fn restart(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<String> {
         if !matches!(cluster.state(node), NodeState::Up { .. } | NodeState::Paused { .. }) {
-            self.lock_files().iter().try_for_each(|name| directory::remove(&cluster.data_dir(node), name))?;
+            Lifecycle::lock_files(self, node)
+                .iter()
+                .try_for_each(|name| directory::remove(&cluster.data_dir(node), name))?;
         }
         Ok(match cluster.start_node(node, false)? {
-            (pid, address) if self.is_listening(address.ip()) => format!("pid {pid} listens on {address}"),
+            (pid, address) if self.is_listening(node, address.ip()) => {
+                format!("pid {pid} listens on {address}")
+            }
             (pid, _) => format!("pid {pid} is running, and has no port open yet"),
         })
     }
@@ -170,22 +208,24 @@ impl ReadyProbe for ExternalSystem {
 }
 
 impl Cluster {
-    fn await_ready(
-        &self,
-        system: &ExternalSystem,
-        node: NodeId,
-        give_up: &dyn Fn() -> bool,
-    ) -> anyhow::Result<()> {
-        let process = &self.slot(node)?.process;
-        self.retry(system, give_up, || system.check_ready(node, || process.output()))?.map_err(|error| {
-            anyhow!(
-                "{node} was not ready within {:?}: {error:#}{}\n\
-                 hint: check the [ready] probe, and that the server listens on {{{{ ip }}}}; its log is {}",
-                system.start_timeout(),
-                process.log_tail(),
-                self.log_file(node).display()
-            )
-        })
+    /// Gives a node the root of its image, unless it has that.
+    fn mount_root(&self, system: &ExternalSystem, node: NodeId) -> anyhow::Result<()> {
+        let mut root = self.slot(node)?.root.locked();
+        if let Some(image) = system.version_of(node).image_of(node)
+            && root.as_ref().is_none_or(|root| !root.is_of(&image.root))
+        {
+            *root = None;
+            *root = Some(Root::mount(&self.data_dir(node).with_file_name("machine"), &image.root)?);
+        }
+        Ok(())
+    }
+
+    /// Notes that a start has succeeded, after which an exit is a crash unless the node may always exit.
+    fn note_started(&self, system: &ExternalSystem, node: NodeId) {
+        *self.slots[&node].starting_since.locked() = None;
+        if !system.tolerated_exits(node).1 {
+            self.slots[&node].process.expect_to_stay();
+        }
     }
 
     /// Repeats `attempt` until it succeeds or the start timeout passes, and returns its last result. The
@@ -201,15 +241,7 @@ impl Cluster {
             let result = attempt();
             ensure!(!give_up(), "interrupted during start-up");
             system.check_protocol()?;
-            for (&node, slot) in &self.slots {
-                if let Err(error) = stays_alive(&slot.process, Duration::ZERO) {
-                    bail!(
-                        "start {node}: {error}\n\
-                         hint: check the [[process]] commands, which must stay in the foreground; the log is {}",
-                        self.log_file(node).display()
-                    );
-                }
-            }
+            self.check_started(system)?;
             if result.is_ok() || Instant::now() >= deadline {
                 return Ok(result);
             }
@@ -218,7 +250,7 @@ impl Cluster {
     }
 }
 
-fn stays_alive(process: &Process, time: Duration) -> anyhow::Result<()> {
+pub(super) fn stays_alive(process: &Process, time: Duration) -> anyhow::Result<()> {
     let Some(status) = process.wait_for_end(time) else { return Ok(()) };
     bail!("it exited during start-up: {}{}", describe(status), process.log_tail())
 }

@@ -2,7 +2,6 @@
 //! ready (the default), a system file describes it (`external`), or it answers Maelstrom's `init` (`routed`).
 
 use std::net::SocketAddr;
-use std::process::Command;
 use std::sync::mpsc;
 
 use anyhow::Context;
@@ -10,6 +9,7 @@ use anyhow::Context;
 use super::Cluster;
 use crate::node_id::NodeId;
 use crate::system::System;
+use crate::system::external::NodeProcess;
 use crate::threads::concurrently;
 
 /// The defaults are those of a node that prints a line when it is ready.
@@ -30,7 +30,7 @@ pub(crate) trait Lifecycle {
     }
 
     /// Returns the files that a service manager removes from the data directory before it starts a node.
-    fn lock_files(&self) -> &[String] {
+    fn lock_files(&self, _node: NodeId) -> &[String] {
         &[]
     }
 
@@ -52,9 +52,20 @@ pub(crate) trait Lifecycle {
         Ok(Vec::new())
     }
 
-    /// Returns the commands of a node's processes, the main one first. `bootstrap` marks a cluster's first start.
-    fn commands(&self, cluster: &Cluster, node: NodeId, _bootstrap: bool) -> anyhow::Result<Vec<Command>> {
-        Ok(vec![cluster.system.command(&cluster.place(node))])
+    /// Returns a node's processes, the main one first. `bootstrap` marks a cluster's first start.
+    fn processes(
+        &self,
+        cluster: &Cluster,
+        node: NodeId,
+        _bootstrap: bool,
+    ) -> anyhow::Result<Vec<NodeProcess>> {
+        let command = cluster.system.command(&cluster.place(node));
+        Ok(vec![NodeProcess { command, machine: None, non_root: cluster.capabilities.non_root }])
+    }
+
+    /// Is called just before a node's processes are spawned.
+    fn before_start(&self, _cluster: &Cluster, _node: NodeId) -> anyhow::Result<()> {
+        Ok(())
     }
 
     /// Waits until a node that was just spawned listens or a fault is due, and returns its address.

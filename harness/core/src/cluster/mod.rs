@@ -1,11 +1,13 @@
 //! A cluster of real processes, and the verified faults that can be injected into it.
 //!
 //! [`running`] starts, queries and stops the cluster, with the steps that `lifecycle` selects for the system.
+//! `boot` orders the first starts of a system file, and `roles` says which kind each node is of.
 //! `faults` performs each [`Action`]. `process` supervises one node, using
 //! `spawner`, `tree`, `log`, `log_files` and the `/proc` readers in `proof`.
 //! `restart` deals with a `crash`, and `freeze` stops all nodes for inspection. `single` and `copy` run nodes on images.
 
 mod active_limit;
+mod boot;
 pub(crate) mod copy;
 mod crash;
 mod external;
@@ -17,6 +19,7 @@ mod log_files;
 mod process;
 mod proof;
 mod restart;
+mod roles;
 mod routed;
 pub mod running;
 pub(crate) mod single;
@@ -41,6 +44,7 @@ use crate::system::Unmoved;
 pub(crate) use crash::Crash;
 pub use freeze::Frozen;
 pub(crate) use log::{TIMES_HEADER, TIMES_SUFFIX};
+pub(crate) use roles::roles_of;
 pub use running::{Clock, Cluster};
 
 /// An operation on a cluster. It counts only once its effect is verified.

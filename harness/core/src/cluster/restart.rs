@@ -66,9 +66,10 @@ impl Cluster {
         lost.map(|(&node, _)| node).collect()
     }
 
-    /// Returns whether a majority of the nodes is not lost.
+    /// Returns whether a majority of each role is not lost.
     pub(crate) fn has_quorum(&self) -> bool {
-        2 * self.lost().iter().filter(|node| self.nodes().contains(node)).count() < self.nodes().len()
+        let lost = |role: &[NodeId]| self.lost().iter().filter(|node| role.contains(node)).count();
+        self.roles().iter().all(|role| 2 * lost(&role.nodes) < role.nodes.len())
     }
 
     /// Returns the nodes that must work while no fault is active.

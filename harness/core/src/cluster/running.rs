@@ -3,10 +3,10 @@
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::process::Stdio;
+use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, OnceLock, mpsc};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use nix::errno::Errno;
@@ -25,11 +25,13 @@ use crate::lab::corruption::Target;
 use crate::lab::directory::DISPLACED;
 use crate::lab::disk::call::FileCall;
 use crate::lab::disk::{Disk, Disks, is_being_killed, self_test};
+use crate::lab::machine::Root;
 use crate::lab::sandbox::command::Launch;
 use crate::lab::{Lab, LabKind};
 use crate::node_id::NodeId;
 use crate::observe::{Hub, Phase, Release};
-use crate::system::{Capabilities, Gauge, NodeView, Place, System, leaders};
+use crate::system::external::NodeProcess;
+use crate::system::{Capabilities, Gauge, NodeRole, NodeView, Place, System, leaders};
 use crate::threads::{Lock, concurrently};
 
 /// Nanoseconds since the run began.
@@ -46,6 +48,7 @@ pub struct Cluster {
     pub(super) lab: Arc<dyn Lab>,
     pub(super) system: Arc<dyn System>,
     pub(super) capabilities: Capabilities,
+    pub(super) roles: Vec<NodeRole>,
     pub(super) clock: Clock,
     pub(super) spawner: Spawner,
     /// The socket of a simulated disk that the caller has mounted over the data directory.
@@ -73,6 +76,10 @@ pub(super) struct Slot {
     pub(super) clocks: Mutex<Vec<Arc<Page>>>,
     /// The simulated disk, if any.
     pub(super) disk: Option<Disk>,
+    /// The root file system, if it runs an image.
+    pub(super) root: Mutex<Option<Root>>,
+    /// Since when none of its starts has opened a port, if such starts are repeated.
+    pub(super) starting_since: Mutex<Option<Instant>>,
     /// Whether it was removed and then added with new files.
     pub(super) has_rejoined: AtomicBool,
     /// Whether the run has given up on it. It is then never started again.
@@ -89,6 +96,8 @@ impl Slot {
             active_limit: Mutex::default(),
             clocks: Mutex::default(),
             disk: None,
+            root: Mutex::default(),
+            starting_since: Mutex::default(),
             has_rejoined: AtomicBool::new(false),
             is_lost: AtomicBool::new(false),
             start_times: Mutex::default(),
@@ -155,6 +164,7 @@ impl Cluster {
         let spawner = Spawner::new()?;
         let (network, damage_target, start_time, completed) = Default::default();
         let mut cluster = Cluster {
+            roles: super::roles_of(&capabilities, &config.nodes),
             config,
             lab,
             system,
@@ -228,26 +238,31 @@ impl Cluster {
         let slot = self.slot(node)?;
         slot.disk.iter().for_each(Disk::clear_faults);
         let bootstrap = !self.config.dir.join(super::external::MARKER).exists();
-        let (commands, non_root) =
-            (self.lifecycle().commands(self, node, bootstrap)?, self.capabilities.non_root);
-        let pages = commands.iter().filter(|_| self.config.clocks).map(|_| Page::new().map(Arc::new));
+        self.lifecycle().before_start(self, node)?;
+        let (processes, lab) = (self.lifecycle().processes(self, node, bootstrap)?, Arc::clone(&self.lab));
+        let has_clocks = self.config.clocks && self.role_of(node).allows("clocks");
+        let pages = processes.iter().filter(|_| has_clocks).map(|_| Page::new().map(Arc::new));
         let pages = pages.collect::<anyhow::Result<Vec<_>>>()?;
-        let (namespace, lab) = (self.lab.namespace(node), Arc::clone(&self.lab));
-        let spawns = commands.iter().enumerate().map(|(index, command)| {
-            let launch = Launch {
-                namespace: namespace.as_deref(),
-                non_root,
-                clocks: None,
-                disk: slot.disk.as_ref().map(Disk::socket).or(self.outer_disk.as_deref()),
-            };
-            self.spawner.start(command, Stdio::null(), &launch, pages.get(index).cloned())
-        });
+        let spawns =
+            processes.iter().enumerate().map(|(at, it)| self.spawn_process(node, it, pages.get(at).cloned()));
         slot.start_times.locked().push((self.clock)());
         let paths = self.lifecycle().log_files(self, node)?;
         let files = (!paths.is_empty()).then(|| LogFiles::new(&paths, slot.disk.as_ref().map(Disk::view)));
         let started = slot.process.start(spawns, may_refuse, files, move || lab.ended(node))?;
         *slot.clocks.locked() = pages;
         Ok(started)
+    }
+
+    pub(super) fn spawn_process(
+        &self,
+        node: NodeId,
+        process: &NodeProcess,
+        clocks: Option<Arc<Page>>,
+    ) -> anyhow::Result<Child> {
+        let disk = self.slot(node)?.disk.as_ref().map(Disk::socket).or(self.outer_disk.as_deref());
+        let namespace = self.lab.namespace(node);
+        let launch = Launch { namespace: namespace.as_deref(), disk, ..process.launch() };
+        self.spawner.start(&process.command, Stdio::null(), &launch, clocks)
     }
 
     pub(super) fn place(&self, node: NodeId) -> Place {
@@ -261,7 +276,7 @@ impl Cluster {
             members: if self.is_spare(node) {
                 self.lab.members().into_iter().filter(|(other, _)| *other == node).collect()
             } else {
-                self.members()
+                self.lab.members().into_iter().filter(|(other, _)| !self.is_spare(*other)).collect()
             },
             dial: self.lab.dial(node),
         }
@@ -275,10 +290,11 @@ impl Cluster {
         self.slots.get(&node).with_context(|| format!("{node} is not in this cluster"))
     }
 
-    /// Returns the client address of each node, without spares.
+    /// Returns the address of each node that serves clients, without spares.
     #[must_use]
     pub fn members(&self) -> BTreeMap<NodeId, String> {
-        self.lab.members().into_iter().filter(|(node, _)| !self.is_spare(*node)).collect()
+        let serves = |node: NodeId| !self.is_spare(node) && self.role_of(node).serves_clients;
+        self.lab.members().into_iter().filter(|(node, _)| serves(*node)).collect()
     }
 
     /// Returns the nodes, without spares.

@@ -66,7 +66,7 @@ impl SingleNode {
 
     /// Returns whether a first start has a command of its own.
     pub(crate) fn has_bootstrap_command(&self) -> bool {
-        let commands = |bootstrap| self.cluster.lifecycle().commands(&self.cluster, NODE, bootstrap).ok();
+        let commands = |bootstrap| self.cluster.lifecycle().processes(&self.cluster, NODE, bootstrap).ok();
         format!("{:?}", commands(true)) != format!("{:?}", commands(false))
     }
 

@@ -47,19 +47,14 @@ impl ProcessTree {
             // No process may get the chance to react to another's death.
             self.signal(roots, Signal::SIGSTOP);
         }
-        let mut signalled = BTreeSet::new();
-        for _ in 0..ROUNDS_MAX {
-            let new = &self.members(roots) - &signalled;
-            if new.is_empty() {
-                break;
-            }
-            for &pid in &new {
-                // It may have just exited.
-                let _ = kill(Pid::from_raw(pid), signal);
-            }
-            signalled.extend(new);
-        }
-        signalled
+        signal_all(&|| self.members(roots), signal)
+    }
+
+    /// Signals `root` and those members that descend from it, and returns them.
+    pub(super) fn signal_family(&self, root: i32, signal: Signal) -> BTreeSet<i32> {
+        let descends =
+            |&pid: &i32| std::iter::successors(Some(pid), |&pid| proof::parent(pid)).any(|it| it == root);
+        signal_all(&|| self.members(&[root]).into_iter().filter(descends).collect(), signal)
     }
 
     /// Kills every member, and waits until they and the `dying` processes have released their files.
@@ -70,4 +65,20 @@ impl ProcessTree {
         };
         proof::until(timeout, survivors, Option::is_none);
     }
+}
+
+fn signal_all(find: &dyn Fn() -> BTreeSet<i32>, signal: Signal) -> BTreeSet<i32> {
+    let mut signalled = BTreeSet::new();
+    for _ in 0..ROUNDS_MAX {
+        let new = &find() - &signalled;
+        if new.is_empty() {
+            break;
+        }
+        for &pid in &new {
+            // It may have just exited.
+            let _ = kill(Pid::from_raw(pid), signal);
+        }
+        signalled.extend(new);
+    }
+    signalled
 }

@@ -201,7 +201,8 @@ impl Site<'_> {
         let recorder =
             Arc::new(history.cut(state.time_ns, &self.history_path(), History::origin(state.time_ns)?)?);
         let (final_from_ns, mut unread) = (recorder.now_ns(), keys);
-        let replica = state.replica.map(|node| (Some(node), REPLICA_TIME + 2 * *start_time));
+        let replica = state.replica.filter(|node| driver.members.contains_key(node));
+        let replica = replica.map(|node| (Some(node), REPLICA_TIME + 2 * *start_time));
         // Each unknown outcome takes a client name.
         for (first_name, (node, timeout)) in
             (0..).step_by(1 << 20).zip(replica.into_iter().chain([(None, timeouts.1)]))

@@ -88,7 +88,7 @@ impl<'a> Node<'a> {
     }
 
     pub(super) fn without_lock_files(&self, mut image: Image) -> Image {
-        let lock_files = lifecycle_of(self.system()).lock_files();
+        let lock_files = lifecycle_of(self.system()).lock_files(NODE);
         lock_files.iter().for_each(|path| image.remove(Path::new(path)));
         image
     }

@@ -4,6 +4,7 @@
 //! ```text
 //!   lab-exec files overwrite FROM TO   writes into the files of TO, after moving back any that were displaced
 //!   lab-exec files displace FROM TO    like `rsync -a --delete`, but hides the files that differ inside TO
+//!   lab-exec files add FROM TO         like `overwrite`, but removes nothing
 //!   lab-exec files pin DIR DIR         hides a second name of each file, so that `overwrite` can bring it back
 //!   lab-exec files unpin DIR DIR       removes those names
 //!   lab-exec files remove DIR NAME     removes one file, if it exists
@@ -33,6 +34,11 @@ pub(crate) fn displace(from: &Path, to: &Path) -> anyhow::Result<()> {
     run_lab_exec(["files".into(), "displace".into(), from.into(), to.into()]).map(drop)
 }
 
+/// Like [`overwrite`], but keeps the files that `from` lacks.
+pub(crate) fn add(from: &Path, to: &Path) -> anyhow::Result<()> {
+    run_lab_exec(["files".into(), "add".into(), from.into(), to.into()]).map(drop)
+}
+
 /// Keeps the inodes of the files in `dir` for a later [`overwrite`], even if a node replaces or removes the files.
 pub(crate) fn pin(dir: &Path) -> anyhow::Result<()> {
     run_lab_exec(["files".into(), "pin".into(), dir.into(), dir.into()]).map(drop)
@@ -58,6 +64,9 @@ pub(in crate::lab) fn main(args: &[OsString]) -> anyhow::Result<()> {
             if error.kind() == io::ErrorKind::NotFound { Ok(()) } else { Err(error.into()) }
         });
     }
+    if verb == "add" {
+        return copy(from, to, true).with_context(|| format!("copy {} to {}", from.display(), to.display()));
+    }
     let hidden = to.join(DISPLACED);
     // Files that an earlier call hid are outdated by now.
     if verb != "overwrite" && hidden.exists() {
@@ -72,7 +81,7 @@ pub(in crate::lab) fn main(args: &[OsString]) -> anyhow::Result<()> {
     };
     prepared
         .and_then(|()| remove_extra(to, from))
-        .and_then(|()| copy(from, to))
+        .and_then(|()| copy(from, to, false))
         .with_context(|| format!("copy {} to {}", from.display(), to.display()))
 }
 
@@ -142,14 +151,17 @@ fn remove_extra(dir: &Path, model: &Path) -> io::Result<()> {
     Ok(())
 }
 
-/// Copies a directory durably, since a power loss may follow.
-fn copy(from: &Path, to: &Path) -> io::Result<()> {
+/// Copies a directory durably, since a power loss may follow. With `keeps_modes`, existing directories keep theirs.
+fn copy(from: &Path, to: &Path, keeps_modes: bool) -> io::Result<()> {
     for entry in entries(from)? {
         let (kind, target) = (entry.file_type()?, to.join(entry.file_name()));
         if kind.is_dir() {
+            let keeps_mode = keeps_modes && target.exists();
             fs::create_dir_all(&target)?;
-            copy(&entry.path(), &target)?;
-            fs::set_permissions(&target, entry.metadata()?.permissions())?;
+            copy(&entry.path(), &target, keeps_modes)?;
+            if !keeps_mode {
+                fs::set_permissions(&target, entry.metadata()?.permissions())?;
+            }
         } else if kind.is_symlink() {
             std::os::unix::fs::symlink(fs::read_link(entry.path())?, &target)?;
         } else if kind.is_file() {

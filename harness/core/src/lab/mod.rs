@@ -2,13 +2,15 @@
 //!
 //! [`net`] has the two network backends behind the [`Lab`] trait. [`disk`], [`clocks`], [`limits`] and
 //! [`corruption`] provide the other faults, and [`sandbox`] the namespaces that make root unnecessary. `router`
-//! is the network of Maelstrom nodes.
+//! is the network of Maelstrom nodes. `image` unpacks container images, and `machine` runs programs in them.
 
 pub mod clocks;
 pub mod corruption;
 pub(crate) mod directory;
 pub mod disk;
+pub(crate) mod image;
 pub mod limits;
+pub(crate) mod machine;
 pub mod net;
 #[expect(missing_docs, reason = "exported only by `internal`")]
 pub(crate) mod router;
@@ -125,6 +127,14 @@ pub trait Lab: Send + Sync {
     /// If the backend cannot do that.
     fn reset(&self, _links: &BTreeSet<Link>) -> anyhow::Result<usize> {
         anyhow::bail!("the {} backend cannot reset connections at once", self.kind())
+    }
+
+    /// Cuts exactly these nodes off from the clients, and verifies that. With `keeps_requests`, only replies are lost.
+    ///
+    /// # Errors
+    /// If the backend cannot do that, or a probe shows otherwise.
+    fn cut_clients(&self, _nodes: &BTreeSet<NodeId>, _keeps_requests: bool) -> anyhow::Result<()> {
+        anyhow::bail!("the {} backend cannot cut the clients off", self.kind())
     }
 
     /// Verifies that links are `held`, or have been released, as quickly as the backend can.

@@ -66,6 +66,9 @@ pub trait Client: Send {
     fn return_to_first_node(&mut self) -> bool {
         false
     }
+
+    /// Stops or continues whatever the client does between operations, such as sending heartbeats.
+    fn set_paused(&mut self, _is_paused: bool) {}
 }
 
 /// The error of an operation that definitely had no effect.

@@ -51,6 +51,8 @@ pub(crate) enum LoadLevel {
 /// The default changes nothing, which is what a schedule without `with` means.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub(crate) struct Conditions {
+    /// The role that it attacks, in a system that has several.
+    pub(crate) role: Option<String>,
     pub(crate) load: LoadLevel,
     /// The length of its waits, in percent of the usual one.
     pub(crate) waits_percent: Option<u32>,
@@ -81,7 +83,7 @@ impl LoadLevel {
 
 impl Conditions {
     pub(super) const SYNTAX: &str =
-        "conditions like load=silence,waits=400%,syncs=0/12/3,clock=stopped,heal=gradual,after=5ms";
+        "conditions like role=db,load=silence,waits=400%,syncs=0/12/3,clock=stopped,heal=gradual,after=5ms";
 
     /// Returns the factor on the length of waits.
     pub(crate) fn stretch(&self) -> f64 {
@@ -91,6 +93,7 @@ impl Conditions {
     fn set(&mut self, name: &str, value: &str) -> Option<()> {
         let number = |text: &str, max: u32| text.parse().ok().filter(|number| *number <= max);
         match (name, value) {
+            ("role", _) if !value.is_empty() => self.role = Some(value.to_owned()),
             ("load", _) => self.load = LoadLevel::NAMED.iter().find(|(name, _)| *name == value)?.1,
             ("waits", _) => self.waits_percent = Some(number(value.strip_suffix('%')?, WAITS_PERCENT_MAX)?),
             ("syncs", _) if value.split('/').count() <= NODES_MAX as usize => {
@@ -122,6 +125,7 @@ impl fmt::Display for Conditions {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let syncs = Vec::from_iter(self.syncs_ms.iter().map(u32::to_string)).join("/");
         let parts = [
+            self.role.as_ref().map(|role| format!("role={role}")),
             LoadLevel::NAMED
                 .iter()
                 .find(|(_, load)| *load == self.load)

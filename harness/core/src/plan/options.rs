@@ -27,11 +27,11 @@ settings! {
     /// Run options. An absent value means the behaviour of the first release, which old schedules rely on.
     #[non_exhaustive]
     pub struct Options {
-        /// Test a system file or a preset: etcd, nats, postgres, redis, zookeeper. `ordeal system` describes them;
+        /// Test a system file, a compose file or a preset: etcd, nats, postgres, redis, zookeeper. `ordeal system` describes them;
         /// maelstrom tests the node in --node-bin [default: the built-in store]
-        #[arg(long, value_name = "NAME|FILE", help_heading = "Cluster and workload")]
+        #[arg(long, visible_alias = "compose", value_name = "NAME|FILE", help_heading = "Cluster and workload")]
         system: Option<String> = Option::or => "system" text;
-        /// Set a parameter of the system file; can be repeated
+        /// Set a parameter of the system file, or a variable of the compose file; can be repeated
         #[arg(long, value_name = "KEY=VALUE", help_heading = "Cluster and workload")]
         set: Vec<String> = append => "set" Vec::clone;
         /// The workload, if its name is not a [`WorkloadKind`]. The kind in the settings is then a placeholder.
@@ -43,8 +43,9 @@ settings! {
         /// The full name of that test; NAME#2 is its second call of `Test::run`
         #[arg(long, value_name = "NAME", requires = "test_bin", help_heading = "Cluster and workload")]
         test: Option<String> = Option::or => "test" text;
-        /// Start the nodes from this older executable, and replace them one at a time during the run
-        #[arg(long, value_name = "PATH")]
+        /// Start the nodes from an older version, and replace them one at a time during the run: an executable of the
+        /// built-in store, or with --system another file or KEY=VALUE,KEY=VALUE
+        #[arg(long, value_name = "OLD")]
         upgrade_from: Option<PathBuf> = Option::or => "upgrade-from" path;
         /// What a power loss may do to unsynced data [default: the system's own model]
         #[arg(long, value_enum, value_name = "MODEL")]

@@ -38,6 +38,9 @@ pub(super) fn settings(page: &mut String, summary: &Summary) {
         summary.exit,
         cell(&command),
     );
+    if let Some((_, roles)) = dir.read_coverage().and_then(|coverage| coverage.roles_row()) {
+        let _ = writeln!(page, "<p class=\"dim\">Roles: {}</p>", cell(&roles));
+    }
 }
 
 /// Lists the findings that the headline does not state, and the warnings.

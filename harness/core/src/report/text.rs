@@ -7,6 +7,7 @@ use crate::artifacts::{
     Summary,
 };
 use crate::exit::Cause;
+use crate::node_id::NodeId;
 use crate::plan::seconds;
 use crate::system::split_quote;
 use crate::verdict::diagnosis;
@@ -121,19 +122,30 @@ fn warnings<'a>(
 
 /// Says why the run tested less than it might have.
 fn weak_rows(summary: &Summary) -> Vec<(&'static str, String)> {
-    let Coverage { weak, hint, lost_nodes, .. } = summary.run_dir().read_coverage().unwrap_or_default();
+    let Coverage { weak, hint, lost_nodes, roles, .. } =
+        summary.run_dir().read_coverage().unwrap_or_default();
     let weak = weak.into_iter().flat_map(|it| [("weak", it.reason), ("", format!("try {}", it.hint))]);
-    let has_quorum = 2 * lost_nodes.len() < summary.settings.nodes as usize;
+    let lost = |nodes: &[NodeId]| nodes.iter().filter(|node| lost_nodes.contains(&node.to_string())).count();
+    let has_quorum = 2 * lost_nodes.len() < summary.settings.nodes as usize
+        && roles.iter().all(|role| 2 * lost(&role.nodes) < role.nodes.len());
     let sequel = if has_quorum { "" } else { "; without a majority, the faults ended" };
     let lost = (!lost_nodes.is_empty()).then(|| ("gave up on", format!("{}{sequel}", lost_nodes.join(", "))));
     weak.chain(hint.map(|hint| ("hint", hint))).chain(lost).collect()
 }
 
-/// The assumptions on which the verdict rests.
+/// The assumptions on which the verdict rests, and the roles that its node names stand for.
 fn permitted(summary: &Summary) -> Vec<(&'static str, String)> {
     let dir = summary.run_dir();
     let disk = dir.read_coverage().filter(|_| has_violation(summary)).and_then(|it| it.disk_model_row());
-    dir.read_workload().ok().flatten().iter().flat_map(|record| record.rows()).chain(disk).collect()
+    let roles = dir.read_coverage().and_then(|it| it.roles_row());
+    dir.read_workload()
+        .ok()
+        .flatten()
+        .iter()
+        .flat_map(|record| record.rows())
+        .chain(disk)
+        .chain(roles)
+        .collect()
 }
 
 fn has_violation(summary: &Summary) -> bool {

@@ -35,7 +35,7 @@ use crate::lab::{Choice, NetChoice};
 use crate::latch::Latch;
 use crate::plan::{FaultKind, LeftOut, Options, PLAN_VERSION, Plan, PlannedFault, Settings, draw};
 use crate::spec::{Checks, Target, TestSpec};
-use crate::system::System;
+use crate::system::{NodeRole, System};
 use crate::threads::Lock;
 use crate::verdict::RunFacts;
 use crate::verdict::weak::Expected;
@@ -120,7 +120,7 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
     let Target { system, transport } = spec.adapter.open(spec)?;
     check_changes(settings, system.as_ref())?;
     let capabilities = system.capabilities();
-    nemesis::episodes::validate(&plan.faults, settings, &capabilities.actions)?;
+    nemesis::episodes::validate(&plan.faults, settings, &capabilities)?;
     let workload = registry::find(&options.workload_name(settings), &capabilities)?;
     let workloads = [vec![workload.clone()], workload.companions(&capabilities.features)].concat();
     let stop = Arc::new(Latch::new());
@@ -133,7 +133,12 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
     let run = format!("seed {seed} (--seed {seed} repeats the plan), run {path}");
     let lines = transport.introduce(spec, &choice, if kinds.is_empty() { "none" } else { &kinds }, run);
     let warning = memory::free_bytes().and_then(|free| memory::low_memory_warning(settings, free));
-    lines.iter().chain(&warning).for_each(|line| screen.say(line));
+    lines
+        .iter()
+        .chain(&warning)
+        .chain(&describe_roles(&capabilities.roles))
+        .for_each(|line| screen.say(line));
+    let roles = Vec::from_iter(capabilities.roles.iter().filter(|role| !role.name.is_empty()).cloned());
     if options.auto_time {
         let (count, minutes) = (session.plan.faults.len(), Options::AUTO_TIME_MAX.as_secs() / 60);
         screen.say(&format!("time: until {count} episodes have run, at most {minutes} minutes"));
@@ -146,7 +151,7 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
         choice,
         workloads,
         monitor: Monitor::default(),
-        coverage: Mutex::default(),
+        coverage: Mutex::new(Coverage { roles, ..Coverage::default() }),
         recovery: Mutex::default(),
         waiting_for: Mutex::default(),
     };
@@ -173,6 +178,23 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
     let summary = run.session.conclude(facts, Some((run.coverage.locked().clone(), expected)), budget)?;
     screen.clear();
     Ok(summary)
+}
+
+/// Returns the lines that name the roles, and those that disk faults cannot reach.
+fn describe_roles(roles: &[NodeRole]) -> Vec<String> {
+    let named = Vec::from_iter(roles.iter().filter(|role| !role.name.is_empty()).map(ToString::to_string));
+    let without_disk =
+        roles.iter().filter(|role| !role.has_disk && role.allows(FaultKind::Kill)).map(|role| {
+            let subject = if role.name.is_empty() { "the image" } else { &role.name };
+            format!(
+                "note: {subject} has no volume of its own, so it gets no power or disk faults; see `volumes`"
+            )
+        });
+    (!named.is_empty())
+        .then(|| format!("roles: {}", named.join("; ")))
+        .into_iter()
+        .chain(without_disk)
+        .collect()
 }
 
 /// Refuses admin faults if the system under test has no admin API.

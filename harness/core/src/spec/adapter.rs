@@ -9,10 +9,15 @@ use crate::plan::{self, FaultSet, Options, PlannedFault, Settings};
 use crate::run::transport::{Sockets, Transport};
 use crate::system::{Capabilities, System};
 
-/// A kind of system. Only [`open`](Self::open) may start anything, since a dry run calls the rest.
+/// A kind of system. Only [`fetch`](Self::fetch) and [`open`](Self::open) may start anything, since a dry run calls the rest.
 pub trait Adapter: Send + Sync {
     /// Creates the system for one run.
     fn open(&self, spec: &TestSpec) -> anyhow::Result<Target>;
+
+    /// Gets whatever needs the network, before the sandbox is entered.
+    fn fetch(&self) -> anyhow::Result<()> {
+        Ok(())
+    }
 
     /// Returns what the system declares about itself.
     fn capabilities(&self, settings: &Settings) -> Capabilities;

@@ -1,5 +1,6 @@
 //! The adapter of a system that a system file describes.
 
+use std::path::Path;
 use std::sync::Arc;
 
 use anyhow::{Context, anyhow, ensure};
@@ -10,6 +11,7 @@ use super::{Adapter, Layer, Target, TestSpec};
 use crate::exit::Cause;
 use crate::failure::Failure;
 use crate::lab::NetChoice;
+use crate::node_id::NodeId;
 use crate::plan::{self, FaultKind, FaultSet, Options, Settings, WorkloadKind};
 use crate::rng::{Stream, derive, generator};
 use crate::system::external::{InvalidFile, PRESETS, SetError, SystemSummary};
@@ -40,14 +42,20 @@ pub struct FileAdapter {
 
 impl FileAdapter {
     /// Loads a preset or a file, and registers its workloads. Given a seed, it draws the parameters in `[vary]` that
-    /// are not in `set`, and adds them to it.
-    pub fn load(name: &str, set: &mut Vec<String>, seed: Option<u64>) -> Result<FileAdapter, Failure> {
+    /// are not in `set`, and adds them to it. With `upgrade_from`, the nodes begin as that version.
+    pub fn load(
+        name: &str,
+        set: &mut Vec<String>,
+        seed: Option<u64>,
+        upgrade_from: Option<&Path>,
+    ) -> Result<FileAdapter, Failure> {
         let mut system = ExternalSystem::load(name, set).map_err(Self::failure)?;
         if let Some(seed) = seed {
             let drawn = draw_parameters(&system, set, seed);
             system.assign(name, &drawn).map_err(Self::failure)?;
             set.splice(..0, drawn);
         }
+        upgrade_from.iter().try_for_each(|old| system.upgrade_from(name, set, old)).map_err(Self::failure)?;
         let defaults = registry::register_file(&system).and_then(|()| read_defaults(&system));
         let defaults = defaults.context(name.to_owned()).map_err(Failure::of(Cause::BadInput))?;
         Ok(FileAdapter { summary: system.summary(), system: Arc::new(system), defaults })
@@ -82,7 +90,10 @@ impl FileAdapter {
             FaultKind::Damage if !wanted.names(kind) => "only if named in --faults",
             FaultKind::Damage => return None,
             _ if !is_declared => "not in the system file's `faults`",
-            FaultKind::Clocks => &format!("{} is a wrapper script", self.system.wrapper_script()?.display()),
+            FaultKind::Clocks if self.system.capabilities().roles.iter().any(|role| role.allows(kind)) => {
+                return None;
+            }
+            FaultKind::Clocks => &self.system.clock_obstacle(NodeId(1))?,
             _ => return None,
         };
         Some(reason.to_owned())
@@ -94,6 +105,10 @@ impl Adapter for FileAdapter {
         self.system.check_installed()?;
         self.system.check_network(spec.environment.net)?;
         Ok(Target::new(self.system.clone()))
+    }
+
+    fn fetch(&self) -> anyhow::Result<()> {
+        self.system.load_images()
     }
 
     fn capabilities(&self, _settings: &Settings) -> Capabilities {
@@ -108,6 +123,10 @@ impl Adapter for FileAdapter {
         let mut layer = layer.over(defaults);
         let (name, entry) = (layer.workload_name(), layer.check_workload(&self.system.capabilities())?);
         layer.refuse_store_flags(false)?;
+        ensure!(
+            !workloads.is_empty() || layer.options.test.is_some(),
+            "{system} has no client\nhint: add `client`, `workloads` and a port named `client`; in a compose file, to `x-ordeal`"
+        );
         ensure!(
             workloads.contains(&name)
                 || (entry.consistency_options().is_none() && layer.options.test.is_some()),

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
+use anyhow::bail;
 use ordeal_history::check::Consistency;
 use ordeal_history::check::isolation::ConsistencyModel;
 
@@ -123,10 +123,6 @@ impl Layer {
         if let Some((flag, _)) = store_flags.iter().find(|(_, is_used)| *is_used) {
             bail!("{flag} applies only to the built-in store\nhint: use --set; see `ordeal system list`");
         }
-        ensure!(
-            options.upgrade_from.is_none(),
-            "--upgrade-from applies only to the built-in store\nhint: leave out --system"
-        );
         Ok(())
     }
 

@@ -62,6 +62,10 @@ impl Adapter for MaelstromAdapter {
         );
         layer.check_workload(&Capabilities::default())?;
         layer.refuse_store_flags(true)?;
+        ensure!(
+            layer.options.upgrade_from.is_none(),
+            "Maelstrom nodes cannot be upgraded\nhint: leave out --upgrade-from"
+        );
         let named = u32::try_from(self.0.nodes.len()).ok().filter(|count| *count > 0);
         let nodes = *layer.overrides.nodes.get_or_insert(named.unwrap_or(5));
         let mut timeout = Duration::from_secs(5);

@@ -117,7 +117,7 @@ impl Request {
             settings.time_ms = 1_000 * Options::AUTO_TIME_MAX.as_secs();
         }
         options.episode_faults = has_episodes(&faults).then(|| FaultSet::Named(settings.faults.clone()));
-        episodes::validate(&faults, &settings, &declared.actions)?;
+        episodes::validate(&faults, &settings, &declared)?;
         check_measurable(&self.checks.require, &settings.faults)?;
         let is_routed = adapter.own_network().is_some();
         self.check_flags(options, &settings, &faults, is_routed)?;
@@ -244,7 +244,15 @@ fn resolve_upgrade(options: &mut Options, faults: &[PlannedFault]) -> anyhow::Re
         options.runs_episodes() && (faults.is_empty() || has_episodes(faults)),
         "--upgrade-from replaces nodes between episodes\nhint: use --strategy aimed, and no timed faults"
     );
-    ensure!(old.is_file(), "--upgrade-from {}: not a file\nhint: name an older `ordeal`", old.display());
+    // The adapter of a system file has checked its assignments, or its preset.
+    if options.system.is_some() && !old.exists() {
+        return Ok(());
+    }
+    ensure!(
+        old.is_file() || options.system.is_some(),
+        "--upgrade-from {}: not a file\nhint: name an older `ordeal`",
+        old.display()
+    );
     options.upgrade_from = Some(old.canonicalize()?);
     Ok(())
 }

@@ -1,12 +1,14 @@
 //! What a system declares about itself. Code outside an adapter reads this, and never asks which system it is
 //! testing.
 
+use std::fmt;
 use std::time::Duration;
 
 use serde::{Deserialize, Serialize};
 
 use super::FatalSignal;
 use crate::lab::disk::DiskModel;
+use crate::node_id::NodeId;
 
 /// An optional part of a key-value store's API, which the `mixed` workload uses if the system has it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -40,6 +42,52 @@ pub enum Copies {
     All,
     /// This many.
     AtLeast(u32),
+}
+
+/// The nodes of one kind. They have a quorum and a leader of their own.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct NodeRole {
+    /// Empty for the only role of a system, which then lists no nodes and has all.
+    pub name: String,
+    /// Its nodes.
+    pub nodes: Vec<NodeId>,
+    /// The host name of each.
+    pub hostnames: Vec<String>,
+    /// The names of the fault kinds that may hit it, if not all may.
+    pub faults: Option<Vec<String>>,
+    /// Whether clients connect to it.
+    pub serves_clients: bool,
+    /// Whether another of its nodes takes over from a leader that has failed.
+    pub fails_over: bool,
+    /// Whether its status says which node leads. The first role reports that as group 1, the second as group 2.
+    pub reports_leader: bool,
+    /// The number of processes that the harness starts on each node.
+    pub processes: usize,
+    /// Whether its nodes have files on their disks.
+    pub has_disk: bool,
+}
+
+impl NodeRole {
+    /// Returns whether faults of this kind may hit it.
+    pub fn allows(&self, kind: impl fmt::Display) -> bool {
+        self.faults.as_ref().is_none_or(|faults| faults.contains(&kind.to_string()))
+    }
+}
+
+/// Prints as `db: n1 (first) n2`. A host name that follows from the role's is left out.
+impl fmt::Display for NodeRole {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}:", self.name)?;
+        for ((node, hostname), index) in self.nodes.iter().zip(&self.hostnames).zip(1..) {
+            write!(f, " {node}")?;
+            if *hostname != self.name && *hostname != format!("{}{index}", self.name) {
+                write!(f, " ({hostname})")?;
+            }
+        }
+        Ok(())
+    }
 }
 
 /// The declarations of a system. Start from the default and set the fields.
@@ -102,6 +150,10 @@ pub struct Capabilities {
     pub admits_spares: bool,
     /// The names of its maintenance actions, such as a compaction.
     pub actions: Vec<String>,
+    /// Its kinds of node, those that serve clients first. Empty if all nodes are alike and take every fault.
+    pub roles: Vec<NodeRole>,
+    /// Why its nodes cannot start on copies of their disks, which the audit needs.
+    pub copy_obstacle: Option<String>,
 }
 
 impl Default for Capabilities {
@@ -134,6 +186,8 @@ impl Default for Capabilities {
             fails_over: true,
             admits_spares: true,
             actions: Vec::new(),
+            roles: Vec::new(),
+            copy_obstacle: None,
         }
     }
 }

@@ -90,6 +90,10 @@ impl Client for RoundRobin {
         self.answered
     }
 
+    fn set_paused(&mut self, is_paused: bool) {
+        self.clients.iter_mut().for_each(|(_, client)| client.set_paused(is_paused));
+    }
+
     fn return_to_first_node(&mut self) -> bool {
         std::mem::replace(&mut self.current, self.first) != self.first
     }

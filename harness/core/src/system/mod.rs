@@ -20,7 +20,7 @@ use std::time::Duration;
 use ordeal_client::wire::{AdminChange, CommandId, Configuration, Decision, MoveStage, NodeId, ReadLevel};
 use ordeal_history::{Call, Outcome};
 
-pub use capabilities::{Capabilities, Copies, Feature};
+pub use capabilities::{Capabilities, Copies, Feature, NodeRole};
 pub(crate) use clients::RoundRobin;
 pub use clients::{KeyValueClient, Routing};
 pub use external::ExternalSystem;

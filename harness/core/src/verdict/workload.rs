@@ -310,7 +310,10 @@ fn unread_nodes(dir: &RunDir, history: &History) -> anyhow::Result<Option<String
     let from_ns = histories::final_from_ns(dir);
     let reads = history.operations.iter().filter(|it| it.invoked_ns >= from_ns && it.answer().is_some());
     let read: BTreeSet<&str> = reads.filter_map(|operation| operation.node.as_deref()).collect();
-    let nodes = dir.read_plan()?.settings.node_ids().into_iter().map(|node| node.to_string());
+    let (mut nodes, roles) =
+        (dir.read_plan()?.settings.node_ids(), dir.read_coverage().unwrap_or_default().roles);
+    nodes.retain(|node| roles.iter().all(|role| role.serves_clients || !role.nodes.contains(node)));
+    let nodes = nodes.iter().map(ToString::to_string);
     let unread = Vec::from_iter(nodes.filter(|node| !read.contains(node.as_str()))).join(", ");
     let is_partial = !read.is_empty() && !unread.is_empty();
     Ok(is_partial

@@ -29,6 +29,7 @@ mod observers;
 mod pacer;
 mod padding;
 mod part;
+mod pause;
 mod process;
 mod queue;
 pub(crate) mod recovery;

@@ -7,6 +7,7 @@ use std::time::{Duration, Instant};
 
 use super::level::{Demand, Level};
 use super::pacer::{Pacer, Rationing};
+use super::pause::Pause;
 use super::relay::{Relay, ReplyLoss};
 use super::service::Service;
 use super::throttle::Throttle;
@@ -53,6 +54,7 @@ pub(crate) struct Observers {
     pub(super) writes: AtomicU64,
     pub(crate) traffic: Traffic,
     pub(crate) service: Service,
+    pub(crate) pause: Pause,
     /// Receives the acknowledgements.
     pub(crate) hub: OnceLock<Arc<Hub>>,
     pub(crate) witness: OnceLock<Arc<dyn Witness>>,
@@ -152,6 +154,7 @@ impl Observers {
     /// Lets the workers start no more operations.
     pub(super) fn stop(&self) {
         self.pacers.values().for_each(Pacer::stop);
+        self.pause.end();
     }
 
     /// Tells the clients that timeouts are no longer a sign of overload.
@@ -246,6 +249,7 @@ impl Observers {
             writes: AtomicU64::new(0),
             traffic: Traffic::default(),
             service: Service::default(),
+            pause: Pause::default(),
             hub: OnceLock::new(),
             witness: OnceLock::new(),
             level: Mutex::default(),

@@ -327,6 +327,7 @@ impl Worker {
     ) -> anyhow::Result<Option<Completion>> {
         let (mut next, mut last) = (Some(op), None);
         while let Some(op) = next.filter(|_| last.is_none() || should_continue()) {
+            self.observers.pause.obey(self.number, &mut *self.client);
             self.observers.note_sent(self.number, &op, self.role.node());
             self.has_dequeued |= op.f == "dequeue";
             let sent = Instant::now();

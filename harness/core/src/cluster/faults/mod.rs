@@ -7,6 +7,7 @@ pub(super) mod files;
 pub(super) mod limits;
 pub(super) mod membership;
 mod packets;
+mod parts;
 pub(super) mod power;
 
 use std::collections::BTreeSet;

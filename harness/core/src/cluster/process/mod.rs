@@ -1,7 +1,9 @@
 //! Supervises the processes of one node and records whether their exit was expected or a crash.
 //!
 //! A node lives and dies as a unit: when one of the processes that the harness started exits, the rest are
-//! killed.
+//! killed. Only a fault can take one away and bring it back (`single`).
+
+mod single;
 
 use std::collections::BTreeSet;
 use std::io::{BufRead, BufReader, Read};
@@ -83,6 +85,13 @@ struct Life {
 struct Incarnation {
     /// The processes that the harness started, the main one first.
     roots: Vec<i32>,
+    /// The same until they are reaped, unless a router has them.
+    children: Vec<Child>,
+    /// Present until one of them has exited.
+    watchers: Option<Watchers>,
+    halted: Option<single::Halted>,
+    /// Those that a fault has killed on their own.
+    ignored_exits: BTreeSet<i32>,
     /// The processes that were sent SIGKILL.
     killed: BTreeSet<i32>,
     /// The signal with which the harness asked the node to exit.
@@ -102,6 +111,17 @@ struct Incarnation {
     ended: Option<ExitStatus>,
 }
 
+/// The channels on which the threads that watch a node's processes report.
+#[derive(Clone)]
+struct Watchers {
+    /// The lines of stdout.
+    lines: mpsc::Sender<String>,
+    /// Nothing is ever sent: it closes when all pipes have.
+    open: mpsc::Sender<()>,
+    /// The pid of a process that has exited.
+    exited: mpsc::Sender<i32>,
+}
+
 /// An injected fault that allows a node to exit. An external system may also abort; other nodes must use
 /// an exit code, since an abort means a panic. No fault excuses a [`FatalSignal`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -114,6 +134,8 @@ pub(super) enum ExitAllowance {
     FailedSync,
     /// It was removed from the cluster, or runs on outdated files. It is not restarted if it exits.
     Discarded,
+    /// No fault: the system relies on a service manager to start it again.
+    Restarts,
 }
 
 impl Process {
@@ -175,26 +197,14 @@ impl Process {
         files.iter_mut().for_each(LogFiles::skip_to_end);
         let ((lines, stdout), (open, drained), (exited, exits)) =
             (mpsc::channel(), mpsc::channel(), mpsc::channel());
-        let mut children: Vec<Child> = Vec::new();
+        let (mut children, watchers) = (Vec::<Child>::new(), Watchers { lines, open, exited });
         let spawned = spawns.try_for_each(|child| {
             let index = children.len();
             children.push(child?);
-            let child = &mut children[index];
-            let (pid, exited) = (Pid::from_raw(child.id().cast_signed()), exited.clone());
             if index == 0 {
-                let _ = self.log.locked().begin(&format!("{} starts as pid {pid}", self.node));
+                let _ = self.log.locked().begin(&format!("{} starts as pid {}", self.node, children[0].id()));
             }
-            self.copy(
-                child.stdout.take().context("stdout is not piped")?,
-                open.clone(),
-                Some(lines.clone()),
-            )?;
-            self.copy(child.stderr.take().context("stderr is not piped")?, open.clone(), None)?;
-            self.thread("wait", move || {
-                while waitid(Id::Pid(pid), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT) == Err(Errno::EINTR) {
-                }
-                let _ = exited.send(index);
-            })
+            self.watch(&mut children[index], &watchers)
         });
         if let Err(error) = spawned {
             children.iter_mut().for_each(|child| _ = child.kill().and_then(|()| child.wait()));
@@ -204,17 +214,17 @@ impl Process {
         let roots: Vec<i32> = children.iter().map(|child| child.id().cast_signed()).collect();
         let pid = roots[0];
         life.begin(roots, may_refuse);
+        (life.current.children, life.current.watchers) = (children, Some(watchers.clone()));
         let (this, (running, stopped)) = (Arc::clone(self), mpsc::channel());
         if let Some(files) = files {
-            self.follow(files, stopped, open)?;
+            self.follow(files, stopped, watchers.open)?;
         }
         self.thread("reap", move || {
             let first = this.await_exit(&exits);
             drop(running);
-            // Nothing is ever sent: the channel closes when all pipes have.
             let _ = drained.recv_timeout(DRAIN_TIME_MAX);
             on_end();
-            this.reap(children, first);
+            this.reap(None, first);
         })?;
         Ok((pid, stdout))
     }
@@ -329,6 +339,11 @@ impl Process {
         }
     }
 
+    /// Withdraws [`ExitAllowance::Restarts`], with no time of grace.
+    pub(super) fn expect_to_stay(&self) {
+        self.life.locked().current.allowances.remove(&ExitAllowance::Restarts);
+    }
+
     /// A server that starts slowly also shuts down slowly.
     pub(super) fn scale_attribution(&self, start_time: Duration) {
         self.life.locked().attribution_window = ATTRIBUTION_WINDOW.max(ATTRIBUTION_STARTS * start_time);
@@ -374,7 +389,10 @@ impl Process {
     pub(super) fn has_failed_late(&self) -> bool {
         let current = &self.life.locked().current;
         current.failed_stop
-            && current.allowances.iter().all(|allowance| *allowance == ExitAllowance::FailedSync)
+            && current
+                .allowances
+                .iter()
+                .all(|it| matches!(it, ExitAllowance::FailedSync | ExitAllowance::Restarts))
     }
 
     pub(super) fn set_paused(&self, paused: bool) {
@@ -447,6 +465,18 @@ impl Process {
         let (life, _) =
             self.changed.wait_timeout_while(life, timeout, running).unwrap_or_else(PoisonError::into_inner);
         life.current.ended
+    }
+
+    /// Copies the output of a new process, and reports its exit without reaping it.
+    fn watch(self: &Arc<Self>, child: &mut Child, watchers: &Watchers) -> anyhow::Result<()> {
+        let (pid, Watchers { lines, open, exited }) =
+            (Pid::from_raw(child.id().cast_signed()), watchers.clone());
+        self.copy(child.stdout.take().context("stdout is not piped")?, open.clone(), Some(lines))?;
+        self.copy(child.stderr.take().context("stderr is not piped")?, open, None)?;
+        self.thread("wait", move || {
+            while waitid(Id::Pid(pid), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT) == Err(Errno::EINTR) {}
+            let _ = exited.send(pid.as_raw());
+        })
     }
 
     /// Copies a pipe to the log, and to `lines`, in the background. Drops `open` at the end of the pipe.
@@ -523,8 +553,17 @@ impl Process {
     }
 
     /// Waits until one process exits, kills the others, and returns the index of the first.
-    fn await_exit(&self, exits: &mpsc::Receiver<usize>) -> usize {
-        let first = exits.recv().unwrap_or(0);
+    fn await_exit(&self, exits: &mpsc::Receiver<i32>) -> usize {
+        let first = exits.iter().find_map(|pid| {
+            let current = &mut self.life.locked().current;
+            let index = current
+                .roots
+                .iter()
+                .position(|root| *root == pid && !current.ignored_exits.contains(root))?;
+            current.watchers = None;
+            Some(index)
+        });
+        let first = first.unwrap_or(0);
         let Some(tree) = &self.tree else { return first };
         if self.life.locked().current.requested_signal == Some(Signal::SIGTERM) {
             exits.iter().for_each(drop);
@@ -537,9 +576,10 @@ impl Process {
         first
     }
 
-    /// Reaps the children and classifies the exit of the one at index `first`.
-    fn reap(&self, mut children: Vec<Child>, first: usize) {
+    /// Reaps the children, or the one that a router had, and classifies the exit of the one at index `first`.
+    fn reap(&self, routed: Option<Child>, first: usize) {
         let mut life = self.life.locked();
+        let mut children = Vec::from_iter(life.current.children.drain(..).chain(routed));
         let statuses: Vec<_> = children.iter_mut().map(|child| child.wait().ok()).collect();
         let status = statuses[first];
         let cause = status.map_or_else(|| "unknown exit status".to_owned(), describe);
@@ -603,7 +643,7 @@ impl Supervisor for Arc<Process> {
     }
 
     fn exited(&self, child: Child) {
-        self.reap(vec![child], 0);
+        self.reap(Some(child), 0);
     }
 }
 

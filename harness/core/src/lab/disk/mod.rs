@@ -45,6 +45,7 @@ use serde::{Deserialize, Serialize};
 
 pub(crate) use device::is_being_killed;
 pub(crate) use inode::Time;
+pub(super) use mount::SOURCE;
 pub use mount::{Disk, refused};
 pub(crate) use state::Failure;
 pub(crate) use view::DiskView;

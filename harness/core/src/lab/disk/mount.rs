@@ -25,7 +25,7 @@ use crate::lab::{Choice, LabKind, is_inside};
 use crate::threads::Lock;
 
 /// The name under which the disks appear among the mounts.
-pub(super) const SOURCE: &str = "ordeal";
+pub(in crate::lab) const SOURCE: &str = "ordeal";
 const DEVICE: &str = "/dev/fuse";
 /// Some threads answer while others wait in slow or held calls.
 pub(super) const THREADS: usize = 4;

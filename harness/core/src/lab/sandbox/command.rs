@@ -9,6 +9,7 @@ use anyhow::{Context, ensure};
 use serde::{Deserialize, Serialize};
 
 use crate::lab::LabKind;
+use crate::lab::machine::Machine;
 
 /// The network namespace of the outermost harness. A process in any other is inside the sandbox.
 const OUTSIDE: &str = "ORDEAL_LAB_OUTSIDE";
@@ -108,6 +109,8 @@ pub struct Launch<'a> {
     pub(crate) clocks: Option<PathBuf>,
     /// The socket of the simulated disk that receives the program's calls of `sync` and `syncfs`.
     pub(crate) disk: Option<&'a str>,
+    /// The program's host name and files, if they are not the harness's.
+    pub(crate) machine: Option<&'a Machine>,
 }
 
 impl Launch<'_> {
@@ -128,6 +131,10 @@ impl Launch<'_> {
             }
         }
         outer.args(self.non_root.then_some("--non-root"));
+        if let Some(machine) = self.machine {
+            // It fails only for a path that is not UTF-8, which `lab-exec` then reports.
+            outer.arg("--machine").arg(serde_json::to_string(machine).unwrap_or_default());
+        }
         outer.arg("--").arg(command.get_program()).args(command.get_args());
         for (name, value) in command.get_envs() {
             match value {

@@ -6,6 +6,8 @@
 //!   lab-exec init --parent PID -- ARGS…                pid 1 of the sandbox
 //!   lab-exec trial                                     probes the kernel backend
 //!   lab-exec disk …, damage …, files …                 accesses a simulated disk
+//!   lab-exec container --machine JSON -- CMD ARGS…     pid 1 of a container
+//!   lab-exec as-user TOOL ARGS…                        stands in for `gosu` in a container
 //!   lab-exec [OPTIONS] -- CMD ARGS…                    executes CMD; see `Launch`
 //! ```
 
@@ -24,12 +26,14 @@ use nix::sys::prctl;
 use nix::sys::ptrace;
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::stat::Mode as Permissions;
-use nix::unistd::{Gid, Uid, getegid, geteuid, getppid};
+use nix::unistd::{getegid, geteuid, getppid};
 
 use super::command::this_program;
+use super::ids::map_ids;
 use super::probe::Trial;
 use super::signals::{FORWARDED, Reap, SETUP_FAILED, SignalForwarder};
 use crate::lab::disk::{intercept, self_test};
+use crate::lab::machine::{Machine, container, host, user};
 use crate::lab::{corruption, directory};
 
 pub use super::command::SELF;
@@ -73,6 +77,7 @@ struct Options {
     dir: Option<OsString>,
     clocks: Option<OsString>,
     disk: Option<OsString>,
+    machine: Option<Machine>,
     parent: Option<i32>,
     netns: Option<OsString>,
     /// What to run in the sandbox, if not this program.
@@ -88,6 +93,8 @@ enum Mode {
     Disk,
     Damage,
     Files,
+    Container,
+    AsUser,
     #[default]
     Exec,
 }
@@ -102,6 +109,8 @@ impl Options {
             Some("disk") => Mode::Disk,
             Some("damage") => Mode::Damage,
             Some("files") => Mode::Files,
+            Some("container") => Mode::Container,
+            Some("as-user") => Mode::AsUser,
             _ => Mode::Exec,
         };
         let mut options = Options { mode, ..Options::default() };
@@ -120,6 +129,10 @@ impl Options {
                 Some("--dir") => options.dir = Some(value()?),
                 Some("--clocks") => options.clocks = Some(value()?),
                 Some("--disk") => options.disk = Some(value()?),
+                Some("--machine") => {
+                    let machine = serde_json::from_slice(value()?.as_encoded_bytes());
+                    options.machine = Some(machine.context("the paths of a node must be UTF-8")?);
+                }
                 Some("--netns") => options.netns = Some(value()?),
                 Some("--parent" | "--die-with-parent") => {
                     let text = value()?;
@@ -145,8 +158,17 @@ impl Options {
             Mode::Disk => self.disk(),
             Mode::Damage => corruption::main(&self.rest).map(|()| 0),
             Mode::Files => directory::main(&self.rest).map(|()| 0),
+            Mode::Container => {
+                let (machine, own) = self.container().context("--machine is missing")?;
+                container::init(machine, own, &self.rest)
+            }
+            Mode::AsUser => user::main(&self.rest),
             Mode::Exec => self.exec(),
         }
+    }
+
+    fn container(&self) -> Option<(&Machine, &crate::lab::machine::Container)> {
+        self.machine.as_ref().and_then(|machine| Some((machine, machine.container.as_ref()?)))
     }
 
     /// Unshares while single-threaded; the pid namespace begins with the next child.
@@ -206,6 +228,11 @@ impl Options {
             setns(&namespace, CloneFlags::CLONE_NEWNET)
                 .with_context(|| format!("enter network namespace {}", path.display()))?;
         }
+        if let Some((machine, own)) = self.container() {
+            die_with(self.parent.context("--die-with-parent is missing")?, own_parent)?;
+            return container::run(machine, own, &self.rest);
+        }
+        self.machine.iter().try_for_each(host::enter)?;
         if let Some(dir) = &self.dir {
             std::env::set_current_dir(dir).with_context(|| format!("enter {}", dir.display()))?;
         }
@@ -215,7 +242,7 @@ impl Options {
         if self.non_root && geteuid().is_root() {
             let (user, group) = (geteuid(), getegid());
             unshare(CloneFlags::CLONE_NEWUSER).context("create a user namespace for `non_root`")?;
-            map_ids(NOBODY, user, group)?;
+            map_ids((NOBODY, NOBODY), (user, group))?;
         }
         if let Some(parent) = self.parent {
             die_with(parent, own_parent)?;
@@ -258,19 +285,12 @@ fn new_namespaces(pids: bool) -> anyhow::Result<()> {
     // Root needs no user namespace, but in a container even root may be refused without one.
     if !user.is_root() || unshare(flags).is_err() {
         unshare(flags | CloneFlags::CLONE_NEWUSER).map_err(|error| refused(error, pids))?;
-        map_ids(0, user, group)?;
+        map_ids((0, 0), (user, group))?;
     }
     // Keeps killed servers from leaking System V shared memory. Everything else works without it.
     let _ = unshare(CloneFlags::CLONE_NEWIPC);
     mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)
         .context("make mounts private")
-}
-
-/// Maps `user` and `group` to the id `inside` in the user namespace that this process has just created.
-fn map_ids(inside: u32, user: Uid, group: Gid) -> anyhow::Result<()> {
-    std::fs::write("/proc/self/setgroups", "deny").context("write /proc/self/setgroups")?;
-    std::fs::write("/proc/self/uid_map", format!("{inside} {user} 1")).context("write /proc/self/uid_map")?;
-    std::fs::write("/proc/self/gid_map", format!("{inside} {group} 1")).context("write /proc/self/gid_map")
 }
 
 fn refused(error: Errno, pids: bool) -> anyhow::Error {

@@ -5,6 +5,7 @@ pub mod enter;
 pub mod exec;
 #[expect(missing_docs, reason = "exported only by `internal`")]
 pub(crate) mod host;
+pub(super) mod ids;
 pub mod probe;
 pub(crate) mod signals;
 #[expect(missing_docs, reason = "exported only by `internal`")]

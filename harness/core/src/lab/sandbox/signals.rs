@@ -17,7 +17,11 @@ pub(super) const FORWARDED: [Signal; 4] = [Signal::SIGINT, Signal::SIGTERM, Sign
 
 /// Waits for a child and forwards signals to it. It uses one thread, because a process that has unshared its
 /// pid namespace cannot create more.
-pub(crate) struct SignalForwarder(Signals);
+pub(crate) struct SignalForwarder {
+    signals: Signals,
+    /// The signal that the child gets in place of SIGTERM.
+    stop_signal: Signal,
+}
 
 /// The processes to reap.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -36,7 +40,21 @@ impl SignalForwarder {
         let is_handled = |signal: &Signal| *signal != Signal::SIGHUP || !is_ignored(*signal, &status);
         // SIGCHLD ends the wait if the child exits just after it was polled.
         let caught = FORWARDED.into_iter().filter(is_handled).map(|signal| signal as i32).chain([SIGCHLD]);
-        Ok(SignalForwarder(Signals::new(caught).context("install signal handlers")?))
+        let signals = Signals::new(caught).context("install signal handlers")?;
+        Ok(SignalForwarder { signals, stop_signal: Signal::SIGTERM })
+    }
+
+    /// Forwards SIGTERM as another signal.
+    pub(crate) fn stopping_with(self, stop_signal: Signal) -> SignalForwarder {
+        SignalForwarder { stop_signal, ..self }
+    }
+
+    /// Forwards one more signal, unless it cannot be handled.
+    pub(crate) fn also(self, signal: Signal) -> anyhow::Result<SignalForwarder> {
+        if !signal_hook::consts::FORBIDDEN.contains(&(signal as i32)) {
+            self.signals.add_signal(signal as i32).context("install a signal handler")?;
+        }
+        Ok(self)
     }
 
     /// The exit code is the child's, or 128 + the signal that ended it.
@@ -46,10 +64,10 @@ impl SignalForwarder {
             if let Some(code) = reap_exited(pid, reap)? {
                 return Ok(code);
             }
-            for number in self.0.wait().filter(|&number| number != SIGCHLD) {
+            for number in self.signals.wait().filter(|&number| number != SIGCHLD) {
                 if let Ok(signal) = Signal::try_from(number) {
                     // The child is not reaped yet, so its pid cannot have been reused.
-                    let _ = kill(pid, signal);
+                    let _ = kill(pid, if signal == Signal::SIGTERM { self.stop_signal } else { signal });
                 }
             }
         }

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::Instant;
 
-use crate::cluster::Cluster;
+use crate::cluster::{Cluster, roles_of};
 use crate::lab::LabKind;
 use crate::lab::disk::image::Image;
 use crate::lab::disk::{self, Disk, DiskView, Disks};
@@ -72,6 +72,7 @@ impl Audit {
             Arc::new(Camera { origin, disks: Mutex::default(), has_refused: AtomicBool::new(false) });
         let workload = spec.options.workload_name(settings);
         let obstacle = || match spec.plan.disks() {
+            _ if capabilities.copy_obstacle.is_some() => capabilities.copy_obstacle.clone(),
             _ if !WORKLOADS.contains(&workload.as_str()) => {
                 Some(format!("{workload} writes no unique strings"))
             }
@@ -83,7 +84,8 @@ impl Audit {
         };
         let obstacle = capabilities.durable_copies.and_then(|_| obstacle());
         let values = capabilities.durable_copies.filter(|_| obstacle.is_none()).map(|copies| {
-            let holders = settings.replicas.unwrap_or(settings.nodes);
+            let first_role = roles_of(capabilities, &settings.node_ids()).swap_remove(0).nodes;
+            let holders = settings.replicas.or(first_role.len().try_into().ok()).unwrap_or(settings.nodes);
             // A timed schedule may change the members at any time.
             let changes = !is_aimed && settings.faults.contains(&FaultKind::Members);
             let counts = [holders - u32::from(changes), holders - 1].map(|holders| count(copies, holders));
@@ -91,8 +93,11 @@ impl Audit {
         });
         let has_states =
             is_aimed && settings.faults.contains(&FaultKind::Power) && capabilities.takes_probe_writes;
-        let states = has_states.then(|| Arc::new(States::new(settings.seed, Arc::clone(&camera))));
+        let no_copies = capabilities.copy_obstacle.as_ref().filter(|_| has_states);
+        let states = (has_states && no_copies.is_none())
+            .then(|| Arc::new(States::new(settings.seed, Arc::clone(&camera))));
         let mut notes = Vec::from_iter(obstacle.map(|obstacle| format!("no values audited: {obstacle}")));
+        notes.extend(no_copies.map(|obstacle| format!("no crash states: {obstacle}")));
         if spec.options.audit_time.is_some() && !has_states {
             notes.push("no crash states: they need episodes, power losses and a key-value client".to_owned());
         }

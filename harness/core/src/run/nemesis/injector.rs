@@ -14,7 +14,7 @@ use crate::exit::Cause;
 use crate::lab::limits::ResourceLimit;
 use crate::lab::{Impairments, Link};
 use crate::node_id::NodeId;
-use crate::plan::{Fault, FaultKind, Injection, PlannedFault, Victims};
+use crate::plan::{Fault, FaultKind, Injection, PlannedFault, Role, Victims};
 use crate::run::session::cause_of;
 
 // Reasons why a fault is missed.
@@ -62,6 +62,8 @@ impl ScheduleError {
 
 pub(super) struct Injector<'a> {
     spare: Option<NodeId>,
+    /// The position of the role that an episode attacks.
+    pub(super) role: Option<usize>,
     target: &'a dyn FaultTarget,
     pub(super) log: FaultLog<'a>,
     /// By fault number, each with the time at which it began.
@@ -71,7 +73,7 @@ pub(super) struct Injector<'a> {
 
 impl<'a> Injector<'a> {
     pub(super) fn new(spare: Option<NodeId>, target: &'a dyn FaultTarget, log: FaultLog<'a>) -> Self {
-        Injector { spare, target, log, active: BTreeMap::new(), impairments: Impairments::new() }
+        Injector { spare, role: None, target, log, active: BTreeMap::new(), impairments: Impairments::new() }
     }
 
     /// The numbers of the active faults, ascending.
@@ -104,9 +106,16 @@ impl<'a> Injector<'a> {
         &mut self,
         fault: usize,
         kind: FaultKind,
-        Injection { name, steps }: Injection,
+        Injection { name, mut steps }: Injection,
         done: Option<PlannedFault>,
     ) -> Result<(), ScheduleError> {
+        for (action, undo) in &mut steps {
+            for action in [action, undo] {
+                if let Action::Cut { links } | Action::Treat { links, .. } = action {
+                    links.retain(|link| self.allows(link.from, kind) || self.allows(link.to, kind));
+                }
+            }
+        }
         if let Some(reason) = self.conflict(&steps) {
             return Ok(self.log.missed((fault, kind, name), reason)?);
         }
@@ -158,47 +167,53 @@ impl<'a> Injector<'a> {
     /// Resolves a fault's victims to the nodes that have the role, or to the fallbacks.
     pub(super) fn resolve(&self, planned: &Fault) -> Result<Fault, String> {
         let mut fault = planned.clone();
-        let cluster = self.nodes();
         let Some(victims) = fault.victims_mut() else { return Ok(fault) };
+        let (kind, cluster) = (planned.kind(), self.candidates(victims, planned.kind()));
+        if cluster.is_empty() {
+            return Err(format!("no node takes {kind} faults"));
+        }
         let Found { mut nodes, by_role } = roles::find(victims, self.target, &cluster);
+        let mut states = self.target.states();
+        states.retain(|node, _| self.allows(*node, kind) && (cluster.contains(node) || nodes.contains(node)));
         if let Fault::Partition { .. } = planned {
             // The victims come first and the other nodes follow, since the shape has a position for each.
             nodes.extend(
                 victims.named().iter().filter(|node| !nodes.contains(node)).copied().collect::<Vec<_>>(),
             );
+            nodes.sort_by_key(|&node| !self.allows(node, kind));
         } else if let Fault::Power { .. } = planned {
-            nodes = self.machines(&nodes);
-        } else if !matches!(planned, Fault::Cut { .. } | Fault::Packets { .. }) {
-            nodes = self.running(&nodes, planned)?;
+            nodes = machines(states, &nodes);
+        } else if let Fault::Cut { .. } | Fault::Packets { .. } = planned {
+            let spare = cluster.iter().copied().find(|node| !nodes.contains(node));
+            nodes = nodes
+                .iter()
+                .filter_map(|&node| if self.allows(node, kind) { Some(node) } else { spare })
+                .collect();
+            nodes.dedup();
+        } else {
+            nodes = running_among(&states, &nodes, planned)?;
         }
         *victims = if by_role { victims.found(&nodes) } else { Victims::Nodes(nodes) };
         Ok(fault)
     }
 
-    /// Returns the nodes that lose power. Killed nodes do, but a paused one must survive to be resumed.
-    fn machines(&self, wanted: &[NodeId]) -> Vec<NodeId> {
-        let mut states = self.target.states();
-        states.retain(|_, state| !matches!(state, NodeState::Paused { .. }));
-        let found: Vec<NodeId> = wanted.iter().copied().filter(|node| states.contains_key(node)).collect();
-        if found.is_empty() { states.into_keys().take(1).collect() } else { found }
+    fn allows(&self, node: NodeId, kind: FaultKind) -> bool {
+        self.target.cluster().is_none_or(|cluster| cluster.role_of(node).allows(kind))
     }
 
-    /// Returns the wanted nodes, replacing any that is down with the next running one. A fault that stops no
-    /// node may get fewer, but at least one.
-    fn running(&self, wanted: &[NodeId], fault: &Fault) -> Result<Vec<NodeId>, String> {
-        let states = self.target.states();
-        let is_up = |node: &NodeId| matches!(states.get(node), Some(NodeState::Up { .. }));
-        let mut chosen: Vec<NodeId> = wanted.iter().copied().filter(is_up).collect();
-        for &missing in wanted.iter().filter(|node| !is_up(node)) {
-            let after = states.keys().filter(|&&node| node > missing);
-            let round = after.chain(states.keys().filter(|&&node| node <= missing));
-            chosen.extend(round.copied().find(|node| is_up(node) && !chosen.contains(node)));
-        }
-        let least = if fault.stops_nodes() { wanted.len() } else { 1 };
-        if chosen.len() < least {
-            return Err(format!("only {} of {} victims are up", chosen.len(), wanted.len()));
-        }
-        Ok(chosen)
+    /// Returns the nodes among which victims are found. Leaders and majorities are those of one role: the episode's, or
+    /// else that of the first node that the fault names.
+    fn candidates(&self, victims: &Victims, kind: FaultKind) -> Vec<NodeId> {
+        let allowed = Vec::from_iter(self.nodes().into_iter().filter(|&node| self.allows(node, kind)));
+        let Some(cluster) = self.target.cluster() else { return allowed };
+        let first = victims.named().iter().chain(&allowed).find(|node| allowed.contains(node));
+        let is_of_one_role = matches!(victims, Victims::Role { role, .. } if *role != Role::All);
+        let role = self.role.or(first.filter(|_| is_of_one_role).map(|&node| cluster.role_index(node)));
+        allowed
+            .iter()
+            .copied()
+            .filter(|&node| role.is_none_or(|role| cluster.role_index(node) == role))
+            .collect()
     }
 
     /// The nodes without the spare. Those of a Maelstrom test need not count from `n1`.
@@ -261,6 +276,34 @@ impl<'a> Injector<'a> {
         self.log.events.not_verified((self.log.now_ns)(), Some(fault), &reason)?;
         Ok(ScheduleError::new(cause_of(action), name, reason))
     }
+}
+
+/// Returns the nodes that lose power. Killed nodes do, but a paused one must survive to be resumed.
+fn machines(mut states: BTreeMap<NodeId, NodeState>, wanted: &[NodeId]) -> Vec<NodeId> {
+    states.retain(|_, state| !matches!(state, NodeState::Paused { .. }));
+    let found: Vec<NodeId> = wanted.iter().copied().filter(|node| states.contains_key(node)).collect();
+    if found.is_empty() { states.into_keys().take(1).collect() } else { found }
+}
+
+/// Returns the wanted nodes, replacing any that is down with the next running one. A fault that stops no
+/// node may get fewer, but at least one.
+fn running_among(
+    states: &BTreeMap<NodeId, NodeState>,
+    wanted: &[NodeId],
+    fault: &Fault,
+) -> Result<Vec<NodeId>, String> {
+    let is_up = |node: &NodeId| matches!(states.get(node), Some(NodeState::Up { .. }));
+    let mut chosen: Vec<NodeId> = wanted.iter().copied().filter(is_up).collect();
+    for &missing in wanted.iter().filter(|node| !is_up(node)) {
+        let after = states.keys().filter(|&&node| node > missing);
+        let round = after.chain(states.keys().filter(|&&node| node <= missing));
+        chosen.extend(round.copied().find(|node| is_up(node) && !chosen.contains(node)));
+    }
+    let least = if fault.stops_nodes() { wanted.len() } else { 1 };
+    if chosen.len() < least {
+        return Err(format!("only {} of {} victims are up", chosen.len(), wanted.len()));
+    }
+    Ok(chosen)
 }
 
 fn cut_links<'a>(actions: impl IntoIterator<Item = &'a Action>) -> BTreeSet<Link> {

@@ -18,22 +18,28 @@ pub(crate) struct Found {
     pub(crate) by_role: bool,
 }
 
-/// Resolves victims to nodes of the cluster.
+/// Resolves victims to nodes of `cluster`, which may be a part of the target.
 pub(crate) fn find(victims: &Victims, target: &dyn FaultTarget, cluster: &[NodeId]) -> Found {
     let (role, named) = match victims {
         Victims::Nodes(nodes) => return Found { nodes: nodes.clone(), by_role: false },
         Victims::Role { role, otherwise } => (*role, otherwise),
     };
-    let states = target.states();
+    let mut states = target.states();
+    let strangers =
+        Vec::from_iter(states.extract_if(.., |node, _| !cluster.contains(node)).map(|(node, _)| node));
+    let own_leader =
+        || leaders(&target.views()).into_values().map(|(_, node)| node).find(|it| cluster.contains(it));
+    let leader =
+        || target.leader().and_then(|node| if strangers.contains(&node) { own_leader() } else { Some(node) });
     let is_up = |node: &NodeId| matches!(states.get(node), Some(NodeState::Up { .. }));
     // Named nodes come first, then running ones.
-    let mut order = named.clone();
+    let mut order = Vec::from_iter(named.iter().copied().filter(|node| !strangers.contains(node)));
     order.extend(cluster.iter().filter(|node| !named.contains(node) && is_up(node)));
     let one = |node: Option<NodeId>| node.into_iter().collect();
     let nodes: Vec<NodeId> = match role {
-        Role::Leader => one(target.leader()),
+        Role::Leader => one(leader()),
         Role::Follower => {
-            let leader = target.leader();
+            let leader = leader();
             one(order.iter().copied().find(|node| Some(*node) != leader && is_up(node)))
         }
         Role::Controller => one(leaders(&target.views()).get(&0).map(|(_, node)| *node)),

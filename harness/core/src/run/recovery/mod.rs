@@ -20,6 +20,7 @@ use crate::artifacts::Event;
 use crate::cluster::Cluster;
 use crate::exit::Cause;
 use crate::node_id::NodeId;
+use crate::system::NodeRole;
 use crate::threads::Lock;
 use crate::units::nanos;
 use crate::workload::Observers;
@@ -78,7 +79,7 @@ impl Run<'_> {
     ) -> Check<'a> {
         let state = self.recovery.locked();
         if let Some(clients) = clients.filter(|_| state.baseline.count(Ability::Serves) > 0) {
-            clients.service.watch(cluster.nodes());
+            clients.service.watch(&cluster.serving_nodes());
         }
         let (survey, since) = (state.probes.begin(clients), Instant::now());
         Check { run: self, cluster, clients, give_up, state, survey, since, outage: Duration::ZERO }
@@ -130,7 +131,15 @@ impl Check<'_> {
         self.survey = self.state.probes.renew_marker(&self.survey);
         let is_uniform = |check: &Self| {
             let count = |ability| check.survey.shown.count(ability);
-            [Ability::Applies, Ability::Reads].map(count).iter().all(|count| [0, nodes.len()].contains(count))
+            let is_uniform_in = |role: &NodeRole, ability| {
+                [0, role.nodes.len()]
+                    .contains(&role.nodes.iter().filter(|&&it| check.survey.shown.has(ability, it)).count())
+            };
+            check
+                .cluster
+                .roles()
+                .iter()
+                .all(|it| is_uniform_in(it, Ability::Applies) && is_uniform_in(it, Ability::Reads))
                 && count(Ability::Reads) == count(Ability::ShowsWrites)
         };
         self.poll_until(nodes, nodes, BASELINE_TIME + self.cluster.start_time.min(LONG_WAIT), is_uniform);
@@ -142,7 +151,7 @@ impl Check<'_> {
     /// If no probe can read, waits until the clients get answers, and notes the nodes that give them.
     pub(super) fn sample_clients(mut self) {
         let Some(clients) = self.clients.filter(|_| self.needs_clients()) else { return };
-        let (service, nodes) = (&clients.service, self.cluster.nodes());
+        let (service, nodes) = (&clients.service, &self.cluster.serving_nodes());
         service.watch(nodes);
         let is_sampled = || clients.writes() > 0 && nodes.iter().all(|&node| service.is_sampled(node));
         while !is_sampled()
@@ -273,7 +282,14 @@ impl Check<'_> {
             shown.add(Ability::Reads, node);
             shown.add(Ability::ShowsWrites, node);
         }
-        let mut missing = self.state.baseline.missing(&shown, nodes);
+        let mut missing = BTreeMap::new();
+        // A node can take over only from one of its own role.
+        for role in self.cluster.roles() {
+            let (mut baseline, mut own) = (self.state.baseline.clone(), nodes.to_vec());
+            baseline.retain(|_, node| role.nodes.contains(&node));
+            own.retain(|node| role.nodes.contains(node));
+            missing.extend(baseline.missing(&shown, &own));
+        }
         // A change may need the node that is lost.
         missing.retain(|_, ability| *ability != Ability::FinishesChanges || self.cluster.lost().is_empty());
         missing

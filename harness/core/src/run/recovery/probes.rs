@@ -63,7 +63,8 @@ pub(super) struct Survey {
 struct Answers {
     listens: bool,
     view: Option<NodeView>,
-    gauge: Option<u64>,
+    /// The group of its role, and its index there.
+    gauge: Option<(u32, u64)>,
     /// The marker that it returned, or 0 for any other value.
     marker: Option<u64>,
 }
@@ -97,7 +98,7 @@ impl Probes {
         let capabilities = system.capabilities();
         self.writer = capabilities.takes_probe_writes.then(|| system.client(setup(NodeId(1)))).transpose()?;
         for &node in
-            cluster.nodes().iter().filter(|_| self.writer.is_some() && capabilities.takes_probe_reads)
+            cluster.serving_nodes().iter().filter(|_| self.writer.is_some() && capabilities.takes_probe_reads)
         {
             self.readers.insert(node, system.connect(setup(node), Routing::Replica)?);
         }
@@ -268,7 +269,7 @@ impl Answers {
             listens: has_listened || cluster.is_listening(node),
             marker: reader.and_then(read),
             view: cluster.address(node).and_then(|address| cluster.view(node, address, timeout)),
-            gauge: cluster.gauge(node, Gauge::Applied),
+            gauge: cluster.gauge(node, Gauge::Applied).map(|index| (cluster.group_of(node), index)),
         }
     }
 
@@ -276,6 +277,6 @@ impl Answers {
     fn positions(&self, node: NodeId) -> BTreeMap<u32, u64> {
         let view = self.view.iter().filter(|view| view.groups.iter().any(|group| group.applied > 0));
         let groups = view.flat_map(|view| &view.groups).filter(|group| group.is_of(node));
-        groups.map(|group| (group.group, group.applied)).chain(self.gauge.map(|index| (1, index))).collect()
+        groups.map(|group| (group.group, group.applied)).chain(self.gauge).collect()
     }
 }

@@ -41,7 +41,7 @@ impl ExternalSystem {
     /// Runs a named action on `node`, and returns the start of the last reply.
     pub(super) fn run_action(&self, name: &str, node: NodeId) -> anyhow::Result<String> {
         let steps = self.file.actions.get(name).context("the system file has no such action")?;
-        self.run_requests(steps, node, self.scope().at(node, self.hosts()?), STEP_TIMEOUT)
+        self.run_requests(steps, node, self.scope_at(node, self.hosts()?), STEP_TIMEOUT)
     }
 
     fn run_requests(
@@ -69,19 +69,20 @@ impl ExternalSystem {
         is_done: Option<&dyn Fn() -> bool>,
     ) -> anyhow::Result<()> {
         let (steps, hosts) = (steps.context("the system file lacks this command in [admin]")?, self.hosts()?);
-        ensure!(hosts.contains_key(&target), "{target} is not in this cluster");
+        let peers = self.peers(NodeId(1), hosts);
+        ensure!(peers.contains_key(&target), "{target} is not in this cluster");
         let (deadline, mut last) = (Instant::now() + limit, anyhow!("no time was left"));
         let is_visible = || is_done.is_some_and(|is_done| is_done());
-        for fallback in hosts.keys().copied().filter(|&node| node != target).cycle() {
+        for fallback in peers.keys().copied().filter(|&node| node != target).cycle() {
             if is_visible() {
                 return Ok(());
             }
             if Instant::now() >= deadline {
                 break;
             }
-            let leader = hosts.keys().copied().find(|&node| self.leads(node));
+            let leader = peers.keys().copied().find(|&node| self.leads(node));
             let node = leader.unwrap_or(fallback);
-            let mut scope = self.scope().at(node, hosts).about(target, hosts, node);
+            let mut scope = self.scope_about(target, hosts, node);
             if let Some(Ok(reply)) =
                 self.file.admin.member.as_ref().map(|it| self.run_probe(it, node, &scope, PROBE_TIMEOUT))
             {
@@ -119,11 +120,12 @@ impl ExternalSystem {
     /// Returns whether `target` is a member, if all other nodes that answer agree.
     fn is_member(&self, target: NodeId) -> Option<bool> {
         let (probe, hosts) = (self.file.admin.member.as_ref()?, self.hosts.get()?);
-        let mut answers = hosts.keys().filter(|&&node| node != target).filter_map(|&node| {
-            let scope = self.scope().at(node, hosts).about(target, hosts, node);
-            let reply = self.run_probe(probe, node, &scope, PROBE_TIMEOUT).ok()?;
-            reply.check_answered().ok().map(|()| reply.check().is_ok())
-        });
+        let mut answers =
+            self.peers(target, hosts).into_keys().filter(|&node| node != target).filter_map(|node| {
+                let scope = self.scope_about(target, hosts, node);
+                let reply = self.run_probe(probe, node, &scope, PROBE_TIMEOUT).ok()?;
+                reply.check_answered().ok().map(|()| reply.check().is_ok())
+            });
         let first = answers.next()?;
         answers.all(|answer| answer == first).then_some(first)
     }

@@ -20,11 +20,11 @@ use crate::system::quote_tail;
 const OUTPUT_BYTES_MAX: u64 = 64 << 10;
 
 /// A child in its own process group. Dropping it kills the group.
-struct Group(Child);
+pub(crate) struct Group(Child);
 
 /// A child that reads and prints one JSON value per line. Dropping it kills the child.
 pub(crate) struct LineProcess {
-    _group: Group,
+    group: Group,
     stdin: Timed<ChildStdin>,
     stdout: BufReader<Timed<ChildStdout>>,
 }
@@ -37,7 +37,13 @@ impl LineProcess {
         let deadline = Instant::now();
         let stdin = Timed { inner: group.0.stdin.take().expect("piped above"), deadline };
         let stdout = Timed { inner: group.0.stdout.take().expect("piped above"), deadline };
-        Ok(LineProcess { _group: group, stdin, stdout: BufReader::new(stdout) })
+        Ok(LineProcess { group, stdin, stdout: BufReader::new(stdout) })
+    }
+
+    /// Stops or continues the child and its descendants.
+    pub(crate) fn set_paused(&self, is_paused: bool) {
+        // It may have exited, which the next request shows.
+        let _ = killpg(self.group.pid(), if is_paused { Signal::SIGSTOP } else { Signal::SIGCONT });
     }
 
     /// Sends a message that has no reply.
@@ -60,12 +66,17 @@ impl LineProcess {
 }
 
 impl Group {
-    fn spawn(command: &mut Command) -> anyhow::Result<Group> {
+    pub(crate) fn spawn(command: &mut Command) -> anyhow::Result<Group> {
         for name in VARIABLES {
             command.env_remove(name);
         }
         let child = command.process_group(0).spawn();
         child.map(Group).with_context(|| format!("start {}", command.get_program().display()))
+    }
+
+    /// Returns the child's exit status, once it has exited.
+    pub(crate) fn status(&mut self) -> Option<ExitStatus> {
+        (self.peek() != Ok(WaitStatus::StillAlive)).then(|| self.finish().ok())?
     }
 
     /// Kills the group and returns the child's exit status.

@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::net::{Ipv4Addr, SocketAddr};
 
 use super::{ExternalSystem, PROBE_TIMEOUT, hosts_of};
+use crate::lab::machine::Entry;
 use crate::node_id::NodeId;
 use crate::system::Place;
 
@@ -15,40 +16,19 @@ impl ExternalSystem {
     pub(super) fn dry_run(&self) -> Vec<anyhow::Error> {
         let file = &self.file;
         let mut errors = Vec::new();
+        // Templates often treat the first node specially.
+        let nodes = self.layout.nodes.keys().copied().take(self.layout.size().map_or(2, |_| usize::MAX));
+        for node in nodes {
+            let (place, label) =
+                (Place { joins: node != NodeId(1), ..sample_place(node) }, self.layout.table(node).label());
+            self.dry_run_node(&place, &mut |key, error| {
+                let error = error.map(|error| error.context(key));
+                errors.extend(error.map(|error| label.iter().cloned().fold(error, anyhow::Error::context)));
+            });
+        }
         let mut note = |key: &'static str, error: Option<anyhow::Error>| {
             errors.extend(error.map(|error| error.context(key)));
         };
-        // Templates often treat the first node specially.
-        for node in [NodeId(1), NodeId(2)] {
-            let (hosts, is_first) =
-                (hosts_of(&sample_place(node)).expect("valid addresses"), node == NodeId(1));
-            let scope = self.scope().at(node, &hosts).with("dir", "/data").with("joins", !is_first);
-            let starting = scope.clone().with("bootstrap", is_first);
-            let tables = [
-                ("[[process]]", &file.process, &starting),
-                ("[[init]]", &file.init, &scope),
-                ("[[setup]]", &file.setup, &scope),
-            ];
-            for (table, programs, scope) in tables {
-                programs.iter().for_each(|it| note(table, scope.command(&it.command, &it.env).err()));
-            }
-            file.files.values().for_each(|template| note("[files]", scope.render(template).err()));
-            note("`log_files`", self.log_paths(&sample_place(node)).err());
-            let scope = self.scope().at(node, &hosts);
-            note("[ready]", file.ready.dry_run(&scope).err());
-            for (table, probe) in
-                [("[leader]", &file.leader), ("[applied]", &file.applied), ("[snapshots]", &file.snapshots)]
-            {
-                note(table, probe.as_ref().and_then(|probe| probe.dry_run(&scope).err()));
-            }
-            file.actions.values().for_each(|steps| note("[actions]", steps.dry_run(&scope).err()));
-            note("[admin]", file.admin.dry_run(&scope.about(NodeId(3), &hosts, node)).err());
-            let targets = self.hosts.get().unwrap_or(&hosts);
-            note(
-                "[client]",
-                self.round_robin(targets, node, PROBE_TIMEOUT).err().filter(|_| file.has_client()),
-            );
-        }
         file.workload.keys().for_each(|name| note("[workload]", self.own_workload(name).err()));
         note(
             "version",
@@ -58,6 +38,41 @@ impl ExternalSystem {
         note("`durable_copies`", self.durable_copies().err());
         note("[defaults]", self.defaults().err());
         errors
+    }
+
+    fn dry_run_node(&self, place: &Place, note: &mut dyn FnMut(&'static str, Option<anyhow::Error>)) {
+        let (node, file, hosts) =
+            (place.node, self.file_of(place.node), hosts_of(place).expect("valid addresses"));
+        let scope = self.node_scope(place).expect("valid addresses");
+        let starting = scope.clone().with("bootstrap", node == NodeId(1));
+        for (table, programs, scope) in
+            [("[[process]]", &file.process, &starting), ("[[init]]", &file.init, &scope)]
+        {
+            programs.iter().for_each(|it| note(table, self.process(place, scope, it, Entry::Main).err()));
+        }
+        let is_of_first_role = self.group_of(node) == 1 && !self.layout.table(node).is_job;
+        for step in file.setup.iter().filter(|_| is_of_first_role) {
+            note("[[setup]]", step.command.as_ref().and_then(|it| scope.command(it, &step.env).err()));
+        }
+        note("[files]", self.render_files(place).err());
+        note("`log_files`", self.log_paths(place).err());
+        let scope = self.scope_at(node, &hosts);
+        let probes = [
+            ("[ready]", &file.ready),
+            ("[leader]", &file.leader),
+            ("[applied]", &file.applied),
+            ("[snapshots]", &file.snapshots),
+        ];
+        for (table, probe) in probes {
+            note(table, probe.as_ref().and_then(|probe| probe.dry_run(&scope).err()));
+        }
+        if is_of_first_role {
+            file.actions.values().for_each(|steps| note("[actions]", steps.dry_run(&scope).err()));
+            note("[admin]", file.admin.dry_run(&self.scope_about(NodeId(1), &hosts, node)).err());
+        }
+        if file.has_client() && self.layout.table(node).serves() {
+            note("[client]", self.node_client(node, &hosts, PROBE_TIMEOUT, &Default::default()).err());
+        }
     }
 }
 

@@ -8,6 +8,18 @@ pub(super) fn has_tags(text: &str) -> bool {
     text.contains("{{") || text.contains("{%")
 }
 
+/// Returns a template that renders to `text`.
+pub(super) fn literal(text: &str) -> String {
+    if !has_tags(text) {
+        return text.to_owned();
+    }
+    let escapes = [("\\", "\\\\"), ("\"", "\\\""), ("\n", "\\n"), ("\r", "\\r")];
+    format!(
+        "{{{{ \"{}\" }}}}",
+        escapes.iter().fold(text.to_owned(), |text, (from, to)| text.replace(from, to))
+    )
+}
+
 /// Returns whether a template has valid syntax.
 pub(super) fn compiles(template: &str) -> bool {
     Engine::new().compile(template).is_ok()

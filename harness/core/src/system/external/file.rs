@@ -12,7 +12,8 @@ use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::de::{MapAccess, SeqAccess, Visitor};
 use toml::Value;
 
-use super::engine::{compiles, has_tags};
+use super::engine::{compiles, has_tags, literal};
+use super::roles::RoleTable;
 use crate::lab::disk::DiskModel;
 use crate::system::{FatalSignal, Feature};
 
@@ -24,12 +25,15 @@ pub(crate) const GENERAL_FAULTS: [&str; 8] =
     ["kill", "pause", "partition", "packets", "power", "disk", "clocks", "resources"];
 
 /// A parsed system file. Its templates are not rendered yet.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct SystemFile {
     /// The source, in which errors find their line.
     #[serde(skip)]
     pub(super) text: String,
+    /// The same as TOML, which differs for a compose file.
+    #[serde(skip)]
+    pub(super) stored: String,
     pub(super) name: String,
     #[serde(default)]
     pub(super) description: String,
@@ -44,7 +48,7 @@ pub(super) struct SystemFile {
     pub(super) workload: BTreeMap<String, WorkloadSpec>,
     #[serde(default)]
     pub(super) features: Vec<Feature>,
-    faults: Option<Vec<String>>,
+    pub(super) faults: Option<Vec<String>>,
     #[serde(default)]
     pub(super) canary: Vec<String>,
     pub(super) min_nodes: Option<u32>,
@@ -88,16 +92,17 @@ pub(super) struct SystemFile {
     pub(super) vary: BTreeMap<String, Vec<Scalar>>,
     #[serde(default)]
     pub(super) defaults: BTreeMap<String, Scalar>,
+    #[serde(default)]
     pub(super) ports: BTreeMap<String, std::num::NonZeroU16>,
     #[serde(default)]
     pub(super) files: BTreeMap<String, String>,
     #[serde(default)]
     pub(super) init: Vec<Program>,
+    #[serde(default)]
     pub(super) process: Vec<Program>,
     #[serde(default)]
     pub(super) setup: Vec<Program>,
-    #[serde(default)]
-    pub(super) ready: Probe,
+    pub(super) ready: Option<Probe>,
     pub(super) leader: Option<Probe>,
     pub(super) applied: Option<Probe>,
     pub(super) snapshots: Option<Probe>,
@@ -107,10 +112,30 @@ pub(super) struct SystemFile {
     pub(super) actions: BTreeMap<String, Steps>,
     #[serde(default)]
     pub(super) client: ClientSpec,
+    #[serde(default, rename = "role")]
+    pub(super) roles: Vec<RoleTable>,
+    pub(super) hostname: Option<String>,
+    #[serde(default)]
+    pub(super) aliases: Vec<String>,
+    pub(super) data_dir: Option<String>,
+    #[serde(default)]
+    pub(super) retries_start: bool,
+    #[serde(default)]
+    pub(super) may_exit: bool,
+    pub(super) image: Option<String>,
+    #[serde(default)]
+    pub(super) volumes: Vec<String>,
+    #[serde(default)]
+    pub(super) tmpfs: Vec<String>,
+    #[serde(default)]
+    pub(super) sysctls: BTreeMap<String, Scalar>,
+    /// The ids of the images that a stored run used, by their references.
+    #[serde(default)]
+    pub(super) digests: BTreeMap<String, String>,
 }
 
 /// A `[workload.NAME]` table: the user's own workload.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Clone, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct WorkloadSpec {
     pub(super) generator: Argv,
@@ -121,10 +146,15 @@ pub(super) struct WorkloadSpec {
 }
 
 /// A command and its additional environment.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Program {
-    pub(super) command: Argv,
+    pub(super) command: Option<Argv>,
+    /// These four replace the settings of an image.
+    pub(super) entrypoint: Option<Argv>,
+    pub(super) user: Option<String>,
+    pub(super) working_dir: Option<String>,
+    pub(super) stop_signal: Option<String>,
     /// The nodes that run an `[[init]]` step, if not all.
     pub(super) on: Option<Nodes>,
     #[serde(default)]
@@ -142,7 +172,7 @@ pub(super) enum Nodes {
 }
 
 /// The `[client]` table: a built-in client with options, or a command. A Rust workload may bring its own.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct ClientSpec {
     pub(super) builtin: Option<Builtin>,
@@ -155,7 +185,7 @@ pub(super) struct ClientSpec {
 }
 
 /// A program and its arguments.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Clone, Deserialize)]
 #[serde(try_from = "Value")]
 pub(super) struct Argv {
     pub(super) program: String,
@@ -163,7 +193,7 @@ pub(super) struct Argv {
 }
 
 /// An element of a command.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) enum Argument {
     One(String),
     /// `{ each_node = ... }`: these arguments, once for each node.
@@ -171,12 +201,12 @@ pub(super) enum Argument {
 }
 
 /// A string, number or boolean, as text.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Clone, Deserialize)]
 #[serde(try_from = "Value")]
 pub(super) struct Scalar(pub(super) String);
 
 /// A value that `--set` can change.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Clone, Deserialize)]
 #[serde(try_from = "Value")]
 pub(super) struct Parameter {
     pub(super) value: String,
@@ -185,7 +215,7 @@ pub(super) struct Parameter {
 }
 
 /// A regular expression.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Clone, Deserialize)]
 #[serde(try_from = "String")]
 pub(super) struct Pattern(pub(super) Regex);
 
@@ -204,18 +234,23 @@ pub struct SetError {
 }
 
 impl SystemFile {
-    /// Parses a file and checks the rules that span several keys.
-    pub(super) fn parse(text: &str) -> anyhow::Result<SystemFile> {
+    /// Parses a file and checks the rules that span several keys. `text` was translated from `source`, if that differs.
+    pub(super) fn parse(text: &str, source: &str) -> anyhow::Result<SystemFile> {
         let mut file: SystemFile = toml::from_str(text).map_err(|error| {
             let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
             let message = super::printable(error.message().trim());
-            anyhow::anyhow!("line {}: {message}", before.matches('\n').count() + 1)
+            match text == source {
+                true => anyhow::anyhow!("line {}: {message}", before.matches('\n').count() + 1),
+                false => {
+                    let key = before.rsplit('\n').next().and_then(|line| line.split_once(" = "));
+                    let key = key.map(|(key, _)| format!("{}: ", super::printable(key)));
+                    anyhow::anyhow!("x-ordeal: {}{message}", key.unwrap_or_default())
+                }
+            }
         })?;
         file.declare_varied()?;
         file.validate()?;
-        text.clone_into(&mut file.text);
-        // A file that was saved on Windows must not pass its line endings on to the server.
-        file.files.values_mut().for_each(|content| *content = content.replace("\r\n", "\n"));
+        (file.text, file.stored) = (source.to_owned(), text.to_owned());
         Ok(file)
     }
 
@@ -272,51 +307,25 @@ impl SystemFile {
             !self.name.is_empty() && !self.name.contains(char::is_control),
             "`name` must be one line of text"
         );
-        ensure!(!self.process.is_empty(), "a node needs at least one [[process]]");
-        ensure!(self.ports.contains_key("client"), "[ports] needs a port named `client`");
-        let possible = self.possible_faults();
-        for fault in self.faults.iter().flatten() {
-            ensure!(
-                possible.contains(&fault.as_str()),
-                "`faults`: unknown fault {fault:?}, expected some of {}; members and transfer need [admin]",
-                possible.join(", ")
-            );
+        if self.roles.is_empty() {
+            self.validate_node()?;
+            ensure!(self.ports.contains_key("client"), "[ports] needs a port named `client`");
+            self.validate_requests()?;
+        } else {
+            let has_size = self.min_nodes.or(self.max_nodes).is_some() || self.defaults.contains_key("nodes");
+            ensure!(!has_size, "the `count` of each [[role]] sets the number of nodes, and no other key may");
         }
+        self.setup.iter().try_for_each(|step| step.validate(false)).context("[[setup]]")?;
         ensure!(
             self.min_nodes.zip(self.max_nodes).is_none_or(|(min, max)| min <= max),
             "`min_nodes` exceeds `max_nodes`"
         );
-        ensure!(
-            self.process.iter().chain(&self.setup).all(|program| program.on.is_none()),
-            "only an [[init]] step takes `on`"
-        );
+        ensure!(self.setup.iter().all(|program| program.on.is_none()), "only an [[init]] step takes `on`");
         ensure!(self.snapshot_installed.as_deref() != Some(""), "`snapshot_installed` is empty");
         for name in self.parameters.keys() {
             let is_reserved = name == "disk" || VARIABLES.contains(&name.as_str());
             ensure!(!is_reserved, "[parameters]: the name `{name}` is reserved");
         }
-        let lock_files = self.lock_files.iter().map(|name| ("`lock_files`", name));
-        for (key, name) in self.files.keys().map(|name| ("[files]", name)).chain(lock_files) {
-            let stays_inside = name.split('/').all(|part| !part.is_empty() && part != "..");
-            ensure!(stays_inside, "{key}: {name:?} is not a relative path inside the data directory");
-        }
-        self.ready.validate(self).context("[ready]")?;
-        self.leader.iter().try_for_each(|probe| probe.validate_as_request(self)).context("[leader]")?;
-        self.applied.iter().try_for_each(|probe| probe.validate_as_gauge(self)).context("[applied]")?;
-        self.snapshots.iter().try_for_each(|probe| probe.validate_as_gauge(self)).context("[snapshots]")?;
-        self.admin.validate(self).context("[admin]")?;
-        for (name, steps) in &self.actions {
-            let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
-            ensure!(
-                !name.is_empty() && name.bytes().all(is_plain),
-                "[actions]: a name has letters, digits, `-` and `_`, unlike {name:?}"
-            );
-            steps.validate(self).with_context(|| format!("[actions.{name}]"))?;
-        }
-        ensure!(
-            !self.one_leader_per_term || self.leader.as_ref().is_some_and(|probe| probe.term.is_some()),
-            "`one_leader_per_term` needs a [leader] probe with `term`"
-        );
         match (&self.client.builtin, &self.client.command) {
             (Some(_), None) => ensure!(self.client.env.is_empty(), "[client]: `env` needs `command`"),
             (None, Some(_)) => ensure!(self.client.options.is_empty(), "[client]: `options` needs `builtin`"),
@@ -331,8 +340,91 @@ impl SystemFile {
         Ok(())
     }
 
+    /// Checks the keys that a role can override.
+    pub(super) fn validate_node(&self) -> anyhow::Result<()> {
+        let has_image = self.image.is_some();
+        ensure!(
+            has_image || !self.process.is_empty(),
+            "a node needs at least one [[process]], or an `image`"
+        );
+        ensure!(self.process.iter().all(|program| program.on.is_none()), "only an [[init]] step takes `on`");
+        self.process.iter().try_for_each(|program| program.validate(has_image)).context("[[process]]")?;
+        self.init.iter().try_for_each(|program| program.validate(has_image)).context("[[init]]")?;
+        ensure!(
+            has_image || (self.volumes.is_empty() && self.tmpfs.is_empty() && self.sysctls.is_empty()),
+            "`volumes`, `tmpfs` and `sysctls` need an `image`"
+        );
+        ensure!(
+            !(has_image && self.non_root),
+            "with an `image`, give the process a `user` in place of `non_root`"
+        );
+        if let Some(name) = self.sysctls.keys().find(|name| !name.starts_with("net.")) {
+            bail!("`sysctls`: {name:?} would change the host; only those of `net.` belong to a node");
+        }
+        let possible = self.possible_faults();
+        for fault in self.faults.iter().flatten() {
+            ensure!(
+                possible.contains(&fault.as_str()),
+                "`faults`: unknown fault {fault:?}, expected some of {}; members and transfer need [admin]",
+                possible.join(", ")
+            );
+        }
+        let lock_files = self.lock_files.iter().map(|name| ("`lock_files`", name));
+        for (key, name) in self.files.keys().map(|name| ("[files]", name)).chain(lock_files) {
+            let stays_inside = name.split('/').all(|part| !part.is_empty() && part != "..");
+            ensure!(stays_inside, "{key}: {name:?} is not a relative path inside the data directory");
+        }
+        self.ready.iter().try_for_each(|probe| probe.validate(self)).context("[ready]")?;
+        self.leader.iter().try_for_each(|probe| probe.validate_as_request(self)).context("[leader]")?;
+        self.applied.iter().try_for_each(|probe| probe.validate_as_gauge(self)).context("[applied]")?;
+        self.snapshots.iter().try_for_each(|probe| probe.validate_as_gauge(self)).context("[snapshots]")?;
+        Ok(())
+    }
+
+    /// Checks the keys that concern the first role.
+    pub(super) fn validate_requests(&self) -> anyhow::Result<()> {
+        self.admin.validate(self).context("[admin]")?;
+        for (name, steps) in &self.actions {
+            let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
+            ensure!(
+                !name.is_empty() && name.bytes().all(is_plain),
+                "[actions]: a name has letters, digits, `-` and `_`, unlike {name:?}"
+            );
+            steps.validate(self).with_context(|| format!("[actions.{name}]"))?;
+        }
+        ensure!(
+            !self.one_leader_per_term || self.leader.as_ref().is_some_and(|probe| probe.term.is_some()),
+            "`one_leader_per_term` needs a [leader] probe with `term`"
+        );
+        Ok(())
+    }
+
     pub(super) fn has_client(&self) -> bool {
         self.client.builtin.is_some() || self.client.command.is_some()
+    }
+}
+
+impl Program {
+    fn validate(&self, has_image: bool) -> anyhow::Result<()> {
+        let settings = [&self.user, &self.working_dir, &self.stop_signal];
+        let has_settings = self.entrypoint.is_some() || settings.iter().any(|it| it.is_some());
+        ensure!(
+            has_image || !has_settings,
+            "`entrypoint`, `user`, `working_dir` and `stop_signal` need an `image`"
+        );
+        ensure!(has_image || self.command.is_some(), "`command` is missing");
+        Ok(())
+    }
+}
+
+impl Argv {
+    /// Returns a command whose words are no templates, unless there are none.
+    pub(super) fn literal(words: &[String]) -> Option<Argv> {
+        let (program, args) = words.split_first()?;
+        Some(Argv {
+            program: literal(program),
+            args: args.iter().map(|word| Argument::One(literal(word))).collect(),
+        })
     }
 }
 
@@ -443,7 +535,7 @@ pub(super) enum Builtin {
 }
 
 /// A table such as `[ready]` or `[leader]`. The default only connects to the client port.
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct Probe {
     pub(super) port: Option<String>,
@@ -451,6 +543,8 @@ pub(super) struct Probe {
     pub(super) http: Option<String>,
     pub(super) body: Option<String>,
     pub(super) command: Option<Argv>,
+    /// A command in the node's container.
+    pub(super) exec: Option<Argv>,
     pub(super) client: Option<String>,
     pub(super) log: Option<Expected>,
     pub(super) expect: Option<Expected>,
@@ -459,9 +553,19 @@ pub(super) struct Probe {
 }
 
 impl Probe {
+    /// Returns a probe with the timeout of Docker's health checks.
+    pub(super) fn of_health_check(exec: Argv) -> Probe {
+        Probe { exec: Some(exec), timeout: Some(Timeout(Duration::from_secs(30))), ..Probe::default() }
+    }
+
+    /// Returns whether it has no keys, and so only connects to the client port.
+    pub(super) fn is_empty(&self) -> bool {
+        self.requests() == 0 && self.log.is_none() && self.port.is_none() && self.expect.is_none()
+    }
+
     pub(super) fn validate(&self, file: &SystemFile) -> anyhow::Result<()> {
         let kinds = self.requests() + usize::from(self.log.is_some());
-        ensure!(kinds <= 1, "use only one of send, http, command, client and log");
+        ensure!(kinds <= 1, "use only one of send, http, command, exec, client and log");
         ensure!(
             self.body.is_none() || self.http.is_some() || self.client.is_some(),
             "`body` needs `http` or `client`"
@@ -478,13 +582,20 @@ impl Probe {
             self.http.as_ref().is_none_or(|path| path.starts_with('/')),
             "`http` is a path, like /health"
         );
-        ensure!(file.ports.contains_key(self.port()), "port {:?} is not declared in [ports]", self.port());
+        ensure!(self.exec.is_none() || file.image.is_some(), "`exec` needs an `image`");
+        let is_local =
+            self.command.is_some() || self.exec.is_some() || self.client.is_some() || self.log.is_some();
+        ensure!(
+            file.ports.contains_key(self.port()) || self.is_empty() || (is_local && self.port.is_none()),
+            "port {:?} is not declared in [ports]",
+            self.port()
+        );
         Ok(())
     }
 
     pub(super) fn validate_as_request(&self, file: &SystemFile) -> anyhow::Result<()> {
         self.validate(file)?;
-        ensure!(self.requests() == 1, "use one of send, http, command and client");
+        ensure!(self.requests() == 1, "use one of send, http, command, exec and client");
         Ok(())
     }
 
@@ -494,7 +605,7 @@ impl Probe {
 
     fn requests(&self) -> usize {
         let kinds = [self.send.is_some(), self.http.is_some(), self.command.is_some(), self.client.is_some()];
-        kinds.into_iter().filter(|&is_set| is_set).count()
+        kinds.into_iter().filter(|&is_set| is_set).count() + usize::from(self.exec.is_some())
     }
 
     pub(super) fn port(&self) -> &str {
@@ -503,7 +614,7 @@ impl Probe {
 }
 
 /// A regular expression that may be a template.
-#[derive(Debug, Deserialize)]
+#[derive(Debug, Clone, Deserialize)]
 #[serde(try_from = "String")]
 pub(super) enum Expected {
     Fixed(Regex),
@@ -522,7 +633,7 @@ impl TryFrom<String> for Expected {
     }
 }
 
-#[derive(Debug, Default, Deserialize)]
+#[derive(Debug, Clone, Default, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub(super) struct AdminSpec {
     /// Succeeds if `target` is a member.
@@ -533,7 +644,7 @@ pub(super) struct AdminSpec {
 }
 
 /// One step, or a list of them.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub(super) struct Steps(pub(super) Vec<Probe>);
 
 impl AdminSpec {

@@ -1,24 +1,30 @@
 //! A system under test that a TOML file describes: a preset such as etcd, or the user's own.
 //!
-//! `file` is the schema and `template` renders it for each node. `probe` sends one request to a node, from
-//! which `status` and `admin` are built, and `client` performs operations. Every node has its own IP address and the same ports, so these
-//! systems need the kernel network backend.
+//! `file` is the schema, into which `compose` translates a compose file. `roles` gives each node its keys, `template`
+//! renders them, and `launch` and `volumes` turn them into processes and mounts. `probe` sends one request to a node,
+//! from which `status` and `admin` are built, and `client` performs operations. Every node has its own IP address, so
+//! these systems need the kernel network backend.
 
 mod admin;
 pub(crate) mod child;
 mod client;
+mod compose;
 mod dry_run;
 mod engine;
 mod file;
+mod launch;
 mod probe;
+mod roles;
 mod socket;
+mod start;
 mod status;
 mod template;
+mod upgrade;
+mod volumes;
 
 use std::collections::BTreeMap;
-use std::fs::{self, File};
-use std::io::Read;
-use std::net::{IpAddr, SocketAddr, TcpStream};
+use std::fs;
+use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::sync::{Arc, OnceLock};
@@ -31,16 +37,22 @@ use serde::Serialize;
 
 use self::client::process::{ProcessClient, Shared};
 use self::client::{Adapter, Calls, LastSeen, NodeClient};
-use self::dry_run::sample_place;
 pub use self::file::SetError;
-use self::file::{Nodes, Program, SystemFile};
+use self::file::SystemFile;
+pub(crate) use self::launch::NodeProcess;
+pub(crate) use self::roles::Condition;
+use self::roles::Layout;
+pub(crate) use self::start::write_all;
 use self::status::ProbeClients;
 use self::template::{Hosts, MissingProgram, Scope};
+pub use self::upgrade::UPGRADE_FILE_NAME;
+use self::upgrade::Upgrade;
 use super::{
-    Capabilities, ClientSetup, ClusterAdmin, Feature, Gauge, NodeView, Place, RoundRobin, Routing, System,
-    SystemClient, printable,
+    Capabilities, ClientSetup, ClusterAdmin, Feature, Gauge, NodeRole, NodeView, Place, RoundRobin, Routing,
+    System, SystemClient, printable,
 };
-use crate::lab::sandbox::command::Launch;
+use crate::lab::image::Image;
+use crate::lab::net::kernel::node_at;
 use crate::lab::{self, LabKind, NetChoice};
 use crate::node_id::NodeId;
 use crate::op::Client;
@@ -77,6 +89,10 @@ const KEY_VALUE_WORKLOADS: [&str; 5] = ["mixed", "register", "cas", "append", "l
 #[derive(Debug)]
 pub struct ExternalSystem {
     file: SystemFile,
+    layout: Layout,
+    /// By reference, once they are loaded.
+    images: OnceLock<BTreeMap<String, Image>>,
+    upgrade: Option<Upgrade>,
     /// The base of the file's relative paths.
     here: PathBuf,
     /// The suffixes of `data_files`, separated by spaces.
@@ -84,6 +100,7 @@ pub struct ExternalSystem {
     version: OnceLock<String>,
     /// Known once the first node has been prepared.
     hosts: OnceLock<Hosts>,
+    cluster_dir: OnceLock<PathBuf>,
     clients: Arc<Shared>,
     probe_clients: ProbeClients,
 }
@@ -106,6 +123,8 @@ pub struct SystemSummary {
     pub actions: Vec<String>,
     /// Each parameter's value, or its choices with the current one first.
     pub parameters: toml::Table,
+    /// One line for each role, with its nodes.
+    pub roles: Vec<String>,
     /// Why the system cannot run on this machine.
     pub missing: Option<String>,
 }
@@ -123,32 +142,51 @@ pub(crate) struct WorkloadPrograms {
 pub struct InvalidFile(String);
 
 impl ExternalSystem {
-    /// Loads a preset or a file and applies `key=value` assignments. The server need not be installed.
+    /// Loads a preset, a system file or a compose file, and applies `key=value` assignments. The server need not be installed.
     ///
     /// # Errors
     /// If the file is missing or invalid, or does not allow one of the assignments.
     pub fn load(name: &str, set: &[String]) -> anyhow::Result<ExternalSystem> {
         let invalid = || InvalidFile(name.to_owned());
-        let (text, dir) = match PRESETS.iter().find(|(preset, _)| *preset == name) {
-            Some((_, text)) => ((*text).to_owned(), std::env::current_dir()?),
+        let (text, path) = match PRESETS.iter().find(|(preset, _)| *preset == name) {
+            Some((_, text)) => ((*text).to_owned(), std::env::current_dir()?.join(FILE_NAME)),
             None => read(Path::new(name)).map_err(|error| {
                 let presets = PRESETS.map(|(preset, _)| preset).join(", ");
-                anyhow!("{error}\nhint: name a system file or a preset: {presets}").context(invalid())
+                anyhow!("{error}\nhint: name a system file, a compose file or a preset: {presets}")
+                    .context(invalid())
             })?,
         };
-        let file = SystemFile::parse(&text).map_err(|error| {
-            anyhow!("{error:#}\nhint: docs/systems.md describes the keys of a system file").context(invalid())
-        })?;
-        let here = file.here.as_ref().map_or_else(|| dir.clone(), |here| dir.join(here));
-        let (version, hosts, clients, probe_clients) = Default::default();
-        let data_suffixes = file.data_files.join(" ");
-        let mut system = ExternalSystem { file, here, data_suffixes, version, hosts, clients, probe_clients };
+        let file = match compose::is_compose(&path, &text) {
+            true => {
+                compose::translate(&text, &path, set).and_then(|stored| SystemFile::parse(&stored, &text))
+            }
+            false => SystemFile::parse(&text, &text),
+        };
+        let file = file.map_err(|error| explain(&error, name, compose::is_compose(&path, &text)))?;
+        let here =
+            path.parent().unwrap_or(&path).join(file.here.clone().unwrap_or_default()).components().collect();
+        let mut system = ExternalSystem {
+            data_suffixes: file.data_files.join(" "),
+            file,
+            layout: Layout::default(),
+            images: OnceLock::new(),
+            upgrade: None,
+            here,
+            version: OnceLock::new(),
+            hosts: OnceLock::new(),
+            cluster_dir: OnceLock::new(),
+            clients: Arc::default(),
+            probe_clients: ProbeClients::default(),
+        };
         system.assign(name, set).map(|()| system)
     }
 
     /// Applies assignments to the file that was loaded as `name`, and checks that its templates render.
     pub(crate) fn assign(&mut self, name: &str, set: &[String]) -> anyhow::Result<()> {
         set.iter().try_for_each(|assignment| self.file.set(assignment))?;
+        let is_compose = self.file.text != self.file.stored;
+        self.layout =
+            Layout::of(&self.file, &self.here).map_err(|error| explain(&error, name, is_compose))?;
         let error = self.dry_run().into_iter().find(|error| !error.is::<MissingProgram>());
         error.map_or(Ok(()), |error| Err(error.context(InvalidFile(name.to_owned()))))
     }
@@ -161,10 +199,10 @@ impl ExternalSystem {
             description: printable(&file.description),
             workloads: file.workloads.clone(),
             features: file.features.clone(),
-            faults: file.faults(),
+            faults: self.faults(),
             canary: file.canary.clone(),
-            min_nodes: file.min_nodes,
-            max_nodes: file.max_nodes,
+            min_nodes: self.layout.size().or(file.min_nodes),
+            max_nodes: self.layout.size().or(file.max_nodes),
             vary: file
                 .vary
                 .iter()
@@ -172,8 +210,25 @@ impl ExternalSystem {
                 .collect(),
             actions: file.actions.keys().cloned().collect(),
             parameters: file.parameters.iter().map(|(name, it)| (name.clone(), it.declaration())).collect(),
+            roles: self
+                .roles()
+                .iter()
+                .filter(|role| !role.name.is_empty())
+                .map(ToString::to_string)
+                .collect(),
             missing: self.dry_run().first().map(|error| error.root_cause().to_string()),
         }
+    }
+
+    /// Returns the fault kinds that any role allows.
+    fn faults(&self) -> Vec<String> {
+        let all =
+            Vec::from_iter(self.layout.tables.iter().filter(|it| !it.is_job).flat_map(|it| it.file.faults()));
+        all.iter()
+            .enumerate()
+            .filter(|(at, kind)| !all[..*at].contains(kind))
+            .map(|(_, kind)| kind.clone())
+            .collect()
     }
 
     /// Returns the workloads that a built-in client has without emulation, or `None` for any other client.
@@ -203,10 +258,16 @@ impl ExternalSystem {
         if let Some(version) = self.version.get() {
             return Ok(version);
         }
+        self.load_images()?;
+        self.previous().map(ExternalSystem::check_installed).transpose()?;
         if let Some(error) = self.dry_run().first() {
             bail!("{}", error.root_cause());
         }
-        let Some(argv) = &self.file.version else { return Ok("") };
+        let Some(argv) = &self.file.version else {
+            let ids =
+                Vec::from_iter(self.digests().into_values().map(|id| id[.."sha256:".len() + 12].to_owned()));
+            return Ok(self.version.get_or_init(|| ids.join(", ")));
+        };
         let output = child::run(self.scope().command(argv, &BTreeMap::new())?, START_TIMEOUT);
         let output = output.with_context(|| {
             let hint = self.file.install.as_deref().unwrap_or("check `version` in the system file");
@@ -220,7 +281,8 @@ impl ExternalSystem {
     #[doc(hidden)]
     pub fn defaults(&self) -> anyhow::Result<BTreeMap<String, String>> {
         let nodes = self.file.max_nodes.map_or(3, |max| max.min(3)).max(self.file.min_nodes.unwrap_or(1));
-        let mut defaults = BTreeMap::from([("nodes".to_owned(), nodes.to_string())]);
+        let mut defaults =
+            BTreeMap::from([("nodes".to_owned(), self.layout.size().unwrap_or(nodes).to_string())]);
         defaults.extend(self.file.workloads.first().map(|name| ("workload".to_owned(), name.clone())));
         for (flag, value) in &self.file.defaults {
             defaults.insert(flag.replace('_', "-"), self.scope().render(&value.0)?);
@@ -247,19 +309,13 @@ impl ExternalSystem {
     #[doc(hidden)]
     pub fn check_size(&self, nodes: u32) -> anyhow::Result<()> {
         let (name, max) = (&self.file.name, self.file.max_nodes.unwrap_or(nodes));
+        if let Some(size) = self.layout.size().filter(|size| *size != nodes) {
+            bail!("--nodes {nodes}: the roles of {name} have {size} nodes\nhint: leave out --nodes");
+        }
         ensure!(nodes <= max, "--nodes {nodes}: {name} supports at most {max}\nhint: leave out --nodes");
         let min = self.file.min_nodes.unwrap_or(nodes);
         ensure!(nodes >= min, "--nodes {nodes}: {name} needs at least {min}\nhint: leave out --nodes");
         Ok(())
-    }
-
-    /// Returns the node's main program if it is a wrapper script. Clock faults do not survive its `exec`.
-    pub(crate) fn wrapper_script(&self) -> Option<PathBuf> {
-        let commands = self.node_commands(&sample_place(NodeId(1)), true).ok()?;
-        let program = PathBuf::from(commands[0].get_program());
-        let mut magic = [0; 2];
-        File::open(&program).ok()?.read_exact(&mut magic).ok()?;
-        (magic == *b"#!").then_some(program)
     }
 
     pub(crate) fn start_timeout(&self) -> Duration {
@@ -270,92 +326,10 @@ impl ExternalSystem {
     #[doc(hidden)]
     pub fn gauges(&self) -> impl Iterator<Item = (Gauge, &'static str)> {
         let all = [
-            (&self.file.applied, Gauge::Applied, "applied"),
-            (&self.file.snapshots, Gauge::Snapshots, "snapshots"),
+            (&self.file_of(NodeId(1)).applied, Gauge::Applied, "applied"),
+            (&self.file_of(NodeId(1)).snapshots, Gauge::Snapshots, "snapshots"),
         ];
         all.into_iter().filter_map(|(probe, gauge, table)| probe.as_ref().map(|_| (gauge, table)))
-    }
-
-    /// Returns the files that a service manager removes from the data directory before it starts the server.
-    pub(crate) fn lock_files(&self) -> &[String] {
-        &self.file.lock_files
-    }
-
-    /// Returns the absolute paths of a node's `log_files`.
-    pub(crate) fn log_paths(&self, place: &Place) -> anyhow::Result<Vec<PathBuf>> {
-        let path = |template: &String| {
-            let path = self.node_scope(place)?.render(template)?;
-            let dir = path.rsplit_once('/').map_or("", |(dir, _)| dir);
-            ensure!(
-                !dir.contains('*') && Path::new(&path).file_name().is_some() && !path.ends_with('/'),
-                "{template:?} does not name files\nhint: only the last part of a path may contain `*`"
-            );
-            Ok(std::path::absolute(place.dir.join(path))?)
-        };
-        self.file.log_files.iter().map(path).collect()
-    }
-
-    pub(crate) fn has_setup(&self) -> bool {
-        !self.file.setup.is_empty()
-    }
-
-    /// Binds the system to a cluster, given any node's place. External clients will log into `dir`.
-    pub(crate) fn attach(&self, place: &Place, dir: &Path) -> anyhow::Result<()> {
-        let hosts = hosts_of(place)?;
-        self.hosts.get_or_init(|| hosts);
-        if self.file.client.command.is_some() {
-            let path = dir.join("client.log");
-            let log = File::options().create(true).read(true).append(true).open(&path);
-            let log = log.with_context(|| format!("open {}", path.display()))?;
-            self.clients.log.get_or_init(|| log);
-        }
-        Ok(())
-    }
-
-    /// Returns whether a new cluster starts each node only when the one before it is ready.
-    pub(crate) fn starts_in_order(&self) -> bool {
-        self.file.start_in_order
-    }
-
-    /// Writes the `[files]` of the node at `place` into `dir`.
-    pub(crate) fn write_files(&self, place: &Place, dir: &Path) -> anyhow::Result<()> {
-        let scope = self.node_scope(place)?;
-        for (name, template) in &self.file.files {
-            let (path, content) = (dir.join(name), scope.render(template)?);
-            fs::create_dir_all(path.parent().unwrap_or(dir))
-                .and_then(|()| fs::write(&path, content))
-                .with_context(|| format!("write {}", path.display()))?;
-        }
-        Ok(())
-    }
-
-    /// Runs a new node's `[[init]]` steps.
-    pub(crate) fn initialize(&self, place: &Place) -> anyhow::Result<()> {
-        let part = if place.node == NodeId(1) && !place.joins { Nodes::First } else { Nodes::Others };
-        let steps = self.file.init.iter().filter(|step| step.on.is_none_or(|nodes| nodes == part));
-        self.run_steps("init", steps, &self.node_scope(place)?, &place.dir)
-    }
-
-    /// Returns the commands of a node's processes, the main one first. `bootstrap` marks a cluster's first start.
-    pub(crate) fn node_commands(&self, place: &Place, bootstrap: bool) -> anyhow::Result<Vec<Command>> {
-        let scope = self.node_scope(place)?.with("bootstrap", bootstrap);
-        let command = |program: &Program| {
-            let mut command = scope.command(&program.command, &program.env)?;
-            command.current_dir(&place.dir);
-            Ok(command)
-        };
-        self.file.process.iter().map(command).collect()
-    }
-
-    /// Returns whether a node accepts connections on any of its ports. That needs no quorum.
-    pub(crate) fn is_listening(&self, ip: IpAddr) -> bool {
-        let mut addresses = self.file.ports.values().map(|port| SocketAddr::new(ip, port.get()));
-        addresses.any(|address| TcpStream::connect_timeout(&address, Duration::from_millis(200)).is_ok())
-    }
-
-    /// Runs the `[[setup]]` steps of a new cluster, with the variables of the node at `place`.
-    pub(crate) fn set_up(&self, place: &Place) -> anyhow::Result<()> {
-        self.run_steps("setup", self.file.setup.iter(), &self.node_scope(place)?, &self.here)
     }
 
     /// Tries a write at each node in turn, and succeeds as soon as one is acknowledged.
@@ -363,7 +337,12 @@ impl ExternalSystem {
         if !self.capabilities().takes_probe_writes {
             return Ok(());
         }
-        let hosts = self.hosts()?;
+        let hosts = &self
+            .hosts()?
+            .clone()
+            .into_iter()
+            .filter(|(node, _)| self.layout.table(*node).serves())
+            .collect();
         let mut client = self.round_robin(hosts, NodeId(1), PROBE_TIMEOUT)?;
         let mut reasons = Vec::new();
         for _ in hosts {
@@ -380,22 +359,24 @@ impl ExternalSystem {
         self.clients.log_tail()
     }
 
-    fn run_steps<'a>(
-        &self,
-        table: &str,
-        steps: impl Iterator<Item = &'a Program>,
-        scope: &Scope<'_>,
-        dir: &Path,
-    ) -> anyhow::Result<()> {
-        for step in steps {
-            let mut command = scope.command(&step.command, &step.env)?;
-            let launch = Launch { non_root: self.file.non_root, ..Launch::default() };
-            child::run(launch.wrap(command.current_dir(dir)), self.start_timeout()).with_context(|| {
-                let program = command.get_program().display();
-                format!("[[{table}]] step {program}\nhint: each step must exit with 0 within `start_timeout`")
-            })?;
-        }
-        Ok(())
+    fn save_as(&self, path: &Path) -> anyhow::Result<()> {
+        let (name, mut table): (_, toml::Table) = (self.name(), self.file.stored.parse()?);
+        table.insert("here".to_owned(), self.here.display().to_string().into());
+        table.insert("disk".to_owned(), toml::Value::try_from(self.file.disk)?);
+        table.insert("parameters".to_owned(), self.summary().parameters.into());
+        table.extend((!self.digests().is_empty()).then(|| ("digests".to_owned(), self.digests().into())));
+        fs::write(path, format!("# {name}\n{table}")).with_context(|| format!("write {}", path.display()))
+    }
+
+    /// Returns why the nodes could not start on copies of their disks, if they could not.
+    fn copy_obstacle(&self, roles: &[NodeRole]) -> Option<&'static str> {
+        let is_shared = |node| !self.layout.table(node).is_job && self.writes_shared_volume(node);
+        let obstacles = [
+            (self.upgrade.is_some(), "the nodes change their version"),
+            (self.layout.samples().any(|(node, _)| is_shared(node)), "nodes share a volume"),
+            (!roles.is_empty() && roles.iter().all(|role| !role.has_disk), "no node has a volume"),
+        ];
+        obstacles.into_iter().find(|(applies, _)| *applies).map(|(_, reason)| reason)
     }
 
     fn snapshot_lag(&self) -> anyhow::Result<u64> {
@@ -424,8 +405,13 @@ impl ExternalSystem {
     }
 
     fn node_scope(&self, place: &Place) -> anyhow::Result<Scope<'_>> {
-        let dir = std::path::absolute(&place.dir)?.display().to_string();
-        Ok(self.scope().at(place.node, &hosts_of(place)?).with("dir", dir).with("joins", place.joins))
+        let scope = self.scope_at(place.node, &hosts_of(place)?).with("joins", place.joins);
+        Ok(match self.layout.nodes.get(&place.node).map(|node| (&node.data_dir, &node.image)) {
+            Some((Some(dir), _)) => scope.with("dir", dir.as_str()),
+            // Nothing leads from the container to the whole disk.
+            Some((None, Some(_))) => scope,
+            _ => scope.with("dir", std::path::absolute(&place.dir)?.display().to_string()),
+        })
     }
 
     fn started_client(&self, setup: &ClientSetup) -> anyhow::Result<Calls> {
@@ -457,7 +443,7 @@ impl ExternalSystem {
         seen: &LastSeen,
     ) -> anyhow::Result<Box<dyn NodeClient>> {
         let (spec, ip) = (&self.file.client, *hosts.get(&node).context("the node is not in this cluster")?);
-        let scope = self.scope().at(node, hosts).with("timeout_ms", timeout.as_millis().to_string());
+        let scope = self.scope_at(node, hosts).with("timeout_ms", timeout.as_millis().to_string());
         let Some(argv) = &spec.command else {
             return spec.builtin.context("the system file has no [client]")?.client(&scope, ip, seen);
         };
@@ -480,8 +466,10 @@ impl System for ExternalSystem {
 
     /// Returns the main process only. A cluster starts all of the file's processes.
     fn command(&self, place: &Place) -> Command {
-        let unresolved = |_| Command::new(&self.file.process[0].command.program);
-        self.node_commands(place, false).map_or_else(unresolved, |mut commands| commands.swap_remove(0))
+        let declared = self.file_of(place.node).process.first().and_then(|program| program.command.as_ref());
+        let unresolved = |_| Command::new(declared.map_or("", |argv| &argv.program));
+        self.node_processes(place, false)
+            .map_or_else(unresolved, |mut processes| processes.swap_remove(0).command)
     }
 
     /// Readiness is probed instead.
@@ -506,7 +494,7 @@ impl System for ExternalSystem {
     }
 
     fn capabilities(&self) -> Capabilities {
-        let file = &self.file;
+        let (file, roles) = (&self.file, self.roles());
         let is_key_value = |name: &String| KEY_VALUE_WORKLOADS.contains(&name.as_str());
         Capabilities {
             features: file.features.clone(),
@@ -527,7 +515,7 @@ impl System for ExternalSystem {
             forks: true,
             non_root: file.non_root,
             disk_model: file.disk,
-            tolerates_power_loss: file.faults().iter().any(|fault| fault == "power"),
+            tolerates_power_loss: self.faults().iter().any(|fault| fault == "power"),
             durable_copies: self.durable_copies().unwrap_or(None),
             tolerates_torn_sectors: file.tolerates_torn_sectors,
             tolerates_corrupt_packets: file.tolerates_corrupt_packets,
@@ -537,15 +525,26 @@ impl System for ExternalSystem {
             detects_corruption: false,
             quarantines_copies: false,
             stop_timeout: STOP_TIMEOUT,
-            reports_leader: file.leader.is_some(),
-            fails_over: file.fails_over.unwrap_or(true),
+            reports_leader: self.layout.tables.iter().any(|table| table.file.leader.is_some()),
+            fails_over: match self.layout.size() {
+                Some(_) => roles.iter().any(|role| role.fails_over && role.nodes.len() >= 3),
+                None => file.fails_over.unwrap_or(true),
+            },
             admits_spares: false,
             actions: file.actions.keys().cloned().collect(),
+            copy_obstacle: self.copy_obstacle(&roles).map(str::to_owned),
+            roles,
         }
     }
 
+    /// A node that serves no clients has the first of its ports.
     fn client_address(&self, address: SocketAddr) -> SocketAddr {
-        SocketAddr::new(address.ip(), self.file.ports["client"].get())
+        let node = if let IpAddr::V4(ip) = address.ip() { node_at(ip) } else { None };
+        let ports = &self.file_of(node.unwrap_or(NodeId(1))).ports;
+        SocketAddr::new(
+            address.ip(),
+            ports.get("client").or(ports.values().next()).map_or(0, |port| port.get()),
+        )
     }
 
     fn is_crash_line(&self, line: &str) -> bool {
@@ -562,13 +561,16 @@ impl System for ExternalSystem {
 
     /// Writes the file, with the parameters and the base directory that are in effect.
     fn save(&self, dir: &Path) -> anyhow::Result<()> {
-        let mut table: toml::Table = self.file.text.parse()?;
-        table.insert("here".to_owned(), self.here.display().to_string().into());
-        table.insert("disk".to_owned(), toml::Value::try_from(self.file.disk)?);
-        table.insert("parameters".to_owned(), self.summary().parameters.into());
-        let path = dir.join(FILE_NAME);
-        fs::write(&path, format!("# {}\n{table}", self.name()))
-            .with_context(|| format!("write {}", path.display()))
+        self.previous().iter().try_for_each(|previous| previous.save_as(&dir.join(UPGRADE_FILE_NAME)))?;
+        self.save_as(&dir.join(FILE_NAME))
+    }
+
+    fn outdated(&self) -> Vec<NodeId> {
+        self.outdated_nodes()
+    }
+
+    fn upgrade(&self, node: NodeId) {
+        self.replace(node);
     }
 
     fn check_protocol(&self) -> anyhow::Result<()> {
@@ -609,14 +611,33 @@ impl System for ExternalSystem {
     }
 }
 
-/// Reads a system file, or the one in a directory. Returns its text and its directory.
+/// Reads a file, or the system file or compose file in a directory. Returns its text and its path.
 fn read(path: &Path) -> anyhow::Result<(String, PathBuf)> {
-    let mut path = if path.is_dir() { path.join(FILE_NAME) } else { path.to_owned() }.canonicalize()?;
+    let mut inside = [FILE_NAME].into_iter().chain(compose::FILE_NAMES).map(|name| path.join(name));
+    let path = if path.is_dir() {
+        inside.find(|it| it.exists()).unwrap_or(path.join(FILE_NAME))
+    } else {
+        path.to_owned()
+    };
+    let path = path.canonicalize()?;
+    Ok((read_text(&path)?, path))
+}
+
+fn read_text(path: &Path) -> anyhow::Result<String> {
     let meta = path.metadata()?;
     ensure!(meta.is_file() && meta.len() <= FILE_BYTES_MAX, "expected a regular file of at most 1 MiB");
-    let text = String::from_utf8(fs::read(&path)?).context("TOML must be encoded as UTF-8")?;
-    path.pop();
-    Ok((text.trim_start_matches('\u{feff}').to_owned(), path))
+    let text = String::from_utf8(fs::read(path)?).ok().context("the file must be encoded as UTF-8")?;
+    Ok(text.trim_start_matches('\u{feff}').to_owned())
+}
+
+/// Gives a mistake in a file its context, and a hint unless it has one.
+fn explain(error: &anyhow::Error, name: &str, is_compose: bool) -> anyhow::Error {
+    let hint = match is_compose {
+        _ if format!("{error:#}").contains("\nhint: ") => "",
+        true => "\nhint: docs/containers.md describes what a compose file may contain",
+        false => "\nhint: docs/systems.md describes the keys of a system file",
+    };
+    anyhow!("{error:#}{hint}").context(InvalidFile(name.to_owned()))
 }
 
 /// Returns the addresses at which the nodes reach each other.

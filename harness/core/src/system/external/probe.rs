@@ -40,6 +40,7 @@ impl Probe {
             .try_for_each(|pattern| pattern.regex(scope).map(drop))?;
         let expect = self.expect.as_ref().map(|pattern| pattern.regex(scope)).transpose()?;
         self.command.iter().try_for_each(|argv| scope.command(argv, &BTreeMap::new()).map(drop))?;
+        self.exec.iter().try_for_each(|argv| scope.words(argv).map(drop))?;
         Ok(expect.iter().flat_map(|regex| regex.capture_names().flatten()).map(str::to_owned).collect())
     }
 
@@ -62,8 +63,11 @@ impl ExternalSystem {
         let timeout = probe.timeout.map_or(timeout, |own| own.0);
         let expect = probe.expect.as_ref().map(|pattern| pattern.regex(scope)).transpose()?;
         let body = probe.body.as_ref().map(|body| scope.render(body)).transpose()?;
-        if let Some(argv) = &probe.command {
-            let (status, text) = child::output(scope.command(argv, &BTreeMap::new())?, timeout)?;
+        let on_host = probe.command.as_ref().map(|argv| scope.command(argv, &BTreeMap::new()));
+        let command =
+            on_host.or_else(|| probe.exec.as_ref().map(|argv| self.exec_command(node, &scope.words(argv)?)));
+        if let Some(command) = command {
+            let (status, text) = child::output(command?, timeout)?;
             return Ok(Reply { text, failure: (!status.success()).then(|| status.to_string()), expect });
         }
         if let Some(function) = &probe.client {
@@ -75,7 +79,8 @@ impl ExternalSystem {
                 expect,
             });
         }
-        let address = SocketAddr::new(self.hosts()?[&node], scope.file.ports[probe.port()].get());
+        let ip = self.ip_of(node, self.hosts()?).context("the node is not in this cluster")?;
+        let address = SocketAddr::new(ip, scope.file.ports[probe.port()].get());
         let socket = Socket::connect(address, Instant::now() + timeout);
         let mut socket = socket.with_context(|| format!("connect to {address}"))?;
         if let Some(path) = &probe.http {

@@ -30,7 +30,11 @@ pub(super) struct ProbeClients(Mutex<BTreeMap<ProbeKey, SharedClient>>);
 impl ExternalSystem {
     /// Runs the readiness probe once. `output` returns what the node has printed since it started.
     pub(crate) fn check_ready(&self, node: NodeId, output: impl FnOnce() -> String) -> anyhow::Result<()> {
-        let (probe, scope) = (&self.file.ready, self.scope().at(node, self.hosts()?));
+        let (file, scope) = (self.file_of(node), self.scope_at(node, self.hosts()?));
+        let probe = &file.ready.clone().or_else(|| self.health_check(node)).unwrap_or_default();
+        if probe.is_empty() && !file.ports.contains_key("client") {
+            return Ok(());
+        }
         if let Some(pattern) = &probe.log {
             let regex = pattern.regex(&scope)?;
             let found = output().lines().any(|line| regex.is_match(line));
@@ -42,24 +46,24 @@ impl ExternalSystem {
 
     /// Runs the leader probe.
     pub(super) fn role(&self, node: NodeId, timeout: Duration) -> Option<NodeView> {
-        let (probe, hosts) = (self.file.leader.as_ref()?, self.hosts.get()?);
-        let scope = self.scope().at(node, hosts);
+        let (probe, hosts) = (self.file_of(node).leader.as_ref()?, self.hosts.get()?);
+        let scope = self.scope_at(node, hosts);
         let reply = self.run_probe(probe, node, &scope, timeout).ok()?;
         let term = probe.term(&scope, &reply);
         // Leaders whose terms are unknown must not count as leaders of the same term.
         let leads = reply.check().is_ok() && (term.is_some() || !self.file.one_leader_per_term);
-        let voters = hosts.keys().copied().collect();
-        let group = GroupView { group: 1, term: term.unwrap_or(0), leads, voters, ..GroupView::default() };
+        let (group, voters) = (self.group_of(node), self.peers(node, hosts).into_keys().collect());
+        let group = GroupView { group, term: term.unwrap_or(0), leads, voters, ..GroupView::default() };
         Some(NodeView { node, groups: vec![group] })
     }
 
     /// Runs the probe of a gauge. A log pattern gives the number in its last match, or the number of matches.
     pub(super) fn read_gauge(&self, node: NodeId, gauge: Gauge, output: &dyn Fn() -> String) -> Option<u64> {
         let probe = match gauge {
-            Gauge::Applied => self.file.applied.as_ref()?,
-            Gauge::Snapshots => self.file.snapshots.as_ref()?,
+            Gauge::Applied => self.file_of(node).applied.as_ref()?,
+            Gauge::Snapshots => self.file_of(node).snapshots.as_ref()?,
         };
-        let scope = self.scope().at(node, self.hosts.get().filter(|hosts| hosts.contains_key(&node))?);
+        let scope = self.scope_at(node, self.hosts.get().filter(|hosts| hosts.contains_key(&node))?);
         let Some(pattern) = &probe.log else {
             return self.run_probe(probe, node, &scope, GAUGE_TIMEOUT).ok()?.number();
         };

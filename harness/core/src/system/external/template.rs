@@ -50,20 +50,6 @@ impl<'a> Scope<'a> {
             .with("here", here.display().to_string())
     }
 
-    /// Adds the variables of `node`, and the list of all nodes.
-    pub(super) fn at(mut self, node: NodeId, hosts: &Hosts) -> Scope<'a> {
-        let nodes = Vec::from_iter(hosts.iter().map(|(&other, &ip)| describe(other, ip, node)));
-        let own = hosts.get(&node).map(|&ip| describe(node, ip, node)).into_iter().flatten();
-        self.variables.extend(own.filter(|(name, _)| name != "self"));
-        self.with("node_count", Value::Integer(nodes.len().try_into().unwrap_or(i64::MAX)))
-            .with("nodes", Value::List(nodes.into_iter().map(Value::Map).collect()))
-    }
-
-    /// Adds `target`, the node that an admin request of `contact` is about.
-    pub(super) fn about(self, target: NodeId, hosts: &Hosts, contact: NodeId) -> Scope<'a> {
-        self.with("target", Value::Map(describe(target, hosts[&target], contact)))
-    }
-
     pub(super) fn with(mut self, name: &str, value: impl Into<Value>) -> Scope<'a> {
         if !self.file.parameters.contains_key(name) {
             self.variables.insert(name.to_owned(), value.into());
@@ -95,8 +81,14 @@ impl<'a> Scope<'a> {
         })
     }
 
-    /// Renders a command. An argument whose template renders to nothing is dropped.
-    pub(super) fn command(&self, argv: &Argv, env: &BTreeMap<String, Scalar>) -> anyhow::Result<Command> {
+    /// Renders a command that runs in an image. `[""]` has no words.
+    pub(super) fn words(&self, argv: &Argv) -> anyhow::Result<Vec<String>> {
+        let first = Some(self.render(&argv.program)?).filter(|word| !word.is_empty());
+        Ok(first.into_iter().chain(self.arguments(argv)?).collect())
+    }
+
+    /// An argument whose template renders to nothing is dropped.
+    fn arguments(&self, argv: &Argv) -> anyhow::Result<Vec<String>> {
         let mut words = Vec::new();
         let mut add = |scope: &Scope<'_>, template: &String| {
             words
@@ -115,6 +107,12 @@ impl<'a> Scope<'a> {
                 }
             }
         }
+        Ok(words)
+    }
+
+    /// Renders a command that runs on the host.
+    pub(super) fn command(&self, argv: &Argv, env: &BTreeMap<String, Scalar>) -> anyhow::Result<Command> {
+        let words = self.arguments(argv)?;
         let env = env.iter().map(|(name, value)| Ok((name, self.render(&value.0)?)));
         let env = env.collect::<anyhow::Result<Vec<_>>>()?;
         let path = self.search_path()?;
@@ -193,17 +191,6 @@ impl<'a> Scope<'a> {
         })?;
         std::path::absolute(found).context("find the current directory")
     }
-}
-
-/// Returns the fields of a node, as the templates of `viewer` see them.
-fn describe(node: NodeId, ip: IpAddr, viewer: NodeId) -> BTreeMap<String, Value> {
-    BTreeMap::from([
-        ("name".to_owned(), node.to_string().into()),
-        ("id".to_owned(), Value::Integer(node.0.into())),
-        ("ip".to_owned(), ip.to_string().into()),
-        ("first".to_owned(), Value::Bool(node == NodeId(1))),
-        ("self".to_owned(), Value::Bool(node == viewer)),
-    ])
 }
 
 /// Expands one `*` component of a path, highest version first.

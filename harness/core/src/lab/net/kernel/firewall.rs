@@ -18,7 +18,7 @@ use nix::sys::memfd::{MFdFlags, memfd_create};
 
 use super::namespace::Namespace;
 use super::tool::{self, PendingCommand};
-use super::{METER_PORT, PROBE_PORT, queue};
+use super::{HARNESS, METER_PORT, PROBE_PORT, queue};
 use crate::threads::Lock;
 
 /// The candidate programs, the system's default first. Each is tested by its effect, because either variant
@@ -40,6 +40,9 @@ pub(crate) struct Rules {
     pub(crate) dropped: BTreeSet<Ipv4Addr>,
     /// Packets from these addresses go through the queue.
     pub(crate) impaired: BTreeSet<Ipv4Addr>,
+    /// Whether TCP packets from the clients are dropped, and whether those to them are.
+    pub(crate) drops_requests: bool,
+    pub(crate) drops_replies: bool,
 }
 
 /// Sets the rules of one namespace. Process start-up would dominate the latency of a change, so the program
@@ -102,6 +105,12 @@ impl fmt::Display for Rules {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("*filter\n:INPUT ACCEPT [0:0]\n:FORWARD ACCEPT [0:0]\n:OUTPUT ACCEPT [0:0]\n")?;
         if *self != Rules::default() {
+            if self.drops_requests {
+                writeln!(f, "-A INPUT -s {HARNESS}/32 -p tcp -j DROP")?;
+            }
+            if self.drops_replies {
+                writeln!(f, "-A OUTPUT -d {HARNESS}/32 -p tcp -j DROP")?;
+            }
             // With `--queue-bypass`, packets pass if the shaper thread has exited.
             let queue = format!("NFQUEUE --queue-num {} --queue-bypass", queue::NUMBER);
             for address in &self.impaired {

@@ -17,7 +17,7 @@ pub(crate) mod tool;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
-use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
+use std::net::{Ipv4Addr, SocketAddr, TcpStream, UdpSocket};
 use std::path::PathBuf;
 use std::process::Command;
 use std::sync::{Arc, Mutex};
@@ -35,7 +35,7 @@ use super::impairment::Impairment;
 use super::impairment::journal::Journal;
 use crate::lab::sandbox::command::is_inside;
 use crate::lab::{
-    Impairments, Keep, Lab, LabKind, Link, PROBE_TIMEOUT, all_links, check_links, same_impairment,
+    Impairments, Keep, Lab, LabKind, Link, PROBE_TIMEOUT, SILENCE, all_links, check_links, same_impairment,
 };
 use crate::node_id::NodeId;
 use crate::threads::{Lock, concurrently};
@@ -47,7 +47,7 @@ const PROBE_PORT: u16 = 7001;
 /// The port for impairment probes, which bypass partitions.
 const METER_PORT: u16 = 7002;
 /// The harness's address on the bridge.
-const HARNESS: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 254);
+pub(crate) const HARNESS: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 254);
 /// The highest node id. The id is the last byte of the node's address, and 254 is the harness.
 pub const NODE_MAX: u32 = 253;
 
@@ -67,6 +67,8 @@ pub struct KernelLab {
 struct State {
     cut: BTreeSet<Link>,
     impaired: BTreeSet<Link>,
+    /// The nodes that are cut off from the clients, and whether their requests still arrive.
+    without_clients: (BTreeSet<NodeId>, bool),
     /// Whether unimpaired links also pass through the shaper.
     queues_all: bool,
     /// The current rules of each node. An entry is missing after a failed update, so that it is retried.
@@ -177,6 +179,8 @@ impl KernelLab {
             let rules = Rules {
                 dropped: senders(&state.cut),
                 impaired: senders(if state.queues_all { &all } else { &state.impaired }),
+                drops_requests: state.without_clients.0.contains(&node) && !state.without_clients.1,
+                drops_replies: state.without_clients.0.contains(&node),
             };
             if state.rules.get(&node) != Some(&rules) {
                 state.rules.remove(&node);
@@ -233,7 +237,7 @@ fn port_of(node: NodeId) -> String {
 }
 
 /// Returns the node that has this address, if any.
-fn node_at(address: Ipv4Addr) -> Option<NodeId> {
+pub(crate) fn node_at(address: Ipv4Addr) -> Option<NodeId> {
     let [a, b, c, number] = address.octets();
     let is_node = [a, b, c] == HARNESS.octets()[..3] && (1..=NODE_MAX).contains(&number.into());
     is_node.then_some(NodeId(number.into()))
@@ -337,6 +341,28 @@ impl Lab for KernelLab {
             if peers.is_empty() { Ok(0) } else { reset::abort(&network.namespace, &peers) }
         })?;
         Ok(aborted.into_iter().sum())
+    }
+
+    fn cut_clients(&self, nodes: &BTreeSet<NodeId>, keeps_requests: bool) -> anyhow::Result<()> {
+        {
+            let mut state = self.state.locked();
+            state.without_clients = (nodes.clone(), keeps_requests);
+            self.apply(&mut state)?;
+        }
+        // A refusal is an answer too, so this needs no process on the node.
+        let verify = |(node, network): (&NodeId, &NodeNetwork)| {
+            let is_cut = nodes.contains(node);
+            let timeout = if is_cut { SILENCE } else { PROBE_TIMEOUT };
+            let connected = TcpStream::connect_timeout(&(network.address, PROBE_PORT).into(), timeout);
+            let is_silent = connected.is_err_and(|error| error.kind() == std::io::ErrorKind::TimedOut);
+            anyhow::ensure!(
+                is_silent == is_cut,
+                "{node} {}",
+                if is_cut { "still answers" } else { "is silent" }
+            );
+            Ok(())
+        };
+        concurrently(&self.networks, verify).map(drop)
     }
 
     fn prove_hold(&self, links: &BTreeSet<Link>, held: bool) -> anyhow::Result<String> {

@@ -4,9 +4,12 @@ use std::sync::Mutex;
 
 use anyhow::ensure;
 
-use super::names::{ACTION_PREFIX, COMPOSE, CRASH_POINT, INTERRUPT};
+use super::names::{
+    ACTION_PREFIX, COMPOSE, CRASH_POINT, CUT_CLIENTS, CUT_ROLES, INTERRUPT, KILL_PROCESS, PAUSE_CLIENTS,
+    PAUSE_PROCESS,
+};
 use super::scripts::{Episode, LINKS, Nemesis, SCRIPTS, episode};
-use super::{admin, compose, crash_points, general, interrupt, storage};
+use super::{admin, compose, crash_points, general, interrupt, parts, roles, storage};
 use crate::plan::FaultKind::{self, Kill, Packets, Partition, Pause, Power};
 use crate::plan::KILL_POINT;
 use crate::threads::Lock;
@@ -50,6 +53,15 @@ const WITHOUT_FAILOVER: &[Episode] = &[
     episode("isolate-minorities", 4, 3, &[LINKS], general::isolate_minorities),
 ];
 
+/// The episodes that a default plan has if the system has roles. Any other system gets them on request.
+const WITH_ROLES: &[Episode] = &[
+    episode(CUT_ROLES, 6, 2, &[LINKS], roles::cut_roles),
+    episode(KILL_PROCESS, 2, 1, &[&[Kill]], |cx| parts::halt_process(cx, Kill)),
+    episode(PAUSE_PROCESS, 2, 1, &[&[Pause]], |cx| parts::halt_process(cx, Pause)),
+    episode(CUT_CLIENTS, 1, 2, &[&[Partition]], parts::cut_clients),
+    episode(PAUSE_CLIENTS, 1, 1, &[&[Pause]], parts::pause_clients),
+];
+
 /// Stands for the episode of each action of a system.
 const ACTION: Episode = episode("action", 1, 1, &[], admin::action);
 
@@ -71,6 +83,19 @@ pub(super) fn defaults(fails_over: bool) -> impl Iterator<Item = &'static Episod
     scripts.chain(SEARCHES).chain(WITHOUT_FAILOVER.iter().filter(move |_| !fails_over))
 }
 
+/// Returns the episodes of a default plan for a system with roles, some of which may suit none of them.
+pub(super) fn defaults_with_roles() -> impl Iterator<Item = &'static Episode> {
+    [SCRIPTS, SEARCHES, WITHOUT_FAILOVER, WITH_ROLES].into_iter().flatten()
+}
+
+pub(super) fn needs_failover(name: &str) -> bool {
+    NEED_FAILOVER.contains(&name)
+}
+
+pub(super) fn replaces_failover(name: &str) -> bool {
+    WITHOUT_FAILOVER.iter().any(|episode| episode.name == name)
+}
+
 /// Returns the names of the built-in episodes.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
     built_in().map(|episode| episode.name)
@@ -78,7 +103,9 @@ pub(super) fn names() -> impl Iterator<Item = &'static str> {
 
 /// Returns the fault kind that an episode needs and certainly injects, if it needs only that one.
 pub(super) fn main_kind(episode: &dyn Nemesis) -> Option<FaultKind> {
-    if let [[kind]] = episode.needs() { Some(*kind) } else { None }
+    // A fault of a process or a client does not stand for one of a node.
+    let is_partial = WITH_ROLES.iter().any(|it| it.name == episode.name());
+    if let ([[kind]], false) = (episode.needs(), is_partial) { Some(*kind) } else { None }
 }
 
 pub(super) fn find(name: &str) -> Option<&'static dyn Nemesis> {
@@ -88,5 +115,5 @@ pub(super) fn find(name: &str) -> Option<&'static dyn Nemesis> {
 }
 
 fn built_in() -> impl Iterator<Item = &'static Episode> {
-    [SCRIPTS, SEARCHES, WITHOUT_FAILOVER, OPTIONAL].into_iter().flatten()
+    [SCRIPTS, SEARCHES, WITHOUT_FAILOVER, WITH_ROLES, OPTIONAL].into_iter().flatten()
 }

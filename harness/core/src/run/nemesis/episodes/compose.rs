@@ -54,7 +54,7 @@ fn follow(
     situation: &str,
     target: Option<Pattern>,
 ) -> Step {
-    let (nodes, script) = (cx.nodes.clone(), scripts::situation(situation, cx.run.spec.settings()));
+    let (nodes, script) = (cx.nodes.clone(), scripts::situation(situation, &cx.settings));
     let aimed = |_: &mut Pcg64Mcg| -> Filter {
         Box::new(move |seen| {
             target.as_ref().is_some_and(|it| (it.kind, &*it.text) == (seen.kind, seen.texts[1]))
@@ -141,7 +141,7 @@ fn mutate(cx: &mut Context<'_>, memory: &Memory, rng: &mut Pcg64Mcg) -> Option<(
     let text = memory.sequences.keys().choose(rng).filter(|_| rng.random())?;
     let mut sequence = Sequence::of(&format!("compose {text}")).1;
     // Another run may have had other faults, or another size.
-    check_sequence(COMPOSE, &sequence, cx.run.spec.settings()).ok()?;
+    check_sequence(COMPOSE, &sequence, &cx.settings).ok()?;
     // Whether damage or a clock fault is fair depends on the run and on the other steps.
     let is_bound = |fault: &Fault| {
         matches!(fault.kind(), FaultKind::Damage | FaultKind::Clocks)
@@ -171,7 +171,7 @@ fn choose_fault(cx: &mut Context<'_>, event: &Pattern, is_starting: bool, rng: &
         && cx.done.steps.iter().all(|(_, fault)| fault.kind() != Damage);
     kinds.retain(|&kind| {
         cx.allows(kind)
-            && kind.unsupported(cx.run.spec.settings().nodes, 1).is_none_or(|_| is_crash(kind))
+            && kind.unsupported(cx.settings.nodes, 1).is_none_or(|_| is_crash(kind))
             && (kind != Damage || can_damage)
     });
     kinds.shuffle(rng);

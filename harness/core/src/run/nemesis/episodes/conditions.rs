@@ -108,7 +108,7 @@ impl Context<'_> {
         let step = links.len().div_ceil(HEALING_STEPS_MAX);
         while links.len() > step {
             links.truncate(links.len() - step);
-            self.block(|from, to| links.iter().any(|link| (link.from, link.to) == (from, to)))?;
+            self.block_links(links.iter().copied().collect())?;
             self.sleep(self.failover().mul_f64(HEALING_PAUSE))?;
         }
         Ok(())

@@ -13,12 +13,13 @@ use rand_pcg::Pcg64Mcg;
 
 use super::failover::Failover;
 use super::leaders::Leaders;
+use super::roles::{settings_of, timed_role};
 use crate::artifacts::fault_log::FaultLog;
 use crate::cluster::{Cluster, NodeState};
 use crate::lab::Link;
 use crate::node_id::NodeId;
 use crate::observe::Trap;
-use crate::plan::{Conditions, FaultKind, Sequence};
+use crate::plan::{Conditions, FaultKind, Sequence, Settings};
 use crate::rng::{Stream, generator};
 use crate::run::Run;
 use crate::run::nemesis::injector::{Injector, ScheduleError};
@@ -105,6 +106,9 @@ pub struct Context<'a> {
     pub(super) activities: BTreeMap<String, (u32, Duration)>,
     /// Once this has fired, every wait ends early.
     pub(super) trap: Option<Trap>,
+    /// The position of the role under attack, and the settings with its size and its faults.
+    pub(super) role_index: usize,
+    pub(super) settings: Settings,
     /// The group under attack, its voters in random order, and its leader when the episode began.
     pub(super) group: u32,
     pub(super) nodes: Vec<NodeId>,
@@ -132,6 +136,8 @@ pub struct Context<'a> {
     /// Whether the episode waits for a failover after its first fault.
     pub(super) is_measuring: bool,
     pub(super) leaders: Leaders,
+    /// The same for the roles that are not under attack.
+    pub(super) leaders_by_role: Vec<Leaders>,
     /// Known once the clients have warmed up.
     pub(super) baseline: Option<Baseline>,
     pub(super) findings: RefCell<Findings>,
@@ -151,7 +157,12 @@ impl<'a> Context<'a> {
         now_ns: &'a (dyn Fn() -> u64 + Sync),
         end: Instant,
     ) -> Self {
-        let fails_over = cluster.nodes().len() >= 3 && cluster.system().capabilities().fails_over;
+        let (role_index, leaders_by_role) = (timed_role(cluster.roles()), Leaders::of(cluster));
+        let role = &cluster.roles()[role_index];
+        let fails_over = role.nodes.len() >= 3 && role.fails_over;
+        let mut injector =
+            Injector::new(run.session.spare(), cluster, FaultLog { events: &run.session.events, now_ns });
+        injector.role = Some(role_index);
         run.coverage.locked().deposed_leader_reads = fails_over.then_some(0);
         Context {
             run,
@@ -170,15 +181,13 @@ impl<'a> Context<'a> {
             given: Sequence::default(),
             done: Sequence::default(),
             trap: None,
+            role_index,
+            settings: settings_of(role, run.spec.settings()),
             group: 1,
-            nodes: cluster.nodes().to_vec(),
-            leader: cluster.nodes()[0],
+            nodes: role.nodes.clone(),
+            leader: role.nodes[0],
             drops: false,
-            injector: Injector::new(
-                run.session.spare(),
-                cluster,
-                FaultLog { events: &run.session.events, now_ns },
-            ),
+            injector,
             blocked: Default::default(),
             stalled: BTreeMap::new(),
             injected: BTreeSet::new(),
@@ -190,7 +199,8 @@ impl<'a> Context<'a> {
             last_deposed: None,
             is_measuring: false,
             failover: Failover::new(run.spec.options.failover, fails_over, run.time_scale()),
-            leaders: Leaders::of(cluster),
+            leaders: leaders_by_role[role_index].clone(),
+            leaders_by_role,
             baseline: None,
             findings: RefCell::default(),
         }
@@ -260,8 +270,9 @@ impl<'a> Context<'a> {
             self.clients.begin_faults();
         }
         self.drops = !self.allows(FaultKind::Packets);
-        self.group = self.rng.random_range(1..=self.run.spec.settings().groups);
-        self.nodes = self.cluster.nodes().to_vec();
+        self.nodes = self.role().nodes.clone();
+        self.group =
+            self.rng.random_range(1..=self.settings.groups) + self.cluster.group_of(self.nodes[0]) - 1;
         self.nodes.shuffle(&mut self.rng);
         // A bare quorum leaves out the last nodes.
         let lost = self.cluster.lost();
@@ -388,7 +399,7 @@ impl<'a> Context<'a> {
     }
 
     pub(super) fn allows(&self, kind: FaultKind) -> bool {
-        self.run.spec.settings().faults.contains(&kind)
+        self.settings.faults.contains(&kind)
     }
 
     /// Whether links can be blocked so that a quorum remains.

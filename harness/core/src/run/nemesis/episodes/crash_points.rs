@@ -50,7 +50,7 @@ pub(super) fn crash_point(cx: &mut Context<'_>) -> Step {
     if cx.conditions.syncs_ms.is_empty() {
         cx.cluster.nodes().iter().for_each(|&node| cx.cluster.set_sync_latency(node, latency));
     }
-    let outcome = match (situation.as_str(), scripts::situation(&situation, cx.run.spec.settings())) {
+    let outcome = match (situation.as_str(), scripts::situation(&situation, &cx.settings)) {
         (_, Some(script)) => search.in_script(cx, script),
         (CATCH_UP, _) => search.in_catch_up(cx),
         (BARE_QUORUM | RESTART, _) => search.on_bare_quorum(cx, situation == RESTART),

@@ -107,19 +107,15 @@ impl Context<'_> {
     }
 
     pub(super) fn sample_with(&self, kind: FaultKind, rng: &mut Pcg64Mcg) -> Fault {
-        let settings = Settings {
-            seed: rng.random(),
-            faults: vec![kind],
-            time_ms: 30_000,
-            ..self.run.spec.settings().clone()
-        };
+        let settings =
+            Settings { seed: rng.random(), faults: vec![kind], time_ms: 30_000, ..self.settings.clone() };
         let mut fault = plan::draw(&settings)
             .faults
             .choose(rng)
             .expect("every kind has a generator")
             .fault
             .clone()
-            .renumbered(self.cluster.nodes());
+            .renumbered(&self.role().nodes);
         make_tolerated(&mut fault, &self.capabilities);
         fault
     }
@@ -157,7 +153,7 @@ impl Context<'_> {
 
     pub(super) fn release_syncs(&mut self) -> Step {
         self.log_stalls()?;
-        self.nodes.iter().for_each(|&node| self.cluster.hold_sync(node, None));
+        self.cluster.nodes().iter().for_each(|&node| self.cluster.hold_sync(node, None));
         Ok(())
     }
 
@@ -235,10 +231,17 @@ impl Context<'_> {
 
     /// Blocks exactly the links that `is_blocked` selects. Newly blocked links close before any other opens.
     pub(super) fn block(&mut self, is_blocked: impl Fn(NodeId, NodeId) -> bool) -> Step {
+        self.block_links(self.links_where(&self.linked_nodes(), is_blocked))
+    }
+
+    fn linked_nodes(&self) -> Vec<NodeId> {
         let mut nodes = self.cluster.all_nodes();
         nodes.retain(|&node| self.cluster.nodes().contains(&node) || self.is_up(node));
-        let mut links = all_links(&nodes);
-        links.retain(|link| is_blocked(link.from, link.to));
+        nodes
+    }
+
+    /// Like [`Context::block`], for links of any role.
+    pub(super) fn block_links(&mut self, links: BTreeSet<Link>) -> Step {
         if links == self.blocked.0 {
             return Ok(());
         }
@@ -249,7 +252,7 @@ impl Context<'_> {
                 true => (FaultKind::Partition, "cut", (Action::Cut { links: links.clone() }, Action::Heal)),
                 false => (FaultKind::Packets, "packets held:", (hold(true), hold(false))),
             };
-            let name = format!("{verb} {}", describe(&nodes, &links));
+            let name = format!("{verb} {}", describe(&self.linked_nodes(), &links));
             self.injector.apply(id.0, kind, Injection { name, steps: vec![step] }, None)?;
             self.note_fault(id, kind);
         }

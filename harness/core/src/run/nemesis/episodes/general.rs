@@ -80,6 +80,6 @@ pub(super) fn long_outage(cx: &mut Context<'_>) -> Step {
     Ok(())
 }
 
-fn any_node(cx: &mut Context<'_>) -> NodeId {
+pub(super) fn any_node(cx: &mut Context<'_>) -> NodeId {
     if cx.coin() { cx.leader } else { cx.nodes[0] }
 }

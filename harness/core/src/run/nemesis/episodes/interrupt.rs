@@ -68,8 +68,7 @@ pub(super) fn activities(settings: &Settings) -> impl Iterator<Item = &'static s
 }
 
 pub(super) fn interrupt(cx: &mut Context<'_>) -> Step {
-    let possible =
-        Vec::from_iter(ACTIVITIES.iter().filter(|it| it.fits(cx.run.spec.settings()) && (it.exists)(cx)));
+    let possible = Vec::from_iter(ACTIVITIES.iter().filter(|it| it.fits(&cx.settings) && (it.exists)(cx)));
     let first = cx.rng.random_range(0..ACTIVITIES.len() * 105);
     // The activities take turns.
     let turns = |it: &&&Activity| cx.activities.get(it.name).map(|(turns, _)| *turns);
@@ -122,6 +121,9 @@ fn can_change_members(cx: &Context<'_>) -> bool {
 
 /// Returns the actions that have an episode in this run's plan.
 fn actions(cx: &Context<'_>) -> Vec<String> {
+    if cx.role_index != 0 {
+        return Vec::new();
+    }
     let is_named = cx.given.during.is_some();
     let is_planned = |action: &&String| {
         let episode = format!("{}{action}", super::names::ACTION_PREFIX);
@@ -190,7 +192,7 @@ fn membership(cx: &mut Context<'_>) -> Step {
 }
 
 fn migration(cx: &mut Context<'_>) -> Step {
-    let (shard, since_ns) = (cx.rng.random_range(0..cx.run.spec.settings().shards), cx.run.session.now_ns());
+    let (shard, since_ns) = (cx.rng.random_range(0..cx.settings.shards), cx.run.session.now_ns());
     cx.delay_links(LINK_DELAY)?;
     let moving = cx.cluster.open_move(shard, 1).map_err(|_| cx.not_reached("no migration began"))?;
     let (first_group, nodes) = (cx.group, cx.nodes.clone());

@@ -4,8 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use crate::cluster::Cluster;
 use crate::node_id::NodeId;
+use crate::system::NodeView;
 
 /// The harness's knowledge of who leads.
+#[derive(Clone)]
 pub(super) struct Leaders {
     pub(super) has_probe: bool,
     /// Whether several nodes led before the first fault, one for each shard.
@@ -19,19 +21,19 @@ pub(super) struct Leaders {
 }
 
 impl Leaders {
-    pub(super) fn of(cluster: &Cluster) -> Leaders {
+    /// Returns what the probes show of each role.
+    pub(super) fn of(cluster: &Cluster) -> Vec<Leaders> {
         let views = cluster.views();
-        let claims = views
-            .values()
-            .filter(|view| view.groups.iter().any(|replica| replica.group == 1 && replica.leads));
-        let (others, followers) = Default::default();
-        Leaders {
-            has_probe: !views.is_empty(),
-            is_sharded: claims.count() > 1,
-            others,
-            followers,
-            is_certain: false,
-        }
+        let of_role = |index| {
+            let own = || views.values().filter(move |view| cluster.role_index(view.node) == index);
+            let leads = |view: &&NodeView| {
+                view.groups.iter().any(|it| it.group == cluster.group_of(view.node) && it.leads)
+            };
+            let (others, followers) = Default::default();
+            let (has_probe, is_sharded) = (own().next().is_some(), own().filter(leads).count() > 1);
+            Leaders { has_probe, is_sharded, others, followers, is_certain: false }
+        };
+        (0..cluster.roles().len()).map(of_role).collect()
     }
 
     /// Returns whether the cluster has one leader, which a probe names.

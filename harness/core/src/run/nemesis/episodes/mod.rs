@@ -20,8 +20,10 @@ mod leaders;
 mod names;
 mod observe;
 mod order;
+mod parts;
 mod reads;
 mod replication;
+mod roles;
 mod scripts;
 mod sequence;
 mod shares;
@@ -72,6 +74,9 @@ pub(super) fn run(
     let mut shares = Shares::of(episodes(&session.plan.faults).map(|(_, text, ..)| Sequence::of(text).0));
     'plan: for (at, (planned, name, episode, seed)) in episodes(&session.plan.faults).enumerate() {
         upgrade::advance(&mut cx, start)?;
+        let (short_name, Sequence { conditions, .. }) = Sequence::of(name);
+        let given = conditions.role.and_then(|role| cluster.roles().iter().position(|it| it.name == role));
+        let Some(role) = given.or_else(|| cx.draw_role(short_name, episode, seed)) else { continue };
         if !can_run_without(episode, cluster.lost().len(), cluster.nodes().len()) {
             continue;
         }
@@ -89,7 +94,7 @@ pub(super) fn run(
         {
             continue;
         }
-        let (short_name, began) = (Sequence::of(name).0, Instant::now());
+        let began = Instant::now();
         let is_spare = is_rationed && !is_first_turn && !cx.failover.needs_measurement();
         if is_spare && shares.is_ahead(short_name, at, end.saturating_duration_since(began)) {
             continue;
@@ -101,7 +106,7 @@ pub(super) fn run(
                 break 'plan;
             }
             let attempts = cx.failover.attempts();
-            run_one(&mut cx, name, episode, seed.wrapping_add(repetition), is_untimed)?;
+            cx.with_role(role, |cx| run_one(cx, name, episode, seed.wrapping_add(repetition), is_untimed))?;
             // An episode that looked for the first failover in vain is repeated, for longer or on another node. A kind
             // that was missed gets one more turn.
             let needs_measurement = cx.failover.attempts() > attempts && cx.failover.needs_measurement();
@@ -141,11 +146,13 @@ fn run_one(
     let (run, from_ns) = (cx.run, cx.run.session.now_ns());
     let ((name, given), novelty) = (Sequence::of(text), cx.cluster.hub.novelty());
     (cx.name, cx.given) = (name.to_owned(), given);
+    cx.given.conditions.role = None;
     let result = cx.perform(&|cx| episode.run(cx), seed, must_fit);
     // An episode that the end of the run has cut short may have left something undone.
     run.audit.iter().filter(|_| !run.session.stop.is_set()).for_each(|audit| audit.resume(cx.cluster));
     // A replay of this replay waits for the same events, even those that did not come.
     let mut done = std::mem::take(&mut cx.done);
+    done.conditions.role = (cx.cluster.roles().len() > 1).then(|| cx.role().name.clone());
     let conditions = std::mem::take(&mut done.conditions).to_string();
     cx.given.conditions = Default::default();
     let steps = if cx.given.steps.is_empty() { done } else { cx.given.clone() };

@@ -7,6 +7,12 @@ pub(super) const ACTION_PREFIX: &str = "action-";
 pub(super) const INTERRUPT: &str = "interrupt";
 pub(super) const SLOW_CLOCK: &str = "slow-clock";
 pub(super) const LONG_OUTAGE: &str = "long-outage";
+/// The episodes of a system with roles.
+pub(super) const CUT_ROLES: &str = "cut-roles";
+pub(super) const KILL_PROCESS: &str = "kill-process";
+pub(super) const PAUSE_PROCESS: &str = "pause-process";
+pub(super) const CUT_CLIENTS: &str = "cut-clients";
+pub(super) const PAUSE_CLIENTS: &str = "pause-clients";
 /// The episodes that can have explicit steps, and the one that can name its files.
 pub(super) const CRASH_POINT: &str = "crash-point";
 pub(super) const COMPOSE: &str = "compose";

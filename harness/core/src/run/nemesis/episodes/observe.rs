@@ -139,6 +139,10 @@ impl Context<'_> {
     /// Finds the leader that the episode attacks. Of several, that is the first in the episode's order of nodes.
     pub(super) fn choose_leader(&mut self) -> Step {
         self.leaders.others.clear();
+        if !self.leaders.has_probe && !self.role().serves_clients {
+            self.leader = self.nodes[0];
+            return Ok(());
+        }
         if !self.leaders.has_probe {
             return self.guess_leader();
         }
@@ -305,8 +309,10 @@ impl Context<'_> {
             }
             Some(successor) => {
                 self.failover.note(successor.since.saturating_duration_since(since));
-                self.run.coverage.locked().failover_ms =
-                    self.failover.median().and_then(|it| it.as_millis().try_into().ok());
+                if self.role_index == super::roles::timed_role(self.cluster.roles()) {
+                    self.run.coverage.locked().failover_ms =
+                        self.failover.median().and_then(|it| it.as_millis().try_into().ok());
+                }
             }
             None if self.failover.is_possible() && is_conclusive => {
                 self.failover.note_leaderless(since.elapsed());

@@ -10,8 +10,10 @@ use rand_pcg::Pcg64Mcg;
 
 use super::catalogue::{self, find, main_kind};
 use super::names::{ACTION_PREFIX, LONG_OUTAGE, strikes_calls};
+use super::roles::candidates;
 use super::scripts::fits;
 use super::sequence::check_sequence;
+use crate::cluster::roles_of;
 use crate::plan::{
     Fault, FaultKind, KILL_POINT, Options, PlannedFault, Sequence, Settings, Variation, has_episodes,
 };
@@ -35,10 +37,14 @@ pub fn draw(
     kill_points: bool,
 ) -> Vec<PlannedFault> {
     let mut rng = generator(settings.seed, Stream::Episodes);
-    // On fewer nodes, the episodes that fit only stop the one that serves.
-    let allowed = catalogue::defaults(capabilities.fails_over || settings.nodes < 3)
-        .filter(|episode| fits(*episode, settings))
-        .map(|episode| episode.name.to_owned());
+    let roles = roles_of(capabilities, &settings.node_ids());
+    let defaults = match roles[0].name.is_empty() {
+        // On fewer nodes, the episodes that fit only stop the one that serves.
+        true => Vec::from_iter(catalogue::defaults(capabilities.fails_over || settings.nodes < 3)),
+        false => catalogue::defaults_with_roles().collect(),
+    };
+    let allowed = defaults.into_iter().filter(|it| !candidates(it.name, *it, &roles, settings).is_empty());
+    let allowed = allowed.map(|episode| episode.name.to_owned());
     let all = allowed.chain(capabilities.actions.iter().map(|name| format!("{ACTION_PREFIX}{name}")));
     let all =
         all.chain((kill_points && settings.faults.contains(&FaultKind::Kill)).then(|| KILL_POINT.to_owned()));
@@ -138,11 +144,15 @@ fn open(round: &mut [&str], first: &[String], rng: &mut Pcg64Mcg) {
 }
 
 /// Checks that the episodes of a schedule exist and can run.
-pub fn validate(faults: &[PlannedFault], settings: &Settings, actions: &[String]) -> anyhow::Result<()> {
+pub fn validate(
+    faults: &[PlannedFault],
+    settings: &Settings,
+    capabilities: &Capabilities,
+) -> anyhow::Result<()> {
     if !has_episodes(faults) {
         return Ok(());
     }
-    let actions = Vec::from_iter(actions.iter().map(|name| format!("{ACTION_PREFIX}{name}")));
+    let actions = Vec::from_iter(capabilities.actions.iter().map(|name| format!("{ACTION_PREFIX}{name}")));
     for planned in faults {
         let (Fault::Episode { name, .. }, None) = (&planned.fault, &planned.anchor) else {
             bail!(
@@ -164,6 +174,21 @@ pub fn validate(faults: &[PlannedFault], settings: &Settings, actions: &[String]
             episode.nodes_min(),
             Vec::from_iter(episode.needs().iter().map(either)).join(", ")
         );
+        if let Some(role) = &sequence.conditions.role {
+            let roles = roles_of(capabilities, &settings.node_ids());
+            let names = Vec::from_iter(
+                candidates(name, episode, &roles, settings).into_iter().map(|at| &*roles[at].name),
+            );
+            ensure!(
+                names.contains(&&**role),
+                "episode {name} cannot attack a role {role:?}\nhint: {}",
+                if names.concat().is_empty() {
+                    "leave out `role=`".to_owned()
+                } else {
+                    format!("it can attack {}", names.join(", "))
+                }
+            );
+        }
         check_sequence(name, &sequence, settings)?;
     }
     Ok(())
@@ -183,7 +208,7 @@ mod tests {
                 ..Script::default()
             };
             assert!(!script.faults.is_empty(), "{kind}");
-            validate(&script.faults, &settings, &[]).unwrap();
+            validate(&script.faults, &settings, &Capabilities::default()).unwrap();
             assert_eq!(script.to_string().parse(), Ok(script));
         }
     }
@@ -245,8 +270,12 @@ mod tests {
             ("episode restart-all\n1 kill n1 for 1", "kill n1"),
         ] {
             let faults = text.parse::<Script>().unwrap().faults;
-            let error =
-                validate(&faults, &Overrides::default().settings(1, vec![FaultKind::Kill]), &[]).unwrap_err();
+            let error = validate(
+                &faults,
+                &Overrides::default().settings(1, vec![FaultKind::Kill]),
+                &Capabilities::default(),
+            )
+            .unwrap_err();
             assert!(error.to_string().contains(expected), "{error}");
         }
     }

@@ -24,7 +24,11 @@ pub(super) fn power_after_ack(cx: &mut Context<'_>) -> Step {
 
 /// Restarts the whole cluster twice, the second time soon after recovery, while clients retry old writes.
 pub(super) fn restart_all(cx: &mut Context<'_>) -> Step {
-    let nodes = cx.cluster.nodes().to_vec();
+    // Another role takes part if it allows the same crashes.
+    let allows = |&node: &NodeId, kind| !cx.allows(kind) || cx.cluster.role_of(node).allows(kind);
+    let nodes = cx.cluster.nodes().iter().copied();
+    let nodes =
+        Vec::from_iter(nodes.filter(|node| allows(node, FaultKind::Kill) && allows(node, FaultKind::Power)));
     cx.clients.lose_replies(true);
     cx.commit(100)?;
     if cx.allows(FaultKind::Power) && cx.allows(FaultKind::Kill) {

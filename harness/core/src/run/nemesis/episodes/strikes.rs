@@ -157,7 +157,7 @@ pub(super) fn situation_of<'a>(cx: &Context<'_>, class: &'a Class, rng: &mut Pcg
         RESTART => can_restart,
         CATCH_UP | BARE_QUORUM => strikes_calls(&cx.name),
         STEADY => true,
-        name => scripts::situation(name, cx.run.spec.settings()).is_some(),
+        name => scripts::situation(name, &cx.settings).is_some(),
     };
     let usable = class.seen.iter().filter(|(name, _)| is_usable(name));
     // An event that needs no fault is also seen during all the others.

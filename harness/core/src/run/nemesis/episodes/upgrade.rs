@@ -5,8 +5,10 @@ use std::time::{Duration, Instant};
 
 use rand::seq::IndexedRandom;
 
-use super::context::{Context, Halt, Step};
+use super::context::{Context, Step};
+use crate::node_id::NodeId;
 use crate::plan::{Fault, FaultKind, Victims};
+use crate::rng::{Stream, generator};
 use crate::run::nemesis::injector::ScheduleError;
 use crate::threads::Lock;
 
@@ -41,16 +43,19 @@ fn attempt(cx: &mut Context<'_>) -> Result<bool, ScheduleError> {
     }
     let seed = run.spec.settings().seed ^ cx.cluster.system().outdated().len() as u64;
     let before = cx.cluster.system().outdated().len();
-    cx.perform(&replace, seed, false).inspect_err(|_| run.session.stop.set())?;
+    let outdated = cx.cluster.system().outdated();
+    let Some(&node) = outdated.choose(&mut generator(seed, Stream::Faults)) else { return Ok(false) };
+    let performed =
+        cx.with_role(cx.cluster.role_index(node), |cx| cx.perform(&|cx| replace(cx, node), seed, false));
+    performed.inspect_err(|_| run.session.stop.set())?;
     let replaced = cx.cluster.system().outdated().len() < before;
     run.coverage.locked().count("node upgraded", replaced.into());
     Ok(replaced)
 }
 
 /// Crashes a node, so that the new version must recover the old one's files and catch up with its peers.
-fn replace(cx: &mut Context<'_>) -> Step {
+fn replace(cx: &mut Context<'_>, node: NodeId) -> Step {
     let system = cx.cluster.system();
-    let node = *system.outdated().choose(&mut cx.rng).ok_or(Halt::NotReached)?;
     if cx.nodes.len() > 1 && cx.coin() {
         cx.slow_links()?;
     }

@@ -40,6 +40,9 @@ pub(super) trait NodeClient: Send {
         op.emulate(Keys(&mut |key, call| self.call(key, call, deadline)))
     }
 
+    /// As [`Client::set_paused`].
+    fn set_paused(&mut self, _is_paused: bool) {}
+
     /// Returns the server that answered, if the node directed the client to another.
     fn redirected_to(&self) -> Option<IpAddr> {
         None
@@ -123,6 +126,10 @@ impl Client for Adapter {
             None => self.client.invoke(op, deadline).map(Completion::Ok),
         };
         result.unwrap_or_else(|error| Completion::of_error(&error))
+    }
+
+    fn set_paused(&mut self, is_paused: bool) {
+        self.client.set_paused(is_paused);
     }
 
     fn node(&self) -> Option<NodeId> {

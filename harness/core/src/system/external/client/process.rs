@@ -31,6 +31,9 @@ pub(super) trait Transport: Send {
 
     /// Returns the completion of an operation that succeeded.
     fn exchange(&mut self, op: &Op, deadline: Instant) -> anyhow::Result<Completion>;
+
+    /// Stops or continues its process, if it has one.
+    fn pause_process(&self, _is_paused: bool) {}
 }
 
 /// State that all client processes of a cluster share.
@@ -81,6 +84,10 @@ impl Transport for ProcessClient {
         &self.emulated
     }
 
+    fn pause_process(&self, is_paused: bool) {
+        self.running.iter().for_each(|process| process.set_paused(is_paused));
+    }
+
     fn exchange(&mut self, op: &Op, deadline: Instant) -> anyhow::Result<Completion> {
         self.last_id += 1;
         let request = encode(self.last_id, op)?;
@@ -108,6 +115,10 @@ impl Transport for ProcessClient {
 }
 
 impl<T: Transport> NodeClient for T {
+    fn set_paused(&mut self, is_paused: bool) {
+        self.pause_process(is_paused);
+    }
+
     fn call(&mut self, key: &str, call: &Call, deadline: Instant) -> anyhow::Result<Answer> {
         match self.exchange(&Op::of_call(key, call.clone()), deadline)? {
             Completion::Answered(answer, _) => Ok(answer),

@@ -1,0 +1,204 @@
+//! Starts a whole cluster of a system file: each node and job as soon as those that it waits for allow it.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs::{self, File};
+use std::process::Stdio;
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail, ensure};
+
+use super::Cluster;
+use super::external::{READY_INTERVAL, RETRY_PAUSE, stays_alive};
+use super::lifecycle::Lifecycle;
+use super::process::describe;
+use crate::lab::machine::Root;
+use crate::node_id::NodeId;
+use crate::system::external::Condition;
+use crate::system::external::child::{Group, read_end};
+use crate::system::{ExternalSystem, System, quote_tail};
+
+/// A start in progress.
+struct Boot<'a> {
+    cluster: &'a Cluster,
+    system: &'a ExternalSystem,
+    /// Whether the cluster has never run. Otherwise it needs no jobs, and a node may be ready only with its peers.
+    is_new: bool,
+    /// How far each node and job has come.
+    reached: BTreeMap<NodeId, Condition>,
+    jobs: BTreeMap<NodeId, Job>,
+}
+
+/// A job that runs. Dropping it kills it.
+struct Job {
+    process: Group,
+    output: File,
+    _root: Option<Root>,
+}
+
+/// Returns once every node is ready and every job has finished.
+pub(super) fn start_all(
+    cluster: &Cluster,
+    system: &ExternalSystem,
+    is_new: bool,
+    give_up: &dyn Fn() -> bool,
+) -> anyhow::Result<()> {
+    let mut boot = Boot { cluster, system, is_new, reached: BTreeMap::new(), jobs: BTreeMap::new() };
+    let jobs = if is_new { system.jobs() } else { Vec::new() };
+    let (all, mut progress) =
+        (BTreeSet::from_iter(cluster.nodes().iter().chain(&jobs).copied()), Instant::now());
+    loop {
+        let before = boot.reached.clone();
+        all.iter().try_for_each(|&node| boot.start(node, jobs.contains(&node)))?;
+        let mut obstacles = Vec::new();
+        for node in Vec::from_iter(boot.reached.keys().copied()) {
+            obstacles.extend(if jobs.contains(&node) { boot.poll_job(node)? } else { boot.poll_node(node) });
+            ensure!(!give_up(), "interrupted during start-up");
+        }
+        system.check_protocol()?;
+        cluster.check_started(system)?;
+        if obstacles.is_empty() && boot.reached.len() == all.len() {
+            return Ok(());
+        }
+        if boot.reached != before {
+            progress = Instant::now();
+        } else if progress.elapsed() >= system.start_timeout() {
+            bail!("{}", obstacles.first().map_or("the nodes wait for each other", String::as_str));
+        } else {
+            std::thread::sleep(READY_INTERVAL);
+        }
+    }
+}
+
+impl Boot<'_> {
+    /// Starts a node or a job if it is its turn.
+    fn start(&mut self, node: NodeId, is_job: bool) -> anyhow::Result<()> {
+        let (cluster, system) = (self.cluster, self.system);
+        let holds = |(other, condition): (NodeId, Condition)| {
+            !self.is_new || self.reached.get(&other) >= Some(&condition)
+        };
+        if self.reached.contains_key(&node) || !system.prerequisites(node).into_iter().all(holds) {
+            return Ok(());
+        }
+        let context = || format!("start {}", system.label(node));
+        if is_job {
+            self.jobs.insert(node, Job::start(system.version_of(node), node).with_context(context)?);
+        } else {
+            system.initialize_once(cluster, node)?;
+            cluster.spawn_node(node, false).with_context(context)?;
+        }
+        self.reached.insert(node, Condition::Started);
+        Ok(())
+    }
+
+    /// Returns why a node is not ready, if it is not.
+    fn poll_node(&mut self, node: NodeId) -> Option<String> {
+        let (system, process) = (self.system, &self.cluster.slots[&node].process);
+        if self.reached[&node] == Condition::Started {
+            if let Err(error) = system.check_ready(node, || process.output()) {
+                return Some(format!(
+                    "{} was not ready within {:?}: {error:#}{}\n\
+                     hint: check the [ready] probe, and that the server listens on {{{{ ip }}}}; its log is {}",
+                    system.label(node),
+                    system.start_timeout(),
+                    process.log_tail(),
+                    self.cluster.log_file(node).display()
+                ));
+            }
+            self.reached.insert(node, Condition::Ready);
+        }
+        None
+    }
+
+    /// Returns why a job has not finished, if it has not. An error means that it has failed.
+    fn poll_job(&mut self, node: NodeId) -> anyhow::Result<Option<String>> {
+        let Some(job) = self.jobs.get_mut(&node) else { return Ok(None) };
+        let (label, status) = (self.system.label(node), job.process.status());
+        let output = || read_end(&job.output);
+        let Some(status) = status else {
+            if self.reached[&node] == Condition::Started && self.system.check_ready(node, output).is_ok() {
+                self.reached.insert(node, Condition::Ready);
+            }
+            let (timeout, tail) = (self.system.start_timeout(), quote_tail(&output()));
+            return Ok(Some(format!(
+                "{label} did not finish within {timeout:?}{tail}\nhint: raise `start_timeout`"
+            )));
+        };
+        if status.success() {
+            self.jobs.remove(&node);
+            self.reached.insert(node, Condition::Finished);
+            return Ok(None);
+        }
+        let failure = format!(
+            "{label} failed: {}{}\nhint: a job must exit with 0",
+            describe(status),
+            quote_tail(&output())
+        );
+        ensure!(self.system.tolerated_exits(node).0, failure);
+        std::thread::sleep(RETRY_PAUSE);
+        job.process = Job::spawn(self.system.version_of(node), node, &job.output)?;
+        Ok(Some(failure))
+    }
+}
+
+impl Job {
+    fn start(system: &ExternalSystem, node: NodeId) -> anyhow::Result<Job> {
+        let place = system.place_of(node)?;
+        let mount =
+            |image: &crate::lab::image::Image| Root::mount(&place.dir.with_file_name("machine"), &image.root);
+        let root = system.image_of(node).map(mount).transpose()?;
+        let output =
+            File::options().create(true).read(true).append(true).open(place.dir.with_file_name("output"))?;
+        system.initialize(&place)?;
+        Ok(Job { process: Job::spawn(system, node, &output)?, output, _root: root })
+    }
+
+    fn spawn(system: &ExternalSystem, node: NodeId, output: &File) -> anyhow::Result<Group> {
+        let processes = system.node_processes(&system.place_of(node)?, true)?;
+        ensure!(processes.len() == 1, "a job has one [[process]]");
+        Group::spawn(
+            processes[0]
+                .wrapped()
+                .stdin(Stdio::null())
+                .stdout(output.try_clone()?)
+                .stderr(output.try_clone()?),
+        )
+    }
+}
+
+/// Fills the directories of the jobs. A node's disk may be mounted by the time that they start.
+pub(super) fn prepare_jobs(system: &ExternalSystem) -> anyhow::Result<()> {
+    system.jobs().into_iter().try_for_each(|job| {
+        let place = system.place_of(job)?;
+        fs::create_dir_all(&place.dir)?;
+        system
+            .version_of(job)
+            .write_files(&place, &place.dir)
+            .with_context(|| format!("prepare {}", system.label(job)))
+    })
+}
+
+impl Cluster {
+    /// Fails if a node of a starting cluster has exited, unless it may be started again.
+    pub(super) fn check_started(&self, system: &ExternalSystem) -> anyhow::Result<()> {
+        for (&node, slot) in &self.slots {
+            let Err(error) = stays_alive(&slot.process, Duration::ZERO) else { continue };
+            let has_finished =
+                slot.process.wait_for_end(Duration::ZERO).is_some_and(|status| status.success());
+            if slot.process.has_failed_stop() && !has_finished {
+                std::thread::sleep(RETRY_PAUSE);
+                self.spawn_node(node, false)?;
+                continue;
+            }
+            let hint = match has_finished && self.roles().len() > 1 {
+                true => "if it is meant to finish, set `once` for its role",
+                false => "check the [[process]] commands, which must stay in the foreground",
+            };
+            bail!(
+                "start {}: {error}\nhint: {hint}; the log is {}",
+                system.label(node),
+                self.log_file(node).display()
+            );
+        }
+        Ok(())
+    }
+}

@@ -1,0 +1,45 @@
+//! Faults that hit less than a node: one of its processes, or its links to the clients.
+
+use std::collections::BTreeSet;
+
+use anyhow::Context;
+use nix::sys::signal::Signal;
+
+use crate::cluster::Cluster;
+use crate::node_id::NodeId;
+use crate::observe::Release;
+use crate::threads::Lock;
+
+impl Cluster {
+    /// Returns the number of processes that the harness has started on a node that runs.
+    pub(crate) fn process_count(&self, node: NodeId) -> usize {
+        self.slots[&node].process.root_count()
+    }
+
+    /// Kills or stops one process of a node, with its descendants. Returns the evidence.
+    pub(crate) fn halt_process(&self, node: NodeId, index: usize, signal: Signal) -> anyhow::Result<String> {
+        let slot = self.slot(node)?;
+        let _guard = slot.action_lock.locked();
+        // A thread that waits for its disk obeys no signal.
+        self.hold_sync(node, None);
+        self.hub.release(node, Release::Proceed);
+        slot.process.halt_one(index, signal)
+    }
+
+    /// Undoes [`Cluster::halt_process`], unless the whole node has exited since.
+    pub(crate) fn restore_process(&self, node: NodeId) -> anyhow::Result<()> {
+        let slot = self.slot(node)?;
+        let _guard = slot.action_lock.locked();
+        slot.process.restore_one(|index| {
+            let processes = self.lifecycle().processes(self, node, false)?;
+            let page = slot.clocks.locked().get(index).cloned();
+            self.spawn_process(node, processes.get(index).context("the node has no such process")?, page)
+        })
+    }
+
+    /// As [`Lab::cut_clients`](crate::lab::Lab::cut_clients).
+    pub(crate) fn cut_clients(&self, nodes: &BTreeSet<NodeId>, keeps_requests: bool) -> anyhow::Result<()> {
+        let _guard = self.network.locked();
+        self.lab.cut_clients(nodes, keeps_requests)
+    }
+}

@@ -1,0 +1,102 @@
+//! Gets an image by its reference, from a local Docker or Podman or else from its registry.
+
+use std::fmt;
+use std::io;
+use std::path::Path;
+use std::process::{Command, Stdio};
+
+use anyhow::{anyhow, ensure};
+
+use super::source::Location;
+
+/// A program that has an image.
+#[derive(Debug, Clone, Copy)]
+pub(super) enum Provider {
+    Engine(&'static str),
+    Skopeo,
+}
+
+/// Refuses a text that a program could take for anything but a reference.
+pub(super) fn check_reference(reference: &str) -> anyhow::Result<()> {
+    let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "._-/:@[]".contains(letter);
+    ensure!(
+        reference.chars().all(is_allowed) && !reference.starts_with(['-', '/', '.']),
+        "this is not a reference\nhint: write NAME:TAG, docker-archive:FILE or oci:DIR:TAG"
+    );
+    Ok(())
+}
+
+/// Returns the first provider that has the image, and a digest that changes when the image does.
+pub(super) fn find(reference: &str) -> anyhow::Result<(Provider, String)> {
+    for engine in ["docker", "podman"] {
+        if let Ok(id) = output(engine, &["image", "inspect", "--format", "{{.Id}}", reference]) {
+            return Ok((Provider::Engine(engine), String::from_utf8_lossy(&id).trim().to_owned()));
+        }
+    }
+    let source = registry_name(reference);
+    let flag = if is_on_loopback(reference) { "--tls-verify=false" } else { "" };
+    let inspect = ["--command-timeout=60s", "inspect", "--raw", flag, &source];
+    let manifest = output("skopeo", &inspect).map_err(|error| match error.downcast_ref::<io::Error>() {
+        Some(_) => {
+            anyhow!("neither Docker nor Podman has it, and skopeo is not installed\nhint: install skopeo")
+        }
+        None => anyhow!(
+            "{error}\nhint: check the name, log in with `skopeo login`, or build the image with Docker"
+        ),
+    })?;
+    Ok((Provider::Skopeo, super::digest(&manifest)))
+}
+
+impl Provider {
+    /// Writes an image into the empty directory `dir`.
+    pub(super) fn save(self, reference: &str, dir: &Path) -> anyhow::Result<Location> {
+        let path = dir.join("image");
+        let text = path.to_string_lossy();
+        match self {
+            Provider::Engine(engine) => output(engine, &["save", "--output", &text, reference])?,
+            Provider::Skopeo => {
+                let flag = if is_on_loopback(reference) { "--src-tls-verify=false" } else { "" };
+                output(
+                    "skopeo",
+                    &["copy", "--remove-signatures", flag, &registry_name(reference), &format!("oci:{text}")],
+                )?
+            }
+        };
+        Ok(Location { path, name: None })
+    }
+}
+
+impl fmt::Display for Provider {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Provider::Engine(engine) => engine,
+            Provider::Skopeo => "skopeo",
+        })
+    }
+}
+
+/// skopeo takes a tag or a digest, but not both.
+fn registry_name(reference: &str) -> String {
+    let untagged = reference.split_once('@').and_then(|(name, digest)| {
+        let (name, _) = name.rsplit_once(':').filter(|(_, tag)| !tag.contains('/'))?;
+        Some(format!("{name}@{digest}"))
+    });
+    format!("docker://{}", untagged.as_deref().unwrap_or(reference))
+}
+
+/// As in Docker, a registry on loopback needs no certificate.
+fn is_on_loopback(reference: &str) -> bool {
+    let host = reference.split_once('/').and_then(|(host, _)| host.split(':').next()).unwrap_or_default();
+    host == "localhost" || host.parse().is_ok_and(|ip: std::net::Ipv4Addr| ip.is_loopback())
+}
+
+/// Runs a program, without the arguments that are empty.
+fn output(program: &str, args: &[&str]) -> anyhow::Result<Vec<u8>> {
+    let args = args.iter().filter(|arg| !arg.is_empty());
+    let output = Command::new(program).args(args).stdin(Stdio::null()).output()?;
+    let stderr = String::from_utf8_lossy(&output.stderr);
+    let last = stderr.trim().lines().last().unwrap_or_default();
+    let message = last.split_once("msg=").map_or(last, |(_, message)| message.trim_matches('"'));
+    ensure!(output.status.success(), "{program}: {}", ordeal_history::display::printable(message));
+    Ok(output.stdout)
+}

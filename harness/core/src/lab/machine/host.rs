@@ -1,0 +1,60 @@
+//! A machine whose programs are the host's. Nothing that it does changes a file of the host.
+
+use std::fs;
+use std::os::unix::fs::symlink;
+use std::path::Path;
+
+use anyhow::{Context, ensure};
+use nix::mount::{MsFlags, mount};
+
+use super::Machine;
+use super::mounts::{Tree, change_root, isolate, mount_new, resolve_within};
+use crate::lab::is_inside;
+
+const HOSTS: &str = "/etc/hosts";
+
+/// Adds lines to the `/etc/hosts` of the sandbox, so that clients and nodes resolve the names. `file` holds the result.
+pub(crate) fn publish_names(lines: &str, file: &Path) -> anyhow::Result<()> {
+    ensure!(is_inside(), "names can only be added inside the harness's sandbox");
+    let old = fs::read_to_string(HOSTS).context(HOSTS)?;
+    if !old.starts_with(lines) {
+        fs::write(file, format!("{lines}{old}")).with_context(|| format!("write {}", file.display()))?;
+        mount(Some(file), HOSTS, None::<&str>, MsFlags::MS_BIND, None::<&str>)
+            .context("replace /etc/hosts")?;
+    }
+    Ok(())
+}
+
+/// Moves this process into the machine.
+pub(in crate::lab) fn enter(machine: &Machine) -> anyhow::Result<()> {
+    isolate(machine)?;
+    for mount in &machine.mounts {
+        let (tree, target) = (Tree::take(mount)?, resolve_within(Path::new("/"), &mount.target)?);
+        if let Some(parent) = target.ancestors().find(|dir| dir.exists()).filter(|dir| *dir != target) {
+            make_writable(parent, &machine.disk).with_context(|| format!("create {}", target.display()))?;
+        }
+        tree.attach()?;
+    }
+    Ok(())
+}
+
+/// Replaces a directory by one in memory that has the same entries. `spare` is a directory that may be hidden meanwhile.
+fn make_writable(dir: &Path, spare: &Path) -> anyhow::Result<()> {
+    let (mut trees, mut links) = (Vec::new(), Vec::new());
+    for entry in fs::read_dir(dir)? {
+        let path = entry?.path();
+        match fs::read_link(&path) {
+            Ok(target) => links.push((target, path)),
+            // An entry may vanish, or be closed to this user.
+            Err(_) => trees.extend(Tree::of(&path, &path).ok()),
+        }
+    }
+    if dir.parent().is_some() {
+        mount_new("tmpfs", dir, "mode=1777")?;
+    } else {
+        mount_new("tmpfs", spare, "mode=755")?;
+        change_root(spare)?;
+    }
+    links.into_iter().try_for_each(|(target, path)| symlink(target, path))?;
+    trees.into_iter().try_for_each(Tree::attach)
+}

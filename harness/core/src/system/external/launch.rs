@@ -1,0 +1,217 @@
+//! Turns the programs of a system file into processes: on the host, on a machine of their own, or in an image.
+
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::io::Read;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use anyhow::{Context, anyhow, ensure};
+use nix::sys::signal::Signal;
+
+use super::dry_run::sample_place;
+use super::file::{Argv, Probe, Program};
+use super::template::Scope;
+use super::{ExternalSystem, printable};
+use crate::lab::image::Image;
+use crate::lab::machine::{Container, Entry, Machine};
+use crate::lab::sandbox::command::Launch;
+use crate::node_id::NodeId;
+use crate::system::Place;
+
+/// A process of a node, and its surroundings.
+#[derive(Debug)]
+pub(crate) struct NodeProcess {
+    pub(crate) command: Command,
+    pub(crate) machine: Option<Machine>,
+    pub(crate) non_root: bool,
+}
+
+impl NodeProcess {
+    pub(crate) fn launch(&self) -> Launch<'_> {
+        Launch { non_root: self.non_root, machine: self.machine.as_ref(), ..Launch::default() }
+    }
+
+    /// Returns a command that runs it in the harness's network.
+    pub(crate) fn wrapped(&self) -> Command {
+        self.launch().wrap(&self.command)
+    }
+}
+
+impl ExternalSystem {
+    /// Fetches and unpacks the images. Only a process outside the sandbox can reach a registry.
+    #[doc(hidden)]
+    pub fn load_images(&self) -> anyhow::Result<()> {
+        if self.images.get().is_none() {
+            let mut images = BTreeMap::new();
+            for reference in self.layout.nodes.values().filter_map(|node| node.image.as_ref()) {
+                if !images.contains_key(reference) {
+                    let pinned = self.file.digests.get(reference).map(String::as_str);
+                    let image = Image::load(reference, &self.here, pinned).map_err(|error| {
+                        let install =
+                            self.file.install.as_ref().map(|it| format!("\nhint: {}", printable(it)));
+                        let hint =
+                            (!format!("{error:#}").contains("\nhint: ")).then_some("\nhint: check `image`");
+                        anyhow!(
+                            "image {}: {error:#}{}",
+                            printable(reference),
+                            install.as_deref().or(hint).unwrap_or_default()
+                        )
+                    })?;
+                    images.insert(reference.clone(), image);
+                }
+            }
+            self.images.get_or_init(|| images);
+        }
+        self.previous().map_or(Ok(()), ExternalSystem::load_images)
+    }
+
+    /// Returns the image of a node, once the images are loaded.
+    pub(crate) fn image_of(&self, node: NodeId) -> Option<&Image> {
+        self.images.get()?.get(self.layout.nodes.get(&node)?.image.as_ref()?)
+    }
+
+    /// Returns the id of each image, by its reference.
+    pub(super) fn digests(&self) -> BTreeMap<String, String> {
+        let images = self.images.get().into_iter().flatten();
+        images.map(|(reference, image)| (reference.clone(), image.id.clone())).collect()
+    }
+
+    /// Returns the data directory of a node or a job. `cluster` is the directory of the nodes.
+    pub(crate) fn data_dir(&self, node: NodeId, cluster: &Path) -> PathBuf {
+        match self.layout.table(node).is_job {
+            true => cluster
+                .join("jobs")
+                .join(format!("{}-{}", self.layout.nodes[&node].names[0], node.0))
+                .join("data"),
+            false => cluster.join(node.to_string()).join("data"),
+        }
+    }
+
+    /// Returns whether nodes have names and mounts of their own. Other files behave as in earlier releases.
+    pub(super) fn has_machines(&self) -> bool {
+        let file = &self.file;
+        let keys = [&file.image, &file.hostname, &file.data_dir];
+        !file.roles.is_empty() || !file.aliases.is_empty() || keys.iter().any(|key| key.is_some())
+    }
+
+    /// Returns the processes of a node, the main one first. `bootstrap` marks a cluster's first start.
+    pub(crate) fn node_processes(&self, place: &Place, bootstrap: bool) -> anyhow::Result<Vec<NodeProcess>> {
+        let (scope, default) = (self.node_scope(place)?.with("bootstrap", bootstrap), Program::default());
+        let programs = self.file_of(place.node).process.iter();
+        let programs = programs.chain(self.file_of(place.node).process.is_empty().then_some(&default));
+        let entry = |index| if index == 0 { Entry::Main } else { Entry::Beside };
+        programs
+            .enumerate()
+            .map(|(index, program)| self.process(place, &scope, program, entry(index)))
+            .collect()
+    }
+
+    /// Returns a command that runs in the main container of a node.
+    pub(super) fn exec_command(&self, node: NodeId, words: &[String]) -> anyhow::Result<Command> {
+        let place = self.place_of(node)?;
+        let main = self.version_of(node).node_processes(&place, false)?.swap_remove(0);
+        let mut machine = main.machine.context("the node runs no image")?;
+        machine.container.iter_mut().for_each(|container| container.entry = Entry::Exec);
+        Ok(NodeProcess { command: command_of(words)?, machine: Some(machine), non_root: false }.wrapped())
+    }
+
+    /// Returns the health check of a node's image as a probe.
+    pub(super) fn health_check(&self, node: NodeId) -> Option<Probe> {
+        let words = match self.version_of(node).image_of(node)?.health_check.split_first()? {
+            (kind, words) if kind == "CMD" => words.to_vec(),
+            (kind, words) if kind == "CMD-SHELL" => {
+                vec!["/bin/sh".to_owned(), "-c".to_owned(), words.join(" ")]
+            }
+            _ => return None,
+        };
+        Some(Probe::of_health_check(Argv::literal(&words)?))
+    }
+
+    /// Returns why the clocks of a node cannot be changed, if they cannot. That does not survive an `exec`.
+    pub(crate) fn clock_obstacle(&self, node: NodeId) -> Option<String> {
+        if self.file_of(node).image.is_some() {
+            return Some("not in images".to_owned());
+        }
+        let processes = self.node_processes(&sample_place(node), true).ok()?;
+        let (program, mut magic) = (Path::new(processes[0].command.get_program()), [0; 2]);
+        File::open(program).ok()?.read_exact(&mut magic).ok()?;
+        (magic == *b"#!").then(|| format!("{} is a wrapper script", program.display()))
+    }
+
+    pub(super) fn process(
+        &self,
+        place: &Place,
+        scope: &Scope<'_>,
+        program: &Program,
+        entry: Entry,
+    ) -> anyhow::Result<NodeProcess> {
+        let (node, file) =
+            (self.layout.nodes.get(&place.node).context("the system has no such node")?, scope.file);
+        let disk = std::path::absolute(&place.dir)?;
+        let cluster = self.cluster_dir.get().map_or(&*disk, PathBuf::as_path);
+        let mut machine = self.has_machines().then(|| Machine {
+            hostname: node.names[0].clone(),
+            disk: disk.clone(),
+            mounts: self.mounts(place.node, cluster),
+            container: None,
+        });
+        let (Some(own), Some(_)) = (&mut machine, &node.image) else {
+            let mut command =
+                scope.command(program.command.as_ref().context("`command` is missing")?, &program.env)?;
+            command.current_dir(node.data_dir.as_ref().map_or(&*place.dir, Path::new));
+            return Ok(NodeProcess { command, machine, non_root: file.non_root });
+        };
+
+        // Without the image, this only checks the templates.
+        let image = self.image_of(place.node);
+        let config = image.map(|image| image.config.clone()).unwrap_or_default();
+        let words = |argv: &Option<Argv>| argv.as_ref().map(|argv| scope.words(argv)).transpose();
+        let setting = |own: &Option<String>, default: &Option<String>| {
+            anyhow::Ok(
+                own.as_ref().map(|it| scope.render(it)).transpose()?.or(default.clone()).unwrap_or_default(),
+            )
+        };
+        let (entrypoint, command) = (words(&program.entrypoint)?, words(&program.command)?);
+        // As in Docker, another entry point does not get the image's command.
+        let command = command.or(config.cmd().clone().filter(|_| entrypoint.is_none()));
+        let words =
+            [entrypoint.or(config.entrypoint().clone()), command].map(Option::unwrap_or_default).concat();
+        let pairs = config.env().iter().flatten().filter_map(|pair| pair.split_once('='));
+        let mut env = BTreeMap::from_iter(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        for (name, value) in &program.env {
+            env.insert(name.clone(), scope.render(&value.0)?);
+        }
+        own.container = Some(Container {
+            dir: disk.with_file_name("machine"),
+            hosts: self.host_lines(&super::hosts_of(place)?),
+            env,
+            user: setting(&program.user, config.user())?,
+            working_dir: Path::new("/").join(setting(&program.working_dir, config.working_dir())?),
+            stop_signal: signal(&setting(&program.stop_signal, config.stop_signal())?)? as i32,
+            sysctls: file.sysctls.iter().map(|(name, value)| (name.clone(), value.0.clone())).collect(),
+            entry,
+        });
+        let command = if image.is_some() { command_of(&words)? } else { Command::new("") };
+        Ok(NodeProcess { command, machine, non_root: false })
+    }
+}
+
+fn command_of(words: &[String]) -> anyhow::Result<Command> {
+    ensure!(!words.is_empty(), "the image has no command\nhint: give its process a `command`");
+    let mut command = Command::new(&words[0]);
+    command.args(&words[1..]);
+    Ok(command)
+}
+
+/// Parses a name, with or without `SIG`, or a number. The default is SIGTERM.
+fn signal(text: &str) -> anyhow::Result<Signal> {
+    let parsed = match text.parse::<i32>() {
+        _ if text.is_empty() => Ok(Signal::SIGTERM),
+        Ok(number) => Signal::try_from(number),
+        Err(_) => format!("SIG{}", text.to_uppercase().trim_start_matches("SIG")).parse(),
+    };
+    parsed.ok().with_context(|| {
+        format!("unknown stop signal {text:?}\nhint: set `stop_signal`, such as \"SIGTERM\"")
+    })
+}
