@@ -43,6 +43,36 @@ fn the_store_passes_only_if_it_syncs() {
 
 #[test]
 #[ignore = "long"]
+fn a_loss_that_the_history_shows_is_reported_once() {
+    let Some(example) = store() else { return };
+    example.edit("system.toml", "fails_over = false\n", "fails_over = false\ndurable_copies = 1\n");
+    example
+        .write("plan", "set nodes 1\nset time 2s\nset strategy aimed\nset audit true\n1 power n1 for 0.1\n");
+    let summary = example.json("run --system system.toml --schedule plan --set fsync=off", 10);
+    assert!(summary["coverage"]["audit"]["suspected"].as_u64() > Some(0), "{}", summary["coverage"]);
+    assert_eq!(summary["findings"].as_array().unwrap().len(), 1, "{}", summary["findings"]);
+}
+
+/// A restart is awaited for 5 s, so the node must also be started again after that.
+#[test]
+#[ignore = "long"]
+fn a_node_that_keeps_exiting_on_a_crash_state_is_quoted() {
+    let Some(example) = store() else { return };
+    let script = "if test -e pid && ! test -s pid; then echo the pid file is empty; exit 1; fi
+                  rm -f pid; echo $$ >pid; sync pid; exec \"$@\"";
+    example.write("start.sh", script);
+    example.edit("system.toml", "  \"python3\", ", "  \"sh\", \"{{ here }}/start.sh\", \"python3\", ");
+    example.edit("system.toml", "fails_over = false\n", "retries_start = true\nstart_timeout = \"7s\"\n");
+    example.write("plan", "set nodes 1\nset time 1s\nset faults kill,power\nset audit true\nset audit-time 5s\nepisode crash-leader seed 1\n");
+    let findings = example.json("run --system system.toml --schedule plan", 12)["findings"].to_string();
+    assert!(
+        findings.contains("cannot restart after") && findings.contains("pid file is empty"),
+        "{findings}"
+    );
+}
+
+#[test]
+#[ignore = "long"]
 fn etcd_passes_only_if_it_syncs() {
     let Some(example) = Example::needing("etcd").filter(|_| require(&[Need::SimulatedDisks])) else { return };
     let run = format!("{QUIET} --system etcd");

@@ -157,6 +157,9 @@ fn expectation(export: &RunExport<'_>) -> String {
                 .to_owned()
         }
         RunVerdict::NotLinearizable => format!("The history passes the check of the {workload} workload."),
+        RunVerdict::Unsafe if export.run.read_coverage().and_then(|it| it.audit).is_some_and(|it| it.confirmed) => {
+            "A write that a client has seen survives a power loss.".to_owned()
+        }
         RunVerdict::Unsafe => "The nodes keep the safety rules of their protocol, such as one leader per term.".to_owned(),
         _ if summary.exit == Cause::Cluster.code() => {
             "No node exits by itself, and the cluster serves again once the faults have ended.".to_owned()

@@ -81,6 +81,11 @@ impl<'a> Original<'a> {
         Ok(Original { driver, config, history, start_time, timeouts, give_up })
     }
 
+    /// Returns whether a history of its workload has a violation.
+    pub(crate) fn is_invalid(&self, history: &Path) -> anyhow::Result<bool> {
+        Ok(self.history.is_some() && oracle::check(&self.driver, history, u64::MAX)?.is_invalid())
+    }
+
     /// Calls `work` on a thread to which the new directory `dir` appears in place of the original's. It keeps the
     /// logs and the history of the last restart.
     pub(crate) fn at_site<T: Send>(
@@ -179,9 +184,9 @@ impl Site<'_> {
             // The run's own check reports an anomaly from before the crash.
             let path = self.history_path().with_extension("before");
             history.cut(state.time_ns, &path, Instant::now())?.sync()?;
-            let before = oracle::check(&self.original.driver, &path, u64::MAX)?;
+            let was_invalid = self.original.is_invalid(&path)?;
             fs::remove_file(path)?;
-            if before.is_invalid() {
+            if was_invalid {
                 return Ok(Restarted::Unknown);
             }
         }
@@ -251,6 +256,7 @@ impl Site<'_> {
                 return Ok(result);
             }
             std::thread::sleep((since.elapsed() / 10).clamp(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX));
+            copy.restart_exited()?;
         }
     }
 

@@ -91,7 +91,7 @@ pub(super) fn of_run(dir: &RunDir, summary: &Summary, check: Option<&RunCheck>) 
     // The first finding of a run with an anomaly is that anomaly.
     for finding in summary.findings.iter().skip((summary.verdict == RunVerdict::NotLinearizable).into()) {
         if finding.code == Cause::NotLinearizable.code() {
-            add_kind(&mut diagnosis, &mask::template(&finding.what));
+            add_kind(&mut diagnosis, &mask::template(&crate::system::split_quote(&finding.what).0));
         } else if finding.code == Cause::Cluster.code() {
             add_kind(&mut diagnosis, if failure_ns.is_some() { "node failure" } else { "cluster failure" });
         }

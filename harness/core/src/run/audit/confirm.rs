@@ -130,6 +130,10 @@ impl Run<'_> {
             failure => failure,
         };
         let Some(failure) = failure else { return Ok(()) };
+        // The run's own check reports that. A copy would show the same anomaly, if it takes final reads to see it.
+        if original.is_invalid(&session.dir.history())? {
+            return Ok(());
+        }
         let read = |node: NodeId| {
             Ok((node, Image::read(&dir.join(node.to_string()).join("data"), DiskModel::Strict)?))
         };
@@ -239,7 +243,6 @@ impl Run<'_> {
     ) -> anyhow::Result<Option<String>> {
         let (session, dir) = (&self.session, self.session.dir.path().join(DIR));
         let again = original.at_site(&dir, |site| {
-            // A history that is invalid by itself gives `Unknown`, and says nothing against the copy.
             if let Restarted::Invalid(..) = site.restart(control)? {
                 return Ok(Err("so did an intact copy of the data"));
             }
