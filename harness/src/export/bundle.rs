@@ -172,7 +172,11 @@ impl Bundle {
         }
         self.needs_input = !removed.is_empty();
         self.notes.append(&mut removed);
-        let images = self.images().into_iter().map(|image| format!("The image {image} is not included."));
+        let images = self.images().into_iter().map(|image| {
+            let is_local = ["docker-archive:", "oci:"].iter().any(|prefix| image.starts_with(prefix));
+            let remedy = if is_local { format!(": put it in {DIR}/") } else { String::new() };
+            format!("The image {image} is not included{remedy}.")
+        });
         self.notes.extend(Vec::from_iter(images));
     }
 

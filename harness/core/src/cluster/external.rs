@@ -90,7 +90,8 @@ impl Lifecycle for ExternalSystem {
         if let Err(error) = cluster.retry(self, give_up, || self.check_serves())? {
             bail!(
                 "no write succeeded within {timeout:?}: {error:#}\n\
-                 hint: check [client]; a client process must flush each reply; the logs are in {}",
+                 hint: the server must listen on the node's address, and a [client] process must flush each reply; \
+                 the logs are in {}",
                 cluster.config.dir.display()
             );
         }

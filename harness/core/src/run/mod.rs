@@ -164,12 +164,14 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
     };
     run.session.report_error(run.perform(&mut facts.course));
     run.session.report_error(run.write_executed().map_err(Into::into));
-    let faults = &run.session.plan.faults;
+    let (faults, roles) = (&run.session.plan.faults, &capabilities.roles);
     let expected = Expected {
         kinds: faults
             .iter()
             .map(|planned| planned.fault.kind())
             .chain(nemesis::episodes::kinds(faults))
+            // Only a loaded image shows whether its nodes have a disk.
+            .filter(|kind| roles.is_empty() || roles.iter().any(|role| role.allows(kind)))
             .collect(),
         fails_over: capabilities.fails_over && settings.nodes >= 3,
         is_time_auto: options.auto_time,

@@ -26,6 +26,7 @@ use super::mounts::{Tree, change_root, isolate, mount_new};
 use super::root::{MERGED, STAGE};
 use super::user::{self, Replacements, User};
 use super::{Container, Entry, Machine};
+use crate::lab::net::kernel::add_default_route;
 use crate::lab::sandbox::command::this_program;
 use crate::lab::sandbox::signals::{Reap, SignalForwarder};
 
@@ -56,6 +57,8 @@ pub(in crate::lab) fn run(
         fs::write(Path::new("/proc/sys").join(name.replace('.', "/")), value)
             .with_context(|| format!("set {name}"))?;
     }
+    // A node that restarts has the route already, and a job has no device for it.
+    let _ = add_default_route();
     unshare(CloneFlags::CLONE_NEWPID).context("create a pid namespace")?;
     let mut command = this_program();
     command.args(["lab-exec", "container", "--machine", &serde_json::to_string(machine)?, "--"]).args(words);

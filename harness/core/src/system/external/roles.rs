@@ -178,7 +178,8 @@ impl Layout {
         ensure!(self.nodes.len() - size <= JOBS_MAX, "over {JOBS_MAX} jobs have `once`");
         ensure!(
             !self.tables[0].file.has_client() || self.tables[0].serves(),
-            "the [client] needs a role that has a port named `client`"
+            "the [client] needs a role that has a port named `client`\n\
+             hint: add it to the `ports` of a role; in a compose file, to those in `x-ordeal`"
         );
         self.tables[0]
             .file

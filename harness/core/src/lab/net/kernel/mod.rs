@@ -248,6 +248,11 @@ pub(crate) fn start_loopback() -> anyhow::Result<()> {
     ip_batch("link set lo up\n").context("bring up the loopback device")
 }
 
+/// Gives this thread's node a default route, from which some servers learn their address. It leads nowhere.
+pub(crate) fn add_default_route() -> anyhow::Result<()> {
+    ip_batch(&format!("route add default via {HARNESS} dev eth0\n"))
+}
+
 /// Creates the bridge and, for each node, a veth pair with one end in the node's namespace.
 fn build_bridge(networks: &BTreeMap<NodeId, NodeNetwork>) -> anyhow::Result<()> {
     let mut text = format!(

@@ -98,8 +98,9 @@ pub(super) fn translate(text: &str, path: &Path, set: &[String]) -> anyhow::Resu
     }
     // A stored run repeats its `--set`, and any other value would no longer reach the services.
     let mut parameters = object(system.get("parameters"), "x-ordeal.parameters")?;
-    for (name, value) in variables.used_assignments() {
-        parameters.entry(name).or_insert(json!([value]));
+    for name in variables.used_assignments() {
+        let values = set.iter().rev().filter_map(|it| it.strip_prefix(&name)?.strip_prefix('='));
+        parameters.entry(&name).or_insert(values.collect());
     }
     system.extend([("parameters".to_owned(), parameters.into()), ("role".to_owned(), tables.into())]);
     let table = toml::Table::try_from(system).map_err(|_| anyhow!("x-ordeal has a key without a value"))?;

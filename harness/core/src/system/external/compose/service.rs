@@ -125,7 +125,12 @@ impl Service {
                 "build: Ordeal builds no images\nhint: run `{command}`, and add `image: {name}` to the service"
             );
         }
-        ensure!(!service.image.is_empty(), "`image` is missing, or its variables are not set");
+        if let Some(name) = project.variables.unset().first().filter(|_| service.image.is_empty()) {
+            bail!(
+                "`image` is missing or empty\nhint: give values to the unset variables, as in --set {name}=VALUE"
+            );
+        }
+        ensure!(!service.image.is_empty(), "`image` is missing");
         service.build_command = service.build_command.map(|_| "docker compose build".to_owned());
         service.process.insert("env".to_owned(), environment(project, keys)?.into());
         Ok(Some(service))

@@ -48,9 +48,9 @@ impl Variables {
             .or_else(|| self.from_file.get(name).cloned())
     }
 
-    /// Returns the values of `--set` that the file has used.
-    pub(super) fn used_assignments(&self) -> Pairs {
-        self.assigned.clone().into_iter().filter(|(name, _)| self.used.borrow().contains(name)).collect()
+    /// Returns the variables of `--set` that the file has used.
+    pub(super) fn used_assignments(&self) -> Vec<String> {
+        self.assigned.keys().filter(|name| self.used.borrow().contains(*name)).cloned().collect()
     }
 
     pub(super) fn unset(&self) -> BTreeSet<String> {
