@@ -11,10 +11,11 @@ trap 'rm -rf "$work"' EXIT
 
 step() { printf '\n=== %s (%ss)\n' "$1" "$SECONDS"; }
 
-# Installs the tools and servers that the tests need. Debian's packages need root.
+# Installs the tools and servers that the tests need, and the packages in its arguments. Debian's packages need root.
 install_servers() {
   local apt packages=(iptables iproute2 xfsprogs e2fsprogs xz-utils python3-venv chromium curl
-    prometheus shellcheck etcd-server redis-server zookeeper postgresql nats-server unionfs-fuse)
+    prometheus shellcheck etcd-server redis-server zookeeper postgresql nats-server unionfs-fuse
+    skopeo docker-registry gosu "$@")
   if [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null && ! dpkg -s "${packages[@]}" &>/dev/null; then
     apt=(apt-get -qq -o DPkg::Lock::Timeout=60 -o Acquire::Retries=3)
     "${apt[@]}" update

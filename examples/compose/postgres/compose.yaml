@@ -26,6 +26,7 @@ x-ordeal:
   client: {builtin: postgres, options: {isolation: serializable}}
   workloads: [list-append, bank, register]
   defaults: {clients: 10, rate: 300, consistency-models: serializable}
+  durable_copies: 1
   roles:
     db:
       ports: {client: 5432}

@@ -1,0 +1,136 @@
+//! Systems with several roles, nodes as machines, and rolling upgrades of system files.
+
+use std::collections::BTreeSet;
+
+use serde_json::Value;
+
+use super::example::Example;
+
+/// The example's primary as one role, and its proxies as another, each with a second process. A proxy finds the primary
+/// by its name. The job runs between them.
+const ROLES: &str = r#"
+name = "roles"
+workloads = ["register"]
+fails_over = false
+data_dir = "/no/such/data"
+ready = { log = "^listening" }
+defaults = { clients = 4, rate = 200 }
+parameters = { version = 2 }
+files = { version = "{{ version }}" }
+client = { command = ["python3", "{{ here }}/client.py", "{{ hostname }}", "4000", "{{ timeout_ms }}"] }
+
+[[role]]
+name = "store"
+hostname = "the-store"
+ports = { peer = 4000 }
+faults = ["partition", "kill"]
+ready = { port = "peer" }
+process = [{ command = ["python3", "{{ here }}/server.py", "--ip={{ ip }}", "--port=4000", "--primary={{ ip }}"] }]
+
+[[role]]
+name = "migrate"
+once = true
+after = { store = "ready" }
+ready = {}
+process = [{ command = ["python3", "-c", "import socket; socket.create_connection(('the-store', 4000))"] }]
+
+[[role]]
+name = "proxy"
+count = 2
+after = { migrate = "finished" }
+ports = { client = 4000 }
+
+[[role.process]]
+command = ["python3", "{{ here }}/server.py", "--ip={{ ip }}", "--port=4000", "--primary={{ roles.store.0.hostname }}"]
+
+[[role.process]]
+command = ["sh", "-c", "echo $(uname -n) is {{ index }} of {{ node_count }} in $PWD on $(cat version).{{ version }}; exec sleep 600"]
+"#;
+
+fn example() -> Option<Example> {
+    let example = Example::needing("system.toml")?;
+    example.write("system.toml", ROLES);
+    Some(example)
+}
+
+fn reached(summary: &Value) -> BTreeSet<&str> {
+    let episodes = summary["coverage"]["episodes"].as_array().expect("episodes").iter();
+    episodes.filter(|it| it["reached"] == true).filter_map(|it| it["name"].as_str()).collect()
+}
+
+#[test]
+#[ignore = "long"]
+fn faults_hit_a_role_a_process_and_the_clients() {
+    let Some(example) = example() else { return };
+    let names = ["cut-clients", "cut-roles", "kill-process", "pause-clients", "pause-process"];
+    let episodes = names.map(|name| format!("episode {name} seed 1\n")).concat();
+    example.write("faults", &format!("{episodes}episode crash-node with role=store seed 1\n"));
+    let summary = example.json("run --system system.toml --schedule faults --failover 300ms --time 20s", 0);
+    assert_eq!(reached(&summary), BTreeSet::from_iter(names.into_iter().chain(["crash-node"])), "{summary}");
+    let roles = &summary["coverage"]["roles"];
+    assert_eq!((&roles[0]["name"], &roles[1]["name"]), (&"proxy".into(), &"store".into()), "{roles}");
+
+    let logs = example.run("logs latest").exits(0).stdout;
+    for line in ["proxy1 is 1 of 2 in /no/such/data", "proxy2 is 2 of 2 in /no/such/data", "kill n3"] {
+        assert!(logs.contains(line), "no `{line}` in:\n{logs}");
+    }
+    let history = example.read("ordeal-runs/latest/history.jsonl");
+    let served = ["n1", "n2", "n3"].map(|node| history.contains(&format!("\"node\":\"{node}\"")));
+    assert_eq!(served, [true, true, false], "only the proxies serve clients");
+    assert!(example.read("ordeal-runs/latest/report.html").contains("store: n3 (the-store)"));
+}
+
+#[test]
+#[ignore = "long"]
+fn a_bug_between_two_roles_is_found() {
+    let Some(example) = example() else { return };
+    example.edit("server.py", "CACHE_FALLBACK = False", "CACHE_FALLBACK = True");
+    let line = "run --system system.toml --nemesis cut-roles --failover 300ms --time 4s --seed 1";
+    let output = example.run(line).exits(10).stdout;
+    assert!(output.contains("proxy: n1 n2; store: n3") && output.contains("Stale read"), "{output}");
+}
+
+#[test]
+#[ignore = "long"]
+fn an_upgrade_replaces_each_node_under_faults() {
+    let Some(example) = example() else { return };
+    example
+        .run(
+            "run --system system.toml --upgrade-from version=1 --faults partition --failover 200ms --time 4s",
+        )
+        .exits(0);
+    let logs = example.run("logs latest").exits(0).stdout;
+    let starts =
+        Vec::from_iter(logs.lines().filter_map(|line| Some(line.split_once(" in /no/such/data on ")?.1)));
+    assert_eq!(starts, ["1.1", "1.1", "2.2", "2.2"], "{logs}");
+    assert!(example.read("ordeal-runs/latest/upgrade-from.toml").contains("version = \"1\""));
+}
+
+#[test]
+fn mistakes_in_roles_are_named() {
+    let example = Example::new();
+    for (from, to, message) in [
+        ("{ store = \"ready\" }", "{ stor = \"ready\" }", "`after` names \"stor\""),
+        ("{ store = \"ready\" }", "{ proxy = \"ready\" }", "wait for each other"),
+        ("{ store = \"ready\" }", "{ store = \"finished\" }", "needs `once = true`"),
+        ("count = 2", "count = 99", "0 to 15"),
+        ("ports = { client = 4000 }", "ports = { web = 4000 }", "a port named `client`"),
+        ("\"the-store\"", "\"the store\"", "not a host name"),
+        ("roles.store.0", "roles.stor.0", "role proxy"),
+    ] {
+        example.write("system.toml", &ROLES.replacen(from, to, 1));
+        example.run("run --system system.toml --dry-run").exits(3).reports_error(message);
+    }
+    example.write("system.toml", ROLES);
+    example.run("run --system system.toml --nodes 5 --dry-run").exits(2).reports_error("--nodes");
+}
+
+#[test]
+fn the_examples_with_roles_and_machines_are_valid() {
+    let (example, examples) = (Example::new(), concat!(env!("CARGO_MANIFEST_DIR"), "/examples"));
+    for (name, line) in [("patroni", "etcd: n4"), ("minio", "listing"), ("compose/postgres", "db: n1")] {
+        let output =
+            super::execute(example.command("system list").arg(format!("{examples}/{name}"))).exits(0);
+        assert!(output.stdout.contains(line), "{}", output.stdout);
+    }
+}
