@@ -49,6 +49,12 @@ def add(archive: tarfile.TarFile, name: str, content: bytes, mode: int = 0o644) 
     archive.addfile(entry, io.BytesIO(content))
 
 
+def merged_path(name: str) -> str:
+    """Returns the name in an archive, in which /bin and its like are links into /usr."""
+    name = os.path.normpath(name).lstrip("/")
+    return f"usr/{name}" if name.split("/")[0] in MERGED else name
+
+
 def layer(files: dict[str, Path], texts: dict[str, str]) -> bytes:
     buffer = io.BytesIO()
     with tarfile.open(fileobj=buffer, mode="w") as archive:
@@ -56,11 +62,9 @@ def layer(files: dict[str, Path], texts: dict[str, str]) -> bytes:
             link = tarfile.TarInfo(name)
             link.type, link.linkname = tarfile.SYMTYPE, f"usr/{name}"
             archive.addfile(link)
-        for name, source in sorted(with_libraries(files).items()):
-            name = os.path.normpath(name).lstrip("/")
+        for name, source in sorted({merged_path(name): it for name, it in with_libraries(files).items()}.items()):
             if os.access(source, os.R_OK):
-                prefix = "usr/" if name.split("/")[0] in MERGED else ""
-                add(archive, prefix + name, source.read_bytes(), source.stat().st_mode & 0o755)
+                add(archive, name, source.read_bytes(), source.stat().st_mode & 0o755)
         for name, text in texts.items():
             add(archive, name, text.encode())
     return buffer.getvalue()

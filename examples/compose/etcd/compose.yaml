@@ -1,4 +1,4 @@
-# Three etcd containers. Docker runs this file too, and ignores `x-ordeal`.
+# Three etcd containers. Docker ignores the key `x-ordeal`.
 #
 #   ../make_image.py etcd.tar --file "$(command -v etcd):/usr/local/bin/etcd"
 #   ordeal run --compose compose.yaml

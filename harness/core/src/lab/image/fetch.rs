@@ -96,7 +96,8 @@ fn output(program: &str, args: &[&str]) -> anyhow::Result<Vec<u8>> {
     let output = Command::new(program).args(args).stdin(Stdio::null()).output()?;
     let stderr = String::from_utf8_lossy(&output.stderr);
     let last = stderr.trim().lines().last().unwrap_or_default();
-    let message = last.split_once("msg=").map_or(last, |(_, message)| message.trim_matches('"'));
-    ensure!(output.status.success(), "{program}: {}", ordeal_history::display::printable(message));
+    let message =
+        last.split_once("msg=").map_or(last, |(_, message)| message.trim_matches('"')).replace("\\\"", "\"");
+    ensure!(output.status.success(), "{program}: {}", ordeal_history::display::printable(&message));
     Ok(output.stdout)
 }
