@@ -47,7 +47,10 @@ const FOREIGN: &[&str] = &[
     "NFQUEUE --",
     "--features mutants",
     "container with --",
+    "docker build --",
     "--parent is missing",
+    "--machine is missing",
+    "--die-with-parent is missing",
     ". ./hook;",
     "restart the nodes with",
 ];

@@ -308,8 +308,9 @@ impl SystemFile {
             "`name` must be one line of text"
         );
         if self.roles.is_empty() {
+            let is_empty = self.process.is_empty() && self.image.is_none();
+            ensure!(is_empty || self.ports.contains_key("client"), "[ports] needs a port named `client`");
             self.validate_node()?;
-            ensure!(self.ports.contains_key("client"), "[ports] needs a port named `client`");
             self.validate_requests()?;
         } else {
             let has_size = self.min_nodes.or(self.max_nodes).is_some() || self.defaults.contains_key("nodes");
