@@ -14,6 +14,9 @@ use super::{ChildGuard, CommandOutput, ORDEAL, execute, json, wait_until};
 const EXAMPLES: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/compose");
 const OVERLAY: &str = "unshare -rm sh -c 'mount -t tmpfs t /mnt && cd /mnt && mkdir a b c d && \
                        mount -t overlay -o lowerdir=a,upperdir=b,workdir=c,userxattr o d'";
+/// The needs of building and running an image.
+pub(super) const IMAGES: [Need<'_>; 4] =
+    [Need::KernelNetwork, Need::PidNamespace, Need::Command(OVERLAY), Need::Program("dpkg-query")];
 const REGISTRY: [Need<'_>; 2] = [Need::Program("docker-registry"), Need::Program("skopeo")];
 
 /// A directory that any user can write, with a copy of the binary.
@@ -29,9 +32,7 @@ enum User {
 
 impl Project {
     fn needing(needs: &[Need<'_>]) -> Option<Project> {
-        let common =
-            [Need::KernelNetwork, Need::PidNamespace, Need::Command(OVERLAY), Need::Program("dpkg-query")];
-        require(&[&common, needs].concat()).then(|| {
+        require(&[&IMAGES, needs].concat()).then(|| {
             let project = Project(tempfile::tempdir().unwrap());
             fs::copy(ORDEAL, project.0.path().join("ordeal")).unwrap();
             fs::set_permissions(&project.0, Permissions::from_mode(0o777)).unwrap();

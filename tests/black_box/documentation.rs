@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 use test_support::{Need, require};
 
 use super::access::kill_all;
+use super::containers::IMAGES;
 use super::example::Example;
 use super::local_cluster::can_delay;
 use super::{ChildGuard, ORDEAL, execute, ordeal};
@@ -33,6 +34,7 @@ fn follow(page: &str, skips: impl Fn(&str) -> bool) -> usize {
     std::os::unix::fs::symlink(examples, dir.0.path().join("examples")).unwrap();
     let mut command = Command::new("sh");
     command.env_clear().env("PATH", format!("{}:{}", bin.display(), std::env::var("PATH").unwrap()));
+    command.env("XDG_CACHE_HOME", dir.0.path().join("cache"));
     let mut shell =
         ChildGuard(command.current_dir(&dir.0).stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());
     let (mut input, mut codes) =
@@ -76,7 +78,10 @@ fn the_readme_shows_its_system_file_unchanged() {
 #[ignore = "long"]
 fn the_tutorial_works_as_written() {
     if Example::needing("system.toml").is_some() {
-        assert_eq!(follow("docs/tutorial.md", |_| false), 1);
+        let etcd = [Need::SimulatedDisks, Need::Command("test -x \"$ORDEAL_CONTROL_ETCD\"")];
+        let has_images = require(&[&etcd[..], &IMAGES].concat());
+        let violations = follow("docs/tutorial.md", |line| line.contains("compose") && !has_images);
+        assert_eq!(violations, 1 + usize::from(has_images));
     }
 }
 
