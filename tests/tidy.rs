@@ -67,7 +67,7 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
     ("test", &["cli", "artifacts", "lab", "run", "workload", "exit"]),
     ("cluster", &["lab", "system", "observe"]),
     ("plan", &["lab", "cluster", "observe", "rng"]),
-    ("workload", &["op", "system", "lab", "plan", "observe", "rng", "latch"]),
+    ("workload", &["op", "system", "lab", "plan", "observe", "rng", "latch", "mask"]),
     ("artifacts", &["plan", "cluster", "system", "lab", "mask", "exit"]),
     ("verdict", &["op", "system", "workload", "plan", "artifacts", "cluster", "lab", "exit", "mask"]),
     ("report", &["system", "plan", "artifacts", "cluster", "lab", "verdict", "exit"]),

@@ -5,6 +5,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::LazyLock;
 
+use ordeal_harness_core::internal::COMMAND_PREFIXES;
 use regex_lite::{Captures, Regex};
 use toml::{Table, Value};
 
@@ -115,6 +116,12 @@ pub(super) fn collect_table(files: &mut Files, table: &Table) {
                     .iter()
                     .filter(|path| path.exists() && !text.starts_with(char::is_alphanumeric))
                     .for_each(|path| files.add(path));
+            }
+            "commands" if key == "dir" => {
+                // The system's own directory is never taken whole.
+                let dir = files.resolve(text.replace(HERE, "."));
+                files.add(&dir);
+                COMMAND_PREFIXES.iter().for_each(|(prefix, _)| files.add(&dir.join(format!("{prefix}*"))));
             }
             "path" => search_path.push(files.resolve(text.replace(HERE, "."))),
             _ => {

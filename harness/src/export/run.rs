@@ -149,7 +149,10 @@ fn expectation(export: &RunExport<'_>) -> String {
     let workload = export.run.workload_name(&summary.settings);
     let models =
         Vec::from_iter(export.schedule.options.consistency_models.iter().map(ToString::to_string)).join(", ");
+    let coverage = export.run.read_coverage().unwrap_or_default();
     match summary.verdict {
+        RunVerdict::NotLinearizable if coverage.commands.is_some() => "Every command exits with 0.".to_owned(),
+        RunVerdict::Unsafe if !coverage.assertions.failures().is_empty() => "The system's own assertions hold.".to_owned(),
         RunVerdict::NotLinearizable if !models.is_empty() => format!("The {workload} workload sees a history that is {models}."),
         RunVerdict::NotLinearizable if summary.verdict_name() == summary.verdict.to_string() => {
             "Operations are linearizable: each takes effect at one point between its call and its reply, so an \
@@ -157,7 +160,7 @@ fn expectation(export: &RunExport<'_>) -> String {
                 .to_owned()
         }
         RunVerdict::NotLinearizable => format!("The history passes the check of the {workload} workload."),
-        RunVerdict::Unsafe if export.run.read_coverage().and_then(|it| it.audit).is_some_and(|it| it.confirmed) => {
+        RunVerdict::Unsafe if coverage.audit.is_some_and(|it| it.confirmed) => {
             "A write that a client has seen survives a power loss.".to_owned()
         }
         RunVerdict::Unsafe => "The nodes keep the safety rules of their protocol, such as one leader per term.".to_owned(),

@@ -109,6 +109,9 @@ impl Outcome {
             .weaknesses
             .extend(coverage.weak.into_iter().map(|it| (it.kind, format!("{}; try {}", it.reason, it.hint))));
         stats.situations.extend(coverage.never_reached.into_iter().map(|name| (name, 0)));
+        stats
+            .situations
+            .extend(coverage.assertions.situations().map(|(name, has_held)| (name, has_held.into())));
         let reached = coverage.reached.into_keys().chain(summary.scenario.as_deref().map(scenario_situation));
         stats.situations.extend(reached.map(|name| (name, 1)));
         stats

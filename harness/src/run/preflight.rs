@@ -7,14 +7,15 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use ordeal_client::wire::{NodeId, ReadLevel};
-use ordeal_harness_core::internal::spec::FileAdapter;
-use ordeal_harness_core::internal::{registry, trial};
+use ordeal_harness_core::internal::spec::{FileAdapter, Layer};
+use ordeal_harness_core::internal::{nanos, registry, trial, try_commands};
 use ordeal_history::models::{OpResult, Txn, TxnOp, TxnRet};
 use ordeal_history::{Answer, Call, Outcome};
 
 use crate::cluster::{Cluster, ClusterConfig};
 use crate::lab::disk::Disks;
 use crate::lab::{self, LabKind};
+use crate::plan::Settings;
 use crate::system::{ClientSetup, Contact, System, SystemClient};
 
 /// How long an operation, or the election of a leader, may take.
@@ -32,25 +33,35 @@ pub(crate) fn check(file: &FileAdapter, passed: &dyn Fn(&str, &str)) -> anyhow::
     if !file.summary.roles.is_empty() {
         passed("roles", &file.summary.roles.join("; "));
     }
+    let system = &file.system;
+    // Commands need a cluster of their own, and are checked only if they are the default workload.
+    let default = file.defaults.options.workload.as_deref().unwrap_or_default();
+    let mut layer = file.defaults.clone();
+    file.fill_command_defaults(default, &mut layer);
+    layer.fill_aimed_defaults();
+    let settings = layer.settings();
+    settings.check()?;
+    system.check_size(settings.nodes)?;
     let mut dir = tempfile::tempdir().context("create a temporary directory")?;
-    let result = check_cluster(file, dir.path(), passed);
+    let start = || start_cluster(file, &settings, dir.path(), passed);
+    let result = match system.runs_commands() && system.has_commands() {
+        true => try_commands(system, &settings, dir.path(), start)
+            .with_context(|| format!("workload commands\nhint: the logs are in {}", dir.path().display()))
+            .map(|done| passed("commands", &done)),
+        false => start().and_then(|cluster| check_cluster(file, &cluster, &layer, dir.path(), passed)),
+    };
     // Error messages refer to the logs.
     dir.disable_cleanup(result.is_err());
     result
 }
 
-fn check_cluster(
-    FileAdapter { system, summary, defaults }: &FileAdapter,
+fn start_cluster(
+    FileAdapter { system, summary, .. }: &FileAdapter,
+    settings: &Settings,
     dir: &Path,
     passed: &dyn Fn(&str, &str),
-) -> anyhow::Result<()> {
-    // The same defaults as a run.
-    let mut layer = defaults.clone();
-    layer.fill_aimed_defaults();
-    let (settings, options, capabilities) = (layer.settings(), layer.options, system.capabilities());
-    settings.check()?;
-    system.check_size(settings.nodes)?;
-    let (nodes, since) = (settings.node_ids(), Instant::now());
+) -> anyhow::Result<Cluster> {
+    let (nodes, since, capabilities) = (settings.node_ids(), Instant::now(), system.capabilities());
     let lab = lab::open(LabKind::Kernel, &nodes)?;
     let config = ClusterConfig {
         nodes,
@@ -60,8 +71,9 @@ fn check_cluster(
         disks: Disks::Plain,
         clocks: false,
     };
-    let cluster = Cluster::start(config, lab, system.clone(), Arc::new(|| 0))?;
-    let state = if summary.workloads.is_empty() { "is ready" } else { "accepts writes" };
+    let cluster = Cluster::start(config, lab, system.clone(), Arc::new(move || nanos(since.elapsed())))?;
+    let state =
+        if summary.workloads.is_empty() || system.runs_commands() { "is ready" } else { "accepts writes" };
     passed("start", &format!("a cluster of {} {state} after {:.1?}", settings.nodes, since.elapsed()));
     if capabilities.reports_leader {
         passed("leader", &find_leaders(&cluster)?);
@@ -72,6 +84,17 @@ fn check_cluster(
         })?;
         passed(table, &value.to_string());
     }
+    Ok(cluster)
+}
+
+fn check_cluster(
+    FileAdapter { system, summary, .. }: &FileAdapter,
+    cluster: &Cluster,
+    layer: &Layer,
+    dir: &Path,
+    passed: &dyn Fn(&str, &str),
+) -> anyhow::Result<()> {
+    let (settings, options, capabilities) = (layer.settings(), &layer.options, system.capabilities());
     let setup = ClientSetup {
         members: cluster.members(),
         dial: cluster.members(),
@@ -81,6 +104,7 @@ fn check_cluster(
         deadline: TIMEOUT,
     };
     let mut names = summary.workloads.clone();
+    names.retain(|name| !system.is_commands(name) && !system.runs_commands());
     let mix = registry::find("mixed", &capabilities)?.companions(&capabilities.features);
     let mixed_workloads = mix.iter().map(|entry| entry.workload().name().to_owned());
     names.extend(Vec::from_iter(mixed_workloads.filter(|name| !names.contains(name))));

@@ -8,7 +8,7 @@ use super::rundir::{read_json, write_json};
 use super::{Results, RunDir, RunOutcome, StoreError, Summary};
 use crate::lab::disk::DiskModel;
 use crate::plan::seconds;
-use crate::system::NodeRole;
+use crate::system::{Assertion, Assertions, NodeRole};
 
 const COVERAGE: &str = "coverage.json";
 
@@ -67,6 +67,25 @@ pub struct Coverage {
     /// The roles of the nodes, if the system declares any.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub roles: Vec<NodeRole>,
+    /// The system's own assertions, if it reported any.
+    #[serde(skip_serializing_if = "Assertions::is_empty")]
+    pub assertions: Assertions,
+    /// The commands, if they were the workload.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub commands: Option<CommandCounts>,
+}
+
+/// The commands of a run.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct CommandCounts {
+    /// The template that the run drew.
+    pub template: String,
+    /// How often each of the commands that it drew exited with 0.
+    pub succeeded: BTreeMap<String, u64>,
+    /// Whether a node reported that set-up is complete only after they had begun.
+    pub began_early: bool,
 }
 
 /// The work of the durability audit.
@@ -138,7 +157,7 @@ pub struct EpisodeSpan {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
 pub struct Weakness {
-    /// `no-failover`, `missing-faults`, `missing-episodes`, `unfired-triggers`, `short-episodes` or `few-operations`.
+    /// A short name, such as `no-failover`, `missing-faults` or `few-operations`.
     pub kind: String,
     /// The facts.
     pub reason: String,
@@ -193,6 +212,8 @@ impl Coverage {
         let mut rows = vec![
             ("coverage", join(&counts[..3])),
             ("", join(&counts[3..])),
+            ("assertions", self.assertion_counts()),
+            ("never held", self.never_held().join("; ")),
             ("outages", self.outages()),
             ("struck", self.struck()),
             ("durability", self.audit.as_ref().map(AuditCounts::describe).unwrap_or_default()),
@@ -209,6 +230,29 @@ impl Coverage {
             true => (Some(self.leader_changes), "leader changes"),
             false => (Some(self.failovers).filter(|count| *count > 0), "failovers inferred"),
         }
+    }
+
+    fn assertion_counts(&self) -> String {
+        let Assertions { all, omitted, .. } = &self.assertions;
+        let counts = [
+            (all.iter().filter(|it| it.held > 0 && it.failure.is_none()).count(), "held"),
+            (self.assertions.failures().len(), "failed"),
+            (self.never_held().len(), "never held"),
+            (
+                all.iter()
+                    .filter(|it| it.kind.ends_with("unreachable") && it.held == 0 && it.failure.is_none())
+                    .count(),
+                "rightly not reached",
+            ),
+            (usize::try_from(*omitted).unwrap_or(usize::MAX), "reports over the limit"),
+        ];
+        let counts = counts.into_iter().filter(|(count, _)| *count > 0);
+        Vec::from_iter(counts.map(|(count, result)| format!("{count} {result}"))).join(", ")
+    }
+
+    fn never_held(&self) -> Vec<String> {
+        let missed = self.assertions.situations().filter(|(_, has_held)| !has_held);
+        missed.map(|(name, _)| name[Assertion::SITUATION_PREFIX.len()..].to_owned()).collect()
     }
 
     fn outages(&self) -> String {

@@ -25,7 +25,7 @@ pub struct Incident {
 #[serde(rename_all = "kebab-case")]
 #[non_exhaustive]
 pub enum IncidentKind {
-    /// A node exited unexpectedly, or an action failed.
+    /// A node exited unexpectedly, or an action or an assertion failed.
     Failure,
     /// A fault that stops nodes or may cost them data.
     Crash,
@@ -55,7 +55,12 @@ impl RunDir {
     pub fn incidents(&self) -> Vec<Incident> {
         use IncidentKind::{Crash, Election, Episode, Failure, Fault, Healing, Phase, Restart};
         let (events, mut all) = (self.read_events().unwrap_or_default(), Vec::new());
-        for episode in self.read_coverage().unwrap_or_default().episodes {
+        let coverage = self.read_coverage().unwrap_or_default();
+        for (assertion, failure) in coverage.assertions.failures() {
+            let text = format!("failed assertion in {}: {}", failure.source, assertion.message);
+            all.push(Incident::new(failure.at_ns, Failure, text));
+        }
+        for episode in coverage.episodes {
             all.push(Incident::new(episode.from_ns, Episode, format!("episode: {}", episode.name)));
         }
         for span in spans(&events) {

@@ -28,7 +28,7 @@ use std::path::{Path, PathBuf};
 pub use availability::{
     Availability, FaultUnavailability, KindUnavailability, Metric, Unavailability, Wait, percent,
 };
-pub use coverage::{AuditCounts, Coverage, EpisodeSpan, EventCount, Weakness};
+pub use coverage::{AuditCounts, CommandCounts, Coverage, EpisodeSpan, EventCount, Weakness};
 pub(crate) use diagnosis::DIAGNOSIS_VERSION;
 pub use diagnosis::{Diagnosis, Effect, Observation, RareLine};
 pub use events::{Event, EventLog, FaultSpan, read_events, spans};

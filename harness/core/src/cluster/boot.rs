@@ -153,7 +153,7 @@ impl Job {
     }
 
     fn spawn(system: &ExternalSystem, node: NodeId, output: &File) -> anyhow::Result<Group> {
-        let processes = system.node_processes(&system.place_of(node)?, true)?;
+        let processes = system.starting_processes(&system.place_of(node)?, true)?;
         ensure!(processes.len() == 1, "a job has one [[process]]");
         Group::spawn(
             processes[0]
@@ -179,7 +179,7 @@ pub(super) fn prepare_jobs(system: &ExternalSystem) -> anyhow::Result<()> {
 
 impl Cluster {
     /// Fails if a node of a starting cluster has exited, unless it may be started again.
-    pub(super) fn check_started(&self, system: &ExternalSystem) -> anyhow::Result<()> {
+    pub(crate) fn check_started(&self, system: &ExternalSystem) -> anyhow::Result<()> {
         for (&node, slot) in &self.slots {
             let Err(error) = stays_alive(&slot.process, Duration::ZERO) else { continue };
             let has_finished =

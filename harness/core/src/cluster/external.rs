@@ -140,7 +140,7 @@ impl Lifecycle for ExternalSystem {
         node: NodeId,
         bootstrap: bool,
     ) -> anyhow::Result<Vec<NodeProcess>> {
-        self.version_of(node).node_processes(&cluster.place(node), bootstrap)
+        self.version_of(node).starting_processes(&cluster.place(node), bootstrap)
     }
 
     fn before_start(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<()> {

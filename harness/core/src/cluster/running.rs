@@ -343,6 +343,32 @@ impl Cluster {
         self.slots.get(&node).map_or(NodeState::Down, |slot| slot.process.state())
     }
 
+    /// Returns a function that gives the state of a node, for threads that cannot borrow the cluster.
+    pub(crate) fn state_watcher(&self) -> impl Fn(NodeId) -> NodeState + Send + Sync + use<> {
+        let processes =
+            BTreeMap::from_iter(self.slots.iter().map(|(node, slot)| (*node, Arc::clone(&slot.process))));
+        move |node| processes.get(&node).map_or(NodeState::Down, |process| process.state())
+    }
+
+    /// Returns a function that writes lines to a log beside those of the nodes, and a data directory beside that.
+    pub(crate) fn side_log(
+        &self,
+        name: &str,
+    ) -> anyhow::Result<(impl Fn(&str) + Send + Sync + use<>, PathBuf)> {
+        let dir = std::path::absolute(self.config.dir.join(name))?;
+        let log = std::fs::create_dir_all(dir.join("data"))
+            .and_then(|()| NodeLog::open(&dir.join("log"), Arc::clone(&self.clock)));
+        let log = Mutex::new(log.with_context(|| format!("create {}", dir.display()))?);
+        // A full disk also fails the history, which reports it.
+        Ok((move |line: &str| _ = log.locked().add(format!("{line}\n").as_bytes()), dir.join("data")))
+    }
+
+    /// Returns whether a node passes its readiness probe, if it has one.
+    pub(crate) fn is_ready(&self, node: NodeId) -> bool {
+        let output = || self.slots[&node].process.output();
+        self.lifecycle().ready_probe().is_none_or(|probe| probe.probe(node, &output).is_ok())
+    }
+
     /// Returns the state of each node, without spares.
     #[must_use]
     pub fn states(&self) -> BTreeMap<NodeId, NodeState> {

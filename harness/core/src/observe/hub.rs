@@ -82,7 +82,7 @@ struct State {
     /// The memory of earlier runs, and of this one.
     earlier: Memory,
     own: Memory,
-    /// The classes and pairs of calls that neither memory had.
+    /// The classes, pairs of calls and assertions that neither memory had.
     novelty: u64,
     situation: String,
     journal: Journal,
@@ -193,6 +193,13 @@ impl Hub {
         }
     }
 
+    /// Reports that one of the system's own assertions has held.
+    pub(crate) fn reached(&self, assertion: String) {
+        let mut state = self.state.locked();
+        let is_known = state.earlier.assertions.contains(&assertion);
+        state.novelty += u64::from(state.own.assertions.insert(assertion) && !is_known);
+    }
+
     pub(crate) fn listen(&self, listener: Listener) {
         let _ = self.listener.set(listener);
     }
@@ -296,7 +303,7 @@ impl Hub {
         self.with_own(|own| own.class_mut(class).map(|class| *class.struck.entry(label).or_default() += 1));
     }
 
-    /// Returns the number of classes and pairs of calls that were new when they were seen.
+    /// Returns the number of classes, pairs of calls and assertions that were new when they were seen.
     pub(crate) fn novelty(&self) -> u64 {
         self.state.locked().novelty
     }
@@ -451,12 +458,15 @@ mod tests {
     fn only_what_no_run_has_seen_is_new() {
         let (first, second) = (hub(), hub());
         first.log(NODE, "sent 7 bytes");
+        first.reached("retried".to_owned());
         second.remember(first.memory());
         let before = second.novelty();
         second.log(NODE, "sent 8 bytes");
         assert_eq!(second.novelty(), before);
         second.log(NODE, "lost 8 bytes");
         assert_eq!(second.novelty(), before + 1);
+        ["retried", "timed out", "timed out"].iter().for_each(|name| second.reached((*name).to_owned()));
+        assert_eq!(second.novelty(), before + 2);
     }
 
     #[test]

@@ -15,6 +15,7 @@ const FILE_BYTES_MAX: u64 = 32 << 20;
 const CLASSES_MAX: usize = 512;
 const CALL_PAIRS_MAX: usize = 16_384;
 const SEQUENCES_MAX: usize = 256;
+const ASSERTIONS_MAX: usize = 4_096;
 
 /// The memory of one system.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +28,9 @@ pub(crate) struct Memory {
     pub(crate) call_pairs: BTreeSet<u32>,
     /// Composed episodes that led to something new, each with the number of new classes and pairs.
     pub(crate) sequences: BTreeMap<String, u64>,
+    /// The system's own assertions that have held.
+    #[serde(skip_serializing_if = "BTreeSet::is_empty")]
+    pub(crate) assertions: BTreeSet<String>,
 }
 
 /// The counts of one class of events.
@@ -98,6 +102,9 @@ impl Memory {
             own.missed = join(own.missed, class.missed);
         }
         other.call_pairs.iter().for_each(|&pair| _ = self.add_call_pair(pair));
+        let room = ASSERTIONS_MAX.saturating_sub(self.assertions.len());
+        self.assertions
+            .extend(Vec::from_iter(other.assertions.difference(&self.assertions).take(room).cloned()));
         join_all(&mut self.sequences, &other.sequences);
         let mut best = Vec::from_iter(std::mem::take(&mut self.sequences));
         best.sort_by_key(|(_, novelty)| std::cmp::Reverse(*novelty));

@@ -6,6 +6,7 @@
 //! operations as an `entry` and faults as `bands`, so they serve every model. All external text passes through
 //! `escape`, and every section is bounded in size.
 
+mod assertions;
 mod availability;
 mod bands;
 mod counterexample;

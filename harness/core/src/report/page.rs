@@ -65,6 +65,7 @@ fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> S
     let isolation = drawn.as_ref().and_then(|drawn| verdict::workload::isolation(drawn, history));
     let mut page = run_heading(summary, isolation.is_some());
     run::settings(&mut page, summary);
+    coverage.iter().for_each(|coverage| super::assertions::failures(&mut page, coverage));
     let (mut diagnosed, mut pane) = (verdict::diagnosis(summary), String::new());
     for rare in diagnosed.iter_mut().flat_map(|it| &mut it.rare_lines) {
         rare.line.text = filter(std::mem::take(&mut rare.line.text));

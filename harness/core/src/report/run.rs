@@ -102,6 +102,7 @@ pub(super) fn coverage(page: &mut String, coverage: &Coverage) {
         let names = markup::sentence(&coverage.never_reached.join(", "));
         let _ = writeln!(page, "<p><b>Not reached:</b> {names}.</p>");
     }
+    super::assertions::tables(page, coverage);
     markup::foldable(page, "Situations reached", coverage.reached.len(), |page| {
         let rows = coverage.reached.iter().map(|(name, count)| [name.clone(), count.to_string()]);
         markup::table(page, ["situation", "times"], rows);

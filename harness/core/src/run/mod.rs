@@ -3,11 +3,13 @@
 //! `session` is the lifecycle that plans and scenarios share. [`perform`] drives it from a plan.
 //! Alongside the workload, [`nemesis`] injects faults and `monitor`
 //! checks what the nodes report. `recovery` checks that they work again after the faults, and `audit` that their
-//! data is durable. `observation` stores what
+//! data is durable. `assertions` collects their own checks, and `commands` stands in for clients. `observation` stores what
 //! they did, and `record` the schedule.
 
+mod assertions;
 mod audit;
 mod capabilities;
+pub(crate) mod commands;
 pub mod interrupt;
 mod memory;
 pub(crate) mod monitor;

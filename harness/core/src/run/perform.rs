@@ -11,6 +11,7 @@ use super::audit::Audit;
 use super::monitor::invariants::have_converged;
 use super::nemesis::admin::Pending;
 use super::nemesis::schedule::heal;
+use super::transport::Start;
 use crate::artifacts::{Event, spans};
 use crate::cluster::Cluster;
 use crate::exit::Cause;
@@ -18,7 +19,7 @@ use crate::lab::disk::Disks;
 use crate::latch::Latch;
 use crate::node_id::NodeId;
 use crate::plan::seconds;
-use crate::system::NodeView;
+use crate::system::{ExternalSystem, NodeView};
 use crate::threads::Lock;
 use crate::units::millis;
 use crate::verdict::RunStats;
@@ -46,19 +47,23 @@ impl Run<'_> {
         let is_audited = self.audit.as_ref().is_some_and(Audit::needs_disks);
         let (disks, mut remains) =
             (if is_audited { Disks::Forgetting } else { self.session.plan.disks() }, None);
-        let result = self.session.with_cluster((nodes, disks), lab, |cluster| {
-            let result = self.observed(cluster, || self.drive(cluster, stats));
-            remains = self.end_audit(cluster);
-            self.coverage.locked().snapshots_installed =
-                super::monitor::snapshots_installed(cluster, &cluster.all_nodes());
-            self.coverage.locked().lost_nodes = cluster.lost().iter().map(ToString::to_string).collect();
-            self.monitor
-                .violations()
-                .into_iter()
-                .for_each(|description| self.session.report(Cause::NotLinearizable, description));
-            result
+        let result = self.with_assertions(|hub| {
+            self.session.with_cluster((nodes, disks), lab, |cluster| {
+                hub.get_or_init(|| Arc::clone(&cluster.hub));
+                let result = self.observed(cluster, || self.drive(cluster, stats));
+                remains = self.end_audit(cluster);
+                self.coverage.locked().snapshots_installed =
+                    super::monitor::snapshots_installed(cluster, &cluster.all_nodes());
+                self.coverage.locked().lost_nodes = cluster.lost().iter().map(ToString::to_string).collect();
+                self.monitor
+                    .violations()
+                    .into_iter()
+                    .for_each(|description| self.session.report(Cause::NotLinearizable, description));
+                result
+            })
         });
-        result.and(self.transport.close(&self.session))?;
+        let covered = self.transport.cover(&self.session, &mut self.coverage.locked());
+        result.and(covered).and(self.transport.close(&self.session))?;
         remains.map_or(Ok(()), |remains| self.confirm_audit(remains))
     }
 
@@ -122,13 +127,18 @@ impl Run<'_> {
         let checker = self.online_checker();
         let parts = self.parts(cluster)?;
         self.poll_status(cluster);
-        let load =
-            Box::new(Load::start(parts, &|part, is_aimed| self.transport.start_clients(part, is_aimed))?);
+        let start = |part, is_aimed| {
+            self.transport.start_clients(part, &Start { session, cluster, is_aimed, give_up: &is_over })
+        };
+        let load = Box::new(Load::start(parts, &start)?);
         let watched = self.with_online_checker(cluster, checker, || self.under_load(cluster, &load));
         // Clients are stopped and the cluster is healed even after an error.
         let tally = Arc::clone(load.tally());
         let stopped = load.stop(&is_over);
-        if stopped.is_ok() && session.check_clients().is_ok() && (probes || self.spec.options.is_aimed()) {
+        // Commands may still be running, and their checker asks for progress itself.
+        let has_commands = session.system.external().is_some_and(ExternalSystem::runs_commands);
+        let needs_progress = (probes || self.spec.options.is_aimed()) && !has_commands;
+        if stopped.is_ok() && session.check_clients().is_ok() && needs_progress {
             session.report_error(self.require_progress(tally.counts()));
         }
         self.heal(cluster)?;
@@ -137,6 +147,7 @@ impl Run<'_> {
         if !stopped.has_final_reads() || !self.await_recovery(cluster, pending, stats, &is_over)? {
             return Ok(());
         }
+        self.transport.await_service(cluster, &is_over);
         session.phase("final reads")?;
         stats.keys_unread = stopped.finish(&is_over)?;
         if is_over() {

@@ -6,6 +6,8 @@ use std::sync::Arc;
 use anyhow::Context;
 
 use super::session::Session;
+use crate::artifacts::Coverage;
+use crate::cluster::Cluster;
 use crate::lab::router::Router;
 use crate::lab::{self, Choice, Keep, Lab, LabKind};
 use crate::node_id::NodeId;
@@ -23,12 +25,29 @@ pub(crate) trait Transport: Send + Sync {
     fn open(&self, spec: &TestSpec, session: &Session<'_>, choice: &Choice) -> anyhow::Result<Arc<dyn Lab>>;
 
     /// Starts the clients of one workload.
-    fn start_clients(&self, part: Part, is_aimed: bool) -> anyhow::Result<Box<dyn Clients>>;
+    fn start_clients(&self, part: Part, start: &Start<'_>) -> anyhow::Result<Box<dyn Clients>>;
+
+    /// Waits for anything that the final operations need and that the recovery check has not seen.
+    fn await_service(&self, _cluster: &Cluster, _give_up: &dyn Fn() -> bool) {}
+
+    /// Adds what the clients did to the coverage.
+    fn cover(&self, _session: &Session<'_>, _coverage: &mut Coverage) -> anyhow::Result<()> {
+        Ok(())
+    }
 
     /// Stores what the network has counted.
     fn close(&self, _session: &Session<'_>) -> anyhow::Result<()> {
         Ok(())
     }
+}
+
+/// The circumstances in which clients start.
+pub(crate) struct Start<'a> {
+    pub(crate) session: &'a Session<'a>,
+    pub(crate) cluster: &'a Cluster,
+    /// Whether some of them are pinned to nodes.
+    pub(crate) is_aimed: bool,
+    pub(crate) give_up: &'a dyn Fn() -> bool,
 }
 
 /// Nodes that listen on sockets, with one thread for each client.
@@ -62,8 +81,8 @@ impl Transport for Sockets {
         Ok(lab)
     }
 
-    fn start_clients(&self, part: Part, is_aimed: bool) -> anyhow::Result<Box<dyn Clients>> {
-        Ok(Box::new(Workers::start_part(part, is_aimed)?))
+    fn start_clients(&self, part: Part, start: &Start<'_>) -> anyhow::Result<Box<dyn Clients>> {
+        Ok(Box::new(Workers::start_part(part, start.is_aimed)?))
     }
 }
 
@@ -85,7 +104,7 @@ impl Transport for Arc<Router> {
         Ok(self.clone())
     }
 
-    fn start_clients(&self, part: Part, _: bool) -> anyhow::Result<Box<dyn Clients>> {
+    fn start_clients(&self, part: Part, _: &Start<'_>) -> anyhow::Result<Box<dyn Clients>> {
         Ok(Box::new(MaelstromClients::start(part, Arc::clone(self))?))
     }
 

@@ -14,6 +14,7 @@ use crate::lab::NetChoice;
 use crate::node_id::NodeId;
 use crate::plan::{self, FaultKind, FaultSet, Options, Settings, WorkloadKind};
 use crate::rng::{Stream, derive, generator};
+use crate::run::commands::CommandTransport;
 use crate::system::external::{InvalidFile, PRESETS, SetError, SystemSummary};
 use crate::system::{Capabilities, ExternalSystem, System};
 use crate::workload::registry;
@@ -31,6 +32,9 @@ const DEFAULT_FLAGS: [&str; 10] = [
     "strategy",
     "failover",
 ];
+
+const COMMANDS_AT_ONCE: u32 = 6;
+const COMMANDS_PER_SECOND: u32 = 100;
 
 /// A loaded system file. It serves one run.
 pub struct FileAdapter {
@@ -71,6 +75,15 @@ impl FileAdapter {
         Failure { cause, error }
     }
 
+    /// Selects a workload. If that is the one of commands, which are far heavier than requests, it adds their defaults.
+    pub fn fill_command_defaults(&self, workload: &str, layer: &mut Layer) {
+        self.system.select_workload(workload);
+        if self.system.runs_commands() {
+            layer.overrides.clients.get_or_insert(COMMANDS_AT_ONCE);
+            layer.overrides.rate.get_or_insert(COMMANDS_PER_SECOND);
+        }
+    }
+
     /// Returns why the system does not get faults of a kind.
     fn refusal(&self, kind: FaultKind, wanted: &FaultSet, options: &Options) -> Option<String> {
         let is_declared = self.summary.faults.contains(&kind.to_string());
@@ -104,7 +117,12 @@ impl Adapter for FileAdapter {
     fn open(&self, spec: &TestSpec) -> anyhow::Result<Target> {
         self.system.check_installed()?;
         self.system.check_network(spec.environment.net)?;
-        Ok(Target::new(self.system.clone()))
+        self.system.select_workload(&spec.options.workload_name(spec.settings()));
+        let mut target = Target::new(self.system.clone());
+        if self.system.runs_commands() {
+            target.transport = Box::new(CommandTransport::new(self.system.clone(), spec.settings().seed)?);
+        }
+        Ok(target)
     }
 
     fn fetch(&self) -> anyhow::Result<()> {
@@ -123,9 +141,14 @@ impl Adapter for FileAdapter {
         let mut layer = layer.over(defaults);
         let (name, entry) = (layer.workload_name(), layer.check_workload(&self.system.capabilities())?);
         layer.refuse_store_flags(false)?;
+        self.fill_command_defaults(&name, &mut layer);
+        ensure!(
+            !self.system.runs_commands() || layer.options.consistency_models.is_empty(),
+            "--consistency-models does not apply to commands, which make their own checks\nhint: leave it out"
+        );
         ensure!(
             !workloads.is_empty() || layer.options.test.is_some(),
-            "{system} has no client\nhint: add `client`, `workloads` and a port named `client`; in a compose file, to `x-ordeal`"
+            "{system} has no client\nhint: add [commands], or `client`, `workloads` and a port named `client`; in a compose file, to `x-ordeal`"
         );
         ensure!(
             workloads.contains(&name)

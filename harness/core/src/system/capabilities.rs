@@ -59,6 +59,8 @@ pub struct NodeRole {
     pub faults: Option<Vec<String>>,
     /// Whether clients connect to it.
     pub serves_clients: bool,
+    /// Whether commands on the host may connect to it.
+    pub serves_commands: bool,
     /// Whether another of its nodes takes over from a leader that has failed.
     pub fails_over: bool,
     /// Whether its status says which node leads. The first role reports that as group 1, the second as group 2.

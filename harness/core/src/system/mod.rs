@@ -9,6 +9,7 @@ mod clients;
 pub(crate) mod external;
 pub(crate) mod maelstrom;
 pub(crate) mod quote;
+pub(crate) mod sdk;
 mod signals;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -26,6 +27,7 @@ pub use clients::{KeyValueClient, Routing};
 pub use external::ExternalSystem;
 pub use maelstrom::MaelstromSystem;
 pub(crate) use quote::{printable, quote_tail, split_quote};
+pub use sdk::{Assertion, AssertionFailure, Assertions};
 pub use signals::FatalSignal;
 
 use crate::op::Client;

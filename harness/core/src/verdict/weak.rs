@@ -5,11 +5,13 @@ use std::collections::BTreeSet;
 use super::Concluded;
 use crate::artifacts::{Coverage, Event, Operations, Summary, Weakness};
 use crate::plan::{Fault, FaultKind, Options, PlannedFault, Role, Settings, TIME_MS_MAX, Victims, seconds};
+use crate::system::NodeRole;
 
 /// The smallest share of operations that must complete, in percent. Followers may refuse most of the others.
 const COMPLETED_PERCENT_MIN: usize = 15;
 /// Fewer completed operations are too few, unless the rate and the time ask for no more.
 const COMPLETED_MIN: usize = 100;
+const NO_FAULTS: &str = "no-faults";
 
 /// The coverage that a run was meant to have.
 pub struct Expected {
@@ -38,7 +40,12 @@ pub(crate) fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Conclud
         unconfirmed_restart(coverage),
         short_episodes(coverage, time),
         missing_episodes(coverage, run, time).filter(|_| expected.is_time_auto),
-        operations,
+        // The speed of commands is their own.
+        operations.filter(|_| coverage.commands.is_none()),
+        unfinished_commands(coverage, time),
+        early_commands(coverage),
+        no_victim(coverage, &run.summary),
+        unreadable_assertions(coverage),
     ]
     .into_iter()
     .flatten()
@@ -48,7 +55,7 @@ pub(crate) fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Conclud
 /// Returns advice for a run that passed with few episodes, unless its weaknesses give the same.
 pub(crate) fn few_episodes_hint(coverage: &Coverage, expected: &Expected, run: &Concluded) -> Option<String> {
     let is_few = coverage.episodes.len() < Options::EPISODES_MIN.min(run.plan.faults.len());
-    let is_new = coverage.weak.iter().all(|it| !it.hint.contains("--time auto"));
+    let is_new = coverage.weak.iter().all(|it| !it.hint.contains("--time auto") && it.kind != NO_FAULTS);
     ((is_few || !coverage.weak.is_empty()) && is_new && has_drawn_episodes(run) && !expected.is_time_auto)
         .then(|| "try --time auto, which gives every episode a turn".to_owned())
 }
@@ -125,6 +132,42 @@ fn unfired_triggers(coverage: &Coverage) -> Option<Weakness> {
             "an event from the run's observations.jsonl, or a longer --time".to_owned(),
         )
     })
+}
+
+fn unfinished_commands(coverage: &Coverage, time: &str) -> Option<Weakness> {
+    let counts = coverage.commands.as_ref()?.succeeded.iter();
+    let names = Vec::from_iter(counts.filter(|(_, count)| **count == 0).map(|(name, _)| name.as_str()));
+    let hint = format!("{time}, or a longer `timeout` in [commands]");
+    (!names.is_empty())
+        .then(|| weakness("unfinished-commands", format!("never ran to the end: {}", names.join(", ")), hint))
+}
+
+fn early_commands(coverage: &Coverage) -> Option<Weakness> {
+    let hint = "a health check that passes after the set-up, or a longer `start_timeout`".to_owned();
+    let reason = "the commands began before set-up was complete".to_owned();
+    coverage.commands.as_ref()?.began_early.then(|| weakness("early-commands", reason, hint))
+}
+
+fn no_victim(coverage: &Coverage, summary: &Summary) -> Option<Weakness> {
+    let kinds = &summary.settings.faults;
+    let is_spared = |role: &NodeRole| !kinds.iter().any(|kind| role.allows(kind));
+    let has_no_victim =
+        coverage.roles.iter().all(is_spared) && summary.faults.iter().all(|it| it.verified == 0);
+    (coverage.commands.is_some() && !kinds.is_empty() && has_no_victim).then(|| {
+        let hint =
+            "`faults = [\"kill\"]` for a service that has commands, which is otherwise spared".to_owned();
+        weakness(NO_FAULTS, "no fault was injected".to_owned(), hint)
+    })
+}
+
+fn unreadable_assertions(coverage: &Coverage) -> Option<Weakness> {
+    let (count, first) = (coverage.assertions.unreadable, coverage.assertions.first_unreadable.as_ref()?);
+    let hint = "lines of valid JSON, under 8 MiB, with the fields that the Antithesis SDKs write".to_owned();
+    Some(weakness(
+        "unreadable-assertions",
+        format!("unreadable assertions: {count}, the first in {first}"),
+        hint,
+    ))
 }
 
 fn unconfirmed_restart(coverage: &Coverage) -> Option<Weakness> {

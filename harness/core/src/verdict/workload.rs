@@ -115,7 +115,9 @@ pub(super) fn check_run(
     if let Some(required) = rules.availability {
         check.results = Some(measure(dir, required, &all[0].rows()?, check.set.as_ref(), &mut check.causes));
     }
-    if check.checked.report.verdict == Verdict::Valid && !all[0].record.key_value {
+    // A command that never ran to its end only makes the run weak.
+    let has_commands = || dir.read_coverage().is_some_and(|coverage| coverage.commands.is_some());
+    if check.checked.report.verdict == Verdict::Valid && !all[0].record.key_value && !has_commands() {
         // A system that refuses every request of some kind would otherwise pass. A queue that pops has no `ack`.
         let description = all[0].recording.never_succeeded(&["ack"])?;
         check.causes.extend(description.map(|description| (Cause::Undecided, printable(&description))));

@@ -8,6 +8,7 @@ pub mod bank;
 mod builtin;
 pub mod calls;
 mod checker;
+pub(crate) mod commands;
 mod counter;
 mod final_reads;
 mod ids;

@@ -124,6 +124,10 @@ pub fn register_file(system: &ExternalSystem) -> anyhow::Result<()> {
         ensure!(is_emulated(name), "`emulate`: the workload {name:?} cannot be emulated on plain keys");
     }
     for name in system.summary().workloads {
+        if system.is_commands(&name) {
+            register(Arc::new(super::commands::Commands))?;
+            continue;
+        }
         match (system.own_workload(&name), system.native_workloads()) {
             (Ok(Some(programs)), _) => register(Arc::new(ProcessWorkload { name, programs }))?,
             // A missing program is reported when the system is started.

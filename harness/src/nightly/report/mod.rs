@@ -10,6 +10,7 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::path::PathBuf;
 
+use ordeal_harness_core::internal::escape::head;
 use ordeal_history::display::shell_word;
 use serde::Serialize;
 
@@ -18,6 +19,10 @@ use super::record::{self, Counts, Example, Group, ProfileStats, Rate, Recipe, Re
 use super::store::{self, FAILURES, JSON, MARKDOWN, PAGE, SCHEDULES, Store};
 use super::triage;
 use crate::exit::{Cause, code_of};
+use crate::system::Assertion;
+
+/// The page lists all assertions that never held.
+const NEVER_HELD_CHARS_MAX: usize = 400;
 use crate::run::child::STDERR;
 
 const VERSION: u32 = 1;
@@ -222,6 +227,15 @@ impl Report {
             ("coverage", format!("{} of {} situations", night.situations_reached, night.situations)),
             ("canary", night.canary.to_owned()),
         ];
+        let missed = self.coverage.iter().filter(|(_, runs)| **runs == 0);
+        let missed =
+            Vec::from_iter(missed.filter_map(|(name, _)| name.strip_prefix(Assertion::SITUATION_PREFIX)));
+        let list = head(&missed.join("; "), NEVER_HELD_CHARS_MAX);
+        facts.extend(
+            (!missed.is_empty()).then(|| {
+                ("unmet", format!("{} never held: {list}", plural(missed.len() as u64, "assertion")))
+            }),
+        );
         let idle = self.profiles.iter().filter(|(_, stats)| stats.counts.runs == 0);
         let idle = Vec::from_iter(idle.map(|(name, _)| name.as_str()));
         facts.extend((!idle.is_empty()).then(|| ("not run", idle.join(", "))));

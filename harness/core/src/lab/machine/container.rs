@@ -25,7 +25,7 @@ use nix::sys::signal::Signal;
 use super::mounts::{Tree, change_root, isolate, mount_new};
 use super::root::{MERGED, STAGE};
 use super::user::{self, Replacements, User};
-use super::{Container, Entry, Machine};
+use super::{Container, Entry, Machine, sdk};
 use crate::lab::net::kernel::add_default_route;
 use crate::lab::sandbox::command::this_program;
 use crate::lab::sandbox::signals::{Reap, SignalForwarder};
@@ -62,7 +62,7 @@ pub(in crate::lab) fn run(
     unshare(CloneFlags::CLONE_NEWPID).context("create a pid namespace")?;
     let mut command = this_program();
     command.args(["lab-exec", "container", "--machine", &serde_json::to_string(machine)?, "--"]).args(words);
-    let forwarder = SignalForwarder::new()?.stopping_with(Signal::try_from(container.stop_signal)?);
+    let mut forwarder = SignalForwarder::new()?.stopping_with(Signal::try_from(container.stop_signal)?);
     // A signal to our process group must reach the program only once.
     forwarder.wait(&command.process_group(0).spawn().context("start the container")?, Reap::Child)
 }
@@ -74,7 +74,7 @@ pub(in crate::lab) fn init(
     words: &[OsString],
 ) -> anyhow::Result<u8> {
     prctl::set_pdeathsig(Signal::SIGKILL)?;
-    let forwarder = SignalForwarder::new()?.also(Signal::try_from(container.stop_signal)?)?;
+    let mut forwarder = SignalForwarder::new()?.also(Signal::try_from(container.stop_signal)?)?;
     let (pid, replacements) = (fs::read_link("/proc/self")?, Replacements::find());
     let pid_file =
         (container.entry == Entry::Main).then(|| File::create(container.dir.join(PID_FILE))).transpose()?;
@@ -89,6 +89,7 @@ pub(in crate::lab) fn init(
     if user.is_root() {
         replacements.install(tools, container.env.get("PATH").map_or(DEFAULT_PATH, String::as_str))?;
     }
+    sdk::move_library(container)?;
     fs::create_dir_all(&container.working_dir).context("create the working directory")?;
     // Last, because its links lead out of the container.
     proc.attach()?;
@@ -102,18 +103,27 @@ pub(in crate::lab) fn init(
     if let Some(mut file) = pid_file.as_ref() {
         file.write_all(pid.as_os_str().as_encoded_bytes()).and_then(|()| file.lock())?;
     }
+    if sdk::has_finished(container) {
+        return Ok(forwarder.idle());
+    }
     let child = program(machine, container, &user, words)?.spawn().with_context(|| not_started(words))?;
-    forwarder.wait(&child, Reap::All)
+    let code = forwarder.wait(&child, Reap::All)?;
+    Ok(if code == 0 && !forwarder.has_forwarded() && sdk::finish(container) {
+        forwarder.idle()
+    } else {
+        code
+    })
+}
+
+/// Returns whether the main container of the root in `dir` can be entered.
+pub(crate) fn is_running(dir: &Path) -> bool {
+    File::open(dir.join(PID_FILE)).is_ok_and(|file| file.try_lock_shared().is_err())
 }
 
 /// Runs a program in the node's main container.
 fn exec(machine: &Machine, container: &Container, words: &[OsString]) -> anyhow::Result<u8> {
-    let path = container.dir.join(PID_FILE);
-    ensure!(
-        File::open(&path).is_ok_and(|file| file.try_lock_shared().is_err()),
-        "the container is not running"
-    );
-    let pid = fs::read_to_string(path)?;
+    ensure!(is_running(&container.dir), "the container is not running");
+    let pid = fs::read_to_string(container.dir.join(PID_FILE))?;
     let namespaces =
         ["net", "uts", "ipc", "pid", "mnt", "user"].map(|kind| File::open(format!("/proc/{pid}/ns/{kind}")));
     for namespace in namespaces {
@@ -168,6 +178,7 @@ fn program(
     command.args(arguments).current_dir(&container.working_dir).env_clear();
     command.envs([("PATH", DEFAULT_PATH), ("HOSTNAME", &machine.hostname), ("HOME", &user.home)]);
     command.envs(&container.env);
+    sdk::link_library(container, &mut command);
     Ok(command)
 }
 

@@ -10,6 +10,7 @@ pub(super) mod container;
 pub(super) mod host;
 mod mounts;
 mod root;
+mod sdk;
 pub(super) mod user;
 
 use std::collections::BTreeMap;
@@ -17,9 +18,11 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
+pub(crate) use container::is_running;
 pub(crate) use host::publish_names;
 pub(crate) use mounts::resolve_within;
 pub(crate) use root::Root;
+pub(crate) use sdk::SDK_FILE_VARIABLE;
 
 /// The surroundings of one process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -53,6 +56,8 @@ pub(crate) struct Container {
     pub(crate) stop_signal: i32,
     pub(crate) sysctls: BTreeMap<String, String>,
     pub(crate) entry: Entry,
+    /// Whether it stays, idle, once its program has reported the end of set-up and exited with 0.
+    pub(crate) may_finish: bool,
 }
 
 /// How a process relates to the node's main container.

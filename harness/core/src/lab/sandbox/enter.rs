@@ -111,7 +111,7 @@ pub fn reexec_inside(choice: &Choice) -> anyhow::Result<u8> {
     let mut command = sandbox_command(choice, &arguments)?;
     // In its own group, the inner harness receives Ctrl-C only once, from us.
     command.process_group(0);
-    let forwarder = SignalForwarder::new()?;
+    let mut forwarder = SignalForwarder::new()?;
     let child = command.spawn().with_context(|| format!("start {SELF} lab-exec enter"))?;
     forwarder.wait(&child, Reap::Child)
 }

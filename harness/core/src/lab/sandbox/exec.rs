@@ -190,7 +190,7 @@ impl Options {
                 .arg("--");
         }
         command.args(self.rest);
-        let forwarder = SignalForwarder::new()?;
+        let mut forwarder = SignalForwarder::new()?;
         // Pid 1 drops signals that have no handler yet, unless they are blocked.
         let blocked = if self.no_pids { SigSet::empty() } else { FORWARDED.into_iter().collect() };
         blocked.thread_block().context("block signals")?;
@@ -201,7 +201,7 @@ impl Options {
 
     fn init(self) -> anyhow::Result<u8> {
         let parent = self.parent.context("--parent is missing")?;
-        let forwarder = SignalForwarder::new()?;
+        let mut forwarder = SignalForwarder::new()?;
         SigSet::from_iter(FORWARDED).thread_unblock().context("unblock signals")?;
         // Only the outer /proc, which is still mounted, shows the parent of pid 1.
         die_with(parent, outer_parent)?;

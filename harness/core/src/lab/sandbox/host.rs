@@ -107,7 +107,7 @@ pub fn delegate(executable: &Path, test: &str) -> anyhow::Result<u8> {
     };
     let mut command = request.command(&std::path::absolute(executable)?)?;
     pass_stdout(&mut command)?;
-    let forwarder = SignalForwarder::new()?;
+    let mut forwarder = SignalForwarder::new()?;
     let code = forwarder.wait(&command.spawn().context("start the test executable")?, Reap::Child)?;
     request.check_accepted(executable).map(|()| code)
 }

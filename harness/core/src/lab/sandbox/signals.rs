@@ -21,6 +21,7 @@ pub(crate) struct SignalForwarder {
     signals: Signals,
     /// The signal that the child gets in place of SIGTERM.
     stop_signal: Signal,
+    has_forwarded: bool,
 }
 
 /// The processes to reap.
@@ -41,7 +42,7 @@ impl SignalForwarder {
         // SIGCHLD ends the wait if the child exits just after it was polled.
         let caught = FORWARDED.into_iter().filter(is_handled).map(|signal| signal as i32).chain([SIGCHLD]);
         let signals = Signals::new(caught).context("install signal handlers")?;
-        Ok(SignalForwarder { signals, stop_signal: Signal::SIGTERM })
+        Ok(SignalForwarder { signals, stop_signal: Signal::SIGTERM, has_forwarded: false })
     }
 
     /// Forwards SIGTERM as another signal.
@@ -57,8 +58,22 @@ impl SignalForwarder {
         Ok(self)
     }
 
+    /// Returns whether the child was asked to end.
+    pub(crate) fn has_forwarded(&self) -> bool {
+        self.has_forwarded
+    }
+
+    /// Reaps orphans until a signal asks this process to end, and returns the exit code 0.
+    pub(crate) fn idle(mut self) -> u8 {
+        while self.signals.wait().all(|number| number == SIGCHLD) {
+            // It fails once there are none.
+            let _ = reap_exited(Pid::this(), Reap::All);
+        }
+        0
+    }
+
     /// The exit code is the child's, or 128 + the signal that ended it.
-    pub(crate) fn wait(mut self, child: &Child, reap: Reap) -> anyhow::Result<u8> {
+    pub(crate) fn wait(&mut self, child: &Child, reap: Reap) -> anyhow::Result<u8> {
         let pid = Pid::from_raw(i32::try_from(child.id()).context("pid of the child")?);
         loop {
             if let Some(code) = reap_exited(pid, reap)? {
@@ -66,6 +81,7 @@ impl SignalForwarder {
             }
             for number in self.signals.wait().filter(|&number| number != SIGCHLD) {
                 if let Ok(signal) = Signal::try_from(number) {
+                    self.has_forwarded = true;
                     // The child is not reaped yet, so its pid cannot have been reused.
                     let _ = kill(pid, if signal == Signal::SIGTERM { self.stop_signal } else { signal });
                 }

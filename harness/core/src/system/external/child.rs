@@ -79,6 +79,11 @@ impl Group {
         (self.peek() != Ok(WaitStatus::StillAlive)).then(|| self.finish().ok())?
     }
 
+    /// Returns how the child has ended, and leaves the rest of its group running.
+    pub(crate) fn ending(&self) -> Option<WaitStatus> {
+        self.peek().ok().filter(|status| *status != WaitStatus::StillAlive)
+    }
+
     /// Kills the group and returns the child's exit status.
     fn finish(&mut self) -> std::io::Result<ExitStatus> {
         // Once the child is reaped, its pid may belong to another process.

@@ -34,6 +34,11 @@ impl ExternalSystem {
             "version",
             file.version.as_ref().and_then(|it| self.scope().command(it, &BTreeMap::new()).err()),
         );
+        note("[commands]", self.host_commands().err());
+        let hosts = hosts_of(&sample_place(NodeId(1))).expect("valid addresses");
+        for value in file.commands.iter().flat_map(|it| it.env.values()) {
+            note("[commands]", self.scope_at(NodeId(1), &hosts).render(&value.0).err());
+        }
         note("`snapshot_lag`", self.snapshot_lag().err());
         note("`durable_copies`", self.durable_copies().err());
         note("[defaults]", self.defaults().err());

@@ -12,6 +12,7 @@ use serde::de::value::{MapAccessDeserializer, SeqAccessDeserializer};
 use serde::de::{MapAccess, SeqAccess, Visitor};
 use toml::Value;
 
+use super::commands;
 use super::engine::{compiles, has_tags, literal};
 use super::roles::RoleTable;
 use crate::lab::disk::DiskModel;
@@ -46,6 +47,10 @@ pub(super) struct SystemFile {
     pub(super) workloads: Vec<String>,
     #[serde(default)]
     pub(super) workload: BTreeMap<String, WorkloadSpec>,
+    pub(super) commands: Option<CommandsSpec>,
+    /// The template that `--set` has chosen.
+    #[serde(skip)]
+    pub(super) template: Option<String>,
     #[serde(default)]
     pub(super) features: Vec<Feature>,
     pub(super) faults: Option<Vec<String>>,
@@ -141,6 +146,17 @@ pub(super) struct WorkloadSpec {
     pub(super) generator: Argv,
     pub(super) checker: Option<Argv>,
     pub(super) model: Option<String>,
+    #[serde(default)]
+    pub(super) env: BTreeMap<String, Scalar>,
+}
+
+/// The `[commands]` table.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub(super) struct CommandsSpec {
+    /// The directory of those that run on the host.
+    pub(super) dir: Option<String>,
+    pub(super) timeout: Option<Timeout>,
     #[serde(default)]
     pub(super) env: BTreeMap<String, Scalar>,
 }
@@ -267,6 +283,11 @@ impl SystemFile {
             self.disk = model.map_err(|_| invalid("invalid value", "use one of: ext4, strict".to_owned()))?;
             return Ok(());
         }
+        let can_have_commands = self.commands.is_some() || self.has_image();
+        if key == "template" && can_have_commands && !self.parameters.contains_key(key) {
+            self.template = Some(value.to_owned());
+            return Ok(());
+        }
         let parameter = self.parameters.get_mut(key).ok_or_else(|| invalid("unknown parameter", declared))?;
         if !parameter.choices.is_empty() && !parameter.choices.iter().any(|choice| choice == value) {
             return Err(invalid("invalid value", format!("use one of: {}", parameter.choices.join(", "))));
@@ -309,7 +330,11 @@ impl SystemFile {
         );
         if self.roles.is_empty() {
             let is_empty = self.process.is_empty() && self.image.is_none();
-            ensure!(is_empty || self.ports.contains_key("client"), "[ports] needs a port named `client`");
+            let has_only_commands = !self.has_client() && (self.commands.is_some() || self.image.is_some());
+            ensure!(
+                is_empty || has_only_commands || self.ports.contains_key("client"),
+                "[ports] needs a port named `client`"
+            );
             self.validate_node()?;
             self.validate_requests()?;
         } else {
@@ -330,10 +355,22 @@ impl SystemFile {
         match (&self.client.builtin, &self.client.command) {
             (Some(_), None) => ensure!(self.client.env.is_empty(), "[client]: `env` needs `command`"),
             (None, Some(_)) => ensure!(self.client.options.is_empty(), "[client]: `options` needs `builtin`"),
-            (None, None) if self.workloads.is_empty() => {}
+            (None, None)
+                if self.workloads.iter().all(|it| it == commands::WORKLOAD && self.workload.is_empty()) => {}
             _ => bail!("[client] needs either `command` or `builtin`"),
         }
         ensure!(!self.workloads.is_empty() || !self.has_client(), "`workloads` is missing or empty");
+        if let Some(commands) = &self.commands {
+            ensure!(commands.dir.is_some() || self.has_image(), "[commands] needs `dir`");
+            ensure!(
+                commands.timeout.is_none_or(|timeout| !timeout.0.is_zero()),
+                "[commands]: `timeout` is zero"
+            );
+            ensure!(
+                !self.workload.contains_key(commands::WORKLOAD),
+                "[commands] and [workload.commands] have one name"
+            );
+        }
         for (name, spec) in &self.workload {
             spec.validate(name, &self.workloads)
                 .with_context(|| format!("[workload.{}]", super::printable(name)))?;
@@ -398,6 +435,10 @@ impl SystemFile {
             "`one_leader_per_term` needs a [leader] probe with `term`"
         );
         Ok(())
+    }
+
+    pub(super) fn has_image(&self) -> bool {
+        self.image.is_some() || self.roles.iter().any(RoleTable::has_image)
     }
 
     pub(super) fn has_client(&self) -> bool {

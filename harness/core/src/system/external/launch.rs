@@ -5,6 +5,8 @@ use std::fs::File;
 use std::io::Read;
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::Arc;
+use std::time::Instant;
 
 use anyhow::{Context, anyhow, ensure};
 use nix::sys::signal::Signal;
@@ -14,10 +16,14 @@ use super::file::{Argv, Probe, Program};
 use super::template::Scope;
 use super::{ExternalSystem, printable};
 use crate::lab::image::Image;
-use crate::lab::machine::{Container, Entry, Machine};
+use crate::lab::machine::{Container, Entry, Machine, Mount};
 use crate::lab::sandbox::command::Launch;
 use crate::node_id::NodeId;
 use crate::system::Place;
+use crate::system::sdk::{self, Collector, Outlet};
+
+/// Where a container has the outlets of its node.
+const OUTLETS_DIR: &str = "/.ordeal";
 
 /// A process of a node, and its surroundings.
 #[derive(Debug)]
@@ -35,6 +41,25 @@ impl NodeProcess {
     /// Returns a command that runs it in the harness's network.
     pub(crate) fn wrapped(&self) -> Command {
         self.launch().wrap(&self.command)
+    }
+
+    pub(super) fn set_variable(&mut self, name: &str, value: &str) {
+        match self.machine.as_mut().and_then(|machine| machine.container.as_mut()) {
+            Some(container) => _ = container.env.insert(name.to_owned(), value.to_owned()),
+            None => _ = self.command.env(name, value),
+        }
+    }
+
+    /// Makes the Antithesis SDKs in it write to `outlet`.
+    pub(super) fn report_to(&mut self, outlet: &Outlet, can_stop_faults: bool) {
+        let mut parent = outlet.parent.clone();
+        if let Some(machine) = self.machine.as_mut().filter(|machine| machine.container.is_some()) {
+            let source = Some(std::mem::replace(&mut parent, OUTLETS_DIR.into()));
+            machine.mounts.push(Mount { source, target: parent.clone(), is_read_only: false });
+        }
+        for (name, path) in outlet.variables(&parent, can_stop_faults) {
+            self.set_variable(name, &path.to_string_lossy());
+        }
     }
 }
 
@@ -107,13 +132,38 @@ impl ExternalSystem {
             .collect()
     }
 
-    /// Returns a command that runs in the main container of a node.
-    pub(super) fn exec_command(&self, node: NodeId, words: &[String]) -> anyhow::Result<Command> {
+    /// Lets the processes that start from now on report their assertions, through files in `dir`.
+    pub(crate) fn collect_assertions(&self, dir: &Path, origin: Instant) -> anyhow::Result<&Arc<Collector>> {
+        let collector = Arc::new(Collector::new(&dir.join("sdk"), origin)?);
+        self.previous().iter().for_each(|previous| _ = previous.collector.set(Arc::clone(&collector)));
+        Ok(self.collector.get_or_init(|| collector))
+    }
+
+    pub(crate) fn collector(&self) -> anyhow::Result<&Arc<Collector>> {
+        self.collector.get().context("no assertions are collected")
+    }
+
+    /// Like [`Self::node_processes`], for processes that are about to start.
+    pub(crate) fn starting_processes(
+        &self,
+        place: &Place,
+        bootstrap: bool,
+    ) -> anyhow::Result<Vec<NodeProcess>> {
+        let mut processes = self.node_processes(place, bootstrap)?;
+        for (process, collector) in processes.iter_mut().filter_map(|it| Some((it, self.collector.get()?))) {
+            let outlet = collector.open(&place.node.to_string(), self.label(place.node), true)?;
+            outlet.iter().for_each(|outlet| process.report_to(outlet, false));
+        }
+        Ok(processes)
+    }
+
+    /// Returns a process that runs in the main container of a node.
+    pub(super) fn exec_process(&self, node: NodeId, words: &[String]) -> anyhow::Result<NodeProcess> {
         let place = self.place_of(node)?;
         let main = self.version_of(node).node_processes(&place, false)?.swap_remove(0);
         let mut machine = main.machine.context("the node runs no image")?;
         machine.container.iter_mut().for_each(|container| container.entry = Entry::Exec);
-        Ok(NodeProcess { command: command_of(words)?, machine: Some(machine), non_root: false }.wrapped())
+        Ok(NodeProcess { command: command_of(words)?, machine: Some(machine), non_root: false })
     }
 
     /// Returns the health check of a node's image as a probe.
@@ -182,7 +232,10 @@ impl ExternalSystem {
         for (name, value) in &program.env {
             env.insert(name.clone(), scope.render(&value.0)?);
         }
+        // Entry points rely on it, even where nothing reads it.
+        env.entry(sdk::DIR_VARIABLE.to_owned()).or_insert("/dev/shm".to_owned());
         own.container = Some(Container {
+            may_finish: self.runs_commands() && file.ports.is_empty(),
             dir: disk.with_file_name("machine"),
             hosts: self.host_lines(&super::hosts_of(place)?),
             env,

@@ -2,12 +2,13 @@
 //!
 //! `file` is the schema, into which `compose` translates a compose file. `roles` gives each node its keys, `template`
 //! renders them, and `launch` and `volumes` turn them into processes and mounts. `probe` sends one request to a node,
-//! from which `status` and `admin` are built, and `client` performs operations. Every node has its own IP address, so
+//! from which `status` and `admin` are built, `client` performs operations, and `commands` finds those of the user. Every node has its own IP address, so
 //! these systems need the kernel network backend.
 
 mod admin;
 pub(crate) mod child;
 mod client;
+pub(crate) mod commands;
 mod compose;
 mod dry_run;
 mod engine;
@@ -27,6 +28,7 @@ use std::fs;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
@@ -103,6 +105,8 @@ pub struct ExternalSystem {
     cluster_dir: OnceLock<PathBuf>,
     clients: Arc<Shared>,
     probe_clients: ProbeClients,
+    runs_commands: AtomicBool,
+    collector: OnceLock<Arc<super::sdk::Collector>>,
 }
 
 /// The declarations of a system file, as `ordeal system list --json` prints them.
@@ -177,7 +181,10 @@ impl ExternalSystem {
             cluster_dir: OnceLock::new(),
             clients: Arc::default(),
             probe_clients: ProbeClients::default(),
+            runs_commands: AtomicBool::new(false),
+            collector: OnceLock::new(),
         };
+        system.select_workload(system.workloads().first().map_or("", String::as_str));
         system.assign(name, set).map(|()| system)
     }
 
@@ -197,7 +204,7 @@ impl ExternalSystem {
         SystemSummary {
             name: file.name.clone(),
             description: printable(&file.description),
-            workloads: file.workloads.clone(),
+            workloads: self.workloads(),
             features: file.features.clone(),
             faults: self.faults(),
             canary: file.canary.clone(),
@@ -283,7 +290,7 @@ impl ExternalSystem {
         let nodes = self.file.max_nodes.map_or(3, |max| max.min(3)).max(self.file.min_nodes.unwrap_or(1));
         let mut defaults =
             BTreeMap::from([("nodes".to_owned(), self.layout.size().unwrap_or(nodes).to_string())]);
-        defaults.extend(self.file.workloads.first().map(|name| ("workload".to_owned(), name.clone())));
+        defaults.extend(self.workloads().first().map(|name| ("workload".to_owned(), name.clone())));
         for (flag, value) in &self.file.defaults {
             defaults.insert(flag.replace('_', "-"), self.scope().render(&value.0)?);
         }
@@ -499,9 +506,10 @@ impl System for ExternalSystem {
         Capabilities {
             features: file.features.clone(),
             guarded_transactions: matches!(file.client.builtin, Some(Builtin::Etcd)),
-            takes_probe_writes: file.client.builtin.is_some()
-                || !self.emulated_workloads().is_empty()
-                || file.workloads.iter().any(is_key_value),
+            takes_probe_writes: !self.runs_commands()
+                && (file.client.builtin.is_some()
+                    || !self.emulated_workloads().is_empty()
+                    || file.workloads.iter().any(is_key_value)),
             takes_probe_reads: self.native_workloads().is_some_and(|all| all.contains(&"register"))
                 || !self.emulated_workloads().is_empty()
                 || file.workloads.iter().any(|name| is_key_value(name) && name != "list-append"),
@@ -528,7 +536,7 @@ impl System for ExternalSystem {
             reports_leader: self.layout.tables.iter().any(|table| table.file.leader.is_some()),
             fails_over: match self.layout.size() {
                 Some(_) => roles.iter().any(|role| role.fails_over && role.nodes.len() >= 3),
-                None => file.fails_over.unwrap_or(true),
+                None => file.fails_over.unwrap_or(true) && (file.leader.is_some() || !self.runs_commands()),
             },
             admits_spares: false,
             actions: file.actions.keys().cloned().collect(),

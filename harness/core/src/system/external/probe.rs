@@ -64,8 +64,9 @@ impl ExternalSystem {
         let expect = probe.expect.as_ref().map(|pattern| pattern.regex(scope)).transpose()?;
         let body = probe.body.as_ref().map(|body| scope.render(body)).transpose()?;
         let on_host = probe.command.as_ref().map(|argv| scope.command(argv, &BTreeMap::new()));
-        let command =
-            on_host.or_else(|| probe.exec.as_ref().map(|argv| self.exec_command(node, &scope.words(argv)?)));
+        let command = on_host.or_else(|| {
+            probe.exec.as_ref().map(|argv| Ok(self.exec_process(node, &scope.words(argv)?)?.wrapped()))
+        });
         if let Some(command) = command {
             let (status, text) = child::output(command?, timeout)?;
             return Ok(Reply { text, failure: (!status.success()).then(|| status.to_string()), expect });

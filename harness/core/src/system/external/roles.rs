@@ -59,6 +59,12 @@ role_table! {
     leader: Probe, applied: Probe, snapshots: Probe
 }
 
+impl RoleTable {
+    pub(super) fn has_image(&self) -> bool {
+        self.image.is_some()
+    }
+}
+
 /// The state of another node or job for which a first start waits.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
 #[serde(rename_all = "lowercase")]
@@ -83,6 +89,8 @@ pub(super) struct Table {
     pub(super) role: String,
     pub(super) file: SystemFile,
     pub(super) is_job: bool,
+    /// Whether `faults` was written for this role, rather than for several.
+    has_own_faults: bool,
     after: BTreeMap<String, Condition>,
 }
 
@@ -296,14 +304,21 @@ impl ExternalSystem {
             .with("target", Value::Map(self.describe(target, hosts[&target], contact)))
     }
 
-    /// Returns the roles, or nothing for a file that has neither roles nor an image.
+    /// Returns the roles, or nothing for a file that has no roles, no image and no commands.
     pub(super) fn roles(&self) -> Vec<NodeRole> {
+        let has_commands = self.runs_commands();
         let role = |name: &str| {
             let nodes = Vec::from_iter(self.layout.members(name).filter(|_| !name.is_empty()));
             let samples = Vec::from_iter(
                 self.layout.samples().map(|it| it.0).filter(|it| self.layout.table(*it).role == name),
             );
             let (table, mut faults) = (self.layout.table(samples[0]), self.file_of(samples[0]).faults());
+            if has_commands && !table.has_own_faults && samples.iter().any(|&node| self.has_commands_in(node))
+            {
+                faults.clear();
+            }
+            // Ordeal does not know to which node a command talks.
+            let serves_clients = table.serves() && !has_commands;
             let has_disk = samples.iter().any(|&node| self.has_disk(node));
             let has_clocks = samples.iter().all(|&node| self.clock_obstacle(node).is_none());
             faults.extend((!faults.is_empty()).then(|| "damage".to_owned()));
@@ -319,9 +334,10 @@ impl ExternalSystem {
                 hostnames: nodes.iter().map(|node| self.layout.nodes[node].names[0].clone()).collect(),
                 nodes,
                 faults: Some(faults),
-                serves_clients: table.serves(),
+                serves_clients,
+                serves_commands: has_commands && self.has_host_commands(),
                 // Nothing would show the failover of any other role.
-                fails_over: table.file.fails_over.unwrap_or(true) && (table.serves() || reports_leader),
+                fails_over: table.file.fails_over.unwrap_or(true) && (serves_clients || reports_leader),
                 reports_leader,
                 processes: samples
                     .iter()
@@ -331,7 +347,7 @@ impl ExternalSystem {
                 has_disk,
             }
         };
-        let is_plain = self.layout.size().is_none() && self.file.image.is_none();
+        let is_plain = self.layout.size().is_none() && self.file.image.is_none() && !has_commands;
         self.layout.roles().into_iter().filter(|_| !is_plain).map(role).collect()
     }
 
@@ -376,7 +392,13 @@ fn tables(file: &SystemFile, here: &Path) -> anyhow::Result<Vec<(Table, u32)>> {
     let base = SystemFile { roles: Vec::new(), ..file.clone() };
     if file.roles.is_empty() {
         return Ok(vec![(
-            Table { role: String::new(), file: base, is_job: false, after: BTreeMap::new() },
+            Table {
+                role: String::new(),
+                has_own_faults: base.faults.is_some(),
+                file: base,
+                is_job: false,
+                after: BTreeMap::new(),
+            },
             NODE_MAX,
         )]);
     }
@@ -400,8 +422,16 @@ fn tables(file: &SystemFile, here: &Path) -> anyhow::Result<Vec<(Table, u32)>> {
             parsed.with_context(|| format!("`count` must be 0 to {NODES_MAX}, not {count:?}"))
         };
         let count = count().with_context(|| format!("role {}", role.name))?;
+        let is_alone = file.roles.iter().all(|other| other.once || other.name == role.name);
+        let has_own_faults = role.faults.is_some() || (is_alone && file.faults.is_some());
         tables.push((
-            Table { role: role.name.clone(), file: own, is_job: role.once, after: role.after.clone() },
+            Table {
+                role: role.name.clone(),
+                file: own,
+                is_job: role.once,
+                has_own_faults,
+                after: role.after.clone(),
+            },
             count,
         ));
     }

@@ -3,6 +3,7 @@
 //! A volume of one node is a directory on that node's disk, under its path in the container. One that several nodes
 //! mount is a plain directory, which no fault reaches. Either starts as a copy, so a run never writes to the user's files.
 
+use std::ffi::OsString;
 use std::fs;
 use std::os::unix::fs::symlink;
 use std::path::{Component, Path, PathBuf};
@@ -149,6 +150,24 @@ impl ExternalSystem {
         self.image_of(node).is_none()
             || self.layout.nodes[&node].data_dir.is_some()
             || self.volumes(node).iter().any(is_on_disk)
+    }
+
+    /// Returns where the harness finds a file that the container of a node has at its first start.
+    pub(super) fn initial_file(&self, node: NodeId, path: &Path) -> Option<PathBuf> {
+        let image = self.image_of(node)?;
+        let in_volume = self.volumes(node).into_iter().rev().find_map(|volume| match volume.source {
+            Source::Host(source) => {
+                Some(source.join(path.strip_prefix(&volume.target).ok()?).components().collect())
+            }
+            Source::Anonymous | Source::Named(_) => None,
+        });
+        in_volume.or_else(|| resolve_within(&image.root, path).ok())
+    }
+
+    /// Returns the entries that a node's volumes add to a directory of its container.
+    pub(super) fn mount_points_in(&self, node: NodeId, dir: &Path) -> Vec<OsString> {
+        let name = |volume: &Volume| Some(volume.target.strip_prefix(dir).ok()?.iter().next()?.to_owned());
+        self.layout.nodes[&node].volumes.iter().filter_map(name).collect()
     }
 
     /// Returns whether a node can write to a volume that is on no disk.

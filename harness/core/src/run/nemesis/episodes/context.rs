@@ -262,7 +262,8 @@ impl<'a> Context<'a> {
     fn prepare(&mut self, conditions: Conditions) -> Step {
         self.findings.take();
         self.last_deposed = None;
-        self.failover.begin_episode(&mut self.rng);
+        let is_observable = self.leaders.has_probe || self.role().serves_clients;
+        self.failover.begin_episode(&mut self.rng, is_observable);
         self.allow(self.budget());
         if self.baseline.is_none() {
             self.serve(60)?;

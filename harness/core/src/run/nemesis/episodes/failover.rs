@@ -15,6 +15,7 @@ const CONFIGURED_BOUNDS: (Duration, Duration) = (Duration::from_millis(1), Durat
 const INITIAL_UNIT: Duration = Duration::from_millis(500);
 /// Without a failover, units are drawn from the lower bound up to this many doublings of it.
 const SPREAD_DOUBLINGS: f64 = 4.0;
+const UNOBSERVED_UNIT_MIN: Duration = Duration::from_millis(250);
 /// The shortest wait for a first failover.
 const ATTEMPT_MIN: Duration = Duration::from_secs(2);
 
@@ -62,8 +63,10 @@ impl Failover {
         self.is_possible
     }
 
-    pub(super) fn begin_episode(&mut self, rng: &mut Pcg64Mcg) {
-        let drawn = MEASURED_BOUNDS.0.mul_f64(rng.random_range(0.0..SPREAD_DOUBLINGS).exp2());
+    /// Unless `is_observable`, the system may well have failovers, so its faults must outlast common timeouts.
+    pub(super) fn begin_episode(&mut self, rng: &mut Pcg64Mcg, is_observable: bool) {
+        let least = if is_observable { MEASURED_BOUNDS.0 } else { UNOBSERVED_UNIT_MIN };
+        let drawn = least.mul_f64(rng.random_range(0.0..SPREAD_DOUBLINGS).exp2());
         if !self.is_possible || !self.attempts.is_empty() {
             self.drawn = drawn;
         }
@@ -129,7 +132,7 @@ mod tests {
         }
         assert!(failover.attempts.len() > 2 && failover.attempts.is_sorted_by(|a, b| a < b));
         let mut units = Vec::from_iter((0..20).map(|_| {
-            failover.begin_episode(&mut rng);
+            failover.begin_episode(&mut rng, true);
             failover.unit()
         }));
         units.sort_unstable();

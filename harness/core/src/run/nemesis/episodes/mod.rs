@@ -101,7 +101,10 @@ pub(super) fn run(
         }
         cx.recorded = Duration::from_millis(planned.for_ms);
         for repetition in 0.. {
-            let is_late = is_untimed && Instant::now() >= end;
+            while run.wants_quiet() && Instant::now() < end && !session.stop.wait(observe::POLL_INTERVAL_MAX)
+            {
+            }
+            let is_late = (is_untimed || run.wants_quiet()) && Instant::now() >= end;
             if is_late || session.stop.wait_until(start + Duration::from_millis(planned.at_ms)) {
                 break 'plan;
             }

@@ -16,7 +16,7 @@ use crate::threads::Lock;
 use crate::workload::Effect;
 
 const POLLS_PER_FAILOVER: u32 = 50;
-const POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
+pub(super) const POLL_INTERVAL_MAX: Duration = Duration::from_millis(50);
 /// How often a wait looks at the trap.
 pub(super) const TRAP_INTERVAL: Duration = Duration::from_millis(1);
 const PROBE_TIMEOUT: Duration = Duration::from_millis(200);
@@ -58,7 +58,11 @@ impl Context<'_> {
             if self.trap.as_ref().is_some_and(|trap| !trap.hits().is_empty()) {
                 return Err(Halt::NotReached);
             }
-            let next = if self.trap.is_some() { end.min(Instant::now() + TRAP_INTERVAL) } else { end };
+            if self.run.wants_quiet() {
+                return Err(self.not_reached("a command asked for a time without faults"));
+            }
+            let interval = if self.trap.is_some() { TRAP_INTERVAL } else { POLL_INTERVAL_MAX };
+            let next = end.min(Instant::now() + interval);
             if self.run.session.stop.wait_until(next) {
                 return Err(self.not_reached("the run ended"));
             }

@@ -38,7 +38,7 @@ pub fn draw(
 ) -> Vec<PlannedFault> {
     let mut rng = generator(settings.seed, Stream::Episodes);
     let roles = roles_of(capabilities, &settings.node_ids());
-    let defaults = match roles[0].name.is_empty() {
+    let defaults = match roles[0].name.is_empty() && roles[0].serves_clients {
         // On fewer nodes, the episodes that fit only stop the one that serves.
         true => Vec::from_iter(catalogue::defaults(capabilities.fails_over || settings.nodes < 3)),
         false => catalogue::defaults_with_roles().collect(),

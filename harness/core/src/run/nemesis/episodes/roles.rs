@@ -41,10 +41,10 @@ pub(super) fn candidates(
         // A node that is alone in its role still has links.
         own.nodes = if [CUT_ROLES, CUT_CLIENTS].contains(&name) { settings.nodes } else { own.nodes };
         let is_apt = match name {
-            _ if role.name.is_empty() => true,
+            _ if role.name.is_empty() && role.serves_clients => true,
             KILL_PROCESS | PAUSE_PROCESS => role.processes > 1,
-            CUT_CLIENTS => role.serves_clients,
-            PAUSE_CLIENTS => at == 0,
+            CUT_CLIENTS => role.serves_clients || role.serves_commands,
+            PAUSE_CLIENTS => at == 0 && role.serves_clients,
             CUT_ROLES => roles.len() > 1,
             _ if name.starts_with(ACTION_PREFIX) => at == 0,
             _ if needs_failover(name) => has_failover,
@@ -59,7 +59,9 @@ pub(super) fn candidates(
 pub(super) fn timed_role(roles: &[NodeRole]) -> usize {
     let can_fail =
         |role: &NodeRole| ["kill", "pause", "partition", "packets"].iter().any(|kind| role.allows(kind));
-    roles.iter().position(|role| role.fails_over && role.nodes.len() >= 3 && can_fail(role)).unwrap_or(0)
+    let failing_over =
+        roles.iter().position(|role| role.fails_over && role.nodes.len() >= 3 && can_fail(role));
+    failing_over.or_else(|| roles.iter().position(can_fail)).unwrap_or(0)
 }
 
 /// Cuts the role's leader, one of its nodes or all of them from another role, in one direction or in both.

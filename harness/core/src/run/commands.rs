@@ -1,0 +1,219 @@
+//! Connects the workload of commands to a cluster: waits for its set-up, and lends the commands its nodes and a log.
+
+use std::path::Path;
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, ensure};
+use ordeal_history::{Budget, Recorder, Verdict};
+
+use super::assertions::describe_failure;
+use super::session::Session;
+use super::transport::{Sockets, Start, Transport};
+use crate::artifacts::{CommandCounts, Coverage};
+use crate::cluster::{Cluster, NodeState};
+use crate::lab::{Choice, Lab};
+use crate::plan::{Options, Settings, has_episodes};
+use crate::spec::TestSpec;
+use crate::system::external::commands::{Kind, WORKLOAD};
+use crate::system::{ExternalSystem, System, printable};
+use crate::workload::commands::{CommandClients, Surroundings, Template};
+use crate::workload::{Clients, Part, Recording, registry};
+
+const TICK: Duration = Duration::from_millis(50);
+/// The wait for a report of set-up that is possible, but of which there is no sign.
+const SETUP_GRACE: Duration = Duration::from_secs(3);
+/// The wait for restarted nodes to be ready, on top of twice the time of their first start.
+const READY_TIME: Duration = Duration::from_secs(5);
+const TRIAL_TIME_MAX: Duration = Duration::from_secs(15);
+
+/// Nodes that listen on sockets, with commands in place of clients.
+pub(crate) struct CommandTransport {
+    system: Arc<ExternalSystem>,
+    template: Template,
+    /// Whether the commands began without a report of set-up.
+    is_unannounced: AtomicBool,
+}
+
+impl CommandTransport {
+    pub(crate) fn new(system: Arc<ExternalSystem>, seed: u64) -> anyhow::Result<CommandTransport> {
+        Ok(CommandTransport {
+            template: Template::draw(&system, seed)?,
+            system,
+            is_unannounced: AtomicBool::new(false),
+        })
+    }
+
+    fn describe(&self) -> Vec<String> {
+        let (Template { name, commands }, others) =
+            (&self.template, self.system.templates().map_or(0, |it| it.len()));
+        let choice = if others > 1 {
+            format!(", one of {others} (--set template=NAME chooses)")
+        } else {
+            String::new()
+        };
+        let misnamed = Vec::from_iter(self.system.misnamed(commands)).join(", ");
+        let note = (!misnamed.is_empty())
+            .then(|| printable(&format!("note: no known prefix, so not run: {misnamed}")));
+        [format!("template: {name}{choice}; commands: {}", commands.len())].into_iter().chain(note).collect()
+    }
+
+    /// Waits for the report that set-up is complete, for as long as one is likely.
+    fn await_setup(
+        &self,
+        cluster: &Cluster,
+        say: &dyn Fn(&str),
+        give_up: &dyn Fn() -> bool,
+    ) -> anyhow::Result<()> {
+        let (collector, since) = (self.system.collector()?, Instant::now());
+        let (is_in_image, is_mentioned) =
+            (self.template.commands.iter().any(|it| it.node.is_some()), self.system.mentions_setup());
+        let mut is_announced = false;
+        while !collector.setup().is_complete && !give_up() {
+            let (has_sdk, waited) = (collector.setup().has_sdk, since.elapsed());
+            let limit = match (is_in_image, has_sdk) {
+                _ if is_mentioned => self.system.start_timeout(),
+                (true, true) => self.system.start_timeout(),
+                (true, false) | (false, true) => SETUP_GRACE,
+                (false, false) => Duration::ZERO,
+            };
+            if waited >= limit {
+                self.is_unannounced.store(true, Ordering::Relaxed);
+                say(
+                    "note: nothing reported that set-up is complete, so the commands start now that all nodes are ready",
+                );
+                break;
+            }
+            if waited > SETUP_GRACE && !std::mem::replace(&mut is_announced, true) {
+                say(&format!(
+                    "waiting up to {limit:?} (`start_timeout`) for a node to report that set-up is complete"
+                ));
+            }
+            cluster.check_started(&self.system)?;
+            std::thread::sleep(TICK);
+        }
+        Ok(())
+    }
+
+    fn start(
+        &self,
+        part: Part,
+        cluster: &Cluster,
+        can_stop_faults: bool,
+        give_up: &dyn Fn() -> bool,
+    ) -> anyhow::Result<CommandClients> {
+        let (state_of, (log, dir)) = (cluster.state_watcher(), cluster.side_log(WORKLOAD)?);
+        let process_of = Box::new(move |node| match state_of(node) {
+            NodeState::Up { pid } => Some((pid, false)),
+            NodeState::Paused { pid } => Some((pid, true)),
+            NodeState::Down | NodeState::Crashed { .. } => None,
+        });
+        let (collector, log) = (Arc::clone(self.system.collector()?), Box::new(log));
+        let surroundings = Surroundings { collector, process_of, log, dir, can_stop_faults };
+        let clients = CommandClients::start(part, self.template.clone(), surroundings, give_up)?;
+        // Like an installation, the data of a set-up reaches the disk long before the first power loss.
+        cluster.disks().for_each(crate::lab::disk::Disk::sync_all);
+        Ok(clients)
+    }
+}
+
+impl Transport for CommandTransport {
+    fn introduce(&self, spec: &TestSpec, choice: &Choice, faults: &str, run: String) -> Vec<String> {
+        [Sockets.introduce(spec, choice, faults, run), self.describe()].concat()
+    }
+
+    fn open(&self, spec: &TestSpec, session: &Session<'_>, choice: &Choice) -> anyhow::Result<Arc<dyn Lab>> {
+        Sockets.open(spec, session, choice)
+    }
+
+    fn start_clients(&self, part: Part, start: &Start<'_>) -> anyhow::Result<Box<dyn Clients>> {
+        let Start { session, cluster, give_up, .. } = start;
+        self.await_setup(cluster, &|line| session.screen.say(line), give_up)?;
+        Ok(Box::new(self.start(part, cluster, has_episodes(&session.plan.faults), give_up)?))
+    }
+
+    /// No probe writes, so only the nodes' own readiness shows that they have recovered.
+    fn await_service(&self, cluster: &Cluster, give_up: &dyn Fn() -> bool) {
+        let until = Instant::now() + READY_TIME + 2 * cluster.start_time;
+        for node in cluster.expected_nodes() {
+            while !cluster.is_ready(node) && Instant::now() < until && !give_up() {
+                std::thread::sleep(TICK);
+            }
+        }
+    }
+
+    fn cover(&self, session: &Session<'_>, coverage: &mut Coverage) -> anyhow::Result<()> {
+        let mut counts = CommandCounts { template: self.template.name.clone(), ..CommandCounts::default() };
+        counts.succeeded.extend(self.template.commands.iter().map(|command| (command.name.clone(), 0)));
+        let history = Recording::new(session.dir.history(), false, Vec::new(), Budget::default());
+        for operation in history.operations()?.into_iter().filter(|it| it.completion.is_ok()) {
+            *counts.succeeded.entry(operation.op.f).or_default() += 1;
+        }
+        counts.began_early =
+            self.is_unannounced.load(Ordering::Relaxed) && self.system.collector()?.setup().is_complete;
+        if counts.began_early {
+            session
+                .screen
+                .say("note: a node reported that set-up is complete only after the commands had begun");
+        }
+        coverage.commands = Some(counts);
+        Ok(())
+    }
+}
+
+/// Starts a cluster with `start`, runs one template on it without faults, and returns what was done.
+///
+/// # Errors
+/// If a command or an assertion fails.
+pub fn try_commands(
+    system: &Arc<ExternalSystem>,
+    settings: &Settings,
+    dir: &Path,
+    start: impl FnOnce() -> anyhow::Result<Cluster>,
+) -> anyhow::Result<String> {
+    let (transport, origin) = (CommandTransport::new(Arc::clone(system), settings.seed)?, Instant::now());
+    let (collector, path) = (system.collect_assertions(dir, origin)?, dir.join("history-commands.jsonl"));
+    let (cluster, notes) = (start()?, std::cell::RefCell::new(transport.describe()));
+    let entry = registry::find(WORKLOAD, &system.capabilities())?;
+    let (checker, shared) = (entry.workload().checker(), Arc::clone(system) as Arc<dyn System>);
+    let files = (Arc::new(Recorder::create_empty(&path, origin)?), dir);
+    let part = Part::new(entry, (settings, &Options::default()), &shared, cluster.members(), files)?;
+    // Nothing else polls the collector here.
+    let poll = || {
+        collector.poll();
+        false
+    };
+    transport.await_setup(&cluster, &|line| notes.borrow_mut().push(line.to_owned()), &poll)?;
+    let (clients, since) = (Box::new(transport.start(part, &cluster, false, &|| false)?), Instant::now());
+    let history = Recording::new(path, false, Vec::new(), Budget::default());
+    let is_repeated = |kind: Kind| kind.is_driver() || kind == Kind::Anytime;
+    while since.elapsed() < TRIAL_TIME_MAX && !clients.failed() {
+        let ended = Vec::from_iter(history.operations()?.into_iter().filter(|it| it.returned_ns.is_some()));
+        let mut repeated = transport.template.commands.iter().filter(|it| is_repeated(it.kind));
+        if repeated.all(|command| ended.iter().any(|it| it.op.f == command.name)) {
+            break;
+        }
+        std::thread::sleep(4 * TICK);
+    }
+    let stopped = clients.stop(&|| false)?;
+    if stopped.has_final_reads() {
+        stopped.finish(&|| false)?;
+    }
+    let analysis = checker.check(&history).context("check the history")?;
+    let output = String::from_iter(analysis.explanation.iter().flat_map(|line| ["\n  ", line]));
+    ensure!(
+        analysis.verdict == Verdict::Valid,
+        "without faults, the result is {}{output}",
+        analysis.sentence
+    );
+    let crash =
+        cluster.crashed().into_iter().next().map(|(node, reason)| format!("{node} crashed: {reason}"));
+    drop(cluster);
+    let assertion = collector.close().failures().first().map(|(it, failure)| describe_failure(it, failure));
+    if let Some(failure) = assertion.or(crash) {
+        anyhow::bail!("without faults, {failure}");
+    }
+    let (result, notes) = (analysis.sentence.trim_start_matches("valid: "), notes.into_inner().join("; "));
+    Ok(format!("{result}; {notes}"))
+}

@@ -1,0 +1,290 @@
+//! Finds the commands of a system, in the layout of Antithesis's test templates. `docs/commands.md` is the reference.
+//!
+//! A *template* is a directory of commands. Those of `[commands]` run on the host, and those of an image run in the
+//! container of their node.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::os::unix::fs::PermissionsExt;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::atomic::Ordering;
+use std::time::Duration;
+
+use anyhow::{Context, ensure};
+
+use super::dry_run::sample_place;
+use super::file::Argv;
+use super::launch::NodeProcess;
+use super::{ExternalSystem, printable};
+use crate::node_id::NodeId;
+use crate::system::sdk::Outlet;
+
+/// The name of the workload.
+pub(crate) const WORKLOAD: &str = "commands";
+/// The starts of the names of commands.
+pub const COMMAND_PREFIXES: [(&str, Kind); 7] = [
+    ("first_", Kind::First),
+    ("parallel_driver_", Kind::Parallel),
+    ("serial_driver_", Kind::Serial),
+    ("singleton_driver_", Kind::Singleton),
+    ("anytime_", Kind::Anytime),
+    ("finally_", Kind::Finally),
+    ("eventually_", Kind::Eventually),
+];
+const IMAGE_DIR: &str = "/opt/antithesis/test/v1";
+const TIMEOUT: Duration = Duration::from_secs(120);
+const COMMANDS_MAX: usize = 1_000;
+/// A script that reports the end of set-up contains one of these.
+const SETUP_WORDS: [&str; 4] = ["antithesis_setup", "setup_complete", "setup-complete", "setupComplete"];
+const SCRIPT_BYTES_MAX: u64 = 1 << 20;
+
+/// When a command runs, which the start of its name says.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Kind {
+    First,
+    Parallel,
+    Serial,
+    Singleton,
+    Anytime,
+    Finally,
+    Eventually,
+}
+
+#[derive(Debug, Clone)]
+pub(crate) struct TestCommand {
+    pub(crate) name: String,
+    pub(crate) kind: Kind,
+    /// The node in whose container it runs, unless it runs on the host.
+    pub(crate) node: Option<NodeId>,
+    path: PathBuf,
+}
+
+/// The commands of each template.
+pub(crate) type Templates = BTreeMap<String, Vec<TestCommand>>;
+
+impl Kind {
+    pub(crate) fn of(name: &str) -> Option<Kind> {
+        COMMAND_PREFIXES.into_iter().find(|(prefix, _)| name.starts_with(prefix)).map(|(_, kind)| kind)
+    }
+
+    pub(crate) fn is_driver(self) -> bool {
+        matches!(self, Kind::Parallel | Kind::Serial | Kind::Singleton)
+    }
+}
+
+impl ExternalSystem {
+    /// Returns the names of the workloads. A file that has images and names none may have commands in them.
+    pub(super) fn workloads(&self) -> Vec<String> {
+        let mut names = self.file.workloads.clone();
+        let is_implied = self.file.commands.is_some() || (names.is_empty() && self.file.has_image());
+        if is_implied && !names.iter().any(|name| name == WORKLOAD) {
+            names.push(WORKLOAD.to_owned());
+        }
+        names
+    }
+
+    /// Returns whether the workload with this name is that of the commands.
+    #[doc(hidden)]
+    pub fn is_commands(&self, workload: &str) -> bool {
+        workload == WORKLOAD
+            && !self.file.workload.contains_key(WORKLOAD)
+            && (self.file.commands.is_some() || self.file.has_image())
+    }
+
+    /// Names the workload of the run, on which the roles depend.
+    #[doc(hidden)]
+    pub fn select_workload(&self, name: &str) {
+        self.runs_commands.store(self.is_commands(name), Ordering::Relaxed);
+        self.previous().iter().for_each(|previous| previous.select_workload(name));
+    }
+
+    /// Returns whether commands are the workload.
+    #[doc(hidden)]
+    pub fn runs_commands(&self) -> bool {
+        self.runs_commands.load(Ordering::Relaxed)
+    }
+
+    /// Returns whether the file or a loaded image has any command.
+    #[doc(hidden)]
+    pub fn has_commands(&self) -> bool {
+        self.has_host_commands() || self.layout.nodes.keys().any(|&node| self.has_commands_in(node))
+    }
+
+    pub(super) fn has_host_commands(&self) -> bool {
+        self.file.commands.as_ref().is_some_and(|it| it.dir.is_some())
+    }
+
+    pub(super) fn has_commands_in(&self, node: NodeId) -> bool {
+        !self.find_in(Some(node), Path::new(IMAGE_DIR)).is_empty()
+    }
+
+    /// Returns how long a command may take while there are no faults.
+    pub(crate) fn command_timeout(&self) -> Duration {
+        self.file.commands.as_ref().and_then(|it| it.timeout).map_or(TIMEOUT, |timeout| timeout.0)
+    }
+
+    /// Returns the templates from which a run draws one. Each has a driver.
+    pub(crate) fn templates(&self) -> anyhow::Result<Templates> {
+        let (mut found, mut templates) = (self.host_commands()?, Templates::new());
+        // Without roles, only the first node is certain to exist.
+        let nodes = self.layout.nodes.keys().take(self.layout.size().unwrap_or(1) as usize);
+        found.extend(nodes.flat_map(|&node| self.find_in(Some(node), Path::new(IMAGE_DIR))));
+        ensure!(
+            !found.is_empty(),
+            "{} has no client, and no image has commands in {IMAGE_DIR}\n\
+             hint: add [commands], or `client`, `workloads` and a port named `client`; in a compose file, to `x-ordeal`",
+            self.file.name
+        );
+        ensure!(found.len() <= COMMANDS_MAX, "there are over {COMMANDS_MAX} commands\nhint: remove some");
+        for command in found {
+            let file = self.locate(command.node, &command.path).and_then(|path| path.metadata().ok());
+            ensure!(
+                file.is_some_and(|file| file.permissions().mode() & 0o111 != 0),
+                "the command {} is not executable\nhint: run `chmod +x` on it, or rename it",
+                printable(&command.path.to_string_lossy())
+            );
+            let name = command.path.parent().and_then(Path::file_name).unwrap_or_default();
+            templates.entry(printable(&name.to_string_lossy())).or_default().push(command);
+        }
+        if let Some(name) = &self.file.template {
+            let names = Vec::from_iter(templates.keys().cloned()).join(", ");
+            templates.retain(|other, _| other == name);
+            ensure!(!templates.is_empty(), "there is no template {name:?}\nhint: the templates are {names}");
+        }
+        for (name, commands) in &templates {
+            ensure!(
+                commands.iter().any(|command| command.kind.is_driver()),
+                "the template {name} has no driver\n\
+                 hint: add a command whose name starts with parallel_driver_, serial_driver_ or singleton_driver_"
+            );
+        }
+        Ok(templates)
+    }
+
+    /// Returns the executables beside the commands whose names have no known prefix.
+    pub(crate) fn misnamed(&self, commands: &[TestCommand]) -> BTreeSet<String> {
+        let dirs = BTreeSet::from_iter(commands.iter().filter_map(|it| Some((it.node, it.path.parent()?))));
+        let files = dirs.into_iter().flat_map(|(node, dir)| {
+            let is_executable = move |name: &String| {
+                let file = self.locate(node, &dir.join(name)).and_then(|path| path.metadata().ok());
+                file.is_some_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
+            };
+            self.entries(node, dir).into_iter().filter(is_executable)
+        });
+        files.filter(|name| Kind::of(name).is_none() && !name.starts_with("helper_")).collect()
+    }
+
+    /// Returns whether a command can enter the container of a node, which takes a moment after the node's start.
+    pub(crate) fn can_enter(&self, node: NodeId) -> bool {
+        let dir =
+            self.cluster_dir.get().map(|cluster| self.data_dir(node, cluster).with_file_name("machine"));
+        dir.is_some_and(|dir| crate::lab::machine::is_running(&dir))
+    }
+
+    /// Returns whether a node gets any faults.
+    pub(crate) fn takes_faults(&self, node: NodeId) -> bool {
+        let mut roles =
+            self.roles().into_iter().filter(|role| role.name.is_empty() || role.nodes.contains(&node));
+        roles.any(|role| role.faults.is_none_or(|kinds| !kinds.is_empty()))
+    }
+
+    /// Returns the process of a command. On the host it runs in `dir`.
+    pub(crate) fn command_process(
+        &self,
+        command: &TestCommand,
+        dir: &Path,
+        (outlet, can_stop_faults): (&Outlet, bool),
+    ) -> anyhow::Result<Command> {
+        let words = [command.path.to_string_lossy().into_owned()];
+        let scope = self.scope_at(command.node.unwrap_or(NodeId(1)), self.hosts()?);
+        let env = self.file.commands.as_ref().map(|it| it.env.clone()).unwrap_or_default();
+        let Some(node) = command.node else {
+            let mut command = scope.command(&Argv::literal(&words).expect("there is a word"), &env)?;
+            command.current_dir(dir).envs(outlet.variables(&outlet.parent, can_stop_faults));
+            return Ok(command);
+        };
+        let mut process = self.exec_process(node, &words)?;
+        for (name, value) in &env {
+            process.set_variable(name, &scope.render(&value.0)?);
+        }
+        process.report_to(outlet, can_stop_faults);
+        Ok(process.wrapped())
+    }
+
+    /// Returns whether the command line of a node, or a script on it, looks as if it reports the end of set-up.
+    pub(crate) fn mentions_setup(&self) -> bool {
+        let mentions = |text: &str| SETUP_WORDS.iter().any(|word| text.contains(word));
+        let in_process = |node: NodeId, NodeProcess { command, machine, .. }: &NodeProcess| {
+            let container = machine.as_ref().and_then(|it| it.container.as_ref());
+            let search_path = container.and_then(|it| it.env.get("PATH")).map_or("", String::as_str);
+            let mut dirs = Vec::from_iter(search_path.split(':').filter(|it| !it.is_empty()).map(Path::new));
+            dirs.push(container.map_or(Path::new("/"), |it| &it.working_dir));
+            let in_script = |path: PathBuf| {
+                let is_small =
+                    |it: &PathBuf| it.metadata().is_ok_and(|it| it.is_file() && it.len() <= SCRIPT_BYTES_MAX);
+                let path = self.locate(container.map(|_| node), &path).filter(is_small);
+                path.and_then(|path| fs::read_to_string(path).ok()).is_some_and(|text| mentions(&text))
+            };
+            let words = [command.get_program()].into_iter().chain(command.get_args());
+            let line = Vec::from_iter(words.map(|word| word.to_string_lossy())).join(" ");
+            let mut names = line.split([' ', '\n', ';', '&', '"', '\'']);
+            mentions(&line) || names.any(|name| dirs.iter().any(|dir| in_script(dir.join(name))))
+        };
+        self.layout.samples().any(|(node, _)| {
+            let processes = self.node_processes(&sample_place(node), true).unwrap_or_default();
+            processes.iter().any(|process| in_process(node, process))
+        })
+    }
+
+    /// Returns the commands in the directory of `[commands]`, which is a template or has templates.
+    pub(super) fn host_commands(&self) -> anyhow::Result<Vec<TestCommand>> {
+        let Some(dir) = self.file.commands.as_ref().and_then(|it| it.dir.as_ref()) else {
+            return Ok(Vec::new());
+        };
+        let dir = self.here.join(self.scope().render(dir)?);
+        let dir = dir.canonicalize().with_context(|| {
+            format!("the directory {}\nhint: check `dir` in [commands]", printable(&dir.to_string_lossy()))
+        })?;
+        let found = Some(self.commands_in(None, &dir)).filter(|it| !it.is_empty());
+        let found = found.unwrap_or_else(|| self.find_in(None, &dir));
+        let prefixes = COMMAND_PREFIXES.map(|(prefix, _)| prefix).join(", ");
+        ensure!(
+            !found.is_empty(),
+            "{} has no commands\nhint: their names start with {prefixes}",
+            printable(&dir.to_string_lossy())
+        );
+        Ok(found)
+    }
+
+    /// Returns the commands of the templates in `dir`, which is on a node or on the host.
+    fn find_in(&self, node: Option<NodeId>, dir: &Path) -> Vec<TestCommand> {
+        self.entries(node, dir).into_iter().flat_map(|name| self.commands_in(node, &dir.join(name))).collect()
+    }
+
+    fn commands_in(&self, node: Option<NodeId>, dir: &Path) -> Vec<TestCommand> {
+        let command = |name: String| {
+            let (kind, path) = (Kind::of(&name)?, dir.join(&name));
+            let is_dir = self.locate(node, &path).is_some_and(|path| path.is_dir());
+            // An editor's backup keeps the mode of the original.
+            (!is_dir && !name.ends_with('~')).then(|| TestCommand {
+                name: printable(&name),
+                kind,
+                node,
+                path,
+            })
+        };
+        self.entries(node, dir).into_iter().filter_map(command).collect()
+    }
+
+    fn entries(&self, node: Option<NodeId>, dir: &Path) -> BTreeSet<String> {
+        let own =
+            self.locate(node, dir).and_then(|dir| fs::read_dir(dir).ok()).into_iter().flatten().flatten();
+        let mounted = node.into_iter().flat_map(|node| self.mount_points_in(node, dir));
+        own.map(|entry| entry.file_name()).chain(mounted).filter_map(|name| name.into_string().ok()).collect()
+    }
+
+    fn locate(&self, node: Option<NodeId>, path: &Path) -> Option<PathBuf> {
+        node.map_or(Some(path.to_owned()), |node| self.initial_file(node, path))
+    }
+}

@@ -1,0 +1,120 @@
+//! Parses one line of the Antithesis SDK protocol, version 1.1.
+
+use ordeal_history::display::{printable, shortened};
+use serde::Deserialize;
+use serde::de::IgnoredAny;
+use serde_json::Value;
+
+use super::Assertion;
+
+const MESSAGE_CHARS_MAX: usize = 300;
+const DETAILS_CHARS_MAX: usize = 2_000;
+
+pub(super) enum Line {
+    /// `details` are those of a failure, if it is one.
+    Assertion {
+        id: String,
+        kind: &'static str,
+        assertion: Assertion,
+        details: Option<String>,
+    },
+    /// An SDK has started.
+    Sdk,
+    SetupComplete,
+    StopFaults(f64),
+    /// The start of a line that may have been a failure.
+    Unreadable(String),
+    /// Guidance, a custom event, or other text.
+    Other,
+}
+
+/// Details are skipped here, so that a failure counts however deep or odd they are.
+#[derive(Deserialize)]
+struct Envelope {
+    antithesis_assert: Option<Report>,
+    antithesis_sdk: Option<IgnoredAny>,
+    antithesis_setup: Option<Setup>,
+    ordeal_stop_faults: Option<f64>,
+}
+
+#[derive(Deserialize)]
+struct Report {
+    id: Option<String>,
+    message: Option<String>,
+    assert_type: String,
+    hit: bool,
+    must_hit: bool,
+    condition: bool,
+    #[serde(default)]
+    location: Value,
+}
+
+#[derive(Deserialize)]
+struct Setup {
+    status: String,
+}
+
+impl Line {
+    pub(super) fn parse(bytes: &[u8]) -> Line {
+        let text = String::from_utf8_lossy(bytes);
+        // A file that was truncated under another writer has a gap of zeros.
+        let text = text.trim_matches(['\0', ' ', '\r']);
+        let parsed = serde_json::from_str::<Envelope>(text).ok().filter(|_| text.starts_with('{'));
+        let line = parsed.and_then(|envelope| match envelope {
+            Envelope { antithesis_assert: Some(report), .. } => report.into_line(text),
+            Envelope { antithesis_sdk: Some(_), .. } => Some(Line::Sdk),
+            Envelope { antithesis_setup: Some(it), .. } if it.status == "complete" => {
+                Some(Line::SetupComplete)
+            }
+            Envelope { ordeal_stop_faults: Some(seconds), .. } => Some(Line::StopFaults(seconds)),
+            Envelope { .. } => Some(Line::Other),
+        });
+        line.unwrap_or_else(|| match text.contains("antithesis_assert") {
+            true => Line::Unreadable(bounded(text, MESSAGE_CHARS_MAX)),
+            false => Line::Other,
+        })
+    }
+}
+
+impl Report {
+    fn into_line(self, text: &str) -> Option<Line> {
+        let (kind, holds, fails) = match (&*self.assert_type, self.must_hit) {
+            ("always", true) => ("always", self.condition, !self.condition),
+            ("always", false) => ("always-or-unreachable", self.condition, !self.condition),
+            ("sometimes", _) => ("sometimes", self.condition, false),
+            ("reachability", true) => ("reachable", true, false),
+            ("reachability", false) => ("unreachable", false, true),
+            _ => return None,
+        };
+        let message = self.message.as_ref().or(self.id.as_ref())?;
+        let location =
+            match (self.location["file"].as_str().unwrap_or(""), self.location["begin_line"].as_u64()) {
+                (file, Some(line @ 1..)) if !file.is_empty() => format!("{file}:{line}"),
+                (file, _) => file.to_owned(),
+            };
+        let details = || match serde_json::from_str::<Value>(text) {
+            Ok(line) => match &line["antithesis_assert"]["details"] {
+                Value::Null => String::new(),
+                details => bounded(&details.to_string(), DETAILS_CHARS_MAX),
+            },
+            Err(_) => bounded(text, DETAILS_CHARS_MAX),
+        };
+        let (id, message) = (self.id.as_ref().unwrap_or(message), bounded(message, MESSAGE_CHARS_MAX));
+        Some(Line::Assertion {
+            id: format!("{message} {:08x}", crc32fast::hash(id.as_bytes())),
+            kind,
+            assertion: Assertion {
+                kind: kind.to_owned(),
+                message,
+                location: bounded(&location, MESSAGE_CHARS_MAX),
+                held: (self.hit && holds).into(),
+                failure: None,
+            },
+            details: (self.hit && fails).then(details),
+        })
+    }
+}
+
+fn bounded(text: &str, chars_max: usize) -> String {
+    printable(&shortened(text, chars_max))
+}

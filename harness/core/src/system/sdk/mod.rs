@@ -1,0 +1,293 @@
+//! Collects what the Antithesis SDKs write locally: assertions, and the report that set-up is complete.
+//!
+//! Some SDKs truncate their file when they start, so every start of a process gets an [`Outlet`] of its own. `tail`
+//! follows its files, and `line` parses them. The processes are untrusted, so everything that is kept is bounded.
+
+mod line;
+pub(crate) mod tail;
+
+use std::collections::BTreeMap;
+use std::fs::{self, File};
+use std::io::Write;
+use std::os::unix::fs::OpenOptionsExt;
+use std::path::{Path, PathBuf};
+use std::sync::Mutex;
+use std::time::{Duration, Instant};
+
+use anyhow::Context;
+use serde::{Deserialize, Serialize};
+
+use self::line::Line;
+use self::tail::Tail;
+use super::printable;
+use crate::threads::Lock;
+use crate::units::nanos;
+
+pub(crate) use crate::lab::machine::SDK_FILE_VARIABLE;
+/// Names the directory in which scripts write to `sdk.jsonl`.
+pub(crate) const DIR_VARIABLE: &str = "ANTITHESIS_OUTPUT_DIR";
+const STOP_FAULTS_VARIABLE: &str = "ANTITHESIS_STOP_FAULTS";
+const STOP_FAULTS: (&str, &str) = (
+    "stop-faults",
+    "#!/bin/sh\necho \"{\\\"ordeal_stop_faults\\\": ${1:?usage: SECONDS}}\" >> \"$ANTITHESIS_OUTPUT_DIR/sdk.jsonl\"\n",
+);
+/// The file of scripts, and that of the SDKs.
+const FILES: [&str; 2] = ["sdk.jsonl", "local.jsonl"];
+const LINE_BYTES_MAX: usize = 8 << 20;
+/// The distinct assertions that are kept. Failed ones have room beyond that.
+const ASSERTIONS_MAX: usize = 2_000;
+const EXTRA_FAILURES_MAX: usize = 100;
+
+/// The assertions of a run.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Assertions {
+    /// Those that were declared or evaluated, by their message.
+    pub all: Vec<Assertion>,
+    /// The lines that were about an assertion and could not be read.
+    pub unreadable: u64,
+    /// The source and the start of the first such line.
+    pub first_unreadable: Option<String>,
+    /// The reports of further assertions, beyond the limit, that did not fail.
+    pub omitted: u64,
+}
+
+/// One assertion, over all processes.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct Assertion {
+    /// `always`, `always-or-unreachable`, `sometimes`, `reachable` or `unreachable`.
+    pub kind: String,
+    /// Its message.
+    pub message: String,
+    /// Its file and line, if the SDK gave them.
+    pub location: String,
+    /// The reports that it held. A process reports that only once.
+    pub held: u64,
+    /// The first report that it failed.
+    pub failure: Option<AssertionFailure>,
+}
+
+/// A failed `always`, or an `unreachable` that was reached.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct AssertionFailure {
+    /// When the harness read it, in nanoseconds of the run.
+    pub at_ns: u64,
+    /// The node or the command.
+    pub source: String,
+    /// The start of its details, as JSON.
+    pub details: String,
+}
+
+/// Reads the outlets of one cluster.
+#[derive(Debug)]
+pub(crate) struct Collector {
+    root: PathBuf,
+    origin: Instant,
+    state: Mutex<State>,
+}
+
+/// The directory to which one start of a process writes.
+pub(crate) struct Outlet {
+    id: u64,
+    /// The directory of all outlets of its node, which a container mounts.
+    pub(crate) parent: PathBuf,
+}
+
+/// What the nodes have said about their set-up.
+#[derive(Debug, Clone, Copy, Default)]
+pub(crate) struct SetupState {
+    pub(crate) has_sdk: bool,
+    pub(crate) is_complete: bool,
+}
+
+#[derive(Debug, Default)]
+struct State {
+    next_id: u64,
+    open: BTreeMap<u64, Source>,
+    is_closed: bool,
+    by_id: BTreeMap<(String, &'static str), Assertion>,
+    /// Without `all`.
+    counts: Assertions,
+    /// The situations that were reached since the last poll.
+    reached: Vec<String>,
+    setup: SetupState,
+    quiet_until: Option<Instant>,
+}
+
+#[derive(Debug)]
+struct Source {
+    name: String,
+    is_node: bool,
+    dir: PathBuf,
+    files: [Tail; 2],
+}
+
+impl Assertions {
+    /// Returns whether no process reported anything about an assertion.
+    #[must_use]
+    pub fn is_empty(&self) -> bool {
+        self.all.is_empty() && self.unreadable == 0
+    }
+
+    /// Returns the failures, the earliest first.
+    #[must_use]
+    pub fn failures(&self) -> Vec<(&Assertion, &AssertionFailure)> {
+        let mut failures = Vec::from_iter(self.all.iter().filter_map(|it| Some((it, it.failure.as_ref()?))));
+        failures.sort_by_key(|(_, failure)| failure.at_ns);
+        failures
+    }
+
+    /// Returns the situation of each assertion that should hold at least once, and whether it did.
+    pub fn situations(&self) -> impl Iterator<Item = (String, bool)> {
+        let is_required = |it: &&Assertion| ["always", "sometimes", "reachable"].contains(&&*it.kind);
+        self.all.iter().filter(is_required).map(|it| (it.situation(), it.held > 0 || it.failure.is_some()))
+    }
+}
+
+impl Assertion {
+    /// Starts the name of each of [`Assertions::situations`].
+    pub const SITUATION_PREFIX: &str = "assertion ";
+
+    fn situation(&self) -> String {
+        format!("{}{}: {}", Assertion::SITUATION_PREFIX, self.kind, self.message)
+    }
+}
+
+impl Collector {
+    /// Creates a collector that keeps its outlets in `root`, and whose clock began at `origin`.
+    pub(crate) fn new(root: &Path, origin: Instant) -> anyhow::Result<Collector> {
+        Ok(Collector { root: std::path::absolute(root)?, origin, state: Mutex::default() })
+    }
+
+    /// Creates an outlet in the directory `group`, for the node or command `name`. A closed collector has none.
+    pub(crate) fn open(&self, group: &str, name: String, is_node: bool) -> anyhow::Result<Option<Outlet>> {
+        let (mut state, parent) = (self.state.locked(), self.root.join(group));
+        if state.is_closed {
+            return Ok(None);
+        }
+        let (id, is_new) = (state.next_id, !parent.exists());
+        let dir = parent.join(id.to_string());
+        let create = || {
+            fs::create_dir_all(&dir)?;
+            if is_new {
+                let script = File::options().create_new(true).write(true).mode(0o755).clone();
+                script.open(parent.join(STOP_FAULTS.0))?.write_all(STOP_FAULTS.1.as_bytes())?;
+            }
+            std::io::Result::Ok(())
+        };
+        create().with_context(|| format!("create {}", dir.display()))?;
+        let files = FILES.map(|name| Tail::new(dir.join(name), LINE_BYTES_MAX));
+        state.next_id += 1;
+        state.open.insert(id, Source { name, is_node, dir, files });
+        Ok(Some(Outlet { id, parent }))
+    }
+
+    /// Reads what has been written. Returns the situations that were reached for the first time.
+    pub(crate) fn poll(&self) -> Vec<String> {
+        let mut state = self.state.locked();
+        let mut open = std::mem::take(&mut state.open);
+        open.values_mut().for_each(|source| self.read(&mut state, source, false));
+        state.open = open;
+        std::mem::take(&mut state.reached)
+    }
+
+    /// Reads the rest of an outlet whose process has ended, and removes it.
+    pub(crate) fn release(&self, outlet: &Outlet) {
+        let mut state = self.state.locked();
+        if let Some(mut source) = state.open.remove(&outlet.id) {
+            self.read(&mut state, &mut source, true);
+            // A failure only wastes space until the end.
+            let _ = fs::remove_dir_all(&source.dir);
+        }
+    }
+
+    /// Reads the rest of all outlets, removes them, and returns the assertions.
+    pub(crate) fn close(&self) -> Assertions {
+        let mut state = self.state.locked();
+        state.is_closed = true;
+        for mut source in std::mem::take(&mut state.open).into_values() {
+            self.read(&mut state, &mut source, true);
+        }
+        let _ = fs::remove_dir_all(&self.root);
+        Assertions { all: state.by_id.values().cloned().collect(), ..state.counts.clone() }
+    }
+
+    pub(crate) fn setup(&self) -> SetupState {
+        self.state.locked().setup
+    }
+
+    /// Returns whether a command has asked for a time without faults, and that time lasts.
+    pub(crate) fn wants_quiet(&self) -> bool {
+        self.state.locked().quiet_until > Some(Instant::now())
+    }
+
+    fn read(&self, state: &mut State, source: &mut Source, is_last: bool) {
+        let Source { name, is_node, dir, files } = source;
+        // A container could point the directory at files of the host.
+        for file in files.iter_mut().filter(|_| !dir.is_symlink()) {
+            file.read(is_last, &mut |bytes| match Line::parse(bytes) {
+                Line::Assertion { id, kind, assertion, details } => {
+                    let (at_ns, source) = (nanos(self.origin.elapsed()), name.clone());
+                    let failure = details.map(|details| AssertionFailure { at_ns, source, details });
+                    state.add((id, kind), Assertion { failure, ..assertion });
+                }
+                Line::Unreadable(text) => {
+                    state.counts.unreadable += 1;
+                    state
+                        .counts
+                        .first_unreadable
+                        .get_or_insert_with(|| printable(&format!("{name}: {text}")));
+                }
+                Line::Sdk => state.setup.has_sdk |= *is_node,
+                Line::SetupComplete => state.setup.is_complete |= *is_node,
+                Line::StopFaults(seconds) => {
+                    let until = Instant::now() + Duration::from_secs_f64(seconds.clamp(0.0, 86_400.0));
+                    state.quiet_until = state.quiet_until.max(Some(until));
+                }
+                Line::Other => {}
+            });
+        }
+    }
+}
+
+impl State {
+    fn add(&mut self, key: (String, &'static str), new: Assertion) {
+        let limit = ASSERTIONS_MAX + if new.failure.is_some() { EXTRA_FAILURES_MAX } else { 0 };
+        if self.by_id.len() >= limit && !self.by_id.contains_key(&key) {
+            self.counts.omitted += 1;
+            return;
+        }
+        let old =
+            self.by_id.entry(key).or_insert_with(|| Assertion { held: 0, failure: None, ..new.clone() });
+        if old.held == 0 && new.held > 0 {
+            self.reached.push(old.situation());
+        }
+        old.held += new.held;
+        if old.failure.is_none() && new.failure.is_some() {
+            // Several lines of code may share a message.
+            (old.location, old.failure) = (new.location, new.failure);
+        }
+    }
+}
+
+impl Outlet {
+    pub(crate) fn dir(&self) -> PathBuf {
+        self.parent.join(self.id.to_string())
+    }
+
+    /// Returns the variables of a process that sees the outlet's parent at `parent`.
+    pub(crate) fn variables(&self, parent: &Path, can_stop_faults: bool) -> Vec<(&'static str, PathBuf)> {
+        let dir = parent.join(self.id.to_string());
+        let mut all = vec![(SDK_FILE_VARIABLE, dir.join(FILES[1])), (DIR_VARIABLE, dir)];
+        all.extend(can_stop_faults.then(|| (STOP_FAULTS_VARIABLE, parent.join(STOP_FAULTS.0))));
+        all
+    }
+}
+
+#[cfg(test)]
+mod tests;

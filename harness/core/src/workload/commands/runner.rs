@@ -1,0 +1,216 @@
+//! Runs one command, logs its output, and records it as an operation.
+
+use std::collections::VecDeque;
+use std::fs::File;
+use std::path::PathBuf;
+use std::process::Stdio;
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail};
+use nix::sys::wait::WaitStatus;
+
+use crate::mask::without_colours;
+use crate::node_id::NodeId;
+use crate::op::{Completion, Op, Value};
+use crate::system::external::child::Group;
+use crate::system::external::commands::{Kind, TestCommand};
+use crate::system::sdk::Collector;
+use crate::system::sdk::tail::Tail;
+use crate::system::{ExternalSystem, printable, quote_tail};
+use crate::threads::Lock;
+use crate::workload::journal::Sender;
+use crate::workload::{Observers, Part, Tally};
+
+/// The bounds of the interval at which a command is polled, which grows with its age.
+const POLL_BOUNDS: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
+const LINE_BYTES_MAX: usize = 16 << 10;
+/// The lines of each stream that the history keeps of a failed command.
+const LAST_LINES: usize = 10;
+/// A command may end this long before the end of its container is known.
+const CONTAINER_END_DELAY: Duration = Duration::from_secs(1);
+/// The Python SDK prints this in every process.
+const SDK_GREETING: &str = "Assertion output will be sent to: ";
+
+/// What the commands need of their cluster.
+pub(crate) struct Surroundings {
+    pub(crate) collector: Arc<Collector>,
+    /// Returns the pid of a node that is running, and whether it is paused.
+    pub(crate) process_of: Box<dyn Fn(NodeId) -> Option<(i32, bool)> + Send + Sync>,
+    pub(crate) log: Box<dyn Fn(&str) + Send + Sync>,
+    /// The working directory of the commands that run on the host.
+    pub(crate) dir: PathBuf,
+    pub(crate) can_stop_faults: bool,
+}
+
+pub(super) struct Runner {
+    pub(super) part: Part,
+    pub(super) observers: Observers,
+    pub(super) tally: Arc<Tally>,
+    surroundings: Surroundings,
+    /// The id of the next operation.
+    next_id: Mutex<u64>,
+    /// What the `first_` command has left running.
+    background: Mutex<Option<Group>>,
+}
+
+/// One line of the timeline, which has one command at a time.
+pub(super) struct Lane {
+    number: usize,
+    /// Its name in the history, which changes after an unknown outcome.
+    process: u64,
+}
+
+/// Returns why a command must be killed, if it must.
+pub(super) type Deadline<'a> = &'a dyn Fn() -> Option<String>;
+
+impl Lane {
+    pub(super) fn new(number: usize) -> Lane {
+        Lane { number, process: number as u64 }
+    }
+}
+
+impl Runner {
+    pub(super) fn new(part: Part, observers: Observers, surroundings: Surroundings) -> Runner {
+        let (tally, next_id, background) = Default::default();
+        Runner { part, observers, tally, surroundings, next_id, background }
+    }
+
+    pub(super) fn system(&self) -> &ExternalSystem {
+        self.part.system.external().expect("only a system file has commands")
+    }
+
+    /// Returns whether a command can start now.
+    pub(super) fn can_run(&self, command: &TestCommand) -> bool {
+        command.node.is_none_or(|node| {
+            matches!((self.surroundings.process_of)(node), Some((_, false))) && self.system().can_enter(node)
+        })
+    }
+
+    /// Runs a command to its end. An error means that it could not be started, which says nothing about the system.
+    pub(super) fn run(
+        &self,
+        lane: &mut Lane,
+        command: &TestCommand,
+        deadline: Deadline<'_>,
+    ) -> anyhow::Result<Completion> {
+        let (op, node) = (Op::new(&command.name, ()), command.node.map(|node| node.to_string()));
+        let is_final = matches!(command.kind, Kind::Finally | Kind::Eventually);
+        let sender =
+            Sender { process: lane.process, node: node.as_deref(), is_final, is_error_expected: false };
+        let id = {
+            let mut next_id = self.next_id.locked();
+            self.part.journal.invoke(sender, &op)?;
+            *next_id += 1;
+            *next_id - 1
+        };
+        let label = format!("#{id} {}", command.name);
+        let result = self.execute(command, &label, deadline);
+        let completion = match &result {
+            Ok(completion) => completion.clone(),
+            Err(_) => Completion::Unknown("could not be started".to_owned()),
+        };
+        self.part.journal.complete(None, sender, &op, &completion, None)?;
+        self.tally.note(&completion);
+        if command.kind.is_driver() {
+            self.observers.note_completed(lane.number, &op, &completion, None);
+        }
+        match &completion {
+            Completion::Failed(error) => {
+                (self.surroundings.log)(&format!(
+                    "{label} failed with {}",
+                    error.lines().next().unwrap_or_default()
+                ));
+            }
+            Completion::Unknown(reason) => {
+                (self.surroundings.log)(&format!("{label} {reason}"));
+                lane.process += u64::from(self.part.setup.settings.clients);
+            }
+            _ => {}
+        }
+        result.with_context(|| {
+            format!("the command {}\nhint: its first line must name an installed interpreter, and its programs must be installed too", command.name)
+        })
+    }
+
+    fn execute(
+        &self,
+        command: &TestCommand,
+        label: &str,
+        deadline: Deadline<'_>,
+    ) -> anyhow::Result<Completion> {
+        let Surroundings { collector, process_of, log, dir, can_stop_faults } = &self.surroundings;
+        let group = command.node.map_or("host".to_owned(), |node| node.to_string());
+        let outlet = collector.open(&group, label.to_owned(), false)?.context("the run has ended")?;
+        let paths = ["stdout", "stderr"].map(|name| outlet.dir().join(name));
+        let [stdout, stderr] =
+            paths.each_ref().map(|path| File::options().create_new(true).append(true).open(path));
+        let pid = || command.node.map(|node| process_of(node).map(|(pid, _)| pid));
+        let (since, container) = (Instant::now(), pid());
+        let mut process = self.system().command_process(command, dir, (&outlet, *can_stop_faults))?;
+        let process = Group::spawn(process.stdin(Stdio::null()).stdout(stdout?).stderr(stderr?))?;
+
+        let mut streams = paths.map(|path| (Tail::new(path, LINE_BYTES_MAX), VecDeque::new()));
+        let mut read = |is_last| {
+            for (tail, last) in &mut streams {
+                tail.read(is_last, &mut |line| {
+                    let line = without_colours(String::from_utf8_lossy(line).trim_end());
+                    if !line.is_empty() && !line.starts_with(SDK_GREETING) {
+                        log(&format!("{label}: {line}"));
+                        last.push_back(printable(&line));
+                        last.drain(..last.len().saturating_sub(LAST_LINES));
+                    }
+                });
+            }
+        };
+
+        let ending = loop {
+            match (process.ending(), deadline()) {
+                (Some(status), _) => break Ok(status),
+                (None, Some(reason)) => break Err(reason),
+                (None, None) => {
+                    std::thread::sleep((since.elapsed() / 10).clamp(POLL_BOUNDS.0, POLL_BOUNDS.1));
+                }
+            }
+            read(false);
+        };
+        let has_succeeded = matches!(ending, Ok(WaitStatus::Exited(_, 0)));
+        if command.kind == Kind::First && has_succeeded {
+            read(true);
+            *self.background.locked() = Some(process);
+        } else {
+            drop(process);
+            read(true);
+            collector.release(&outlet);
+        }
+        let status = match ending {
+            Ok(_) if has_succeeded => return Ok(Completion::Ok(Value::Null)),
+            Ok(status) => status,
+            Err(reason) => return Ok(Completion::Unknown(reason)),
+        };
+
+        let (ended, was_signalled) = (Instant::now(), !matches!(status, WaitStatus::Exited(_, ..128)));
+        let may_have_ended =
+            |node: &NodeId| was_signalled || !self.can_run(command) || self.system().takes_faults(*node);
+        while let Some(node) =
+            command.node.filter(|node| ended.elapsed() < CONTAINER_END_DELAY && may_have_ended(node))
+        {
+            if pid() != container || container == Some(None) {
+                return Ok(Completion::Unknown(format!("ended with its node, {node}")));
+            }
+            std::thread::sleep(POLL_BOUNDS.1);
+        }
+        // An error comes last, although a buffered stdout is written later.
+        let output =
+            String::from_iter(streams.iter().flat_map(|(_, last)| last).flat_map(|line| ["\n", line]));
+        let is_ours = output.lines().last().is_some_and(|line| line.starts_with("ordeal lab-exec: "));
+        Ok(Completion::Failed(match status {
+            WaitStatus::Exited(_, code) if is_ours || [126, 127].contains(&code) => {
+                bail!("it exited with {code}, so a program could not be started{}", quote_tail(&output))
+            }
+            WaitStatus::Exited(_, code) => format!("exit code {code}{output}"),
+            WaitStatus::Signaled(_, signal, _) => format!("{signal}{output}"),
+            status => bail!("unexpected status {status:?}"),
+        }))
+    }
+}
