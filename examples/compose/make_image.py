@@ -62,6 +62,9 @@ def layer(files: dict[str, Path], texts: dict[str, str]) -> bytes:
             link = tarfile.TarInfo(name)
             link.type, link.linkname = tarfile.SYMTYPE, f"usr/{name}"
             archive.addfile(link)
+        temporary = tarfile.TarInfo("tmp")
+        temporary.type, temporary.mode = tarfile.DIRTYPE, 0o1777
+        archive.addfile(temporary)
         for name, source in sorted({merged_path(name): it for name, it in with_libraries(files).items()}.items()):
             if os.access(source, os.R_OK):
                 add(archive, name, source.read_bytes(), source.stat().st_mode & 0o755)
