@@ -9,6 +9,7 @@ mod causes;
 mod check_limits;
 mod cleanup;
 mod clients;
+mod commands;
 mod containers;
 mod coverage;
 mod crash_commands;

@@ -1,0 +1,300 @@
+//! The user's own commands as the workload, and the assertions of the real Antithesis SDKs.
+
+use std::fs::{self, Permissions};
+use std::os::unix::fs::PermissionsExt;
+use std::process::Command;
+
+use serde_json::{Value, json};
+use test_support::{Need, require};
+
+use super::containers::IMAGES;
+use super::example::Example;
+use super::{execute, processes_of};
+
+const ROOT: &str = env!("CARGO_MANIFEST_DIR");
+const PYTHON_SDK: Need<'_> = Need::Command("python3 -c 'import antithesis'");
+const IDLE_NODE: &str = r#"
+name = "idle"
+max_nodes = 1
+[commands]
+dir = "test"
+timeout = "3s"
+[[process]]
+command = ["sleep", "1000"]
+"#;
+const RUN: &str = "run --system system.toml --faults none --time 1s";
+
+/// Returns a directory with a system file, and with shell scripts in `test`.
+fn project(needs: &[Need<'_>], system: &str, scripts: &[(&str, &str)]) -> Option<Example> {
+    require(&[&[Need::KernelNetwork], needs].concat()).then(|| {
+        let example = Example(tempfile::tempdir().unwrap());
+        example.write("system.toml", system);
+        scripts.iter().for_each(|(name, text)| add(&example, name, text));
+        example
+    })
+}
+
+fn add(example: &Example, name: &str, text: &str) {
+    let path = example.0.path().join("test").join(name);
+    fs::create_dir_all(path.parent().unwrap()).unwrap();
+    fs::write(
+        &path,
+        if text.starts_with("#!") { text.to_owned() } else { format!("#!/bin/sh -e\n{text}\n") },
+    )
+    .unwrap();
+    fs::set_permissions(path, Permissions::from_mode(0o755)).unwrap();
+}
+
+fn weak_kinds(summary: &Value) -> Vec<&str> {
+    summary["weak"].as_array().unwrap().iter().map(|it| it["kind"].as_str().unwrap()).collect()
+}
+
+fn assertion<'a>(summary: &'a Value, message: &str) -> &'a Value {
+    let all = summary["coverage"]["assertions"]["all"].as_array().expect("assertions");
+    all.iter().find(|it| it["message"] == message).unwrap_or_else(|| panic!("no {message} in {all:?}"))
+}
+
+/// Each command fails if it runs at the wrong time.
+#[test]
+fn each_kind_of_command_runs_when_its_prefix_says() {
+    let scripts = [
+        ("first_a", "test ! -e running; mkdir running"),
+        ("first_b", "test ! -e running; mkdir running"),
+        (
+            "parallel_driver_a",
+            "touch running/$$; sleep 0.05; test ! -e serial; ls running | sed -n 2p >>peers; rm running/$$",
+        ),
+        ("serial_driver_a", "mkdir serial; sleep 0.05; test -z \"$(ls running)\"; rmdir serial"),
+        ("anytime_a", "test -d running; echo '<i>checked</i>'"),
+        ("finally_a", "test -z \"$(ls running)\"; test -s peers; touch ended"),
+        ("eventually_a", "test -e ended"),
+        ("helper_a", "false"),
+        ("paralel_driver_a", "false"),
+    ];
+    let Some(example) = project(&[], IDLE_NODE, &scripts) else { return };
+    example.run("system check system.toml").exits(0);
+    let output =
+        example.run(&RUN.replace("1s", "3s --json")).exits(0).stderr_has("not run: paralel_driver_a\n");
+    let summary = super::json(&output.stderr_has("nothing reported that set-up is complete").stdout);
+    let succeeded = summary["coverage"]["commands"]["succeeded"].as_object().unwrap();
+    assert!(succeeded.len() == 6 && succeeded.values().all(|count| count != 0), "{succeeded:?}");
+    assert!(weak_kinds(&summary).is_empty(), "{summary}");
+    assert!(example.run("logs latest").exits(0).stdout.contains("anytime_a: <i>checked</i>"));
+    assert!(!example.read("ordeal-runs/latest/report.html").contains("<i>checked"));
+    example.run("check latest").exits(0);
+    assert_eq!(fs::read_dir(example.0.path().join("test")).unwrap().count(), scripts.len());
+}
+
+#[test]
+#[ignore = "long"]
+fn the_verdict_follows_from_how_the_commands_end() {
+    let (driver, endless) = (("parallel_driver_a", "true"), "exec sh -c 'sleep 1000; true' \"$0\"");
+    let cases: [(&[(&str, &str)], i32, &str); 9] = [
+        (&[("parallel_driver_a", "echo out; echo broken >&2; exit 3")], 10, "exit code 3: broken"),
+        (&[("parallel_driver_a", "kill -SEGV $$")], 10, "SIGSEGV"),
+        (&[driver, ("first_a", "false")], 10, "first_a failed"),
+        (&[driver, ("eventually_a", "false")], 10, "eventually_a failed"),
+        (&[("parallel_driver_a", endless), ("anytime_a", "true")], 11, "no driver"),
+        (&[driver, ("finally_a", endless)], 11, "finally_a did not end"),
+        (&[driver, ("anytime_a", endless), ("finally_a", "false")], 0, "valid, but weak"),
+        (&[("singleton_driver_a", "mkdir once; sleep 2"), ("finally_a", "rmdir once")], 0, "2 commands"),
+        (&[("parallel_driver_a", "no-such-program")], 13, "could not be started"),
+    ];
+    for (scripts, code, expected) in cases {
+        let Some(example) = project(&[], IDLE_NODE, scripts) else { return };
+        let outcome = &example.json(RUN, code)["outcome"];
+        assert!(format!("{} {}", outcome["title"], outcome["headline"]).contains(expected), "{outcome}");
+        assert_eq!(processes_of(example.0.path()), [], "{expected}");
+        if code == 10 {
+            example.run("check latest").exits(10);
+            example.run("export latest --output bundle").exits(0);
+            assert!(
+                execute(Command::new("find").arg(example.0.path().join("bundle")))
+                    .stdout
+                    .contains(scripts[0].0)
+            );
+        }
+    }
+}
+
+#[test]
+fn mistakes_in_the_commands_are_refused_before_anything_runs() {
+    let Some(example) = project(&[], IDLE_NODE, &[]) else { return };
+    example.run(RUN).exits(3).reports_error("test");
+    add(&example, "notes", "true");
+    example.run(RUN).exits(3).reports_error("has no commands");
+    add(&example, "a/anytime_a", "true");
+    example.run(RUN).exits(13).reports_error("has no driver");
+    example.write("test/a/serial_driver_a", "true");
+    example.run(RUN).exits(13).reports_error("not executable");
+    add(&example, "a/serial_driver_a", "true");
+    add(&example, "b/serial_driver_a", "false");
+    example.run(&format!("{RUN} --set template=c")).exits(13).reports_error("no template");
+    example.run(&format!("{RUN} --consistency-models durable")).exits(2).reports_error("does not apply");
+    example.run("system check system.toml --set template=a").exits(0);
+    example.run("system check system.toml --set template=b").exits(13).reports_error("serial_driver_a");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_command_can_ask_for_a_time_without_faults() {
+    let node = IDLE_NODE
+        .replace(r#"["sleep", "1000"]"#, r#"["sh", "-c", "echo >>{{ here }}/starts; exec sleep 1000"]"#);
+    let check = "starts() { wc -l <\"${0%/*}/../starts\"; }
+        until [ \"$(starts)\" -gt 1 ]; do sleep 0.1; done
+        \"$ANTITHESIS_STOP_FAULTS\" 9; sleep 3; before=$(starts); sleep 5; test \"$(starts)\" = \"$before\"
+        until [ \"$(starts)\" != \"$before\" ]; do sleep 0.1; done";
+    let Some(example) = project(&[], &node, &[("singleton_driver_a", check)]) else { return };
+    example
+        .json("run --system system.toml --nemesis crash-node --faults kill --failover 100ms --time 60s", 0);
+}
+
+/// The client has no `x-ordeal`, and finds the server's set-up done. Without commands in the way, the library that
+/// Antithesis's images have would swallow the assertions.
+#[test]
+#[ignore = "long"]
+fn commands_in_an_image_wait_for_its_set_up_and_are_spared() {
+    let failure = r#"{"antithesis_assert": {"id": "a", "message": "in an image", "assert_type": "always", "hit": true, "must_hit": true, "condition": false}}"#;
+    let driver = format!(
+        "test -e /shared/done; test ! -e /usr/lib/libvoidstar.so; test $(cat /etc/hostname) = client; sleep 0.2
+         [ -z \"$FAIL\" ] || echo '{failure}' >\"$ANTITHESIS_OUTPUT_DIR/sdk.jsonl\""
+    );
+    let scripts = [("parallel_driver_a", &*driver), ("eventually_a", "true")];
+    let Some(example) = project(&IMAGES, "", &scripts) else { return };
+    let mut build = Command::new(format!("{ROOT}/examples/compose/make_image.py"));
+    build.args(["plain.tar", "--cmd=sleep", "--cmd=1000"]).current_dir(&example.0);
+    execute(&mut build).exits(0);
+    build = Command::new(build.get_program());
+    build.args(["client.tar", "--cmd=sleep", "--cmd=1000", "--file=system.toml:/usr/lib/libvoidstar.so"]);
+    execute(
+        build
+            .arg("--file=test/parallel_driver_a:/opt/antithesis/test/v1/main/parallel_driver_a")
+            .current_dir(&example.0),
+    )
+    .exits(0);
+    let compose = r#"
+services:
+  server: {image: "docker-archive:plain.tar"}
+  waiter:
+    image: "docker-archive:plain.tar"
+    volumes: ["shared:/shared"]
+    command: [sh, -c, 'sleep 4; touch /shared/done; echo "{\"antithesis_setup\": {\"status\": \"complete\"}}" >$$ANTITHESIS_OUTPUT_DIR/sdk.jsonl']
+  client:
+    image: "docker-archive:client.tar"
+    environment: {FAIL: "${FAIL:-}"}
+    volumes: ["shared:/shared", "./test/eventually_a:/opt/antithesis/test/v1/main/eventually_a:ro"]
+volumes: {shared: {}}
+"#;
+    example.write("compose.yaml", compose);
+    let run = |flags: &str, code| {
+        let mut command = example.command(&format!("run --compose compose.yaml --json {flags}"));
+        super::json(&execute(command.env("XDG_CACHE_HOME", example.0.path())).exits(code).stdout)
+    };
+    let kills = "--faults kill --failover 200ms --nemesis crash-node --time 5s";
+    let summary = run(kills, 0);
+    assert_eq!(summary["coverage"]["commands"]["succeeded"]["eventually_a"], 1);
+    let episodes = summary["coverage"]["episodes"].as_array().unwrap();
+    assert!(
+        episodes.len() > 2 && episodes.iter().all(|it| it["conditions"] != "role=client"),
+        "{episodes:?}"
+    );
+    assert_eq!(summary["operations"]["unknown"], 0);
+    assert!(!assertion(&run("--faults none --time 1s --set FAIL=1", 10), "in an image")["failure"].is_null());
+
+    // A command that dies with its container has not failed.
+    example.edit("compose.yaml", "  client:\n", "  client:\n    x-ordeal: {faults: [kill]}\n");
+    example.edit("compose.yaml", "  waiter:\n", "  waiter:\n    x-ordeal: {faults: []}\n");
+    example.edit("compose.yaml", "  server: {image: \"docker-archive:plain.tar\"}\n", "");
+    example.edit("compose.yaml", "sleep 4; ", "");
+    let summary = run(&kills.replace("200ms", "1s"), 0);
+    assert!(summary["operations"]["unknown"].as_u64() > Some(0), "{summary}");
+}
+
+/// The server of the tutorial gets an assertion, and the workload is an ordinary one.
+#[test]
+#[ignore = "long"]
+fn the_python_sdk_reports_from_a_node_and_from_a_command() {
+    let Some(example) = Example::needing("system.toml").filter(|_| require(&[PYTHON_SDK])) else { return };
+    let prelude = "import os
+from antithesis.assertions import always, sometimes
+sometimes(False, 'the moon is blue')
+always(not os.path.exists('started'), 'a node starts once', {'note': '<script>'})
+open('started', 'w').close()
+";
+    example.write("server.py", &format!("{prelude}{}", example.read("server.py")));
+    let summary = example.json(RUN, 0);
+    assert_eq!(assertion(&summary, "a node starts once")["held"], 3);
+    assert!(example.run("show latest").stdout.contains("sometimes: the moon is blue"));
+
+    let summary = example.json("run --system system.toml --faults kill --nemesis restart-all --time 2s", 10);
+    let failed = assertion(&summary, "a node starts once");
+    assert!(failed["location"].as_str().unwrap().ends_with("server.py:4"), "{failed}");
+    let page = example.read("ordeal-runs/latest/report.html");
+    assert!(["Failed assertions", "server.py:4", "&lt;script&gt;"].iter().all(|text| page.contains(text)));
+
+    example.write("system.toml", IDLE_NODE);
+    let script = "#!/usr/bin/env python3\nfrom antithesis.assertions import unreachable\nunreachable('oh', {'n': 7})\n";
+    add(&example, "singleton_driver_a", script);
+    let summary = example.json(RUN, 10);
+    let failure = &assertion(&summary, "oh")["failure"];
+    assert_eq!(
+        (&failure["source"], &failure["details"]),
+        (&json!("#0 singleton_driver_a"), &json!(r#"{"n":7}"#))
+    );
+}
+
+#[test]
+#[ignore = "long"]
+fn the_rust_sdk_reports_across_restarts_and_over_a_night() {
+    let system = format!(
+        "{}[ports]\nclient = 4000\n[parameters]\nstrict = false\n",
+        IDLE_NODE.replace("sleep", "./node")
+    );
+    let system = system.replace("\"1000\"", "\"{% if strict %}strict{% endif %}\"");
+    let Some(example) = project(&[], &system, &[("parallel_driver_a", "true")]) else { return };
+    let target = concat!(env!("CARGO_TARGET_TMPDIR"), "/rust-sdk");
+    let mut build = Command::new(env!("CARGO"));
+    execute(
+        build
+            .args(["build", "--locked", "--target-dir", target])
+            .current_dir(format!("{ROOT}/tests/cases/rust-sdk")),
+    )
+    .exits(0);
+    fs::copy(format!("{target}/debug/sdk-node"), example.0.path().join("node")).unwrap();
+
+    let summary = example.json("run --system system.toml --faults kill --time 2s --set strict=true", 10);
+    let failed = assertion(&summary, "<b>one</b> start");
+    assert_eq!(
+        (&failed["location"], &failed["failure"]["details"]),
+        (&json!("src/main.rs:16"), &json!(r#"{"starts":2}"#))
+    );
+    assert!(example.read("ordeal-runs/latest/report.html").contains("&lt;b&gt;one&lt;/b&gt; start"));
+
+    let profiles = "[[profile]]\nname = 'calm'\nargs = ['--faults=none']\n[[profile]]\nname = 'kills'\nargs = ['--faults=kill']\n";
+    example.write("nightly.toml", profiles);
+    let night =
+        example.run("nightly --system system.toml --config nightly.toml --budget 10s --run-time 2s").exits(0);
+    assert!(
+        night.stdout.contains("1 assertion never held: reachable: the node restarts very often"),
+        "{}",
+        night.stdout
+    );
+}
+
+#[test]
+#[ignore = "long"]
+fn a_retry_that_charges_twice_is_caught_by_the_example_and_passes_once_fixed() {
+    let needs = [
+        Need::PacketFaults,
+        Need::Program("curl"),
+        Need::Command("ls /usr/lib/postgresql/*/bin/initdb && /usr/bin/python3 -c 'import psycopg2'"),
+    ];
+    let Some(example) = project(&needs, "", &[]) else { return };
+    let run = format!(
+        "run --system {ROOT}/examples/payments --seed 1 --faults partition,packets --nemesis cut-roles --failover 500ms --time 12s"
+    );
+    let summary = example.json(&run, 10);
+    assert!(summary["outcome"]["headline"].as_str().unwrap().contains("was charged"), "{summary}");
+    let summary = example.json(&format!("{run} --set idempotent=true"), 0);
+    assert_eq!(summary["coverage"]["commands"]["succeeded"]["finally_charged_once.py"], 1);
+}
