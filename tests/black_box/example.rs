@@ -1,6 +1,7 @@
 //! A directory with the files of `ordeal system init`, in which commands run.
 
 use std::fs;
+use std::path::Path;
 use std::process::Command;
 
 use serde_json::Value;
@@ -17,6 +18,18 @@ impl Example {
         let example = Example(tempfile::tempdir().expect("a directory"));
         example.run("system init .").exits(0);
         example
+    }
+
+    /// Returns a copy of the files in a directory of the repository.
+    pub(super) fn copy_of(source: &str) -> Example {
+        let dir = tempfile::tempdir().expect("a directory");
+        for entry in fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join(source)).expect(source).flatten()
+        {
+            if entry.path().is_file() {
+                fs::copy(entry.path(), dir.path().join(entry.file_name())).expect("a copy");
+            }
+        }
+        Example(dir)
     }
 
     /// Skips the test unless the machine can run `system`. If it can, `ordeal doctor` must agree.

@@ -29,6 +29,7 @@ mod local_cluster;
 mod maelstrom;
 mod mapreduce;
 mod members;
+mod models;
 mod mutants;
 mod nightly;
 mod power;

@@ -1,11 +1,11 @@
 //! The general workloads, the consistency models that they are checked against, and the user's own workloads.
 
 use std::fs;
-use std::path::Path;
 
 use serde_json::Value;
 use tempfile::TempDir;
 
+use super::example::Example;
 use super::{CommandOutput, execute, json, ordeal};
 
 /// A directory with a copy of the ticket service, which also holds the runs.
@@ -13,15 +13,7 @@ struct Fixture(TempDir);
 
 impl Fixture {
     fn new() -> Fixture {
-        let dir = tempfile::tempdir().unwrap();
-        for entry in
-            fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/tickets")).unwrap().flatten()
-        {
-            if entry.path().is_file() {
-                fs::copy(entry.path(), dir.path().join(entry.file_name())).unwrap();
-            }
-        }
-        Fixture(dir)
+        Fixture(Example::copy_of("examples/tickets").0)
     }
 
     fn run(&self, line: &str) -> CommandOutput {

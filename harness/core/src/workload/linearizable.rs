@@ -1,7 +1,7 @@
 //! A ready-made checker: linearizability against the user's own model, key by key.
 
 use std::collections::BTreeMap;
-use std::sync::atomic::AtomicBool;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Instant;
 
 use ordeal_history::Verdict;
@@ -37,30 +37,34 @@ impl<M: Model> Linearizable<M> {
         };
         Entry { op: (self.call)(&operation.op), called: operation.invoked_ns, returned }
     }
-}
 
-impl<M: Model> Checker for Linearizable<M> {
-    fn check(&self, history: &Recording) -> anyhow::Result<Analysis> {
+    /// Checks a history until `stop` is set. A model that sets it may refuse valid steps from then on.
+    pub(super) fn check_until(&self, history: &Recording, stop: &AtomicBool) -> anyhow::Result<Analysis> {
         let mut keys: BTreeMap<String, Vec<Operation>> = BTreeMap::new();
         for operation in history.operations()? {
             if !matches!(operation.completion, Completion::Failed(_)) {
                 keys.entry(operation.op.key.to_string()).or_default().push(operation);
             }
         }
-        let (stop, end, mut undecided) = (AtomicBool::new(false), Instant::now() + history.budget.time, 0);
+        let is_stopped = || stop.load(Ordering::Relaxed);
+        let (end, mut undecided) = (Instant::now() + history.budget.time, 0);
         for (done, operations) in keys.values().enumerate() {
             // One hard key must not take the time of all others.
             let share =
                 end.saturating_duration_since(Instant::now()) / if done + 1 < keys.len() { 2 } else { 1 };
             let memory_bytes = history.budget.memory_bytes;
-            let limits =
-                Limits { steps: u64::MAX, deadline: Instant::now() + share, memory_bytes, stop: &stop };
+            let limits = Limits { steps: u64::MAX, deadline: Instant::now() + share, memory_bytes, stop };
             let trace = Vec::from_iter(operations.iter().map(|operation| self.entry(operation)));
             match decide(&self.initial, &trace, &limits).0 {
                 Decision::Order(_) => {}
                 Decision::GaveUp(..) => undecided += 1,
+                Decision::NoOrder(_) if is_stopped() => undecided += 1,
                 Decision::NoOrder(stuck) => {
-                    let mut involved = minimize(&self.initial, &trace, &limits).unwrap_or_default().answered;
+                    // It should end well before the model stops, which would void its result.
+                    let halfway = Instant::now() + end.saturating_duration_since(Instant::now()) / 2;
+                    let limits = Limits { deadline: limits.deadline.min(halfway), ..limits };
+                    let minimal = minimize(&self.initial, &trace, &limits).filter(|_| !is_stopped());
+                    let mut involved = minimal.unwrap_or_default().answered;
                     involved.sort_by_key(|at| std::cmp::Reverse(operations[*at].returned_ns));
                     if involved.is_empty() {
                         involved.extend(stuck.culprit);
@@ -81,6 +85,12 @@ impl<M: Model> Checker for Linearizable<M> {
         };
         analysis.keys = keys.len();
         Ok(analysis)
+    }
+}
+
+impl<M: Model> Checker for Linearizable<M> {
+    fn check(&self, history: &Recording) -> anyhow::Result<Analysis> {
+        self.check_until(history, &AtomicBool::new(false))
     }
 }
 

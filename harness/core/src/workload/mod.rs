@@ -32,6 +32,7 @@ mod padding;
 mod part;
 mod pause;
 mod process;
+mod process_model;
 mod queue;
 pub(crate) mod recovery;
 #[expect(missing_docs, reason = "exported only by `internal`")]

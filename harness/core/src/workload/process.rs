@@ -5,7 +5,7 @@
 use std::fs::File;
 use std::io::{self, BufWriter, Read, Seek, Write};
 use std::process::Command;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
 use ordeal_history::Verdict;
@@ -13,15 +13,15 @@ use ordeal_history::check::Analysis;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
+use super::process_model::ProcessModel;
 use super::{Checker, Context, Generator, Recording, Setup, Workload};
 use crate::op::{Completion, Op, Value, json};
-use crate::system::external::child::{self, LineProcess, read_end};
+use crate::system::external::child::{
+    self, LineProcess, OUTPUT_TOTAL_BYTES_MAX, REPLY_TIMEOUT, copy, read_end,
+};
 use crate::system::external::{WorkloadPrograms, excerpt};
 use crate::system::{printable, quote_tail};
 
-/// How long a generator may take to reply, including its start.
-const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
-const OUTPUT_BYTES_MAX: u64 = 16 << 20;
 const GENERATOR_HINT: &str = r#"hint: answer `next` with one line like {"f": "read", "key": "k", "value": null} and `final` with a list of those; flush, and log to stderr"#;
 const CHECKER_HINT: &str = r#"hint: print one object like {"valid": false, "reason": "...", "operations": [17]}, and log to stderr; `ordeal check` runs the checker again"#;
 
@@ -77,9 +77,10 @@ impl Workload for ProcessWorkload {
     }
 
     fn checker(&self) -> Box<dyn Checker> {
-        match (&self.programs.checker, &self.programs.model) {
-            (Some(command), _) => Box::new(ProcessChecker(copy(command))),
-            (None, model) => Box::new(model.clone().expect("the file names a checker or a model")),
+        match (&self.programs.checker, &self.programs.model_program, &self.programs.model) {
+            (Some(command), ..) => Box::new(ProcessChecker(copy(command))),
+            (None, Some(command), _) => Box::new(ProcessModel(copy(command))),
+            (None, None, model) => Box::new(model.clone().expect("the file names a checker or a model")),
         }
     }
 }
@@ -163,7 +164,7 @@ impl ProcessChecker {
         command.env("ORDEAL_CONSISTENCY_MODELS", models.join(",")).stdin(input).stdout(output.try_clone()?);
         let within_limit = || {
             ensure!(
-                output.metadata()?.len().max(log.metadata()?.len()) <= OUTPUT_BYTES_MAX,
+                output.metadata()?.len().max(log.metadata()?.len()) <= OUTPUT_TOTAL_BYTES_MAX,
                 "it printed over 16 MiB"
             );
             Ok(())
@@ -215,10 +216,4 @@ fn describe(op: &Op, completion: &Completion) -> Value {
         Completion::Unknown(error) => ("unknown", None, Some(error)),
     };
     json!({"f": op.f, "key": op.key, "value": op.value, "outcome": outcome, "result": result, "error": error})
-}
-
-fn copy(command: &Command) -> Command {
-    let mut copy = Command::new(command.get_program());
-    copy.args(command.get_args()).envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
-    copy
 }

@@ -1,5 +1,6 @@
-//! Helper processes of a system file: set-up steps, probe commands, clients, generators and checkers.
+//! Helper processes of a system file: set-up steps, probe commands, clients, generators, checkers and models.
 
+use std::fmt::Display;
 use std::fs::File;
 use std::io::{self, BufReader, Write};
 use std::os::unix::fs::FileExt;
@@ -16,6 +17,10 @@ use super::socket::{Timed, read_line};
 use crate::lab::sandbox::command::VARIABLES;
 use crate::system::quote_tail;
 
+/// How long a generator or a model may take to reply, including its start.
+pub(crate) const REPLY_TIMEOUT: Duration = Duration::from_secs(10);
+/// How much a checker or a model may print to a temporary file.
+pub(crate) const OUTPUT_TOTAL_BYTES_MAX: u64 = 16 << 20;
 /// How much of the end of a process's output is read.
 const OUTPUT_BYTES_MAX: u64 = 64 << 10;
 
@@ -25,7 +30,8 @@ pub(crate) struct Group(Child);
 /// A child that reads and prints one JSON value per line. Dropping it kills the child.
 pub(crate) struct LineProcess {
     group: Group,
-    stdin: Timed<ChildStdin>,
+    /// `None` once it is closed.
+    stdin: Option<Timed<ChildStdin>>,
     stdout: BufReader<Timed<ChildStdout>>,
 }
 
@@ -37,7 +43,7 @@ impl LineProcess {
         let deadline = Instant::now();
         let stdin = Timed { inner: group.0.stdin.take().expect("piped above"), deadline };
         let stdout = Timed { inner: group.0.stdout.take().expect("piped above"), deadline };
-        Ok(LineProcess { group, stdin, stdout: BufReader::new(stdout) })
+        Ok(LineProcess { group, stdin: Some(stdin), stdout: BufReader::new(stdout) })
     }
 
     /// Stops or continues the child and its descendants.
@@ -47,21 +53,25 @@ impl LineProcess {
     }
 
     /// Sends a message that has no reply.
-    pub(crate) fn send(&mut self, message: &serde_json::Value, deadline: Instant) -> io::Result<()> {
-        self.stdin.deadline = deadline;
-        self.stdin.write_all(format!("{message}\n").as_bytes())
+    pub(crate) fn send(&mut self, message: &impl Display, deadline: Instant) -> io::Result<()> {
+        let stdin = self.stdin.as_mut().ok_or(io::ErrorKind::BrokenPipe)?;
+        stdin.deadline = deadline;
+        stdin.write_all(format!("{message}\n").as_bytes())
     }
 
     /// Sends a request and returns the next line of the child's output.
-    pub(crate) fn request_reply(
-        &mut self,
-        request: &serde_json::Value,
-        deadline: Instant,
-    ) -> io::Result<String> {
+    pub(crate) fn request_reply(&mut self, request: &impl Display, deadline: Instant) -> io::Result<String> {
         // If the child has exited, its remaining output says more than the broken pipe.
         let _ = self.send(request, deadline);
         self.stdout.get_mut().deadline = deadline;
         read_line(&mut self.stdout)
+    }
+
+    /// Closes the child's input, and returns the next line of its output, if one comes.
+    pub(crate) fn close(&mut self, deadline: Instant) -> Option<String> {
+        self.stdin = None;
+        self.stdout.get_mut().deadline = deadline;
+        read_line(&mut self.stdout).ok()
     }
 }
 
@@ -136,6 +146,13 @@ pub(super) fn run(command: Command, timeout: Duration) -> anyhow::Result<String>
     let (status, text) = output(command, timeout)?;
     ensure!(status.success(), "failed with {status}{}", quote_tail(&text));
     Ok(text)
+}
+
+/// Copies the program, the arguments and the environment of a command.
+pub(crate) fn copy(command: &Command) -> Command {
+    let mut copy = Command::new(command.get_program());
+    copy.args(command.get_args()).envs(command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    copy
 }
 
 /// Reads the end of a log file.

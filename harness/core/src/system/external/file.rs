@@ -145,7 +145,7 @@ pub(super) struct SystemFile {
 pub(super) struct WorkloadSpec {
     pub(super) generator: Argv,
     pub(super) checker: Option<Argv>,
-    pub(super) model: Option<String>,
+    pub(super) model: Option<ModelSpec>,
     #[serde(default)]
     pub(super) env: BTreeMap<String, Scalar>,
 }
@@ -159,6 +159,14 @@ pub(super) struct CommandsSpec {
     pub(super) timeout: Option<Timeout>,
     #[serde(default)]
     pub(super) env: BTreeMap<String, Scalar>,
+}
+
+/// The `model` of a workload.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(try_from = "Value")]
+pub(super) enum ModelSpec {
+    Name(String),
+    Command(Argv),
 }
 
 /// A command and its additional environment.
@@ -474,8 +482,32 @@ impl WorkloadSpec {
     fn validate(&self, name: &str, listed: &[String]) -> anyhow::Result<()> {
         ensure!(listed.iter().any(|it| it == name), "its name is not in `workloads`");
         ensure!(self.checker.is_some() != self.model.is_some(), "it needs either `checker` or `model`");
-        let model = self.model.as_deref().map(str::parse::<ModelKind>).transpose();
+        let model = self.model.as_ref().and_then(ModelSpec::name).map(str::parse::<ModelKind>).transpose();
         model.map(drop).map_err(|error| anyhow::anyhow!("`model`: {error}"))
+    }
+}
+
+impl ModelSpec {
+    pub(super) fn name(&self) -> Option<&str> {
+        if let ModelSpec::Name(name) = self { Some(name) } else { None }
+    }
+
+    pub(super) fn command(&self) -> Option<&Argv> {
+        if let ModelSpec::Command(argv) = self { Some(argv) } else { None }
+    }
+}
+
+impl TryFrom<Value> for ModelSpec {
+    type Error = &'static str;
+
+    fn try_from(value: Value) -> Result<Self, Self::Error> {
+        match value {
+            Value::String(name) => Ok(ModelSpec::Name(name)),
+            Value::Array(_) => Argv::try_from(value).map(ModelSpec::Command),
+            _ => {
+                Err(r#"a model is the name of a built-in one, or a command such as ["python3", "model.py"]"#)
+            }
+        }
     }
 }
 

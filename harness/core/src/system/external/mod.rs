@@ -138,6 +138,7 @@ pub(crate) struct WorkloadPrograms {
     pub(crate) generator: Command,
     pub(crate) checker: Option<Command>,
     pub(crate) model: Option<ModelKind>,
+    pub(crate) model_program: Option<Command>,
 }
 
 /// The context of every error in a system file.
@@ -255,7 +256,8 @@ impl ExternalSystem {
         Ok(Some(WorkloadPrograms {
             generator: command(&spec.generator)?,
             checker: spec.checker.as_ref().map(command).transpose()?,
-            model: spec.model.as_ref().and_then(|model| model.parse().ok()),
+            model: spec.model.as_ref().and_then(|model| model.name()?.parse().ok()),
+            model_program: spec.model.as_ref().and_then(|model| model.command()).map(command).transpose()?,
         }))
     }
 
