@@ -176,6 +176,7 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
             .filter(|kind| roles.is_empty() || roles.iter().any(|role| role.allows(kind)))
             .collect(),
         fails_over: capabilities.fails_over && settings.nodes >= 3,
+        own_episodes: nemesis::episodes::registered(),
         is_time_auto: options.auto_time,
         is_required: options.require_coverage == Some(true),
     };

@@ -19,6 +19,8 @@ pub struct Expected {
     pub(crate) kinds: Vec<FaultKind>,
     /// Whether another node can take over from a leader.
     pub(crate) fails_over: bool,
+    /// The names of the user's own episodes.
+    pub(crate) own_episodes: Vec<&'static str>,
     /// Whether every episode was to have a turn.
     pub(crate) is_time_auto: bool,
     /// Whether a weak run fails.
@@ -36,6 +38,7 @@ pub(crate) fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Conclud
     [
         failover,
         missing_faults(coverage, expected, &run.summary, time),
+        unreached_episodes(coverage, expected, time),
         unfired_triggers(coverage),
         unconfirmed_restart(coverage),
         short_episodes(coverage, time),
@@ -121,6 +124,19 @@ fn missing_faults(
     };
     (!kinds.is_empty())
         .then(|| weakness("missing-faults", format!("never injected: {}", names.join(", ")), hint))
+}
+
+/// A built-in episode tries a situation that a correct system may refuse, but the user's own is the point of the test.
+fn unreached_episodes(coverage: &Coverage, expected: &Expected, time: &str) -> Option<Weakness> {
+    let describe = |name: &&str| {
+        let turns = Vec::from_iter(coverage.episodes.iter().filter(|episode| episode.name == *name));
+        let first = turns.first().filter(|_| turns.iter().all(|turn| !turn.reached))?;
+        Some(format!("{name} ({})", first.missing.as_deref().unwrap_or("it injected no fault")))
+    };
+    let unreached = Vec::from_iter(expected.own_episodes.iter().filter_map(describe)).join(", ");
+    let hint = format!("{time} or shorter waits if it ran out of time; coverage.json has its steps");
+    (!unreached.is_empty())
+        .then(|| weakness("unreached-episodes", format!("never reached: {unreached}"), hint))
 }
 
 fn unfired_triggers(coverage: &Coverage) -> Option<Weakness> {

@@ -77,6 +77,11 @@ pub fn register(nemesis: Box<dyn Nemesis>) -> anyhow::Result<()> {
     Ok(())
 }
 
+/// Returns the names of the user's own episodes.
+pub(in crate::run) fn registered() -> Vec<&'static str> {
+    REGISTERED.locked().iter().map(|&nemesis| nemesis.name()).collect()
+}
+
 /// Returns the episodes of a default plan. Their order is part of what a seed means.
 pub(super) fn defaults(fails_over: bool) -> impl Iterator<Item = &'static Episode> {
     let scripts = SCRIPTS.iter().filter(move |episode| fails_over || !NEED_FAILOVER.contains(&episode.name));

@@ -47,6 +47,7 @@ const OVERRUN_DIVISOR: u32 = 8;
 pub type Step<T = ()> = Result<T, Halt>;
 
 /// Why an episode ends early.
+#[derive(Debug)]
 #[non_exhaustive]
 pub enum Halt {
     /// The cluster did not do what the episode waited for, or the run is ending.
@@ -62,7 +63,7 @@ impl<E: Into<ScheduleError>> From<E> for Halt {
 }
 
 /// The number of an injected fault.
-#[derive(Clone, Copy)]
+#[derive(Debug, Clone, Copy)]
 pub struct FaultId(pub(super) usize);
 
 /// Three parts of a cluster of odd size. Any two form a quorum, so an episode can treat them as three nodes.
@@ -88,6 +89,10 @@ pub(super) struct Findings {
 }
 
 /// The cluster as an episode sees it. Times are multiples of the measured failover time.
+///
+/// No call silently does nothing. One that can never work, such as a fault on a node that does not exist, ends the run
+/// with an error. One that has no effect this time is recorded, and the episode then has not *reached* its situation.
+/// A run is weak if an episode of yours never did.
 pub struct Context<'a> {
     pub(super) run: &'a Run<'a>,
     pub(super) cluster: &'a Cluster,
@@ -98,7 +103,9 @@ pub struct Context<'a> {
     pub(super) rng: Pcg64Mcg,
     /// The name of the current episode.
     pub(super) name: String,
-    /// Its explicit steps, and those that it has taken.
+    /// Whether a user's episode is running, whose calls `custom` checks.
+    pub(super) is_custom: bool,
+    /// The episode's explicit steps, and those that it has taken.
     pub(super) given: Sequence,
     pub(super) done: Sequence,
     pub(super) conditions: Conditions,
@@ -178,6 +185,7 @@ impl<'a> Context<'a> {
             deadline: end,
             rng: generator(0, Stream::Episodes),
             name: String::new(),
+            is_custom: false,
             given: Sequence::default(),
             done: Sequence::default(),
             trap: None,

@@ -23,8 +23,9 @@ const SLOW_RESTART: Duration = Duration::from_secs(2);
 
 impl Context<'_> {
     /// Injects a fault and verifies it. If the nodes do not encounter it, the episode continues but does not count
-    /// as reached.
+    /// as reached. It ends if a node that the fault names is not running.
     pub fn inject(&mut self, fault: &Fault) -> Step<FaultId> {
+        self.check_fault(fault)?;
         let id = self.try_inject(fault)?;
         if !self.is_active(id) {
             self.not_reached(format!("`{fault}` was skipped"));
@@ -54,7 +55,8 @@ impl Context<'_> {
     /// Resolves a fault's victims. Damage to named nodes hits no substitute, since an episode prepares its victim.
     fn resolve(&self, fault: &Fault) -> Result<Fault, String> {
         let Fault::Damage { victims: Victims::Nodes(nodes), .. } = fault else {
-            return self.injector.resolve(fault);
+            let resolved = self.injector.resolve(fault)?;
+            return self.check_victims(fault, &resolved).map(|()| resolved);
         };
         // Undoing the damage starts the node, which would end the fault that has stopped it.
         let is_stopped = |node: NodeId| match self.cluster.state(node) {
@@ -72,7 +74,7 @@ impl Context<'_> {
         self.injector.name(fault.0).is_some()
     }
 
-    /// Undoes one fault.
+    /// Undoes one fault, unless it is already over.
     pub fn undo(&mut self, fault: FaultId) -> Step {
         let (since, left) = (Instant::now(), self.deadline.saturating_duration_since(Instant::now()));
         self.injector.undo(fault.0)?;
@@ -128,10 +130,10 @@ impl Context<'_> {
         self.inject(&Fault::Kill { victims: Victims::Nodes(nodes.to_vec()) })
     }
 
-    /// Crashes and restarts nodes, if the run allows crashes.
+    /// Crashes and restarts nodes. In your own episode, it is an error if the run allows neither kills nor power losses.
     pub fn restart(&mut self, nodes: &[NodeId]) -> Step {
         if !self.allows(FaultKind::Kill) && !self.allows(FaultKind::Power) {
-            return Ok(());
+            return self.skip_restart();
         }
         let crash = self.crash(nodes)?;
         self.undo(crash)
@@ -224,9 +226,14 @@ impl Context<'_> {
         self.drops = self.allows(FaultKind::Partition);
     }
 
-    /// Blocks exactly the links between `side` and all other nodes.
+    /// Blocks exactly the links between `side` and all other nodes. An empty side restores all links.
     pub fn isolate(&mut self, side: &[NodeId]) -> Step {
-        self.block(|from, to| side.contains(&from) != side.contains(&to))
+        self.check_nodes(side)?;
+        self.block(|from, to| side.contains(&from) != side.contains(&to))?;
+        if !side.is_empty() && !self.blocked.1.is_some_and(|fault| self.is_active(fault)) {
+            self.note_no_effect("`isolate` blocked no link");
+        }
+        Ok(())
     }
 
     /// Blocks exactly the links that `is_blocked` selects. Newly blocked links close before any other opens.

@@ -10,6 +10,7 @@ mod compose;
 mod conditions;
 mod context;
 mod crash_points;
+mod custom;
 mod elections;
 mod failover;
 mod faults;
@@ -43,7 +44,8 @@ use crate::run::Run;
 use crate::threads::Lock;
 use crate::workload::Clients;
 pub use catalogue::register;
-pub use context::{Context, Halt, Step};
+pub(in crate::run) use catalogue::registered;
+pub use context::{Context, FaultId, Halt, Step};
 use names::COMPOSE;
 pub(super) use names::STEADY;
 pub use order::{can_come_first, draw, validate};
@@ -150,7 +152,13 @@ fn run_one(
     let ((name, given), novelty) = (Sequence::of(text), cx.cluster.hub.novelty());
     (cx.name, cx.given) = (name.to_owned(), given);
     cx.given.conditions.role = None;
-    let result = cx.perform(&|cx| episode.run(cx), seed, must_fit);
+    let body = |cx: &mut Context<'_>| {
+        cx.is_custom = registered().contains(&name);
+        let step = episode.run(cx);
+        cx.is_custom = false;
+        step
+    };
+    let result = cx.perform(&body, seed, must_fit);
     // An episode that the end of the run has cut short may have left something undone.
     run.audit.iter().filter(|_| !run.session.stop.is_set()).for_each(|audit| audit.resume(cx.cluster));
     // A replay of this replay waits for the same events, even those that did not come.

@@ -98,10 +98,17 @@ impl Context<'_> {
         self.until(limit.min(left / 2.0), || condition().then_some(())).or_else(|_| self.wait(0.0))
     }
 
-    /// Lets clients complete some writes.
+    /// Lets clients complete this many writes, for a few failover times at most. Your own episode is not reached if none
+    /// completes, so use [`Context::wait`] during an outage.
     pub fn serve(&self, writes: u64) -> Step {
-        let target = self.clients.writes() + writes;
-        self.with_writes(|| self.wait_at_most(TIMEOUT_FAILOVERS, || self.clients.writes() >= target))
+        let before = self.clients.writes();
+        self.with_writes(|| {
+            self.wait_at_most(TIMEOUT_FAILOVERS, || self.clients.writes() - before >= writes)
+        })?;
+        if writes > 0 && self.clients.writes() == before {
+            self.note_no_effect("no write was acknowledged");
+        }
+        Ok(())
     }
 
     /// Like [`Context::serve`], for an episode whose situation needs at least one of these writes.
