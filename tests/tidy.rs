@@ -64,7 +64,7 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
     ("lab", &["rng", "mask"]),
     ("observe", &["lab", "mask"]),
     ("system", &["lab", "op"]),
-    ("test", &["cli", "artifacts", "lab", "run", "workload", "exit"]),
+    ("test", &["cli", "artifacts", "lab", "plan", "report", "run", "workload", "exit"]),
     ("cluster", &["lab", "system", "observe"]),
     ("plan", &["lab", "cluster", "observe", "rng"]),
     ("workload", &["op", "system", "lab", "plan", "observe", "rng", "latch", "mask"]),

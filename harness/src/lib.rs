@@ -36,18 +36,25 @@ pub mod workload;
 pub use ordeal_harness_core::{artifacts, cluster, exit, lab, latch, op, plan, report, rng, verdict};
 pub use ordeal_harness_store::scenario;
 
+// The signatures of those modules use the types of these two. `tests/nameable.py` checks that no others are needed.
+pub use ordeal_client::wire;
+pub use ordeal_history as history;
+
 // What a test with its own workload needs (docs/workloads.md).
-pub use artifacts::Summary;
+pub use artifacts::{Summary, Weakness};
 pub use op::{Client, Completion, Op, Value, json};
-pub use ordeal_harness_core::internal::episodes::{Context as NemesisContext, Halt, Nemesis, Step};
+pub use ordeal_client::wire::NodeId;
+pub use ordeal_harness_core::internal::episodes::{Context as NemesisContext, FaultId, Halt, Nemesis, Step};
 pub use ordeal_harness_core::workload::{
     Checker, Context, Generator, Linearizable, Operation, Recording, Setup, Workload,
 };
-pub use ordeal_history::Verdict;
-pub use ordeal_history::check::Analysis;
+pub use ordeal_history::check::isolation::ConsistencyModel;
+pub use ordeal_history::check::{Analysis, Consistency};
 pub use ordeal_history::linear::Model;
 pub use ordeal_history::models::ModelKind;
-pub use test::Test;
+pub use ordeal_history::{Budget, Verdict};
+pub use plan::{Fault, FaultKind, Victims};
+pub use test::{BuiltinWorkload, Outcome, Test, TestResult};
 
 #[doc(hidden)]
 pub use crate::compat::root::*;

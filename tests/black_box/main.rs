@@ -38,6 +38,7 @@ mod released_data;
 mod report;
 mod roles;
 mod runs;
+mod rust_api;
 mod scenarios;
 mod schedules;
 mod shards;

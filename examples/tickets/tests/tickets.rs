@@ -3,10 +3,9 @@
 use std::path::Path;
 use std::time::Duration;
 
-use ordeal_harness::plan::FaultKind;
 use ordeal_harness::{
-    Checker, Context, Generator, Linearizable, Model, Nemesis, NemesisContext, Op, Setup, Step, Test,
-    Workload,
+    Checker, Context, FaultKind, Generator, Linearizable, Model, Nemesis, NemesisContext, Op, Setup, Step,
+    Test, Workload,
 };
 
 /// The model of one desk: its last ticket.
@@ -72,19 +71,19 @@ impl Nemesis for IsolateEach {
 fn test() -> Test {
     let system = Path::new(env!("CARGO_MANIFEST_DIR")).join(file!()).with_file_name("../system.toml");
     let store = Path::new(env!("CARGO_TARGET_TMPDIR")).join("ordeal-runs");
-    Test::new(system).workload(Tickets).faults("partition").time(Duration::from_secs(5)).store(store)
+    Test::new(system)
+        .workload(Tickets)
+        .fault_kinds([FaultKind::Partition])
+        .time(Duration::from_secs(5))
+        .store(store)
 }
 
 #[test]
-fn the_service_is_linearizable() -> anyhow::Result<()> {
-    let summary = test().run()?;
-    assert_eq!(summary.exit, 0, "{}", summary.sentence);
-    Ok(())
+fn the_service_is_linearizable() {
+    test().execute().assert_valid();
 }
 
 #[test]
-fn the_fallback_is_not() -> anyhow::Result<()> {
-    let summary = test().nemesis(IsolateEach).set("fallback", "on").run()?;
-    assert_eq!(summary.exit, 10, "{}", summary.sentence);
-    Ok(())
+fn the_fallback_is_not() {
+    test().nemesis(IsolateEach).set("fallback", "on").execute().assert_violation();
 }

@@ -40,7 +40,7 @@ settings! {
         /// Take the workload, the nemesis and all defaults from a Rust test in this test executable
         #[arg(long, value_name = "PATH", requires = "test", help_heading = "Cluster and workload")]
         test_bin: Option<PathBuf> = Option::or => "test-bin" path;
-        /// The full name of that test; NAME#2 is its second call of `Test::run`
+        /// The full name of that test; NAME#2 is its second run
         #[arg(long, value_name = "NAME", requires = "test_bin", help_heading = "Cluster and workload")]
         test: Option<String> = Option::or => "test" text;
         /// Start the nodes from an older version, and replace them one at a time during the run: an executable of the

@@ -24,7 +24,7 @@ static HOSTED: OnceLock<Request> = OnceLock::new();
 pub struct Request {
     /// The `ordeal` executable.
     pub helper: PathBuf,
-    /// The full name of the test, and which of its calls of `Test::run` executes the command, from 1.
+    /// The full name of the test, and which of its runs executes the command, from 1.
     pub test: String,
     pub call: usize,
     /// The arguments of `ordeal`.
@@ -64,8 +64,8 @@ impl Request {
     pub fn check_accepted(&self, executable: &Path) -> anyhow::Result<()> {
         anyhow::ensure!(
             self.mark().exists(),
-            "the test `{}` of {} did not reach call {} of `Test::run`\n\
-             hint: `cargo test -- --list` shows the names; call `run` on the test's own thread, in a fixed order",
+            "the test `{}` of {} did not reach call {} of `Test::execute` or `Test::run`\n\
+             hint: `cargo test -- --list` shows the names; make the calls on the test's own thread, in a fixed order",
             self.test.escape_debug(),
             executable.display(),
             self.call

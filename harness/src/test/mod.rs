@@ -1,15 +1,17 @@
 //! A test as a value, for running from an ordinary `#[test]`.
 //!
 //! A run needs namespaces and signal handlers of its own, which one thread of a test executable cannot have. So
-//! [`Test::run`] starts the executable again with only the calling test. There the same call registers the
+//! [`Test::execute`] starts the executable again with only the calling test. There the same call registers the
 //! workload and acts as `ordeal run`. `replay`, `shrink`, `check` and `nightly` reach the workload the same way.
+
+mod result;
+mod settings;
 
 use std::cell::RefCell;
 use std::io::{Read, Seek};
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::sync::Arc;
-use std::time::Duration;
 
 use anyhow::{Context, anyhow};
 use clap::{CommandFactory, FromArgMatches, Parser};
@@ -20,18 +22,23 @@ use crate::artifacts::Summary;
 use crate::cli::HarnessCommand;
 use crate::exit::{Cause, explain};
 use crate::{Nemesis, Workload};
+use result::Finished;
+
+pub use result::{Outcome, TestResult};
+pub use settings::BuiltinWorkload;
 
 thread_local! {
-    /// The results of this test's calls of [`Test::run`] so far.
-    static RESULTS: RefCell<Vec<Result<Summary, String>>> = const { RefCell::new(Vec::new()) };
+    /// The results of this test's calls of [`Test::execute`] and [`Test::run`] so far.
+    static RESULTS: RefCell<Vec<Result<Finished, String>>> = const { RefCell::new(Vec::new()) };
 }
 
 /// A system, a workload and a nemesis. The methods correspond to the flags of `ordeal run`.
 ///
 /// ```no_run
-/// let summary = ordeal_harness::Test::new("etcd").arg("--workload=set").faults("partition").run()?;
-/// assert_eq!(summary.exit, 0, "{}", summary.sentence);
-/// # anyhow::Ok(())
+/// use ordeal_harness::{BuiltinWorkload, FaultKind, Test};
+///
+/// let test = Test::new("etcd").nodes(5).builtin_workload(BuiltinWorkload::Set);
+/// test.fault_kinds([FaultKind::Partition]).execute().assert_valid();
 /// ```
 #[must_use]
 #[derive(Default)]
@@ -52,45 +59,25 @@ struct CommandLine {
 impl Test {
     /// Tests a preset or the system that a file describes. [`Test::default`] tests the built-in store.
     pub fn new(system: impl AsRef<Path>) -> Test {
-        Test::default().arg(format!("--system={}", system.as_ref().display()))
+        Test::default().flag("system", system.as_ref().display())
     }
 
-    /// Runs your own workload. Select a built-in one with `arg("--workload=NAME")`.
+    /// Tests the services of a compose file.
+    pub fn compose(file: impl AsRef<Path>) -> Test {
+        Test::default().flag("compose", file.as_ref().display())
+    }
+
+    /// Runs your own workload. [`Test::builtin_workload`] selects a built-in one.
     pub fn workload(self, workload: impl Workload + 'static) -> Test {
-        let test = self.arg(format!("--workload={}", workload.name()));
+        let test = self.flag("workload", workload.name());
         Test { workload: Some(Arc::new(workload)), ..test }
     }
 
     /// Runs your own episode in place of the built-in ones. It may be called for several.
     pub fn nemesis(mut self, nemesis: impl Nemesis + 'static) -> Test {
-        self = self.arg(format!("--nemesis={}", nemesis.name()));
+        self = self.flag("nemesis", nemesis.name());
         self.nemeses.push(Box::new(nemesis));
         self
-    }
-
-    /// Allows only these fault kinds, such as `kill,partition`.
-    pub fn faults(self, kinds: &str) -> Test {
-        self.arg(format!("--faults={kinds}"))
-    }
-
-    /// Sets the duration of the workload and the faults.
-    pub fn time(self, time: Duration) -> Test {
-        self.arg(format!("--time={}ms", time.as_millis()))
-    }
-
-    /// Sets the seed of every random choice.
-    pub fn seed(self, seed: u64) -> Test {
-        self.arg(format!("--seed={seed}"))
-    }
-
-    /// Sets a parameter of the system file.
-    pub fn set(self, key: &str, value: &str) -> Test {
-        self.arg(format!("--set={key}={value}"))
-    }
-
-    /// Sets the directory where runs are kept.
-    pub fn store(self, dir: impl AsRef<Path>) -> Test {
-        self.arg(format!("--store={}", dir.as_ref().display()))
     }
 
     /// Adds any argument of `ordeal run`.
@@ -105,14 +92,24 @@ impl Test {
         Test { ordeal: Some(executable.into()), ..self }
     }
 
-    /// Runs the test. A violation is not an error: the summary then has the exit code 10.
+    /// Runs the test. If it cannot start, the outcome is [`Outcome::Error`].
     ///
     /// Call it on the test's own thread. The test's code before this call also runs in child processes, so it
     /// must make the same calls each time.
+    pub fn execute(self) -> TestResult {
+        TestResult::of(self.finish())
+    }
+
+    /// Like [`Test::execute`], but returns only the summary. A violation is not an error: the summary then has the exit
+    /// code 10. A weak run has the exit code 0.
     ///
     /// # Errors
     /// If the settings are invalid or the run cannot start.
     pub fn run(self) -> anyhow::Result<Summary> {
+        self.finish().map(|finished| finished.summary).map_err(anyhow::Error::msg)
+    }
+
+    fn finish(self) -> Result<Finished, String> {
         let call = RESULTS.with_borrow(Vec::len) + 1;
         let result = match Request::received() {
             Some(request) if request.call == call => std::process::exit(self.serve(request).into()),
@@ -120,11 +117,11 @@ impl Test {
             None => self.launch(call, None).map_err(|error| explain(&error)),
         };
         RESULTS.with_borrow_mut(|results| results.push(result.clone()));
-        result.map_err(anyhow::Error::msg)
+        result
     }
 
     /// Returns the result of a call before the requested one, and runs it only if that result is not known.
-    fn read_cached(self, request: &Request, call: usize) -> Result<Summary, String> {
+    fn read_cached(self, request: &Request, call: usize) -> Result<Finished, String> {
         let path = request.dir.join(format!("{call}.json"));
         let cached = std::fs::read(&path).ok().and_then(|bytes| serde_json::from_slice(&bytes).ok());
         cached.unwrap_or_else(|| {
@@ -135,7 +132,7 @@ impl Test {
         })
     }
 
-    fn launch(self, call: usize, helper: Option<&Path>) -> anyhow::Result<Summary> {
+    fn launch(self, call: usize, helper: Option<&Path>) -> anyhow::Result<Finished> {
         let test = std::thread::current().name().unwrap_or("main").to_owned();
         let (executable, dir) = (std::env::current_exe()?, tempfile::tempdir()?);
         for (number, result) in (1..).zip(RESULTS.with_borrow(Vec::clone)) {
@@ -162,7 +159,7 @@ impl Test {
         eprint!("{stderr}");
         request.check_accepted(&executable)?;
         stdout.rewind().and_then(|()| stdout.read_to_string(&mut json))?;
-        serde_json::from_str(&json).map_err(|_| anyhow!("the run did not start: {}", stderr.trim()))
+        Finished::parse(&json).map_err(|_| anyhow!("the run did not start: {}", stderr.trim()))
     }
 
     /// Acts as `ordeal`, and returns the exit code.

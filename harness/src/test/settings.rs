@@ -1,0 +1,206 @@
+//! The typed settings of a [`Test`]. Each adds a flag of `ordeal run`, which validates it and has its default.
+
+use std::fmt::{self, Display};
+use std::path::Path;
+use std::time::Duration;
+
+use clap::ValueEnum;
+use ordeal_history::check::isolation::ConsistencyModel;
+
+use super::Test;
+use crate::artifacts::Requirement;
+use crate::lab::NetChoice;
+use crate::lab::disk::DiskModel;
+use crate::plan::{FaultKind, ReadLevel, Strategy};
+
+/// A workload that comes with Ordeal (docs/workloads.md).
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[non_exhaustive]
+pub enum BuiltinWorkload {
+    /// Appends, puts and compare-and-sets, and all features that the system declares.
+    Mixed,
+    /// Puts and gets.
+    Register,
+    /// Appends and gets.
+    Append,
+    /// Puts, gets and compare-and-sets.
+    Cas,
+    /// Transfers money between accounts, and reads all balances.
+    Bank,
+    /// Transactions that read and append to lists.
+    ListAppend,
+    /// Adds unique elements to sets, and reads them.
+    Set,
+    /// Appends messages to logs, and reads them from an offset.
+    Log,
+    /// Enqueues, dequeues and acknowledges messages.
+    Queue,
+    /// Acquires locks, and writes with their fencing tokens.
+    Lock,
+    /// Changes a key, and follows its changes from a revision.
+    Watch,
+    /// Creates and deletes keys, and lists them page by page.
+    Listing,
+    /// Transactions that read and overwrite registers.
+    RwRegister,
+    /// Adds to counters, and reads them.
+    Counter,
+    /// Takes unique ids from a sequence.
+    Ids,
+}
+
+impl Display for BuiltinWorkload {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.pad(&name(self))
+    }
+}
+
+/// The cluster and the workload.
+impl Test {
+    /// Sets a parameter of the system file, or a variable of the compose file.
+    pub fn set(self, key: &str, value: &str) -> Test {
+        self.flag("set", format_args!("{key}={value}"))
+    }
+
+    /// Sets the number of nodes.
+    pub fn nodes(self, count: u32) -> Test {
+        self.flag("nodes", count)
+    }
+
+    /// Sets the network backend.
+    pub fn net(self, backend: NetChoice) -> Test {
+        self.flag("net", name(&backend))
+    }
+
+    /// Runs a built-in workload.
+    pub fn builtin_workload(self, workload: BuiltinWorkload) -> Test {
+        self.flag("workload", workload)
+    }
+
+    /// Sets the number of clients.
+    pub fn clients(self, count: u32) -> Test {
+        self.flag("clients", count)
+    }
+
+    /// Sets the number of keys that are in use at once.
+    pub fn keys(self, count: u32) -> Test {
+        self.flag("keys", count)
+    }
+
+    /// Sets the requests per second of all clients together.
+    pub fn rate(self, per_second: u32) -> Test {
+        self.flag("rate", per_second)
+    }
+
+    /// Sets the consistency that reads ask for.
+    pub fn read_level(self, level: ReadLevel) -> Test {
+        self.flag("read-level", level)
+    }
+
+    /// Sets how long an operation may take before its outcome is unknown.
+    pub fn op_timeout(self, time: Duration) -> Test {
+        self.duration("op-timeout", time)
+    }
+
+    /// Sets the duration of the workload and the faults.
+    pub fn time(self, time: Duration) -> Test {
+        self.duration("time", time)
+    }
+
+    /// Runs until each episode has had a turn, instead of for a fixed time.
+    pub fn auto_time(self) -> Test {
+        self.flag("time", "auto")
+    }
+
+    /// Sets the seed of every random choice.
+    pub fn seed(self, seed: u64) -> Test {
+        self.flag("seed", seed)
+    }
+
+    /// Sets the directory where runs are kept.
+    pub fn store(self, dir: impl AsRef<Path>) -> Test {
+        self.flag("store", dir.as_ref().display())
+    }
+}
+
+/// The faults.
+impl Test {
+    /// Allows only these fault kinds. With none, the run has no faults.
+    pub fn fault_kinds(self, kinds: impl IntoIterator<Item = FaultKind>) -> Test {
+        let kinds = list(kinds);
+        self.faults(if kinds.is_empty() { "none" } else { &kinds })
+    }
+
+    /// Like [`Test::fault_kinds`], in the syntax of `--faults`, such as `kill,partition` or `swarm`.
+    pub fn faults(self, kinds: &str) -> Test {
+        self.flag("faults", kinds)
+    }
+
+    /// Runs the faults in a schedule file, instead of allowing kinds. The test's settings override the file's.
+    pub fn schedule(self, file: impl AsRef<Path>) -> Test {
+        self.flag("schedule", file.as_ref().display())
+    }
+
+    /// Sets how faults and clients are chosen.
+    pub fn strategy(self, strategy: Strategy) -> Test {
+        self.flag("strategy", name(&strategy))
+    }
+
+    /// Sets the failover time, which is the unit of the waits in episodes. By default it is measured.
+    pub fn failover(self, time: Duration) -> Test {
+        self.duration("failover", time)
+    }
+
+    /// Sets what a power loss may do to unsynced data.
+    pub fn disk_model(self, model: DiskModel) -> Test {
+        self.flag("disk-model", name(&model))
+    }
+}
+
+/// The checks.
+impl Test {
+    /// States the system's promise: a [`Consistency`](crate::Consistency), or for transactions an isolation level such
+    /// as `"snapshot-isolation".parse::<ConsistencyModel>()?`. It may be called for several.
+    pub fn consistency_model(self, model: impl Into<ConsistencyModel>) -> Test {
+        self.flag("consistency-models", model.into())
+    }
+
+    /// Switches the durability audit on or off.
+    pub fn audit(self, is_on: bool) -> Test {
+        self.flag("audit", is_on)
+    }
+
+    /// Limits the time of the checker.
+    pub fn check_time(self, time: Duration) -> Test {
+        self.duration("check-time", time)
+    }
+
+    /// Requires that this many operations complete.
+    pub fn require_ops(self, count: usize) -> Test {
+        self.flag("require-ops", count)
+    }
+
+    /// Requires that every fault meets an availability limit, such as `"recover<5s".parse()?`. It may be called for
+    /// several.
+    pub fn require(self, limit: Requirement) -> Test {
+        self.flag("require", limit)
+    }
+}
+
+impl Test {
+    pub(super) fn flag(self, name: &str, value: impl Display) -> Test {
+        self.arg(format!("--{name}={value}"))
+    }
+
+    fn duration(self, name: &str, time: Duration) -> Test {
+        self.flag(name, format_args!("{}ms", time.as_millis()))
+    }
+}
+
+fn name(value: &impl ValueEnum) -> String {
+    value.to_possible_value().expect("no variant is skipped").get_name().to_owned()
+}
+
+fn list(items: impl IntoIterator<Item = impl Display>) -> String {
+    Vec::from_iter(items.into_iter().map(|item| item.to_string())).join(",")
+}
