@@ -38,6 +38,22 @@ use crate::local_cluster;
 use crate::local_cluster::ClusterArgs;
 use crate::run::progress::{explain, say};
 
+pub use self::catalog::CatalogArgs;
+pub use self::check::CheckArgs;
+pub use self::convert::ConvertArgs;
+pub use self::crash_test::CrashTestArgs;
+pub use self::export::ExportArgs;
+pub use self::list::ListArgs;
+pub use self::logs::LogsArgs;
+pub use self::maelstrom::MaelstromArgs;
+pub use self::nightly::NightlyArgs;
+pub use self::replay::ReplayArgs;
+pub use self::report::ReportArgs;
+pub use self::run::RunArgs;
+pub use self::show::ShowArgs;
+pub use self::shrink::ShrinkArgs;
+pub use self::system::SystemArgs;
+
 /// The commands of the harness.
 #[derive(Debug, Subcommand)]
 pub enum HarnessCommand {
