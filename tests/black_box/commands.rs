@@ -160,7 +160,9 @@ fn commands_in_an_image_wait_for_its_set_up_and_are_spared() {
          [ -z \"$FAIL\" ] || echo '{failure}' >\"$ANTITHESIS_OUTPUT_DIR/sdk.jsonl\""
     );
     let scripts = [("parallel_driver_a", &*driver), ("eventually_a", "true")];
-    let Some(example) = project(&IMAGES, "", &scripts) else { return };
+    let Some(example) = project(&[&IMAGES[..], &[Need::SimulatedDisks]].concat(), "", &scripts) else {
+        return;
+    };
     let mut build = Command::new(format!("{ROOT}/examples/compose/make_image.py"));
     build.args(["plain.tar", "--cmd=sleep", "--cmd=1000"]).current_dir(&example.0);
     execute(&mut build).exits(0);
@@ -182,7 +184,7 @@ services:
   client:
     image: "docker-archive:client.tar"
     environment: {FAIL: "${FAIL:-}"}
-    volumes: ["shared:/shared", "./test/eventually_a:/opt/antithesis/test/v1/main/eventually_a:ro"]
+    volumes: ["shared:/shared", /data, "./test/eventually_a:/opt/antithesis/test/v1/main/eventually_a:ro"]
 volumes: {shared: {}}
 "#;
     example.write("compose.yaml", compose);
@@ -201,12 +203,12 @@ volumes: {shared: {}}
     assert_eq!(summary["operations"]["unknown"], 0);
     assert!(!assertion(&run("--faults none --time 1s --set FAIL=1", 10), "in an image")["failure"].is_null());
 
-    // A command that dies with its container has not failed.
-    example.edit("compose.yaml", "  client:\n", "  client:\n    x-ordeal: {faults: [kill]}\n");
+    // A command that dies with its container has not failed, and does not keep the disk from losing power.
+    example.edit("compose.yaml", "  client:\n", "  client:\n    x-ordeal: {faults: [kill, power]}\n");
     example.edit("compose.yaml", "  waiter:\n", "  waiter:\n    x-ordeal: {faults: []}\n");
     example.edit("compose.yaml", "  server: {image: \"docker-archive:plain.tar\"}\n", "");
     example.edit("compose.yaml", "sleep 4; ", "");
-    let summary = run(&kills.replace("200ms", "1s"), 0);
+    let summary = run("--faults power --failover 200ms --nemesis power-after-ack --time 6s", 0);
     assert!(summary["operations"]["unknown"].as_u64() > Some(0), "{summary}");
 }
 

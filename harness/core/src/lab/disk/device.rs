@@ -2,7 +2,7 @@
 
 use std::path::PathBuf;
 use std::sync::Mutex;
-use std::sync::atomic::{AtomicU32, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 use std::time::{Duration, Instant};
 
 use nix::errno::Errno;
@@ -24,6 +24,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 pub(super) struct Device {
     pub(super) dir: PathBuf,
     pub(super) state: Mutex<State>,
+    /// Whether a connection to the kernel is being served.
+    pub(super) is_served: AtomicBool,
     /// Started on first use.
     write_back: Mutex<Option<WriteBack>>,
     write_back_pid: AtomicU32,
@@ -31,7 +33,13 @@ pub(super) struct Device {
 
 impl Device {
     pub(super) fn new(dir: PathBuf, state: State) -> Device {
-        Device { dir, state: state.into(), write_back: Mutex::default(), write_back_pid: u32::MAX.into() }
+        Device {
+            dir,
+            state: state.into(),
+            is_served: false.into(),
+            write_back: Mutex::default(),
+            write_back_pid: u32::MAX.into(),
+        }
     }
 
     /// Performs a change for the thread that asked for it. Returns the newest inode.

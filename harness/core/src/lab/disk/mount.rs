@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::io;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
@@ -105,6 +106,7 @@ impl Disk {
             vec![MountOption::FSName(SOURCE.to_owned()), MountOption::NoAtime, MountOption::NoDev];
         config.n_threads = Some(self.threads);
         config.clone_fd = true;
+        self.device.is_served.store(true, Ordering::Relaxed);
         let filesystem = FuseDisk(Arc::clone(&self.device));
         let session = Session::new(filesystem, &self.device.dir, &config).and_then(Session::spawn);
         let session = session.with_context(|| format!("mount a disk over {}", self.device.dir.display()))?;
@@ -123,6 +125,10 @@ impl Disk {
         self.device.stop_write_back();
         let since = Instant::now();
         while umount(&self.device.dir) == Err(Errno::EBUSY) && since.elapsed() < BUSY_TIME_MAX {
+            std::thread::sleep(BUSY_POLL);
+        }
+        // A process that has entered a container keeps its mounts until it has seen the container end.
+        while self.device.is_served.load(Ordering::Relaxed) && since.elapsed() < BUSY_TIME_MAX {
             std::thread::sleep(BUSY_POLL);
         }
         let ended = session.umount_and_join();

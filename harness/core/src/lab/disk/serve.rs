@@ -5,6 +5,7 @@ use std::hash::{BuildHasher, BuildHasherDefault, DefaultHasher};
 use std::io;
 use std::os::unix::ffi::OsStrExt;
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, MutexGuard};
 use std::time::{Duration, SystemTime};
 
@@ -150,6 +151,12 @@ fn done(result: Result<(), Errno>, reply: ReplyEmpty) {
 
 fn to_usize(offset: u64) -> usize {
     usize::try_from(offset).expect("file offsets fit in usize")
+}
+
+impl Drop for FuseDisk {
+    fn drop(&mut self) {
+        self.0.is_served.store(false, Ordering::Relaxed);
+    }
 }
 
 impl Filesystem for FuseDisk {
