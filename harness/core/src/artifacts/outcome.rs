@@ -8,6 +8,7 @@ use serde::Serialize;
 
 use super::{Finding, RunVerdict, Summary};
 use crate::exit::Cause;
+use crate::system::join_quote;
 
 /// The result of a run: the `outcome` field of its JSON.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
@@ -80,10 +81,10 @@ impl Summary {
 impl RunOutcome {
     /// Returns the problems that the headline does not state.
     pub(crate) fn other_problems(&self) -> impl Iterator<Item = &Finding> {
-        let headline = self.to_string().to_lowercase();
+        let headline = join_quote(&self.to_string()).to_lowercase();
         let rest = self.problems.iter().skip(self.history.is_some().into());
         rest.filter(move |it| {
-            let text = it.what.to_lowercase();
+            let text = join_quote(&it.what).to_lowercase();
             let untitled = text.split_once(": ").map_or(text.as_str(), |(_, rest)| rest);
             self.history.is_some() || it.code != self.exit || !headline.contains(untitled)
         })

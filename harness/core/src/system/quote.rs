@@ -22,3 +22,11 @@ pub fn split_quote(message: &str) -> (String, Vec<&str>) {
     let own = Vec::from_iter(message.lines().filter(|line| !line.starts_with(QUOTE)));
     (own.join("\n"), message.lines().filter_map(|line| line.strip_prefix(QUOTE)).collect())
 }
+
+/// Puts a message that quotes a single line on one line.
+pub(crate) fn join_quote(message: &str) -> String {
+    match split_quote(message) {
+        (own, quoted) if quoted.len() == 1 => format!("{own}: {}", quoted[0]),
+        _ => message.to_owned(),
+    }
+}

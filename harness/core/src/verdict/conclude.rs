@@ -18,6 +18,7 @@ use crate::exit::{Cause, code_of};
 use crate::lab::LabKind;
 use crate::lab::net::impairment::{JOURNAL, Window};
 use crate::plan::{FaultKind, Plan};
+use crate::system::join_quote;
 
 /// Measurements from the end of a run that its files do not hold.
 #[derive(Debug, Default)]
@@ -197,7 +198,7 @@ fn summarize(
     }
     let sentence = match (verdict, anomalies.first(), causes.first()) {
         (RunVerdict::NotLinearizable, Some(_), _) => headline,
-        (RunVerdict::Unsafe, _, Some((_, description))) => words::full_stop(description),
+        (RunVerdict::Unsafe, _, Some((_, description))) => words::full_stop(&join_quote(description)),
         (RunVerdict::NotJudged, _, Some((_, description))) => words::full_stop(description),
         (RunVerdict::NotJudged, _, None) => words::full_stop(NO_COMPLETED_OPERATIONS),
         (RunVerdict::Valid, ..) => words::full_stop(&counting_completed(&headline, &checked.report)),

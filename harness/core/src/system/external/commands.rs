@@ -32,6 +32,8 @@ pub const COMMAND_PREFIXES: [(&str, Kind); 7] = [
     ("finally_", Kind::Finally),
     ("eventually_", Kind::Eventually),
 ];
+pub(crate) const NO_CLIENT: &str =
+    "commands cannot be sent to a client\nhint: test them with `ordeal run`, or name another --workload";
 const IMAGE_DIR: &str = "/opt/antithesis/test/v1";
 const TIMEOUT: Duration = Duration::from_secs(120);
 const COMMANDS_MAX: usize = 1_000;

@@ -433,6 +433,7 @@ impl ExternalSystem {
     }
 
     fn round_robin(&self, targets: &Hosts, first: NodeId, timeout: Duration) -> anyhow::Result<Calls> {
+        ensure!(!self.runs_commands(), commands::NO_CLIENT);
         ensure!(!targets.is_empty(), "a client needs at least one node");
         let hosts = self.hosts.get().unwrap_or(targets);
         let mut clients: Vec<(NodeId, Box<dyn Client>)> = Vec::new();

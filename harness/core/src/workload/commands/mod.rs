@@ -18,7 +18,7 @@ use super::{Checker, Context, Generator, Operation, Recording, Setup, Workload};
 use crate::op::{Completion, Op};
 use crate::rng::{Stream, generator};
 use crate::system::ExternalSystem;
-use crate::system::external::commands::{Kind, TestCommand, WORKLOAD};
+use crate::system::external::commands::{Kind, NO_CLIENT, TestCommand, WORKLOAD};
 pub(crate) use runner::Surroundings;
 pub(crate) use schedule::CommandClients;
 
@@ -72,9 +72,7 @@ impl Workload for Commands {
 
 impl Generator for Commands {
     fn next(&mut self, _context: &mut Context<'_>) -> anyhow::Result<Op> {
-        bail!(
-            "commands cannot be sent to a client\nhint: test them with `ordeal run`, or name another --workload"
-        )
+        bail!(NO_CLIENT)
     }
 }
 
