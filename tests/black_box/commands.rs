@@ -2,14 +2,16 @@
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
-use std::process::Command;
+use std::process::{Command, Stdio};
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use serde_json::{Value, json};
 use test_support::{Need, require};
 
 use super::containers::IMAGES;
 use super::example::Example;
-use super::{execute, processes_of};
+use super::{ChildGuard, execute, processes_of, wait_until};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
 const PYTHON_SDK: Need<'_> = Need::Command("python3 -c 'import antithesis'");
@@ -24,8 +26,11 @@ command = ["sleep", "1000"]
 "#;
 const RUN: &str = "run --system system.toml --faults none --time 1s";
 
+/// Names and contents.
+type Scripts<'a> = &'a [(&'a str, &'a str)];
+
 /// Returns a directory with a system file, and with shell scripts in `test`.
-fn project(needs: &[Need<'_>], system: &str, scripts: &[(&str, &str)]) -> Option<Example> {
+fn project(needs: &[Need<'_>], system: &str, scripts: Scripts<'_>) -> Option<Example> {
     require(&[&[Need::KernelNetwork], needs].concat()).then(|| {
         let example = Example(tempfile::tempdir().unwrap());
         example.write("system.toml", system);
@@ -89,7 +94,7 @@ fn each_kind_of_command_runs_when_its_prefix_says() {
 #[ignore = "long"]
 fn the_verdict_follows_from_how_the_commands_end() {
     let (driver, endless) = (("parallel_driver_a", "true"), "exec sh -c 'sleep 1000; true' \"$0\"");
-    let cases: [(&[(&str, &str)], i32, &str); 9] = [
+    let cases: [(Scripts<'_>, i32, &str); 9] = [
         (&[("parallel_driver_a", "echo out; echo broken >&2; exit 3")], 10, "exit code 3: broken"),
         (&[("parallel_driver_a", "kill -SEGV $$")], 10, "SIGSEGV"),
         (&[driver, ("first_a", "false")], 10, "first_a failed"),
@@ -115,6 +120,21 @@ fn the_verdict_follows_from_how_the_commands_end() {
             );
         }
     }
+}
+
+/// `systemctl stop` signals every process at once.
+#[test]
+fn a_command_that_is_stopped_with_the_harness_has_not_failed() {
+    let driver = ("parallel_driver_a", "touch \"${0%/*}/../running\"; while :; do sleep 0.01; done");
+    let Some(example) = project(&[], IDLE_NODE, &[driver]) else { return };
+    let store = example.0.path().join("runs");
+    let mut command = example.command(&format!("{} --store {}", RUN.replace("1s", "60s"), store.display()));
+    let mut run = ChildGuard(command.stdout(Stdio::null()).stderr(Stdio::null()).spawn().unwrap());
+    wait_until("a command runs", || example.0.path().join("running").exists());
+    for (pid, _) in processes_of(example.0.path()).into_iter().rev() {
+        let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
+    }
+    assert_eq!(run.0.wait().unwrap().code(), Some(130));
 }
 
 #[test]

@@ -100,7 +100,7 @@ impl CommandTransport {
         &self,
         part: Part,
         cluster: &Cluster,
-        can_stop_faults: bool,
+        session: Option<&Session<'_>>,
         give_up: &dyn Fn() -> bool,
     ) -> anyhow::Result<CommandClients> {
         let (state_of, (log, dir)) = (cluster.state_watcher(), cluster.side_log(WORKLOAD)?);
@@ -110,7 +110,10 @@ impl CommandTransport {
             NodeState::Down | NodeState::Crashed { .. } => None,
         });
         let (collector, log) = (Arc::clone(self.system.collector()?), Box::new(log));
-        let surroundings = Surroundings { collector, process_of, log, dir, can_stop_faults };
+        let interrupt = session.map(|session| session.interrupt.clone()).unwrap_or_default();
+        let is_interrupted = Box::new(move || interrupt.is_requested());
+        let can_stop_faults = session.is_some_and(|session| has_episodes(&session.plan.faults));
+        let surroundings = Surroundings { collector, process_of, is_interrupted, log, dir, can_stop_faults };
         let clients = CommandClients::start(part, self.template.clone(), surroundings, give_up)?;
         // Like an installation, the data of a set-up reaches the disk long before the first power loss.
         cluster.disks().for_each(crate::lab::disk::Disk::sync_all);
@@ -130,7 +133,7 @@ impl Transport for CommandTransport {
     fn start_clients(&self, part: Part, start: &Start<'_>) -> anyhow::Result<Box<dyn Clients>> {
         let Start { session, cluster, give_up, .. } = start;
         self.await_setup(cluster, &|line| session.screen.say(line), give_up)?;
-        Ok(Box::new(self.start(part, cluster, has_episodes(&session.plan.faults), give_up)?))
+        Ok(Box::new(self.start(part, cluster, Some(session), give_up)?))
     }
 
     /// No probe writes, so only the nodes' own readiness shows that they have recovered.
@@ -185,7 +188,7 @@ pub fn try_commands(
         false
     };
     transport.await_setup(&cluster, &|line| notes.borrow_mut().push(line.to_owned()), &poll)?;
-    let (clients, since) = (Box::new(transport.start(part, &cluster, false, &|| false)?), Instant::now());
+    let (clients, since) = (Box::new(transport.start(part, &cluster, None, &|| false)?), Instant::now());
     let history = Recording::new(path, false, Vec::new(), Budget::default());
     let is_repeated = |kind: Kind| kind.is_driver() || kind == Kind::Anytime;
     while since.elapsed() < TRIAL_TIME_MAX && !clients.failed() {

@@ -144,6 +144,10 @@ impl Run<'_> {
         self.heal(cluster)?;
         let (stopped, pending) = (stopped?, watched??);
         session.check_clients()?;
+        // A fault that could not be undone would fail commands that rely on a healthy cluster.
+        if has_commands && session.has_finding(Cause::SetUp) {
+            return Ok(());
+        }
         if !stopped.has_final_reads() || !self.await_recovery(cluster, pending, stats, &is_over)? {
             return Ok(());
         }

@@ -185,7 +185,6 @@ impl ExternalSystem {
             runs_commands: AtomicBool::new(false),
             collector: OnceLock::new(),
         };
-        system.select_workload(system.workloads().first().map_or("", String::as_str));
         system.assign(name, set).map(|()| system)
     }
 

@@ -34,6 +34,9 @@ const STOP_FAULTS: (&str, &str) = (
 /// The file of scripts, and that of the SDKs.
 const FILES: [&str; 2] = ["sdk.jsonl", "local.jsonl"];
 const LINE_BYTES_MAX: usize = 8 << 20;
+/// Most older outlets belong to processes that have ended, so only one of so many polls reads them.
+const RECENT_OUTLETS: usize = 64;
+const FULL_POLL_INTERVAL: u64 = 40;
 /// The distinct assertions that are kept. Failed ones have room beyond that.
 const ASSERTIONS_MAX: usize = 2_000;
 const EXTRA_FAILURES_MAX: usize = 100;
@@ -108,6 +111,7 @@ pub(crate) struct SetupState {
 #[derive(Debug, Default)]
 struct State {
     next_id: u64,
+    polls: u64,
     open: BTreeMap<u64, Source>,
     is_closed: bool,
     by_id: BTreeMap<(String, &'static str), Assertion>,
@@ -191,7 +195,9 @@ impl Collector {
     pub(crate) fn poll(&self) -> Vec<String> {
         let mut state = self.state.locked();
         let mut open = std::mem::take(&mut state.open);
-        open.values_mut().for_each(|source| self.read(&mut state, source, false));
+        state.polls += 1;
+        let count = if state.polls.is_multiple_of(FULL_POLL_INTERVAL) { usize::MAX } else { RECENT_OUTLETS };
+        open.values_mut().rev().take(count).for_each(|source| self.read(&mut state, source, false));
         state.open = open;
         std::mem::take(&mut state.reached)
     }

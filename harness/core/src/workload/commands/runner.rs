@@ -27,8 +27,8 @@ const POLL_BOUNDS: (Duration, Duration) = (Duration::from_millis(1), Duration::f
 const LINE_BYTES_MAX: usize = 16 << 10;
 /// The lines of each stream that the history keeps of a failed command.
 const LAST_LINES: usize = 10;
-/// A command may end this long before the end of its container is known.
-const CONTAINER_END_DELAY: Duration = Duration::from_secs(1);
+/// A command may end this long before the harness learns of the fault or the signal that ended it.
+const NOTICE_DELAY: Duration = Duration::from_secs(1);
 /// The Python SDK prints this in every process.
 const SDK_GREETING: &str = "Assertion output will be sent to: ";
 
@@ -37,6 +37,7 @@ pub(crate) struct Surroundings {
     pub(crate) collector: Arc<Collector>,
     /// Returns the pid of a node that is running, and whether it is paused.
     pub(crate) process_of: Box<dyn Fn(NodeId) -> Option<(i32, bool)> + Send + Sync>,
+    pub(crate) is_interrupted: Box<dyn Fn() -> bool + Send + Sync>,
     pub(crate) log: Box<dyn Fn(&str) + Send + Sync>,
     /// The working directory of the commands that run on the host.
     pub(crate) dir: PathBuf,
@@ -139,7 +140,8 @@ impl Runner {
         label: &str,
         deadline: Deadline<'_>,
     ) -> anyhow::Result<Completion> {
-        let Surroundings { collector, process_of, log, dir, can_stop_faults } = &self.surroundings;
+        let Surroundings { collector, process_of, is_interrupted, log, dir, can_stop_faults } =
+            &self.surroundings;
         let group = command.node.map_or("host".to_owned(), |node| node.to_string());
         let outlet = collector.open(&group, label.to_owned(), false)?.context("the run has ended")?;
         let paths = ["stdout", "stderr"].map(|name| outlet.dir().join(name));
@@ -189,14 +191,18 @@ impl Runner {
             Err(reason) => return Ok(Completion::Unknown(reason)),
         };
 
-        let (ended, was_signalled) = (Instant::now(), !matches!(status, WaitStatus::Exited(_, ..128)));
-        let may_have_ended =
-            |node: &NodeId| was_signalled || !self.can_run(command) || self.system().takes_faults(*node);
-        while let Some(node) =
-            command.node.filter(|node| ended.elapsed() < CONTAINER_END_DELAY && may_have_ended(node))
-        {
-            if pid() != container || container == Some(None) {
+        let was_signalled = !matches!(status, WaitStatus::Exited(_, ..128));
+        let is_exposed =
+            command.node.is_some_and(|node| !self.can_run(command) || self.system().takes_faults(node));
+        let until = Instant::now() + NOTICE_DELAY * u32::from(was_signalled || is_exposed);
+        loop {
+            if is_interrupted() {
+                return Ok(Completion::Unknown("ended while the run was interrupted".to_owned()));
+            } else if let Some(node) = command.node.filter(|_| pid() != container || container == Some(None))
+            {
                 return Ok(Completion::Unknown(format!("ended with its node, {node}")));
+            } else if Instant::now() >= until {
+                break;
             }
             std::thread::sleep(POLL_BOUNDS.1);
         }
