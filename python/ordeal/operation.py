@@ -1,0 +1,35 @@
+"""An operation before it is sent, and in a history."""
+
+from __future__ import annotations
+
+from typing import Any, Literal, NamedTuple
+
+
+class Op(NamedTuple):
+    """A request. The client's method `f` gets `key` and `value`, except those that are `None`."""
+
+    f: str
+    key: Any = None
+    value: Any = None
+
+
+class Operation(NamedTuple):
+    """A request and what became of it. Times count from the start of the run."""
+
+    id: int
+    process: int
+    f: str
+    key: Any
+    value: Any
+    invoked_ns: int
+    returned_ns: int | None = None
+    outcome: Literal["ok", "fail", "unknown"] = "unknown"
+    result: Any = None
+    error: str | None = None
+    node: str | None = None
+    final: bool = False
+
+    @property
+    def ok(self) -> bool:
+        """Whether the operation was acknowledged."""
+        return self.outcome == "ok"

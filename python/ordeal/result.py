@@ -1,0 +1,130 @@
+"""The result of a run or a crash test (docs/verdicts.md, docs/json.md)."""
+
+from __future__ import annotations
+
+import enum
+from collections.abc import Iterator, Mapping
+from dataclasses import dataclass
+from pathlib import Path
+from typing import Any
+
+from .errors import Error
+from .history import read_history
+from .operation import Operation
+
+
+class Outcome(enum.Enum):
+    """What a test showed. Only `VALID` is a pass."""
+
+    VALID = "valid"
+    WEAK = "valid, but weak"
+    INVALID = "invalid"
+    UNKNOWN = "unknown"
+    CLUSTER_FAILURE = "cluster failure"
+    REQUIREMENT_MISSED = "requirement missed"
+    ERROR = "harness error"
+
+
+OUTCOMES = {
+    0: Outcome.VALID,
+    10: Outcome.INVALID,
+    11: Outcome.UNKNOWN,
+    12: Outcome.CLUSTER_FAILURE,
+    14: Outcome.REQUIREMENT_MISSED,
+    15: Outcome.REQUIREMENT_MISSED,
+}
+FINDINGS_SHOWN = 3
+
+
+@dataclass(frozen=True)
+class Weakness:
+    """A reason why a test covered little. `kind` is stable, and the other two are prose."""
+
+    kind: str
+    reason: str
+    hint: str
+
+
+@dataclass(frozen=True, repr=False)
+class Result:
+    """A finished test. It is true only if it is valid and not weak."""
+
+    exit_code: int
+    summary: Mapping[str, Any]
+    """The output of `--json`, or nothing if the test could not start."""
+    error: str = ""
+    """Why it could not start."""
+
+    @property
+    def outcome(self) -> Outcome:
+        outcome = OUTCOMES.get(self.exit_code, Outcome.ERROR)
+        return Outcome.WEAK if outcome is Outcome.VALID and self.weak else outcome
+
+    @property
+    def weak(self) -> list[Weakness]:
+        return [Weakness(it["kind"], it["reason"], it.get("hint") or "") for it in self.summary.get("weak", [])]
+
+    @property
+    def directory(self) -> Path | None:
+        """Where the test is stored, for `ordeal show`, `replay`, `shrink` and `export`."""
+        return Path(self.summary["dir"]) if self.summary.get("dir") else None
+
+    @property
+    def report(self) -> Path | None:
+        """The `report.html` of a run, or the `result.json` of a crash test."""
+        paths = [self.directory / name for name in ("report.html", "result.json")] if self.directory else []
+        return next((path for path in paths if path.exists()), None)
+
+    @property
+    def explanation(self) -> str:
+        """The outcome, its reasons, and where to read more."""
+        return "\n".join(self._lines())
+
+    def history(self) -> list[Operation]:
+        """Returns the operations of a run, or those that a crash test recorded."""
+        if self.directory is None:
+            raise Error(f"the test has no history: {self.error}")
+        return read_history(self.directory / "history.jsonl" if "states" in self.summary else self.directory)
+
+    def assert_valid(self, *, allow_weak: bool = False) -> None:
+        """Raises an `AssertionError` with the explanation, unless the test is valid and covered enough."""
+        __tracebackhide__ = True
+        if self.outcome is Outcome.WEAK and not allow_weak:
+            raise AssertionError(f"{self.explanation}\nto accept a weak result, call assert_valid(allow_weak=True)")
+        if self.outcome not in (Outcome.VALID, Outcome.WEAK):
+            raise AssertionError(self.explanation)
+
+    def __bool__(self) -> bool:
+        return self.outcome is Outcome.VALID
+
+    def __str__(self) -> str:
+        return self.explanation
+
+    def __repr__(self) -> str:
+        return f"<ordeal.Result {self.outcome.name}, {self.report or self.error}>"
+
+    def _lines(self) -> Iterator[str]:
+        summary = self.summary
+        if states := summary.get("states"):
+            yield f"{self.outcome.value}: {states['failed']} of {states['tried']} crash states failed"
+            for finding in summary["findings"][:FINDINGS_SHOWN]:
+                yield from _crash_finding(finding)
+            if more := summary["findings"][FINDINGS_SHOWN:]:
+                yield f"and {len(more)} more in the report"
+        else:
+            headline = summary.get("outcome", {}).get("headline", self.error)
+            yield f"{self.outcome.value}: {headline}"
+            problems = summary.get("outcome", {}).get("problems", [])
+            yield from (f"also: {it['what']}" for it in problems if it["what"] not in headline)
+        yield from (f"warning: {warning}" for warning in summary.get("warnings", []))
+        if self.outcome in (Outcome.WEAK, Outcome.UNKNOWN, Outcome.REQUIREMENT_MISSED):
+            yield from (f"weak: {it.reason}" + (f" (hint: {it.hint})" if it.hint else "") for it in self.weak)
+        if self.report:
+            yield f"report: {self.report}"
+
+
+def _crash_finding(finding: Mapping[str, Any]) -> Iterator[str]:
+    yield f"{finding['kind']}, {finding['class']}"
+    yield f"  {finding['what']}"
+    yield from (f"  | {line}" for line in finding.get("output", []) if not line.startswith("listening on "))
+    yield from (f"  {field}: {finding[field]}" for field in ("state", "needs", "recheck") if finding.get(field))
