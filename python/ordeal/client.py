@@ -10,10 +10,11 @@ from .channel import channel
 from .dispatch import answer, close, error_reply
 from .errors import Failed, Unknown, log_exception
 
-# These mean that the client is wrong, and not that the server is unwell.
+# These mean that the client is wrong, and not that a request went unanswered.
 MISTAKES = (
     AssertionError, AttributeError, ImportError, LookupError, NameError, NotImplementedError, SyntaxError, TypeError,
 )
+BUG = "the Python client has a bug"
 
 
 def serve_client(connect: Callable[[], object]) -> None:
@@ -29,7 +30,7 @@ def serve_client(connect: Callable[[], object]) -> None:
         except MISTAKES as error:
             log_exception(error)
             # Ordeal restarts a client that exits, whereas a malformed reply ends the run and shows the log.
-            requests.send("the Python client has a bug")
+            requests.send(BUG)
             sys.exit(1)
     session.disconnect()
 

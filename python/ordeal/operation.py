@@ -33,3 +33,7 @@ class Operation(NamedTuple):
     def ok(self) -> bool:
         """Whether the operation was acknowledged."""
         return self.outcome == "ok"
+
+    def precedes(self, other: Operation) -> bool:
+        """Whether this operation was acknowledged before the other was invoked."""
+        return self.ok and self.returned_ns is not None and self.returned_ns < other.invoked_ns

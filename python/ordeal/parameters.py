@@ -10,7 +10,7 @@ Scalar = Union[str, int, float, bool]
 
 def declared_parameters(cls: type, skip: int = 0) -> dict[str, Scalar]:
     """Returns the arguments after the first `skip` whose default is a string, a number or a boolean."""
-    # `inspect` would add 10 ms to each start of a store.
+    # `inspect` would slow down each start of a store.
     init = getattr(cls, "__init__")  # noqa: B009
     if not hasattr(init, "__code__"):
         return {}

@@ -3,11 +3,14 @@
 from __future__ import annotations
 
 import enum
+from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
+from functools import cached_property
 from pathlib import Path
 from typing import Any
 
+from .client import BUG
 from .errors import Error
 from .history import read_history
 from .operation import Operation
@@ -34,6 +37,7 @@ OUTCOMES = {
     15: Outcome.REQUIREMENT_MISSED,
 }
 FINDINGS_SHOWN = 3
+STUCK_ATTEMPTS_MIN = 5
 
 
 @dataclass(frozen=True)
@@ -80,6 +84,24 @@ class Result:
         """The outcome, its reasons, and where to read more."""
         return "\n".join(self._lines())
 
+    @cached_property
+    def stuck_operations(self) -> list[str]:
+        """Describes each kind of operation that was often unknown and never succeeded, which suggests a broken client."""
+        try:
+            history = self.history()
+        except Error:
+            return []
+        succeeded = {op.f for op in history if op.ok}
+        errors: dict[str, Counter[str]] = defaultdict(Counter)
+        for op in history:
+            if op.outcome == "unknown" and op.error and op.f not in succeeded:
+                errors[op.f][op.error] += 1
+        return [
+            f"no `{f}` succeeded; its most common error is: {counts.most_common(1)[0][0]}"
+            for f, counts in errors.items()
+            if sum(counts.values()) >= STUCK_ATTEMPTS_MIN
+        ]
+
     def history(self) -> list[Operation]:
         """Returns the operations of a run, or those that a crash test recorded."""
         if self.directory is None:
@@ -113,14 +135,22 @@ class Result:
                 yield f"and {len(more)} more in the report"
         else:
             headline = summary.get("outcome", {}).get("headline", self.error)
-            yield f"{self.outcome.value}: {headline}"
+            yield f"{self.outcome.value}: {_without_protocol(headline)}"
             problems = summary.get("outcome", {}).get("problems", [])
             yield from (f"also: {it['what']}" for it in problems if it["what"] not in headline)
         yield from (f"warning: {warning}" for warning in summary.get("warnings", []))
         if self.outcome in (Outcome.WEAK, Outcome.UNKNOWN, Outcome.REQUIREMENT_MISSED):
             yield from (f"weak: {it.reason}" + (f" (hint: {it.hint})" if it.hint else "") for it in self.weak)
+        yield from self.stuck_operations
         if self.report:
             yield f"report: {self.report}"
+
+
+def _without_protocol(headline: str) -> str:
+    """Ordeal sees a client's bug as a malformed reply. Only the log that it quotes is of use."""
+    if BUG not in headline:
+        return headline
+    return "\n".join([BUG, *(line for line in headline.splitlines() if line.startswith("  |"))])
 
 
 def _crash_finding(finding: Mapping[str, Any]) -> Iterator[str]:

@@ -6,6 +6,7 @@ import hashlib
 import json
 import os
 import tempfile
+import warnings
 from collections.abc import Iterator, Mapping, Sequence
 from pathlib import Path
 from typing import Union
@@ -77,14 +78,19 @@ def _test(command: str, system: Target, parameters: Mapping[str, object] | None,
     arguments = [argument for name, value in flags.items() for argument in _arguments(name, value)]
     if not isinstance(system, (System, str, os.PathLike, type(None))):
         system = System.embedded(system)
-    if isinstance(system, System):
-        system = _save(system, Path(str(flags.get("store") or os.environ.get("ORDEAL_STORE") or "ordeal-runs")))
-    process = execute([command, "--json", *_arguments("system", system), *arguments], progress=True)
+    store = Path(str(flags.get("store") or os.environ.get("ORDEAL_STORE") or "ordeal-runs"))
+    file = _save(system, store) if isinstance(system, System) else system
+    process = execute([command, "--json", *_arguments("system", file), *arguments], progress=True)
     if process.returncode in (WRONG_USAGE, BAD_INPUT):
         raise Error(error_text(process))
-    if process.returncode == 0 or process.stdout.endswith("\n"):
-        return Result(process.returncode, json.loads(process.stdout))
-    return Result(process.returncode, {}, error_text(process))
+    if process.returncode != 0 and not process.stdout.endswith("\n"):
+        return Result(process.returncode, {}, error_text(process))
+    result = Result(process.returncode, json.loads(process.stdout))
+    if isinstance(system, System) and result.exit_code == 0:
+        # Nobody reads the explanation of a test that passes.
+        for sentence in result.stuck_operations:
+            warnings.warn(sentence, stacklevel=3)
+    return result
 
 
 def _arguments(name: str, value: Flag) -> Iterator[str]:

@@ -2,6 +2,7 @@
 
 from __future__ import annotations
 
+import inspect
 import json
 import os
 import re
@@ -139,6 +140,13 @@ def _describe(cls: type, positional: int, workload: Workload | None) -> tuple[di
     if not isinstance(cls, type):
         raise Error(f"{cls!r} is not a class\nhint: pass the class itself, since Ordeal creates it in another process")
     commands = _Commands(split(locate(cls)[0])[0])
+    try:
+        inspect.signature(cls).bind(*[None] * positional)
+    except TypeError as error:
+        raise Error(
+            f"cannot create {cls.__name__}: {error}\n"
+            "hint: an embedded store takes no arguments, and the client of a System.server takes (host, port, timeout)"
+        ) from None
     methods = {name for name in dir(cls) if callable(getattr(cls, name))}
     if issubclass(cls, Store):
         methods -= {name for name in ("read", "write") if getattr(cls, name) is getattr(Store, name)}
@@ -159,7 +167,10 @@ def _describe(cls: type, positional: int, workload: Workload | None) -> tuple[di
         "here": commands.here,
         "workloads": list(dict.fromkeys(native + emulated)),
         "features": ["write-once", *({"delete"} & methods)] if "mixed" in native else [],
-        "parameters": {name: format_scalar(value) for name, value in declared_parameters(cls, positional).items()},
+        "parameters": {
+            name: [format_scalar(value), format_scalar(not value)] if isinstance(value, bool) else format_scalar(value)
+            for name, value in declared_parameters(cls, positional).items()
+        },
         "client": {"emulate": emulated},
         "workload": {workload.name: commands.workload(workload)} if workload else {},
     }
