@@ -1,54 +1,45 @@
 """A harness client for Ordeal's HTTP API. Usage: http_client.py HOST:PORT TIMEOUT_MS READ_LEVEL"""
 
-import json
 import sys
 from http.client import HTTPConnection, HTTPException
-from typing import Any
 from urllib.parse import quote, urlencode
 
+import ordeal
+
 ADDRESS, TIMEOUT_MS, READ_LEVEL = sys.argv[1], int(sys.argv[2]), sys.argv[3]
+TIMEOUT = {"timeout": f"{TIMEOUT_MS}ms"}
 
 
-def perform(connection: HTTPConnection, op: dict[str, Any]) -> dict[str, Any]:
-    """Sends one operation, and maps the status code to its outcome."""
-    query = {"timeout": f"{TIMEOUT_MS}ms"}
-    if op["f"] == "read":
-        query["read-level"] = READ_LEVEL
-    elif op["f"] == "append":
-        query["append"] = "true"
-    elif op["f"] == "cas":
-        query |= {"absent": "true"} if op["expected"] is None else {"expect": op["expected"]}
-    path = f"/v1/kv/{quote(op['key'], safe='')}?{urlencode(query)}"
-    if op["f"] == "read":
-        connection.request("GET", path)
-    else:
-        connection.request("PUT", path, op["value"].encode())
-    response = connection.getresponse()
-    if response.length is None and not response.chunked:
-        # http.client takes a connection that closes within the headers for an empty body.
-        raise HTTPException("closed before the end of the headers")
-    body = response.read().decode()
-    if op["f"] == "read" and response.status in (200, 404):
-        return {"type": "ok", "value": body if response.status == 200 else None}
-    if op["f"] == "cas" and response.status in (200, 412):
-        return {"type": "ok", "value": response.status == 200}
-    if response.status == 200:
-        return {"type": "ok"}
-    return {"type": "unknown" if response.status == 504 else "fail", "error": body}
+class Client(HTTPConnection):
+    def __init__(self) -> None:
+        super().__init__(ADDRESS, timeout=TIMEOUT_MS / 1000 + 0.2)
+        self.connect()
+
+    def read(self, key: str) -> str | None:
+        return self.call("GET", key, {"read-level": READ_LEVEL}, negative=404)
+
+    def write(self, key: str, value: str) -> None:
+        self.call("PUT", key, {}, value)
+
+    def append(self, key: str, value: str) -> None:
+        self.call("PUT", key, {"append": "true"}, value)
+
+    def cas(self, key: str, expected: str | None, value: str) -> bool:
+        condition = {"absent": "true"} if expected is None else {"expect": expected}
+        return self.call("PUT", key, condition, value, negative=412) is not None
+
+    def call(self, method: str, key: str, query: dict[str, str], value: str = "", negative: int = 0) -> str | None:
+        """Returns the body, or None if the status is `negative`. Maps any other status to its outcome."""
+        path = f"/v1/kv/{quote(key, safe='')}?{urlencode(query | TIMEOUT)}"
+        self.request(method, path, value.encode() or None)
+        response = self.getresponse()
+        if response.length is None and not response.chunked:
+            # http.client takes a connection that closes within the headers for an empty body.
+            raise HTTPException("closed before the end of the headers")
+        body = response.read().decode()
+        if response.status not in (200, negative):
+            raise ordeal.Unknown(body) if response.status == 504 else ordeal.Failed(body)
+        return body if response.status == 200 else None
 
 
-def main() -> None:
-    connection = HTTPConnection(ADDRESS, timeout=TIMEOUT_MS / 1000 + 0.2)
-    for line in sys.stdin:
-        op = json.loads(line)
-        try:
-            reply = perform(connection, op)
-        except (OSError, HTTPException) as error:
-            connection.close()
-            # A refused connection carried no request.
-            outcome = "fail" if isinstance(error, ConnectionRefusedError) else "unknown"
-            reply = {"type": outcome, "error": str(error)}
-        print(json.dumps({"id": op["id"], **reply}), flush=True)
-
-
-main()
+ordeal.serve_client(Client)

@@ -3,21 +3,19 @@
 Usage: mysql_client.py IP PORT TIMEOUT_MS ISOLATION
 """
 
-import json
 import sys
+from collections.abc import Iterator
+from contextlib import contextmanager
 from typing import Any
 
+import ordeal
 import pymysql  # type: ignore[import-not-found, import-untyped, unused-ignore]
 from pymysql.constants import ER  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
 IP, PORT, TIMEOUT, ISOLATION = sys.argv[1], int(sys.argv[2]), int(sys.argv[3]) / 1000, sys.argv[4]
 
 
-class Refused(Exception):
-    """The operation must not commit."""
-
-
-class Session:
+class Client:
     """One connection, which is opened on first use and again after an error."""
 
     def __init__(self) -> None:
@@ -34,21 +32,23 @@ class Session:
             cursor.execute(sql, args)
             return list(cursor.fetchall())
 
-    def get(self, key: str) -> str | None:
-        rows = self.query("SELECT v FROM kv WHERE k = %s", key)
-        return str(rows[0][0]) if rows else None
-
-    def put(self, key: str, value: object) -> None:
-        self.query("INSERT INTO kv VALUES (%s, %s) ON DUPLICATE KEY UPDATE v = %s", key, value, value)
-
-    def append(self, key: str, text: str) -> None:
-        self.query("INSERT INTO kv VALUES (%s, %s) ON DUPLICATE KEY UPDATE v = CONCAT(v, %s)", key, text, text)
+    @contextmanager
+    def transaction(self) -> Iterator[None]:
+        committing = False
+        try:
+            self.query("BEGIN")
+            yield
+            committing = True
+            self.query("COMMIT")
+        except (ordeal.Failed, pymysql.MySQLError) as error:
+            self.abort(error)
+            raise (ordeal.Unknown if committing and not is_conflict(error) else ordeal.Failed)(error) from error
 
     def abort(self, error: Exception) -> None:
         """Ends the transaction. Closing the connection does so too, in whatever state the error left it."""
         if self.connection is None:
             return
-        if isinstance(error, Refused) or is_conflict(error):
+        if isinstance(error, ordeal.Failed) or is_conflict(error):
             try:
                 self.query("ROLLBACK")
             except pymysql.MySQLError:
@@ -58,82 +58,56 @@ class Session:
         self.connection.close()
         self.connection = None
 
+    def read(self, key: str) -> str | None:
+        rows = self.query("SELECT v FROM kv WHERE k = %s", key)
+        return str(rows[0][0]) if rows else None
+
+    def write(self, key: str, value: object) -> None:
+        self.query("INSERT INTO kv VALUES (%s, %s) ON DUPLICATE KEY UPDATE v = %s", key, value, value)
+
+    def append(self, key: str, text: str) -> None:
+        self.query("INSERT INTO kv VALUES (%s, %s) ON DUPLICATE KEY UPDATE v = CONCAT(v, %s)", key, text, text)
+
+    def txn(self, steps: list[Any]) -> list[object]:
+        return [self.step(False, *step) for step in steps]
+
+    def rw_register_txn(self, steps: list[Any]) -> list[object]:
+        return [self.step(True, *step) for step in steps]
+
+    def step(self, register: bool, f: str, key: str, value: int | None) -> list[object]:
+        """Reads or changes one register or list of a transaction."""
+        if f == "r":
+            numbers = [int(word) for word in (self.read(key) or "").split()]
+            return [f, key, next(iter(numbers), None) if register else numbers]
+        if f == "w":
+            self.write(key, value)
+        else:
+            self.append(key, f" {value}")
+        return [f, key, value]
+
+    def bank_open(self, _bank: str, balances: dict[str, int]) -> None:
+        for account, balance in balances.items():
+            self.query("INSERT INTO accounts VALUES (%s, %s) ON DUPLICATE KEY UPDATE k = k", account, balance)
+
+    def bank_read(self, _bank: str) -> dict[str, int]:
+        accounts = dict(self.query("SELECT k, balance FROM accounts"))
+        if not accounts:
+            raise ordeal.Failed("the accounts are not open")
+        return accounts
+
+    def bank_transfer(self, _bank: str, order: dict[str, Any]) -> None:
+        """Reads each balance and then writes it, so that a lost update changes the total."""
+        for account, change in (order["from"], -order["amount"]), (order["to"], order["amount"]):
+            rows = self.query("SELECT balance FROM accounts WHERE k = %s", account)
+            if not rows or rows[0][0] + change < 0:
+                raise ordeal.Failed("insufficient funds")
+            self.query("UPDATE accounts SET balance = %s WHERE k = %s", rows[0][0] + change, account)
+
 
 def is_conflict(error: Exception) -> bool:
     """Whether the server says that it rolled the transaction back. Galera reports a conflict as a deadlock."""
     return isinstance(error, pymysql.MySQLError) and error.args[0] in (ER.LOCK_DEADLOCK, ER.CHECKREAD)
 
 
-def perform(db: Session, op: dict[str, Any]) -> object:
-    """Performs one operation of docs/systems.md or docs/workloads.md, and returns its result."""
-    match op.get("workload"), op["f"]:
-        case workload, "txn":
-            return [perform_step(db, workload == "rw-register", *step) for step in op["value"]]
-        case "bank", "open":
-            for account, balance in op["value"].items():
-                db.query("INSERT INTO accounts VALUES (%s, %s) ON DUPLICATE KEY UPDATE k = k", account, balance)
-        case "bank", "transfer":
-            transfer(db, op["value"]["from"], op["value"]["to"], op["value"]["amount"])
-        case "bank", "read":
-            return balances(db)
-        case _, "read":
-            return db.get(op["key"])
-        case _, "write":
-            db.put(op["key"], op["value"])
-        case _, "append":
-            db.append(op["key"], op["value"])
-        case other:
-            raise ValueError(f"unknown operation {other}")
-    return None
-
-
-def perform_step(db: Session, register: bool, f: str, key: str, value: int | None) -> list[object]:
-    """Reads or changes one register or list of a transaction."""
-    if f == "r":
-        numbers = [int(word) for word in (db.get(key) or "").split()]
-        return [f, key, next(iter(numbers), None) if register else numbers]
-    if f == "w":
-        db.put(key, value)
-    else:
-        db.append(key, f" {value}")
-    return [f, key, value]
-
-
-def balances(db: Session) -> dict[str, int]:
-    accounts = dict(db.query("SELECT k, balance FROM accounts"))
-    if not accounts:
-        raise Refused("the accounts are not open")
-    return accounts
-
-
-def transfer(db: Session, source: str, target: str, amount: int) -> None:
-    """Reads each balance and then writes it, so that a lost update changes the total."""
-    for account, change in (source, -amount), (target, amount):
-        rows = db.query("SELECT balance FROM accounts WHERE k = %s", account)
-        if not rows or rows[0][0] + change < 0:
-            raise Refused("insufficient funds")
-        db.query("UPDATE accounts SET balance = %s WHERE k = %s", rows[0][0] + change, account)
-
-
-def transact(db: Session, op: dict[str, Any]) -> dict[str, object]:
-    committing = False
-    try:
-        db.query("BEGIN")
-        value = perform(db, op)
-        committing = True
-        db.query("COMMIT")
-    except (Refused, pymysql.MySQLError) as error:
-        db.abort(error)
-        return {"type": "unknown" if committing and not is_conflict(error) else "fail", "error": str(error)}
-    return {"type": "ok", "value": value}
-
-
-def main() -> None:
-    db = Session()
-    for line in sys.stdin:
-        op = json.loads(line)
-        print(json.dumps({"id": op["id"], **transact(db, op)}), flush=True)
-
-
 if __name__ == "__main__":
-    main()
+    ordeal.serve_client(Client)

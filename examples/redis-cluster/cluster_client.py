@@ -1,17 +1,14 @@
 """A client of Redis Cluster. It follows MOVED, which means that the command did not run, and never retries otherwise."""
 
-import json
 import socket
 import sys
-from typing import Any, TextIO
+from typing import TextIO
+
+import ordeal
 
 IP, PORT, TIMEOUT = sys.argv[1], int(sys.argv[2]), int(sys.argv[3]) / 1000
 CAS = "if (redis.call('GET', KEYS[1]) or '') ~= ARGV[1] then return 0 end redis.call('SET', KEYS[1], ARGV[2]) return 1"
 connections: dict[str, TextIO] = {}
-
-
-class Refused(Exception):
-    """The command had no effect."""
 
 
 def read_line(connection: TextIO) -> str:
@@ -27,7 +24,7 @@ def call(*args: str, host: str = IP, hops: int = 2) -> str | None:
         try:
             connections[host] = socket.create_connection((host, PORT), TIMEOUT).makefile("rw", newline="")
         except OSError as error:
-            raise Refused(f"connect: {error}") from error
+            raise ordeal.Failed(f"connect: {error}") from error
     connection = connections[host]
     connection.write(f"*{len(args)}\r\n" + "".join(f"${len(arg)}\r\n{arg}\r\n" for arg in args))
     connection.flush()
@@ -35,28 +32,27 @@ def call(*args: str, host: str = IP, hops: int = 2) -> str | None:
     if reply.startswith("-MOVED") and hops:
         return call(*args, host=reply.split()[2].split(":")[0], hops=hops - 1)
     if reply.startswith("-"):
-        raise Refused(reply.split()[0])
+        raise ordeal.Failed(reply.split()[0])
     if reply == "$-1":
         return None
     return read_line(connection) if reply.startswith("$") else reply[1:]
 
 
-def perform(op: dict[str, Any]) -> str | bool | None:
-    if op["f"] == "read":
-        return call("GET", op["key"])
-    if op["f"] == "cas":
-        return call("EVAL", CAS, "1", op["key"], op["expected"] or "", op["value"]) == "1"
-    call("SET" if op["f"] == "write" else "APPEND", op["key"], op["value"])
-    return None
+class Client:
+    def read(self, key: str) -> str | None:
+        return call("GET", key)
 
+    def write(self, key: str, value: str) -> None:
+        call("SET", key, value)
 
-for line in sys.stdin:
-    request = json.loads(line)
-    try:
-        result = {"type": "ok", "value": perform(request)}
-    except Refused as refusal:
-        result = {"type": "fail", "error": str(refusal)}
-    except OSError as failure:
+    def append(self, key: str, value: str) -> None:
+        call("APPEND", key, value)
+
+    def cas(self, key: str, expected: str | None, value: str) -> bool:
+        return call("EVAL", CAS, "1", key, expected or "", value) == "1"
+
+    def close(self) -> None:
         connections.clear()
-        result = {"type": "unknown", "error": repr(failure)}
-    print(json.dumps({"id": request["id"], **result}), flush=True)
+
+
+ordeal.serve_client(Client)

@@ -15,6 +15,7 @@ import threading
 from contextlib import suppress
 from typing import Any
 
+import ordeal
 import turso  # type: ignore[import-not-found, import-untyped, unused-ignore]
 
 IP, PORT, JOURNAL_MODE, LOG_BYTES, CHECKPOINT_MODE, CHECKPOINT_EVERY, *SETTINGS = sys.argv[1:]
@@ -22,11 +23,7 @@ IP, PORT, JOURNAL_MODE, LOG_BYTES, CHECKPOINT_MODE, CHECKPOINT_EVERY, *SETTINGS 
 CONFLICTS = ("database is locked", "snapshot is stale", "Write-write conflict", "Commit dependency aborted")
 
 
-class InsufficientFunds(Exception):
-    """A transfer would overdraw its account."""
-
-
-class Store:
+class Store(ordeal.Store):
     """One connection to the database in the current directory. The first one runs recovery."""
 
     def __init__(self) -> None:
@@ -37,7 +34,7 @@ class Store:
     def sql(self, statement: str, *parameters: object) -> list[Any]:
         return list(self.db.execute(statement, parameters).fetchall())
 
-    def get(self, key: str) -> str | None:
+    def read(self, key: str) -> str | None:
         match self.sql("SELECT v FROM kv WHERE k = ?", key):
             case []:
                 return None
@@ -46,67 +43,40 @@ class Store:
             case rows:
                 raise AssertionError(f"{len(rows)} rows have the primary key {key}")
 
-    def put(self, key: str, value: str) -> None:
+    def write(self, key: str, value: str) -> None:
         self.sql("INSERT INTO kv VALUES (?, ?) ON CONFLICT (k) DO UPDATE SET v = excluded.v", key, value)
 
+    def delete(self, key: str) -> None:
+        self.sql("DELETE FROM kv WHERE k = ?", key)
 
-def perform(store: Store, op: dict[str, Any]) -> object:
-    """Performs one operation of docs/systems.md or docs/workloads.md, and returns its result."""
-    key, value = op.get("key", ""), op.get("value", "")
-    match op.get("workload"), op["f"]:
-        case "set", "add":
-            store.sql("INSERT INTO elements VALUES (?, ?)", key, value)
-        case "set", "read":
-            return [element for (element,) in store.sql("SELECT element FROM elements WHERE k = ?", key)]
-        case "bank", "open":
-            for name, balance in value.items():
-                store.sql("INSERT OR IGNORE INTO accounts VALUES (?, ?)", name, balance)
-        case "bank", "read":
-            return dict(store.sql("SELECT name, balance FROM accounts"))
-        case "bank", "transfer":
-            add = "UPDATE accounts SET balance = balance + ? WHERE name = ? RETURNING balance"
-            if store.sql(add, -value["amount"], value["from"])[0][0] < 0:
-                raise InsufficientFunds
-            store.sql(add, value["amount"], value["to"])
-        case _, "read":
-            return store.get(key)
-        case _, "write":
-            store.put(key, value)
-        case _, "append":
-            store.put(key, (store.get(key) or "") + value)
-        case _, "delete":
-            store.sql("DELETE FROM kv WHERE k = ?", key)
-        case _, "cas":
-            if store.get(key) != op["expected"]:
-                return False
-            store.put(key, value)
-            return True
-        case workload, "txn":
-            return [perform_step(store, "null" if workload == "rw-register" else "[]", *step) for step in value]
-        case other:
-            raise AssertionError(f"unknown operation {other}")
-    return None
+    def set_add(self, key: str, element: int) -> None:
+        self.sql("INSERT INTO elements VALUES (?, ?)", key, element)
 
+    def set_read(self, key: str) -> list[int]:
+        return [element for (element,) in self.sql("SELECT element FROM elements WHERE k = ?", key)]
 
-def perform_step(store: Store, initial: str, f: str, key: str, value: object) -> list[object]:
-    """Reads or writes a register, or reads or appends to a list."""
-    if f == "r":
-        value = json.loads(store.get(key) or initial)
-    elif f == "w":
-        store.put(key, json.dumps(value))
-    else:
-        store.put(key, json.dumps([*json.loads(store.get(key) or initial), value]))
-    return [f, key, value]
+    def bank_open(self, _bank: str, balances: dict[str, int]) -> None:
+        for name, balance in balances.items():
+            self.sql("INSERT OR IGNORE INTO accounts VALUES (?, ?)", name, balance)
+
+    def bank_read(self, _bank: str) -> dict[str, int]:
+        return dict(self.sql("SELECT name, balance FROM accounts"))
+
+    def bank_transfer(self, _bank: str, order: dict[str, Any]) -> None:
+        add = "UPDATE accounts SET balance = balance + ? WHERE name = ? RETURNING balance"
+        if self.sql(add, -order["amount"], order["from"])[0][0] < 0:
+            raise ordeal.Failed("insufficient funds")
+        self.sql(add, order["amount"], order["to"])
 
 
 def transact(store: Store, op: dict[str, Any]) -> dict[str, object]:
     """Runs an operation in a transaction, which the caller must roll back if it is left open."""
     try:
         store.sql("BEGIN CONCURRENT" if JOURNAL_MODE == "mvcc" else "BEGIN")
-        result = perform(store, op)
+        result = ordeal.perform(store, op)
         store.sql("COMMIT")
-    except InsufficientFunds:
-        return {"type": "fail", "error": "insufficient funds"}
+    except ordeal.Failed as error:
+        return {"type": "fail", "error": str(error)}
     except Exception as error:
         if not is_turso_error(error):
             raise

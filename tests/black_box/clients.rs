@@ -27,6 +27,7 @@ fn no_example_client_takes_a_truncated_reply_for_a_whole_one() {
         let port = listener.local_addr().unwrap().port().to_string();
         let source = std::fs::read_to_string(format!("{}/{script}", env!("CARGO_MANIFEST_DIR"))).unwrap();
         let mut command = Command::new("python3");
+        command.env("PYTHONPATH", concat!(env!("CARGO_MANIFEST_DIR"), "/python"));
         // SeaweedFS's client has a fixed port.
         command.args(["-c", &source.replace("8080", &port)]).args(args.replace("PORT", &port).split(' '));
         let mut client = ChildGuard(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap());

@@ -195,8 +195,8 @@ fn clients_alone_show_a_failover_of_etcd() {
 #[ignore = "long"]
 fn redis_cluster_loses_writes_when_one_of_its_leaders_is_replaced() {
     let Some(example) = Example::needing("redis") else { return };
-    example.write("system.toml", include_str!("../../examples/redis-cluster/system.toml"));
-    example.write("cluster_client.py", include_str!("../../examples/redis-cluster/cluster_client.py"));
+    example.copy_example("redis-cluster", "system.toml");
+    example.copy_example("redis-cluster", "cluster_client.py");
     example.write("episodes", &schedule("set faults partition\nset time 12s", &["depose-leader"; 3]));
     let summary = example.json("run --system . --schedule episodes --set node_timeout_ms=500", 10);
     assert_reached(&summary, "depose-leader", "cut n");

@@ -1,7 +1,5 @@
 //! `ordeal crash-test` on real servers: durable ones pass, and ones that do not sync fail.
 
-use std::fs;
-use std::path::Path;
 use std::process::{Command, Stdio};
 
 use nix::sys::signal::{Signal, kill};
@@ -19,8 +17,7 @@ const SMALL: &str = "crash-test --seed 1 --operations 200 --recovery-timeout 2m"
 fn example_if(probe: &str) -> Option<Example> {
     let example = Example::with_simulated_disk(probe)?;
     for file in ["system.toml", "sqlite_server.py"] {
-        let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("examples/sqlite").join(file);
-        example.write(file, &fs::read_to_string(source).expect(file));
+        example.copy_example("sqlite", file);
     }
     Some(example)
 }
@@ -135,7 +132,7 @@ fn a_kill_of_a_server_that_writes_to_a_mapping_loses_nothing() {
 #[test]
 fn a_socket_that_prevents_a_restart_is_kept_for_the_recheck() {
     let Some(example) = example_if(SQLITE) else { return };
-    let bind = "def main() -> None:\n    socket.socket(socket.AF_UNIX).bind('control')\n";
+    let bind = "def main() -> None:\n    import socket\n    socket.socket(socket.AF_UNIX).bind('control')\n";
     example.edit("sqlite_server.py", "def main() -> None:\n", bind);
     first_finding(&example, "--system .", 12);
     example.json("crash-test --recheck ordeal-runs/crash-tests/latest/failure-1", 12);

@@ -67,6 +67,13 @@ impl Example {
         execute(&mut self.command(line))
     }
 
+    /// Copies a file from the repository's `examples`. The copy still finds the Python module.
+    pub(super) fn copy_example(&self, name: &str, file: &str) {
+        let root = env!("CARGO_MANIFEST_DIR");
+        let text = fs::read_to_string(format!("{root}/examples/{name}/{file}")).expect(file);
+        self.write(file, &text.replace("{{ here }}/../..", root));
+    }
+
     pub(super) fn read(&self, file: &str) -> String {
         fs::read_to_string(self.0.path().join(file)).expect(file)
     }
