@@ -1,5 +1,7 @@
 """A harness client for Ordeal's HTTP API. Usage: http_client.py HOST:PORT TIMEOUT_MS READ_LEVEL"""
 
+from __future__ import annotations
+
 import sys
 from http.client import HTTPConnection, HTTPException
 from urllib.parse import quote, urlencode
