@@ -3,6 +3,7 @@
 from __future__ import annotations
 
 import enum
+import re
 from collections import Counter, defaultdict
 from collections.abc import Iterator, Mapping
 from dataclasses import dataclass
@@ -147,10 +148,13 @@ class Result:
 
 
 def _without_protocol(headline: str) -> str:
-    """Ordeal sees a client's bug as a malformed reply. Only the log that it quotes is of use."""
-    if BUG not in headline:
-        return headline
-    return "\n".join([BUG, *(line for line in headline.splitlines() if line.startswith("  |"))])
+    """Ordeal sees an exception as a bad reply, and explains its protocol. That distracts from the quoted traceback."""
+    lines = headline.splitlines()
+    if BUG in headline:
+        lines = [BUG, *(line for line in lines if line.startswith("  |"))]
+    elif any(re.match(r"  \| [\w.]*Error\b", line) for line in lines):
+        lines = [line for line in lines if not re.match(r"hint: .*log to stderr", line)]
+    return "\n".join(lines)
 
 
 def _crash_finding(finding: Mapping[str, Any]) -> Iterator[str]:

@@ -63,7 +63,7 @@ class System:
     @classmethod
     def embedded(cls, store: type, *, workload: Workload | None = None, **keys: Any) -> System:
         """One node that opens `store()` in its data directory."""
-        table, commands = _describe(store, 0, workload)
+        table, commands = _describe(store, 0, workload, keys)
         table["features"] += ["large-values"] if "mixed" in table["workloads"] else []
         table["client"]["builtin"] = "json"
         table.update(
@@ -83,7 +83,7 @@ class System:
         """Nodes that run `command` and listen on `port`, where `client(host, port, timeout_seconds)` reaches them."""
         if isinstance(command, str):
             raise Error(f"the command {command!r} is a string\nhint: pass a list of words, since no shell is involved")
-        table, commands = _describe(client, 3, workload)
+        table, commands = _describe(client, 3, workload, keys)
         arguments = commands.node("client", client, table["parameters"], "{{ timeout_ms }}")
         table["client"].update(command=arguments, env=commands.env)
         table.update(ports={"client": port}, process=[{"command": list(command)}])
@@ -135,10 +135,14 @@ class _Commands:
         return table
 
 
-def _describe(cls: type, positional: int, workload: Workload | None) -> tuple[dict[str, Any], _Commands]:
+def _describe(
+    cls: type, positional: int, workload: Workload | None, keys: Mapping[str, Any]
+) -> tuple[dict[str, Any], _Commands]:
     """Returns the keys that follow from a class and its methods."""
     if not isinstance(cls, type):
         raise Error(f"{cls!r} is not a class\nhint: pass the class itself, since Ordeal creates it in another process")
+    if not isinstance(workload, (Workload, type(None))):
+        raise Error(f"{workload!r} is not an ordeal.Workload\nhint: name a built-in workload in the call of the test")
     commands = _Commands(split(locate(cls)[0])[0])
     try:
         inspect.signature(cls).bind(*[None] * positional)
@@ -157,7 +161,7 @@ def _describe(cls: type, positional: int, workload: Workload | None) -> tuple[di
     emulated = [name for name, needs in EMULATED.items() if name not in native and methods.issuperset(needs.split())]
     if workload:
         native, emulated = [workload.name], []
-    elif not methods.issuperset(["read", "write"]) and not native:
+    elif not native and "workloads" not in keys:
         raise Error(
             f"{cls.__name__} has the methods of no built-in workload\n"
             "hint: define read(self, key) and write(self, key, value), or pass a workload of your own"

@@ -1,6 +1,8 @@
 """Embedded stores under real crash tests and runs."""
 
+import os
 import subprocess
+import sys
 
 import ordeal
 import pytest
@@ -20,7 +22,7 @@ def test_a_few_good_states_are_weak_and_do_not_pass_by_default():
     assert {op.f for op in result.history()} == {"read", "write", "append", "cas", "delete"}
 
 
-def test_a_lost_write_is_explained_and_can_be_exported():
+def test_a_lost_write_is_explained_and_can_be_exported(monkeypatch):
     result = ordeal.crash_test(subjects.Sqlite, states=1, set={"sync": False}, **SMALL)
     assert result.outcome is Outcome.INVALID, result.explanation
     with pytest.raises(AssertionError) as failure:
@@ -30,6 +32,8 @@ def test_a_lost_write_is_explained_and_can_be_exported():
     # An export does not search the directories above the class's file, where this checkout has the module.
     include = f"--include={ordeal.__path__[0]}"
     subprocess.run([ordeal.find_binary(), "export", result.directory, "-o", "bug", include], check=True)
+    # The export names the interpreter without its path.
+    monkeypatch.setenv("PATH", os.path.dirname(sys.executable), prepend=os.pathsep)
     recheck = subprocess.run([ordeal.find_binary(), "crash-test", "--recheck", "."], cwd="bug", check=False)
     assert recheck.returncode == 10
 

@@ -74,6 +74,13 @@ def test_wrong_usage_raises(system, flags, text):
         ordeal.run(system, **flags)
 
 
+def test_named_workloads_need_no_known_methods():
+    system = ordeal.System.embedded(subjects.Tickets, workloads=["ids"], defaults={"rate": 10})
+    assert (system.table["workloads"], system.table["defaults"]) == (["ids"], {"clients": 4, "rate": 10})
+    with pytest.raises(ordeal.Error, match="not an ordeal.Workload"):
+        ordeal.System.embedded(subjects.Sqlite, workload="set")
+
+
 def test_a_crash_test_of_shell_commands():
     result = ordeal.crash_test(setup="id > f", run="date > f", check="test -s f", fail_fast=True)
     assert result.outcome is ordeal.Outcome.INVALID, result.explanation

@@ -58,6 +58,13 @@ def test_a_checker_that_returns_false_does_not_pass(exchange):
     assert (replies, code) == ([], 1) and "ordeal.Violation" in log
 
 
+def test_a_broken_checker_is_an_error_that_shows_its_cause():
+    workload = ordeal.Workload("tickets", subjects.generate, subjects.returns_false)
+    result = ordeal.run(ordeal.System.embedded(subjects.Tickets, workload=workload), faults="none", time=1)
+    assert result.outcome is Outcome.ERROR, result.explanation
+    assert "the checker returned False" in result.explanation and "stderr" not in result.explanation
+
+
 def test_a_generator_must_return_an_operation(exchange):
     init = {"type": "init", "seed": 1, "clients": 1, "nodes": 1, "keys": 1}
     replies, log, code = exchange("generator", "returns_false", [init, {"type": "next", "client": 0}])
