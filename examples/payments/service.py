@@ -59,5 +59,6 @@ class Handler(BaseHTTPRequestHandler):
             self.wfile.write(body)
 
 
-execute(f"CREATE TABLE IF NOT EXISTS charges (order_id text {KEY})")
+if "--create" in sys.argv:
+    execute(f"CREATE TABLE charges (order_id text {KEY})")
 ThreadingHTTPServer(("", 8000), Handler).serve_forever()
