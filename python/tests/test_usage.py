@@ -114,11 +114,14 @@ def test_no_process_outlives_pytest(python, tmp_path, monkeypatch, number):
     Path("test_long.py").write_text(STORE + "def test(): ordeal.run(Memory, time='10m', faults='pause')")
     monkeypatch.setenv("TEST_MARKER", str(tmp_path))
     marker = f"TEST_MARKER={tmp_path}\0".encode()
+    # A shell's background job ignores SIGINT, and children inherit that. They do not inherit a handler.
+    previous = signal.signal(signal.SIGINT, signal.default_int_handler)
     process = python("-m", "pytest", "test_long.py")
+    signal.signal(signal.SIGINT, previous)
     wait_until(lambda: any(path.stat().st_size > 1000 for path in tmp_path.glob("ordeal-runs/*/history.jsonl")))
     assert len(processes_with(marker)) >= 3
     process.send_signal(number)
-    process.communicate()
+    process.communicate(timeout=60)
     if number == signal.SIGKILL:
         wait_until(lambda: not processes_with(marker))
     assert processes_with(marker) == []
