@@ -12,7 +12,8 @@
 
 use std::fs;
 use std::net::SocketAddr;
-use std::sync::mpsc;
+use std::path::Path;
+use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
@@ -25,6 +26,7 @@ use crate::lab::disk::Disk;
 use crate::lab::machine::Root;
 use crate::node_id::NodeId;
 use crate::system::external::{NodeProcess, write_all};
+use crate::system::sdk::Collector;
 use crate::system::{ExternalSystem, System};
 use crate::threads::Lock;
 
@@ -38,6 +40,10 @@ pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(200);
 pub(super) const MARKER: &str = "initialized";
 
 impl Lifecycle for ExternalSystem {
+    fn collect_assertions(&self, dir: &Path, origin: Instant) -> anyhow::Result<Option<Arc<Collector>>> {
+        ExternalSystem::collect_assertions(self, dir, origin).cloned().map(Some)
+    }
+
     fn prepare(&self, cluster: &Cluster) -> anyhow::Result<()> {
         self.check_installed()?;
         for &node in cluster.nodes() {

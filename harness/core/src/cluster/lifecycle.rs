@@ -2,7 +2,9 @@
 //! ready (the default), a system file describes it (`external`), or it answers Maelstrom's `init` (`routed`).
 
 use std::net::SocketAddr;
-use std::sync::mpsc;
+use std::path::Path;
+use std::sync::{Arc, mpsc};
+use std::time::Instant;
 
 use anyhow::Context;
 
@@ -10,10 +12,16 @@ use super::Cluster;
 use crate::node_id::NodeId;
 use crate::system::System;
 use crate::system::external::NodeProcess;
+use crate::system::sdk::Collector;
 use crate::threads::concurrently;
 
 /// The defaults are those of a node that prints a line when it is ready.
 pub(crate) trait Lifecycle {
+    /// Lets the nodes report assertions through files in `dir`, if they can. The run's clock began at `origin`.
+    fn collect_assertions(&self, _dir: &Path, _origin: Instant) -> anyhow::Result<Option<Arc<Collector>>> {
+        Ok(None)
+    }
+
     /// Fills the data directories. The disks are not mounted yet.
     fn prepare(&self, _cluster: &Cluster) -> anyhow::Result<()> {
         Ok(())

@@ -6,6 +6,7 @@ use std::time::Duration;
 use ordeal_history::display::moment;
 
 use super::Run;
+use crate::cluster::lifecycle::lifecycle_of;
 use crate::exit::Cause;
 use crate::latch::Latch;
 use crate::observe::Hub;
@@ -23,8 +24,10 @@ impl Run<'_> {
         body: impl FnOnce(&OnceLock<Arc<Hub>>) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
         let (session, hub, is_over) = (&self.session, OnceLock::new(), Latch::new());
-        let Some(system) = session.system.external() else { return body(&hub) };
-        let collector = system.collect_assertions(&session.dir.nodes(), session.origin)?;
+        let collector =
+            lifecycle_of(&*session.system).collect_assertions(&session.dir.nodes(), session.origin)?;
+        let Some(collector) = collector else { return body(&hub) };
+        let collector = self.collector.get_or_init(|| collector);
         let result = std::thread::scope(|scope| {
             scope.spawn(|| {
                 let mut reached = Vec::new();
@@ -47,7 +50,7 @@ impl Run<'_> {
 
     /// Returns whether a command has asked for a time without faults, and that time lasts.
     pub(super) fn wants_quiet(&self) -> bool {
-        self.session.system.external().and_then(|it| it.collector().ok()).is_some_and(|it| it.wants_quiet())
+        self.collector.get().is_some_and(|it| it.wants_quiet())
     }
 }
 

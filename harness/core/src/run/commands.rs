@@ -113,7 +113,9 @@ impl CommandTransport {
         let interrupt = session.map(|session| session.interrupt.clone()).unwrap_or_default();
         let is_interrupted = Box::new(move || interrupt.is_requested());
         let can_stop_faults = session.is_some_and(|session| has_episodes(&session.plan.faults));
-        let surroundings = Surroundings { collector, process_of, is_interrupted, log, dir, can_stop_faults };
+        let system = Arc::clone(&self.system);
+        let surroundings =
+            Surroundings { system, collector, process_of, is_interrupted, log, dir, can_stop_faults };
         let clients = CommandClients::start(part, self.template.clone(), surroundings, give_up)?;
         // Like an installation, the data of a set-up reaches the disk long before the first power loss.
         cluster.disks().for_each(crate::lab::disk::Disk::sync_all);

@@ -27,7 +27,7 @@ pub(crate) mod transport;
 pub use crate::compat::run::*;
 
 use std::path::PathBuf;
-use std::sync::{Arc, Mutex};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use anyhow::Context;
 use ordeal_history::Budget;
@@ -37,6 +37,7 @@ use crate::lab::{Choice, NetChoice};
 use crate::latch::Latch;
 use crate::plan::{FaultKind, LeftOut, Options, PLAN_VERSION, Plan, PlannedFault, Settings, draw};
 use crate::spec::{Checks, Target, TestSpec};
+use crate::system::sdk::Collector;
 use crate::system::{NodeRole, System};
 use crate::threads::Lock;
 use crate::verdict::RunFacts;
@@ -102,6 +103,8 @@ struct Run<'a> {
     workloads: Vec<Entry>,
     monitor: Monitor,
     audit: Option<audit::Audit>,
+    /// Set before the nodes start, if they can report assertions.
+    collector: OnceLock<Arc<Collector>>,
     coverage: Mutex<Coverage>,
     recovery: Mutex<recovery::Recovery>,
     /// The progress line during a long wait for recovery.
@@ -153,6 +156,7 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
         choice,
         workloads,
         monitor: Monitor::default(),
+        collector: OnceLock::new(),
         coverage: Mutex::new(Coverage { roles, ..Coverage::default() }),
         recovery: Mutex::default(),
         waiting_for: Mutex::default(),

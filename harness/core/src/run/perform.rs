@@ -19,7 +19,7 @@ use crate::lab::disk::Disks;
 use crate::latch::Latch;
 use crate::node_id::NodeId;
 use crate::plan::seconds;
-use crate::system::{ExternalSystem, NodeView};
+use crate::system::NodeView;
 use crate::threads::Lock;
 use crate::units::millis;
 use crate::verdict::RunStats;
@@ -136,8 +136,7 @@ impl Run<'_> {
         let tally = Arc::clone(load.tally());
         let stopped = load.stop(&is_over);
         // Commands may still be running, and their checker asks for progress itself.
-        let has_commands = session.system.external().is_some_and(ExternalSystem::runs_commands);
-        let needs_progress = (probes || self.spec.options.is_aimed()) && !has_commands;
+        let needs_progress = (probes || self.spec.options.is_aimed()) && !capabilities.runs_commands;
         if stopped.is_ok() && session.check_clients().is_ok() && needs_progress {
             session.report_error(self.require_progress(tally.counts()));
         }
@@ -145,7 +144,7 @@ impl Run<'_> {
         let (stopped, pending) = (stopped?, watched??);
         session.check_clients()?;
         // A fault that could not be undone would fail commands that rely on a healthy cluster.
-        if has_commands && session.has_finding(Cause::SetUp) {
+        if capabilities.runs_commands && session.has_finding(Cause::SetUp) {
             return Ok(());
         }
         if !stopped.has_final_reads() || !self.await_recovery(cluster, pending, stats, &is_over)? {

@@ -156,6 +156,8 @@ pub struct Capabilities {
     pub roles: Vec<NodeRole>,
     /// Why its nodes cannot start on copies of their disks, which the audit needs.
     pub copy_obstacle: Option<String>,
+    /// Whether its workload is the user's own commands, which may outlast the faults and make their own checks.
+    pub runs_commands: bool,
 }
 
 impl Default for Capabilities {
@@ -190,6 +192,7 @@ impl Default for Capabilities {
             actions: Vec::new(),
             roles: Vec::new(),
             copy_obstacle: None,
+            runs_commands: false,
         }
     }
 }

@@ -541,6 +541,7 @@ impl System for ExternalSystem {
                 None => file.fails_over.unwrap_or(true) && (file.leader.is_some() || !self.runs_commands()),
             },
             admits_spares: false,
+            runs_commands: self.runs_commands(),
             actions: file.actions.keys().cloned().collect(),
             copy_obstacle: self.copy_obstacle(&roles).map(str::to_owned),
             roles,

@@ -101,7 +101,7 @@ pub(crate) struct Outlet {
     pub(crate) parent: PathBuf,
 }
 
-/// What the nodes have said about their set-up.
+/// The nodes' reports about their set-up.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct SetupState {
     pub(crate) has_sdk: bool,

@@ -32,8 +32,9 @@ const NOTICE_DELAY: Duration = Duration::from_secs(1);
 /// The Python SDK prints this in every process.
 const SDK_GREETING: &str = "Assertion output will be sent to: ";
 
-/// What the commands need of their cluster.
+/// The commands' access to their cluster.
 pub(crate) struct Surroundings {
+    pub(crate) system: Arc<ExternalSystem>,
     pub(crate) collector: Arc<Collector>,
     /// Returns the pid of a node that is running, and whether it is paused.
     pub(crate) process_of: Box<dyn Fn(NodeId) -> Option<(i32, bool)> + Send + Sync>,
@@ -51,7 +52,7 @@ pub(super) struct Runner {
     surroundings: Surroundings,
     /// The id of the next operation.
     next_id: Mutex<u64>,
-    /// What the `first_` command has left running.
+    /// The process group of the `first_` command, which may have background processes.
     background: Mutex<Option<Group>>,
 }
 
@@ -78,7 +79,7 @@ impl Runner {
     }
 
     pub(super) fn system(&self) -> &ExternalSystem {
-        self.part.system.external().expect("only a system file has commands")
+        &self.surroundings.system
     }
 
     /// Returns whether a command can start now.
@@ -140,7 +141,7 @@ impl Runner {
         label: &str,
         deadline: Deadline<'_>,
     ) -> anyhow::Result<Completion> {
-        let Surroundings { collector, process_of, is_interrupted, log, dir, can_stop_faults } =
+        let Surroundings { collector, process_of, is_interrupted, log, dir, can_stop_faults, .. } =
             &self.surroundings;
         let group = command.node.map_or("host".to_owned(), |node| node.to_string());
         let outlet = collector.open(&group, label.to_owned(), false)?.context("the run has ended")?;

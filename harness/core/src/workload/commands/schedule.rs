@@ -35,6 +35,7 @@ const ANYTIME_PAUSE_MAX: Duration = Duration::from_millis(500);
 const SERIAL_WAIT: Duration = Duration::from_secs(3);
 /// The time that commands get to end, if nothing depends on that.
 const GRACE: Duration = Duration::from_secs(2);
+/// A container can be entered within milliseconds of its start. After this time, the attempt reports the error.
 const CONTAINER_START_MAX: Duration = Duration::from_secs(10);
 const PACER: Role = Role::Alone(0);
 

@@ -15,6 +15,7 @@ const CONFIGURED_BOUNDS: (Duration, Duration) = (Duration::from_millis(1), Durat
 const INITIAL_UNIT: Duration = Duration::from_millis(500);
 /// Without a failover, units are drawn from the lower bound up to this many doublings of it.
 const SPREAD_DOUBLINGS: f64 = 4.0;
+/// The lower bound if no failover could be observed. Half of the units then exceed the common timeout of a second.
 const UNOBSERVED_UNIT_MIN: Duration = Duration::from_millis(250);
 /// The shortest wait for a first failover.
 const ATTEMPT_MIN: Duration = Duration::from_secs(2);
