@@ -11,6 +11,7 @@ use ordeal_history::check::isolation::ConsistencyModel;
 use super::declare::{millis, name, path, settings, text};
 use super::overrides::parse_flag;
 use super::{FaultSet, Settings, Variation, WorkloadKind};
+use crate::lab::clocks::Speed;
 use crate::lab::disk::DiskModel;
 
 /// How faults and clients are chosen.
@@ -79,6 +80,9 @@ settings! {
         /// Failover time, the unit of the waits in episodes [default: measured]
         #[arg(long, value_name = "TIME", value_parser = super::span)]
         failover: Option<Duration> = Option::or => "failover" millis;
+        /// Make the nodes' clocks and timers run K times faster. --time stays real time [default: 1]
+        #[arg(long, value_name = "K")]
+        speed: Option<Speed> = Option::or => "speed" text;
         /// Run only these episodes, separated by commas [default: all that the faults allow]. `uniform` instead injects
         /// the faults of that strategy, and changes nothing else
         #[arg(long, value_name = "EPISODES", value_delimiter = ',')]
@@ -120,6 +124,12 @@ impl Options {
     #[doc(hidden)]
     pub fn is_aimed(&self) -> bool {
         self.strategy == Some(Strategy::Aimed)
+    }
+
+    /// Returns the speed of the nodes' clocks.
+    #[must_use]
+    pub fn speed(&self) -> Speed {
+        self.speed.unwrap_or_default()
     }
 
     /// Whether drawn faults are episodes.

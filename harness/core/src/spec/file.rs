@@ -20,7 +20,7 @@ use crate::system::{Capabilities, ExternalSystem, System};
 use crate::workload::registry;
 
 /// The flags for which a system file can give defaults.
-const DEFAULT_FLAGS: [&str; 10] = [
+const DEFAULT_FLAGS: [&str; 11] = [
     "nodes",
     "clients",
     "keys",
@@ -31,6 +31,7 @@ const DEFAULT_FLAGS: [&str; 10] = [
     "consistency-models",
     "strategy",
     "failover",
+    "speed",
 ];
 
 const COMMANDS_AT_ONCE: u32 = 6;

@@ -18,6 +18,7 @@
 mod fault;
 mod function;
 mod page;
+mod speed;
 mod start;
 
 #[cfg(target_arch = "x86_64")]
@@ -32,6 +33,7 @@ pub use function::ClockFunction;
 #[cfg(target_arch = "x86_64")]
 pub use install::install;
 pub use page::{ClockReading, Page};
+pub use speed::Speed;
 pub use start::{refused, spawn};
 
 #[doc(hidden)]
