@@ -42,7 +42,7 @@ const NODE_MODULES: &[(&str, &[&str])] = &[
 ];
 
 /// The only files that may make unchecked system calls.
-const UNSAFE_FILES: [&str; 2] = ["wal/src/mmap.rs", "harness/core/src/lab/disk/seccomp.rs"];
+const UNSAFE_FILES: [&str; 2] = ["wal/src/mmap.rs", "harness/core/src/lab/seccomp/listener.rs"];
 
 /// Modules that every module may import.
 const SHARED_MODULES: [&str; 3] = ["node_id", "threads", "units"];

@@ -15,6 +15,7 @@ pub mod net;
 #[expect(missing_docs, reason = "exported only by `internal`")]
 pub(crate) mod router;
 pub mod sandbox;
+pub(crate) mod seccomp;
 
 #[doc(hidden)]
 pub use crate::compat::lab::*;

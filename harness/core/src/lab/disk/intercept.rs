@@ -1,6 +1,6 @@
 //! Brings `sync` and `syncfs` to a simulated disk. The kernel does not pass them to FUSE.
 //!
-//! Before `lab-exec` starts a program, it installs a [filter](super::seccomp) and sends its listener to the socket of
+//! Before `lab-exec` starts a program, it installs a [filter](crate::lab::seccomp) and sends its listener to the socket of
 //! the program's disk. A thread of that disk answers the calls.
 
 use std::ffi::OsStr;
@@ -19,7 +19,7 @@ use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
 use super::call::Change;
 use super::device::Device;
 use super::mount::SOURCE;
-use super::seccomp::{Call, Listener, Notification};
+use crate::lab::seccomp::listener::{Call, Listener, Notification};
 use crate::threads::Lock;
 
 const HANDSHAKE_TIME_MAX: Duration = Duration::from_secs(10);

@@ -30,7 +30,6 @@ mod mount;
 mod ordered;
 mod plain;
 mod power;
-mod seccomp;
 pub mod self_test;
 mod serve;
 mod state;

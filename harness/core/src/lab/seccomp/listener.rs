@@ -26,18 +26,18 @@ nix::ioctl_readwrite!(send_response, b'!', 1, seccomp_notif_resp);
 
 /// Receives the calls of a process and its descendants.
 #[derive(Debug)]
-pub(super) struct Listener(pub(super) OwnedFd);
+pub(in crate::lab) struct Listener(pub(in crate::lab) OwnedFd);
 
 /// A call that waits for its answer.
-pub(super) struct Notification {
+pub(in crate::lab) struct Notification {
     id: u64,
-    pub(super) thread: u32,
-    pub(super) call: Call,
+    pub(in crate::lab) thread: u32,
+    pub(in crate::lab) call: Call,
     /// The descriptor that the call is about, if any.
-    pub(super) descriptor: Option<u64>,
+    pub(in crate::lab) descriptor: Option<u64>,
 }
 
-pub(super) enum Call {
+pub(in crate::lab) enum Call {
     /// `sync` or `syncfs`.
     SyncAll,
     /// One that ext4 supports and FUSE refuses.
@@ -46,7 +46,7 @@ pub(super) enum Call {
 
 impl Listener {
     /// Filters the calling process, which needs `CAP_SYS_ADMIN` in its user namespace.
-    pub(super) fn install() -> Result<Listener, Errno> {
+    pub(in crate::lab) fn install() -> Result<Listener, Errno> {
         let step = |code: u32, k: u32, jt: u8, jf: u8| sock_filter {
             code: code.try_into().expect("an opcode"),
             jt,
@@ -89,14 +89,14 @@ impl Listener {
     }
 
     /// Passes the listener to another process.
-    pub(super) fn send(self, socket: &UnixStream) -> Result<(), Errno> {
+    pub(in crate::lab) fn send(self, socket: &UnixStream) -> Result<(), Errno> {
         let descriptors = [self.0.as_raw_fd()];
         let rights = [ControlMessage::ScmRights(&descriptors)];
         sendmsg::<()>(socket.as_raw_fd(), &[IoSlice::new(&[0])], &rights, MsgFlags::empty(), None).map(drop)
     }
 
     /// Receives a listener, unless the other process has closed the socket without sending one.
-    pub(super) fn receive(socket: &UnixStream) -> Option<Listener> {
+    pub(in crate::lab) fn receive(socket: &UnixStream) -> Option<Listener> {
         let (mut byte, mut space) = ([0], nix::cmsg_space!(RawFd));
         let mut buffers = [IoSliceMut::new(&mut byte)];
         let message =
@@ -109,7 +109,7 @@ impl Listener {
     }
 
     /// Takes the next call. It fails if the caller has died meanwhile.
-    pub(super) fn next(&self) -> Result<Notification, Errno> {
+    pub(in crate::lab) fn next(&self) -> Result<Notification, Errno> {
         let data = libc::seccomp_data { nr: 0, arch: 0, instruction_pointer: 0, args: [0; 6] };
         let mut raw = seccomp_notif { id: 0, pid: 0, flags: 0, data };
         // SAFETY: the request's number holds the size of `raw`, and the kernel writes no more than that.
@@ -125,7 +125,7 @@ impl Listener {
     }
 
     /// Gives a call its result, or with `None` lets the kernel perform it.
-    pub(super) fn answer(&self, call: &Notification, result: Option<Result<(), Errno>>) {
+    pub(in crate::lab) fn answer(&self, call: &Notification, result: Option<Result<(), Errno>>) {
         let flags = if result.is_none() { libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE } else { 0 };
         let error = result.and_then(Result::err).map_or(0, |error| -(error as i32));
         let mut raw =

@@ -1,0 +1,3 @@
+//! Seccomp's user notifications.
+
+pub(in crate::lab) mod listener;
