@@ -22,10 +22,13 @@ mod speed;
 mod start;
 
 #[cfg(target_arch = "x86_64")]
+#[path = "x86/code.rs"]
 mod code;
 #[cfg(target_arch = "x86_64")]
+#[path = "x86/install.rs"]
 mod install;
 #[cfg(target_arch = "x86_64")]
+#[path = "x86/vdso.rs"]
 mod vdso;
 
 pub use fault::ClockFault;
