@@ -197,8 +197,8 @@ impl CrashTestArgs {
         }
         let mut layer = adapter.complete(layer).map_err(Failure::of(Cause::Usage))?;
         adapter.fetch().map_err(Failure::of(Cause::SetUp))?;
-        // A system file's strategy is about faults between nodes.
-        layer.options.strategy = None;
+        // A system file's strategy and speed are about faults between nodes.
+        (layer.options.strategy, layer.options.speed) = (None, None);
         if is_new {
             layer.overrides.clients.get_or_insert(CLIENTS_DEFAULT);
             layer.overrides.rate.get_or_insert(RATE_DEFAULT);

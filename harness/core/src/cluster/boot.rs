@@ -155,13 +155,8 @@ impl Job {
     fn spawn(system: &ExternalSystem, node: NodeId, output: &File) -> anyhow::Result<Group> {
         let processes = system.starting_processes(&system.place_of(node)?, true)?;
         ensure!(processes.len() == 1, "a job has one [[process]]");
-        Group::spawn(
-            processes[0]
-                .wrapped()
-                .stdin(Stdio::null())
-                .stdout(output.try_clone()?)
-                .stderr(output.try_clone()?),
-        )
+        let stdio = [Stdio::null(), output.try_clone()?.into(), output.try_clone()?.into()];
+        Group::spawn_at(system.speed(), &mut processes[0].wrapped(), stdio)
     }
 }
 

@@ -11,6 +11,7 @@ use super::external::MARKER;
 use super::running::KILL_TIME_MAX;
 use super::{Cluster, ClusterConfig, Crash};
 use crate::lab::Lab;
+use crate::lab::clocks::Speed;
 use crate::lab::disk::Disks;
 use crate::lab::disk::image::Image;
 use crate::node_id::NodeId;
@@ -24,7 +25,7 @@ impl ClusterCopy {
     /// Mounts the images in the directory of `config`, with empty logs. No node is started. `start_time` is that of
     /// the original.
     pub(crate) fn mount(
-        config: &ClusterConfig,
+        (config, speed): (&ClusterConfig, Speed),
         (lab, system): (Arc<dyn Lab>, Arc<dyn System>),
         images: &[(NodeId, Image)],
         start_time: Duration,
@@ -37,7 +38,7 @@ impl ClusterCopy {
             fs::write(dir.join(MARKER), "")?;
         }
         let config = ClusterConfig { disks: Disks::Plain, clocks: false, ..config.clone() };
-        let mut copy = ClusterCopy(Cluster::prepare(config, lab, system, Arc::new(|| 0))?);
+        let mut copy = ClusterCopy(Cluster::prepare((config, speed), lab, system, Arc::new(|| 0))?);
         copy.0.start_time = start_time;
         for (node, image) in images {
             let mut image = image.clone();
@@ -45,6 +46,8 @@ impl ClusterCopy {
             let disk = image.mount(&copy.0.data_dir(*node), false)?;
             copy.0.slots.entry(*node).and_modify(|slot| slot.disk = Some(disk));
         }
+        // The files hold times of the original's clocks, which must not go back.
+        copy.0.replace_clocks()?;
         Ok(copy)
     }
 

@@ -46,6 +46,7 @@ impl Lifecycle for ExternalSystem {
 
     fn prepare(&self, cluster: &Cluster) -> anyhow::Result<()> {
         self.check_installed()?;
+        self.set_speed(cluster.speed);
         for &node in cluster.nodes() {
             let place = cluster.place(node);
             self.attach(&place, &cluster.config.dir)?;

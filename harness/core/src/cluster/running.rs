@@ -20,7 +20,7 @@ use super::process::Process;
 use super::spawner::Spawner;
 use super::tree::ProcessTree;
 use super::{ClusterConfig, NodeState};
-use crate::lab::clocks::Page;
+use crate::lab::clocks::{Clocks, Speed};
 use crate::lab::corruption::Target;
 use crate::lab::directory::DISPLACED;
 use crate::lab::disk::call::FileCall;
@@ -50,6 +50,7 @@ pub struct Cluster {
     pub(super) capabilities: Capabilities,
     pub(super) roles: Vec<NodeRole>,
     pub(super) clock: Clock,
+    pub(crate) speed: Speed,
     pub(super) spawner: Spawner,
     /// The socket of a simulated disk that the caller has mounted over the data directory.
     pub(super) outer_disk: Option<String>,
@@ -72,8 +73,8 @@ pub(super) struct Slot {
     pub(super) action_lock: Arc<Mutex<()>>,
     /// The active resource limit.
     pub(super) active_limit: Mutex<Option<ActiveLimit>>,
-    /// The clock page of each process, the main one first. Empty without clock faults.
-    pub(super) clocks: Mutex<Vec<Arc<Page>>>,
+    /// The replacement clocks of its processes, if it needs them.
+    pub(super) clocks: Option<Arc<Clocks>>,
     /// The simulated disk, if any.
     pub(super) disk: Option<Disk>,
     /// The root file system, if it runs an image.
@@ -94,7 +95,7 @@ impl Slot {
             process,
             action_lock: Arc::default(),
             active_limit: Mutex::default(),
-            clocks: Mutex::default(),
+            clocks: None,
             disk: None,
             root: Mutex::default(),
             starting_since: Mutex::default(),
@@ -116,12 +117,12 @@ impl Cluster {
         system: Arc<dyn System>,
         clock: Clock,
     ) -> anyhow::Result<Cluster> {
-        Cluster::start_unless(config, lab, system, clock, &|| false)
+        Cluster::start_unless((config, Speed::REAL), lab, system, clock, &|| false)
     }
 
-    /// Like [`start`](Self::start), but stops waiting for an external system when `give_up` returns true.
+    /// Like [`start`](Self::start), but at any speed, and stops waiting for an external system when `give_up` returns true.
     pub(crate) fn start_unless(
-        config: ClusterConfig,
+        (config, speed): (ClusterConfig, Speed),
         lab: Arc<dyn Lab>,
         system: Arc<dyn System>,
         clock: Clock,
@@ -130,8 +131,10 @@ impl Cluster {
         if config.disks == Disks::Forgetting {
             self_test::prove(&config.dir.join("self-test"))?;
         }
-        let mut cluster = Cluster::prepare(config, lab, system, clock)?;
-        cluster.lifecycle().boot(&cluster, give_up)?;
+        let mut cluster = Cluster::prepare((config, speed), lab, system, clock)?;
+        cluster.replace_clocks()?;
+        let booted = cluster.lifecycle().boot(&cluster, give_up);
+        cluster.check_speed().and(booted)?;
         // Nodes may have started one after another.
         cluster.start_time = cluster.since_last_start();
         cluster.slots.values().for_each(|slot| slot.process.scale_attribution(cluster.start_time));
@@ -140,7 +143,7 @@ impl Cluster {
 
     /// Fills the data directories and mounts the disks. No node is started.
     pub(super) fn prepare(
-        config: ClusterConfig,
+        (config, speed): (ClusterConfig, Speed),
         lab: Arc<dyn Lab>,
         system: Arc<dyn System>,
         clock: Clock,
@@ -170,6 +173,7 @@ impl Cluster {
             system,
             capabilities,
             clock,
+            speed,
             spawner,
             outer_disk: None,
             hub,
@@ -240,29 +244,22 @@ impl Cluster {
         let bootstrap = !self.config.dir.join(super::external::MARKER).exists();
         self.lifecycle().before_start(self, node)?;
         let (processes, lab) = (self.lifecycle().processes(self, node, bootstrap)?, Arc::clone(&self.lab));
-        let has_clocks = self.config.clocks && self.role_of(node).allows("clocks");
-        let pages = processes.iter().filter(|_| has_clocks).map(|_| Page::new().map(Arc::new));
-        let pages = pages.collect::<anyhow::Result<Vec<_>>>()?;
-        let spawns =
-            processes.iter().enumerate().map(|(at, it)| self.spawn_process(node, it, pages.get(at).cloned()));
+        let spawns = processes.iter().enumerate().map(|(at, process)| {
+            // Only now is it certain that the node does not run.
+            slot.clocks.iter().filter(|_| at == 0).try_for_each(|clocks| clocks.page().reset())?;
+            self.spawn_process(node, process)
+        });
         slot.start_times.locked().push((self.clock)());
         let paths = self.lifecycle().log_files(self, node)?;
         let files = (!paths.is_empty()).then(|| LogFiles::new(&paths, slot.disk.as_ref().map(Disk::view)));
-        let started = slot.process.start(spawns, may_refuse, files, move || lab.ended(node))?;
-        *slot.clocks.locked() = pages;
-        Ok(started)
+        slot.process.start(spawns, may_refuse, files, move || lab.ended(node))
     }
 
-    pub(super) fn spawn_process(
-        &self,
-        node: NodeId,
-        process: &NodeProcess,
-        clocks: Option<Arc<Page>>,
-    ) -> anyhow::Result<Child> {
+    pub(super) fn spawn_process(&self, node: NodeId, process: &NodeProcess) -> anyhow::Result<Child> {
         let disk = self.slot(node)?.disk.as_ref().map(Disk::socket).or(self.outer_disk.as_deref());
         let namespace = self.lab.namespace(node);
         let launch = Launch { namespace: namespace.as_deref(), disk, ..process.launch() };
-        self.spawner.start(&process.command, Stdio::null(), &launch, clocks)
+        self.spawner.start(&process.command, Stdio::null(), &launch, self.slot(node)?.clocks.clone())
     }
 
     pub(super) fn place(&self, node: NodeId) -> Place {

@@ -11,6 +11,7 @@ use super::external::MARKER;
 use super::running::KILL_TIME_MAX;
 use super::{Cluster, ClusterConfig};
 use crate::lab::Lab;
+use crate::lab::clocks::Speed;
 use crate::lab::disk::{Disk, Disks};
 use crate::node_id::NodeId;
 use crate::system::System;
@@ -41,7 +42,7 @@ impl SingleNode {
             disks: Disks::Plain,
             clocks: false,
         };
-        let cluster = Cluster::prepare(config, lab, system, Arc::new(|| 0))?;
+        let cluster = Cluster::prepare((config, Speed::REAL), lab, system, Arc::new(|| 0))?;
         cluster.lifecycle().initialize_once(&cluster, NODE)?;
         Ok(SingleNode { cluster, stdout: None })
     }

@@ -1,7 +1,7 @@
 //! The thread that spawns all node processes.
 //!
 //! The parent-death signal fires when the spawning *thread* exits, so that thread must live as long as the
-//! cluster. It is also the only one that may trace its children, which it does to install their clock pages.
+//! cluster. It is also the only one that may trace its children, which it does if clocks cannot be installed otherwise.
 
 use std::os::unix::process::CommandExt;
 use std::process::{Child, Command, Stdio};
@@ -10,13 +10,13 @@ use std::thread::JoinHandle;
 
 use anyhow::Context;
 
-use crate::lab::clocks::{self, Page};
+use crate::lab::clocks::Clocks;
 use crate::lab::sandbox::command::Launch;
 use crate::threads::Lock;
 
 struct SpawnRequest {
     command: Command,
-    clocks: Option<Arc<Page>>,
+    clocks: Option<Arc<Clocks>>,
     reply: mpsc::Sender<anyhow::Result<Child>>,
 }
 
@@ -33,7 +33,7 @@ impl Spawner {
         let thread = std::thread::Builder::new().name("spawner".to_owned()).spawn(move || {
             for SpawnRequest { mut command, clocks, reply } in queue {
                 let _ = reply.send(match clocks {
-                    Some(clocks) => clocks::spawn(&mut command, &clocks),
+                    Some(clocks) => clocks.spawn(&mut command),
                     None => command.spawn().map_err(anyhow::Error::from),
                 });
             }
@@ -48,14 +48,14 @@ impl Spawner {
         command: &Command,
         stdin: Stdio,
         launch: &Launch<'_>,
-        clocks: Option<Arc<Page>>,
+        clocks: Option<Arc<Clocks>>,
     ) -> anyhow::Result<Child> {
         let name = command.get_program().display().to_string();
         let (reply, child) = mpsc::channel();
         {
             let requests = self.requests.locked();
             let requests = requests.as_ref().context("the cluster is shut down")?;
-            let launch = Launch { clocks: clocks.as_deref().map(Page::path), ..*launch };
+            let launch = Launch { clocks: clocks.as_deref().map(Clocks::installation), ..*launch };
             let mut command = launch.wrap(command);
             // In its own group, a node does not receive the terminal's Ctrl-C.
             command.stdin(stdin).stdout(Stdio::piped()).stderr(Stdio::piped()).process_group(0);

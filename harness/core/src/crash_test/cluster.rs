@@ -19,6 +19,7 @@ use super::runner::hide_behind;
 use crate::cluster::ClusterConfig;
 use crate::cluster::copy::ClusterCopy;
 use crate::exit::Cause;
+use crate::lab::clocks::Speed;
 use crate::lab::disk::image::Image;
 use crate::lab::{self, Lab, LabKind};
 use crate::node_id::NodeId;
@@ -57,6 +58,7 @@ pub(crate) enum Restarted {
 pub(crate) struct Original<'a> {
     driver: Driver,
     config: ClusterConfig,
+    speed: Speed,
     history: Option<History>,
     start_time: Duration,
     /// How long a part of the nodes gets to take a write, and how long all of them get.
@@ -73,12 +75,12 @@ pub(crate) struct Site<'a> {
 impl<'a> Original<'a> {
     pub(crate) fn new(
         (driver, history): (Driver, &Path),
-        (config, start_time): (ClusterConfig, Duration),
+        (config, speed, start_time): (ClusterConfig, Speed, Duration),
         timeouts: (Duration, Duration),
         give_up: &'a (dyn Fn() -> bool + Sync),
     ) -> anyhow::Result<Original<'a>> {
         let history = driver.entry.is_key_value().then(|| History::read(history, true)).transpose()?;
-        Ok(Original { driver, config, history, start_time, timeouts, give_up })
+        Ok(Original { driver, config, speed, history, start_time, timeouts, give_up })
     }
 
     /// Returns whether a history of its workload has a violation.
@@ -115,9 +117,9 @@ impl ClusterState {
 
 impl Site<'_> {
     pub(crate) fn restart(&self, state: &ClusterState) -> anyhow::Result<Restarted> {
-        let Original { driver, config, start_time, .. } = self.original;
+        let Original { driver, config, speed, start_time, .. } = self.original;
         let parts = (Arc::clone(&self.lab), Arc::clone(&driver.system));
-        let copy = ClusterCopy::mount(config, parts, &state.images, *start_time)?;
+        let copy = ClusterCopy::mount((config, *speed), parts, &state.images, *start_time)?;
         let restarted = self.start_and_read(&copy, state)?;
         Ok(match (copy.crash(), restarted) {
             _ if (self.original.give_up)() => Restarted::Unknown,
@@ -138,10 +140,10 @@ impl Site<'_> {
     /// Starts one node without its peers, and returns whether it stays up for as long again as its start took. That is
     /// far cheaper than a restart, but proves nothing, since a node may need its peers.
     pub(crate) fn starts_alone(&self, node: NodeId, image: Image) -> anyhow::Result<bool> {
-        let Original { driver, config, start_time, .. } = self.original;
+        let Original { driver, config, speed, start_time, .. } = self.original;
         let parts = (Arc::clone(&self.lab), Arc::clone(&driver.system));
         let (copy, since) =
-            (ClusterCopy::mount(config, parts, &[(node, image)], *start_time)?, Instant::now());
+            (ClusterCopy::mount((config, *speed), parts, &[(node, image)], *start_time)?, Instant::now());
         if copy.start(&[node]).is_err() {
             return Ok(false);
         }

@@ -48,7 +48,7 @@ impl Run<'_> {
         let (disks, mut remains) =
             (if is_audited { Disks::Forgetting } else { self.session.plan.disks() }, None);
         let result = self.with_assertions(|hub| {
-            self.session.with_cluster((nodes, disks), lab, |cluster| {
+            self.session.with_cluster((nodes, disks, self.spec.options.speed()), lab, |cluster| {
                 hub.get_or_init(|| Arc::clone(&cluster.hub));
                 let result = self.observed(cluster, || self.drive(cluster, stats));
                 remains = self.end_audit(cluster);

@@ -16,6 +16,7 @@ use crate::artifacts::{Coverage, Event, EventLog, Finding, RunDir, Store, Summar
 use crate::cluster::{Action, Cluster, ClusterConfig, Crash};
 use crate::exit::Cause;
 use crate::lab::Lab;
+use crate::lab::clocks::Speed;
 use crate::lab::disk::Disks;
 use crate::latch::Latch;
 use crate::mask;
@@ -94,7 +95,7 @@ impl<'a> Session<'a> {
     /// Starts the plan's cluster on a network, runs `drive`, and stops the cluster whatever `drive` returns.
     pub fn with_cluster(
         &self,
-        (nodes, disks): (Vec<NodeId>, Disks),
+        (nodes, disks, speed): (Vec<NodeId>, Disks, Speed),
         lab: Arc<dyn Lab>,
         drive: impl FnOnce(&Cluster) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
@@ -109,9 +110,10 @@ impl<'a> Session<'a> {
             clocks: settings.faults.contains(&FaultKind::Clocks),
         };
         let (system, clock) = (Arc::clone(&self.system), Arc::new(move || nanos(origin.elapsed())));
-        let cluster = Cluster::start_unless(config, lab, system, clock, &|| self.interrupt.is_requested())?;
+        let cluster =
+            Cluster::start_unless((config, speed), lab, system, clock, &|| self.interrupt.is_requested())?;
         self.report_error(drive(&cluster));
-        self.report_error(self.check_clients());
+        self.report_error(self.check_clients().and(cluster.check_speed()));
         self.report_error(self.phase("stop"));
         self.report_crashes(&cluster);
         cluster.stop();

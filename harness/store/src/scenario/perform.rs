@@ -18,6 +18,7 @@ use super::{Halt, Scenario, Step};
 use crate::artifacts::{Summary, WireCounts};
 use crate::cluster::Cluster;
 use crate::exit::Cause;
+use crate::lab::clocks::Speed;
 use crate::lab::{FaultProfile, Lab, LabKind, ProxyLab, Traffic};
 use crate::latch::Latch;
 use crate::plan::{PLAN_VERSION, Plan, ReadLevel, Settings, WorkloadKind};
@@ -113,7 +114,7 @@ impl Driver<'_> {
         let lab =
             Arc::new(ProxyLab::framed(&settings.node_ids(), settings.seed).context("set up the network")?);
         self.session.with_cluster(
-            (settings.node_ids(), self.session.plan.disks()),
+            (settings.node_ids(), self.session.plan.disks(), Speed::REAL),
             Arc::clone(&lab) as Arc<dyn Lab>,
             |cluster| {
                 let monitor = Monitor::new(cluster, Arc::clone(&lab));

@@ -1,4 +1,5 @@
-//! Injects and clears clock faults, and verifies them with a reading taken inside the node.
+//! Gives nodes replacement clocks. Injects and clears clock faults, and verifies them with a reading taken inside the
+//! node.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -7,7 +8,8 @@ use anyhow::{Context, ensure};
 
 use super::Verification;
 use crate::cluster::{Action, Cluster, NodeState, Unmet, describe_state};
-use crate::lab::clocks::{ClockFault, Page};
+use crate::lab::clocks::{ClockFault, Clocks, Page};
+use crate::lab::disk::Disk;
 use crate::node_id::NodeId;
 use crate::threads::Lock;
 
@@ -15,6 +17,27 @@ use crate::threads::Lock;
 const READING_TIME_MAX: Duration = Duration::from_secs(2);
 
 impl Cluster {
+    /// Creates the clocks of the nodes that need them. Their disks must be mounted.
+    pub(in crate::cluster) fn replace_clocks(&mut self) -> anyhow::Result<()> {
+        for node in self.all_nodes() {
+            if self.speed.is_fast() || self.takes_clock_faults(node) {
+                let clocks = Clocks::new(self.speed, self.slot(node)?.disk.as_ref().map(Disk::handler))?;
+                self.slots.entry(node).and_modify(|slot| slot.clocks = Some(Arc::new(clocks)));
+            }
+        }
+        Ok(())
+    }
+
+    /// Fails if a program has kept real time while the others ran faster. No system need tolerate that.
+    pub(crate) fn check_speed(&self) -> anyhow::Result<()> {
+        for (node, slot) in self.slots.iter().filter(|_| self.speed.is_fast()) {
+            slot.clocks.iter().try_for_each(|clocks| clocks.check()).map_err(|error| {
+                anyhow::anyhow!("a process of {node} kept real time: {error:#}\nhint: use --speed 1")
+            })?;
+        }
+        Ok(())
+    }
+
     pub(crate) fn set_clocks(&self, node: NodeId, fault: ClockFault) -> Verification {
         let drifts = matches!(fault, ClockFault::Leap { .. } | ClockFault::Pace { .. });
         if drifts && !self.capabilities.allows_clock_drift {
@@ -24,15 +47,15 @@ impl Cluster {
         let NodeState::Up { pid } = state else {
             anyhow::bail!("it is not running: {}", describe_state(&state))
         };
-        let pages = self.clocks(node)?;
-        pages.iter().try_for_each(|page| page.set(Some(fault)))?;
+        let page = self.clocks(node)?;
+        page.set(Some(fault))?;
         // A thread that is blocked on a held sync does not read the clock.
         self.hold_sync(node, None);
         let applied = (self.clock)();
-        let proof = match pages[0].prove(Some(fault), READING_TIME_MAX) {
+        let proof = match page.prove(Some(fault), READING_TIME_MAX) {
             // A server need not read its clock while it is idle or blocked.
             Err(error) if !self.capabilities.polls_clock => {
-                pages.iter().try_for_each(|page| page.set(None))?;
+                page.set(None)?;
                 return Err(error.context(Unmet("the node did not observe the clock fault")));
             }
             proof => proof.with_context(|| format!("pid {pid}"))?,
@@ -41,12 +64,12 @@ impl Cluster {
     }
 
     pub(crate) fn reset_clocks(&self, node: NodeId) -> Verification {
-        let pages = self.clocks(node)?;
-        pages.iter().try_for_each(|page| page.set(None))?;
+        let page = self.clocks(node)?;
+        page.set(None)?;
         let applied = (self.clock)();
         let proof = match self.slot(node)?.process.state() {
             NodeState::Up { pid } => {
-                let proof = match pages[0].prove(None, READING_TIME_MAX) {
+                let proof = match page.prove(None, READING_TIME_MAX) {
                     Err(error) if !self.capabilities.polls_clock => {
                         format!("its clocks are reset; {error}")
                     }
@@ -72,17 +95,20 @@ impl Cluster {
             if slot.active_limit.locked().is_some() {
                 remedies.push(Action::clear_limit(node));
             }
-            if slot.clocks.locked().iter().any(|page| page.is_faulty()) {
+            if slot.clocks.iter().any(|clocks| clocks.page().is_faulty()) {
                 remedies.push(Action::reset_clocks(node));
             }
         }
         remedies
     }
 
-    fn clocks(&self, node: NodeId) -> anyhow::Result<Vec<Arc<Page>>> {
+    fn takes_clock_faults(&self, node: NodeId) -> bool {
+        self.config.clocks && self.role_of(node).allows("clocks")
+    }
+
+    fn clocks(&self, node: NodeId) -> anyhow::Result<&Page> {
         ensure!(self.config.clocks, "this cluster was started without clock faults");
-        let clocks = self.slot(node)?.clocks.locked().clone();
-        ensure!(!clocks.is_empty(), "it has not been started yet");
-        Ok(clocks)
+        let clocks = self.slot(node)?.clocks.as_ref().filter(|_| self.takes_clock_faults(node));
+        Ok(clocks.context("its role gets no clock faults")?.page())
     }
 }

@@ -32,8 +32,7 @@ impl Cluster {
         let _guard = slot.action_lock.locked();
         slot.process.restore_one(|index| {
             let processes = self.lifecycle().processes(self, node, false)?;
-            let page = slot.clocks.locked().get(index).cloned();
-            self.spawn_process(node, processes.get(index).context("the node has no such process")?, page)
+            self.spawn_process(node, processes.get(index).context("the node has no such process")?)
         })
     }
 

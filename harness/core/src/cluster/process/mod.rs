@@ -16,7 +16,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, killpg};
-use nix::sys::wait::{Id, WaitPidFlag, waitid};
+use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
 
 use super::NodeState;
@@ -474,7 +474,12 @@ impl Process {
         self.copy(child.stdout.take().context("stdout is not piped")?, open.clone(), Some(lines))?;
         self.copy(child.stderr.take().context("stderr is not piped")?, open, None)?;
         self.thread("wait", move || {
-            while waitid(Id::Pid(pid), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT) == Err(Errno::EINTR) {}
+            // A child also reports its stops while another thread installs its clocks.
+            while let Err(Errno::EINTR) | Ok(WaitStatus::PtraceEvent(..) | WaitStatus::PtraceSyscall(_)) =
+                waitid(Id::Pid(pid), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT)
+            {
+                std::thread::sleep(TRAP_INTERVAL);
+            }
             let _ = exited.send(pid.as_raw());
         })
     }

@@ -1,4 +1,4 @@
-//! The shared memory page through which the harness controls a process's clocks.
+//! The shared memory page through which the harness controls the clocks of processes.
 //!
 //! ```text
 //!   byte 0   generation: odd while the harness writes
@@ -11,17 +11,20 @@
 //! The harness accesses the page as a file. Both sides synchronize on single bytes, which cannot be torn.
 
 use std::fs::File;
-use std::os::fd::AsRawFd;
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd};
 use std::os::unix::fs::FileExt;
 use std::path::PathBuf;
 use std::sync::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
 use nix::sys::memfd::{MFdFlags, memfd_create};
-use nix::time::{ClockId, clock_gettime};
+use nix::time::ClockId;
+use nix::unistd::Pid;
 
-use super::{ClockFault, ClockFunction};
+use super::epoch::{self, MONOTONIC, WALL};
+use super::{ClockFault, ClockFunction, Speed};
 use crate::threads::Lock;
 
 pub(super) const PAGE_BYTES: u64 = 4096;
@@ -43,31 +46,18 @@ pub(super) const OFFSET_MIN: i32 = 40;
 /// The number of slots, which are indexed by the kernel's clock ids.
 pub(super) const CLOCKS: i32 = 12;
 
-/// The wall clocks.
-const WALL: [ClockId; 4] = [
-    ClockId::CLOCK_REALTIME,
-    ClockId::CLOCK_REALTIME_COARSE,
-    ClockId::CLOCK_REALTIME_ALARM,
-    ClockId::CLOCK_TAI,
-];
-/// The monotonic clocks.
-const MONOTONIC: [ClockId; 5] = [
-    ClockId::CLOCK_MONOTONIC,
-    ClockId::CLOCK_MONOTONIC_RAW,
-    ClockId::CLOCK_MONOTONIC_COARSE,
-    ClockId::CLOCK_BOOTTIME,
-    ClockId::CLOCK_BOOTTIME_ALARM,
-];
-
 /// The polling interval.
 const POLL_INTERVAL: Duration = Duration::from_micros(200);
 /// The minimum interval over which drift is measured, in nanoseconds.
 const DRIFT_INTERVAL_NS: i64 = 50_000_000;
 
-/// The clock page of one process.
+/// The clock page of a process and its descendants.
 #[derive(Debug)]
 pub struct Page {
     file: File,
+    /// The target of a link to the file in `/proc`, which no other page has.
+    link: PathBuf,
+    speed: Speed,
     state: Mutex<State>,
 }
 
@@ -93,10 +83,38 @@ impl Page {
     /// # Errors
     /// If the memory cannot be allocated.
     pub fn new() -> anyhow::Result<Page> {
-        let file = memfd_create("ordeal-clocks", MFdFlags::MFD_CLOEXEC).context("create the clock page")?;
-        let file = File::from(file);
+        Page::with_speed(Speed::REAL)
+    }
+
+    pub(super) fn with_speed(speed: Speed) -> anyhow::Result<Page> {
+        static CREATED: AtomicU64 = AtomicU64::new(0);
+        let name = format!("ordeal-clocks-{}", CREATED.fetch_add(1, Ordering::Relaxed));
+        let file = File::from(memfd_create(&*name, MFdFlags::MFD_CLOEXEC).context("create the clock page")?);
         file.set_len(PAGE_BYTES).context("size the clock page")?;
-        Ok(Page { file, state: Mutex::default() })
+        Ok(Page { file, link: format!("/memfd:{name} (deleted)").into(), speed, state: Mutex::default() })
+    }
+
+    pub(super) fn file(&self) -> BorrowedFd<'_> {
+        self.file.as_fd()
+    }
+
+    pub(super) fn speed(&self) -> Speed {
+        self.speed
+    }
+
+    /// Makes all clocks correct at once. No process may be using the page, since a monotonic clock may go back.
+    pub(crate) fn reset(&self) -> anyhow::Result<()> {
+        let mut state = self.state.locked();
+        *state = State::default();
+        self.write(GENERATION, &vec![0; PAGE_BYTES.try_into()?])
+    }
+
+    /// Returns the descriptor that a process has of the page. It only reads links, since asking a file could block.
+    pub(super) fn descriptor_in(&self, process: Pid) -> Option<u64> {
+        let mut descriptors = std::fs::read_dir(format!("/proc/{process}/fd")).ok()?.flatten();
+        let found =
+            descriptors.find(|it| std::fs::read_link(it.path()).is_ok_and(|link| link == self.link))?;
+        found.file_name().to_str()?.parse().ok()
     }
 
     /// Returns a path by which another process can open the page.
@@ -142,9 +160,9 @@ impl Page {
         function: impl FnOnce(&ClockFunction, i64) -> ClockFunction,
     ) -> anyhow::Result<()> {
         // Alarm clocks are unavailable on machines without an RTC.
-        let Ok(now) = clock_gettime(clock) else { return Ok(()) };
+        let Ok(now) = epoch::now(clock, self.speed) else { return Ok(()) };
         let slot = slot(clock);
-        let function = function(&state.functions[slot], now.tv_sec() * 1_000_000_000 + now.tv_nsec());
+        let function = function(&state.functions[slot], now);
         state.functions[slot] = function;
         let mut bytes = [0; 48];
         for (offset, value) in [
@@ -179,13 +197,13 @@ impl Page {
     }
 
     /// Requests a reading of `clock`.
-    pub(super) fn request(&self, clock: ClockId) -> anyhow::Result<()> {
+    fn request(&self, clock: ClockId) -> anyhow::Result<()> {
         self.write(READY, &[0])?;
         self.write(REQUEST, &[u8::try_from(clock.as_raw() + 1).context("unsupported clock id")?])
     }
 
     /// Returns the requested reading, if it is available.
-    pub(super) fn answer(&self, clock: ClockId) -> anyhow::Result<Option<ClockReading>> {
+    fn answer(&self, clock: ClockId) -> anyhow::Result<Option<ClockReading>> {
         if self.read::<1>(READY)? == [0] {
             return Ok(None);
         }
@@ -313,8 +331,9 @@ mod tests {
             let [requested] = page.read::<1>(REQUEST).unwrap();
             if requested > 0 {
                 page.write(REQUEST, &[0]).unwrap();
-                let now = clock_gettime(ClockId::from_raw(i32::from(requested) - 1)).unwrap();
-                let now = (now.tv_sec() * 1_000_000_000 + now.tv_nsec()).to_le_bytes();
+                let now = epoch::now(ClockId::from_raw(i32::from(requested) - 1), Speed::REAL)
+                    .unwrap()
+                    .to_le_bytes();
                 page.write(RAW, &now).unwrap();
                 page.write(SEEN, &now).unwrap();
                 page.write(READY, &[1]).unwrap();

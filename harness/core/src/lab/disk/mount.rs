@@ -15,13 +15,13 @@ use nix::mount::umount;
 
 use super::call::Watcher;
 use super::device::Device;
-use super::intercept::Interceptor;
 use super::marks::{Marks, Tracker};
 use super::serve::FuseDisk;
 use super::state::{Selector, Sink, State};
 use super::tree::Tree;
 use super::{DiskFault, DiskModel, DiskView, Loss, Lost};
 use crate::lab::sandbox::command::{sandbox_command, stdout_of};
+use crate::lab::seccomp::{Handler, Server};
 use crate::lab::{Choice, LabKind, is_inside};
 use crate::threads::Lock;
 
@@ -62,7 +62,7 @@ fn try_mount() -> anyhow::Result<()> {
 #[derive(Debug)]
 pub struct Disk {
     device: Arc<Device>,
-    interceptor: Interceptor,
+    interceptor: Server,
     threads: usize,
     /// `None` while the disk is unmounted.
     session: Mutex<Option<BackgroundSession>>,
@@ -94,7 +94,7 @@ impl Disk {
 
     pub(super) fn mount_tree(dir: &Path, tree: Tree, threads: usize) -> anyhow::Result<Disk> {
         let device = Arc::new(Device::new(dir.to_owned(), State::new(tree)));
-        let interceptor = Interceptor::start(Arc::clone(&device)).context("listen for syncs")?;
+        let interceptor = Server::start(device.clone()).context("listen for syncs")?;
         let disk = Disk { device, interceptor, threads, session: Mutex::new(None) };
         disk.mount()?;
         Ok(disk)
@@ -204,6 +204,11 @@ impl Disk {
     /// Returns the name by which a process that is being launched sends its syncs here.
     pub(crate) fn socket(&self) -> &str {
         &self.interceptor.name
+    }
+
+    /// Returns the handler of those calls, for a process whose listener another server has.
+    pub(crate) fn handler(&self) -> Arc<dyn Handler> {
+        self.device.clone()
     }
 
     /// Makes the kernel write back all that has been written to mappings so far. Returns whether that succeeded.

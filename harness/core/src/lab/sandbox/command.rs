@@ -2,13 +2,14 @@
 
 use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::process::{Command, Output, Stdio};
 
 use anyhow::{Context, ensure};
 use serde::{Deserialize, Serialize};
 
 use crate::lab::LabKind;
+use crate::lab::clocks::Installation;
 use crate::lab::machine::Machine;
 
 /// The network namespace of the outermost harness. A process in any other is inside the sandbox.
@@ -104,9 +105,10 @@ pub struct Launch<'a> {
     pub(crate) namespace: Option<&'a Path>,
     /// Whether the program must see a user id other than 0.
     pub(crate) non_root: bool,
-    /// The program's clock page. The program stops before its first instruction so that the page can be
-    /// mapped.
-    pub(crate) clocks: Option<PathBuf>,
+    /// How the program gets replacement clocks.
+    pub(crate) clocks: Option<Installation>,
+    /// Whether the program keeps running when the thread that spawned it exits.
+    pub(crate) outlives_thread: bool,
     /// The socket of the simulated disk that receives the program's calls of `sync` and `syncfs`.
     pub(crate) disk: Option<&'a str>,
     /// The program's host name and files, if they are not the harness's.
@@ -114,15 +116,18 @@ pub struct Launch<'a> {
 }
 
 impl Launch<'_> {
-    /// Wraps `command` in `lab-exec`. The process will die with the thread that spawns it.
+    /// Wraps `command` in `lab-exec`. By default, the process will die with the thread that spawns it.
     pub fn wrap(&self, command: &Command) -> Command {
         let mut outer = this_program();
-        outer.args(["lab-exec", "--die-with-parent"]).arg(std::process::id().to_string());
+        outer.arg("lab-exec");
+        if !self.outlives_thread {
+            outer.arg("--die-with-parent").arg(std::process::id().to_string());
+        }
+        outer.args(self.clocks.iter().flat_map(Installation::arguments));
         // The child changes directory itself, because the harness must never wait for its own FUSE mounts.
         let paths = [
             ("--netns", self.namespace),
             ("--dir", command.get_current_dir()),
-            ("--clocks", self.clocks.as_deref()),
             ("--disk", self.disk.map(Path::new)),
         ];
         for (flag, path) in paths {

@@ -6,6 +6,7 @@
 //!   lab-exec init --parent PID -- ARGS…                pid 1 of the sandbox
 //!   lab-exec trial                                     probes the kernel backend
 //!   lab-exec disk …, damage …, files …                 accesses a simulated disk
+//!   lab-exec timed-wait MILLISECONDS                   tests replacement clocks
 //!   lab-exec container --machine JSON -- CMD ARGS…     pid 1 of a container
 //!   lab-exec as-user TOOL ARGS…                        stands in for `gosu` in a container
 //!   lab-exec [OPTIONS] -- CMD ARGS…                    executes CMD; see `Launch`
@@ -34,7 +35,7 @@ use super::probe::Trial;
 use super::signals::{FORWARDED, Reap, SETUP_FAILED, SignalForwarder};
 use crate::lab::disk::{intercept, self_test};
 use crate::lab::machine::{Machine, container, host, user};
-use crate::lab::{corruption, directory};
+use crate::lab::{clocks, corruption, directory};
 
 pub use super::command::SELF;
 
@@ -76,6 +77,8 @@ struct Options {
     non_root: bool,
     dir: Option<OsString>,
     clocks: Option<OsString>,
+    /// The socket of the server that installs replacement clocks, and whether they are fast.
+    clock_server: Option<(OsString, bool)>,
     disk: Option<OsString>,
     machine: Option<Machine>,
     parent: Option<i32>,
@@ -93,6 +96,7 @@ enum Mode {
     Disk,
     Damage,
     Files,
+    TimedWait,
     Container,
     AsUser,
     #[default]
@@ -109,6 +113,7 @@ impl Options {
             Some("disk") => Mode::Disk,
             Some("damage") => Mode::Damage,
             Some("files") => Mode::Files,
+            Some("timed-wait") => Mode::TimedWait,
             Some("container") => Mode::Container,
             Some("as-user") => Mode::AsUser,
             _ => Mode::Exec,
@@ -128,6 +133,8 @@ impl Options {
                 Some("--program") => options.program = Some(value()?),
                 Some("--dir") => options.dir = Some(value()?),
                 Some("--clocks") => options.clocks = Some(value()?),
+                Some("--supervised-clocks") => options.clock_server = Some((value()?, false)),
+                Some("--fast-clocks") => options.clock_server = Some((value()?, true)),
                 Some("--disk") => options.disk = Some(value()?),
                 Some("--machine") => {
                     let machine = serde_json::from_slice(value()?.as_encoded_bytes());
@@ -158,6 +165,7 @@ impl Options {
             Mode::Disk => self.disk(),
             Mode::Damage => corruption::main(&self.rest).map(|()| 0),
             Mode::Files => directory::main(&self.rest).map(|()| 0),
+            Mode::TimedWait => clocks::trial::main(&self.rest).map(|()| 0),
             Mode::Container => {
                 let (machine, own) = self.container().context("--machine is missing")?;
                 container::init(machine, own, &self.rest)
@@ -220,8 +228,17 @@ impl Options {
     }
 
     fn exec(self) -> anyhow::Result<u8> {
-        // The disk's socket is in the harness's network namespace.
-        self.disk.as_deref().map_or(Ok(()), intercept::attach)?;
+        // The sockets are in the harness's network namespace.
+        match &self.clock_server {
+            Some((socket, is_fast)) => {
+                clocks::attach(
+                    socket,
+                    *is_fast,
+                    self.disk.iter().flat_map(|_| intercept::rules()).collect(),
+                )?;
+            }
+            None => self.disk.as_deref().map_or(Ok(()), intercept::attach)?,
+        }
         if let Some(path) = &self.netns {
             let namespace =
                 File::open(path).with_context(|| format!("open network namespace {}", path.display()))?;

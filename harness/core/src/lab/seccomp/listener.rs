@@ -1,78 +1,55 @@
-//! Reports the system calls that FUSE never sees, through seccomp's user notifications (see `seccomp_unotify(2)`).
+//! The system calls of seccomp's user notifications.
 //!
 //! The crates that cover notifications need libseccomp, so the calls are made here.
 
 #![expect(unsafe_code, reason = "no safe crate without a C library covers notifications")]
 
 use std::io::{IoSlice, IoSliceMut};
-use std::os::fd::{AsRawFd, FromRawFd, OwnedFd, RawFd};
+use std::os::fd::{AsFd, AsRawFd, BorrowedFd, FromRawFd, OwnedFd, RawFd};
 use std::os::unix::net::UnixStream;
 
 use nix::errno::Errno;
-use nix::libc::{self, seccomp_notif, seccomp_notif_resp, sock_filter, sock_fprog};
+use nix::libc::{self, seccomp_notif, seccomp_notif_addfd, seccomp_notif_resp, sock_fprog};
 use nix::sys::socket::{ControlMessage, ControlMessageOwned, MsgFlags, recvmsg, sendmsg};
 
-/// `AUDIT_ARCH_X86_64` or `AUDIT_ARCH_AARCH64`. On any other architecture the filter matches nothing.
-const ARCHITECTURE: u32 = if cfg!(target_arch = "aarch64") { 0xC000_00B7 } else { 0xC000_003E };
-const FS_IOC_FIEMAP: u32 = 0xC020_660B;
-const RANGE_MODES: u32 = (libc::FALLOC_FL_COLLAPSE_RANGE | libc::FALLOC_FL_INSERT_RANGE).cast_unsigned();
-/// Offsets in `seccomp_data`.
-const NUMBER: u32 = 0;
-const ARCH: u32 = 4;
-const SECOND_ARGUMENT: u32 = 24;
+use super::filter::{Rule, compile};
+
+/// The kernel's internal `ERESTARTNOINTR`.
+const RESTART: i32 = 513;
 
 nix::ioctl_readwrite!(receive_notification, b'!', 0, seccomp_notif);
 nix::ioctl_readwrite!(send_response, b'!', 1, seccomp_notif_resp);
+nix::ioctl_write_ptr!(check_id, b'!', 2, u64);
+nix::ioctl_write_ptr!(add_descriptor, b'!', 3, seccomp_notif_addfd);
 
 /// Receives the calls of a process and its descendants.
 #[derive(Debug)]
-pub(in crate::lab) struct Listener(pub(in crate::lab) OwnedFd);
+pub(crate) struct Listener(OwnedFd);
 
 /// A call that waits for its answer.
-pub(in crate::lab) struct Notification {
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Notification {
     id: u64,
     pub(in crate::lab) thread: u32,
-    pub(in crate::lab) call: Call,
-    /// The descriptor that the call is about, if any.
-    pub(in crate::lab) descriptor: Option<u64>,
+    pub(in crate::lab) number: libc::c_long,
+    pub(in crate::lab) arguments: [u64; 6],
+    /// The address after the calling instruction.
+    pub(in crate::lab) return_address: u64,
 }
 
-pub(in crate::lab) enum Call {
-    /// `sync` or `syncfs`.
-    SyncAll,
-    /// One that ext4 supports and FUSE refuses.
-    Unsupported(&'static str),
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Answer {
+    /// The kernel performs the call.
+    Continue,
+    Return(Result<(), Errno>),
+    /// The thread makes the call again. It must have been interrupted by its tracer.
+    Restart,
 }
 
 impl Listener {
-    /// Filters the calling process, which needs `CAP_SYS_ADMIN` in its user namespace.
-    pub(in crate::lab) fn install() -> Result<Listener, Errno> {
-        let step = |code: u32, k: u32, jt: u8, jf: u8| sock_filter {
-            code: code.try_into().expect("an opcode"),
-            jt,
-            jf,
-            k,
-        };
-        let load = |offset| step(libc::BPF_LD | libc::BPF_W | libc::BPF_ABS, offset, 0, 0);
-        let equals = |value, yes, no| step(libc::BPF_JMP | libc::BPF_JEQ, value, yes, no);
-        let is_call =
-            |number: libc::c_long, yes, no| equals(number.try_into().expect("a call number"), yes, no);
-        // A jump gives the number of steps to skip.
-        let mut filter = [
-            load(ARCH),
-            equals(ARCHITECTURE, 0, 10),
-            load(NUMBER),
-            is_call(libc::SYS_sync, 7, 0),
-            is_call(libc::SYS_syncfs, 6, 0),
-            is_call(libc::SYS_fallocate, 0, 2),
-            load(SECOND_ARGUMENT),
-            step(libc::BPF_JMP | libc::BPF_JSET, RANGE_MODES, 3, 4),
-            is_call(libc::SYS_ioctl, 0, 3),
-            load(SECOND_ARGUMENT),
-            equals(FS_IOC_FIEMAP, 0, 1),
-            step(libc::BPF_RET, libc::SECCOMP_RET_USER_NOTIF, 0, 0),
-            step(libc::BPF_RET, libc::SECCOMP_RET_ALLOW, 0, 0),
-        ];
+    /// Filters the calling process, which needs `CAP_SYS_ADMIN` in its user namespace, or `no_new_privs`.
+    pub(in crate::lab) fn install(rules: &[Rule]) -> Result<Listener, Errno> {
+        let mut filter = compile(rules);
         let program =
             sock_fprog { len: filter.len().try_into().expect("a short filter"), filter: filter.as_mut_ptr() };
         let install = |more: libc::c_ulong| {
@@ -96,7 +73,7 @@ impl Listener {
     }
 
     /// Receives a listener, unless the other process has closed the socket without sending one.
-    pub(in crate::lab) fn receive(socket: &UnixStream) -> Option<Listener> {
+    pub(super) fn receive(socket: &UnixStream) -> Option<Listener> {
         let (mut byte, mut space) = ([0], nix::cmsg_space!(RawFd));
         let mut buffers = [IoSliceMut::new(&mut byte)];
         let message =
@@ -109,32 +86,62 @@ impl Listener {
     }
 
     /// Takes the next call. It fails if the caller has died meanwhile.
-    pub(in crate::lab) fn next(&self) -> Result<Notification, Errno> {
+    pub(super) fn next(&self) -> Result<Notification, Errno> {
         let data = libc::seccomp_data { nr: 0, arch: 0, instruction_pointer: 0, args: [0; 6] };
         let mut raw = seccomp_notif { id: 0, pid: 0, flags: 0, data };
         // SAFETY: the request's number holds the size of `raw`, and the kernel writes no more than that.
         unsafe { receive_notification(self.0.as_raw_fd(), &raw mut raw) }?;
-        let number = libc::c_long::from(raw.data.nr);
-        let call = match number {
-            libc::SYS_fallocate => Call::Unsupported("fallocate with COLLAPSE_RANGE or INSERT_RANGE"),
-            libc::SYS_ioctl => Call::Unsupported("the ioctl FIEMAP"),
-            _ => Call::SyncAll,
-        };
-        let descriptor = (number != libc::SYS_sync).then_some(raw.data.args[0]);
-        Ok(Notification { id: raw.id, thread: raw.pid, call, descriptor })
+        Ok(Notification {
+            id: raw.id,
+            thread: raw.pid,
+            number: raw.data.nr.into(),
+            arguments: raw.data.args,
+            return_address: raw.data.instruction_pointer,
+        })
     }
 
-    /// Gives a call its result, or with `None` lets the kernel perform it.
-    pub(in crate::lab) fn answer(&self, call: &Notification, result: Option<Result<(), Errno>>) {
-        let flags = if result.is_none() { libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE } else { 0 };
-        let error = result.and_then(Result::err).map_or(0, |error| -(error as i32));
-        let mut raw =
-            seccomp_notif_resp { id: call.id, val: 0, error, flags: flags.try_into().expect("a flag") };
+    /// Returns whether a call still waits. Until it stops waiting, the id of its thread cannot be another's.
+    pub(in crate::lab) fn is_waiting(&self, call: &Notification) -> bool {
+        // SAFETY: the kernel only reads the id, whose size the request's number holds.
+        unsafe { check_id(self.0.as_raw_fd(), &raw const call.id) }.is_ok()
+    }
+
+    /// Gives the calling process a copy of a descriptor, which stays open across `exec`. It needs Linux 5.9.
+    pub(in crate::lab) fn add_descriptor(
+        &self,
+        call: &Notification,
+        file: BorrowedFd<'_>,
+    ) -> Result<(), Errno> {
+        let srcfd = file.as_raw_fd().cast_unsigned();
+        let raw = seccomp_notif_addfd { id: call.id, flags: 0, srcfd, newfd: 0, newfd_flags: 0 };
+        // SAFETY: the request's number holds the size of `raw`, and the kernel reads no more than that.
+        unsafe { add_descriptor(self.0.as_raw_fd(), &raw const raw) }.map(drop)
+    }
+
+    /// Answers a call, unless it has stopped waiting.
+    pub(in crate::lab) fn answer(&self, call: &Notification, answer: Answer) {
+        let (flags, error) = match answer {
+            Answer::Continue => (libc::SECCOMP_USER_NOTIF_FLAG_CONTINUE, 0),
+            Answer::Return(result) => (0, result.err().map_or(0, |error| error as i32)),
+            Answer::Restart => (0, RESTART),
+        };
+        let mut raw = seccomp_notif_resp {
+            id: call.id,
+            val: 0,
+            error: -error,
+            flags: flags.try_into().expect("a flag"),
+        };
         // SAFETY: the request's number holds the size of `raw`, and the kernel reads no more than that.
         let sent = unsafe { send_response(self.0.as_raw_fd(), &raw mut raw) };
         // Before Linux 5.5 a call cannot continue. Any other error means that the caller has died.
-        if sent == Err(Errno::EINVAL) && result.is_none() {
-            self.answer(call, Some(Err(Errno::ENOSYS)));
+        if sent == Err(Errno::EINVAL) && answer == Answer::Continue {
+            self.answer(call, Answer::Return(Err(Errno::ENOSYS)));
         }
+    }
+}
+
+impl AsFd for Listener {
+    fn as_fd(&self) -> BorrowedFd<'_> {
+        self.0.as_fd()
     }
 }

@@ -123,8 +123,12 @@ impl Run<'_> {
         session.recorder.sync()?;
         let (dir, all) = (config.dir.clone(), [&config.nodes[..], &config.spares].concat());
         let give_up = || session.interrupt.is_requested();
-        let original =
-            Original::new((driver, &session.dir.history()), (config, start_time), timeouts, &give_up)?;
+        let original = Original::new(
+            (driver, &session.dir.history()),
+            (config, self.spec.options.speed(), start_time),
+            timeouts,
+            &give_up,
+        )?;
         let failure = match self.try_suspicions(&original, suspicions, &nodes, counts)? {
             None => self.try_states(&original, &in_turns(points), (time, nodes.len() > 1), counts)?,
             failure => failure,

@@ -14,6 +14,7 @@ use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
 
 use super::socket::{Timed, read_line};
+use crate::lab::clocks::{Clocks, Speed};
 use crate::lab::sandbox::command::VARIABLES;
 use crate::system::quote_tail;
 
@@ -25,7 +26,11 @@ pub(crate) const OUTPUT_TOTAL_BYTES_MAX: u64 = 16 << 20;
 const OUTPUT_BYTES_MAX: u64 = 64 << 10;
 
 /// A child in its own process group. Dropping it kills the group.
-pub(crate) struct Group(Child);
+pub(crate) struct Group {
+    child: Child,
+    /// Present if it runs faster than real time.
+    clocks: Option<Clocks>,
+}
 
 /// A child that reads and prints one JSON value per line. Dropping it kills the child.
 pub(crate) struct LineProcess {
@@ -38,11 +43,20 @@ pub(crate) struct LineProcess {
 impl LineProcess {
     /// Starts a child whose stderr goes to `log`, or else to ours.
     pub(crate) fn start(command: &mut Command, log: Option<&File>) -> anyhow::Result<LineProcess> {
+        LineProcess::start_at(Speed::REAL, command, log)
+    }
+
+    /// Like [`LineProcess::start`], on clocks of this speed.
+    pub(crate) fn start_at(
+        speed: Speed,
+        command: &mut Command,
+        log: Option<&File>,
+    ) -> anyhow::Result<LineProcess> {
         let stderr = log.map(File::try_clone).transpose()?.map_or_else(Stdio::inherit, Stdio::from);
-        let mut group = Group::spawn(command.stdin(Stdio::piped()).stdout(Stdio::piped()).stderr(stderr))?;
+        let mut group = Group::spawn_at(speed, command, [Stdio::piped(), Stdio::piped(), stderr])?;
         let deadline = Instant::now();
-        let stdin = Timed { inner: group.0.stdin.take().expect("piped above"), deadline };
-        let stdout = Timed { inner: group.0.stdout.take().expect("piped above"), deadline };
+        let stdin = Timed { inner: group.child.stdin.take().expect("piped above"), deadline };
+        let stdout = Timed { inner: group.child.stdout.take().expect("piped above"), deadline };
         Ok(LineProcess { group, stdin: Some(stdin), stdout: BufReader::new(stdout) })
     }
 
@@ -81,7 +95,18 @@ impl Group {
             command.env_remove(name);
         }
         let child = command.process_group(0).spawn();
-        child.map(Group).with_context(|| format!("start {}", command.get_program().display()))
+        let child = child.with_context(|| format!("start {}", command.get_program().display()))?;
+        Ok(Group { child, clocks: None })
+    }
+
+    /// Starts a child on clocks of this speed, which agree with those of the nodes.
+    pub(crate) fn spawn_at(speed: Speed, command: &mut Command, stdio: [Stdio; 3]) -> anyhow::Result<Group> {
+        let clocks = speed.is_fast().then(|| Clocks::new(speed, None)).transpose()?;
+        let (mut wrapped, [stdin, stdout, stderr]) = (clocks.as_ref().map(|it| it.wrap(command)), stdio);
+        let mut group =
+            Group::spawn(wrapped.as_mut().unwrap_or(command).stdin(stdin).stdout(stdout).stderr(stderr))?;
+        group.clocks = clocks;
+        Ok(group)
     }
 
     /// Returns the child's exit status, once it has exited.
@@ -100,15 +125,20 @@ impl Group {
         if self.peek().is_ok() {
             let _ = killpg(self.pid(), Signal::SIGKILL);
         }
-        self.0.wait()
+        self.child.wait()
     }
 
     fn peek(&self) -> nix::Result<WaitStatus> {
-        waitid(Id::Pid(self.pid()), WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT)
+        match waitid(Id::Pid(self.pid()), WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT)?
+        {
+            // Another thread is installing its clocks.
+            WaitStatus::PtraceEvent(..) | WaitStatus::PtraceSyscall(_) => Ok(WaitStatus::StillAlive),
+            status => Ok(status),
+        }
     }
 
     fn pid(&self) -> Pid {
-        Pid::from_raw(self.0.id().cast_signed())
+        Pid::from_raw(self.child.id().cast_signed())
     }
 }
 

@@ -15,6 +15,7 @@ use super::dry_run::sample_place;
 use super::file::{Argv, Probe, Program};
 use super::template::Scope;
 use super::{ExternalSystem, printable};
+use crate::lab::clocks::follows_exec;
 use crate::lab::image::Image;
 use crate::lab::machine::{Container, Entry, Machine, Mount};
 use crate::lab::sandbox::command::Launch;
@@ -178,15 +179,17 @@ impl ExternalSystem {
         Some(Probe::of_health_check(Argv::literal(&words)?))
     }
 
-    /// Returns why the clocks of a node cannot be changed, if they cannot. That does not survive an `exec`.
+    /// Returns why the clocks of a node cannot be changed, if they cannot: it starts its server with `exec`, which they
+    /// do not survive on this machine.
     pub(crate) fn clock_obstacle(&self, node: NodeId) -> Option<String> {
-        if self.file_of(node).image.is_some() {
-            return Some("not in images".to_owned());
-        }
-        let processes = self.node_processes(&sample_place(node), true).ok()?;
-        let (program, mut magic) = (Path::new(processes[0].command.get_program()), [0; 2]);
-        File::open(program).ok()?.read_exact(&mut magic).ok()?;
-        (magic == *b"#!").then(|| format!("{} is a wrapper script", program.display()))
+        let script = || {
+            let processes = self.node_processes(&sample_place(node), true).ok()?;
+            let (program, mut magic) = (Path::new(processes[0].command.get_program()), [0; 2]);
+            File::open(program).ok()?.read_exact(&mut magic).ok()?;
+            (magic == *b"#!").then(|| format!("the script {}", program.display()))
+        };
+        let wrapper = self.file_of(node).image.as_ref().map(|_| "an image".to_owned()).or_else(script)?;
+        (!follows_exec()).then(|| format!("this machine cannot follow {wrapper}"))
     }
 
     pub(super) fn process(

@@ -10,6 +10,7 @@ use anyhow::{Context, ensure};
 use super::file::Nodes;
 use super::roles::Condition;
 use super::{ExternalSystem, child, hosts_of};
+use crate::lab::clocks::Speed;
 use crate::lab::machine::{Entry, publish_names};
 use crate::lab::sandbox::command::Launch;
 use crate::node_id::NodeId;
@@ -31,6 +32,16 @@ impl ExternalSystem {
             self.clients.log.get_or_init(|| log);
         }
         self.previous().map_or(Ok(()), |previous| previous.attach(place, dir))
+    }
+
+    /// Makes client processes and commands run at the speed of the nodes.
+    pub(crate) fn set_speed(&self, speed: Speed) {
+        self.clients.speed.get_or_init(|| speed);
+        self.previous().iter().for_each(|previous| previous.set_speed(speed));
+    }
+
+    pub(crate) fn speed(&self) -> Speed {
+        self.clients.speed.get().copied().unwrap_or_default()
     }
 
     /// Returns the place of a node or a job in the attached cluster, as at its first start.

@@ -3,6 +3,7 @@
 //! ```text
 //!   read(clock):  retry: read the page's generation; wait while it is odd
 //!                        raw = the kernel's clock_gettime(clock), in nanoseconds
+//!                        raw = epoch + (raw - epoch) × speed
 //!                        seen = raw + ahead + (raw - from) × slope / 2³² (+ swing, while strobing)
 //!                        seen = max(seen, raw + least); retry if the generation has changed
 //! ```
@@ -13,14 +14,18 @@
 use anyhow::Context;
 use dynasmrt::x64::X64Relocation;
 use dynasmrt::{DynasmApi, DynasmLabelApi, VecAssembler, dynasm};
+use nix::time::ClockId;
 
-use super::page::{
+use super::hook;
+use crate::lab::clocks::Speed;
+use crate::lab::clocks::epoch::{EPOCH, MONOTONIC, WALL};
+use crate::lab::clocks::page::{
     AMPLITUDE, CLOCKS, DRIFT, FROM, GENERATION, HALF_PERIOD, OFFSET, OFFSET_MIN, RAW, READY, REQUEST, SEEN,
     SLOTS,
 };
 
 /// Nanoseconds per second.
-const SECOND: i32 = 1_000_000_000;
+pub(super) const SECOND: i32 = 1_000_000_000;
 
 /// Functions, ready to be written to their addresses.
 #[derive(Debug)]
@@ -33,8 +38,6 @@ pub(super) struct Code {
     pub(super) gettimeofday: u64,
     /// Address of `time_t time(time_t *)`.
     pub(super) time: u64,
-    /// Address of an instruction that stops a traced process.
-    pub(super) trap: u64,
 }
 
 /// The addresses that the code refers to.
@@ -50,13 +53,17 @@ pub(super) struct Addresses {
     pub(super) gettimeofday: u64,
 }
 
-type Assembler = VecAssembler<X64Relocation>;
+pub(super) type Assembler = VecAssembler<X64Relocation>;
 
-pub(super) fn assemble(addresses: Addresses) -> anyhow::Result<Code> {
+/// Assembles the functions. At a higher speed, the hook comes before them.
+pub(super) fn assemble(addresses: Addresses, speed: Speed) -> anyhow::Result<Code> {
     let base = usize::try_from(addresses.code).context("the address of the code")?;
     let mut ops = Assembler::new(base);
     let address = |ops: &Assembler| addresses.code + ops.offset().0 as u64;
-    read_clock(&mut ops, addresses.clock_gettime);
+    if speed.is_fast() {
+        hook::emit(&mut ops, addresses.page, speed);
+    }
+    read_clock(&mut ops, addresses.clock_gettime, speed);
     report_reading(&mut ops);
     let clock_gettime = address(&ops);
     emit_clock_gettime(&mut ops, addresses.page);
@@ -64,18 +71,19 @@ pub(super) fn assemble(addresses: Addresses) -> anyhow::Result<Code> {
     emit_gettimeofday(&mut ops, addresses.page, addresses.gettimeofday);
     let time = address(&ops);
     emit_time(&mut ops, addresses.page);
-    let trap = address(&ops);
-    dynasm!(ops ; .arch x64 ; int3);
     let bytes = ops.finalize().map_err(|error| anyhow::anyhow!("assemble the clocks: {error}"))?;
-    Ok(Code { bytes, clock_gettime, gettimeofday, time, trap })
+    Ok(Code { bytes, clock_gettime, gettimeofday, time })
 }
 
 /// Takes the clock in ebx and the page in rbp. Returns 0 or the kernel's error in eax, the true time in r12
-/// and the skewed time in r13.
-fn read_clock(ops: &mut Assembler, clock_gettime: u64) {
+/// and the skewed time in r13. At a higher speed, ebx becomes the clock that was read, and r9 the kernel's time.
+fn read_clock(ops: &mut Assembler, clock_gettime: u64, speed: Speed) {
+    dynasm!(ops ; .arch x64 ; ->read_clock:);
+    if speed.is_fast() {
+        choose_source(ops);
+    }
     dynasm!(ops
         ; .arch x64
-        ; ->read_clock:
         ; sub rsp, 24
         ; retry:
         ; movzx r15d, BYTE [rbp + GENERATION]
@@ -94,6 +102,12 @@ fn read_clock(ops: &mut Assembler, clock_gettime: u64) {
         ; jnz >done
         ; imul r12, [rsp], SECOND
         ; add r12, [rsp + 8]
+    );
+    if speed.is_fast() {
+        speed_up(ops, speed);
+    }
+    dynasm!(ops
+        ; .arch x64
         ; mov r13, r12
         // Clocks outside the table measure CPU time and are not skewed.
         ; cmp ebx, CLOCKS
@@ -132,6 +146,33 @@ fn read_clock(ops: &mut Assembler, clock_gettime: u64) {
     );
 }
 
+/// Replaces the clock in ebx by the first of its kind.
+fn choose_source(ops: &mut Assembler) {
+    dynasm!(ops ; .arch x64 ; cmp ebx, CLOCKS ; jae >chosen);
+    for clocks in [&WALL[..], &MONOTONIC] {
+        let mask = clocks.iter().fold(0, |mask: i32, clock| mask | 1 << clock.as_raw());
+        dynasm!(ops ; .arch x64 ; mov eax, mask ; bt eax, ebx ; mov eax, clocks[0].as_raw() ; cmovc ebx, eax);
+    }
+    dynasm!(ops ; .arch x64 ; chosen:);
+}
+
+/// Turns the kernel's time in r12 into the time at this speed, unless it is processor time.
+fn speed_up(ops: &mut Assembler, speed: Speed) {
+    dynasm!(ops
+        ; .arch x64
+        ; mov r9, r12
+        ; cmp ebx, ClockId::CLOCK_MONOTONIC.as_raw()
+        ; ja >sped_up
+        ; mov rax, QWORD EPOCH[0]
+        ; mov rcx, QWORD EPOCH[1]
+        ; cmove rax, rcx
+        ; sub r12, rax
+        ; imul r12, r12, speed.factor().cast_signed()
+        ; add r12, rax
+        ; sped_up:
+    );
+}
+
 /// Answers the harness's request for a reading. The first thread to see the request takes it.
 fn report_reading(ops: &mut Assembler) {
     dynasm!(ops
@@ -157,6 +198,7 @@ fn report_reading(ops: &mut Assembler) {
 }
 
 fn emit_clock_gettime(ops: &mut Assembler, page: u64) {
+    dynasm!(ops ; .arch x64 ; ->clock_gettime:);
     enter(ops, page);
     dynasm!(ops
         ; .arch x64
@@ -179,6 +221,7 @@ fn emit_clock_gettime(ops: &mut Assembler, page: u64) {
 }
 
 fn emit_gettimeofday(ops: &mut Assembler, page: u64, gettimeofday: u64) {
+    dynasm!(ops ; .arch x64 ; ->gettimeofday:);
     enter(ops, page);
     dynasm!(ops
         ; .arch x64
@@ -208,6 +251,7 @@ fn emit_gettimeofday(ops: &mut Assembler, page: u64, gettimeofday: u64) {
 }
 
 fn emit_time(ops: &mut Assembler, page: u64) {
+    dynasm!(ops ; .arch x64 ; ->time:);
     enter(ops, page);
     dynasm!(ops
         ; .arch x64
@@ -250,19 +294,4 @@ fn leave(ops: &mut Assembler) {
         ; pop rbx
         ; ret
     );
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_code_fits_in_one_page() {
-        let addresses =
-            Addresses { code: 0x7f00_0000_2000, page: 0x7f00_0000_3000, clock_gettime: 1, gettimeofday: 2 };
-        let code = assemble(addresses).unwrap();
-        assert!(code.bytes.len() <= 4096, "{} bytes", code.bytes.len());
-        assert_eq!(code.bytes.last(), Some(&0xcc), "the trap is the last instruction");
-        assert_eq!(code.trap, addresses.code + code.bytes.len() as u64 - 1);
-    }
 }

@@ -1,68 +1,140 @@
 //! Installs the replacement clocks in a program before its first instruction.
 //!
-//! The program stops after `execve` because of `PTRACE_TRACEME`. The harness makes it perform a few system
-//! calls and clock readings by setting its registers, then restores them and detaches.
+//! The harness makes the stopped program perform a few system calls by setting its registers, then restores them and
+//! detaches. The new mapping holds, in this order:
+//!
+//! ```text
+//!   header, code │ vDSO copy │ trampolines of patched calls │ page shared with the harness
+//! ```
 
-use std::fs::File;
 use std::os::unix::ffi::OsStrExt;
-use std::os::unix::fs::{FileExt, MetadataExt};
-use std::time::SystemTime;
 
 use anyhow::{Context, bail, ensure};
+use nix::errno::Errno;
 use nix::libc::{self, user_regs_struct};
 use nix::sys::ptrace;
-use nix::sys::signal::Signal;
-use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid, waitpid};
-use nix::time::ClockId;
+use nix::sys::wait::Id;
 use nix::unistd::Pid;
 
-use super::page::PAGE_BYTES;
-use super::vdso::{self, Patched};
-use super::{ClockFault, Page};
+use super::code::{Addresses, assemble};
+use super::tracee::{self, Memory, Stop};
+use super::vdso::Vdso;
+use crate::lab::clocks::Page;
+use crate::lab::clocks::page::PAGE_BYTES;
+use crate::lab::seccomp::{Answer, Listener, Notification};
 
-/// The jump that tests the replacement clocks.
-const HOUR_MS: i64 = 3_600_000;
+/// The filter knows the hook by this range. Linkers put programs above it, and sanitizers leave it to the application.
+pub(super) const BASE: u32 = 0x10_0000;
+pub(super) const BYTES_MAX: u32 = 0x10_0000;
+/// The address of the hook, which is the first code after the [`Header`].
+pub(super) const HOOK: u64 = BASE as u64 + HEADER_BYTES;
+/// The size of each area for trampolines.
+pub(super) const AREA_BYTES: u64 = 4 * PAGE_BYTES;
 
-/// Waits for a traced child of this thread to call `execve`, installs and tests the clocks of `page`, and
-/// detaches. A child that exits first is left for the caller to reap.
+const HEADER_BYTES: u64 = 64;
+const CODE_BYTES: u64 = 3 * PAGE_BYTES;
+const MAGIC: u64 = u64::from_le_bytes(*b"ordealck");
+/// The code segment of a 64-bit program.
+const CS_64_BIT: u64 = 0x33;
+const READ_WRITE: i32 = libc::PROT_READ | libc::PROT_WRITE;
+const READ_EXECUTE: i32 = libc::PROT_READ | libc::PROT_EXEC;
+
+/// The facts that `patch` needs. They are kept in the process, so that `fork` copies them.
+pub(super) struct Header {
+    pub(super) vdso: std::ops::Range<u64>,
+    /// A jump reaches only 2 GiB, so there is an area near a program with a fixed address, one near a program
+    /// without, and one near the libraries.
+    pub(super) areas: [u64; 3],
+}
+
+impl Header {
+    /// Returns `None` for a process without fast clocks.
+    pub(super) fn read(memory: &Memory) -> Option<Header> {
+        let [MAGIC, start, end, a, b, c, ..] = memory.words(BASE.into()).ok()?[..] else { return None };
+        Some(Header { vdso: start..end, areas: [a, b, c] })
+    }
+
+    fn bytes(&self) -> Vec<u8> {
+        [MAGIC, self.vdso.start, self.vdso.end]
+            .iter()
+            .chain(&self.areas)
+            .flat_map(|it| it.to_le_bytes())
+            .collect()
+    }
+}
+
+/// Waits for a traced child of this thread to call `execve`, installs the clocks of `page`, and detaches. A child that
+/// exits first is left for the caller to reap.
 ///
 /// # Errors
-/// If the clocks cannot be installed or have no effect. The child is then stopped and must be killed.
+/// If the clocks cannot be installed. The child is then stopped and must be killed.
 pub fn install(child: Pid, page: &Page) -> anyhow::Result<()> {
-    let flags = WaitPidFlag::WEXITED | WaitPidFlag::WSTOPPED | WaitPidFlag::WNOWAIT;
-    let first = waitid(Id::Pid(child), flags).context("wait for the program")?;
-    if !matches!(first, WaitStatus::Stopped(..) | WaitStatus::PtraceEvent(..)) {
+    if tracee::wait(Id::Pid(child)).is_err() {
         return Ok(());
     }
-    wait_for_trap(child)?;
+    ptrace::setoptions(child, ptrace::Options::PTRACE_O_TRACESYSGOOD).context("trace it")?;
     let program = Program::new(child)?;
-    let clocks = program.map_clocks(page)?;
-    // Only the replacement clocks can be an hour ahead.
-    page.set(Some(ClockFault::Jump { ms: HOUR_MS }))?;
-    page.request(ClockId::CLOCK_REALTIME)?;
-    program.check_clocks(&clocks)?;
-    page.answer(ClockId::CLOCK_REALTIME)?.context("it did not report a clock reading")?;
-    page.set(None)?;
-    ptrace::setregs(child, program.entry).context("restore its registers")?;
+    program.map_page(page, program.map_clocks(page)?)?;
+    program.restore()?;
     ptrace::detach(child, None).context("detach from it")
 }
 
-/// Waits until the process stops at a trap.
-fn wait_for_trap(pid: Pid) -> anyhow::Result<()> {
-    match waitpid(pid, None).context("wait until it stops")? {
-        WaitStatus::Stopped(_, Signal::SIGTRAP) => Ok(()),
-        other => bail!("it should have stopped at a trap: {other:?}"),
+/// Lets a call of `execve` proceed, and installs the clocks of `page` if it succeeds.
+pub(super) fn follow_exec(listener: &Listener, call: &Notification, page: &Page) -> anyhow::Result<()> {
+    let Some(caller) = tracee::seize_caller(listener, call)? else { return Ok(()) };
+    // In a container, the program could not open the page. After a call that failed, the descriptor is still there.
+    if page.descriptor_in(caller).is_none() {
+        let _ = listener.add_descriptor(call, page.file());
+    }
+    listener.answer(call, Answer::Continue);
+    // This stops the thread if the call fails.
+    let _ = ptrace::interrupt(caller);
+    let Ok((pid, stop)) = tracee::wait(Id::All) else { return Ok(()) };
+    if stop != Stop::Exec {
+        tracee::release(pid, stop);
+        return Ok(());
+    }
+    let installed = run_to_call(pid).and_then(|()| Program::new(pid)).and_then(|program| {
+        // A process that is out of descriptors misses only the faults.
+        let mapped = program.map_clocks(page).map(|page_at| _ = program.map_page(page, page_at));
+        program.restore().and(mapped)
+    });
+    // A program that was killed, or is out of memory, will not run.
+    let is_harmless = |error: &anyhow::Error| {
+        ptrace::getregs(pid).is_err() || error.downcast_ref::<Errno>() == Some(&Errno::ENOMEM)
+    };
+    let result = match installed {
+        Err(error) if !is_harmless(&error) => Err(error.context(tracee::name(pid))),
+        _ => Ok(()),
+    };
+    tracee::release(pid, Stop::Call);
+    result
+}
+
+/// Runs a new program until it enters or leaves a system call. It has no signal handlers yet, so signals can be
+/// delivered on the way.
+fn run_to_call(pid: Pid) -> anyhow::Result<()> {
+    let mut signal = None;
+    loop {
+        ptrace::syscall(pid, signal.take()).context("run a system call in it")?;
+        match tracee::wait(Id::Pid(pid))?.1 {
+            Stop::Call => return Ok(()),
+            Stop::Signal(received) => signal = Some(received),
+            Stop::Exec | Stop::Interrupt => {}
+        }
     }
 }
 
 /// A program that is stopped at its entry point.
 struct Program {
     pid: Pid,
-    memory: File,
+    memory: Memory,
     /// Its registers at its entry.
     entry: user_regs_struct,
     /// The location of the `AT_SYSINFO_EHDR` value on the stack.
     auxv_entry_at: u64,
+    /// An address near the start of the executable.
+    headers_at: u64,
     /// The address of the vDSO.
     vdso: u64,
     /// The vDSO's bytes, to the end of its last page.
@@ -73,92 +145,79 @@ struct Program {
 
 impl Program {
     fn new(pid: Pid) -> anyhow::Result<Program> {
-        let memory = File::options().read(true).write(true).open(format!("/proc/{pid}/mem"));
-        let memory = memory.context("open its memory")?;
-        let entry = ptrace::getregs(pid).context("read its registers")?;
-        let (auxv_entry_at, vdso) = find_vdso(&memory, entry.rsp)?;
-        let maps = std::fs::read_to_string(format!("/proc/{pid}/maps")).context("read its memory map")?;
-        let line = maps.lines().find(|line| line.ends_with("[vdso]")).context("it has no vDSO")?;
-        let range = line.split(' ').next().and_then(|range| range.split_once('-')).context("a range")?;
-        let [from, to] = [range.0, range.1].map(|text| u64::from_str_radix(text, 16));
-        ensure!(from == Ok(vdso), "its stack and its memory map disagree on the vDSO: {line}");
-        let mut image = vec![0; usize::try_from(to? - vdso)?];
-        memory.read_exact_at(&mut image, vdso).context("read its vDSO")?;
+        let (memory, entry) = (Memory::open(pid)?, ptrace::getregs(pid).context("read its registers")?);
+        ensure!(entry.cs == CS_64_BIT, "it is not a 64-bit program");
+        let [(auxv_entry_at, vdso), (_, headers_at)] =
+            find_in_auxv(&memory, entry.rsp, [libc::AT_SYSINFO_EHDR, libc::AT_PHDR])?;
+        let range = tracee::find_mapping(pid, |range, line| range.start == vdso && line.ends_with("[vdso]"));
+        let image = memory.read(vdso, range.context("it has no vDSO")?.end - vdso)?;
         // 0f 05 is `syscall`, which the vDSO uses as its fallback.
-        let syscall = image.windows(2).position(|bytes| bytes == [0x0f, 0x05]);
-        let syscall = vdso + syscall.context("its vDSO makes no system call")? as u64;
-        Ok(Program { pid, memory, entry, auxv_entry_at, vdso, image, syscall })
+        let syscall = memchr::memmem::find(&image, &[0x0f, 0x05]).context("its vDSO makes no system call")?;
+        Ok(Program {
+            pid,
+            memory,
+            entry,
+            auxv_entry_at,
+            headers_at,
+            vdso,
+            image,
+            syscall: vdso + syscall as u64,
+        })
     }
 
-    /// Maps the patched vDSO copy, the code and the page.
-    fn map_clocks(&self, page: &Page) -> anyhow::Result<Patched> {
-        let size = self.image.len() as u64;
-        let anonymous = [libc::MAP_PRIVATE | libc::MAP_ANONYMOUS, -1];
-        let base = self.map(0, size + 2 * PAGE_BYTES, libc::PROT_READ | libc::PROT_WRITE, anonymous)?;
-        let page_at = base + size + PAGE_BYTES;
-        let file = self.open(page, base)?;
-        self.map(
-            page_at,
-            PAGE_BYTES,
-            libc::PROT_READ | libc::PROT_WRITE,
-            [libc::MAP_SHARED | libc::MAP_FIXED, file],
+    /// Maps the code and the patched vDSO copy. Returns the address of the page, which shows no fault yet.
+    fn map_clocks(&self, page: &Page) -> anyhow::Result<u64> {
+        let (speed, vdso) = (page.speed(), Vdso::parse(&self.image, self.vdso)?);
+        let area_offset = CODE_BYTES + self.image.len() as u64 + PAGE_BYTES;
+        let page_offset = area_offset + AREA_BYTES;
+        let base = self.map_private(BASE.into(), page_offset + PAGE_BYTES, READ_WRITE)?;
+        ensure!(!speed.is_fast() || base == u64::from(BASE), "the address {BASE:#x} is not free in it");
+        let code = assemble(
+            Addresses {
+                code: base + HEADER_BYTES,
+                page: base + page_offset,
+                clock_gettime: vdso.address_of("clock_gettime")?,
+                gettimeofday: vdso.address_of("gettimeofday")?,
+            },
+            speed,
         )?;
-        self.call(libc::SYS_close, [word(file), 0, 0, 0, 0, 0])?;
-
-        let patched = vdso::patch(&self.image, self.vdso, base, page_at)?;
-        self.write(base, &patched.bytes)?;
-        let executable = word(libc::PROT_READ | libc::PROT_EXEC);
-        self.call(libc::SYS_mprotect, [base, size + PAGE_BYTES, executable, 0, 0, 0])?;
-        self.write(self.auxv_entry_at, &base.to_le_bytes())?;
-        Ok(patched)
-    }
-
-    /// Returns the program's descriptor of `page`: an inherited one, or else one opened via memory at
-    /// `scratch`.
-    fn open(&self, page: &Page, scratch: u64) -> anyhow::Result<i32> {
-        let identity = |path| std::fs::metadata(path).map(|meta| (meta.dev(), meta.ino()));
-        let wanted = identity(page.path())?;
-        let mut descriptors = std::fs::read_dir(format!("/proc/{}/fd", self.pid))?.flatten();
-        if let Some(inherited) = descriptors.find(|entry| identity(entry.path()).ok() == Some(wanted)) {
-            return Ok(inherited.file_name().to_string_lossy().parse()?);
+        assert!(HEADER_BYTES + code.bytes.len() as u64 <= CODE_BYTES, "the code fits into its pages");
+        self.memory.write(base + HEADER_BYTES, &code.bytes)?;
+        self.memory.write(base + CODE_BYTES, &vdso.patched(&code)?)?;
+        if speed.is_fast() {
+            let below_program = (self.headers_at & !(PAGE_BYTES - 1)).saturating_sub(BYTES_MAX.into());
+            let [near_program, near_libraries] =
+                [below_program, 0].map(|hint| self.map_private(hint, AREA_BYTES, READ_EXECUTE));
+            let areas = [base + area_offset, near_program?, near_libraries?];
+            let header = Header { vdso: self.vdso..self.vdso + self.image.len() as u64, areas };
+            self.memory.write(base, &header.bytes())?;
         }
-        self.write(scratch, &[page.path().as_os_str().as_bytes(), &[0]].concat())?;
-        let flags = libc::O_RDWR | libc::O_CLOEXEC;
-        let file = self.call(libc::SYS_openat, [word(libc::AT_FDCWD), scratch, word(flags), 0, 0, 0]);
-        Ok(file.context("open the clock page")?.try_into()?)
+        self.call(libc::SYS_mprotect, [base, page_offset, word(READ_EXECUTE), 0, 0, 0])?;
+        self.memory.write(self.auxv_entry_at, &(base + CODE_BYTES).to_le_bytes())?;
+        Ok(base + page_offset)
     }
 
-    /// Makes the program call each time function, and checks that the results are an hour ahead.
-    fn check_clocks(&self, clocks: &Patched) -> anyhow::Result<()> {
-        // Aligned before the return address is pushed. Each function stores its seconds here.
-        let stack = (self.entry.rsp - 4096) & !15;
-        for (name, rip, rdi, rsi) in [
-            ("clock_gettime", clocks.clock_gettime, word(ClockId::CLOCK_REALTIME.as_raw()), stack),
-            ("gettimeofday", clocks.gettimeofday, stack, 0),
-            ("time", clocks.time, stack, 0),
-        ] {
-            self.write(stack - 8, [clocks.trap, 0].map(u64::to_le_bytes).as_flattened())?;
-            let registers =
-                user_regs_struct { rip, rsp: stack - 8, rdi, rsi, orig_rax: u64::MAX, ..self.entry };
-            let now = SystemTime::UNIX_EPOCH.elapsed()?.as_secs().cast_signed();
-            ptrace::setregs(self.pid, registers).context("set its registers")?;
-            ptrace::cont(self.pid, None).with_context(|| format!("make it call {name}"))?;
-            wait_for_trap(self.pid)?;
-            let after = ptrace::getregs(self.pid).context("read its registers")?;
-            ensure!(after.rip == clocks.trap + 1, "its {name} returned to {:#x}", after.rip);
-            let mut seconds = [0; 8];
-            self.memory.read_exact_at(&mut seconds, stack).context("read its stack")?;
-            let ahead_ms = (i64::from_le_bytes(seconds) - now) * 1_000;
-            // The margin allows for a step of the machine's own clock.
-            ensure!(ahead_ms > HOUR_MS / 2, "its {name} is {ahead_ms} ms ahead instead of an hour");
-        }
-        Ok(())
+    /// Maps the page, from the program's descriptor of it, or else from its path.
+    fn map_page(&self, page: &Page, at: u64) -> anyhow::Result<()> {
+        let open = || {
+            let scratch = self.entry.rsp - PAGE_BYTES;
+            self.memory.write(scratch, &[page.path().as_os_str().as_bytes(), &[0]].concat())?;
+            let flags = libc::O_RDWR | libc::O_CLOEXEC;
+            let file = self.call(libc::SYS_openat, [word(libc::AT_FDCWD), scratch, word(flags), 0, 0, 0]);
+            file.context("open the clock page")
+        };
+        let file = page.descriptor_in(self.pid).map_or_else(open, Ok)?;
+        let flags = word(libc::MAP_SHARED | libc::MAP_FIXED);
+        let mapped = self.call(libc::SYS_mmap, [at, PAGE_BYTES, word(READ_WRITE), flags, file, 0]);
+        self.call(libc::SYS_close, [file, 0, 0, 0, 0, 0])?;
+        mapped.map(drop).context("map the clock page")
     }
 
-    /// Calls `mmap` in the program. `of` holds the flags and the descriptor.
-    fn map(&self, at: u64, size: u64, access: i32, of: [i32; 2]) -> anyhow::Result<u64> {
-        let arguments = [at, size, word(access), word(of[0]), word(of[1]), 0];
-        self.call(libc::SYS_mmap, arguments).context("map memory into it")
+    /// Maps new memory, at `hint` if that is free.
+    fn map_private(&self, hint: u64, size: u64, access: i32) -> anyhow::Result<u64> {
+        let flags = word(libc::MAP_PRIVATE | libc::MAP_ANONYMOUS);
+        self.call(libc::SYS_mmap, [hint, size, word(access), flags, word(-1), 0])
+            .context("map memory into it")
     }
 
     /// Performs a system call in the program.
@@ -169,18 +228,17 @@ impl Program {
         let registers =
             user_regs_struct { rip, rax, orig_rax: u64::MAX, rdi, rsi, rdx, r10, r8, r9, ..self.entry };
         ptrace::setregs(self.pid, registers).context("set its registers")?;
-        ptrace::step(self.pid, None).context("run a system call in it")?;
-        wait_for_trap(self.pid)?;
+        ["entry", "exit"].into_iter().try_for_each(|_| run_to_call(self.pid))?;
         let after = ptrace::getregs(self.pid).context("read its registers")?;
         ensure!(after.rip == self.syscall + 2, "it made no system call, but went to {:#x}", after.rip);
         match after.rax.cast_signed() {
-            error @ -4095..0 => Err(std::io::Error::from_raw_os_error(i32::try_from(-error)?).into()),
+            error @ -4095..0 => Err(Errno::from_raw(i32::try_from(-error)?).into()),
             _ => Ok(after.rax),
         }
     }
 
-    fn write(&self, at: u64, bytes: &[u8]) -> anyhow::Result<()> {
-        self.memory.write_all_at(bytes, at).context("write its memory")
+    fn restore(&self) -> anyhow::Result<()> {
+        ptrace::setregs(self.pid, self.entry).context("restore its registers")
     }
 }
 
@@ -189,24 +247,28 @@ fn word(number: i32) -> u64 {
     i64::from(number).cast_unsigned()
 }
 
-/// Returns the location and value of `AT_SYSINFO_EHDR`. The auxiliary vector follows the null-terminated
-/// lists of arguments and environment variables.
-fn find_vdso(memory: &File, stack: u64) -> anyhow::Result<(u64, u64)> {
-    let mut at = stack;
-    let mut next = || -> anyhow::Result<u64> {
-        let mut bytes = [0; 8];
-        memory.read_exact_at(&mut bytes, at).context("read its stack")?;
+/// Returns the location and the value of entries in the auxiliary vector. That follows the number of arguments and the
+/// null-terminated lists of arguments and environment variables.
+fn find_in_auxv(memory: &Memory, stack: u64, keys: [u64; 2]) -> anyhow::Result<[(u64, u64); 2]> {
+    let (mut at, mut words) = (stack, Vec::new().into_iter());
+    let mut next = || -> anyhow::Result<(u64, u64)> {
+        if words.len() == 0 {
+            words = memory.words(at)?.into_iter();
+        }
         at += 8;
-        Ok(u64::from_le_bytes(bytes))
+        Ok((at - 8, words.next().context("its stack is not aligned")?))
     };
-    let _count_of_arguments = next()?;
+    next()?;
     for _list in ["arguments", "variables"] {
-        while next()? != 0 {}
+        while next()?.1 != 0 {}
     }
+    let mut found = [None; 2];
     loop {
-        match (next()?, next()?) {
-            (libc::AT_NULL, _) => bail!("its auxiliary vector has no vDSO"),
-            (libc::AT_SYSINFO_EHDR, vdso) => return Ok((at - 8, vdso)),
+        let (key, entry) = (next()?.1, next()?);
+        keys.iter().position(|it| *it == key).into_iter().for_each(|index| found[index] = Some(entry));
+        match found {
+            [Some(first), Some(second)] => return Ok([first, second]),
+            _ if key == libc::AT_NULL => bail!("its auxiliary vector has no vDSO"),
             _ => {}
         }
     }

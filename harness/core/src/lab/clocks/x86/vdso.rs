@@ -7,65 +7,54 @@
 use anyhow::{Context, ensure};
 use object::{Object, ObjectSymbol, SymbolKind};
 
-use super::code::{Addresses, assemble};
-use super::page::PAGE_BYTES;
+use super::code::Code;
+use crate::lab::clocks::page::PAGE_BYTES;
 
 /// The opcode of `jmp rel32`.
-const NEAR_JUMP: u8 = 0xe9;
-const NEAR_JUMP_BYTES: usize = 5;
+pub(super) const NEAR_JUMP: u8 = 0xe9;
+pub(super) const NEAR_JUMP_BYTES: usize = 5;
 /// `jmp [rip]`, which the target address follows.
-const ABSOLUTE_JUMP: [u8; 6] = [0xff, 0x25, 0, 0, 0, 0];
+pub(super) const ABSOLUTE_JUMP: [u8; 6] = [0xff, 0x25, 0, 0, 0, 0];
 
-/// A patched vDSO and the addresses of its time functions.
-#[derive(Debug)]
-pub(super) struct Patched {
-    /// The copy, followed by at most one page of replacement code and trampolines.
-    pub(super) bytes: Vec<u8>,
-    pub(super) clock_gettime: u64,
-    pub(super) gettimeofday: u64,
-    pub(super) time: u64,
-    /// The address of a breakpoint instruction.
-    pub(super) trap: u64,
+/// A vDSO image.
+pub(super) struct Vdso<'a> {
+    image: &'a [u8],
+    /// Its address.
+    at: u64,
+    functions: Vec<(&'a str, usize)>,
 }
 
-/// Patches the vDSO `image`, which is mapped at `real_at`, for a copy at `copy_at` that reads the clock
-/// page at `page_at`.
-pub(super) fn patch(image: &[u8], real_at: u64, copy_at: u64, page_at: u64) -> anyhow::Result<Patched> {
-    let functions = functions(image)?;
-    let offset_of = |wanted: &str| {
-        let found = functions.iter().find(|(name, _)| *name == wanted);
-        found.map(|&(_, offset)| offset as u64).with_context(|| format!("its vDSO has no {wanted}"))
-    };
-    let (clock_gettime, gettimeofday, time) =
-        (offset_of("clock_gettime")?, offset_of("gettimeofday")?, offset_of("time")?);
-    let code = assemble(Addresses {
-        code: copy_at + image.len() as u64,
-        page: page_at,
-        clock_gettime: real_at + clock_gettime,
-        gettimeofday: real_at + gettimeofday,
-    })?;
-    let mut bytes = [image, &code.bytes].concat();
-    for &(name, offset) in &functions {
-        let target = match name {
-            "clock_gettime" => code.clock_gettime,
-            "gettimeofday" => code.gettimeofday,
-            "time" => code.time,
-            _ => real_at + offset as u64,
-        };
-        let end = offset + NEAR_JUMP_BYTES;
-        let distance = i32::try_from(bytes.len() - end)?;
-        bytes[offset] = NEAR_JUMP;
-        bytes[offset + 1..end].copy_from_slice(&distance.to_le_bytes());
-        bytes.extend(ABSOLUTE_JUMP.into_iter().chain(target.to_le_bytes()));
+impl Vdso<'_> {
+    pub(super) fn parse(image: &[u8], at: u64) -> anyhow::Result<Vdso<'_>> {
+        Ok(Vdso { image, at, functions: functions(image)? })
     }
-    ensure!((bytes.len() - image.len()) as u64 <= PAGE_BYTES, "its vDSO has too many functions");
-    Ok(Patched {
-        bytes,
-        clock_gettime: copy_at + clock_gettime,
-        gettimeofday: copy_at + gettimeofday,
-        time: copy_at + time,
-        trap: code.trap,
-    })
+
+    pub(super) fn address_of(&self, function: &str) -> anyhow::Result<u64> {
+        let found = self.functions.iter().find(|(name, _)| *name == function);
+        found
+            .map(|&(_, offset)| self.at + offset as u64)
+            .with_context(|| format!("its vDSO has no {function}"))
+    }
+
+    /// Returns a copy whose time functions are those of `code`, followed by at most one page of trampolines.
+    pub(super) fn patched(&self, code: &Code) -> anyhow::Result<Vec<u8>> {
+        let mut bytes = self.image.to_vec();
+        for &(name, offset) in &self.functions {
+            let target = match name {
+                "clock_gettime" => code.clock_gettime,
+                "gettimeofday" => code.gettimeofday,
+                "time" => code.time,
+                _ => self.at + offset as u64,
+            };
+            let end = offset + NEAR_JUMP_BYTES;
+            let distance = i32::try_from(bytes.len() - end)?;
+            bytes[offset] = NEAR_JUMP;
+            bytes[offset + 1..end].copy_from_slice(&distance.to_le_bytes());
+            bytes.extend(ABSOLUTE_JUMP.into_iter().chain(target.to_le_bytes()));
+        }
+        ensure!((bytes.len() - self.image.len()) as u64 <= PAGE_BYTES, "its vDSO has too many functions");
+        Ok(bytes)
+    }
 }
 
 /// Returns the name, without `__vdso_`, and the offset of each exported function. Checks that each has space
@@ -91,7 +80,7 @@ mod tests {
     use super::*;
 
     const REAL_AT: u64 = 0x7fff_0000_0000;
-    const COPY_AT: u64 = 0x7f00_0000_0000;
+    const CODE: Code = Code { bytes: Vec::new(), clock_gettime: 1, gettimeofday: 2, time: 3 };
     const IMAGE_BYTES: usize = 4096;
     const TEXT_AT: u64 = 2048;
     const NAMES: [&str; 4] = ["clock_gettime", "gettimeofday", "time", "getcpu"];
@@ -126,8 +115,9 @@ mod tests {
         NAMES.into_iter().zip(0..).map(|(name, index)| (name, TEXT_AT + index * stride)).collect()
     }
 
-    fn patched(image: &[u8]) -> anyhow::Result<Patched> {
-        patch(image, REAL_AT, COPY_AT, COPY_AT + 2 * PAGE_BYTES)
+    fn patched(image: &[u8]) -> anyhow::Result<Vec<u8>> {
+        let vdso = Vdso::parse(image, REAL_AT)?;
+        vdso.address_of("clock_gettime").and_then(|_| vdso.patched(&CODE))
     }
 
     /// Follows the near jump at `offset` and its trampoline.
@@ -142,21 +132,13 @@ mod tests {
 
     #[test]
     fn functions_of_any_size_are_redirected() {
-        let code = assemble(Addresses {
-            code: COPY_AT + PAGE_BYTES,
-            page: COPY_AT + 2 * PAGE_BYTES,
-            clock_gettime: REAL_AT,
-            gettimeofday: REAL_AT,
-        })
-        .unwrap();
         // Whole functions, aligned and packed near jumps, short jumps, and symbols without a size.
         for (size, stride) in [(200, 256), (5, 16), (5, 5), (2, 16), (0, 16)] {
             let functions = spaced(stride);
             let copy = patched(&image(&functions, size)).unwrap();
-            let found: Vec<u64> = functions.iter().map(|&(_, at)| destination(&copy.bytes, at)).collect();
-            let expected = [code.clock_gettime, code.gettimeofday, code.time, REAL_AT + functions[3].1];
+            let found: Vec<u64> = functions.iter().map(|&(_, at)| destination(&copy, at)).collect();
+            let expected = [CODE.clock_gettime, CODE.gettimeofday, CODE.time, REAL_AT + functions[3].1];
             assert_eq!(found, expected, "{size} bytes every {stride}");
-            assert_eq!(copy.time, COPY_AT + functions[2].1);
         }
     }
 

@@ -14,6 +14,7 @@ use ordeal_history::{Answer, Call};
 use serde_json::{Value as Json, json};
 
 use super::{NodeClient, reject, unsupported};
+use crate::lab::clocks::Speed;
 use crate::op::{Completion, Keys, Op};
 use crate::system::external::child::{LineProcess, read_end};
 use crate::system::external::excerpt;
@@ -23,6 +24,8 @@ use crate::system::{printable, quote_tail};
 const START_GRACE: Duration = Duration::from_secs(10);
 /// Added to every other deadline, so that a client can report its own timeout and avoid a restart.
 const REPLY_GRACE: Duration = Duration::from_secs(1);
+/// The same at a higher speed, since a restart of the client costs as much as ever.
+const REPLY_GRACE_MIN: Duration = Duration::from_millis(300);
 
 /// Carries requests and replies of this protocol.
 pub(super) trait Transport: Send {
@@ -41,6 +44,8 @@ pub(super) trait Transport: Send {
 pub(in crate::system) struct Shared {
     /// Receives their stderr.
     pub(in crate::system) log: OnceLock<File>,
+    /// The speed of the nodes, which they share. By default it is real time.
+    pub(in crate::system) speed: OnceLock<Speed>,
     /// The first protocol error.
     pub(in crate::system) error: OnceLock<String>,
 }
@@ -91,10 +96,11 @@ impl Transport for ProcessClient {
     fn exchange(&mut self, op: &Op, deadline: Instant) -> anyhow::Result<Completion> {
         self.last_id += 1;
         let request = encode(self.last_id, op)?;
+        let speed = self.shared.speed.get().copied().unwrap_or_default();
         let (mut running, grace) = match self.running.take() {
-            Some(running) => (running, REPLY_GRACE),
+            Some(running) => (running, speed.shorten(REPLY_GRACE, REPLY_GRACE_MIN)),
             None => {
-                let started = LineProcess::start(&mut self.command, self.shared.log.get());
+                let started = LineProcess::start_at(speed, &mut self.command, self.shared.log.get());
                 (started.or_else(|error| reject(format!("{error:#}")))?, START_GRACE)
             }
         };

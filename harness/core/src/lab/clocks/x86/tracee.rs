@@ -1,0 +1,140 @@
+//! Threads that the calling thread traces for a moment, and the memory of their processes.
+//!
+//! Stops and exits are only peeked at. An exit thus stays for the real parent, and when the tracer ends, the kernel
+//! releases each thread with the signal that it was about to receive.
+
+use std::fs::{self, File};
+use std::os::unix::fs::FileExt;
+use std::path::Path;
+use std::time::Duration;
+
+use anyhow::{Context, bail};
+use nix::errno::Errno;
+use nix::libc;
+use nix::sys::ptrace::{self, Options};
+use nix::sys::signal::Signal;
+use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
+use nix::unistd::Pid;
+
+use crate::lab::seccomp::{Listener, Notification};
+
+pub(super) const POLL_INTERVAL: Duration = Duration::from_micros(100);
+
+/// Why a thread has stopped.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Stop {
+    /// It is at the end of a successful `execve`.
+    Exec,
+    /// It enters or leaves a system call.
+    Call,
+    /// The tracer has interrupted it, or its process was stopped or continued.
+    Interrupt,
+    Signal(Signal),
+}
+
+/// Attaches to a thread without stopping it.
+pub(super) fn seize(thread: Pid) -> nix::Result<()> {
+    // An earlier tracer of ours may not have finished exiting.
+    while status(thread, "TracerPid").is_some_and(|it| Path::new("/proc/self/task").join(it).exists()) {
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    ptrace::seize(thread, Options::PTRACE_O_TRACEEXEC | Options::PTRACE_O_TRACESYSGOOD)
+}
+
+/// Attaches to the thread that made a call. Returns `None` if the call no longer waits, since its id may be reused.
+pub(super) fn seize_caller(listener: &Listener, call: &Notification) -> anyhow::Result<Option<Pid>> {
+    let thread = Pid::from_raw(call.thread.cast_signed());
+    let seized = seize(thread);
+    if !listener.is_waiting(call) || seized == Err(Errno::ESRCH) || is_ending(thread) {
+        return Ok(None);
+    }
+    seized.with_context(|| format!("attach to {} with ptrace", name(thread)))?;
+    Ok(Some(thread))
+}
+
+/// Waits until a thread stops, and returns its id, which an `execve` may have changed. It fails if the thread exits.
+pub(super) fn wait(thread: Id<'_>) -> anyhow::Result<(Pid, Stop)> {
+    peek(thread, WaitPidFlag::empty())?.context("it has not stopped")
+}
+
+/// Like [`wait`], but returns at once.
+pub(super) fn try_wait(thread: Pid) -> anyhow::Result<Option<Stop>> {
+    Ok(peek(Id::Pid(thread), WaitPidFlag::WNOHANG)?.map(|(_, stop)| stop))
+}
+
+fn peek(thread: Id<'_>, more: WaitPidFlag) -> anyhow::Result<Option<(Pid, Stop)>> {
+    let stops = WaitPidFlag::WSTOPPED | WaitPidFlag::__WALL | WaitPidFlag::__WNOTHREAD;
+    Ok(Some(match waitid(thread, stops | WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT | more)? {
+        WaitStatus::StillAlive => return Ok(None),
+        WaitStatus::PtraceSyscall(thread) => (thread, Stop::Call),
+        WaitStatus::PtraceEvent(thread, _, libc::PTRACE_EVENT_EXEC) => {
+            // If the thread's id has changed, the kernel accepts no request until this stop is collected.
+            waitid(Id::Pid(thread), stops | WaitPidFlag::WNOHANG)?;
+            (thread, Stop::Exec)
+        }
+        WaitStatus::PtraceEvent(thread, signal, 0) => (thread, Stop::Signal(signal)),
+        WaitStatus::PtraceEvent(thread, ..) => (thread, Stop::Interrupt),
+        status => bail!("it has ended: {status:?}"),
+    }))
+}
+
+/// Lets a stopped thread go on.
+pub(super) fn release(thread: Pid, stop: Stop) {
+    // It may have been killed.
+    let _ = ptrace::detach(thread, if let Stop::Signal(signal) = stop { Some(signal) } else { None });
+}
+
+/// Returns a field of a thread's status in `/proc`.
+pub(super) fn status(thread: Pid, field: &str) -> Option<String> {
+    let text = fs::read(format!("/proc/{thread}/status")).ok()?;
+    let value = |line: &str| Some(line.strip_prefix(field)?.strip_prefix(':')?.trim().to_owned());
+    String::from_utf8_lossy(&text).lines().find_map(value)
+}
+
+/// Returns whether a thread has exited.
+pub(super) fn is_ending(thread: Pid) -> bool {
+    status(thread, "State").is_none_or(|state| state.starts_with(['Z', 'X']))
+}
+
+/// Names a thread in a message.
+pub(super) fn name(thread: Pid) -> String {
+    format!("the program {:?}", status(thread, "Name").unwrap_or_default())
+}
+
+/// The memory of a process. Its tracer can also write to code.
+pub(super) struct Memory(File);
+
+impl Memory {
+    pub(super) fn open(thread: Pid) -> anyhow::Result<Memory> {
+        let file = File::options().read(true).write(true).open(format!("/proc/{thread}/mem"));
+        file.map(Memory).context("open its memory")
+    }
+
+    pub(super) fn read(&self, at: u64, count: u64) -> anyhow::Result<Vec<u8>> {
+        let mut bytes = vec![0; count.try_into()?];
+        self.0.read_exact_at(&mut bytes, at).context("read its memory")?;
+        Ok(bytes)
+    }
+
+    /// Reads the words from `at` to the end of its page.
+    pub(super) fn words(&self, at: u64) -> anyhow::Result<Vec<u64>> {
+        let bytes = self.read(at, 4096 - at % 4096)?;
+        Ok(bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect())
+    }
+
+    pub(super) fn write(&self, at: u64, bytes: &[u8]) -> anyhow::Result<()> {
+        self.0.write_all_at(bytes, at).context("write its memory")
+    }
+}
+
+/// Returns the range of the first mapping of a process that is wanted, given its range and its line in `maps`.
+pub(super) fn find_mapping(
+    thread: Pid,
+    is_wanted: impl Fn(&std::ops::Range<u64>, &str) -> bool,
+) -> Option<std::ops::Range<u64>> {
+    let maps = fs::read(format!("/proc/{thread}/maps")).ok()?;
+    String::from_utf8_lossy(&maps).lines().find_map(|line| {
+        let mut bounds = line.split([' ', '-']).map(|text| u64::from_str_radix(text, 16).ok());
+        Some(bounds.next()??..bounds.next()??).filter(|range| is_wanted(range, line))
+    })
+}
