@@ -124,6 +124,7 @@ pub fn doctor() -> Report {
     ];
     checks.extend(namespaces());
     checks.push(check("clocks", State::Missing, clocks()));
+    checks.push(check("speed", State::Missing, speed()));
     let (net, why) = match choose(NetChoice::Auto) {
         Ok(choice) => (choice.kind, choice.why),
         Err(error) => (LabKind::Proxy, format!("{error:#}")),
@@ -296,6 +297,17 @@ fn clocks() -> anyhow::Result<String> {
         None => Ok("a test program saw its clock jump by an hour".to_owned()),
         Some(why) => anyhow::bail!("runs leave out `clocks`: {why}{}", tracing_hint()),
     }
+}
+
+/// Checks that clocks and timers can run faster, by measuring a sleep.
+fn speed() -> anyhow::Result<String> {
+    clocks::prove_speed().map_err(|why| {
+        let hint = match tracing_hint() {
+            "" => "\nhint: it needs x86-64, Linux 5.11, ptrace, and no seccomp listener around Ordeal",
+            hint => hint,
+        };
+        anyhow::anyhow!("--speed is refused, and clock faults skip images and wrapper scripts: {why:#}{hint}")
+    })
 }
 
 /// Returns a hint if Yama forbids tracing children.

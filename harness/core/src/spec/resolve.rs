@@ -13,6 +13,7 @@ use crate::artifacts::Requirement;
 use crate::exit::Cause;
 use crate::failure::Failure;
 use crate::lab::NetChoice;
+use crate::lab::clocks::{Speed, prove_speed};
 use crate::node_id::NodeId;
 use crate::plan::script::{check_written_for, repeated};
 use crate::plan::{
@@ -121,6 +122,7 @@ impl Request {
         check_measurable(&self.checks.require, &settings.faults)?;
         let is_routed = adapter.own_network().is_some();
         self.check_flags(options, &settings, &faults, is_routed)?;
+        check_speed(options.speed(), is_routed)?;
         check_written_for(&faults, &settings, &nodes)?;
         check_triggers(&faults, settings.nodes, (declared.reports_leader, is_routed), net)?;
         Ok((settings, faults, left_out))
@@ -213,6 +215,20 @@ pub fn check_measurable(requirements: &[Requirement], faults: &[FaultKind]) -> a
     bail!(
         "--require {vacuous}: the run has no such fault\nhint: its faults are {available}; --faults adds others"
     )
+}
+
+/// Refuses a speed that cannot work.
+fn check_speed(speed: Speed, is_routed: bool) -> anyhow::Result<()> {
+    if !speed.is_fast() {
+        return Ok(());
+    }
+    ensure!(
+        !is_routed,
+        "--speed does not apply to Maelstrom nodes, whose network keeps real time\nhint: leave it out"
+    );
+    prove_speed().map(drop).map_err(|error| {
+        anyhow::anyhow!("--speed {speed} is unavailable on this machine: {error:#}\nhint: use --speed 1, or see `ordeal doctor`")
+    })
 }
 
 /// Drops the faults that start after `--time`, and shortens those that end after it.
