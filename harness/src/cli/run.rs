@@ -38,6 +38,7 @@ const SCENARIO_CONFLICTS: &[&str] = &[
     "require_coverage",
     "strategy",
     "failover",
+    "speed",
     "upgrade_from",
     "memory",
     "disk_model",

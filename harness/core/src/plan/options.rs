@@ -14,6 +14,9 @@ use super::{FaultSet, Settings, Variation, WorkloadKind};
 use crate::lab::clocks::Speed;
 use crate::lab::disk::DiskModel;
 
+/// A higher speed does not shorten the operation timeout below this, since syncs and computation are no faster.
+const OP_TIMEOUT_FLOOR: Duration = Duration::from_millis(150);
+
 /// How faults and clients are chosen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
 #[non_exhaustive]
@@ -130,6 +133,16 @@ impl Options {
     #[must_use]
     pub fn speed(&self) -> Speed {
         self.speed.unwrap_or_default()
+    }
+
+    /// Returns the operation timeout in real time.
+    pub(crate) fn real_op_timeout(&self, settings: &Settings) -> Duration {
+        self.speed().shorten(Duration::from_millis(settings.op_timeout_ms), OP_TIMEOUT_FLOOR)
+    }
+
+    /// Returns the failover time that was given, in real time.
+    pub(crate) fn real_failover(&self) -> Option<Duration> {
+        self.failover.map(|time| self.speed().to_real(time))
     }
 
     /// Whether drawn faults are episodes.

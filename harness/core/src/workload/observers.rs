@@ -216,7 +216,7 @@ impl Observers {
 
     pub(super) fn new(part: &Part, roles: &[Role]) -> std::io::Result<Observers> {
         let settings = &part.setup.settings;
-        let timeout = Duration::from_millis(settings.op_timeout_ms);
+        let timeout = part.setup.options.real_op_timeout(settings);
         let last_reader = |&node: &NodeId| {
             let readers = (0..).zip(roles).filter(|(_, role)| **role == Role::Reader(node));
             readers.skip(READERS_MIN - 1).last().map(|(number, _)| number)
@@ -261,7 +261,7 @@ impl Observers {
     /// Returns the settings of one worker's client.
     pub(super) fn client_setup(&self, part: &Part, number: u32, role: Role) -> ClientSetup {
         let mut members = part.members.clone();
-        let mut deadline = Duration::from_millis(part.setup.settings.op_timeout_ms);
+        let mut deadline = part.setup.options.real_op_timeout(&part.setup.settings);
         if role == Role::Lossy {
             members = self.relays.iter().map(|(&node, relay)| (node, relay.address.to_string())).collect();
             deadline *= LOSSY_TIMEOUT_FACTOR;

@@ -18,6 +18,8 @@ use crate::workload::Observers;
 
 /// The shortest timeout of a probe.
 const TIMEOUT_MIN: Duration = Duration::from_millis(500);
+/// The same at a higher speed. A check that lasts long takes longer timeouts.
+const TIMEOUT_FLOOR: Duration = Duration::from_millis(100);
 /// Keys written per group if there are several groups, so that every group is very likely reached.
 const KEYS_PER_GROUP: u32 = 8;
 /// The key whose value every node must come to show. The value is [`VALUE`] and a growing number.
@@ -77,7 +79,9 @@ pub(in crate::run) fn client_setup(cluster: &Cluster, settings: &Settings, prefe
         read_level: ReadLevel::Linearizable,
         prefer,
         seed: derive(settings.seed, Stream::Retries(u32::MAX)),
-        deadline: Duration::from_millis(settings.op_timeout_ms).max(TIMEOUT_MIN),
+        deadline: cluster
+            .speed
+            .shorten(Duration::from_millis(settings.op_timeout_ms).max(TIMEOUT_MIN), TIMEOUT_FLOOR),
     }
 }
 

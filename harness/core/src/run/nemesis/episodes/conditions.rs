@@ -67,7 +67,7 @@ impl Context<'_> {
         let percent = whole(100.0 * rng.random_range(STRETCH_DOUBLINGS).exp2());
         conditions.waits_percent = Some(percent).filter(|percent| waits && (has_time || *percent < 100));
         if syncs && self.cluster.disks().next().is_some() {
-            let timeout_ms = self.run.spec.settings().op_timeout_ms as f64;
+            let timeout_ms = self.op_timeout().as_secs_f64() * 1e3;
             let slowest_ms = (self.failover().as_secs_f64() * 1e3 * SYNC_FAILOVERS_MAX)
                 .min(timeout_ms * SYNC_TIMEOUTS_MAX);
             let latency = |_| whole((slowest_ms + 1.0).powf(rng.random()) - 1.0);
@@ -87,8 +87,9 @@ impl Context<'_> {
         match self.conditions.load {
             Reads => self.wait(LEAD_IN),
             Silence => {
-                self.extend(SILENCE_MIN);
-                self.sleep(self.failover().mul_f64(LEAD_IN * self.conditions.stretch()).max(SILENCE_MIN))
+                let least = self.cluster.speed.to_real(SILENCE_MIN);
+                self.extend(least);
+                self.sleep(self.failover().mul_f64(LEAD_IN * self.conditions.stretch()).max(least))
             }
             Full | Writes => Ok(()),
         }

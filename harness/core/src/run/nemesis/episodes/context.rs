@@ -40,6 +40,10 @@ const STRETCHED_FAILOVERS: f64 = 4.0;
 const BUDGET_MIN: Duration = Duration::from_secs(5);
 /// A node may notice the end of a fault only when a timer of a second or so expires.
 const RECOVERY_TIME_MIN: Duration = Duration::from_secs(2);
+/// At a higher speed, the clients run for this long before the first fault, which shows whether the machine keeps up.
+const CALM_TIME: Duration = Duration::from_secs(1);
+/// A wait for the nodes' timers shrinks to no less than this share, because it also covers work that is no faster.
+const TIMER_FLOOR_DIVISOR: u32 = 4;
 /// The share of `--time` by which the last episode may exceed it. Healing may take as long again.
 const OVERRUN_DIVISOR: u32 = 8;
 
@@ -206,7 +210,12 @@ impl<'a> Context<'a> {
             deposed: None,
             last_deposed: None,
             is_measuring: false,
-            failover: Failover::new(run.spec.options.failover, fails_over, run.time_scale()),
+            failover: Failover::new(
+                run.spec.options.real_failover(),
+                fails_over,
+                run.time_scale(),
+                cluster.speed,
+            ),
             leaders: leaders_by_role[role_index].clone(),
             leaders_by_role,
             baseline: None,
@@ -275,6 +284,10 @@ impl<'a> Context<'a> {
         self.allow(self.budget());
         if self.baseline.is_none() {
             self.serve(60)?;
+            if self.cluster.speed.is_fast() {
+                self.run.session.stop.wait(CALM_TIME);
+                self.renew();
+            }
             self.baseline = Some(self.clients.traffic.baseline(None));
             self.clients.begin_faults();
         }
@@ -311,6 +324,16 @@ impl<'a> Context<'a> {
         // A failover time that the user gave must fit.
         let least = self.run.spec.options.failover.map_or(BUDGET.1, |_| 2 * unit + BUDGET.1);
         self.share().map_or(usual, |share| usual.min(share.max(least))) + self.slow_start()
+    }
+
+    /// Returns the real length of a fixed wait for the nodes' timers.
+    pub(super) fn timer(&self, time: Duration) -> Duration {
+        self.cluster.speed.shorten(time, time / TIMER_FLOOR_DIVISOR)
+    }
+
+    /// Returns the operation timeout in real time.
+    pub(super) fn op_timeout(&self) -> Duration {
+        self.run.spec.options.real_op_timeout(self.run.spec.settings())
     }
 
     /// Returns the time by which a start of this system exceeds what every episode allows for.
@@ -403,7 +426,7 @@ impl<'a> Context<'a> {
     pub(super) fn has_recovered(&self, node: NodeId) -> bool {
         let give_up = || self.run.session.stop.is_set() || Instant::now() >= self.deadline;
         let check = self.run.recovery(self.cluster, Some(self.clients), &give_up);
-        let limit = self.failover().mul_f64(TIMEOUT_FAILOVERS).max(RECOVERY_TIME_MIN);
+        let limit = self.failover().mul_f64(TIMEOUT_FAILOVERS).max(self.timer(RECOVERY_TIME_MIN));
         self.with_writes(|| check.has_recovered(node, limit))
     }
 

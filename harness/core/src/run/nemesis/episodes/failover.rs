@@ -8,6 +8,8 @@ use std::time::Duration;
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
+use crate::lab::clocks::Speed;
+
 /// The bounds of a measured time, and of a given one.
 const MEASURED_BOUNDS: (Duration, Duration) = (Duration::from_millis(100), Duration::from_secs(60));
 const CONFIGURED_BOUNDS: (Duration, Duration) = (Duration::from_millis(1), Duration::from_secs(3_600));
@@ -17,6 +19,8 @@ const INITIAL_UNIT: Duration = Duration::from_millis(500);
 const SPREAD_DOUBLINGS: f64 = 4.0;
 /// The lower bound if no failover could be observed. Half of the units then exceed the common timeout of a second.
 const UNOBSERVED_UNIT_MIN: Duration = Duration::from_millis(250);
+/// At a higher speed these times shrink, but not below this, which starting and verifying a fault take anyway.
+const UNIT_FLOOR: Duration = Duration::from_millis(50);
 /// The shortest wait for a first failover.
 const ATTEMPT_MIN: Duration = Duration::from_secs(2);
 
@@ -31,18 +35,25 @@ pub(super) struct Failover {
     /// The unit of the current episode, while there is no other.
     drawn: Duration,
     run_time: Duration,
+    speed: Speed,
 }
 
 impl Failover {
-    pub(super) fn new(given: Option<Duration>, is_possible: bool, run_time: Duration) -> Failover {
+    pub(super) fn new(
+        given: Option<Duration>,
+        is_possible: bool,
+        run_time: Duration,
+        speed: Speed,
+    ) -> Failover {
         let given = given.map(|time| time.clamp(CONFIGURED_BOUNDS.0, CONFIGURED_BOUNDS.1));
         Failover {
             given,
             measured: Vec::new(),
             is_possible,
             attempts: Vec::new(),
-            drawn: INITIAL_UNIT,
+            drawn: speed.shorten(INITIAL_UNIT, 2 * UNIT_FLOOR),
             run_time,
+            speed,
         }
     }
 
@@ -53,7 +64,11 @@ impl Failover {
     pub(super) fn median(&self) -> Option<Duration> {
         // Of two, the longer is safer: a fault that is too short tests nothing.
         let median = self.measured.get(self.measured.len() / 2)?;
-        Some((*median).clamp(MEASURED_BOUNDS.0, MEASURED_BOUNDS.1))
+        Some(self.bounded(*median))
+    }
+
+    fn bounded(&self, measured: Duration) -> Duration {
+        measured.clamp(self.speed.shorten(MEASURED_BOUNDS.0, UNIT_FLOOR), MEASURED_BOUNDS.1)
     }
 
     pub(super) fn is_known(&self) -> bool {
@@ -67,7 +82,8 @@ impl Failover {
     /// Unless `is_observable`, the system may well have failovers, so its faults must outlast common timeouts.
     pub(super) fn begin_episode(&mut self, rng: &mut Pcg64Mcg, is_observable: bool) {
         let least = if is_observable { MEASURED_BOUNDS.0 } else { UNOBSERVED_UNIT_MIN };
-        let drawn = least.mul_f64(rng.random_range(0.0..SPREAD_DOUBLINGS).exp2());
+        let drawn =
+            self.speed.shorten(least, UNIT_FLOOR).mul_f64(rng.random_range(0.0..SPREAD_DOUBLINGS).exp2());
         if !self.is_possible || !self.attempts.is_empty() {
             self.drawn = drawn;
         }
@@ -87,7 +103,8 @@ impl Failover {
     pub(super) fn attempt_limits(&self) -> (Duration, Duration) {
         let longest = (self.run_time / 3).clamp(ATTEMPT_MIN, MEASURED_BOUNDS.1);
         let growth = 1.3_f64.powf(self.attempts.len() as f64);
-        ((self.run_time / 12).max(ATTEMPT_MIN).mul_f64(growth.min(30.0)).min(longest), longest)
+        let first = self.speed.shorten((self.run_time / 12).max(ATTEMPT_MIN), ATTEMPT_MIN / 2);
+        (first.mul_f64(growth.min(30.0)).min(longest), longest)
     }
 
     pub(super) fn note(&mut self, time: Duration) {
@@ -96,7 +113,7 @@ impl Failover {
 
     /// Takes the time after a crash as the unit until there is a better one. Closed connections may have shortened it.
     pub(super) fn note_rough(&mut self, time: Duration) {
-        self.drawn = time.clamp(MEASURED_BOUNDS.0, MEASURED_BOUNDS.1);
+        self.drawn = self.bounded(time);
     }
 
     pub(super) fn note_leaderless(&mut self, waited: Duration) {
@@ -119,7 +136,7 @@ mod tests {
     #[test]
     fn a_given_time_is_obeyed() {
         for given in [Duration::from_millis(20), Duration::from_secs(90)] {
-            let mut failover = Failover::new(Some(given), true, RUN);
+            let mut failover = Failover::new(Some(given), true, RUN, Speed::REAL);
             failover.note(Duration::from_secs(1));
             assert_eq!((failover.unit(), failover.median()), (given, Some(Duration::from_secs(1))));
         }
@@ -127,7 +144,8 @@ mod tests {
 
     #[test]
     fn attempts_grow_for_a_third_of_the_run_and_then_the_unit_varies() {
-        let (mut failover, mut rng) = (Failover::new(None, true, RUN), generator(1, Stream::Episodes));
+        let (mut failover, mut rng) =
+            (Failover::new(None, true, RUN, Speed::REAL), generator(1, Stream::Episodes));
         while failover.needs_measurement() {
             failover.note_leaderless(failover.attempt_limits().0);
         }

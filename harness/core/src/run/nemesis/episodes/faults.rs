@@ -17,7 +17,7 @@ use crate::run::nemesis::make_tolerated;
 use crate::threads::Lock;
 
 /// A client's request crosses up to four links, and must not time out because they are slow.
-const HOPS_PER_TIMEOUT: u64 = 8;
+const HOPS_PER_TIMEOUT: u32 = 8;
 /// A restart that takes this long does not count against the time of its episode.
 const SLOW_RESTART: Duration = Duration::from_secs(2);
 
@@ -193,7 +193,7 @@ impl Context<'_> {
         if !self.allows(FaultKind::Packets) {
             return Ok(());
         }
-        let longest = Duration::from_millis(self.run.spec.settings().op_timeout_ms / HOPS_PER_TIMEOUT);
+        let longest = self.op_timeout() / HOPS_PER_TIMEOUT;
         self.link_delay = self.failover().mul_f64(delay).min(longest).max(Duration::from_millis(1));
         let delay_ms = u32::try_from(self.link_delay.as_millis()).expect("the operation timeout is bounded");
         let impairment = Impairment { delay_us: delay_ms * 1_000, ..Impairment::default() };

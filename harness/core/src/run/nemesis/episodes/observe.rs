@@ -127,7 +127,8 @@ impl Context<'_> {
         // A node whose call is held may not answer, and its fault is due.
         let can_answer = || self.is_up(node) && self.cluster.hub.held(node).is_none();
         let address = self.cluster.address(node).filter(|_| self.leaders.has_probe && can_answer())?;
-        let view = self.cluster.view(node, address, PROBE_TIMEOUT)?;
+        let view =
+            self.cluster.view(node, address, self.cluster.speed.shorten(PROBE_TIMEOUT, PROBE_TIMEOUT / 2))?;
         self.run.monitor.observe(&self.run.session, &view);
         view.groups.into_iter().find(|replica| replica.group == self.group)
     }
@@ -411,7 +412,7 @@ impl Context<'_> {
 
     fn timeout_failovers(&self) -> f64 {
         let starting = self.slow_start().saturating_sub(self.cluster.since_last_start());
-        TIMEOUT_FAILOVERS.max((TIMEOUT_MIN + starting).div_duration_f64(self.failover()))
+        TIMEOUT_FAILOVERS.max((self.timer(TIMEOUT_MIN) + starting).div_duration_f64(self.failover()))
     }
 
     fn no_successor(&self, nodes: &[NodeId]) -> Halt {
@@ -429,7 +430,9 @@ impl Context<'_> {
 
     fn effect(&self, nodes: &[NodeId]) -> Effect {
         let baseline = self.baseline.unwrap_or_default();
-        let slow = SLOW_MIN + (10 * baseline.latency).max(3 * baseline.high_latency) + 6 * self.link_delay;
+        let slow = self.timer(SLOW_MIN)
+            + (10 * baseline.latency).max(3 * baseline.high_latency)
+            + 6 * self.link_delay;
         // A node also fails writes and then takes them again after its own restart or isolation. That shows a failover
         // only in a system that has had one without such faults.
         let is_plausible = self.failover.is_possible() && (self.is_measuring || self.failover.is_known());

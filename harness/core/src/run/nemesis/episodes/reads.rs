@@ -18,7 +18,7 @@ pub(super) fn paused_leader(cx: &mut Context<'_>) -> Step {
     }
     cx.measure_failover(since, &followers, false)?;
     // The reads that now wait for the old leader must not time out before it resumes.
-    cx.sleep((cx.failover() / 10).min(Duration::from_millis(cx.run.spec.settings().op_timeout_ms / 4)))?;
+    cx.sleep((cx.failover() / 10).min(cx.op_timeout() / 4))?;
     cx.undo(pause)?;
     cx.clients.burst(old);
     cx.read_at_deposed(0.5)
@@ -73,7 +73,7 @@ pub(super) fn late_confirmation(cx: &mut Context<'_>) -> Step {
     cx.serve(20)?;
     cx.clients.defer(old, Duration::ZERO);
     cx.replaced(old, &followers)?;
-    cx.sleep((cx.failover() / 20).min(Duration::from_millis(cx.run.spec.settings().op_timeout_ms / 4)))?;
+    cx.sleep((cx.failover() / 20).min(cx.op_timeout() / 4))?;
     cx.undo(pause)?;
     cx.clients.burst(old);
     cx.wait(0.07)?;

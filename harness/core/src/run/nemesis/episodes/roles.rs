@@ -117,6 +117,7 @@ impl<'a> Context<'a> {
             Some(self.failover()),
             role.fails_over && role.nodes.len() >= 3,
             self.run.time_scale(),
+            self.cluster.speed,
         );
         let failover = std::mem::replace(&mut self.failover, borrowed);
         self.switch_role(index);
