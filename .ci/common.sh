@@ -16,7 +16,7 @@ step() { printf '\n=== %s (%ss)\n' "$1" "$SECONDS"; }
 install_servers() {
   local apt packages=(iptables iproute2 xfsprogs e2fsprogs xz-utils python3-venv chromium curl
     prometheus shellcheck etcd-server redis-server zookeeper postgresql nats-server unionfs-fuse
-    skopeo docker-registry gosu python3-psycopg2 "$@")
+    skopeo docker-registry gosu python3-psycopg2 musl-tools default-jdk-headless "$@")
   if [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null && ! dpkg -s "${packages[@]}" &>/dev/null; then
     apt=(apt-get -qq -o DPkg::Lock::Timeout=60 -o Acquire::Retries=3)
     "${apt[@]}" update
@@ -26,6 +26,10 @@ install_servers() {
   micromamba create --quiet --yes --override-channels --channel=conda-forge --prefix "$work/etcd" \
     --file benches/real-bugs/locks/etcd-3.4.16.conda.txt
   export ORDEAL_CONTROL_ETCD=$work/etcd/bin/etcd
+  # Debian's Go is too old to show how a current runtime waits.
+  micromamba create --quiet --yes --override-channels --channel=conda-forge --prefix "$work/go" go-nocgo=1.26.3
+  export PATH=$PATH:$work/go/bin GOTOOLCHAIN=local
+  go telemetry off
   python3 -m venv "$work/python"
   "$work/python/bin/pip" install --quiet --no-deps --target "$work/sdk" antithesis==0.4.0
   export PYTHONPATH=$work/sdk

@@ -20,19 +20,23 @@ pub(super) const IMAGES: [Need<'_>; 4] =
 const REGISTRY: [Need<'_>; 2] = [Need::Program("docker-registry"), Need::Program("skopeo")];
 
 /// A directory that any user can write, with a copy of the binary.
-struct Project(TempDir);
+pub(super) struct Project(pub(super) TempDir);
 
 /// How a test that runs as root gives up its privileges.
 #[derive(Clone, Copy)]
-enum User {
+pub(super) enum User {
     Ordinary,
     /// In a user namespace with one id. `/dev/fuse` may be closed to an ordinary user.
     OneId,
 }
 
 impl Project {
-    fn needing(needs: &[Need<'_>]) -> Option<Project> {
-        require(&[&IMAGES, needs].concat()).then(|| {
+    pub(super) fn needing(needs: &[Need<'_>]) -> Option<Project> {
+        Project::without_images(&[&IMAGES, needs].concat())
+    }
+
+    pub(super) fn without_images(needs: &[Need<'_>]) -> Option<Project> {
+        require(needs).then(|| {
             let project = Project(tempfile::tempdir().unwrap());
             fs::copy(ORDEAL, project.0.path().join("ordeal")).unwrap();
             fs::set_permissions(&project.0, Permissions::from_mode(0o777)).unwrap();
@@ -40,21 +44,21 @@ impl Project {
         })
     }
 
-    fn write(&self, file: &str, text: &str) {
+    pub(super) fn write(&self, file: &str, text: &str) {
         fs::write(self.0.path().join(file), text).unwrap();
     }
 
-    fn read(&self, file: &str) -> String {
+    pub(super) fn read(&self, file: &str) -> String {
         fs::read_to_string(self.0.path().join(file)).expect(file)
     }
 
     /// Runs a shell command, in which `$EXAMPLES` is the directory of the examples.
-    fn shell(&self, script: &str) {
+    pub(super) fn shell(&self, script: &str) {
         execute(Command::new("sh").args(["-ec", script]).env("EXAMPLES", EXAMPLES).current_dir(&self.0))
             .exits(0);
     }
 
-    fn run(&self, user: User, line: &str) -> CommandOutput {
+    pub(super) fn run(&self, user: User, line: &str) -> CommandOutput {
         let (prefix, home) = match user {
             _ if !nix::unistd::geteuid().is_root() => ("", "own"),
             User::Ordinary => ("setpriv --reuid 65534 --regid 65534 --clear-groups", "ordinary"),
@@ -95,7 +99,7 @@ impl Project {
 }
 
 #[track_caller]
-fn assert_verified(summary: &Value, kinds: &[&str]) {
+pub(super) fn assert_verified(summary: &Value, kinds: &[&str]) {
     let faults = summary["faults"].as_array().unwrap();
     for kind in kinds {
         assert!(faults.iter().any(|it| it["kind"] == *kind && it["verified"] != 0), "no {kind}: {faults:?}");

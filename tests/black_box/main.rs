@@ -42,6 +42,7 @@ mod rust_api;
 mod scenarios;
 mod schedules;
 mod shards;
+mod speed;
 mod store;
 mod systems;
 #[path = "../../examples/tickets/tests/tickets.rs"]

@@ -15,6 +15,8 @@ pub enum Need<'a> {
     SimulatedDisks,
     /// x86-64 and ptrace.
     ClockFaults,
+    /// Clocks and timers that run faster.
+    Speed,
     /// A program on the `PATH`, or in an sbin directory.
     Program(&'a str),
     /// A shell command that succeeds.
@@ -41,6 +43,10 @@ impl Need<'_> {
             }
             Need::SimulatedDisks => ("user namespaces and FUSE".to_owned(), isolated(FUSE)),
             Need::ClockFaults => ("x86-64 and ptrace".to_owned(), PTRACE.to_owned()),
+            Need::Speed => (
+                "x86-64, ptrace and Linux 5.11".to_owned(),
+                format!("{PTRACE} && printf '5.11\\n%s\\n' $(uname -r) | sort -VC"),
+            ),
             Need::Program(name) => (format!("the program {name}"), format!("command -v {name}")),
             Need::Command(script) => (format!("`{script}` to succeed"), script.to_owned()),
         };
