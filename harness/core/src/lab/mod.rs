@@ -78,6 +78,17 @@ pub trait Lab: Send + Sync {
     /// When the rules could not be set.
     fn cut(&self, links: &BTreeSet<Link>) -> anyhow::Result<()>;
 
+    /// Makes most heals prompt, if the backend can: TCP connections resume at once rather than at their next
+    /// retransmission. The seed determines which of the following heals are prompt. Call this on the thread
+    /// that opened the network; later calls, which restart the sequence, may come from any thread.
+    fn seed_heals(&self, _seed: u64) {}
+
+    /// Describes whether the latest [`cut`](Lab::cut) or [`cut_clients`](Lab::cut_clients) healed promptly or
+    /// late. Returns `None` if it healed nothing, or if heals are not [seeded](Lab::seed_heals).
+    fn heal_evidence(&self) -> Option<String> {
+        None
+    }
+
     /// Whether a probe sent over the link arrives within `timeout`. Does not need the nodes to be alive.
     ///
     /// # Errors

@@ -197,7 +197,8 @@ impl Cluster {
             (_, 0) => format!("all {cut} links are cut and silent"),
             _ => format!("{cut} of {cut} cut links are silent, {open} of {open} others answer"),
         };
-        Ok((applied, proof))
+        let heal = self.lab.heal_evidence().map(|heal| format!("; {heal}"));
+        Ok((applied, proof + &heal.unwrap_or_default()))
     }
 
     fn set_impairment(&self, links: &BTreeSet<Link>, impairment: &Impairment, seed: u64) -> Verification {

@@ -1,4 +1,4 @@
-//! Parses and patches the IPv4, TCP and UDP headers that the shaper needs.
+//! Parses and patches the IPv4, TCP and UDP headers that the kernel backend needs.
 
 use std::net::Ipv4Addr;
 
@@ -9,6 +9,26 @@ const TTL_AT: usize = 8;
 const PROTOCOL_AT: usize = 9;
 const TCP: u8 = 6;
 const UDP: u8 = 17;
+
+/// The fields of a TCP header that place a segment in its connection.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct TcpHeader {
+    pub(crate) source_port: u16,
+    pub(crate) destination_port: u16,
+    pub(crate) sequence: u32,
+    flags: u8,
+}
+
+impl TcpHeader {
+    pub(crate) const FIN: u8 = 0x01;
+    pub(crate) const SYN: u8 = 0x02;
+    pub(crate) const RST: u8 = 0x04;
+    pub(crate) const ACK: u8 = 0x10;
+
+    pub(crate) fn has(self, flag: u8) -> bool {
+        self.flags & flag != 0
+    }
+}
 
 /// Offsets in a packet.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -46,10 +66,18 @@ pub(crate) fn payload(packet: &[u8]) -> &[u8] {
 
 /// Returns whether the packet is a TCP segment with no data and no flag but ACK.
 pub(crate) fn is_bare_ack(packet: &[u8]) -> bool {
-    const FLAGS_AT: usize = 13;
-    const ACK: u8 = 0x10;
-    layout(packet).is_some_and(|at| {
-        at.is_tcp && at.payload == at.end && packet.get(at.transport + FLAGS_AT) == Some(&ACK)
+    tcp_header(packet).is_some_and(|header| header.flags == TcpHeader::ACK) && payload(packet).is_empty()
+}
+
+/// Returns the TCP header, or `None` if the packet is not a TCP segment.
+pub(crate) fn tcp_header(packet: &[u8]) -> Option<TcpHeader> {
+    let at = layout(packet).filter(|at| at.is_tcp)?;
+    let header = packet.get(at.transport..at.checksum)?;
+    Some(TcpHeader {
+        source_port: u16::from_be_bytes([header[0], header[1]]),
+        destination_port: u16::from_be_bytes([header[2], header[3]]),
+        sequence: u32::from_be_bytes([header[4], header[5], header[6], header[7]]),
+        flags: header[13],
     })
 }
 
@@ -198,6 +226,7 @@ mod tests {
                     destination(&truncated),
                     payload(&truncated).len(),
                     udp_port(&truncated),
+                    tcp_header(&truncated),
                     flip(&mut truncated, 5),
                 );
             }

@@ -43,6 +43,8 @@ pub(crate) struct Rules {
     /// Whether TCP packets from the clients are dropped, and whether those to them are.
     pub(crate) drops_requests: bool,
     pub(crate) drops_replies: bool,
+    /// Whether TCP packets are dropped by `redelivery`, which keeps copies.
+    pub(crate) copies_dropped: bool,
 }
 
 /// Sets the rules of one namespace. Process start-up would dominate the latency of a change, so the program
@@ -105,19 +107,25 @@ impl fmt::Display for Rules {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str("*filter\n:INPUT ACCEPT [0:0]\n:FORWARD ACCEPT [0:0]\n:OUTPUT ACCEPT [0:0]\n")?;
         if *self != Rules::default() {
+            // Without `--queue-bypass`, packets are dropped even if nobody reads the queue.
+            let copy = format!("NFQUEUE --queue-num {}", queue::CUT);
+            let drop_tcp = if self.copies_dropped { &copy } else { "DROP" };
             if self.drops_requests {
-                writeln!(f, "-A INPUT -s {HARNESS}/32 -p tcp -j DROP")?;
+                writeln!(f, "-A INPUT -s {HARNESS}/32 -p tcp -j {drop_tcp}")?;
             }
             if self.drops_replies {
-                writeln!(f, "-A OUTPUT -d {HARNESS}/32 -p tcp -j DROP")?;
+                writeln!(f, "-A OUTPUT -d {HARNESS}/32 -p tcp -j {drop_tcp}")?;
             }
             // With `--queue-bypass`, packets pass if the shaper thread has exited.
-            let queue = format!("NFQUEUE --queue-num {} --queue-bypass", queue::NUMBER);
+            let queue = format!("NFQUEUE --queue-num {} --queue-bypass", queue::IMPAIRED);
             for address in &self.impaired {
                 writeln!(f, "-A INPUT -s {address}/32 -p udp --dport {METER_PORT} -j {queue}")?;
             }
             writeln!(f, "-A INPUT -p udp --dport {METER_PORT} -j ACCEPT")?;
             for address in &self.dropped {
+                if self.copies_dropped {
+                    writeln!(f, "-A INPUT -s {address}/32 -p tcp -j {copy}")?;
+                }
                 writeln!(f, "-A INPUT -s {address}/32 -j DROP")?;
             }
             writeln!(f, "-A INPUT -p udp --dport {PROBE_PORT} -j ACCEPT")?;

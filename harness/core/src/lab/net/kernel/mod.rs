@@ -1,16 +1,18 @@
 //! The kernel backend: one network namespace per node (10.77.0.N), bridged to the harness (10.77.0.254).
 //!
-//! Partitions drop packets at the receiver, so the sender gets no error and connections stay open. After
-//! healing, TCP resumes at its next retransmission, which may take as long as the partition lasted. Impaired
-//! links pass through `shaper`.
+//! Partitions drop packets at the receiver, so the sender gets no error and connections stay open. After a
+//! late heal, TCP resumes at its next retransmission, which may take as long as the partition lasted. After a
+//! prompt heal, `redelivery` makes it resume at once. Impaired links pass through `shaper`.
 
 pub(crate) mod connections;
 pub(crate) mod firewall;
+mod lost_segments;
 mod meter;
 pub(crate) mod namespace;
 pub(crate) mod prober;
 mod queue;
 mod recorder;
+mod redelivery;
 mod reset;
 mod shaper;
 pub(crate) mod tool;
@@ -24,12 +26,16 @@ use std::sync::{Arc, Mutex};
 use std::time::Duration;
 
 use anyhow::{Context, bail};
+use rand::RngExt;
+use rand_pcg::Pcg64Mcg;
 
 use self::firewall::{Firewall, PROGRAMS, RuleSetter, Rules};
+use self::lost_segments::Route;
 use self::meter::Meter;
 use self::namespace::Namespace;
 use self::prober::Prober;
 use self::recorder::Recorder;
+use self::redelivery::Redelivery;
 use self::shaper::{Port, Shaper};
 use super::impairment::Impairment;
 use super::impairment::journal::Journal;
@@ -38,6 +44,7 @@ use crate::lab::{
     Impairments, Keep, Lab, LabKind, Link, PROBE_TIMEOUT, SILENCE, all_links, check_links, same_impairment,
 };
 use crate::node_id::NodeId;
+use crate::rng::{Stream, generator};
 use crate::threads::{Lock, concurrently};
 
 /// The port of every node. Each has its own network namespace, so there are no conflicts.
@@ -50,6 +57,8 @@ const METER_PORT: u16 = 7002;
 pub(crate) const HARNESS: Ipv4Addr = Ipv4Addr::new(10, 77, 0, 254);
 /// The highest node id. The id is the last byte of the node's address, and 254 is the harness.
 pub const NODE_MAX: u32 = 253;
+/// The share of prompt heals. They save time, while late ones test links that come back one by one.
+const PROMPT_HEALS_PERCENT: u32 = 75;
 
 /// A bridge with a network namespace for each node.
 #[derive(Debug)]
@@ -77,6 +86,12 @@ struct State {
     shaper: Option<Shaper>,
     journal: Option<Arc<Mutex<Journal>>>,
     recorder: Option<Recorder>,
+    /// Chooses between prompt and late heals. Without it, all are late.
+    heal_rng: Option<Pcg64Mcg>,
+    /// Started with `heal_rng`, if the kernel has NFQUEUE.
+    redelivery: Option<Redelivery>,
+    /// What the latest change of the cuts has healed, if anything.
+    heal_evidence: Option<String>,
 }
 
 #[derive(Debug)]
@@ -160,6 +175,50 @@ impl KernelLab {
         Ok(())
     }
 
+    /// Changes the cuts. If that heals a route, decides whether its connections resume at once.
+    fn change_cuts(&self, change: impl FnOnce(&mut State)) -> anyhow::Result<()> {
+        let state = &mut *self.state.locked();
+        let before = self.cut_routes(state);
+        change(state);
+        state.heal_evidence = None;
+        if let Err(error) = self.apply(state) {
+            // A kernel may have the queue but lack the iptables target that fills it.
+            let Some(redelivery) = state.redelivery.take() else { return Err(error) };
+            if self.apply(state).is_err() {
+                state.redelivery = Some(redelivery);
+                return Err(error);
+            }
+            tracing::debug!(%error, "all heals will be late");
+        }
+        let cut = self.cut_routes(state);
+        let Some(rng) = state.heal_rng.as_mut().filter(|_| !before.is_subset(&cut)) else { return Ok(()) };
+        let is_prompt = rng.random_ratio(PROMPT_HEALS_PERCENT, 100);
+        state.heal_evidence = Some(match &state.redelivery {
+            Some(redelivery) if is_prompt => {
+                format!("prompt heal: TCP segments redelivered: {}", redelivery.deliver(&cut))
+            }
+            Some(redelivery) => {
+                redelivery.discard(&cut);
+                "late heal: TCP resumes at its next retransmission".to_owned()
+            }
+            None => "late heal: NFQUEUE is unavailable".to_owned(),
+        });
+        Ok(())
+    }
+
+    /// Returns the routes on which TCP is dropped, including those of the clients.
+    fn cut_routes(&self, state: &State) -> BTreeSet<Route> {
+        let address = |node| self.network(node).address;
+        let mut routes =
+            BTreeSet::from_iter(state.cut.iter().map(|link| (address(link.from), address(link.to))));
+        let (nodes, keeps_requests) = &state.without_clients;
+        for (_, network) in self.networks.iter().filter(|(node, _)| nodes.contains(node)) {
+            routes.insert((network.address, HARNESS));
+            routes.extend((!keeps_requests).then_some((HARNESS, network.address)));
+        }
+        routes
+    }
+
     /// Updates, in parallel, the rules of every node whose rules have changed.
     fn apply(&self, state: &mut State) -> anyhow::Result<()> {
         let Some(firewall) = &self.firewall else { return Ok(()) };
@@ -176,11 +235,14 @@ impl KernelLab {
                     .map(|link| self.network(link.from).address)
                     .collect()
             };
+            let dropped: BTreeSet<Ipv4Addr> = senders(&state.cut);
+            let drops_replies = state.without_clients.0.contains(&node);
             let rules = Rules {
-                dropped: senders(&state.cut),
+                copies_dropped: state.redelivery.is_some() && (drops_replies || !dropped.is_empty()),
+                dropped,
                 impaired: senders(if state.queues_all { &all } else { &state.impaired }),
-                drops_requests: state.without_clients.0.contains(&node) && !state.without_clients.1,
-                drops_replies: state.without_clients.0.contains(&node),
+                drops_requests: drops_replies && !state.without_clients.1,
+                drops_replies,
             };
             if state.rules.get(&node) != Some(&rules) {
                 state.rules.remove(&node);
@@ -302,9 +364,23 @@ impl Lab for KernelLab {
 
     fn cut(&self, links: &BTreeSet<Link>) -> anyhow::Result<()> {
         check_links(links, |node| self.networks.contains_key(&node))?;
+        self.change_cuts(|state| state.cut.clone_from(links))
+    }
+
+    fn seed_heals(&self, seed: u64) {
         let mut state = self.state.locked();
-        state.cut.clone_from(links);
-        self.apply(&mut state)
+        // Node ids start at 1, so no link uses this stream.
+        let is_first = state.heal_rng.replace(generator(seed, Stream::Link(0, 0))).is_none();
+        if is_first {
+            let nodes = self.networks.values().map(|network| (network.address, &*network.namespace));
+            let started = Redelivery::new(nodes);
+            state.redelivery =
+                started.inspect_err(|error| tracing::debug!(%error, "all heals will be late")).ok();
+        }
+    }
+
+    fn heal_evidence(&self) -> Option<String> {
+        self.state.locked().heal_evidence.clone()
     }
 
     fn treat(&self, links: &BTreeSet<Link>, impairment: &Impairment, seed: u64) -> anyhow::Result<()> {
@@ -349,11 +425,7 @@ impl Lab for KernelLab {
     }
 
     fn cut_clients(&self, nodes: &BTreeSet<NodeId>, keeps_requests: bool) -> anyhow::Result<()> {
-        {
-            let mut state = self.state.locked();
-            state.without_clients = (nodes.clone(), keeps_requests);
-            self.apply(&mut state)?;
-        }
+        self.change_cuts(|state| state.without_clients = (nodes.clone(), keeps_requests))?;
         // A refusal is an answer too, so this needs no process on the node.
         let verify = |(node, network): (&NodeId, &NodeNetwork)| {
             let is_cut = nodes.contains(node);

@@ -12,8 +12,10 @@ use nix::sys::socket::{
     socket, sockopt,
 };
 
-/// The number of the only queue of a namespace.
-pub(crate) const NUMBER: u16 = 0;
+/// The number of a namespace's queue for impaired links.
+pub(crate) const IMPAIRED: u16 = 0;
+/// The number of its queue for the TCP segments of cut links.
+pub(crate) const CUT: u16 = 1;
 
 /// The queue's capacity, for held and delayed packets: half a second of a busy link. The kernel drops the
 /// excess.
@@ -42,10 +44,11 @@ const PACKET_HEADER: u16 = 1;
 const VERDICT_HEADER: u16 = 2;
 const PAYLOAD: u16 = 10;
 
-/// The queue of the network namespace in which it was opened.
+/// A queue of the network namespace in which it was opened.
 #[derive(Debug)]
 pub(crate) struct Queue {
     socket: OwnedFd,
+    number: u16,
     buffer: Box<[u8]>,
     verdicts: Vec<u8>,
 }
@@ -60,17 +63,18 @@ pub(crate) struct QueuedPacket {
 }
 
 impl Queue {
-    /// Opens the queue of the calling thread's namespace.
+    /// Opens a queue of the calling thread's namespace.
     ///
     /// # Errors
     /// If the kernel lacks NFQUEUE or refuses access.
-    pub(crate) fn open() -> anyhow::Result<Queue> {
+    pub(crate) fn open(number: u16) -> anyhow::Result<Queue> {
         let flags = SockFlag::SOCK_CLOEXEC | SockFlag::SOCK_NONBLOCK;
         let socket = socket(AddressFamily::Netlink, SockType::Raw, flags, SockProtocol::NetlinkNetFilter)
             .context("open a netlink socket")?;
         bind(socket.as_raw_fd(), &NetlinkAddr::new(0, 0)).context("bind a netlink socket")?;
         setsockopt(&socket, sockopt::RcvBuf, &RECEIVE_BYTES).context("set the receive buffer size")?;
-        let mut queue = Queue { socket, buffer: vec![0; MESSAGE_BYTES_MAX].into(), verdicts: Vec::new() };
+        let mut queue =
+            Queue { socket, number, buffer: vec![0; MESSAGE_BYTES_MAX].into(), verdicts: Vec::new() };
         queue.configure(CONFIG_COMMAND, &[1, 0, 0, 0]).context("bind a packet queue (NFQUEUE)")?;
         // Copy whole packets.
         queue.configure(CONFIG_COPY, &[0, 0, 0xff, 0xff, 2])?;
@@ -81,7 +85,7 @@ impl Queue {
     /// Sets one attribute. No packet can arrive instead of the reply, because no rule uses the queue yet.
     fn configure(&mut self, attribute: u16, value: &[u8]) -> anyhow::Result<()> {
         let mut message = Vec::new();
-        begin(&mut message, CONFIG, REQUEST | ACKNOWLEDGE);
+        begin(&mut message, self.number, CONFIG, REQUEST | ACKNOWLEDGE);
         push(&mut message, attribute, value);
         end(&mut message, 0);
         send(self.socket.as_raw_fd(), &message, MsgFlags::empty()).context("configure a packet queue")?;
@@ -128,7 +132,7 @@ impl Queue {
 
     fn push_verdict(&mut self, verdict: u32, id: u32, changed: Option<&[u8]>) {
         let start = self.verdicts.len();
-        begin(&mut self.verdicts, VERDICT, REQUEST);
+        begin(&mut self.verdicts, self.number, VERDICT, REQUEST);
         let [verdict, id] = [verdict, id].map(u32::to_be_bytes);
         push(&mut self.verdicts, VERDICT_HEADER, &[verdict, id].concat());
         if let Some(changed) = changed {
@@ -156,13 +160,13 @@ impl AsFd for Queue {
     }
 }
 
-fn begin(message: &mut Vec<u8>, kind: u16, flags: u16) {
+fn begin(message: &mut Vec<u8>, queue: u16, kind: u16, flags: u16) {
     message.extend([0; 4]);
     message.extend(kind.to_ne_bytes());
     message.extend(flags.to_ne_bytes());
     message.extend([0; 8]);
     message.extend([0, 0]);
-    message.extend(NUMBER.to_be_bytes());
+    message.extend(queue.to_be_bytes());
 }
 
 fn push(message: &mut Vec<u8>, attribute: u16, value: &[u8]) {

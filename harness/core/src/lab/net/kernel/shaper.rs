@@ -23,7 +23,7 @@ use nix::sys::socket::{
 use nix::sys::time::TimeSpec;
 
 use super::METER_PORT;
-use super::queue::{Queue, QueuedPacket};
+use super::queue::{self, Queue, QueuedPacket};
 use crate::lab::net::impairment::datagram;
 use crate::lab::net::impairment::journal::{Journal, PacketOutcome, PacketRecord, carries};
 use crate::lab::net::impairment::model::{Arrival, LinkModel, PacketDecision};
@@ -97,10 +97,14 @@ struct Worker {
 impl Port {
     /// Opens the sockets in the calling thread's namespace.
     pub(crate) fn open(node: NodeId, address: Ipv4Addr) -> anyhow::Result<Port> {
-        let raw = socket(AddressFamily::Inet, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::Raw)
-            .context("open a raw socket")?;
-        Ok(Port { node, address, queue: Queue::open()?, raw })
+        Ok(Port { node, address, queue: Queue::open(queue::IMPAIRED)?, raw: raw_socket()? })
     }
+}
+
+/// Opens a socket that sends whole IPv4 packets from the calling thread's namespace.
+pub(super) fn raw_socket() -> anyhow::Result<OwnedFd> {
+    socket(AddressFamily::Inet, SockType::Raw, SockFlag::SOCK_CLOEXEC, SockProtocol::Raw)
+        .context("open a raw socket")
 }
 
 impl Shaper {
