@@ -74,6 +74,7 @@ impl Transport for Sockets {
     fn open(&self, spec: &TestSpec, session: &Session<'_>, choice: &Choice) -> anyhow::Result<Arc<dyn Lab>> {
         let nodes: Vec<NodeId> = spec.settings().node_ids().into_iter().chain(session.spare()).collect();
         let lab = lab::open(choice.kind, &nodes).context("set up the network")?;
+        lab.seed_heals(spec.settings().seed);
         let pcap = spec.environment.pcap || spec.plan.counts_messages();
         if pcap || spec.settings().faults.contains(&FaultKind::Packets) {
             lab.keep(&Keep { dir: session.dir.path().to_owned(), origin: session.origin, pcap })?;
