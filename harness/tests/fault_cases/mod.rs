@@ -3,6 +3,7 @@
 pub mod cleanup;
 mod clocks;
 mod disks;
+mod heals;
 mod ineffective;
 mod limits;
 mod network;
@@ -53,6 +54,10 @@ pub fn all() -> Vec<Case> {
         proxy("proxy_every_shape_cuts_its_links", || network::shapes(LabKind::Proxy)),
         kernel("kernel_partition_latency", || network::speed(LabKind::Kernel)),
         proxy("proxy_partition_latency", || network::speed(LabKind::Proxy)),
+        kernel("kernel_a_prompt_heal_resumes_connections", heals::prompt),
+        kernel("kernel_a_heal_revives_no_closed_connection", heals::closed),
+        kernel("kernel_the_seed_decides_which_heals_are_prompt", heals::seeded),
+        kernel("kernel_heals_are_late_without_nfqueue", heals::without_nfqueue),
         kernel("kernel_two_networks_are_isolated", network::isolated),
         proxy("proxy_a_cut_stalls_open_connections", network::stalled),
         proxy("proxy_a_dead_target_is_refused", network::refused),

@@ -11,7 +11,7 @@ use test_support::Need;
 use super::nodes;
 
 /// Bind-mounts `other` over every program with this name.
-fn replace(name: &str, other: &str) {
+pub fn replace(name: &str, other: &str) {
     let dirs = ["/usr/sbin", "/sbin", "/usr/local/sbin", "/usr/bin", "/bin", "/usr/local/bin"];
     let mut found: Vec<PathBuf> =
         dirs.iter().filter_map(|dir| Path::new(dir).join(name).canonicalize().ok()).collect();
