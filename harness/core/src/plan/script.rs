@@ -2,14 +2,17 @@
 
 use std::fmt;
 use std::str::FromStr;
+use std::time::Duration;
 
 use super::lexer::unquoted;
 use super::settings::invalid;
 use super::{
     Fault, FaultKind, MembersChange, Options, Overrides, PlannedFault, Sequence, Settings, SettingsError,
-    Source, Trigger, Words,
+    Source, TIME_MS_MAX, TIME_MS_MIN, Trigger, Words,
 };
+use crate::lab::clocks::Speed;
 use crate::node_id::NodeId;
+use crate::units::millis;
 
 /// The pause between the rounds of timed faults, the shortest round, and the most faults that repetition makes.
 const RECOVERY_MS: u64 = 1_000;
@@ -62,6 +65,23 @@ pub fn repeated(faults: &[PlannedFault], time_ms: u64) -> Vec<PlannedFault> {
         false => planned.moved_to(planned.at_ms + round * round_ms),
     };
     (0..rounds).flat_map(|round| faults.iter().map(move |planned| copy(round, planned))).collect()
+}
+
+/// Converts the faults and the time of a schedule to another speed, so that they mean the same on the nodes' clocks.
+pub fn rescale(faults: &mut [PlannedFault], time: Option<&mut Duration>, from: Speed, to: Speed) {
+    if from == to {
+        return;
+    }
+    // Rounds up, because a duration of zero has a meaning of its own.
+    let scale = |ms: u64| ms.saturating_mul(from.factor().into()).div_ceil(to.factor().into());
+    for planned in faults {
+        let (at_ms, until_ms) = (scale(planned.at_ms), scale(planned.until_ms()));
+        let for_ms = (until_ms - at_ms).max(planned.for_ms.min(1));
+        *planned = PlannedFault { for_ms, ..planned.moved_to(at_ms) };
+    }
+    if let Some(time) = time {
+        *time = Duration::from_millis(scale(millis(*time)).clamp(TIME_MS_MIN, TIME_MS_MAX));
+    }
 }
 
 /// Checks that the nodes and groups that faults and triggers name exist with these settings.

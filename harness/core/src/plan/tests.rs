@@ -408,3 +408,19 @@ fn swarms_vary_by_seed_and_leave_a_node_running() {
     }
     assert!(without > 200 && counts.len() > 15, "{without} kinds left out, {counts:?} faults");
 }
+
+#[test]
+fn a_rescaled_schedule_means_the_same_to_the_nodes() {
+    for (from, to, before, after) in [
+        (10, 1, "set time 3s\n0.5 episode partition for 1.2", "set time 30s\n5 episode partition for 12"),
+        (1, 4, "set time 20s\n2 on answer 9: kill n1 for 1", "set time 5s\n0.5 kill n1 for 0.25"),
+        (5, 5, "2 on answer 9: kill n1 for 1", "2 on answer 9: kill n1 for 1"),
+        (1, 100, "0.001 pause n1 for 0.001", "0.001 pause n1 for 0.001"),
+        (10, 1, "episode partition", "episode partition"),
+    ] {
+        let mut script: Script = before.parse().unwrap();
+        let [from, to] = [from, to].map(|factor| crate::lab::clocks::Speed::new(factor).unwrap());
+        script::rescale(&mut script.faults, script.asked.time.as_mut(), from, to);
+        assert_eq!(script, after.parse().unwrap(), "{before}");
+    }
+}

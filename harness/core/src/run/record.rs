@@ -57,6 +57,7 @@ impl Run<'_> {
         if let Some(time_ms) = time_ms {
             (overrides.time, options.auto_time) = (Some(Duration::from_millis(time_ms)), false);
         }
+        // The measurement is in real time, but the setting is on the nodes' clocks.
         let measured = self.coverage.locked().failover_ms.map(Duration::from_millis);
         options.failover = options.failover.or(measured.map(|time| options.speed().to_node(time)));
         self.session.dir.write_schedule_with(&Script { asked: overrides, faults }, &options, comment)

@@ -15,7 +15,7 @@ use crate::failure::Failure;
 use crate::lab::NetChoice;
 use crate::lab::clocks::{Speed, prove_speed};
 use crate::node_id::NodeId;
-use crate::plan::script::{check_written_for, repeated};
+use crate::plan::script::{check_written_for, repeated, rescale};
 use crate::plan::{
     FaultKind, FaultSet, LeftOut, Options, PlannedFault, Settings, Strategy, Variation, WorkloadKind, draw,
     has_episodes, kinds, swarm,
@@ -60,6 +60,12 @@ impl Request {
             *faults = repeated(faults, layer.settings().time_ms);
         }
         let Checks { require, require_ops, .. } = &self.checks;
+        ensure!(
+            require.is_empty() || !layer.options.speed().is_fast(),
+            "--require cannot be checked at speed {}: timers are faster, but disks and processors are not\n\
+             hint: add --speed 1",
+            layer.options.speed()
+        );
         let is_uniform = match written {
             Some(faults) => !has_episodes(faults),
             // Availability and throughput limits assume quiet time between faults.
@@ -196,8 +202,18 @@ impl Request {
 }
 
 /// Resolves a request. `layer` is [`Request::layer`], with a seed and the parameters that the adapter has drawn.
-pub fn resolve(request: Request, adapter: Arc<dyn Adapter>, layer: Layer) -> Result<TestSpec, Failure> {
+pub fn resolve(
+    mut request: Request,
+    adapter: Arc<dyn Adapter>,
+    mut layer: Layer,
+) -> Result<TestSpec, Failure> {
     let (usage, time) = (Failure::of(Cause::Usage), request.flags.overrides.time);
+    if let Some((schedule, faults)) = &mut request.schedule
+        && let Some((from, to)) = schedule.options.speed.zip(request.flags.options.speed)
+    {
+        // `--time` is already meant for the new speed.
+        rescale(faults, layer.overrides.time.as_mut().filter(|_| time.is_none()), from, to);
+    }
     let mut written = request.schedule.as_ref().map(|(_, faults)| truncated(faults.clone(), time));
     let mut layer = request.complete(&*adapter, layer, &mut written).map_err(&usage)?;
     let (settings, faults, left_out) = request.plan(&*adapter, &mut layer, written).map_err(usage)?;
