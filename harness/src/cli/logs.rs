@@ -92,6 +92,11 @@ pub(super) fn execute(args: &LogsArgs) -> CommandResult {
             if interval.is_some() { "--around leaves them out" } else { "they come last, node by node" };
         say(&format!("warning: the logs of this run were recorded without times, so {effect}"));
     }
+    if let Some(speed) = run.read_options().ok().map(|it| it.speed()).filter(|speed| speed.is_fast()) {
+        say(&format!(
+            "note: Ordeal's times are real; those that nodes print are on clocks {speed} times faster"
+        ));
+    }
     let half_ns = u64::try_from(args.window.as_nanos() / 2).unwrap_or(u64::MAX);
     let interval = interval.map(|(from, until)| from.saturating_sub(half_ns)..=until.saturating_add(half_ns));
     // The regular expression is far slower than a search for plain text.

@@ -110,6 +110,7 @@ fn report(
         blocks.push(format!("Exit code {}: {}", finding.code, text(&sentence)));
         blocks.extend((!output.is_empty()).then(|| block(output.into_iter().map(str::to_owned).collect())));
     }
+    blocks.extend(summary.speed_rows().iter().map(|(label, value)| text(&format!("{label}: {value}"))));
     let rows = Vec::from_iter(
         diagnosis.into_iter().flat_map(data_rows).map(|(label, value)| format!("{label:<12} {value}")),
     );

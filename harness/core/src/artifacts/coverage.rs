@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::rundir::{read_json, write_json};
-use super::{Results, RunDir, RunOutcome, StoreError, Summary};
+use super::{Results, RunDir, RunOutcome, SpeedRecord, StoreError, Summary};
 use crate::lab::disk::DiskModel;
 use crate::plan::seconds;
 use crate::system::{Assertion, Assertions, NodeRole};
@@ -73,6 +73,12 @@ pub struct Coverage {
     /// The commands, if they were the workload.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub commands: Option<CommandCounts>,
+    /// The speed of the nodes' clocks, unless it was 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub speed: Option<SpeedRecord>,
+    /// A higher speed, for a run that tested little because it waited for timers.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub suggested_speed: Option<u32>,
 }
 
 /// The commands of a run.

@@ -17,6 +17,7 @@ mod reproduction;
 mod require;
 mod results;
 mod rundir;
+mod speed;
 mod stop;
 mod summary;
 pub(crate) mod workload;
@@ -40,6 +41,7 @@ pub use reproduction::Reproduction;
 pub use require::{REQUIREMENT_SYNTAX, Requirement, RequirementError};
 pub(crate) use results::{Net, OkFraction, Results, SetResults};
 pub use rundir::{RunDir, RunState, tail};
+pub use speed::{RealTimeReplay, Recurrence, SpeedRecord};
 pub use stop::Stop;
 pub use summary::{
     AnomalyRecord, FaultCount, Finding, Latency, Operations, RunVerdict, SUMMARY_VERSION, Summary,

@@ -11,7 +11,12 @@ const FAULTS_MAX: usize = 300;
 const NAME_CHARS: usize = 120;
 
 /// Writes the section, unless no fault was measured.
-pub(super) fn table(page: &mut String, availability: Option<&Availability>, spans: &[FaultSpan]) {
+pub(super) fn table(
+    page: &mut String,
+    availability: Option<&Availability>,
+    spans: &[FaultSpan],
+    speed: Option<u32>,
+) {
     let Some(availability) = availability.filter(|availability| !availability.faults.is_empty()) else {
         return;
     };
@@ -20,6 +25,9 @@ pub(super) fn table(page: &mut String, availability: Option<&Availability>, span
          in which a shard had requests but no success. lost: the drop in throughput. recover: from the end of the fault \
          until every shard had a success. normal: until throughput was back at 90 %.</p>\n",
     );
+    if let Some(speed) = speed {
+        markup::note(page, &format!("These times are real. The nodes' clocks ran {speed} times faster."));
+    }
     header(page, "", "");
     for worst in &availability.worst {
         row(page, &format!("worst of {}", worst.kind.counted(worst.faults)), "", &worst.absence, "");

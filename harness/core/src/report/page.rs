@@ -113,7 +113,8 @@ fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> S
         guarantees(&mut page, history, report, &summary.anomalies, summary.anomalies_count);
     }
     stopped::section(&mut page, summary.stopped.as_ref(), &of.kept);
-    availability::table(&mut page, summary.availability.as_ref(), &spans);
+    let speed = coverage.as_ref().and_then(|coverage| Some(coverage.speed.as_ref()?.factor));
+    availability::table(&mut page, summary.availability.as_ref(), &spans, speed);
     run::faults(&mut page, &spans, events);
     packets::section(&mut page, of.packets.as_ref(), summary.verdict != RunVerdict::Valid);
     page + END

@@ -41,6 +41,9 @@ pub(super) fn settings(page: &mut String, summary: &Summary) {
     if let Some((_, roles)) = dir.read_coverage().and_then(|coverage| coverage.roles_row()) {
         let _ = writeln!(page, "<p class=\"dim\">Roles: {}</p>", cell(&roles));
     }
+    for (label, value) in summary.speed_rows() {
+        let _ = writeln!(page, "<p><b>{label}:</b> {}</p>", cell(&value));
+    }
 }
 
 /// Lists the findings that the headline does not state, and the warnings.
@@ -48,6 +51,7 @@ pub(super) fn warnings(page: &mut String, summary: &Summary) {
     let outcome = summary.outcome();
     let findings = outcome.other_problems().map(|it| format!("{} (exit code {})", it.what, it.code));
     let weak = summary.weaknesses().into_iter().map(|it| format!("weak: {}; try {}", it.reason, it.hint));
+    let weak = weak.chain(super::text::speed_advice(summary));
     markup::list(
         page,
         "Warnings",

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use crate::artifacts::{
     Availability, Coverage, Diagnosis, Event, FaultSpan, Finding, KindUnavailability, Metric, Operations,
-    Summary,
+    Recurrence, Summary,
 };
 use crate::exit::Cause;
 use crate::node_id::NodeId;
@@ -56,10 +56,13 @@ pub fn brief(summary: &Summary) -> String {
     let results = summary.run_dir().read_results().map(|results| results.rows());
     let diagnosed = diagnosis(summary);
     // After a failure, its cause matters more than the coverage.
-    let coverage = || Some(summary.run_dir().read_coverage().filter(|_| diagnosed.is_none())?.rows());
+    let has_passed =
+        |it: &Coverage| diagnosed.is_none() && it.speed.as_ref().is_none_or(|it| it.replay.is_none());
+    let coverage = || Some(summary.run_dir().read_coverage().filter(has_passed)?.rows());
     let metrics = results.or_else(coverage);
     lines.extend(metrics.iter().flatten().map(|(label, value)| row(label, value)));
     lines.extend(permitted(summary).iter().map(|(label, value)| row(label, value)));
+    lines.extend(summary.speed_rows().iter().map(|(label, value)| row(label, value)));
     lines.push(format!("  {:<12} {}", "run", summary.dir));
 
     let outcome = summary.outcome();
@@ -78,6 +81,10 @@ pub fn brief(summary: &Summary) -> String {
         if lines.len() + notes.len() + verdict.len() > LINES_MAX {
             lines.retain(|line| !line.starts_with(label));
         }
+    }
+    // The opening lines have stated the speed too.
+    if lines.len() + notes.len().min(1) + verdict.len() > LINES_MAX {
+        lines.retain(|line| !line.starts_with("  speed"));
     }
     let space = LINES_MAX.saturating_sub(lines.len() + verdict.len()).max(1);
     if notes.len() > space {
@@ -130,7 +137,23 @@ fn weak_rows(summary: &Summary) -> Vec<(&'static str, String)> {
         && roles.iter().all(|role| 2 * lost(&role.nodes) < role.nodes.len());
     let sequel = if has_quorum { "" } else { "; without a majority, the faults ended" };
     let lost = (!lost_nodes.is_empty()).then(|| ("gave up on", format!("{}{sequel}", lost_nodes.join(", "))));
-    weak.chain(hint.map(|hint| ("hint", hint))).chain(lost).collect()
+    let speed = speed_advice(summary).into_iter().map(|advice| ("hint", advice));
+    weak.chain(speed).chain(hint.map(|hint| ("hint", hint))).chain(lost).collect()
+}
+
+/// Suggests another speed, or a longer replay at speed 1.
+pub(super) fn speed_advice(summary: &Summary) -> Vec<String> {
+    let Coverage { speed, suggested_speed, weak, .. } = summary.run_dir().read_coverage().unwrap_or_default();
+    let speed = speed.unwrap_or_default();
+    let is_open = speed.replay.is_some_and(|replay| replay.result != Recurrence::Recurred);
+    let advice = [
+        suggested_speed
+            .map(|factor| format!("try --speed {factor}: the run spent its time waiting for timers")),
+        is_open.then(|| format!("`ordeal replay {} --speed 1` tries for longer", summary.run)),
+        // A run that passed lists this among its weaknesses.
+        speed.too_high.filter(|it| !weak.contains(it)).map(|it| format!("try {}: {}", it.hint, it.reason)),
+    ];
+    advice.into_iter().flatten().collect()
 }
 
 /// The assumptions on which the verdict rests, and the roles that its node names stand for.
@@ -181,6 +204,7 @@ pub fn result(summary: &Summary) -> String {
     let mut text = if has_begun { numbers(summary) } else { String::new() };
     permitted(summary)
         .iter()
+        .chain(&summary.speed_rows())
         .chain(&weak_rows(summary))
         .for_each(|(label, value)| _ = writeln!(text, "  {label:<12} {value}"));
     let _ = writeln!(text, "  {:<12} {}", "run", summary.dir);
@@ -238,8 +262,9 @@ fn numbers(summary: &Summary) -> String {
         row(if measure.holds() { "measured" } else { "missed" }, measure.to_string());
     }
     row("longest gap", format!("{} without a completed operation", seconds(summary.gap_longest_ms)));
+    let clock = if summary.speed_rows().is_empty() { "" } else { " (real time)" };
     for line in summary.availability.iter().flat_map(availability) {
-        row("availability", line);
+        row("availability", line + clock);
     }
     if let Some(stop) = &summary.stopped {
         row("stopped", format!("at the first violation: {stop}"));

@@ -6,6 +6,7 @@
 //! data is durable. `assertions` collects their own checks, and `commands` stands in for clients. `observation` stores what
 //! they did, and `record` the schedule.
 
+pub(crate) mod amend;
 mod assertions;
 mod audit;
 mod capabilities;
@@ -32,7 +33,7 @@ use std::sync::{Arc, Mutex, OnceLock};
 use anyhow::Context;
 use ordeal_history::Budget;
 
-use crate::artifacts::{Coverage, Requirement, Summary};
+use crate::artifacts::{Coverage, Requirement, SpeedRecord, Summary};
 use crate::lab::{Choice, NetChoice};
 use crate::latch::Latch;
 use crate::plan::{FaultKind, LeftOut, Options, PLAN_VERSION, Plan, PlannedFault, Settings, draw};
@@ -148,6 +149,11 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
         let (count, minutes) = (session.plan.faults.len(), Options::AUTO_TIME_MAX.as_secs() / 60);
         screen.say(&format!("time: until {count} episodes have run, at most {minutes} minutes"));
     }
+    let speed = Some(options.speed()).filter(|speed| speed.is_fast());
+    if let Some(speed) = speed {
+        screen.say(&format!("speed: the nodes' clocks run {speed} times faster; all times shown are real"));
+    }
+    let speed = speed.map(|speed| SpeedRecord { factor: speed.factor(), ..SpeedRecord::default() });
     let run = Run {
         audit: audit::Audit::of(spec, &capabilities, choice.kind, session.origin),
         session,
@@ -157,7 +163,7 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
         workloads,
         monitor: Monitor::default(),
         collector: OnceLock::new(),
-        coverage: Mutex::new(Coverage { roles, ..Coverage::default() }),
+        coverage: Mutex::new(Coverage { roles, speed, ..Coverage::default() }),
         recovery: Mutex::default(),
         waiting_for: Mutex::default(),
     };

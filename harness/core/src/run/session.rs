@@ -26,8 +26,8 @@ use crate::report;
 use crate::system::System;
 use crate::threads::Lock;
 use crate::units::nanos;
-use crate::verdict::weak::{Expected, few_episodes_hint, weaknesses};
-use crate::verdict::{RunFacts, conclude, histories};
+use crate::verdict::weak::{Expected, few_episodes_hint, speed_hint, weaknesses};
+use crate::verdict::{RunFacts, conclude, histories, speed};
 use crate::workload::registry::Entry;
 
 /// A signal to the whole process tree may stop the nodes this long before the harness sees it.
@@ -145,9 +145,16 @@ impl<'a> Session<'a> {
         })?;
         let covered = coverage.map_or(Ok(()), |(mut coverage, expected)| {
             crate::verdict::coverage::complete(&mut coverage, &concluded);
+            let has_crashes = !self.reported_crashes.locked().is_empty();
+            let liveness_only = speed::is_liveness_only(concluded.summary.exit, has_crashes, &coverage);
+            if let Some(record) = &mut coverage.speed {
+                record.too_high = speed::too_high(record.factor, &concluded.events, &concluded.history);
+                record.liveness_only = liveness_only;
+            }
             if concluded.summary.exit == 0 {
                 coverage.weak = weaknesses(&coverage, &expected, &concluded);
                 coverage.hint = few_episodes_hint(&coverage, &expected, &concluded);
+                coverage.suggested_speed = speed_hint(&coverage, &concluded);
             }
             if expected.is_required && !coverage.weak.is_empty() {
                 let (code, description) =

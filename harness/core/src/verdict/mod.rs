@@ -20,6 +20,7 @@ mod metrics;
 mod rare;
 mod require;
 mod rules;
+pub(crate) mod speed;
 mod stop;
 mod trace;
 mod untested;

@@ -36,6 +36,7 @@ pub(crate) fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Conclud
     let operations =
         few_operations(run.summary.operations, &run.summary.settings, coverage.lowest_rate, time);
     [
+        coverage.speed.as_ref().and_then(|speed| speed.too_high.clone()),
         failover,
         missing_faults(coverage, expected, &run.summary, time),
         unreached_episodes(coverage, expected, time),
@@ -57,10 +58,19 @@ pub(crate) fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Conclud
 
 /// Returns advice for a run that passed with few episodes, unless its weaknesses give the same.
 pub(crate) fn few_episodes_hint(coverage: &Coverage, expected: &Expected, run: &Concluded) -> Option<String> {
-    let is_few = coverage.episodes.len() < Options::EPISODES_MIN.min(run.plan.faults.len());
     let is_new = coverage.weak.iter().all(|it| !it.hint.contains("--time auto") && it.kind != NO_FAULTS);
-    ((is_few || !coverage.weak.is_empty()) && is_new && has_drawn_episodes(run) && !expected.is_time_auto)
+    (has_tested_little(coverage, run) && is_new && has_drawn_episodes(run) && !expected.is_time_auto)
         .then(|| "try --time auto, which gives every episode a turn".to_owned())
+}
+
+/// Returns a higher speed for a run that passed with few episodes or is weak, if it waited for timers.
+pub(crate) fn speed_hint(coverage: &Coverage, run: &Concluded) -> Option<u32> {
+    let could_help = has_tested_little(coverage, run) && !run.summary.run_dir().is_routed();
+    super::speed::suggested(coverage, run.summary.clients_ms).filter(|_| could_help)
+}
+
+fn has_tested_little(coverage: &Coverage, run: &Concluded) -> bool {
+    coverage.episodes.len() < Options::EPISODES_MIN.min(run.plan.faults.len()) || !coverage.weak.is_empty()
 }
 
 fn has_drawn_episodes(run: &Concluded) -> bool {

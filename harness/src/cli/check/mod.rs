@@ -268,6 +268,13 @@ fn check(args: &CheckArgs, what: &str, subject: &Subject) -> Result<Checked, Fai
     // Availability and the state of the nodes are properties of the whole run, not of some keys.
     let run = subject.run.as_ref().filter(|_| args.history.key.is_empty());
     let mut stored = run.map(Stored::of).transpose().map_err(Failure::of(Cause::BadInput))?.flatten();
+    if let Some((first, speed)) = args.require.first().zip(run.and_then(fast_speed)) {
+        let error = anyhow::anyhow!(
+            "--require {first} cannot be checked at speed {speed}, which `{what}` had\n\
+             hint: measure availability with `ordeal run --speed 1`"
+        );
+        return Err(Failure { cause: Cause::Usage, error });
+    }
     require(&mut stored, &args.require, what)?;
     let shards = stored.as_ref().map(|stored| stored.shards);
     let (mut checked, requests) = if subject.own.is_none() && spill::is_large(&subject.pipeline)? {
@@ -447,9 +454,10 @@ impl Checked {
                 .filter(|_| self.verdict == RunVerdict::NotLinearizable)
                 .flat_map(describe_guarantees),
         );
-        details.extend(
-            self.availability.iter().flat_map(availability).map(|line| format!("availability: {line}")),
-        );
+        let clock =
+            self.run.as_ref().and_then(fast_speed).map(|speed| format!(" (real time, at speed {speed})"));
+        let (lines, clock) = (self.availability.iter().flat_map(availability), clock.unwrap_or_default());
+        details.extend(lines.map(|line| format!("availability: {line}{clock}")));
         let diagnosed = self.diagnosis.iter().flat_map(|it| diagnosis::rows(it, self.run.as_ref()));
         details.extend(diagnosed.map(|(label, value)| format!("{label:<12} {value}")));
         let details = details.iter().map(|line| format!("  {}\n", printable(line)));
@@ -462,6 +470,11 @@ impl Checked {
 pub(super) fn permitted(counts: &BTreeMap<&str, usize>) -> Option<String> {
     let counts: Vec<String> = counts.iter().map(|(kind, count)| format!("{kind} ({count})")).collect();
     (!counts.is_empty()).then(|| format!("permitted: {}", counts.join(", ")))
+}
+
+/// Returns the speed of a run, unless it is 1.
+fn fast_speed(run: &RunDir) -> Option<u32> {
+    Some(run.read_coverage()?.speed?.factor)
 }
 
 /// Adds requirements to those stored with the run.
