@@ -43,6 +43,7 @@ mod scenarios;
 mod schedules;
 mod shards;
 mod speed;
+mod speed_reports;
 mod store;
 mod systems;
 #[path = "../../examples/tickets/tests/tickets.rs"]

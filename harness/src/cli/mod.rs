@@ -15,6 +15,7 @@ mod maelstrom;
 mod nightly;
 mod outfile;
 mod output;
+mod real_time;
 mod replay;
 mod report;
 mod run;

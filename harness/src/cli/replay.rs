@@ -8,6 +8,7 @@ use super::output::{print, print_json};
 use super::{CommandResult, Failure, StoreArgs};
 use crate::artifacts::{LATEST, Reproduction, RunDir, Store, Summary};
 use crate::exit::{Cause, code_of};
+use crate::lab::clocks::Speed;
 use crate::lab::{self, NetChoice};
 use crate::run::pool::Pool;
 use crate::run::progress::say;
@@ -36,6 +37,9 @@ pub struct ReplayArgs {
     /// Replays to run at once [default: one for each idle core, up to 8]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     jobs: Option<u16>,
+    /// Replay at this speed. If the run was given a speed, its times are converted [default: that of the run]
+    #[arg(long, value_name = "K")]
+    speed: Option<Speed>,
     /// Network backend
     #[arg(long, value_enum, default_value_t = NetChoice::Auto)]
     net: NetChoice,
@@ -56,6 +60,9 @@ struct Outcome {
     /// The kind of violation or crash to reproduce.
     #[serde(skip_serializing_if = "Option::is_none")]
     kind: Option<String>,
+    /// The speed of the replays, if it is not that of the run.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    speed: Option<u32>,
     same: u32,
     replays: u32,
     /// The 95 % confidence interval of the reproduction rate.
@@ -71,7 +78,8 @@ struct Outcome {
 
 pub(super) fn execute(args: &ReplayArgs) -> CommandResult {
     let store = Store::at(&args.store.store);
-    let (run, original) = load(&store, &args.run, args.net)?;
+    let (run, mut original) = load(&store, &args.run, args.net)?;
+    original.other_speed = args.speed.filter(|speed| *speed != original.options.speed());
     let latest = store.latest();
     let mut pool = Pool::new(&original, args.net, args.store.store.clone(), args.jobs)
         .map_err(Failure::of(Cause::SetUp))?;
@@ -100,7 +108,9 @@ pub(super) fn execute(args: &ReplayArgs) -> CommandResult {
     drop(pool);
     // Keep `latest` pointing at the original run, which the user may shrink or show next.
     let linked = latest.iter().try_for_each(|run| store.point_latest(run));
-    if let Err(error) = linked.and_then(|()| run.add_reproduction(&run.schedule(), measured)) {
+    // The stored rate is that of the schedule as it is written.
+    let stored = if original.other_speed.is_some() { Reproduction::default() } else { measured };
+    if let Err(error) = linked.and_then(|()| run.add_reproduction(&run.schedule(), stored)) {
         say(&format!("warning: {error}"));
     }
     let stopped_by =
@@ -120,8 +130,12 @@ pub(super) fn execute(args: &ReplayArgs) -> CommandResult {
     let exit = code_of(&causes);
     if !args.json {
         let (failure, per_minute) = (original.failure(), measured.per_minute());
+        let speed = original.other_speed.map(|speed| format!(" at speed {speed}")).unwrap_or_default();
         return print(
-            &format!("{}: {failure} reproduced in {rate}, {per_minute:.1} times a minute\n", run.name()),
+            &format!(
+                "{}: {failure} reproduced{speed} in {rate}, {per_minute:.1} times a minute\n",
+                run.name()
+            ),
             exit,
         );
     }
@@ -131,6 +145,7 @@ pub(super) fn execute(args: &ReplayArgs) -> CommandResult {
         run: run.name(),
         code: original.code,
         kind: original.kind,
+        speed: original.other_speed.map(Speed::factor),
         per_minute: measured.per_minute(),
         same: rate.failed,
         replays: rate.plays,
@@ -152,7 +167,7 @@ pub(super) fn load(store: &Store, name: &str, net: NetChoice) -> Result<(RunDir,
 }
 
 /// Describes one replay in a line.
-fn describe(summary: &Summary) -> String {
+pub(super) fn describe(summary: &Summary) -> String {
     let what = summary.findings.first().map_or(summary.sentence.as_str(), |first| first.what.as_str());
     format!(
         "exit code {}, run {}: {}",

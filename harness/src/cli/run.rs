@@ -186,7 +186,11 @@ pub(super) fn execute_request(
             false => print(&options.schedule(&format!("{node}{plan}\n")), 0),
         };
     }
-    match execute_spec(&spec).map_err(Failure::of(Cause::SetUp))? {
+    let mut ended = execute_spec(&spec).map_err(Failure::of(Cause::SetUp))?;
+    if let Ended::Here(summary) = &mut ended {
+        super::real_time::replay_failure(summary, spec.options.speed(), spec.environment.net);
+    }
+    match ended {
         Ended::Elsewhere(code) => Ok(ExitCode::from(code)),
         Ended::Here(summary) if output.json => print_json(&summary.run_dir().covered(&summary), summary.exit),
         Ended::Here(summary) if output.verbose => print(&reword(text::result(&summary)), summary.exit),

@@ -14,6 +14,10 @@ use crate::lab::sandbox::exec::SELF;
 
 pub(crate) const STDOUT: &str = "stdout.txt";
 pub(crate) const STDERR: &str = "stderr.txt";
+/// Names the failures that a run does not replay at speed 1: [`ALL_FAILURES`], or one nightly signature per line.
+/// Unlike a flag, it is harmless to a test executable of an earlier release.
+pub(crate) const SKIP_REPLAY_VARIABLE: &str = "ORDEAL_SKIP_REPLAY";
+pub(crate) const ALL_FAILURES: &str = "all";
 
 /// A child and its scratch directory. Dropping it removes both.
 pub(crate) struct Process {
@@ -58,6 +62,7 @@ pub(crate) fn command(subcommand: &str) -> Command {
     command.args(["lab-exec", "--die-with-parent", &std::process::id().to_string(), "--", SELF, subcommand]);
     // All runs of one command test the same images.
     command.stdin(Stdio::null()).env(ordeal_harness_core::internal::PULL_VARIABLE, "missing");
+    command.env(SKIP_REPLAY_VARIABLE, ALL_FAILURES);
     command
 }
 

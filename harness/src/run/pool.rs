@@ -9,7 +9,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::anyhow;
+use anyhow::{anyhow, ensure};
 use clap::ValueEnum;
 use nix::sys::signal::Signal;
 use signal_hook::consts::{SIGINT, SIGTERM};
@@ -32,6 +32,8 @@ pub(crate) struct Pool<'a> {
     net: NetChoice,
     store: PathBuf,
     pub(crate) jobs: usize,
+    /// If this is set, a replay ends with an error at that time or at an interrupt, without waiting for its verdict.
+    pub(crate) abandon_at: Option<Instant>,
     started: Vec<Job>,
     interrupted: Arc<AtomicBool>,
 }
@@ -56,7 +58,7 @@ impl<'a> Pool<'a> {
             signal_hook::flag::register(signal, Arc::clone(&interrupted))?;
         }
         let jobs = jobs.map_or_else(|| idle_cores().clamp(1, JOBS_MAX), usize::from);
-        Ok(Pool { replay, net, store, jobs, started: Vec::new(), interrupted })
+        Ok(Pool { replay, net, store, jobs, abandon_at: None, started: Vec::new(), interrupted })
     }
 
     pub(crate) fn is_interrupted(&self) -> bool {
@@ -74,6 +76,10 @@ impl<'a> Pool<'a> {
         self.started.retain(|job| job.took.is_some() || wanted.contains(&&job.script));
         let mut is_signalled = false;
         let (job, took) = loop {
+            if let Some(deadline) = self.abandon_at {
+                ensure!(!self.is_interrupted(), "interrupted");
+                ensure!(Instant::now() < deadline, "it took too long");
+            }
             for job in self.started.iter_mut().filter(|job| job.took.is_none()) {
                 job.took = job.process.status().map(|_| job.since.elapsed());
             }

@@ -10,6 +10,7 @@ use super::adapter;
 use super::progress::Screen;
 use crate::artifacts::{Diagnosis, Event, FaultCount, Requirement, RunDir, RunState, Store, Summary};
 use crate::exit::Cause;
+use crate::lab::clocks::Speed;
 use crate::lab::{self, Choice, LabKind, NetChoice};
 use crate::plan::{FaultKind, FaultSet, Options, Script, WorkloadKind, kinds};
 use crate::verdict::diagnosis;
@@ -58,6 +59,8 @@ pub struct Replay {
     missed: usize,
     choice: Choice,
     pub(crate) options: Options,
+    /// The speed of replays in child processes, if it is not that of the schedule.
+    pub(crate) other_speed: Option<Speed>,
     require_ops: Option<usize>,
     require: Vec<Requirement>,
 }
@@ -105,6 +108,10 @@ impl Replay {
         }
         let older = copy.with_file_name(UPGRADE_FILE_NAME);
         options.upgrade_from = Some(older).filter(|it| it.exists()).or(options.upgrade_from);
+        // The failure to look for is the one that the run had before it was declared undecided.
+        if dir.read_coverage().and_then(|it| it.speed).is_some_and(|speed| speed.is_unconfirmed()) {
+            summary.exit = Cause::Cluster.code();
+        }
         let (code, missed, require_ops) = (summary.exit, missed(&summary.faults), summary.require_ops);
         // The run may have been moved.
         summary.dir = dir.path().display().to_string();
@@ -112,7 +119,18 @@ impl Replay {
         let window_ms = diagnosis.as_ref().and_then(|diagnosis| window_ms(dir, diagnosis));
         let (kind, require) =
             (diagnosis.and_then(|it| it.kinds.into_iter().next()), dir.read_requirements()?);
-        Ok(Replay { code, script, kind, window_ms, missed, choice, options, require_ops, require })
+        Ok(Replay {
+            code,
+            script,
+            kind,
+            window_ms,
+            missed,
+            choice,
+            options,
+            other_speed: None,
+            require_ops,
+            require,
+        })
     }
 
     /// Runs a schedule silently, and saves the run in `store`.
@@ -141,6 +159,7 @@ impl Replay {
         // A requirement on faults that a shorter schedule lacks would be refused.
         let mut flags = Vec::from_iter(self.requirements(script).map(|it| format!("--require={it}")));
         flags.extend(self.require_ops.map(|count| format!("--require-ops={count}")));
+        flags.extend(self.other_speed.map(|speed| format!("--speed={speed}")));
         flags.extend(self.stops_early(script).then(|| "--stop-at-violation".to_owned()));
         flags
     }

@@ -146,6 +146,22 @@ impl Search<'_> {
     }
 }
 
+/// Returns schedules with only the faults around a window, the longest first. The faults of each are moved to the start
+/// of the run, and all begin within `span_ms`.
+pub(crate) fn suspected_schedules(original: &Script, window_ms: (u64, u64), span_ms: u64) -> Vec<Script> {
+    if original.faults.is_empty() {
+        return vec![original.clone()];
+    }
+    let moved = |faults: Vec<PlannedFault>| Script {
+        asked: original.asked.clone(),
+        faults: faults.iter().map(|planned| planned.moved_to(planned.at_ms - faults[0].at_ms)).collect(),
+    };
+    let mut scripts = unique(suspects(&original.faults, window_ms).into_iter().map(moved));
+    scripts.retain(|script| script.faults.iter().all(|planned| planned.at_ms <= span_ms));
+    scripts.sort_by_key(|script| std::cmp::Reverse(script.faults.len()));
+    scripts
+}
+
 /// Returns a schedule that repeats some episodes for about `time_ms`.
 fn repeated(original: &Script, episodes: &[PlannedFault], time_ms: u64) -> Script {
     let mut script = Script { asked: original.asked.clone(), faults: episodes.to_vec() };

@@ -15,6 +15,7 @@ use ordeal_harness_core::internal::has_episodes;
 
 use crate::plan::{Overrides, PlannedFault, Script, kinds};
 
+pub(crate) use episodes::suspected_schedules;
 pub use odds::{Odds, Rate};
 
 #[doc(hidden)]

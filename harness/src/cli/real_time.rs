@@ -1,0 +1,137 @@
+//! Replays a failure at speed 1 after a faster run has found it, and records whether it recurred.
+//!
+//! The whole schedule would take K times as long as the run, so only the faults that `shrink` suspects are replayed.
+
+use std::sync::Arc;
+use std::time::{Duration, Instant};
+
+use ordeal_harness_core::internal::{add_real_time_replay, has_episodes, millis, rescale};
+
+use super::replay::{describe, load};
+use crate::artifacts::{RealTimeReplay, Recurrence, Store, Summary};
+use crate::exit::Cause;
+use crate::lab::clocks::Speed;
+use crate::lab::{self, LabKind, NetChoice};
+use crate::latch::Latch;
+use crate::nightly::problem;
+use crate::plan::{Script, kinds};
+use crate::run::child::{ALL_FAILURES, SKIP_REPLAY_VARIABLE};
+use crate::run::interrupt::Interrupt;
+use crate::run::pool::Pool;
+use crate::run::progress::{explain, say};
+use crate::shrink::suspected_schedules;
+
+/// The directory, within the run's own, of the replays that failed.
+const DIR: &str = "speed-1";
+/// The user is waiting for the verdict, so no replay starts that would probably end after this time.
+const BUDGET: Duration = Duration::from_secs(60);
+/// A replay that is still running after this time is abandoned. It needs more than the budget to show a stuck
+/// cluster, which takes at least 30 s without progress after the faults.
+const TIME_MAX: Duration = Duration::from_secs(180);
+/// The time for which one replay repeats its faults. With start-up and checking, three fit into the budget.
+const REPLAY_TIME: Duration = Duration::from_secs(15);
+const REPLAYS_MAX: usize = 3;
+
+/// Replays the failure of a run at this speed, if it needs that, and revises its summary. An error or an interrupt
+/// leaves the verdict as it is.
+pub(super) fn replay_failure(summary: &mut Summary, speed: Speed, net: NetChoice) {
+    let is_interrupted = || Interrupt::watch(Arc::new(Latch::new())).is_ok_and(|it| it.is_requested());
+    if !speed.is_fast() || !is_failure(summary) || is_skipped(summary) || is_interrupted() {
+        return;
+    }
+    let seconds = BUDGET.as_secs();
+    say(&format!("failed at speed {speed}; replaying at speed 1 for about {seconds} s, which Ctrl-C skips"));
+    let (since, mut record) = (Instant::now(), RealTimeReplay::default());
+    if let Err(error) = replay(summary, speed, net, &mut record) {
+        say(&format!("warning: {}", explain(&error.context("the replay at speed 1 ended early"))));
+        record.result =
+            if record.result == Recurrence::NotRecurred { Recurrence::Unknown } else { record.result };
+    }
+    record.time_ms = millis(since.elapsed());
+    if let Err(error) = add_real_time_replay(summary, record) {
+        say(&format!("warning: {}", explain(&error.context("store the replay at speed 1"))));
+    }
+}
+
+fn replay(
+    summary: &Summary,
+    speed: Speed,
+    net: NetChoice,
+    record: &mut RealTimeReplay,
+) -> anyhow::Result<()> {
+    let (since, store) = (Instant::now(), summary.run_dir().path().join(DIR));
+    let (_, mut original) = load(&Store::at(&store), &summary.dir, net).map_err(|failure| failure.error)?;
+    let scripts = scripts(&original.script, original.window_ms, speed);
+    // A change of members or shards cannot simply be made again.
+    let faults = &original.script.faults;
+    let is_once = !has_episodes(faults) && kinds(faults).iter().any(|it| it.is_change() || it.is_of_groups());
+    (original.options.speed, original.options.repeat) = (Some(Speed::REAL), Some(!is_once));
+    let mut pool = Pool::new(&original, net, store.clone(), Some(1))?;
+    pool.abandon_at = Some(since + TIME_MAX);
+    let mut replay_all = || {
+        for script in scripts.iter().cycle().take(REPLAYS_MAX) {
+            // This process may be in the sandbox, whose network the original run has used.
+            let (replayed, took) =
+                lab::apart(summary.lab.unwrap_or(LabKind::Proxy), || pool.run_replay(script, &[]))?;
+            say(&format!("replay at speed 1: {}", describe(&replayed)));
+            let has_passed = [0, Cause::Requirement.code()].contains(&replayed.exit);
+            let result = match original.is_same(&replayed) {
+                true => Recurrence::Recurred,
+                false if is_failure(&replayed) => Recurrence::OtherFailure,
+                false if has_passed && !original.is_inconclusive(&replayed) => Recurrence::NotRecurred,
+                false => Recurrence::Unknown,
+            };
+            record.replays += u32::from(result != Recurrence::Unknown);
+            record.result = record.result.max(result);
+            if result == Recurrence::Recurred || since.elapsed() + took > BUDGET {
+                break;
+            }
+        }
+        Ok(())
+    };
+    let result = replay_all();
+    drop(pool);
+    if record.result < Recurrence::OtherFailure {
+        // A failure to remove them only wastes space.
+        let _ = std::fs::remove_dir_all(store);
+    }
+    result
+}
+
+/// Returns schedules for speed 1 with the faults around the failure, the longest first.
+fn scripts(original: &Script, window_ms: Option<(u64, u64)>, speed: Speed) -> Vec<Script> {
+    let span_ms = millis(speed.to_real(REPLAY_TIME));
+    let mut scripts = suspected_schedules(original, window_ms.unwrap_or((u64::MAX, u64::MAX)), span_ms);
+    for script in &mut scripts {
+        rescale(&mut script.faults, script.asked.time.as_mut(), speed, Speed::REAL);
+        script.asked.time = Some(script.asked.time.map_or(REPLAY_TIME, |time| time.min(REPLAY_TIME)));
+    }
+    scripts
+}
+
+fn is_failure(summary: &Summary) -> bool {
+    [Cause::NotLinearizable, Cause::Cluster].map(Cause::code).contains(&summary.exit)
+}
+
+/// Returns whether the command that started this run has no use for a replay of its failure.
+fn is_skipped(summary: &Summary) -> bool {
+    let Ok(skipped) = std::env::var(SKIP_REPLAY_VARIABLE) else { return false };
+    let is_listed = |problem: &problem::Problem| skipped.lines().any(|line| line == problem.signature);
+    skipped == ALL_FAILURES || problem::of_run(summary).first().is_some_and(is_listed)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_faults_before_the_failure_are_replayed_within_the_limit() {
+        let lines = (0..30).map(|at| format!("{at} episode partition seed {at} for 1\n"));
+        let original: Script = format!("set time 30s\n{}", String::from_iter(lines)).parse().unwrap();
+        let speed = Speed::new(10).unwrap();
+        let expected =
+            "set time 15s\n0 episode partition seed 19 for 10\n10 episode partition seed 20 for 10";
+        assert_eq!(scripts(&original, Some((20_100, 20_900)), speed)[0], expected.parse().unwrap());
+        assert_eq!(scripts(&Script::default(), None, speed), ["set time 15s".parse().unwrap()]);
+    }
+}
