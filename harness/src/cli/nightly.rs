@@ -11,6 +11,7 @@ use ordeal_harness_core::internal::{maelstrom, millis};
 use super::output::{print, print_json};
 use super::{CommandResult, Failure};
 use crate::exit::Cause;
+use crate::lab::clocks::Speed;
 use crate::nightly::config::{Config, Settings, Time, parse_size};
 use crate::nightly::record::{Record, State};
 use crate::nightly::report::{Report, duration};
@@ -51,6 +52,9 @@ pub struct NightlyArgs {
     /// Length of one run [default: the system file's `time`, or else 30s, and less if the budget is under 4m]
     #[arg(long, value_name = "TIME")]
     run_time: Option<Time>,
+    /// Make the nodes' clocks and timers run K times faster, as for `ordeal run`. Scenarios keep real time
+    #[arg(long, value_name = "K")]
+    speed: Option<Speed>,
     /// TOML file with profiles, weights and known failures
     #[arg(long, value_name = "FILE")]
     config: Option<PathBuf>,
@@ -233,15 +237,17 @@ impl NightlyArgs {
         let mut args = settings.target.clone();
         args.extend(settings.upgrade_from.iter().map(|old| format!("--upgrade-from={old}")));
         args.push(format!("--time={}", Time(settings.run_ms)));
+        args.extend(self.speed.map(|speed| format!("--speed={speed}")));
         dry_run(&args)
             .context("`ordeal run` refuses these settings\nhint: see `ordeal run --help`")
             .map_err(Failure::of(Cause::Usage))?;
         file.iter().try_for_each(|file| file.system.load_images()).map_err(Failure::of(Cause::SetUp))?;
         if let Some(path) = &self.config {
-            settings.config = read_config(path, &settings.target)
+            settings.config = read_config(path, &settings.target, self.speed)
                 .with_context(|| format!("{}\n{CONFIG_HINT}", path.display()))
                 .map_err(Failure::of(Cause::BadInput))?;
         }
+        settings.config.speed = self.speed.map(Speed::factor).or(settings.config.speed);
         self.select_profiles(&mut settings, defaults).map_err(Failure::of(Cause::Usage))?;
         Ok(settings)
     }
@@ -283,6 +289,7 @@ impl NightlyArgs {
                         || settings.config == stored.config)
                     && (settings.upgrade_from.is_none() || settings.upgrade_from == stored.upgrade_from)
                     && self.shard.is_none_or(|shard| shard == stored.shard)
+                    && self.speed.is_none_or(|speed| Some(speed.factor()) == stored.config.speed)
                     && self.seed.is_none_or(|seed| seed == stored.seed)
                     && settings.mutant == stored.mutant,
                 "the unfinished night has another system, build, configuration, seed or shard\n\
@@ -422,16 +429,20 @@ fn default_run_ms(file: Option<&FileAdapter>, budget_ms: u64) -> u64 {
 }
 
 /// Reads a configuration file, and has `ordeal run` check its arguments.
-fn read_config(path: &Path, target: &[String]) -> anyhow::Result<Config> {
-    let config = Config::read(path)?;
+fn read_config(path: &Path, target: &[String], speed: Option<Speed>) -> anyhow::Result<Config> {
+    let mut config = Config::read(path)?;
+    config.speed = speed.map(Speed::factor).or(config.speed);
+    if config.speed.is_some() && speed.is_none() {
+        dry_run(&config.with_speed(target.to_vec())).context("speed")?;
+    }
     for profile in config.profiles.iter().filter(|profile| !profile.optional && profile.weight > 0.0) {
         let mut args = [target, &profile.args].concat();
         args.extend(profile.scenarios.iter().map(|name| format!("--scenario={name}")));
         args.extend(profile.time.map(|time| format!("--time={time}")));
-        dry_run(&args).with_context(|| format!("profile {:?}", profile.name))?;
+        dry_run(&config.with_speed(args)).with_context(|| format!("profile {:?}", profile.name))?;
     }
     if !config.canary().is_empty() {
-        dry_run(&[target, config.canary()].concat()).context("canary")?;
+        dry_run(&config.with_speed([target, config.canary()].concat())).context("canary")?;
     }
     Ok(config)
 }

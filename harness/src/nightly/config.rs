@@ -11,6 +11,7 @@ use ordeal_harness_core::internal::millis;
 use serde::{Deserialize, Serialize};
 
 use super::shard::Shard;
+use crate::lab::clocks::Speed;
 use crate::scenario;
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
@@ -29,6 +30,9 @@ const RESERVED: [&str; 10] = [
     "-h",
 ];
 
+/// A run with one of these flags does not get the night's speed: it has its own, or needs real time.
+const OWN_SPEED: [&str; 4] = ["--speed", "--schedule", "--scenario", "--require"];
+
 /// The configuration file.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 #[serde(default, deny_unknown_fields, rename_all = "kebab-case")]
@@ -39,6 +43,9 @@ pub(crate) struct Config {
     pub(crate) timeout: Option<Time>,
     /// The share of the budget that shrinking and replaying new failures may use.
     pub(crate) triage_percent: Option<u64>,
+    /// The speed of the nodes' clocks.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(crate) speed: Option<u32>,
     #[serde(rename = "profile", skip_serializing_if = "Vec::is_empty")]
     pub(crate) profiles: Vec<Profile>,
     #[serde(skip_serializing_if = "Vec::is_empty")]
@@ -125,6 +132,7 @@ impl Config {
         }
         check_args(config.canary()).context("canary")?;
         ensure!(config.triage_percent.is_none_or(|share| share <= 90), "triage-percent must be 0 to 90");
+        ensure!(config.speed.is_none_or(|it| Speed::new(it).is_some()), "speed must be 1 to {}", Speed::MAX);
         ensure!(
             config.known.iter().all(|known| !known.signature.trim().is_empty()),
             "a known failure has an empty signature, which would match every failure"
@@ -134,6 +142,14 @@ impl Config {
 
     pub(crate) fn canary(&self) -> &[String] {
         self.canary.as_deref().unwrap_or_default()
+    }
+
+    /// Adds the night's speed to the arguments of a new run. Its schedule keeps that speed for later nights.
+    pub(crate) fn with_speed(&self, mut args: Vec<String>) -> Vec<String> {
+        if args.iter().all(|arg| !OWN_SPEED.contains(&flag_name(arg))) {
+            args.extend(self.speed.map(|speed| format!("--speed={speed}")));
+        }
+        args
     }
 
     /// Returns the reason why failures with this signature are accepted, if they are.
@@ -259,6 +275,7 @@ mod tests {
             ("\n[[profiles]]", "line 2: unknown field `profiles`"),
             ("timeout = 'soon'", "line 1"),
             ("triage-percent = 100", "0 to 90"),
+            ("speed = 0", "1 to 100"),
             ("profile = [{name='a'}, {name='a'}]", "two profiles"),
             ("profile = [{name=''}]", "1 to 64"),
             ("profile = [{name='a', weight=nan}]", "weight"),
@@ -276,6 +293,15 @@ mod tests {
         let text = "[[profile]]\nname = 'réseau'\nweight = 2\nargs = ['--node-arg', '--seed=1']\n";
         let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
         assert_eq!(Config::parse(&windows).unwrap(), Config::parse(text).unwrap());
+    }
+
+    #[test]
+    fn runs_that_need_their_own_speed_keep_it() {
+        let config = Config::parse("speed = 5").unwrap();
+        assert_eq!(config.with_speed(vec!["--nodes=3".to_owned()]), ["--nodes=3", "--speed=5"]);
+        for arg in ["--speed=2", "--scenario=backup", "--require"] {
+            assert_eq!(config.with_speed(vec![arg.to_owned()]), [arg]);
+        }
     }
 
     #[test]

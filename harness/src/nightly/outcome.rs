@@ -6,7 +6,7 @@ use std::process::ExitStatus;
 
 use super::problem::{self, OUTPUT_BYTES_MAX, Problem, normalize, panic_site, signature};
 use super::record::{Counts, LOST, ProfileStats, is_inconclusive};
-use crate::artifacts::{Effect, Store, Summary, tail};
+use crate::artifacts::{Effect, RealTimeReplay, Store, Summary, tail};
 use crate::exit::Cause;
 use crate::run::child::{STDERR, STDOUT, error_line};
 
@@ -17,6 +17,8 @@ pub(super) struct Outcome {
     /// The most serious first.
     pub(super) problems: Vec<Problem>,
     pub(super) summary: Option<Summary>,
+    /// The replays at speed 1 of a failure at a higher speed.
+    pub(super) at_speed_1: Option<RealTimeReplay>,
     /// The run directory, if the run got far enough to create one.
     pub(super) dir: Option<PathBuf>,
 }
@@ -42,6 +44,7 @@ impl Outcome {
             code: summary.exit,
             problems: problem::of_run(&summary),
             dir: Some(summary.dir.clone().into()),
+            at_speed_1: summary.run_dir().read_coverage().and_then(|coverage| coverage.speed?.replay),
             summary: Some(summary),
         }
     }
@@ -52,6 +55,7 @@ impl Outcome {
             code: cause.code(),
             problems: vec![Problem::new(cause.code(), &normalize(message), message, read_stderr(dir))],
             summary: None,
+            at_speed_1: None,
             dir: Store::at(dir).runs().unwrap_or_default().pop().map(|run| run.path().to_owned()),
         }
     }
@@ -105,9 +109,10 @@ impl Outcome {
         stats.counts.faults = summary.faults.iter().map(|count| count.verified as u64).sum();
         let coverage = summary.run_dir().read_coverage().unwrap_or_default();
         stats.weak_runs = u64::from(self.code == 0 && !coverage.weak.is_empty());
-        stats
-            .weaknesses
-            .extend(coverage.weak.into_iter().map(|it| (it.kind, format!("{}; try {}", it.reason, it.hint))));
+        let faster =
+            coverage.suggested_speed.map(|speed| format!("--speed {speed}, or ")).unwrap_or_default();
+        let weak = coverage.weak.into_iter();
+        stats.weaknesses.extend(weak.map(|it| (it.kind, format!("{}; try {faster}{}", it.reason, it.hint))));
         stats.situations.extend(coverage.never_reached.into_iter().map(|name| (name, 0)));
         stats
             .situations

@@ -6,6 +6,7 @@ use serde::{Deserialize, Serialize};
 
 use super::config::Settings;
 use super::problem::Problem;
+use crate::artifacts::{RealTimeReplay, Recurrence};
 use crate::exit::Cause;
 
 pub(super) const VERSION: u32 = 1;
@@ -106,6 +107,9 @@ pub(super) struct Group {
     /// The signature that an earlier release gave these failures, if the configuration accepts them by it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) alias: Option<String>,
+    /// The replays at speed 1, if the failures were found at a higher speed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) at_speed_1: Option<RealTimeReplay>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -183,6 +187,12 @@ impl Record {
         signature
     }
 
+    /// Returns the signatures of the groups that need no further replay at speed 1. One answer a night is enough.
+    pub(super) fn replayed_at_speed_1(&self) -> Vec<&str> {
+        let is_answered = |group: &Group| group.at_speed_1.is_some_and(|it| it.result != Recurrence::Unknown);
+        self.groups.iter().filter(|(_, group)| is_answered(group)).map(|(name, _)| name.as_str()).collect()
+    }
+
     pub(super) fn counts(&self) -> Counts {
         self.profiles.values().map(|stats| stats.counts).sum()
     }
@@ -203,6 +213,13 @@ impl Record {
         let alias = self.groups.get(signature).and_then(|group| group.alias.as_deref());
         let mut names = [signature].into_iter().chain(plain).chain(alias);
         names.find_map(|name| self.settings.config.accepts(&group_id(name), name))
+    }
+}
+
+impl Group {
+    /// Keeps the replays at speed 1 that are the strongest evidence of a bug.
+    pub(super) fn note_speed_1(&mut self, replay: RealTimeReplay) {
+        self.at_speed_1 = self.at_speed_1.into_iter().chain([replay]).max_by_key(|it| it.result);
     }
 }
 

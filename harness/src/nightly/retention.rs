@@ -87,7 +87,9 @@ pub(super) fn prune(failures: &Path, report_bytes: u64, records: &[Record], max_
 /// Whether a file of a run is needed neither to read its report nor to replay it.
 pub(super) fn is_bulky(path: &Path) -> bool {
     let name = path.to_string_lossy();
-    ["nodes", "stopped", "history.", "packets.", "messages."].iter().any(|prefix| name.starts_with(prefix))
+    ["nodes", "stopped", "speed-1", "history.", "packets.", "messages."]
+        .iter()
+        .any(|prefix| name.starts_with(prefix))
 }
 
 /// The disk space of a file or a tree.

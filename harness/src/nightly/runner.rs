@@ -27,7 +27,7 @@ use super::triage::{self, RATE_REPLAYS, Stored};
 use super::{printable, retention};
 use crate::exit::Cause;
 use crate::plan::TIME_MS_MIN;
-use crate::run::child::{self, Process, STDERR};
+use crate::run::child::{self, Process, SKIP_REPLAY_VARIABLE, STDERR};
 use crate::run::progress::{Screen, explain};
 
 /// The disk space that is set aside for each job until a run has needed more.
@@ -314,7 +314,7 @@ impl Runner<'_> {
             if args.iter().all(|arg| flag_name(arg) != "--time") {
                 args.push(format!("--time={}", Time(time_ms)));
             }
-            let recipe = Recipe { args, schedule: None };
+            let recipe = Recipe { args: self.settings.config.with_speed(args), schedule: None };
             self.follow_ups.push_front(Task { purpose: Purpose::Canary, recipe, time_ms });
         } else if self.settings.fail_fast {
             self.final_state.get_or_insert(State::Finished);
@@ -395,6 +395,9 @@ impl Runner<'_> {
         } else {
             command = child::command("run");
             command.arg("--json").args(&self.settings.target).args(&task.recipe.args);
+            if matches!(task.purpose, Purpose::Explore { .. } | Purpose::Stored { .. }) {
+                command.env(SKIP_REPLAY_VARIABLE, self.tonight().replayed_at_speed_1().join("\n"));
+            }
             if let Some(schedule) = &task.recipe.schedule {
                 let path = dir.join("schedule");
                 fs::write(&path, schedule).map_err(at(&path))?;
@@ -580,6 +583,10 @@ impl Runner<'_> {
         for (at, problem) in outcome.problems.iter().enumerate() {
             let signature =
                 self.tonight_mut().add_problem(problem, Example { is_secondary: at > 0, ..run.clone() });
+            // The replays looked for the most serious problem.
+            if let Some(replay) = outcome.at_speed_1.filter(|_| at == 0) {
+                self.tonight_mut().groups.entry(signature.clone()).and_modify(|it| it.note_speed_1(replay));
+            }
             self.log(&job.task, &format!("{signature} (group {})", group_id(&signature)));
             if self.tonight().accepts(&signature).is_none() {
                 unaccepted.insert(signature, problem.code);
@@ -602,7 +609,8 @@ impl Runner<'_> {
         let example = Example {
             id: job.id.clone(),
             profile: profile.to_owned(),
-            time_ms: self.now_ms() - job.started_ms,
+            time_ms: (self.now_ms() - job.started_ms)
+                .saturating_sub(outcome.at_speed_1.map_or(0, |replay| replay.time_ms)),
             message: outcome.message(),
             recipe,
             ..Example::default()

@@ -131,6 +131,7 @@ impl Scheduler {
             let first = entry.neglected(&tonight.profiles[&entry.profile.name], &covered, tonight.launched);
             args.extend((!first.is_empty()).then(|| format!("--first={}", first.join(","))));
         }
+        let args = settings.config.with_speed(args);
         Some(Draw { profile: entry.profile.name.clone(), recipe: Recipe { args, schedule: None }, time_ms })
     }
 }

@@ -18,6 +18,7 @@ use self::weak::WeakProfile;
 use super::record::{self, Counts, Example, Group, ProfileStats, Rate, Recipe, Record, State, group_id};
 use super::store::{self, FAILURES, JSON, MARKDOWN, PAGE, SCHEDULES, Store};
 use super::triage;
+use crate::artifacts::RealTimeReplay;
 use crate::exit::{Cause, code_of};
 use crate::system::Assertion;
 
@@ -33,6 +34,9 @@ const NIGHTS_MAX: usize = 60;
 pub(crate) struct Report {
     version: u32,
     system: String,
+    /// The speed that the night was given.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    speed: Option<u32>,
     #[serde(flatten)]
     night: Night,
     /// The profiles that tested little or nothing.
@@ -104,6 +108,9 @@ struct Finding {
     shrunk_from: Option<usize>,
     /// This night's replays of the stored schedules.
     replays: Rate,
+    /// Whether a failure that was found at a higher speed recurred at speed 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    at_speed_1: Option<RealTimeReplay>,
     reports: Vec<Link>,
 }
 
@@ -139,6 +146,7 @@ impl Report {
         Report {
             version: VERSION,
             system: tonight[0].settings.system.clone(),
+            speed: tonight[0].settings.config.speed.filter(|speed| *speed > 1),
             night: nights[0].clone(),
             weak: weak::of_night(tonight),
             canary_runs: canary_runs.filter_map(|run| Link::new(store, run)).collect(),
@@ -227,6 +235,8 @@ impl Report {
             ("coverage", format!("{} of {} situations", night.situations_reached, night.situations)),
             ("canary", night.canary.to_owned()),
         ];
+        let clock = |speed| format!("times are real; the nodes' clocks ran {speed} times faster");
+        facts.extend(self.speed.map(|speed| ("speed", clock(speed))));
         let missed = self.coverage.iter().filter(|(_, runs)| **runs == 0);
         let missed =
             Vec::from_iter(missed.filter_map(|(name, _)| name.strip_prefix(Assertion::SITUATION_PREFIX)));
@@ -340,6 +350,7 @@ impl Finding {
             faults: recipe.faults(),
             shrunk_from: triage.and_then(|triage| triage.shrunk_from),
             replays,
+            at_speed_1: seen.iter().filter_map(|(_, group)| group.at_speed_1).max_by_key(|it| it.result),
             reports: reports.collect(),
             id,
         }
@@ -367,6 +378,7 @@ impl Finding {
                 0 => "reproduction rate not measured".to_owned(),
                 _ => format!("reproduced in {}", rate(self.reproduction)),
             }),
+            self.at_speed_1.map(|replay| format!("at speed 1, {replay}")),
             self.accepted.as_ref().map(|reason| format!("accepted: {reason}")),
         ];
         Vec::from_iter(parts.into_iter().flatten()).join("; ")
