@@ -151,6 +151,11 @@ impl Test {
         self.duration("failover", time)
     }
 
+    /// Makes the nodes' clocks and timers run this many times faster. [`Test::time`] stays real time.
+    pub fn speed(self, factor: u32) -> Test {
+        self.flag("speed", factor)
+    }
+
     /// Sets what a power loss may do to unsynced data.
     pub fn disk_model(self, model: DiskModel) -> Test {
         self.flag("disk-model", name(&model))
