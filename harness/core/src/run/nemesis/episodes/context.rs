@@ -244,6 +244,7 @@ impl<'a> Context<'a> {
             Err(Halt::Failed(error)) => Err(error),
         };
         self.rng = generator(seed, Stream::Episodes);
+        self.cluster.lab().seed_heals(seed);
         self.limit = must_fit.then(|| self.end + self.run.time_scale() / OVERRUN_DIVISOR);
         // Only a drawn episode draws. A stored one has the conditions that it had.
         let draws = must_fit && self.given.conditions == Conditions::default();

@@ -45,7 +45,14 @@ pub(super) fn cut_clients(cx: &mut Context<'_>) -> Step {
     let (since_ns, cut) = (cx.run.session.now_ns(), cx.cluster.cut_clients(&nodes, keeps_requests));
     let waited = if cut.is_ok() { last(cx) } else { Ok(()) };
     cut.and(cx.cluster.cut_clients(&BTreeSet::new(), false)).map_err(|error| failed(&name, &error))?;
-    cx.log(FaultKind::Partition, name, since_ns, "connections time out there, and nowhere else").and(waited)
+    let heal = cx.cluster.lab().heal_evidence().map(|heal| format!("; {heal}")).unwrap_or_default();
+    cx.log(
+        FaultKind::Partition,
+        name,
+        since_ns,
+        &format!("connections time out there, and nowhere else{heal}"),
+    )
+    .and(waited)
 }
 
 /// Pauses half of the clients, while the others carry on.
