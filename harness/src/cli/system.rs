@@ -81,7 +81,7 @@ pub(super) fn execute(args: &SystemArgs) -> CommandResult {
 
 /// Loads a system file without drawing its parameters.
 pub(super) fn load(name: &str, set: &[String]) -> Result<FileAdapter, Failure> {
-    FileAdapter::load(name, &mut set.to_vec(), None, None)
+    FileAdapter::load(name, &mut set.to_vec(), (None, None), None)
 }
 
 fn list(only: Option<&str>, as_json: bool) -> CommandResult {
@@ -105,6 +105,10 @@ fn describe(system: &SystemSummary) -> String {
         row("--set", &format!("{name}={}", values.join("|")));
     }
     system.vary.iter().for_each(|(name, values)| row("varies", &format!("{name}: {}", values.join(", "))));
+    system
+        .vary_fast
+        .iter()
+        .for_each(|(name, values)| row("if fast", &format!("{name}: {}", values.join(", "))));
     if !system.actions.is_empty() {
         row("actions", &system.actions.join(", "));
     }

@@ -228,6 +228,7 @@ fn read_system_file(path: &Path) -> anyhow::Result<(Table, PathBuf)> {
     let mut table: Table = fs::read_to_string(path)?.parse()?;
     // The parameters have the values that were drawn.
     table.remove("vary");
+    table.remove("vary_fast");
     let here = table.remove("here");
     let here = here.as_ref().map_or(Some("."), Value::as_str).context("`here` is not a path")?;
     Ok((table, path.with_file_name("").join(here)))

@@ -70,9 +70,12 @@ pub(crate) fn execute_spec(spec: &TestSpec) -> anyhow::Result<Ended> {
 pub(crate) fn adapter(options: &mut Options, seed: Option<u64>) -> Result<Arc<dyn Adapter>, Failure> {
     Ok(match (Parameters::of(options), &options.system) {
         (Some(parameters), _) => Arc::new(MaelstromAdapter(parameters.map_err(Failure::of(Cause::Usage))?)),
-        (None, Some(name)) => {
-            Arc::new(FileAdapter::load(name, &mut options.set, seed, options.upgrade_from.as_deref())?)
-        }
+        (None, Some(name)) => Arc::new(FileAdapter::load(
+            name,
+            &mut options.set,
+            (seed, options.speed),
+            options.upgrade_from.as_deref(),
+        )?),
         (None, None) => Arc::new(StoreAdapter),
     })
 }

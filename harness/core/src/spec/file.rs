@@ -11,6 +11,7 @@ use super::{Adapter, Layer, Target, TestSpec};
 use crate::exit::Cause;
 use crate::failure::Failure;
 use crate::lab::NetChoice;
+use crate::lab::clocks::Speed;
 use crate::node_id::NodeId;
 use crate::plan::{self, FaultKind, FaultSet, Options, Settings, WorkloadKind};
 use crate::rng::{Stream, derive, generator};
@@ -51,12 +52,14 @@ impl FileAdapter {
     pub fn load(
         name: &str,
         set: &mut Vec<String>,
-        seed: Option<u64>,
+        (seed, speed): (Option<u64>, Option<Speed>),
         upgrade_from: Option<&Path>,
     ) -> Result<FileAdapter, Failure> {
         let mut system = ExternalSystem::load(name, set).map_err(Self::failure)?;
         if let Some(seed) = seed {
-            let drawn = draw_parameters(&system, set, seed);
+            // An error in the defaults is reported below.
+            let speed = speed.or_else(|| read_defaults(&system).ok()?.options.speed).unwrap_or_default();
+            let drawn = draw_parameters(&system, set, seed, speed);
             system.assign(name, &drawn).map_err(Self::failure)?;
             set.splice(..0, drawn);
         }
@@ -195,7 +198,7 @@ impl Adapter for FileAdapter {
 }
 
 /// Draws the parameters in `[vary]` that are not `pinned`, as assignments for `--set`.
-fn draw_parameters(system: &ExternalSystem, pinned: &[String], seed: u64) -> Vec<String> {
+fn draw_parameters(system: &ExternalSystem, pinned: &[String], seed: u64, speed: Speed) -> Vec<String> {
     let mut rng = generator(derive(seed, Stream::Settings), Stream::Settings);
     let is_pinned =
         |name: &str| pinned.iter().any(|it| it.split_once('=').is_some_and(|(key, _)| key == name));
@@ -204,7 +207,9 @@ fn draw_parameters(system: &ExternalSystem, pinned: &[String], seed: u64) -> Vec
         let value = values.choose(&mut rng)?;
         (!is_pinned(&name)).then(|| format!("{name}={value}"))
     };
-    system.summary().vary.into_iter().filter_map(draw).collect()
+    let SystemSummary { mut vary, vary_fast, .. } = system.summary();
+    vary.extend(vary_fast.into_iter().filter(|_| speed.is_fast()));
+    vary.into_iter().filter_map(draw).collect()
 }
 
 fn read_defaults(system: &ExternalSystem) -> anyhow::Result<Layer> {

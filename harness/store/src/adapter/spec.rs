@@ -69,7 +69,7 @@ impl Adapter for StoreAdapter {
         // On a small machine more load would blur the timing of episodes.
         overrides.rate.get_or_insert(600);
         let oldest = options.upgrade_from.as_deref().or(overrides.node_bin.as_deref());
-        let varied = tuning::draw(&mut rng, oldest, &overrides.node_args);
+        let varied = tuning::draw(&mut rng, oldest, &overrides.node_args, options.speed().is_fast());
         overrides.node_args.splice(..0, varied);
     }
 }

@@ -96,6 +96,8 @@ pub(super) struct SystemFile {
     #[serde(default)]
     pub(super) vary: BTreeMap<String, Vec<Scalar>>,
     #[serde(default)]
+    pub(super) vary_fast: BTreeMap<String, Vec<Scalar>>,
+    #[serde(default)]
     pub(super) defaults: BTreeMap<String, Scalar>,
     #[serde(default)]
     pub(super) ports: BTreeMap<String, std::num::NonZeroU16>,
@@ -314,10 +316,13 @@ impl SystemFile {
         GENERAL_FAULTS.into_iter().chain(self.admin.faults()).collect()
     }
 
-    /// Makes a parameter of each name in `[vary]`. Unless it is declared, its default is the first value.
+    /// Makes a parameter of each name in `[vary]` and `[vary_fast]`. Unless it is declared, its default is the first value.
     fn declare_varied(&mut self) -> anyhow::Result<()> {
-        for (name, values) in &self.vary {
-            let label = format!("[vary]: `{}`", super::printable(name));
+        let tables = [("vary", &self.vary), ("vary_fast", &self.vary_fast)];
+        for (table, (name, values)) in
+            tables.iter().flat_map(|(table, it)| it.iter().map(move |it| (table, it)))
+        {
+            let label = format!("[{table}]: `{}`", super::printable(name));
             let Scalar(first) = values.first().with_context(|| format!("{label} has no values"))?;
             let new = Parameter { value: first.clone(), choices: Vec::new() };
             let choices = &self.parameters.entry(name.clone()).or_insert(new).choices;

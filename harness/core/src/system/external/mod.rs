@@ -124,6 +124,8 @@ pub struct SystemSummary {
     pub max_nodes: Option<u32>,
     /// The values from which each run draws a parameter.
     pub vary: BTreeMap<String, Vec<String>>,
+    /// Those that it draws from instead at a speed above 1.
+    pub vary_fast: BTreeMap<String, Vec<String>>,
     pub actions: Vec<String>,
     /// Each parameter's value, or its choices with the current one first.
     pub parameters: toml::Table,
@@ -200,6 +202,12 @@ impl ExternalSystem {
 
     #[doc(hidden)]
     pub fn summary(&self) -> SystemSummary {
+        let texts = |table: &BTreeMap<String, Vec<file::Scalar>>| {
+            table
+                .iter()
+                .map(|(name, it)| (name.clone(), it.iter().map(|it| it.0.clone()).collect()))
+                .collect()
+        };
         let file = &self.file;
         SystemSummary {
             name: file.name.clone(),
@@ -210,11 +218,8 @@ impl ExternalSystem {
             canary: file.canary.clone(),
             min_nodes: self.layout.size().or(file.min_nodes),
             max_nodes: self.layout.size().or(file.max_nodes),
-            vary: file
-                .vary
-                .iter()
-                .map(|(name, it)| (name.clone(), it.iter().map(|it| it.0.clone()).collect()))
-                .collect(),
+            vary: texts(&file.vary),
+            vary_fast: texts(&file.vary_fast),
             actions: file.actions.keys().cloned().collect(),
             parameters: file.parameters.iter().map(|(name, it)| (name.clone(), it.declaration())).collect(),
             roles: self
@@ -452,7 +457,10 @@ impl ExternalSystem {
         seen: &LastSeen,
     ) -> anyhow::Result<Box<dyn NodeClient>> {
         let (spec, ip) = (&self.file.client, *hosts.get(&node).context("the node is not in this cluster")?);
-        let scope = self.scope_at(node, hosts).with("timeout_ms", timeout.as_millis().to_string());
+        // The client measures it on its own clock, which runs at the speed of the nodes.
+        let scope = self
+            .scope_at(node, hosts)
+            .with("timeout_ms", self.speed().to_node(timeout).as_millis().to_string());
         let Some(argv) = &spec.command else {
             return spec.builtin.context("the system file has no [client]")?.client(&scope, ip, seen);
         };
