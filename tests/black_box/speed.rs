@@ -128,6 +128,15 @@ fn a_clock_fault_reaches_the_programs_that_a_script_starts() {
     }
 }
 
+/// `env` tries each directory in turn, so calls of `execve` fail in quick succession while other processes start.
+#[test]
+fn a_search_for_a_program_ends_with_fast_clocks() {
+    let search =
+        "PATH=/a:/b:/c:/d:/e:/f:$PATH; for i in $(seq 25); do env true & env true; done; wait; env sleep 100";
+    let Some(project) = project(&[], search, "true") else { return };
+    run(&project, "--faults none --time 1s --speed 100");
+}
+
 #[test]
 fn a_program_in_an_image_runs_faster() {
     let Some(project) = Project::needing(&[Need::Speed]) else { return };

@@ -3,7 +3,7 @@
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 use std::process::{Child, Command};
-use std::sync::{Arc, OnceLock};
+use std::sync::{Arc, OnceLock, mpsc};
 
 use anyhow::{Context, anyhow};
 use nix::errno::Errno;
@@ -34,10 +34,15 @@ pub(crate) enum Installation {
 struct Supervisor {
     page: Page,
     patcher: Patcher,
-    /// The handler of the other calls that the filter reports.
-    other: Option<Arc<dyn Handler>>,
     /// Why the first program that has kept the real clocks did so.
     failure: OnceLock<String>,
+}
+
+/// Passes each call on without waiting, because a signal can make a call fail with `EINTR` until it has been received.
+struct Dispatcher {
+    /// The calls about clocks. They are served in turn, since a thread can have only one tracer.
+    queue: mpsc::Sender<(Arc<Listener>, Notification)>,
+    other: Option<Arc<dyn Handler>>,
 }
 
 impl Clocks {
@@ -52,8 +57,8 @@ impl Clocks {
         is_supervised: bool,
     ) -> anyhow::Result<Clocks> {
         let (page, patcher) = (Page::with_speed(speed)?, Patcher::default());
-        let supervisor = Arc::new(Supervisor { page, patcher, other, failure: OnceLock::new() });
-        let server = is_supervised.then(|| Server::start(supervisor.clone()));
+        let supervisor = Arc::new(Supervisor { page, patcher, failure: OnceLock::new() });
+        let server = is_supervised.then(|| Dispatcher::start(Arc::clone(&supervisor), other));
         Ok(Clocks { supervisor, server: server.transpose().context("listen for system calls")? })
     }
 
@@ -104,27 +109,46 @@ impl Installation {
     }
 }
 
-impl Handler for Supervisor {
-    fn handle(&self, listener: &Arc<Listener>, call: Notification) {
-        let thread = std::thread::Builder::new().name("clocks".to_owned());
-        if Patcher::serves(&call) {
-            // A tracer can detach only from a thread that has stopped, but its exit releases all of them.
-            let serve = || self.patcher.serve(listener, &call, &self.page);
-            let served = std::thread::scope(|scope| {
-                thread.spawn_scoped(scope, serve)?.join().map_err(|_| anyhow!("the tracer has panicked"))?
-            });
-            if let Err(error) = served {
-                self.failure.get_or_init(|| format!("{error:#}"));
-            }
-        } else if let Some(other) = self.other.clone() {
-            // A disk may hold a sync for seconds.
-            let listener = Arc::clone(listener);
-            if thread.spawn(move || other.handle(&listener, call)).is_ok() {
-                return;
-            }
+impl Supervisor {
+    fn serve(&self, listener: &Listener, call: &Notification) {
+        // A tracer can detach only from a thread that has stopped, but its exit releases all of them.
+        let served = std::thread::scope(|scope| {
+            let tracer = thread().spawn_scoped(scope, || self.patcher.serve(listener, call, &self.page))?;
+            tracer.join().map_err(|_| anyhow!("the tracer has panicked"))?
+        });
+        if let Err(error) = served {
+            self.failure.get_or_init(|| format!("{error:#}"));
         }
-        listener.answer(&call, Answer::Continue);
+        listener.answer(call, Answer::Continue);
     }
+}
+
+impl Dispatcher {
+    fn start(supervisor: Arc<Supervisor>, other: Option<Arc<dyn Handler>>) -> std::io::Result<Server> {
+        let (queue, calls) = mpsc::channel::<(Arc<Listener>, Notification)>();
+        thread()
+            .spawn(move || calls.iter().for_each(|(listener, call)| supervisor.serve(&listener, &call)))?;
+        Server::start(Arc::new(Dispatcher { queue, other }))
+    }
+}
+
+impl Handler for Dispatcher {
+    fn handle(&self, listener: &Arc<Listener>, call: Notification) {
+        let own = Arc::clone(listener);
+        let is_passed_on = match self.other.clone() {
+            _ if Patcher::serves(&call) => self.queue.send((own, call)).is_ok(),
+            // A disk may hold a sync for seconds.
+            Some(other) => thread().spawn(move || other.handle(&own, call)).is_ok(),
+            None => false,
+        };
+        if !is_passed_on {
+            listener.answer(&call, Answer::Continue);
+        }
+    }
+}
+
+fn thread() -> std::thread::Builder {
+    std::thread::Builder::new().name("clocks".to_owned())
 }
 
 /// Sends this process's calls about clocks, and those of `other` rules, to the server with this name.

@@ -24,7 +24,11 @@ nix::ioctl_write_ptr!(add_descriptor, b'!', 3, seccomp_notif_addfd);
 
 /// Receives the calls of a process and its descendants.
 #[derive(Debug)]
-pub(crate) struct Listener(OwnedFd);
+pub(crate) struct Listener {
+    file: OwnedFd,
+    /// Whether a call that has been received waits for its answer in spite of signals and tracers.
+    pub(in crate::lab) holds_calls: bool,
+}
 
 /// A call that waits for its answer.
 #[derive(Debug, Clone, Copy)]
@@ -60,16 +64,25 @@ impl Listener {
             })
         };
         // A real sync is not interrupted by signals. The flag needs Linux 5.19.
-        let descriptor = install(libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV).or_else(|_| install(0))?;
+        let holding = install(libc::SECCOMP_FILTER_FLAG_WAIT_KILLABLE_RECV);
+        let descriptor = holding.or_else(|_| install(0))?;
         // SAFETY: the kernel has just created the descriptor, and nothing else owns it.
-        Ok(Listener(unsafe { OwnedFd::from_raw_fd(descriptor.try_into().expect("a descriptor")) }))
+        let file = unsafe { OwnedFd::from_raw_fd(descriptor.try_into().expect("a descriptor")) };
+        Ok(Listener { file, holds_calls: holding.is_ok() })
     }
 
     /// Passes the listener to another process.
     pub(in crate::lab) fn send(self, socket: &UnixStream) -> Result<(), Errno> {
-        let descriptors = [self.0.as_raw_fd()];
+        let descriptors = [self.file.as_raw_fd()];
         let rights = [ControlMessage::ScmRights(&descriptors)];
-        sendmsg::<()>(socket.as_raw_fd(), &[IoSlice::new(&[0])], &rights, MsgFlags::empty(), None).map(drop)
+        sendmsg::<()>(
+            socket.as_raw_fd(),
+            &[IoSlice::new(&[self.holds_calls.into()])],
+            &rights,
+            MsgFlags::empty(),
+            None,
+        )
+        .map(drop)
     }
 
     /// Receives a listener, unless the other process has closed the socket without sending one.
@@ -82,7 +95,8 @@ impl Listener {
             return None;
         };
         // SAFETY: the kernel has just added the descriptor to this process, and nothing else owns it.
-        Some(Listener(unsafe { OwnedFd::from_raw_fd(*descriptors.first()?) }))
+        let file = unsafe { OwnedFd::from_raw_fd(*descriptors.first()?) };
+        Some(Listener { file, holds_calls: byte == [1] })
     }
 
     /// Takes the next call. It fails if the caller has died meanwhile.
@@ -90,7 +104,7 @@ impl Listener {
         let data = libc::seccomp_data { nr: 0, arch: 0, instruction_pointer: 0, args: [0; 6] };
         let mut raw = seccomp_notif { id: 0, pid: 0, flags: 0, data };
         // SAFETY: the request's number holds the size of `raw`, and the kernel writes no more than that.
-        unsafe { receive_notification(self.0.as_raw_fd(), &raw mut raw) }?;
+        unsafe { receive_notification(self.file.as_raw_fd(), &raw mut raw) }?;
         Ok(Notification {
             id: raw.id,
             thread: raw.pid,
@@ -103,7 +117,7 @@ impl Listener {
     /// Returns whether a call still waits. Until it stops waiting, the id of its thread cannot be another's.
     pub(in crate::lab) fn is_waiting(&self, call: &Notification) -> bool {
         // SAFETY: the kernel only reads the id, whose size the request's number holds.
-        unsafe { check_id(self.0.as_raw_fd(), &raw const call.id) }.is_ok()
+        unsafe { check_id(self.file.as_raw_fd(), &raw const call.id) }.is_ok()
     }
 
     /// Gives the calling process a copy of a descriptor, which stays open across `exec`. It needs Linux 5.9.
@@ -115,7 +129,7 @@ impl Listener {
         let srcfd = file.as_raw_fd().cast_unsigned();
         let raw = seccomp_notif_addfd { id: call.id, flags: 0, srcfd, newfd: 0, newfd_flags: 0 };
         // SAFETY: the request's number holds the size of `raw`, and the kernel reads no more than that.
-        unsafe { add_descriptor(self.0.as_raw_fd(), &raw const raw) }.map(drop)
+        unsafe { add_descriptor(self.file.as_raw_fd(), &raw const raw) }.map(drop)
     }
 
     /// Answers a call, unless it has stopped waiting.
@@ -132,7 +146,7 @@ impl Listener {
             flags: flags.try_into().expect("a flag"),
         };
         // SAFETY: the request's number holds the size of `raw`, and the kernel reads no more than that.
-        let sent = unsafe { send_response(self.0.as_raw_fd(), &raw mut raw) };
+        let sent = unsafe { send_response(self.file.as_raw_fd(), &raw mut raw) };
         // Before Linux 5.5 a call cannot continue. Any other error means that the caller has died.
         if sent == Err(Errno::EINVAL) && answer == Answer::Continue {
             self.answer(call, Answer::Return(Err(Errno::ENOSYS)));
@@ -142,6 +156,6 @@ impl Listener {
 
 impl AsFd for Listener {
     fn as_fd(&self) -> BorrowedFd<'_> {
-        self.0.as_fd()
+        self.file.as_fd()
     }
 }

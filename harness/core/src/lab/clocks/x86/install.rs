@@ -86,9 +86,15 @@ pub(super) fn follow_exec(listener: &Listener, call: &Notification, page: &Page)
     if page.descriptor_in(caller).is_none() {
         let _ = listener.add_descriptor(call, page.file());
     }
-    listener.answer(call, Answer::Continue);
-    // This stops the thread if the call fails.
-    let _ = ptrace::interrupt(caller);
+    // The interrupt stops the thread if the call fails. If calls are held it must come first, or the thread might already
+    // be held in its next call. Otherwise it must come second, or it would cancel this call.
+    if listener.holds_calls {
+        let _ = ptrace::interrupt(caller);
+        listener.answer(call, Answer::Continue);
+    } else {
+        listener.answer(call, Answer::Continue);
+        let _ = ptrace::interrupt(caller);
+    }
     let Ok((pid, stop)) = tracee::wait(Id::All) else { return Ok(()) };
     if stop != Stop::Exec {
         tracee::release(pid, stop);
