@@ -1,4 +1,4 @@
-//! Finds out what this machine allows, by starting a test program exactly as a node is started.
+//! Probes the support for clock faults and speed, by starting a test program exactly as a node is started.
 
 use std::ffi::OsString;
 use std::process::Stdio;

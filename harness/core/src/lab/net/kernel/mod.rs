@@ -90,7 +90,7 @@ struct State {
     heal_rng: Option<Pcg64Mcg>,
     /// Started with `heal_rng`, if the kernel has NFQUEUE.
     redelivery: Option<Redelivery>,
-    /// What the latest change of the cuts has healed, if anything.
+    /// The evidence of the latest heal, if the latest change of the cuts healed a link.
     heal_evidence: Option<String>,
 }
 
