@@ -4,7 +4,7 @@
     benches/speed.py table ORDEAL       episodes and time to detection at speeds 1, 5 and 10
     benches/speed.py controls ORDEAL    runs of correct systems at speed 10; exits with 1 on an alarm
 
-The controls need etcd 3.4.16 in ORDEAL_CONTROL_ETCD. The table needs Debian's etcd, NATS, Redis and ZooKeeper.
+The controls need etcd 3.4.16 in ORDEAL_CONTROL_ETCD. The table needs Debian's etcd, NATS and Redis.
 """
 
 import argparse
@@ -19,12 +19,11 @@ from pathlib import Path
 
 ROOT = Path(__file__).resolve().parent.parent
 VIOLATION = 10
-# Each has production timeouts at every speed, so that only the speed differs.
+# Each has long timeouts at every speed, so that only the speed differs.
 TABLE = {
     "etcd": "--system etcd --set election_ms=1000",
     "NATS": "--system nats",
     "Redis Cluster": f"--system {ROOT}/examples/redis-cluster --set node_timeout_ms=5000",
-    "ZooKeeper": "--system zookeeper --set tick_ms=2000 --set reads=local",
 }
 
 
