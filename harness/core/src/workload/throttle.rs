@@ -2,6 +2,9 @@
 //!
 //! Faults make operations fail, but an overload makes those that succeed slow. So the signal is the latency of
 //! successful operations, and timeouts count only until the first fault.
+//!
+//! A busy machine makes them slow too, and then a lower rate does not help. Requests that hardly overlap cannot be
+//! waiting for each other, so the rate stays high enough for a few to overlap (Little's law).
 
 use std::time::{Duration, Instant};
 
@@ -9,6 +12,8 @@ use crate::op::Completion;
 
 /// The lowest rate, in operations per second.
 const RATE_MIN: f64 = 10.0;
+/// The mean number of open requests below which the clients are not the cause of a delay.
+const OVERLAP_MIN: f64 = 6.0;
 const WINDOW_MIN: Duration = Duration::from_millis(250);
 const DECREASE: f64 = 0.6;
 const INCREASE: f64 = 1.15;
@@ -83,6 +88,10 @@ impl Throttle {
         } else if median.is_some_and(|median| *median < (self.timeout / 6).max(2 * self.quickest)) {
             self.rate = (INCREASE * self.rate).min(self.requested);
         }
+        if let Some(median) = median.filter(|_| !times_out) {
+            let harmless = OVERLAP_MIN / median.max(&(self.timeout / 3)).as_secs_f64();
+            self.rate = self.rate.max(harmless).min(self.requested);
+        }
         (self.was_overloaded, self.lowest) = (is_slow, self.lowest.min(self.rate));
         (self.rate != before).then(|| self.requested / self.rate)
     }
@@ -116,5 +125,11 @@ mod tests {
         assert!(rates(false, &[500])[0] < 100.0, "timeouts without a fault");
         assert_eq!(rates(true, &[5, 500, 5]), [1_000.0; 3], "an outage");
         assert_eq!(rates(true, &[300, 300]), [1_000.0; 2], "always slow");
+    }
+
+    #[test]
+    fn a_delay_that_a_lower_rate_does_not_cure_leaves_requests_overlapping() {
+        let busy = rates(true, &[5, 200, 200, 200, 200]);
+        assert_eq!(busy[4], OVERLAP_MIN / 0.2, "{busy:?}");
     }
 }
