@@ -56,9 +56,13 @@ fn the_example_answers_its_workloads() {
 #[test]
 fn the_schedules_of_known_bugs_are_accepted() {
     let Some(example) = Example::needing("etcd") else { return };
-    for (bug, need) in [(20418, Need::PacketFaults), (14370, Need::SimulatedDisks)] {
+    for (bug, need) in [
+        ("etcd-20418", Need::PacketFaults),
+        ("etcd-14370", Need::SimulatedDisks),
+        ("zookeeper-4643", Need::KernelNetwork),
+    ] {
         if require(&[need]) {
-            let path = format!("{}/examples/etcd-{bug}.schedule", env!("CARGO_MANIFEST_DIR"));
+            let path = format!("{}/examples/{bug}.schedule", env!("CARGO_MANIFEST_DIR"));
             execute(example.command("run --dry-run --schedule").arg(path)).exits(0);
         }
     }

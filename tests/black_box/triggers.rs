@@ -294,6 +294,24 @@ fn the_store_restarts_after_a_power_loss_that_undoes_a_rollover() {
 }
 
 #[test]
+fn a_takeover_strikes_the_follower_that_lags_and_leaves_it_with_the_old_leader() {
+    let Some(example) = example() else { return };
+    let settings = "set nodes 3\nset time 1s\nset failover 1500ms\nset faults kill,partition";
+    let episode = "kill-point during takeover before write \"wal/\": kill it";
+    example.write("schedule", &format!("{settings}\n0 episode {episode} for 1"));
+    let summary = example.json("run --schedule schedule", 0);
+    let evidence = summary["coverage"]["episodes"][0]["evidence"].as_array().unwrap();
+    let evidence = Vec::from_iter(evidence.iter().filter_map(|it| it.as_str()));
+    let alone =
+        |cut: &&str| cut.strip_prefix("cut ")?.split(" | ").find(|side| side.len() == 2).map(str::to_owned);
+    let [lagging, old, new] = &Vec::from_iter(evidence.iter().filter_map(alone))[..] else {
+        panic!("{evidence:?}")
+    };
+    assert!(lagging != old && old != new && new != lagging, "{evidence:?}");
+    assert!(evidence.contains(&&*format!("kill {lagging}")), "{evidence:?}");
+}
+
+#[test]
 fn a_report_of_corruption_fails_a_run_without_damage() {
     let Some(example) = example() else { return };
     example.edit("saver.toml", "[parameters]", "corruption_patterns = ['saved 3 keys']\n[parameters]");

@@ -440,6 +440,11 @@ impl<'a> Context<'a> {
         self.nodes.len() >= 3 && (self.allows(FaultKind::Packets) || self.allows(FaultKind::Partition))
     }
 
+    /// Whether the leader can be cut off, and another node can then take over.
+    pub(super) fn can_replace_leader(&self) -> bool {
+        self.can_split() && self.role().fails_over
+    }
+
     pub(super) fn coin(&mut self) -> bool {
         self.rng.random()
     }

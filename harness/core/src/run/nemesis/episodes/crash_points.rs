@@ -10,20 +10,22 @@ use std::time::{Duration, Instant};
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 
-use super::context::{Context, FaultId, Step, TIMEOUT_FAILOVERS};
-use super::names::{BARE_QUORUM, CATCH_UP, RESTART, STEADY};
+use super::context::{Context, FaultId, Sides, Step, TIMEOUT_FAILOVERS};
+use super::names::{BARE_QUORUM, CATCH_UP, RESTART, STEADY, TAKEOVER};
 use super::scripts;
 use super::storage::{self, BareQuorum};
 use super::strikes::{FiredTrap, Strikes, situation_of};
 use super::targets::{self, Aim, Point};
 use crate::node_id::NodeId;
-use crate::plan::{FaultKind, Source};
+use crate::plan::{Fault, FaultKind, Source, Victims};
 
 const STRIKES_MAX: usize = 7;
 /// The points that one episode in the steady state strikes in turn.
 const SWEEP: usize = 5;
 /// The probability that a restart is aimed at, beyond its rare points.
 const RESTART_PROBABILITY: f64 = 0.2;
+/// The probability that a takeover is struck before the follower's first ordinary write, and not at a rare point.
+const BEFORE_DATA: f64 = 0.7;
 /// A disk in memory syncs so quickly that nothing overlaps a sync. Real disks take about this long.
 const SYNC_LATENCIES_MS: [u64; 3] = [0, 2, 5];
 const RARE_ONLY: Aim = Aim { regular: 0, starting: None };
@@ -53,6 +55,7 @@ pub(super) fn crash_point(cx: &mut Context<'_>) -> Step {
     let outcome = match (situation.as_str(), scripts::situation(&situation, &cx.settings)) {
         (_, Some(script)) => search.in_script(cx, script),
         (CATCH_UP, _) => search.in_catch_up(cx),
+        (TAKEOVER, _) if cx.can_replace_leader() => search.in_takeover(cx),
         (BARE_QUORUM | RESTART, _) => search.on_bare_quorum(cx, situation == RESTART),
         _ => search.sweep(cx),
     };
@@ -79,6 +82,9 @@ impl CrashSearch {
         let mut situations = vec![STEADY, STEADY, STEADY, STEADY, RESTART];
         if cx.can_split() {
             situations.extend([BARE_QUORUM, BARE_QUORUM, CATCH_UP, CATCH_UP, CATCH_UP]);
+        }
+        if cx.can_replace_leader() {
+            situations.extend([TAKEOVER; 4]);
         }
         (*situations.choose(rng).expect("there are situations")).to_owned()
     }
@@ -139,6 +145,37 @@ impl CrashSearch {
         }
         self.until_unstruck(cx, victim, rejoin)?;
         self.promote(cx, victim)
+    }
+
+    /// Strikes a follower that lags while it joins a new leader, and takes that leader away. If the follower has
+    /// recorded the new term before the writes that it lacked, it can now outvote the old leader, which has them.
+    fn in_takeover(&mut self, cx: &mut Context<'_>) -> Step {
+        let Sides { leading, pivot, rest } = cx.sides();
+        cx.isolate(&rest)?;
+        cx.commit(10)?;
+        let take_over = |cx: &mut Context<'_>| {
+            cx.isolate(&leading)?;
+            cx.elected(&cx.others(&leading))?;
+            cx.serve(1)
+        };
+        // Just before its first ordinary write, it has done all that precedes the data, and a kill undoes none of that.
+        let before_data =
+            self.target.is_none() && cx.allows(FaultKind::Kill) && self.strikes.rng.random_bool(BEFORE_DATA);
+        let hub = &cx.cluster.hub;
+        let fired = match before_data {
+            true => self.strikes.during(cx, &rest, |_| targets::commonest_write(&hub.memory()), take_over),
+            false => self.watch(cx, &rest, Aim { regular: 1, starting: None }, take_over),
+        }?;
+        storage::disconnect(cx)?;
+        let fault = match fired {
+            Some(fired) if before_data => {
+                self.strikes.strike(cx, fired, |_, _| Fault::Kill { victims: Victims::IT })?.0
+            }
+            Some(fired) => self.strike(cx, fired)?.0,
+            None => cx.crash(&rest)?,
+        };
+        cx.undo(fault)?;
+        storage::rely_on_quorum(cx, &cx.others(&pivot))
     }
 
     /// Strikes whichever node reaches the target while a scripted episode runs.

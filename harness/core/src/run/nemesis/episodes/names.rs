@@ -20,9 +20,11 @@ pub(super) const CORRUPT_REPLICA: &str = "corrupt-replica";
 /// The situations that are no episode: a cluster without faults, and a node that recovers from a crash.
 pub(in crate::run) const STEADY: &str = "steady";
 pub(super) const RESTART: &str = "restart";
-/// Those of crash points only: a follower that lags, and writes that only a bare quorum has.
+/// Those of crash points only: a follower that lags, writes that only a bare quorum has, and a new leader whose quorum
+/// needs a follower that lags.
 pub(super) const CATCH_UP: &str = "catch-up";
 pub(super) const BARE_QUORUM: &str = "bare-quorum";
+pub(super) const TAKEOVER: &str = "takeover";
 
 /// Returns whether an episode strikes at file-system calls.
 pub(super) fn strikes_calls(name: &str) -> bool {

@@ -10,7 +10,7 @@ use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
 use super::context::{Context, FaultId, Halt, Step};
-use super::names::{BARE_QUORUM, CATCH_UP, RESTART, STEADY, strikes_calls};
+use super::names::{BARE_QUORUM, CATCH_UP, RESTART, STEADY, TAKEOVER, strikes_calls};
 use super::scripts;
 use crate::lab::disk::call::{CallKind, Side};
 use crate::node_id::NodeId;
@@ -156,6 +156,7 @@ pub(super) fn situation_of<'a>(cx: &Context<'_>, class: &'a Class, rng: &mut Pcg
         Hub::BOOT | Hub::START_UP => false,
         RESTART => can_restart,
         CATCH_UP | BARE_QUORUM => strikes_calls(&cx.name),
+        TAKEOVER => strikes_calls(&cx.name) && cx.can_replace_leader(),
         STEADY => true,
         name => scripts::situation(name, &cx.settings).is_some(),
     };

@@ -100,6 +100,17 @@ pub(super) fn filter(memory: Memory, aim: Aim, extra: Option<&Point>, rng: &mut 
     })
 }
 
+/// Returns a filter for the point before the commonest class of writes, which is usually that of a log.
+pub(super) fn commonest_write(memory: &Memory) -> Filter {
+    let before_write = Kind::Call(Side::Before, CallKind::Write);
+    let writes = memory.events.iter().filter_map(|(name, class)| {
+        let pattern = Pattern::of_class(name).into_iter().find(|it| it.kind == before_write)?;
+        Some((class.times_seen(), pattern.text))
+    });
+    let text = writes.max().map(|(_, text)| text);
+    Box::new(move |seen| seen.kind == before_write && text.as_deref() == Some(seen.texts[1]))
+}
+
 /// Chooses a fault for a point, and whether it hits one node, a majority or all.
 pub(super) fn fault(cx: &mut Context<'_>, hit: &Hit, rng: &mut Pcg64Mcg) -> Fault {
     let mut extents = vec![Victims::IT; 3];
