@@ -49,7 +49,7 @@ pub struct NightlyArgs {
     /// Runs at the same time [default: one per two cores, and up to two per core if runs mostly wait]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=256))]
     jobs: Option<u64>,
-    /// Length of one run [default: the system file's `time`, or else 30s, and less if the budget is under 4m]
+    /// Length of one run [default: the system file's `time`, or else 30s, adapted to the budget and the episodes]
     #[arg(long, value_name = "TIME")]
     run_time: Option<Time>,
     /// Make the nodes' clocks and timers run K times faster, as for `ordeal run`. Scenarios keep real time
@@ -215,13 +215,16 @@ impl NightlyArgs {
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
         let [fewest, most] =
             [cores / 2, 2 * cores].map(|jobs| jobs.min(max_disk_bytes / (4 * runner::JOB_BYTES)).max(1));
+        let (run_ms, run_ms_max) =
+            self.run_time.map_or_else(|| default_run_ms(file.as_ref(), budget_ms), |time| (time.0, 0));
         let mut settings = Settings {
             system,
             target: self.target.args()?,
             upgrade_from: self.target.older_version()?,
             mutant: std::env::var("ORDEAL_MUTANT").ok().filter(|name| !name.is_empty()),
             budget_ms,
-            run_ms: self.run_time.map_or_else(|| default_run_ms(file.as_ref(), budget_ms), |time| time.0),
+            run_ms,
+            run_ms_max,
             start_timeout_ms: file
                 .as_ref()
                 .map_or(0, |file| 1_000 * file.system.capabilities().start_timeout.as_secs()),
@@ -296,7 +299,9 @@ impl NightlyArgs {
                  hint: use --resume without those flags, or leave it out to start a new night"
             );
             stored.budget_ms = self.budget.map_or(stored.budget_ms, |time| time.0);
-            stored.run_ms = self.run_time.map_or(stored.run_ms, |time| time.0);
+            if let Some(time) = self.run_time {
+                (stored.run_ms, stored.run_ms_max) = (time.0, 0);
+            }
             stored.jobs = self.jobs.unwrap_or(stored.jobs);
             stored.jobs_range =
                 stored.jobs_range.filter(|_| self.jobs.is_none() && self.output.max_disk.is_none());
@@ -417,14 +422,14 @@ impl Output {
     }
 }
 
-/// Returns the length of a run without `--run-time`.
-fn default_run_ms(file: Option<&FileAdapter>, budget_ms: u64) -> u64 {
+/// Returns the length of a run without `--run-time`, and the length to which it may grow.
+fn default_run_ms(file: Option<&FileAdapter>, budget_ms: u64) -> (u64, u64) {
     let share_ms = |parts: u64, seconds_max| (budget_ms / parts / 1_000).clamp(2, seconds_max) * 1_000;
     match file.map(|file| (file.defaults.options.auto_time, file.defaults.overrides.time)) {
         // The budget needs runs of a known length. The scheduler gives the episodes their turns across runs.
-        Some((true, _)) => share_ms(4, 300),
-        Some((_, Some(time))) => millis(time),
-        _ => share_ms(8, 30),
+        Some((true, _)) => (share_ms(4, 300), 0),
+        Some((_, Some(time))) => (millis(time), 0),
+        _ => (share_ms(8, 30), share_ms(8, 300)),
     }
 }
 

@@ -89,6 +89,9 @@ pub(crate) struct Settings {
     pub(crate) mutant: Option<String>,
     pub(crate) budget_ms: u64,
     pub(crate) run_ms: u64,
+    /// The length to which runs with slow episodes may grow, or zero if the user chose the length.
+    #[serde(default)]
+    pub(crate) run_ms_max: u64,
     /// The system file's `start_timeout`, or zero.
     #[serde(default)]
     pub(crate) start_timeout_ms: u64,

@@ -93,6 +93,13 @@ impl Outcome {
         self.summary.as_ref().map_or(0, |summary| summary.clients_ms)
     }
 
+    /// Returns the length of each episode.
+    pub(super) fn episodes_ms(&self) -> Vec<u64> {
+        let coverage = self.summary.as_ref().and_then(|summary| summary.run_dir().read_coverage());
+        let episodes = coverage.into_iter().flat_map(|coverage| coverage.episodes);
+        episodes.map(|span| span.until_ns.saturating_sub(span.from_ns) / 1_000_000).collect()
+    }
+
     /// This run's contribution to its profile.
     pub(super) fn stats(&self, time_ms: u64) -> ProfileStats {
         let mut stats = ProfileStats {

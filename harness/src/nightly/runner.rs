@@ -546,6 +546,7 @@ impl Runner<'_> {
         }
         if outcome.code == 0 {
             self.overhead_ms = self.overhead_ms.midpoint(time_ms.saturating_sub(job.task.time_ms));
+            self.scheduler.note_episodes(profile, &outcome.episodes_ms());
             let (operations, faults) = (stats.counts.operations, stats.counts.faults);
             let weak = if stats.weak_runs > 0 { " but weak" } else { "" };
             self.log(&job.task, &format!("passed{weak}, {operations} operations, {faults} faults"));

@@ -5,6 +5,9 @@
 //! likelihood is its hit rate over all nights, so a situation that it never reaches stops attracting time.
 //! Within a profile, each run starts with episodes and fault kinds that the earlier ones have rarely reached.
 //! Most runs repeat only a few episodes, because a deep bug needs many turns of one.
+//!
+//! Every run pays for a start, and opens with the same kinds of episodes. If episodes are slow, a short run has little
+//! else, so the profile's runs grow.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -12,10 +15,11 @@ use ordeal_harness_core::internal::episodes::can_come_first;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 
-use super::config::{Profile, Time};
+use super::config::{Profile, Settings, Time};
 use super::outcome::scenario_situation;
 use super::profiles::DEFAULT;
 use super::record::{ProfileStats, Recipe, Record};
+use crate::plan::Options;
 use crate::rng::{Stream, generator};
 use crate::scenario::{Scenario, catalog};
 
@@ -47,6 +51,9 @@ struct Entry {
     offset_ms: u64,
     /// The runs that it has had tonight.
     draws: u64,
+    /// The number of episodes in those that passed, and their total length.
+    episodes: u64,
+    episodes_ms: u64,
     /// This shard's scenarios, least often run first.
     scenarios: VecDeque<&'static Scenario>,
 }
@@ -90,6 +97,8 @@ impl Scheduler {
                 past: sum,
                 offset_ms,
                 draws: 0,
+                episodes: 0,
+                episodes_ms: 0,
                 scenarios: scenarios.into(),
             });
         }
@@ -108,7 +117,7 @@ impl Scheduler {
         tonight.profiles.values().for_each(|stats| covered.add(stats));
         let candidates = self.entries.iter_mut().filter_map(|entry| {
             let stats = tonight.profiles.get(&entry.profile.name).filter(|stats| stats.skipped.is_none())?;
-            let time_ms = entry.time_ms(settings.run_ms, left_ms)?;
+            let time_ms = entry.time_ms(settings, left_ms)?;
             let spent_ms = stats.counts.time_ms + running_ms(&entry.profile.name) + entry.offset_ms;
             let weight = entry.profile.weight * entry.boost(stats, &covered.situations);
             let is_first = entry.profile.name == DEFAULT && stats.counts.runs + running_ms(DEFAULT) == 0;
@@ -134,15 +143,27 @@ impl Scheduler {
         let args = settings.config.with_speed(args);
         Some(Draw { profile: entry.profile.name.clone(), recipe: Recipe { args, schedule: None }, time_ms })
     }
+
+    /// Notes the lengths of the episodes of a run that passed.
+    pub(super) fn note_episodes(&mut self, profile: &str, lengths_ms: &[u64]) {
+        if let Some(entry) = self.entries.iter_mut().find(|entry| entry.profile.name == profile) {
+            entry.episodes += lengths_ms.len() as u64;
+            entry.episodes_ms += lengths_ms.iter().sum::<u64>();
+        }
+    }
 }
 
 impl Entry {
     /// The length of the next run, shortened to `left_ms` where that does not change its meaning.
-    fn time_ms(&self, default_ms: u64, left_ms: u64) -> Option<u64> {
+    fn time_ms(&self, settings: &Settings, left_ms: u64) -> Option<u64> {
         let scenario_ms = self.scenarios.front().map(|scenario| u64::from(scenario.seconds) * 1_000);
-        let full_ms = scenario_ms.or(self.profile.time.map(|time| time.0)).unwrap_or(default_ms);
         let is_fixed = scenario_ms.is_some()
             || ["--schedule", "--require", "--require-ops"].iter().any(|flag| self.profile.has_flag(flag));
+        let needed_ms = (Options::EPISODES_MIN as u64 * self.episodes_ms).checked_div(self.episodes);
+        let grown_ms =
+            needed_ms.filter(|_| !is_fixed).unwrap_or(0).next_multiple_of(1_000).min(settings.run_ms_max);
+        let full_ms =
+            scenario_ms.or(self.profile.time.map(|time| time.0)).unwrap_or(settings.run_ms.max(grown_ms));
         // A very short run may end before its first fault, and then has no verdict.
         let shortest_ms = if is_fixed { full_ms } else { full_ms.min(SHORTENED_MS_MIN) };
         (left_ms >= shortest_ms).then_some(full_ms.min(left_ms))
@@ -267,6 +288,23 @@ mod tests {
         let times =
             [60_000, 9_000, 2_000].map(|left_ms| Some(scheduler.draw(&record, left_ms, |_| 0)?.time_ms));
         assert_eq!(times, [Some(10_000), Some(9_000), None]);
+    }
+
+    #[test]
+    fn runs_grow_to_ten_episodes_unless_their_length_was_chosen() {
+        for (run_ms_max, lengths_ms, expected) in [
+            (60_000, &[2_000, 4_000][..], 30_000),
+            (60_000, &[9_000], 60_000),
+            (60_000, &[500], 10_000),
+            (60_000, &[], 10_000),
+            (0, &[9_000], 10_000),
+        ] {
+            let mut record = night([1.0, 0.000_001]);
+            record.settings.run_ms_max = run_ms_max;
+            let mut scheduler = Scheduler::new(&[], &mut record);
+            scheduler.note_episodes("a", lengths_ms);
+            assert_eq!(scheduler.draw(&record, u64::MAX, |_| 0).unwrap().time_ms, expected);
+        }
     }
 
     #[test]
