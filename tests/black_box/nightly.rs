@@ -423,6 +423,9 @@ fn the_example_and_the_printed_defaults_are_valid_configurations() {
     let fixture = Fixture::new("");
     fixture.write("example.toml", include_str!("../../examples/nightly/nightly.toml"));
     fixture.run("nightly --dry-run --config example.toml").exits(0);
+    let sqlite = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/sqlite");
+    let one_node = fixture.run(&format!("nightly --dry-run --system {sqlite}")).exits(0).stdout;
+    assert!(one_node.contains("\"storage\"") && !one_node.contains("\"network\""), "{one_node}");
     let defaults = fixture.run("nightly --dry-run").exits(0).stdout;
     fixture.write("defaults.toml", &defaults);
     assert_eq!(fixture.run("nightly --dry-run --config defaults.toml").exits(0).stdout, defaults);

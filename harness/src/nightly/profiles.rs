@@ -19,8 +19,9 @@ const STORE: &[(&str, f64, &str)] = &[
     ("membership", 1.0, "--faults=members,transfer,kill,partition"),
     ("swarm", 1.0, "--faults=swarm"),
 ];
+const NETWORK: &str = "network";
 const FAULT_MIXES: [(&str, &[&str]); 2] =
-    [("network", &["partition", "packets", "pause"]), ("storage", &["kill", "power", "disk"])];
+    [(NETWORK, &["partition", "packets", "pause"]), ("storage", &["kill", "power", "disk"])];
 
 /// The defaults for the built-in store.
 pub(crate) fn for_store(node_args: &[String]) -> Config {
@@ -51,7 +52,8 @@ pub(crate) fn for_system(system: &SystemSummary) -> Config {
     for (name, kinds) in FAULT_MIXES {
         let kinds =
             Vec::from_iter(system.faults.iter().map(String::as_str).filter(|kind| kinds.contains(kind)));
-        if !kinds.is_empty() {
+        let has_links = system.max_nodes != Some(1) || !system.roles.is_empty();
+        if !kinds.is_empty() && (has_links || name != NETWORK) {
             profiles.push(optional(name, 1.0, &format!("--faults={}", kinds.join(","))));
         }
     }
