@@ -7,6 +7,9 @@ use crate::system::{FatalSignal, quote_tail};
 
 /// The start of the cause of a [`Crash`] that reports corruption.
 pub(super) const CORRUPTION_REPORT: &str = "reports corruption, although no fault damaged its files";
+const SEVERE_LEVELS: [&str; 4] = ["ERROR", "FATAL", "PANIC", "CRITICAL"];
+/// An error that is followed by more lines than this is probably not the reason for an exit.
+const SHUTDOWN_LINES_MAX: usize = 3;
 
 /// An unexpected exit, or a log line that reports a crash or corruption. A line and the exit after it are one crash.
 #[derive(Debug, Clone)]
@@ -51,7 +54,15 @@ impl Crash {
         let starts = ["error: ", "panic: ", "fatal error: ", "Caused by: ", "java."];
         let error = last_lines.iter().rfind(|line| starts.iter().any(|start| line.starts_with(start)));
         let last = last_lines.iter().rfind(|line| !line.trim().is_empty());
-        let tail = panic.or(error).or(last).map(|line| quote_tail(line)).unwrap_or_default();
+        // Of the errors that a server logs as it gives up, the first has the reason.
+        let is_severe = |line: &&String| {
+            line.split(|it: char| !it.is_ascii_alphabetic()).any(|word| SEVERE_LEVELS.contains(&word))
+        };
+        let ending = last_lines.iter().rev().enumerate().skip_while(|(_, line)| !is_severe(line));
+        let logged = ending.take_while(|(_, line)| is_severe(line)).collect::<Vec<_>>();
+        let is_recent = logged.first().is_some_and(|(lines_after, _)| *lines_after <= SHUTDOWN_LINES_MAX);
+        let reason = logged.last().filter(|_| is_recent).map(|(_, line)| *line);
+        let tail = panic.or(error).or(reason).or(last).map(|line| quote_tail(line)).unwrap_or_default();
         let moment = if self.was_starting { ", while starting" } else { "" };
         match self.signal.filter(|signal| !cause.contains(&signal.to_string())) {
             Some(signal) => format!("{node} exited unexpectedly: {signal}, {cause}{moment}{tail}"),
@@ -65,9 +76,19 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_blank_last_line_is_not_the_explanation() {
-        let last_lines = ["[ERROR] Aborting", ""].map(str::to_owned).into();
-        let description = Crash { last_lines, ..Crash::new(NodeId(1), "exit code 1".to_owned()) }.describe();
-        assert!(description.ends_with("[ERROR] Aborting"), "{description}");
+    fn the_explanation_is_the_first_of_the_final_errors_or_else_the_last_line() {
+        for (log, expected) in [
+            ("starting|giving up|", "giving up"),
+            (
+                "[ERROR] no peer|ready|[ERROR] corrupt record|[ERROR] Aborting|Shutdown complete",
+                "corrupt record",
+            ),
+            ("ERROR: no peer|a|b|c|out of memory", "out of memory"),
+        ] {
+            let last_lines = log.split('|').map(str::to_owned).collect();
+            let description =
+                Crash { last_lines, ..Crash::new(NodeId(1), "exit code 1".to_owned()) }.describe();
+            assert!(description.ends_with(expected), "{description}");
+        }
     }
 }
