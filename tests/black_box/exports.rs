@@ -93,6 +93,7 @@ fn a_crash_test_reproduces_without_its_original_files_and_an_incomplete_export_f
     example.run("export -o incomplete").exits(13).reports_error("does not start").stderr_has("shared.dat");
     example.run("export crash-tests/latest/failure-1 -o bug --include common/shared.dat").exits(0);
     assert!(example.read("bug/README.md").contains("A failure has exit code 10. "));
+    assert!(example.read("bug/README.md").contains("needs        a power loss "));
     assert_eq!(json(&reproduce_elsewhere(example).exits(10).stdout)["findings"][0]["kind"], kind);
 }
 

@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use ordeal_harness_core::internal::crash_test::{COMMANDS, RECORDING_LOG, SETTINGS};
+use ordeal_harness_core::internal::crash_test::{COMMANDS, Needs, RECORDING_LOG, SETTINGS};
 use regex_lite::Regex;
 use serde::Deserialize;
 
@@ -38,7 +38,7 @@ pub(super) struct TestResult {
 pub(super) struct Finding {
     class: String,
     state: String,
-    needs: String,
+    needs: Needs,
     pub(super) kind: Option<String>,
     what: Option<String>,
     #[serde(default)]
@@ -143,12 +143,12 @@ impl CrashExport {
 impl Finding {
     /// Returns the section of a report that describes the failure. `caption` introduces the output.
     pub(super) fn seen(&self, caption: &str, redactor: &Redactor) -> String {
-        let crash = [("crash", &self.class), ("state", &self.state), ("needs", &self.needs)];
+        let crash = [("crash", &*self.class), ("state", &self.state), ("needs", self.needs.words())];
         markdown::join(&[
             "## Seen".to_owned(),
             markdown::text(self.what.as_deref().unwrap_or("See the files below."), redactor),
             markdown::block(
-                &markdown::rows(crash.map(|(label, value)| (label, value.clone())).into()),
+                &markdown::rows(crash.map(|(label, value)| (label, value.to_owned())).into()),
                 redactor,
             ),
             String::from_iter((!self.output.is_empty()).then_some(caption)),

@@ -14,7 +14,7 @@ const IMAGES_OF_A_KIND_MAX: usize = 4;
 /// The conditions of a failure, ordered from the most common to the least.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "kebab-case")]
-pub(super) enum Needs {
+pub enum Needs {
     NoCrash,
     Kill,
     Ext4,
@@ -74,7 +74,9 @@ impl Needs {
         }
     }
 
-    pub(super) fn words(self) -> &'static str {
+    /// Returns the conditions in words.
+    #[must_use]
+    pub fn words(self) -> &'static str {
         match self {
             Needs::NoCrash => "no crash at all",
             Needs::Kill => "only a process kill",

@@ -45,7 +45,8 @@ use std::time::{Duration, Instant};
 use anyhow::anyhow;
 
 pub use self::commands::{COMMANDS, Commands};
-use self::findings::{Finding, Needs};
+use self::findings::Finding;
+pub use self::findings::Needs;
 use self::history::HISTORY;
 pub use self::kept::{KeptImage, RECORDING_LOG};
 use self::limit::Limit;
