@@ -98,6 +98,9 @@ fn mistakes_in_the_file_and_the_flags_are_named() {
         example.run("run --system system.toml").exits(3).reports_error(named);
     }
     let example = Example::new();
+    example.edit("system.toml", "{{ ip }}", "{{ ip }}}");
+    example.run("run --system system.toml").exits(3).stderr_has("put a space between");
+    let example = Example::new();
     for (line, code, named) in [
         ("run --system ectd", 3, "ectd"),
         ("run --system etcd --set raeds=serializable", 2, "raeds"),

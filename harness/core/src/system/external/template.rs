@@ -150,8 +150,12 @@ impl<'a> Scope<'a> {
         let marked = source.chars().zip(carets.chars()).filter(|(_, mark)| *mark == '^');
         let word = String::from_iter(marked.map(|(letter, _)| letter));
         let names = Vec::from_iter(self.variables.keys().map(String::as_str)).join(", ");
+        let hint = match word.starts_with("}}") {
+            true => "`}}` always ends a tag, so put a space between any other closing braces".to_owned(),
+            false => format!("the variables here are {names}; the filters are eq, add, mul and div"),
+        };
         anyhow!(
-            "{}{error}: {} in {}\nhint: the variables here are {names}; the filters are eq, add, mul and div",
+            "{}{error}: {} in {}\nhint: {hint}",
             self.line_of(&[source.trim(), &word]),
             super::excerpt(&word),
             super::excerpt(source)
