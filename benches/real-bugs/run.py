@@ -11,6 +11,7 @@ from concurrent.futures import FIRST_COMPLETED, Future, ThreadPoolExecutor, wait
 from pathlib import Path
 
 import manifest
+import sessions
 import tables
 from manifest import Bug, Hunt, ManifestError
 from packages import ROOT, Absent, InstallError, install_ordeal
@@ -55,7 +56,7 @@ class Runner:
         end = time.monotonic() + (self.args.stop_after or float("inf"))
         started: set[str] = set()
         running: set[Future[None]] = set()
-        with ThreadPoolExecutor(self.args.parallel) as pool:
+        with ThreadPoolExecutor(self.args.parallel) as pool, sessions.supervised():
             while True:
                 pending = [it for it in self.trials() if it.name not in started and not self.results.get(it)]
                 fitting = [it for it in pending if time.monotonic() + it.seconds <= end]

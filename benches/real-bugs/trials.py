@@ -6,12 +6,12 @@ import json
 import re
 import shlex
 import shutil
-import subprocess
 import time
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
 
+import sessions
 from packages import ROOT, Release
 
 VIOLATION, CRASH, INTERRUPTED = 10, 12, 130
@@ -165,9 +165,9 @@ class Trial:
         env = self.release.environment(work)
         with (store.parent / "stderr").open("a") as log:
             print(f"$ {shlex.join(command)}", file=log, flush=True)
-            done = subprocess.run(command, cwd=ROOT, env=env, stdout=subprocess.PIPE, stderr=log, check=False)
-        report = json.loads(done.stdout or "{}")
-        if done.returncode == INTERRUPTED or not ("states" in report or "groups" in report):
+            code, output = sessions.run(command, ROOT, env, log)
+        report = json.loads(output or "{}")
+        if code == INTERRUPTED or not ("states" in report or "groups" in report):
             raise TrialError(f"{self.name} gave no result; see {store.parent / 'stderr'}")
         return report
 

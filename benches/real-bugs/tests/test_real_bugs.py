@@ -1,13 +1,16 @@
 """Runs the benchmark's trials with the real binary on a small script, and checks the shipped rows and reports."""
 
 import re
+import signal
+import subprocess
+import sys
 from dataclasses import replace
 
 import manifest
 import ordeal
 import pytest
 from manifest import Bug
-from packages import ROOT, Release, install_ordeal
+from packages import HERE, ROOT, Release, install_ordeal
 from results import Results
 from scoring import Benchmark
 from trials import Result, Trial, TrialError
@@ -40,6 +43,20 @@ def test_another_failure_is_no_hit_and_does_not_end_the_trial(work, patterns):
 def test_a_test_that_cannot_start_has_no_result(work):
     with pytest.raises(TrialError):
         saves("sync --no-such-flag", seconds=1).run(work)
+
+
+def test_a_signal_to_the_runner_reaches_the_sessions_of_its_trials():
+    script = """
+import sessions, sys
+from concurrent.futures import ThreadPoolExecutor
+child = "import sys, time\\ntry: print('up', file=sys.stderr); time.sleep(600)\\nfinally: print('down', file=sys.stderr)"
+with ThreadPoolExecutor() as pool, sessions.supervised():
+    pool.submit(sessions.run, [sys.executable, "-uc", child], ".", {}, sys.stdout).result()
+"""
+    with subprocess.Popen([sys.executable, "-c", script], cwd=HERE, stdout=subprocess.PIPE, text=True) as runner:
+        assert runner.stdout.readline() == "up\n"
+        runner.send_signal(signal.SIGTERM)
+        assert "down\n" in runner.communicate(timeout=60)[0]
 
 
 def test_a_result_is_kept_until_its_trial_changes(tmp_path):

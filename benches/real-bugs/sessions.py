@@ -1,0 +1,45 @@
+"""Runs each test in a session of its own.
+
+Linux divides the processors among sessions first (`sched_autogroup_enabled`), so a system with many busy threads cannot
+crowd out the trials beside it. A terminal's signals do not reach other sessions, so they are passed on.
+"""
+
+import os
+import signal
+import subprocess
+import threading
+from collections.abc import Iterator, Mapping
+from contextlib import contextmanager, suppress
+from pathlib import Path
+from typing import IO
+
+RUNNING: set[int] = set()
+LOCK, STOPPED = threading.Lock(), threading.Event()
+
+
+def run(command: list[str], cwd: Path, env: Mapping[str, str], log: IO[str]) -> tuple[int, bytes]:
+    """Returns the exit code and the standard output, which is empty if the tests have been stopped."""
+    with LOCK:
+        if STOPPED.is_set():
+            return 0, b""
+        child = subprocess.Popen(command, cwd=cwd, env=env, stdout=subprocess.PIPE, stderr=log, start_new_session=True)
+        RUNNING.add(child.pid)
+    output, _ = child.communicate()
+    with LOCK:
+        RUNNING.remove(child.pid)
+    return child.returncode, b"" if STOPPED.is_set() else output
+
+
+@contextmanager
+def supervised() -> Iterator[None]:
+    """Interrupts the running tests when the block ends, also by a signal."""
+    for number in (signal.SIGHUP, signal.SIGTERM):
+        signal.signal(number, signal.default_int_handler)
+    try:
+        yield
+    finally:
+        with LOCK:
+            STOPPED.set()
+            for pid in RUNNING:
+                with suppress(ProcessLookupError):
+                    os.killpg(pid, signal.SIGINT)
