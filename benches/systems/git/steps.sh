@@ -14,8 +14,10 @@ git() { command git "$@" >&2; }
 # On ext4, syncing a directory makes renames durable, but not the contents of unsynced files.
 ack() { sync . && echo "$@"; }
 
+# After a failed step, another branch may be checked out.
 commit() {
-  seq "$3" 500 > "$1/$3" && git -C "$1" add "$3" && git -C "$1" commit -qm "$3" "$3" &&
+  [ "$(command git -C "$1" branch --show-current)" = "$2" ] &&
+    seq "$3" 500 > "$1/$3" && git -C "$1" add "$3" && git -C "$1" commit -qm "$3" "$3" &&
     ack has "$1" "refs/heads/$2:$3" || status=1
 }
 
