@@ -6,6 +6,7 @@ import json
 import re
 import shlex
 import shutil
+import sys
 import time
 from dataclasses import dataclass, field
 from pathlib import Path
@@ -29,6 +30,12 @@ CRASH_TEST_SECONDS = 30
 # Enough to recognize a failure. The attempt's directory has the rest.
 LABEL_CHARS_MAX, DETAIL_CHARS_MAX = 80, 300
 LOGS = ["log", "*.log", "calls.txt"]
+
+
+def without_local_paths(text: str, work: Path) -> str:
+    for path, name in [(work, "WORK"), (ROOT, "."), (sys.base_prefix, "PYTHON"), (Path.home(), "~")]:
+        text = text.replace(f"{path}/", f"{name}/")
+    return text
 
 
 class TrialError(Exception):
@@ -125,7 +132,7 @@ class Trial:
             slice_seconds *= 2 if any(it.get("kind") == "untried-classes" for it in report["weak"]) else 1
             result.seconds = round(time.monotonic() - start)
             for failure in failures:
-                detail = failure.detail.replace(str(work), "WORK").replace(str(ROOT), ".")[:DETAIL_CHARS_MAX]
+                detail = without_local_paths(failure.detail, work)[:DETAIL_CHARS_MAX]
                 if self.is_hit(failure):
                     result.hit = f"{failure.signature}\n{detail}"
                 else:
