@@ -32,7 +32,7 @@ def run(command: list[str], cwd: Path, env: Mapping[str, str], log: IO[str]) -> 
 
 @contextmanager
 def supervised() -> Iterator[None]:
-    """Interrupts the running tests when the block ends, also by a signal."""
+    """Stops the running tests when the block ends, also by a signal."""
     for number in (signal.SIGHUP, signal.SIGTERM):
         signal.signal(number, signal.default_int_handler)
     try:
@@ -42,4 +42,5 @@ def supervised() -> Iterator[None]:
             STOPPED.set()
             for pid in RUNNING:
                 with suppress(ProcessLookupError):
-                    os.killpg(pid, signal.SIGINT)
+                    # A job in the background inherits that SIGINT is ignored.
+                    os.killpg(pid, signal.SIGTERM)

@@ -47,11 +47,11 @@ def test_a_test_that_cannot_start_has_no_result(work):
 
 def test_a_signal_to_the_runner_reaches_the_sessions_of_its_trials():
     script = """
-import sessions, sys
+import os, sessions, sys
 from concurrent.futures import ThreadPoolExecutor
-child = "import sys, time\\ntry: print('up', file=sys.stderr); time.sleep(600)\\nfinally: print('down', file=sys.stderr)"
+child = "trap 'echo down >&2; exit' TERM; echo up >&2; for _ in $(seq 300); do sleep 0.1; done"
 with ThreadPoolExecutor() as pool, sessions.supervised():
-    pool.submit(sessions.run, [sys.executable, "-uc", child], ".", {}, sys.stdout).result()
+    pool.submit(sessions.run, ["sh", "-c", child], ".", os.environ, sys.stdout).result()
 """
     with subprocess.Popen([sys.executable, "-c", script], cwd=HERE, stdout=subprocess.PIPE, text=True) as runner:
         assert runner.stdout.readline() == "up\n"
