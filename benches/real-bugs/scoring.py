@@ -36,14 +36,17 @@ class Benchmark:
         return replace(self.trial(bug, "control", bug.control), seconds=seconds)
 
     def baseline(self, bug: Bug) -> Trial | None:
-        """Returns a night of random faults at speed 1. A command-line tool has no server to inject them into."""
+        """Returns a night of random faults at speed 1, unless a night cannot reach the bug.
+
+        A command-line tool has no server, and a night injects no disk errors into a single node.
+        """
         words = shlex.split(bug.test)
-        if "--system" not in words:
+        if "--system" not in words or ("crash-test" in words and "--faults" in words):
             return None
         target = [word for at, flag in enumerate(words) if flag in TARGET_FLAGS for word in words[at : at + 2]]
         test = shlex.join(["ordeal", "nightly", *target, "--strategy", "uniform", "--speed", "1"])
         trial = replace(self.trial(bug, "baseline", bug.buggy), test=test)
-        return replace(trial, profile=bug.profile or ["--nodes=1"]) if "crash-test" in words else trial
+        return replace(trial, profile=["--nodes=1"]) if "crash-test" in words else trial
 
     def trial(self, bug: Bug, role: str, release: Release) -> Trial:
         name = f"{bug.name}.{role}"
@@ -54,10 +57,10 @@ class Benchmark:
         return result.seconds if result and result.hit and result.seconds <= trial.seconds else None
 
     def control_passes(self, bug: Bug) -> bool:
-        """A control may have other bugs, but it must have tested something."""
+        """A control may have other bugs, but it must have tested something. A weak run does not count."""
         trial = self.control(bug)
         result = self.results.get(trial) if trial else None
-        return result is not None and not result.hit and result.runs + result.states > 0
+        return result is not None and not result.hit and result.runs - result.weak_runs + result.states > 0
 
     def is_shown(self, bug: Bug) -> bool:
         """Whether most seeds hit."""

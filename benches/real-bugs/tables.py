@@ -29,8 +29,9 @@ def bug_row(benchmark: Benchmark, bug: Bug) -> list[str]:
 
     control, baseline = bug.control.release if bug.control else "", benchmark.baseline(bug)
     if trial := benchmark.control(bug):
-        outcome = "lacks it" if benchmark.control_passes(bug) else "fails" if benchmark.results.get(trial) else "not run"
-        control += f": {outcome}"
+        result = benchmark.results.get(trial)
+        outcome = "not run" if not result else "has it too" if result.hit else "tested too little"
+        control += f": {'lacks it' if benchmark.control_passes(bug) else outcome}"
     times = ", ".join(map(time, benchmark.searches(bug)))
     return [f"[{bug.title}]({bug.report})", bug.buggy.release, times, control, time(baseline) if baseline else ""]
 

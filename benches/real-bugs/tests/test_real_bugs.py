@@ -16,7 +16,7 @@ from scoring import Benchmark
 from trials import Result, Trial, TrialError
 
 NOTHING = Release("nothing")
-BUG = Bug("bug", "A bug", "", "ordeal crash-test --system x --set a=1 --faults full", "lost", NOTHING, NOTHING)
+BUG = Bug("bug", "A bug", "", "ordeal crash-test --system x --set a=1 --operations 9", "lost", NOTHING, NOTHING)
 
 
 @pytest.fixture
@@ -76,6 +76,8 @@ def test_a_result_is_kept_until_its_trial_changes(tmp_path):
         ([10, 601, None], Result(states=1), False),
         ([10, 50, 20], Result(states=1, hit="lost"), False),
         ([10, 50, 20], Result(errors=["set-up error"]), False),
+        ([10, 50, 20], Result(runs=3, weak_runs=2), True),
+        ([10, 50, 20], Result(runs=3, weak_runs=3), False),
     ],
 )
 def test_a_bug_is_found_by_most_seeds_and_a_control_without_it(tmp_path, times, control, is_found):
@@ -90,6 +92,11 @@ def test_the_baseline_keeps_only_the_target(tmp_path):
     baseline = Benchmark(Results(tmp_path / "results.json"), 600, [1]).baseline(BUG)
     assert baseline.test == "ordeal nightly --system x --set a=1 --strategy uniform --speed 1"
     assert (baseline.profile, baseline.seconds) == (["--nodes=1"], 600)
+
+
+@pytest.mark.parametrize("test", ["tool/test.sh", "ordeal crash-test --system x --faults write-error"])
+def test_there_is_no_baseline_that_cannot_reach_the_bug(tmp_path, test):
+    assert Benchmark(Results(tmp_path / "results.json"), 600, [1]).baseline(replace(BUG, test=test)) is None
 
 
 def test_rows_and_hunts_name_files_that_exist():
