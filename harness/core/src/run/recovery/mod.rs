@@ -2,9 +2,10 @@
 //! did before the first fault.
 //!
 //! The check injects nothing, because an election or a restart cures most stuck nodes. It waits for as long as anything
-//! gets better. `probes` observes the nodes, and `abilities` compares the observations.
+//! gets better. `probes` observes the nodes, `baseline` notes what they do at first, and `abilities` compares the two.
 
 mod abilities;
+mod baseline;
 mod probes;
 mod stall;
 
@@ -12,15 +13,12 @@ use std::collections::BTreeMap;
 use std::sync::MutexGuard;
 use std::time::{Duration, Instant};
 
-use anyhow::ensure;
-
 use super::Run;
 use super::progress::explain;
 use crate::artifacts::Event;
 use crate::cluster::Cluster;
 use crate::exit::Cause;
 use crate::node_id::NodeId;
-use crate::system::NodeRole;
 use crate::threads::Lock;
 use crate::units::nanos;
 use crate::workload::Observers;
@@ -35,8 +33,6 @@ const STALL_FAILOVERS: u32 = 10;
 const STALL_STARTS: u32 = 4;
 /// The check ends after this many such times, even if a node is still catching up or restarting.
 const STALLS_MAX: u32 = 10;
-/// How long the nodes of a new cluster get to show what they can do, on top of the time of their start.
-const BASELINE_TIME: Duration = Duration::from_secs(1);
 /// The pause between probes is a tenth of the wait so far, within these bounds.
 const PAUSE_BOUNDS: (Duration, Duration) = (Duration::from_millis(5), Duration::from_millis(250));
 /// A wait is long after this time: it is announced, and the clients slow down.
@@ -119,52 +115,6 @@ impl Check<'_> {
     pub(super) fn after(mut self, outage: Duration) -> Self {
         self.outage = outage;
         self
-    }
-
-    /// Waits until a new cluster serves, and notes what its nodes can do.
-    pub(super) fn take_baseline(mut self) -> anyhow::Result<()> {
-        self.state.probes.connect(self.cluster, self.run.spec.settings(), Duration::ZERO)?;
-        let (nodes, limit) = (self.cluster.nodes(), self.run.stall_limit(self.cluster));
-        let serves = self.poll_until(nodes, nodes, limit, |check| check.survey.takes_writes);
-        ensure!(serves || (self.give_up)(), "the cluster does not serve within {} s", limit.as_secs());
-        // A node that caches the first value for ever must not pass for one that shows new writes.
-        self.survey = self.state.probes.renew_marker(&self.survey);
-        let is_uniform = |check: &Self| {
-            let count = |ability| check.survey.shown.count(ability);
-            let is_uniform_in = |role: &NodeRole, ability| {
-                [0, role.nodes.len()]
-                    .contains(&role.nodes.iter().filter(|&&it| check.survey.shown.has(ability, it)).count())
-            };
-            check
-                .cluster
-                .roles()
-                .iter()
-                .all(|it| is_uniform_in(it, Ability::Applies) && is_uniform_in(it, Ability::Reads))
-                && count(Ability::Reads) == count(Ability::ShowsWrites)
-        };
-        self.poll_until(nodes, nodes, BASELINE_TIME + self.cluster.start_time.min(LONG_WAIT), is_uniform);
-        (self.state.baseline, self.state.pids) = (self.survey.shown.clone(), self.survey.pids.clone());
-        nodes.iter().for_each(|&node| _ = self.state.baseline.add(Ability::Runs, node));
-        Ok(())
-    }
-
-    /// If no probe can read, waits until the clients get answers, and notes the nodes that give them.
-    pub(super) fn sample_clients(mut self) {
-        let Some(clients) = self.clients.filter(|_| self.needs_clients()) else { return };
-        let (service, nodes) = (&clients.service, &self.cluster.serving_nodes());
-        service.watch(nodes);
-        let is_sampled = || clients.writes() > 0 && nodes.iter().all(|&node| service.is_sampled(node));
-        while !is_sampled()
-            && self.since.elapsed() < BASELINE_TIME + self.cluster.start_time
-            && !(self.give_up)()
-        {
-            self.pause();
-        }
-        // A workload that is not built in may run out of writes that can succeed.
-        self.state.had_writes = clients.writes() > 0 && self.run.workloads[0].builtin().is_some();
-        for &node in nodes.iter().filter(|&&node| service.is_reliable(node)) {
-            self.state.baseline.add(Ability::Serves, node);
-        }
     }
 
     /// Returns whether only the workload's clients can show that a node serves.
