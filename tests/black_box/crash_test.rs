@@ -95,6 +95,28 @@ fn lost_transactions_fail_under_any_isolation_level() {
     assert_eq!(first_finding(&example, flags, 10)["kind"], "lost write");
 }
 
+/// The server drops its first writes, but only in the recordings that follow the one without a fault.
+#[test]
+#[ignore = "long"]
+fn a_violation_from_before_a_failed_call_is_not_blamed_on_it() {
+    for (fault, mark) in [("write-error", " fails"), ("sync-error", " fails"), ("full", "the disk is full")] {
+        let Some(example) = example_if(SQLITE) else { return };
+        let drop_writes = "def main() -> None:\n    import itertools, os\n    \
+            marker, write, count = __file__ + '.ran', Store.write, itertools.count()\n    \
+            if os.path.exists(marker) and not os.listdir():\n        \
+            Store.write = lambda *args: next(count) < 40 or write(*args)\n    \
+            open(marker, 'w').close()\n";
+        example.edit("sqlite_server.py", "def main() -> None:\n", drop_writes);
+        let finding = first_finding(&example, &format!("--system . --skip-first-start --faults {fault}"), 10);
+        assert_eq!(finding["needs"], "no-crash", "{finding}");
+        let image = "ordeal-runs/crash-tests/latest/failure-1";
+        let calls = example.read(&format!("{image}/calls.txt"));
+        let failed = calls.lines().find(|line| line.contains(mark));
+        assert!(failed.is_some_and(|line| line.contains(" before: ")), "{calls}");
+        example.json(&format!("crash-test --recheck {image}"), 10);
+    }
+}
+
 #[test]
 fn a_server_that_does_not_restart_fails_with_its_escaped_output() {
     let Some(example) = example_if(SQLITE) else { return };

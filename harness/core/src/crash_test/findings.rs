@@ -8,6 +8,8 @@ use super::problem::Problem;
 use super::{Fault, Summary};
 use crate::lab::disk::{DiskModel, Torn};
 
+/// The class of a failure that came before any fault.
+pub(super) const WHILE_RECORDING: &str = "while recording";
 const IMAGES_MAX: usize = 10;
 const IMAGES_OF_A_KIND_MAX: usize = 4;
 

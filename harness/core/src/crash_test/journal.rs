@@ -222,6 +222,11 @@ impl Journal {
         self.entries.get(point).map_or(self.end_ns, |next| next.time_ns)
     }
 
+    /// Returns the point before the call that was made to fail, if there is one.
+    pub(super) fn failed_call(&self) -> Option<usize> {
+        self.entries.iter().position(|it| matches!(it.event, Event::Failed(..)))
+    }
+
     /// Returns the last moment at which a kill would have left the disk as at `point`. There is none if a mapping may
     /// have had changes all that time, which a kill keeps and the disk has not seen.
     pub(super) fn kill_time_ns(&self, point: usize) -> Option<u64> {

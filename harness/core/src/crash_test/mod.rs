@@ -220,12 +220,7 @@ fn record_and_search(context: (&Config, &Screen, &Interrupt), summary: &mut Summ
     let first_start = match &runner {
         Runner::Commands(_) => check_both_ends(&runner, &mut recording, config)?,
         Runner::Server(node) => {
-            // The checkers of other workloads need final reads.
-            if node.driver.entry.is_key_value()
-                && let Outcome::Invalid(found) = oracle::check(&node.driver, &dir.join(HISTORY), u64::MAX)?
-            {
-                problem = Some(found);
-            }
+            problem = oracle::violation_while_recording(&node.driver, &dir.join(HISTORY))?.or(problem);
             Duration::from_nanos(recording.booted_ns)
         }
     };
@@ -236,7 +231,7 @@ fn record_and_search(context: (&Config, &Screen, &Interrupt), summary: &mut Summ
         let writes = summary.acknowledged_writes;
         summary.findings.push(Finding::new(
             problem,
-            "while recording",
+            findings::WHILE_RECORDING,
             Needs::NoCrash,
             "no fault was injected",
             writes,

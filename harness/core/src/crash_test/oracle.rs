@@ -60,6 +60,16 @@ pub(super) fn check(driver: &Driver, path: &Path, final_from_ns: u64) -> anyhow:
     })
 }
 
+/// Returns a violation in a history without final reads. Only the checkers of key-value workloads can do without.
+pub(super) fn violation_while_recording(driver: &Driver, path: &Path) -> anyhow::Result<Option<Problem>> {
+    if driver.entry.is_key_value()
+        && let Outcome::Invalid(problem) = check(driver, path, u64::MAX)?
+    {
+        return Ok(Some(problem));
+    }
+    Ok(None)
+}
+
 /// Describes an acknowledged write that a final read proves to be lost.
 fn lost_write(transactions: &[Transaction], final_from_ns: u64) -> Option<String> {
     let mut writes: HashMap<&Value, Vec<(&Transaction, &Value)>> = HashMap::new();

@@ -387,10 +387,7 @@ impl Worker<'_, '_> {
             .share_machine(|| self.runner.record(&initial, self.scratch, Some(failing), screen))?;
         let Recording { journal, history, .. } = &recording;
         // This life may have made fewer such calls.
-        let Some(failed) = journal.entries().iter().position(|it| matches!(it.event, Event::Failed(..)))
-        else {
-            return Ok(true);
-        };
+        let Some(failed) = journal.failed_call() else { return Ok(true) };
         let (acknowledged, end) =
             (|point: usize| history.acknowledged(journal.time_ns(point)), journal.entries().len());
         // Only a failed sync needs a power loss to show. The others show in how the program ends.

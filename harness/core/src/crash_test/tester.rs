@@ -8,8 +8,8 @@ use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
 use super::crash::Crash;
-use super::findings::{Finding, Needs};
-use super::oracle::Outcome;
+use super::findings::{Finding, Needs, WHILE_RECORDING};
+use super::oracle::{self, Outcome};
 use super::problem::Problem;
 use super::record::Recording;
 use super::recover::{Recovery, Restart};
@@ -252,6 +252,9 @@ impl<'a> Tester<'a> {
         if self.is_known(recording, &failure) {
             return Ok(());
         }
+        if let Some(earlier) = self.share_machine(|| self.before_failed_call(runner, recording, &failure))? {
+            return self.report(runner, recording, earlier);
+        }
         if let Some(plain) = self.share_machine(|| self.without_failed_sync(runner, recording, &failure))? {
             return self.report(runner, self.recording, plain);
         }
@@ -283,6 +286,26 @@ impl<'a> Tester<'a> {
         summary.findings.push(finding);
         self.show_progress(summary);
         Ok(())
+    }
+
+    /// Returns a violation from before the failed call, since that is then not to blame. Each failed call has a
+    /// recording of its own, which may show what the first did not.
+    fn before_failed_call(
+        &self,
+        runner: &Runner<'_>,
+        recording: &Recording,
+        failure: &Failure,
+    ) -> anyhow::Result<Option<Failure>> {
+        let point = recording.journal.failed_call().filter(|point| *point < failure.crash.point);
+        let (Runner::Server(node), Some(point)) = (runner, point) else { return Ok(None) };
+        let kill = Crash::new(recording, point, &recording.journal.image(point)?, &Survivors::Everything);
+        let path = node.path("before-failed-call.jsonl");
+        recording.history.cut(kill.time_ns, &path, Instant::now())?;
+        let Some(problem) = oracle::violation_while_recording(&node.driver, &path)? else { return Ok(None) };
+        let (class, description) = (WHILE_RECORDING.to_owned(), "no fault had been injected yet".to_owned());
+        let crash = Crash { class, needs: Needs::NoCrash, description, ..kill };
+        let found = self.fail(runner, recording, crash, ("milder", self.timeout))?;
+        Ok(found.map(|found| Failure { problem, ..found }))
     }
 
     /// Returns the same failure after a power loss alone, since the failed sync is then not to blame.
