@@ -117,6 +117,45 @@ fn every_node_must_recover_and_gets_the_time_that_it_needs() {
     });
 }
 
+/// n2 is stuck after its restart. Before the fault a few of its requests fail slowly, which must not exempt it.
+#[test]
+#[ignore = "long"]
+fn a_bad_start_does_not_exempt_a_node_from_recovery() {
+    if !can_run() {
+        return;
+    }
+    let check = |workload: &str, fails: &str, problem: &str| {
+        let code = format!(
+            "import itertools\ncount, execute = itertools.count(), node.execute\n\
+             def handle(request):\n    if starts or {fails}: raise OSError()\n    return execute(request)\n\
+             if name == 'n2': node.execute = handle"
+        );
+        let example = system(&format!("workloads = ['{workload}']\nstart_timeout = '20s'"), &code, KILL_N2);
+        let unknown = "return {\"type\": \"unknown\"";
+        example.edit("client.py", unknown, &format!("__import__('time').sleep(1.3); {unknown}"));
+        assert_problems(&example, 12, &[problem]);
+    };
+    std::thread::scope(|scope| {
+        scope
+            .spawn(|| check("register", "request['f'] == 'read' and next(count) < 4", "it answers no reads"));
+        scope.spawn(|| check("set", "next(count) < 4", "it answers no clients"));
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn a_run_is_weak_if_a_node_answers_too_few_clients_to_check_its_recovery() {
+    if !can_run() {
+        return;
+    }
+    let example = system("workloads = ['set']", "", &format!("set rate 1\n{KILL_N2}"));
+    let summary = assert_problems(&example, 0, &[]);
+    assert!(
+        summary["weak"].as_array().unwrap().iter().any(|it| it["kind"] == "unchecked-recovery"),
+        "{summary}"
+    );
+}
+
 #[test]
 #[ignore = "long"]
 fn a_node_that_refuses_to_restart_hides_neither_a_crash_nor_lost_data() {

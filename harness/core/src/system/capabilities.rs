@@ -145,6 +145,8 @@ pub struct Capabilities {
     pub stop_timeout: Duration,
     /// Whether its status says which node leads.
     pub reports_leader: bool,
+    /// Whether it has a gauge of the applied index.
+    pub reports_applied: bool,
     /// Whether another node takes over from a leader that has failed.
     pub fails_over: bool,
     /// Whether a node with a new address can join. Otherwise a membership change removes a node, and adds it
@@ -187,6 +189,7 @@ impl Default for Capabilities {
             quarantines_copies: false,
             stop_timeout: Duration::from_secs(5),
             reports_leader: true,
+            reports_applied: false,
             fails_over: true,
             admits_spares: true,
             actions: Vec::new(),

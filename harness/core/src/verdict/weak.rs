@@ -42,6 +42,7 @@ pub(crate) fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Conclud
         unreached_episodes(coverage, expected, time),
         unfired_triggers(coverage),
         unconfirmed_restart(coverage),
+        unchecked_recovery(coverage, &run.summary),
         short_episodes(coverage, time),
         missing_episodes(coverage, run, time).filter(|_| expected.is_time_auto),
         // The speed of commands is their own.
@@ -199,6 +200,14 @@ fn unreadable_assertions(coverage: &Coverage) -> Option<Weakness> {
 fn unconfirmed_restart(coverage: &Coverage) -> Option<Weakness> {
     let hint = "--faults power, and check that a node keeps all its files in its data directory";
     Some(weakness("unconfirmed-restart", coverage.audit.as_ref()?.unconfirmed.clone()?, hint.to_owned()))
+}
+
+fn unchecked_recovery(coverage: &Coverage, summary: &Summary) -> Option<Weakness> {
+    let nodes = coverage.unchecked_nodes.join(", ");
+    (!nodes.is_empty() && summary.faults.iter().any(|it| it.verified > 0)).then(|| {
+        let reason = format!("too few operations before the first fault to check the recovery of {nodes}");
+        weakness("unchecked-recovery", reason, "a higher --rate, or more --clients".to_owned())
+    })
 }
 
 fn short_episodes(coverage: &Coverage, time: &str) -> Option<Weakness> {

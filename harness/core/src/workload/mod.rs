@@ -70,6 +70,7 @@ pub use linearizable::Linearizable;
 pub(crate) use load::Load;
 pub(crate) use observers::Observers;
 pub(crate) use part::Part;
+pub(crate) use service::Sample;
 pub(crate) use traffic::{Baseline, Effect};
 pub use workers::{Tally, Workers, WorkersConfig};
 

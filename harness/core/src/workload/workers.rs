@@ -149,6 +149,7 @@ impl Workers {
             let routing = if role.node().is_some() { Routing::Pinned } else { Routing::Any };
             let worker = Worker::new(&part, &observers, &tally, number, role, routing)?;
             let mut worker = Worker { stride: count.into(), ..worker };
+            observers.service.note_client(worker.first_node);
             // Without a probe, only an operation shows that a client's process has started.
             if !part.system.capabilities().takes_probe_writes {
                 let (op, since) = (worker.draw()?, Instant::now());
@@ -278,8 +279,8 @@ impl Worker {
     fn run(mut self, pacer: &Pacer) -> anyhow::Result<Worker> {
         let mut failures = 0;
         while pacer.acquire(&mut self.rng) {
-            let is_watched = failures == 0 && self.observers.service.is_watched(self.first_node);
-            if is_watched && self.client.return_to_first_node() {
+            let watch = self.observers.service.watch_of(self.first_node).filter(|_| failures == 0);
+            if watch.is_some() && self.client.return_to_first_node() {
                 // Guarantees of a session do not hold across nodes.
                 self.process += self.stride;
             }
@@ -287,8 +288,8 @@ impl Worker {
             let is_write = op.is_write();
             let completion = self.perform_while(op, &|| !pacer.is_stopped())?;
             let is_ok = completion.as_ref().is_some_and(Completion::is_ok);
-            if is_watched {
-                self.observers.service.note_outcome(self.first_node, is_write, is_ok);
+            if let Some(watch) = watch {
+                self.observers.service.note_outcome(watch, self.first_node, is_write, is_ok);
             }
             // A node that is stuck must not keep the worker from the others.
             failures = if is_ok || !self.is_roaming() { 0 } else { (failures + 1) % self.part.members.len() };

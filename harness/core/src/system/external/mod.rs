@@ -544,6 +544,7 @@ impl System for ExternalSystem {
             quarantines_copies: false,
             stop_timeout: STOP_TIMEOUT,
             reports_leader: self.layout.tables.iter().any(|table| table.file.leader.is_some()),
+            reports_applied: self.layout.tables.iter().any(|table| table.file.applied.is_some()),
             fails_over: match self.layout.size() {
                 Some(_) => roles.iter().any(|role| role.fails_over && role.nodes.len() >= 3),
                 None => file.fails_over.unwrap_or(true) && (file.leader.is_some() || !self.runs_commands()),
