@@ -25,12 +25,14 @@ enum { SECONDS = 2, MILLIS = 1000 * SECONDS };
 #define LENGTH (&(struct timespec){SECONDS, 0})
 #define CHECK(condition) \
   if (!(condition)) printf("failed at line %d: %s\n", __LINE__, #condition), exit(1)
-#define MEASURE(name, ...)                                                       \
-  if (!fork()) {                                                                 \
-    double real = uptime(), own = now();                                         \
-    __VA_ARGS__;                                                                 \
-    printf("wait %s-%s %f %f\n", argv[1], name, now() - own, uptime() - real); \
-    exit(0);                                                                     \
+// The real times enclose the process's own, even if it is preempted between two readings.
+#define MEASURE(name, ...)                                               \
+  if (!fork()) {                                                         \
+    double real = uptime(), own = now();                                 \
+    __VA_ARGS__;                                                         \
+    own = now() - own;                                                   \
+    printf("wait %s-%s %f %f\n", argv[1], name, own, uptime() - real);   \
+    exit(0);                                                             \
   }
 
 static double seconds(struct timespec time) { return time.tv_sec + time.tv_nsec / 1e9; }
