@@ -228,6 +228,11 @@ impl Context<'_> {
 
     /// Waits for a new leader's first commit or, without a probe, its first acknowledgement.
     pub(super) fn first_commit(&self, leader: NodeId) -> Step {
+        self.commit_within(self.timeout_failovers(), leader)
+    }
+
+    /// Like [`Context::first_commit`], for at most this many failover times.
+    pub(super) fn commit_within(&self, limit: f64, leader: NodeId) -> Step {
         let progress = || (self.applied(leader), self.clients.writes_acknowledged(leader));
         let (mut index, writes) = progress();
         let has_advanced = || {
@@ -236,7 +241,7 @@ impl Context<'_> {
             index = index.or(now.0);
             (now.0 > index || now.1 > writes).then_some(())
         };
-        self.with_writes(|| self.until(TIMEOUT_FAILOVERS, has_advanced))
+        self.with_writes(|| self.until(limit, has_advanced))
             .map_err(|_| self.not_reached(format!("{leader} committed nothing")))?;
         self.note(format!("{leader} committed"));
         Ok(())
@@ -278,8 +283,8 @@ impl Context<'_> {
 
     /// Waits for one of `nodes` to campaign in a term after `term`.
     pub(super) fn candidate(&self, nodes: &[NodeId], term: u64) -> Step<NodeId> {
-        let found =
-            self.until(TIMEOUT_FAILOVERS, || nodes.iter().copied().find(|&node| self.term(node) > term));
+        let found = self
+            .until(self.timeout_failovers(), || nodes.iter().copied().find(|&node| self.term(node) > term));
         let candidate =
             found.map_err(|_| self.not_reached(format!("no node reported a term after {term}")))?;
         self.note(format!("{candidate} is in a term after {term}"));
@@ -410,7 +415,7 @@ impl Context<'_> {
         Ok(successor)
     }
 
-    fn timeout_failovers(&self) -> f64 {
+    pub(super) fn timeout_failovers(&self) -> f64 {
         let starting = self.slow_start().saturating_sub(self.cluster.since_last_start());
         TIMEOUT_FAILOVERS.max((self.timer(TIMEOUT_MIN) + starting).div_duration_f64(self.failover()))
     }

@@ -11,6 +11,8 @@ use crate::run::monitor::snapshots_installed;
 
 /// How long a follower may take to fetch a snapshot of thousands of writes.
 const TRANSFER_TIME: Duration = Duration::from_secs(5);
+/// The same for what it has missed during one episode.
+const SHORT_TRANSFER_TIME: Duration = Duration::from_secs(2);
 
 /// Figure 8 of the Raft paper. Two leaders in turn get entries that they cannot replicate. The first returns
 /// and is cut off at its first commit, and the second may then overwrite whatever was not truly committed.
@@ -112,8 +114,8 @@ pub(super) fn lagging_follower(cx: &mut Context<'_>) -> Step {
     let before = installed();
     cx.heal()?;
     // A transfer takes a time that has nothing to do with elections.
-    let transfer_time = if is_far_behind { TRANSFER_TIME } else { Duration::ZERO };
-    cx.extend(2 * transfer_time);
+    let transfer_time = if is_far_behind { TRANSFER_TIME } else { SHORT_TRANSFER_TIME };
+    cx.extend(if is_far_behind { 2 * TRANSFER_TIME } else { Duration::ZERO });
     cx.wait_at_most(transfer_time.div_duration_f64(cx.failover()).max(4.0), || match target {
         Some(1..) => cx.applied(follower) >= target,
         _ => before.is_none() || installed() > before,
@@ -158,7 +160,9 @@ pub(super) fn interrupt_catch_up(cx: &mut Context<'_>) -> Step {
     cx.wait(1.1)?;
     cx.isolate(&rest)?;
     cx.wait(3.0 * HOP)?;
-    cx.first_commit(cx.leader)?;
+    // The commit waits for the transfer, which takes a time that has nothing to do with elections.
+    let limit = SHORT_TRANSFER_TIME.div_duration_f64(cx.failover()).max(cx.timeout_failovers());
+    cx.commit_within(limit, cx.leader)?;
     cx.block(|_, _| true)?;
     if cx.coin() {
         cx.restart(&pivot)?;
