@@ -148,7 +148,10 @@ fn a_run_is_weak_if_a_node_answers_too_few_clients_to_check_its_recovery() {
     if !can_run() {
         return;
     }
-    let example = system("workloads = ['set']", "", &format!("set rate 1\n{KILL_N2}"));
+    let code = "execute = node.execute\n\
+                if name == 'n2' and not starts: node.execute = lambda it: time.sleep(7) or execute(it)";
+    let example = system("workloads = ['set']", code, &format!("set clients 3\n{KILL_N2}"));
+    example.edit("schedule", "op-timeout 500ms", "op-timeout 20s");
     let summary = assert_problems(&example, 0, &[]);
     assert!(
         summary["weak"].as_array().unwrap().iter().any(|it| it["kind"] == "unchecked-recovery"),
