@@ -240,16 +240,14 @@ fn every_damage_episode_corrupts_a_file() {
     assert_eq!((&faults["verified"], &faults["missed"]), (&4.into(), &0.into()), "{faults}");
 }
 
+/// `.ci/slow runs` shows that etcd loses writes in the same episode.
 #[test]
 #[ignore = "long"]
-fn older_files_keep_a_node_of_the_store_out_but_make_etcd_lose_writes() {
+fn older_files_keep_a_node_of_the_store_out() {
     let example = Example::new();
     let settings = "set nodes 3\nset faults kill,partition\nset failover 300ms\nset time 1s";
     // The episode needs 4 s, and its default limit of 5 s is too tight on a busy machine.
     let episodes = schedule(settings, &["rollback"; 2]).replace("for 1\n", "for 30\n");
     example.write("episodes", &episodes);
     assert_reached(&example.json("run --schedule episodes", 0), "rollback", "stayed out");
-    let Some(etcd) = Example::needing("etcd") else { return };
-    etcd.write("episodes", &episodes.replace("300ms", "1s"));
-    etcd.json("run --schedule episodes --system etcd --set election_ms=200 --workload append --rate 200", 10);
 }
