@@ -63,9 +63,10 @@ fn reached(summary: &Value) -> BTreeSet<&str> {
 fn faults_hit_a_role_a_process_and_the_clients() {
     let Some(example) = example() else { return };
     let names = ["cut-clients", "cut-roles", "kill-process", "pause-clients", "pause-process"];
-    let episodes = names.map(|name| format!("episode {name} seed 1\n")).concat();
-    example.write("faults", &format!("{episodes}episode crash-node with role=store seed 1\n"));
-    let summary = example.json("run --system system.toml --schedule faults --failover 300ms --time 20s", 0);
+    // Episodes with a time all run, however long they take.
+    let episodes = names.map(|name| format!("0 episode {name} seed 1 for 1\n")).concat();
+    example.write("faults", &format!("{episodes}0 episode crash-node with role=store seed 1 for 1\n"));
+    let summary = example.json("run --system system.toml --schedule faults --failover 300ms --time 5s", 0);
     assert_eq!(reached(&summary), BTreeSet::from_iter(names.into_iter().chain(["crash-node"])), "{summary}");
     let roles = &summary["coverage"]["roles"];
     assert_eq!((&roles[0]["name"], &roles[1]["name"]), (&"proxy".into(), &"store".into()), "{roles}");
