@@ -242,6 +242,6 @@ fn postgres_drops_its_privileges_with_gosu() {
     let (_registry, image) = project.push("postgres.tar");
     let target = format!("--compose compose.yaml --set IMAGE={image}");
     project.run(User::Ordinary, &format!("system check {target}")).exits(0);
-    let line = format!("run {target} --nemesis power-after-ack,crash-leader --time 6s --seed 1 --json");
+    let line = format!("run {target} --nemesis power-after-ack,crash-leader --time auto --seed 1 --json");
     assert_verified(&json(&project.run(User::OneId, &line).exits(0).stdout), &["power"]);
 }
