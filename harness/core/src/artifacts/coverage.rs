@@ -44,7 +44,7 @@ pub struct Coverage {
     pub weak: Vec<Weakness>,
     /// The nodes on which the run gave up, because they kept crashing or did not recover.
     pub lost_nodes: Vec<String>,
-    /// The nodes that got too few operations before the first fault to tell whether they serve clients.
+    /// The nodes that got too few operations before the first fault for a check that they serve clients again.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unchecked_nodes: Vec<String>,
     /// Advice for a run that passed with few episodes.

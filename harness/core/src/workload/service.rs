@@ -14,15 +14,15 @@ const LATER_SUCCESSES: u32 = 8;
 /// A node is unreliable if its first so many operations fail, or if it is not reliable after so many.
 const FIRST_FAILURES: u32 = 5;
 const SAMPLE_MAX: u32 = 48;
-/// Fewer operations than this say too little about a node that is neither.
+/// The smallest sample for a node that is neither.
 const SAMPLE_MIN: u32 = 12;
 
-/// What the operations since the watch began say about a node.
+/// The classification of a node by its operations since the watch began.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Sample {
     Reliable,
     Unreliable,
-    /// It has failed some operations, and more would tell whether it keeps doing so.
+    /// It has failed some operations, and the sample is not complete yet.
     Doubtful,
     TooSmall,
     /// No client prefers the node.
