@@ -32,6 +32,7 @@ mod members;
 mod models;
 mod mutants;
 mod nightly;
+mod own_errors;
 mod power;
 mod released_api;
 mod released_data;

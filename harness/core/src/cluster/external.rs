@@ -16,8 +16,9 @@ use std::path::Path;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 
+use super::failure::FailedStart;
 use super::lifecycle::{Lifecycle, ReadyProbe};
 use super::process::{ExitAllowance, Process, describe};
 use super::{Cluster, NodeState, boot};
@@ -124,7 +125,9 @@ impl Lifecycle for ExternalSystem {
                 break;
             }
             if let Err(error) = stays_alive(process, LISTEN_INTERVAL) {
-                ensure!(process.has_failed_late() && self.tolerated_exits(node).0, error);
+                if !(process.has_failed_late() && self.tolerated_exits(node).0) {
+                    return Err(FailedStart::mark(error));
+                }
                 std::thread::sleep(RETRY_PAUSE);
                 cluster.spawn_node(node, false)?;
             }
@@ -156,7 +159,7 @@ impl Lifecycle for ExternalSystem {
             // Only a child process may write to a simulated disk.
             let files = tempfile::tempdir_in(&cluster.config.dir)?;
             write_all(files.path(), &changed)?;
-            directory::add(files.path(), &cluster.data_dir(node))?;
+            cluster.change_files(node, |dir| directory::add(files.path(), dir))?;
         }
         // A node that can never start must become a crash in the end.
         let is_early =
@@ -176,19 +179,19 @@ impl Lifecycle for ExternalSystem {
         // Only a child process may write to a simulated disk.
         let files = tempfile::tempdir_in(&cluster.config.dir)?;
         self.version_of(node).write_files(&place, files.path())?;
-        directory::overwrite(files.path(), &place.dir)?;
+        cluster.change_files(node, |dir| directory::overwrite(files.path(), dir))?;
         *slot.root.locked() = None;
         cluster.mount_root(self, node)?;
-        self.version_of(node).initialize(&place)?;
+        // These steps are the system's own, and may need the other nodes.
+        self.version_of(node).initialize(&place).map_err(FailedStart::mark)?;
         let (pid, _) = cluster.spawn_node(node, false)?;
         let deadline = Instant::now() + self.start_timeout();
         while let Err(error) = self.check_ready(node, || slot.process.output()) {
-            stays_alive(&slot.process, READY_INTERVAL)?;
-            ensure!(
-                Instant::now() < deadline,
-                "it did not become ready: {error:#}{}",
-                slot.process.log_tail()
-            );
+            stays_alive(&slot.process, READY_INTERVAL).map_err(FailedStart::mark)?;
+            if Instant::now() >= deadline {
+                let tail = slot.process.log_tail();
+                return Err(FailedStart::mark(anyhow!("it did not become ready: {error:#}{tail}")));
+            }
         }
         slot.disk.iter().for_each(Disk::sync_all);
         Ok(format!("pid {pid} started empty and is ready"))
@@ -196,9 +199,9 @@ impl Lifecycle for ExternalSystem {
 
     fn restart(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<String> {
         if !matches!(cluster.state(node), NodeState::Up { .. } | NodeState::Paused { .. }) {
-            Lifecycle::lock_files(self, node)
-                .iter()
-                .try_for_each(|name| directory::remove(&cluster.data_dir(node), name))?;
+            for name in Lifecycle::lock_files(self, node) {
+                cluster.change_files(node, |dir| directory::remove(dir, name))?;
+            }
         }
         Ok(match cluster.start_node(node, false)? {
             (pid, address) if self.is_listening(node, address.ip()) => {

@@ -9,6 +9,7 @@ use std::time::Instant;
 use anyhow::Context;
 
 use super::Cluster;
+use super::failure::FailedStart;
 use crate::node_id::NodeId;
 use crate::system::System;
 use crate::system::external::NodeProcess;
@@ -83,7 +84,9 @@ pub(crate) trait Lifecycle {
         node: NodeId,
         stdout: &mpsc::Receiver<String>,
     ) -> anyhow::Result<SocketAddr> {
-        let ready = cluster.slot(node)?.process.await_ready_line(stdout, cluster.config.ready_timeout)?;
+        let process = &cluster.slot(node)?.process;
+        let ready =
+            process.await_ready_line(stdout, cluster.config.ready_timeout).map_err(FailedStart::mark)?;
         ready.or_else(|| cluster.address(node)).context("the node has no address")
     }
 

@@ -4,13 +4,15 @@
 //! `boot` orders the first starts of a system file, and `roles` says which kind each node is of.
 //! `faults` performs each [`Action`]. `process` supervises one node, using
 //! `spawner`, `tree`, `log`, `log_files` and the `/proc` readers in `proof`.
-//! `restart` deals with a `crash`, and `freeze` stops all nodes for inspection. `single` and `copy` run nodes on images.
+//! `restart` deals with a `crash`, and `failure` says whose error a failed step is. `freeze` stops all nodes for
+//! inspection. `single` and `copy` run nodes on images.
 
 mod active_limit;
 mod boot;
 pub(crate) mod copy;
 mod crash;
 mod external;
+pub(crate) mod failure;
 mod faults;
 mod freeze;
 pub(crate) mod lifecycle;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use nix::sys::signal::Signal;
 
+use super::failure::FailedStart;
 use super::lifecycle::Lifecycle;
 use super::process::describe;
 use super::running::KILL_TIME_MAX;
@@ -46,7 +47,8 @@ impl Cluster {
             let spawn = || self.spawner.start(&command, Stdio::piped(), &Launch::default(), None);
             self.slot(node)?.process.start_routed(spawn, &system.router)
         };
-        system.start(nodes, spawn, &|node| {
+        let init = system.spawn(nodes, spawn)?;
+        let check = |node| {
             ensure!(!give_up(), "interrupted during start-up");
             let process = &self.slot(node)?.process;
             let Some(status) = process.wait_for_end(Duration::ZERO) else { return Ok(()) };
@@ -60,6 +62,7 @@ impl Cluster {
                 process.log_tail(),
                 self.log_file(node).display()
             )
-        })
+        };
+        system.finish_start(nodes, init, &check).map_err(FailedStart::mark)
     }
 }

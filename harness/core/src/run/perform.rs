@@ -158,7 +158,7 @@ impl Run<'_> {
         }
         if stats.keys_unread > 0 && self.must_serve(cluster) {
             let unread = stats.keys_unread;
-            session.report(Cause::Cluster, format!("{unread} keys could not be read at the end"));
+            session.report_unavailable(format!("{unread} keys could not be read at the end"));
         }
         self.compare_replicas(cluster);
         Ok(())
@@ -262,9 +262,8 @@ impl Run<'_> {
         self.session.phase("heal")?;
         cluster.clear_disk_faults();
         let (since, now_ns) = (Instant::now(), || self.session.now_ns());
-        for (cause, failed) in heal(cluster, &self.session.events, &now_ns, &|it| cluster.excuses(it, since))?
-        {
-            self.session.report(cause, format!("could not be undone: {failed}"));
+        for error in heal(cluster, &self.session.events, &now_ns, &|it| cluster.excuses(it, since))? {
+            self.session.report(error.cause, format!("could not be undone: {}", error.reason));
         }
         Ok(())
     }

@@ -13,7 +13,7 @@ use ordeal_history::{Budget, Header, Recorder};
 use super::interrupt::Interrupt;
 use super::progress::{Screen, explain};
 use crate::artifacts::{Coverage, Event, EventLog, Finding, RunDir, Store, Summary};
-use crate::cluster::{Action, Cluster, ClusterConfig, Crash};
+use crate::cluster::{Cluster, ClusterConfig, Crash};
 use crate::exit::Cause;
 use crate::lab::Lab;
 use crate::lab::clocks::Speed;
@@ -204,6 +204,13 @@ impl<'a> Session<'a> {
         }
     }
 
+    /// Records that the cluster does not work as it should. After an error of the harness, a fault may still be active
+    /// or a node may be down, so the cluster is not to blame.
+    pub fn report_unavailable(&self, description: impl Into<String>) {
+        let cause = if self.has_finding(Cause::SetUp) { Cause::SetUp } else { Cause::Cluster };
+        self.report(cause, description);
+    }
+
     /// Records an error of the harness itself.
     pub fn report_error(&self, result: anyhow::Result<()>) {
         if let Err(error) = result.context("set-up failed") {
@@ -252,14 +259,6 @@ impl<'a> Session<'a> {
 
     pub(crate) fn has_findings(&self) -> bool {
         !self.findings.locked().is_empty()
-    }
-}
-
-/// Classifies a failed action. A node that does not restart is the system's failure; anything else is ours.
-pub fn cause_of(action: &Action) -> Cause {
-    match action {
-        Action::Start { .. } | Action::StartAll { .. } | Action::StartDamaged { .. } => Cause::Cluster,
-        _ => Cause::SetUp,
     }
 }
 

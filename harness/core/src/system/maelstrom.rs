@@ -58,19 +58,27 @@ impl MaelstromSystem {
         self
     }
 
-    /// Starts nodes with `spawn` and initializes them. `check` returns an error if waiting for a node is
-    /// pointless.
-    pub(crate) fn start(
+    /// Starts nodes with `spawn`, and sends them `init`.
+    pub(crate) fn spawn(
         &self,
         nodes: &[NodeId],
         spawn: impl Fn(NodeId) -> anyhow::Result<()>,
-        check: &dyn Fn(NodeId) -> anyhow::Result<()>,
-    ) -> anyhow::Result<()> {
+    ) -> anyhow::Result<Handshake> {
         let names = Vec::from_iter(self.router.nodes().iter().map(|(_, name)| name));
         // `init` is queued before any node runs, so that no message from a peer precedes it.
         nodes.iter().for_each(|&node| self.router.open(node));
         let init = self.send(nodes, "init", 1, |name| json!({"node_id": name, "node_ids": names}));
         nodes.iter().try_for_each(|&node| spawn(node).with_context(|| format!("start {node}")))?;
+        Ok(init)
+    }
+
+    /// Waits for the replies to `init`, and to `topology` if the workload has one. An error of `check` ends the wait.
+    pub(crate) fn finish_start(
+        &self,
+        nodes: &[NodeId],
+        init: Handshake,
+        check: &dyn Fn(NodeId) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
         init.finish(&self.router, check)?;
         if let Some(topology) = &self.topology {
             self.send(nodes, "topology", 2, |_| json!({"topology": topology})).finish(&self.router, check)?;
@@ -174,7 +182,7 @@ fn handshake_timeout() -> Duration {
 }
 
 /// One round of requests during start-up.
-struct Handshake {
+pub(crate) struct Handshake {
     kind: &'static str,
     replies: mpsc::Receiver<(u64, Reply)>,
     /// By client: the node, its name, and a message that looked like its reply.

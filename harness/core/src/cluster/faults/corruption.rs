@@ -8,6 +8,7 @@
 use anyhow::Context;
 
 use super::Verification;
+use crate::cluster::failure::FailedStart;
 use crate::cluster::{Cluster, NodeState, Unmet};
 use crate::lab::corruption::{Corruption, Target};
 use crate::lab::{corruption, directory};
@@ -52,7 +53,7 @@ impl Cluster {
         self.slot(node)?.process.set_intact_files(false);
         let target = self.damage_target.locked().take();
         let suffixes = self.system.damaged_endings();
-        let done = corruption::corrupt(&self.data_dir(node), suffixes, target.as_ref(), kind, seed);
+        let done = corruption::corrupt(&self.writable_data_dir(node), suffixes, target.as_ref(), kind, seed);
         if let Some(Target { class, .. }) = &target
             && done.as_ref().is_ok_and(|done| done.starts_with(&format!("in {class}, ")))
         {
@@ -75,7 +76,7 @@ impl Cluster {
 
     /// Restarts a node that is down on the files that it had before they were last corrupted.
     pub(crate) fn repair(&self, node: NodeId) -> anyhow::Result<()> {
-        corruption::restore(&self.data_dir(node))?;
+        self.change_files(node, corruption::restore)?;
         self.slot(node)?.process.set_corrupted(false);
         self.with_node_lock(node, Self::start_again).map(drop)
     }
@@ -88,14 +89,18 @@ impl Cluster {
         }
         let dir = self.data_dir(node);
         // A node may replace files before it refuses. With new inodes, it would take the restored ones for a copy.
-        directory::pin(&dir)?;
+        self.change_files(node, directory::pin)?;
         let proof = match self.start_node(node, true) {
             Ok((pid, address)) => {
                 directory::unpin(&dir)?;
                 format!("pid {pid} listens on {address} with corrupted files")
             }
+            Err(error) if !error.is::<FailedStart>() => {
+                self.mark_lost(node);
+                return Err(error);
+            }
             Err(refusal) => {
-                corruption::restore(&dir)?;
+                self.change_files(node, corruption::restore).context("restore its files")?;
                 let (pid, address) = self.start_node(node, false).context("with its files restored")?;
                 format!(
                     "with corrupted files {refusal:#}; pid {pid} listens on {address} with its files restored"

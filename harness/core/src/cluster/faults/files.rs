@@ -1,8 +1,10 @@
 //! Faults that replace a node's files: an older copy is put back, or a removed member starts anew.
 
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
 use crate::cluster::Cluster;
+use crate::cluster::failure::FailedStart;
 use crate::cluster::process::ExitAllowance;
 use crate::lab::directory;
 use crate::node_id::NodeId;
@@ -12,6 +14,25 @@ const OLDER: &str = "older";
 const NEWEST: &str = "newest";
 
 impl Cluster {
+    /// Returns the data directory of a node that is down, for the harness to write to. A disk fault would fail that,
+    /// so it ends here, as it would at the node's next start.
+    pub(super) fn writable_data_dir(&self, node: NodeId) -> PathBuf {
+        if let Some(disk) = self.slots.get(&node).and_then(|slot| slot.disk.as_ref()) {
+            disk.clear_faults();
+        }
+        self.data_dir(node)
+    }
+
+    /// Lets `change` work on the data directory of a node that is down. After an error the node stays down, because
+    /// it cannot be held responsible for files that the harness has left half changed.
+    pub(in crate::cluster) fn change_files(
+        &self,
+        node: NodeId,
+        change: impl FnOnce(&Path) -> anyhow::Result<()>,
+    ) -> anyhow::Result<()> {
+        change(&self.writable_data_dir(node)).inspect_err(|_| self.mark_lost(node))
+    }
+
     /// Copies the files of a node that is down.
     pub(crate) fn back_up(&self, node: NodeId) -> anyhow::Result<()> {
         directory::overwrite(&self.data_dir(node), &self.data_dir(node).with_extension(OLDER))
@@ -19,13 +40,15 @@ impl Cluster {
 
     /// Starts a node that is down on its backup. It may refuse that, now or later. Returns the evidence.
     pub(crate) fn roll_back(&self, node: NodeId) -> anyhow::Result<String> {
-        let dir = self.data_dir(node);
-        directory::overwrite(&dir, &dir.with_extension(NEWEST))?;
-        directory::displace(&dir.with_extension(OLDER), &dir)?;
+        self.change_files(node, |dir| {
+            directory::overwrite(dir, &dir.with_extension(NEWEST))?;
+            directory::displace(&dir.with_extension(OLDER), dir)
+        })?;
         self.slot(node)?.process.set_intact_files(false);
         self.slot(node)?.process.allow_exit_after_next_start(ExitAllowance::Discarded);
         Ok(match self.start_node(node, true) {
             Ok((pid, _)) => format!("pid {pid} runs on the older files"),
+            Err(error) if !error.is::<FailedStart>() => return Err(error),
             Err(refusal) => format!("with the older files {refusal:#}"),
         })
     }
@@ -33,7 +56,7 @@ impl Cluster {
     /// Restarts a node on the files that it had before [`Cluster::roll_back`].
     pub(crate) fn roll_forward(&self, node: NodeId) -> anyhow::Result<()> {
         self.stop_retired(node);
-        directory::overwrite(&self.data_dir(node).with_extension(NEWEST), &self.data_dir(node))?;
+        self.change_files(node, |dir| directory::overwrite(&dir.with_extension(NEWEST), dir))?;
         self.with_node_lock(node, Self::start_again).map(drop)
     }
 

@@ -17,6 +17,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use nix::sys::signal::Signal;
 
+use super::failure::{ActionError, FailedStart};
 use super::process::describe;
 use super::running::KILL_TIME_MAX;
 use super::{Action, Cluster, Evidence, NodeState, NotVerified, Unmet, describe_state, proof};
@@ -34,6 +35,12 @@ impl Cluster {
     /// # Errors
     /// If the action was refused or had no observable effect.
     pub fn act(&self, action: &Action) -> Result<Evidence, NotVerified> {
+        self.perform(action).map_err(|error| error.reason)
+    }
+
+    /// Like [`Cluster::act`], and an error says whether the system or the harness has failed.
+    #[doc(hidden)]
+    pub fn perform(&self, action: &Action) -> Result<Evidence, ActionError> {
         let asked_ns = (self.clock)();
         // These faults are verified inside a node that runs.
         if let Action::SetClocks { node, .. }
@@ -82,13 +89,11 @@ impl Cluster {
             Ok((applied_ns, proof)) => {
                 Ok(Evidence { asked_ns, applied_ns, verified_ns: (self.clock)(), proof })
             }
-            Err(error) if !error.is::<Unmet>() && self.has_lost_victim(action) => {
-                Err(NotVerified::from_error(
-                    action,
-                    &error.context(Unmet("the node has exited over an earlier fault")),
-                ))
-            }
-            Err(error) => Err(NotVerified::from_error(action, &error)),
+            Err(error) if !error.is::<Unmet>() && self.has_lost_victim(action) => Err(ActionError::new(
+                action,
+                &error.context(Unmet("the node has exited over an earlier fault")),
+            )),
+            Err(error) => Err(ActionError::new(action, &error)),
         }
     }
 
@@ -146,7 +151,9 @@ impl Cluster {
             return Ok(((self.clock)(), format!("{node} has failed, and stays down")));
         }
         let proof = match self.lifecycle().restart(self, node) {
-            Err(_) if process.is_corrupted() => "it refuses to start on its corrupted files".to_owned(),
+            Err(error) if process.is_corrupted() && error.is::<FailedStart>() => {
+                "it refuses to start on its corrupted files".to_owned()
+            }
             Ok(_) if self.hub.is_start_struck() => "it was still starting when a trigger fired".to_owned(),
             proof => proof?,
         };

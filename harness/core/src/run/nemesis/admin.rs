@@ -16,12 +16,12 @@ use super::target::FaultTarget;
 use super::trigger::{POLL_INTERVAL, TRIGGER_NOT_FIRED, Watch};
 use crate::artifacts::EventLog;
 use crate::artifacts::fault_log::FaultLog;
+use crate::cluster::failure::ActionError;
 use crate::cluster::{Action, Evidence, NodeState, NotVerified};
 use crate::exit::Cause;
 use crate::latch::Latch;
 use crate::node_id::NodeId;
 use crate::plan::{Fault, FaultKind, MembersChange, Plan, PlannedFault, Victims};
-use crate::run::session::cause_of;
 use crate::system::leaders;
 use crate::units::millis;
 use migration::MigrationKill;
@@ -220,11 +220,11 @@ impl Changes<'_> {
     fn join(&self, node: NodeId, change: &mut Change, until: Instant) -> Result<Outcome, ScheduleError> {
         change.name = format!("members plus {node}");
         change.undo = vec![Action::Remove { node }, Action::Kill { node }];
-        match self.stage.act(&Action::Start { node }) {
+        match self.stage.perform(&Action::Start { node }) {
             Ok(started) => change.evidence.push(started),
             // Other active faults cannot explain this failure.
-            Err(reason) => {
-                return Err(self.fail(Cause::Cluster, Some(change.fault), change.name.clone(), reason)?);
+            Err(ActionError { cause, reason }) => {
+                return Err(self.fail(cause, Some(change.fault), change.name.clone(), reason)?);
             }
         }
         self.retry(change, until, |_| self.stage.act(&Action::Add { node }))
@@ -328,9 +328,9 @@ impl Changes<'_> {
         let since = Instant::now();
         let mut stopped_at = None;
         loop {
-            let reason = match self.stage.act(action) {
+            let ActionError { cause, reason } = match self.stage.perform(action) {
                 Ok(proof) => return Ok(Some(proof)),
-                Err(reason) => reason,
+                Err(error) => error,
             };
             let now = Instant::now();
             if self.stop.is_set() {
@@ -342,12 +342,7 @@ impl Changes<'_> {
                 return Ok(None);
             }
             if !self.trouble.since(since) && since.elapsed() >= self.calm {
-                return Err(self.fail(
-                    cause_of(action),
-                    Some(change.fault),
-                    format!("undo {}", change.name),
-                    reason,
-                )?);
+                return Err(self.fail(cause, Some(change.fault), format!("undo {}", change.name), reason)?);
             }
             // Waiting on a latch that is already set would return immediately.
             std::thread::sleep(PAUSE);

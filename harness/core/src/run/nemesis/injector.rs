@@ -9,13 +9,13 @@ use super::roles::{self, Found};
 use super::target::{FaultTarget, running};
 use crate::artifacts::StoreError;
 use crate::artifacts::fault_log::FaultLog;
+use crate::cluster::failure::{ActionError, cause_of};
 use crate::cluster::{Action, Evidence, NodeState, NotVerified};
 use crate::exit::Cause;
 use crate::lab::limits::ResourceLimit;
 use crate::lab::{Impairments, Link};
 use crate::node_id::NodeId;
 use crate::plan::{Fault, FaultKind, Injection, PlannedFault, Role, Victims};
-use crate::run::session::cause_of;
 
 // Reasons why a fault is missed.
 const NO_VICTIM: &str = "no node matches";
@@ -50,6 +50,11 @@ impl ScheduleError {
     /// Like [`ScheduleError::new`], for a step that is not an [`Action`].
     pub(super) fn of(cause: Cause, name: String, reason: &str) -> Self {
         ScheduleError::new(cause, name, NotVerified::new("it failed", reason))
+    }
+
+    /// Like [`ScheduleError::of`], for the error of a step on the cluster.
+    pub(super) fn of_step(name: String, error: &anyhow::Error) -> Self {
+        ScheduleError::of(cause_of(error), name, &format!("{error:#}"))
     }
 
     pub(super) fn new(cause: Cause, name: String, reason: NotVerified) -> Self {
@@ -128,9 +133,12 @@ impl<'a> Injector<'a> {
                     applied.push((action, undo));
                 }
                 // It left nothing to undo.
-                Err(NotVerified { unmet: true, reason, .. }) => unmet = reason,
-                Err(failed) if self.is_excused(&action, since) => unmet = failed.reason,
-                Err(reason) => return Err(self.fail(&action, fault, name, reason)?),
+                Err(ActionError { reason: failed, .. })
+                    if failed.unmet || self.is_excused(&action, since) =>
+                {
+                    unmet = failed.reason;
+                }
+                Err(error) => return Err(self.fail(fault, name, error)?),
             }
         }
         if evidence.is_empty() {
@@ -154,10 +162,10 @@ impl<'a> Injector<'a> {
                 (Ok(proof), Some(ns)) => evidence.push(Evidence { asked_ns: ns, applied_ns: ns, ..proof }),
                 (Ok(proof), None) => evidence.push(proof),
                 // The fault is over, although its node has failed.
-                (Err(failed), _) if self.is_excused(&undo, since) => {
-                    evidence.push(self.log.evidence(asked_ns, failed.to_string()));
+                (Err(error), _) if self.is_excused(&undo, since) => {
+                    evidence.push(self.log.evidence(asked_ns, error.reason.to_string()));
                 }
-                (Err(reason), _) => return Err(self.fail(&undo, fault, format!("undo {name}"), reason)?),
+                (Err(error), _) => return Err(self.fail(fault, format!("undo {name}"), error)?),
             }
         }
         self.log.undone(fault, evidence)?;
@@ -231,19 +239,20 @@ impl<'a> Injector<'a> {
     }
 
     /// Carries out an action on top of the active faults.
-    fn act(&mut self, action: &Action) -> Result<Evidence, NotVerified> {
+    fn act(&mut self, action: &Action) -> Result<Evidence, ActionError> {
         let all: Vec<&Action> = self.steps().map(|(action, _)| action).chain([action]).collect();
         match action {
             Action::Cut { .. } | Action::Heal => {
                 let links = cut_links(all);
-                self.target.act(&if links.is_empty() { Action::Heal } else { Action::Cut { links } })
+                self.target.perform(&if links.is_empty() { Action::Heal } else { Action::Cut { links } })
             }
             Action::Treat { .. } => {
                 let after = impairments(all);
                 let before = std::mem::replace(&mut self.impairments, after);
-                self.target.impair(action, &before, &self.impairments)
+                let impaired = self.target.impair(action, &before, &self.impairments);
+                impaired.map_err(|reason| ActionError { cause: Cause::SetUp, reason })
             }
-            _ => self.target.act(action),
+            _ => self.target.perform(action),
         }
     }
 
@@ -266,15 +275,9 @@ impl<'a> Injector<'a> {
         }
     }
 
-    fn fail(
-        &self,
-        action: &Action,
-        fault: usize,
-        name: String,
-        reason: NotVerified,
-    ) -> Result<ScheduleError, StoreError> {
-        self.log.events.not_verified((self.log.now_ns)(), Some(fault), &reason)?;
-        Ok(ScheduleError::new(cause_of(action), name, reason))
+    fn fail(&self, fault: usize, name: String, error: ActionError) -> Result<ScheduleError, StoreError> {
+        self.log.events.not_verified((self.log.now_ns)(), Some(fault), &error.reason)?;
+        Ok(ScheduleError::new(error.cause, name, error.reason))
     }
 }
 

@@ -148,7 +148,7 @@ impl Run<'_> {
             let limit = RESTORE_TIME_MAX.as_secs();
             let description =
                 format!("the cluster did not restore its initial membership within {limit} s: {failed}");
-            self.session.report(Cause::Cluster, description);
+            self.session.report_unavailable(description);
             return Ok(false);
         }
         if let Some(Pending { fault, began: true }) = pending {

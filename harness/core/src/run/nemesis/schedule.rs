@@ -11,13 +11,12 @@ use super::target::FaultTarget;
 use super::trigger::{POLL_INTERVAL, TRIGGER_NOT_FIRED, Watch, note_strike};
 use crate::artifacts::fault_log::FaultLog;
 use crate::artifacts::{EventLog, StoreError};
+use crate::cluster::failure::ActionError;
 use crate::cluster::{Action, NodeState, NotVerified};
-use crate::exit::Cause;
 use crate::lab::{Impairment, all_links};
 use crate::latch::Latch;
 use crate::node_id::NodeId;
 use crate::plan::{Fault, FaultKind, Plan, PlannedFault, Trigger, Victims};
-use crate::run::session::cause_of;
 use crate::units::millis;
 
 /// A schedule in progress.
@@ -172,7 +171,7 @@ pub fn heal_all(
     events: &EventLog,
     now_ns: &dyn Fn() -> u64,
 ) -> Result<Vec<NotVerified>, StoreError> {
-    Ok(heal(target, events, now_ns, &|_| false)?.into_iter().map(|(_, failed)| failed).collect())
+    Ok(heal(target, events, now_ns, &|_| false)?.into_iter().map(|error| error.reason).collect())
 }
 
 /// Like [`heal_all`], with the cause of each failure, and without the failures that are excused.
@@ -181,14 +180,14 @@ pub(crate) fn heal(
     events: &EventLog,
     now_ns: &dyn Fn() -> u64,
     is_excused: &dyn Fn(&Action) -> bool,
-) -> Result<Vec<(Cause, NotVerified)>, StoreError> {
+) -> Result<Vec<ActionError>, StoreError> {
     let mut failed = Vec::new();
-    let mut act = |action: Action| match target.act(&action) {
+    let mut act = |action: Action| match target.perform(&action) {
         Ok(_) => Ok(()),
         Err(_) if is_excused(&action) => Ok(()),
-        Err(reason) => {
-            let noted = events.not_verified(now_ns(), None, &reason);
-            failed.push((cause_of(&action), reason));
+        Err(error) => {
+            let noted = events.not_verified(now_ns(), None, &error.reason);
+            failed.push(error);
             noted
         }
     };

@@ -3,7 +3,9 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use crate::cluster::failure::ActionError;
 use crate::cluster::{Action, Cluster, Evidence, NodeState, NotVerified};
+use crate::exit::Cause;
 use crate::lab::{Impairments, Link};
 use crate::node_id::NodeId;
 use crate::system::{Moving, NodeView, leaders};
@@ -18,6 +20,17 @@ pub trait FaultTarget: Send + Sync {
     /// # Errors
     /// If the action failed or could not be verified.
     fn act(&self, action: &Action) -> Result<Evidence, NotVerified>;
+
+    /// Like [`FaultTarget::act`], and an error says whether the system or the harness has failed. A target without
+    /// processes takes no steps of its own to start a node.
+    #[doc(hidden)]
+    fn perform(&self, action: &Action) -> Result<Evidence, ActionError> {
+        let cause = match action {
+            Action::Start { .. } | Action::StartAll { .. } | Action::StartDamaged { .. } => Cause::Cluster,
+            _ => Cause::SetUp,
+        };
+        self.act(action).map_err(|reason| ActionError { cause, reason })
+    }
 
     /// Carries out an [`Action::Treat`] that overlaps others, changing all impairments from `before` to
     /// `after`.
@@ -102,6 +115,10 @@ impl FaultTarget for Cluster {
 
     fn act(&self, action: &Action) -> Result<Evidence, NotVerified> {
         Cluster::act(self, action)
+    }
+
+    fn perform(&self, action: &Action) -> Result<Evidence, ActionError> {
+        Cluster::perform(self, action)
     }
 
     fn states(&self) -> BTreeMap<NodeId, NodeState> {

@@ -17,6 +17,7 @@ use super::Run;
 use super::progress::explain;
 use crate::artifacts::Event;
 use crate::cluster::Cluster;
+use crate::cluster::failure::cause_of;
 use crate::exit::Cause;
 use crate::node_id::NodeId;
 use crate::threads::Lock;
@@ -99,7 +100,7 @@ impl Run<'_> {
         if !session.interrupt.is_requested()
             && let Err(error) = cluster.restart_failed(is_healed)
         {
-            session.report(Cause::Cluster, explain(&error));
+            session.report(cause_of(&error), explain(&error));
         }
         cluster.has_quorum()
     }
@@ -279,7 +280,7 @@ impl Check<'_> {
                     session
                         .report(Cause::Undecided, format!("the machine was too busy to tell why {reason}"));
                 }
-                false => session.report(Cause::Cluster, &reason),
+                false => session.report_unavailable(&reason),
             }
             let event = Event::NotVerified { at_ns, fault: None, action, reason };
             session.report_error(session.events.write(&event).map_err(Into::into));

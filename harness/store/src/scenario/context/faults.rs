@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ordeal_client::wire::NodeId;
-use ordeal_harness_core::internal::{cause_of, concurrently};
+use ordeal_harness_core::internal::concurrently;
 
 use super::Testbed;
 use crate::artifacts::Event;
@@ -257,7 +257,7 @@ impl Testbed<'_> {
 }
 
 fn act(cluster: &Cluster, action: &Action) -> Step<Evidence> {
-    cluster.act(action).map_err(|refused| Halt::Fails(cause_of(action), refused.to_string()))
+    cluster.perform(action).map_err(|error| Halt::Fails(error.cause, error.reason.to_string()))
 }
 
 /// Returns all links from or to an isolated node.

@@ -37,8 +37,8 @@ pub(super) fn with_spare(cx: &mut Context<'_>, body: fn(&mut Context<'_>) -> Ste
     let spare = cx.run.spec.settings().spare();
     if let Some(node) = spare {
         cx.cluster
-            .act(&Action::Start { node })
-            .map_err(|reason| ScheduleError::new(Cause::Cluster, "add a node".to_owned(), reason))?;
+            .perform(&Action::Start { node })
+            .map_err(|error| ScheduleError::new(error.cause, "add a node".to_owned(), error.reason))?;
     }
     let outcome = body(cx);
     cx.heal()?;
@@ -71,9 +71,7 @@ fn replace_member(cx: &mut Context<'_>) -> Step {
     finish_change(cx, name("add"), has_worked, || {
         admin.add(&contact, cx.group, node, &contact.members[&node])
     })?;
-    let proof = cx.cluster.rejoin(node);
-    let proof =
-        proof.map_err(|error| ScheduleError::of(Cause::Cluster, name("add"), &format!("{error:#}")))?;
+    let proof = cx.cluster.rejoin(node).map_err(|error| ScheduleError::of_step(name("add"), &error))?;
     cx.log(FaultKind::Members, name("add"), since_ns, &proof)?;
     served
 }

@@ -99,7 +99,7 @@ pub(super) fn corrupt_replica(cx: &mut Context<'_>) -> Step {
         if was_intact && cx.cluster.corrupted().is_some() && cx.can_split() {
             cx.wait_at_most(1.0, || !cx.is_up(victim))?;
             if !cx.is_up(victim) {
-                cx.cluster.repair(victim).map_err(|error| failed(Cause::Cluster, victim, &error))?;
+                cx.cluster.repair(victim).map_err(|error| failed(victim, &error))?;
                 cx.note(format!("{victim} refused the corrupted files, and got its own back"));
             }
         }
@@ -124,7 +124,7 @@ pub(super) fn rollback(cx: &mut Context<'_>) -> Step {
     let (victim, kill) = (pivot[0], Fault::Kill { victims: Victims::Nodes(pivot.clone()) });
     cx.run.audit.iter().for_each(|audit| audit.suspend());
     let down = cx.inject(&kill)?;
-    cx.cluster.back_up(victim).map_err(|error| failed(Cause::SetUp, victim, &error))?;
+    cx.cluster.back_up(victim).map_err(|error| failed(victim, &error))?;
     cx.undo(down)?;
     cx.serve(20)?;
     cx.catch_up(&cx.nodes)?;
@@ -138,12 +138,12 @@ pub(super) fn rollback(cx: &mut Context<'_>) -> Step {
     cx.cluster
         .act(&Action::Kill { node: victim })
         .map_err(|reason| ScheduleError::new(Cause::SetUp, kill.to_string(), reason))?;
-    let proof = cx.cluster.roll_back(victim).map_err(|error| failed(Cause::SetUp, victim, &error))?;
+    let proof = cx.cluster.roll_back(victim).map_err(|error| failed(victim, &error))?;
     cx.log(FaultKind::Damage, format!("put older files of {victim} back"), since_ns, &proof)?;
     let mut has_taken_part = false;
     let outcome = rely_on(cx, victim, &[rest, pivot].concat(), &mut has_taken_part);
     if !(has_taken_part && cx.is_up(victim)) {
-        cx.cluster.roll_forward(victim).map_err(|error| failed(Cause::Cluster, victim, &error))?;
+        cx.cluster.roll_forward(victim).map_err(|error| failed(victim, &error))?;
         cx.note(format!("{victim} stayed out, and got its newest files back"));
     }
     outcome
@@ -166,8 +166,8 @@ fn rely_on(cx: &mut Context<'_>, node: NodeId, quorum: &[NodeId], has_taken_part
     })
 }
 
-fn failed(cause: Cause, node: NodeId, error: &anyhow::Error) -> ScheduleError {
-    ScheduleError::of(cause, format!("replace the files of {node}"), &format!("{error:#}"))
+fn failed(node: NodeId, error: &anyhow::Error) -> ScheduleError {
+    ScheduleError::of_step(format!("replace the files of {node}"), error)
 }
 
 /// The outcome of [`bare_quorum`].

@@ -1,0 +1,53 @@
+//! Decides whether a step that failed is a failure of the system under test, or of the harness.
+//!
+//! Starting a node takes steps of both: the harness restores files, mounts and spawns, and the node must then become
+//! ready. An error is the harness's own unless it is marked as a [`FailedStart`].
+
+use super::{Action, NotVerified};
+use crate::exit::Cause;
+
+/// An action that failed.
+#[derive(Debug)]
+pub struct ActionError {
+    /// [`Cause::Cluster`] if a node did not start, and otherwise [`Cause::SetUp`].
+    pub cause: Cause,
+    /// The action and the error.
+    pub reason: NotVerified,
+}
+
+/// The error of a node that was spawned, and then exited or did not become ready.
+#[derive(Debug, thiserror::Error)]
+#[error(transparent)]
+pub(super) struct FailedStart(anyhow::Error);
+
+impl ActionError {
+    pub(super) fn new(action: &Action, error: &anyhow::Error) -> ActionError {
+        ActionError { cause: cause_of(error), reason: NotVerified::from_error(action, error) }
+    }
+}
+
+impl FailedStart {
+    pub(super) fn mark(error: anyhow::Error) -> anyhow::Error {
+        FailedStart(error).into()
+    }
+}
+
+/// Classifies the error of a step on a cluster.
+pub(crate) fn cause_of(error: &anyhow::Error) -> Cause {
+    if error.is::<FailedStart>() { Cause::Cluster } else { Cause::SetUp }
+}
+
+#[cfg(test)]
+mod tests {
+    use anyhow::anyhow;
+
+    use super::*;
+
+    #[test]
+    fn only_a_marked_error_is_a_failure_of_the_cluster() {
+        let exited = FailedStart::mark(anyhow!("exit code 1").context("it exited")).context("start n1");
+        assert_eq!(cause_of(&exited), Cause::Cluster);
+        assert_eq!(format!("{exited:#}"), "start n1: it exited: exit code 1");
+        assert_eq!(cause_of(&anyhow!("no space left").context("start n1")), Cause::SetUp);
+    }
+}
