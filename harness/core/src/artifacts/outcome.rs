@@ -56,7 +56,12 @@ impl Summary {
         // That the history decides nothing is in its own row, and usually follows from the other problem.
         problems.retain(|it| it.code != Cause::Undecided.code());
         let history = match self.verdict {
-            RunVerdict::NotJudged => format!("{verdict}: too little was recorded to judge it"),
+            RunVerdict::NotJudged if self.operations.completed == 0 => {
+                format!("{verdict}: too little was recorded to judge it")
+            }
+            RunVerdict::NotJudged => {
+                format!("{verdict}: it shows no violation, but its checks are incomplete")
+            }
             _ => format!("{verdict}: {sentence}"),
         };
         // The finding of a signal says no more than the title.

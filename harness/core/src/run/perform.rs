@@ -147,7 +147,13 @@ impl Run<'_> {
         if capabilities.runs_commands && session.has_finding(Cause::SetUp) {
             return Ok(());
         }
-        if !stopped.has_final_reads() || !self.await_recovery(cluster, pending, stats, &is_over)? {
+        if !stopped.has_final_reads() {
+            if !is_over() && !session.interrupt.is_requested() {
+                session.complete_workload();
+            }
+            return Ok(());
+        }
+        if !self.await_recovery(cluster, pending, stats, &is_over)? {
             return Ok(());
         }
         self.transport.await_service(cluster, &is_over);
@@ -155,6 +161,9 @@ impl Run<'_> {
         stats.keys_unread = stopped.finish(&is_over)?;
         if is_over() {
             return Ok(());
+        }
+        if stats.keys_unread == 0 && !session.interrupt.is_requested() {
+            session.complete_workload();
         }
         if stats.keys_unread > 0 && self.must_serve(cluster) {
             let unread = stats.keys_unread;

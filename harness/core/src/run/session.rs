@@ -4,6 +4,7 @@
 //! Once a session exists, errors become findings. Whatever was recorded is always checked.
 
 use std::path::Path;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -27,7 +28,7 @@ use crate::system::System;
 use crate::threads::Lock;
 use crate::units::nanos;
 use crate::verdict::weak::{Expected, few_episodes_hint, speed_hint, weaknesses};
-use crate::verdict::{RunFacts, conclude, histories, speed};
+use crate::verdict::{RunFacts, conclude_run, histories, speed};
 use crate::workload::registry::Entry;
 
 /// A signal to the whole process tree may stop the nodes this long before the harness sees it.
@@ -47,6 +48,7 @@ pub struct Session<'a> {
     pub stop: &'a Latch,
     findings: Mutex<Vec<(Cause, String)>>,
     reported_crashes: Mutex<Vec<Crash>>,
+    is_workload_complete: AtomicBool,
 }
 
 impl<'a> Session<'a> {
@@ -82,6 +84,7 @@ impl<'a> Session<'a> {
             events: EventLog::create(&dir.events())?,
             findings: Mutex::default(),
             reported_crashes: Mutex::default(),
+            is_workload_complete: AtomicBool::new(false),
             plan,
             dir,
             origin,
@@ -140,7 +143,8 @@ impl<'a> Session<'a> {
         facts.system = self.system.name();
         // The diagnosis names the episodes. An error shows when the complete coverage is written.
         coverage.iter().for_each(|(coverage, _)| _ = self.dir.write_coverage(coverage));
-        let mut concluded = conclude(&self.dir, facts, budget, &|progress| {
+        let is_complete = self.is_workload_complete.load(Ordering::Relaxed);
+        let mut concluded = conclude_run(&self.dir, facts, is_complete, budget, &|progress| {
             self.screen.progress(|| format!("checking: {} of {} keys", progress.keys_done, progress.keys));
         })?;
         let covered = coverage.map_or(Ok(()), |(mut coverage, expected)| {
@@ -209,6 +213,11 @@ impl<'a> Session<'a> {
     pub fn report_unavailable(&self, description: impl Into<String>) {
         let cause = if self.has_finding(Cause::SetUp) { Cause::SetUp } else { Cause::Cluster };
         self.report(cause, description);
+    }
+
+    /// Records that the workload has run to its end, final reads included.
+    pub(crate) fn complete_workload(&self) {
+        self.is_workload_complete.store(true, Ordering::Relaxed);
     }
 
     /// Records an error of the harness itself.

@@ -99,7 +99,18 @@ fn relevant_packets(dir: &RunDir, summary: &Summary, events: &[Event]) -> Option
 /// If a file of the run is missing or damaged.
 pub fn conclude(
     dir: &RunDir,
+    facts: RunFacts,
+    budget: &Budget,
+    progress: &(dyn Fn(Progress) + Sync),
+) -> anyhow::Result<Concluded> {
+    conclude_run(dir, facts, false, budget, progress)
+}
+
+/// Like [`conclude`]. If the workload `is_complete`, its history is judged whatever else has failed, such as a node.
+pub(crate) fn conclude_run(
+    dir: &RunDir,
     mut facts: RunFacts,
+    is_complete: bool,
     budget: &Budget,
     progress: &(dyn Fn(Progress) + Sync),
 ) -> anyhow::Result<Concluded> {
@@ -114,7 +125,9 @@ pub fn conclude(
         facts.causes.extend(dir.write_results(results).err().map(|error| (Cause::SetUp, error.to_string())));
     }
     // A test that ended early has not checked enough to be valid.
-    facts.broke_off |= check.needs_whole_run && !facts.causes.is_empty();
+    let has_own_error = facts.causes.iter().any(|(cause, _)| *cause == Cause::SetUp);
+    let has_ended_early = has_own_error || (!is_complete && !facts.causes.is_empty());
+    facts.broke_off |= check.needs_whole_run && has_ended_early;
     if !facts.broke_off {
         facts.causes.extend(check.causes.iter().cloned());
     }
@@ -140,7 +153,7 @@ pub fn reload(dir: &RunDir, mut summary: Summary) -> anyhow::Result<Concluded> {
     let (plan, events) = (dir.read_plan()?, dir.read_events()?);
     let HistoryCheck { history, report, .. } =
         check_run(dir, &[], &Budget::default(), false, &|_| {})?.checked;
-    // The run may have been moved since.
+    // The caller may have read the summary from another place.
     summary.dir = dir.path().display().to_string();
     let run_metrics = metrics(&history, window(&events, &history));
     summary.availability = unavailability(&plan, &events, &history).map(Availability::of);

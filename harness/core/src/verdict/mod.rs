@@ -29,6 +29,7 @@ pub(crate) mod workload;
 
 pub use availability::RequestLog;
 pub use check::{anomalies, full_stop, run_verdict};
+pub(crate) use conclude::conclude_run;
 pub use conclude::{Concluded, RunFacts, RunStats, conclude, packets_around, reload};
 pub use diagnosis::diagnosis;
 pub use failing::{Failing, failing};
