@@ -48,4 +48,5 @@ expose! {
     registry = workload::registry;
     router = lab::router;
     spec = spec;
+    stack_trace = system::stack_trace;
 }

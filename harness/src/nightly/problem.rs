@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ordeal_harness_core::internal::escape::head;
-use ordeal_harness_core::internal::split_quote;
+use ordeal_harness_core::internal::{split_quote, stack_trace};
 use regex_lite::Regex;
 
 use super::printable;
@@ -137,8 +137,10 @@ fn crashes(summary: &Summary, findings: &mut Vec<Finding>) -> Vec<Problem> {
         let own = findings.iter().position(|it| it.what.starts_with(&start) && it.what.contains(&how));
         let message =
             own.map_or_else(|| format!("{start}{how}"), |at| split_quote(&findings.remove(at).what).0);
+        // The end of a long stack trace says little, so its summary follows it.
+        let output = format!("{log}{}", stack_trace::summary(&log).unwrap_or_default());
         let problem =
-            |symptom: &str| Problem::new(code, symptom, &message, end(&log, OUTPUT_BYTES_MAX).to_owned());
+            |symptom: &str| Problem::new(code, symptom, &message, end(&output, OUTPUT_BYTES_MAX).to_owned());
         if let Some(site) = panic_site(&log) {
             return problem(&site);
         }

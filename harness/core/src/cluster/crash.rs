@@ -24,6 +24,8 @@ pub(crate) struct Crash {
     pub(crate) was_starting: bool,
     /// The end of its output, once it has exited.
     pub(crate) last_lines: Vec<String>,
+    /// The message and the first frame of the stack trace with which it exited.
+    pub(crate) trace: Option<String>,
 }
 
 impl Crash {
@@ -36,6 +38,7 @@ impl Crash {
             is_clean: false,
             was_starting: false,
             last_lines: Vec::new(),
+            trace: None,
         }
     }
 
@@ -43,14 +46,12 @@ impl Crash {
         self.cause.starts_with(CORRUPTION_REPORT)
     }
 
-    /// Names the node and the cause, and quotes the line of output that explains most.
+    /// Names the node and the cause, and quotes its stack trace or else the line of output that explains most.
     pub(crate) fn describe(&self) -> String {
         let Crash { node, cause, last_lines, .. } = self;
         if self.is_corruption() {
             return format!("{node} {cause}");
         }
-        // Rust prints a panic's message on the line after its location, and then a backtrace.
-        let panic = last_lines.iter().skip_while(|line| !line.contains("panicked at")).nth(1);
         let starts = ["error: ", "panic: ", "fatal error: ", "Caused by: ", "java."];
         let error = last_lines.iter().rfind(|line| starts.iter().any(|start| line.starts_with(start)));
         let last = last_lines.iter().rfind(|line| !line.trim().is_empty());
@@ -62,7 +63,14 @@ impl Crash {
         let logged = ending.take_while(|(_, line)| is_severe(line)).collect::<Vec<_>>();
         let is_recent = logged.first().is_some_and(|(lines_after, _)| *lines_after <= SHUTDOWN_LINES_MAX);
         let reason = logged.last().filter(|_| is_recent).map(|(_, line)| *line);
-        let tail = panic.or(error).or(reason).or(last).map(|line| quote_tail(line)).unwrap_or_default();
+        let tail = self
+            .trace
+            .as_ref()
+            .or(error)
+            .or(reason)
+            .or(last)
+            .map(|line| quote_tail(line))
+            .unwrap_or_default();
         let moment = if self.was_starting { ", while starting" } else { "" };
         match self.signal.filter(|signal| !cause.contains(&signal.to_string())) {
             Some(signal) => format!("{node} exited unexpectedly: {signal}, {cause}{moment}{tail}"),

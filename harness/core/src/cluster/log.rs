@@ -10,7 +10,8 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::system::printable;
+use crate::artifacts::tail;
+use crate::system::{printable, stack_trace};
 
 /// Follows the name of a log in that of its times.
 pub(crate) const TIMES_SUFFIX: &str = ".times";
@@ -21,8 +22,10 @@ pub(crate) const TIMES_HEADER: &str = "ordeal-log-times 1";
 const LOG_BYTES_MAX: u64 = 8 << 20;
 /// Lines that arrive within this time share a stamp, so that a flood of output costs few further writes.
 const RESOLUTION_NS: u64 = 500_000;
-/// The lines kept for a crash report: enough for a panic message and its backtrace.
+/// The lines kept for a crash report.
 const LAST_LINES: usize = 40;
+/// The output that is searched for a stack trace. Go may print the stacks of thousands of goroutines.
+const TRACE_BYTES_MAX: u64 = 4 << 20;
 
 /// A node's log.
 pub(super) struct NodeLog {
@@ -86,6 +89,12 @@ impl NodeLog {
     /// Returns the last lines since the node started.
     pub(super) fn tail(&self) -> Vec<String> {
         self.last.iter().cloned().collect()
+    }
+
+    /// Sums up the stack trace with which the output since the last start ends, if there is one.
+    pub(super) fn trace(&self) -> Option<String> {
+        let bytes = tail(&self.path, (self.files.log_bytes - self.start).min(TRACE_BYTES_MAX)).ok()?;
+        stack_trace::summary(&String::from_utf8_lossy(&bytes))
     }
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {

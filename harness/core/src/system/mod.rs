@@ -11,6 +11,7 @@ pub(crate) mod maelstrom;
 pub(crate) mod quote;
 pub(crate) mod sdk;
 mod signals;
+pub(crate) mod stack_trace;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;

@@ -407,13 +407,20 @@ impl Process {
         self.log.locked().since_start()
     }
 
-    /// Returns the end of the node's output, to be appended to an error message.
+    /// Returns the end of the node's output, to be appended to an error message. A headline shows only the last
+    /// line, so that sums up a stack trace.
     pub(super) fn log_tail(&self) -> String {
-        quote_tail(&self.log.locked().tail().join("\n"))
+        let log = self.log.locked();
+        let mut lines = log.tail();
+        lines.extend(log.trace());
+        quote_tail(&lines.join("\n"))
     }
 
-    /// Like `log_tail`, but shorter, and starting at the last `error:` if there is one.
+    /// Like `log_tail`, but shorter: the summary of a stack trace, or the lines from the last `error:` on.
     fn last_error(&self) -> String {
+        if let Some(trace) = self.log.locked().trace() {
+            return quote_tail(&trace);
+        }
         let lines = self.log.locked().tail();
         let error = lines.iter().rposition(|line| line.starts_with("error:"));
         quote_tail(&lines[error.unwrap_or(lines.len().saturating_sub(3))..].join("\n"))
@@ -616,6 +623,7 @@ impl Process {
             let crash = life.crash(self.node, &cause);
             crash.is_clean = logged.is_none() && (exited_on(Signal::SIGTERM) || exited_on(Signal::SIGINT));
             (crash.signal, crash.last_lines) = (crash.signal.or(signal), self.log.locked().tail());
+            crash.trace = self.log.locked().trace();
             crash.was_starting = was_starting;
             if !matched_pattern {
                 crash.cause.clone_from(&cause);
