@@ -93,7 +93,14 @@ impl Bundle {
         let mut aliases = Vec::from_iter(dirs.iter().map(|dir| (dir.to_path_buf(), alias)));
         aliases.push((self.files.here.clone(), DIR));
         aliases.extend(std::env::current_exe().map(|path| (path, "ordeal")));
-        Redactor::new(&aliases, std::env::vars_os())
+        let mut redactor = Redactor::new(&aliases, std::env::vars_os());
+        let layout = Layout::of(&self.files);
+        redactor.keep(&layout.place(&self.files.here));
+        for file in &self.files.copied {
+            redactor.keep(&layout.place(file));
+            file.strip_prefix(&self.files.here).into_iter().for_each(|relative| redactor.keep(relative));
+        }
+        redactor
     }
 
     /// Writes the files, the schedule under `name`, and a script that runs `command`.

@@ -31,9 +31,11 @@ pub(super) fn write(
     let (here, mut files) = (std::mem::replace(&mut commands.here, FILES.into()), BTreeMap::new());
     let mut aliases = vec![(here.clone(), "."), (dir.parent().unwrap_or(dir).to_owned(), "test")];
     aliases.extend(std::env::current_exe().map(|path| (path, "ordeal")));
-    let redactor = Redactor::new(&aliases, std::env::vars_os());
+    let mut redactor = Redactor::new(&aliases, std::env::vars_os());
     for text in [&mut commands.run, &mut commands.check].into_iter().chain(&mut commands.setup) {
-        *text = redactor.log_line(&point_at_copies(text, &here, &mut files)?);
+        let rewritten = point_at_copies(text, &here, &mut files)?;
+        files.keys().for_each(|name| redactor.keep(name));
+        *text = redactor.log_line(&rewritten);
     }
     for path in included {
         ensure!(path.exists(), "--include {}: no such file", path.display());

@@ -1,7 +1,9 @@
 //! Removes home directories, the values of environment variables and credentials from exported text.
 
 use std::cmp::Reverse;
+use std::collections::BTreeSet;
 use std::ffi::OsString;
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 
 use ordeal_harness_core::internal::escape::Escaped;
@@ -25,6 +27,8 @@ pub(super) struct Redactor {
     paths: Vec<(String, String)>,
     /// Each value, and whether it is a credential.
     values: Vec<(String, bool)>,
+    /// The relative paths of the export's own files and directories. Text that refers to them must keep working.
+    own_paths: BTreeSet<String>,
 }
 
 impl Redactor {
@@ -67,23 +71,31 @@ impl Redactor {
         values.sort_by_key(|(value, _)| Reverse(value.len()));
         // A directory of the run keeps its name, even if a variable such as PWD holds a part of it.
         values.retain(|(value, _)| paths.iter().all(|(path, _)| path != value));
-        Redactor { paths, values }
+        Redactor { paths, values, own_paths: BTreeSet::new() }
+    }
+
+    /// Exempts the relative path of a file in the export, and those of its directories. Their names are public anyway.
+    pub(super) fn keep(&mut self, path: &Path) {
+        let named = path.ancestors().filter(|dir| dir.file_name().is_some());
+        self.own_paths.extend(named.map(|dir| dir.display().to_string()));
     }
 
     /// Replaces known paths and values, and any home directory.
     pub(super) fn text(&self, text: &str) -> String {
         let (aliases, home) = self.paths.iter().partition::<Vec<_>, _>(|(_, name)| name != "~");
-        let replace_path =
-            |text: String, (path, name): &(String, String)| replace_paths(text, path, |_| Some((0, name)));
+        let replace_path = |text: String, (path, name): &(String, String)| {
+            self.replace_paths(text, path, |_| Some((0, name)))
+        };
         let text = aliases.into_iter().fold(text.to_owned(), replace_path);
-        let text = self.values.iter().fold(text, |text, (value, _)| match text.contains(value) {
-            true => text.replace(value, REMOVED),
+        let text = self.values.iter().fold(text, |text, (value, is_credential)| match text.contains(value) {
+            true if *is_credential => text.replace(value, REMOVED),
+            true => self.remove_value(&text, value),
             false => text,
         });
         let text = home.into_iter().fold(text, replace_path);
         HOME_PARENTS.iter().fold(text, |text, parent| {
             let user = |rest: &str| rest.find(|it| !is_name_char(it)).unwrap_or(rest.len());
-            replace_paths(text, parent, |rest| Some((user(rest), "~")).filter(|(length, _)| *length > 0))
+            self.replace_paths(text, parent, |rest| Some((user(rest), "~")).filter(|(length, _)| *length > 0))
         })
     }
 
@@ -132,6 +144,65 @@ impl Redactor {
         });
         parts.collect()
     }
+
+    fn remove_value(&self, text: &str, value: &str) -> String {
+        let mut replaced = String::new();
+        let mut from = 0;
+        for (at, _) in text.match_indices(value) {
+            if !self.is_in_own_path(text, at..at + value.len()) {
+                replaced.extend([&text[from..at], REMOVED]);
+                from = at + value.len();
+            }
+        }
+        replaced + &text[from..]
+    }
+
+    /// Replaces each path that begins with `start`. `extend` gets the text after `start`, and returns the number of
+    /// further bytes to replace and the replacement.
+    fn replace_paths<'a>(
+        &self,
+        text: String,
+        start: &str,
+        extend: impl Fn(&str) -> Option<(usize, &'a str)>,
+    ) -> String {
+        if !text.contains(start) {
+            return text;
+        }
+        let (mut replaced, mut from) = (String::new(), 0);
+        for (at, _) in text.match_indices(start) {
+            let Some((more, name)) = extend(&text[at + start.len()..]).filter(|_| at >= from) else {
+                continue;
+            };
+            let end = at + start.len() + more;
+            // `/root` is not the start of `/rootfs`.
+            let is_whole = !text[end..].starts_with(|it: char| it.is_alphanumeric() || "_-".contains(it));
+            if is_whole && !self.is_in_own_path(&text, at..end) {
+                replaced.extend([&text[from..at], name]);
+                from = end;
+            }
+        }
+        replaced + &text[from..]
+    }
+
+    /// Returns whether a part of a text lies within the path of one of the export's own files.
+    fn is_in_own_path(&self, text: &str, range: Range<usize>) -> bool {
+        let mut start = range.start;
+        // In `{{ here }}/lib`, the slash joins two parts. At the start of a word, it begins an absolute path.
+        if text[start..].starts_with('/') {
+            if !text[..start].ends_with(|it: char| is_name_char(it) || it == '}') {
+                return false;
+            }
+            start += 1;
+        }
+        let part = text[start..range.end].trim_end_matches('/');
+        self.own_paths.iter().any(|path| {
+            let mut offsets = path.match_indices(part).map(|(offset, _)| offset);
+            offsets.any(|offset| {
+                let from_path = start.checked_sub(offset).and_then(|at| text.get(at..));
+                from_path.is_some_and(|rest| rest.starts_with(path))
+            })
+        })
+    }
 }
 
 /// Returns whether the name of a variable or a setting suggests a credential.
@@ -154,25 +225,6 @@ pub(super) fn home_of(path: &Path) -> Option<&Path> {
 
 fn is_name_char(character: char) -> bool {
     character.is_alphanumeric() || "._-".contains(character)
-}
-
-/// Replaces each path that begins with `start`. `extend` gets the text after `start`, and returns the number of further
-/// bytes to replace and the replacement.
-fn replace_paths<'a>(text: String, start: &str, extend: impl Fn(&str) -> Option<(usize, &'a str)>) -> String {
-    if !text.contains(start) {
-        return text;
-    }
-    let (mut replaced, mut from) = (String::new(), 0);
-    for (at, _) in text.match_indices(start) {
-        let Some((more, name)) = extend(&text[at + start.len()..]).filter(|_| at >= from) else { continue };
-        let end = at + start.len() + more;
-        // `/root` is not the start of `/rootfs`.
-        if !text[end..].starts_with(|it: char| it.is_alphanumeric() || "_-".contains(it)) {
-            replaced.extend([&text[from..at], name]);
-            from = end;
-        }
-    }
-    replaced + &text[from..]
 }
 
 #[cfg(test)]
@@ -208,5 +260,32 @@ mod tests {
         ] {
             assert_eq!(redactor.log_line(line), expected);
         }
+    }
+
+    #[test]
+    fn the_paths_of_the_copies_stay_whole() {
+        let environment = [
+            ("HOME", "/root"),
+            ("PYTHONPATH", "/var/tmp/far/library"),
+            ("BASE", "/var/tmp/far/"),
+            ("PROJECT", "order-service"),
+            ("API_TOKEN", "abcdef"),
+        ];
+        let environment = environment.into_iter().map(|(name, value)| (name.into(), value.into()));
+        let mut redactor = Redactor::new(&[], environment);
+        for path in
+            ["external/var/tmp/far/library/a.py", "order-service/root/b.py", "home/views.py", "abcdef"]
+        {
+            redactor.keep(Path::new(path));
+        }
+        for own in [
+            "{{ here }}/external/var/tmp/far/library",
+            "{{ here }}/../order-service/root/b.py",
+            "{{ here }}/home/views.py",
+        ] {
+            assert_eq!(redactor.text(own), own);
+        }
+        assert_eq!(redactor.text("/var/tmp/far/library /home/views.py /root/b.py"), "REMOVED ~ ~/b.py");
+        assert_eq!(redactor.text("abcdef"), "REMOVED");
     }
 }
