@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use clap::Args;
+use clap::{Args, Command, Id};
 use ordeal_harness_core::internal::Memories;
 use ordeal_harness_core::internal::spec::{self, Checks, Environment, Layer, Request, TestSpec};
 use ordeal_history::Budget;
@@ -23,43 +23,11 @@ use crate::run::progress::say;
 use crate::run::replay::delegate;
 use crate::run::{Ended, adapter, execute_spec};
 
-/// The flags that conflict with `--scenario`, because a scenario defines these settings itself.
-const SCENARIO_CONFLICTS: &[&str] = &[
-    "system",
-    "set",
-    "tls",
-    "test",
-    "nemesis",
-    "first",
-    "vary",
-    "audit",
-    "audit_time",
-    "repeat",
-    "require_coverage",
-    "strategy",
-    "failover",
-    "speed",
-    "upgrade_from",
-    "memory",
-    "disk_model",
-    "nodes",
-    "clients",
-    "time",
-    "workload",
-    "faults",
-    "schedule",
-    "rate",
-    "keys",
-    "read_level",
-    "groups",
-    "shards",
-    "op_timeout",
-    "net",
-    "require_ops",
-    "require",
-    "stop_at_violation",
-    "pcap",
-];
+/// The settings that a scenario takes from the command line. It defines all others itself.
+const SCENARIO_SETTINGS: [&str; 3] = ["seed", "node_bin", "node_args"];
+/// The flags besides the settings that do not apply to a scenario.
+const SCENARIO_CONFLICTS: [&str; 7] =
+    ["faults", "schedule", "net", "require_ops", "require", "stop_at_violation", "pcap"];
 
 /// Flags of `ordeal run`.
 #[derive(Debug, Args)]
@@ -96,7 +64,7 @@ pub struct RunArgs {
     #[arg(long, value_name = "FILE", conflicts_with = "faults")]
     schedule: Option<PathBuf>,
     /// Run a scenario from `ordeal catalog`, or all; can be repeated
-    #[arg(long, value_name = "NAME", conflicts_with_all = SCENARIO_CONFLICTS)]
+    #[arg(long, value_name = "NAME", conflicts_with_all = scenario_conflicts())]
     scenario: Vec<String>,
     /// Network backend
     #[arg(long, value_enum, default_value_t = NetChoice::Auto)]
@@ -226,6 +194,15 @@ impl RunArgs {
     fn budget(&self) -> Budget {
         Budget { time: self.check_time, memory_bytes: self.check_memory.saturating_mul(1 << 20) }
     }
+}
+
+/// Returns the flags that a scenario would ignore. A new setting is one of them without being listed.
+fn scenario_conflicts() -> Vec<Id> {
+    let settings = Flags::augment_args(Command::new("settings"));
+    let ids = settings.get_arguments().map(|arg| arg.get_id().clone());
+    let mut conflicts = Vec::from_iter(ids.filter(|id| !SCENARIO_SETTINGS.contains(&id.as_str())));
+    conflicts.extend(SCENARIO_CONFLICTS.map(Id::from));
+    conflicts
 }
 
 fn read_schedule(path: &Path) -> Result<(Layer, Vec<PlannedFault>), Failure> {
