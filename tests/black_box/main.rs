@@ -46,6 +46,7 @@ mod shards;
 mod speed;
 mod speed_reports;
 mod store;
+mod stored_results;
 mod systems;
 #[path = "../../examples/tickets/tests/tickets.rs"]
 mod tickets;

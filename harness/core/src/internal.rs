@@ -46,6 +46,7 @@ expose! {
     host = lab::sandbox::host;
     maelstrom = plan::maelstrom;
     registry = workload::registry;
+    repeat = report::repeat;
     router = lab::router;
     spec = spec;
     stack_trace = system::stack_trace;

@@ -71,9 +71,9 @@ fn export_run(run: &RunDir, args: &ExportArgs) -> CommandResult {
         applicable(&required, &export.schedule.script, &export.schedule.options),
     ) + &required_ops;
     if export.rate.is_none() {
-        let name = shell_word(&args.run);
+        let name = shell_word(&run.path().display().to_string());
         say(&format!(
-            "warning: the reproduction rate is unknown; `ordeal replay {name}` or `ordeal shrink {name}` measures it"
+            "warning: the reproduction rate is unknown\nhint: `ordeal replay {name}` measures it, and so does `shrink`"
         ));
     }
     write_atomically(&args.output, |dir| export.write(dir, &command, &args.include))

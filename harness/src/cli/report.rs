@@ -7,7 +7,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail};
 use clap::Args;
-use ordeal_harness_core::internal::html_around;
+use ordeal_harness_core::internal::{html_around, repeat};
 use ordeal_history::Budget;
 use ordeal_history::check::Checked;
 
@@ -68,6 +68,9 @@ pub(super) fn execute(args: &ReportArgs) -> CommandResult {
     }
     if args.again || !run.report().exists() {
         make(&run, args.around).map_err(Failure::of(Cause::BadInput))?;
+    } else {
+        // The run may have been moved. A report that cannot be changed can still be read.
+        let _ = repeat::relocate(run.path(), run.path());
     }
     if args.open {
         open(&run.report()).map_err(Failure::of(Cause::SetUp))?;

@@ -94,9 +94,7 @@ pub(super) fn execute(args: &ShowArgs) -> CommandResult {
     let events = if run.events().exists() { run.read_events().map_err(bad_input())? } else { Vec::new() };
     match state {
         RunState::Judged(summary) if args.json => print_json(&run.covered(&summary), 0),
-        RunState::Judged(mut summary) => {
-            // The run may have been moved.
-            summary.dir = run.path().display().to_string();
+        RunState::Judged(summary) => {
             let text = format!("{}\n{}", head(&run, &plan, &events), text::result(&summary));
             print(&text, 0)
         }

@@ -88,8 +88,9 @@ pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
     if original.code == Cause::Requirement.code() {
         let error = anyhow::anyhow!(
             "run {} completed too few operations, and a shorter run would complete even fewer\n\
-             hint: `ordeal replay {0}` shows how often that happens",
-            run.name()
+             hint: `{}` shows how often that happens",
+            run.name(),
+            ordeal_harness_core::internal::repeat::command(run.path())
         );
         return Err(Failure { cause: Cause::BadInput, error });
     }

@@ -6,9 +6,9 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use ordeal_harness_core::internal::diagnosis::data_rows;
-use ordeal_harness_core::internal::{html_filtered, split_quote};
+use ordeal_harness_core::internal::{html_filtered, repeat, split_quote};
 
-use super::bundle::{Bundle, Schedule};
+use super::bundle::{Bundle, REPRODUCE, Schedule};
 use super::check::Trial;
 use super::redact::Redactor;
 use super::{Written, copy_lines, markdown};
@@ -48,15 +48,9 @@ impl<'a> RunExport<'a> {
     }
 
     /// Fills an empty directory. `command` runs the schedule.
-    pub(crate) fn write(
-        mut self,
-        out: &Path,
-        command: &str,
-        included: &[PathBuf],
-    ) -> anyhow::Result<Written> {
-        let recorded_dir = std::mem::replace(&mut self.summary.dir, self.run.path().display().to_string());
+    pub(crate) fn write(self, out: &Path, command: &str, included: &[PathBuf]) -> anyhow::Result<Written> {
         let mut bundle = Bundle::of(self.run.path(), self.schedule.clone(), included)?;
-        let redactor = bundle.redactor(&[self.run.path(), Path::new(&recorded_dir)], "run");
+        let redactor = bundle.redactor(&[self.run.path(), &self.run.recorded_path()], "run");
         bundle.write(out, SCHEDULE, command, &redactor)?;
         let set_up = Trial::of(out, &bundle)?.set_up(&bundle);
 
@@ -76,7 +70,10 @@ impl<'a> RunExport<'a> {
                 fs::read_to_string(self.run.report()).context("the run has neither a history nor a report")?
             }
         };
-        fs::write(out.join("report.html"), redactor.page(&page))?;
+        fs::write(
+            out.join("report.html"),
+            redactor.page(&repeat::with_command(&page, &format!("./{REPRODUCE}"))),
+        )?;
         let instructions = markdown::instructions(&bundle, command, &rate(&self), &set_up, &redactor);
         let report = report(&self, diagnosis(&self.summary).as_ref(), &bundle, instructions, &redactor);
         fs::write(out.join("README.md"), report)?;

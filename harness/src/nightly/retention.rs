@@ -9,13 +9,17 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
-use super::record::{EXAMPLES_MAX, Record, by_signature, nights};
+use ordeal_harness_core::internal::repeat;
+
+use super::nights;
+use super::record::{EXAMPLES_MAX, Record, by_signature};
 
 /// The first line names the directory, which tells a user's copy from the original.
 const MANIFEST: &str = "nightly-files.txt";
 
 /// Moves a run directory into the store.
 pub(super) fn adopt(from: &Path, to: &Path) -> io::Result<()> {
+    repeat::relocate(from, to).map_err(io::Error::other)?;
     let mut manifest = format!("{}\n{MANIFEST}\n", to.file_name().unwrap_or_default().display());
     for (path, _) in walk(from) {
         manifest += &format!("{}\n", path.display());

@@ -113,8 +113,6 @@ impl Replay {
             summary.exit = Cause::Cluster.code();
         }
         let (code, missed, require_ops) = (summary.exit, missed(&summary.faults), summary.require_ops);
-        // The run may have been moved.
-        summary.dir = dir.path().display().to_string();
         let diagnosis = diagnosis(&summary);
         let window_ms = diagnosis.as_ref().and_then(|diagnosis| window_ms(dir, diagnosis));
         let (kind, require) =

@@ -54,7 +54,7 @@ pub(super) enum Named<T> {
 }
 
 impl RunDir {
-    pub(super) fn new(path: PathBuf) -> Self {
+    pub(crate) fn new(path: PathBuf) -> Self {
         RunDir { path }
     }
 
@@ -258,19 +258,30 @@ impl RunDir {
         read_events(&self.events())
     }
 
-    /// Returns the state of the run.
+    /// Returns the state of the run. A summary names the directory in which the run is now.
     ///
     /// # Errors
     /// If the verdict cannot be parsed.
     pub fn state(&self) -> Result<RunState, StoreError> {
         let verdict = self.path.join(VERDICT);
         if verdict.exists() {
-            return Ok(RunState::Judged(Box::new(read_json(&verdict)?)));
+            let mut summary: Box<Summary> = read_json(&verdict)?;
+            // The rest of the result is read through this path.
+            summary.dir = self.path.display().to_string();
+            return Ok(RunState::Judged(summary));
         }
         // A live run holds the lock on its event log.
         let alive = File::open(self.events())
             .is_ok_and(|file| matches!(file.try_lock_shared(), Err(fs::TryLockError::WouldBlock)));
         Ok(if alive { RunState::Running } else { RunState::Interrupted })
+    }
+
+    /// Returns the directory in which the run was recorded, which its logs may name.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn recorded_path(&self) -> PathBuf {
+        let summary = read_json::<Summary>(&self.path.join(VERDICT));
+        summary.map_or_else(|_| self.path.clone(), |summary| summary.dir.into())
     }
 
     /// Writes the verdict.

@@ -2,9 +2,9 @@
 //!
 //! `page` assembles the HTML from sections: `diagnosis`, `counterexample` and `cycle` explain a failure, `timeline`
 //! embeds the operations and the nodes' `lanes` for an interactive drawing, `logs` embeds their output, `plots` shows
-//! latency and throughput, and `run`, `availability`, `packets`, `messages` and `stopped` describe a run. Sections see
-//! operations as an `entry` and faults as `bands`, so they serve every model. All external text passes through
-//! `escape`, and every section is bounded in size.
+//! latency and throughput, and `run`, `availability`, `packets`, `messages` and `stopped` describe a run, with the command in
+//! `repeat`. Sections see operations as an `entry` and faults as `bands`, so they serve every model. All external text
+//! passes through `escape`, and every section is bounded in size.
 
 mod assertions;
 mod availability;
@@ -21,6 +21,7 @@ mod messages;
 mod packets;
 pub(crate) mod page;
 mod plots;
+pub(crate) mod repeat;
 mod run;
 mod sequence;
 mod stopped;

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use super::markup::{self, cell};
+use super::repeat;
 use crate::artifacts::{Coverage, Event, FaultSpan, Summary};
 use crate::lab::LabKind;
 use crate::plan::seconds;
@@ -18,25 +19,27 @@ pub(super) fn settings(page: &mut String, summary: &Summary) {
         None => "unknown network",
     };
     let (load, command) = match &summary.scenario {
-        Some(name) => (format!("scenario {name}"), format!("run --scenario {name} --seed {}", settings.seed)),
+        Some(name) => {
+            (format!("scenario {name}"), format!("ordeal run --scenario {name} --seed {}", settings.seed))
+        }
         None => {
             let (clients, time) = (settings.clients, seconds(settings.time_ms));
             let mut load = format!("{clients} clients, {time}, workload {}", dir.workload_name(settings));
             if !dir.is_routed() {
                 load += &format!(", {} reads", settings.read_level);
             }
-            (load, format!("replay {}", summary.run))
+            (load, repeat::command(dir.path()))
         }
     };
     let _ = writeln!(
         page,
-        "<p class=\"dim\">{} · {network} · {}-node cluster, {} · seed {} · exit code {}<br>To repeat it: <code>ordeal {}</code></p>",
+        "<p class=\"dim\">{} · {network} · {}-node cluster, {} · seed {} · exit code {}<br>{}</p>",
         cell(&summary.system),
         settings.nodes,
         cell(&load),
         settings.seed,
         summary.exit,
-        cell(&command),
+        repeat::line(&command),
     );
     if let Some((_, roles)) = dir.read_coverage().and_then(|coverage| coverage.roles_row()) {
         let _ = writeln!(page, "<p class=\"dim\">Roles: {}</p>", cell(&roles));

@@ -210,7 +210,7 @@ fn a_valid_run_shows_the_whole_run_and_every_fault() {
     assert!(html.contains("<h1>✓ Valid</h1>") && html.contains(sentence));
     assert!(html.contains("<td>kill n3</td><td>0.500 s</td>") && html.contains("<td>1.400 s</td>"));
     assert!(!html.contains("id=\"proof\""));
-    assert!(html.contains("ordeal replay 2026-11-22T07-00-12-seed42"));
+    assert!(html.contains("ordeal replay /runs/2026-11-22T07-00-12-seed42"));
     assert_eq!(html.matches("<rect class=\"band\"").count(), 2, "both faults are shaded");
     // One operation per millisecond, each taking 500 µs.
     let (latency, throughput) =

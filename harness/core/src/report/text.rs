@@ -2,6 +2,7 @@
 
 use std::fmt::Write;
 
+use super::repeat;
 use crate::artifacts::{
     Availability, Coverage, Diagnosis, Event, FaultSpan, Finding, KindUnavailability, Metric, Operations,
     Recurrence, Summary,
@@ -149,7 +150,8 @@ pub(super) fn speed_advice(summary: &Summary) -> Vec<String> {
     let advice = [
         suggested_speed
             .map(|factor| format!("try --speed {factor}: the run spent its time waiting for timers")),
-        is_open.then(|| format!("`ordeal replay {} --speed 1` tries for longer", summary.run)),
+        is_open
+            .then(|| format!("`{} --speed 1` tries for longer", repeat::command(summary.run_dir().path()))),
         // A run that passed lists this among its weaknesses.
         speed.too_high.filter(|it| !weak.contains(it)).map(|it| format!("try {}: {}", it.hint, it.reason)),
     ];

@@ -1,0 +1,64 @@
+//! The command in a report that repeats its run.
+//!
+//! It names the run by its absolute path, so that it works in any directory and with any `--store`. When a run is
+//! moved or exported, only this line of its report is replaced, since the history may be gone by then.
+
+use std::path::Path;
+
+use ordeal_history::display::shell_word;
+
+use super::escape::Escaped;
+use crate::artifacts::{RunDir, StoreError};
+
+/// Text from a run is escaped, so it never contains these.
+const OPEN: &str = "To repeat it: <code>";
+const CLOSE: &str = "</code>";
+const REPLAY: &str = "ordeal replay ";
+
+/// Returns the command that replays the run in `dir`.
+#[must_use]
+pub fn command(dir: &Path) -> String {
+    let dir = std::path::absolute(dir).unwrap_or_else(|_| dir.to_owned());
+    format!("{REPLAY}{}", shell_word(&dir.display().to_string()))
+}
+
+/// Replaces the command in a page. That of a scenario names no directory, and stays.
+#[must_use]
+pub fn with_command(page: &str, command: &str) -> String {
+    let parts = page.split_once(&format!("{OPEN}{REPLAY}"));
+    match parts.and_then(|(before, rest)| Some((before, rest.split_once(CLOSE)?.1))) {
+        Some((before, after)) => format!("{before}{}{after}", line(command)),
+        None => page.to_owned(),
+    }
+}
+
+/// Makes the report of the run in `dir`, if it has one, name `destination` as the run's directory.
+///
+/// # Errors
+/// If the report cannot be written.
+pub fn relocate(dir: &Path, destination: &Path) -> Result<(), StoreError> {
+    let run = RunDir::new(dir.to_owned());
+    let Ok(page) = std::fs::read_to_string(run.report()) else { return Ok(()) };
+    let changed = with_command(&page, &command(destination));
+    if changed == page { Ok(()) } else { run.write_report(&changed) }
+}
+
+pub(super) fn line(command: &str) -> String {
+    format!("{OPEN}{}{CLOSE}", Escaped(command))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_the_command_of_a_replay_is_replaced() {
+        let page = |command: &str| format!("<p>{}</p><code>x</code>", line(command));
+        let moved = command(Path::new("/runs/a <b>"));
+        assert_eq!(moved, "ordeal replay '/runs/a <b>'");
+        assert_eq!(with_command(&page("ordeal replay old"), &moved), page(&moved));
+        assert!(!page(&moved).contains("<b>"));
+        let scenario = page("ordeal run --scenario backup --seed 1");
+        assert_eq!(with_command(&scenario, &moved), scenario);
+    }
+}
