@@ -12,6 +12,7 @@ use serde_json::{Value, json};
 
 use super::example::Example;
 use super::report::Browser;
+use super::stored_results::repeat_command;
 use super::{ChildGuard, CommandOutput, ORDEAL, execute, json, ordeal, processes_of, wait_until};
 
 const MARKUP: &str = "</pre><img src=x> ]]> & 'a'";
@@ -102,6 +103,18 @@ impl Fixture {
         let is_red = xml.descendants().any(|node| node.has_tag_name("failure") || node.has_tag_name("error"));
         assert_eq!(is_red, report["exit"] != 0);
         report
+    }
+
+    fn copy(&self, from: &str, to: &str) {
+        execute(Command::new("cp").args(["-a", from, to]).current_dir(self.0.path())).exits(0);
+    }
+
+    /// Changes the only record of a store.
+    fn edit_record(&self, store: &str, edit: impl FnOnce(&mut Value)) {
+        let path = self.list(&format!("{store}/nights")).remove(0);
+        let mut record = json(&fs::read_to_string(&path).unwrap());
+        edit(&mut record);
+        fs::write(path, record.to_string()).unwrap();
     }
 
     fn list(&self, dir: &str) -> Vec<PathBuf> {
@@ -216,6 +229,13 @@ fn shards_merge_to_their_sum_and_node_output_stays_text() {
     };
     assert_eq!(starts("all"), starts("a").max(starts("b")));
 
+    for store in ["b", "all"] {
+        let page = fixture.path(store).join(merged["groups"][0]["reports"][0]["path"].as_str().unwrap());
+        let dir = page.parent().unwrap().canonicalize().unwrap();
+        let expected = format!("ordeal replay {}", dir.display());
+        assert_eq!(repeat_command(&fs::read_to_string(&page).unwrap()), expected);
+    }
+
     let xml = fixture.read("junit.xml");
     let xml = roxmltree::Document::parse(&xml).unwrap();
     assert!(
@@ -244,6 +264,64 @@ fn shards_merge_to_their_sum_and_node_output_stays_text() {
     assert_fields(&page, &json!({"headings": ["Findings", "Coverage", "Trend"], "images": 0}));
     assert_fields(&page, &json!({"markupIsText": true, "commandIsVisible": true, "trendLinksToGroup": 1}));
     assert!(fixture.read(&format!("all/{}", page["report"].as_str().unwrap())).contains("<h1"));
+}
+
+#[test]
+fn a_merge_fails_for_a_shard_that_has_not_run_and_can_be_repeated() {
+    let fixture = Fixture::new("canary = []");
+    fixture.night("a", "--shard 1/2", "passed");
+    fixture.night("b", "--shard 2/2", "passed");
+    for _ in 0..2 {
+        assert_fields(&fixture.report("nightly merge a b --store all"), &json!({"exit": 0, "shards": 2}));
+    }
+
+    // The next night's shards get copies, and none starts. Their merge may not have the earlier results either.
+    fixture.copy("all", "c");
+    fixture.copy("all", "d");
+    for store in ["all", "empty"] {
+        let report = fixture.report(&format!("nightly merge c d --store {store}"));
+        assert_eq!((&report["exit"], report["problems"].as_array().unwrap().len()), (&json!(13), 2));
+        assert!(!fixture.read(&format!("{store}/index.html")).contains("Passed:"));
+    }
+    assert_eq!(fixture.report("nightly merge all --store all")["exit"], 0);
+    // The directory may also have run that night itself.
+    fixture.night("own", "", "passed");
+    fixture.copy("own", "copy");
+    assert_eq!(fixture.report("nightly merge copy --store own")["exit"], 13);
+
+    // A merge in two steps has no idle shard.
+    fixture.run("nightly merge a --store left").exits(13);
+    fixture.run("nightly merge b --store right").exits(13);
+    assert_eq!(fixture.report("nightly merge left right --store both")["exit"], 0);
+
+    // A shard that keeps its own directory leaves its error there, until it starts again.
+    fixture.run(&format!("{NIGHT} --store b --shard 2/2 --node-bin missing")).exits(13);
+    let report = fixture.report("nightly merge a b --store all");
+    assert_eq!(report["exit"], 13);
+    assert!(report["problems"][0]["what"].as_str().unwrap().contains("missing"), "{report:#}");
+    fixture.run("nightly --store b --shard 2/2 --budget 1s --config config.toml").exits(14);
+    assert!(!fixture.path("b/failed-start.txt").exists());
+}
+
+#[test]
+fn a_late_shard_does_not_hide_the_failure_of_an_earlier_one() {
+    let fixture = Fixture::new("canary = []");
+    fixture.buggy_node();
+    fixture.run(&format!("{NIGHT} --store a --shard 1/2 --node-bin buggy --fail-fast")).exits(12);
+    fixture.night("b", "--shard 2/2", "passed");
+    fixture.edit_record("a", |record| {
+        record["started_ms"] = json!(record["started_ms"].as_i64().unwrap() - 48 * 3_600_000);
+    });
+    let report = fixture.report("nightly merge a b --store late");
+    assert_fields(&report, &json!({"exit": 12, "shards": 2}));
+    assert_eq!(report["groups"][0]["status"], "new");
+
+    // Tasks of different jobs are different nights, and the earlier one has not been reported yet.
+    fixture.edit_record("a", |record| record["settings"]["batch_job"] = json!("Slurm 1"));
+    fixture.edit_record("b", |record| record["settings"]["batch_job"] = json!("Slurm 2"));
+    for _ in 0..2 {
+        assert_fields(&fixture.report("nightly merge a b --store jobs"), &json!({"exit": 12, "shards": 1}));
+    }
 }
 
 #[test]

@@ -3,7 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
 use ordeal_harness_core::internal::spec::FileAdapter;
 use ordeal_harness_core::internal::{maelstrom, millis};
@@ -13,10 +13,11 @@ use super::{CommandResult, Failure};
 use crate::exit::Cause;
 use crate::lab::clocks::Speed;
 use crate::nightly::config::{Config, Settings, Time, parse_size};
+use crate::nightly::merge::{self, Source};
 use crate::nightly::record::{Record, State};
 use crate::nightly::report::{Report, duration};
 use crate::nightly::shard::Shard;
-use crate::nightly::store::{Store, is_in_last_night, read_records};
+use crate::nightly::store::{Store, note_failed_start, read_records};
 use crate::nightly::{profiles, runner};
 use crate::run::child::dry_run;
 use crate::run::progress::{explain, say};
@@ -95,7 +96,8 @@ enum Command {
             add both to ordeal-nightly and write its report\n  \
         ordeal nightly merge a b --store all --junit junit.xml\n      \
             choose the destination and write a result file for CI\n\n\
-        Merging a directory again changes nothing. The exit code is that of the newest night; a missing shard is 13.")]
+        Merging a directory again changes nothing. The exit code is that of the newest night, or 13 if a shard is\n\
+        missing or has not run.")]
     Merge {
         /// Results directories to read
         #[arg(value_name = "DIR", required = true)]
@@ -161,14 +163,22 @@ pub(super) fn execute(args: &NightlyArgs) -> CommandResult {
         return merge(dirs, output);
     }
     let start = Instant::now();
-    let settings = args.settings()?;
+    let settings = args.settings().inspect_err(|failure| args.note_failed_start(failure))?;
     if args.dry_run && args.output.json {
         return print_json(&settings.config, 0);
     } else if args.dry_run {
         return print(&toml::to_string(&settings.config).map_err(Failure::of(Cause::SetUp))?, 0);
     }
-    let (store, mut records) = args.output.open()?;
-    args.begin(settings, &mut records).map_err(Failure::of(Cause::Usage))?;
+    let (store, mut records) = args.output.open().inspect_err(|failure| args.note_failed_start(failure))?;
+    if let Err(error) = args.begin(settings, &mut records) {
+        let failure = Failure { cause: Cause::Usage, error };
+        // A night that has finished needs no resuming, and its results stand.
+        if !args.resume {
+            drop(store);
+            args.note_failed_start(&failure);
+        }
+        return Err(failure);
+    }
     runner::run(&store, &mut records, start);
     if let Some(State::Aborted(error)) = records.last().map(|record| &record.state) {
         say(&format!("error: {error}"));
@@ -177,33 +187,13 @@ pub(super) fn execute(args: &NightlyArgs) -> CommandResult {
 }
 
 fn merge(dirs: &[PathBuf], output: &Output) -> CommandResult {
-    let mut sources = Vec::new();
-    for dir in dirs {
-        let records = read_records(dir).map_err(Failure::of(Cause::BadInput))?;
-        if records.is_empty() {
-            let error = anyhow!(
-                "{} has no nights\nhint: run `ordeal nightly` with this --store first",
-                dir.display()
-            );
-            return Err(Failure { cause: Cause::BadInput, error });
-        }
-        sources.push((dir.as_path(), records));
-    }
-    let (store, mut records) = output.open()?;
-    check_one_system(records.iter().chain(sources.iter().flat_map(|(_, records)| records)))
+    let sources: anyhow::Result<Vec<_>> = dirs.iter().map(|dir| Source::read(dir)).collect();
+    let sources = sources.map_err(Failure::of(Cause::BadInput))?;
+    let (store, records) = output.open()?;
+    check_one_system(records.iter().chain(sources.iter().flat_map(|source| &source.records)))
         .map_err(Failure::of(Cause::BadInput))?;
-    store
-        .merge(&mut records, &sources, output.max_disk.unwrap_or(MAX_DISK_BYTES))
-        .map_err(Failure::of(Cause::SetUp))?;
-    for (dir, own) in &sources {
-        if own.last().is_some_and(|record| !is_in_last_night(&records, record)) {
-            say(&format!(
-                "warning: {} has no part of the newest night, and counts as history",
-                dir.display()
-            ));
-        }
-    }
-    output.publish(&store, &Report::new(&store, &records, true))
+    let report = merge::merge(&store, records, &sources, output.max_disk.unwrap_or(MAX_DISK_BYTES));
+    output.publish(&store, &report.map_err(Failure::of(Cause::SetUp))?)
 }
 
 impl NightlyArgs {
@@ -234,6 +224,7 @@ impl NightlyArgs {
             max_disk_bytes,
             seed: self.seed.unwrap_or((crate::rng::fresh_cluster_id() >> 32) as u32),
             shard: self.shard.unwrap_or_default(),
+            batch_job: self.shard.and_then(Shard::batch_job),
             fail_fast: self.fail_fast,
             config: Config::default(),
         };
@@ -253,6 +244,12 @@ impl NightlyArgs {
         settings.config.speed = self.speed.map(Speed::factor).or(settings.config.speed);
         self.select_profiles(&mut settings, defaults).map_err(Failure::of(Cause::Usage))?;
         Ok(settings)
+    }
+
+    fn note_failed_start(&self, failure: &Failure) {
+        if self.shard.is_some() && !self.dry_run {
+            note_failed_start(&self.output.store, &explain(&failure.error));
+        }
     }
 
     fn select_profiles(&self, settings: &mut Settings, defaults: Config) -> anyhow::Result<()> {

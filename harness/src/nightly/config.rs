@@ -105,6 +105,9 @@ pub(crate) struct Settings {
     pub(crate) max_disk_bytes: u64,
     pub(crate) seed: u32,
     pub(crate) shard: Shard,
+    /// The job of a batch system to which all shards of the night belong.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) batch_job: Option<String>,
     pub(crate) fail_fast: bool,
     pub(crate) config: Config,
 }

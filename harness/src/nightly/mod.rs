@@ -11,10 +11,12 @@
 //! ```
 //!
 //! Every run is a child process, so a hang, crash or leak in one cannot end the night. Reports are computed
-//! from the records alone, which makes merging stores a union of files.
+//! from the records alone, so a `merge` is a union of files. `nights` groups the records of several machines.
 
 pub(crate) mod config;
 mod load;
+pub(crate) mod merge;
+mod nights;
 mod outcome;
 pub(crate) mod problem;
 pub(crate) mod profiles;

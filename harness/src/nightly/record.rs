@@ -16,8 +16,6 @@ pub(super) const EXAMPLES_MAX: usize = 3;
 pub(super) const LOST: &str = ", lost for good";
 /// Further signatures share one group per exit code.
 const GROUPS_MAX: usize = 100;
-/// The shards of a night start within this time.
-const NIGHT_MS: u64 = 12 * 3_600_000;
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub(crate) struct Record {
@@ -27,6 +25,9 @@ pub(crate) struct Record {
     pub(super) previous: Option<String>,
     /// Unix time.
     pub(super) started_ms: i64,
+    /// The time of the merge that first took it in. The directory in which it ran has a copy without this.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) merged_ms: Option<i64>,
     pub(crate) settings: Settings,
     pub(crate) state: State,
     pub(super) elapsed_ms: u64,
@@ -267,25 +268,6 @@ impl Rate {
     }
 }
 
-/// Splits records, oldest first, into nights. The records of one night come from different machines.
-pub(super) fn nights(mut records: &[Record]) -> Vec<&[Record]> {
-    let is_peer = |earlier: &Record, later: &Record| {
-        let (a, b) = (earlier.settings.shard, later.settings.shard);
-        later.started_ms.abs_diff(earlier.started_ms) < NIGHT_MS
-            && later.previous.as_ref() != Some(&earlier.id)
-            && a.count == b.count
-            && (a.count == 1 || a.index != b.index)
-    };
-    let mut nights = Vec::new();
-    while !records.is_empty() {
-        let joins = |at: &usize| records[..*at].iter().all(|earlier| is_peer(earlier, &records[*at]));
-        let night;
-        (night, records) = records.split_at((0..records.len()).take_while(joins).count());
-        nights.push(night);
-    }
-    nights
-}
-
 /// Returns the occurrences of each signature, newest first.
 pub(super) fn by_signature(records: &[Record]) -> BTreeMap<&str, Vec<(&Record, &Group)>> {
     let mut all: BTreeMap<_, Vec<_>> = BTreeMap::new();
@@ -318,27 +300,6 @@ pub(super) fn is_bug(code: u8) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_records_of_different_machines_share_a_night() {
-        // Shard, hour, and the index of the previous record.
-        let sizes = |rows: &[(&str, i64, Option<usize>)]| {
-            let records =
-                Vec::from_iter(rows.iter().enumerate().map(|(id, (shard, hour, previous))| Record {
-                    id: id.to_string(),
-                    previous: previous.map(|id| id.to_string()),
-                    started_ms: hour * 3_600_000,
-                    settings: Settings { shard: shard.parse().unwrap(), ..Settings::default() },
-                    ..Record::default()
-                }));
-            Vec::from_iter(nights(&records).iter().map(|night| night.len()))
-        };
-        assert_eq!(sizes(&[("1/1", 0, None), ("1/1", 1, Some(0))]), [1, 1]);
-        assert_eq!(sizes(&[("1/1", 0, None), ("1/1", 1, None)]), [2]);
-        assert_eq!(sizes(&[("2/2", 0, None), ("1/2", 0, None), ("1/2", 1, None)]), [2, 1]);
-        assert_eq!(sizes(&[("2/2", 0, None), ("1/2", 1, Some(0)), ("2/2", 1, Some(0))]), [1, 2]);
-        assert_eq!(sizes(&[("1/2", 0, None), ("2/2", 24, None)]), [1, 1]);
-    }
 
     #[test]
     fn a_record_stays_small_and_counts_every_failure() {

@@ -49,7 +49,7 @@ pub(super) fn ranks(records: &[Record]) -> BTreeMap<&str, usize> {
         }
     }
     // Only the newest night's canary is of interest, and little if it was caught.
-    for Record { canary, .. } in nights(records).pop().unwrap_or_default() {
+    for Record { canary, .. } in nights::newest(records) {
         let ids = canary.runs.iter().rev().take(EXAMPLES_MAX).map(|run| run.id.as_str());
         ranks.extend(ids.zip(usize::from(canary.caught)..));
     }

@@ -117,6 +117,9 @@ pub(crate) fn run(store: &Store, records: &mut [Record], start: Instant) {
     store.clear_work(records);
     let (tonight, past) = records.split_last_mut().expect("tonight has a record");
     tonight.state = State::Running;
+    // A shard may resume a night that it was given by a merge.
+    tonight.merged_ms = None;
+    store.clear_failed_start();
     // A resumed night retries a canary that could not run, but not one that passed.
     if tonight.canary.error.is_some() {
         tonight.canary.attempts = 0;

@@ -21,9 +21,16 @@ impl Shard {
         if text != "auto" {
             return text.parse();
         }
-        Shard::from_batch_job(&|name| Some(std::env::var_os(name)?.to_string_lossy().into_owned())).map_err(
-            |error| format!("{error}\nhint: give the index and the count yourself, like --shard 1/4"),
-        )
+        let task = Shard::from_batch_job(&environment).map(|(shard, _)| shard);
+        task.map_err(|error| {
+            format!("{error}\nhint: give the index and the count yourself, like --shard 1/4")
+        })
+    }
+
+    /// Returns the job of a batch system whose tasks are the shards, if this process is this shard of one.
+    pub(crate) fn batch_job(self) -> Option<String> {
+        let (shard, job) = Shard::from_batch_job(&environment).ok()?;
+        job.filter(|_| shard == self)
     }
 
     /// Returns this shard's `n`th seed. Shards use different residues, so they never share a seed.
@@ -36,14 +43,15 @@ impl Shard {
         n % self.count == self.index - 1
     }
 
-    /// Slurm comes first, because an array that a CI job submits inherits that job's variables.
-    fn from_batch_job(variable: &dyn Fn(&str) -> Option<String>) -> Result<Shard, String> {
+    /// Returns the shard and the job. Slurm comes first, because an array that a CI job submits inherits that job's
+    /// variables.
+    fn from_batch_job(variable: &dyn Fn(&str) -> Option<String>) -> Result<(Shard, Option<String>), String> {
         let is_set = |name| variable(name).is_some_and(|value| !value.is_empty());
         let number = |name| {
             let text = variable(name).ok_or_else(|| format!("{name} is not set"))?;
             text.parse::<u32>().map(u64::from).map_err(|_| format!("{name} is {text:?}, not a number"))
         };
-        let (system, index, count) = if is_set("SLURM_ARRAY_TASK_ID") {
+        let (system, job, index, count) = if is_set("SLURM_ARRAY_TASK_ID") {
             let (id, count) = (number("SLURM_ARRAY_TASK_ID")?, number("SLURM_ARRAY_TASK_COUNT")?);
             let (first, last) = (number("SLURM_ARRAY_TASK_MIN")?, number("SLURM_ARRAY_TASK_MAX")?);
             let step = last.saturating_sub(first) / count.saturating_sub(1).max(1);
@@ -51,19 +59,29 @@ impl Shard {
             if first + position * step != id || first + count.saturating_sub(1) * step != last {
                 return Err("the task ids of this Slurm array are not evenly spaced".to_owned());
             }
-            ("Slurm", position + 1, count)
+            ("Slurm", "SLURM_ARRAY_JOB_ID", position + 1, count)
         } else if is_set("BUILDKITE_PARALLEL_JOB") {
-            ("Buildkite", number("BUILDKITE_PARALLEL_JOB")? + 1, number("BUILDKITE_PARALLEL_JOB_COUNT")?)
+            (
+                "Buildkite",
+                "BUILDKITE_BUILD_ID",
+                number("BUILDKITE_PARALLEL_JOB")? + 1,
+                number("BUILDKITE_PARALLEL_JOB_COUNT")?,
+            )
         } else if is_set("CI_NODE_INDEX") {
-            ("GitLab", number("CI_NODE_INDEX")?, number("CI_NODE_TOTAL")?)
+            ("GitLab", "CI_PIPELINE_ID", number("CI_NODE_INDEX")?, number("CI_NODE_TOTAL")?)
         } else {
             return Err(
                 "this is not a task of a Slurm array, or a parallel job of GitLab or Buildkite".to_owned()
             );
         };
         let shard = format!("{index}/{count}");
-        shard.parse().map_err(|error| format!("{system} makes this shard {shard}: {error}"))
+        let shard = shard.parse().map_err(|error| format!("{system} makes this shard {shard}: {error}"))?;
+        Ok((shard, variable(job).filter(|id| !id.is_empty()).map(|id| format!("{system} {id}"))))
     }
+}
+
+fn environment(name: &str) -> Option<String> {
+    Some(std::env::var_os(name)?.to_string_lossy().into_owned())
 }
 
 impl Default for Shard {
@@ -116,8 +134,12 @@ mod tests {
             (slurm(5, 1, 7, 4), "3/4"),
             (slurm(9, 9, 9, 1), "1/1"),
             (slurm(2, 1, 2, 2) + "CI_NODE_INDEX=1 CI_NODE_TOTAL=5", "2/2"),
-            ("CI_NODE_INDEX=3 CI_NODE_TOTAL=3".into(), "3/3"),
-            ("BUILDKITE_PARALLEL_JOB=0 BUILDKITE_PARALLEL_JOB_COUNT=3".into(), "1/3"),
+            (slurm(2, 1, 2, 2) + "SLURM_ARRAY_JOB_ID=7 CI_PIPELINE_ID=8", "2/2 Slurm 7"),
+            ("CI_NODE_INDEX=3 CI_NODE_TOTAL=3 CI_PIPELINE_ID=8".into(), "3/3 GitLab 8"),
+            (
+                "BUILDKITE_PARALLEL_JOB=0 BUILDKITE_PARALLEL_JOB_COUNT=3 BUILDKITE_BUILD_ID=a".into(),
+                "1/3 Buildkite a",
+            ),
             (slurm(2, 1, 7, 3), "the task ids of this Slurm array are not evenly spaced"),
             (slurm(1, 1, 4, 3), "the task ids"),
             (slurm(0, 1, 0, 0), "the task ids"),
@@ -136,8 +158,9 @@ mod tests {
                     .split(' ')
                     .find_map(|pair| Some(pair.strip_prefix(name)?.strip_prefix('=')?.to_owned()))
             };
-            let found =
-                Shard::from_batch_job(&variable).map_or_else(|error| error, |shard| shard.to_string());
+            let describe =
+                |(shard, job): (Shard, Option<String>)| format!("{shard} {}", job.unwrap_or_default());
+            let found = Shard::from_batch_job(&variable).map_or_else(|error| error, describe);
             assert!(found.starts_with(expected), "{variables}: {found}");
         }
     }

@@ -6,6 +6,7 @@
 //!   failures/ID-N/      run directories of the best failures, and of the canary
 //!   schedules/GROUP     the schedule that reproduces a group
 //!   memory.json         the crash points and events that runs have seen and struck
+//!   failed-start.txt    why the last shard that was to use the store could not start
 //!   work/ID-N/          runs in progress
 //!   index.html, report.json, summary.md
 //! ```
@@ -13,19 +14,22 @@
 //! Files are replaced by renaming, so neither a crash nor a full disk damages an earlier result.
 
 use std::fs::{self, File, TryLockError};
-use std::io::{self, Write};
+use std::io::{self, Read, Write};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use ordeal_harness_core::internal::Memories;
 
 use super::config::is_plain_name;
-use super::record::{self, Record, VERSION};
-use super::retention;
+use super::record::{Record, VERSION};
+use super::{nights, retention};
 use crate::artifacts::{self, StoreError};
 
 const LOCK: &str = "nightly.lock";
 const NIGHTS: &str = "nights";
+const FAILED_START: &str = "failed-start.txt";
+/// The part of that file which a report quotes.
+const FAILED_START_BYTES_MAX: u64 = 1_000;
 pub(super) const FAILURES: &str = "failures";
 pub(super) const SCHEDULES: &str = "schedules";
 pub(super) const WORK: &str = "work";
@@ -111,36 +115,48 @@ impl Store {
         }
     }
 
-    /// Adds the records, failures and memory of other stores to `records`. A record that several stores hold counts
-    /// once.
-    pub(crate) fn merge(
-        &self,
-        records: &mut Vec<Record>,
-        sources: &[(&Path, Vec<Record>)],
-        max_bytes: u64,
-    ) -> anyhow::Result<()> {
-        for record in sources.iter().flat_map(|(_, records)| records) {
-            if !records.iter().any(|own| own.id == record.id && own.elapsed_ms >= record.elapsed_ms) {
-                self.save(record)?;
-                records.retain(|own| own.id != record.id);
-                records.push(record.clone());
+    /// Copies the memory of another store, and those of its runs that `records` keep.
+    pub(super) fn copy_files(&self, from: &Path, records: &[Record], max_bytes: u64) -> anyhow::Result<()> {
+        let memories = Memories::read(&from.join(MEMORY))?;
+        Memories::update(&self.dir.join(MEMORY), |own| own.merge(&memories))?;
+        for id in retention::ranks(records).into_keys().filter(|id| !self.failure(id).exists()) {
+            let (staged, kept) = (self.dir.join(WORK).join(id), self.failure(id));
+            retention::copy(&from.join(FAILURES).join(id), &staged, |_| true).map_err(at(&staged))?;
+            if staged.exists() {
+                retention::adopt(&staged, &kept).map_err(at(&kept))?;
             }
         }
-        sort(records);
-        for (dir, _) in sources {
-            let memories = Memories::read(&dir.join(MEMORY))?;
-            Memories::update(&self.dir.join(MEMORY), |own| own.merge(&memories))?;
-            for id in retention::ranks(records).into_keys().filter(|id| !self.failure(id).exists()) {
-                let (staged, kept) = (self.dir.join(WORK).join(id), self.failure(id));
-                retention::copy(&dir.join(FAILURES).join(id), &staged, |_| true).map_err(at(&staged))?;
-                if staged.exists() {
-                    retention::adopt(&staged, &kept).map_err(at(&kept))?;
-                }
-            }
-            self.prune(records, max_bytes);
-        }
+        self.prune(records, max_bytes);
         Ok(())
     }
+
+    /// Returns whether `dir` is this store's directory, under any name.
+    pub(super) fn is_at(&self, dir: &Path) -> bool {
+        dir.canonicalize().is_ok_and(|dir| self.dir.canonicalize().is_ok_and(|own| own == dir))
+    }
+
+    /// Forgets that an earlier shard could not start.
+    pub(super) fn clear_failed_start(&self) {
+        // There is usually no such file.
+        let _ = fs::remove_file(self.dir.join(FAILED_START));
+    }
+}
+
+/// Notes that a shard could not start, so that a merge does not take the store's last night for its result.
+pub(crate) fn note_failed_start(dir: &Path, error: &str) {
+    // Any other directory has no results to mistake, and a store that is in use has a shard that did start.
+    let Ok(lock) = File::options().append(true).open(dir.join(LOCK)) else { return };
+    if lock.try_lock().is_ok() {
+        // The shard's own error is the one to report.
+        let _ = write(&dir.join(FAILED_START), error);
+    }
+}
+
+/// Returns the error of a shard that could not start in this store, unless a night has started there since.
+pub(super) fn failed_start(dir: &Path) -> Option<String> {
+    let mut bytes = Vec::new();
+    File::open(dir.join(FAILED_START)).ok()?.take(FAILED_START_BYTES_MAX).read_to_end(&mut bytes).ok()?;
+    Some(String::from_utf8_lossy(&bytes).lines().next().unwrap_or_default().to_owned())
 }
 
 /// Reads the records of a store, oldest first.
@@ -156,13 +172,8 @@ pub(crate) fn read_records(dir: &Path) -> anyhow::Result<Vec<Record>> {
             records.push(read_record(&path).with_context(|| format!("{}\n{hint}", path.display()))?);
         }
     }
-    sort(&mut records);
+    nights::sort(&mut records);
     Ok(records)
-}
-
-/// Whether `record` belongs to the newest night of `records`.
-pub(crate) fn is_in_last_night(records: &[Record], record: &Record) -> bool {
-    record::nights(records).last().is_some_and(|night| night.iter().any(|other| other.id == record.id))
 }
 
 /// Replaces a file atomically.
@@ -193,8 +204,4 @@ fn read_record(path: &Path) -> anyhow::Result<Record> {
     }
     ensure!(record.canary.runs.iter().all(|run| is_plain_name(&run.id)), "the canary has invalid runs");
     Ok(record)
-}
-
-fn sort(records: &mut [Record]) {
-    records.sort_by(|a, b| (a.started_ms, &a.id).cmp(&(b.started_ms, &b.id)));
 }

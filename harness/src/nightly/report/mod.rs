@@ -50,6 +50,8 @@ pub(crate) struct Report {
     nights: Vec<Night>,
     #[serde(skip)]
     page: PathBuf,
+    #[serde(skip)]
+    is_outdated: bool,
 }
 
 #[derive(Debug, Clone, Serialize)]
@@ -77,9 +79,9 @@ struct Night {
 }
 
 #[derive(Debug, Clone, Serialize)]
-struct Problem {
-    code: u8,
-    what: String,
+pub(super) struct Problem {
+    pub(super) code: u8,
+    pub(super) what: String,
 }
 
 /// A group of failures over all nights.
@@ -133,7 +135,7 @@ struct Link {
 impl Report {
     /// `records` must not be empty. If `is_merged`, the newest night must have all of its shards.
     pub(crate) fn new(store: &Store, records: &[Record], is_merged: bool) -> Report {
-        let all = record::nights(records);
+        let all = super::nights::split(records);
         let tonight = *all.last().expect("there is a record");
         let nights =
             Vec::from_iter(all.iter().rev().take(NIGHTS_MAX).map(|night| Night::new(night, is_merged)));
@@ -155,11 +157,27 @@ impl Report {
             coverage: total(tonight).situations,
             nights,
             page: store.dir.join(PAGE),
+            is_outdated: false,
         }
     }
 
     pub(crate) fn exit(&self) -> u8 {
         self.night.exit
+    }
+
+    /// Adds reasons to fail that the night's records do not show.
+    pub(super) fn add_problems(&mut self, problems: impl IntoIterator<Item = Problem>) {
+        for problem in problems {
+            self.night.exit = most_severe(&[self.night.exit, problem.code]);
+            self.night.problems.push(problem);
+        }
+    }
+
+    /// Says that no shard has run. The results are then those of an earlier night, and decide nothing.
+    pub(super) fn mark_outdated(&mut self) {
+        self.is_outdated = true;
+        self.night.exit = Cause::SetUp.code();
+        self.groups.iter_mut().for_each(|group| group.fails_night = false);
     }
 
     /// Writes the page, the JSON, the Markdown summary and the schedules that the commands name.
@@ -178,6 +196,12 @@ impl Report {
     }
 
     fn headline(&self) -> String {
+        if self.is_outdated {
+            return format!(
+                "Inconclusive: no shard has run, so the results are those of {}",
+                self.night.started
+            );
+        }
         let count =
             |status| self.groups.iter().filter(|group| group.status == status && group.is_finding()).count();
         match (count(Status::New), count(Status::Known)) {
@@ -258,13 +282,11 @@ impl Night {
         let ProfileStats { counts, situations, .. } = total(records);
         let mut problems = Vec::from_iter(records.iter().flat_map(problems));
         let count = records[0].settings.shard.count;
-        for index in (1..=count).filter(|_| is_merged) {
-            if records.iter().all(|record| record.settings.shard.index != index) {
-                problems.push(Problem {
-                    code: Cause::SetUp.code(),
-                    what: format!("shard {index}/{count} is missing"),
-                });
-            }
+        for index in super::nights::missing_shards(records).into_iter().filter(|_| is_merged) {
+            problems.push(Problem {
+                code: Cause::SetUp.code(),
+                what: format!("shard {index}/{count} is missing"),
+            });
         }
         let mut codes = Vec::from_iter(problems.iter().map(|problem| problem.code));
         let mut failures = BTreeMap::new();
@@ -279,9 +301,7 @@ impl Night {
         let canaries = records.iter().filter(|record| !record.settings.config.canary().is_empty());
         Night {
             started: date(&records[0]),
-            exit: code_of(&Vec::from_iter(
-                Cause::BY_RANK.into_iter().filter(|cause| codes.contains(&cause.code())),
-            )),
+            exit: most_severe(&codes),
             problems,
             canary: match canaries.clone().map(|record| record.canary.caught).min() {
                 None => "none",
@@ -418,6 +438,15 @@ pub(crate) fn duration(ms: u64) -> String {
     }
 }
 
+/// Returns the exit code of a night that must have all of its shards.
+pub(super) fn exit_of_night(records: &[Record]) -> u8 {
+    Night::new(records, true).exit
+}
+
+fn most_severe(codes: &[u8]) -> u8 {
+    code_of(&Vec::from_iter(codes.iter().copied().filter_map(Cause::of_code)))
+}
+
 /// The reasons why one machine's night cannot pass, even without a failing run.
 fn problems(record: &Record) -> Vec<Problem> {
     let Record { settings, canary, .. } = record;
@@ -483,7 +512,7 @@ fn command(store: &Store, id: &str, record: &Record, recipe: &Recipe) -> String 
     words.join(" ")
 }
 
-fn date(record: &Record) -> String {
+pub(super) fn date(record: &Record) -> String {
     format!("{:.0}", jiff::Timestamp::from_millisecond(record.started_ms).unwrap_or_default())
 }
 
