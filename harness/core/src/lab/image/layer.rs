@@ -96,8 +96,16 @@ pub(super) fn decompress<'a>(stream: impl Read + 'a) -> anyhow::Result<(Box<dyn 
     Ok(match stream.fill_buf()? {
         [0x1f, 0x8b, ..] => (Box::new(flate2::bufread::MultiGzDecoder::new(stream)), true),
         [0x28, 0xb5, 0x2f, 0xfd, ..] => (Box::new(zstd::Decoder::with_buffer(stream)?), true),
+        [0xfd, b'7', b'z', b'X', b'Z', 0, ..] => return Err(unsupported("xz")),
+        [b'B', b'Z', b'h', _, b'1', b'A', b'Y', ..] => return Err(unsupported("bzip2")),
         _ => (Box::new(stream), false),
     })
+}
+
+fn unsupported(format: &str) -> anyhow::Error {
+    anyhow::anyhow!(
+        "it is compressed with {format}\nhint: run `{format} -d` on it; Ordeal reads gzip and zstd"
+    )
 }
 
 fn extract(entry: &mut tar::Entry<'_, impl Read>, name: &Path, dir: &Path) -> anyhow::Result<()> {

@@ -39,6 +39,8 @@ pub(crate) struct Image {
     pub(crate) config: Config,
     /// The `test` of Docker's health check, which is no part of the OCI specification.
     pub(crate) health_check: Vec<String>,
+    /// The words before a command line in that check.
+    pub(crate) shell: Vec<String>,
 }
 
 /// The directory of unpacked images.
@@ -202,9 +204,13 @@ impl Cache {
         let bytes = fs::read(dir.join("config.json")).ok()?;
         let config = ImageConfiguration::from_reader(&*bytes).ok()?.config().clone().unwrap_or_default();
         let mut json: serde_json::Value = serde_json::from_slice(&bytes).ok()?;
-        let test = json.pointer_mut("/config/Healthcheck/Test").map(serde_json::Value::take);
-        let health_check = test.and_then(|it| serde_json::from_value(it).ok()).unwrap_or_default();
-        Some(Image { id: id.to_owned(), root: dir.join("root"), config, health_check })
+        let mut words = |pointer: &str| {
+            let list = json.pointer_mut(pointer).map(serde_json::Value::take)?;
+            serde_json::from_value::<Vec<String>>(list).ok().filter(|words| !words.is_empty())
+        };
+        let health_check = words("/config/Healthcheck/Test").unwrap_or_default();
+        let shell = words("/config/Shell").unwrap_or_else(|| vec!["/bin/sh".to_owned(), "-c".to_owned()]);
+        Some(Image { id: id.to_owned(), root: dir.join("root"), config, health_check, shell })
     }
 
     fn recall(&self, key: &str) -> Option<Image> {

@@ -40,7 +40,8 @@ fn gzip(bytes: &[u8]) -> Vec<u8> {
 
 fn config(layers: &[Vec<u8>]) -> Vec<u8> {
     let digests = Vec::from_iter(layers.iter().map(|layer| digest(layer)));
-    let config = json!({"Entrypoint": ["/app"], "Volumes": null, "Healthcheck": {"Test": ["CMD", "/check"]}});
+    let config = json!({"Entrypoint": ["/app"], "Volumes": null, "Healthcheck": {"Test": ["CMD", "/check"]},
+        "Shell": ["/bin/bash", "-ec"]});
     let rootfs = json!({"type": "layers", "diff_ids": digests});
     json!({"os": "linux", "architecture": Arch::default(), "config": config, "rootfs": rootfs})
         .to_string()
@@ -107,6 +108,7 @@ fn layers_replace_and_remove_the_files_of_lower_ones() {
         (image.id, image.health_check),
         (digest(&config(&layers)), vec!["CMD".into(), "/check".into()])
     );
+    assert_eq!(image.shell, ["/bin/bash", "-ec"]);
     assert!(load(dir.path(), "oci:oci:v2").unwrap_err().contains("its names are: v1"));
 }
 
@@ -128,6 +130,8 @@ fn an_archive_may_be_compressed_and_a_pinned_image_outlasts_it() {
 
     fs::write(dir.path().join("app.tar"), &archive[..700]).unwrap();
     assert!(load(dir.path(), "docker-archive:app.tar:app:1").is_err(), "a changed archive is read again");
+    fs::write(dir.path().join("app.tar.xz"), b"\xfd7zXZ\0\0\x04").unwrap();
+    assert!(load(dir.path(), "docker-archive:app.tar.xz").unwrap_err().contains("hint: run `xz -d`"));
     let cache = Cache::at(dir.path().join("cache")).unwrap();
     assert_eq!(cache.load("docker-archive:app.tar", dir.path(), Some(&image.id)).unwrap().root, image.root);
 }

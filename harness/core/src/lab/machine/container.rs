@@ -90,6 +90,8 @@ pub(in crate::lab) fn init(
         replacements.install(tools, container.env.get("PATH").map_or(DEFAULT_PATH, String::as_str))?;
     }
     sdk::move_library(container)?;
+    // It fails if the image has the file, or a volume covers /etc.
+    let _ = symlink("/proc/mounts", "/etc/mtab");
     fs::create_dir_all(&container.working_dir).context("create the working directory")?;
     // Last, because its links lead out of the container.
     proc.attach()?;

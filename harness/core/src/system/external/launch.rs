@@ -26,6 +26,9 @@ use crate::system::sdk::{self, Collector, Outlet};
 /// Where a container has the outlets of its node.
 const OUTLETS_DIR: &str = "/.ordeal";
 
+/// SIGRTMIN to SIGRTMAX, as Docker numbers them.
+const REAL_TIME_SIGNALS: std::ops::RangeInclusive<i32> = 34..=64;
+
 /// A process of a node, and its surroundings.
 #[derive(Debug)]
 pub(crate) struct NodeProcess {
@@ -169,11 +172,10 @@ impl ExternalSystem {
 
     /// Returns the health check of a node's image as a probe.
     pub(super) fn health_check(&self, node: NodeId) -> Option<Probe> {
-        let words = match self.version_of(node).image_of(node)?.health_check.split_first()? {
+        let image = self.version_of(node).image_of(node)?;
+        let words = match image.health_check.split_first()? {
             (kind, words) if kind == "CMD" => words.to_vec(),
-            (kind, words) if kind == "CMD-SHELL" => {
-                vec!["/bin/sh".to_owned(), "-c".to_owned(), words.join(" ")]
-            }
+            (kind, words) if kind == "CMD-SHELL" => [image.shell.clone(), vec![words.join(" ")]].concat(),
             _ => return None,
         };
         Some(Probe::of_health_check(Argv::literal(&words)?))
@@ -260,14 +262,23 @@ fn command_of(words: &[String]) -> anyhow::Result<Command> {
     Ok(command)
 }
 
-/// Parses a name, with or without `SIG`, or a number. The default is SIGTERM.
+/// Parses a name, with or without `SIG`, or a number. The default is SIGTERM. That also stands in for a real-time
+/// signal, which images declare for an init system, and which `nix` cannot send.
 fn signal(text: &str) -> anyhow::Result<Signal> {
+    let name = format!("SIG{}", text.to_uppercase().trim_start_matches("SIG"));
     let parsed = match text.parse::<i32>() {
-        _ if text.is_empty() => Ok(Signal::SIGTERM),
+        _ if text.is_empty() || is_real_time(&name) => Ok(Signal::SIGTERM),
+        Ok(number) if REAL_TIME_SIGNALS.contains(&number) => Ok(Signal::SIGTERM),
         Ok(number) => Signal::try_from(number),
-        Err(_) => format!("SIG{}", text.to_uppercase().trim_start_matches("SIG")).parse(),
+        Err(_) => name.parse(),
     };
     parsed.ok().with_context(|| {
         format!("unknown stop signal {text:?}\nhint: set `stop_signal`, such as \"SIGTERM\"")
     })
+}
+
+fn is_real_time(name: &str) -> bool {
+    let offset = name.strip_prefix("SIGRTMIN+").or_else(|| name.strip_prefix("SIGRTMAX-"));
+    matches!(name, "SIGRTMIN" | "SIGRTMAX")
+        || offset.is_some_and(|offset| matches!(offset.parse(), Ok(1..=15_u8)))
 }
