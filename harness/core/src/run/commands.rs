@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, ensure};
+use anyhow::{Context, bail, ensure};
 use ordeal_history::{Budget, Recorder, Verdict};
 
 use super::assertions::describe_failure;
@@ -177,9 +177,34 @@ pub fn try_commands(
     dir: &Path,
     start: impl FnOnce() -> anyhow::Result<Cluster>,
 ) -> anyhow::Result<String> {
-    let (transport, origin) = (CommandTransport::new(Arc::clone(system), settings.seed)?, Instant::now());
-    let (collector, path) = (system.collect_assertions(dir, origin)?, dir.join("history-commands.jsonl"));
-    let (cluster, notes) = (start()?, std::cell::RefCell::new(transport.describe()));
+    let transport = CommandTransport::new(Arc::clone(system), settings.seed)?;
+    let origin = Instant::now();
+    let collector = system.collect_assertions(dir, origin)?;
+    let result = start().and_then(|cluster| try_template(&transport, &cluster, settings, dir, origin));
+    // Also after an error, because the collector has a mount in `dir`.
+    let assertions = collector.close();
+    if let Some((assertion, failure)) = assertions.failures().first() {
+        bail!("without faults, {}", describe_failure(assertion, failure));
+    }
+    let mut notes = result?;
+    notes
+        .extend(assertions.first_unreadable.map(|first| format!("note: an unreadable assertion in {first}")));
+    notes.extend(assertions.first_incomplete.map(|first| format!("note: assertions may be lost: {first}")));
+    Ok(notes.join("; "))
+}
+
+/// Runs a template on a cluster that has started. Returns the result, and then the notes.
+fn try_template(
+    transport: &CommandTransport,
+    cluster: &Cluster,
+    settings: &Settings,
+    dir: &Path,
+    origin: Instant,
+) -> anyhow::Result<Vec<String>> {
+    let system = &transport.system;
+    let collector = system.collector()?;
+    let path = dir.join("history-commands.jsonl");
+    let notes = std::cell::RefCell::new(transport.describe());
     let entry = registry::find(WORKLOAD, &system.capabilities())?;
     let (checker, shared) = (entry.workload().checker(), Arc::clone(system) as Arc<dyn System>);
     let files = (Arc::new(Recorder::create_empty(&path, origin)?), dir);
@@ -189,8 +214,8 @@ pub fn try_commands(
         collector.poll();
         false
     };
-    transport.await_setup(&cluster, &|line| notes.borrow_mut().push(line.to_owned()), &poll)?;
-    let (clients, since) = (Box::new(transport.start(part, &cluster, None, &|| false)?), Instant::now());
+    transport.await_setup(cluster, &|line| notes.borrow_mut().push(line.to_owned()), &poll)?;
+    let (clients, since) = (Box::new(transport.start(part, cluster, None, &|| false)?), Instant::now());
     let history = Recording::new(path, false, Vec::new(), Budget::default());
     let is_repeated = |kind: Kind| kind.is_driver() || kind == Kind::Anytime;
     while since.elapsed() < TRIAL_TIME_MAX && !clients.failed() {
@@ -212,13 +237,10 @@ pub fn try_commands(
         "without faults, the result is {}{output}",
         analysis.sentence
     );
-    let crash =
-        cluster.crashed().into_iter().next().map(|(node, reason)| format!("{node} crashed: {reason}"));
-    drop(cluster);
-    let assertion = collector.close().failures().first().map(|(it, failure)| describe_failure(it, failure));
-    if let Some(failure) = assertion.or(crash) {
-        anyhow::bail!("without faults, {failure}");
+    if let Some((node, reason)) = cluster.crashed().into_iter().next() {
+        bail!("without faults, {node} crashed: {reason}");
     }
-    let (result, notes) = (analysis.sentence.trim_start_matches("valid: "), notes.into_inner().join("; "));
-    Ok(format!("{result}; {notes}"))
+    let mut notes = notes.into_inner();
+    notes.insert(0, analysis.sentence.trim_start_matches("valid: ").to_owned());
+    Ok(notes)
 }

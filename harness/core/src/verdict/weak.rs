@@ -51,6 +51,7 @@ pub(crate) fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Conclud
         early_commands(coverage),
         no_victim(coverage, &run.summary),
         unreadable_assertions(coverage),
+        incomplete_assertions(coverage),
     ]
     .into_iter()
     .flatten()
@@ -195,6 +196,12 @@ fn unreadable_assertions(coverage: &Coverage) -> Option<Weakness> {
         format!("unreadable assertions: {count}, the first in {first}"),
         hint,
     ))
+}
+
+fn incomplete_assertions(coverage: &Coverage) -> Option<Weakness> {
+    let first = coverage.assertions.first_incomplete.as_ref()?;
+    let hint = "a machine with FUSE, an SDK that flushes each line, and in Go only finite numbers".to_owned();
+    Some(weakness("incomplete-assertions", format!("assertions may be lost: {first}"), hint))
 }
 
 fn unconfirmed_restart(coverage: &Coverage) -> Option<Weakness> {

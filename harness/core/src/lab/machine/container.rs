@@ -42,6 +42,14 @@ const DEVICE_LINKS: [(&str, &str); 5] = [
     ("ptmx", "pts/ptmx"),
 ];
 
+impl Container {
+    /// Returns the directories in which it looks for a program.
+    pub(crate) fn search_path(&self) -> impl Iterator<Item = &Path> {
+        let list = self.env.get("PATH").map_or(DEFAULT_PATH, String::as_str);
+        list.split(':').filter(|dir| !dir.is_empty()).map(Path::new)
+    }
+}
+
 /// Runs a program in a container, and returns its exit code.
 pub(in crate::lab) fn run(
     machine: &Machine,

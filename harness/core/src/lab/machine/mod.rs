@@ -22,7 +22,7 @@ pub(crate) use container::is_running;
 pub(crate) use host::publish_names;
 pub(crate) use mounts::resolve_within;
 pub(crate) use root::Root;
-pub(crate) use sdk::SDK_FILE_VARIABLE;
+pub(crate) use sdk::{OUTPUT_DIR_VARIABLE, SDK_FILE_VARIABLE};
 
 /// The surroundings of one process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

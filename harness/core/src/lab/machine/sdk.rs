@@ -10,6 +10,8 @@ use super::{Container, Entry};
 
 /// Names the file to which the Antithesis SDKs write.
 pub(crate) const SDK_FILE_VARIABLE: &str = "ANTITHESIS_SDK_LOCAL_OUTPUT";
+/// Names the directory in which scripts write to `sdk.jsonl`. The lines of the SDKs end up there too.
+pub(crate) const OUTPUT_DIR_VARIABLE: &str = "ANTITHESIS_OUTPUT_DIR";
 /// An SDK that finds this library writes no file. Instrumented programs link to it, so it is moved and not removed.
 const LIBRARY: &str = "/usr/lib/libvoidstar.so";
 const MOVED_LIBRARY: (&str, &str) = ("/usr/lib/ordeal", "/usr/lib/ordeal/libvoidstar.so");
@@ -43,7 +45,8 @@ pub(super) fn has_finished(container: &Container) -> bool {
 
 /// Returns whether a program that has exited with 0 was there to report the end of set-up, and remembers that.
 pub(super) fn finish(container: &Container) -> bool {
-    let dir = container.env.get(SDK_FILE_VARIABLE).and_then(|file| Path::new(file).parent());
+    let dir =
+        container.env.get(OUTPUT_DIR_VARIABLE).filter(|_| container.env.contains_key(SDK_FILE_VARIABLE));
     let files = dir.filter(|_| container.may_finish && container.entry == Entry::Main).map(fs::read_dir);
     let mut texts = files.into_iter().flatten().flatten().flatten().flat_map(|file| fs::read(file.path()));
     texts.any(|text| memchr::memmem::find(&text, b"antithesis_setup").is_some())

@@ -13,9 +13,7 @@ use std::time::Duration;
 
 use anyhow::{Context, ensure};
 
-use super::dry_run::sample_place;
 use super::file::Argv;
-use super::launch::NodeProcess;
 use super::{ExternalSystem, printable};
 use crate::node_id::NodeId;
 use crate::system::sdk::Outlet;
@@ -37,9 +35,6 @@ pub(crate) const NO_CLIENT: &str =
 const IMAGE_DIR: &str = "/opt/antithesis/test/v1";
 const TIMEOUT: Duration = Duration::from_secs(120);
 const COMMANDS_MAX: usize = 1_000;
-/// A script that reports the end of set-up contains one of these.
-const SETUP_WORDS: [&str; 4] = ["antithesis_setup", "setup_complete", "setup-complete", "setupComplete"];
-const SCRIPT_BYTES_MAX: u64 = 1 << 20;
 
 /// When a command runs, which the start of its name says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -203,7 +198,7 @@ impl ExternalSystem {
         let env = self.file.commands.as_ref().map(|it| it.env.clone()).unwrap_or_default();
         let Some(node) = command.node else {
             let mut command = scope.command(&Argv::literal(&words).expect("there is a word"), &env)?;
-            command.current_dir(dir).envs(outlet.variables(&outlet.parent, can_stop_faults));
+            command.current_dir(dir).envs(outlet.variables(can_stop_faults));
             return Ok(command);
         };
         let mut process = self.exec_process(node, &words)?;
@@ -212,31 +207,6 @@ impl ExternalSystem {
         }
         process.report_to(outlet, can_stop_faults);
         Ok(process.wrapped())
-    }
-
-    /// Returns whether the command line of a node, or a script on it, looks as if it reports the end of set-up.
-    pub(crate) fn mentions_setup(&self) -> bool {
-        let mentions = |text: &str| SETUP_WORDS.iter().any(|word| text.contains(word));
-        let in_process = |node: NodeId, NodeProcess { command, machine, .. }: &NodeProcess| {
-            let container = machine.as_ref().and_then(|it| it.container.as_ref());
-            let search_path = container.and_then(|it| it.env.get("PATH")).map_or("", String::as_str);
-            let mut dirs = Vec::from_iter(search_path.split(':').filter(|it| !it.is_empty()).map(Path::new));
-            dirs.push(container.map_or(Path::new("/"), |it| &it.working_dir));
-            let in_script = |path: PathBuf| {
-                let is_small =
-                    |it: &PathBuf| it.metadata().is_ok_and(|it| it.is_file() && it.len() <= SCRIPT_BYTES_MAX);
-                let path = self.locate(container.map(|_| node), &path).filter(is_small);
-                path.and_then(|path| fs::read_to_string(path).ok()).is_some_and(|text| mentions(&text))
-            };
-            let words = [command.get_program()].into_iter().chain(command.get_args());
-            let line = Vec::from_iter(words.map(|word| word.to_string_lossy())).join(" ");
-            let mut names = line.split([' ', '\n', ';', '&', '"', '\'']);
-            mentions(&line) || names.any(|name| dirs.iter().any(|dir| in_script(dir.join(name))))
-        };
-        self.layout.samples().any(|(node, _)| {
-            let processes = self.node_processes(&sample_place(node), true).unwrap_or_default();
-            processes.iter().any(|process| in_process(node, process))
-        })
     }
 
     /// Returns the commands in the directory of `[commands]`, which is a template or has templates.
@@ -286,7 +256,8 @@ impl ExternalSystem {
         own.map(|entry| entry.file_name()).chain(mounted).filter_map(|name| name.into_string().ok()).collect()
     }
 
-    fn locate(&self, node: Option<NodeId>, path: &Path) -> Option<PathBuf> {
+    /// Returns where the harness finds a file of a node's first start, or of the host.
+    pub(super) fn locate(&self, node: Option<NodeId>, path: &Path) -> Option<PathBuf> {
         node.map_or(Some(path.to_owned()), |node| self.initial_file(node, path))
     }
 }

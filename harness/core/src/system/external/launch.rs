@@ -17,14 +17,11 @@ use super::template::Scope;
 use super::{ExternalSystem, printable};
 use crate::lab::clocks::follows_exec;
 use crate::lab::image::Image;
-use crate::lab::machine::{Container, Entry, Machine, Mount};
+use crate::lab::machine::{Container, Entry, Machine, OUTPUT_DIR_VARIABLE};
 use crate::lab::sandbox::command::Launch;
 use crate::node_id::NodeId;
 use crate::system::Place;
-use crate::system::sdk::{self, Collector, Outlet};
-
-/// Where a container has the outlets of its node.
-const OUTLETS_DIR: &str = "/.ordeal";
+use crate::system::sdk::{Collector, Outlet};
 
 /// SIGRTMIN to SIGRTMAX, as Docker numbers them.
 const REAL_TIME_SIGNALS: std::ops::RangeInclusive<i32> = 34..=64;
@@ -56,12 +53,15 @@ impl NodeProcess {
 
     /// Makes the Antithesis SDKs in it write to `outlet`.
     pub(super) fn report_to(&mut self, outlet: &Outlet, can_stop_faults: bool) {
-        let mut parent = outlet.parent.clone();
-        if let Some(machine) = self.machine.as_mut().filter(|machine| machine.container.is_some()) {
-            let source = Some(std::mem::replace(&mut parent, OUTLETS_DIR.into()));
-            machine.mounts.push(Mount { source, target: parent.clone(), is_read_only: false });
-        }
-        for (name, path) in outlet.variables(&parent, can_stop_faults) {
+        let variables = match self.machine.as_mut().filter(|machine| machine.container.is_some()) {
+            Some(machine) => {
+                let (inner, mounts) = outlet.in_container();
+                machine.mounts.extend(mounts);
+                inner.variables(can_stop_faults)
+            }
+            None => outlet.variables(can_stop_faults),
+        };
+        for (name, path) in variables {
             self.set_variable(name, &path.to_string_lossy());
         }
     }
@@ -238,7 +238,7 @@ impl ExternalSystem {
             env.insert(name.clone(), scope.render(&value.0)?);
         }
         // Entry points rely on it, even where nothing reads it.
-        env.entry(sdk::DIR_VARIABLE.to_owned()).or_insert("/dev/shm".to_owned());
+        env.entry(OUTPUT_DIR_VARIABLE.to_owned()).or_insert("/dev/shm".to_owned());
         own.container = Some(Container {
             may_finish: self.runs_commands() && file.ports.is_empty(),
             dir: disk.with_file_name("machine"),

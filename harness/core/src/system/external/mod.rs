@@ -16,6 +16,7 @@ mod file;
 mod launch;
 mod probe;
 mod roles;
+mod setup_report;
 mod socket;
 mod start;
 mod status;

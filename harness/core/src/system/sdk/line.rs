@@ -6,9 +6,17 @@ use serde::de::IgnoredAny;
 use serde_json::Value;
 
 use super::Assertion;
+use super::repair::repair;
 
+/// Longer lines are cut, and so cannot be read.
+pub(super) const BYTES_MAX: usize = 8 << 20;
+const SHORT_BYTES_MAX: usize = 16 << 10;
 const MESSAGE_CHARS_MAX: usize = 300;
 const DETAILS_CHARS_MAX: usize = 2_000;
+/// Any of these shows that a damaged line was about an assertion.
+const ASSERTION_KEYS: [&str; 3] = ["antithesis_assert", "assert_type", "must_hit"];
+/// The names that the Java and Go SDKs give to a file that they do not know.
+const UNKNOWN_FILES: [&str; 2] = ["file", "*file*"];
 
 pub(super) enum Line {
     /// `details` are those of a failure, if it is one.
@@ -19,7 +27,7 @@ pub(super) enum Line {
         details: Option<String>,
     },
     /// An SDK has started.
-    Sdk,
+    Sdk(Language),
     SetupComplete,
     StopFaults(f64),
     /// The start of a line that may have been a failure.
@@ -28,11 +36,20 @@ pub(super) enum Line {
     Other,
 }
 
+/// The language of an SDK, as far as its way of writing matters.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Language {
+    Go,
+    Cpp,
+    Java,
+    Other,
+}
+
 /// Details are skipped here, so that a failure counts however deep or odd they are.
 #[derive(Deserialize)]
 struct Envelope {
     antithesis_assert: Option<Report>,
-    antithesis_sdk: Option<IgnoredAny>,
+    antithesis_sdk: Option<Value>,
     antithesis_setup: Option<Setup>,
     ordeal_stop_faults: Option<f64>,
 }
@@ -59,21 +76,51 @@ impl Line {
         let text = String::from_utf8_lossy(bytes);
         // A file that was truncated under another writer has a gap of zeros.
         let text = text.trim_matches(['\0', ' ', '\r']);
-        let parsed = serde_json::from_str::<Envelope>(text).ok().filter(|_| text.starts_with('{'));
-        let line = parsed.and_then(|envelope| match envelope {
+        if !text.starts_with('{') {
+            return Line::damaged(text, false);
+        }
+        match Line::of_json(text).or_else(|_| Line::of_json(&repair(text))) {
+            Ok(Some(line)) => line,
+            Ok(None) => Line::damaged(text, false),
+            Err(error) => Line::damaged(text, error.is_eof()),
+        }
+    }
+
+    /// Returns `None` for an assertion of an unknown kind.
+    fn of_json(text: &str) -> serde_json::Result<Option<Line>> {
+        Ok(match serde_json::from_str(text)? {
             Envelope { antithesis_assert: Some(report), .. } => report.into_line(text),
-            Envelope { antithesis_sdk: Some(_), .. } => Some(Line::Sdk),
-            Envelope { antithesis_setup: Some(it), .. } if it.status == "complete" => {
+            Envelope { antithesis_sdk: Some(sdk), .. } => {
+                Some(Line::Sdk(match sdk["language"]["name"].as_str() {
+                    Some("Go") => Language::Go,
+                    Some("C++") => Language::Cpp,
+                    Some("Java") => Language::Java,
+                    _ => Language::Other,
+                }))
+            }
+            Envelope { antithesis_setup: Some(setup), .. } if setup.status == "complete" => {
                 Some(Line::SetupComplete)
             }
             Envelope { ordeal_stop_faults: Some(seconds), .. } => Some(Line::StopFaults(seconds)),
             Envelope { .. } => Some(Line::Other),
-        });
-        line.unwrap_or_else(|| match text.contains("antithesis_assert") {
-            true => Line::Unreadable(bounded(text, MESSAGE_CHARS_MAX)),
-            false => Line::Other,
         })
     }
+
+    /// A line that was cut short is unreadable whatever it began with, because more may be missing than its end.
+    fn damaged(text: &str, is_cut: bool) -> Line {
+        if is_cut || ASSERTION_KEYS.iter().any(|key| text.contains(key)) {
+            Line::Unreadable(bounded(text, MESSAGE_CHARS_MAX))
+        } else {
+            Line::Other
+        }
+    }
+}
+
+/// Returns whether a short line lacks nothing but its newline. A long one would be parsed again after each of its parts.
+pub(super) fn is_complete(bytes: &[u8]) -> bool {
+    bytes.len() <= SHORT_BYTES_MAX
+        && bytes.ends_with(b"}")
+        && serde_json::from_str::<IgnoredAny>(&repair(&String::from_utf8_lossy(bytes))).is_ok()
 }
 
 impl Report {
@@ -90,6 +137,7 @@ impl Report {
         let location =
             match (self.location["file"].as_str().unwrap_or(""), self.location["begin_line"].as_u64()) {
                 (file, Some(line @ 1..)) if !file.is_empty() => format!("{file}:{line}"),
+                (file, _) if UNKNOWN_FILES.contains(&file) => String::new(),
                 (file, _) => file.to_owned(),
             };
         let details = || match serde_json::from_str::<Value>(text) {

@@ -1,9 +1,16 @@
 //! Collects what the Antithesis SDKs write locally: assertions, and the report that set-up is complete.
 //!
-//! Some SDKs truncate their file when they start, so every start of a process gets an [`Outlet`] of its own. `tail`
-//! follows its files, and `line` parses them. The processes are untrusted, so everything that is kept is bounded.
+//! Every start of a process gets an [`Outlet`] of its own. `tail` follows its files, and `line` parses them. Where FUSE
+//! is available, the SDKs write through `append_only`, which keeps them from erasing or holding back lines. `loss` notes
+//! the signs that they have done so, with the help of `opens`.
+//!
+//! The processes are untrusted, so everything that is kept is bounded.
 
+mod append_only;
 mod line;
+mod loss;
+mod opens;
+mod repair;
 pub(crate) mod tail;
 
 use std::collections::BTreeMap;
@@ -17,15 +24,16 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use serde::{Deserialize, Serialize};
 
-use self::line::Line;
+use self::append_only::AppendOnly;
+use self::line::{Language, Line};
+use self::loss::Losses;
+use self::opens::{Opens, Watch};
 use self::tail::Tail;
 use super::printable;
+use crate::lab::machine::{Mount, OUTPUT_DIR_VARIABLE, SDK_FILE_VARIABLE};
 use crate::threads::Lock;
 use crate::units::nanos;
 
-pub(crate) use crate::lab::machine::SDK_FILE_VARIABLE;
-/// Names the directory in which scripts write to `sdk.jsonl`.
-pub(crate) const DIR_VARIABLE: &str = "ANTITHESIS_OUTPUT_DIR";
 const STOP_FAULTS_VARIABLE: &str = "ANTITHESIS_STOP_FAULTS";
 const STOP_FAULTS: (&str, &str) = (
     "stop-faults",
@@ -33,7 +41,11 @@ const STOP_FAULTS: (&str, &str) = (
 );
 /// The file of scripts, and that of the SDKs.
 const FILES: [&str; 2] = ["sdk.jsonl", "local.jsonl"];
-const LINE_BYTES_MAX: usize = 8 << 20;
+/// The mount point of the append-only files, among the groups of outlets.
+const APPEND_ONLY_DIR: &str = "append-only";
+/// Where a container has the outlets of its node, and the append-only files.
+const CONTAINER_DIR: &str = "/.ordeal";
+const CONTAINER_APPEND_ONLY_DIR: &str = "/.ordeal-sdk";
 /// Most older outlets belong to processes that have ended, so only one of so many polls reads them.
 const RECENT_OUTLETS: usize = 64;
 const FULL_POLL_INTERVAL: u64 = 40;
@@ -54,6 +66,10 @@ pub struct Assertions {
     pub first_unreadable: Option<String>,
     /// The reports of further assertions, beyond the limit, that did not fail.
     pub omitted: u64,
+    /// The starts of processes whose SDK may have lost lines before they could be read.
+    pub incomplete: u64,
+    /// The source of one of them, and the sign of the loss.
+    pub first_incomplete: Option<String>,
 }
 
 /// One assertion, over all processes.
@@ -98,7 +114,9 @@ pub(crate) struct Collector {
 pub(crate) struct Outlet {
     id: u64,
     /// The directory of all outlets of its node, which a container mounts.
-    pub(crate) parent: PathBuf,
+    parent: PathBuf,
+    /// The SDKs' file, if it is an append-only one. A container mounts its directory too.
+    append_only: Option<PathBuf>,
 }
 
 /// The nodes' reports about their set-up.
@@ -121,12 +139,23 @@ struct State {
     reached: Vec<String>,
     setup: SetupState,
     quiet_until: Option<Instant>,
+    /// Mounted with the first outlet, if the machine allows it.
+    append_only: Option<AppendOnly>,
+    /// Present in its place.
+    opens: Option<Opens>,
+    losses: Losses,
 }
 
 #[derive(Debug)]
 struct Source {
     name: String,
+    group: String,
     is_node: bool,
+    /// That of the last SDK that has introduced itself.
+    language: Option<Language>,
+    go_greetings: u64,
+    assertion_lines: u64,
+    watch: Option<Watch>,
     dir: PathBuf,
     files: [Tail; 2],
 }
@@ -135,7 +164,7 @@ impl Assertions {
     /// Returns whether no process reported anything about an assertion.
     #[must_use]
     pub fn is_empty(&self) -> bool {
-        self.all.is_empty() && self.unreadable == 0
+        self.all.is_empty() && self.unreadable == 0 && self.incomplete == 0
     }
 
     /// Returns the failures, the earliest first.
@@ -185,10 +214,30 @@ impl Collector {
             std::io::Result::Ok(())
         };
         create().with_context(|| format!("create {}", dir.display()))?;
-        let files = FILES.map(|name| Tail::new(dir.join(name), LINE_BYTES_MAX));
+        if id == 0 {
+            match AppendOnly::mount(&self.root.join(APPEND_ONLY_DIR)) {
+                Ok(files) => state.append_only = Some(files),
+                Err(error) => {
+                    tracing::debug!("the SDKs get plain files: {error:#}");
+                    state.opens = Opens::new(FILES[1]);
+                }
+            }
+        }
+        let append_only = state.append_only.as_ref().map(|files| files.add(id, dir.join(FILES[1])));
+        let source = Source {
+            name,
+            group: group.to_owned(),
+            is_node,
+            language: None,
+            go_greetings: 0,
+            assertion_lines: 0,
+            watch: state.opens.as_mut().and_then(|opens| opens.watch(&dir)),
+            files: FILES.map(|name| Tail::new(dir.join(name), line::BYTES_MAX)),
+            dir,
+        };
         state.next_id += 1;
-        state.open.insert(id, Source { name, is_node, dir, files });
-        Ok(Some(Outlet { id, parent }))
+        state.open.insert(id, source);
+        Ok(Some(Outlet { id, parent, append_only }))
     }
 
     /// Reads what has been written. Returns the situations that were reached for the first time.
@@ -196,6 +245,9 @@ impl Collector {
         let mut state = self.state.locked();
         let mut open = std::mem::take(&mut state.open);
         state.polls += 1;
+        if let Some(opens) = &mut state.opens {
+            opens.poll();
+        }
         let count = if state.polls.is_multiple_of(FULL_POLL_INTERVAL) { usize::MAX } else { RECENT_OUTLETS };
         open.values_mut().rev().take(count).for_each(|source| self.read(&mut state, source, false));
         state.open = open;
@@ -206,7 +258,7 @@ impl Collector {
     pub(crate) fn release(&self, outlet: &Outlet) {
         let mut state = self.state.locked();
         if let Some(mut source) = state.open.remove(&outlet.id) {
-            self.read(&mut state, &mut source, true);
+            self.read_rest(&mut state, outlet.id, &mut source);
             // A failure only wastes space until the end.
             let _ = fs::remove_dir_all(&source.dir);
         }
@@ -216,11 +268,15 @@ impl Collector {
     pub(crate) fn close(&self) -> Assertions {
         let mut state = self.state.locked();
         state.is_closed = true;
-        for mut source in std::mem::take(&mut state.open).into_values() {
-            self.read(&mut state, &mut source, true);
+        for (id, mut source) in std::mem::take(&mut state.open) {
+            self.read_rest(&mut state, id, &mut source);
         }
+        state.append_only = None;
+        state.opens = None;
         let _ = fs::remove_dir_all(&self.root);
-        Assertions { all: state.by_id.values().cloned().collect(), ..state.counts.clone() }
+        let (incomplete, first_incomplete) = state.losses.summary();
+        let all = state.by_id.values().cloned().collect();
+        Assertions { all, incomplete, first_incomplete, ..state.counts.clone() }
     }
 
     pub(crate) fn setup(&self) -> SetupState {
@@ -232,14 +288,25 @@ impl Collector {
         self.state.locked().quiet_until > Some(Instant::now())
     }
 
+    fn read_rest(&self, state: &mut State, id: u64, source: &mut Source) {
+        if let Some(files) = &state.append_only {
+            files.remove(id);
+        }
+        self.read(state, source, true);
+        let opens = state.opens.as_mut().zip(source.watch).map_or(0, |(opens, watch)| opens.take(watch));
+        let writers = opens.saturating_sub(source.sdk_file().opens());
+        state.losses.examine(source, state.append_only.is_some(), writers);
+    }
+
     fn read(&self, state: &mut State, source: &mut Source, is_last: bool) {
-        let Source { name, is_node, dir, files } = source;
+        let Source { name, is_node, language, go_greetings, assertion_lines, dir, files, .. } = source;
         // A container could point the directory at files of the host.
         for file in files.iter_mut().filter(|_| !dir.is_symlink()) {
             file.read(is_last, &mut |bytes| match Line::parse(bytes) {
                 Line::Assertion { id, kind, assertion, details } => {
                     let (at_ns, source) = (nanos(self.origin.elapsed()), name.clone());
                     let failure = details.map(|details| AssertionFailure { at_ns, source, details });
+                    *assertion_lines += 1;
                     state.add((id, kind), Assertion { failure, ..assertion });
                 }
                 Line::Unreadable(text) => {
@@ -249,7 +316,11 @@ impl Collector {
                         .first_unreadable
                         .get_or_insert_with(|| printable(&format!("{name}: {text}")));
                 }
-                Line::Sdk => state.setup.has_sdk |= *is_node,
+                Line::Sdk(own) => {
+                    *language = Some(own);
+                    *go_greetings += u64::from(own == Language::Go);
+                    state.setup.has_sdk |= *is_node;
+                }
                 Line::SetupComplete => state.setup.is_complete |= *is_node,
                 Line::StopFaults(seconds) => {
                     let until = Instant::now() + Duration::from_secs_f64(seconds.clamp(0.0, 86_400.0));
@@ -258,6 +329,8 @@ impl Collector {
                 Line::Other => {}
             });
         }
+        // The Go SDK creates its file at once, but introduces itself only with its first assertion.
+        state.setup.has_sdk |= *is_node && source.sdk_file().length().is_some();
     }
 }
 
@@ -281,17 +354,41 @@ impl State {
     }
 }
 
+impl Source {
+    fn sdk_file(&self) -> &Tail {
+        &self.files[1]
+    }
+}
+
 impl Outlet {
     pub(crate) fn dir(&self) -> PathBuf {
         self.parent.join(self.id.to_string())
     }
 
-    /// Returns the variables of a process that sees the outlet's parent at `parent`.
-    pub(crate) fn variables(&self, parent: &Path, can_stop_faults: bool) -> Vec<(&'static str, PathBuf)> {
-        let dir = parent.join(self.id.to_string());
-        let mut all = vec![(SDK_FILE_VARIABLE, dir.join(FILES[1])), (DIR_VARIABLE, dir)];
-        all.extend(can_stop_faults.then(|| (STOP_FAULTS_VARIABLE, parent.join(STOP_FAULTS.0))));
+    /// Returns the variables of a process that sees the outlet's directories where they are.
+    pub(crate) fn variables(&self, can_stop_faults: bool) -> Vec<(&'static str, PathBuf)> {
+        let file = self.append_only.clone().unwrap_or_else(|| self.dir().join(FILES[1]));
+        let mut all = vec![(SDK_FILE_VARIABLE, file), (OUTPUT_DIR_VARIABLE, self.dir())];
+        all.extend(can_stop_faults.then(|| (STOP_FAULTS_VARIABLE, self.parent.join(STOP_FAULTS.0))));
         all
+    }
+
+    /// Returns the outlet as a container sees it, and the mounts that this needs.
+    pub(crate) fn in_container(&self) -> (Outlet, Vec<Mount>) {
+        let mount = |source: &Path, target: &str| Mount {
+            source: Some(source.to_owned()),
+            target: target.into(),
+            is_read_only: false,
+        };
+        let mut outlet = Outlet { id: self.id, parent: CONTAINER_DIR.into(), append_only: None };
+        let mut mounts = vec![mount(&self.parent, CONTAINER_DIR)];
+        if let Some((dir, name)) =
+            self.append_only.as_ref().and_then(|file| file.parent().zip(file.file_name()))
+        {
+            outlet.append_only = Some(Path::new(CONTAINER_APPEND_ONLY_DIR).join(name));
+            mounts.push(mount(dir, CONTAINER_APPEND_ONLY_DIR));
+        }
+        (outlet, mounts)
     }
 }
 

@@ -22,12 +22,37 @@ pub(crate) struct Tail {
     anchor: Vec<u8>,
     /// The start of a line that has not ended.
     partial: Vec<u8>,
+    opens: u64,
+    was_rewritten: bool,
 }
 
 impl Tail {
     /// Follows a file that need not exist yet. Lines are cut at `line_bytes_max`.
     pub(crate) fn new(path: PathBuf, line_bytes_max: usize) -> Tail {
-        Tail { path, line_bytes_max, offset: 0, anchor: Vec::new(), partial: Vec::new() }
+        Tail {
+            path,
+            line_bytes_max,
+            offset: 0,
+            anchor: Vec::new(),
+            partial: Vec::new(),
+            opens: 0,
+            was_rewritten: false,
+        }
+    }
+
+    /// Returns how much of the file has been read, once it exists.
+    pub(crate) fn length(&self) -> Option<u64> {
+        (self.opens > 0).then_some(self.offset)
+    }
+
+    /// Returns how often the file has been opened from here.
+    pub(crate) fn opens(&self) -> u64 {
+        self.opens
+    }
+
+    /// Returns whether a writer was seen to erase lines. It may also have erased some that were not read yet.
+    pub(crate) fn was_rewritten(&self) -> bool {
+        self.was_rewritten
     }
 
     /// Passes on the new lines. The last call also passes on one that lacks its end.
@@ -40,8 +65,12 @@ impl Tail {
             if file.read_exact_at(&mut anchor, self.offset - self.anchor.len() as u64).is_err()
                 || anchor != self.anchor
             {
-                *self = Tail::new(std::mem::take(&mut self.path), self.line_bytes_max);
+                self.offset = 0;
+                self.anchor.clear();
+                self.partial.clear();
+                self.was_rewritten = true;
             }
+            self.opens += 1;
             self.read_until(
                 &file,
                 if is_last { length } else { length.min(self.offset + POLL_BYTES_MAX) },

@@ -73,12 +73,89 @@ fn a_failure_counts_whatever_surrounds_it() {
 
 #[test]
 fn an_assertion_that_cannot_be_read_is_counted() {
-    let huge = report("always", "m", [true, true, false], &json!("x".repeat(LINE_BYTES_MAX)));
+    let huge = report("always", "m", [true, true, false], &json!("x".repeat(line::BYTES_MAX)));
     let unknown = report("eventually", "m", [true; 3], &Value::Null);
     let found =
         collect(&[&format!("{huge}{unknown}{{\"antithesis_assert\": 1}}\n{{\"my_event\": 1}}\nnoise\n")]);
     assert_eq!((found.unreadable, found.all.len()), (3, 0));
     assert!(found.first_unreadable.unwrap().len() < 500);
+}
+
+#[test]
+fn a_failure_counts_although_its_values_are_no_json() {
+    let failure =
+        report("always", "MESSAGE", [true, true, false], &json!({"lag": "VALUE", "text": "nan \\\" inf"}));
+    for word in ["Infinity", "-Infinity", "NaN", "-nan", "inf", "+Inf", "-nan(ind)", "0x1p+3"] {
+        let found = collect(&[&failure.replace("\"VALUE\"", &format!("[{word}, 1]"))]);
+        let [(_, failure)] = found.failures()[..] else { panic!("{word}: {found:?}") };
+        let details: Value = serde_json::from_str(&failure.details).unwrap();
+        assert_eq!(details, json!({"lag": [word, 1], "text": "nan \\\" inf"}));
+    }
+    for (written, message) in
+        [(r"a\udc80 \ud83d\ude00", "a\u{fffd} \u{1f600}"), (r"\ud83d", "\u{fffd}"), ("é\tb", "é")]
+    {
+        let found = collect(&[&failure.replace("MESSAGE", written)]);
+        let [(assertion, _)] = found.failures()[..] else { panic!("{written}: {found:?}") };
+        assert!(assertion.message.starts_with(message), "{assertion:?}");
+    }
+}
+
+#[test]
+fn a_failure_that_is_cut_anywhere_is_unreadable() {
+    let failure = report("always", "é", [true, true, false], &json!({"lag": 1.5}));
+    for (length, _) in failure.trim_end().char_indices().skip(1) {
+        let line = Line::parse(&failure.as_bytes()[..length]);
+        assert!(matches!(line, Line::Unreadable(_)), "{}", &failure[..length]);
+    }
+    assert!(matches!(Line::parse(&failure.as_bytes()[9..]), Line::Unreadable(_)));
+}
+
+#[test]
+fn a_placeholder_is_no_location() {
+    for file in ["file", "*file*"] {
+        let line = report("always", "m", [true; 3], &Value::Null).replace("app.go", file);
+        assert_eq!(collect(&[&line.replace(":7", ":0")]).all[0].location, "");
+    }
+}
+
+/// Each start of a node writes its texts over each other, into a plain file.
+#[test]
+fn the_signs_of_lost_lines_are_counted() {
+    let greeting = |name: &str| format!("{}\n", json!({"antithesis_sdk": {"language": {"name": name}}}));
+    let go = greeting("Go") + &report("always", "m", [true; 3], &Value::Null);
+    let java = greeting("Java");
+    let cpp = greeting("C++");
+    let full_buffer = format!("{cpp:\n<4096}");
+    let cases: [(&[&[&str]], u64); 10] = [
+        (&[&[]], 0),
+        (&[&[""], &[""]], 2),
+        (&[&[""], &[&cpp]], 1),
+        (&[&[&full_buffer]], 1),
+        (&[&[""], &[&go]], 0),
+        (&[&[&go, &go]], 1),
+        (&[&[&java, &java]], 0),
+        (&[&[&greeting("Go")]], 1),
+        (&[&["{}\n", "[]\n"]], 1),
+        (&[&[&go, "", &go]], 1),
+    ];
+    for (starts, expected) in cases {
+        let dir = tempfile::tempdir().unwrap();
+        let collector = Collector::new(&dir.path().join("sdk"), Instant::now()).unwrap();
+        for texts in starts {
+            let outlet = collector.open("n1", "n1".to_owned(), true).unwrap().unwrap();
+            for text in *texts {
+                fs::write(outlet.dir().join(FILES[1]), text).unwrap();
+                collector.poll();
+                assert!(collector.setup().has_sdk, "{starts:?}");
+            }
+        }
+        let found = collector.close();
+        assert_eq!(
+            (found.incomplete, found.first_incomplete.is_some()),
+            (expected, expected > 0),
+            "{starts:?}"
+        );
+    }
 }
 
 #[test]
