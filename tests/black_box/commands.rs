@@ -122,6 +122,57 @@ fn the_verdict_follows_from_how_the_commands_end() {
     }
 }
 
+/// The node makes its own load, and one template cannot run at all.
+#[test]
+fn a_template_needs_only_an_anytime_command() {
+    let scripts = [("watch/anytime_a", "touch \"${0%/*}/ran\""), ("idle/eventually_a", "false")];
+    let Some(example) = project(&[], IDLE_NODE, &scripts) else { return };
+    let output = example.run("system check system.toml").exits(0);
+    assert!(output.stdout.contains("never drawn: idle"), "{}", output.stdout);
+    assert!(example.0.path().join("test/watch/ran").exists());
+    add(&example, "watch/anytime_a", "false");
+    example.json(&RUN.replace("1s", "3s"), 10);
+}
+
+/// The first programs open the file as the Go SDK does, one after another and then at once. The last uses it as the C++
+/// SDK does, and dies with its buffer.
+#[test]
+fn programs_that_truncate_or_buffer_the_file_lose_no_assertion() {
+    let script = r#"#!/usr/bin/env python3
+import ctypes, json, os
+path = os.environb[b"ANTITHESIS_SDK_LOCAL_OUTPUT"]
+def start():
+    file = os.open(path, os.O_RDWR | os.O_CREAT)
+    os.ftruncate(file, 0)
+    return file
+def failure(name):
+    fields = dict(message=name, assert_type="always", hit=True, must_hit=True, condition=False, details=[float("inf")])
+    return json.dumps({"antithesis_assert": fields}).encode() + b"\n"
+os.write(start(), failure("first"))
+second, third = start(), start()
+os.write(second, failure("second")[:30])
+os.write(third, failure("third"))
+os.write(second, failure("second")[30:])
+libc = ctypes.CDLL(None)
+libc.fopen.restype = ctypes.c_void_p
+libc.fputs(failure("buffered"), ctypes.c_void_p(libc.fopen(path, b"w")))
+os._exit(0)
+"#;
+    let needs = [Need::SimulatedDisks, Need::Program("python3")];
+    let system = IDLE_NODE.replace("3s", "60s");
+    let Some(example) = project(&needs, &system, &[("singleton_driver_a", script)]) else { return };
+    let summary = example.json(RUN, 10);
+    for message in ["first", "second", "third", "buffered"] {
+        assert_eq!(assertion(&summary, message)["failure"]["details"], r#"["Infinity"]"#);
+    }
+
+    // A buffer of the program's own cannot be reached. The Go SDK has none, and may have nothing to say.
+    for (redirection, expected) in [(">", &["incomplete-assertions"][..]), ("<>", &[])] {
+        add(&example, "singleton_driver_a", &format!(": {redirection}\"$ANTITHESIS_SDK_LOCAL_OUTPUT\""));
+        assert_eq!(weak_kinds(&example.json(RUN, 0)), expected);
+    }
+}
+
 /// `systemctl stop` signals every process at once.
 #[test]
 fn a_command_that_is_stopped_with_the_harness_has_not_failed() {
@@ -143,7 +194,7 @@ fn mistakes_in_the_commands_are_refused_before_anything_runs() {
     example.run(RUN).exits(3).reports_error("test");
     add(&example, "notes", "true");
     example.run(RUN).exits(3).reports_error("has no commands");
-    add(&example, "a/anytime_a", "true");
+    add(&example, "a/eventually_a", "true");
     example.run(RUN).exits(13).reports_error("has no driver");
     example.write("test/a/serial_driver_a", "true");
     example.run(RUN).exits(13).reports_error("not executable");

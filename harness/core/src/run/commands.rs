@@ -16,7 +16,7 @@ use crate::cluster::{Cluster, NodeState};
 use crate::lab::{Choice, Lab};
 use crate::plan::{Options, Settings, has_episodes};
 use crate::spec::TestSpec;
-use crate::system::external::commands::{Kind, WORKLOAD};
+use crate::system::external::commands::WORKLOAD;
 use crate::system::{ExternalSystem, System, printable};
 use crate::workload::commands::{CommandClients, Surroundings, Template};
 use crate::workload::{Clients, Part, Recording, registry};
@@ -54,9 +54,15 @@ impl CommandTransport {
             String::new()
         };
         let misnamed = Vec::from_iter(self.system.misnamed(commands)).join(", ");
-        let note = (!misnamed.is_empty())
-            .then(|| printable(&format!("note: no known prefix, so not run: {misnamed}")));
-        [format!("template: {name}{choice}; commands: {}", commands.len())].into_iter().chain(note).collect()
+        let idle = self.system.idle_templates().join(", ");
+        let mut lines = vec![format!("template: {name}{choice}; commands: {}", commands.len())];
+        if !misnamed.is_empty() {
+            lines.push(printable(&format!("note: no known prefix, so not run: {misnamed}")));
+        }
+        if !idle.is_empty() {
+            lines.push(format!("note: no driver and no anytime_ command, so never drawn: {idle}"));
+        }
+        lines
     }
 
     /// Waits for the report that set-up is complete, for as long as one is likely.
@@ -217,10 +223,9 @@ fn try_template(
     transport.await_setup(cluster, &|line| notes.borrow_mut().push(line.to_owned()), &poll)?;
     let (clients, since) = (Box::new(transport.start(part, cluster, None, &|| false)?), Instant::now());
     let history = Recording::new(path, false, Vec::new(), Budget::default());
-    let is_repeated = |kind: Kind| kind.is_driver() || kind == Kind::Anytime;
     while since.elapsed() < TRIAL_TIME_MAX && !clients.failed() {
         let ended = Vec::from_iter(history.operations()?.into_iter().filter(|it| it.returned_ns.is_some()));
-        let mut repeated = transport.template.commands.iter().filter(|it| is_repeated(it.kind));
+        let mut repeated = transport.template.commands.iter().filter(|it| it.kind.runs_under_faults());
         if repeated.all(|command| ended.iter().any(|it| it.op.f == command.name)) {
             break;
         }

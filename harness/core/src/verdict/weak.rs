@@ -6,6 +6,7 @@ use super::Concluded;
 use crate::artifacts::{Coverage, Event, Operations, Summary, Weakness};
 use crate::plan::{Fault, FaultKind, Options, PlannedFault, Role, Settings, TIME_MS_MAX, Victims, seconds};
 use crate::system::NodeRole;
+use crate::system::external::commands::Kind;
 
 /// The smallest share of operations that must complete, in percent. Followers may refuse most of the others.
 const COMPLETED_PERCENT_MIN: usize = 15;
@@ -165,7 +166,12 @@ fn unfired_triggers(coverage: &Coverage) -> Option<Weakness> {
 fn unfinished_commands(coverage: &Coverage, time: &str) -> Option<Weakness> {
     let counts = coverage.commands.as_ref()?.succeeded.iter();
     let names = Vec::from_iter(counts.filter(|(_, count)| **count == 0).map(|(name, _)| name.as_str()));
-    let hint = format!("{time}, or a longer `timeout` in [commands]");
+    let hint = match names.iter().all(|name| Kind::of(name) == Some(Kind::Finally)) {
+        true => {
+            "the prefix eventually_, because finally_ is skipped once a command has been killed".to_owned()
+        }
+        false => format!("{time}, or a longer `timeout` in [commands]"),
+    };
     (!names.is_empty())
         .then(|| weakness("unfinished-commands", format!("never ran to the end: {}", names.join(", ")), hint))
 }

@@ -68,6 +68,10 @@ impl Kind {
     pub(crate) fn is_driver(self) -> bool {
         matches!(self, Kind::Parallel | Kind::Serial | Kind::Singleton)
     }
+
+    pub(crate) fn runs_under_faults(self) -> bool {
+        self.is_driver() || self == Kind::Anytime
+    }
 }
 
 impl ExternalSystem {
@@ -121,8 +125,27 @@ impl ExternalSystem {
         self.file.commands.as_ref().and_then(|it| it.timeout).map_or(TIMEOUT, |timeout| timeout.0)
     }
 
-    /// Returns the templates from which a run draws one. Each has a driver.
+    /// Returns the templates from which a run draws one. Each has a command that runs under faults.
     pub(crate) fn templates(&self) -> anyhow::Result<Templates> {
+        let mut templates = self.all_templates()?;
+        let names = Vec::from_iter(templates.keys().cloned()).join(", ");
+        templates.retain(|_, commands| can_run(commands));
+        ensure!(
+            !templates.is_empty(),
+            "the template {names} has no driver and no anytime_ command\n\
+             hint: add a command whose name starts with parallel_driver_, serial_driver_, singleton_driver_ or anytime_"
+        );
+        Ok(templates)
+    }
+
+    /// Returns the names of the templates that no run draws, because nothing in them runs under faults.
+    pub(crate) fn idle_templates(&self) -> Vec<String> {
+        let mut templates = self.all_templates().unwrap_or_default();
+        templates.retain(|_, commands| !can_run(commands));
+        templates.into_keys().collect()
+    }
+
+    fn all_templates(&self) -> anyhow::Result<Templates> {
         let (mut found, mut templates) = (self.host_commands()?, Templates::new());
         // Without roles, only the first node is certain to exist.
         let nodes = self.layout.nodes.keys().take(self.layout.size().unwrap_or(1) as usize);
@@ -148,13 +171,6 @@ impl ExternalSystem {
             let names = Vec::from_iter(templates.keys().cloned()).join(", ");
             templates.retain(|other, _| other == name);
             ensure!(!templates.is_empty(), "there is no template {name:?}\nhint: the templates are {names}");
-        }
-        for (name, commands) in &templates {
-            ensure!(
-                commands.iter().any(|command| command.kind.is_driver()),
-                "the template {name} has no driver\n\
-                 hint: add a command whose name starts with parallel_driver_, serial_driver_ or singleton_driver_"
-            );
         }
         Ok(templates)
     }
@@ -260,4 +276,8 @@ impl ExternalSystem {
     pub(super) fn locate(&self, node: Option<NodeId>, path: &Path) -> Option<PathBuf> {
         node.map_or(Some(path.to_owned()), |node| self.initial_file(node, path))
     }
+}
+
+fn can_run(template: &[TestCommand]) -> bool {
+    template.iter().any(|command| command.kind.runs_under_faults())
 }

@@ -51,6 +51,10 @@ impl Template {
         })
     }
 
+    fn has_driver(&self) -> bool {
+        self.commands.iter().any(|command| command.kind.is_driver())
+    }
+
     fn of_kind(&self, kind: Kind) -> impl Iterator<Item = &TestCommand> {
         self.commands.iter().filter(move |command| command.kind == kind)
     }
@@ -93,10 +97,17 @@ impl Checker for Commands {
             _ => None,
         });
         let succeeded = Vec::from_iter(operations.iter().filter(|it| it.completion.is_ok()));
+        let has_driver = operations.iter().any(|operation| is_kind(operation, Kind::is_driver));
         Ok(match unfinished {
             Some(reason) => Analysis::new(Verdict::Unknown, &reason),
-            None if !succeeded.iter().any(|it| is_kind(it, Kind::is_driver)) => {
+            None if has_driver && !succeeded.iter().any(|it| is_kind(it, Kind::is_driver)) => {
                 Analysis::new(Verdict::Unknown, "no driver command ran to its end; see `ordeal logs`")
+            }
+            None if !succeeded.iter().any(|operation| is_kind(operation, Kind::runs_under_faults)) => {
+                Analysis::new(
+                    Verdict::Unknown,
+                    "no driver or anytime_ command ran to its end; see `ordeal logs`",
+                )
             }
             None => Analysis::new(
                 Verdict::Valid,

@@ -50,6 +50,8 @@ pub(super) struct Runner {
     pub(super) observers: Observers,
     pub(super) tally: Arc<Tally>,
     surroundings: Surroundings,
+    /// Whether the template has a driver. If not, its `anytime_` commands show that the system works.
+    has_driver: bool,
     /// The id of the next operation.
     next_id: Mutex<u64>,
     /// The process group of the `first_` command, which may have background processes.
@@ -73,9 +75,19 @@ impl Lane {
 }
 
 impl Runner {
-    pub(super) fn new(part: Part, observers: Observers, surroundings: Surroundings) -> Runner {
+    pub(super) fn new(
+        part: Part,
+        observers: Observers,
+        surroundings: Surroundings,
+        has_driver: bool,
+    ) -> Runner {
         let (tally, next_id, background) = Default::default();
-        Runner { part, observers, tally, surroundings, next_id, background }
+        Runner { part, observers, tally, surroundings, has_driver, next_id, background }
+    }
+
+    /// Adds a line to the log of the commands.
+    pub(super) fn log(&self, line: &str) {
+        (self.surroundings.log)(line);
     }
 
     pub(super) fn system(&self) -> &ExternalSystem {
@@ -114,18 +126,15 @@ impl Runner {
         };
         self.part.journal.complete(None, sender, &op, &completion, None)?;
         self.tally.note(&completion);
-        if command.kind.is_driver() {
+        if command.kind.is_driver() || (command.kind == Kind::Anytime && !self.has_driver) {
             self.observers.note_completed(lane.number, &op, &completion, None);
         }
         match &completion {
             Completion::Failed(error) => {
-                (self.surroundings.log)(&format!(
-                    "{label} failed with {}",
-                    error.lines().next().unwrap_or_default()
-                ));
+                self.log(&format!("{label} failed with {}", error.lines().next().unwrap_or_default()));
             }
             Completion::Unknown(reason) => {
-                (self.surroundings.log)(&format!("{label} {reason}"));
+                self.log(&format!("{label} {reason}"));
                 lane.process += u64::from(self.part.setup.settings.clients);
             }
             _ => {}

@@ -4,7 +4,8 @@
 //!   first_ ─▶ drivers and anytime_, under faults ─▶ healing ─▶ the rest end or are killed ─▶ finally_ ─▶ eventually_
 //! ```
 //!
-//! Each of the run's clients is a lane. The last ones run `anytime_` commands, and the others run drivers.
+//! Each of the run's clients is a lane. The last ones run `anytime_` commands, and the others run drivers, if there are
+//! any.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
@@ -16,7 +17,7 @@ use rand::seq::SliceRandom;
 use rand_pcg::Pcg64Mcg;
 
 use super::Template;
-use super::runner::{Lane, Runner, Surroundings};
+use super::runner::{Deadline, Lane, Runner, Surroundings};
 use crate::latch::Latch;
 use crate::op::Completion;
 use crate::rng::{Stream, generator};
@@ -52,6 +53,7 @@ struct Shared {
     /// Set when no more commands may start, and when those that run must be killed.
     stop: Latch,
     kill: Latch,
+    /// Whether a command did not run to its end, because of a fault or because the time was up.
     was_killed: AtomicBool,
     /// The drivers that are still to have their turn in this round.
     deck: Mutex<Vec<TestCommand>>,
@@ -78,7 +80,7 @@ impl CommandClients {
         let (count, seed) = (part.setup.settings.clients as usize, part.setup.settings.seed);
         let observers = Observers::new(&part, &vec![PACER; count])?;
         let (stop, kill, was_killed, deck, drivers, changed) = Default::default();
-        let runner = Runner::new(part, observers, surroundings);
+        let runner = Runner::new(part, observers, surroundings, template.has_driver());
         let shared = Arc::new(Shared { runner, template, stop, kill, was_killed, deck, drivers, changed });
         let mut clients = CommandClients { shared: Arc::clone(&shared), threads: Vec::new() };
         for command in shared.template.of_kind(Kind::First) {
@@ -87,9 +89,11 @@ impl CommandClients {
             }
         }
         let anytime = Vec::from_iter(shared.template.of_kind(Kind::Anytime).cloned());
-        let anytime_lanes = anytime.len().min(count / 2);
+        let has_driver = shared.template.has_driver();
+        let anytime_lanes = anytime.len().min(if has_driver { count / 2 } else { count });
         let has_singleton = shared.template.of_kind(Kind::Singleton).next().is_some();
-        let driver_lanes = if has_singleton { 1 } else { count - anytime_lanes };
+        let driver_lanes =
+            if has_singleton || !has_driver { has_driver.into() } else { count - anytime_lanes };
         for number in 0..driver_lanes + anytime_lanes {
             let own = number.checked_sub(driver_lanes).map(|at| anytime[at..].iter().step_by(anytime_lanes));
             let (own, shared) = (own.map(|it| Vec::from_iter(it.cloned())), Arc::clone(&shared));
@@ -153,11 +157,12 @@ impl Stopped for CommandClients {
             std::thread::sleep(TICK);
         }
         let mut lane = self.end()?.swap_remove(0);
-        // A `finally_` command may assume that all others have run to their end.
-        let finally =
-            shared.template.of_kind(Kind::Finally).filter(|_| !shared.was_killed.load(Ordering::Relaxed));
-        for command in Vec::from_iter(finally.chain(shared.template.of_kind(Kind::Eventually))) {
-            if !give_up() {
+        for command in shared.template.of_kind(Kind::Finally).chain(shared.template.of_kind(Kind::Eventually))
+        {
+            // A `finally_` command may assume that all others have run to their end.
+            if command.kind == Kind::Finally && shared.was_killed.load(Ordering::Relaxed) {
+                shared.runner.log(&format!("{} is skipped, because a command was killed", command.name));
+            } else if !give_up() {
                 shared.run_without_faults(&mut lane, command, give_up)?;
             }
         }
@@ -213,13 +218,8 @@ impl Shared {
             self.stop.wait(TICK);
             return Ok(None);
         }
-        let deadline = || {
-            self.kill.is_set().then(|| {
-                self.was_killed.store(true, Ordering::Relaxed);
-                "was killed at the end of the run".to_owned()
-            })
-        };
-        self.runner.run(lane, command, &deadline).map(Some).inspect_err(|_| {
+        let deadline = || self.kill.is_set().then(|| "was killed at the end of the run".to_owned());
+        self.run_until(lane, command, &deadline).map(Some).inspect_err(|_| {
             self.runner.observers.stop();
             self.kill.set();
             self.stop.set();
@@ -236,10 +236,21 @@ impl Shared {
         while !self.runner.can_run(command) && since.elapsed() < CONTAINER_START_MAX && !give_up() {
             std::thread::sleep(TICK);
         }
-        self.runner.run(lane, command, &|| match since.elapsed() >= limit {
+        self.run_until(lane, command, &|| match since.elapsed() >= limit {
             true => Some(format!("did not end within {limit:?} without faults; see `timeout` in [commands]")),
             false => give_up().then(|| "was killed when the run stopped".to_owned()),
         })
+    }
+
+    fn run_until(
+        &self,
+        lane: &mut Lane,
+        command: &TestCommand,
+        deadline: Deadline<'_>,
+    ) -> anyhow::Result<Completion> {
+        let completion = self.runner.run(lane, command, deadline)?;
+        self.was_killed.fetch_or(matches!(completion, Completion::Unknown(_)), Ordering::Relaxed);
+        Ok(completion)
     }
 
     fn draw(&self, rng: &mut Pcg64Mcg) -> TestCommand {
@@ -252,7 +263,7 @@ impl Shared {
             deck.extend(parallel.chain(self.template.of_kind(Kind::Serial)).chain(anytime).cloned());
             deck.shuffle(rng);
         }
-        deck.pop().expect("a template has a driver")
+        deck.pop().expect("only a template with a driver has lanes that draw")
     }
 
     /// Waits until a driver may run, and returns whether it may.
