@@ -37,6 +37,7 @@ mod power;
 mod released_api;
 mod released_data;
 mod report;
+mod restarts;
 mod roles;
 mod runs;
 mod rust_api;

@@ -179,7 +179,8 @@ impl Cluster {
             let Err(error) = stays_alive(&slot.process, Duration::ZERO) else { continue };
             let has_finished =
                 slot.process.wait_for_end(Duration::ZERO).is_some_and(|status| status.success());
-            if slot.process.has_failed_stop() && !has_finished {
+            let (_, may_exit) = system.tolerated_exits(node);
+            if slot.process.has_failed_stop() && (may_exit || !has_finished) {
                 std::thread::sleep(RETRY_PAUSE);
                 self.spawn_node(node, false)?;
                 continue;

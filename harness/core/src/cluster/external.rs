@@ -8,6 +8,7 @@
 //! ```
 //!
 //! Readiness may need a quorum, or match only a first start, so only the start of the whole cluster waits for it.
+//! Before the clients start, it also waits for the nodes that may retry their start to `settle`.
 //! A restart may wait for peers too. The recovery check gives it the whole start timeout once they are back.
 
 use std::fs;
@@ -20,7 +21,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 
 use super::failure::FailedStart;
 use super::lifecycle::{Lifecycle, ReadyProbe};
-use super::process::{ExitAllowance, Process, describe};
+use super::process::{Process, describe};
 use super::{Cluster, NodeState, boot};
 use crate::lab::directory;
 use crate::lab::disk::Disk;
@@ -103,7 +104,11 @@ impl Lifecycle for ExternalSystem {
                 cluster.config.dir.display()
             );
         }
-        cluster.nodes().iter().for_each(|&node| cluster.note_started(self, node));
+        cluster.note_ready(self);
+        // Commands first wait for a report of set-up, and the nodes have that time too.
+        if !self.runs_commands() {
+            cluster.await_settled(self, give_up)?;
+        }
         // Servers assume that their installation reached the disk long before the first power loss.
         cluster.disks().for_each(Disk::sync_all);
         Ok(())
@@ -119,7 +124,8 @@ impl Lifecycle for ExternalSystem {
         let address = cluster.address(node).context("the node has no address")?;
         let limit = (2 * cluster.start_time).clamp(LISTEN_TIME_BOUNDS.0, LISTEN_TIME_BOUNDS.1);
         let (process, deadline) = (&cluster.slot(node)?.process, Instant::now() + limit);
-        while Instant::now() < deadline && !cluster.hub.interrupts_start(node) {
+        let is_silent = cluster.allow_late_retry(self, node);
+        while !is_silent && Instant::now() < deadline && !cluster.hub.interrupts_start(node) {
             if self.is_listening(node, address.ip()) {
                 cluster.note_started(self, node);
                 break;
@@ -137,11 +143,7 @@ impl Lifecycle for ExternalSystem {
     }
 
     fn is_listening(&self, cluster: &Cluster, node: NodeId) -> bool {
-        let is_listening = cluster.address(node).is_some_and(|address| self.is_listening(node, address.ip()));
-        if is_listening {
-            cluster.note_started(self, node);
-        }
-        is_listening
+        cluster.has_started(self, node)
     }
 
     fn processes(
@@ -154,19 +156,14 @@ impl Lifecycle for ExternalSystem {
     }
 
     fn before_start(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<()> {
-        let (slot, changed) = (cluster.slot(node)?, self.take_changed_files(&cluster.place(node))?);
+        let changed = self.take_changed_files(&cluster.place(node))?;
         if !changed.is_empty() {
             // Only a child process may write to a simulated disk.
             let files = tempfile::tempdir_in(&cluster.config.dir)?;
             write_all(files.path(), &changed)?;
             cluster.change_files(node, |dir| directory::add(files.path(), dir))?;
         }
-        // A node that can never start must become a crash in the end.
-        let is_early =
-            || slot.starting_since.locked().get_or_insert_with(Instant::now).elapsed() < self.start_timeout();
-        if self.tolerated_exits(node).0 && is_early() {
-            slot.process.allow_exit_after_next_start(ExitAllowance::Restarts);
-        }
+        cluster.allow_retry(self, node);
         cluster.mount_root(self, node)
     }
 
@@ -229,14 +226,6 @@ impl Cluster {
             *root = Some(Root::mount(&self.data_dir(node).with_file_name("machine"), &image.root)?);
         }
         Ok(())
-    }
-
-    /// Notes that a start has succeeded, after which an exit is a crash unless the node may always exit.
-    fn note_started(&self, system: &ExternalSystem, node: NodeId) {
-        *self.slots[&node].starting_since.locked() = None;
-        if !system.tolerated_exits(node).1 {
-            self.slots[&node].process.expect_to_stay();
-        }
     }
 
     /// Repeats `attempt` until it succeeds or the start timeout passes, and returns its last result. The

@@ -1,7 +1,8 @@
 //! A cluster of real processes, and the verified faults that can be injected into it.
 //!
 //! [`running`] starts, queries and stops the cluster, with the steps that `lifecycle` selects for the system.
-//! `boot` orders the first starts of a system file, and `roles` says which kind each node is of.
+//! `boot` orders the first starts of a system file, `settle` says when a start that may be repeated has succeeded, and
+//! `roles` says which kind each node is of.
 //! `faults` performs each [`Action`]. `process` supervises one node, using
 //! `spawner`, `tree`, `log`, `log_files` and the `/proc` readers in `proof`.
 //! `restart` deals with a `crash`, and `failure` says whose error a failed step is. `freeze` stops all nodes for
@@ -24,6 +25,7 @@ mod restart;
 mod roles;
 mod routed;
 pub mod running;
+mod settle;
 pub(crate) mod single;
 mod spawner;
 mod tree;

@@ -79,8 +79,10 @@ pub(super) struct Slot {
     pub(super) disk: Option<Disk>,
     /// The root file system, if it runs an image.
     pub(super) root: Mutex<Option<Root>>,
-    /// Since when none of its starts has opened a port, if such starts are repeated.
+    /// Since when none of its starts has succeeded, if such starts are repeated.
     pub(super) starting_since: Mutex<Option<Instant>>,
+    /// Whether its first start may still be repeated, although the cluster is ready.
+    pub(super) is_settling: AtomicBool,
     /// Whether it was removed and then added with new files.
     pub(super) has_rejoined: AtomicBool,
     /// Whether the run has given up on it. It is then never started again.
@@ -99,6 +101,7 @@ impl Slot {
             disk: None,
             root: Mutex::default(),
             starting_since: Mutex::default(),
+            is_settling: AtomicBool::new(false),
             has_rejoined: AtomicBool::new(false),
             is_lost: AtomicBool::new(false),
             start_times: Mutex::default(),

@@ -65,7 +65,7 @@ impl CommandTransport {
         lines
     }
 
-    /// Waits for the report that set-up is complete, for as long as one is likely.
+    /// Waits for the report that set-up is complete, for as long as one is likely, and then for the nodes to settle.
     fn await_setup(
         &self,
         cluster: &Cluster,
@@ -99,7 +99,7 @@ impl CommandTransport {
             cluster.check_started(&self.system)?;
             std::thread::sleep(TICK);
         }
-        Ok(())
+        cluster.await_settled(&self.system, give_up)
     }
 
     fn start(

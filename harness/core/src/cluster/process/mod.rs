@@ -69,6 +69,8 @@ struct Life {
     crashes: Vec<Crash>,
     /// How long each of the latest starts lasted, as far back as all of them ended in a crash.
     crashed_after: Vec<Duration>,
+    /// How long the latest start lasted that has ended, if the node exited by itself and that was no crash.
+    exited_after: Duration,
     /// Whether an external system's files were corrupted. It may then stop or refuse to start at any time.
     corrupted: bool,
     /// Whether its files are on a simulated disk, and only the node itself has ever changed them.
@@ -151,6 +153,7 @@ impl Process {
             generation: 0,
             crashes: Vec::new(),
             crashed_after: Vec::new(),
+            exited_after: Duration::ZERO,
             corrupted: false,
             has_intact_files: false,
             attribution_window: ATTRIBUTION_WINDOW,
@@ -167,6 +170,13 @@ impl Process {
     /// Returns how long each of its latest starts lasted, as far back as all of them ended in a crash.
     pub(super) fn crashed_after(&self) -> Vec<Duration> {
         self.life.locked().crashed_after.clone()
+    }
+
+    /// Returns whether it has been running for `least`, and for clearly longer than the last start, if that failed.
+    pub(super) fn has_stayed_up(&self, least: Duration) -> bool {
+        let life = self.life.locked();
+        let needed = least.max((2 * life.exited_after).min(life.exited_after + least));
+        life.current.ended.is_none() && life.current.started.is_some_and(|at| at.elapsed() >= needed)
     }
 
     /// Returns whether it was killed because it never became ready.
@@ -614,6 +624,8 @@ impl Process {
         if signal.is_none() && (is_requested || is_excused) {
             life.current.failed_stop = !is_requested && !life.current.may_refuse && !life.corrupted;
             life.crashed_after.clear();
+            let uptime = life.current.started.map(|at| at.elapsed());
+            life.exited_after = uptime.filter(|_| life.current.failed_stop).unwrap_or_default();
             life.state = NodeState::Down;
         } else {
             let Incarnation { crash: logged, matched_pattern, started, .. } = life.current;

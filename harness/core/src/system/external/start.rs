@@ -86,10 +86,24 @@ impl ExternalSystem {
         self.file_of(node).start_in_order || !self.prerequisites(node).is_empty()
     }
 
-    /// Returns whether an exit is no crash: before the node has a port open, and at any time.
+    /// Returns whether an exit is no crash: before the node's start has succeeded, and at any time.
     pub(crate) fn tolerated_exits(&self, node: NodeId) -> (bool, bool) {
         let file = self.file_of(node);
         (file.retries_start || file.may_exit, file.may_exit)
+    }
+
+    /// Returns whether the success of a node's start decides if its exit is a crash.
+    pub(crate) fn exits_only_at_start(&self, node: NodeId) -> bool {
+        self.tolerated_exits(node) == (true, false)
+    }
+
+    pub(crate) fn has_ports(&self, node: NodeId) -> bool {
+        !self.file_of(node).ports.is_empty()
+    }
+
+    /// Returns whether a node has to show anything to be ready.
+    pub(crate) fn has_ready_probe(&self, node: NodeId) -> bool {
+        self.ready_probe_of(node).is_some()
     }
 
     /// Returns the files that a service manager removes from the data directory before it starts the server.

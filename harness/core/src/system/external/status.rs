@@ -9,6 +9,7 @@ use anyhow::{Context, ensure};
 use serde_json::Value as Json;
 
 use super::client::NodeClient;
+use super::file::Probe;
 use super::probe::number;
 use super::{ExternalSystem, PROBE_TIMEOUT};
 use crate::node_id::NodeId;
@@ -30,11 +31,8 @@ pub(super) struct ProbeClients(Mutex<BTreeMap<ProbeKey, SharedClient>>);
 impl ExternalSystem {
     /// Runs the readiness probe once. `output` returns what the node has printed since it started.
     pub(crate) fn check_ready(&self, node: NodeId, output: impl FnOnce() -> String) -> anyhow::Result<()> {
-        let (file, scope) = (self.file_of(node), self.scope_at(node, self.hosts()?));
-        let probe = &file.ready.clone().or_else(|| self.health_check(node)).unwrap_or_default();
-        if probe.is_empty() && !file.ports.contains_key("client") {
-            return Ok(());
-        }
+        let scope = self.scope_at(node, self.hosts()?);
+        let Some(probe) = &self.ready_probe_of(node) else { return Ok(()) };
         if let Some(pattern) = &probe.log {
             let regex = pattern.regex(&scope)?;
             let found = output().lines().any(|line| regex.is_match(line));
@@ -42,6 +40,13 @@ impl ExternalSystem {
             return Ok(());
         }
         self.run_probe(probe, node, &scope, PROBE_TIMEOUT)?.check()
+    }
+
+    /// Returns the readiness probe of a node, unless it is ready as soon as it runs.
+    pub(super) fn ready_probe_of(&self, node: NodeId) -> Option<Probe> {
+        let file = self.file_of(node);
+        let probe = file.ready.clone().or_else(|| self.health_check(node)).unwrap_or_default();
+        (!probe.is_empty() || file.ports.contains_key("client")).then_some(probe)
     }
 
     /// Runs the leader probe.
