@@ -43,6 +43,7 @@ mod runs;
 mod rust_api;
 mod scenarios;
 mod schedules;
+mod services;
 mod shards;
 mod speed;
 mod speed_reports;

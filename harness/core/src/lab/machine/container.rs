@@ -22,6 +22,7 @@ use nix::sys::prctl;
 use nix::sys::resource::{Resource, getrlimit, setrlimit};
 use nix::sys::signal::Signal;
 
+use super::host::ALL_ADDRESSES;
 use super::mounts::{Tree, change_root, isolate, mount_new};
 use super::root::{MERGED, STAGE};
 use super::user::{self, Replacements, User};
@@ -116,7 +117,9 @@ pub(in crate::lab) fn init(
     if sdk::has_finished(container) {
         return Ok(forwarder.idle());
     }
-    let child = program(machine, container, &user, words)?.spawn().with_context(|| not_started(words))?;
+    let mut command = program(machine, container, &user, words)?;
+    let _other_end = container.stdin.attach(&mut command)?;
+    let child = command.spawn().with_context(|| not_started(words))?;
     let code = forwarder.wait(&child, Reap::All)?;
     Ok(if code == 0 && !forwarder.has_forwarded() && sdk::finish(container) {
         forwarder.idle()
@@ -167,6 +170,7 @@ fn stage(machine: &Machine, container: &Container) -> anyhow::Result<(Vec<Tree>,
     let files = [
         ("hosts", format!("127.0.0.1 localhost\n::1 localhost\n{}", container.hosts)),
         ("hostname", format!("{}\n", machine.hostname)),
+        ("host.conf", ALL_ADDRESSES.to_owned()),
         // An unknown name is refused at once.
         ("resolv.conf", "nameserver 127.0.0.1\n".to_owned()),
     ];

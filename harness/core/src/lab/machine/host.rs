@@ -11,16 +11,21 @@ use super::Machine;
 use super::mounts::{Tree, change_root, isolate, mount_new, resolve_within};
 use crate::lab::is_inside;
 
+/// The setting in `host.conf` without which glibc resolves a name to only the first of its lines in `hosts`.
+pub(super) const ALL_ADDRESSES: &str = "multi on\n";
 const HOSTS: &str = "/etc/hosts";
+const HOST_CONF: &str = "/etc/host.conf";
 
 /// Adds lines to the `/etc/hosts` of the sandbox, so that clients and nodes resolve the names. `file` holds the result.
 pub(crate) fn publish_names(lines: &str, file: &Path) -> anyhow::Result<()> {
     ensure!(is_inside(), "names can only be added inside the harness's sandbox");
     let old = fs::read_to_string(HOSTS).context(HOSTS)?;
     if !old.starts_with(lines) {
-        fs::write(file, format!("{lines}{old}")).with_context(|| format!("write {}", file.display()))?;
-        mount(Some(file), HOSTS, None::<&str>, MsFlags::MS_BIND, None::<&str>)
-            .context("replace /etc/hosts")?;
+        cover(HOSTS, file, &format!("{lines}{old}"))?;
+    }
+    // Only a file that exists can be covered.
+    if let Some(old) = fs::read_to_string(HOST_CONF).ok().filter(|old| !old.ends_with(ALL_ADDRESSES)) {
+        cover(HOST_CONF, &file.with_file_name("host.conf"), &format!("{old}\n{ALL_ADDRESSES}"))?;
     }
     Ok(())
 }
@@ -36,6 +41,13 @@ pub(in crate::lab) fn enter(machine: &Machine) -> anyhow::Result<()> {
         tree.attach()?;
     }
     Ok(())
+}
+
+/// Writes `text` to `file`, and mounts that on `target`.
+fn cover(target: &str, file: &Path, text: &str) -> anyhow::Result<()> {
+    fs::write(file, text).with_context(|| format!("write {}", file.display()))?;
+    mount(Some(file), target, None::<&str>, MsFlags::MS_BIND, None::<&str>)
+        .with_context(|| format!("replace {target}"))
 }
 
 /// Replaces a directory by one in memory that has the same entries. `spare` is a directory that may be hidden meanwhile.

@@ -11,6 +11,7 @@ pub(super) mod host;
 mod mounts;
 mod root;
 mod sdk;
+mod stdin;
 pub(super) mod user;
 
 use std::collections::BTreeMap;
@@ -23,6 +24,7 @@ pub(crate) use host::publish_names;
 pub(crate) use mounts::resolve_within;
 pub(crate) use root::Root;
 pub(crate) use sdk::{OUTPUT_DIR_VARIABLE, SDK_FILE_VARIABLE};
+pub(crate) use stdin::Stdin;
 
 /// The surroundings of one process.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -54,6 +56,7 @@ pub(crate) struct Container {
     pub(crate) working_dir: PathBuf,
     /// The signal that the program gets in place of SIGTERM.
     pub(crate) stop_signal: i32,
+    pub(crate) stdin: Stdin,
     pub(crate) sysctls: BTreeMap<String, String>,
     pub(crate) entry: Entry,
     /// Whether it stays, idle, once its program has reported the end of set-up and exited with 0.

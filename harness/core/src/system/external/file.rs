@@ -181,6 +181,11 @@ pub(super) struct Program {
     pub(super) user: Option<String>,
     pub(super) working_dir: Option<String>,
     pub(super) stop_signal: Option<String>,
+    /// Whether its standard input in an image stays open, and whether that is a terminal.
+    #[serde(default)]
+    pub(super) stdin_open: bool,
+    #[serde(default)]
+    pub(super) tty: bool,
     /// The nodes that run an `[[init]]` step, if not all.
     pub(super) on: Option<Nodes>,
     #[serde(default)]
@@ -467,6 +472,7 @@ impl Program {
             has_image || !has_settings,
             "`entrypoint`, `user`, `working_dir` and `stop_signal` need an `image`"
         );
+        ensure!(has_image || !(self.stdin_open || self.tty), "`stdin_open` and `tty` need an `image`");
         ensure!(has_image || self.command.is_some(), "`command` is missing");
         Ok(())
     }

@@ -17,7 +17,7 @@ use super::template::Scope;
 use super::{ExternalSystem, printable};
 use crate::lab::clocks::follows_exec;
 use crate::lab::image::Image;
-use crate::lab::machine::{Container, Entry, Machine, OUTPUT_DIR_VARIABLE};
+use crate::lab::machine::{Container, Entry, Machine, OUTPUT_DIR_VARIABLE, Stdin};
 use crate::lab::sandbox::command::Launch;
 use crate::node_id::NodeId;
 use crate::system::Place;
@@ -247,6 +247,11 @@ impl ExternalSystem {
             user: setting(&program.user, config.user())?,
             working_dir: Path::new("/").join(setting(&program.working_dir, config.working_dir())?),
             stop_signal: signal(&setting(&program.stop_signal, config.stop_signal())?)? as i32,
+            stdin: match (program.tty, program.stdin_open) {
+                (true, _) => Stdin::Terminal,
+                (false, true) => Stdin::Pipe,
+                (false, false) => Stdin::Empty,
+            },
             sysctls: file.sysctls.iter().map(|(name, value)| (name.clone(), value.0.clone())).collect(),
             entry,
         });

@@ -14,6 +14,7 @@ mod dry_run;
 mod engine;
 mod file;
 mod launch;
+mod names;
 mod probe;
 mod roles;
 mod setup_report;

@@ -15,6 +15,7 @@ use upon::Value;
 
 use super::ExternalSystem;
 use super::file::{Probe, Program, Scalar, SystemFile};
+use super::names::{is_alias, is_hostname};
 use super::template::{Hosts, Scope};
 use super::volumes::Volume;
 use crate::lab::net::kernel::{HARNESS, NODE_MAX};
@@ -114,10 +115,12 @@ impl Layout {
         for (table, count) in tables(file, here)? {
             let context = table.label();
             layout.tables.push(table);
-            (0..count).try_for_each(|_| layout.add_node(here)).map_err(|error| match context {
-                Some(label) => error.context(label),
-                None => error,
-            })?;
+            (1..=count).try_for_each(|replica| layout.add_node(replica, here)).map_err(
+                |error| match context {
+                    Some(label) => error.context(label),
+                    None => error,
+                },
+            )?;
         }
         if !file.roles.is_empty() {
             layout.check_roles()?;
@@ -153,13 +156,15 @@ impl Layout {
         self.nodes.iter().take(count as usize).map(|(id, node)| (*id, node))
     }
 
-    fn add_node(&mut self, here: &Path) -> anyhow::Result<()> {
+    /// `replica` is the node's number among those of its table.
+    fn add_node(&mut self, replica: u32, here: &Path) -> anyhow::Result<()> {
         let (table, id) = (self.tables.len() - 1, NodeId(u32::try_from(self.nodes.len())? + 1));
         let Table { role, file, .. } = &self.tables[table];
         let before = self.nodes.values().next_back().filter(|last| self.tables[last.table].role == *role);
         let index = before.map_or(1, |last| last.index + 1);
         let scope = Scope::new(file, here).with("name", id.to_string()).with("id", i64::from(id.0));
         let scope = scope.with("index", i64::from(index)).with("role", role.as_str());
+        let scope = scope.with("replica", i64::from(replica));
         let render = |key: &'static str, template: &Option<String>| {
             template.as_ref().map(|it| scope.render(it)).transpose().context(key)
         };
@@ -168,8 +173,13 @@ impl Layout {
         for alias in &file.aliases {
             names.push(scope.render(alias).context("`aliases`")?);
         }
-        if let Some(name) = names.iter().find(|name| !is_name(name)) {
-            bail!("{name:?} is not a host name of up to 64 letters, digits, `.`, `-` and `_`");
+        ensure!(
+            is_hostname(&names[0]),
+            "{:?} is not a host name of up to 64 letters, digits, `.`, `-` and `_`",
+            names[0]
+        );
+        if let Some(name) = names.iter().find(|name| !is_alias(name)) {
+            bail!("{name:?} is not a host name of up to 253 letters, digits, `.`, `-` and `_`");
         }
         let (image, data_dir) = (render("`image`", &file.image)?, render("`data_dir`", &file.data_dir)?);
         ensure!(image.as_deref() != Some(""), "`image` is empty");
@@ -351,15 +361,6 @@ impl ExternalSystem {
         self.layout.roles().into_iter().filter(|_| !is_plain).map(role).collect()
     }
 
-    /// Returns the lines of `/etc/hosts`.
-    pub(super) fn host_lines(&self, hosts: &Hosts) -> String {
-        let line = |(&id, node): (&NodeId, &Node)| {
-            let number = if !self.layout.table(id).is_job { format!(" {id}") } else { Default::default() };
-            Some(format!("{} {}{number}\n", self.ip_of(id, hosts)?, node.names.join(" ")))
-        };
-        self.layout.nodes.iter().filter_map(line).collect()
-    }
-
     fn hosts_in(&self, role: &str, hosts: &Hosts) -> Hosts {
         let has_role =
             |node: &NodeId| self.layout.nodes.contains_key(node) && self.layout.table(*node).role == role;
@@ -405,7 +406,7 @@ fn tables(file: &SystemFile, here: &Path) -> anyhow::Result<Vec<(Table, u32)>> {
     let mut tables = Vec::new();
     for role in &file.roles {
         ensure!(
-            is_name(&role.name),
+            is_hostname(&role.name),
             "[[role]]: a name has letters, digits, `.`, `-` and `_`, unlike {:?}",
             role.name
         );
@@ -440,9 +441,4 @@ fn tables(file: &SystemFile, here: &Path) -> anyhow::Result<Vec<(Table, u32)>> {
     tables.sort_by_key(|(table, _)| (table.is_job, !table.serves(), position(table)));
     ensure!(!tables.is_empty(), "every [[role]] has a count of 0");
     Ok(tables)
-}
-
-fn is_name(name: &str) -> bool {
-    (1..=64).contains(&name.len())
-        && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte))
 }

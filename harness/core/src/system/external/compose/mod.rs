@@ -3,6 +3,7 @@
 //! Each service becomes a `[[role]]` table (`service`), after its variables are replaced (`variables`). The key
 //! `x-ordeal` holds keys of a system file. Every other key is translated, known to have no effect on a test, or refused.
 
+mod names;
 mod service;
 mod variables;
 
@@ -31,6 +32,18 @@ struct Project<'a> {
     dir: &'a Path,
     top: &'a Object,
     variables: &'a Variables,
+}
+
+impl Project<'_> {
+    /// Returns the name with which Docker starts those of the containers and networks.
+    fn name(&self) -> String {
+        let written = self.top.get("name").and_then(Value::as_str).map(str::to_owned);
+        let name = self.variables.get("COMPOSE_PROJECT_NAME").filter(|name| !name.is_empty()).or(written);
+        let mut name = name.unwrap_or_else(|| self.dir.file_name().unwrap_or_default().display().to_string());
+        name.make_ascii_lowercase();
+        name.retain(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter));
+        name.trim_start_matches(['-', '_']).to_owned()
+    }
 }
 
 /// Returns whether a file is a compose file, by its name or else by its text.

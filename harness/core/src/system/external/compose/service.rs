@@ -6,13 +6,14 @@ use std::path::Path;
 use anyhow::{Context, bail, ensure};
 use serde_json::{Value, json};
 
+use super::names::Names;
 use super::{EXTENSION, Object, Project, object};
 use crate::system::external::engine::literal;
 use crate::system::printable;
 
 pub(super) const RESOLVE_HINT: &str = "hint: `docker compose config` prints an equal file without it";
 /// Keys that change nothing in a test, or that only take away from what a container may do.
-const HARMLESS: [&str; 21] = [
+const HARMLESS: [&str; 19] = [
     "annotations",
     "attach",
     "cap_drop",
@@ -31,9 +32,7 @@ const HARMLESS: [&str; 21] = [
     "pull_policy",
     "security_opt",
     "shm_size",
-    "stdin_open",
     "stop_grace_period",
-    "tty",
 ];
 /// Limits that a test does not enforce, and says so.
 const LIMITS: [&str; 17] = [
@@ -98,6 +97,7 @@ pub(super) struct Service {
     table: Object,
     process: Object,
     aliases: Vec<String>,
+    names: Names,
     volumes: Vec<String>,
     tmpfs: Vec<String>,
     ports: Object,
@@ -133,6 +133,7 @@ impl Service {
         ensure!(!service.image.is_empty(), "`image` is missing");
         service.build_command = service.build_command.map(|_| "docker compose build".to_owned());
         service.process.insert("env".to_owned(), environment(project, keys)?.into());
+        service.names = Names::of(&project.name(), project.top, name, keys, &service.aliases);
         Ok(Some(service))
     }
 
@@ -161,12 +162,13 @@ impl Service {
         }
         let literals = |texts: &[String]| Value::from_iter(texts.iter().map(|text| literal(text)));
         let is_single = table.get("count").is_none_or(|count| count == "1");
-        let hostname = if is_single { self.name.clone() } else { format!("{}-{{{{ index }}}}", self.name) };
+        let hostname = if is_single { self.name.clone() } else { self.names.replica_hostname.clone() };
         table.entry("hostname").or_insert(hostname.into());
+        let aliases = self.aliases.iter().map(|name| literal(name)).chain(self.names.aliases.clone());
         let keys = [
             ("image", literal(&self.image).into()),
             ("process", json!([self.process])),
-            ("aliases", literals(&self.aliases)),
+            ("aliases", aliases.collect()),
             ("volumes", literals(&self.volumes)),
             ("tmpfs", self.tmpfs.clone().into()),
             ("ports", self.ports.clone().into()),
@@ -196,6 +198,7 @@ impl Service {
             "user" | "working_dir" | "stop_signal" => {
                 _ = self.process.insert(key.to_owned(), literal(&text(value)?).into());
             }
+            "stdin_open" | "tty" => _ = self.process.insert(key.to_owned(), is_true(value)?.into()),
             "environment" | "env_file" | "profiles" => {}
             "hostname" => set(key, literal(&text(value)?).into()),
             "container_name" => self.aliases.push(text(value)?),
@@ -464,6 +467,15 @@ fn command(value: &Value) -> anyhow::Result<Value> {
 fn split_words(line: &str) -> Option<Vec<String>> {
     let words = shlex::split(&line.replace('#', "\0"))?;
     Some(words.into_iter().map(|word| word.replace('\0', "#")).collect())
+}
+
+/// Docker takes the words of YAML 1.1 too, since a variable's value is a text.
+fn is_true(value: &Value) -> anyhow::Result<bool> {
+    match text(value)?.to_lowercase().as_str() {
+        "true" | "yes" | "y" | "on" => Ok(true),
+        "false" | "no" | "n" | "off" => Ok(false),
+        other => bail!("expected true or false, not {other:?}"),
+    }
 }
 
 /// Returns the container's port of an entry such as `127.0.0.1:80:8080/tcp`, or the first of a range.
