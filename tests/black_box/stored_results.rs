@@ -85,6 +85,36 @@ fn a_crash_is_named_by_its_trace_and_leaves_the_verdict_of_the_commands() {
 
 #[test]
 #[ignore = "long"]
+fn a_failed_command_is_named_by_its_trace_and_keeps_its_signature() {
+    if !require(&[Need::KernelNetwork]) {
+        return;
+    }
+    let example = Example(tempfile::tempdir().unwrap());
+    let trace = "Error: no order\n    at load (/app/a.js:2:9)\n\nNode.js v20.1.0";
+    write_program(
+        &example,
+        "commands/parallel_driver_load",
+        &format!("#!/bin/sh\necho '{trace}' >&2\nexit 1\n"),
+    );
+    let system =
+        "name = 'shop'\ncommands = { dir = 'commands' }\nprocess = [{ command = ['sleep', '1000'] }]";
+    example.write("system.toml", system);
+    example.write("night.toml", "profile = [{ name = 'calm', args = ['--nodes=1', '--faults=none'] }]");
+    let night =
+        "nightly --system system.toml --config night.toml --budget 1h --run-time 1s --jobs 1 --fail-fast";
+    let group = &example.json(night, 10)["groups"][0];
+    assert!(
+        group["message"].as_str().unwrap().contains("Error: no order, at load (/app/a.js:2:9)"),
+        "{group}"
+    );
+    assert_eq!(
+        group["signature"],
+        "violation: command parallel_driver_load failed with exit code # Node.js #"
+    );
+}
+
+#[test]
+#[ignore = "long"]
 fn an_export_keeps_its_own_paths_although_a_variable_holds_them() {
     if !require(&[Need::KernelNetwork, Need::Program("python3")]) {
         return;

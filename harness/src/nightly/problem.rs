@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ordeal_harness_core::internal::escape::head;
-use ordeal_harness_core::internal::{split_quote, stack_trace};
+use ordeal_harness_core::internal::{grouping_sentence, split_quote, stack_trace};
 use regex_lite::Regex;
 
 use super::printable;
@@ -107,8 +107,11 @@ fn of_finding(summary: &Summary, &Finding { code, ref what }: &Finding, is_first
 
 /// Returns the reason why a workload's own checker rejected the history, without the values in it.
 fn own_reason(summary: &Summary) -> Option<String> {
-    let own = summary.run_dir().read_workload().ok()??.result?.own.filter(|own| own.valid == Some(false))?;
-    Some(without_values(own.sentence.trim_start_matches("invalid: "))).filter(|reason| !reason.is_empty())
+    let record = summary.run_dir().read_workload().ok()??;
+    let mut own = record.result?.own.filter(|own| own.valid == Some(false))?;
+    own.sentence = own.sentence.trim_start_matches("invalid: ").to_owned();
+    let sentence = grouping_sentence(&record.histories.first()?.workload, &own);
+    Some(without_values(&sentence)).filter(|reason| !reason.is_empty())
 }
 
 /// Like [`normalize`], and also masks quoted strings and collections as most languages print them.

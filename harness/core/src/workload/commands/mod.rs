@@ -15,12 +15,18 @@ use ordeal_history::display::{counted, moment};
 use rand::seq::IndexedRandom;
 
 use super::{Checker, Context, Generator, Operation, Recording, Setup, Workload};
+use crate::artifacts::workload::OwnResult;
 use crate::op::{Completion, Op};
 use crate::rng::{Stream, generator};
 use crate::system::ExternalSystem;
 use crate::system::external::commands::{Kind, NO_CLIENT, TestCommand, WORKLOAD};
 pub(crate) use runner::Surroundings;
 pub(crate) use schedule::CommandClients;
+
+/// Separates the cause of a command's failure from the summary of its stack trace, or else from its last line.
+const DETAIL: &str = ": ";
+/// Starts a line of a command's output in an explanation.
+const OUTPUT: &str = "| ";
 
 /// The workload, and its checker.
 pub(super) struct Commands;
@@ -117,19 +123,32 @@ impl Checker for Commands {
     }
 }
 
+/// Returns the sentence by which a night groups a violation. That of a command has its last line in place of a stack
+/// trace, because configurations name the signatures that earlier releases made of it.
+#[must_use]
+pub fn grouping_sentence(workload: &str, result: &OwnResult) -> String {
+    let last = result.explanation.iter().rev().find_map(|line| line.strip_prefix(OUTPUT));
+    match (result.sentence.split_once(DETAIL), last) {
+        (Some((cause, _)), Some(last)) if workload == WORKLOAD => format!("{cause}{DETAIL}{last}"),
+        _ => result.sentence.clone(),
+    }
+}
+
 /// Takes the failed commands, each with its cause and then its last lines of output.
 fn violation(mut failed: Vec<(&Operation, Vec<&str>)>, all: usize) -> Analysis {
     failed.sort_by_key(|(operation, _)| operation.returned_ns);
     let describe = |(operation, lines): &(&Operation, Vec<&str>)| {
-        let last = lines.iter().skip(1).next_back().map(|line| format!(": {line}")).unwrap_or_default();
-        format!("command {} failed with {}{last}", operation.op.f, lines.first().unwrap_or(&""))
+        let cause = lines.first().unwrap_or(&"");
+        let last = lines.iter().skip(1).next_back().filter(|_| !cause.contains(DETAIL));
+        let last = last.map(|line| format!("{DETAIL}{line}")).unwrap_or_default();
+        format!("command {} failed with {cause}{last}", operation.op.f)
     };
     let (first, lines) = &failed[0];
     let mut analysis = Analysis::new(Verdict::Invalid, &describe(&failed[0]));
     analysis.counterexample = vec![first.id];
     analysis.explanation =
         vec![format!("#{} {} began at {}", first.id, first.op.f, moment(first.invoked_ns))];
-    analysis.explanation.extend(lines.iter().skip(1).map(|line| format!("| {line}")));
+    analysis.explanation.extend(lines.iter().skip(1).map(|line| format!("{OUTPUT}{line}")));
     analysis.explanation.push(format!("{} of {} failed", failed.len(), counted(all, "command")));
     let mut names = BTreeSet::from([&first.op.f]);
     let others = failed.iter().filter(|(operation, _)| names.insert(&operation.op.f));

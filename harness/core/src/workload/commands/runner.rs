@@ -10,6 +10,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail};
 use nix::sys::wait::WaitStatus;
 
+use super::DETAIL;
 use crate::mask::without_colours;
 use crate::node_id::NodeId;
 use crate::op::{Completion, Op, Value};
@@ -17,7 +18,7 @@ use crate::system::external::child::Group;
 use crate::system::external::commands::{Kind, TestCommand};
 use crate::system::sdk::Collector;
 use crate::system::sdk::tail::Tail;
-use crate::system::{ExternalSystem, printable, quote_tail};
+use crate::system::{ExternalSystem, printable, quote_tail, stack_trace};
 use crate::threads::Lock;
 use crate::workload::journal::Sender;
 use crate::workload::{Observers, Part, Tally};
@@ -27,6 +28,8 @@ const POLL_BOUNDS: (Duration, Duration) = (Duration::from_millis(1), Duration::f
 const LINE_BYTES_MAX: usize = 16 << 10;
 /// The lines of each stream that the history keeps of a failed command.
 const LAST_LINES: usize = 10;
+/// The lines that are searched for a stack trace.
+const TRACE_LINES_MAX: usize = 2_000;
 /// A command may end this long before the harness learns of the fault or the signal that ended it.
 const NOTICE_DELAY: Duration = Duration::from_secs(1);
 /// The Python SDK prints this in every process.
@@ -174,7 +177,7 @@ impl Runner {
                     if !line.is_empty() && !line.starts_with(SDK_GREETING) {
                         log(&format!("{label}: {line}"));
                         last.push_back(printable(&line));
-                        last.drain(..last.len().saturating_sub(LAST_LINES));
+                        last.drain(..last.len().saturating_sub(TRACE_LINES_MAX));
                     }
                 });
             }
@@ -221,15 +224,20 @@ impl Runner {
             std::thread::sleep(POLL_BOUNDS.1);
         }
         // An error comes last, although a buffered stdout is written later.
-        let output =
-            String::from_iter(streams.iter().flat_map(|(_, last)| last).flat_map(|line| ["\n", line]));
+        let last_lines = |count: usize| {
+            let lines = streams.iter().flat_map(|(_, last)| last.range(last.len().saturating_sub(count)..));
+            String::from_iter(lines.flat_map(|line| ["\n", line]))
+        };
+        let output = last_lines(LAST_LINES);
+        let trace = stack_trace::summary(&last_lines(TRACE_LINES_MAX));
+        let trace = trace.map(|trace| format!("{DETAIL}{trace}")).unwrap_or_default();
         let is_ours = output.lines().last().is_some_and(|line| line.starts_with("ordeal lab-exec: "));
         Ok(Completion::Failed(match status {
             WaitStatus::Exited(_, code) if is_ours || [126, 127].contains(&code) => {
                 bail!("it exited with {code}, so a program could not be started{}", quote_tail(&output))
             }
-            WaitStatus::Exited(_, code) => format!("exit code {code}{output}"),
-            WaitStatus::Signaled(_, signal, _) => format!("{signal}{output}"),
+            WaitStatus::Exited(_, code) => format!("exit code {code}{trace}{output}"),
+            WaitStatus::Signaled(_, signal, _) => format!("{signal}{trace}{output}"),
             status => bail!("unexpected status {status:?}"),
         }))
     }
