@@ -5,15 +5,17 @@
 
 mod names;
 mod service;
+mod values;
 mod variables;
 
 use std::collections::BTreeSet;
 use std::path::Path;
 
 use anyhow::{Context, anyhow, bail, ensure};
-use serde_json::{Map, Value, json};
+use serde_json::{Value, json};
 
 use self::service::Service;
+use self::values::{Object, object, strings};
 use self::variables::Variables;
 use super::printable;
 
@@ -24,8 +26,6 @@ const EXTENSION: &str = "x-ordeal";
 /// The keys that would be wrong for services of different kinds.
 const ROLE_KEYS: [&str; 5] = ["ports", "ready", "leader", "applied", "snapshots"];
 const START_TIMEOUT_BOUNDS: (u64, u64) = (60, 3_600);
-
-type Object = Map<String, Value>;
 
 /// The parts of a file that its services refer to.
 struct Project<'a> {
@@ -158,7 +158,7 @@ fn assign_roles(services: &mut [Service], roles: &Object) -> anyhow::Result<()> 
     }
     for (role, keys) in roles {
         let context = format!("x-ordeal.roles.{}", printable(role));
-        for name in service::strings(keys.get("services")).with_context(|| format!("{context}.services"))? {
+        for name in strings(keys.get("services")).with_context(|| format!("{context}.services"))? {
             let service = services.iter_mut().find(|it| it.name == name);
             service
                 .with_context(|| format!("{context}.services: there is no service {name:?}"))?
@@ -183,15 +183,6 @@ fn describe(services: &[Service], variables: &Variables) -> String {
     let notes = notes.into_iter().filter(|(_, names)| !names.is_empty());
     let notes = notes.map(|(label, names)| format!("; {label}: {}", Vec::from_iter(names).join(", ")));
     format!("a compose file{}", String::from_iter(notes))
-}
-
-/// Returns a mapping. An absent or empty value is an empty one.
-fn object(value: Option<&Value>, key: &str) -> anyhow::Result<Object> {
-    match value {
-        None | Some(Value::Null) => Ok(Object::new()),
-        Some(Value::Object(object)) => Ok(object.clone()),
-        Some(_) => bail!("`{key}` must be a mapping"),
-    }
 }
 
 #[cfg(test)]

@@ -5,8 +5,7 @@
 
 use serde_json::Value;
 
-use super::Object;
-use super::service::strings;
+use super::values::{Object, strings};
 use crate::system::external::engine::literal;
 use crate::system::external::names::{is_alias, is_hostname};
 

@@ -7,7 +7,8 @@ use anyhow::{Context, bail, ensure};
 use serde_json::{Value, json};
 
 use super::names::Names;
-use super::{EXTENSION, Object, Project, object};
+use super::values::{Object, list, object, pairs, strings, text};
+use super::{EXTENSION, Project};
 use crate::system::external::engine::literal;
 use crate::system::printable;
 
@@ -402,40 +403,6 @@ impl Service {
         let target = dir.join(value["target"].as_str().unwrap_or(&name));
         self.volumes.push(format!("{}:{}:ro", Path::new(".").join(file).display(), target.display()));
         Ok(())
-    }
-}
-
-/// Returns a list of strings. One string is a list too.
-pub(super) fn strings(value: Option<&Value>) -> anyhow::Result<Vec<String>> {
-    value.filter(|it| !it.is_null()).map(list).unwrap_or_default().iter().map(text).collect()
-}
-
-fn list(value: &Value) -> &[Value] {
-    value.as_array().map_or(std::slice::from_ref(value), Vec::as_slice)
-}
-
-fn text(value: &Value) -> anyhow::Result<String> {
-    match value {
-        Value::String(text) => Ok(text.clone()),
-        // Docker prints 1.0 as 1.
-        Value::Number(number) if number.is_f64() => Ok(number.as_f64().unwrap_or_default().to_string()),
-        Value::Number(_) | Value::Bool(_) => Ok(value.to_string()),
-        _ => bail!("expected a text, not {}", printable(&value.to_string())),
-    }
-}
-
-/// Reads a mapping, or a list of `NAME=VALUE`. A name may lack a value.
-fn pairs(value: &Value) -> anyhow::Result<Vec<(String, Option<String>)>> {
-    let split = |pair: String| {
-        pair.split_once('=').map_or((pair.clone(), None), |(name, it)| (name.to_owned(), Some(it.to_owned())))
-    };
-    match value {
-        Value::Object(keys) => keys
-            .iter()
-            .map(|(name, it)| Ok((name.clone(), (!it.is_null()).then(|| text(it)).transpose()?)))
-            .collect(),
-        Value::Array(_) | Value::Null => Ok(strings(Some(value))?.into_iter().map(split).collect()),
-        _ => bail!("expected a mapping, or a list of NAME=VALUE"),
     }
 }
 
