@@ -94,6 +94,8 @@ def main() -> None:
         ("--cmd", "WORD", "a word of the default command"),
     ]:
         parser.add_argument(flag, action="append", default=[], metavar=value, help=f"{meaning}; may be repeated")
+    parser.add_argument("--user", default="", help="the user that runs the command")
+    parser.add_argument("--workdir", default="", metavar="PATH", help="the working directory")
     args = parser.parse_args()
 
     files = {target: Path(source) for source, _, target in (file.rpartition(":") for file in args.file)}
@@ -112,6 +114,8 @@ def main() -> None:
             "Cmd": args.cmd,
             "Env": [f"PATH={PATH}", *args.env],
             "Volumes": {path: {} for path in args.volume},
+            "User": args.user,
+            "WorkingDir": args.workdir,
         },
         "rootfs": {"type": "layers", "diff_ids": [f"sha256:{digest}" for digest in digests]},
     }

@@ -10,6 +10,7 @@ mod check_limits;
 mod cleanup;
 mod clients;
 mod commands;
+mod compose_files;
 mod containers;
 mod coverage;
 mod crash_commands;

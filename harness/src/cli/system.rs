@@ -86,8 +86,12 @@ pub(super) fn load(name: &str, set: &[String]) -> Result<FileAdapter, Failure> {
 
 fn list(only: Option<&str>, as_json: bool) -> CommandResult {
     let names = only.map_or_else(|| PRESETS.map(|(name, _)| name).to_vec(), |name| vec![name]);
-    let systems = names.iter().map(|name| Ok(load(name, &[])?.summary));
-    let systems = systems.collect::<Result<Vec<_>, Failure>>()?;
+    let mut systems = Vec::new();
+    for name in names {
+        let file = load(name, &[])?;
+        file.system.print_warnings();
+        systems.push(file.summary);
+    }
     if as_json {
         return print_json(&json!({"version": 1, "systems": systems}), 0);
     }

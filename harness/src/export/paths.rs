@@ -31,7 +31,7 @@ const PROSE: [&str; 11] = [
     "tmpfs",
 ];
 /// Nor do these, if the nodes run an image.
-const IN_IMAGE: [&str; 4] = ["process", "init", "files", "log_files"];
+const IN_IMAGE: [&str; 5] = ["process", "init", "files", "inline_files", "log_files"];
 
 static TAG: LazyLock<Regex> =
     LazyLock::new(|| Regex::new(r"\{\{-?\s*(.*?)\s*-?\}\}|\{%.*?%\}").expect("valid"));
@@ -174,7 +174,7 @@ pub(super) fn visit(table: &mut Table, action: &mut dyn FnMut(&str, &str, &mut S
     top(table, false, action);
 }
 
-/// Calls `action` with the name and the value of each environment variable.
+/// Calls `action` with the name and the value of each environment variable, and the path and the text of each inline file.
 pub(super) fn visit_env(table: &mut Table, action: &mut dyn FnMut(&str, &mut String)) {
     for (key, value) in table.iter_mut() {
         let tables = match value {
@@ -182,6 +182,11 @@ pub(super) fn visit_env(table: &mut Table, action: &mut dyn FnMut(&str, &mut Str
             value => Vec::from_iter(value.as_table_mut()),
         };
         for inner in tables {
+            for (path, file) in inner.iter_mut().filter(|_| key == "inline_files") {
+                if let Some(Value::String(text)) = file.get_mut("text") {
+                    action(path, text);
+                }
+            }
             let texts = inner.iter_mut().filter_map(|(name, it)| {
                 if let Value::String(text) = it { Some((name, text)) } else { None }
             });

@@ -7,6 +7,7 @@ use std::process::{Command, Stdio};
 
 use anyhow::{anyhow, ensure};
 
+use super::LOCAL_PREFIX;
 use super::source::Location;
 
 /// A program that has an image.
@@ -20,7 +21,7 @@ pub(super) enum Provider {
 pub(super) fn check_reference(reference: &str) -> anyhow::Result<()> {
     let is_allowed = |letter: char| letter.is_ascii_alphanumeric() || "._-/:@[]".contains(letter);
     ensure!(
-        reference.chars().all(is_allowed) && !reference.starts_with(['-', '/', '.']),
+        reference.chars().all(is_allowed) && !local_name(reference).starts_with(['-', '/', '.']),
         "this is not a reference\nhint: write NAME:TAG, docker-archive:FILE or oci:DIR:TAG"
     );
     Ok(())
@@ -29,10 +30,11 @@ pub(super) fn check_reference(reference: &str) -> anyhow::Result<()> {
 /// Returns the first provider that has the image, and a digest that changes when the image does.
 pub(super) fn find(reference: &str) -> anyhow::Result<(Provider, String)> {
     for engine in ["docker", "podman"] {
-        if let Ok(id) = output(engine, &["image", "inspect", "--format", "{{.Id}}", reference]) {
+        if let Ok(id) = output(engine, &["image", "inspect", "--format", "{{.Id}}", local_name(reference)]) {
             return Ok((Provider::Engine(engine), String::from_utf8_lossy(&id).trim().to_owned()));
         }
     }
+    ensure!(!reference.starts_with(LOCAL_PREFIX), "neither Docker nor Podman has it");
     let source = registry_name(reference);
     let flag = if is_on_loopback(reference) { "--tls-verify=false" } else { "" };
     let inspect = ["--command-timeout=60s", "inspect", "--raw", flag, &source];
@@ -53,7 +55,7 @@ impl Provider {
         let path = dir.join("image");
         let text = path.to_string_lossy();
         match self {
-            Provider::Engine(engine) => output(engine, &["save", "--output", &text, reference])?,
+            Provider::Engine(engine) => output(engine, &["save", "--output", &text, local_name(reference)])?,
             Provider::Skopeo => {
                 let flag = if is_on_loopback(reference) { "--src-tls-verify=false" } else { "" };
                 output(
@@ -73,6 +75,10 @@ impl fmt::Display for Provider {
             Provider::Skopeo => "skopeo",
         })
     }
+}
+
+fn local_name(reference: &str) -> &str {
+    reference.strip_prefix(LOCAL_PREFIX).unwrap_or(reference)
 }
 
 /// skopeo takes a tag or a digest, but not both.

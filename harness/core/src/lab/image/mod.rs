@@ -25,6 +25,8 @@ use super::sandbox::command::is_inside;
 
 /// If this variable is `missing`, a reference that has been fetched before is not looked up again.
 pub const PULL_VARIABLE: &str = "ORDEAL_PULL";
+/// Marks a reference that only a local Docker or Podman may answer. skopeo has the same notation.
+pub(crate) const LOCAL_PREFIX: &str = "docker-daemon:";
 /// The most that the layers of one image may unpack to.
 const IMAGE_BYTES_MAX: u64 = 32 << 30;
 const LAYERS_MAX: usize = 256;

@@ -14,6 +14,7 @@ use toml::Value;
 
 use super::commands;
 use super::engine::{compiles, has_tags, literal};
+use super::inline_files::InlineFile;
 use super::roles::RoleTable;
 use crate::lab::disk::DiskModel;
 use crate::system::{FatalSignal, Feature};
@@ -35,6 +36,9 @@ pub(super) struct SystemFile {
     /// The same as TOML, which differs for a compose file.
     #[serde(skip)]
     pub(super) stored: String,
+    /// The likely mistakes in a compose file.
+    #[serde(skip)]
+    pub(super) warnings: Vec<String>,
     pub(super) name: String,
     #[serde(default)]
     pub(super) description: String,
@@ -136,6 +140,9 @@ pub(super) struct SystemFile {
     pub(super) tmpfs: Vec<String>,
     #[serde(default)]
     pub(super) sysctls: BTreeMap<String, Scalar>,
+    /// By their paths in the container.
+    #[serde(default)]
+    pub(super) inline_files: BTreeMap<String, InlineFile>,
     /// The ids of the images that a stored run used, by their references.
     #[serde(default)]
     pub(super) digests: BTreeMap<String, String>,
@@ -186,6 +193,9 @@ pub(super) struct Program {
     pub(super) stdin_open: bool,
     #[serde(default)]
     pub(super) tty: bool,
+    /// The variables of an image that the program does not get.
+    #[serde(default)]
+    pub(super) unset_env: Vec<String>,
     /// The nodes that run an `[[init]]` step, if not all.
     pub(super) on: Option<Nodes>,
     #[serde(default)]
@@ -410,6 +420,7 @@ impl SystemFile {
             has_image || (self.volumes.is_empty() && self.tmpfs.is_empty() && self.sysctls.is_empty()),
             "`volumes`, `tmpfs` and `sysctls` need an `image`"
         );
+        ensure!(has_image || self.inline_files.is_empty(), "`inline_files` needs an `image`");
         ensure!(
             !(has_image && self.non_root),
             "with an `image`, give the process a `user` in place of `non_root`"
@@ -473,6 +484,7 @@ impl Program {
             "`entrypoint`, `user`, `working_dir` and `stop_signal` need an `image`"
         );
         ensure!(has_image || !(self.stdin_open || self.tty), "`stdin_open` and `tty` need an `image`");
+        ensure!(has_image || self.unset_env.is_empty(), "`unset_env` needs an `image`");
         ensure!(has_image || self.command.is_some(), "`command` is missing");
         Ok(())
     }

@@ -72,6 +72,8 @@ impl ExternalSystem {
     #[doc(hidden)]
     pub fn load_images(&self) -> anyhow::Result<()> {
         if self.images.get().is_none() {
+            // Every start comes through here once, and a warning may explain why an image is not found.
+            self.print_warnings();
             let mut images = BTreeMap::new();
             for reference in self.layout.nodes.values().filter_map(|node| node.image.as_ref()) {
                 if !images.contains_key(reference) {
@@ -222,10 +224,10 @@ impl ExternalSystem {
         let image = self.image_of(place.node);
         let config = image.map(|image| image.config.clone()).unwrap_or_default();
         let words = |argv: &Option<Argv>| argv.as_ref().map(|argv| scope.words(argv)).transpose();
+        // As in Docker, an empty setting leaves that of the image in force.
         let setting = |own: &Option<String>, default: &Option<String>| {
-            anyhow::Ok(
-                own.as_ref().map(|it| scope.render(it)).transpose()?.or(default.clone()).unwrap_or_default(),
-            )
+            let own = own.as_ref().map(|template| scope.render(template)).transpose()?;
+            anyhow::Ok(own.filter(|text| !text.is_empty()).or(default.clone()).unwrap_or_default())
         };
         let (entrypoint, command) = (words(&program.entrypoint)?, words(&program.command)?);
         // As in Docker, another entry point does not get the image's command.
@@ -234,6 +236,7 @@ impl ExternalSystem {
             [entrypoint.or(config.entrypoint().clone()), command].map(Option::unwrap_or_default).concat();
         let pairs = config.env().iter().flatten().filter_map(|pair| pair.split_once('='));
         let mut env = BTreeMap::from_iter(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())));
+        env.retain(|name, _| !program.unset_env.contains(name));
         for (name, value) in &program.env {
             env.insert(name.clone(), scope.render(&value.0)?);
         }

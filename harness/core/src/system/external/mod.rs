@@ -13,6 +13,7 @@ mod compose;
 mod dry_run;
 mod engine;
 mod file;
+mod inline_files;
 mod launch;
 mod names;
 mod probe;
@@ -27,6 +28,7 @@ mod volumes;
 
 use std::collections::BTreeMap;
 use std::fs;
+use std::io::Write;
 use std::net::{IpAddr, SocketAddr};
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -156,24 +158,8 @@ impl ExternalSystem {
     /// # Errors
     /// If the file is missing or invalid, or does not allow one of the assignments.
     pub fn load(name: &str, set: &[String]) -> anyhow::Result<ExternalSystem> {
-        let invalid = || InvalidFile(name.to_owned());
-        let (text, path) = match PRESETS.iter().find(|(preset, _)| *preset == name) {
-            Some((_, text)) => ((*text).to_owned(), std::env::current_dir()?.join(FILE_NAME)),
-            None => read(Path::new(name)).map_err(|error| {
-                let presets = PRESETS.map(|(preset, _)| preset).join(", ");
-                anyhow!("{error}\nhint: name a system file, a compose file or a preset: {presets}")
-                    .context(invalid())
-            })?,
-        };
-        let file = match compose::is_compose(&path, &text) {
-            true => {
-                compose::translate(&text, &path, set).and_then(|stored| SystemFile::parse(&stored, &text))
-            }
-            false => SystemFile::parse(&text, &text),
-        };
-        let file = file.map_err(|error| explain(&error, name, compose::is_compose(&path, &text)))?;
-        let here =
-            path.parent().unwrap_or(&path).join(file.here.clone().unwrap_or_default()).components().collect();
+        let (file, dir) = load_file(name, set)?;
+        let here = dir.join(file.here.clone().unwrap_or_default()).components().collect();
         let mut system = ExternalSystem {
             data_suffixes: file.data_files.join(" "),
             file,
@@ -231,6 +217,21 @@ impl ExternalSystem {
                 .map(ToString::to_string)
                 .collect(),
             missing: self.dry_run().first().map(|error| error.root_cause().to_string()),
+        }
+    }
+
+    /// Returns the text of the system file, into which a compose file has been translated.
+    #[doc(hidden)]
+    pub fn stored_text(&self) -> &str {
+        &self.file.stored
+    }
+
+    /// Prints the likely mistakes in a compose file. The sandbox loads the file again, and stays silent.
+    #[doc(hidden)]
+    pub fn print_warnings(&self) {
+        for warning in self.file.warnings.iter().filter(|_| !lab::is_inside()) {
+            // A closed pipe is not an error.
+            let _ = writeln!(std::io::stderr(), "warning: {warning}");
         }
     }
 
@@ -633,15 +634,32 @@ impl System for ExternalSystem {
     }
 }
 
-/// Reads a file, or the system file or compose file in a directory. Returns its text and its path.
+/// Loads what `name` stands for. Also returns the directory that its relative paths start from.
+fn load_file(name: &str, set: &[String]) -> anyhow::Result<(SystemFile, PathBuf)> {
+    let parse = |text: &str| SystemFile::parse(text, text).map_err(|error| explain(&error, name, false));
+    if let Some((_, text)) = PRESETS.iter().find(|(preset, _)| *preset == name) {
+        return Ok((parse(text)?, std::env::current_dir()?));
+    }
+    let path = Path::new(name);
+    let load_compose = || compose::load(path, set).map_err(|error| explain(&error, name, true));
+    if path.is_dir() && !path.join(FILE_NAME).exists() {
+        return load_compose();
+    }
+    let (text, target) = read(path).map_err(|error| {
+        let presets = PRESETS.map(|(preset, _)| preset).join(", ");
+        anyhow!("{error}\nhint: name a system file, a compose file or a preset: {presets}")
+            .context(InvalidFile(name.to_owned()))
+    })?;
+    // Either a link or its target may have the name that tells.
+    if path.is_file() && (compose::is_compose(path, &text) || compose::is_compose(&target, &text)) {
+        return load_compose();
+    }
+    Ok((parse(&text)?, target.parent().unwrap_or(&target).to_owned()))
+}
+
+/// Reads a file, or the system file in a directory. Returns its text, and its path without links.
 fn read(path: &Path) -> anyhow::Result<(String, PathBuf)> {
-    let mut inside = [FILE_NAME].into_iter().chain(compose::FILE_NAMES).map(|name| path.join(name));
-    let path = if path.is_dir() {
-        inside.find(|it| it.exists()).unwrap_or(path.join(FILE_NAME))
-    } else {
-        path.to_owned()
-    };
-    let path = path.canonicalize()?;
+    let path = if path.is_dir() { path.join(FILE_NAME) } else { path.to_owned() }.canonicalize()?;
     Ok((read_text(&path)?, path))
 }
 

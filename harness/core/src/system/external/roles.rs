@@ -15,6 +15,7 @@ use upon::Value;
 
 use super::ExternalSystem;
 use super::file::{Probe, Program, Scalar, SystemFile};
+use super::inline_files::InlineFile;
 use super::names::{is_alias, is_hostname};
 use super::template::{Hosts, Scope};
 use super::volumes::Volume;
@@ -53,6 +54,7 @@ macro_rules! role_table {
 }
 
 role_table! {
+    inline_files: BTreeMap<String, InlineFile>,
     ports: BTreeMap<String, NonZeroU16>, files: BTreeMap<String, String>, init: Vec<Program>, process: Vec<Program>,
     lock_files: Vec<String>, log_files: Vec<String>, non_root: bool, start_in_order: bool, aliases: Vec<String>,
     volumes: Vec<String>, tmpfs: Vec<String>, sysctls: BTreeMap<String, Scalar>, retries_start: bool, may_exit: bool;
@@ -183,7 +185,8 @@ impl Layout {
         }
         let (image, data_dir) = (render("`image`", &file.image)?, render("`data_dir`", &file.data_dir)?);
         ensure!(image.as_deref() != Some(""), "`image` is empty");
-        data_dir.iter().chain(&file.tmpfs).try_for_each(|path| Volume::check_target(path))?;
+        let mut targets = data_dir.iter().chain(&file.tmpfs).chain(file.inline_files.keys());
+        targets.try_for_each(|path| Volume::check_target(path))?;
         let volume = |template: &String| Volume::parse(&scope.render(template)?, here);
         let volumes = file.volumes.iter().map(volume).collect::<anyhow::Result<_>>().context("`volumes`")?;
         self.nodes.insert(id, Node { table, index, names, image, data_dir, volumes, after: Vec::new() });

@@ -24,7 +24,7 @@ impl ExternalSystem {
             publish_names(&self.host_lines(&hosts), &dir.join("hosts"))?;
         }
         self.hosts.get_or_init(|| hosts);
-        self.cluster_dir.get_or_init(|| absolute);
+        self.write_inline_files(self.cluster_dir.get_or_init(|| absolute))?;
         if self.file.client.command.is_some() {
             let path = dir.join("client.log");
             let log = File::options().create(true).read(true).append(true).open(&path);

@@ -17,7 +17,21 @@ use crate::node_id::NodeId;
 /// The most that is copied from the host into one volume.
 const COPY_BYTES_MAX: u64 = 256 << 20;
 /// Docker's options that mean nothing here.
-const IGNORED_MODES: [&str; 7] = ["rw", "z", "Z", "cached", "delegated", "consistent", "rprivate"];
+const IGNORED_MODES: [&str; 12] = [
+    "rw",
+    "z",
+    "Z",
+    "cached",
+    "delegated",
+    "consistent",
+    "private",
+    "rprivate",
+    "shared",
+    "rshared",
+    "slave",
+    "rslave",
+];
+const MODES: [&str; 3] = ["ro", "nocopy", "optional"];
 
 /// An entry of `volumes`, or one of the image.
 #[derive(Debug, Clone)]
@@ -25,6 +39,10 @@ pub(super) struct Volume {
     source: Source,
     target: PathBuf,
     is_read_only: bool,
+    /// Whether it starts with the files that the image has at its target.
+    copies_image: bool,
+    /// Whether a read-only source on the host may be missing. The volume is then an empty directory.
+    is_optional: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,7 +70,9 @@ impl Volume {
             [source, target, modes] => (source, target, modes),
             _ => bail!("{text:?} is not TARGET, SOURCE:TARGET or SOURCE:TARGET:ro"),
         };
-        if let Some(mode) = modes.split(',').find(|mode| *mode != "ro" && !IGNORED_MODES.contains(mode)) {
+        if let Some(mode) =
+            modes.split(',').find(|mode| !MODES.contains(mode) && !IGNORED_MODES.contains(mode))
+        {
             bail!("{text:?} has the unsupported option {mode:?}");
         }
         Volume::check_target(target)?;
@@ -63,7 +83,14 @@ impl Volume {
             }
             name => Source::Named(name.to_owned()),
         };
-        Ok(Volume { source, target: target.into(), is_read_only: modes.split(',').any(|mode| mode == "ro") })
+        let has = |wanted| modes.split(',').any(|mode| mode == wanted);
+        Ok(Volume {
+            source,
+            target: target.into(),
+            is_read_only: has("ro"),
+            copies_image: !has("nocopy"),
+            is_optional: has("optional"),
+        })
     }
 
     pub(super) fn check_target(text: &str) -> anyhow::Result<()> {
@@ -96,6 +123,7 @@ impl ExternalSystem {
             };
             Mount { source: Some(source), target: volume.target, is_read_only: volume.is_read_only }
         }));
+        mounts.extend(self.inline_mounts(node, cluster));
         mounts.sort_by_key(|mount| mount.target.components().count());
         mounts
     }
@@ -126,15 +154,17 @@ impl ExternalSystem {
                 (_, Some(image)) => (resolve_within(&image.root, &volume.target)?, u64::MAX),
                 (_, None) => continue,
             };
+            let has_files =
+                from.exists() && (volume.copies_image || matches!(volume.source, Source::Host(_)));
             let fill = |budget| {
                 // An outer volume may have put anything there, even a link.
                 let base = if to.starts_with(dir) { dir } else { cluster };
                 let mut inner = to.ancestors().take_while(|it| *it != base);
                 ensure!(!inner.any(Path::is_symlink), "its path leads through a link in another volume");
                 let _ = fs::remove_dir_all(&to).or_else(|_| fs::remove_file(&to));
-                fs::create_dir_all(if from.exists() { to.parent().unwrap_or(dir) } else { &to })?;
+                fs::create_dir_all(if has_files { to.parent().unwrap_or(dir) } else { &to })?;
                 let outside = cluster.canonicalize()?;
-                if from.exists() { copy(&from, &to, &outside, budget) } else { Ok(()) }
+                if has_files { copy(&from, &to, &outside, budget) } else { Ok(()) }
             };
             fill(&mut budget).with_context(|| {
                 format!("fill the volume {} from {}", volume.target.display(), from.display())
@@ -190,6 +220,8 @@ impl ExternalSystem {
                     source: Source::Anonymous,
                     target: target.to_owned(),
                     is_read_only: false,
+                    copies_image: true,
+                    is_optional: false,
                 });
             }
         }
@@ -208,17 +240,21 @@ impl ExternalSystem {
         let is_written =
             !volume.is_read_only || (!volume.is_file() && users.iter().any(|(_, it)| !it.is_read_only));
         let name = match (&volume.source, &lasting[..]) {
+            (Source::Host(path), _) if !is_written && volume.is_optional && !path.exists() => host_name(path),
             (Source::Host(path), _) if !is_written => return Storage::Host(path.clone()),
             _ if volume.is_file() || users.len() <= 1 => return on_disk(node, volume),
             (Source::Anonymous, _) => return on_disk(node, volume),
             (_, [(owner, volume)]) => return on_disk(*owner, volume),
             (Source::Named(name), _) => name.clone(),
-            (Source::Host(path), _) => {
-                format!("host-{:08x}", crc32fast::hash(path.as_os_str().as_encoded_bytes()))
-            }
+            (Source::Host(path), _) => host_name(path),
         };
         Storage::Shared(name)
     }
+}
+
+/// Returns the name of the shared directory that stands for a path of the host.
+fn host_name(path: &Path) -> String {
+    format!("host-{:08x}", crc32fast::hash(path.as_os_str().as_encoded_bytes()))
 }
 
 /// Copies a file or a directory, without following links and without the directories around `outside`.

@@ -1,50 +1,44 @@
 //! Translates a Docker Compose file into a system file. `docs/containers.md` is its reference.
 //!
-//! Each service becomes a `[[role]]` table (`service`), after its variables are replaced (`variables`). The key
-//! `x-ordeal` holds keys of a system file. Every other key is translated, known to have no effect on a test, or refused.
+//! `project` makes one document of the project's `files`: it parses the `yaml` and replaces its `variables`, or has Docker
+//! `merge` several files. Each service then becomes a `[[role]]` table (`service`). The key `x-ordeal` holds keys of a
+//! system file. Every other key is translated, known to have no effect on a test, named in the `notes`, or refused.
 
+mod capabilities;
+mod env_file;
+mod environment;
+mod files;
+mod merge;
+mod mounts;
 mod names;
+mod notes;
+mod project;
 mod service;
+mod size;
 mod values;
 mod variables;
+mod words;
+mod yaml;
 
 use std::collections::BTreeSet;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
 use anyhow::{Context, anyhow, bail, ensure};
 use serde_json::{Value, json};
 
+use self::project::Project;
 use self::service::Service;
+use self::size::Size;
 use self::values::{Object, object, strings};
-use self::variables::Variables;
+use super::file::SystemFile;
 use super::printable;
 
-/// The names under which Docker finds the file in a directory.
-pub(super) const FILE_NAMES: [&str; 4] =
-    ["compose.yaml", "compose.yml", "docker-compose.yaml", "docker-compose.yml"];
 const EXTENSION: &str = "x-ordeal";
 /// The keys that would be wrong for services of different kinds.
 const ROLE_KEYS: [&str; 5] = ["ports", "ready", "leader", "applied", "snapshots"];
 const START_TIMEOUT_BOUNDS: (u64, u64) = (60, 3_600);
-
-/// The parts of a file that its services refer to.
-struct Project<'a> {
-    dir: &'a Path,
-    top: &'a Object,
-    variables: &'a Variables,
-}
-
-impl Project<'_> {
-    /// Returns the name with which Docker starts those of the containers and networks.
-    fn name(&self) -> String {
-        let written = self.top.get("name").and_then(Value::as_str).map(str::to_owned);
-        let name = self.variables.get("COMPOSE_PROJECT_NAME").filter(|name| !name.is_empty()).or(written);
-        let mut name = name.unwrap_or_else(|| self.dir.file_name().unwrap_or_default().display().to_string());
-        name.make_ascii_lowercase();
-        name.retain(|letter| letter.is_ascii_alphanumeric() || "-_".contains(letter));
-        name.trim_start_matches(['-', '_']).to_owned()
-    }
-}
+/// A cluster has far fewer nodes, but a service may have no replicas.
+const SERVICES_MAX: usize = 100;
 
 /// Returns whether a file is a compose file, by its name or else by its text.
 pub(super) fn is_compose(path: &Path, text: &str) -> bool {
@@ -55,36 +49,61 @@ pub(super) fn is_compose(path: &Path, text: &str) -> bool {
     }
 }
 
-/// Returns the text of the system file. The assignments in `set` are variables.
-pub(super) fn translate(text: &str, path: &Path, set: &[String]) -> anyhow::Result<String> {
-    let dir = path.parent().unwrap_or(path);
-    let (mut document, variables) = (parse(text)?, Variables::load(dir, set)?);
-    variables.replace_in(&mut document, "")?;
-    let top = document.as_object().context("expected a mapping with the key `services`")?;
-    check_top_level(top)?;
+/// Loads a compose file, or the project in a directory. The assignments in `set` are variables. Also returns the base of
+/// relative paths.
+pub(super) fn load(path: &Path, set: &[String]) -> anyhow::Result<(SystemFile, PathBuf)> {
+    let project = Project::load(path, set)?;
+    let mut services = read_services(&project)?;
+    let mut file = SystemFile::parse(&translate(&project, &mut services)?, &project.files.text)?;
+    file.warnings = notes::warnings(&project, &services);
+    Ok((file, project.files.dir))
+}
+
+/// Reads the services whose profiles are active.
+fn read_services(project: &Project) -> anyhow::Result<Vec<Service>> {
+    let mut services = Vec::new();
+    for (name, keys) in object(project.top.get("services"), "services")? {
+        let context = || format!("services.{}", printable(&name));
+        if project.is_active(&keys).with_context(context)? {
+            ensure!(services.len() < SERVICES_MAX, "the file has over {SERVICES_MAX} active services");
+            services.push(
+                Service::read(project, &name, &object(Some(&keys), &context())?).with_context(context)?,
+            );
+        }
+    }
+    ensure!(!services.is_empty(), "`services` is missing, empty, or has only services with a profile");
+    Service::add_link_aliases(&mut services)?;
+    Ok(services)
+}
+
+/// Returns the text of the system file.
+fn translate(project: &Project, services: &mut [Service]) -> anyhow::Result<String> {
+    let top = &project.top;
     let mut system = object(top.get(EXTENSION), EXTENSION)?;
     let roles = object(system.remove("roles").as_ref(), "x-ordeal.roles")?;
     ensure!(!system.contains_key("role"), "x-ordeal.role: write `roles`, with one key for each role");
 
-    let (project, mut services) = (Project { dir, top, variables: &variables }, Vec::new());
-    for (name, keys) in object(top.get("services"), "services")? {
-        let context = || format!("services.{}", printable(&name));
-        services
-            .extend(Service::read(&project, &name, &object(Some(&keys), &context())?).with_context(context)?);
+    assign_roles(services, &roles)?;
+    let replicas = |service: &Service| service.replicas(roles.get(&service.role).unwrap_or(&Value::Null));
+    let absent = services.iter().filter(|service| replicas(service) == Some(0));
+    let absent = BTreeSet::from_iter(absent.map(|service| service.name.clone()));
+    for service in services.iter_mut() {
+        service.forget_dependencies(&absent);
     }
-    ensure!(!services.is_empty(), "`services` is missing, empty, or has only services with a profile");
-    assign_roles(&mut services, &roles)?;
     let names = BTreeSet::from_iter(services.iter().map(|it| it.name.clone()));
     let awaited = BTreeSet::from_iter(services.iter().flat_map(Service::awaited_jobs));
     let mut tables = Vec::new();
-    for service in &services {
+    let mut size = Size::default();
+    for service in services.iter() {
         let table =
             service.table(&system, object(roles.get(&service.role), "x-ordeal.roles")?, &names, &awaited);
-        tables.push(table.with_context(|| format!("services.{}", service.name))?);
+        let table = table.with_context(|| format!("services.{}", printable(&service.name)))?;
+        size.add(&table, replicas(service).unwrap_or(1))?;
+        tables.push(table);
     }
     let lasting = services.iter().zip(&tables).filter(|(_, table)| table.get("once") != Some(&json!(true)));
     let (kinds, images): (BTreeSet<_>, BTreeSet<_>) =
-        lasting.map(|(it, _)| (it.role.as_str(), &it.image)).unzip();
+        lasting.map(|(it, _)| (it.role.as_str(), it.program())).unzip();
     if let Some(key) =
         ROLE_KEYS.iter().find(|key| system.contains_key(**key) && images.len() > 1 && kinds.len() > 1)
     {
@@ -94,53 +113,29 @@ pub(super) fn translate(text: &str, path: &Path, set: &[String]) -> anyhow::Resu
         );
     }
 
-    let name = top.get("name").and_then(Value::as_str).or(dir.file_name().and_then(|name| name.to_str()));
+    let declared = top.get("name").and_then(Value::as_str).filter(|name| !name.is_empty());
+    let name = declared.or(project.files.dir.file_name().and_then(|name| name.to_str()));
     let seconds = services.iter().map(|it| it.start_seconds).max().unwrap_or(0);
-    let builds = Vec::from_iter(services.iter().filter_map(|it| it.build_command.as_deref()));
     let defaults = [
         ("name", Some(name.unwrap_or("compose").to_owned())),
-        ("description", Some(describe(&services, &variables))),
+        ("description", Some(notes::description(project, services))),
         (
             "start_timeout",
             Some(format!("{}s", seconds.clamp(START_TIMEOUT_BOUNDS.0, START_TIMEOUT_BOUNDS.1))),
         ),
-        ("install", builds.first().map(|command| format!("build the images first, as with `{command}`"))),
+        ("install", notes::install_hint(services)),
     ];
     for (key, value) in defaults.into_iter().filter_map(|(key, value)| Some((key, value?))) {
         system.entry(key).or_insert(value.into());
     }
     // A stored run repeats its `--set`, and any other value would no longer reach the services.
     let mut parameters = object(system.get("parameters"), "x-ordeal.parameters")?;
-    for name in variables.used_assignments() {
-        let values = set.iter().rev().filter_map(|it| it.strip_prefix(&name)?.strip_prefix('='));
-        parameters.entry(&name).or_insert(values.collect());
+    for (name, value) in project.variables.used_assignments() {
+        parameters.entry(name).or_insert(value.into());
     }
     system.extend([("parameters".to_owned(), parameters.into()), ("role".to_owned(), tables.into())]);
     let table = toml::Table::try_from(system).map_err(|_| anyhow!("x-ordeal has a key without a value"))?;
     Ok(table.to_string())
-}
-
-fn parse(text: &str) -> anyhow::Result<Value> {
-    // Docker reads YAML 1.2, in which `no` and `on` are text.
-    let options = serde_saphyr::options! {
-        strict_booleans: true,
-        leading_zero_numbers_as_strings: true,
-        reject_unsupported_tags: true,
-        with_snippet: false,
-    };
-    serde_saphyr::from_str_with_options(text, options)
-        .map_err(|error| anyhow!("{}", printable(&error.to_string())))
-}
-
-fn check_top_level(top: &Object) -> anyhow::Result<()> {
-    for key in top.keys() {
-        match key.as_str() {
-            "services" | "name" | "version" | "volumes" | "networks" | "configs" | "secrets" => {}
-            "include" => bail!("`include` is not supported\n{}", service::RESOLVE_HINT),
-            key => ensure!(key.starts_with("x-"), "unknown top-level key {key:?}"),
-        }
-    }
-    Ok(())
 }
 
 /// Gives each service the role that `x-ordeal` names. Otherwise services of one image that differ only in the number at
@@ -149,7 +144,7 @@ fn assign_roles(services: &mut [Service], roles: &Object) -> anyhow::Result<()> 
     let stem = |name: &str| {
         name.trim_end_matches(|it: char| it.is_ascii_digit()).trim_end_matches(['-', '_', '.']).to_owned()
     };
-    let kinds = Vec::from_iter(services.iter().map(|it| (stem(&it.name), it.image.clone())));
+    let kinds = Vec::from_iter(services.iter().map(|it| (stem(&it.name), it.program())));
     for (service, kind) in services.iter_mut().zip(&kinds).filter(|(it, _)| it.role.is_empty()) {
         let namesakes = Vec::from_iter(kinds.iter().filter(|other| other.0 == kind.0));
         let is_group =
@@ -174,15 +169,6 @@ fn assign_roles(services: &mut [Service], roles: &Object) -> anyhow::Result<()> 
         ),
         None => Ok(()),
     }
-}
-
-/// Says in which ways the test differs from what Docker would run.
-fn describe(services: &[Service], variables: &Variables) -> String {
-    let ignored = BTreeSet::from_iter(services.iter().flat_map(|it| it.unenforced.iter().cloned()));
-    let notes = [("not enforced", ignored), ("unset, and so empty", variables.unset())];
-    let notes = notes.into_iter().filter(|(_, names)| !names.is_empty());
-    let notes = notes.map(|(label, names)| format!("; {label}: {}", Vec::from_iter(names).join(", ")));
-    format!("a compose file{}", String::from_iter(notes))
 }
 
 #[cfg(test)]

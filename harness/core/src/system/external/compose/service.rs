@@ -1,20 +1,25 @@
 //! Translates one service of a compose file into a `[[role]]` table.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
 use anyhow::{Context, bail, ensure};
 use serde_json::{Value, json};
 
+use super::environment::Environment;
+use super::mounts::Mounts;
 use super::names::Names;
-use super::values::{Object, list, object, pairs, strings, text};
-use super::{EXTENSION, Project};
+use super::project::Project;
+use super::values::{Object, flag, is_off, list, object, pairs, strings, text};
+use super::{EXTENSION, capabilities, words};
+use crate::lab::image::LOCAL_PREFIX;
 use crate::system::external::engine::literal;
 use crate::system::printable;
 
-pub(super) const RESOLVE_HINT: &str = "hint: `docker compose config` prints an equal file without it";
+const LINKS_MAX: usize = 100;
+/// The templates of every node have the ports of all others.
+const PORTS_MAX: usize = 500;
 /// Keys that change nothing in a test, or that only take away from what a container may do.
-const HARMLESS: [&str; 19] = [
+const HARMLESS: [&str; 20] = [
     "annotations",
     "attach",
     "cap_drop",
@@ -31,17 +36,20 @@ const HARMLESS: [&str; 19] = [
     "oom_score_adj",
     "platform",
     "pull_policy",
+    "pull_refresh_after",
     "security_opt",
     "shm_size",
     "stop_grace_period",
 ];
 /// Limits that a test does not enforce, and says so.
-const LIMITS: [&str; 17] = [
+const LIMITS: [&str; 19] = [
     "blkio_config",
     "cpu_count",
     "cpu_percent",
     "cpu_period",
     "cpu_quota",
+    "cpu_rt_period",
+    "cpu_rt_runtime",
     "cpu_shares",
     "cpus",
     "cpuset",
@@ -65,25 +73,11 @@ const REFUSED: [(&[&str], &str); 7] = [
     (&["extra_hosts", "external_links"], "nodes can reach only each other"),
     (&["use_api_socket", "provider", "models"], "there is no Docker daemon"),
     (&["volumes_from"], "each node must name its own volumes"),
-    (&["post_start", "pre_stop"], "hooks are not run"),
+    (&["pre_start", "post_start", "pre_stop"], "hooks are not run"),
     (&["credential_spec", "isolation"], "it is for Windows"),
 ];
-/// The capabilities without which a server only loses speed, or that it has anyway.
-const CAPABILITIES: [&str; 13] = [
-    "CHOWN",
-    "DAC_OVERRIDE",
-    "DAC_READ_SEARCH",
-    "FOWNER",
-    "FSETID",
-    "IPC_LOCK",
-    "KILL",
-    "NET_BIND_SERVICE",
-    "SETGID",
-    "SETUID",
-    "SYS_NICE",
-    "SYS_PTRACE",
-    "SYS_RESOURCE",
-];
+/// The values with which one of those keys only states what a container has anyway.
+const DEFAULTS: [&str; 5] = ["bridge", "default", "private", "runc", "shareable"];
 
 #[derive(Default)]
 pub(super) struct Service {
@@ -93,14 +87,21 @@ pub(super) struct Service {
     pub(super) image: String,
     /// How long its health check allows for a start.
     pub(super) start_seconds: u64,
-    pub(super) build_command: Option<String>,
+    /// The value of `build`.
+    pub(super) build: Option<Value>,
     pub(super) unenforced: Vec<String>,
+    pub(super) capabilities: Vec<String>,
+    /// Each begins with its key.
+    pub(super) warnings: Vec<String>,
+    pub(super) mounts: Mounts,
+    /// The image that `docker compose build` makes, if `image` does not name it.
+    pub(super) built_image: Option<String>,
+    /// Other services, each with a name that `links` gives it.
+    link_aliases: Vec<(String, String)>,
     table: Object,
     process: Object,
     aliases: Vec<String>,
     names: Names,
-    volumes: Vec<String>,
-    tmpfs: Vec<String>,
     ports: Object,
     /// Other services, each with its condition and whether it must exist.
     after: Vec<(String, &'static str, bool)>,
@@ -108,34 +109,58 @@ pub(super) struct Service {
 }
 
 impl Service {
-    /// Returns `None` for a service whose profiles are not active.
-    pub(super) fn read(project: &Project<'_>, name: &str, keys: &Object) -> anyhow::Result<Option<Service>> {
-        let (profiles, active) = (strings(keys.get("profiles"))?, project.variables.get("COMPOSE_PROFILES"));
-        let mut active = active.iter().flat_map(|it| it.split(','));
-        if !profiles.is_empty() && !active.any(|it| it == "*" || profiles.iter().any(|profile| profile == it))
-        {
-            return Ok(None);
-        }
+    pub(super) fn read(project: &Project, name: &str, keys: &Object) -> anyhow::Result<Service> {
         let mut service =
             Service { name: name.to_owned(), aliases: vec![name.to_owned()], ..Service::default() };
         for (key, value) in keys.iter().filter(|(_, value)| !value.is_null()) {
             service.read_key(project, key, value).with_context(|| printable(key))?;
         }
-        if let Some(command) = service.build_command.as_ref().filter(|_| service.image.is_empty()) {
-            bail!(
-                "build: Ordeal builds no images\nhint: run `{command}`, and add `image: {name}` to the service"
-            );
+        ensure!(service.ports.len() <= PORTS_MAX, "it has over {PORTS_MAX} ports");
+        service.choose_image(project)?;
+        let environment = Environment::read(project, keys)?;
+        let values = environment.values.into_iter().map(|(name, value)| (name, literal(&value)));
+        service.process.insert("env".to_owned(), values.collect());
+        if !environment.removed.is_empty() {
+            service.process.insert("unset_env".to_owned(), environment.removed.into());
         }
-        if let Some(name) = project.variables.unset().first().filter(|_| service.image.is_empty()) {
-            bail!(
-                "`image` is missing or empty\nhint: give values to the unset variables, as in --set {name}=VALUE"
-            );
+        service.names = Names::of(&project.name, &project.top, name, keys, &service.aliases);
+        Ok(service)
+    }
+
+    /// Returns a text that is equal for services that run the same program.
+    pub(super) fn program(&self) -> String {
+        self.build.as_ref().filter(|_| self.image.is_empty()).map_or(self.image.clone(), Value::to_string)
+    }
+
+    /// Returns its number of nodes, unless that is a template. `role` has the keys of its role in `x-ordeal`.
+    pub(super) fn replicas(&self, role: &Value) -> Option<usize> {
+        let count = self.extension.get("count").or(role.get("count")).or(self.table.get("count"));
+        count.map_or(Some(1), |count| text(count).ok()?.parse().ok())
+    }
+
+    /// Stops waiting for these services. Docker does not wait for a service without replicas.
+    pub(super) fn forget_dependencies(&mut self, names: &BTreeSet<String>) {
+        self.after.retain(|(name, ..)| !names.contains(name));
+    }
+
+    /// Gives each service the names under which others link to it. All nodes share one list of names.
+    pub(super) fn add_link_aliases(services: &mut [Service]) -> anyhow::Result<()> {
+        let links = BTreeSet::from_iter(services.iter().flat_map(|service| service.link_aliases.clone()));
+        ensure!(links.len() <= LINKS_MAX, "over {LINKS_MAX} `links` rename a service");
+        for (target, alias) in links {
+            if let Some(other) =
+                services.iter().find(|other| other.name != target && other.aliases.contains(&alias))
+            {
+                bail!(
+                    "links: {alias:?} would name both {target:?} and {:?}\nhint: use the names of the services",
+                    other.name
+                );
+            }
+            if let Some(service) = services.iter_mut().find(|service| service.name == target) {
+                service.aliases.push(alias);
+            }
         }
-        ensure!(!service.image.is_empty(), "`image` is missing");
-        service.build_command = service.build_command.map(|_| "docker compose build".to_owned());
-        service.process.insert("env".to_owned(), environment(project, keys)?.into());
-        service.names = Names::of(&project.name(), project.top, name, keys, &service.aliases);
-        Ok(Some(service))
+        Ok(())
     }
 
     /// Returns the services that must have ended before this one starts.
@@ -166,17 +191,22 @@ impl Service {
         let hostname = if is_single { self.name.clone() } else { self.names.replica_hostname.clone() };
         table.entry("hostname").or_insert(hostname.into());
         let aliases = self.aliases.iter().map(|name| literal(name)).chain(self.names.aliases.clone());
+        // A registry's image of the same name would be someone else's.
+        let built = self.built_image.as_ref().map(|name| format!("{LOCAL_PREFIX}{name}"));
         let keys = [
-            ("image", literal(&self.image).into()),
+            ("image", literal(built.as_ref().unwrap_or(&self.image)).into()),
             ("process", json!([self.process])),
             ("aliases", aliases.collect()),
-            ("volumes", literals(&self.volumes)),
-            ("tmpfs", self.tmpfs.clone().into()),
+            ("volumes", literals(&self.mounts.volumes)),
+            ("tmpfs", self.mounts.tmpfs.clone().into()),
             ("ports", self.ports.clone().into()),
             ("after", after.into()),
             ("once", jobs.contains(self.name.as_str()).into()),
         ];
         table.extend(keys.map(|(key, value)| (key.to_owned(), value)));
+        if !self.mounts.inline_files.is_empty() {
+            table.insert("inline_files".to_owned(), self.mounts.inline_files.clone().into());
+        }
         role.remove("services");
         role.extend(self.extension.clone());
         let is_job = role.get("once").unwrap_or(&table["once"]) == true;
@@ -186,25 +216,38 @@ impl Service {
         Ok(table)
     }
 
-    fn read_key(&mut self, project: &Project<'_>, key: &str, value: &Value) -> anyhow::Result<()> {
+    fn choose_image(&mut self, project: &Project) -> anyhow::Result<()> {
+        if let Some(image) = project.variables.assignment(&format!("{}.image", self.name)) {
+            // Like any `--set`, it wins over the file.
+            self.extension.insert("image".to_owned(), literal(image).into());
+        }
+        if !self.image.is_empty() || self.extension.contains_key("image") {
+            return Ok(());
+        }
+        ensure!(self.build.is_some(), "`image` is missing or empty{}", project.variables.unset_hint());
+        self.built_image = Some(project.built_image(&self.name));
+        Ok(())
+    }
+
+    fn read_key(&mut self, project: &Project, key: &str, value: &Value) -> anyhow::Result<()> {
         let mut set = |key: &str, value: Value| _ = self.table.insert(key.to_owned(), value);
         match key {
             "image" => self.image = text(value)?,
-            "build" => {
-                let context = value.get("context").unwrap_or(value).as_str().unwrap_or(".");
-                let context = ordeal_history::display::shell_word(context);
-                self.build_command = Some(printable(&format!("docker build --tag {} {context}", self.name)));
-            }
-            "command" | "entrypoint" => _ = self.process.insert(key.to_owned(), command(value)?),
+            "build" => self.build = Some(value.clone()),
+            "command" | "entrypoint" => self.read_command(key, value)?,
+            // An unset variable leaves these empty, which is how Docker writes their default.
+            "hostname" | "container_name" | "domainname" | "restart" if value == "" => {}
             "user" | "working_dir" | "stop_signal" => {
                 _ = self.process.insert(key.to_owned(), literal(&text(value)?).into());
             }
-            "stdin_open" | "tty" => _ = self.process.insert(key.to_owned(), is_true(value)?.into()),
+            "stdin_open" | "tty" => {
+                _ = self.process.insert(key.to_owned(), (flag(value)? == Some(true)).into())
+            }
             "environment" | "env_file" | "profiles" => {}
             "hostname" => set(key, literal(&text(value)?).into()),
             "container_name" => self.aliases.push(text(value)?),
             "domainname" => self.aliases.push(format!("{}.{}", self.name, text(value)?)),
-            "scale" => set("count", text(value)?.into()),
+            "scale" => set("count", count(project, value)?),
             "restart" => set("retries_start", (!matches!(&*text(value)?, "no" | "false")).into()),
             "sysctls" => {
                 set(
@@ -212,52 +255,36 @@ impl Service {
                     pairs(value)?.into_iter().map(|(name, it)| (name, it.unwrap_or_default())).collect(),
                 );
             }
-            "deploy" => self.read_deploy(&object(Some(value), key)?)?,
+            "deploy" => self.read_deploy(project, &object(Some(value), key)?)?,
             "healthcheck" => self.read_health_check(&object(Some(value), key)?)?,
             "depends_on" => self.read_dependencies(value)?,
             "links" => {
                 for link in strings(Some(value))? {
                     let (name, alias) = link.split_once(':').unwrap_or((&link, &link));
-                    ensure!(
-                        name == alias,
-                        "{link:?} renames a service\nhint: add the name to its `aliases` in `networks`"
-                    );
-                    self.after.push((link, "started", true));
+                    self.link_aliases.extend((name != alias).then(|| (name.to_owned(), alias.to_owned())));
+                    self.after.push((name.to_owned(), "started", true));
                 }
             }
             "networks" => self.read_networks(value)?,
             "ports" | "expose" => self
                 .ports
                 .extend(list(value).iter().filter_map(tcp_port).map(|it| (format!("tcp{it}"), it.into()))),
-            "volumes" => list(value).iter().try_for_each(|volume| self.read_volume(project, volume))?,
-            "tmpfs" => self.tmpfs.extend(
-                strings(Some(value))?.iter().filter_map(|it| it.split(':').next()).map(str::to_owned),
-            ),
-            "configs" | "secrets" => {
-                list(value).iter().try_for_each(|file| self.read_file(project, key, file))?;
-            }
+            "volumes" | "tmpfs" | "configs" | "secrets" => self.mounts.read_key(project, key, value)?,
             "cap_add" => {
-                let is_known =
-                    |name: &String| CAPABILITIES.contains(&name.to_uppercase().trim_start_matches("CAP_"));
-                let unknown = strings(Some(value))?.into_iter().find(|name| !is_known(name));
-                ensure!(
-                    unknown.is_none(),
-                    "a node cannot have the capability {:?}",
-                    unknown.unwrap_or_default()
-                );
+                for name in strings(Some(value))? {
+                    self.capabilities.push(capabilities::check(&name)?);
+                }
             }
-            "extends" => bail!("this key is not supported\n{RESOLVE_HINT}"),
             EXTENSION => {
                 self.extension = object(Some(value), key)?;
                 self.role = self.extension.remove("role").as_ref().map(text).transpose()?.unwrap_or_default();
             }
-            _ if LIMITS.contains(&key) => self.unenforced.push(key.to_owned()),
+            _ if LIMITS.contains(&key) => self.unenforced.extend((!is_off(value)).then(|| key.to_owned())),
             _ if HARMLESS.contains(&key) || key.starts_with("x-") => {}
             _ => {
                 let (_, reason) =
                     REFUSED.iter().find(|(keys, _)| keys.contains(&key)).context("unknown key")?;
-                let is_default = matches!(text(value).as_deref(), Ok("false" | "bridge" | "private"))
-                    || *value == json!([]);
+                let is_default = is_off(value) || DEFAULTS.iter().any(|default| value == default);
                 ensure!(
                     is_default,
                     "this key cannot be kept, because {reason}\nhint: remove it if the service works without it"
@@ -267,10 +294,32 @@ impl Service {
         Ok(())
     }
 
-    fn read_deploy(&mut self, keys: &Object) -> anyhow::Result<()> {
+    /// A system file writes an empty command as `[""]`.
+    fn read_command(&mut self, key: &str, value: &Value) -> anyhow::Result<()> {
+        let words = match value {
+            Value::String(line) => {
+                let words::Words { words, dropped } = words::split(line)?;
+                if !dropped.is_empty() {
+                    self.warnings
+                        .push(format!("{key} runs without a shell, so Docker and Ordeal drop {dropped:?}"));
+                }
+                words
+            }
+            _ => strings(Some(value))?,
+        };
+        let templates =
+            if words.is_empty() { json!([""]) } else { words.iter().map(|word| literal(word)).collect() };
+        self.process.insert(key.to_owned(), templates);
+        Ok(())
+    }
+
+    fn read_deploy(&mut self, project: &Project, keys: &Object) -> anyhow::Result<()> {
         for (key, value) in keys {
             match key.as_str() {
-                "replicas" => _ = self.table.insert("count".to_owned(), text(value)?.into()),
+                "replicas" | "resources" if value.is_null() || *value == json!({}) => {}
+                "replicas" => {
+                    _ = self.table.insert("count".to_owned(), count(project, value).context("replicas")?)
+                }
                 "restart_policy" => {
                     _ = self.table.insert("retries_start".to_owned(), (value["condition"] != "none").into());
                 }
@@ -300,9 +349,10 @@ impl Service {
             .map_or(Ok(3), |it| text(it)?.parse().context("retries: expected a number"))?;
         self.start_seconds = seconds("start_period", 0)? + seconds("interval", 30)? * u64::from(retries);
         let shell = |line: String| vec!["/bin/sh".to_owned(), "-c".to_owned(), line];
+        let is_disabled = flag(keys.get("disable").unwrap_or(&Value::Null)).context("disable")? == Some(true);
         let words = match keys.get("test") {
-            _ if keys.get("disable").is_some_and(|it| it == true || it == "true") => Vec::new(),
-            None => return Ok(()),
+            _ if is_disabled => Vec::new(),
+            test if test.is_none_or(|test| *test == json!([])) => return Ok(()),
             Some(Value::String(line)) => shell(line.clone()),
             test => match strings(test)?.split_first() {
                 Some((kind, _)) if kind == "NONE" => Vec::new(),
@@ -330,7 +380,8 @@ impl Service {
                 Some("service_completed_successfully") => "finished",
                 Some(other) => bail!("unknown condition {other:?}"),
             };
-            self.after.push((name.clone(), condition, keys["required"] != false));
+            let is_required = flag(&keys["required"]).context("required")?.unwrap_or(true);
+            self.after.push((name.clone(), condition, is_required));
         }
         Ok(())
     }
@@ -338,9 +389,8 @@ impl Service {
     /// All services share one network.
     fn read_networks(&mut self, value: &Value) -> anyhow::Result<()> {
         for network in value.as_object().into_iter().flat_map(Object::values) {
-            if let Some(key) = ["ipv4_address", "ipv6_address", "link_local_ips"]
-                .iter()
-                .find(|key| network.get(key).is_some())
+            if let Some(key) =
+                ["ipv4_address", "ipv6_address", "link_local_ips"].iter().find(|key| !is_off(&network[key]))
             {
                 bail!(
                     "{key} cannot be kept, because Ordeal assigns the addresses\nhint: use the names of the services"
@@ -350,99 +400,11 @@ impl Service {
         }
         Ok(())
     }
-
-    fn read_volume(&mut self, project: &Project<'_>, value: &Value) -> anyhow::Result<()> {
-        let mut volume = match value {
-            Value::Object(keys) => {
-                let target = text(keys.get("target").context("`target` is missing")?)?;
-                let source = keys.get("source").map(text).transpose()?.unwrap_or_default();
-                ensure!(value["volume"]["subpath"].is_null(), "`subpath` is not supported");
-                let prefix = match value["type"].as_str() {
-                    Some("tmpfs") => {
-                        self.tmpfs.push(target);
-                        return Ok(());
-                    }
-                    Some("bind") if !source.starts_with(['/', '~', '.']) => "./",
-                    Some("bind" | "volume") => "",
-                    _ => bail!("`type` must be volume, bind or tmpfs"),
-                };
-                let is_read_only = value["read_only"] == true || value["read_only"] == "true";
-                format!("{prefix}{source}:{target}:{}", if is_read_only { "ro" } else { "rw" })
-            }
-            _ => text(value)?,
-        };
-        if let Some(rest) = volume.strip_prefix("~/") {
-            volume = format!("{}/{rest}", project.variables.get("HOME").unwrap_or_default());
-        }
-        let source = volume.split_once(':').map_or("", |(source, _)| source);
-        ensure!(
-            !source.ends_with("docker.sock"),
-            "{source:?} cannot be kept, because there is no Docker daemon"
-        );
-        if !source.is_empty() && !source.starts_with('.') && !source.contains('/') {
-            let declared = project.top.get("volumes").and_then(|all| all.get(source));
-            let declared = declared.with_context(|| format!("the top-level `volumes` lacks {source:?}"))?;
-            let is_set = |key: &&&str| declared.get(**key).is_some_and(|it| it != false);
-            if let Some(key) = ["external", "driver_opts"].iter().find(is_set) {
-                bail!(
-                    "volumes.{}.{key} cannot be kept, because every run has new volumes",
-                    printable(source)
-                );
-            }
-        }
-        self.volumes.push(volume);
-        Ok(())
-    }
-
-    /// Mounts one of the `configs` or `secrets`.
-    fn read_file(&mut self, project: &Project<'_>, kind: &str, value: &Value) -> anyhow::Result<()> {
-        let name = text(value.get("source").unwrap_or(value))?;
-        let file = project.top.get(kind).and_then(|all| all.get(&name)?.get("file")?.as_str());
-        let file = file.with_context(|| format!("{name:?} needs a `file` in the top-level `{kind}`"))?;
-        let dir = Path::new(if kind == "secrets" { "/run/secrets" } else { "/" });
-        let target = dir.join(value["target"].as_str().unwrap_or(&name));
-        self.volumes.push(format!("{}:{}:ro", Path::new(".").join(file).display(), target.display()));
-        Ok(())
-    }
 }
 
-fn environment(project: &Project<'_>, keys: &Object) -> anyhow::Result<Object> {
-    let mut all = Vec::new();
-    for file in keys.get("env_file").filter(|it| !it.is_null()).map(list).unwrap_or_default() {
-        ensure!(file["format"].is_null(), "env_file: `format` is not supported");
-        let path = project.dir.join(text(file.get("path").unwrap_or(file)).context("env_file")?);
-        if file["required"] != false || path.exists() {
-            all.extend(project.variables.read_file(&path).context("env_file")?);
-        }
-    }
-    for (name, value) in pairs(keys.get("environment").unwrap_or(&Value::Null)).context("environment")? {
-        all.extend(value.or_else(|| project.variables.get(&name)).map(|value| (name, value)));
-    }
-    Ok(all.into_iter().map(|(name, value)| (name, literal(&value).into())).collect())
-}
-
-/// A text is split as a shell would do it. A system file writes an empty command as `[""]`.
-fn command(value: &Value) -> anyhow::Result<Value> {
-    let words = match value {
-        Value::String(line) => split_words(line).context("a quote is not closed")?,
-        _ => strings(Some(value))?,
-    };
-    Ok(if words.is_empty() { json!([""]) } else { words.iter().map(|word| literal(word)).collect() })
-}
-
-/// Unlike a shell, Docker knows no comments here.
-fn split_words(line: &str) -> Option<Vec<String>> {
-    let words = shlex::split(&line.replace('#', "\0"))?;
-    Some(words.into_iter().map(|word| word.replace('\0', "#")).collect())
-}
-
-/// Docker takes the words of YAML 1.1 too, since a variable's value is a text.
-fn is_true(value: &Value) -> anyhow::Result<bool> {
-    match text(value)?.to_lowercase().as_str() {
-        "true" | "yes" | "y" | "on" => Ok(true),
-        "false" | "no" | "n" | "off" => Ok(false),
-        other => bail!("expected true or false, not {other:?}"),
-    }
+fn count(project: &Project, value: &Value) -> anyhow::Result<Value> {
+    ensure!(value != "", "expected a number, not an empty text{}", project.variables.unset_hint());
+    Ok(text(value)?.into())
 }
 
 /// Returns the container's port of an entry such as `127.0.0.1:80:8080/tcp`, or the first of a range.

@@ -103,7 +103,11 @@ fn a_key_that_cannot_be_kept_is_refused_by_name() {
         ("volumes: ['./data:../data']", "not an absolute path"),
         ("networks: {net: {ipv4_address: 10.0.0.2}}", "ipv4_address"),
         ("sysctls: {kernel.shmmax: 1}", "kernel.shmmax"),
-        ("extends: b", "docker compose config"),
+        ("deploy: {replicas: $ORDEAL_ABSENT}", "--set ORDEAL_ABSENT=VALUE"),
+        ("cap_add: [NET_RAWW]", "unknown capability"),
+        ("secrets: [key]", "lacks \"key\""),
+        ("env_file: [{path: a, format: json}]", "unknown format"),
+        ("healthcheck: {disable: perhaps}", "expected true or false"),
         ("depends_on: [b]", "no active service \"b\""),
         ("depends_on: [a]", "in a circle"),
         ("scale: 16", "`count` must be 0 to 15"),
@@ -116,10 +120,119 @@ fn a_key_that_cannot_be_kept_is_refused_by_name() {
         let error = load(&format!("services:\n  a: {{image: a, {keys}}}"), &[], &[]).unwrap_err();
         assert!(error.contains(expected) && error.contains("hint: "), "{keys}: {error}");
     }
-    let error = load("services: {app: {build: ./my app}}", &[], &[]).unwrap_err();
-    assert!(error.contains("docker build --tag app './my app'"), "{error}");
+    let error = load("services: {a: {image: a, links: ['b:c']}, b: {image: b}, c: {image: c}}", &[], &[])
+        .unwrap_err();
+    assert!(error.contains("would name both"), "{error}");
     let error = load("services: {a: {image: a}, b: {image: b}}\nx-ordeal: {ports: {client: 1}}", &[], &[])
         .unwrap_err();
     assert!(error.contains("the roles are a, b"), "{error}");
     load("services: {a: {image: a, privileged: false, mem_limit: 1g, labels: [a]}}", &[], &[]).unwrap();
+}
+
+/// Returns the environment of the first service as `NAME=VALUE`, and then the names that it removes.
+fn environment(text: &str, files: &[(&str, &str)], set: &[&str]) -> Vec<String> {
+    let (system, table) = load(text, files, set).unwrap();
+    let process = &table["role"][0]["process"][0];
+    let values = process["env"].as_table().unwrap().iter();
+    let values = values.map(|(name, value)| format!("{name}={}", rendered(&system, value)[0]));
+    values.chain(process.get("unset_env").into_iter().flat_map(|names| rendered(&system, names))).collect()
+}
+
+#[test]
+fn an_env_file_sees_the_variables_then_the_environment_then_earlier_files() {
+    let text = "
+services:
+  a:
+    image: a
+    environment: [OWN=own, OUTER=own, GONE]
+    env_file: [one.env, /dev/null, two.env, {path: raw.env, format: raw}, {path: no.env, required: '${NO:-false}'}]
+";
+    let files = [
+        (".env", "OUTER=outer"),
+        ("one.env", "EARLIER=one\nOWN=one\nGONE=one"),
+        ("two.env", "SEEN=$OUTER $OWN $EARLIER\nexport\tSLASH='a\\\\'\nBELL=\"\\a\\0101\\q\""),
+        ("raw.env", "RAW=\"$OWN\" # text\r\n"),
+    ];
+    let expected = [
+        "BELL=\x07A\\q",
+        "EARLIER=one",
+        "OUTER=own",
+        "OWN=own",
+        "RAW=\"$OWN\" # text",
+        "SEEN=outer own one",
+        "SLASH=a\\\\",
+        "GONE",
+    ];
+    assert_eq!(environment(text, &files, &[]), expected);
+    let error = load(text, &[("one.env", "A='two\nlines'\n\nnot a pair")], &[]).unwrap_err();
+    assert!(error.contains("one.env: line 4"), "{error}");
+    let error = load(text, &[("one.env", "# comment\rA=1\r")], &[]).unwrap_err();
+    assert!(error.contains("CR alone"), "{error}");
+}
+
+#[test]
+fn the_project_name_is_a_variable_and_names_built_images() {
+    let text = "name: ${BRAND:-My.Shop}\nservices: {web: {build: ., environment: [P=$COMPOSE_PROJECT_NAME]}}";
+    for (set, name) in
+        [(&[][..], "myshop"), (&["BRAND=b"], "b"), (&["BRAND=b", "COMPOSE_PROJECT_NAME=c"], "c")]
+    {
+        assert_eq!(environment(text, &[], set), [format!("P={name}")]);
+        let (_, table) = load(text, &[], set).unwrap();
+        assert_eq!(table["role"][0]["image"].as_str().unwrap(), format!("docker-daemon:{name}-web"));
+    }
+    let (system, _) =
+        load("services: {w1: {build: w}, w2: {build: w}, x1: {build: a}, x2: {build: b}}", &[], &[]).unwrap();
+    assert_eq!(system.layout.roles(), ["w", "x1", "x2"]);
+}
+
+#[test]
+fn a_command_ends_at_its_first_unquoted_operator() {
+    for (line, words, dropped) in [
+        ("a --port 1 > log 2>&1", &["a", "--port", "1"][..], "> log 2>&1"),
+        ("a 2>&1", &["a"], "2>&1"),
+        ("a b2>c", &["a", "b2"], ">c"),
+        ("a && b", &["a"], "&& b"),
+        ("a;b", &["a"], ";b"),
+        (r#"sh -c "a | b" 'c;d' e\&f "" #g"#, &["sh", "-c", "a | b", "c;d", "e&f", "", "#g"], ""),
+        (r#""a\.b\"\n" 'a\.b'"#, &["a.b\"\n", r"a\.b"], ""),
+        ("a $(b 'c' | d) `e f`", &["a", "$(b 'c' | d)", "`e f`"], ""),
+    ] {
+        let split = super::words::split(line).unwrap();
+        assert_eq!(
+            (split.words, split.dropped),
+            (Vec::from_iter(words.iter().map(ToString::to_string)), dropped)
+        );
+    }
+    for line in ["a 'b", "a \"b", "a \\", "a $(b"] {
+        assert!(super::words::split(line).is_err(), "{line}");
+    }
+}
+
+#[test]
+fn ordinary_forms_are_accepted_and_keep_their_meaning() {
+    let aliases = "*short, ".repeat(150);
+    let text = format!(
+        "
+x-short: &short 5s
+services:
+  app:
+    image: app
+    command: [{aliases}]
+    hostname: ${{OWN_NAME:-}}
+    container_name: ''
+    privileged: ${{PRIVILEGED:-no}}
+    read_only: false
+    cap_add: [cap_net_raw, MKNOD]
+    links: ['db:database']
+    depends_on: {{spare: {{condition: service_healthy}}, absent: {{required: '${{NEEDED:-false}}'}}}}
+  db: {{image: db, profiles: [second]}}
+  spare: {{image: spare, deploy: {{replicas: 0}}}}
+"
+    );
+    let (system, table) = load(&text, &[], &["COMPOSE_PROFILES=first, second"]).unwrap();
+    let names = Vec::from_iter(system.layout.nodes.values().map(|node| &node.names));
+    assert_eq!((names.len(), names[0][0].as_str()), (2, "app"));
+    assert!(names[1].contains(&"database".to_owned()), "{names:?}");
+    assert_eq!(Vec::from_iter(table["role"][0]["after"].as_table().unwrap().keys()), ["db"]);
+    assert_eq!(system.summary().description, "a compose file; capabilities not added: MKNOD, NET_RAW");
 }

@@ -5,6 +5,9 @@ use serde_json::{Map, Value};
 
 use crate::system::printable;
 
+/// The limit on the text of a project after each step that can multiply it, such as replacing aliases or variables.
+pub(super) const TEXT_BYTES_MAX: usize = 4 << 20;
+
 pub(super) type Object = Map<String, Value>;
 
 /// Returns a mapping. An absent or empty value is an empty one.
@@ -47,5 +50,27 @@ pub(super) fn pairs(value: &Value) -> anyhow::Result<Vec<(String, Option<String>
             .collect(),
         Value::Array(_) | Value::Null => Ok(strings(Some(value))?.into_iter().map(split).collect()),
         _ => bail!("expected a mapping, or a list of NAME=VALUE"),
+    }
+}
+
+/// Reads a boolean, which is a text if it comes from a variable. An absent one is `None`.
+pub(super) fn flag(value: &Value) -> anyhow::Result<Option<bool>> {
+    if value.is_null() {
+        return Ok(None);
+    }
+    match text(value)?.to_lowercase().as_str() {
+        "true" | "yes" | "y" | "on" => Ok(Some(true)),
+        "false" | "no" | "n" | "off" => Ok(Some(false)),
+        other => bail!("expected true or false, not \"{}\"", printable(other)),
+    }
+}
+
+/// Returns whether a value asks for nothing, as `false`, `""` and `{}` do.
+pub(super) fn is_off(value: &Value) -> bool {
+    match value {
+        Value::Null => true,
+        Value::Array(values) => values.is_empty(),
+        Value::Object(keys) => keys.is_empty(),
+        _ => value == "" || matches!(flag(value), Ok(Some(false))),
     }
 }

@@ -1,124 +1,188 @@
-//! The variables of a compose file: `${NAME}` and its forms, and files of `NAME=VALUE` lines.
+//! The variables of a compose file: where their values come from, and how `${NAME}` and its forms are replaced.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 use serde_json::Value;
 
+use super::env_file::{self, Assigned, Format};
+use super::values::TEXT_BYTES_MAX;
 use crate::system::external::read_text;
 use crate::system::printable;
 
 const NESTING_MAX: usize = 32;
-/// The lines of a file can double a value again and again.
-const TEXT_BYTES_MAX: usize = 1 << 20;
+/// The least that reading a file takes from the budget, so that a list of empty files ends too.
+const FILE_COST_BYTES: usize = 1 << 10;
 
-type Pairs = BTreeMap<String, String>;
+pub(super) type Pairs = BTreeMap<String, String>;
 
 /// The values of `--set`, then those of the environment, then those of `.env`.
 #[derive(Default)]
 pub(super) struct Variables {
-    assigned: Pairs,
-    from_file: Pairs,
+    pub(super) assigned: Pairs,
+    from_files: Pairs,
+    /// The value of `COMPOSE_PROJECT_NAME`, once it is known.
+    project_name: Option<String>,
     used: RefCell<BTreeSet<String>>,
     unset: RefCell<BTreeSet<String>>,
+    /// The size of all values and files that have been used. A small file can use a large value many times.
+    spent_bytes: Cell<usize>,
 }
 
 impl Variables {
-    pub(super) fn load(dir: &Path, set: &[String]) -> anyhow::Result<Variables> {
-        let pairs = set
-            .iter()
-            .filter_map(|it| it.split_once('='))
-            .map(|(name, value)| (name.to_owned(), value.to_owned()));
-        let mut variables = Variables { assigned: pairs.collect(), ..Variables::default() };
-        // A directory of that name is often a Python environment.
-        if dir.join(".env").is_file() {
-            variables.from_file = variables.read_file(&dir.join(".env"))?;
+    /// Takes the `NAME=VALUE` assignments of `--set`.
+    pub(super) fn new(set: &[String]) -> Variables {
+        let pairs = set.iter().filter_map(|assignment| assignment.split_once('='));
+        let assigned = pairs.map(|(name, value)| (name.to_owned(), value.to_owned())).collect();
+        Variables { assigned, ..Variables::default() }
+    }
+
+    /// Adds the variables of these files, among which the last wins. Those that have a value keep it.
+    pub(super) fn add_files(&mut self, paths: &[impl AsRef<Path>]) -> anyhow::Result<()> {
+        let mut pairs = Pairs::new();
+        for path in paths {
+            self.read_file(path.as_ref(), Format::Compose, &Pairs::new(), &mut pairs)?;
         }
-        Ok(variables)
+        pairs.append(&mut self.from_files);
+        self.from_files = pairs;
+        Ok(())
     }
 
-    pub(super) fn get(&self, name: &str) -> Option<String> {
+    pub(super) fn set_project_name(&mut self, name: &str) {
+        self.project_name = Some(name.to_owned());
+    }
+
+    /// Returns a value for use in the file, which counts towards the limit on its size.
+    pub(super) fn value(&self, name: &str) -> anyhow::Result<Option<String>> {
+        self.look_up(name, &[])
+    }
+
+    /// Returns the value of one of Docker's own settings, such as `COMPOSE_FILE`, unless it is empty.
+    pub(super) fn setting(&self, name: &str) -> Option<String> {
+        self.get(name).filter(|value| !value.is_empty())
+    }
+
+    /// Returns whether one of Docker's own switches, such as `COMPOSE_COMPATIBILITY`, is on.
+    pub(super) fn is_on(&self, name: &str) -> bool {
+        self.get(name).is_some_and(|value| matches!(&*value.to_lowercase(), "1" | "t" | "true"))
+    }
+
+    /// Returns the value of `--set NAME=VALUE`.
+    pub(super) fn assignment(&self, name: &str) -> Option<&String> {
+        self.assigned.get(name).inspect(|_| self.note_used(name))
+    }
+
+    pub(super) fn note_used(&self, name: &str) {
         self.used.borrow_mut().insert(name.to_owned());
-        self.assigned
-            .get(name)
-            .cloned()
-            .or_else(|| std::env::var(name).ok())
-            .or_else(|| self.from_file.get(name).cloned())
     }
 
-    /// Returns the variables of `--set` that the file has used.
-    pub(super) fn used_assignments(&self) -> Vec<String> {
-        self.assigned.keys().filter(|name| self.used.borrow().contains(*name)).cloned().collect()
+    pub(super) fn note_unset(&self, name: &str) {
+        self.unset.borrow_mut().insert(name.to_owned());
     }
 
+    /// Returns the assignments of `--set` that the file has used.
+    pub(super) fn used_assignments(&self) -> Pairs {
+        let mut used = self.assigned.clone();
+        used.retain(|name, _| self.used.borrow().contains(name));
+        used
+    }
+
+    /// Returns the variables that were used without a value or a default.
     pub(super) fn unset(&self) -> BTreeSet<String> {
         self.unset.borrow().clone()
     }
 
-    /// Replaces the variables in all strings of `value`, whose keys so far are `path`.
-    pub(super) fn replace_in(&self, value: &mut Value, path: &str) -> anyhow::Result<()> {
-        match value {
-            Value::String(text) => {
-                *text = self
-                    .expand(text, &Pairs::new(), 0)
-                    .with_context(|| printable(&path[1.min(path.len())..]))?;
+    /// Returns a line for the end of an error about an empty value, if a variable is unset.
+    pub(super) fn unset_hint(&self) -> String {
+        let unset = self.unset.borrow();
+        let Some(first) = unset.first() else { return String::new() };
+        let names = Vec::from_iter(unset.iter().map(String::as_str)).join(", ");
+        format!("\nhint: {}", printable(&format!("add --set {first}=VALUE or export it; unset are: {names}")))
+    }
+
+    /// Counts text that is copied into the translation.
+    pub(super) fn spend(&self, bytes: usize) -> anyhow::Result<()> {
+        self.spent_bytes.set(self.spent_bytes.get() + bytes);
+        ensure!(
+            self.spent_bytes.get() <= TEXT_BYTES_MAX,
+            "variables, env files and configs expand to over {} MiB in total\nhint: mount large values as files",
+            TEXT_BYTES_MAX >> 20
+        );
+        Ok(())
+    }
+
+    /// Replaces the variables in all strings of `value`. An error names the keys that lead to the string.
+    pub(super) fn replace_in(&self, value: &mut Value) -> anyhow::Result<()> {
+        let mut keys = Vec::new();
+        self.replace_below(value, &mut keys)
+            .map_err(|error| anyhow!("{}: {error}", printable(&keys.join("."))))
+    }
+
+    /// Adds the assignments of a file to `pairs`. Its values can use the variables, then `outer`, then `pairs`.
+    pub(super) fn read_file(
+        &self,
+        path: &Path,
+        format: Format,
+        outer: &Pairs,
+        pairs: &mut Pairs,
+    ) -> anyhow::Result<()> {
+        let mut read = || {
+            // A common default for a path that comes from a variable.
+            let text = if path == Path::new("/dev/null") { String::new() } else { read_text(path)? };
+            self.spend(text.len().max(FILE_COST_BYTES))?;
+            for assignment in env_file::parse(&text, format)? {
+                let value = match assignment.value {
+                    Assigned::Inherited => self.look_up(assignment.name, &[outer]),
+                    Assigned::Literal(text) => Ok(Some(text)),
+                    Assigned::Template(text) => self.expand(&text, &[outer, pairs], 0).map(Some),
+                };
+                if let Some(value) = value.with_context(|| format!("line {}", assignment.line))? {
+                    pairs.insert(assignment.name.to_owned(), value);
+                }
             }
-            Value::Array(values) => values.iter_mut().try_for_each(|it| self.replace_in(it, path))?,
-            Value::Object(keys) => {
-                keys.iter_mut().try_for_each(|(key, it)| self.replace_in(it, &format!("{path}.{key}")))?;
+            anyhow::Ok(())
+        };
+        read().with_context(|| printable(&path.to_string_lossy()))
+    }
+
+    fn get(&self, name: &str) -> Option<String> {
+        let assigned = self.assignment(name);
+        let project_name = self.project_name.as_ref().filter(|_| name == "COMPOSE_PROJECT_NAME");
+        let inherited = || std::env::var_os(name).map(|value| value.to_string_lossy().into_owned());
+        project_name.or(assigned).cloned().or_else(inherited).or_else(|| self.from_files.get(name).cloned())
+    }
+
+    /// `scopes` have the values that a file of variables sees in addition.
+    fn look_up(&self, name: &str, scopes: &[&Pairs]) -> anyhow::Result<Option<String>> {
+        let value = self.get(name).or_else(|| scopes.iter().find_map(|scope| scope.get(name)).cloned());
+        self.spend(value.as_ref().map_or(0, String::len))?;
+        Ok(value)
+    }
+
+    /// After an error, `keys` are those of the string that caused it.
+    fn replace_below<'a>(&self, value: &'a mut Value, keys: &mut Vec<&'a str>) -> anyhow::Result<()> {
+        match value {
+            Value::String(text) => *text = self.expand(text, &[], 0)?,
+            Value::Array(values) => {
+                for inner in values {
+                    self.replace_below(inner, keys)?;
+                }
+            }
+            Value::Object(object) => {
+                for (key, inner) in object {
+                    keys.push(key);
+                    self.replace_below(inner, keys)?;
+                    keys.pop();
+                }
             }
             _ => {}
         }
         Ok(())
     }
 
-    /// Reads `.env` or an `env_file`.
-    pub(super) fn read_file(&self, path: &Path) -> anyhow::Result<Pairs> {
-        let text = read_text(path).with_context(|| path.display().to_string())?.replace("\r\n", "\n");
-        let (mut pairs, mut rest) = (Pairs::new(), text.trim_start());
-        while !rest.is_empty() {
-            let number = text[..text.len() - rest.len()].matches('\n').count() + 1;
-            rest = self
-                .read_pair(rest, &mut pairs)
-                .with_context(|| format!("{}: line {number}", path.display()))?
-                .trim_start();
-        }
-        Ok(pairs)
-    }
-
-    /// Reads one comment or assignment, and returns the text after it.
-    fn read_pair<'a>(&self, text: &'a str, pairs: &mut Pairs) -> anyhow::Result<&'a str> {
-        let text = text.strip_prefix("export ").unwrap_or(text);
-        let (line, next) = text.split_once('\n').unwrap_or((text, ""));
-        if line.starts_with('#') {
-            return Ok(next);
-        }
-        let name = line.split(['=', ':']).next().unwrap_or_default();
-        let (key, is_bare) = (name.trim().to_owned(), name.len() == line.len());
-        ensure!(!key.is_empty() && !key.contains(char::is_whitespace), "expected NAME=VALUE");
-        if is_bare {
-            pairs.extend(self.get(&key).map(|value| (key, value)));
-            return Ok(next);
-        }
-        let start = text[name.len() + 1..].trim_start_matches([' ', '\t']);
-        let (value, next) = match start.chars().next() {
-            Some(quote @ ('\'' | '"')) => {
-                let (value, rest) = unquote(&start[1..], quote).context("the quote is not closed")?;
-                (if quote == '"' { self.expand(&value, pairs, 0)? } else { value }, rest)
-            }
-            _ => {
-                let value = line[name.len() + 1..].split(" #").next().unwrap_or_default();
-                (self.expand(value.trim(), pairs, 0)?, next)
-            }
-        };
-        pairs.insert(key, value);
-        Ok(next)
-    }
-
-    /// `earlier` has the lines before this one in a file of variables.
-    fn expand(&self, mut text: &str, earlier: &Pairs, depth: usize) -> anyhow::Result<String> {
+    fn expand(&self, mut text: &str, scopes: &[&Pairs], depth: usize) -> anyhow::Result<String> {
         ensure!(depth < NESTING_MAX, "variables are nested over {NESTING_MAX} deep");
         let mut expanded = String::new();
         while let Some((before, rest)) = text.split_once('$') {
@@ -134,24 +198,25 @@ impl Variables {
                     continue;
                 }
             };
-            expanded += &self.substitute(inner, earlier, depth)?;
-            ensure!(expanded.len() <= TEXT_BYTES_MAX, "a value is longer than 1 MiB");
+            expanded += &self.substitute(inner, scopes, depth)?;
             text = after;
         }
         Ok(expanded + text)
     }
 
     /// Evaluates the text between the braces.
-    fn substitute(&self, inner: &str, earlier: &Pairs, depth: usize) -> anyhow::Result<String> {
+    fn substitute(&self, inner: &str, scopes: &[&Pairs], depth: usize) -> anyhow::Result<String> {
         let (name, form) = inner.split_at(name_length(inner));
-        let value = self.get(name).or_else(|| earlier.get(name).cloned());
+        let value = self.look_up(name, scopes)?;
         if form.is_empty() && !name.is_empty() {
-            self.unset.borrow_mut().extend(value.is_none().then(|| name.to_owned()));
+            if value.is_none() {
+                self.note_unset(name);
+            }
             return Ok(value.unwrap_or_default());
         }
         // With a colon, an empty value counts as unset.
         let value = value.filter(|value| !value.is_empty() || !form.starts_with(':'));
-        let other = |text| self.expand(text, earlier, depth + 1);
+        let other = |text| self.expand(text, scopes, depth + 1);
         match (form.strip_prefix(':').unwrap_or(form).split_at_checked(1).filter(|_| !name.is_empty()), value)
         {
             (Some(("-" | "?", _)), Some(value)) => Ok(value),
@@ -165,38 +230,23 @@ impl Variables {
     }
 }
 
+/// Returns whether `${...}` can name a variable like this.
+pub(super) fn is_name(text: &str) -> bool {
+    !text.is_empty() && name_length(text) == text.len()
+}
+
 fn name_length(text: &str) -> usize {
     let length = text.bytes().take_while(|byte| byte.is_ascii_alphanumeric() || *byte == b'_').count();
     if text.starts_with(|letter: char| letter.is_ascii_digit()) { 0 } else { length }
 }
 
-/// Splits at the brace that closes one before `text`.
+/// Splits at the brace that closes one before `text`. If a default has more `{` than `}`, that is the last one.
 fn split_at_brace(text: &str) -> Option<(&str, &str)> {
     let mut open = 1;
-    let end = text.find(|letter| {
+    let balanced = text.find(|letter| {
         open += i64::from(letter == '{') - i64::from(letter == '}');
         open == 0
-    })?;
+    });
+    let end = balanced.or_else(|| text.rfind('}'))?;
     Some((&text[..end], &text[end + 1..]))
-}
-
-/// Returns the text up to the closing quote, and what follows it. Only double quotes have escapes besides the quote's.
-fn unquote(text: &str, quote: char) -> Option<(String, &str)> {
-    let (mut value, mut letters) = (String::new(), text.chars());
-    loop {
-        match (letters.next()?, letters.clone().next()) {
-            (letter, _) if letter == quote => return Some((value, letters.as_str())),
-            ('\\', Some(next)) if next == quote || (quote == '"' && "nrt\\$".contains(next)) => {
-                letters.next();
-                match next {
-                    'n' => value.push('\n'),
-                    'r' => value.push('\r'),
-                    't' => value.push('\t'),
-                    '$' => value.push_str("$$"),
-                    other => value.push(other),
-                }
-            }
-            (letter, _) => value.push(letter),
-        }
-    }
 }
