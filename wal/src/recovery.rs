@@ -15,7 +15,7 @@
 //! The page cache is not trusted, because unsynced data looks intact there until the next power failure. The
 //! last two segments are synced, evicted and reread, and everything not proven durable is rewritten to the
 //! new segment. So are the entries of a segment whose table is lost, since interpreting them depended on an
-//! older segment.
+//! older segment. On a full disk, `log/start.rs` rewrites the unproven frames in place instead.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -53,6 +53,18 @@ pub(crate) struct Survey {
     pub(crate) without_table: BTreeSet<u64>,
     /// The next segment's header, without salt and length.
     pub(crate) header: SegmentHeader,
+    /// The end of the log, unless only a new segment can record what was recovered.
+    pub(crate) tail: Option<Tail>,
+}
+
+/// Where the newest segment can be continued.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Tail {
+    pub(crate) header: SegmentHeader,
+    /// The next frame's number and offset, and the last frame's checksum.
+    pub(crate) next: u64,
+    pub(crate) end: usize,
+    pub(crate) last_checksum: u32,
 }
 
 /// The file of a segment.
@@ -124,7 +136,9 @@ pub(crate) fn survey(media: &dyn Media, mode: ReadMode) -> Result<Survey, WalErr
         let path = media.path(&segment_name(newest));
         return Err(WalError::Damaged { path, offset: 0, what: "numbers beyond those of any log" });
     }
+    let tail = headers.get(&newest).and_then(|header| tail(&replay, header, oldest));
     Ok(Survey {
+        tail,
         kept: headers.values().map(|header| (header.segment, header.length)).collect(),
         groups: replay.groups,
         report: replay.report,
@@ -156,6 +170,20 @@ impl Survey {
             is_unproven || self.without_table.contains(&location.segment)
         })
     }
+}
+
+/// The end of the newest segment, if the log would be recovered the same without what follows it.
+fn tail(replay: &Replay, header: &SegmentHeader, oldest: u64) -> Option<Tail> {
+    let is_lost = |damage: &Damage| damage.segment == header.segment && damage.loss != Loss::Nothing;
+    let has_losses = replay.report.groups_may_be_missing || replay.report.damage.iter().any(is_lost);
+    let lacks_table = replay.without_table.contains(&header.segment)
+        || !replay
+            .groups
+            .pieces_where(|location| replay.without_table.contains(&location.segment))
+            .is_empty();
+    let needs_torn_frames = replay.has_torn_votes || replay.oldest < oldest;
+    let tail = Tail { header: *header, next: replay.next, end: replay.at, last_checksum: replay.previous };
+    (!has_losses && !lacks_table && !needs_torn_frames).then_some(tail)
 }
 
 /// Replays the live segments, oldest first.
@@ -303,7 +331,7 @@ fn settle(media: &dyn Media, segment: u64, header: &SegmentHeader) -> Result<(),
     }
 }
 
-fn source(media: &dyn Media, header: &SegmentHeader) -> Result<Box<dyn Source>, WalError> {
+pub(crate) fn source(media: &dyn Media, header: &SegmentHeader) -> Result<Box<dyn Source>, WalError> {
     let name = segment_name(header.segment);
     media.open(&name).map_err(io_error("open", media.path(&name)))
 }

@@ -37,9 +37,13 @@ pub(crate) struct Replay {
     /// Segments with an unreadable table, which can be interpreted only with earlier ones.
     pub(crate) without_table: BTreeSet<u64>,
     /// The next frame's number and offset, and the previous frame's checksum.
-    next: u64,
+    pub(crate) next: u64,
     pub(crate) at: usize,
-    previous: u32,
+    pub(crate) previous: u32,
+    /// The highest `oldest` segment that a header or an applied frame records.
+    pub(crate) oldest: u64,
+    /// Whether a term or vote was taken from a torn frame.
+    pub(crate) has_torn_votes: bool,
     stride: Stride,
     /// For the newest segment: D, the offset after it, and its checksum.
     pub(crate) proven: u64,
@@ -78,6 +82,7 @@ impl Replay {
     pub(crate) fn segment(&mut self, window: &mut Window, header: &SegmentHeader, until: Until) {
         self.report.segments += 1;
         self.without_table.insert(header.segment);
+        self.oldest = self.oldest.max(header.oldest);
         (self.next, self.at, self.previous) = (header.first_frame, FRAMES_START, header.previous_checksum);
         if let Until::Proven(durable) = until {
             self.proven = durable;
@@ -202,6 +207,7 @@ impl Replay {
                 RunOp::HardState { term, .. } if !destroy(&behind, run.group) => {
                     let known = self.groups.by_id.get(&run.group).map_or(0, |group| group.term);
                     if term >= known {
+                        self.has_torn_votes = true;
                         self.apply_run(
                             &run,
                             FrameLocation { segment: header.segment, directory: 0, payload: 0 },
@@ -264,6 +270,7 @@ impl Replay {
         self.report.bytes += head.bytes as u64;
         (self.next, self.at) = (head.sequence + 1, head.offset + head.bytes);
         self.previous = copy.checksum;
+        self.oldest = self.oldest.max(head.oldest);
         if until == Until::Proven(head.sequence) {
             (self.proven_end, self.proven_checksum) = (self.at, self.previous);
         }

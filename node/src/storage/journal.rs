@@ -64,7 +64,7 @@ impl<S: SnapshotFiles> Journal<S> {
         let (mut wal, found) = Wal::open_on(media, options).map_err(recovery_error)?;
         recovery::log_report(&found.report);
         let memory = recovery::groups(&dir, &wal, &found, &snapshots, is_single_node);
-        // Every open adds a segment, so reclaim even if recovery failed. The recovery error takes precedence.
+        // An open usually adds a segment, so reclaim even if recovery failed. The recovery error takes precedence.
         let reclaimed = unless_full(wal.reclaim().map_err(StorageError::from));
         let Memory { groups: recovered, configured } = memory?;
         reclaimed?;

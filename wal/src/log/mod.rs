@@ -1,7 +1,9 @@
-//! Opening, reading and reclaiming the log. `commit.rs` writes frames and `rollover.rs` switches segments.
+//! Opening, reading and reclaiming the log. `start.rs` provides the first segment to write, `commit.rs` writes
+//! frames and `rollover.rs` switches segments.
 
 mod commit;
 mod rollover;
+mod start;
 
 use std::collections::VecDeque;
 use std::io;
@@ -9,18 +11,18 @@ use std::path::Path;
 use std::sync::Arc;
 
 use crate::Options;
-use crate::batch::Batch;
 use crate::error::{WalError, io_error};
 use crate::group::Piece;
 use crate::groups::Groups;
-use crate::layout::{FRAMES_START, SegmentHeader};
+use crate::layout::SegmentHeader;
 use crate::media::{Directory, Guard, Media, Store};
-use crate::prepare::{Spare, prepare};
+use crate::prepare::Spare;
 use crate::read::{copies, read_group};
 use crate::recovered::{GroupState, Recovered};
-use crate::recovery::{self, HOLE, ReadMode, segment_name, unfinished_name};
-use crate::space::{required_length, twice, within_range};
+use crate::recovery::{self, HOLE, ReadMode, segment_name};
+use crate::space::{twice, within_range};
 pub use commit::{Begun, Synced};
+use start::Start;
 
 /// An open log with a single writer. Dropping it does not sync.
 ///
@@ -72,8 +74,9 @@ impl Wal {
     }
 
     /// Opens a log on any media. Corruption is reported in the result rather than as an error, unless its
-    /// extent is unknown. Every open starts a new segment, so a caller that opens often should also call
-    /// [`Wal::reclaim`].
+    /// extent is unknown. An open starts a new segment, so a caller that opens often should also call
+    /// [`Wal::reclaim`]. On a disk that is full or has less than [`Options::slack_bytes`] free, it continues the
+    /// newest segment if it can.
     ///
     /// # Errors
     /// [`WalError::Locked`], [`WalError::Foreign`], [`WalError::Version`], [`WalError::Flags`] and
@@ -93,36 +96,41 @@ impl Wal {
         for name in &survey.unfinished {
             media.remove(name).map_err(io_error("remove", media.path(name)))?;
         }
-        let mut batches = vec![survey.groups.table()];
-        batches.extend(copies(&*media, &survey.to_be_copied())?);
-        let (header, store) = begin(&*media, &options, &survey.header, &batches)?;
+        let start = Start::choose(&*media, &options, &survey)?;
         set_aside(&*media, &survey.unread())?;
         if survey.finds_hole {
             note_hole(&*media, survey.newest)?;
         }
+        let Start { tail, store, first_frames, is_marked } = start;
         let mut wal = Wal {
-            kept: survey.kept.into_iter().collect(),
+            kept: survey.kept.into_iter().filter(|&(segment, _)| segment < tail.header.segment).collect(),
             file: store,
-            end: FRAMES_START,
-            next: header.first_frame,
+            end: tail.end,
+            next: tail.next,
             in_flight: 0,
-            last_checksum: header.previous_checksum,
-            oldest: 0,
-            marked: true,
-            next_length: twice(header.length, &options),
+            last_checksum: tail.last_checksum,
+            oldest: if first_frames.is_some() { 0 } else { survey.header.oldest },
+            marked: is_marked,
+            next_length: twice(tail.header.length, &options).max(options.segment_bytes_first),
             spare: None,
             short: false,
             poisoned: None,
             is_updating: false,
             scratch: Vec::new(),
             groups: survey.groups,
-            current: header,
+            current: tail.header,
             media,
             options,
             _guard: guard,
         };
-        wal.activate(batches)?;
+        if let Some(batches) = first_frames {
+            wal.activate(batches)?;
+        }
         wal.remove_old(&survey.segments)?;
+        match wal.mark() {
+            Ok(()) | Err(WalError::NoSpace { .. }) => {}
+            Err(error) => return Err(error),
+        }
         let states = wal.groups.by_id.iter().map(|(&id, group)| (id, GroupState::of(group))).collect();
         Ok((wal, Recovered { groups: states, report: survey.report }))
     }
@@ -314,17 +322,4 @@ fn note_hole(media: &dyn Media, newest: u64) -> Result<(), WalError> {
     let name = segment_name(newest);
     media.link(&name, HOLE).map_err(io_error("set aside", media.path(&name)))?;
     media.sync_names().map_err(io_error("sync", media.path("")))
-}
-
-/// Starts a new segment after opening. An old one is never appended to: its last block may be torn, and its
-/// pages may be cached in large folios.
-fn begin(
-    media: &dyn Media,
-    options: &Options,
-    header: &SegmentHeader,
-    batches: &[Batch],
-) -> Result<(SegmentHeader, Box<dyn Store>), WalError> {
-    let length = options.segment_bytes_first.max(required_length(batches, 0)?);
-    let store = prepare(media, &unfinished_name(header.segment), length)?;
-    Ok((SegmentHeader { salt: media.salt(), length, ..*header }, store))
 }

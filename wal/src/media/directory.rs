@@ -163,6 +163,24 @@ impl Media for Directory {
         Ok(Box::new(Read { file, sync: self.sync }))
     }
 
+    /// The file is not mapped: reading has left it in large folios, which a store would write back whole.
+    fn reopen(&self, name: &str) -> io::Result<Option<Box<dyn Store>>> {
+        let open = || File::options().read(true).write(true).open(self.path.join(name));
+        let synced = || -> io::Result<Arc<dyn Syncer>> {
+            Ok(Arc::new(Synced { backing: Err(open()?), sync: self.sync }))
+        };
+        let file = open()?;
+        if file.metadata()?.nlink() > 1 {
+            return Ok(None);
+        }
+        Ok(Some(Box::new(Mapped { mapping: None, file, syncers: [synced()?, synced()?], sync: self.sync })))
+    }
+
+    fn free_bytes(&self) -> Option<u64> {
+        let stat = nix::sys::statvfs::statvfs(&self.path).ok().filter(|stat| stat.blocks() > 0)?;
+        Some(stat.blocks_available().saturating_mul(stat.fragment_size()))
+    }
+
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         fs::rename(self.path.join(from), self.path.join(to))
     }

@@ -346,6 +346,15 @@ impl Media for Memory {
         Ok(Box::new(disk.open(self, file)?))
     }
 
+    fn reopen(&self, name: &str) -> io::Result<Option<Box<dyn Store>>> {
+        let mut disk = self.disk();
+        let file = disk.names.get(name).copied().ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))?;
+        if disk.names.values().filter(|&&named| named == file).count() > 1 {
+            return Ok(None);
+        }
+        Ok(Some(Box::new(disk.open(self, file)?)))
+    }
+
     fn rename(&self, from: &str, to: &str) -> io::Result<()> {
         let mut disk = self.disk();
         disk.operate()?;

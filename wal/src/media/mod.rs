@@ -44,6 +44,20 @@ pub trait Media: Send + Sync + Debug {
     /// I/O errors.
     fn open(&self, name: &str) -> io::Result<Box<dyn Source>>;
 
+    /// Opens an existing file to write it. Returns `None` if the media cannot, or if the file has another name,
+    /// under which it must not change.
+    ///
+    /// # Errors
+    /// I/O errors.
+    fn reopen(&self, _name: &str) -> io::Result<Option<Box<dyn Store>>> {
+        Ok(None)
+    }
+
+    /// The space that is left for new files, if it is known.
+    fn free_bytes(&self) -> Option<u64> {
+        None
+    }
+
     /// Renames a file, replacing any file named `to`.
     ///
     /// # Errors

@@ -284,6 +284,22 @@ fn a_full_disk_is_a_recoverable_error() {
     assert_eq!(reopen(&disk, wal).1.groups[&1].next, index + 1);
 }
 
+#[test]
+fn a_log_reopens_any_number_of_times_without_free_space() {
+    let disk = Memory::new();
+    let (mut wal, _) = open(&disk).unwrap();
+    disk.fill();
+    for _ in 0..20 {
+        wal = reopen(&disk, wal).0;
+    }
+    let (index, _) = fill(&mut wal);
+    assert!(index > 1, "the restarts left space for entries");
+    for _ in 0..20 {
+        wal = reopen(&disk, wal).0;
+    }
+    assert_eq!(wal.group(1), Some(state(0, 0, 1, index)));
+}
+
 /// Small vote writes may be queued behind a batch that finds no space.
 #[test]
 fn a_short_segment_is_created_when_a_long_one_does_not_fit() {

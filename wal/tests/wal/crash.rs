@@ -3,6 +3,8 @@
 
 use ordeal_wal::media::{Crash, Fault, Memory, Tear};
 use ordeal_wal::{Recovered, Wal};
+#[cfg(not(miri))]
+use ordeal_wal::{WalError, media::Media};
 
 #[cfg(not(miri))]
 use crate::common::cases;
@@ -206,6 +208,63 @@ fn a_crash_at_any_operation_of_a_recovery_loses_nothing() {
         }
     }
     assert!(checked > 500, "{checked}");
+}
+
+/// Without space for a new segment, the log resumes its newest one. Only a torn vote may need a new one.
+#[cfg(not(miri))]
+#[test]
+fn a_crash_at_any_operation_of_a_recovery_on_a_full_disk_loses_nothing() {
+    let mut rng = Rng::new(8);
+    let (mut resumed, mut torn) = (0, 0);
+    for seed in 0..4 {
+        let script = Script::generate(&mut Rng::new(seed), 12, 2_000);
+        let whole = run_until(&script, u64::MAX).0.operations();
+        for stop in 0..=whole {
+            let (disk, acknowledged) = run_until(&script, stop);
+            let crashed = if rng.below(3) == 0 { disk.copy() } else { lose_some(&disk, &mut rng) };
+            let label = format!("seed {seed} stop {stop}");
+            let full = crashed.copy();
+            full.list()
+                .unwrap()
+                .iter()
+                .filter(|name| name.ends_with(".tmp"))
+                .for_each(|name| full.lose(name));
+            full.fill();
+            let finished = full.copy();
+            let (mut wal, recovered) = match open(&finished) {
+                Ok(opened) => opened,
+                Err(error) => {
+                    assert!(matches!(error, WalError::NoSpace { .. }), "{label}: {error}");
+                    let is_empty = full.list().unwrap().is_empty();
+                    assert!(is_empty || open(&crashed).unwrap().1.report.torn.is_some(), "{label}: {error}");
+                    continue;
+                }
+            };
+            resumed += 1;
+            torn += u32::from(recovered.report.torn.is_some());
+            let held = check_recovered(&wal, &recovered, &script, acknowledged, &label);
+            let state = observe(&wal, &recovered);
+
+            for at in full.operations()..finished.operations() {
+                let interrupted = full.copy();
+                interrupted.plan(Fault::Stop(at));
+                drop(open(&interrupted));
+                let left = lose_some(&interrupted, &mut rng);
+                left.limit(usize::MAX);
+                check(&left, &script, acknowledged, &format!("{label}, recovery stopped at {at}"));
+            }
+
+            // What was recovered is durable, and no remains of the torn tail disturb later frames.
+            finished.limit(usize::MAX);
+            let (reopened, recovered) = open(&finished.lose_power(Tear::Sector, &mut |_| false)).unwrap();
+            assert!(recovered.report.is_clean() && recovered.report.torn.is_none(), "{label}");
+            assert_eq!(observe(&reopened, &recovered), state, "{label}");
+            let acknowledged = run_script(&mut wal, &script, held);
+            assert_eq!(acknowledged, script.commits.len(), "{label}");
+            check(&lose_some(&finished, &mut rng), &script, acknowledged, &format!("{label}, at the end"));
+        }
+    }
+    assert!(resumed > 100 && torn > 5, "{resumed} resumed, {torn} of them torn");
 }
 
 #[cfg(not(miri))]
