@@ -65,6 +65,8 @@ pub(super) struct Capacity {
     pub(super) waits_for_disk: bool,
     /// The tick at which the disk alarm was raised.
     low_since: Option<u64>,
+    /// Under a disk alarm, the space that the next snapshot needs.
+    compaction_bytes: u64,
 }
 
 impl Engine {
@@ -99,6 +101,11 @@ impl Engine {
     /// Whether the disk is full, or too full for anything but deletes.
     pub(crate) fn has_disk_alarm(&self) -> bool {
         self.capacity.low_since.is_some() || self.space.is_full
+    }
+
+    /// Under a disk alarm, the space for a snapshot that frees more or that a follower needs. Otherwise 0.
+    pub(crate) fn compaction_bytes(&self) -> u64 {
+        self.capacity.compaction_bytes
     }
 
     pub(super) fn budget(&self) -> Option<Budget> {
@@ -181,9 +188,34 @@ impl Engine {
         {
             (group.frees_space, group.is_quiet) = (true, false);
         }
-        if self.has_disk_alarm() && self.ticks.is_multiple_of(COMPACT_TICKS) {
-            self.groups.iter_mut().for_each(|group| group.compact_within(available));
+        self.compact_within(available);
+    }
+
+    /// Under a disk alarm, requests the snapshots that free space. Their need is announced one check ahead, so that
+    /// the node can release its reserve first.
+    fn compact_within(&mut self, available: u64) {
+        if !self.has_disk_alarm() {
+            self.capacity.compaction_bytes = 0;
+            return;
         }
+        let announced_bytes = self.capacity.compaction_bytes;
+        let is_due = self.ticks.is_multiple_of(COMPACT_TICKS);
+        let mut needed_bytes = 0;
+        for group in self.groups.iter_mut() {
+            if group.taking_snapshot {
+                // The part that is written is missing from `available`.
+                needed_bytes = needed_bytes.max(announced_bytes);
+            } else if let Some(bytes) = group.space_for_snapshot(available) {
+                let is_worthwhile = group.is_worth_compacting();
+                if is_worthwhile || group.raft.needs_state() {
+                    needed_bytes = needed_bytes.max(bytes);
+                }
+                if is_worthwhile && is_due && announced_bytes > 0 && group.no_space.is_over() {
+                    (group.frees_space, group.is_quiet) = (true, false);
+                }
+            }
+        }
+        self.capacity.compaction_bytes = needed_bytes;
     }
 
     /// Checks a write against fresh measurements, and returns the bytes that can follow it unchecked.
@@ -281,16 +313,20 @@ impl Group {
         self.raft.bytes_after(self.applied.index) + entries * KEY_OVERHEAD_BYTES
     }
 
-    /// Requests a snapshot if it fits the `available` space and is clearly smaller than what it replaces.
-    fn compact_within(&mut self, available: u64) {
-        let Some(new) = self.state.data().map(|machine| machine.footprint().snapshot_bytes) else { return };
+    /// The disk space that a snapshot needs, if no more than that is `available`.
+    fn space_for_snapshot(&self, available: u64) -> Option<u64> {
+        let bytes = self.state.data()?.footprint().snapshot_bytes + SLACK_BYTES;
+        (bytes <= available).then_some(bytes)
+    }
+
+    /// Whether a snapshot would be clearly smaller than what it replaces.
+    fn is_worth_compacting(&self) -> bool {
+        let Some(new) = self.state.data().map(|machine| machine.footprint().snapshot_bytes) else {
+            return false;
+        };
         let covered = self.raft.status().snapshot.index;
         let old = self.snapshot_bytes + self.raft.bytes_after(covered);
-        let is_worthwhile = self.applied.index > covered && old > new + new / 16 + SLACK_BYTES;
-        if is_worthwhile && new + SLACK_BYTES <= available && !self.taking_snapshot && self.no_space.is_over()
-        {
-            (self.frees_space, self.is_quiet) = (true, false);
-        }
+        self.applied.index > covered && old > new + new / 16 + SLACK_BYTES
     }
 }
 

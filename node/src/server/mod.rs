@@ -361,7 +361,7 @@ impl Server {
             self.monitor.note_write();
             self.engine.handle(Input::Persisted(ticket));
         }
-        self.check_space();
+        self.check_space(now);
         if self.losses.is_due(now) {
             self.losses.log(&self.engine.status(0, 0), now);
         }
@@ -400,7 +400,7 @@ impl Server {
     }
 
     /// Reports when the memory or the disk fills up, and when the disk has space again.
-    fn check_space(&mut self) {
+    fn check_space(&mut self, now: Instant) {
         if !std::mem::replace(&mut self.lacks_memory, self.engine.lacks_memory()) && self.lacks_memory {
             warn!(
                 "memory is short: writes, replication or a migration wait; hint: delete keys or add memory"
@@ -413,6 +413,11 @@ impl Server {
             (true, true) | (false, false) => {}
         }
         let is_full = self.disk.is_out_of_space();
+        self.space.set_demand(
+            self.engine.compaction_bytes(),
+            is_full || self.snapshots.is_out_of_space(),
+            now,
+        );
         if is_full == self.is_out_of_space {
             return;
         }
@@ -420,7 +425,6 @@ impl Server {
         if is_full {
             warn!("no space for the log, refusing new entries; hint: df -h; ulimit -n -v");
             self.engine.handle(Input::DiskFull);
-            self.space.release();
         } else {
             info!("the log has space again");
             self.engine.handle(Input::DiskHasRoom);
@@ -565,12 +569,7 @@ impl Server {
                 Output::Welcome => self.incoming.set_welcome(&self.engine),
                 // The followers' disks work while ours does (thesis §10.2.1).
                 Output::Persist(batch) => self.disk.write(batch),
-                Output::TakeSnapshot(job) => {
-                    if self.engine.has_disk_alarm() {
-                        self.space.release();
-                    }
-                    self.snapshots.take(job);
-                }
+                Output::TakeSnapshot(job) => self.snapshots.take(job),
                 Output::StoreSnapshot(job) => self.snapshots.store(job),
                 Output::RestoreSnapshot(job) => self.snapshots.restore(job),
                 Output::Discard(leftover) => self.snapshots.discard(leftover),

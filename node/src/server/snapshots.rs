@@ -42,6 +42,8 @@ struct Waiting {
     leftovers: AtomicUsize,
     /// Whether the current job is overdue.
     is_late: AtomicBool,
+    /// Whether a received snapshot waits for disk space.
+    is_out_of_space: AtomicBool,
 }
 
 impl Waiting {
@@ -109,6 +111,11 @@ impl SnapshotThread {
         self.waiting.is_late.store(is_late, Ordering::Relaxed);
     }
 
+    /// Whether a received snapshot waits for disk space.
+    pub(super) fn is_out_of_space(&self) -> bool {
+        self.waiting.is_out_of_space.load(Ordering::Relaxed)
+    }
+
     fn submit(&self, job: Job) {
         if let Some(waiting) = self.waiting.of(&job) {
             waiting.fetch_add(1, Ordering::Relaxed);
@@ -157,9 +164,13 @@ fn work(
                 // The snapshot has already replaced the log, so it must wait for space.
                 Err(error) if error.is_no_space() => {
                     stuck.push_back(job);
+                    waiting.is_out_of_space.store(true, Ordering::Relaxed);
                     continue;
                 }
-                written => written.map(|()| Input::SnapshotStored(job.done())),
+                written => {
+                    waiting.is_out_of_space.store(!stuck.is_empty(), Ordering::Relaxed);
+                    written.map(|()| Input::SnapshotStored(job.done()))
+                }
             },
             Job::Discard(leftover) => {
                 drop(leftover);

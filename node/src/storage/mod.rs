@@ -150,9 +150,6 @@ impl Storage {
         let begun = first_members::recorded(dir)?;
         if begun.is_none() {
             check_space(dir, options.free_bytes_min)?;
-        } else if check_space(dir, 2 * options.segment_bytes_first).is_err() {
-            // The node must start, because only deleting keys may be able to free space.
-            space::release_reserve(dir);
         }
         let wal_options = ordeal_wal::Options {
             store_id: identity.store_id(),
@@ -172,7 +169,13 @@ impl Storage {
         if dir.join(HOLES).exists() {
             return Err(StorageError::Holes { dir: dir.to_owned() });
         }
-        let opened = Journal::open(media, wal_options, snapshots, is_single_node);
+        let open = || Journal::open(Arc::clone(&media) as _, wal_options, snapshots.clone(), is_single_node);
+        let opened = match open() {
+            // The log could not resume its newest segment. The node must start, because only deleting keys may be
+            // able to free space.
+            Err(error) if error.is_no_space() && space::release_reserve(dir) => open(),
+            opened => opened,
+        };
         if let Err(StorageError::Holes { .. }) = &opened {
             durable::write_durably(dir, HOLES, |_| Ok(()))?;
         }

@@ -203,9 +203,83 @@ fn deleting_keys_frees_a_full_disk() {
     let keys = fill_until_alarm(&endpoint);
     assert!(keys.len() >= 20, "only {} MB fit", keys.len());
     drop(node);
-    // Another program takes every byte that the node left free.
-    let mut filler = std::fs::File::create(disk.join("filler")).unwrap();
-    while filler.write_all(&[1; 4096]).is_ok() {}
+    take_free_space(&disk);
     let (_node, endpoint) = serve(&mut command);
     serves_and_recovers(&endpoint, "disk_full", &keys);
+}
+
+/// Plays another program, which takes every byte that is free.
+fn take_free_space(disk: &Path) {
+    let mut filler = std::fs::File::options().create(true).append(true).open(disk.join("filler")).unwrap();
+    while filler.write_all(&[1; 4096]).is_ok() {}
+}
+
+fn reserve_bytes(disk: &Path) -> u64 {
+    disk.join("data/reserve").metadata().map_or(0, |file| file.len())
+}
+
+/// Starts a node on a small disk, and returns it with the keys of six large values.
+fn serve_large_values(disk: &Path) -> (ChildGuard, String, Vec<Vec<u8>>) {
+    let (node, endpoint) = serve(&mut single(&disk.join("data"), CLUSTER));
+    let mut client = client(&endpoint);
+    let keys: Vec<_> = (0..6).map(|number| format!("k{number}").into_bytes()).collect();
+    for key in &keys {
+        client.put(key, &vec![7; VALUE_BYTES]).unwrap();
+    }
+    client.put(b"small", b"value").unwrap();
+    (node, endpoint, keys)
+}
+
+#[test]
+fn restarts_on_a_full_disk_leave_space_for_deletes() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some((_holder, disk)) = small_disk(dir.path()) else {
+        return test_support::skip("mounting a small file system needs user namespaces");
+    };
+    let (mut node, mut endpoint, keys) = serve_large_values(&disk);
+    for restart in 0..12 {
+        drop(node);
+        take_free_space(&disk);
+        (node, endpoint) = serve(&mut single(&disk.join("data"), CLUSTER));
+        // The other runs are killed before or during their elections.
+        if restart % 3 == 2 {
+            assert!(client(&endpoint).get(b"small", ReadLevel::Linearizable).unwrap().value.is_some());
+        }
+    }
+    let mut client = client(&endpoint);
+    for key in &keys {
+        assert!(client.delete(key).unwrap().replaced.is_some());
+    }
+}
+
+#[test]
+fn a_node_starts_on_a_full_disk_without_its_reserve_and_renews_it() {
+    let dir = tempfile::tempdir().unwrap();
+    let Some((_holder, disk)) = small_disk(dir.path()) else {
+        return test_support::skip("mounting a small file system needs user namespaces");
+    };
+    let (mut node, mut endpoint, keys) = serve_large_values(&disk);
+    let whole_reserve_bytes = reserve_bytes(&disk);
+    for _ in 0..3 {
+        drop(node);
+        // The node would delete its temporary files, and so gain space.
+        for file in
+            ["data", "data/wal", "data/snapshots"].iter().flat_map(|dir| disk.join(dir).read_dir().unwrap())
+        {
+            let path = file.unwrap().path();
+            if path.ends_with("reserve") || path.extension().is_some_and(|extension| extension == "tmp") {
+                std::fs::remove_file(path).unwrap();
+            }
+        }
+        take_free_space(&disk);
+        (node, endpoint) = serve(&mut single(&disk.join("data"), CLUSTER));
+        let read = client(&endpoint).get(&keys[5], ReadLevel::Linearizable).unwrap();
+        assert_eq!(read.value.unwrap().len(), VALUE_BYTES);
+    }
+    // Enough for the reserve and the log, but too little to end the alarm.
+    let filler = std::fs::File::options().write(true).open(disk.join("filler")).unwrap();
+    wait_until("the alarm is raised", || alarms(&endpoint) == literal!(["disk_full"]));
+    filler.set_len(filler.metadata().unwrap().len() - whole_reserve_bytes - (4 << 20)).unwrap();
+    wait_until("the reserve is renewed", || reserve_bytes(&disk) == whole_reserve_bytes);
+    assert!(client(&endpoint).delete(&keys[0]).unwrap().replaced.is_some());
 }
