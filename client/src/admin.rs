@@ -1,12 +1,15 @@
 //! Membership changes and leadership transfer. The requests are idempotent, and are repeated at the current
 //! leader until they complete.
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use crate::client::Client;
 use crate::error::ClientError;
 use crate::retry::{RetryState, Stop, Target};
 use crate::wire::{GroupId, MemberChange, NodeId, Reply, RequestBody};
+
+/// How long a request may take before its delay is reported.
+const PROGRESS_DELAY: Duration = Duration::from_secs(2);
 
 impl Client {
     /// The cluster's groups, by ascending id.
@@ -24,26 +27,22 @@ impl Client {
     /// Changes a group's membership and waits for completion. Returns the leader that confirmed it.
     ///
     /// # Errors
-    /// [`ClientError::Refused`] if the change is invalid; `Unknown` if it is still in progress at the
-    /// deadline.
+    /// [`ClientError::Refused`] if the change is invalid or would cost the group its majority; `Unknown` if it
+    /// is still in progress at the deadline.
     pub fn change_members(&mut self, group: GroupId, change: &MemberChange) -> Result<NodeId, ClientError> {
-        self.change_members_with_progress(group, change, || {})
+        self.change_members_with_progress(group, change, |_| {})
     }
 
-    /// Like `change_members`, calling `on_progress` at each progress report.
+    /// Like `change_members`, but calls `on_delay` once with the reason if the change takes long.
     pub(crate) fn change_members_with_progress(
         &mut self,
         group: GroupId,
         change: &MemberChange,
-        mut on_progress: impl FnMut(),
+        on_delay: impl FnMut(&str),
     ) -> Result<NodeId, ClientError> {
         let body = RequestBody::ChangeMembers { group, change: change.clone() };
-        self.admin_request(group, body, |_, node, reply| {
-            let is_done = *reply == Reply::Members { done: true };
-            if !is_done {
-                on_progress();
-            }
-            is_done.then_some(node)
+        self.admin_request(group, body, on_delay, |_, node, reply| {
+            (*reply == Reply::Members { done: true }).then_some(node)
         })
     }
 
@@ -52,7 +51,17 @@ impl Client {
     /// # Errors
     /// As [`Client::change_members`].
     pub fn transfer(&mut self, group: GroupId, to: Option<NodeId>) -> Result<NodeId, ClientError> {
-        self.admin_request(group, RequestBody::Transfer { group, to }, |body, node, reply| {
+        self.transfer_with_progress(group, to, |_| {})
+    }
+
+    /// Like `transfer`, but calls `on_delay` once with the reason if the transfer takes long.
+    pub(crate) fn transfer_with_progress(
+        &mut self,
+        group: GroupId,
+        to: Option<NodeId>,
+        on_delay: impl FnMut(&str),
+    ) -> Result<NodeId, ClientError> {
+        self.admin_request(group, RequestBody::Transfer { group, to }, on_delay, |body, node, reply| {
             let Reply::Transferring { to } = *reply else { return None };
             *body = RequestBody::Transfer { group, to: Some(to) };
             (node == to).then_some(node)
@@ -64,28 +73,33 @@ impl Client {
         &mut self,
         group: GroupId,
         mut body: RequestBody,
+        mut on_delay: impl FnMut(&str),
         mut done: impl FnMut(&mut RequestBody, NodeId, &Reply) -> Option<NodeId>,
     ) -> Result<NodeId, ClientError> {
         let mut retry = RetryState::new(Instant::now(), self.deadline);
-        let outcome = loop {
-            let (node, reply) = match self.request_from_leader(&mut retry, group, &body) {
-                Ok(answer) => answer,
-                Err(stop) => break Err(stop),
+        retry.interrupt_after(PROGRESS_DELAY);
+        loop {
+            let paused = match self.request_from_leader(&mut retry, group, &body) {
+                Ok((node, reply)) => {
+                    if let Some(node) = done(&mut body, node, &reply) {
+                        return Ok(node);
+                    }
+                    retry.note(node, "in progress");
+                    retry.may_be_received = true;
+                    self.caller.pause(&mut retry)
+                }
+                Err(stop) => Err(stop),
             };
-            if let Some(node) = done(&mut body, node, &reply) {
-                break Ok(node);
+            match paused {
+                Ok(()) => {}
+                Err(Stop::Interrupted) => on_delay(retry.last().unwrap_or("no answer yet")),
+                Err(stop) => {
+                    // The request asks for a state, so a refusal is definite despite earlier attempts.
+                    retry.may_be_received &= !matches!(stop, Stop::Refused { .. });
+                    return Err(retry.error(stop, Instant::now()));
+                }
             }
-            retry.note(node, "in progress");
-            retry.may_be_received = true;
-            if let Err(stop) = self.caller.pause(&mut retry) {
-                break Err(stop);
-            }
-        };
-        outcome.map_err(|stop| {
-            // The request asks for a state, so a refusal is definite despite earlier attempts.
-            retry.may_be_received &= !matches!(stop, Stop::Refused { .. });
-            retry.error(stop, Instant::now())
-        })
+        }
     }
 
     fn request_from_leader(

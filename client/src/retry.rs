@@ -48,6 +48,8 @@ pub(crate) enum Stop {
     Refused { node: NodeId, reason: RefusalReason },
     /// No endpoint belongs to this cluster.
     ForeignCluster(String),
+    /// The time set by [`RetryState::interrupt_after`] has passed. The operation can continue.
+    Interrupted,
 }
 
 /// How to continue after an unsuccessful attempt.
@@ -64,6 +66,7 @@ pub(crate) enum Next {
 pub(crate) struct RetryState {
     started: Instant,
     pub(crate) deadline: Instant,
+    interrupt_at: Option<Instant>,
     attempts: u32,
     /// Attempts that were not answered in time.
     timeouts: u32,
@@ -82,6 +85,7 @@ impl RetryState {
         RetryState {
             started: now,
             deadline: now + time,
+            interrupt_at: None,
             attempts: 0,
             timeouts: 0,
             pauses: 0,
@@ -96,6 +100,16 @@ impl RetryState {
     pub(crate) fn left(&self, now: Instant) -> Option<Duration> {
         let left = self.deadline.saturating_duration_since(now);
         (!left.is_zero()).then_some(left)
+    }
+
+    /// Makes the first pause after `delay` fail with [`Stop::Interrupted`], so that the caller can report the wait.
+    pub(crate) fn interrupt_after(&mut self, delay: Duration) {
+        self.interrupt_at = Some(self.started + delay);
+    }
+
+    /// The last attempt's node and error.
+    pub(crate) fn last(&self) -> Option<&str> {
+        self.last.as_deref()
     }
 
     /// Whether nothing went wrong yet.
@@ -146,6 +160,9 @@ impl RetryState {
 
     /// The next exponential backoff interval, with jitter. Fails if it would pass the deadline.
     pub(crate) fn pause(&mut self, now: Instant, jitter: &mut Pcg32) -> Result<Duration, Stop> {
+        if self.interrupt_at.take_if(|at| *at <= now).is_some() {
+            return Err(Stop::Interrupted);
+        }
         let full = PAUSE_FIRST.saturating_mul(1 << self.pauses.min(10)).min(PAUSE_MAX);
         let pause = full.mul_f64(jitter.random_range(0.5..=1.0));
         self.pauses += 1;
@@ -192,7 +209,7 @@ impl RetryState {
             Stop::SessionLost { node, reason } | Stop::Refused { node, reason } => {
                 Some(format!("{node}: {reason}"))
             }
-            Stop::OutOfTime | Stop::ForeignCluster(_) => None,
+            Stop::OutOfTime | Stop::Interrupted | Stop::ForeignCluster(_) => None,
         };
         let after = now.saturating_duration_since(self.started);
         let tries = Tries { attempts: self.attempts, after, last: refusal.or(self.last) };
@@ -200,7 +217,7 @@ impl RetryState {
             return ClientError::Unknown(tries);
         }
         match stop {
-            Stop::OutOfTime => ClientError::Unavailable(tries),
+            Stop::OutOfTime | Stop::Interrupted => ClientError::Unavailable(tries),
             Stop::ForeignCluster(last) => ClientError::Strangers(last),
             Stop::SessionLost { node, reason } => ClientError::Refused { node, reason },
             Stop::Refused { node, reason } => match reason {

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use serde_json::json;
@@ -20,9 +20,6 @@ use crate::wire::{GroupId, GroupStatus, MemberChange, NodeId, NodeStatus, RoleNa
 
 /// Default timeout per group. A new voter must first receive the whole state.
 pub(super) const CHANGE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
-
-/// Delay before a progress message.
-const PROGRESS_DELAY: Duration = Duration::from_secs(2);
 
 /// The hint after an unknown outcome.
 const RETRY_HINT: &str = "it is safe to repeat the command, which reports when the change is done";
@@ -70,7 +67,7 @@ Examples:
   ordeal kv member remove n1 --timeout 10s --endpoints 127.0.0.1:7102
 
 Its leaderships are transferred at once. Stop its process afterwards. Keep its data if it may return:
-without the data, it needs a new id."))]
+without the data, it needs a new id. A group refuses if the other voters that are up would be no majority."))]
     Remove {
         /// The node
         node: NodeId,
@@ -115,14 +112,10 @@ pub(super) fn member(
         MemberChange::Remove { node } => (format!("{node} is not a member"), RETRY_HINT.to_owned()),
     };
     for_groups(endpoints, timeout, None, command, &hint, printer, |client, group, printer| {
-        let (started, mut is_reported) = (Instant::now(), false);
-        let on_progress = || {
-            if !is_reported && started.elapsed() >= PROGRESS_DELAY {
-                is_reported = true;
-                printer.diagnostic(&format!("{group}: waiting until {goal}"), Exit::Done);
-            }
+        let on_delay = |reason: &str| {
+            printer.diagnostic(&format!("{group}: waiting until {goal} ({reason})"), Exit::Done);
         };
-        client.change_members_with_progress(group, &change, on_progress).map(|_| goal.clone())
+        client.change_members_with_progress(group, &change, on_delay).map(|_| goal.clone())
     })
 }
 
@@ -140,8 +133,11 @@ pub(super) fn transfer(
     args: &TransferArgs,
     printer: &mut Printer<'_>,
 ) -> Exit {
-    for_groups(endpoints, timeout, args.group, "transfer", RETRY_HINT, printer, |client, group, _| {
-        client.transfer(group, args.to).map(|leader| format!("{leader} leads"))
+    for_groups(endpoints, timeout, args.group, "transfer", RETRY_HINT, printer, |client, group, printer| {
+        let on_delay = |reason: &str| {
+            printer.diagnostic(&format!("{group}: waiting for the transfer ({reason})"), Exit::Done);
+        };
+        client.transfer_with_progress(group, args.to, on_delay).map(|leader| format!("{leader} leads"))
     })
 }
 

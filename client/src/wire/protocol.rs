@@ -291,8 +291,8 @@ pub enum RefusalReason {
         /// [`SESSION_WINDOW_MAX`].
         limit: u64,
     },
-    /// Another membership change is in progress, the leader is new, or the new configuration has no reachable
-    /// quorum. Retry later.
+    /// Another membership change is in progress, the leader is new, or it has yet to hear from a majority of the
+    /// new configuration. Retry later.
     #[error("another change of members is in progress, or too few of the remaining members are reachable")]
     MembersBusy,
     /// The request is invalid, for this reason.
