@@ -125,6 +125,36 @@ fn a_node_joins_the_leader_is_removed_and_nothing_is_lost() {
 }
 
 #[test]
+fn after_a_failover_only_the_dead_node_can_be_removed() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let ports: [u16; 3] = ports();
+    let member = |id: usize| ["--member".to_owned(), format!("n{id}=127.0.0.1:{}", ports[id - 1])];
+    let members: Vec<String> = (1..=3).flat_map(member).collect();
+    let nodes = (1..=3).map(|id| (id, start(dir.path(), id, ports[id - 1], &members))).collect();
+    let endpoints = ports.map(|port| format!("127.0.0.1:{port}")).join(",");
+    let mut cluster = Cluster { nodes, endpoints, dir };
+    cluster.put_many(0, 1);
+    cluster.kv(&["transfer", "--to", "n1"]).exits(0);
+
+    drop(cluster.nodes.remove(&1));
+    // A request that was merely retried until its timeout would not name the cause.
+    cluster.kv(&["member", "remove", "n2"]).exits(5).reports_error("n1 is unreachable");
+    cluster.put_many(1, 2);
+    cluster.kv(&["member", "remove", "n1"]).exits(0);
+    assert_eq!(cluster.listed("voters"), [r#"["n2","n3"]"#; 3]);
+    cluster.put_many(2, 3);
+
+    // Without a majority there is no leader to refuse, so the command says what it waits for.
+    drop(cluster.nodes.remove(&3));
+    wait_until("n2 has no leader", || cluster.listed("leader") == ["null"; 3]);
+    let mut command = ordeal(["kv", "member", "remove", "n3", "--endpoints", &cluster.endpoints]);
+    let mut waiting = ChildGuard(command.stderr(Stdio::piped()).spawn().expect("a command"));
+    let mut line = String::new();
+    BufReader::new(waiting.0.stderr.as_mut().expect("its output")).read_line(&mut line).expect("a line");
+    assert!(line.starts_with("g1: waiting until n3 is not a member ("), "{line}");
+}
+
+#[test]
 fn clients_cannot_exhaust_the_descriptors_that_peers_need() {
     let dir = tempfile::tempdir().expect("a directory");
     let ports: [u16; 2] = ports();

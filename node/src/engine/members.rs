@@ -13,7 +13,7 @@ use super::groups::Groups;
 use super::io::{ClientKey, Output};
 use super::node::Engine;
 use super::waiters::{Awaited, Waiter};
-use crate::raft::{Change, ChangeError, ChangeStatus, Membership, Raft, TransferError};
+use crate::raft::{Change, ChangeError, ChangeStatus, Membership, NotReady, Raft, TransferError};
 
 /// The union of all groups' members, as last reported.
 #[derive(Debug)]
@@ -109,6 +109,7 @@ impl Engine {
             MemberChange::AddLearner { node, address } => Change::AddLearner { node, address },
             MemberChange::Remove { node } => Change::Remove { node },
         };
+        check_majority(&mut member.raft, &self.config, &change).map_err(Reply::Refused)?;
         Err(match member.raft.change_members(&change) {
             Ok(ChangeStatus::Done) => {
                 return self.start_read(
@@ -126,12 +127,45 @@ impl Engine {
 
     pub(super) fn transfer(&mut self, group: GroupId, to: Option<NodeId>) -> Reply {
         let Some(member) = self.groups.get_mut(group) else { return no_such(group) };
+        let to = match member.raft.check_transfer(to) {
+            Ok(to) => to,
+            Err(NotReady::Undecided) => return Reply::Refused(RefusalReason::Busy),
+            Err(NotReady::Unavailable(voters)) => {
+                return Reply::Refused(RefusalReason::invalid(format!(
+                    "{}: {voters}",
+                    TransferError::NoHeir
+                )));
+            }
+        };
         match member.raft.transfer(to) {
             Ok(to) => Reply::Transferring { to },
             Err(TransferError::NotLeader { leader }) => member.not_leader(&self.config, leader),
             Err(error @ TransferError::NoHeir) => Reply::Refused(RefusalReason::invalid(error.to_string())),
         }
     }
+}
+
+/// Refuses a change that could leave the group without a majority.
+fn check_majority(raft: &mut Raft, config: &EngineConfig, change: &Change) -> Result<(), RefusalReason> {
+    let (node, checked) = match change {
+        Change::Remove { node } => (node, raft.check_removal(*node)),
+        Change::Add { node, address } if is_new_address(raft, config, *node, address) => {
+            (node, raft.check_new_address(*node))
+        }
+        Change::Add { .. } | Change::AddLearner { .. } => return Ok(()),
+    };
+    checked.map_err(|not_ready| match not_ready {
+        NotReady::Undecided => RefusalReason::MembersBusy,
+        NotReady::Unavailable(voters) => RefusalReason::invalid(format!(
+            "the group has no majority without {node}: {voters}; repair or remove unavailable nodes first"
+        )),
+    })
+}
+
+/// Whether a member is neither logged at `address` nor has been found there.
+fn is_new_address(raft: &Raft, config: &EngineConfig, node: NodeId, address: &str) -> bool {
+    let logged = raft.membership().addresses().get(&node);
+    logged.is_some_and(|logged| logged != address && config.address(node, logged) != address)
 }
 
 fn logged_address(groups: &Groups, node: NodeId) -> Option<String> {

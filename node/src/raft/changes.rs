@@ -211,11 +211,14 @@ impl Raft {
     }
 
     /// Whether a learner can be promoted without stalling commits (thesis §4.2.1). It must be close to the
-    /// end of the log and must not need a snapshot.
+    /// end of the log and must not need a snapshot. It must also hold the latest configuration, which shows that it
+    /// was alive after the promotion was requested.
     fn is_caught_up(&self, follower: &Progress, last: Index) -> bool {
         matches!(follower.mode, Mode::Replicate { .. })
             && follower.match_index + 1 >= self.log.first()
             && follower.match_index + self.config.promotion_lag_entries >= last
+            && follower.match_index >= self.memberships.latest_index()
+            && follower.is_responsive(&self.config)
             && follower.silent_ticks < self.config.heartbeat_ticks.saturating_mul(2)
     }
 

@@ -17,6 +17,7 @@ use rand::RngExt;
 
 use super::progress::Progress;
 use super::quorum::Votes;
+use super::readiness::Undecided;
 use super::reads::Reads;
 use super::repair::Repairing;
 use super::{Event, HardState, Leader, Lease, LogId, Message, Payload, Raft, State, Term};
@@ -276,6 +277,7 @@ impl Raft {
             reads,
             lease,
             pending_transfer: None,
+            undecided: Undecided::default(),
             repairing,
             needs_state: None,
         });

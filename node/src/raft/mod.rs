@@ -64,6 +64,8 @@
 //!   few ticks instead of waiting for its election timeout.
 //! * **Leadership transfer** (`transfer`, thesis §3.10). A leader can bring a follower up to date and make it
 //!   campaign at once, for example before a shutdown.
+//! * **Readiness checks** (`readiness`). Before an operator removes a voter or transfers the leadership, the
+//!   leader confirms that the voters on which the group will then depend are alive and up to date.
 //! * **Follower reads** (`read_index`). A follower gets a confirmed commit index from the leader and serves
 //!   the read itself once it has applied that index.
 //! * **Leader leases** (`lease`, thesis §6.4.1). A leader can skip the heartbeat round of a read while no
@@ -96,6 +98,7 @@ mod progress;
 mod quiesce;
 mod quorum;
 mod read_index;
+mod readiness;
 mod reads;
 mod repair;
 mod replication;
@@ -110,6 +113,7 @@ pub use log_id::{Entry, Index, LogId, Payload, Snapshot, Term};
 pub use membership::{ADDRESS_BYTES_MAX, Change, InvalidChange, MEMBERS_MAX, Membership};
 pub use message::{AppendResult, Message};
 pub use progress::{FollowerMode, FollowerStatus};
+pub(crate) use readiness::NotReady;
 pub use ready::{Event, HardState, Persist, ProposeError, Ready, Role, Status, Ticket};
 pub use transfer::TransferError;
 
@@ -132,6 +136,7 @@ use progress::Progress;
 use quiesce::Quiescence;
 use quorum::Votes;
 use read_index::FollowerReads;
+use readiness::Undecided;
 use reads::{Confirmed, Reader, Reads};
 use repair::{Repair, Repairing};
 use snapshot::Partial;
@@ -194,6 +199,7 @@ struct Leader {
     reads: Reads,
     lease: Lease,
     pending_transfer: Option<Transfer>,
+    undecided: Undecided,
     /// Set while the leader has lost entries and leads only to recover them.
     repairing: Option<Repairing>,
     /// A follower needs a snapshot through this index, and none is in memory.

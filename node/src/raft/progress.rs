@@ -23,8 +23,11 @@ pub(super) struct Progress {
     pub(super) next_index: Index,
     /// How to send.
     pub(super) mode: Mode,
-    /// Ticks since the follower's last message in this term (CheckQuorum).
+    /// Ticks since the follower's last message in this term, or since this was created. CheckQuorum thus gives a new
+    /// leader an election timeout to reach its followers.
     pub(super) silent_ticks: u32,
+    /// Whether it has replied in this term. Until then, `silent_ticks` is no evidence that it is alive.
+    pub(super) has_replied: bool,
     /// Whether its connection has closed since its last message.
     pub(super) closed: bool,
     /// Ticks since the last reply to an in-flight message.
@@ -143,9 +146,14 @@ impl Progress {
         (self.silent_ticks, self.closed) = (0, false);
     }
 
-    /// Whether the follower appears reachable.
+    /// Whether the follower has replied recently, and its connection has not closed since.
     pub(super) fn is_responsive(&self, config: &Config) -> bool {
-        !self.closed && self.silent_ticks < config.election_ticks
+        self.has_replied && !self.seems_down(config)
+    }
+
+    /// Whether its connection has closed, or it has been silent for an election timeout.
+    pub(super) fn seems_down(&self, config: &Config) -> bool {
+        self.closed || self.silent_ticks >= config.election_ticks
     }
 
     /// At the start of a term: "nextIndex initialized to leader last log index + 1, matchIndex to 0" (Figure
@@ -156,6 +164,7 @@ impl Progress {
             next_index,
             mode: Mode::Probe { waiting: false },
             silent_ticks: 0,
+            has_replied: false,
             closed: false,
             stalled_ticks: 0,
             stuck_ticks: 0,

@@ -26,7 +26,7 @@ impl Membership {
 }
 
 /// How many of `voters` are a majority.
-fn majority(voters: usize) -> usize {
+pub(super) fn majority(voters: usize) -> usize {
     if mutant("half-is-a-majority") { voters.div_ceil(2) } else { voters / 2 + 1 }
 }
 

@@ -146,6 +146,7 @@ impl Raft {
         let State::Leader(leader) = &mut self.state else { return false };
         let Some(follower) = leader.followers.get_mut(&from) else { return false };
         follower.record_message();
+        follower.has_replied = true;
         true
     }
 

@@ -52,8 +52,9 @@ impl Raft {
             return Ok(own);
         }
         let transferee = match to {
+            // A voter that has yet to reply is accepted, since a failed transfer ends by itself.
             Some(node) => Some(node)
-                .filter(|&node| self.membership().voters().contains(&node) && self.is_responsive(node)),
+                .filter(|&node| self.membership().voters().contains(&node) && !self.seems_down(node)),
             None => self.best_transferee(),
         };
         let to = transferee.ok_or(TransferError::NoHeir)?;
@@ -71,10 +72,21 @@ impl Raft {
         leader.followers.get(&node).is_some_and(|follower| follower.is_responsive(&self.config))
     }
 
+    fn seems_down(&self, node: NodeId) -> bool {
+        let State::Leader(leader) = &self.state else { return true };
+        leader.followers.get(&node).is_none_or(|follower| follower.seems_down(&self.config))
+    }
+
     /// Whether a leadership transfer is in progress.
     #[must_use]
     pub fn is_transferring(&self) -> bool {
-        matches!(&self.state, State::Leader(leader) if leader.pending_transfer.is_some())
+        self.transferee().is_some()
+    }
+
+    /// The target of the transfer in progress.
+    pub(super) fn transferee(&self) -> Option<NodeId> {
+        let State::Leader(leader) = &self.state else { return None };
+        leader.pending_transfer.as_ref().map(|pending_transfer| pending_transfer.to)
     }
 
     /// Refuses proposals during a transfer, so that the transferee can catch up, and during repair.

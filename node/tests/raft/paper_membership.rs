@@ -531,3 +531,13 @@ fn a_removal_that_would_lose_the_quorum_is_refused() {
     net.tick();
     assert_eq!(net.member(1).raft.change_members(&remove(2)), Ok(ChangeStatus::UnderWay));
 }
+
+/// A new leader has heard nothing from a dead voter, which must not pass for recent contact.
+#[test]
+fn a_new_leader_counts_only_the_voters_that_have_replied() {
+    let mut member = Member::lone_leader(1, 2, &[]);
+    member.step(n(2), matched(2, 1));
+    assert_eq!(member.status().commit, 1);
+    assert_eq!(change(&mut member, &remove(2)), Err(ChangeError::Busy));
+    assert_eq!(change(&mut member, &remove(3)), Ok(ChangeStatus::UnderWay));
+}

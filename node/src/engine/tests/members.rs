@@ -6,8 +6,10 @@ use ordeal_client::wire::{GroupId, MemberChange, NodeId, RefusalReason, Reply, R
 
 use super::rig::{CLIENT, Rig, append, config, started};
 use crate::engine::{Engine, Input};
+use crate::raft::Role;
 
 const GROUPS: [GroupId; 3] = [GroupId(0), GroupId(1), GroupId(2)];
+const DATA: GroupId = GroupId(1);
 
 fn add(node: u32) -> MemberChange {
     MemberChange::Add { node: NodeId(node), address: format!("n{node}.test:4000") }
@@ -25,7 +27,7 @@ fn with_joining_node(nodes: u32) -> Rig {
 
 /// Returns the group's leader, if it has one.
 fn leader(rig: &Rig, group: GroupId) -> Option<NodeId> {
-    let leads = |engine: &Engine| engine.member(group).is_some_and(|m| m.role == crate::raft::Role::Leader);
+    let leads = |engine: &Engine| engine.member(group).is_some_and(|m| m.role == Role::Leader);
     rig.engines.iter().find(|(_, engine)| leads(engine)).map(|(&id, _)| id)
 }
 
@@ -137,4 +139,116 @@ fn the_controller_learns_the_new_address_of_a_restarted_node() {
     (0..50).for_each(|_| rig.tick());
     let known = &rig.engines[&NodeId(1)].configuration().groups[&GroupId(1)].members;
     assert_eq!(known, &BTreeMap::from([(NodeId(1), new)]));
+}
+
+/// Repeats a request at the data group's leader until it is decided.
+fn decide(rig: &mut Rig, body: &RequestBody) -> Reply {
+    for _ in 0..1_000 {
+        let mut connected = rig.engines.iter().filter(|(id, _)| !rig.isolated.contains(id));
+        let leader =
+            connected.find(|(_, engine)| engine.member(DATA).is_some_and(|m| m.role == Role::Leader));
+        if let Some((&leader, _)) = leader {
+            match rig.call(leader, body.clone()).remove(0) {
+                Reply::Refused(RefusalReason::Busy | RefusalReason::MembersBusy) => {}
+                reply => return reply,
+            }
+        }
+        rig.tick();
+    }
+    panic!("never decided: {body:?}");
+}
+
+fn change_data_group(change: MemberChange) -> RequestBody {
+    RequestBody::ChangeMembers { group: DATA, change }
+}
+
+/// Three nodes, and their roles in the data group: the leader and then its followers.
+fn three_voters() -> (Rig, [NodeId; 3]) {
+    let mut rig = Rig::new(3, 1);
+    let leader = rig.elect();
+    let mut nodes = [1, 2, 3].map(NodeId);
+    nodes.sort_by_key(|&node| node != leader);
+    (rig, nodes)
+}
+
+#[track_caller]
+fn assert_refused(reply: &Reply, cause: &str) {
+    assert!(matches!(reply, Reply::Refused(RefusalReason::Unfit(text)) if text.contains(cause)), "{reply:?}");
+}
+
+/// A tick after its last reply, a voter has not timed out by far.
+#[test]
+fn no_request_may_depend_on_a_voter_that_has_just_failed() {
+    for is_quiesced in [false, true] {
+        for failed in 0..3 {
+            let (mut rig, mut nodes) = three_voters();
+            while is_quiesced && !rig.is_quiesced() {
+                rig.tick();
+            }
+            nodes.rotate_left(failed);
+            let [failed, survivors @ ..] = nodes;
+            rig.isolated.insert(failed);
+            rig.tick();
+            let mut unsafe_requests = vec![RequestBody::Transfer { group: DATA, to: Some(failed) }];
+            for node in survivors {
+                let address = "mistyped.test:4000".to_owned();
+                unsafe_requests.push(change_data_group(MemberChange::Add { node, address }));
+                unsafe_requests.push(change_data_group(MemberChange::Remove { node }));
+            }
+            for body in unsafe_requests.iter().rev() {
+                assert_refused(&decide(&mut rig, body), &format!("{failed} is unreachable"));
+            }
+            let reply = decide(&mut rig, &change_data_group(MemberChange::Remove { node: failed }));
+            assert_eq!(reply, Reply::Members { done: false });
+        }
+    }
+}
+
+#[test]
+fn a_voter_that_returns_within_the_grace_period_counts() {
+    let (mut rig, [leader, removed, returning]) = three_voters();
+    rig.isolated.insert(returning);
+    (0..500).for_each(|_| rig.tick());
+    let remove = change_data_group(MemberChange::Remove { node: removed });
+    for _ in 0..50 {
+        assert_eq!(rig.call(leader, remove.clone()), [Reply::Refused(RefusalReason::MembersBusy)]);
+        rig.tick();
+    }
+    rig.isolated.clear();
+    assert_eq!(decide(&mut rig, &remove), Reply::Members { done: false });
+}
+
+#[test]
+fn a_voter_that_replies_but_stores_nothing_does_not_count() {
+    let (mut rig, [leader, removed, full]) = three_voters();
+    rig.engines.get_mut(&full).expect("a node").handle(Input::DiskFull);
+    rig.session(leader, "k");
+    let remove = change_data_group(MemberChange::Remove { node: removed });
+    for body in [&remove, &RequestBody::Transfer { group: DATA, to: Some(full) }] {
+        assert_refused(&decide(&mut rig, body), &format!("{full} stores no new entries"));
+    }
+    rig.engines.get_mut(&full).expect("a node").handle(Input::DiskHasRoom);
+    assert_eq!(decide(&mut rig, &remove), Reply::Members { done: false });
+}
+
+#[test]
+fn a_transfer_to_any_voter_passes_over_one_that_has_just_failed() {
+    let (mut rig, [_, alive, failed]) = three_voters();
+    rig.isolated.insert(failed);
+    rig.tick();
+    let reply = decide(&mut rig, &RequestBody::Transfer { group: DATA, to: None });
+    assert_eq!(reply, Reply::Transferring { to: alive });
+}
+
+#[test]
+fn a_learner_that_has_just_failed_is_not_promoted() {
+    let mut rig = with_joining_node(1);
+    let node = NodeId(2);
+    change(&mut rig, DATA, &MemberChange::AddLearner { node, address: "n2.test:4000".to_owned() });
+    rig.isolated.insert(node);
+    assert_eq!(decide(&mut rig, &change_data_group(add(2))), Reply::Members { done: false });
+    (0..100).for_each(|_| rig.tick());
+    assert_eq!(leader(&rig, DATA), Some(NodeId(1)), "the sole voter keeps its majority");
+    rig.isolated.clear();
+    change(&mut rig, DATA, &add(2));
 }
