@@ -1,9 +1,13 @@
 //! The test cases for `cargo test`: a sample of seeds, and tests of the simulator itself.
 
+use ordeal_client::wire::NodeId;
+
+use crate::admin::{Outcome, admin_line};
 use crate::args::{Args, SECONDS};
-use crate::plan::Plan;
+use crate::crashes::CrashMode;
+use crate::plan::{Plan, SECOND_US};
 use crate::run::{SimResult, check_on_this_thread, simulate};
-use crate::script::Script;
+use crate::script::{AdminRequest, CrashPoint, Fault, Line, Script, ScriptAction, Target, calls};
 use crate::script_file;
 use crate::shrink;
 use crate::sweep;
@@ -16,8 +20,9 @@ const SECONDS_SLOW: u64 = 20;
 /// A test's name and body.
 type Case = (&'static str, fn(&Args));
 
-const CASES: [Case; 6] = [
+const CASES: [Case; 7] = [
     ("every_seed_is_linearizable_and_keeps_the_invariants", every_seed),
+    ("only_safe_requests_are_accepted_around_an_election", requests_around_an_election),
     ("the_same_seed_gives_the_same_trace", determinism),
     ("stale_reads_are_found", stale_reads),
     ("a_failing_seed_is_shrunk", shrinking),
@@ -83,6 +88,72 @@ fn every_seed(args: &Args) {
         totals.compared,
     ];
     assert!(rare.iter().all(|&count| count > 20), "some kind of event is too rare: {rare:?}");
+}
+
+/// n1 leads every group and then fails. Before, during or after the election, an operator names it or a survivor.
+fn requests_around_an_election(_: &Args) {
+    const FAILS_AT_US: u64 = 3 * SECOND_US / 2;
+    const DECIDED_WITHIN_US: u64 = 2 * SECOND_US;
+    check_on_this_thread();
+    let (failed, survivor) = (NodeId(1), NodeId(2));
+    let target = Target::Nodes(vec![failed]);
+    let faults = [
+        Fault::Crash { target: target.clone(), when: CrashPoint::Now, mode: CrashMode::AT_ONCE },
+        Fault::Pause { target },
+    ];
+    let requests = [
+        (AdminRequest::Remove, survivor, Outcome::Refused),
+        (AdminRequest::Remove, failed, Outcome::Accepted),
+        (AdminRequest::Transfer, failed, Outcome::Refused),
+        (AdminRequest::Transfer, survivor, Outcome::Accepted),
+    ];
+    let mut seed = 0;
+    for fault in faults {
+        for delay_us in [0, 50_000, 300_000, 450_000] {
+            for (what, node, expected) in requests {
+                seed += 1;
+                let plan = reliable_plan(seed);
+                let action = ScriptAction::Fault { fault: fault.clone(), lasts_us: plan.end_us() };
+                let at_us = FAILS_AT_US + delay_us;
+                let mut lines = vec![
+                    admin_line(SECOND_US / 2, AdminRequest::Transfer, failed),
+                    Line { at_us: FAILS_AT_US, action },
+                    admin_line(at_us, what, node),
+                ];
+                lines.extend(calls(&plan).into_iter().step_by(10));
+                lines.sort_by_key(|line| line.at_us);
+                let result = simulate(&plan, &Script(lines), false);
+                let case = format!("{} {node}, {delay_us} µs after `{fault}`", what.name());
+                assert_eq!(result.failure, None, "{case}");
+                assert_eq!(
+                    result.admin_requests.last().map(|request| request.first_us),
+                    Some(at_us),
+                    "{case}"
+                );
+                for request in result.admin_requests.iter().filter(|request| request.first_us == at_us) {
+                    let in_time = request.outcome.filter(|&(_, end_us)| end_us <= at_us + DECIDED_WITHIN_US);
+                    assert_eq!(in_time.map(|(outcome, _)| outcome), Some(expected), "{case}: {request:?}");
+                }
+            }
+        }
+    }
+}
+
+/// Three nodes and one data group, whose network and disks have no faults of their own.
+fn reliable_plan(seed: u64) -> Plan {
+    Plan {
+        nodes: 3,
+        groups: 1,
+        late: 0,
+        replicas: 0,
+        reshape_ms: 0,
+        election_ticks: 25,
+        lost_permille: 0,
+        late_permille: 0,
+        slow_sync_permille: 0,
+        lull_seconds: 0,
+        ..Plan::new(seed, 4)
+    }
 }
 
 fn determinism(_: &Args) {

@@ -82,6 +82,12 @@ impl Checks {
         }
     }
 
+    /// A member's term at its last turn, if it has taken one since it started.
+    pub fn last_term(&self, id: NodeId, group: GroupId) -> Option<Term> {
+        let (_, history) = self.groups.iter().find(|(of, _)| *of == group)?;
+        history.members[id.0 as usize].map(|status| status.term)
+    }
+
     /// Checks a batch that a node is about to write.
     pub fn before_write(&mut self, id: NodeId, engine: &Engine, disk: &Disk, batch: &Batch) {
         for (group, persist) in &batch.groups {

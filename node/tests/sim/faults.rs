@@ -1,16 +1,12 @@
 //! Injects and heals a script's faults.
 
-use ordeal_client::wire::{GroupId, MemberChange, NodeId, Request, RequestBody};
-use ordeal_node::engine::{CONTROLLER, ClientKey, Input};
+use ordeal_client::wire::{GroupId, NodeId};
 use ordeal_node::raft::Role;
 
 use crate::node::REDIAL_US;
 use crate::packet::link_index;
-use crate::script::{AdminRequest, CrashPoint, Directions, Fault, Target};
+use crate::script::{CrashPoint, Directions, Fault, Target};
 use crate::world::{Event, World};
-
-/// A connection that belongs to no client, so replies to it are dropped.
-const ADMINISTRATOR: ClientKey = ClientKey(u64::MAX);
 
 impl World {
     /// Injects a fault and schedules its end.
@@ -38,7 +34,7 @@ impl World {
                 Fault::Stall { .. } => self.node_mut(id).stalled += 1,
                 Fault::Reset { .. } => self.reset(id),
                 Fault::Jump { ticks, .. } => self.jump(id, *ticks),
-                Fault::Admin { what, .. } => self.send_to_leaders(id, *what),
+                Fault::Admin { what, .. } => self.start_admin_requests(id, *what),
             }
         }
         if lasts_us > 0 {
@@ -124,29 +120,6 @@ impl World {
             (status.role == Role::Leader).then_some((status.term, *id))
         };
         self.plan.node_ids().filter_map(|id| leads(&id)).max().map(|(_, id)| id)
-    }
-
-    /// Sends one admin request to each group's leader, without waiting for the reply.
-    fn send_to_leaders(&mut self, node: NodeId, command: AdminRequest) {
-        for group in self.plan.group_ids() {
-            // Every node must stay in the controller group, or it would not learn of migrations.
-            if group == CONTROLLER && command == AdminRequest::Remove {
-                continue;
-            }
-            let Some(leader) = self.leader(group) else { continue };
-            let address = format!("{node}.test:4000");
-            let change = |change| RequestBody::ChangeMembers { group, change };
-            let body = match command {
-                AdminRequest::Transfer => RequestBody::Transfer { group, to: Some(node) },
-                AdminRequest::Add => change(MemberChange::Add { node, address }),
-                AdminRequest::Learn => change(MemberChange::AddLearner { node, address }),
-                AdminRequest::Remove => change(MemberChange::Remove { node }),
-            };
-            self.input(
-                leader,
-                Input::Request { from: ADMINISTRATOR, request: Request { id: 0, epoch: 0, body } },
-            );
-        }
     }
 
     fn change_links(

@@ -5,11 +5,13 @@
 //! * `plan`, `script`, `crashes`: the scenario generated from a seed; `script_file`, `schedule_file`: its
 //!   text forms.
 //! * `disk`, `snapshots`: storage; `shadow`: its model.
-//! * `world`, `queue`: the event loop; `node`, `client`, `watcher`, `shards`, `packet`, `faults`: the actors.
+//! * `world`, `queue`: the event loop; `node`, `client`, `admin`, `watcher`, `shards`, `packet`, `faults`:
+//!   the actors.
 //! * `checks`: invariants; `trace`: the event log.
 //! * `run`: one simulation; `sweep`: many; `shrink`: minimization; `cases`: the test cases; `args`: the
 //!   command line.
 
+mod admin;
 mod args;
 mod cases;
 mod checks;

@@ -11,6 +11,7 @@ use ordeal_node::storage::StorageError;
 use rand::RngExt;
 use rand_pcg::Pcg32;
 
+use crate::admin::OPERATOR;
 use crate::crashes::CrashMode;
 use crate::disk::Disk;
 use crate::packet::{Link, Packet, discriminator, link_index};
@@ -24,6 +25,8 @@ const TICK_US: u64 = 10_000;
 const CATCH_UP_TICKS_MAX: u32 = 5;
 /// The delay before a broken connection is re-established, as in the server.
 pub const REDIAL_US: RangeInclusive<u64> = 50_000..=200_000;
+/// The longest delay of a late message.
+pub const LATE_US_MAX: u64 = 500_000;
 /// The delay before a write to a full disk is retried, as in the server.
 const FULL_RETRY_US: u64 = 200_000;
 /// The most inputs that are buffered for a paused process. Further messages are lost, as when a peer drops
@@ -44,6 +47,9 @@ pub struct Node {
     pub pending_crash: Option<(CrashPoint, CrashMode)>,
     /// Set if corruption prevents it from ever starting again.
     pub dead: bool,
+    /// When it last took a turn, and when its last pause ended.
+    pub last_turn_us: u64,
+    pub resumed_us: u64,
     /// Inputs that arrived while it was paused.
     backlog: Vec<Input>,
     missed_ticks: u32,
@@ -75,6 +81,8 @@ impl Node {
             stalled: 0,
             pending_crash: None,
             dead: false,
+            last_turn_us: 0,
+            resumed_us: 0,
             backlog: Vec::new(),
             missed_ticks: 0,
             turn_due: false,
@@ -177,6 +185,7 @@ impl World {
 
     /// Resumes a paused node, which receives its buffered inputs at once.
     pub fn resume(&mut self, id: NodeId) {
+        self.node_mut(id).resumed_us = self.now_us;
         let node = self.node_mut(id);
         let missed_ticks = std::mem::take(&mut node.missed_ticks);
         let missed = std::mem::take(&mut node.backlog);
@@ -348,6 +357,7 @@ impl World {
     /// Ends a node's turn by executing its engine's outputs in order.
     fn take_turn(&mut self, id: NodeId) {
         let (mut wrote, mut voted) = (false, false);
+        self.node_mut(id).last_turn_us = self.now_us;
         let mut engine = self.node_mut(id).engine.take().expect("it is awake");
         while let Some(output) = engine.poll() {
             wrote |= matches!(output, Output::Persist(_));
@@ -409,6 +419,7 @@ impl World {
             Output::RestoreSnapshot(job) => {
                 self.run_in_background(id, Input::SnapshotRestored(job.run()), None);
             }
+            Output::Reply { to: OPERATOR, answer } => self.admin_answered(&answer),
             Output::Reply { to, answer } => {
                 assert!(answer.node == id, "a reply names the node that sent it");
                 let node = self.node_mut(id);
@@ -441,7 +452,7 @@ impl World {
         let usual = plan.delay_us_min..=plan.delay_us_max;
         let delay = |rng: &mut Pcg32| {
             let late = rng.random_range(0..1_000) < plan.late_permille;
-            rng.random_range(if late { 5_000..=500_000 } else { usual.clone() })
+            rng.random_range(if late { 5_000..=LATE_US_MAX } else { usual.clone() })
         };
         let duplicated = rng.random_range(0..1_000) < plan.doubled_permille;
         let lost = rng.random_range(0..1_000) < plan.lost_permille;

@@ -7,6 +7,7 @@ use std::time::Duration;
 use nix::sys::resource::{UsageWho, getrusage};
 use ordeal_history::{Budget, Counts, History, Report, Verdict, check};
 
+use crate::admin::Attempts;
 use crate::plan::Plan;
 use crate::script::Script;
 use crate::watcher::Watcher;
@@ -35,6 +36,7 @@ pub struct SimResult {
     pub created: u64,
     /// Changes delivered to watchers.
     pub watch_events: u64,
+    pub admin_requests: Vec<Attempts>,
     pub counts: Counts,
     /// The simulated time, and the CPU time of the simulation and the checker.
     pub simulated_us: u64,
@@ -118,6 +120,7 @@ pub fn simulate(plan: &Plan, script: &Script, print: bool) -> SimResult {
         created: world.created(),
         watch_events: world.watchers.iter().map(Watcher::received).sum(),
         dead: world.nodes.iter().filter(|node| node.dead).count() as u64,
+        admin_requests: std::mem::take(&mut world.admin_requests),
         counts,
         simulated_us: world.now_us,
         spent: cpu_time().saturating_sub(cpu_start),

@@ -22,6 +22,7 @@ use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand_pcg::Pcg32;
 
+use crate::admin::request_around_elections;
 use crate::crashes::{CrashMode, add_disk_faults, fill_disks};
 use crate::plan::{OPERATIONS_PER_SECOND, Plan, SECOND_US};
 use crate::shards::{ShardCommand, shard_commands};
@@ -86,7 +87,7 @@ pub enum Fault {
     Reset { target: Target },
     /// Clocks jump ahead by `ticks`.
     Jump { target: Target, ticks: u64 },
-    /// An admin request about the target is sent to all leaders.
+    /// An admin request about the target is sent to all leaders, and repeated until they decide.
     Admin { target: Target, what: AdminRequest },
 }
 
@@ -148,6 +149,7 @@ impl Script {
         let mut lines = faults(plan);
         add_disk_faults(plan, &mut lines);
         fill_disks(plan, &mut lines);
+        request_around_elections(plan, &mut lines);
         lines.extend(calls(plan));
         lines.extend(shard_commands(plan));
         lines.sort_by_key(|line| line.at_us);

@@ -10,6 +10,7 @@ use ordeal_node::raft::Snapshot;
 use rand::RngExt;
 use rand_pcg::Pcg32;
 
+use crate::admin::Attempts;
 use crate::checks::Checks;
 use crate::client::{Action, Client, Context, Sessions};
 use crate::node::Node;
@@ -95,6 +96,10 @@ pub enum Event {
     Restart {
         node: NodeId,
     },
+    /// The next attempt of an admin request.
+    AdminRetry {
+        number: usize,
+    },
     /// The next line of the script.
     Script,
     Heal {
@@ -135,6 +140,8 @@ pub struct World {
     pub checks: Checks,
     pub trace: Trace,
     pub faults: u64,
+    /// All membership changes and leadership transfers that were requested.
+    pub admin_requests: Vec<Attempts>,
     /// The number of admin commands sent to the controller.
     pub shard_commands: u64,
     /// Delivered snapshot chunks and node-level heartbeats.
@@ -186,6 +193,7 @@ impl World {
             checks: Checks::new(plan),
             trace: Trace::new(print),
             faults: 0,
+            admin_requests: Vec::new(),
             shard_commands: 0,
             chunks: 0,
             heartbeats: 0,
@@ -314,6 +322,7 @@ impl World {
                 None | Some(_) => {}
             },
             Event::Restart { node } => self.restart(node),
+            Event::AdminRetry { number } => self.attempt_admin_request(number),
             Event::Script => self.next_line(),
             Event::Heal { fault, target } => self.heal(&fault, &target),
         }
