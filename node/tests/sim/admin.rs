@@ -88,13 +88,13 @@ impl World {
             let up = voters.iter().filter(|&&voter| !self.is_noticeably_down(voter, leader, group)).count();
             assert!(
                 up > voters.len() / 2,
-                "unsafe request: {leader} removes {node} from {group}, though only {up} of {voters:?} are up"
+                "admin request: {leader} removes {node} from {group}, though only {up} of {voters:?} are up"
             );
         }
         if !was_transferring && self.engine(leader).is_transferring() {
             assert!(
                 !self.is_noticeably_down(node, leader, group),
-                "unsafe request: {leader} transfers {group} to {node}, which is down"
+                "admin request: {leader} transfers {group} to {node}, which is down"
             );
         }
     }
