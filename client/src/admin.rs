@@ -33,12 +33,13 @@ impl Client {
         self.change_members_with_progress(group, change, |_| {})
     }
 
-    /// Like `change_members`, but calls `on_delay` once with the reason if the change takes long.
+    /// Like `change_members`, but calls `on_delay` once if the change takes long, with the obstacle unless the
+    /// change is in progress.
     pub(crate) fn change_members_with_progress(
         &mut self,
         group: GroupId,
         change: &MemberChange,
-        on_delay: impl FnMut(&str),
+        on_delay: impl FnMut(Option<&str>),
     ) -> Result<NodeId, ClientError> {
         let body = RequestBody::ChangeMembers { group, change: change.clone() };
         self.admin_request(group, body, on_delay, |_, node, reply| {
@@ -54,12 +55,12 @@ impl Client {
         self.transfer_with_progress(group, to, |_| {})
     }
 
-    /// Like `transfer`, but calls `on_delay` once with the reason if the transfer takes long.
+    /// Like `transfer`, with `on_delay` as in `change_members_with_progress`.
     pub(crate) fn transfer_with_progress(
         &mut self,
         group: GroupId,
         to: Option<NodeId>,
-        on_delay: impl FnMut(&str),
+        on_delay: impl FnMut(Option<&str>),
     ) -> Result<NodeId, ClientError> {
         self.admin_request(group, RequestBody::Transfer { group, to }, on_delay, |body, node, reply| {
             let Reply::Transferring { to } = *reply else { return None };
@@ -73,13 +74,15 @@ impl Client {
         &mut self,
         group: GroupId,
         mut body: RequestBody,
-        mut on_delay: impl FnMut(&str),
+        mut on_delay: impl FnMut(Option<&str>),
         mut done: impl FnMut(&mut RequestBody, NodeId, &Reply) -> Option<NodeId>,
     ) -> Result<NodeId, ClientError> {
         let mut retry = RetryState::new(Instant::now(), self.deadline);
         retry.interrupt_after(PROGRESS_DELAY);
         loop {
-            let paused = match self.request_from_leader(&mut retry, group, &body) {
+            let answer = self.request_from_leader(&mut retry, group, &body);
+            let is_in_progress = answer.is_ok();
+            let paused = match answer {
                 Ok((node, reply)) => {
                     if let Some(node) = done(&mut body, node, &reply) {
                         return Ok(node);
@@ -92,7 +95,7 @@ impl Client {
             };
             match paused {
                 Ok(()) => {}
-                Err(Stop::Interrupted) => on_delay(retry.last().unwrap_or("no answer yet")),
+                Err(Stop::Interrupted) => on_delay(retry.last().filter(|_| !is_in_progress)),
                 Err(stop) => {
                     // The request asks for a state, so a refusal is definite despite earlier attempts.
                     retry.may_be_received &= !matches!(stop, Stop::Refused { .. });

@@ -112,9 +112,7 @@ pub(super) fn member(
         MemberChange::Remove { node } => (format!("{node} is not a member"), RETRY_HINT.to_owned()),
     };
     for_groups(endpoints, timeout, None, command, &hint, printer, |client, group, printer| {
-        let on_delay = |reason: &str| {
-            printer.diagnostic(&format!("{group}: waiting until {goal} ({reason})"), Exit::Done);
-        };
+        let on_delay = |obstacle: Option<&str>| print_waiting(group, &goal, obstacle, printer);
         client.change_members_with_progress(group, &change, on_delay).map(|_| goal.clone())
     })
 }
@@ -134,9 +132,8 @@ pub(super) fn transfer(
     printer: &mut Printer<'_>,
 ) -> Exit {
     for_groups(endpoints, timeout, args.group, "transfer", RETRY_HINT, printer, |client, group, printer| {
-        let on_delay = |reason: &str| {
-            printer.diagnostic(&format!("{group}: waiting for the transfer ({reason})"), Exit::Done);
-        };
+        let on_delay =
+            |obstacle: Option<&str>| print_waiting(group, "the leadership has moved", obstacle, printer);
         client.transfer_with_progress(group, args.to, on_delay).map(|leader| format!("{leader} leads"))
     })
 }
@@ -202,6 +199,11 @@ fn for_groups(
         }
     }
     Exit::Done
+}
+
+fn print_waiting(group: GroupId, goal: &str, obstacle: Option<&str>, printer: &mut Printer<'_>) {
+    let suffix = obstacle.map_or_else(String::new, |obstacle| format!(" ({obstacle})"));
+    printer.diagnostic(&format!("{group}: waiting until {goal}{suffix}"), Exit::Done);
 }
 
 fn print_done(command: &str, group: GroupId, message: &str, printer: &mut Printer<'_>) {
