@@ -255,6 +255,11 @@ fn queues() {
             ("drain -> [1,2,3]", "phantom message"),
             ("enqueue 3 fail; drain -> [1,2,3]", "failed enqueue visible"),
             ("dequeue -> 3; enqueue 3; drain -> [1,2]", "future message"),
+            ("dequeue -> 1; dequeue -> 1; enqueue 1; drain -> [2]", "lost message"),
+            ("drain -> [1,2]; drain -> [1,2]; enqueue 1; drain -> [2]", "lost message"),
+            ("dequeue -> 1; ack 1; ack 1; enqueue 1; dequeue -> 1; drain -> [2]", "lost message"),
+            ("dequeue -> 1; ack 1; p1 enqueue 3 ...; dequeue -> 3; drain -> [2]; p1", "lost message"),
+            ("enqueue 3 info; dequeue -> 3; enqueue 3; dequeue -> 3; ack 3; drain -> [1,2]", "lost message"),
         ],
     );
     expect("total-queue", "", &[("enqueue 1 info; dequeue fail; drain -> []", "unknown")]);
@@ -358,6 +363,44 @@ fn watches() {
             ("delete info; watch 5 -> [[6,null],[7,null]]", "phantom delete"),
             ("watch 5 -> [[6,null]]; delete info", "phantom delete"),
             ("p1 put 2 -> {'revision':4}", "nonmonotonic revision"),
+        ],
+    );
+}
+
+#[test]
+fn the_result_of_a_delete_agrees_with_the_changes() {
+    let wrong = "wrong delete result";
+    expect(
+        "watch",
+        "put 1 -> {'revision':1}; watch 0 -> [[1,1]];",
+        &[
+            ("delete -> null", wrong),
+            ("delete -> null; watch 2 -> [[3,null]]", "phantom delete"),
+            ("delete -> null; delete info", wrong),
+            ("delete info; delete -> null; delete -> null", "valid"),
+            ("p1 delete ...; delete -> null; p1 -> {'revision':2}", "valid"),
+            // An unknown delete needs a revision that no watch has passed over, and serves only once.
+            ("delete info; delete -> null; put 2 -> {'revision':3}", "valid"),
+            ("delete info; delete -> null; put 2 -> {'revision':2}", wrong),
+            ("delete info; delete -> null; put 2 -> {'revision':3}; watch 1 -> [[3,2]]", wrong),
+            ("delete info; delete -> null; put 2 -> {'revision':3}; delete -> null", wrong),
+            ("delete -> {'revision':2}; delete -> {'revision':4}", wrong),
+            ("delete -> {'revision':2}; put 2 info; delete -> {'revision':4}", "valid"),
+            ("delete -> {'revision':2}; put 2 info; delete -> {'revision':4}; watch 2 -> [[4,null]]", wrong),
+            ("delete info; delete -> null; put 2 info; delete -> {'revision':4}", "valid"),
+            ("delete info; delete -> null; put 2 info; delete -> {'revision':3}", wrong),
+            ("delete info; delete -> null; delete -> {'revision':4}", wrong),
+        ],
+    );
+    expect(
+        "watch",
+        "",
+        &[
+            ("delete -> {'revision':5}", wrong),
+            ("put 1 info; delete -> {'revision':5}; watch 0 -> [[5,null]]", wrong),
+            ("put 1 info; delete -> {'revision':1}; watch 0 -> [[1,null]]", wrong),
+            ("put 1 info; delete -> {'revision':1}; watch 0 -> [[1,null]]; watch -1 -> []", "valid"),
+            ("put 1 info; watch 0 -> [[1,1]]; delete -> null", wrong),
         ],
     );
 }

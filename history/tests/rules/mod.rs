@@ -3,7 +3,10 @@
 mod agreement;
 mod cases;
 mod oracle;
+mod orders;
+mod queue_oracle;
 mod simulation;
+mod watch_oracle;
 
 use std::io::Write;
 

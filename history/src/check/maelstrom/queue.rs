@@ -3,6 +3,11 @@
 //!
 //! If no `ack` in the history succeeds, a dequeue removes its message, so one whose reply was lost explains a
 //! missing message. Otherwise a message stays until it is acked or drained, however often it is dequeued.
+//!
+//! Each copy of a message that entered the queue needs a *removal* of its own, which cannot have ended before the
+//! enqueue began. A duplicate delivery therefore never stands in for a copy that was enqueued later.
+
+use std::collections::BinaryHeap;
 
 use rustc_hash::FxHashMap;
 
@@ -11,6 +16,7 @@ use super::index::{Horizon, Id, Table};
 use super::keyed::{Coverage, Rules};
 use super::{Findings, Witness, counted, elements, function, unexpected};
 use crate::check::Consistency;
+use crate::cold_sort::ColdSort;
 use crate::display::Status;
 use crate::formats::jepsen::operations::Op;
 
@@ -28,8 +34,8 @@ impl Queues {
 #[derive(Default)]
 pub(super) struct Queue {
     messages: Table<Message>,
-    /// The acknowledged enqueues, in the order of completion.
-    enqueues: Vec<(Id, Witness)>,
+    /// Everything that did not fail, in the order of completion until [`Rules::finish`] groups it by message.
+    steps: Vec<Step>,
     /// The first arrival of each message, in the order of completion, and whether it was by a dequeue.
     arrivals: Vec<(Id, Witness, bool)>,
     /// The successful drain that began last.
@@ -47,14 +53,31 @@ struct Message {
     /// The enqueues that did not fail.
     attempts: usize,
     dequeued: usize,
-    last_dequeue: Option<Witness>,
-    /// The acks that did not fail.
-    acks: usize,
-    /// Whether an enqueue succeeded.
-    is_enqueued: bool,
-    /// Its occurrences in all drains together, and the most in one.
-    drained: usize,
+    /// The most occurrences in one drain.
     drained_max: usize,
+}
+
+/// What one operation did to one copy of a message.
+struct Step {
+    message: Id,
+    action: Action,
+    at: Witness,
+}
+
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum Action {
+    Enqueue,
+    Dequeue,
+    Ack,
+    Drain,
+}
+
+/// A copy of a message that is known to have entered the queue.
+struct Entered<'a> {
+    /// When its enqueue began.
+    from_ns: u64,
+    /// The step that proves it: the acknowledged enqueue, or else a delivery.
+    proof: &'a Step,
 }
 
 impl Rules for Queues {
@@ -72,7 +95,7 @@ impl Rules for Queues {
                 queue.arrive(id, &at, true);
                 queue.messages[id].dequeued += 1;
                 queue.held.insert(at.client, id);
-                queue.messages[id].last_dequeue = Some(at);
+                queue.steps.push(Step { message: id, action: Action::Dequeue, at });
             }
             ("dequeue", status) => queue.unknown_dequeues += usize::from(status == Status::Unknown),
             ("ack", Status::Failed) => {}
@@ -82,7 +105,7 @@ impl Rules for Queues {
                 let named =
                     Some(queue.messages.id(&op.argument)).filter(|id| queue.messages[*id].dequeued > 0);
                 if let Some(id) = named.or_else(|| queue.held.get(&at.client).copied()) {
-                    queue.messages[id].acks += 1;
+                    queue.steps.push(Step { message: id, action: Action::Ack, at });
                 }
             }
             ("drain", Status::Ok) => {
@@ -92,8 +115,10 @@ impl Rules for Queues {
                 for same in ids.chunk_by(Id::eq) {
                     queue.arrive(same[0], &at, false);
                     let message = &mut queue.messages[same[0]];
-                    message.drained += same.len();
                     message.drained_max = message.drained_max.max(same.len());
+                }
+                for message in ids {
+                    queue.steps.push(Step { message, action: Action::Drain, at: at.clone() });
                 }
                 queue.drain =
                     queue.drain.take().filter(|other| other.invoked_ns > at.invoked_ns).or(Some(at));
@@ -104,7 +129,8 @@ impl Rules for Queues {
         Ok(())
     }
 
-    fn finish(&mut self, queue: Queue, _: Finals, findings: &mut Findings) -> Coverage {
+    fn finish(&mut self, mut queue: Queue, _: Finals, findings: &mut Findings) -> Coverage {
+        queue.steps.sort_by_key(|step| step.message);
         queue.check_arrivals(findings);
         Coverage { observed: queue.arrivals.len(), unknown_reason: queue.check_losses(self, findings) }
     }
@@ -117,9 +143,8 @@ impl Rules for Queues {
 impl Queue {
     fn enqueue(&mut self, op: &Op, status: Status, at: Witness) {
         let id = self.messages.id(&op.argument);
-        if status == Status::Ok {
-            self.enqueues.push((id, at.clone()));
-            self.messages[id].is_enqueued = true;
+        if status != Status::Failed {
+            self.steps.push(Step { message: id, action: Action::Enqueue, at: at.clone() });
         }
         let (message, is_attempt) = (&mut self.messages[id], status != Status::Failed);
         let is_first = message.enqueue.as_ref().is_none_or(|other| at.invoked_ns < other.invoked_ns);
@@ -130,7 +155,7 @@ impl Queue {
     }
 
     fn arrive(&mut self, id: Id, at: &Witness, is_dequeue: bool) {
-        if self.messages[id].dequeued + self.messages[id].drained == 0 {
+        if self.messages[id].dequeued + self.messages[id].drained_max == 0 {
             self.arrivals.push((id, at.clone(), is_dequeue));
         }
     }
@@ -168,46 +193,16 @@ impl Queue {
         }
     }
 
-    /// Returns the messages that entered the queue and are not accounted for, each with the operation that proves
-    /// the former.
-    fn missing(&self, rules: &Queues) -> Vec<(Id, &Witness)> {
-        let accounted = |message: &Message| {
-            // A drain cannot see a message that a consumer takes meanwhile.
-            let is_in_flight = message
-                .last_dequeue
-                .as_ref()
-                .zip(self.drain.as_ref())
-                .is_some_and(|(dequeue, drain)| !dequeue.precedes(drain));
-            let taken_max = if rules.has_acks && !is_in_flight { message.acks } else { usize::MAX };
-            message.dequeued.min(taken_max) + message.drained
-        };
-        let mut accounted = Vec::from_iter(self.messages.iter().map(|(_, message)| accounted(message)));
-        let only_dequeued = self
-            .messages
-            .iter()
-            .filter(|(_, it)| rules.promise >= Consistency::Durable && it.attempts > 0 && !it.is_enqueued);
-        let only_dequeued =
-            only_dequeued.filter_map(|(id, message)| Some((id, message.last_dequeue.as_ref()?)));
-        let mut missing = Vec::new();
-        for (id, proof) in self.enqueues.iter().map(|(id, enqueue)| (*id, enqueue)).chain(only_dequeued) {
-            match &mut accounted[id.index()] {
-                0 => missing.push((id, proof)),
-                count => *count -= 1,
-            }
-        }
-        missing
-    }
-
     /// Reports the missing messages, or returns why they may still exist.
     fn check_losses(&self, rules: &Queues, findings: &mut Findings) -> Option<&'static str> {
-        let (mut missing, has_acks) = (self.missing(rules), rules.has_acks);
+        let missing = self.missing(rules, u64::MAX);
         if missing.is_empty() {
             return None;
         }
         let Some(drain) = &self.drain else {
             return Some("no drain succeeded, so the missing messages may still be queued");
         };
-        let losses_allowed = if has_acks { 0 } else { self.unknown_dequeues };
+        let losses_allowed = if rules.has_acks { 0 } else { self.unknown_dequeues };
         if missing.len() <= losses_allowed {
             findings.permit("unanswered dequeue", missing.len());
             return None;
@@ -215,23 +210,25 @@ impl Queue {
         if self.has_unknown_drain {
             return Some("a drain with an unknown outcome may have taken the missing messages");
         }
-        missing.retain(|(_, enqueue)| enqueue.precedes(drain));
+        let missing = self.missing(rules, drain.invoked_ns);
         if missing.len() <= losses_allowed {
             return Some("the missing messages may have been enqueued after the last drain");
         }
-        for (id, enqueue) in &missing[losses_allowed..] {
-            let message = &self.messages[*id];
-            let unacked =
-                message.last_dequeue.as_ref().filter(|_| has_acks && message.acks < message.dequeued);
-            findings.violation("lost message", &[enqueue, drain, unacked.unwrap_or(drain)], || {
-                let name = self.messages.name(*id);
+        // Only the first loss is described, and the others are counted.
+        let Entered { from_ns, proof } = missing[losses_allowed];
+        let unacked = self.unacked_dequeue(proof.message, from_ns).filter(|_| rules.has_acks);
+        for _ in losses_allowed..missing.len() {
+            findings.violation("lost message", &[&proof.at, drain, unacked.unwrap_or(drain)], || {
+                let name = self.messages.name(proof.message);
                 if let Some(dequeue) = unacked {
                     return format!(
                         "{name} was dequeued by {dequeue} and never acked, but the drain {drain} lacks it"
                     );
                 }
-                let lost =
-                    format!("{name}, enqueued by {enqueue}, was neither dequeued nor in the drain {drain}");
+                let lost = format!(
+                    "{name}, enqueued by {}, was neither dequeued nor in the drain {drain}",
+                    proof.at
+                );
                 match losses_allowed {
                     0 => lost,
                     _ => format!(
@@ -243,4 +240,85 @@ impl Queue {
         }
         None
     }
+
+    /// Returns the copies that are known to have entered before `until_ns`, and that have no removal.
+    fn missing(&self, rules: &Queues, until_ns: u64) -> Vec<Entered<'_>> {
+        let mut missing = Vec::new();
+        for steps in self.steps.chunk_by(|one, other| one.message == other.message) {
+            let mut removals_ns = self.removals_ns(steps, rules.has_acks).into_iter();
+            for copy in entered(steps, rules.promise, until_ns) {
+                if !removals_ns.any(|removal_ns| copy.from_ns <= removal_ns) {
+                    missing.push(copy);
+                }
+            }
+        }
+        missing
+    }
+
+    /// Returns, in ascending order, the latest time at which each removal of one message can have taken its copy.
+    fn removals_ns(&self, steps: &[Step], has_acks: bool) -> Vec<u64> {
+        let mut removals_ns = Vec::new();
+        let mut acks_ns = Vec::new();
+        let mut dequeues = Vec::new();
+        for Step { action, at, .. } in steps {
+            // A drain cannot see a message that a consumer takes meanwhile.
+            let is_in_flight = self.drain.as_ref().is_some_and(|drain| !at.precedes(drain));
+            match action {
+                Action::Enqueue => {}
+                Action::Dequeue if has_acks && !is_in_flight => dequeues.push(at),
+                Action::Dequeue | Action::Drain => removals_ns.push(at.returned_ns),
+                Action::Ack => acks_ns.push(at.returned_ns),
+            }
+        }
+        // Each ack needs a dequeue of its own. Pairing them from the end makes the removals as late as possible.
+        acks_ns.sort_unstable();
+        let mut overlapping = BinaryHeap::new();
+        for ack_ns in acks_ns.into_iter().rev() {
+            while let Some(dequeue) = dequeues.pop_if(|dequeue| ack_ns <= dequeue.returned_ns) {
+                overlapping.push(dequeue.invoked_ns);
+            }
+            if std::iter::from_fn(|| overlapping.pop()).any(|invoked_ns| invoked_ns <= ack_ns) {
+                removals_ns.push(ack_ns);
+            } else if let Some(dequeue) = dequeues.pop() {
+                removals_ns.push(dequeue.returned_ns);
+            }
+        }
+        removals_ns.sort_unstable();
+        removals_ns
+    }
+
+    /// Returns the last dequeue of a message, if it has more dequeues than acks from `from_ns` on.
+    fn unacked_dequeue(&self, message: Id, from_ns: u64) -> Option<&Witness> {
+        let start = self.steps.partition_point(|step| step.message < message);
+        let end = self.steps.partition_point(|step| step.message <= message);
+        let later = |action| {
+            let steps = self.steps[start..end].iter();
+            steps.filter(move |step| step.action == action && from_ns <= step.at.returned_ns)
+        };
+        let last = later(Action::Dequeue).next_back()?;
+        (later(Action::Ack).count() < later(Action::Dequeue).count()).then_some(&last.at)
+    }
+}
+
+/// Returns the copies of one message that are known to have entered before `until_ns`, the oldest first.
+fn entered(steps: &[Step], promise: Consistency, until_ns: u64) -> Vec<Entered<'_>> {
+    let enqueues = || steps.iter().filter(|step| step.action == Action::Enqueue);
+    let acknowledged = enqueues().filter(|step| step.at.returned_ns < until_ns);
+    let mut copies =
+        Vec::from_iter(acknowledged.map(|proof| Entered { from_ns: proof.at.invoked_ns, proof }));
+    // A delivery that none of those explains proves one more copy.
+    let delivery = steps.iter().find(|step| matches!(step.action, Action::Dequeue | Action::Drain));
+    if let Some(proof) = delivery.filter(|step| step.at.returned_ns < until_ns) {
+        let sources = || enqueues().map(|step| &step.at).filter(|enqueue| !proof.at.precedes(enqueue));
+        let is_counted = sources().any(|enqueue| enqueue.returned_ns < until_ns);
+        let may_vanish = promise < Consistency::Durable && sources().any(|enqueue| !enqueue.has_succeeded());
+        match sources().map(|enqueue| enqueue.invoked_ns).min() {
+            // A message that arrived too early is reported as such, and not also as lost.
+            None => return Vec::new(),
+            Some(_) if is_counted || may_vanish => {}
+            Some(from_ns) => copies.push(Entered { from_ns, proof }),
+        }
+    }
+    copies.cold_sort_by_key(|copy| copy.from_ns);
+    copies
 }
