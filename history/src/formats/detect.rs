@@ -130,12 +130,7 @@ fn format_of(sample: &[u8]) -> Result<Format, String> {
 /// Recognizes a JSON format by the top-level fields of the first object, even if the rest of it is damaged.
 fn json_format(sample: &[u8]) -> Option<Format> {
     let mut names: Vec<Vec<u8>> = Vec::new();
-    let _damaged = Forms::new(sample, Syntax::Json).next_with(|parser| {
-        parser.fields(|name, parser| {
-            names.push(name.to_vec());
-            parser.form().map(drop)
-        })
-    });
+    let _damaged = Forms::new(sample, Syntax::Json).next_with(|parser| parser.fields(&mut names));
     let signs = [
         ("ordeal-history", Format::Ordeal),
         ("logger_name", Format::JepsenLog),

@@ -5,6 +5,7 @@
 
 use std::borrow::Cow;
 
+use super::plain;
 use super::value::Form;
 use crate::formats::error::{ParseError, Place, excerpt};
 
@@ -21,6 +22,25 @@ pub(crate) type Parsed<T> = Result<T, Box<ParseError>>;
 pub(crate) enum Syntax {
     Edn,
     Json,
+}
+
+/// The receiver of the fields of a map.
+pub(crate) trait Fields {
+    /// Parses the value of the field `name`.
+    fn parse_value(&mut self, name: &[u8], parser: &mut Parser<'_>) -> Parsed<()>;
+
+    /// A shortcut for EDN, which may take whole fields from the start of `text`, but no line end. Returns the rest.
+    fn take_plain<'a>(&mut self, text: &'a [u8]) -> &'a [u8] {
+        text
+    }
+}
+
+/// Collects the names, and skips the values.
+impl Fields for Vec<Vec<u8>> {
+    fn parse_value(&mut self, name: &[u8], parser: &mut Parser<'_>) -> Parsed<()> {
+        self.push(name.to_vec());
+        parser.form().map(drop)
+    }
 }
 
 /// An offset in a buffer, with its line.
@@ -117,10 +137,9 @@ impl<'a> Parser<'a> {
         form
     }
 
-    /// Parses a map or record without building it: `field` gets each name and parses its value. Returns
-    /// `false` if the next form is of another kind.
+    /// Parses a map or record without building it. Returns `false` if the next form is of another kind.
     #[inline]
-    pub(crate) fn fields(&mut self, mut field: impl FnMut(&[u8], &mut Self) -> Parsed<()>) -> Parsed<bool> {
+    pub(crate) fn fields(&mut self, fields: &mut impl Fields) -> Parsed<bool> {
         if self.peek()? == Some(b'#') && self.rest().get(1).is_some_and(u8::is_ascii_alphabetic) {
             self.token();
         }
@@ -128,7 +147,13 @@ impl<'a> Parser<'a> {
             return self.form().map(|_| false);
         }
         self.position.at += 1;
-        while !self.closes(b'}')? {
+        loop {
+            if self.syntax == Syntax::Edn {
+                self.skip_to(fields.take_plain(self.rest()));
+            }
+            if self.closes(b'}')? {
+                return Ok(true);
+            }
             let owned;
             let name = match (self.byte(), self.syntax) {
                 (Some(b':'), Syntax::Edn) => &self.token()[1..],
@@ -139,9 +164,8 @@ impl<'a> Parser<'a> {
                 }
             };
             self.before_value()?;
-            field(name, self)?;
+            fields.parse_value(name, self)?;
         }
-        Ok(true)
     }
 
     fn rest(&self) -> &'a [u8] {
@@ -190,18 +214,18 @@ impl<'a> Parser<'a> {
     /// The fast path for the most common token.
     #[inline]
     fn small_integer(&mut self) -> Option<i64> {
-        let (rest, mut number) = (self.rest(), 0_u64);
-        for (length, &byte) in rest.iter().take(20).enumerate() {
-            if !byte.is_ascii_digit() {
-                let is_plain =
-                    DELIMITERS[self.syntax as usize][usize::from(byte)] && (length == 1 || rest[0] != b'0');
-                let number = i64::try_from(number).ok().filter(|_| is_plain)?;
-                self.position.at += length;
-                return Some(number);
-            }
-            number = number.wrapping_mul(10).wrapping_add(u64::from(byte - b'0'));
+        let (number, rest) = plain::natural(self.rest())?;
+        if !DELIMITERS[self.syntax as usize][usize::from(*rest.first()?)] {
+            return None;
         }
-        None
+        self.skip_to(rest);
+        Some(number)
+    }
+
+    /// Moves on within a line, to where `rest` remains.
+    #[inline]
+    fn skip_to(&mut self, rest: &[u8]) {
+        self.position.at = self.bytes.len() - rest.len();
     }
 
     fn form_at(&mut self, byte: u8) -> Parsed<Form> {
@@ -334,7 +358,9 @@ impl<'a> Parser<'a> {
     fn atom(&mut self) -> Parsed<Form> {
         let (place, token) = (self.place(), self.token());
         match (token, self.syntax) {
-            ([b':', name @ ..], _) if let Some(name) = common_name(name) => Ok(Form::keyword(name)),
+            ([b':', name @ ..], _) if let Some((form, _)) = plain::keyword(name, <[u8]>::is_empty) => {
+                Ok(form)
+            }
             (b"nil", Syntax::Edn) | (b"null", Syntax::Json) => Ok(Form::Nil),
             (b"true", _) => Ok(Form::Bool(true)),
             (b"false", _) => Ok(Form::Bool(false)),
@@ -460,23 +486,6 @@ const fn delimiters(extra: u8) -> [bool; 256] {
 #[cold]
 fn error_at(place: Place, detail: impl Into<String>) -> Box<ParseError> {
     Box::new(ParseError::at(place, detail, "restore the file, or remove the damaged part"))
-}
-
-/// The keywords on almost every line of a history, which are worth not allocating.
-#[inline]
-fn common_name(name: &[u8]) -> Option<&'static str> {
-    Some(match name {
-        b"invoke" => "invoke",
-        b"ok" => "ok",
-        b"read" => "read",
-        b"write" => "write",
-        b"cas" => "cas",
-        b"txn" => "txn",
-        b"append" => "append",
-        b"r" => "r",
-        b"w" => "w",
-        _ => return None,
-    })
 }
 
 fn qualify(name: &mut String, namespace: &str) {

@@ -1,6 +1,7 @@
 //! One entry of a Jepsen history: an invocation or a completion.
 
-use crate::formats::edn::parser::{Parsed, Parser};
+use crate::formats::edn::parser::{Fields, Parsed, Parser};
+use crate::formats::edn::plain;
 use crate::formats::edn::value::Form;
 use crate::formats::error::{ParseError, Place};
 
@@ -137,30 +138,11 @@ impl Line {
     pub(super) fn parse(&mut self, parser: &mut Parser<'_>) -> Parsed<()> {
         let place = parser.place();
         let invalid = |detail: String| Box::new(ParseError::invalid(place, detail));
-        let (mut process, mut kind, mut f, mut time) = (None, None, None, None);
         (self.place, self.value) = (place, None);
         self.others.clear();
-        let is_map = parser.fields(|name, parser| {
-            let is_fault = name == b"value" && process.as_ref().is_some_and(is_nemesis);
-            let slot = match name {
-                b"process" => &mut process,
-                b"type" => &mut kind,
-                b"f" => &mut f,
-                b"value" => &mut self.value,
-                b"time" => &mut time,
-                b"index" => return parser.form().map(drop),
-                _ => {
-                    let form = if name == b"key" { parser.form() } else { parser.lenient_form() }?;
-                    self.others.push((String::from_utf8_lossy(name).into_owned(), form));
-                    return Ok(());
-                }
-            };
-            if slot.is_some() {
-                return Err(invalid(format!("the map has :{} twice", String::from_utf8_lossy(name))));
-            }
-            *slot = Some(if is_fault { parser.lenient_form() } else { parser.form() }?);
-            Ok(())
-        })?;
+        let mut entry = Entry { line: self, process: None, kind: None, f: None, time: None };
+        let is_map = parser.fields(&mut entry)?;
+        let Entry { process, kind, f, time, .. } = entry;
         if !is_map {
             return Err(invalid("an operation is a map with :process, :type, :f and :value".to_owned()));
         }
@@ -229,4 +211,123 @@ impl Line {
 
 pub(super) fn is_nemesis(process: &Form) -> bool {
     !matches!(process, Form::Int(_)) && process.to_string().contains("nemesis")
+}
+
+/// A line that is being parsed, with the fields that are interpreted at its end.
+struct Entry<'a> {
+    line: &'a mut Line,
+    process: Option<Form>,
+    kind: Option<Form>,
+    f: Option<Form>,
+    time: Option<Form>,
+}
+
+impl Fields for Entry<'_> {
+    fn parse_value(&mut self, name: &[u8], parser: &mut Parser<'_>) -> Parsed<()> {
+        let is_fault = name == b"value" && self.process.as_ref().is_some_and(is_nemesis);
+        let slot = match name {
+            b"process" => &mut self.process,
+            b"type" => &mut self.kind,
+            b"f" => &mut self.f,
+            b"value" => &mut self.line.value,
+            b"time" => &mut self.time,
+            b"index" => return parser.form().map(drop),
+            _ => {
+                let form = if name == b"key" { parser.form() } else { parser.lenient_form() }?;
+                self.line.others.push((String::from_utf8_lossy(name).into_owned(), form));
+                return Ok(());
+            }
+        };
+        if slot.is_some() {
+            let detail = format!("the map has :{} twice", String::from_utf8_lossy(name));
+            return Err(Box::new(ParseError::invalid(self.line.place, detail)));
+        }
+        *slot = Some(if is_fault { parser.lenient_form() } else { parser.form() }?);
+        Ok(())
+    }
+
+    /// Expects the fields in the order in which Jepsen writes them, which spares it a search for their names.
+    #[inline(always)]
+    fn take_plain<'a>(&mut self, mut text: &'a [u8]) -> &'a [u8] {
+        loop {
+            let length = text.len();
+            take_scalar(&mut text, b":index ", &mut None);
+            take_scalar(&mut text, b":time ", &mut self.time);
+            take_scalar(&mut text, b":type ", &mut self.kind);
+            take_scalar(&mut text, b":process ", &mut self.process);
+            take_scalar(&mut text, b":f ", &mut self.f);
+            take_scalar(&mut text, b":value ", &mut self.line.value);
+            if text.len() == length || !text.starts_with(b":") {
+                return text;
+            }
+        }
+    }
+}
+
+/// Fills an empty slot if `text` starts with this name and a plain value, and skips the separator after them.
+#[inline(always)]
+fn take_scalar<const N: usize>(text: &mut &[u8], name: &[u8; N], slot: &mut Option<Form>) {
+    if let Some((start, value)) = text.split_first_chunk()
+        && start == name
+        && slot.is_none()
+        && let Some((form, rest)) = plain::scalar(value)
+    {
+        *slot = Some(form);
+        *text = match rest {
+            [b',', b' ', rest @ ..] | [b' ', rest @ ..] => rest,
+            _ => rest,
+        };
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::formats::edn::parser::Syntax;
+
+    fn parse(text: &str) -> String {
+        let mut line = Line::default();
+        let mut parser = Parser::new(text.as_bytes(), Syntax::Edn);
+        let result = line.parse(&mut parser);
+        format!("{:?} up to {}", result.map(|()| line), parser.position.at)
+    }
+
+    /// A tab is whitespace too, but the shortcut takes none.
+    #[test]
+    fn the_shortcut_agrees_with_the_general_parser() {
+        let names = ["index", "time", "type", "process", "f", "value", "key", "times"];
+        let values = [
+            "0",
+            "07",
+            "12345678",
+            "1234567890123456789",
+            "9223372036854775808",
+            "12N",
+            "1.5",
+            "-1",
+            "nil",
+            "nils",
+            ":ok",
+            ":okay",
+            ":r",
+            ":read",
+            ":reads",
+            ":nemesis",
+            "[1 2]",
+            "\"x\"",
+            "1;c\n",
+            "",
+        ];
+        let fields = [":index 1", ":time 2", ":type :invoke", ":process 3", ":f :write", ":value 4"];
+        for field in names.iter().flat_map(|name| values.map(|value| format!(":{name} {value}"))) {
+            for at in 0..fields.len() {
+                let mut changed = fields;
+                changed[at] = &field;
+                for separator in [", ", " ", ",", ",\n "] {
+                    let text = format!("{{{}}}        ", changed.join(separator));
+                    assert_eq!(parse(&text), parse(&text.replace(' ', "\t")), "{text}");
+                }
+            }
+        }
+    }
 }
