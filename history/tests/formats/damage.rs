@@ -111,3 +111,18 @@ fn any_prefix_is_an_error_or_a_shorter_history() {
     let cut = read_as(&samples::KNOSSOS.as_bytes()[..samples::KNOSSOS.len() - 3], Some(Format::Jepsen));
     assert!(cut.is_err(), "an unterminated vector is an error");
 }
+
+/// Records are added in batches of 4,096, while later lines are already being read.
+#[test]
+fn an_impossible_record_is_reported_at_its_line_and_before_later_damage() {
+    let pair = "{:process 0, :type :invoke, :f :read}\n{:process 0, :type :ok, :f :read, :value 1}\n";
+    let invoke =
+        |process: u32| format!("{{:process {process}, :type :invoke, :f :read, :ordeal/client 7}}\n");
+    for (before, after) in [(1, 1), (1, 5000), (2047, 0), (2048, 1), (3000, 1500)] {
+        let text = [pair.repeat(before), invoke(1), invoke(2), pair.repeat(after), "]".to_owned()].concat();
+        let error = read(&text).expect_err("the client is busy");
+        let FormatError::Impossible { place, .. } = error else { panic!("{error}") };
+        assert_eq!(place, Place::Text { line: 2 * before + 2, column: 1 });
+    }
+    check(&format!("{}]", pair.repeat(5000)), (10_001, 1), "unmatched");
+}

@@ -26,6 +26,9 @@ const KEYS_MAX: usize = 1 << 16;
 /// The most records that wait behind an invocation whose completion may still amend it.
 const HELD_MAX: usize = 1 << 20;
 
+/// The records that are decoded at a time. They fit the cache of one core.
+const BATCH_RECORDS: usize = 4096;
+
 /// The records of a Jepsen history of keys.
 pub(crate) struct KeyValue {
     matcher: Matcher,
@@ -39,6 +42,28 @@ pub(crate) struct KeyValue {
 
 /// The key and call that a completion puts in place of those of its invocation.
 type Amendment = Option<Box<(OpId, Arc<str>, Call)>>;
+
+/// Decoded records that wait to be added to a history.
+#[derive(Default)]
+struct Batch(Vec<(Record, Amendment, Place)>);
+
+impl Batch {
+    /// Empties the batch. After an error, `failed_at` has the place of its record.
+    fn add_to(
+        &mut self,
+        builder: &mut HistoryBuilder,
+        faults: &mut Vec<FaultNote>,
+        failed_at: &mut Option<Place>,
+    ) -> Result<(), Halt> {
+        for (record, amendment, place) in self.0.drain(..) {
+            if let Some(amendment) = amendment {
+                builder.amend(amendment.0, amendment.1, amendment.2);
+            }
+            record.add_to(builder, faults).inspect_err(|_| *failed_at = Some(place))?;
+        }
+        Ok(())
+    }
+}
 
 impl KeyValue {
     pub(crate) fn new(matcher: Matcher, is_porcupine: bool) -> Self {
@@ -84,6 +109,15 @@ impl KeyValue {
         Ok(None)
     }
 
+    /// Decodes records until the batch is full. Returns whether more may follow.
+    fn fill(&mut self, batch: &mut Batch) -> Result<bool, ParseError> {
+        while batch.0.len() < BATCH_RECORDS {
+            let Some((record, amendment)) = self.read()? else { return Ok(false) };
+            batch.0.push((record, amendment, self.place));
+        }
+        Ok(true)
+    }
+
     fn must_wait(&self) -> bool {
         match self.held.front() {
             Some((Record::Event(Event::Invoke { op, .. }), _)) => {
@@ -126,16 +160,26 @@ impl Source for KeyValue {
         Ok(Some(record))
     }
 
-    /// A history in memory is amended in place, so nothing has to wait.
+    /// A history in memory is amended in place, so nothing has to wait. Adding to it mostly waits for new memory, so
+    /// another thread adds each batch while this one decodes the next.
     fn collect(&mut self, builder: &mut HistoryBuilder, faults: &mut Vec<FaultNote>) -> Result<(), Halt> {
         self.held.drain(..).try_for_each(|(record, _)| record.add_to(builder, faults))?;
-        while let Some((record, amendment)) = self.read().map_err(Halt::Parse)? {
-            if let Some(amendment) = amendment {
-                builder.amend(amendment.0, amendment.1, amendment.2);
-            }
-            record.add_to(builder, faults)?;
+        let mut decoded = Batch::default();
+        let mut next = Batch::default();
+        let mut has_more = self.fill(&mut decoded);
+        let mut added = Ok(());
+        let mut failed_at = None;
+        while added.is_ok() && matches!(has_more, Ok(true)) {
+            has_more = rayon::in_place_scope(|scope| {
+                scope.spawn(|_| added = decoded.add_to(builder, faults, &mut failed_at));
+                self.fill(&mut next)
+            });
+            std::mem::swap(&mut decoded, &mut next);
         }
-        Ok(())
+        let added = added.and_then(|()| decoded.add_to(builder, faults, &mut failed_at));
+        self.place = failed_at.unwrap_or(self.place);
+        // An impossible record comes before the line that could not be decoded.
+        added.and(has_more.map(drop).map_err(Halt::Parse))
     }
 
     fn place(&self) -> Place {
