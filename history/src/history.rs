@@ -80,9 +80,7 @@ impl History {
     pub fn by_key(&self) -> BTreeMap<Arc<str>, Vec<&Operation>> {
         let mut keys: BTreeMap<Arc<str>, Vec<&Operation>> = BTreeMap::new();
         // Consecutive operations on one key need only one lookup.
-        let is_same =
-            |one: &Operation, other: &Operation| Arc::ptr_eq(&one.key, &other.key) || one.key == other.key;
-        for run in self.operations.chunk_by(is_same) {
+        for run in self.operations.chunk_by(Operation::has_key_of) {
             keys.entry(Arc::clone(&run[0].key)).or_default().extend(run);
         }
         keys

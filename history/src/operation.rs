@@ -334,6 +334,11 @@ impl Operation {
     pub fn is_open(&self) -> bool {
         matches!(&self.returned, None | Some((_, Outcome::Unknown(_))))
     }
+
+    /// Compares the keys. Operations usually share the text of theirs, which `==` would still read.
+    pub(crate) fn has_key_of(&self, other: &Operation) -> bool {
+        Arc::ptr_eq(&self.key, &other.key) || self.key == other.key
+    }
 }
 
 /// A recorded invocation or completion.

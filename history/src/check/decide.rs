@@ -34,9 +34,39 @@ pub(crate) struct Evidence {
     pub(crate) stuck_at: Option<usize>,
 }
 
+/// The kinds of call on a key that choose its explanation. One pass finds all, which matters on a long key.
+#[derive(Default)]
+pub(crate) struct CallKinds {
+    pub(crate) has_txns: bool,
+    pub(crate) has_appends: bool,
+    pub(crate) has_cas: bool,
+}
+
+impl CallKinds {
+    pub(crate) fn of(operations: &[&Operation]) -> CallKinds {
+        let mut kinds = CallKinds::default();
+        for operation in operations {
+            kinds.has_txns |= matches!(operation.call, Call::Txn(_));
+            kinds.has_appends |= matches!(operation.call, Call::Append(_));
+            kinds.has_cas |= matches!(operation.call, Call::Cas { .. });
+        }
+        kinds
+    }
+}
+
 /// Decides a key. Also returns the number of steps.
 pub(crate) fn decide(views: &[View<'_>], limits: &Limits<'_>) -> (Decision, u64) {
     let (decision, steps) = by_time(views, limits);
+    in_program_order(views, decision, steps, limits)
+}
+
+/// Decides again if the order that [`by_time`] found in so many steps violates that of a client.
+pub(crate) fn in_program_order(
+    views: &[View<'_>],
+    decision: Decision,
+    steps: u64,
+    limits: &Limits<'_>,
+) -> (Decision, u64) {
     match &decision {
         Decision::Order(order) if !program_order::is_respected(views, order) => {
             let (decision, extra_steps) = program_order::decide(views, limits);

@@ -49,7 +49,7 @@ pub use maelstrom::{SetStatistics, Strictness, Violation};
 pub use pipeline::{CheckError, Checked, Pipeline};
 pub use promises::check_durability;
 
-use crate::check::decide::{Decision, Evidence, decide, has_txns};
+use crate::check::decide::{Decision, Evidence, by_time, has_txns, in_program_order};
 use crate::check::problem::at_the_end;
 use crate::check::report::{Anomaly, Counts, KeyReport, Report, Verdict};
 use crate::check::verify::confirm;
@@ -57,7 +57,7 @@ use crate::check::witness::{Certificate, core_of};
 use crate::cold_sort::ColdSort;
 use crate::history::History;
 use crate::linear::{Limit, Limits};
-use crate::operation::{Claim, OpId, Operation};
+use crate::operation::{Call, Claim, OpId, Operation};
 
 /// The limits of a check. Beyond them the verdict is [`Verdict::Unknown`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -109,11 +109,12 @@ fn check_noting(
     stop: &AtomicBool,
     interim: &Interim,
 ) -> Report {
-    let (keys, counts) = rayon::join(|| history.by_key(), || counts(history));
+    let (keys, (counts, has_txns)) = rayon::join(|| history.by_key(), || survey(history));
     let mut keys: Vec<Key<'_>> =
         keys.into_iter().map(|(name, operations)| Key::new(name, operations)).collect();
     let mut checker = Checker::new(budget, progress, stop, keys.len());
     (checker.has_claims, checker.interim) = (counts.claims > 0, interim.clone());
+    checker.has_txns = has_txns;
     checker.search(&mut keys);
     checker.limit_explanations(&keys);
     let checked: Vec<(KeyReport, Vec<Anomaly>)> =
@@ -147,15 +148,18 @@ pub fn verdict(history: &History, budget: &Budget) -> Verdict {
     Verdict::of_keys(verdicts.iter().copied())
 }
 
-fn counts(history: &History) -> Counts {
+/// Counts the operations, and returns whether any is a transaction.
+fn survey(history: &History) -> (Counts, bool) {
+    let mut has_txns = false;
     let mut counts = Counts { operations: history.operations.len(), ..Counts::default() };
     for operation in &history.operations {
         counts.failed += usize::from(operation.is_failed());
         counts.unknown += usize::from(operation.is_open());
         counts.ok += usize::from(operation.answer().is_some());
         counts.claims += usize::from(operation.claim().is_some_and(|claim| *claim != Claim::default()));
+        has_txns |= matches!(operation.call, Call::Txn(_));
     }
-    counts
+    (counts, has_txns)
 }
 
 /// The state of one key's check.
@@ -223,6 +227,8 @@ struct Checker<'a> {
     keys_done: AtomicUsize,
     /// Whether any reply reports a version.
     has_claims: bool,
+    /// Whether any key may have transactions.
+    has_txns: bool,
     interim: Interim,
 }
 
@@ -248,6 +254,7 @@ impl<'a> Checker<'a> {
             keys,
             keys_done: AtomicUsize::new(0),
             has_claims: true,
+            has_txns: true,
             interim: Interim::default(),
         }
     }
@@ -283,16 +290,27 @@ impl<'a> Checker<'a> {
     }
 
     fn decide(&self, key: &Key<'_>, steps: u64) -> (Found, u64) {
-        if let Some(reason) = explain::txn::undecidable(&key.operations) {
+        if self.has_txns
+            && let Some(reason) = explain::txn::undecidable(&key.operations)
+        {
             return (Found::GaveUp(reason), 0);
         }
         // The first round always runs in full, so that the report on easy keys does not depend on timing.
         let cutoff = self.violated_at.get().filter(|_| steps > FIRST_ROUND_STEPS);
         let deadline = cutoff.map_or(self.deadline, |&at| self.deadline.min(at + AFTER_VIOLATION));
         let limits = self.limits(steps, deadline);
-        let (decision, steps) = decide(&at_the_end(&key.operations), &limits);
+        let views = at_the_end(&key.operations);
+        let (decision, steps) = by_time(&views, &limits);
+        // The replay also checks each client's order, so an order that passes needs no separate pass for that.
+        if let Decision::Order(order) = &decision
+            && let Ok(order) = key.confirmed(order)
+        {
+            self.note_key_done();
+            return (Found::Order(order), steps);
+        }
+        let (decision, steps) = in_program_order(&views, decision, steps, &limits);
         let found = match decision {
-            Decision::Order(order) => match key.confirmed(order) {
+            Decision::Order(order) => match key.confirmed(&order) {
                 Ok(order) => Found::Order(order),
                 Err(detail) => {
                     Found::GaveUp(format!("the order that was found cannot be replayed: {detail}"))
@@ -313,10 +331,14 @@ impl<'a> Checker<'a> {
             }
         };
         if !matches!(found, Found::Nothing) {
-            let keys_done = self.keys_done.fetch_add(1, Ordering::Relaxed) + 1;
-            (self.progress)(Progress { keys_done, keys: self.keys, elapsed: self.start.elapsed() });
+            self.note_key_done();
         }
         (found, steps)
+    }
+
+    fn note_key_done(&self) {
+        let keys_done = self.keys_done.fetch_add(1, Ordering::Relaxed) + 1;
+        (self.progress)(Progress { keys_done, keys: self.keys, elapsed: self.start.elapsed() });
     }
 
     /// Looks for a violation that needs no search, for about as long as the last round took.
@@ -330,7 +352,7 @@ impl<'a> Checker<'a> {
 
     /// Returns the anomalies that do not depend on an order of the values.
     fn broken_claims(&self, key: &Key<'_>) -> Vec<Anomaly> {
-        if has_txns(&key.operations) {
+        if self.has_txns && has_txns(&key.operations) {
             explain::broken_txns(&key.operations)
         } else if self.has_claims {
             versions::broken(&key.operations)
@@ -398,7 +420,7 @@ impl Key<'_> {
     }
 
     /// Replays an order and returns its ids. A valid verdict never relies on the search alone.
-    fn confirmed(&self, order: Vec<usize>) -> Result<Vec<OpId>, String> {
+    fn confirmed(&self, order: &[usize]) -> Result<Vec<OpId>, String> {
         let ids: Vec<OpId> = self.operations.iter().map(|operation| operation.id).collect();
         let mut ascending = Cow::Borrowed(&ids);
         if !ids.is_sorted() {
@@ -407,8 +429,8 @@ impl Key<'_> {
         if !ascending.is_sorted_by(|one, other| one < other) {
             return Err("two operations have the same id".to_owned());
         }
-        confirm(&self.operations, &order)?;
-        Ok(order.into_iter().map(|at| ids[at]).collect())
+        confirm(&self.operations, order)?;
+        Ok(order.iter().map(|&at| ids[at]).collect())
     }
 }
 

@@ -9,7 +9,7 @@ pub(crate) mod txn;
 use std::sync::atomic::Ordering;
 use std::time::Instant;
 
-use crate::check::decide::{Decision, Evidence, decide, has_txns};
+use crate::check::decide::{CallKinds, Decision, Evidence, decide};
 use crate::check::problem::prefix_views;
 use crate::check::report::{Anomaly, AnomalyKind, lateness};
 use crate::display::{Excerpts, counted, observed, value_after};
@@ -54,7 +54,11 @@ pub(crate) fn cite_source(operations: &[&Operation], anomaly: &mut Anomaly) {
     if !matches!(anomaly.kind, AnomalyKind::StaleRead | AnomalyKind::NonMonotonicRead) {
         return;
     }
-    let Some(culprit) = operations.iter().find(|op| op.id == anomaly.operations[0]) else { return };
+    let id = anomaly.operations[0];
+    // A history that was constructed directly may be unsorted.
+    let at = operations.binary_search_by_key(&id, |op| op.id).ok();
+    let Some(at) = at.or_else(|| operations.iter().position(|op| op.id == id)) else { return };
+    let culprit = operations[at];
     let seen = culprit.claim().and_then(|claim| claim.seen);
     let by_version =
         |seen| operations.iter().copied().find(|op| op.claim().is_some_and(|c| c.made == Some(seen)));
@@ -114,12 +118,12 @@ pub(crate) fn first_unexplained<'a>(
 }
 
 fn classify(operations: &[&Operation], culprit: &Operation) -> Option<Anomaly> {
-    if has_txns(operations) {
+    let kinds = CallKinds::of(operations);
+    if kinds.has_txns {
         let (kind, sentence, others) = txn::classify(operations, culprit)?;
         return Some(anomaly(kind, sentence, culprit, &others));
     }
-    let has_appends = operations.iter().any(|operation| matches!(operation.call, Call::Append(_)));
-    let (kind, sentence, others) = if has_appends {
+    let (kind, sentence, others) = if kinds.has_appends {
         append::classify(operations, culprit)?
     } else {
         register::classify(operations, culprit)?

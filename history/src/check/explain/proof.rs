@@ -43,8 +43,12 @@ impl Proof {
     pub fn of(history: &History, named: &[OpId], certificate: &Certificate) -> Option<Proof> {
         let named: Vec<&Operation> = named.iter().map(|&id| history.operation(id)).collect::<Option<_>>()?;
         let culprit = *named.first()?;
-        let operations: Vec<&Operation> =
-            history.operations.iter().filter(|op| op.key == culprit.key).collect();
+        let mut operations = Vec::with_capacity(history.operations.len());
+        let mut has_appends = false;
+        for operation in history.operations.iter().filter(|operation| operation.has_key_of(culprit)) {
+            operations.push(operation);
+            has_appends |= matches!(operation.call, Call::Append(_));
+        }
         let stop = AtomicBool::new(false);
         let limits = frontier::limits(&stop);
         let of_prefix = |keep_reads: bool| {
@@ -53,7 +57,7 @@ impl Proof {
             let Decision::NoOrder(evidence) = decide(&at_the_end(&prefix), &limits).0 else { return None };
             of_certificate(history, &core_of(&prefix, &evidence, &limits), culprit.id)
         };
-        let mut proof = of_named(history, &operations, &named)
+        let mut proof = of_named(history, &operations, &named, has_appends)
             .or_else(|| of_certificate(history, certificate, culprit.id))
             .or_else(|| of_prefix(false))
             .or_else(|| of_prefix(true))?;
@@ -95,14 +99,19 @@ fn of_certificate(history: &History, certificate: &Certificate, culprit: OpId) -
 }
 
 /// Builds a proof from the named operations and the writers of what they observed.
-fn of_named(history: &History, operations: &[&Operation], named: &[&Operation]) -> Option<Proof> {
+fn of_named(
+    history: &History,
+    operations: &[&Operation],
+    named: &[&Operation],
+    has_appends: bool,
+) -> Option<Proof> {
     if has_txns(named) {
         return None;
     }
     let verified = |core, words: &[Value]| {
         Proof::new(history, core, words, named[0].id).filter(|proof| proof.impasse.is_some())
     };
-    if !operations.iter().any(|op| matches!(op.call, Call::Append(_))) {
+    if !has_appends {
         return [false, true]
             .into_iter()
             .find_map(|keep_cas| verified(register_core(operations, named, keep_cas), &[]));

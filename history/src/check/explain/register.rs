@@ -1,5 +1,7 @@
 //! Classifies wrong results on registers. Each classification is a proof that the key is not linearizable.
 
+use rayon::prelude::*;
+
 use crate::check::report::AnomalyKind;
 use crate::cold_sort::ColdSort;
 use crate::display::{
@@ -7,6 +9,9 @@ use crate::display::{
     span, value_after, values,
 };
 use crate::operation::{Answer, Call, Operation, Value};
+
+/// The operations that one thread searches at a time.
+const CHUNK_OPERATIONS: usize = 1 << 15;
 
 /// The kind of an anomaly, its description, and the operations that contradict its culprit.
 pub(crate) type Classification<'a> = (AnomalyKind, String, Vec<&'a Operation>);
@@ -50,6 +55,18 @@ pub(super) fn possible_sources<'a>(
     sources
 }
 
+/// Returns the operations that `is_wanted`, in order. A pass over a long key waits for memory, so all cores share it.
+fn select<'a>(
+    operations: &[&'a Operation],
+    is_wanted: impl Fn(&Operation) -> bool + Sync,
+) -> Vec<&'a Operation> {
+    let of_chunk = |chunk: &[&'a Operation]| Vec::from_iter(chunk.iter().copied().filter(|op| is_wanted(op)));
+    if operations.len() <= CHUNK_OPERATIONS {
+        return of_chunk(operations);
+    }
+    operations.par_chunks(CHUNK_OPERATIONS).map(of_chunk).collect::<Vec<_>>().concat()
+}
+
 fn contradicts_itself(culprit: &Operation) -> Option<Classification<'_>> {
     let Call::Cas { expected, .. } = &culprit.call else { return None };
     let found = match culprit.answer()? {
@@ -86,12 +103,10 @@ struct Sources<'a> {
 impl<'a> Sources<'a> {
     fn of(operations: &[&'a Operation], culprit: &'a Operation, value: Option<&Value>) -> Self {
         let returned_ns = culprit.answered_ns().unwrap_or(u64::MAX);
-        let (before, after) = operations
-            .iter()
-            .filter(|operation| {
-                !operation.is_failed() && operation.id != culprit.id && value_after(operation) == Some(value)
-            })
-            .partition(|operation| operation.invoked_ns <= returned_ns);
+        let writes = select(operations, |operation| {
+            value_after(operation) == Some(value) && !operation.is_failed() && operation.id != culprit.id
+        });
+        let (before, after) = writes.into_iter().partition(|write| write.invoked_ns <= returned_ns);
         Sources { culprit, before, after, is_initial: value.is_none() }
     }
 
@@ -196,11 +211,12 @@ fn stale<'a>(
 ) -> Option<Classification<'a>> {
     let sources_last_ns = sources.last_ns()?;
     let follows_sources = |write: &Operation| write.invoked_ns > sources_last_ns || sources.before.is_empty();
-    let overwrites = operations.iter().filter_map(|&write| {
-        let acknowledged_ns = write.answered_ns().filter(|&ns| ns < culprit.invoked_ns)?;
-        let is_other = value_after(write).is_some_and(|written| written != value);
-        (is_other && follows_sources(write)).then_some((acknowledged_ns, write))
+    let overwrites = select(operations, |write| {
+        follows_sources(write)
+            && write.answered_ns().is_some_and(|ns| ns < culprit.invoked_ns)
+            && value_after(write).is_some_and(|written| written != value)
     });
+    let overwrites = overwrites.into_iter().filter_map(|write| Some((write.answered_ns()?, write)));
     let (acknowledged_ns, write) = overwrites.min_by_key(|&(ns, write)| (ns, write.id))?;
     let kind = match culprit.answer() {
         Some(Answer::CasDone) => AnomalyKind::WrongCas,

@@ -51,6 +51,8 @@ struct Key<'a> {
     /// The cluster that each read-only operation observed.
     observed: Vec<u32>,
     readers: Vec<u32>,
+    /// Whether a reader was invoked before an earlier one of its cluster.
+    has_unsorted_readers: bool,
     /// The failed compare-and-sets that reported no value, each with the cluster that it expected.
     valueless_failures: Vec<(u32, u32)>,
 }
@@ -131,28 +133,25 @@ impl<'a> Key<'a> {
             last: NONE,
             is_present: false,
         };
-        let count = views.iter().filter(|view| !matches!(view.operation.call, Call::Read)).count();
-        let mut clusters = Vec::with_capacity(count + 1);
+        // Capacity that stays unused costs less than a pass that counts the writes.
+        let mut clusters = Vec::with_capacity(views.len() + 1);
         clusters.push(Cluster { is_present: true, ..cluster });
-        let mut values = Values::with_capacity(count);
+        let mut texts = Vec::with_capacity(views.len());
         for (at, view) in views.iter().enumerate() {
-            if at % PREFETCH == 0 {
-                values.prefetch(views[at..].iter().take(PREFETCH).filter_map(written));
-            }
             if matches!(view.operation.call, Call::Delete | Call::Append(_) | Call::Txn(_)) {
                 return None;
             }
             let Some(value) = written(view) else { continue };
-            if !values.insert(value) {
-                return None;
-            }
+            texts.push(value);
             clusters.push(Cluster { writer: index(at), is_present: view.answer().is_some(), ..cluster });
         }
+        let values = Values::of_distinct(texts)?;
         let key = Key {
             views,
             clusters,
             observed: vec![NONE; views.len()],
             readers: Vec::new(),
+            has_unsorted_readers: false,
             valueless_failures: Vec::new(),
         };
         Some((key, values))
@@ -203,6 +202,7 @@ impl<'a> Key<'a> {
         let cluster = &mut self.clusters[cluster as usize];
         cluster.is_present = true;
         cluster.readers += 1;
+        self.has_unsorted_readers |= from < cluster.zone.last_call;
         if to < cluster.zone.first_return {
             cluster.first = at;
         }
@@ -279,13 +279,14 @@ impl<'a> Key<'a> {
             self.readers[*next_slot as usize] = index(at);
             *next_slot += 1;
         }
+        if !self.has_unsorted_readers {
+            return;
+        }
         let views = self.views;
         for cluster in &self.clusters {
             let readers =
                 &mut self.readers[cluster.begin as usize..(cluster.begin + cluster.readers) as usize];
-            if !readers.is_sorted_by_key(|&at| called(&views[at as usize])) {
-                readers.sort_by_key(|&at| called(&views[at as usize]));
-            }
+            readers.sort_by_key(|&at| called(&views[at as usize]));
         }
     }
 

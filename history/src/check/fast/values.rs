@@ -5,10 +5,10 @@ use std::hash::Hasher;
 use rustc_hash::FxHasher;
 
 /// The number of lookups that are prefetched together, so that their cache misses overlap.
-pub(super) const PREFETCH: usize = 32;
+pub(crate) const PREFETCH: usize = 32;
 
 /// The distinct texts, numbered in insertion order.
-pub(super) struct Values<'a> {
+pub(crate) struct Values<'a> {
     texts: Vec<&'a str>,
     /// An open-addressing table whose length is a power of two, at least a third empty. A slot holds the
     /// upper half of the hash and the text's number plus one, or 0 if it is free.
@@ -16,32 +16,31 @@ pub(super) struct Values<'a> {
 }
 
 impl<'a> Values<'a> {
-    /// Returns a table for at most `count` texts.
-    pub(super) fn with_capacity(count: usize) -> Self {
-        let slots = (count + count / 2 + 1).next_power_of_two().max(2);
-        Values { texts: Vec::with_capacity(count), slots: vec![0; slots] }
-    }
-
-    /// Gives a text the next number. Returns `false` if it is already present.
-    pub(super) fn insert(&mut self, text: &'a str) -> bool {
-        assert!(self.texts.len() + 1 < self.slots.len(), "the table is within its capacity");
-        let (tag, at) = self.probe(text);
-        let is_new = self.slots[at] == 0;
-        if is_new {
-            self.texts.push(text);
-            self.slots[at] = tag | self.texts.len() as u64;
+    /// Numbers the texts by their position. Returns `None` if two are equal.
+    pub(crate) fn of_distinct(texts: Vec<&'a str>) -> Option<Self> {
+        let count = texts.len();
+        let mut values = Values { texts, slots: vec![0; (count + count / 2 + 1).next_power_of_two().max(2)] };
+        for number in 0..count {
+            if number % PREFETCH == 0 {
+                values.prefetch(values.texts[number..].iter().copied());
+            }
+            let (tag, at) = values.probe(values.texts[number]);
+            if values.slots[at] != 0 {
+                return None;
+            }
+            values.slots[at] = tag | (number as u64 + 1);
         }
-        is_new
+        Some(values)
     }
 
     /// Returns the number of a text, starting at 0.
-    pub(super) fn number(&self, text: &str) -> Option<u32> {
+    pub(crate) fn number(&self, text: &str) -> Option<u32> {
         let (_, at) = self.probe(text);
         number_in(self.slots[at])
     }
 
     /// Loads the slots of up to [`PREFETCH`] texts into the cache.
-    pub(super) fn prefetch<'t>(&self, texts: impl Iterator<Item = &'t str>) {
+    pub(crate) fn prefetch<'t>(&self, texts: impl Iterator<Item = &'t str>) {
         let mut homes = [0; PREFETCH];
         let mut count = 0;
         for (home, text) in homes.iter_mut().zip(texts) {
@@ -88,14 +87,12 @@ mod tests {
     #[test]
     fn texts_are_numbered_and_duplicates_rejected() {
         let texts: Vec<String> = (0..1000).map(|number| format!("v{number}")).collect();
-        let mut values = Values::with_capacity(texts.len());
-        assert!(texts.iter().all(|text| values.insert(text)));
+        let values = Values::of_distinct(texts.iter().map(String::as_str).collect()).unwrap();
         for (number, text) in (0..).zip(&texts) {
             assert_eq!(values.number(text), Some(number));
         }
         assert_eq!(values.number("v1000"), None);
         assert_eq!(values.number(""), None);
-        let mut once = Values::with_capacity(2);
-        assert!(once.insert("v7") && !once.insert("v7"));
+        assert!(Values::of_distinct(vec!["v7", "v8", "v7"]).is_none());
     }
 }

@@ -53,8 +53,14 @@ impl Zone {
 /// Returns an order of the blocks, or two blocks that must precede each other.
 pub(crate) fn order(zones: &[Zone]) -> Result<Vec<u32>, (u32, u32)> {
     let count = u32::try_from(zones.len()).expect("there are no more zones than operations");
-    let mut order: Vec<u32> = (0..count).collect();
-    order.sort_by_key(|&at| zones[at as usize].sort_key());
+    // One integer for each zone, with its index last, sorts much faster than indices do.
+    let mut keys = Vec::from_iter((0..count).map(|at| {
+        let (lower_end, is_forward) = zones[at as usize].sort_key();
+        u128::from(lower_end) << 64 | u128::from(is_forward) << 32 | u128::from(at)
+    }));
+    keys.sort_unstable();
+    let order =
+        Vec::from_iter(keys.iter().map(|key| u32::try_from(key & u128::from(u32::MAX)).expect("32 bits")));
     // The forward zone with the latest last call so far, which reaches further than all earlier ones.
     let mut forward: Option<u32> = None;
     for &at in &order {

@@ -133,6 +133,6 @@ fn transactions_unknown_reason(history: &History, budget: Option<&Budget>) -> Op
 /// Counts the operations without the writes of initial values.
 fn counts(history: &History) -> Counts {
     let initial = history.operations.iter().filter(|operation| operation.client == ClientId::INITIAL).count();
-    let counts = super::counts(history);
+    let (counts, _) = super::survey(history);
     Counts { operations: counts.operations - initial, ok: counts.ok.saturating_sub(initial), ..counts }
 }

@@ -7,7 +7,7 @@ pub(crate) mod txn;
 use std::collections::BTreeSet;
 use std::time::Instant;
 
-use crate::check::decide::{Decision, Evidence, decide, has_txns, recorded, trace_of};
+use crate::check::decide::{CallKinds, Decision, Evidence, decide, recorded, trace_of};
 use crate::check::problem::at_the_end;
 use crate::check::witness::reduce::{
     Groups, Suffix, Words, as_blind_write, minimize_set, only_words, revealed_state, shortest_failing_suffix,
@@ -117,18 +117,18 @@ const STEPS_MAX: u64 = 500_000;
 /// Reduces a non-linearizable key to a core, starting from `evidence` if there is any.
 pub(crate) fn core_of(operations: &[&Operation], evidence: &Evidence, limits: &Limits<'_>) -> Certificate {
     let limits = Limits { steps: limits.steps.min(STEPS_MAX), ..*limits };
-    if has_txns(operations) {
+    let kinds = CallKinds::of(operations);
+    if kinds.has_txns {
         return core_of_txns(operations, &limits);
     }
-    if operations.iter().any(|operation| matches!(operation.call, Call::Append(_))) {
+    if kinds.has_appends {
         let core = core_of_appends(operations, &limits);
         let is_none = core == Certificate::None;
         return if is_none { core_near(operations, evidence, &limits) } else { core };
     }
     // Removing all operations on one value preserves linearizability, unless a compare-and-set links it to
     // another.
-    let is_cas = |operation: &&Operation| matches!(operation.call, Call::Cas { .. });
-    if !evidence.operations.is_empty() && !operations.iter().any(is_cas) {
+    if !evidence.operations.is_empty() && !kinds.has_cas {
         let mut subset: Vec<usize> = evidence.operations.clone();
         subset.sort_unstable();
         subset.dedup();
