@@ -76,7 +76,8 @@ def run(ordeal: str, store: str, first: str) -> bool:
     summary = json.loads(result.stdout)
     overlaps = count_overlaps(Path(summary["dir"]))
     pairs = len(VARIANTS) * len(SECOND_LENGTHS)
-    has_passed = result.returncode == 0
+    # Some faults are skipped by design, such as a second one of the same kind. On a busy machine they also run late.
+    has_passed = result.returncode == 0 and 2 * overlaps >= pairs
     print(f"{'ok' if has_passed else 'FAILED'} {first}: {overlaps} of {pairs} pairs overlapped", flush=True)
     if not has_passed:
         print(f"  {summary['dir']}: {summary['findings']}", flush=True)

@@ -2,6 +2,8 @@
 
 use std::net::TcpStream;
 
+use nix::sys::signal::{Signal, kill};
+use nix::unistd::Pid;
 use ordeal_client::wire::NodeId;
 use ordeal_harness::cluster::{Action, NodeState};
 use ordeal_harness::lab::LabKind;
@@ -65,7 +67,8 @@ pub fn files() {
     wait_until("the node opens more descriptors", || open() > at_first + 6);
 }
 
-/// The kernel reports the address space limit, and the original one after it is lifted.
+/// The kernel reports the address space limit, and the original one after it is lifted. An abort that
+/// ends just then is no crash, but one of the next start is.
 pub fn memory() {
     let (cluster, _dir) = cluster(LabKind::Proxy, 1);
     let node = NodeId(1);
@@ -82,4 +85,16 @@ pub fn memory() {
     assert!(limit().parse::<u64>().is_ok(), "{}", limit());
     let proof = cluster.act(&Action::clear_limit(node)).unwrap().proof;
     assert!(proof.ends_with("as before") && limit() == before, "{proof}");
+
+    // The signal is pending while the node is stopped, so it ends the node at once when the limit has been lifted.
+    cluster.act(&throttle).unwrap();
+    cluster.act(&Action::Pause { node }).unwrap();
+    kill(Pid::from_raw(pid), Signal::SIGABRT).unwrap();
+    cluster.act(&Action::clear_limit(node)).unwrap();
+    kill(Pid::from_raw(pid), Signal::SIGCONT).unwrap();
+    wait_until("it has ended", || !matches!(cluster.state(node), NodeState::Paused { .. }));
+    assert_eq!(cluster.crashed(), []);
+    cluster.start_late().expect("it is started again");
+    assert_eq!(send(&cluster.address(node).unwrap().to_string(), "panic"), None);
+    wait_until("the crash is noticed", || matches!(cluster.state(node), NodeState::Crashed { .. }));
 }

@@ -9,7 +9,7 @@ use rustix::process::{Pid, Rlimit, prlimit};
 use super::Verification;
 use crate::cluster::active_limit::{ActiveLimit, Limited, Throttle};
 use crate::cluster::process::{ExitAllowance, Process};
-use crate::cluster::running::Slot;
+use crate::cluster::running::{KILL_TIME_MAX, Slot};
 use crate::cluster::{Cluster, NodeState, describe_state};
 use crate::lab::limits::ResourceLimit;
 use crate::node_id::NodeId;
@@ -96,7 +96,8 @@ impl Cluster {
                     // A process that was forked during the fault has inherited the lower limit.
                     let restored =
                         set_limit(member, resource_kind, *before.get(&member).unwrap_or(&before[&main]));
-                    if member == main && !slot.process.is_exit_allowed() {
+                    let is_exiting = || slot.process.wait_for_end(KILL_TIME_MAX).is_some();
+                    if member == main && restored.is_err() && !is_exiting() {
                         restored?;
                     }
                 }

@@ -5,7 +5,7 @@
 
 mod single;
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead, BufReader, Read};
 use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt;
@@ -48,6 +48,8 @@ const STOP_TIME_MAX: Duration = Duration::from_secs(2);
 const ATTRIBUTION_WINDOW: Duration = Duration::from_secs(10);
 /// The same in multiples of the first start, if that is longer.
 const ATTRIBUTION_STARTS: u32 = 4;
+/// How long any node may take for an exit that it began just before a fault ended.
+const EXIT_LAG_MAX: Duration = Duration::from_secs(2);
 
 /// The supervisor of a node.
 pub(super) struct Process {
@@ -99,6 +101,8 @@ struct Incarnation {
     /// The signal with which the harness asked the node to exit.
     requested_signal: Option<Signal>,
     allowances: BTreeSet<ExitAllowance>,
+    /// When each earlier allowance was withdrawn.
+    withdrawn: BTreeMap<ExitAllowance, Instant>,
     allowed_until: Option<Instant>,
     /// Whether the node may exit with an error code instead of becoming ready.
     may_refuse: bool,
@@ -339,12 +343,16 @@ impl Process {
         self.life.locked().current.allowances.insert(allowance);
     }
 
-    /// Withdraws an allowance. An earlier exit stays allowed.
+    /// Withdraws an allowance. An exit that is earlier, or under way, stays allowed.
     pub(super) fn withdraw_allowance(&self, allowance: ExitAllowance) {
         // A start that has failed may not have ended yet.
         let may_exit_late = self.tree.is_some() || self.hub.is_starting(self.node);
         let mut life = self.life.locked();
-        if life.current.allowances.remove(&allowance) && may_exit_late {
+        if !life.current.allowances.remove(&allowance) {
+            return;
+        }
+        life.current.withdrawn.insert(allowance, Instant::now());
+        if may_exit_late {
             life.current.allowed_until = Some(Instant::now() + life.attribution_window);
         }
     }
@@ -616,7 +624,7 @@ impl Process {
             .current
             .requested_signal
             .is_some_and(|signal| exited_on(signal) || (is_external && signal == Signal::SIGTERM));
-        let may_abort = is_external || life.current.allowances.contains(&ExitAllowance::Resources);
+        let may_abort = is_external || life.current.allowances_now().any(|it| it == ExitAllowance::Resources);
         let has_code = status.is_some_and(|status| status.code().is_some());
         let mut signals = statuses.iter().flatten().filter_map(|status| FatalSignal::of_status(*status));
         let signal = signals.find(|signal| !self.accepts(*signal));
@@ -691,11 +699,19 @@ impl Life {
     }
 
     fn is_exit_allowed(&self) -> bool {
-        let Incarnation { may_refuse, allowances, allowed_until, .. } = &self.current;
+        let Incarnation { may_refuse, allowed_until, .. } = &self.current;
         self.corrupted
             || *may_refuse
-            || !allowances.is_empty()
+            || self.current.allowances_now().next().is_some()
             || allowed_until.is_some_and(|until| Instant::now() < until)
+    }
+}
+
+impl Incarnation {
+    /// Returns the allowances that cover an exit which ends now.
+    fn allowances_now(&self) -> impl Iterator<Item = ExitAllowance> {
+        let recent = self.withdrawn.iter().filter(|(_, at)| at.elapsed() < EXIT_LAG_MAX);
+        self.allowances.iter().chain(recent.map(|(allowance, _)| allowance)).copied()
     }
 }
 
