@@ -183,6 +183,7 @@ pub struct Raft {
 
 /// The role, with its role-specific state.
 #[derive(Debug, Clone)]
+#[expect(clippy::large_enum_variant, reason = "each replica has only one")]
 enum State {
     Follower,
     PreCandidate(Votes),

@@ -241,7 +241,7 @@ impl Service {
                 _ = self.process.insert(key.to_owned(), literal(&text(value)?).into());
             }
             "stdin_open" | "tty" => {
-                _ = self.process.insert(key.to_owned(), (flag(value)? == Some(true)).into())
+                _ = self.process.insert(key.to_owned(), (flag(value)? == Some(true)).into());
             }
             "environment" | "env_file" | "profiles" => {}
             "hostname" => set(key, literal(&text(value)?).into()),
@@ -318,7 +318,7 @@ impl Service {
             match key.as_str() {
                 "replicas" | "resources" if value.is_null() || *value == json!({}) => {}
                 "replicas" => {
-                    _ = self.table.insert("count".to_owned(), count(project, value).context("replicas")?)
+                    _ = self.table.insert("count".to_owned(), count(project, value).context("replicas")?);
                 }
                 "restart_policy" => {
                     _ = self.table.insert("retries_start".to_owned(), (value["condition"] != "none").into());
