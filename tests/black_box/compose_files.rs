@@ -90,6 +90,15 @@ fn docker_compose_merges_a_project_with_the_variables_of_set() {
     shop.run("run --compose shop --set TAG=7").exits(13).stderr_has("$a-7.tar").stderr_has("empty: MODE");
     shop.run("run --compose shop --set TGA=7").exits(2).reports_error("unknown parameter");
 
+    // A current version also prints JSON, which is exact but lacks the extensions of services.
+    let script = r#"
+        case "$*" in
+        *json) echo '{"services": {"db": {"image": "store", "hostname": "exact", "command": null}}}' ;;
+        *) echo 'services: {db: {image: store, x-ordeal: {role: primary}}}' ;;
+        esac"#;
+    shop.install("docker-compose", script);
+    assert_eq!(shop.roles("shop"), r#"["primary: n1 (exact)"]"#);
+
     // The plugin comes first, and its errors reach the user as text.
     shop.install(
         "docker",

@@ -12,8 +12,9 @@ use anyhow::{Context, bail, ensure};
 use regex_lite::Regex;
 use serde_json::Value;
 
+use super::EXTENSION;
 use super::files::Files;
-use super::values::TEXT_BYTES_MAX;
+use super::values::{Object, TEXT_BYTES_MAX};
 use super::variables::{self, Pairs, Variables};
 use super::yaml::{self, Parsed};
 use crate::system::external::child;
@@ -48,7 +49,7 @@ impl Compose {
         let context = || format!("`{} config`", self.words.join(" "));
         let mut assigned = variables.assigned.clone();
         assigned.retain(|name, _| variables::is_name(name));
-        let output = self.config(files, &assigned).with_context(context)?;
+        let output = self.config(files, &assigned, &[]).with_context(context)?;
         let unset = Regex::new(r#"The \\?"?(\w+)\\?"? variable is not set"#).expect("a valid expression");
         for found in unset.captures_iter(&output.warnings) {
             variables.note_unset(&found[1]);
@@ -58,18 +59,19 @@ impl Compose {
                 variables.note_used(name);
             }
         }
-        // Docker doubles every dollar sign, even in keys.
-        match yaml::parse(&output.document.replace("$$", "$")).with_context(context)? {
-            Parsed::Document(document) => Ok(document),
-            Parsed::NeedsMerge(subject) => bail!("{} left {subject} in its output", context()),
+        // Docker's YAML loses the indentation of a text that starts with an empty line. Version 1 has no other format.
+        match self.config(files, &assigned, &["--format=json"]) {
+            Ok(json) => combine(&json.document, &output.document),
+            Err(_) => parse_yaml(&output.document),
         }
+        .with_context(context)
     }
 
     /// Returns whether the project changes without an assignment or with another value. Docker does not say which
     /// variables it has used, and a misspelled `--set` must not pass.
     fn depends_on(&self, files: &Files, assigned: &Pairs, name: &str, document: &str) -> bool {
         let differs =
-            |pairs: &Pairs| !self.config(files, pairs).is_ok_and(|other| other.document == document);
+            |pairs: &Pairs| !self.config(files, pairs, &[]).is_ok_and(|other| other.document == document);
         let mut changed = assigned.clone();
         let value = changed.remove(name).unwrap_or_default();
         if differs(&changed) {
@@ -79,7 +81,7 @@ impl Compose {
         differs(&changed)
     }
 
-    fn config(&self, files: &Files, assigned: &Pairs) -> anyhow::Result<Output> {
+    fn config(&self, files: &Files, assigned: &Pairs, flags: &[&str]) -> anyhow::Result<Output> {
         let mut command = self.command();
         match &files.named_dir {
             Some(dir) => command.current_dir(dir),
@@ -87,17 +89,43 @@ impl Compose {
         };
         let mut stdout = tempfile::tempfile().context("create a temporary file")?;
         let mut stderr = tempfile::tempfile().context("create a temporary file")?;
-        command.arg("config").envs(assigned).stdin(Stdio::null()).stdout(stdout.try_clone()?);
+        command.arg("config").args(flags).envs(assigned).stdin(Stdio::null()).stdout(stdout.try_clone()?);
         let status =
             child::wait(&mut command, &stderr, TIMEOUT, &|| check_size(&stdout).and(check_size(&stderr)))?;
         ensure!(status.success(), "failed with {status}{}", quote_tail(&child::read_end(&stderr)));
-        Ok(Output { document: read_all(&mut stdout)?, warnings: read_all(&mut stderr)? })
+        // Docker doubles every dollar sign, even in keys.
+        Ok(Output { document: read_all(&mut stdout)?.replace("$$", "$"), warnings: read_all(&mut stderr)? })
     }
 
     fn command(&self) -> Command {
         let mut command = Command::new(self.words[0]);
         command.args(&self.words[1..]);
         command
+    }
+}
+
+/// Returns the project in JSON, with the `x-ordeal` keys that only its YAML has.
+fn combine(json: &str, yaml: &str) -> anyhow::Result<Value> {
+    let mut project: Object = serde_json::from_str(json).context("its output")?;
+    if yaml.contains(EXTENSION) {
+        let full = parse_yaml(yaml)?;
+        let extension = |keys: &Value| Some((EXTENSION.to_owned(), keys.get(EXTENSION)?.clone()));
+        project.extend(extension(&full));
+        for (name, service) in
+            project.get_mut("services").and_then(Value::as_object_mut).into_iter().flatten()
+        {
+            if let Value::Object(keys) = service {
+                keys.extend(extension(&full["services"][name]));
+            }
+        }
+    }
+    Ok(project.into())
+}
+
+fn parse_yaml(text: &str) -> anyhow::Result<Value> {
+    match yaml::parse(text)? {
+        Parsed::Document(document) => Ok(document),
+        Parsed::NeedsMerge(subject) => bail!("its output still has {subject}"),
     }
 }
 
