@@ -4,6 +4,7 @@
 //! The text includes every field of `Raft`, so new fields count automatically. These are excluded:
 //!
 //! * `config` and `memberships`, which are constant here.
+//! * `has_replied`, which only membership changes and leadership transfers read.
 //! * `ticket`, since writes complete in order.
 //! * `waiting_ticks`, `now`, `lease` and `since_promise`, since disk stalls and leases are off.
 //! * `since_fetch_ticks`, `idle_ticks`, `rng`, `timeout` and `elapsed`, since any timer may fire at any time.
@@ -20,10 +21,11 @@ pub type Fingerprint = [u64; 6];
 /// Permutation `p` maps the member with index `i` to `PERMUTATIONS[p][i]`.
 pub const PERMUTATIONS: [[u8; 3]; 6] = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
 
-const IGNORED: [&[u8]; 13] = [
+const IGNORED: [&[u8]; 14] = [
     b"config",
     b"memberships",
     b"membership",
+    b"has_replied",
     b"ticket",
     b"rng",
     b"timeout",
