@@ -41,7 +41,7 @@ impl Names {
         };
 
         let mut aliases = Vec::new();
-        if keys.get("container_name").is_none_or(Value::is_null) {
+        if keys.get("container_name").is_none_or(|name| name.is_null() || name == "") {
             aliases.push(container);
         }
         let hostname = keys.get("hostname").and_then(Value::as_str).filter(|name| !name.is_empty());
