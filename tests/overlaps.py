@@ -31,6 +31,8 @@ FAULTS = {
     "kill-mover": ["kill-mover source s3 +1 frozen"],
 }
 VARIANTS = [variant for variants in FAULTS.values() for variant in variants]
+# These are over in a moment, so the second fault begins with them.
+BRIEF = FAULTS["transfer"] + FAULTS["move-shards"] + FAULTS["kill-mover"]
 # In seconds. Damage needs the data that is written before the first pair.
 START = 4.0
 SLOT = 2.0
@@ -42,17 +44,18 @@ SECOND_LENGTHS = [0.3, 1.0]
 def schedule(first: str) -> str:
     lines = []
     time = START
+    delay = 0 if first in BRIEF else SECOND_DELAY
     for second in VARIANTS:
         for length in SECOND_LENGTHS:
             lines.append(f"{time:.1f} {first} for {FIRST_LENGTH}")
-            lines.append(f"{time + SECOND_DELAY:.1f} {second} for {length}")
+            lines.append(f"{time + delay:.1f} {second} for {length}")
             time += SLOT
     settings = ["nodes 5", "groups 2", "rate 200", "seed 1", f"time {time + SLOT:.0f}s"]
     return "".join(f"{line}\n" for line in [*(f"set {setting}" for setting in settings), *lines])
 
 
 def count_overlaps(run_dir: Path) -> int:
-    """Counts the pairs whose second fault was applied while the first one was active."""
+    """Counts the pairs whose faults were active at the same time."""
     began = {}
     undone = {}
     for line in (run_dir / "events.jsonl").read_text().splitlines():
@@ -61,7 +64,8 @@ def count_overlaps(run_dir: Path) -> int:
             began[event["fault"]] = event["evidence"][0]["asked_ns"]
         elif event["event"] == "fault_undone" and event["evidence"]:
             undone[event["fault"]] = event["evidence"][-1]["verified_ns"]
-    return sum(first + 1 in began and began[first + 1] < end for first, end in undone.items() if first % 2 == 0)
+    firsts = [fault for fault in undone if fault % 2 == 0 and fault + 1 in undone]
+    return sum(began[first + 1] < undone[first] and began[first] < undone[first + 1] for first in firsts)
 
 
 def run(ordeal: str, store: str, first: str) -> bool:
