@@ -1,7 +1,6 @@
 //! Plumbing for the other crates of the harness. It may change in any release.
 
 pub use crate::artifacts::fault_log::FaultLog;
-pub use crate::cluster::failure::ActionError;
 pub use crate::failure::Failure;
 pub use crate::lab::image::PULL_VARIABLE;
 pub use crate::lab::sandbox::command::{Launch, this_program};
@@ -16,6 +15,7 @@ pub use crate::report::page::{STYLE, html_around, html_filtered};
 pub use crate::run::amend::add_real_time_replay;
 pub use crate::run::commands::try_commands;
 pub use crate::run::monitor::invariants::InvariantMonitor;
+pub use crate::run::nemesis::action_error::ActionError;
 pub use crate::run::session::Session;
 pub use crate::system::external::commands::COMMAND_PREFIXES;
 pub use crate::system::external::{EXAMPLE, FILE_NAME, PRESETS, SystemSummary, UPGRADE_FILE_NAME};

@@ -108,9 +108,9 @@ fn of_finding(summary: &Summary, &Finding { code, ref what }: &Finding, is_first
 /// Returns the reason why a workload's own checker rejected the history, without the values in it.
 fn own_reason(summary: &Summary) -> Option<String> {
     let record = summary.run_dir().read_workload().ok()??;
-    let mut own = record.result?.own.filter(|own| own.valid == Some(false))?;
-    own.sentence = own.sentence.trim_start_matches("invalid: ").to_owned();
-    let sentence = grouping_sentence(&record.histories.first()?.workload, &own);
+    let own = record.result?.own.filter(|own| own.valid == Some(false))?;
+    let reason = own.sentence.trim_start_matches("invalid: ");
+    let sentence = grouping_sentence(&record.histories.first()?.workload, reason, &own.explanation);
     Some(without_values(&sentence)).filter(|reason| !reason.is_empty())
 }
 

@@ -19,7 +19,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
 
-use super::failure::FailedStart;
+use super::failed_start::FailedStart;
 use super::lifecycle::{Lifecycle, ReadyProbe};
 use super::process::{Process, describe};
 use super::{Cluster, NodeState, boot};

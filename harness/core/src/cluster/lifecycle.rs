@@ -9,7 +9,7 @@ use std::time::Instant;
 use anyhow::Context;
 
 use super::Cluster;
-use super::failure::FailedStart;
+use super::failed_start::FailedStart;
 use crate::node_id::NodeId;
 use crate::system::System;
 use crate::system::external::NodeProcess;

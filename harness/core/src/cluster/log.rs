@@ -10,7 +10,6 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use crate::artifacts::tail;
 use crate::system::{printable, stack_trace};
 
 /// Follows the name of a log in that of its times.
@@ -24,8 +23,6 @@ const LOG_BYTES_MAX: u64 = 8 << 20;
 const RESOLUTION_NS: u64 = 500_000;
 /// The lines kept for a crash report.
 const LAST_LINES: usize = 40;
-/// The output that is searched for a stack trace. Go may print the stacks of thousands of goroutines.
-const TRACE_BYTES_MAX: u64 = 4 << 20;
 
 /// A node's log.
 pub(super) struct NodeLog {
@@ -93,8 +90,7 @@ impl NodeLog {
 
     /// Sums up the stack trace with which the output since the last start ends, if there is one.
     pub(super) fn trace(&self) -> Option<String> {
-        let bytes = tail(&self.path, (self.files.log_bytes - self.start).min(TRACE_BYTES_MAX)).ok()?;
-        stack_trace::summary(&String::from_utf8_lossy(&bytes))
+        stack_trace::summary(&self.since_start())
     }
 
     fn write(&mut self, bytes: &[u8]) -> io::Result<()> {

@@ -5,7 +5,7 @@
 //! `roles` says which kind each node is of.
 //! `faults` performs each [`Action`]. `process` supervises one node, using
 //! `spawner`, `tree`, `log`, `log_files` and the `/proc` readers in `proof`.
-//! `restart` deals with a `crash`, and `failure` says whose error a failed step is. `freeze` stops all nodes for
+//! `restart` deals with a `crash`, and `failed_start` marks a node's own errors. `freeze` stops all nodes for
 //! inspection. `single` and `copy` run nodes on images.
 
 mod active_limit;
@@ -13,7 +13,7 @@ mod boot;
 pub(crate) mod copy;
 mod crash;
 mod external;
-pub(crate) mod failure;
+mod failed_start;
 mod faults;
 mod freeze;
 pub(crate) mod lifecycle;
@@ -46,6 +46,7 @@ use crate::node_id::NodeId;
 use crate::system::Unmoved;
 
 pub(crate) use crash::Crash;
+pub(crate) use failed_start::FailedStart;
 pub use freeze::Frozen;
 pub(crate) use log::{TIMES_HEADER, TIMES_SUFFIX};
 pub(crate) use roles::roles_of;

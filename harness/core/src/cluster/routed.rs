@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use nix::sys::signal::Signal;
 
-use super::failure::FailedStart;
+use super::failed_start::FailedStart;
 use super::lifecycle::Lifecycle;
 use super::process::describe;
 use super::running::KILL_TIME_MAX;

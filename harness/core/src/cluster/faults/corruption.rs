@@ -8,7 +8,7 @@
 use anyhow::Context;
 
 use super::Verification;
-use crate::cluster::failure::FailedStart;
+use crate::cluster::failed_start::FailedStart;
 use crate::cluster::{Cluster, NodeState, Unmet};
 use crate::lab::corruption::{Corruption, Target};
 use crate::lab::{corruption, directory};

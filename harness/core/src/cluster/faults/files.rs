@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 
 use crate::cluster::Cluster;
-use crate::cluster::failure::FailedStart;
+use crate::cluster::failed_start::FailedStart;
 use crate::cluster::process::ExitAllowance;
 use crate::lab::directory;
 use crate::node_id::NodeId;

@@ -17,7 +17,7 @@ use std::time::Duration;
 use anyhow::{Context, bail, ensure};
 use nix::sys::signal::Signal;
 
-use super::failure::{ActionError, FailedStart};
+use super::failed_start::FailedStart;
 use super::process::describe;
 use super::running::KILL_TIME_MAX;
 use super::{Action, Cluster, Evidence, NodeState, NotVerified, Unmet, describe_state, proof};
@@ -35,12 +35,11 @@ impl Cluster {
     /// # Errors
     /// If the action was refused or had no observable effect.
     pub fn act(&self, action: &Action) -> Result<Evidence, NotVerified> {
-        self.perform(action).map_err(|error| error.reason)
+        self.try_act(action).map_err(|error| NotVerified::from_error(action, &error))
     }
 
-    /// Like [`Cluster::act`], and an error says whether the system or the harness has failed.
-    #[doc(hidden)]
-    pub fn perform(&self, action: &Action) -> Result<Evidence, ActionError> {
+    /// Like [`Cluster::act`], but an error keeps its type.
+    pub(crate) fn try_act(&self, action: &Action) -> anyhow::Result<Evidence> {
         let asked_ns = (self.clock)();
         // These faults are verified inside a node that runs.
         if let Action::SetClocks { node, .. }
@@ -89,11 +88,10 @@ impl Cluster {
             Ok((applied_ns, proof)) => {
                 Ok(Evidence { asked_ns, applied_ns, verified_ns: (self.clock)(), proof })
             }
-            Err(error) if !error.is::<Unmet>() && self.has_lost_victim(action) => Err(ActionError::new(
-                action,
-                &error.context(Unmet("the node has exited over an earlier fault")),
-            )),
-            Err(error) => Err(ActionError::new(action, &error)),
+            Err(error) if !error.is::<Unmet>() && self.has_lost_victim(action) => {
+                Err(error.context(Unmet("the node has exited over an earlier fault")))
+            }
+            Err(error) => Err(error),
         }
     }
 

@@ -9,6 +9,7 @@ mod migration;
 use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
+use super::action_error::ActionError;
 use super::active::ActiveFaults;
 use super::injector::ScheduleError;
 use super::roles;
@@ -16,7 +17,6 @@ use super::target::FaultTarget;
 use super::trigger::{POLL_INTERVAL, TRIGGER_NOT_FIRED, Watch};
 use crate::artifacts::EventLog;
 use crate::artifacts::fault_log::FaultLog;
-use crate::cluster::failure::ActionError;
 use crate::cluster::{Action, Evidence, NodeState, NotVerified};
 use crate::exit::Cause;
 use crate::latch::Latch;

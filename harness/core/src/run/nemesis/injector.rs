@@ -5,11 +5,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Instant;
 
+use super::action_error::{ActionError, cause_of};
 use super::roles::{self, Found};
 use super::target::{FaultTarget, running};
 use crate::artifacts::StoreError;
 use crate::artifacts::fault_log::FaultLog;
-use crate::cluster::failure::{ActionError, cause_of};
 use crate::cluster::{Action, Evidence, NodeState, NotVerified};
 use crate::exit::Cause;
 use crate::lab::limits::ResourceLimit;

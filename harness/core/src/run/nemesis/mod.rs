@@ -3,6 +3,7 @@
 //! An aimed plan is a list of `episodes`. Any other plan has timed faults: [`schedule`] runs most of them,
 //! and [`admin`] runs each kind that needs the cluster's admin API on a thread of its own.
 
+pub(crate) mod action_error;
 pub mod active;
 pub mod admin;
 pub(crate) mod episodes;

@@ -4,6 +4,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
+use super::action_error::ActionError;
 use super::active::ActiveFaults;
 use super::injector::Injector;
 pub use super::injector::ScheduleError;
@@ -11,7 +12,6 @@ use super::target::FaultTarget;
 use super::trigger::{POLL_INTERVAL, TRIGGER_NOT_FIRED, Watch, note_strike};
 use crate::artifacts::fault_log::FaultLog;
 use crate::artifacts::{EventLog, StoreError};
-use crate::cluster::failure::ActionError;
 use crate::cluster::{Action, NodeState, NotVerified};
 use crate::lab::{Impairment, all_links};
 use crate::latch::Latch;

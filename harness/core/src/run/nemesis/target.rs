@@ -3,7 +3,7 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use crate::cluster::failure::ActionError;
+use super::action_error::ActionError;
 use crate::cluster::{Action, Cluster, Evidence, NodeState, NotVerified};
 use crate::exit::Cause;
 use crate::lab::{Impairments, Link};
@@ -118,7 +118,7 @@ impl FaultTarget for Cluster {
     }
 
     fn perform(&self, action: &Action) -> Result<Evidence, ActionError> {
-        Cluster::perform(self, action)
+        self.try_act(action).map_err(|error| ActionError::new(action, &error))
     }
 
     fn states(&self) -> BTreeMap<NodeId, NodeState> {

@@ -15,7 +15,6 @@ use ordeal_history::display::{counted, moment};
 use rand::seq::IndexedRandom;
 
 use super::{Checker, Context, Generator, Operation, Recording, Setup, Workload};
-use crate::artifacts::workload::OwnResult;
 use crate::op::{Completion, Op};
 use crate::rng::{Stream, generator};
 use crate::system::ExternalSystem;
@@ -126,11 +125,11 @@ impl Checker for Commands {
 /// Returns the sentence by which a night groups a violation. That of a command has its last line in place of a stack
 /// trace, because configurations name the signatures that earlier releases made of it.
 #[must_use]
-pub fn grouping_sentence(workload: &str, result: &OwnResult) -> String {
-    let last = result.explanation.iter().rev().find_map(|line| line.strip_prefix(OUTPUT));
-    match (result.sentence.split_once(DETAIL), last) {
+pub fn grouping_sentence(workload: &str, sentence: &str, explanation: &[String]) -> String {
+    let last = explanation.iter().rev().find_map(|line| line.strip_prefix(OUTPUT));
+    match (sentence.split_once(DETAIL), last) {
         (Some((cause, _)), Some(last)) if workload == WORKLOAD => format!("{cause}{DETAIL}{last}"),
-        _ => result.sentence.clone(),
+        _ => sentence.to_owned(),
     }
 }
 

@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 
 use ordeal_client::wire::NodeId;
 use ordeal_harness_core::internal::concurrently;
+use ordeal_harness_core::run::nemesis::target::FaultTarget;
 
 use super::Testbed;
 use crate::artifacts::Event;
@@ -257,7 +258,7 @@ impl Testbed<'_> {
 }
 
 fn act(cluster: &Cluster, action: &Action) -> Step<Evidence> {
-    cluster.perform(action).map_err(|error| Halt::Fails(error.cause, error.reason.to_string()))
+    FaultTarget::perform(cluster, action).map_err(|error| Halt::Fails(error.cause, error.reason.to_string()))
 }
 
 /// Returns all links from or to an isolated node.

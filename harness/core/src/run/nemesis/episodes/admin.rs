@@ -15,6 +15,7 @@ use crate::plan::{FaultKind, PLAN_VERSION, Plan, PlannedFault};
 use crate::run::nemesis::active::ActiveFaults;
 use crate::run::nemesis::admin::{CHANGE_TIMEOUT, Changes, restore};
 use crate::run::nemesis::injector::ScheduleError;
+use crate::run::nemesis::target::FaultTarget;
 use crate::system::{Contact, Moving};
 
 /// How long a healed cluster may take to finish a change.
@@ -36,8 +37,7 @@ pub(super) fn with_spare(cx: &mut Context<'_>, body: fn(&mut Context<'_>) -> Ste
     cx.run.audit.iter().for_each(|audit| audit.begin_membership_change());
     let spare = cx.run.spec.settings().spare();
     if let Some(node) = spare {
-        cx.cluster
-            .perform(&Action::Start { node })
+        FaultTarget::perform(cx.cluster, &Action::Start { node })
             .map_err(|error| ScheduleError::new(error.cause, "add a node".to_owned(), error.reason))?;
     }
     let outcome = body(cx);

@@ -1,9 +1,6 @@
 //! Decides whether a step that failed is a failure of the system under test, or of the harness.
-//!
-//! Starting a node takes steps of both: the harness restores files, mounts and spawns, and the node must then become
-//! ready. An error is the harness's own unless it is marked as a [`FailedStart`].
 
-use super::{Action, NotVerified};
+use crate::cluster::{Action, FailedStart, NotVerified};
 use crate::exit::Cause;
 
 /// An action that failed.
@@ -15,20 +12,9 @@ pub struct ActionError {
     pub reason: NotVerified,
 }
 
-/// The error of a node that was spawned, and then exited or did not become ready.
-#[derive(Debug, thiserror::Error)]
-#[error(transparent)]
-pub(super) struct FailedStart(anyhow::Error);
-
 impl ActionError {
     pub(super) fn new(action: &Action, error: &anyhow::Error) -> ActionError {
         ActionError { cause: cause_of(error), reason: NotVerified::from_error(action, error) }
-    }
-}
-
-impl FailedStart {
-    pub(super) fn mark(error: anyhow::Error) -> anyhow::Error {
-        FailedStart(error).into()
     }
 }
 
