@@ -61,6 +61,12 @@ impl Cluster {
         self.slots[&node].is_lost.store(true, Ordering::Relaxed);
     }
 
+    /// Gives up on a node after an error of the harness. Unlike a failure of the node, that excuses no error.
+    pub(super) fn abandon(&self, node: NodeId) {
+        self.slots[&node].is_abandoned.store(true, Ordering::Relaxed);
+        self.mark_lost(node);
+    }
+
     pub(crate) fn lost(&self) -> Vec<NodeId> {
         let lost = self.slots.iter().filter(|(_, slot)| slot.is_lost.load(Ordering::Relaxed));
         lost.map(|(&node, _)| node).collect()
@@ -115,7 +121,7 @@ impl Cluster {
     }
 
     fn has_failed(&self, node: NodeId, since: Instant) -> bool {
-        self.lost().contains(&node)
+        (self.lost().contains(&node) && !self.slots[&node].is_abandoned.load(Ordering::Relaxed))
             || self.crashes().iter().any(|crash| crash.node == node && crash.at >= since)
     }
 

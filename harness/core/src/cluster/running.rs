@@ -87,6 +87,8 @@ pub(super) struct Slot {
     pub(super) has_rejoined: AtomicBool,
     /// Whether the run has given up on it. It is then never started again.
     pub(super) is_lost: AtomicBool,
+    /// Whether that is because a step of the harness has failed, and not the node.
+    pub(super) is_abandoned: AtomicBool,
     /// The time of each start.
     start_times: Mutex<Vec<u64>>,
 }
@@ -104,6 +106,7 @@ impl Slot {
             is_settling: AtomicBool::new(false),
             has_rejoined: AtomicBool::new(false),
             is_lost: AtomicBool::new(false),
+            is_abandoned: AtomicBool::new(false),
             start_times: Mutex::default(),
         }
     }

@@ -96,7 +96,7 @@ impl Cluster {
                 format!("pid {pid} listens on {address} with corrupted files")
             }
             Err(error) if !error.is::<FailedStart>() => {
-                self.mark_lost(node);
+                self.abandon(node);
                 return Err(error);
             }
             Err(refusal) => {

@@ -30,7 +30,7 @@ impl Cluster {
         node: NodeId,
         change: impl FnOnce(&Path) -> anyhow::Result<()>,
     ) -> anyhow::Result<()> {
-        change(&self.writable_data_dir(node)).inspect_err(|_| self.mark_lost(node))
+        change(&self.writable_data_dir(node)).inspect_err(|_| self.abandon(node))
     }
 
     /// Copies the files of a node that is down.
