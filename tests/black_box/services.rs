@@ -1,4 +1,4 @@
-//! What the services of a compose file find at run time, and what becomes of the commands in them.
+//! The run-time environment of compose services, and the outcomes of the commands in them.
 
 use serde_json::Value;
 use test_support::Need;

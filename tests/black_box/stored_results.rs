@@ -1,4 +1,4 @@
-//! What a run says about a failure, and that it says the same after it has been moved.
+//! The description of a failure, and the results of a run that has been moved or exported.
 
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;

@@ -19,7 +19,7 @@ enum Call {
     Drain(Vec<u32>),
 }
 
-/// What one enqueue put into the queue.
+/// The copy of a message that one enqueue added.
 #[derive(Clone, Copy, PartialEq, Eq, Hash, PartialOrd, Ord)]
 struct Item {
     message: u32,

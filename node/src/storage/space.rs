@@ -22,7 +22,7 @@ const MEASURE_EVERY: Duration = Duration::from_millis(50);
 const STEP_BYTES: u64 = 256 << 10;
 /// The part of the reserve that a running node keeps for its next start, which may need a short log segment.
 const START_BYTES: u64 = STEP_BYTES;
-/// What a blocked write most likely needs: a log segment of the initial size.
+/// The space that a blocked write most likely needs: a log segment of the initial size.
 const SEGMENT_BYTES: u64 = (1 << 20) + STEP_BYTES;
 /// A write that stays blocked for this long is larger, or has hit a disk quota, which the free space does not show.
 const RELEASE_ALL_AFTER: Duration = Duration::from_secs(1);

@@ -35,7 +35,7 @@ struct Write {
     writer: Option<(ClientId, OpId)>,
 }
 
-/// What the guarantees need of one operation. There may be millions, and each pass over them waits for memory, so
+/// The fields of an operation for the guarantees. There may be millions, and each pass over them waits for memory, so
 /// this is much smaller than an [`Operation`].
 #[derive(Clone, Copy)]
 struct Access {

@@ -57,7 +57,7 @@ struct Message {
     drained_max: usize,
 }
 
-/// What one operation did to one copy of a message.
+/// The effect of one operation on one copy of a message.
 struct Step {
     message: Id,
     action: Action,

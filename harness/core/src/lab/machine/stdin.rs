@@ -11,7 +11,7 @@ use nix::fcntl::OFlag;
 use nix::pty::{posix_openpt, ptsname_r, unlockpt};
 use serde::{Deserialize, Serialize};
 
-/// What a program reads. Nothing ever writes to it.
+/// The input of a program. Nothing ever writes to it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum Stdin {
     /// It is at its end at once.

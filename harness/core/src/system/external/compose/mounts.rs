@@ -67,7 +67,7 @@ impl Mounts {
             check_declaration(project, &source)?;
         }
         let mut parts = vec![source, target, options.join(",")];
-        // A target alone could not be told from a source if options follow it.
+        // A target alone would look like a source if options follow it.
         if options.is_empty() {
             parts.retain(|part| !part.is_empty());
         }
