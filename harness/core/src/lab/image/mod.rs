@@ -10,6 +10,7 @@
 
 mod fetch;
 mod layer;
+mod oci;
 mod source;
 
 use std::fs::{self, File};
@@ -18,8 +19,8 @@ use std::os::unix::fs::{DirBuilderExt, MetadataExt};
 use std::path::{Path, PathBuf};
 
 use anyhow::{Context, ensure};
-use oci_spec::image::{Arch, Config, ImageConfiguration, Os};
 
+use self::oci::{Config, ImageConfiguration, architecture};
 use self::source::{Contents, Location};
 use super::sandbox::command::is_inside;
 
@@ -143,15 +144,16 @@ impl Cache {
         if let Some(image) = self.image(&id) {
             return Ok(image);
         }
-        let config = ImageConfiguration::from_reader(&*contents.config).context("its configuration")?;
+        let ImageConfiguration { platform, rootfs, .. } =
+            serde_json::from_slice(&contents.config).context("its configuration")?;
         ensure!(
-            (config.os(), config.architecture()) == (&Os::Linux, &Arch::default()),
+            platform.is_this_machine(),
             "it is for {}/{}\nhint: use one for linux/{}",
-            config.os().to_string().escape_debug(),
-            config.architecture().to_string().escape_debug(),
-            Arch::default()
+            platform.os.escape_debug(),
+            platform.architecture.escape_debug(),
+            architecture()
         );
-        let digests = config.rootfs().diff_ids();
+        let digests = &rootfs.diff_ids;
         ensure!(
             digests.len() == contents.layers.len(),
             "its manifest and its configuration differ in their layers"
@@ -204,7 +206,7 @@ impl Cache {
     fn image(&self, id: &str) -> Option<Image> {
         let dir = self.0.join("images").join(hex_of(id).ok()?);
         let bytes = fs::read(dir.join("config.json")).ok()?;
-        let config = ImageConfiguration::from_reader(&*bytes).ok()?.config().clone().unwrap_or_default();
+        let config = serde_json::from_slice::<ImageConfiguration>(&bytes).ok()?.config.unwrap_or_default();
         let mut json: serde_json::Value = serde_json::from_slice(&bytes).ok()?;
         let mut words = |pointer: &str| {
             let list = json.pointer_mut(pointer).map(serde_json::Value::take)?;

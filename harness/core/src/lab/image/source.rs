@@ -6,12 +6,14 @@ use std::io::{self, Read, Seek, SeekFrom};
 use std::path::{Component, Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
-use oci_spec::image::{ANNOTATION_REF_NAME, Arch, Descriptor, ImageIndex, ImageManifest, Os};
 use serde::Deserialize;
 
 use super::layer::{Budgeted, decompress};
+use super::oci::{Descriptor, Index, Manifest, Platform, architecture};
 use super::{IMAGE_BYTES_MAX, digest, hex_of};
 
+/// The annotation that names an image in an index.
+const REF_NAME: &str = "org.opencontainers.image.ref.name";
 const JSON_BYTES_MAX: u64 = 8 << 20;
 const MEMBERS_MAX: usize = 100_000;
 /// The limit on indexes that list indexes, and on links that lead to links.
@@ -99,20 +101,19 @@ impl Contents {
         let index = files
             .read("index.json")
             .context("it is neither an OCI layout nor an archive of `docker save`")?;
-        let listed = ImageIndex::from_reader(&*index).context("index.json")?.manifests().clone();
-        let names = |it: &Descriptor| {
-            Vec::from_iter(it.annotations().iter().flat_map(|it| it.get(ANNOTATION_REF_NAME)).cloned())
-        };
+        let listed = serde_json::from_slice::<Index>(&index).context("index.json")?.manifests;
+        let names =
+            |it: &Descriptor| Vec::from_iter(it.annotations.iter().flat_map(|it| it.get(REF_NAME)).cloned());
         let mut bytes = files.blob(&location.select(for_this_machine(listed), names)?)?;
         for _ in 0..DEPTH_MAX {
-            let Ok(index) = ImageIndex::from_reader(&*bytes) else { break };
-            let first = for_this_machine(index.manifests().clone()).into_iter().next();
+            let Ok(index) = serde_json::from_slice::<Index>(&bytes) else { break };
+            let first = for_this_machine(index.manifests).into_iter().next();
             bytes = files
-                .blob(&first.with_context(|| format!("it has no image for linux/{}", Arch::default()))?)?;
+                .blob(&first.with_context(|| format!("it has no image for linux/{}", architecture()))?)?;
         }
-        let manifest = ImageManifest::from_reader(&*bytes).context("its manifest")?;
-        let layers = manifest.layers().iter().map(blob_name).collect::<anyhow::Result<_>>()?;
-        Ok(Contents { config: files.blob(manifest.config())?, files, layers })
+        let manifest: Manifest = serde_json::from_slice(&bytes).context("its manifest")?;
+        let layers = manifest.layers.iter().map(blob_name).collect::<anyhow::Result<_>>()?;
+        Ok(Contents { config: files.blob(&manifest.config)?, files, layers })
     }
 
     /// Returns a layer as it is stored, and its size. One layer can be read at a time.
@@ -173,8 +174,8 @@ impl Files {
     }
 
     fn blob(&self, descriptor: &Descriptor) -> anyhow::Result<Vec<u8>> {
-        let (bytes, expected) = (self.read(&blob_name(descriptor)?)?, descriptor.digest().to_string());
-        ensure!(digest(&bytes) == expected, "the blob {expected} does not match its digest");
+        let (bytes, expected) = (self.read(&blob_name(descriptor)?)?, &descriptor.digest);
+        ensure!(digest(&bytes) == *expected, "the blob {expected} does not match its digest");
         Ok(bytes)
     }
 }
@@ -201,14 +202,12 @@ fn list(file: &File) -> anyhow::Result<BTreeMap<PathBuf, Member>> {
 }
 
 fn for_this_machine(mut manifests: Vec<Descriptor>) -> Vec<Descriptor> {
-    manifests.retain(|it| {
-        it.platform().as_ref().is_none_or(|it| (it.os(), it.architecture()) == (&Os::Linux, &Arch::default()))
-    });
+    manifests.retain(|manifest| manifest.platform.as_ref().is_none_or(Platform::is_this_machine));
     manifests
 }
 
 fn blob_name(descriptor: &Descriptor) -> anyhow::Result<String> {
-    Ok(format!("blobs/sha256/{}", hex_of(descriptor.digest().as_ref())?))
+    Ok(format!("blobs/sha256/{}", hex_of(&descriptor.digest)?))
 }
 
 /// Resolves `.` and `..`, unless that leaves the top directory.

@@ -5,10 +5,10 @@ use std::io::Write;
 use std::os::unix::fs::PermissionsExt;
 use std::path::Path;
 
-use oci_spec::image::Arch;
 use serde_json::json;
 use tar::EntryType::{self, Char, Directory, GNULongName, Link, Regular, Symlink};
 
+use super::oci::architecture;
 use super::{Cache, Image, digest};
 
 /// The type, the name, and the content or the link's target. Names are written unchecked.
@@ -43,7 +43,7 @@ fn config(layers: &[Vec<u8>]) -> Vec<u8> {
     let config = json!({"Entrypoint": ["/app"], "Volumes": null, "Healthcheck": {"Test": ["CMD", "/check"]},
         "Shell": ["/bin/bash", "-ec"]});
     let rootfs = json!({"type": "layers", "diff_ids": digests});
-    json!({"os": "linux", "architecture": Arch::default(), "config": config, "rootfs": rootfs})
+    json!({"os": "linux", "architecture": architecture(), "config": config, "rootfs": rootfs})
         .to_string()
         .into()
 }

@@ -231,10 +231,9 @@ impl ExternalSystem {
         };
         let (entrypoint, command) = (words(&program.entrypoint)?, words(&program.command)?);
         // As in Docker, another entry point does not get the image's command.
-        let command = command.or(config.cmd().clone().filter(|_| entrypoint.is_none()));
-        let words =
-            [entrypoint.or(config.entrypoint().clone()), command].map(Option::unwrap_or_default).concat();
-        let pairs = config.env().iter().flatten().filter_map(|pair| pair.split_once('='));
+        let command = command.or(config.cmd.filter(|_| entrypoint.is_none()));
+        let words = [entrypoint.or(config.entrypoint), command].map(Option::unwrap_or_default).concat();
+        let pairs = config.env.iter().flatten().filter_map(|pair| pair.split_once('='));
         let mut env = BTreeMap::from_iter(pairs.map(|(name, value)| (name.to_owned(), value.to_owned())));
         env.retain(|name, _| !program.unset_env.contains(name));
         for (name, value) in &program.env {
@@ -247,9 +246,9 @@ impl ExternalSystem {
             dir: disk.with_file_name("machine"),
             hosts: self.host_lines(&super::hosts_of(place)?),
             env,
-            user: setting(&program.user, config.user())?,
-            working_dir: Path::new("/").join(setting(&program.working_dir, config.working_dir())?),
-            stop_signal: signal(&setting(&program.stop_signal, config.stop_signal())?)? as i32,
+            user: setting(&program.user, &config.user)?,
+            working_dir: Path::new("/").join(setting(&program.working_dir, &config.working_dir)?),
+            stop_signal: signal(&setting(&program.stop_signal, &config.stop_signal)?)? as i32,
             stdin: match (program.tty, program.stdin_open) {
                 (true, _) => Stdin::Terminal,
                 (false, true) => Stdin::Pipe,

@@ -210,7 +210,7 @@ impl ExternalSystem {
     /// Returns a node's own volumes, and those of its image that nothing replaces.
     fn volumes(&self, node: NodeId) -> Vec<Volume> {
         let (own, mut volumes) = (&self.layout.nodes[&node], self.layout.nodes[&node].volumes.clone());
-        for path in self.image_of(node).iter().flat_map(|image| image.config.volumes()).flatten() {
+        for (path, _) in self.image_of(node).iter().flat_map(|image| &image.config.volumes).flatten() {
             let target = Path::new(path);
             let is_replaced = volumes.iter().any(|volume| volume.target == target)
                 || own.data_dir.iter().any(|dir| target.starts_with(dir))
