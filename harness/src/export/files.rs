@@ -12,6 +12,7 @@ use std::sync::LazyLock;
 use regex_lite::Regex;
 
 use super::redact::{is_secret_name, is_system_path};
+use ordeal_harness_core::internal::is_glob_match;
 
 const BYTES_MAX: u64 = 64 << 20;
 const FILES_MAX: usize = 1_000;
@@ -59,9 +60,8 @@ impl Files {
         if self.here.starts_with(&target) || self.copied.contains(path) || self.is_on_any_machine(path) {
             return;
         }
-        if let Some(((start, _), (_, end))) = name.split_once('*').zip(name.rsplit_once('*')) {
-            let is_match =
-                |it: &String| it.starts_with(start) && it.ends_with(end) && (name != "*" || dir != self.here);
+        if name.contains('*') {
+            let is_match = |entry: &String| is_glob_match(&name, entry) && (name != "*" || dir != self.here);
             let matches = Vec::from_iter(entries(dir).into_iter().filter(is_match));
             return matches.iter().for_each(|it| self.add(&dir.join(it)));
         }

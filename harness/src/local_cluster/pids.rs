@@ -6,6 +6,7 @@ use std::os::unix::net::UnixStream;
 use std::path::Path;
 
 use nix::sys::socket::{getsockopt, sockopt};
+use ordeal_harness_core::internal::status_field;
 
 /// Maps the pids in the namespace of the peer of `stream` to ours. Empty if that namespace cannot be
 /// identified.
@@ -19,9 +20,8 @@ pub fn translate_pids(stream: &UnixStream) -> BTreeMap<i32, i32> {
     let names = processes.filter_map(|process| process.file_name().into_string().ok());
     let pair = |pid: String| {
         let local_pid = pid.parse().ok()?;
-        let status = fs::read_to_string(format!("/proc/{pid}/status")).ok()?;
         // `NSpid: 15201 111`: from the outermost namespace that we see to its own.
-        let numbers = status.lines().find_map(|line| line.strip_prefix("NSpid:"))?;
+        let numbers = status_field(&pid, "NSpid")?;
         Some((numbers.split_whitespace().last()?.parse().ok()?, local_pid))
     };
     names.filter(|pid| namespace(pid).as_ref() == Some(&peer)).filter_map(pair).collect()

@@ -13,7 +13,7 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 use nix::sys::signal::Signal;
 use ordeal_client::wire::{ClusterId, NodeId};
-use ordeal_harness_core::internal::{FILE_NAME, is_ignored, nanos};
+use ordeal_harness_core::internal::{FILE_NAME, has_signal, nanos};
 use ordeal_harness_store::internal::Certificates;
 use serde::{Deserialize, Serialize};
 
@@ -305,8 +305,7 @@ fn options(node_bin: Option<PathBuf>, manifest: &ClusterManifest) -> anyhow::Res
 fn stop_on_signals(shutdown: mpsc::Sender<anyhow::Result<()>>) -> anyhow::Result<()> {
     use signal_hook::consts::{SIGHUP, SIGINT, SIGTERM};
     // A SIGHUP handler would undo `nohup`.
-    let status = std::fs::read_to_string("/proc/self/status").context("read /proc/self/status")?;
-    let hangup = (!is_ignored(Signal::SIGHUP, &status)).then_some(SIGHUP);
+    let hangup = (!has_signal("self", "SigIgn", Signal::SIGHUP)).then_some(SIGHUP);
     let mut signals = signal_hook::iterator::Signals::new([SIGINT, SIGTERM].into_iter().chain(hangup))?;
     thread::Builder::new().name("signals".to_owned()).spawn(move || {
         if signals.forever().next().is_some() {

@@ -129,7 +129,7 @@ impl Config {
         let config: Config = toml::from_str(text).map_err(|error| {
             let before = text.bytes().take(error.span().map_or(0, |span| span.start));
             let line = before.filter(|byte| *byte == b'\n').count() + 1;
-            anyhow::anyhow!("line {line}: {}", super::printable(error.message()))
+            anyhow::anyhow!("line {line}: {}", ordeal_harness_core::internal::one_line(error.message()))
         })?;
         let mut names = BTreeSet::new();
         for profile in &config.profiles {

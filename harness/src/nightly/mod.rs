@@ -28,8 +28,3 @@ mod scheduler;
 pub(crate) mod shard;
 pub(crate) mod store;
 mod triage;
-
-/// Makes text safe for one line of a terminal.
-fn printable(text: &str) -> String {
-    ordeal_history::display::printable(&text.replace(['\n', '\t'], " "))
-}

@@ -10,10 +10,10 @@ use ordeal_harness_core::internal::escape::head;
 use ordeal_harness_core::internal::{grouping_sentence, split_quote, stack_trace};
 use regex_lite::Regex;
 
-use super::printable;
 use super::record::{LOST, is_bug, is_inconclusive};
 use crate::artifacts::{Effect, Event, Finding, LogLine, RunDir, RunVerdict, Summary};
 use crate::exit::Cause;
+use ordeal_harness_core::internal::one_line;
 
 pub(super) const OUTPUT_BYTES_MAX: usize = 2_000;
 const SIGNATURE_CHARS_MAX: usize = 160;
@@ -75,7 +75,7 @@ pub(super) fn signature(code: u8, symptom: &str) -> String {
         Some(Cause::OwnBug) => "internal error",
         _ => "set-up error",
     };
-    head(&printable(&format!("{class}: {symptom}")), SIGNATURE_CHARS_MAX)
+    head(&one_line(&format!("{class}: {symptom}")), SIGNATURE_CHARS_MAX)
 }
 
 /// The first finding of a run with an anomaly is that anomaly.

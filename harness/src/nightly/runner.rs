@@ -21,14 +21,15 @@ use super::load::Load;
 use super::outcome::Outcome;
 use super::record::{Example, Recipe, Record, State, group_id, is_bug, is_inconclusive};
 use super::report::{Report, duration};
+use super::retention;
 use super::scheduler::{Draw, Scheduler};
 use super::store::{MEMORY, Store, WORK, at};
 use super::triage::{self, RATE_REPLAYS, Stored};
-use super::{printable, retention};
 use crate::exit::Cause;
 use crate::plan::TIME_MS_MIN;
 use crate::run::child::{self, Process, SKIP_REPLAY_VARIABLE, STDERR};
 use crate::run::progress::{Screen, explain};
+use ordeal_harness_core::internal::one_line;
 
 /// The disk space that is set aside for each job until a run has needed more.
 pub(crate) const JOB_BYTES: u64 = 64 << 20;
@@ -270,7 +271,7 @@ impl Runner<'_> {
 
     fn log(&self, task: &Task, text: &str) {
         let (now, budget) = (duration(self.now_ms()), duration(self.settings.budget_ms));
-        self.screen.say(&printable(&format!("[{now} of {budget}] {}: {text}", task.label())));
+        self.screen.say(&one_line(&format!("[{now} of {budget}] {}: {text}", task.label())));
     }
 
     fn tonight(&self) -> &Record {

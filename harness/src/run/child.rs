@@ -8,7 +8,7 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use anyhow::{Context, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use ordeal_harness_core::internal::this_program;
+use ordeal_harness_core::internal::{one_line, this_program};
 
 use crate::lab::sandbox::exec::SELF;
 
@@ -76,5 +76,5 @@ pub(crate) fn dry_run(args: &[String]) -> anyhow::Result<()> {
 /// Extracts the error message from the stderr of an `ordeal` command.
 pub(crate) fn error_line(stderr: &str) -> String {
     let line = stderr.lines().find_map(|line| line.strip_prefix("error: ")).or(stderr.lines().last());
-    ordeal_history::display::printable(&line.unwrap_or("no error message").replace('\t', " "))
+    one_line(line.unwrap_or("no error message"))
 }

@@ -10,6 +10,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use std::path::{Component, Path, PathBuf};
 
 use crate::lab::disk::DiskView;
+use crate::observe::is_glob_match;
 
 /// The most that one call reads of one file. Longer lines are split.
 const CHUNK_BYTES: usize = 64 * 1024;
@@ -91,7 +92,7 @@ impl LogFiles {
                 None => list_plain(dir, pattern),
             };
             for (name, inode, size) in entries {
-                if matches(pattern, &name.to_string_lossy()) {
+                if is_glob_match(pattern, &name.to_string_lossy()) {
                     files.insert((index, inode), Listed { id: (index, inode), path: dir.join(name), size });
                 }
             }
@@ -114,21 +115,12 @@ impl LogFiles {
 fn list_plain(dir: &Path, pattern: &str) -> Vec<(OsString, u64, u64)> {
     let entries = fs::read_dir(dir).into_iter().flatten().flatten();
     let wanted = entries.filter(|entry| {
-        matches(pattern, &entry.file_name().to_string_lossy())
+        is_glob_match(pattern, &entry.file_name().to_string_lossy())
             && entry.file_type().is_ok_and(|it| it.is_file())
     });
     wanted
         .filter_map(|entry| entry.metadata().ok().map(|it| (entry.file_name(), it.ino(), it.len())))
         .collect()
-}
-
-/// Returns whether a name matches a pattern in which `*` stands for any text.
-fn matches(pattern: &str, name: &str) -> bool {
-    let Some((start, rest)) = pattern.split_once('*') else { return pattern == name };
-    let (middle, end) = rest.rsplit_once('*').unwrap_or(("", rest));
-    let name = name.strip_prefix(start).and_then(|name| name.strip_suffix(end));
-    name.and_then(|name| middle.split('*').try_fold(name, |name, part| Some(name.split_once(part)?.1)))
-        .is_some()
 }
 
 /// Resolves `..` without asking the file system.

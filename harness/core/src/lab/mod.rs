@@ -12,6 +12,7 @@ pub(crate) mod image;
 pub mod limits;
 pub(crate) mod machine;
 pub mod net;
+pub(crate) mod procfs;
 #[expect(missing_docs, reason = "exported only by `internal`")]
 pub(crate) mod router;
 pub mod sandbox;

@@ -16,4 +16,5 @@ pub mod memory;
 mod pattern;
 
 pub(crate) use hub::{Hit, Hub, Phase, Release, Trap};
+pub use pattern::is_glob_match;
 pub(crate) use pattern::{Kind, Pattern, Seen};

@@ -99,7 +99,8 @@ impl fmt::Display for Pattern {
     }
 }
 
-fn is_glob_match(glob: &str, text: &str) -> bool {
+/// Returns whether a text matches a pattern in which `*` stands for any text.
+pub fn is_glob_match(glob: &str, text: &str) -> bool {
     let Some((first, rest)) = glob.split_once('*') else { return glob == text };
     let (middle, last) = rest.rsplit_once('*').unwrap_or(("", rest));
     let inner = text.strip_prefix(first).and_then(|text| text.strip_suffix(last));

@@ -25,7 +25,7 @@ impl fmt::Display for Escaped<'_> {
 
 /// Escapes one line of text for Markdown.
 pub fn markdown(text: &str) -> String {
-    let text = ordeal_history::display::printable(&text.replace(['\n', '\t'], " "));
+    let text = crate::system::one_line(text);
     text.chars().flat_map(|c| "\\`*_[]<>&#|~$!@".contains(c).then_some('\\').into_iter().chain([c])).collect()
 }
 

@@ -27,7 +27,7 @@ pub(crate) use clients::RoundRobin;
 pub use clients::{KeyValueClient, Routing};
 pub use external::ExternalSystem;
 pub use maelstrom::MaelstromSystem;
-pub(crate) use quote::{join_quote, printable, quote_tail, split_quote};
+pub(crate) use quote::{join_quote, one_line, printable, quote_tail, split_quote};
 pub use sdk::{Assertion, AssertionFailure, Assertions};
 pub use signals::FatalSignal;
 

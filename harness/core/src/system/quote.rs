@@ -8,6 +8,11 @@ pub fn printable(line: &str) -> String {
     ordeal_history::display::printable(&line.chars().take(400).collect::<String>().replace('\t', "    "))
 }
 
+/// Makes text of any length safe for one line of a terminal.
+pub fn one_line(text: &str) -> String {
+    ordeal_history::display::printable(&text.replace(['\n', '\t'], " "))
+}
+
 /// Formats the last lines of a program's output for the end of an error message.
 pub fn quote_tail(output: &str) -> String {
     let lines: Vec<&str> = output.lines().filter(|line| !line.trim().is_empty()).collect();

@@ -3,7 +3,7 @@
 use ordeal_harness_core::internal::escape::{head, markdown as escape, markdown_block};
 
 use super::{Report, Status};
-use crate::nightly::printable;
+use ordeal_harness_core::internal::one_line;
 
 /// Groups per section. The page has all of them.
 const TERMINAL_GROUPS_MAX: usize = 5;
@@ -36,7 +36,7 @@ impl Report {
         let facts =
             self.facts().into_iter().chain(canary).chain([("report", self.page.display().to_string())]);
         lines.extend(facts.map(|(name, value)| format!("{name:<9} {value}")));
-        lines.iter().map(|line| printable(line) + "\n").collect()
+        lines.iter().map(|line| one_line(line) + "\n").collect()
     }
 
     pub(super) fn markdown(&self) -> String {

@@ -12,6 +12,7 @@ use crate::cluster::process::{ExitAllowance, Process};
 use crate::cluster::running::{KILL_TIME_MAX, Slot};
 use crate::cluster::{Cluster, NodeState, describe_state};
 use crate::lab::limits::ResourceLimit;
+use crate::lab::procfs::status_field;
 use crate::node_id::NodeId;
 use crate::threads::Lock;
 
@@ -148,10 +149,7 @@ fn descriptors(pid: i32) -> anyhow::Result<BTreeSet<u64>> {
 
 /// Returns the size of a process's address space, in bytes.
 fn address_space(pid: i32) -> anyhow::Result<u64> {
-    let status = std::fs::read_to_string(format!("/proc/{pid}/status"))
-        .with_context(|| format!("memory of pid {pid}"))?;
-    let line = status.lines().find_map(|line| line.strip_prefix("VmSize:"));
-    let kb = line.and_then(|line| line.trim().strip_suffix(" kB")?.parse::<u64>().ok());
+    let kb = status_field(pid, "VmSize").and_then(|size| size.strip_suffix(" kB")?.parse::<u64>().ok());
     Ok(kb.with_context(|| format!("cannot read the size of pid {pid}"))? << 10)
 }
 

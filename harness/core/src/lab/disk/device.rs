@@ -11,6 +11,7 @@ use nix::sys::signal::Signal;
 use super::call::{Change, Side};
 use super::state::State;
 use super::write_back::WriteBack;
+use crate::lab::procfs::{has_signal, status_field};
 use crate::threads::Lock;
 
 /// The file that a probe writes.
@@ -110,10 +111,7 @@ impl Device {
 
 /// Returns whether a thread has a pending SIGKILL. It cannot die until its request is answered.
 pub(crate) fn is_being_killed(thread: u32) -> bool {
-    let Ok(status) = std::fs::read_to_string(format!("/proc/{thread}/status")) else { return true };
     // An intercepted call does not keep its thread alive.
-    let is_dead = status.lines().any(|line| line.starts_with("State:\tZ"));
-    let pending = status.lines().filter_map(|line| line.split_once("Pnd:"));
-    let mut signals = pending.filter_map(|(_, set)| u64::from_str_radix(set.trim(), 16).ok());
-    is_dead || signals.any(|set| set & 1 << (Signal::SIGKILL as i32 - 1) != 0)
+    let is_dead = status_field(thread, "State").is_none_or(|state| state.starts_with('Z'));
+    is_dead || ["SigPnd", "ShdPnd"].iter().any(|set| has_signal(thread, set, Signal::SIGKILL))
 }

@@ -35,6 +35,7 @@ use super::probe::Trial;
 use super::signals::{FORWARDED, Reap, SETUP_FAILED, SignalForwarder};
 use crate::lab::disk::{intercept, self_test};
 use crate::lab::machine::{Machine, container, host, user};
+use crate::lab::procfs::status_field;
 use crate::lab::{clocks, corruption, directory};
 
 pub use super::command::SELF;
@@ -287,9 +288,7 @@ fn own_parent() -> anyhow::Result<i32> {
 
 /// The parent of this process as the mounted /proc sees it.
 fn outer_parent() -> anyhow::Result<i32> {
-    let status = std::fs::read_to_string("/proc/self/status").context("read /proc/self/status")?;
-    let parent =
-        status.lines().find_map(|line| line.strip_prefix("PPid:")).and_then(|pid| pid.trim().parse().ok());
+    let parent = status_field("self", "PPid").and_then(|pid| pid.parse().ok());
     parent.context("/proc/self/status names no parent")
 }
 
@@ -346,15 +345,6 @@ mod tests {
         let options = parsed("enter --no-pids --parent 12 -- run --seed 7").unwrap();
         assert_eq!((options.mode, options.no_pids, options.parent), (Mode::Enter, true, Some(12)));
         assert_eq!(parsed("-- true").unwrap().rest, ["true"].map(OsString::from));
-    }
-
-    #[test]
-    fn a_signal_ignored_by_nohup_is_detected() {
-        use super::super::signals::is_ignored;
-        let status = "SigBlk:\t0000000000000001\nSigIgn:\t0000000000001001\nSigCgt:\t0000000000000002\n";
-        assert!(is_ignored(Signal::SIGHUP, status));
-        assert!(!is_ignored(Signal::SIGINT, status));
-        assert!(!is_ignored(Signal::SIGHUP, "SigIgn:\t0000000000001000\n"));
     }
 
     #[test]

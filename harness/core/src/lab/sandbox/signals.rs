@@ -1,5 +1,6 @@
 //! Waits for a child process while forwarding termination signals to it.
 
+use crate::lab::procfs::has_signal;
 use std::process::Child;
 
 use anyhow::Context;
@@ -36,9 +37,9 @@ pub(crate) enum Reap {
 impl SignalForwarder {
     /// Installs the handlers. Call it before spawning the child, so that no signal is lost.
     pub(crate) fn new() -> anyhow::Result<SignalForwarder> {
-        let status = std::fs::read_to_string("/proc/self/status").context("read /proc/self/status")?;
         // A SIGHUP handler would undo `nohup`.
-        let is_handled = |signal: &Signal| *signal != Signal::SIGHUP || !is_ignored(*signal, &status);
+        let is_handled =
+            |signal: &Signal| *signal != Signal::SIGHUP || !has_signal("self", "SigIgn", *signal);
         // SIGCHLD ends the wait if the child exits just after it was polled.
         let caught = FORWARDED.into_iter().filter(is_handled).map(|signal| signal as i32).chain([SIGCHLD]);
         let signals = Signals::new(caught).context("install signal handlers")?;
@@ -88,13 +89,6 @@ impl SignalForwarder {
             }
         }
     }
-}
-
-/// Returns whether the `/proc` status of a process shows `signal` as ignored.
-pub fn is_ignored(signal: Signal, status: &str) -> bool {
-    let set = status.lines().find_map(|line| line.strip_prefix("SigIgn:"));
-    let set = set.and_then(|set| u64::from_str_radix(set.trim(), 16).ok());
-    set.is_some_and(|set| set & 1 << (signal as i32 - 1) != 0)
 }
 
 /// Reaps exited processes. Returns the exit code of `child` if it is among them.

@@ -17,6 +17,7 @@ use nix::unistd::Pid;
 use super::install::{AREA_BYTES, HOOK, Header};
 use super::site::{Site, TRAMPOLINE_BYTES, WINDOW_BYTES};
 use super::tracee::{self, Memory, POLL_INTERVAL, Stop};
+use crate::lab::procfs::status_field;
 use crate::lab::seccomp::{Answer, Listener, Notification};
 use crate::threads::Lock;
 
@@ -110,7 +111,7 @@ fn stop_others(caller: Pid, others: &mut BTreeMap<Pid, Option<Stop>>) -> anyhow:
             let Ok(now) = tracee::try_wait(thread) else { continue };
             *stop = now;
             is_done &= now.is_some()
-                || tracee::status(thread, "State").is_none_or(|state| state.starts_with(['D', 'Z', 'X']));
+                || status_field(thread, "State").is_none_or(|state| state.starts_with(['D', 'Z', 'X']));
         }
         // One that ran until now may have started another.
         let entries = fs::read_dir(format!("/proc/{caller}/task"))?.flatten();

@@ -16,6 +16,7 @@ use nix::sys::signal::Signal;
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
 
+use crate::lab::procfs::status_field;
 use crate::lab::seccomp::{Listener, Notification};
 
 pub(super) const POLL_INTERVAL: Duration = Duration::from_micros(100);
@@ -35,7 +36,7 @@ pub(super) enum Stop {
 /// Attaches to a thread without stopping it.
 pub(super) fn seize(thread: Pid) -> nix::Result<()> {
     // An earlier tracer of ours may not have finished exiting.
-    while status(thread, "TracerPid").is_some_and(|it| Path::new("/proc/self/task").join(it).exists()) {
+    while status_field(thread, "TracerPid").is_some_and(|it| Path::new("/proc/self/task").join(it).exists()) {
         std::thread::sleep(POLL_INTERVAL);
     }
     ptrace::seize(thread, Options::PTRACE_O_TRACEEXEC | Options::PTRACE_O_TRACESYSGOOD)
@@ -84,21 +85,14 @@ pub(super) fn release(thread: Pid, stop: Stop) {
     let _ = ptrace::detach(thread, if let Stop::Signal(signal) = stop { Some(signal) } else { None });
 }
 
-/// Returns a field of a thread's status in `/proc`.
-pub(super) fn status(thread: Pid, field: &str) -> Option<String> {
-    let text = fs::read(format!("/proc/{thread}/status")).ok()?;
-    let value = |line: &str| Some(line.strip_prefix(field)?.strip_prefix(':')?.trim().to_owned());
-    String::from_utf8_lossy(&text).lines().find_map(value)
-}
-
 /// Returns whether a thread has exited.
 pub(super) fn is_ending(thread: Pid) -> bool {
-    status(thread, "State").is_none_or(|state| state.starts_with(['Z', 'X']))
+    status_field(thread, "State").is_none_or(|state| state.starts_with(['Z', 'X']))
 }
 
 /// Names a thread in a message.
 pub(super) fn name(thread: Pid) -> String {
-    format!("the program {:?}", status(thread, "Name").unwrap_or_default())
+    format!("the program {:?}", status_field(thread, "Name").unwrap_or_default())
 }
 
 /// The memory of a process. Its tracer can also write to code.
