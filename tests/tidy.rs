@@ -60,7 +60,9 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
     ("units", &[]),
     ("failure", &["exit"]),
     ("op", &[]),
-    ("spec", &["plan", "system", "lab", "workload", "artifacts", "run", "failure", "exit", "rng"]),
+    ("terminal", &["exit", "latch"]),
+    ("restart", &["cluster", "lab", "op", "system", "verdict", "workload", "exit", "mask"]),
+    ("spec", &["plan", "system", "lab", "workload", "artifacts", "run", "terminal", "failure", "exit", "rng"]),
     ("lab", &["rng", "mask"]),
     ("observe", &["lab", "mask"]),
     ("system", &["lab", "op"]),
@@ -75,7 +77,8 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
         "run",
         &[
             "spec",
-            "crash_test",
+            "restart",
+            "terminal",
             "plan",
             "workload",
             "cluster",
@@ -116,7 +119,8 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
     (
         "crash_test",
         &[
-            "run",
+            "restart",
+            "terminal",
             "plan",
             "workload",
             "cluster",

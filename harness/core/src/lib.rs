@@ -32,11 +32,13 @@ mod observe;
 pub mod op;
 pub mod plan;
 pub mod report;
+mod restart;
 pub mod rng;
 pub mod run;
 #[expect(missing_docs, reason = "exported only by `internal`")]
 mod spec;
 pub mod system;
+mod terminal;
 #[expect(missing_docs, reason = "exported only by `internal`")]
 mod threads;
 #[expect(missing_docs, reason = "exported only by `internal`")]

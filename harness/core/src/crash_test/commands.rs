@@ -10,18 +10,18 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow, ensure};
 use serde::{Deserialize, Serialize};
 
-use super::history::History;
 use super::journal::JournalWriter;
-use super::oracle::Outcome;
-use super::problem::{Problem, last_lines};
 use super::record::{FailingCall, JOURNAL, Recording, with_write_back};
 use super::recover::{Recovery, Restart};
 use super::shell::{self, DIRS, Exit, Shell};
 use crate::lab::disk::image::Image;
 use crate::lab::disk::{Disk, DiskModel};
 use crate::lab::net::kernel::start_loopback;
-use crate::run::interrupt::Interrupt;
-use crate::run::progress::Screen;
+use crate::restart::history::History;
+use crate::restart::oracle::Outcome;
+use crate::restart::problem::{Problem, last_lines};
+use crate::terminal::interrupt::Interrupt;
+use crate::terminal::progress::Screen;
 use crate::threads::Lock;
 use crate::units::nanos;
 

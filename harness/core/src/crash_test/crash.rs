@@ -4,8 +4,8 @@ use std::fmt::Write;
 
 use super::findings::Needs;
 use super::record::Recording;
-use super::states::{Survivors, name};
 use crate::lab::disk::image::Image;
+use crate::restart::survivors::{Survivors, name};
 use crate::system::printable;
 
 /// The most calls and lost pieces that are listed for a kept image.

@@ -4,9 +4,9 @@ use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize};
 
-use super::problem::Problem;
 use super::{Fault, Summary};
 use crate::lab::disk::{DiskModel, Torn};
+use crate::restart::problem::Problem;
 
 /// The class of a failure that came before any fault.
 pub(super) const WHILE_RECORDING: &str = "while recording";

@@ -10,14 +10,14 @@ use ordeal_history::display::shell_word;
 use serde::{Deserialize, Serialize};
 
 use super::findings::{Finding, Needs};
-use super::history::{HISTORY, History};
-use super::oracle::Outcome;
 use super::record::{JOURNAL, Recording};
 use super::recover::{Recovery, Restart};
 use super::runner::Runner;
 use super::{Config, INTERRUPTED, Program, SCRATCH, SETTINGS, Summary, check_without_crash, limit, lock};
 use crate::lab::disk::image::Image;
-use crate::run::interrupt::Interrupt;
+use crate::restart::history::{HISTORY, History};
+use crate::restart::oracle::Outcome;
+use crate::terminal::interrupt::Interrupt;
 use crate::workload::recovery::{SavedOp, Script};
 use crate::workload::registry;
 

@@ -6,8 +6,8 @@ use super::crash::Crash;
 use super::findings::Needs;
 use super::record::Recording;
 use super::runner::Runner;
-use super::states::Survivors;
 use crate::lab::disk::DiskModel;
+use crate::restart::survivors::Survivors;
 
 /// The most states that are tried for each milder condition.
 const STATES_MAX: usize = 8;

@@ -12,27 +12,22 @@
 //! model, except those of the optional faults, after which a server may refuse to serve. `cluster` restarts all
 //! nodes of a run in the same way.
 
-pub(crate) mod cluster;
 mod commands;
 mod crash;
 mod damage;
 mod findings;
-mod history;
 mod journal;
 mod kept;
 mod limit;
 mod milder;
 mod names;
 mod node;
-mod oracle;
 mod points;
-mod problem;
 mod record;
 mod recover;
 mod runner;
 mod search;
 mod shell;
-mod states;
 mod summary;
 mod tester;
 
@@ -47,10 +42,8 @@ use anyhow::anyhow;
 pub use self::commands::{COMMANDS, Commands};
 use self::findings::Finding;
 pub use self::findings::Needs;
-use self::history::HISTORY;
 pub use self::kept::{KeptImage, RECORDING_LOG};
 use self::limit::Limit;
-use self::oracle::Outcome;
 use self::record::{JOURNAL, Recording};
 use self::recover::Restart;
 use self::runner::Runner;
@@ -62,9 +55,11 @@ use crate::artifacts::Store;
 use crate::lab::disk::call::CallKind;
 use crate::lab::disk::{DiskModel, self_test};
 use crate::plan::{Options, Settings};
-use crate::run::interrupt::Interrupt;
-use crate::run::progress::Screen;
+use crate::restart::history::HISTORY;
+use crate::restart::oracle::{self, Outcome};
 use crate::system::System;
+use crate::terminal::interrupt::Interrupt;
+use crate::terminal::progress::Screen;
 
 /// The file of a kept image that holds [`Server::settings_text`].
 pub const SETTINGS: &str = "settings";

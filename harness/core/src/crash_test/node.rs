@@ -8,14 +8,14 @@ use anyhow::Context;
 
 use super::Server;
 use super::journal::{Journal, JournalWriter};
-use super::problem::last_lines;
 use crate::cluster::lifecycle::lifecycle_of;
 use crate::cluster::single::{NODE, SingleNode};
 use crate::lab::disk::Disk;
 use crate::lab::disk::image::Image;
 use crate::lab::{self, Lab, LabKind};
-use crate::run::interrupt::Interrupt;
+use crate::restart::problem::last_lines;
 use crate::system::System;
+use crate::terminal::interrupt::Interrupt;
 use crate::workload::recovery::Driver;
 use crate::workload::registry;
 

@@ -10,10 +10,10 @@ use rand::RngExt;
 use rand::seq::{IndexedRandom, IteratorRandom, SliceRandom};
 use rand_pcg::Pcg64Mcg;
 
-use super::history::History;
 use super::journal::{Event, Journal};
 use crate::lab::disk::Torn;
 use crate::lab::disk::call::CallKind;
+use crate::restart::history::History;
 
 /// The last few classes of a recording show a missing sync at once, so they keep their turns.
 const FIXED_TURNS: usize = 12;

@@ -9,11 +9,9 @@ use anyhow::Context;
 use ordeal_history::Recorder;
 
 use super::findings::Needs;
-use super::history::{HISTORY, History};
 use super::journal::{Journal, JournalWriter};
 use super::names::Names;
 use super::node::{Life, Node};
-use super::problem::Problem;
 use super::runner::Runner;
 use super::{Fault, limit};
 use crate::cluster::single::NODE;
@@ -21,7 +19,9 @@ use crate::lab::disk::call::Change;
 use crate::lab::disk::image::Image;
 use crate::lab::disk::{Disk, DiskFault, DiskModel, Failure};
 use crate::latch::Latch;
-use crate::run::progress::Screen;
+use crate::restart::history::{HISTORY, History};
+use crate::restart::problem::Problem;
+use crate::terminal::progress::Screen;
 use crate::threads::alongside;
 use crate::workload::recovery::Script;
 

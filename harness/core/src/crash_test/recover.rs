@@ -7,20 +7,16 @@ use std::time::{Duration, Instant};
 
 use ordeal_history::Recorder;
 
-use super::history::History;
 use super::journal::{Journal, JournalWriter};
 use super::node::{Life, Node};
-use super::oracle::{self, Outcome};
-use super::problem::Problem;
 use crate::cluster::lifecycle::lifecycle_of;
 use crate::lab::disk::image::Image;
-use crate::op::Completion;
+use crate::restart::history::History;
+use crate::restart::oracle::{self, Outcome};
+use crate::restart::problem::Problem;
+use crate::restart::{RETRY_PAUSE_MAX, RETRY_PAUSE_MIN, reason};
 use crate::system::printable;
 use crate::workload::recovery::Script;
-
-/// A request is repeated after a tenth of the time that it has waited, within these limits.
-pub(super) const RETRY_PAUSE_MIN: Duration = Duration::from_millis(2);
-pub(super) const RETRY_PAUSE_MAX: Duration = Duration::from_millis(200);
 
 /// A restart after a crash.
 pub(super) struct Restart<'a> {
@@ -162,12 +158,5 @@ impl Restart<'_> {
             std::thread::sleep((since.elapsed() / 10).clamp(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX));
         };
         Ok(if self.may_refuse { Outcome::Refused } else { Outcome::Invalid(problem) })
-    }
-}
-
-pub(super) fn reason(completion: Completion) -> Result<(), String> {
-    match completion {
-        Completion::Failed(reason) | Completion::Unknown(reason) => Err(reason),
-        Completion::Ok(_) | Completion::Answered(..) => Ok(()),
     }
 }

@@ -4,21 +4,18 @@ use std::fs;
 use std::path::Path;
 use std::sync::mpsc;
 
-use anyhow::Context;
-use nix::mount::{MsFlags, mount};
-use nix::sched::{CloneFlags, unshare};
-
 use super::commands::CommandRunner;
 use super::node::Node;
-use super::problem::Problem;
 use super::record::{self, FailingCall, Recording};
 use super::recover::{Recovery, Restart};
 use super::{Config, Program};
 use crate::lab::disk::DiskModel;
 use crate::lab::disk::image::Image;
 use crate::lab::{self, LabKind};
-use crate::run::interrupt::Interrupt;
-use crate::run::progress::Screen;
+use crate::restart::problem::Problem;
+use crate::restart::site::hide_behind;
+use crate::terminal::interrupt::Interrupt;
+use crate::terminal::progress::Screen;
 use crate::threads::alongside;
 
 pub(super) enum Runner<'a> {
@@ -112,10 +109,4 @@ impl<'a> Runner<'a> {
 fn isolate(scratch: &Path, copy: &Path) -> anyhow::Result<()> {
     Image::read(scratch, DiskModel::Strict)?.write(copy)?;
     hide_behind(scratch, copy)
-}
-
-/// Makes this thread and its children see the directory `other` in place of `dir`.
-pub(super) fn hide_behind(dir: &Path, other: &Path) -> anyhow::Result<()> {
-    unshare(CloneFlags::CLONE_NEWNS | CloneFlags::CLONE_NEWIPC).context("create namespaces")?;
-    mount(Some(other), dir, None::<&str>, MsFlags::MS_BIND, None::<&str>).context("mount the copy")
 }

@@ -16,12 +16,12 @@ use super::points::{self, Class, Point, SyncPoint, SyncPoints};
 use super::record::{EarlierCrash, FailingCall, Recording, SHUTDOWN};
 use super::recover::Recovery;
 use super::runner::Runner;
-use super::states::Survivors;
 use super::tester::Tester;
 use super::{Fault, Program, damage};
 use crate::lab::disk::call::CallKind;
 use crate::lab::disk::image::Image;
 use crate::latch::Latch;
+use crate::restart::survivors::Survivors;
 use crate::rng::{Stream, generator};
 use crate::threads::Lock;
 

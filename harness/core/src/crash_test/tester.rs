@@ -9,17 +9,17 @@ use std::time::{Duration, Instant};
 
 use super::crash::Crash;
 use super::findings::{Finding, Needs, WHILE_RECORDING};
-use super::oracle::{self, Outcome};
-use super::problem::Problem;
 use super::record::Recording;
 use super::recover::{Recovery, Restart};
 use super::runner::Runner;
-use super::states::Survivors;
 use super::summary::Summary;
 use super::{Config, Fault, Program, limit, milder};
-use crate::run::interrupt::Interrupt;
-use crate::run::progress::Screen;
+use crate::restart::oracle::{self, Outcome};
+use crate::restart::problem::Problem;
+use crate::restart::survivors::Survivors;
 use crate::system::printable;
+use crate::terminal::interrupt::Interrupt;
+use crate::terminal::progress::Screen;
 use crate::threads::Lock;
 
 /// The number of images that are remembered. They are forgotten all at once.

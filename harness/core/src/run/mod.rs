@@ -11,13 +11,11 @@ mod assertions;
 mod audit;
 mod capabilities;
 pub(crate) mod commands;
-pub mod interrupt;
 mod memory;
 pub(crate) mod monitor;
 pub mod nemesis;
 mod observation;
 pub mod perform;
-pub mod progress;
 mod record;
 mod recovery;
 #[expect(missing_docs, reason = "exported only by `internal`")]
@@ -45,6 +43,7 @@ use crate::verdict::RunFacts;
 use crate::verdict::weak::Expected;
 use crate::workload::registry::{self, Entry};
 
+pub use crate::terminal::{interrupt, progress};
 pub use capabilities::capabilities;
 
 use interrupt::Interrupt;

@@ -31,7 +31,7 @@ use crate::lab::sandbox::host;
 use crate::lab::{Choice, NetChoice};
 use crate::plan::{LeftOut, Options, Overrides, PLAN_VERSION, Plan, PlannedFault, Settings};
 use crate::run::RunConfig;
-use crate::run::progress::Screen;
+use crate::terminal::progress::Screen;
 
 /// A resolved test. Unlike the released types that it holds, it can gain fields.
 #[derive(Clone)]

@@ -21,7 +21,7 @@ use crate::plan::{
     has_episodes, kinds, swarm,
 };
 use crate::run::nemesis::{check_triggers, episodes, make_tolerated};
-use crate::run::progress::say;
+use crate::terminal::progress::say;
 use crate::units::millis;
 
 /// A test as it was asked for.

@@ -10,12 +10,12 @@ use rand::seq::SliceRandom;
 use rand_pcg::Pcg64Mcg;
 
 use super::{Camera, Moment};
-use crate::crash_test::cluster::ClusterState;
 use crate::lab::disk::call::{CallKind, FileCall, Side};
 use crate::lab::disk::image::Image;
 use crate::lab::disk::{Piece, Torn};
 use crate::node_id::NodeId;
 use crate::observe::{Kind, Pattern};
+use crate::restart::site::ClusterState;
 use crate::rng::{Stream, generator};
 use crate::threads::Lock;
 

@@ -4,12 +4,13 @@ use std::sync::Mutex;
 
 use anyhow::ensure;
 
-use super::names::{
+use super::context::names::{
     ACTION_PREFIX, COMPOSE, CRASH_POINT, CUT_CLIENTS, CUT_ROLES, INTERRUPT, KILL_PROCESS, PAUSE_CLIENTS,
     PAUSE_PROCESS,
 };
 use super::scripts::{Episode, LINKS, Nemesis, SCRIPTS, episode};
-use super::{admin, compose, crash_points, general, interrupt, parts, roles, storage};
+use super::scripts::{admin, general, parts, storage};
+use super::search::{compose, crash_points, interrupt};
 use crate::plan::FaultKind::{self, Kill, Packets, Partition, Pause, Power};
 use crate::plan::KILL_POINT;
 use crate::threads::Lock;
@@ -55,7 +56,7 @@ const WITHOUT_FAILOVER: &[Episode] = &[
 
 /// The episodes that a default plan has if the system has roles. Any other system gets them on request.
 const WITH_ROLES: &[Episode] = &[
-    episode(CUT_ROLES, 6, 2, &[LINKS], roles::cut_roles),
+    episode(CUT_ROLES, 6, 2, &[LINKS], general::cut_roles),
     episode(KILL_PROCESS, 2, 1, &[&[Kill]], |cx| parts::halt_process(cx, Kill)),
     episode(PAUSE_PROCESS, 2, 1, &[&[Pause]], |cx| parts::halt_process(cx, Pause)),
     episode(CUT_CLIENTS, 1, 2, &[&[Partition]], parts::cut_clients),

@@ -4,33 +4,13 @@
 //! processes, disks, clocks, client results and the optional leader probe, and measures its waits in failover
 //! times. A correct system may refuse to be steered; the episode then ends early, and the coverage shows it.
 
-mod admin;
+mod attacked_roles;
 mod catalogue;
-mod compose;
-mod conditions;
 mod context;
-mod crash_points;
-mod custom;
-mod elections;
-mod failover;
-mod faults;
-mod filler;
-mod general;
-mod interrupt;
-mod leaders;
-mod names;
-mod observe;
 mod order;
-mod parts;
-mod reads;
-mod replication;
-mod roles;
 mod scripts;
-mod sequence;
+mod search;
 mod shares;
-mod storage;
-mod strikes;
-mod targets;
 mod upgrade;
 
 use std::collections::BTreeMap;
@@ -43,11 +23,12 @@ use crate::plan::{Fault, FaultKind, PlannedFault, Sequence};
 use crate::run::Run;
 use crate::threads::Lock;
 use crate::workload::Clients;
+use attacked_roles::can_run_without;
 pub use catalogue::register;
 pub(in crate::run) use catalogue::registered;
+use context::names::COMPOSE;
+pub(super) use context::names::STEADY;
 pub use context::{Context, FaultId, Halt, Step};
-use names::COMPOSE;
-pub(super) use names::STEADY;
 pub use order::{can_come_first, draw, validate};
 pub use scripts::Nemesis;
 use shares::Shares;
@@ -103,9 +84,10 @@ pub(super) fn run(
         }
         cx.recorded = Duration::from_millis(planned.for_ms);
         for repetition in 0.. {
-            while run.wants_quiet() && Instant::now() < end && !session.stop.wait(observe::POLL_INTERVAL_MAX)
-            {
-            }
+            while run.wants_quiet()
+                && Instant::now() < end
+                && !session.stop.wait(context::waits::POLL_INTERVAL_MAX)
+            {}
             let is_late = (is_untimed || run.wants_quiet()) && Instant::now() >= end;
             if is_late || session.stop.wait_until(start + Duration::from_millis(planned.at_ms)) {
                 break 'plan;
@@ -131,14 +113,6 @@ pub(super) fn run(
         coverage.count("lost reply", clients.replies_lost());
     }
     Ok(())
-}
-
-/// Returns whether an episode is fair to a cluster that has lost some of its nodes.
-fn can_run_without(episode: &dyn Nemesis, lost: usize, nodes: usize) -> bool {
-    let needs_all = |kind: &FaultKind| kind.is_change() || *kind == FaultKind::Damage;
-    lost == 0
-        || (nodes >= lost + episode.nodes_min() as usize
-            && !episode.needs().iter().copied().flatten().any(needs_all))
 }
 
 fn run_one(

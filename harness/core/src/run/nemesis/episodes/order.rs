@@ -8,11 +8,11 @@ use rand::RngExt;
 use rand::seq::SliceRandom;
 use rand_pcg::Pcg64Mcg;
 
+use super::attacked_roles::candidates;
 use super::catalogue::{self, find, main_kind};
-use super::names::{ACTION_PREFIX, LONG_OUTAGE, strikes_calls};
-use super::roles::candidates;
+use super::context::names::{ACTION_PREFIX, LONG_OUTAGE, strikes_calls};
 use super::scripts::fits;
-use super::sequence::check_sequence;
+use super::search::sequence::check_sequence;
 use crate::cluster::roles_of;
 use crate::plan::{
     Fault, FaultKind, KILL_POINT, Options, PlannedFault, Sequence, Settings, Variation, has_episodes,

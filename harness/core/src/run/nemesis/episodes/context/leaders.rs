@@ -1,0 +1,43 @@
+//! What the harness has learned about leaders, kept from one episode to the next.
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use crate::cluster::Cluster;
+use crate::node_id::NodeId;
+use crate::system::NodeView;
+
+/// The harness's knowledge of who leads.
+#[derive(Clone)]
+pub(crate) struct Leaders {
+    pub(crate) has_probe: bool,
+    /// Whether several nodes led before the first fault, one for each shard.
+    pub(crate) is_sharded: bool,
+    /// The nodes that led other shards when the episode began, with their terms.
+    pub(crate) others: BTreeMap<NodeId, u64>,
+    /// Without a probe: nodes whose loss has had no effect since the last failover.
+    pub(crate) followers: BTreeSet<NodeId>,
+    /// Whether the episode's leader is known to be one, rather than guessed.
+    pub(crate) is_certain: bool,
+}
+
+impl Leaders {
+    /// Returns what the probes show of each role.
+    pub(crate) fn of(cluster: &Cluster) -> Vec<Leaders> {
+        let views = cluster.views();
+        let of_role = |index| {
+            let own = || views.values().filter(move |view| cluster.role_index(view.node) == index);
+            let leads = |view: &&NodeView| {
+                view.groups.iter().any(|it| it.group == cluster.group_of(view.node) && it.leads)
+            };
+            let (others, followers) = Default::default();
+            let (has_probe, is_sharded) = (own().next().is_some(), own().filter(leads).count() > 1);
+            Leaders { has_probe, is_sharded, others, followers, is_certain: false }
+        };
+        (0..cluster.roles().len()).map(of_role).collect()
+    }
+
+    /// Returns whether the cluster has one leader, which a probe names.
+    pub(crate) fn is_single(&self) -> bool {
+        self.has_probe && self.others.is_empty()
+    }
+}

@@ -1,0 +1,32 @@
+//! The names of the episodes and situations that the code treats specially.
+
+use crate::plan::KILL_POINT;
+
+/// The episode of an action is named by this and the action's name.
+pub(crate) const ACTION_PREFIX: &str = "action-";
+pub(crate) const INTERRUPT: &str = "interrupt";
+pub(crate) const SLOW_CLOCK: &str = "slow-clock";
+pub(crate) const LONG_OUTAGE: &str = "long-outage";
+/// The episodes of a system with roles.
+pub(crate) const CUT_ROLES: &str = "cut-roles";
+pub(crate) const KILL_PROCESS: &str = "kill-process";
+pub(crate) const PAUSE_PROCESS: &str = "pause-process";
+pub(crate) const CUT_CLIENTS: &str = "cut-clients";
+pub(crate) const PAUSE_CLIENTS: &str = "pause-clients";
+/// The episodes that can have explicit steps, and the one that can name its files.
+pub(crate) const CRASH_POINT: &str = "crash-point";
+pub(crate) const COMPOSE: &str = "compose";
+pub(crate) const CORRUPT_REPLICA: &str = "corrupt-replica";
+/// The situations that are no episode: a cluster without faults, and a node that recovers from a crash.
+pub(in crate::run) const STEADY: &str = "steady";
+pub(crate) const RESTART: &str = "restart";
+/// Those of crash points only: a follower that lags, writes that only a bare quorum has, and a new leader whose quorum
+/// needs a follower that lags.
+pub(crate) const CATCH_UP: &str = "catch-up";
+pub(crate) const BARE_QUORUM: &str = "bare-quorum";
+pub(crate) const TAKEOVER: &str = "takeover";
+
+/// Returns whether an episode strikes at file-system calls.
+pub(crate) fn strikes_calls(name: &str) -> bool {
+    [CRASH_POINT, KILL_POINT].contains(&name)
+}

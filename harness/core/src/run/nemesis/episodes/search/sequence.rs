@@ -1,0 +1,60 @@
+//! Validates the explicit steps that a schedule can give an episode.
+
+use anyhow::ensure;
+
+use super::super::context::names::{
+    BARE_QUORUM, CATCH_UP, COMPOSE, CORRUPT_REPLICA, CRASH_POINT, INTERRUPT, RESTART, STEADY, TAKEOVER,
+    strikes_calls,
+};
+use super::super::scripts::{SCRIPTS, situation};
+use crate::plan::{FaultKind, KILL_POINT, Sequence, Settings};
+
+/// The kinds that a step can inject. The others need a healthy cluster, and come from the episode that a sequence
+/// runs `during`.
+pub(crate) const KINDS: &[FaultKind] = &[
+    FaultKind::Kill,
+    FaultKind::Pause,
+    FaultKind::Partition,
+    FaultKind::Packets,
+    FaultKind::Power,
+    FaultKind::Disk,
+    FaultKind::Clocks,
+    FaultKind::Resources,
+    FaultKind::Damage,
+];
+
+/// Checks the explicit part of an episode.
+pub(crate) fn check_sequence(name: &str, sequence: &Sequence, settings: &Settings) -> anyhow::Result<()> {
+    ensure!(
+        (sequence.file.is_none() || name == CORRUPT_REPLICA)
+            && (((sequence.during.is_none() || name == INTERRUPT) && sequence.steps.is_empty())
+                || name == COMPOSE
+                || strikes_calls(name)),
+        "episode {name} cannot be followed by `{}`\n\
+         hint: {CRASH_POINT}, {KILL_POINT} and {COMPOSE} take `during` and steps, {INTERRUPT} takes `during`, and {CORRUPT_REPLICA} takes `file`",
+        sequence.to_string().trim_start().escape_debug()
+    );
+    if let Some(during) = &sequence.during {
+        let scripts =
+            SCRIPTS.iter().map(|episode| episode.name).filter(|name| situation(name, settings).is_some());
+        let own = [BARE_QUORUM, CATCH_UP, TAKEOVER].into_iter().filter(|_| strikes_calls(name));
+        let valid_names = match name {
+            INTERRUPT => Vec::from_iter(super::interrupt::activities(settings)),
+            _ => Vec::from_iter([STEADY, RESTART].into_iter().chain(own).chain(scripts)),
+        };
+        ensure!(
+            valid_names.contains(&during.as_str()),
+            "episode {name} cannot run during `{}`\nhint: with these settings, it can during {}",
+            during.escape_debug(),
+            valid_names.join(", ")
+        );
+    }
+    for kind in sequence.steps.iter().map(|(_, fault)| fault.kind()) {
+        ensure!(
+            KINDS.contains(&kind) && settings.faults.contains(&kind),
+            "a step of episode {name} cannot inject `{kind}`\n\
+             hint: check `set faults`; a fault that needs the admin API needs a timed schedule"
+        );
+    }
+    Ok(())
+}

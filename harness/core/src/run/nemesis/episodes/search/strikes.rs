@@ -1,0 +1,175 @@
+//! The part that crash points and composed episodes share: wait for an event, inject a fault at it, and record both.
+//!
+//! An episode that has explicit steps follows them. Otherwise it arms a trap for a whole set of events and strikes
+//! whichever comes first, so that it rarely waits in vain.
+
+use std::collections::VecDeque;
+use std::time::{Duration, Instant};
+
+use rand::{RngExt, SeedableRng};
+use rand_pcg::Pcg64Mcg;
+
+use super::super::context::names::{BARE_QUORUM, CATCH_UP, RESTART, STEADY, TAKEOVER, strikes_calls};
+use super::super::context::{Context, FaultId, Halt, Step};
+use super::super::scripts;
+use crate::lab::disk::call::{CallKind, Side};
+use crate::node_id::NodeId;
+use crate::observe::memory::Class;
+use crate::observe::{Hit, Hub, Kind, Seen, Trap};
+use crate::plan::{EventTrigger, Fault, FaultKind, Victims};
+use crate::run::nemesis::trigger::note_strike;
+use crate::threads::Lock;
+
+/// The failover times for which a call is held before the fault, so that other nodes can run into the same call, and
+/// so that whatever does not wait for a sync gets ahead of it.
+const HOLD_FAILOVERS: f64 = 0.2;
+const HOLD_MAX: Duration = Duration::from_millis(300);
+
+pub(crate) type Filter = Box<dyn FnMut(&Seen<'_>) -> bool + Send>;
+
+/// The steps of one episode.
+pub(crate) struct Strikes {
+    /// The explicit steps that are left.
+    given: VecDeque<(EventTrigger, Fault)>,
+    /// The steps that the episode may choose after those.
+    free: usize,
+    has_struck: bool,
+    /// For those choices only, so that a replay draws the same numbers for everything else.
+    pub(crate) rng: Pcg64Mcg,
+}
+
+/// A trap that has fired. A call stays held until this is struck or dropped.
+pub(crate) struct FiredTrap {
+    trap: Trap,
+    pub(crate) hit: Hit,
+}
+
+impl Strikes {
+    /// Takes the episode's explicit steps, or else allows `free` steps.
+    pub(crate) fn new(cx: &mut Context<'_>, free: usize) -> Strikes {
+        let given = VecDeque::from(cx.given.steps.clone());
+        let free = if given.is_empty() { free } else { 0 };
+        Strikes { given, free, has_struck: false, rng: Pcg64Mcg::seed_from_u64(cx.rng.random()) }
+    }
+
+    /// Starts with the steps of an earlier episode.
+    pub(crate) fn prepend(&mut self, steps: Vec<(EventTrigger, Fault)>, free: usize) {
+        (self.given, self.free) = (steps.into(), free);
+    }
+
+    pub(crate) fn is_free(&self) -> bool {
+        self.given.is_empty() && self.free > 0
+    }
+
+    pub(crate) fn is_done(&self) -> bool {
+        self.given.is_empty() && self.free == 0
+    }
+
+    /// Runs `body` until it ends or the next step's event happens on one of `nodes`. `choose` selects the events of a
+    /// free step.
+    pub(crate) fn during(
+        &mut self,
+        cx: &mut Context<'_>,
+        nodes: &[NodeId],
+        choose: impl FnOnce(&mut Pcg64Mcg) -> Filter,
+        body: impl FnOnce(&mut Context<'_>) -> Step,
+    ) -> Step<Option<FiredTrap>> {
+        let mut filter: Filter = match self.given.front() {
+            Some((trigger, _)) => Box::new(trigger.filter()),
+            None if self.free > 0 => choose(&mut self.rng),
+            None => return body(cx).map(|()| None),
+        };
+        let (nodes, missing) = (nodes.to_vec(), cx.findings.borrow().missing.clone());
+        cx.trap = Some(cx.cluster.hub.arm(move |seen| nodes.contains(&seen.node) && filter(seen)));
+        let outcome = body(cx);
+        let trap = cx.trap.take().expect("only this function takes the trap");
+        match (outcome, trap.hits().into_iter().next()) {
+            (Ok(()) | Err(Halt::NotReached), Some(hit)) if !cx.run.session.stop.is_set() => {
+                // The trap ended `body`, which then missed nothing.
+                cx.findings.borrow_mut().missing = missing;
+                Ok(Some(FiredTrap { trap, hit }))
+            }
+            (outcome, _) => outcome.map(|()| None),
+        }
+    }
+
+    /// Injects the next step's fault. `choose` selects that of a free step.
+    pub(crate) fn strike(
+        &mut self,
+        cx: &mut Context<'_>,
+        FiredTrap { trap, hit }: FiredTrap,
+        choose: impl FnOnce(&mut Context<'_>, &mut Pcg64Mcg) -> Fault,
+    ) -> Step<(FaultId, Fault)> {
+        let (trigger, fault) = self.given.pop_front().unwrap_or_else(|| {
+            self.free -= 1;
+            (EventTrigger::of_hit(&hit), choose(cx, &mut self.rng))
+        });
+        let count = fault
+            .victims()
+            .filter(|victims| *victims != Victims::IT)
+            .map_or(1, |it| it.count(cx.nodes.len()));
+        if count > 1 && trigger.is_of_disks() {
+            trap.gather(hit.pattern.clone());
+        }
+        let should_hold = hit.pattern.kind == Kind::Call(Side::Before, CallKind::Sync) && !hit.is_starting;
+        let until = Instant::now() + cx.failover().mul_f64(HOLD_FAILOVERS).min(HOLD_MAX);
+        while trigger.is_of_disks() && (should_hold || trap.hits().len() < count) && Instant::now() < until {
+            cx.run.session.stop.wait(super::super::context::waits::TRAP_INTERVAL);
+        }
+        let is_late = trigger.is_of_disks() && cx.cluster.hub.held(hit.node).is_none();
+        let during = if hit.is_starting { " during its start" } else { "" };
+        cx.note(format!("{} on {}{during} at {:.3} s", hit.pattern, hit.node, hit.at_ns as f64 / 1e9));
+        cx.done.steps.push((trigger, fault.clone()));
+        let id = cx.try_inject(&fault.aimed_at(&trap.hits()))?;
+        if cx.is_active(id) && !is_late {
+            note_strike(cx.cluster, &hit, &fault);
+            self.has_struck = true;
+        }
+        Ok((id, fault))
+    }
+
+    /// Ends the episode, which has reached its situation once a fault has hit an event. An explicit step that is left
+    /// over is reported.
+    pub(crate) fn finish(self, cx: &mut Context<'_>, outcome: Step) -> Step {
+        if let Err(Halt::Failed(_)) = outcome {
+            return outcome;
+        }
+        if let Some((trigger, _)) = self.given.front().filter(|_| !cx.given.steps.is_empty()) {
+            let trigger = trigger.to_string().trim_end_matches(':').to_owned();
+            let halt = cx.not_reached(format!("`{trigger}` never fired"));
+            cx.run.coverage.locked().unfired_triggers.push(trigger);
+            return Err(halt);
+        }
+        if !self.has_struck {
+            return Err(cx.not_reached("no fault hit an event"));
+        }
+        let missing = cx.findings.borrow_mut().missing.take();
+        missing.into_iter().for_each(|description| cx.note(format!("but {description}")));
+        Ok(())
+    }
+}
+
+/// Chooses a situation in which a class has been seen, and that this run can bring about.
+pub(crate) fn situation_of<'a>(cx: &Context<'_>, class: &'a Class, rng: &mut Pcg64Mcg) -> Option<&'a str> {
+    let can_restart = cx.allows(FaultKind::Kill) || cx.allows(FaultKind::Power);
+    let is_usable = |name: &str| match name {
+        Hub::BOOT | Hub::START_UP => false,
+        RESTART => can_restart,
+        CATCH_UP | BARE_QUORUM => strikes_calls(&cx.name),
+        TAKEOVER => strikes_calls(&cx.name) && cx.can_replace_leader(),
+        STEADY => true,
+        name => scripts::situation(name, &cx.settings).is_some(),
+    };
+    let usable = class.seen.iter().filter(|(name, _)| is_usable(name));
+    // An event that needs no fault is also seen during all the others.
+    let weight = |name: &str| if name == STEADY { 8.0 } else { 1.0 };
+    let keyed = usable.map(|(name, _)| (rng.random::<f64>().powf(1.0 / weight(name)), name));
+    keyed.max_by(|a, b| a.0.total_cmp(&b.0)).map(|(_, name)| name.as_str())
+}
+
+/// Returns a number in `0.0..1.0` that depends only on its arguments, so that a filter treats a class the same way
+/// each time, and frequent classes get no more chances than rare ones.
+pub(crate) fn class_fraction(salt: u64, seen: &Seen<'_>) -> f64 {
+    let hash = crc32fast::hash(format!("{} {}", seen.kind.preposition(), seen.class).as_bytes());
+    Pcg64Mcg::seed_from_u64(salt ^ u64::from(hash)).random()
+}

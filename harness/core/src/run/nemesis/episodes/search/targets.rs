@@ -1,0 +1,168 @@
+//! Chooses crash points and their faults: the least struck first, and of those the rarest.
+
+use std::collections::BTreeSet;
+
+use rand::RngExt;
+use rand::seq::IndexedRandom;
+use rand_pcg::Pcg64Mcg;
+
+use super::super::context::Context;
+use super::super::context::faults::draw_loss;
+use super::strikes::{Filter, class_fraction};
+use crate::lab::disk::DiskFault;
+use crate::lab::disk::call::{CallKind, Side};
+use crate::observe::memory::{Class, Memory};
+use crate::observe::{Hit, Hub, Kind, Pattern};
+use crate::plan::{Fault, Role, Victims};
+
+/// The share of the rare points of the lowest promise at which a trap aims.
+const RARE_SHARE: f64 = 0.1;
+
+/// One side of a class of calls, either while a node starts or afterwards.
+#[derive(Debug, Clone)]
+pub(crate) struct Point {
+    pub(crate) pattern: Pattern,
+    pub(crate) is_starting: bool,
+    /// Whether it can be relied on to come: in most starts, or in most situations.
+    pub(crate) is_regular: bool,
+}
+
+/// The points that a trap aims at besides the rare ones, which it always does.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Aim {
+    /// The number of regular points after a start, and during one.
+    pub(crate) regular: usize,
+    /// `None` leaves a start alone, even at its rare points.
+    pub(crate) starting: Option<usize>,
+}
+
+/// Returns the known points, best first.
+pub(crate) fn ranked(memory: &Memory, rng: &mut Pcg64Mcg) -> Vec<Point> {
+    let starts = memory.class(&Kind::Start.to_string()).and_then(|it| it.seen.get(Hub::START_UP)).copied();
+    let situations = |class: &Class| {
+        class.seen.keys().filter(|name| ![Hub::BOOT, Hub::START_UP].contains(&&***name)).count()
+    };
+    let most = memory.events.values().map(situations).max().unwrap_or(0);
+    let mut points = Vec::new();
+    for (name, class) in &memory.events {
+        let at_start = class.seen.get(Hub::START_UP).map(|&count| (true, count >= starts.unwrap_or(0) / 2));
+        let later = (situations(class) > 0).then(|| (false, 2 * situations(class) >= most));
+        for pattern in Pattern::of_class(name) {
+            let Kind::Call(side, call) = pattern.kind else { continue };
+            for (is_starting, is_regular) in at_start.into_iter().chain(later) {
+                let tries = class.times_struck(&Hit::moment(pattern.kind, is_starting)) + class.missed;
+                // Rarity and weight only tilt the order, so that runs without a memory differ.
+                let weight = point_weight(side, call) / (class.times_seen() as f64 + 1.0).powf(0.15);
+                let rank = (tries as f64 + rng.random::<f64>()) / weight;
+                points.push((rank, Point { pattern: pattern.clone(), is_starting, is_regular }));
+            }
+        }
+    }
+    points.sort_by(|a, b| a.0.total_cmp(&b.0));
+    points.into_iter().map(|(_, point)| point).collect()
+}
+
+/// Weighs a point by how much can be wrong there. Just before a sync, the most has been built on data that is not
+/// durable. Just after a removal or a rename, the old data is gone.
+fn point_weight(side: Side, call: CallKind) -> f64 {
+    match (side, call) {
+        (Side::Before, CallKind::Sync) => 8.0,
+        (Side::After, CallKind::Rename | CallKind::Remove) => 5.0,
+        (Side::After, CallKind::Truncate | CallKind::Write | CallKind::Sync | CallKind::Link) => 1.5,
+        _ => 1.0,
+    }
+}
+
+/// Returns a filter for the best regular points, and for some of those that are rare or new.
+pub(crate) fn filter(memory: Memory, aim: Aim, extra: Option<&Point>, rng: &mut Pcg64Mcg) -> Filter {
+    let (points, salt): (_, u64) = (ranked(&memory, rng), rng.random());
+    let key = |point: &Point| (point.pattern.kind, point.pattern.text.clone(), point.is_starting);
+    let regular =
+        |is_starting| points.iter().filter(move |it| it.is_regular && it.is_starting == is_starting);
+    let best = regular(false).take(aim.regular).chain(regular(true).take(aim.starting.unwrap_or(0)));
+    let aimed = BTreeSet::from_iter(best.chain(extra).map(key));
+    let regular = BTreeSet::from_iter(points.iter().filter(|point| point.is_regular).map(key));
+    // Until a node has restarted, every call of a start is new.
+    let watches_starts = aim.starting.is_some() && points.iter().any(|point| point.is_starting);
+    Box::new(move |seen| {
+        let Kind::Call(side, call) = seen.kind else { return false };
+        let point = (seen.kind, seen.texts[1].to_owned(), seen.is_starting);
+        let tries = || {
+            memory
+                .class(seen.class)
+                .map_or(0, |it| it.times_struck(&Hit::moment(seen.kind, seen.is_starting)))
+        };
+        let is_rare = !regular.contains(&point) && (watches_starts || !seen.is_starting);
+        aimed.contains(&point)
+            || (is_rare
+                && class_fraction(salt, seen)
+                    < RARE_SHARE * point_weight(side, call) / (1.0 + tries() as f64))
+    })
+}
+
+/// Returns a filter for the point before the commonest class of writes, which is usually that of a log.
+pub(crate) fn commonest_write(memory: &Memory) -> Filter {
+    let before_write = Kind::Call(Side::Before, CallKind::Write);
+    let writes = memory.events.iter().filter_map(|(name, class)| {
+        let pattern = Pattern::of_class(name).into_iter().find(|it| it.kind == before_write)?;
+        Some((class.times_seen(), pattern.text))
+    });
+    let text = writes.max().map(|(_, text)| text);
+    Box::new(move |seen| seen.kind == before_write && text.as_deref() == Some(seen.texts[1]))
+}
+
+/// Chooses a fault for a point, and whether it hits one node, a majority or all.
+pub(crate) fn fault(cx: &mut Context<'_>, hit: &Hit, rng: &mut Pcg64Mcg) -> Fault {
+    let mut extents = vec![Victims::IT; 3];
+    if cx.nodes.len() > 1 && !hit.is_starting {
+        extents.extend([Role::Majority, Role::All].map(|role| Victims::Role { role, otherwise: Vec::new() }));
+    }
+    let victims = extents.choose(rng).expect("there are extents").clone();
+    let disk = |disk_fault| Fault::disk(Victims::IT, disk_fault);
+    // A power loss after a call undoes it unless it was synced, and a kill does not.
+    let kill = if matches!(hit.pattern.kind, Kind::Call(Side::After, _)) { 2.0 } else { 0.7 };
+    let mut faults = vec![
+        (Fault::Power { victims: victims.clone(), loss: draw_loss(rng) }, 4.0),
+        (Fault::Kill { victims }, kill),
+    ];
+    if let Kind::Call(Side::Before, call) = hit.pattern.kind {
+        faults.push((disk(DiskFault::Errors { from: 1 }), if call == CallKind::Sync { 1.5 } else { 8.0 }));
+        faults.extend(call.needs_space().then(|| (disk(DiskFault::Full), 4.0)));
+    }
+    faults.retain(|(fault, _)| cx.allows(fault.kind()));
+    let (memory, moment) = (cx.cluster.hub.memory(), Hit::moment(hit.pattern.kind, hit.is_starting));
+    let class = memory.class(&hit.pattern.class());
+    let tries =
+        |fault: &Fault| class.map_or(0, |class| class.times_struck(&format!("{moment} {}", fault.label())));
+    let ranked = faults
+        .into_iter()
+        .map(|(fault, weight)| ((tries(&fault) as f64 + rng.random::<f64>()) / weight, fault));
+    ranked.min_by(|a, b| a.0.total_cmp(&b.0)).expect("the episode needs kills or power losses").1
+}
+
+#[cfg(test)]
+mod tests {
+    use rand::SeedableRng;
+
+    use super::*;
+
+    #[test]
+    fn rare_and_untried_points_come_first_and_those_of_the_boot_never() {
+        let mut memory = Memory::default();
+        for (name, situation, seen, struck) in [
+            ("rename often", "steady", 100_000, 0),
+            ("rename rare", "steady", 3, 0),
+            ("rename tried", "steady", 3, 20),
+            ("rename once", Hub::BOOT, 1, 0),
+        ] {
+            let class = memory.class_mut(name).unwrap();
+            class.seen.insert(situation.to_owned(), seen);
+            class.struck.extend(["before power", "after power"].map(|label| (label.to_owned(), struck)));
+        }
+        let first = |seed| ranked(&memory, &mut Pcg64Mcg::seed_from_u64(seed)).remove(0).pattern.text;
+        let count = |text: &str| (0..200).filter(|&seed| first(seed) == text).count();
+        assert!(count("rare") > 150 && count("often") > 0, "{} and {}", count("rare"), count("often"));
+        assert_eq!(count("tried"), 0);
+        assert_eq!(ranked(&memory, &mut Pcg64Mcg::seed_from_u64(0)).len(), 6);
+    }
+}
