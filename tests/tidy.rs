@@ -62,7 +62,10 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
     ("op", &[]),
     ("terminal", &["exit", "latch"]),
     ("restart", &["cluster", "lab", "op", "system", "verdict", "workload", "exit", "mask"]),
-    ("spec", &["plan", "system", "lab", "workload", "artifacts", "run", "terminal", "failure", "exit", "rng"]),
+    (
+        "spec",
+        &["plan", "system", "lab", "workload", "artifacts", "run", "terminal", "failure", "exit", "rng"],
+    ),
     ("lab", &["rng", "mask"]),
     ("observe", &["lab", "mask"]),
     ("system", &["lab", "op"]),

@@ -1,6 +1,7 @@
 //! Plumbing for the other crates of the harness. It may change in any release.
 
 pub use crate::artifacts::fault_log::FaultLog;
+pub use crate::artifacts::result::RunResult;
 pub use crate::failure::Failure;
 pub use crate::lab::image::PULL_VARIABLE;
 pub use crate::lab::procfs::{has_signal, status_field};
@@ -12,6 +13,8 @@ pub use crate::op::emulation::{Emulation, Keys};
 pub use crate::op::reject::{reject, unsupported};
 pub use crate::plan::faults::episode::has_episodes;
 pub use crate::plan::script::{check_written_for, repeated, rescale, round_ms};
+pub use crate::problem::signature::{LOST, panic_site};
+pub use crate::problem::{LOG_BYTES_MAX, Problem, ProblemKind};
 pub use crate::report::page::{STYLE, html_around, html_filtered};
 pub use crate::run::amend::add_real_time_replay;
 pub use crate::run::commands::try_commands;
@@ -21,14 +24,13 @@ pub use crate::run::session::Session;
 pub use crate::system::external::commands::COMMAND_PREFIXES;
 pub use crate::system::external::{EXAMPLE, FILE_NAME, PRESETS, SystemSummary, UPGRADE_FILE_NAME};
 pub use crate::system::maelstrom::check_executable;
-pub use crate::system::quote::{one_line, printable, quote_tail, split_quote};
+pub use crate::text::{one_line, printable, quote_tail};
 pub use crate::threads::{Lock, alongside, concurrently};
 pub use crate::units::{millis, nanos};
 pub use crate::verdict::diagnosis::diagnose;
 pub use crate::verdict::impact::Impact;
 pub use crate::verdict::kind_counts::{KindCounts, counts_of_report};
 pub use crate::verdict::workload::{examine_analysis, ranked, recorded};
-pub use crate::workload::commands::grouping_sentence;
 pub use crate::workload::load::trial;
 
 macro_rules! expose {
@@ -51,5 +53,4 @@ expose! {
     repeat = report::repeat;
     router = lab::router;
     spec = spec;
-    stack_trace = system::stack_trace;
 }

@@ -31,6 +31,8 @@ mod node_id;
 mod observe;
 pub mod op;
 pub mod plan;
+#[expect(missing_docs, reason = "exported only by `internal`")]
+mod problem;
 pub mod report;
 mod restart;
 pub mod rng;
@@ -39,6 +41,7 @@ pub mod run;
 mod spec;
 pub mod system;
 mod terminal;
+mod text;
 #[expect(missing_docs, reason = "exported only by `internal`")]
 mod threads;
 #[expect(missing_docs, reason = "exported only by `internal`")]

@@ -64,7 +64,7 @@ pub(super) fn execute(args: &ExportArgs) -> CommandResult {
 fn export_run(run: &RunDir, args: &ExportArgs) -> CommandResult {
     let summary = failed(run).map_err(Failure::of(Cause::BadInput))?;
     let required_ops = summary.require_ops.map(|count| format!(" --require-ops {count}")).unwrap_or_default();
-    let export = RunExport::of(run, summary).map_err(Failure::of(Cause::BadInput))?;
+    let export = RunExport::of(run, &summary).map_err(Failure::of(Cause::BadInput))?;
     let required = run.read_requirements().map_err(Failure::of(Cause::BadInput))?;
     let command = super::shrink::command(
         SCHEDULE,

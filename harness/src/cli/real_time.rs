@@ -5,7 +5,7 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use ordeal_harness_core::internal::{add_real_time_replay, has_episodes, millis, rescale};
+use ordeal_harness_core::internal::{RunResult, add_real_time_replay, has_episodes, millis, rescale};
 
 use super::replay::{describe, load};
 use crate::artifacts::{RealTimeReplay, Recurrence, Store, Summary};
@@ -13,7 +13,6 @@ use crate::exit::Cause;
 use crate::lab::clocks::Speed;
 use crate::lab::{self, LabKind, NetChoice};
 use crate::latch::Latch;
-use crate::nightly::problem;
 use crate::plan::{Script, kinds};
 use crate::run::child::{ALL_FAILURES, SKIP_REPLAY_VARIABLE};
 use crate::run::interrupt::Interrupt;
@@ -36,7 +35,8 @@ const REPLAYS_MAX: usize = 3;
 /// leaves the verdict as it is.
 pub(super) fn replay_failure(summary: &mut Summary, speed: Speed, net: NetChoice) {
     let is_interrupted = || Interrupt::watch(Arc::new(Latch::new())).is_ok_and(|it| it.is_requested());
-    if !speed.is_fast() || !is_failure(summary) || is_skipped(summary) || is_interrupted() {
+    let result = RunResult::of(summary);
+    if !speed.is_fast() || !result.is_bug() || is_skipped(&result) || is_interrupted() {
         return;
     }
     let seconds = BUDGET.as_secs();
@@ -77,7 +77,7 @@ fn replay(
             let has_passed = [0, Cause::Requirement.code()].contains(&replayed.exit);
             let result = match original.is_same(&replayed) {
                 true => Recurrence::Recurred,
-                false if is_failure(&replayed) => Recurrence::OtherFailure,
+                false if RunResult::of(&replayed).is_bug() => Recurrence::OtherFailure,
                 false if has_passed && !original.is_inconclusive(&replayed) => Recurrence::NotRecurred,
                 false => Recurrence::Unknown,
             };
@@ -109,15 +109,10 @@ fn scripts(original: &Script, window_ms: Option<(u64, u64)>, speed: Speed) -> Ve
     scripts
 }
 
-fn is_failure(summary: &Summary) -> bool {
-    [Cause::NotLinearizable, Cause::Cluster].map(Cause::code).contains(&summary.exit)
-}
-
 /// Returns whether the command that started this run has no use for a replay of its failure.
-fn is_skipped(summary: &Summary) -> bool {
+fn is_skipped(result: &RunResult) -> bool {
     let Ok(skipped) = std::env::var(SKIP_REPLAY_VARIABLE) else { return false };
-    let is_listed = |problem: &problem::Problem| skipped.lines().any(|line| line == problem.signature);
-    skipped == ALL_FAILURES || problem::of_run(summary).first().is_some_and(is_listed)
+    skipped == ALL_FAILURES || skipped.lines().any(|signature| result.problems[0].has_signature(signature))
 }
 
 #[cfg(test)]

@@ -52,7 +52,7 @@ pub struct ReplayArgs {
 
 /// The result of all replays, as JSON.
 #[derive(Debug, Serialize)]
-struct Outcome {
+struct Replays {
     version: u32,
     run: String,
     /// The exit code to reproduce.
@@ -140,7 +140,7 @@ pub(super) fn execute(args: &ReplayArgs) -> CommandResult {
         );
     }
     let (low, high) = rate.interval();
-    let outcome = Outcome {
+    let outcome = Replays {
         version: 1,
         run: run.name(),
         code: original.code,

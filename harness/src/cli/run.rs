@@ -22,6 +22,7 @@ use crate::rng::fresh_seed;
 use crate::run::progress::say;
 use crate::run::replay::delegate;
 use crate::run::{Ended, adapter, execute_spec};
+use ordeal_harness_core::internal::RunResult;
 
 /// The settings that a scenario takes from the command line. It defines all others itself.
 const SCENARIO_SETTINGS: [&str; 3] = ["seed", "node_bin", "node_args"];
@@ -160,7 +161,7 @@ pub(super) fn execute_request(
     }
     match ended {
         Ended::Elsewhere(code) => Ok(ExitCode::from(code)),
-        Ended::Here(summary) if output.json => print_json(&summary.run_dir().covered(&summary), summary.exit),
+        Ended::Here(summary) if output.json => print_json(&RunResult::of(&summary).json(), summary.exit),
         Ended::Here(summary) if output.verbose => print(&reword(text::result(&summary)), summary.exit),
         Ended::Here(summary) => print(&reword(text::brief(&summary)), summary.exit),
     }

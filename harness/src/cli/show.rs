@@ -20,6 +20,7 @@ use crate::plan::Plan;
 use crate::report::{call_text, result_text, text};
 use crate::run::progress::say;
 use crate::verdict::{failing, full_stop, metrics, window};
+use ordeal_harness_core::internal::RunResult;
 
 /// The most counterexamples that `--failing` shows.
 const FAILING_MAX: usize = 3;
@@ -93,7 +94,7 @@ pub(super) fn execute(args: &ShowArgs) -> CommandResult {
     // A harness that was killed very early never created the file.
     let events = if run.events().exists() { run.read_events().map_err(bad_input())? } else { Vec::new() };
     match state {
-        RunState::Judged(summary) if args.json => print_json(&run.covered(&summary), 0),
+        RunState::Judged(summary) if args.json => print_json(&RunResult::of(&summary).json(), 0),
         RunState::Judged(summary) => {
             let text = format!("{}\n{}", head(&run, &plan, &events), text::result(&summary));
             print(&text, 0)

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use ordeal_harness_core::internal::{has_episodes, printable, repeated};
+use ordeal_harness_core::internal::{RunResult, has_episodes, printable, repeated};
 use ordeal_history::display::{counted, shell_word};
 
 use super::output::print;
@@ -13,7 +13,6 @@ use super::{CommandResult, Failure, StoreArgs, time};
 use crate::artifacts::{LATEST, Reproduction, Requirement, RunDir, RunState, Store, Summary};
 use crate::exit::Cause;
 use crate::lab::NetChoice;
-use crate::nightly::problem;
 use crate::plan::{Options, Script, kinds, seconds};
 use crate::run::pool::Pool;
 use crate::run::progress::{explain, say};
@@ -185,13 +184,13 @@ impl Replayer<'_> {
             return Ok(None);
         }
         self.replay_count += 1;
-        let (dir, problems) =
-            (summary.run_dir(), self.signature.map(|_| problem::of_run(&summary)).unwrap_or_default());
+        let result = RunResult::of(&summary);
+        let problems = self.signature.map(|_| result.distinct_problems()).unwrap_or_default();
+        let RunResult { dir, diagnosis, .. } = result;
         let failed = match self.signature {
-            Some(signature) => problems.iter().any(|problem| problem.signature == signature),
+            Some(signature) => problems.iter().any(|problem| problem.has_signature(signature)),
             None => self.original.is_same(&summary),
         };
-        let diagnosis = dir.read_diagnosis();
         // The final reads may be the first to miss a write, long after the fault that lost it.
         let window =
             diagnosis.as_ref().and_then(|it| window_ms(&dir, it)).filter(|_| has_episodes(&script.faults));

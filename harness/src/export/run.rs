@@ -6,16 +6,15 @@ use std::path::{Path, PathBuf};
 
 use anyhow::Context;
 use ordeal_harness_core::internal::diagnosis::data_rows;
-use ordeal_harness_core::internal::{html_filtered, repeat, split_quote};
+use ordeal_harness_core::internal::{ProblemKind, RunResult, html_filtered, repeat};
 
 use super::bundle::{Bundle, REPRODUCE, Schedule};
 use super::check::Trial;
 use super::redact::Redactor;
 use super::{Written, copy_lines, markdown};
-use crate::artifacts::{Diagnosis, IncidentKind, Reproduction, RunDir, RunVerdict, Summary};
-use crate::exit::Cause;
+use crate::artifacts::{Diagnosis, IncidentKind, Reproduction, RunDir, Summary};
 use crate::shrink::Rate;
-use crate::verdict::{diagnosis, reload};
+use crate::verdict::reload;
 
 /// The faults and elections that are listed, counted back from the failure.
 const INCIDENTS_MAX: usize = 40;
@@ -27,7 +26,7 @@ pub(crate) const SCHEDULE: &str = "schedule";
 /// A run, with the schedule that reproduces it best.
 pub(crate) struct RunExport<'a> {
     run: &'a RunDir,
-    summary: Summary,
+    result: RunResult,
     pub(crate) schedule: Schedule,
     is_shrunk: bool,
     pub(crate) rate: Option<Reproduction>,
@@ -35,12 +34,12 @@ pub(crate) struct RunExport<'a> {
 
 impl<'a> RunExport<'a> {
     /// Takes the shrunk schedule if there is one.
-    pub(crate) fn of(run: &'a RunDir, summary: Summary) -> anyhow::Result<RunExport<'a>> {
+    pub(crate) fn of(run: &'a RunDir, summary: &Summary) -> anyhow::Result<RunExport<'a>> {
         let is_shrunk = run.shrunk().exists();
         let path = if is_shrunk { run.shrunk() } else { run.schedule() };
         Ok(RunExport {
             run,
-            summary,
+            result: RunResult::of(summary).diagnosed(),
             schedule: Schedule::read(&path)?,
             is_shrunk,
             rate: run.read_reproduction(&path),
@@ -64,7 +63,9 @@ impl<'a> RunExport<'a> {
             copy_lines(&self.run.history(), &out.join("history.jsonl"), |line| redactor.history_line(line))?;
         }
         let page = match self.run.history().exists() {
-            true => html_filtered(&reload(self.run, self.summary.clone())?, &|line| redactor.log_line(&line)),
+            true => html_filtered(&reload(self.run, self.result.summary.clone())?, &|line| {
+                redactor.log_line(&line)
+            }),
             // A nightly may have kept only the report.
             false => {
                 fs::read_to_string(self.run.report()).context("the run has neither a history nor a report")?
@@ -75,22 +76,17 @@ impl<'a> RunExport<'a> {
             redactor.page(&repeat::with_command(&page, &format!("./{REPRODUCE}"))),
         )?;
         let instructions = markdown::instructions(&bundle, command, &rate(&self), &set_up, &redactor);
-        let report = report(&self, diagnosis(&self.summary).as_ref(), &bundle, instructions, &redactor);
+        let report = report(&self, &bundle, instructions, &redactor);
         fs::write(out.join("README.md"), report)?;
         Ok(Written { notes: bundle.notes, set_up })
     }
 }
 
-fn report(
-    export: &RunExport<'_>,
-    diagnosis: Option<&Diagnosis>,
-    bundle: &Bundle,
-    instructions: String,
-    redactor: &Redactor,
-) -> String {
+fn report(export: &RunExport<'_>, bundle: &Bundle, instructions: String, redactor: &Redactor) -> String {
     let text = |text: &str| markdown::text(text, redactor);
     let block = |lines: Vec<String>| markdown::block(&lines, redactor);
-    let summary = &export.summary;
+    let RunResult { summary, problems, diagnosis, .. } = &export.result;
+    let diagnosis = diagnosis.as_ref();
     let kind = diagnosis
         .and_then(|it| it.kinds.first().cloned())
         .unwrap_or_else(|| format!("exit code {}", summary.exit));
@@ -101,13 +97,12 @@ fn report(
         text(&expectation(export)),
         "## Seen".to_owned(),
     ];
-    for finding in &summary.findings {
-        let (sentence, output) = split_quote(&finding.what);
+    for problem in problems {
         // A line that starts with the label cannot become a heading or a list.
-        blocks.push(format!("Exit code {}: {}", finding.code, text(&sentence)));
-        blocks.extend((!output.is_empty()).then(|| block(output.into_iter().map(str::to_owned).collect())));
+        blocks.push(format!("Exit code {}: {}", problem.cause.code(), text(&problem.message)));
+        blocks.extend((!problem.output.is_empty()).then(|| block(problem.output.clone())));
     }
-    blocks.extend(summary.speed_rows().iter().map(|(label, value)| text(&format!("{label}: {value}"))));
+    blocks.extend(export.result.speed_rows().iter().map(|(label, value)| text(&format!("{label}: {value}"))));
     let rows = Vec::from_iter(
         diagnosis.into_iter().flat_map(data_rows).map(|(label, value)| format!("{label:<12} {value}")),
     );
@@ -143,29 +138,20 @@ fn report(
 }
 
 fn expectation(export: &RunExport<'_>) -> String {
-    let summary = &export.summary;
-    let workload = export.run.workload_name(&summary.settings);
+    let result = &export.result;
+    let kind = result.problems.first().map_or(ProblemKind::Other, |first| first.kind);
+    let workload = export.run.workload_name(&result.summary.settings);
     let models =
         Vec::from_iter(export.schedule.options.consistency_models.iter().map(ToString::to_string)).join(", ");
-    let coverage = export.run.read_coverage().unwrap_or_default();
-    match summary.verdict {
-        RunVerdict::NotLinearizable if coverage.commands.is_some() => "Every command exits with 0.".to_owned(),
-        RunVerdict::Unsafe if !coverage.assertions.failures().is_empty() => "The system's own assertions hold.".to_owned(),
-        RunVerdict::NotLinearizable if !models.is_empty() => format!("The {workload} workload sees a history that is {models}."),
-        RunVerdict::NotLinearizable if summary.verdict_name() == summary.verdict.to_string() => {
+    match kind {
+        ProblemKind::Anomaly if !models.is_empty() => format!("The {workload} workload sees a history that is {models}."),
+        ProblemKind::Anomaly if result.is_of_linearizability() => {
             "Operations are linearizable: each takes effect at one point between its call and its reply, so an \
              acknowledged write is seen by every later read until it is overwritten."
                 .to_owned()
         }
-        RunVerdict::NotLinearizable => format!("The history passes the check of the {workload} workload."),
-        RunVerdict::Unsafe if coverage.audit.is_some_and(|it| it.confirmed) => {
-            "A write that a client has seen survives a power loss.".to_owned()
-        }
-        RunVerdict::Unsafe => "The nodes keep the safety rules of their protocol, such as one leader per term.".to_owned(),
-        _ if summary.exit == Cause::Cluster.code() => {
-            "No node exits by itself, and the cluster serves again once the faults have ended.".to_owned()
-        }
-        _ => "The run meets its requirements.".to_owned(),
+        ProblemKind::Anomaly => format!("The history passes the check of the {workload} workload."),
+        kind => kind.definition().expectation.to_owned(),
     }
 }
 
@@ -188,11 +174,12 @@ fn rate(export: &RunExport<'_>) -> String {
         }
         None => "Its reproduction rate was not measured.".to_owned(),
     };
-    format!("A failure has exit code {}. The schedule {origin}{repeats}. {rate}", export.summary.exit)
+    format!("A failure has exit code {}. The schedule {origin}{repeats}. {rate}", export.result.summary.exit)
 }
 
 fn settings(export: &RunExport<'_>, bundle: &Bundle, redactor: &Redactor) -> String {
-    let (summary, settings) = (&export.summary, &export.summary.settings);
+    let RunResult { summary, coverage, .. } = &export.result;
+    let settings = &summary.settings;
     let mut rows = vec![
         (
             "cluster",
@@ -201,9 +188,9 @@ fn settings(export: &RunExport<'_>, bundle: &Bundle, redactor: &Redactor) -> Str
         ("workload", export.run.workload_name(settings)),
         ("faults", Vec::from_iter(settings.faults.iter().map(ToString::to_string)).join(", ")),
     ];
-    rows.extend(export.run.read_coverage().and_then(|coverage| coverage.roles_row()));
+    rows.extend(coverage.as_ref().and_then(|coverage| coverage.roles_row()));
     rows.extend(bundle.images().into_iter().map(|image| ("image", image)));
-    let needed = export.run.read_coverage().and_then(|coverage| coverage.disk_model);
+    let needed = coverage.as_ref().and_then(|coverage| coverage.disk_model);
     let [needed, chosen] = [needed, export.schedule.options.disk_model]
         .map(|model| model.map(|it| format!("{it:?}").to_lowercase()));
     rows.extend(needed.map(|model| ("power losses", format!("all within the disk model {model}"))));

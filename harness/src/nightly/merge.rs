@@ -10,7 +10,7 @@ use anyhow::ensure;
 
 use super::nights;
 use super::record::Record;
-use super::report::{Problem, Report, date, exit_of_night};
+use super::report::{NightProblem, Report, date, exit_of_night};
 use super::store::{Store, failed_start, read_records};
 use crate::exit::Cause;
 use crate::run::progress::say;
@@ -77,7 +77,7 @@ pub(crate) fn merge(
     if idle.len() == sources.len() {
         report.mark_outdated();
     }
-    report.add_problems(idle.into_iter().map(|what| Problem { code: Cause::SetUp.code(), what }));
+    report.add_problems(idle.into_iter().map(|what| NightProblem { code: Cause::SetUp.code(), what }));
     Ok(report)
 }
 
@@ -120,7 +120,7 @@ fn idle_reason(source: &Source<'_>, records: &[Record]) -> Option<String> {
 }
 
 /// The report is about the newest night, so it would hide the failure of an earlier one that is merged only now.
-fn earlier_night_problem(source: &Source<'_>, records: &[Record]) -> Option<Problem> {
+fn earlier_night_problem(source: &Source<'_>, records: &[Record]) -> Option<NightProblem> {
     let mut earlier = nights::split(records);
     earlier.pop();
     let night = earlier.into_iter().find(|night| contains(night, source.newest()))?;
@@ -130,7 +130,7 @@ fn earlier_night_problem(source: &Source<'_>, records: &[Record]) -> Option<Prob
     if is_unreported && code != 0 {
         let what =
             format!("{dir} belongs to the earlier night of {}, which has exit code {code}", date(&night[0]));
-        return Some(Problem { code, what });
+        return Some(NightProblem { code, what });
     }
     say(&format!("warning: {dir} has no part of the newest night, and counts as history"));
     None

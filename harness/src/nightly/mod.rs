@@ -5,20 +5,18 @@
 //!                         ├─ scheduler   chooses a profile
 //!                         ├─ triage      replays and shrinks failures
 //!                         ├─ run::child  `ordeal run` and `ordeal shrink` as children
-//!                         ├─ outcome     reads a result
-//!                         ├─ problem     gives each problem of a run its signature
+//!                         ├─ child_run   reads the result of one
 //!                         └─ retention   keeps the store under its cap
 //! ```
 //!
 //! Every run is a child process, so a hang, crash or leak in one cannot end the night. Reports are computed
 //! from the records alone, so a `merge` is a union of files. `nights` groups the records of several machines.
 
+mod child_run;
 pub(crate) mod config;
 mod load;
 pub(crate) mod merge;
 mod nights;
-mod outcome;
-pub(crate) mod problem;
 pub(crate) mod profiles;
 pub(crate) mod record;
 pub(crate) mod report;

@@ -2,18 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use ordeal_harness_core::internal::escape::head;
+use ordeal_harness_core::internal::{LOST, Problem};
 use serde::{Deserialize, Serialize};
 
 use super::config::Settings;
-use super::problem::Problem;
 use crate::artifacts::{RealTimeReplay, Recurrence};
 use crate::exit::Cause;
 
 pub(super) const VERSION: u32 = 1;
 /// Failing runs that are kept for each group.
 pub(super) const EXAMPLES_MAX: usize = 3;
-/// Ends the signature of a violation that lost data. The other effects have anomalies of their own names.
-pub(super) const LOST: &str = ", lost for good";
+const MESSAGE_CHARS_MAX: usize = 800;
 /// Further signatures share one group per exit code.
 const GROUPS_MAX: usize = 100;
 
@@ -165,8 +165,9 @@ impl Record {
 
     /// Adds one problem of a run, and returns the signature of the group that it joined.
     pub(super) fn add_problem(&mut self, problem: &Problem, run: Example) -> String {
-        let example = Example { message: problem.message.clone(), output: problem.output.clone(), ..run };
-        let signature = self.add_failure(problem.signature.clone(), problem.code, example);
+        let output = problem.log.clone().unwrap_or_else(|| problem.output.join("\n"));
+        let example = Example { message: message(problem), output, ..run };
+        let signature = self.add_failure(problem.signature.clone(), problem.cause.code(), example);
         if let Some(alias) = problem.aliases.iter().find(|alias| self.accepts(alias).is_some())
             && let Some(group) = self.groups.get_mut(&problem.signature)
         {
@@ -295,6 +296,11 @@ pub(super) fn is_inconclusive(code: u8) -> bool {
 /// Whether an exit code is a violation, a crash or a cluster that did not recover.
 pub(super) fn is_bug(code: u8) -> bool {
     [Cause::NotLinearizable, Cause::Cluster].map(Cause::code).contains(&code)
+}
+
+/// Returns the message of a problem as a record keeps it.
+pub(super) fn message(problem: &Problem) -> String {
+    head(&problem.message, MESSAGE_CHARS_MAX)
 }
 
 #[cfg(test)]

@@ -16,9 +16,9 @@ use nix::sys::signal::Signal;
 use ordeal_harness_core::internal::millis;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
+use super::child_run::ChildRun;
 use super::config::{Settings, Time, flag_name};
 use super::load::Load;
-use super::outcome::Outcome;
 use super::record::{Example, Recipe, Record, State, group_id, is_bug, is_inconclusive};
 use super::report::{Report, duration};
 use super::retention;
@@ -437,15 +437,15 @@ impl Runner<'_> {
             return Ok(());
         }
         let (dir, time_ms) = (&job.process.dir, self.now_ms() - job.started_ms);
-        let mut outcome = Outcome::read(dir, status);
-        if let Some(reason) = job.killed.as_ref().filter(|_| outcome.summary.is_none()) {
-            outcome = Outcome::error(dir, Cause::SetUp, reason);
+        let mut outcome = ChildRun::read(dir, status);
+        if let Some(reason) = job.killed.as_ref().filter(|_| outcome.result.is_none()) {
+            outcome = ChildRun::error(dir, Cause::SetUp, reason);
         }
         match job.task.purpose {
             Purpose::Replay { .. } => self.tonight_mut().triage_ms += time_ms,
             _ => self.tonight_mut().load_ms += outcome.load_ms(),
         }
-        let is_cut_off = job.terminated_ms.is_some() && job.killed.is_none() && outcome.summary.is_none();
+        let is_cut_off = job.terminated_ms.is_some() && job.killed.is_none() && outcome.result.is_none();
         if is_cut_off || outcome.code == Cause::Interrupted.code() {
             return Ok(());
         }
@@ -492,7 +492,7 @@ impl Runner<'_> {
         Ok(())
     }
 
-    fn finish_canary(&mut self, job: &Job, outcome: &Outcome) -> anyhow::Result<()> {
+    fn finish_canary(&mut self, job: &Job, outcome: &ChildRun) -> anyhow::Result<()> {
         let caught = outcome.code == Cause::NotLinearizable.code();
         let error = (!caught && outcome.code != 0).then(|| outcome.message());
         let text = if caught { "caught, as expected" } else { "passed, but must fail" };
@@ -521,7 +521,7 @@ impl Runner<'_> {
         self.follow_ups.extend(self.next_replay(signature, until_ms));
     }
 
-    fn finish_replay(&mut self, job: &Job, signature: &str, until_ms: u64, outcome: &Outcome) {
+    fn finish_replay(&mut self, job: &Job, signature: &str, until_ms: u64, outcome: &ChildRun) {
         self.log(&job.task, outcome.problems.first().map_or("passed", |problem| &problem.signature));
         if let Some(group) = self.tonight_mut().groups.get_mut(signature)
             && !is_inconclusive(outcome.code)
@@ -538,7 +538,7 @@ impl Runner<'_> {
         job: &Job,
         profile: &str,
         retry_of: Option<&[String]>,
-        outcome: &Outcome,
+        outcome: &ChildRun,
     ) -> anyhow::Result<()> {
         let time_ms = self.now_ms() - job.started_ms;
         let stats = outcome.stats(time_ms);
@@ -578,7 +578,7 @@ impl Runner<'_> {
         &mut self,
         job: &Job,
         profile: &str,
-        outcome: &Outcome,
+        outcome: &ChildRun,
     ) -> anyhow::Result<BTreeMap<String, u8>> {
         let mut unaccepted = BTreeMap::new();
         if outcome.problems.is_empty() {
@@ -589,23 +589,24 @@ impl Runner<'_> {
             let signature =
                 self.tonight_mut().add_problem(problem, Example { is_secondary: at > 0, ..run.clone() });
             // The replays looked for the most serious problem.
-            if let Some(replay) = outcome.at_speed_1.filter(|_| at == 0) {
+            if let Some(replay) = outcome.at_speed_1().filter(|_| at == 0) {
                 self.tonight_mut().groups.entry(signature.clone()).and_modify(|it| it.note_speed_1(replay));
             }
             self.log(&job.task, &format!("{signature} (group {})", group_id(&signature)));
             if self.tonight().accepts(&signature).is_none() {
-                unaccepted.insert(signature, problem.code);
+                unaccepted.insert(signature, problem.cause.code());
             }
         }
         Ok(unaccepted)
     }
 
     /// Moves the files of a run into the store.
-    fn keep_run(&self, job: &Job, profile: &str, outcome: &Outcome) -> anyhow::Result<Example> {
+    fn keep_run(&self, job: &Job, profile: &str, outcome: &ChildRun) -> anyhow::Result<Example> {
         // The executed schedule of a set-up error may lack the fault that failed.
         let summary = outcome
-            .summary
+            .result
             .as_ref()
+            .map(|result| &result.summary)
             .filter(|summary| summary.scenario.is_none() && !is_inconclusive(summary.exit));
         let recipe = match summary.and_then(|summary| fs::read_to_string(summary.run_dir().schedule()).ok()) {
             Some(schedule) => job.task.recipe.with_schedule(&schedule, &self.settings.target),
@@ -615,7 +616,7 @@ impl Runner<'_> {
             id: job.id.clone(),
             profile: profile.to_owned(),
             time_ms: (self.now_ms() - job.started_ms)
-                .saturating_sub(outcome.at_speed_1.map_or(0, |replay| replay.time_ms)),
+                .saturating_sub(outcome.at_speed_1().map_or(0, |replay| replay.time_ms)),
             message: outcome.message(),
             recipe,
             ..Example::default()

@@ -15,8 +15,8 @@ use ordeal_harness_core::internal::episodes::can_come_first;
 use rand::RngExt;
 use rand::seq::SliceRandom;
 
+use super::child_run::scenario_situation;
 use super::config::{Profile, Settings, Time};
-use super::outcome::scenario_situation;
 use super::profiles::DEFAULT;
 use super::record::{ProfileStats, Recipe, Record};
 use crate::plan::Options;

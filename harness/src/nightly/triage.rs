@@ -7,9 +7,8 @@ use super::config::{Settings, flag_name};
 use super::record::{Group, Recipe, Record, Triage, by_signature, is_bug, is_inconclusive};
 use crate::plan::Script;
 use ordeal_harness_core::internal::millis;
+use ordeal_harness_core::internal::spec::Checks;
 
-/// Flags of `ordeal run` that affect the result and are not part of a schedule. Each takes a value.
-const UNSCHEDULED: [&str; 5] = ["--net", "--require", "--require-ops", "--check-time", "--check-memory"];
 /// Flags that can be repeated.
 const LISTS: [&str; 2] = ["--node-arg", "--set"];
 /// Replays of a stored failure per night, unless it fails sooner.
@@ -48,7 +47,7 @@ impl Recipe {
         }
         let mut args = Vec::new();
         let mut given = self.args.iter();
-        while let Some(arg) = given.find(|arg| UNSCHEDULED.contains(&flag_name(arg))) {
+        while let Some(arg) = given.find(|arg| Checks::UNSCHEDULED_FLAGS.contains(&flag_name(arg))) {
             let value = if arg.contains('=') { None } else { given.next() };
             args.push(value.map_or_else(|| arg.clone(), |value| format!("{arg}={value}")));
         }

@@ -8,11 +8,12 @@ use std::process::{Child, Command, ExitStatus, Stdio};
 use anyhow::{Context, ensure};
 use nix::sys::signal::{Signal, kill};
 use nix::unistd::Pid;
-use ordeal_harness_core::internal::{one_line, this_program};
+use ordeal_harness_core::internal::{LOG_BYTES_MAX, one_line, this_program};
 
+use crate::artifacts::{Summary, tail};
 use crate::lab::sandbox::exec::SELF;
 
-pub(crate) const STDOUT: &str = "stdout.txt";
+const STDOUT: &str = "stdout.txt";
 pub(crate) const STDERR: &str = "stderr.txt";
 /// Names the failures that a run does not replay at speed 1: [`ALL_FAILURES`], or one nightly signature per line.
 /// Unlike a flag, it is harmless to a test executable of an earlier release.
@@ -71,6 +72,16 @@ pub(crate) fn dry_run(args: &[String]) -> anyhow::Result<()> {
     let output = command("run").arg("--dry-run").args(args).output().context("start a dry run")?;
     ensure!(output.status.success(), error_line(&String::from_utf8_lossy(&output.stderr)));
     Ok(())
+}
+
+/// Reads the verdict of an `ordeal run --json` whose output went to `dir`.
+pub(crate) fn read_summary(dir: &Path) -> Option<Summary> {
+    serde_json::from_slice(&fs::read(dir.join(STDOUT)).ok()?).ok()
+}
+
+/// Reads the end of the stderr of a child whose output went to `dir`.
+pub(crate) fn read_stderr(dir: &Path) -> String {
+    String::from_utf8_lossy(&tail(&dir.join(STDERR), LOG_BYTES_MAX as u64).unwrap_or_default()).into_owned()
 }
 
 /// Extracts the error message from the stderr of an `ordeal` command.

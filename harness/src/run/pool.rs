@@ -9,12 +9,12 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
-use anyhow::{anyhow, ensure};
+use anyhow::{Context, ensure};
 use clap::ValueEnum;
 use nix::sys::signal::Signal;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
-use super::child::{self, Process, STDERR, STDOUT, error_line};
+use super::child::{self, Process, error_line, read_stderr, read_summary};
 use super::replay::Replay;
 use crate::artifacts::Summary;
 use crate::lab::NetChoice;
@@ -101,10 +101,9 @@ impl<'a> Pool<'a> {
             }
             std::thread::sleep(TICK);
         };
-        let read = |name| fs::read(job.process.dir.join(name)).unwrap_or_default();
-        let summary = serde_json::from_slice(&read(STDOUT)).map_err(|_| {
-            anyhow!("the replay did not start: {}", error_line(&String::from_utf8_lossy(&read(STDERR))))
-        })?;
+        let dir = &job.process.dir;
+        let summary = read_summary(dir)
+            .with_context(|| format!("the replay did not start: {}", error_line(&read_stderr(dir))))?;
         Ok((summary, took))
     }
 

@@ -4,7 +4,9 @@ use std::path::PathBuf;
 
 use anyhow::{Context, bail};
 use ordeal_harness_core::internal::spec::{Checks, Environment, Layer, TestSpec};
-use ordeal_harness_core::internal::{FILE_NAME, UPGRADE_FILE_NAME, check_written_for, has_episodes, host};
+use ordeal_harness_core::internal::{
+    FILE_NAME, RunResult, UPGRADE_FILE_NAME, check_written_for, has_episodes, host,
+};
 
 use super::adapter;
 use super::progress::Screen;
@@ -13,7 +15,6 @@ use crate::exit::Cause;
 use crate::lab::clocks::Speed;
 use crate::lab::{self, Choice, LabKind, NetChoice};
 use crate::plan::{FaultKind, FaultSet, Options, Script, WorkloadKind, kinds};
-use crate::verdict::diagnosis;
 
 #[doc(hidden)]
 pub use crate::compat::Again;
@@ -80,15 +81,16 @@ impl Replay {
                 dir.name()
             );
         }
-        let RunState::Judged(mut summary) = dir.state()? else {
+        let RunState::Judged(summary) = dir.state()? else {
             bail!(
                 "run {} has no verdict to reproduce\nhint: `ordeal list` shows the runs that have one",
                 dir.name()
             );
         };
+        let mut result = RunResult::of(&summary);
         if summary.exit == Cause::Requirement.code()
             && summary.require_ops.is_none()
-            && summary.weaknesses().is_empty()
+            && result.weaknesses().is_empty()
         {
             bail!(
                 "run {} is from an older version, which did not record --require-ops\n\
@@ -109,11 +111,11 @@ impl Replay {
         let older = copy.with_file_name(UPGRADE_FILE_NAME);
         options.upgrade_from = Some(older).filter(|it| it.exists()).or(options.upgrade_from);
         // The failure to look for is the one that the run had before it was declared undecided.
-        if dir.read_coverage().and_then(|it| it.speed).is_some_and(|speed| speed.is_unconfirmed()) {
-            summary.exit = Cause::Cluster.code();
-        }
-        let (code, missed, require_ops) = (summary.exit, missed(&summary.faults), summary.require_ops);
-        let diagnosis = diagnosis(&summary);
+        let speed = result.coverage.as_ref().and_then(|coverage| coverage.speed.as_ref());
+        let is_unconfirmed = speed.is_some_and(|speed| speed.is_unconfirmed());
+        let code = if is_unconfirmed { Cause::Cluster.code() } else { summary.exit };
+        let diagnosis = if is_unconfirmed { result.diagnosis.take() } else { result.diagnosed().diagnosis };
+        let (missed, require_ops) = (missed(&summary.faults), summary.require_ops);
         let window_ms = diagnosis.as_ref().and_then(|diagnosis| window_ms(dir, diagnosis));
         let (kind, require) =
             (diagnosis.and_then(|it| it.kinds.into_iter().next()), dir.read_requirements()?);
@@ -142,24 +144,22 @@ impl Replay {
         let adapter = adapter(&mut layer.options, None).map_err(|failure| failure.error)?;
         check_written_for(&script.faults, &settings, &adapter.nodes(&settings)?)?;
         let spec = TestSpec::new(adapter, layer, (settings, script.faults.clone()), Environment::at(store));
-        let checks = Checks {
-            require_ops: self.require_ops,
-            require: self.require.clone(),
-            stop_at_violation: self.stops_early(script),
-            ..Checks::default()
-        };
-        let spec = TestSpec { checks, ..spec.map_err(|failure| failure.error)? };
+        let spec = TestSpec { checks: self.checks(script), ..spec.map_err(|failure| failure.error)? };
         lab::apart(self.choice.kind, || spec.run(self.choice.clone(), &Screen::silent()))
     }
 
     /// Returns the flags with which `ordeal run` replays a schedule.
     pub(crate) fn flags(&self, script: &Script) -> Vec<String> {
-        // A requirement on faults that a shorter schedule lacks would be refused.
-        let mut flags = Vec::from_iter(self.requirements(script).map(|it| format!("--require={it}")));
-        flags.extend(self.require_ops.map(|count| format!("--require-ops={count}")));
+        let mut flags = self.checks(script).flags();
         flags.extend(self.other_speed.map(|speed| format!("--speed={speed}")));
-        flags.extend(self.stops_early(script).then(|| "--stop-at-violation".to_owned()));
         flags
+    }
+
+    fn checks(&self, script: &Script) -> Checks {
+        // A requirement on faults that a shorter schedule lacks would be refused.
+        let require = self.requirements(script).copied().collect();
+        let stop_at_violation = self.stops_early(script);
+        Checks { require, require_ops: self.require_ops, stop_at_violation, ..Checks::default() }
     }
 
     /// Returns the availability requirements that apply to the faults of a schedule.
@@ -185,9 +185,8 @@ impl Replay {
     /// Returns whether a run has the same kind of failure, possibly alongside a more severe one.
     #[must_use]
     pub fn is_same(&self, summary: &Summary) -> bool {
-        let shows =
-            |kind: &String| diagnosis(summary).is_some_and(|diagnosis| diagnosis.kinds.contains(kind));
-        (summary.exit == self.code || has(summary, self.code)) && self.kind.as_ref().is_none_or(shows)
+        let has_passed_again = self.code == 0 && summary.exit == 0;
+        has_passed_again || RunResult::of(summary).diagnosed().has_failure(self.code, self.kind.as_ref())
     }
 
     /// Returns whether a run with another result is inconclusive: its faults could not be injected, or it

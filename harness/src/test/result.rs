@@ -131,13 +131,8 @@ impl Outcome {
 impl Finished {
     /// Parses the output of `ordeal run --json`, and reads the rest from the run's directory.
     pub(super) fn parse(json: &str) -> serde_json::Result<Finished> {
-        #[derive(Deserialize)]
-        struct Weaknesses {
-            #[serde(default)]
-            weak: Vec<Weakness>,
-        }
-        let (summary, Weaknesses { weak }): (Summary, _) =
-            (serde_json::from_str(json)?, serde_json::from_str(json)?);
+        let summary: Summary = serde_json::from_str(json)?;
+        let weak = summary.weaknesses();
         let explanation = text::result(&summary).trim_end().to_owned();
         let report = Some(summary.run_dir().report()).filter(|path| path.is_file());
         Ok(Finished { summary, weak, explanation, report })

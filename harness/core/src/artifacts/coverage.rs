@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::rundir::{read_json, write_json};
-use super::{Results, RunDir, RunOutcome, SpeedRecord, StoreError, Summary};
+use super::{RunDir, SpeedRecord, StoreError};
 use crate::lab::disk::DiskModel;
 use crate::plan::seconds;
 use crate::system::{Assertion, Assertions, NodeRole};
@@ -174,6 +174,24 @@ pub struct Weakness {
     pub hint: String,
 }
 
+/// A row of a summary.
+pub(crate) struct Row {
+    pub(crate) label: &'static str,
+    pub(crate) value: String,
+    /// A short summary drops the lowest first, and never a row without one.
+    pub(crate) priority: Option<u8>,
+}
+
+impl Row {
+    pub(crate) fn new(label: &'static str, value: String) -> Row {
+        Row { label, value, priority: None }
+    }
+
+    fn optional(self, priority: u8) -> Row {
+        Row { priority: Some(priority), ..self }
+    }
+}
+
 impl EpisodeSpan {
     /// Returns the words between `episode` and `seed` in a schedule.
     pub(crate) fn text(&self) -> String {
@@ -201,6 +219,10 @@ impl Coverage {
     /// Labels and values for display.
     #[must_use]
     pub fn rows(&self) -> Vec<(&'static str, String)> {
+        self.ranked_rows().into_iter().map(|row| (row.label, row.value)).collect()
+    }
+
+    pub(crate) fn ranked_rows(&self) -> Vec<Row> {
         let reached = self.episodes.iter().filter(|episode| episode.reached).count();
         // Runs of earlier releases do not say which episodes were reached.
         let has_evidence = self.episodes.iter().any(|it| it.reached || it.missing.is_some());
@@ -219,17 +241,18 @@ impl Coverage {
             parts.collect::<Vec<_>>().join(", ")
         };
         let mut rows = vec![
-            ("coverage", join(&counts[..3])),
-            ("", join(&counts[3..])),
-            ("assertions", self.assertion_counts()),
-            ("never held", self.never_held().join("; ")),
-            ("outages", self.outages()),
-            ("struck", self.struck()),
-            ("durability", self.audit.as_ref().map(AuditCounts::describe).unwrap_or_default()),
-            ("audit", self.audit.as_ref().map(|it| it.notes.join("; ")).unwrap_or_default()),
-            ("not reached", self.never_reached.join(", ")),
+            Row::new("coverage", join(&counts[..3])),
+            Row::new("", join(&counts[3..])),
+            Row::new("assertions", self.assertion_counts()),
+            Row::new("never held", self.never_held().join("; ")),
+            Row::new("outages", self.outages()).optional(3),
+            Row::new("struck", self.struck()).optional(2),
+            Row::new("durability", self.audit.as_ref().map(AuditCounts::describe).unwrap_or_default())
+                .optional(4),
+            Row::new("audit", self.audit.as_ref().map(|it| it.notes.join("; ")).unwrap_or_default()),
+            Row::new("not reached", self.never_reached.join(", ")).optional(1),
         ];
-        rows.retain(|(_, value)| !value.is_empty());
+        rows.retain(|row| !row.value.is_empty());
         rows
     }
 
@@ -309,23 +332,6 @@ impl Coverage {
     }
 }
 
-/// The JSON verdict: a summary and its run's coverage.
-#[derive(Serialize)]
-struct Covered<'a> {
-    #[serde(flatten)]
-    summary: &'a Summary,
-    outcome: RunOutcome,
-    weak: Vec<Weakness>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    coverage: Option<Coverage>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    maelstrom: Option<Results>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    workload: Option<super::workload::WorkloadRecord>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    diagnosis: Option<super::Diagnosis>,
-}
-
 impl RunDir {
     /// Reads the coverage. Scenarios and runs of the first release have none.
     #[must_use]
@@ -335,36 +341,5 @@ impl RunDir {
 
     pub(crate) fn write_coverage(&self, coverage: &Coverage) -> Result<(), StoreError> {
         write_json(&self.path().join(COVERAGE), coverage)
-    }
-
-    #[doc(hidden)]
-    pub fn covered(&self, summary: &Summary) -> impl Serialize {
-        let (coverage, maelstrom, workload) =
-            (self.read_coverage(), self.read_results(), self.read_workload().ok().flatten());
-        let weak = coverage.as_ref().map(|coverage| coverage.weak.clone()).unwrap_or_default();
-        let covered = Covered {
-            summary,
-            outcome: summary.outcome(),
-            weak,
-            coverage,
-            maelstrom,
-            workload,
-            diagnosis: self.read_diagnosis(),
-        };
-        self.with_workload_name(covered, &summary.settings)
-    }
-}
-
-impl Summary {
-    /// Returns the reasons why a run that passed tested little.
-    #[must_use]
-    pub fn weaknesses(&self) -> Vec<Weakness> {
-        self.run_dir().read_coverage().map(|coverage| coverage.weak).unwrap_or_default()
-    }
-
-    /// The directory in which the run was recorded.
-    #[doc(hidden)]
-    pub fn run_dir(&self) -> RunDir {
-        RunDir::new(self.dir.clone().into())
     }
 }

@@ -11,11 +11,13 @@ mod events;
 pub(crate) mod fault_log;
 mod incidents;
 mod logs;
+mod maelstrom;
 mod measure;
-mod outcome;
+mod problems;
 mod reproduction;
 mod require;
-mod results;
+#[expect(missing_docs, reason = "exported only by `internal`")]
+pub(crate) mod result;
 mod rundir;
 mod speed;
 mod stop;
@@ -29,17 +31,19 @@ use std::path::{Path, PathBuf};
 pub use availability::{
     Availability, FaultUnavailability, KindUnavailability, Metric, Unavailability, Wait, percent,
 };
+pub(crate) use coverage::Row;
 pub use coverage::{AuditCounts, CommandCounts, Coverage, EpisodeSpan, EventCount, Weakness};
 pub(crate) use diagnosis::DIAGNOSIS_VERSION;
 pub use diagnosis::{Diagnosis, Effect, Observation, RareLine};
 pub use events::{Event, EventLog, FaultSpan, read_events, spans};
 pub use incidents::{Incident, IncidentKind};
 pub use logs::LogLine;
+pub(crate) use maelstrom::{Net, OkFraction, Results, SetResults};
 pub use measure::{FrameCounts, KindCount, Measure, WireCounts};
-pub use outcome::RunOutcome;
 pub use reproduction::Reproduction;
 pub use require::{REQUIREMENT_SYNTAX, Requirement, RequirementError};
-pub(crate) use results::{Net, OkFraction, Results, SetResults};
+pub use result::RunOutcome;
+pub(crate) use result::RunResult;
 pub use rundir::{RunDir, RunState, tail};
 pub use speed::{RealTimeReplay, Recurrence, SpeedRecord};
 pub use stop::Stop;

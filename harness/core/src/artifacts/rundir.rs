@@ -8,7 +8,7 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::workload::{WORKLOAD_VERSION, WorkloadRecord};
-use super::{Event, Requirement, Results, StoreError, Summary, read_events};
+use super::{Event, Requirement, Results, RunResult, StoreError, Summary, read_events};
 use crate::lab::router;
 use crate::lab::router::NetworkCounts;
 use crate::plan::{Options, Plan, Script, Settings};
@@ -289,7 +289,7 @@ impl RunDir {
     /// # Errors
     /// If the file cannot be written.
     pub fn write_summary(&self, summary: &Summary) -> Result<(), StoreError> {
-        write_json(&self.path.join(VERDICT), &self.covered(summary))
+        write_json(&self.path.join(VERDICT), &RunResult::read(self.clone(), summary).json())
     }
 
     pub(crate) fn observations(&self) -> PathBuf {

@@ -4,7 +4,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Coverage, Summary, Weakness};
+use super::{Coverage, RunResult, Weakness};
 
 /// The speed of a run, and its bearing on the verdict.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -82,14 +82,16 @@ impl Coverage {
     }
 }
 
-impl Summary {
+impl RunResult {
     /// Returns the labels and values that say which clock is shown, and whether a failure recurred at speed 1.
-    #[doc(hidden)]
     pub fn speed_rows(&self) -> Vec<(&'static str, String)> {
-        let coverage = self.run_dir().read_coverage().unwrap_or_default();
-        let replay = coverage.speed.as_ref().and_then(|speed| speed.replay);
-        let mut rows = Vec::from_iter(coverage.speed_row());
-        rows.extend(replay.map(|replay| ("at speed 1", replay.to_string())));
+        let mut rows = Vec::from_iter(self.coverage.as_ref().and_then(Coverage::speed_row));
+        rows.extend(self.replay_at_speed_1().map(|replay| ("at speed 1", replay.to_string())));
         rows
+    }
+
+    /// Returns the result of the replays at speed 1 of a failure at a higher speed.
+    pub fn replay_at_speed_1(&self) -> Option<RealTimeReplay> {
+        self.coverage.as_ref()?.speed.as_ref()?.replay
     }
 }

@@ -164,19 +164,6 @@ pub struct AnomalyRecord {
 impl Summary {
     /// The number of anomalies that are stored. A faulty system can produce thousands.
     pub const ANOMALIES_MAX: usize = 50;
-
-    /// Returns the verdict for display. Not every workload is checked for linearizability.
-    #[doc(hidden)]
-    pub fn verdict_name(&self) -> String {
-        let result = self.run_dir().read_workload().ok().flatten().and_then(|record| record.result);
-        let is_linearizability =
-            result.map_or(self.settings.workload.is_linearizable(), |it| it.linearizability);
-        match self.verdict {
-            RunVerdict::NotLinearizable if !is_linearizability => "invalid".to_owned(),
-            RunVerdict::Valid if !self.weaknesses().is_empty() => "valid, but weak".to_owned(),
-            verdict => verdict.to_string(),
-        }
-    }
 }
 
 impl fmt::Display for RunVerdict {

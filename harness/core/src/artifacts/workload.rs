@@ -49,6 +49,15 @@ pub struct OwnResult {
     pub sentence: String,
     pub counterexample: Vec<u64>,
     pub explanation: Vec<String>,
+    /// Takes the place of the sentence in the signature.
+    #[serde(skip)]
+    pub symptom: Option<String>,
+}
+
+impl OwnResult {
+    pub(crate) fn reason(&self) -> &str {
+        self.symptom.as_deref().unwrap_or(self.sentence.trim_start_matches("invalid: "))
+    }
 }
 
 impl WorkloadRecord {

@@ -52,17 +52,16 @@ impl ClusterCopy {
     }
 
     /// Starts nodes, and waits for them as a restart does.
-    pub(crate) fn start(&self, nodes: &[NodeId]) -> anyhow::Result<()> {
+    pub(crate) fn start_nodes(&self, nodes: &[NodeId]) -> anyhow::Result<()> {
         concurrently(nodes, |&node| self.0.start_node(node, false)).map(drop)
     }
 
-    /// Starts the nodes again that were allowed to exit, as their service manager would.
-    pub(crate) fn restart_exited(&self) -> anyhow::Result<()> {
+    pub(crate) fn start_exited(&self) -> anyhow::Result<()> {
         let mut exited = self.0.slots.iter().filter(|(_, slot)| slot.process.has_failed_late());
         exited.try_for_each(|(&node, _)| self.0.spawn_node(node, false).map(drop))
     }
 
-    pub(crate) fn crash(&self) -> Option<Crash> {
+    pub(crate) fn first_crash(&self) -> Option<Crash> {
         self.0.crashes().into_iter().min_by_key(|crash| crash.at)
     }
 }

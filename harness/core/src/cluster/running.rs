@@ -406,6 +406,11 @@ impl Cluster {
         self.slots.values().flat_map(|slot| slot.process.crashes()).collect()
     }
 
+    /// Returns what a node has printed since its last start.
+    pub(crate) fn output(&self, node: NodeId) -> String {
+        self.slot(node).map(|slot| slot.process.output()).unwrap_or_default()
+    }
+
     /// Returns the time since any node was last started.
     pub(crate) fn since_last_start(&self) -> Duration {
         let last = |slot: &Slot| slot.start_times.locked().last().copied();

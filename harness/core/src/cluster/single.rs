@@ -1,7 +1,7 @@
 //! Starts and kills the only node of a cluster step by step, for a caller that provides the data directory.
 
 use std::fs;
-use std::sync::{Arc, mpsc};
+use std::sync::{Arc, Mutex, mpsc};
 use std::time::Duration;
 
 use anyhow::ensure;
@@ -15,13 +15,14 @@ use crate::lab::clocks::Speed;
 use crate::lab::disk::{Disk, Disks};
 use crate::node_id::NodeId;
 use crate::system::System;
+use crate::threads::Lock;
 
 pub(crate) const NODE: NodeId = NodeId(1);
 
 /// A cluster of one node, which is killed when this is dropped.
 pub(crate) struct SingleNode {
     pub(crate) cluster: Cluster,
-    stdout: Option<mpsc::Receiver<String>>,
+    stdout: Mutex<Option<mpsc::Receiver<String>>>,
 }
 
 impl SingleNode {
@@ -44,7 +45,7 @@ impl SingleNode {
         };
         let cluster = Cluster::prepare((config, Speed::REAL), lab, system, Arc::new(|| 0))?;
         cluster.lifecycle().initialize_once(&cluster, NODE)?;
-        Ok(SingleNode { cluster, stdout: None })
+        Ok(SingleNode { cluster, stdout: Mutex::default() })
     }
 
     /// Names the simulated disk that is mounted over the data directory.
@@ -59,9 +60,9 @@ impl SingleNode {
     }
 
     /// Starts the node without waiting. With `bootstrap` it gets the command of a first start.
-    pub(crate) fn spawn(&mut self, bootstrap: bool) -> anyhow::Result<()> {
+    pub(crate) fn spawn(&self, bootstrap: bool) -> anyhow::Result<()> {
         self.set_bootstrap(bootstrap)?;
-        self.stdout = Some(self.cluster.spawn_node(NODE, false)?.1);
+        *self.stdout.locked() = Some(self.cluster.spawn_node(NODE, false)?.1);
         Ok(())
     }
 
@@ -72,8 +73,9 @@ impl SingleNode {
     }
 
     /// Waits for the ready line of a node that prints one. Clients of other nodes have to retry.
-    pub(crate) fn await_ready_line(&mut self) -> anyhow::Result<()> {
-        let Some(stdout) = self.stdout.take().filter(|_| self.cluster.lifecycle().ready_probe().is_none())
+    pub(crate) fn await_ready_line(&self) -> anyhow::Result<()> {
+        let Some(stdout) =
+            self.stdout.locked().take().filter(|_| self.cluster.lifecycle().ready_probe().is_none())
         else {
             return Ok(());
         };
@@ -87,14 +89,9 @@ impl SingleNode {
         self.cluster.lifecycle().ready_probe().map_or(Ok(()), |ready| ready.probe(NODE, &|| self.output()))
     }
 
-    /// Returns how the node has crashed, if it has.
-    pub(crate) fn crash(&self) -> Option<String> {
-        self.cluster.crashed().into_iter().next().map(|(_, cause)| cause)
-    }
-
     /// Returns what the node has printed.
     pub(crate) fn output(&self) -> String {
-        self.cluster.slot(NODE).map(|slot| slot.process.output()).unwrap_or_default()
+        self.cluster.output(NODE)
     }
 
     /// Kills the node if it runs, and waits until it has released its files.

@@ -12,14 +12,16 @@ use serde::{Deserialize, Serialize};
 
 use super::journal::JournalWriter;
 use super::record::{FailingCall, JOURNAL, Recording, with_write_back};
-use super::recover::{Recovery, Restart};
+use super::recover::Recovery;
 use super::shell::{self, DIRS, Exit, Shell};
 use crate::lab::disk::image::Image;
 use crate::lab::disk::{Disk, DiskModel};
 use crate::lab::net::kernel::start_loopback;
+use crate::problem::{Problem, ProblemKind};
+use crate::restart::Recovered;
+use crate::restart::Restart;
 use crate::restart::history::History;
-use crate::restart::oracle::Outcome;
-use crate::restart::problem::{Problem, last_lines};
+use crate::restart::problem::last_lines;
 use crate::terminal::interrupt::Interrupt;
 use crate::terminal::progress::Screen;
 use crate::threads::Lock;
@@ -146,18 +148,22 @@ impl<'a> CommandRunner<'a> {
     }
 
     /// Runs the check on an image. `name` distinguishes its files from those that are still in use.
-    pub(super) fn check(&self, restart: &Restart<'_>, name: &str) -> anyhow::Result<Recovery> {
+    pub(super) fn check(&self, image: &Image, restart: Restart<'_>, name: &str) -> anyhow::Result<Recovery> {
         let (history, since) = (self.scratch.join(format!("{name}.txt")), Instant::now());
         fs::write(&history, restart.history.printed(restart.time_ns)).context("write the check's input")?;
-        let disk = restart.image.mount(&self.root, false)?;
+        let disk = image.mount(&self.root, false)?;
         let shell = Shell { stdin: Some(File::open(&history)?), ..self.shell(&self.commands.check, &disk) };
         let exit = shell.run(|| since.elapsed() >= restart.timeout || self.interrupt.is_requested())?;
         disk.unmount()?;
-        let outcome = match (ending(&exit), exit.status) {
-            (None, _) => Outcome::Valid,
-            (Some(ending), Some(_)) => Outcome::Invalid(Problem::failed_check(&ending, &exit.log)),
-            (Some(_), None) => Outcome::Invalid(Problem::slow_check(restart.timeout, &exit.log)),
-        };
+        let problem = ending(&exit).map(|ending| match exit.status {
+            Some(_) => Problem::new(ProblemKind::FailedCheck, format!("The check {ending}.")),
+            None => Problem::new(
+                ProblemKind::CheckTimeout,
+                format!("The check did not end within {:.1?}.", restart.timeout),
+            ),
+        });
+        let outcome = problem
+            .map_or(Recovered::Valid, |problem| Recovered::Invalid(problem.with_log(&exit.log).into()));
         Ok(Recovery { outcome, journal: None, history, log: exit.log, unsupported: disk.unsupported() })
     }
 

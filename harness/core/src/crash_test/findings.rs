@@ -2,11 +2,11 @@
 
 use std::path::PathBuf;
 
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Serialize, Serializer};
 
 use super::{Fault, Summary};
 use crate::lab::disk::{DiskModel, Torn};
-use crate::restart::problem::Problem;
+use crate::problem::Problem;
 
 /// The class of a failure that came before any fault.
 pub(super) const WHILE_RECORDING: &str = "while recording";
@@ -33,7 +33,7 @@ pub enum Needs {
 /// The failures of one kind in one class, described by one of them.
 #[derive(Debug, Serialize)]
 pub(super) struct Finding {
-    #[serde(flatten)]
+    #[serde(flatten, serialize_with = "write_problem")]
     pub(super) problem: Problem,
     pub(super) class: String,
     /// The number of states that failed.
@@ -112,7 +112,7 @@ impl Finding {
 
     /// Whether the finding also stands for this failure. One with nothing to lose never hides another.
     pub(super) fn covers(&self, problem: &Problem, writes: usize) -> bool {
-        self.problem.is_like(problem) && (self.acknowledged_writes == 0) == (writes == 0)
+        self.problem.has_signature(&problem.signature) && (self.acknowledged_writes == 0) == (writes == 0)
     }
 
     /// Returns a new directory for this finding's image, unless the test has enough images.
@@ -122,4 +122,10 @@ impl Finding {
         (kept.len() < IMAGES_MAX && alike < IMAGES_OF_A_KIND_MAX)
             .then(|| summary.dir.join(format!("failure-{}", kept.len() + 1)))
     }
+}
+
+/// Writes the released fields of a problem.
+fn write_problem<S: Serializer>(problem: &Problem, serializer: S) -> Result<S::Ok, S::Error> {
+    serde_json::json!({"kind": problem.name, "what": problem.message, "output": problem.output})
+        .serialize(serializer)
 }

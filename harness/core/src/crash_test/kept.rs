@@ -11,12 +11,12 @@ use serde::{Deserialize, Serialize};
 
 use super::findings::{Finding, Needs};
 use super::record::{JOURNAL, Recording};
-use super::recover::{Recovery, Restart};
-use super::runner::Runner;
+use super::recover::Recovery;
 use super::{Config, INTERRUPTED, Program, SCRATCH, SETTINGS, Summary, check_without_crash, limit, lock};
 use crate::lab::disk::image::Image;
+use crate::restart::Recovered;
+use crate::restart::Restart;
 use crate::restart::history::{HISTORY, History};
-use crate::restart::oracle::Outcome;
 use crate::terminal::interrupt::Interrupt;
 use crate::workload::recovery::{SavedOp, Script};
 use crate::workload::registry;
@@ -59,7 +59,7 @@ impl Finding {
         &mut self,
         dir: &Path,
         (config, recording): (&Config, &Recording),
-        (restart, recovery): (&Restart<'_>, &Recovery),
+        (image, restart, recovery): (&Image, Restart<'_>, &Recovery),
         (calls, log): (&str, &str),
     ) -> anyhow::Result<()> {
         let state = KeptState {
@@ -75,7 +75,7 @@ impl Finding {
         let write = || {
             let _ = fs::remove_dir_all(dir);
             fs::create_dir(dir)?;
-            restart.image.write(&dir.join(DISK))?;
+            image.write(&dir.join(DISK))?;
             fs::write(dir.join("calls.txt"), calls)?;
             fs::write(dir.join(RECORDING_LOG), log)?;
             fs::write(dir.join(STATE), serde_json::to_vec(&state)?)?;
@@ -140,17 +140,17 @@ impl KeptImage {
         let scratch = locked.as_ref().map_or(temporary.path(), |(test, _)| test).join(SCRATCH);
         let runner = super::prepare(config, &scratch, &interrupt)?;
         let script = Script { reads: state.reads.into_iter().map(Into::into).collect(), writes: Vec::new() };
+        let timeout = config.recovery_timeout.unwrap_or(Duration::from_millis(state.timeout_ms));
         let restart = Restart {
-            image: &image,
-            history: &history,
-            script: &script,
-            time_ns: state.time_ns,
             is_booted: state.is_booted,
             may_refuse: state.needs.fault().allows_refusal(),
-            timeout: config.recovery_timeout.unwrap_or(Duration::from_millis(state.timeout_ms)),
-            continues: false,
+            ..Restart::new(&history, &script, state.time_ns, timeout)
         };
-        let recovery = check_with_control(&runner, &restart, control.as_ref());
+        // A check that cannot pass at all would seem to fail on the image.
+        let control = control.iter().try_for_each(|(image, history)| {
+            check_without_crash(&runner, image, Restart { history, ..restart }, "after --run").map(drop)
+        });
+        let recovery = control.and_then(|()| runner.restart(&image, restart, "recheck"));
         let _ = fs::remove_dir_all(scratch);
         let mut summary = Summary::new(config, dir);
         (summary.is_recheck, summary.states.tried) = (true, u64::from(!interrupt.is_requested()));
@@ -158,31 +158,19 @@ impl KeptImage {
         match recovery.map(|recovery| recovery.outcome).map_err(anyhow::Error::downcast::<limit::Limit>) {
             _ if interrupt.is_requested() => {}
             Err(error) => summary.note_undecided(limit::KIND, error?.reason, limit::HINT),
-            Ok(Outcome::Valid) => {}
-            Ok(Outcome::Refused) => summary.states.refused = 1,
-            Ok(Outcome::Unknown(reason)) => {
+            Ok(Recovered::Valid) => {}
+            Ok(Recovered::Refused) => summary.states.refused = 1,
+            Ok(Recovered::Unknown(reason)) => {
                 summary.note_undecided("checker-gave-up", reason, "record fewer --operations");
             }
-            Ok(Outcome::Invalid(problem)) => {
+            Ok(Recovered::Invalid(problem)) => {
                 summary.states.failed = 1;
                 let writes = summary.acknowledged_writes;
-                let finding = Finding::new(problem, &state.class, state.needs, &state.state, writes);
+                let finding = Finding::new(*problem, &state.class, state.needs, &state.state, writes);
                 summary.findings.push(Finding { minimized: state.minimized, ..finding });
             }
         }
         summary.conclude(interrupt.is_requested());
         Ok(summary)
     }
-}
-
-/// A check that cannot pass at all would seem to fail on the image.
-fn check_with_control(
-    runner: &Runner<'_>,
-    restart: &Restart<'_>,
-    control: Option<&(Image, History)>,
-) -> anyhow::Result<Recovery> {
-    if let Some((image, history)) = control {
-        check_without_crash(runner, &Restart { image, history, ..*restart }, "after --run")?;
-    }
-    runner.restart(restart, "recheck")
 }

@@ -2,15 +2,14 @@
 //! each against what had been acknowledged.
 //!
 //! ```text
-//!   record ─▶ journal, history ─▶ search ─▶ crash ─▶ tester ─▶ runner ─▶ recover ─▶ oracle
+//!   record ─▶ journal, history ─▶ search ─▶ crash ─▶ tester ─▶ runner ─▶ recover ─▶ restart
 //!                                   │                   │         └────▶ commands ─▶ shell
 //!                                   │                   └─▶ milder, findings ─▶ kept, summary
-//!                                   └─▶ points, names, states, damage
+//!                                   └─▶ points, names, damage
 //! ```
 //!
 //! A restart of a server can be recorded too, and crashed like its first life. Every image is legal under the disk
-//! model, except those of the optional faults, after which a server may refuse to serve. `cluster` restarts all
-//! nodes of a run in the same way.
+//! model, except those of the optional faults, after which a server may refuse to serve.
 
 mod commands;
 mod crash;
@@ -45,7 +44,6 @@ pub use self::findings::Needs;
 pub use self::kept::{KeptImage, RECORDING_LOG};
 use self::limit::Limit;
 use self::record::{JOURNAL, Recording};
-use self::recover::Restart;
 use self::runner::Runner;
 use self::search::Search;
 use self::summary::RESULT;
@@ -53,10 +51,12 @@ pub use self::summary::Summary;
 use self::tester::{TIMEOUT_MAX, Tester};
 use crate::artifacts::Store;
 use crate::lab::disk::call::CallKind;
+use crate::lab::disk::image::Image;
 use crate::lab::disk::{DiskModel, self_test};
 use crate::plan::{Options, Settings};
+use crate::restart::Restart;
 use crate::restart::history::HISTORY;
-use crate::restart::oracle::{self, Outcome};
+use crate::restart::{Recovered, oracle};
 use crate::system::System;
 use crate::terminal::interrupt::Interrupt;
 use crate::terminal::progress::Screen;
@@ -221,7 +221,7 @@ fn record_and_search(context: (&Config, &Screen, &Interrupt), summary: &mut Summ
     };
     if let Some(problem) = problem {
         if !recording.unsupported.is_empty() {
-            return Err(limit::blame(anyhow!("{}", problem.with_output()), recording.unsupported));
+            return Err(limit::blame(anyhow!("{}", problem.text), recording.unsupported));
         }
         let writes = summary.acknowledged_writes;
         summary.findings.push(Finding::new(
@@ -259,18 +259,10 @@ fn check_both_ends(
     let mut longest = Duration::ZERO;
     // A run that was stopped has been crashed.
     for ((image, time_ns), moment) in &ends[usize::from(recording.journal.is_cut_short())..] {
-        let restart = Restart {
-            image,
-            history: &recording.history,
-            script: &recording.script,
-            time_ns: *time_ns,
-            is_booted: true,
-            may_refuse: false,
-            timeout: config.recovery_timeout.unwrap_or(TIMEOUT_MAX),
-            continues: false,
-        };
+        let timeout = config.recovery_timeout.unwrap_or(TIMEOUT_MAX);
+        let restart = Restart::new(&recording.history, &recording.script, *time_ns, timeout);
         let since = Instant::now();
-        recording.unsupported.extend(check_without_crash(runner, &restart, moment)?);
+        recording.unsupported.extend(check_without_crash(runner, image, restart, moment)?);
         longest = longest.max(since.elapsed());
     }
     Ok(longest)
@@ -279,14 +271,15 @@ fn check_both_ends(
 /// Requires that the check passes, and returns the unsupported calls that it has done without.
 fn check_without_crash(
     runner: &Runner<'_>,
-    restart: &Restart<'_>,
+    image: &Image,
+    restart: Restart<'_>,
     moment: &str,
 ) -> anyhow::Result<BTreeSet<&'static str>> {
-    let recovery = runner.restart(restart, "control")?;
-    let Outcome::Invalid(problem) = recovery.outcome else { return Ok(recovery.unsupported) };
+    let recovery = runner.restart(image, restart, "control")?;
+    let Recovered::Invalid(problem) = recovery.outcome else { return Ok(recovery.unsupported) };
     let hint = "hint: the check must accept the files before and after --run; it reads the lines that were printed by then on stdin";
     Err(limit::blame(
-        anyhow!("--check fails without a crash, {moment}: {}\n{hint}", problem.with_output()),
+        anyhow!("--check fails without a crash, {moment}: {}\n{hint}", problem.text),
         recovery.unsupported,
     ))
 }

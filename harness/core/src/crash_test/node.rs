@@ -13,7 +13,6 @@ use crate::cluster::single::{NODE, SingleNode};
 use crate::lab::disk::Disk;
 use crate::lab::disk::image::Image;
 use crate::lab::{self, Lab, LabKind};
-use crate::restart::problem::last_lines;
 use crate::system::System;
 use crate::terminal::interrupt::Interrupt;
 use crate::workload::recovery::Driver;
@@ -100,11 +99,6 @@ impl<'a> Node<'a> {
 }
 
 impl Life {
-    /// Returns the server's last lines of output, which are safe for a terminal.
-    pub(super) fn last_output(&self) -> Vec<String> {
-        last_lines(&self.server.output())
-    }
-
     /// Kills the server, unmounts the disk and ends the journal.
     pub(super) fn end(&mut self) -> anyhow::Result<Option<Journal>> {
         self.server.kill()?;

@@ -7,12 +7,13 @@ use std::sync::mpsc;
 use super::commands::CommandRunner;
 use super::node::Node;
 use super::record::{self, FailingCall, Recording};
-use super::recover::{Recovery, Restart};
+use super::recover::Recovery;
 use super::{Config, Program};
 use crate::lab::disk::DiskModel;
 use crate::lab::disk::image::Image;
 use crate::lab::{self, LabKind};
-use crate::restart::problem::Problem;
+use crate::problem::Problem;
+use crate::restart::Restart;
 use crate::restart::site::hide_behind;
 use crate::terminal::interrupt::Interrupt;
 use crate::terminal::progress::Screen;
@@ -61,10 +62,15 @@ impl<'a> Runner<'a> {
     }
 
     /// Checks an image. `name` distinguishes the files of this check from those that are still in use.
-    pub(super) fn restart(&self, restart: &Restart<'_>, name: &str) -> anyhow::Result<Recovery> {
+    pub(super) fn restart(
+        &self,
+        image: &Image,
+        restart: Restart<'_>,
+        name: &str,
+    ) -> anyhow::Result<Recovery> {
         match self {
-            Runner::Server(node) => restart.run(node, name),
-            Runner::Commands(commands) => commands.check(restart, name),
+            Runner::Server(node) => node.restart(image, restart, name),
+            Runner::Commands(commands) => commands.check(image, restart, name),
         }
     }
 

@@ -11,6 +11,7 @@ use super::findings::{Finding, Needs};
 use super::{Config, Program};
 use crate::exit::{Cause, code_of};
 use crate::lab::disk::DiskModel;
+use crate::problem::ProblemKind;
 use crate::system::printable;
 
 pub(super) const RESULT: &str = "result.json";
@@ -196,7 +197,7 @@ impl fmt::Display for Summary {
         }
         // Different kinds come before repetitions.
         let is_new = |(at, it): &(usize, &Finding)| {
-            !self.findings[..*at].iter().any(|other| other.problem.is_like(&it.problem))
+            !self.findings[..*at].iter().any(|other| other.problem.has_signature(&it.problem.signature))
         };
         let (new, repeated): (Vec<_>, Vec<_>) = self.findings.iter().enumerate().partition(is_new);
         new.iter().chain(&repeated).take(FINDINGS_SHOWN).try_for_each(|(_, it)| write!(f, "\n{it}"))?;
@@ -210,7 +211,7 @@ impl fmt::Display for Summary {
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let repeats = if self.states > 1 { format!(" ({} states)", self.states) } else { String::new() };
-        writeln!(f, "{}, {}{repeats}\n  {}", self.problem.kind, self.class, self.problem.with_output())?;
+        writeln!(f, "{}, {}{repeats}\n  {}", self.problem.name, self.class, self.problem.text)?;
         let milder = match self.needs {
             Needs::Strict | Needs::StrictTorn if self.minimized => "; not reproduced on ext4",
             Needs::Ext4 | Needs::Ext4Torn if self.minimized => "; a process kill is not enough",
@@ -219,7 +220,8 @@ impl fmt::Display for Finding {
             _ => "",
         };
         writeln!(f, "  state     {}\n  needs     {}{milder}", self.state, self.needs.words())?;
-        if self.acknowledged_writes == 0 && !self.problem.is_of_check() {
+        let is_of_check = matches!(self.problem.kind, ProblemKind::FailedCheck | ProblemKind::CheckTimeout);
+        if self.acknowledged_writes == 0 && !is_of_check {
             writeln!(f, "  at risk   nothing: no write had been acknowledged yet")?;
         }
         self.recheck.iter().try_for_each(|command| writeln!(f, "  recheck   {command}"))

@@ -10,13 +10,14 @@ use std::time::{Duration, Instant};
 use super::crash::Crash;
 use super::findings::{Finding, Needs, WHILE_RECORDING};
 use super::record::Recording;
-use super::recover::{Recovery, Restart};
+use super::recover::Recovery;
 use super::runner::Runner;
 use super::summary::Summary;
 use super::{Config, Fault, Program, limit, milder};
-use crate::restart::oracle::{self, Outcome};
-use crate::restart::problem::Problem;
+use crate::problem::{Problem, ProblemKind};
+use crate::restart::Restart;
 use crate::restart::survivors::Survivors;
+use crate::restart::{Recovered, oracle};
 use crate::system::printable;
 use crate::terminal::interrupt::Interrupt;
 use crate::terminal::progress::Screen;
@@ -153,7 +154,8 @@ impl<'a> Tester<'a> {
         let restart = Restart { continues, ..self.restart(recording, crash) };
         let name = if recording.earlier.is_some() { "second" } else { "first" };
         let began_in_company = self.ledger().workers > 1;
-        let (since, recovery) = self.share_machine(|| (Instant::now(), runner.restart(&restart, name)));
+        let (since, recovery) =
+            self.share_machine(|| (Instant::now(), runner.restart(&crash.image, restart, name)));
         let (recovery, mut ledger) = (recovery?, self.ledger());
         // The signal may have reached the client too.
         if self.interrupt.is_requested() {
@@ -165,13 +167,13 @@ impl<'a> Tester<'a> {
         states.with_writes += u64::from(recording.history.acknowledged(crash.time_ns) > 0);
         self.show_progress(ledger.summary);
         match &recovery.outcome {
-            Outcome::Valid => {
+            Recovered::Valid => {
                 ledger.slowest = ledger.slowest.max(since.elapsed());
                 ledger.harmless.extend(&recovery.unsupported);
                 return Ok(Some(recovery));
             }
-            Outcome::Refused => ledger.summary.states.refused += 1,
-            Outcome::Unknown(reason) => {
+            Recovered::Refused => ledger.summary.states.refused += 1,
+            Recovered::Unknown(reason) => {
                 ledger.summary.states.unknown += 1;
                 ledger.summary.note_undecided(
                     "checker-gave-up",
@@ -179,18 +181,18 @@ impl<'a> Tester<'a> {
                     "try fewer --operations or --clients",
                 );
             }
-            Outcome::Invalid(_) if !recovery.unsupported.is_subset(&ledger.harmless) => {
+            Recovered::Invalid(_) if !recovery.unsupported.is_subset(&ledger.harmless) => {
                 let reason = limit::reason(recovery.unsupported.difference(&ledger.harmless).copied());
                 ledger.summary.states.unknown += 1;
                 ledger.summary.note_undecided(limit::KIND, reason, limit::HINT);
             }
-            Outcome::Invalid(problem) => {
+            Recovered::Invalid(problem) => {
                 let had_company = began_in_company || ledger.workers > 1;
                 drop(ledger);
                 self.report(
                     runner,
                     recording,
-                    Failure { crash: crash.clone(), problem: problem.clone(), recovery, had_company },
+                    Failure { crash: crash.clone(), problem: (**problem).clone(), recovery, had_company },
                 )?;
             }
         }
@@ -215,19 +217,12 @@ impl<'a> Tester<'a> {
         });
     }
 
-    fn restart<'b>(&self, recording: &'b Recording, crash: &'b Crash) -> Restart<'b> {
+    fn restart<'b>(&self, recording: &'b Recording, crash: &Crash) -> Restart<'b> {
         let may_refuse =
             crash.needs.fault().allows_refusal() && matches!(self.config.program, Program::Server(_));
-        Restart {
-            image: &crash.image,
-            history: &recording.history,
-            script: &recording.script,
-            time_ns: crash.time_ns,
-            is_booted: crash.time_ns > recording.booted_ns,
-            may_refuse,
-            timeout: if may_refuse { self.short_timeout() } else { self.timeout },
-            continues: false,
-        }
+        let timeout = if may_refuse { self.short_timeout() } else { self.timeout };
+        let restart = Restart::new(&recording.history, &recording.script, crash.time_ns, timeout);
+        Restart { is_booted: crash.time_ns > recording.booted_ns, may_refuse, ..restart }
     }
 
     /// Returns how long to wait where running out of time is no failure.
@@ -276,8 +271,8 @@ impl<'a> Tester<'a> {
             (finding(recording, &failure), &failure);
         finding.minimized = is_minimal;
         if let Some(dir) = dir {
-            self.screen.say(&printable(&format!("found: {}, {}", problem.kind, crash.class)));
-            let evidence = (&self.restart(recording, crash), recovery);
+            self.screen.say(&printable(&format!("found: {}, {}", problem.name, crash.class)));
+            let evidence = (&crash.image, self.restart(recording, crash), recovery);
             let before = (&*crash.calls(recording), &*recording.log);
             finding.keep(&dir, (self.config, self.recording), evidence, before)?;
         }
@@ -321,7 +316,7 @@ impl<'a> Tester<'a> {
         let writes = recording.history.acknowledged(crash.time_ns);
         for candidate in milder::without_failed_sync(self.recording, writes)? {
             let found = self.fail(runner, self.recording, candidate, ("milder", self.timeout))?;
-            if let Some(found) = found.filter(|found| found.problem.is_like(problem)) {
+            if let Some(found) = found.filter(|found| found.problem.has_signature(&problem.signature)) {
                 return Ok(Some(Failure { had_company: true, ..found }));
             }
         }
@@ -335,16 +330,20 @@ impl<'a> Tester<'a> {
         recording: &Recording,
         failure: Failure,
     ) -> anyhow::Result<Option<Failure>> {
-        let is_familiar =
-            || self.ledger().summary.findings.iter().any(|it| it.problem.is_like(&failure.problem));
+        let is_familiar = || {
+            self.ledger()
+                .summary
+                .findings
+                .iter()
+                .any(|it| it.problem.has_signature(&failure.problem.signature))
+        };
         if !failure.had_company || self.interrupt.is_requested() || is_familiar() {
             return Ok(Some(failure));
         }
         let confirmed = self.fail(runner, recording, failure.crash, ("again", self.timeout))?;
         if confirmed.is_none() && !self.interrupt.is_requested() {
-            let (mut ledger, Problem { kind, description, .. }) = (self.ledger(), failure.problem);
-            let reason =
-                format!("a state failed beside other checks, and passed alone: {kind}: {description}");
+            let (mut ledger, Problem { name, message, .. }) = (self.ledger(), failure.problem);
+            let reason = format!("a state failed beside other checks, and passed alone: {name}: {message}");
             ledger.summary.note_weakness(
                 "interference",
                 reason,
@@ -355,7 +354,7 @@ impl<'a> Tester<'a> {
         Ok(confirmed)
     }
 
-    /// Looks for a failure with the same exit code under milder conditions. Also returns whether all were tried.
+    /// Looks for a failure of the same kind under milder conditions. Also returns whether all were tried.
     fn find_milder(
         &self,
         runner: &Runner<'_>,
@@ -363,7 +362,8 @@ impl<'a> Tester<'a> {
         Failure { crash, problem, .. }: &Failure,
     ) -> anyhow::Result<(Option<Failure>, bool)> {
         let (candidates, has_kill) = milder::candidates(runner, recording, crash, self.config.seed)?;
-        let timeout = if problem.is_timeout() { self.timeout } else { self.short_timeout() };
+        let is_timeout = matches!(problem.kind, ProblemKind::NotRestarted | ProblemKind::CheckTimeout);
+        let timeout = if is_timeout { self.timeout } else { self.short_timeout() };
         for candidate in candidates {
             // The explanation of a finding may take half of the budget more.
             if self.config.time.is_some_and(|time| self.since.elapsed() >= time + time / 2) {
@@ -371,10 +371,8 @@ impl<'a> Tester<'a> {
             }
             self.screen.progress(|| format!("trying the failure with {}", candidate.needs.words()));
             let is_same = |found: &Failure| match found.crash.point == crash.point {
-                true => {
-                    (found.problem.cause, found.problem.is_timeout()) == (problem.cause, problem.is_timeout())
-                }
-                false => found.problem.is_like(problem),
+                true => found.problem.kind == problem.kind,
+                false => found.problem.has_signature(&problem.signature),
             };
             if let Some(found) = self.fail(runner, recording, candidate, ("milder", timeout))?.filter(is_same)
             {
@@ -398,10 +396,10 @@ impl<'a> Tester<'a> {
         }
         let restart = self.restart(recording, &crash);
         let timeout = if restart.may_refuse { restart.timeout } else { timeout };
-        let recovery = runner.restart(&Restart { timeout, ..restart }, name)?;
+        let recovery = runner.restart(&crash.image, Restart { timeout, ..restart }, name)?;
         Ok(match &recovery.outcome {
-            Outcome::Invalid(problem) if !self.interrupt.is_requested() => {
-                Some(Failure { crash, problem: problem.clone(), recovery, had_company: false })
+            Recovered::Invalid(problem) if !self.interrupt.is_requested() => {
+                Some(Failure { crash, problem: (**problem).clone(), recovery, had_company: false })
             }
             _ => None,
         })

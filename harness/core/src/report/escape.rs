@@ -2,6 +2,8 @@
 
 use std::fmt;
 
+pub use crate::text::head;
+
 /// Escapes text for HTML and SVG, in content and attributes. Control characters become a box.
 pub struct Escaped<'a>(pub &'a str);
 
@@ -25,7 +27,7 @@ impl fmt::Display for Escaped<'_> {
 
 /// Escapes one line of text for Markdown.
 pub fn markdown(text: &str) -> String {
-    let text = crate::system::one_line(text);
+    let text = crate::text::one_line(text);
     text.chars().flat_map(|c| "\\`*_[]<>&#|~$!@".contains(c).then_some('\\').into_iter().chain([c])).collect()
 }
 
@@ -42,15 +44,6 @@ pub(crate) fn tail(text: &str, chars_max: usize) -> String {
     match surplus {
         0 => text.to_owned(),
         _ => std::iter::once('…').chain(text.chars().skip(surplus + 1)).collect(),
-    }
-}
-
-/// Keeps the first `chars_max` characters.
-pub fn head(text: &str, chars_max: usize) -> String {
-    let surplus = text.chars().count().saturating_sub(chars_max);
-    match surplus {
-        0 => text.to_owned(),
-        _ => text.chars().take(chars_max.saturating_sub(1)).chain(std::iter::once('…')).collect(),
     }
 }
 

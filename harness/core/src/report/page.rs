@@ -14,7 +14,7 @@ use super::entry::Entry;
 use super::markup::{self, cell};
 use super::timeline::{self, TimelineData};
 use super::{availability, cycle, diagnosis, lanes, logs, messages, packets, plots, run, stopped};
-use crate::artifacts::{AnomalyRecord, RunVerdict, Summary, spans};
+use crate::artifacts::{AnomalyRecord, RunResult, RunVerdict, spans};
 use crate::exit::Cause;
 use crate::plan::{Settings, seconds};
 use crate::verdict::histories::{self, RunHistory};
@@ -55,26 +55,27 @@ pub fn html_filtered(of: &Concluded, filter: &dyn Fn(String) -> String) -> Strin
 
 fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> String) -> String {
     let Concluded { summary, history, report, events, .. } = of;
-    let (dir, spans) = (summary.run_dir(), spans(events));
-    let coverage = dir.read_coverage();
+    let result = RunResult::of(summary).diagnosed();
+    let RunResult { dir, coverage, workload, .. } = &result;
+    let spans = spans(events);
     let (Settings { nodes, clients, .. }, is_routed) = (&summary.settings, dir.is_routed());
     let (nodes, clients) = (*nodes, *clients);
     // The history that decided the verdict is the one to draw.
-    let blamed = dir.read_workload().ok().flatten().and_then(|it| it.result).map_or(0, |it| it.history);
-    let drawn = histories::of_run(&dir, &Budget::default()).ok().and_then(|all| all.into_iter().nth(blamed));
+    let blamed = workload.as_ref().and_then(|it| it.result.as_ref()).map_or(0, |it| it.history);
+    let drawn = histories::of_run(dir, &Budget::default()).ok().and_then(|all| all.into_iter().nth(blamed));
     let isolation = drawn.as_ref().and_then(|drawn| verdict::workload::isolation(drawn, history));
-    let mut page = run_heading(summary, isolation.is_some());
-    run::settings(&mut page, summary);
+    let mut page = run_heading(&result, isolation.is_some());
+    run::settings(&mut page, &result);
     coverage.iter().for_each(|coverage| super::assertions::failures(&mut page, coverage));
-    let (mut diagnosed, mut pane) = (verdict::diagnosis(summary), String::new());
+    let (mut diagnosed, mut pane) = (result.diagnosis.clone(), String::new());
     for rare in diagnosed.iter_mut().flat_map(|it| &mut it.rare_lines) {
         rare.line.text = filter(std::mem::take(&mut rare.line.text));
     }
     diagnosed.iter().for_each(|it| diagnosis::section(&mut page, it));
-    logs::section(&mut pane, &dir, diagnosed.as_ref(), filter);
+    logs::section(&mut pane, dir, diagnosed.as_ref(), filter);
     let episodes = coverage.iter().flat_map(Band::of_episodes);
     if is_routed {
-        messages::logs(&mut page, &dir, nodes);
+        messages::logs(&mut page, dir, nodes);
     }
     // Without a verdict for each key, `history` may have only times and outcomes.
     let has_keys = |it: &RunHistory| {
@@ -94,7 +95,7 @@ fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> S
     let timeline_data = TimelineData {
         bands: spans.iter().map(Band::of_span).chain(episodes).collect(),
         leaders: Leadership::of_events(events),
-        nodes: lanes::of_run(&dir, events, &spans, diagnosed.map_or(0, |it| it.until_ns)),
+        nodes: lanes::of_run(dir, events, &spans, diagnosed.map_or(0, |it| it.until_ns)),
         logs: pane,
         workers: Some(if is_routed { clients.max(nodes) } else { clients }),
         ..operations
@@ -104,9 +105,9 @@ fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> S
         messages::diagram(&mut diagram, summary, history, around_ns);
     }
     drawings(&mut page, timeline_data, isolation.as_ref(), &diagram);
-    run::warnings(&mut page, summary);
-    run::metrics(&mut page, summary);
-    if let Some(coverage) = &coverage {
+    run::warnings(&mut page, &result);
+    run::metrics(&mut page, &result);
+    if let Some(coverage) = coverage {
         run::coverage(&mut page, coverage);
     }
     if isolation.is_none() && !has_rows {
@@ -121,8 +122,8 @@ fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> S
 }
 
 /// Starts the page of a run with its outcome.
-fn run_heading(summary: &Summary, is_isolation: bool) -> String {
-    let outcome = summary.outcome();
+fn run_heading(result: &RunResult, is_isolation: bool) -> String {
+    let (summary, outcome) = (&result.summary, result.outcome());
     let mut heading = Heading::new(summary.verdict, outcome.exit == 0, is_isolation);
     if !is_isolation || summary.verdict != RunVerdict::NotLinearizable {
         heading.verdict.clone_from(&outcome.title);

@@ -4,14 +4,15 @@ use std::fmt::Write;
 
 use super::markup::{self, cell};
 use super::repeat;
-use crate::artifacts::{Coverage, Event, FaultSpan, Summary};
+use crate::artifacts::{Coverage, Event, FaultSpan, RunResult};
 use crate::lab::LabKind;
 use crate::plan::seconds;
 
 const FAULTS_MAX: usize = 300;
 
-pub(super) fn settings(page: &mut String, summary: &Summary) {
-    let (settings, dir) = (&summary.settings, summary.run_dir());
+pub(super) fn settings(page: &mut String, run: &RunResult) {
+    let RunResult { summary, dir, .. } = run;
+    let settings = &summary.settings;
     let network = match summary.lab {
         _ if dir.is_routed() => "message router",
         Some(LabKind::Kernel) => "kernel network",
@@ -41,28 +42,26 @@ pub(super) fn settings(page: &mut String, summary: &Summary) {
         summary.exit,
         repeat::line(&command),
     );
-    if let Some((_, roles)) = dir.read_coverage().and_then(|coverage| coverage.roles_row()) {
+    if let Some((_, roles)) = run.coverage.as_ref().and_then(Coverage::roles_row) {
         let _ = writeln!(page, "<p class=\"dim\">Roles: {}</p>", cell(&roles));
     }
-    for (label, value) in summary.speed_rows() {
+    for (label, value) in run.speed_rows() {
         let _ = writeln!(page, "<p><b>{label}:</b> {}</p>", cell(&value));
     }
 }
 
 /// Lists the findings that the headline does not state, and the warnings.
-pub(super) fn warnings(page: &mut String, summary: &Summary) {
-    let outcome = summary.outcome();
-    let findings = outcome.other_problems().map(|it| format!("{} (exit code {})", it.what, it.code));
-    let weak = summary.weaknesses().into_iter().map(|it| format!("weak: {}; try {}", it.reason, it.hint));
-    let weak = weak.chain(super::text::speed_advice(summary));
-    markup::list(
-        page,
-        "Warnings",
-        &Vec::from_iter(weak.chain(findings).chain(summary.warnings.iter().cloned())),
-    );
+pub(super) fn warnings(page: &mut String, run: &RunResult) {
+    let mut lines =
+        Vec::from_iter(run.weaknesses().iter().map(|it| format!("weak: {}; try {}", it.reason, it.hint)));
+    lines.extend(super::text::speed_advice(run));
+    lines.extend(run.other_problems().map(|it| format!("{} (exit code {})", it.text, it.cause.code())));
+    lines.extend(run.summary.warnings.iter().cloned());
+    markup::list(page, "Warnings", &lines);
 }
 
-pub(super) fn metrics(page: &mut String, summary: &Summary) {
+pub(super) fn metrics(page: &mut String, run: &RunResult) {
+    let summary = &run.summary;
     page.push_str("<h2>Metrics</h2>\n");
     let numbers = [
         ("completed", summary.operations.completed.to_string()),
@@ -77,7 +76,7 @@ pub(super) fn metrics(page: &mut String, summary: &Summary) {
         ("to check", seconds(summary.check_ms)),
     ];
     markup::numbers(page, numbers);
-    if let Some(results) = summary.run_dir().read_results() {
+    if let Some(results) = &run.maelstrom {
         let rows = results.rows().into_iter().map(|(label, value)| [label.to_owned(), value]);
         markup::table(page, ["Maelstrom's metric", "value"], rows);
     }

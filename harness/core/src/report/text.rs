@@ -4,14 +4,14 @@ use std::fmt::Write;
 
 use super::repeat;
 use crate::artifacts::{
-    Availability, Coverage, Diagnosis, Event, FaultSpan, Finding, KindUnavailability, Metric, Operations,
-    Recurrence, Summary,
+    Availability, Coverage, Diagnosis, Event, FaultSpan, KindUnavailability, Metric, Operations, Recurrence,
+    Row, RunResult, Summary,
 };
 use crate::exit::Cause;
 use crate::node_id::NodeId;
 use crate::plan::seconds;
-use crate::system::split_quote;
-use crate::verdict::diagnosis;
+use crate::problem::Problem;
+use crate::verdict::full_stop;
 
 #[doc(hidden)]
 pub use crate::compat::troubles;
@@ -24,9 +24,10 @@ const COLUMNS_MAX: usize = 100;
 /// never shortened.
 #[must_use]
 pub fn brief(summary: &Summary) -> String {
+    let run = RunResult::of(summary).diagnosed();
     let Operations { completed, failed, unknown } = summary.operations;
     if completed + failed + unknown == 0 && summary.exit == Cause::SetUp.code() {
-        return result(summary);
+        return full(&run);
     }
     let row = |label: &str, value: &str| wrap(&format!("  {label:<12} {value}"), 1).concat();
     let verified: usize = summary.faults.iter().map(|count| count.verified).sum();
@@ -45,65 +46,58 @@ pub fn brief(summary: &Summary) -> String {
         kinds_text += &format!("; {skipped} skipped");
     }
     let (p50, p99) = (summary.latency_ms.p50, summary.latency_ms.p99);
-    let mut lines = vec![
-        row(
-            "operations",
-            &format!(
-                "{completed} completed, {failed} failed, {unknown} unknown; p50 {p50:.1} ms, p99 {p99:.1} ms"
-            ),
-        ),
-        row("faults", &kinds_text),
-    ];
-    let results = summary.run_dir().read_results().map(|results| results.rows());
-    let diagnosed = diagnosis(summary);
+    let operations = format!(
+        "{completed} completed, {failed} failed, {unknown} unknown; p50 {p50:.1} ms, p99 {p99:.1} ms"
+    );
+    let mut rows = vec![Row::new("operations", operations), Row::new("faults", kinds_text)];
+    let essential = |(label, value)| Row::new(label, value);
     // After a failure, its cause matters more than the coverage.
-    let has_passed =
-        |it: &Coverage| diagnosed.is_none() && it.speed.as_ref().is_none_or(|it| it.replay.is_none());
-    let coverage = || Some(summary.run_dir().read_coverage().filter(has_passed)?.rows());
-    let metrics = results.or_else(coverage);
-    lines.extend(metrics.iter().flatten().map(|(label, value)| row(label, value)));
-    lines.extend(permitted(summary).iter().map(|(label, value)| row(label, value)));
-    lines.extend(summary.speed_rows().iter().map(|(label, value)| row(label, value)));
-    lines.push(format!("  {:<12} {}", "run", summary.dir));
+    let has_passed = run.diagnosis.is_none() && run.replay_at_speed_1().is_none();
+    match (&run.maelstrom, &run.coverage) {
+        (Some(results), _) => rows.extend(results.rows().into_iter().map(essential)),
+        (None, Some(coverage)) if has_passed => rows.extend(coverage.ranked_rows()),
+        (None, _) => {}
+    }
+    rows.extend(permitted(&run).into_iter().map(essential));
+    let mut speed = Vec::from_iter(run.speed_rows().iter().map(|(label, value)| row(label, value)));
 
-    let outcome = summary.outcome();
-    lines.extend(outcome.history.iter().map(|history| row("history", history)));
-    let verdict = wrap(&in_one_line(&outcome.to_string(), summary), 4);
-    let mut notes =
-        Vec::from_iter(outcome.other_problems().map(|it| row("also", &in_one_line(&it.what, summary))));
+    let outcome = run.outcome();
+    let mut location = vec![format!("  {:<12} {}", "run", summary.dir)];
+    location.extend(outcome.history.iter().map(|history| row("history", history)));
+    let in_one_line = |problem: &Problem| problem.headline().replace(&format!("{}/", summary.dir), "");
+    let verdict = match run.problems.first().filter(|first| !first.output.is_empty()) {
+        Some(first) if outcome.history.is_some() => format!("{}: {}", outcome.title, in_one_line(first)),
+        Some(first) => format!("{}: {}", outcome.title, full_stop(&in_one_line(first))),
+        None => outcome.to_string(),
+    };
+    let verdict = wrap(&verdict, 4);
+    let mut notes = Vec::from_iter(weak_rows(&run).iter().map(|(label, value)| row(label, value)));
+    notes.extend(run.other_problems().map(|problem| row("also", &in_one_line(problem))));
     notes.extend(
         summary.stopped.iter().map(|stop| row("stopped", &format!("at the first violation: {stop}"))),
     );
-    notes.extend(warnings(summary, diagnosed.as_ref()).map(|warning| row("warning", warning)));
-    let weak = Vec::from_iter(weak_rows(summary).iter().map(|(label, value)| row(label, value)));
-    notes.splice(..0, weak);
-    // Problems and the reasons for a weak verdict matter more than these details.
-    for label in ["  not reached", "  struck", "  outages", "  durability"] {
-        if lines.len() + notes.len() + verdict.len() > LINES_MAX {
-            lines.retain(|line| !line.starts_with(label));
-        }
+    notes.extend(warnings(&run).map(|warning| row("warning", warning)));
+
+    // Problems and the reasons for a weak verdict matter more than the optional rows.
+    let available = LINES_MAX - location.len() - verdict.len();
+    while rows.len() + speed.len() + notes.len() > available
+        && let Some(lowest) = rows.iter().filter_map(|row| row.priority).min()
+    {
+        rows.retain(|row| row.priority != Some(lowest));
     }
-    // The opening lines have stated the speed too.
-    if lines.len() + notes.len().min(1) + verdict.len() > LINES_MAX {
-        lines.retain(|line| !line.starts_with("  speed"));
+    // The opening lines have stated the speed too, which is the first of its rows.
+    if rows.len() + speed.len() + notes.len().min(1) > available && !speed.is_empty() {
+        speed.remove(0);
     }
-    let space = LINES_MAX.saturating_sub(lines.len() + verdict.len()).max(1);
+    let space = available.saturating_sub(rows.len() + speed.len()).max(1);
     if notes.len() > space {
         let hidden = notes.split_off(space - 1).len();
         notes.push(row("", &format!("and {hidden} more; see `ordeal show`")));
     }
-    let diagnosis_rows = diagnosed.iter().flat_map(diagnosis_rows).take(space - notes.len());
-    let diagnosis_rows = Vec::from_iter(diagnosis_rows.map(|(label, value)| row(&label, &value)));
-    [lines, notes, diagnosis_rows, verdict].concat().join("\n") + "\n"
-}
-
-/// Appends the last line that a message quotes, with paths relative to the run.
-fn in_one_line(message: &str, summary: &Summary) -> String {
-    let (own, quoted) = split_quote(message);
-    quoted.last().map_or_else(
-        || own.clone(),
-        |line| format!("{own}: {}", line.replace(&format!("{}/", summary.dir), "")),
-    )
+    let rows = Vec::from_iter(rows.iter().map(|Row { label, value, .. }| row(label, value)));
+    let diagnosis = run.diagnosis.iter().flat_map(diagnosis_rows).take(space - notes.len());
+    let diagnosis = Vec::from_iter(diagnosis.map(|(label, value)| row(&label, &value)));
+    [rows, speed, location, notes, diagnosis, verdict].concat().join("\n") + "\n"
 }
 
 /// The rows of a diagnosis for the default summary, the most useful first.
@@ -117,41 +111,36 @@ fn diagnosis_rows(diagnosis: &Diagnosis) -> Vec<(String, String)> {
 }
 
 /// Returns the warnings, without those that the diagnosis states.
-fn warnings<'a>(
-    summary: &'a Summary,
-    diagnosis: Option<&Diagnosis>,
-) -> impl Iterator<Item = &'a String> + use<'a> {
-    let stated = diagnosis.and_then(|it| Some(format!("{}: ", it.kinds.first()?)));
-    summary
+fn warnings(run: &RunResult) -> impl Iterator<Item = &String> {
+    let stated = run.diagnosis.as_ref().and_then(|diagnosis| Some(format!("{}: ", diagnosis.kinds.first()?)));
+    run.summary
         .warnings
         .iter()
         .filter(move |warning| stated.as_ref().is_none_or(|start| !warning.starts_with(start)))
 }
 
 /// Says why the run tested less than it might have.
-fn weak_rows(summary: &Summary) -> Vec<(&'static str, String)> {
-    let Coverage { weak, hint, lost_nodes, roles, .. } =
-        summary.run_dir().read_coverage().unwrap_or_default();
+fn weak_rows(run: &RunResult) -> Vec<(&'static str, String)> {
+    let Coverage { weak, hint, lost_nodes, roles, .. } = run.coverage.clone().unwrap_or_default();
     let weak = weak.into_iter().flat_map(|it| [("weak", it.reason), ("", format!("try {}", it.hint))]);
     let lost = |nodes: &[NodeId]| nodes.iter().filter(|node| lost_nodes.contains(&node.to_string())).count();
-    let has_quorum = 2 * lost_nodes.len() < summary.settings.nodes as usize
+    let has_quorum = 2 * lost_nodes.len() < run.summary.settings.nodes as usize
         && roles.iter().all(|role| 2 * lost(&role.nodes) < role.nodes.len());
     let sequel = if has_quorum { "" } else { "; without a majority, the faults ended" };
     let lost = (!lost_nodes.is_empty()).then(|| ("gave up on", format!("{}{sequel}", lost_nodes.join(", "))));
-    let speed = speed_advice(summary).into_iter().map(|advice| ("hint", advice));
+    let speed = speed_advice(run).into_iter().map(|advice| ("hint", advice));
     weak.chain(speed).chain(hint.map(|hint| ("hint", hint))).chain(lost).collect()
 }
 
 /// Suggests another speed, or a longer replay at speed 1.
-pub(super) fn speed_advice(summary: &Summary) -> Vec<String> {
-    let Coverage { speed, suggested_speed, weak, .. } = summary.run_dir().read_coverage().unwrap_or_default();
+pub(super) fn speed_advice(run: &RunResult) -> Vec<String> {
+    let Coverage { speed, suggested_speed, weak, .. } = run.coverage.clone().unwrap_or_default();
     let speed = speed.unwrap_or_default();
     let is_open = speed.replay.is_some_and(|replay| replay.result != Recurrence::Recurred);
     let advice = [
         suggested_speed
             .map(|factor| format!("try --speed {factor}: the run spent its time waiting for timers")),
-        is_open
-            .then(|| format!("`{} --speed 1` tries for longer", repeat::command(summary.run_dir().path()))),
+        is_open.then(|| format!("`{} --speed 1` tries for longer", repeat::command(run.dir.path()))),
         // A run that passed lists this among its weaknesses.
         speed.too_high.filter(|it| !weak.contains(it)).map(|it| format!("try {}: {}", it.hint, it.reason)),
     ];
@@ -159,22 +148,10 @@ pub(super) fn speed_advice(summary: &Summary) -> Vec<String> {
 }
 
 /// The assumptions on which the verdict rests, and the roles that its node names stand for.
-fn permitted(summary: &Summary) -> Vec<(&'static str, String)> {
-    let dir = summary.run_dir();
-    let disk = dir.read_coverage().filter(|_| has_violation(summary)).and_then(|it| it.disk_model_row());
-    let roles = dir.read_coverage().and_then(|it| it.roles_row());
-    dir.read_workload()
-        .ok()
-        .flatten()
-        .iter()
-        .flat_map(|record| record.rows())
-        .chain(disk)
-        .chain(roles)
-        .collect()
-}
-
-fn has_violation(summary: &Summary) -> bool {
-    [Cause::NotLinearizable, Cause::Cluster].iter().any(|cause| cause.code() == summary.exit)
+fn permitted(run: &RunResult) -> Vec<(&'static str, String)> {
+    let disk = run.coverage.as_ref().filter(|_| run.is_bug()).and_then(Coverage::disk_model_row);
+    let roles = run.coverage.as_ref().and_then(Coverage::roles_row);
+    run.workload.iter().flat_map(|record| record.rows()).chain(disk).chain(roles).collect()
 }
 
 /// Breaks text at spaces into at most `lines_max` lines, marking a cut with an ellipsis.
@@ -200,39 +177,40 @@ fn wrap(text: &str, lines_max: usize) -> Vec<String> {
 /// The full summary.
 #[must_use]
 pub fn result(summary: &Summary) -> String {
+    full(&RunResult::of(summary).diagnosed())
+}
+
+fn full(run: &RunResult) -> String {
+    let summary = &run.summary;
     // If set-up failed, there are no metrics to show.
     let is_empty = summary.operations == Operations::default() && summary.measures.is_empty();
     let has_begun = !is_empty || summary.exit != Cause::SetUp.code();
-    let mut text = if has_begun { numbers(summary) } else { String::new() };
-    permitted(summary)
-        .iter()
-        .chain(&summary.speed_rows())
-        .chain(&weak_rows(summary))
-        .for_each(|(label, value)| _ = writeln!(text, "  {label:<12} {value}"));
-    let _ = writeln!(text, "  {:<12} {}", "run", summary.dir);
-    let outcome = summary.outcome();
-    outcome
-        .history
-        .iter()
-        .filter(|_| has_begun)
-        .for_each(|history| _ = writeln!(text, "  {:<12} {history}", "history"));
-    for Finding { code, what } in outcome.other_problems() {
-        let _ = writeln!(text, "  {:<12} exit code {code}: {}", "also", what.replace('\n', "\n  "));
+    let mut text = if has_begun { numbers(run) } else { String::new() };
+    let mut row = |label: &str, value: &str| _ = writeln!(text, "  {label:<12} {value}");
+    for (label, value) in [permitted(run), run.speed_rows(), weak_rows(run)].concat() {
+        row(label, &value);
     }
-    let diagnosed = diagnosis(summary);
-    for warning in warnings(summary, diagnosed.as_ref()) {
-        let _ = writeln!(text, "  {:<12} {warning}", "warning");
+    row("run", &summary.dir);
+    let outcome = run.outcome();
+    if let Some(history) = outcome.history.as_ref().filter(|_| has_begun) {
+        row("history", history);
     }
-    for (label, value) in diagnosed.iter().flat_map(|it| super::diagnosis::rows(it, Some(&summary.run_dir())))
-    {
-        let _ = writeln!(text, "  {label:<12} {value}");
+    for problem in run.other_problems() {
+        row("also", &format!("exit code {}: {}", problem.cause.code(), problem.text.replace('\n', "\n  ")));
+    }
+    for warning in warnings(run) {
+        row("warning", warning);
+    }
+    for (label, value) in run.diagnosis.iter().flat_map(|it| super::diagnosis::rows(it, Some(&run.dir))) {
+        row(&label, &value);
     }
     // Only the outcome starts in the first column.
     text + &outcome.to_string().replace('\n', "\n  ") + "\n"
 }
 
 /// Formats one row per metric.
-fn numbers(summary: &Summary) -> String {
+fn numbers(run: &RunResult) -> String {
+    let summary = &run.summary;
     let mut text = String::new();
     let mut row = |name: &str, value: String| {
         let _ = writeln!(text, "  {name:<12} {value}");
@@ -251,10 +229,10 @@ fn numbers(summary: &Summary) -> String {
         format!("p50 {:.1} ms, p99 {:.1} ms, max {:.0} ms", latency.p50, latency.p99, latency.max),
     );
     row("faults", describe_faults(summary));
-    for (label, value) in summary.run_dir().read_coverage().iter().flat_map(Coverage::rows) {
+    for (label, value) in run.coverage.iter().flat_map(Coverage::rows) {
         row(label, value);
     }
-    for (label, value) in summary.run_dir().read_results().iter().flat_map(|results| results.rows()) {
+    for (label, value) in run.maelstrom.iter().flat_map(|results| results.rows()) {
         row(label, value);
     }
     if let Some(wire) = &summary.wire {
@@ -264,7 +242,7 @@ fn numbers(summary: &Summary) -> String {
         row(if measure.holds() { "measured" } else { "missed" }, measure.to_string());
     }
     row("longest gap", format!("{} without a completed operation", seconds(summary.gap_longest_ms)));
-    let clock = if summary.speed_rows().is_empty() { "" } else { " (real time)" };
+    let clock = if run.speed_rows().is_empty() { "" } else { " (real time)" };
     for line in summary.availability.iter().flat_map(availability) {
         row("availability", line + clock);
     }

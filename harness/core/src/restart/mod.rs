@@ -1,4 +1,13 @@
-//! Restarts servers on the disks that a crash has left, for crash tests and for the audit of a run.
+//! Restarts servers on the disks that a crash has left, and checks what they have kept. A crash test does that with
+//! one server, and the audit of a run with its whole cluster.
+//!
+//! ```text
+//!   disk ─▶ survivors ─▶ images ─▶ Nodes ─▶ Restart: start, probe, read ─▶ oracle ─▶ Recovered
+//!                                             ▲
+//!                               history, cut at the crash
+//! ```
+//!
+//! The caller mounts the images: `site` for a cluster, and `crash_test` for a server whose calls it records.
 
 pub(crate) mod history;
 pub(crate) mod oracle;
@@ -6,17 +15,241 @@ pub(crate) mod problem;
 pub(crate) mod site;
 pub(crate) mod survivors;
 
-use std::time::Duration;
+use std::path::Path;
+use std::sync::Arc;
+use std::time::{Duration, Instant};
 
-use crate::op::Completion;
+use ordeal_history::Recorder;
+
+use self::history::History;
+use crate::node_id::NodeId;
+use crate::op::{Completion, Op};
+use crate::problem::{Problem, ProblemKind};
+use crate::workload::recovery::{Driver, RecoveryClient, Script};
 
 /// A request is repeated after a tenth of the time that it has waited, within these limits.
-pub(crate) const RETRY_PAUSE_MIN: Duration = Duration::from_millis(2);
-pub(crate) const RETRY_PAUSE_MAX: Duration = Duration::from_millis(200);
+const RETRY_PAUSE_MIN: Duration = Duration::from_millis(2);
+const RETRY_PAUSE_MAX: Duration = Duration::from_millis(200);
+/// After a start has failed, the exit that explains it is seen within this time.
+const EXIT_TIME: Duration = Duration::from_secs(2);
+/// Replicas may lag, so a wrong answer of a cluster counts only if it stays wrong for this many rounds of reads.
+const READ_ROUNDS: u32 = 4;
+const ROUND_PAUSE: Duration = Duration::from_millis(500);
+/// Each unknown outcome takes a client name, so the names of two clients start this far apart.
+const CLIENT_NAMES: u64 = 1 << 20;
 
-pub(crate) fn reason(completion: Completion) -> Result<(), String> {
-    match completion {
-        Completion::Failed(reason) | Completion::Unknown(reason) => Err(reason),
-        Completion::Ok(_) | Completion::Answered(..) => Ok(()),
+/// Servers on the images of a crash.
+pub(crate) trait Nodes {
+    /// Starts some of them, and waits until they are ready.
+    fn start(&self, nodes: &[NodeId]) -> anyhow::Result<()>;
+
+    /// Returns the first crash, if there was one.
+    fn crash(&self) -> Option<Problem>;
+
+    /// Starts those again that were allowed to exit, as their service manager would.
+    fn restart_exited(&self) -> anyhow::Result<()> {
+        Ok(())
+    }
+}
+
+/// The demands on a restart.
+#[derive(Clone, Copy)]
+pub(crate) struct Restart<'a> {
+    pub(crate) history: &'a History,
+    pub(crate) script: &'a Script,
+    /// The time of the crash.
+    pub(crate) time_ns: u64,
+    /// How long the servers may take to answer.
+    pub(crate) timeout: Duration,
+    /// Whether the first start had finished by the time of the crash.
+    pub(crate) is_booted: bool,
+    /// Whether a server may decline to serve, because its disk has misbehaved.
+    pub(crate) may_refuse: bool,
+    /// Whether to write after a successful check, for a second crash.
+    pub(crate) continues: bool,
+    /// `None` for a single server.
+    pub(crate) replicas: Option<&'a Replicas>,
+}
+
+/// How the nodes of a cluster are started and read. Only a failed write shows that a cluster does not serve.
+pub(crate) struct Replicas {
+    pub(crate) early: Vec<NodeId>,
+    /// These start only once the early ones have had `quorum_timeout` to take a write.
+    pub(crate) late: Vec<NodeId>,
+    pub(crate) quorum_timeout: Duration,
+    /// The node at which to read first. Not every node answers reads, so it gets only `reader_timeout`.
+    pub(crate) reader: Option<NodeId>,
+    pub(crate) reader_timeout: Duration,
+}
+
+/// One restart in progress.
+pub(crate) struct Attempt<'a> {
+    pub(crate) restart: Restart<'a>,
+    pub(crate) nodes: &'a dyn Nodes,
+    pub(crate) driver: &'a Driver,
+    /// Receives the history up to the crash and the operations after it, whose clock has this origin.
+    pub(crate) history_path: &'a Path,
+    pub(crate) origin: Instant,
+    pub(crate) give_up: &'a dyn Fn() -> bool,
+}
+
+/// The result of a restart, or of the check of a state.
+pub(crate) enum Recovered {
+    Valid,
+    /// The server declined to serve, where it may.
+    Refused,
+    /// Nothing follows from it, for this reason.
+    Unknown(String),
+    Invalid(Box<Problem>),
+}
+
+impl Recovered {
+    pub(crate) fn is_anomaly(&self) -> bool {
+        matches!(self, Recovered::Invalid(problem) if problem.kind == ProblemKind::Anomaly)
+    }
+}
+
+impl<'a> Restart<'a> {
+    /// Returns the restart of a single server that must serve.
+    pub(crate) fn new(history: &'a History, script: &'a Script, time_ns: u64, timeout: Duration) -> Self {
+        Restart {
+            history,
+            script,
+            time_ns,
+            timeout,
+            is_booted: true,
+            may_refuse: false,
+            continues: false,
+            replicas: None,
+        }
+    }
+
+    /// Returns the result of a restart after which the servers do not serve.
+    pub(crate) fn failed(&self, problem: Problem) -> Recovered {
+        if self.may_refuse { Recovered::Refused } else { Recovered::Invalid(problem.into()) }
+    }
+}
+
+impl Attempt<'_> {
+    /// Starts the servers, waits until they take a write, and checks their answers to the script's reads.
+    pub(crate) fn run(&self) -> anyhow::Result<Recovered> {
+        // A client process starts while the servers do.
+        let (mut recorder, mut client) = self.connect()?;
+        if let Some(problem) = self.start(&mut client)? {
+            return Ok(self.restart.failed(problem));
+        }
+        let mut recovered = self.read_and_check(&recorder, &mut client)?;
+        for _ in 1..READ_ROUNDS {
+            if self.restart.replicas.is_none() || !recovered.is_anomaly() {
+                break;
+            }
+            std::thread::sleep(ROUND_PAUSE);
+            (recorder, client) = self.connect()?;
+            recovered = self.read_and_check(&recorder, &mut client)?;
+        }
+        if self.restart.continues && matches!(recovered, Recovered::Valid) {
+            for write in &self.restart.script.writes {
+                client.perform(write, false)?;
+            }
+        }
+        Ok(match self.nodes.crash() {
+            Some(crash) if !recovered.is_anomaly() && !self.restart.may_refuse => {
+                Recovered::Invalid(crash.into())
+            }
+            _ => recovered,
+        })
+    }
+
+    /// Repeats a request until it succeeds. Returns the problem if a server exits first, or the time is up.
+    pub(crate) fn retry(
+        &self,
+        timeout: Duration,
+        mut request: impl FnMut() -> anyhow::Result<Completion>,
+    ) -> anyhow::Result<Option<Problem>> {
+        let since = Instant::now();
+        while let Completion::Failed(reason) | Completion::Unknown(reason) = request()? {
+            if let Some(crash) = self.nodes.crash() {
+                return Ok(Some(crash));
+            }
+            self.driver.system.check_protocol()?;
+            if since.elapsed() >= timeout || (self.give_up)() {
+                return Ok(Some(Problem::not_restarted(self.restart.timeout, &reason)));
+            }
+            std::thread::sleep((since.elapsed() / 10).clamp(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX));
+            self.nodes.restart_exited()?;
+        }
+        Ok(None)
+    }
+
+    /// Writes the history up to the crash, and creates a client that continues it.
+    fn connect(&self) -> anyhow::Result<(Arc<Recorder>, RecoveryClient)> {
+        let Restart { history, time_ns, timeout, .. } = self.restart;
+        let recorder = Arc::new(history.cut(time_ns, self.history_path, self.origin)?);
+        let client = self.driver.connect(Arc::clone(&recorder), (history.free_process, None), timeout)?;
+        Ok((recorder, client))
+    }
+
+    fn start(&self, client: &mut RecoveryClient) -> anyhow::Result<Option<Problem>> {
+        let Restart { replicas, timeout, may_refuse, .. } = self.restart;
+        let mut started = self.nodes.start(replicas.map_or(&[], |replicas| &replicas.early));
+        if let Some(replicas) = replicas.filter(|replicas| started.is_ok() && !replicas.late.is_empty()) {
+            self.retry(replicas.quorum_timeout, || Ok(client.probe()))?;
+            started = self.nodes.start(&replicas.late);
+        }
+        let takes_probes = replicas.is_some() || self.driver.system.capabilities().takes_probe_writes;
+        match started {
+            Err(error) => self.retry(timeout.min(EXIT_TIME), || Ok(Completion::Failed(format!("{error:#}")))),
+            Ok(()) if takes_probes && !may_refuse => self.retry(timeout, || Ok(client.probe())),
+            Ok(()) => Ok(None),
+        }
+    }
+
+    fn read_and_check(
+        &self,
+        recorder: &Arc<Recorder>,
+        client: &mut RecoveryClient,
+    ) -> anyhow::Result<Recovered> {
+        let Restart { history, script, time_ns, timeout, replicas, .. } = self.restart;
+        let final_from_ns = recorder.now_ns();
+        let mut unread = &script.reads[..];
+        if let Some(Replicas { reader: reader @ Some(_), reader_timeout, .. }) = replicas {
+            let name = history.free_process + CLIENT_NAMES;
+            let mut reader = self.driver.connect(Arc::clone(recorder), (name, *reader), timeout)?;
+            self.read(&mut reader, &mut unread, *reader_timeout)?;
+        }
+        let served = match self.read(client, &mut unread, timeout)? {
+            None => Recovered::Valid,
+            Some(_) if replicas.is_some() => Recovered::Refused,
+            Some(problem) => self.restart.failed(problem),
+        };
+        if unread.len() == script.reads.len() {
+            return Ok(served);
+        }
+        let has_nothing_to_lose = replicas.is_none() && history.acknowledged(time_ns) == 0;
+        Ok(match (oracle::check(self.driver, self.history_path, final_from_ns)?, served) {
+            // Other checkers take an object that was not read for lost.
+            (checked, Recovered::Refused) if self.driver.entry.is_key_value() && checked.is_anomaly() => {
+                checked
+            }
+            (Recovered::Unknown(_), Recovered::Valid) if has_nothing_to_lose => Recovered::Valid,
+            (checked, Recovered::Valid) => checked,
+            (_, served) => served,
+        })
+    }
+
+    /// Performs reads until one gets no answer, and leaves the rest in `unread`.
+    fn read(
+        &self,
+        client: &mut RecoveryClient,
+        unread: &mut &[Op],
+        timeout: Duration,
+    ) -> anyhow::Result<Option<Problem>> {
+        while let [read, rest @ ..] = *unread {
+            if let Some(problem) = self.retry(timeout, || client.perform(read, true))? {
+                return Ok(Some(problem));
+            }
+            *unread = rest;
+        }
+        Ok(None)
     }
 }

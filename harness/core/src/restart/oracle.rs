@@ -10,22 +10,13 @@ use ordeal_history::models::{OpResult, TxnOp};
 use ordeal_history::{Answer, Budget, Call, Verdict};
 use serde_json::json;
 
-use super::problem::Problem;
+use super::Recovered;
 use crate::op::{Completion, Op, Value};
+use crate::problem::Problem;
 use crate::verdict::histories::RunHistory;
 use crate::verdict::workload::check_alone;
 use crate::workload::Recording;
 use crate::workload::recovery::Driver;
-
-/// The result of checking one state.
-pub(crate) enum Outcome {
-    Valid,
-    /// The server declined to serve, where it may.
-    Refused,
-    /// The checker gave up, for this reason.
-    Unknown(String),
-    Invalid(Problem),
-}
 
 /// A transaction that may have taken effect.
 struct Transaction {
@@ -36,14 +27,8 @@ struct Transaction {
     steps: Vec<Value>,
 }
 
-impl Outcome {
-    pub(crate) fn is_invalid(&self) -> bool {
-        matches!(self, Outcome::Invalid(_))
-    }
-}
-
 /// Checks the history in `path`, whose final reads begin at `final_from_ns`.
-pub(crate) fn check(driver: &Driver, path: &Path, final_from_ns: u64) -> anyhow::Result<Outcome> {
+pub(crate) fn check(driver: &Driver, path: &Path, final_from_ns: u64) -> anyhow::Result<Recovered> {
     let (entry, models) = (&driver.entry, driver.options.consistency_models.clone());
     let recording = Recording::new(path.to_owned(), entry.is_key_value(), models, Budget::default());
     let history = RunHistory::alone(entry, recording, final_from_ns);
@@ -51,21 +36,23 @@ pub(crate) fn check(driver: &Driver, path: &Path, final_from_ns: u64) -> anyhow:
         && let Some(description) =
             lost_write(&transactions(&history.recording, entry.is_key_value())?, final_from_ns)
     {
-        return Ok(Outcome::Invalid(Problem::violation("lost write", &description)));
+        return Ok(Recovered::Invalid(Problem::violation("lost write", &description).into()));
     }
     Ok(match check_alone(&history)? {
-        (Verdict::Valid, ..) => Outcome::Valid,
-        (Verdict::Unknown, _, reason) => Outcome::Unknown(reason),
-        (Verdict::Invalid, kind, description) => Outcome::Invalid(Problem::violation(&kind, &description)),
+        (Verdict::Valid, ..) => Recovered::Valid,
+        (Verdict::Unknown, _, reason) => Recovered::Unknown(reason),
+        (Verdict::Invalid, kind, description) => {
+            Recovered::Invalid(Problem::violation(&kind, &description).into())
+        }
     })
 }
 
 /// Returns a violation in a history without final reads. Only the checkers of key-value workloads can do without.
 pub(crate) fn violation_while_recording(driver: &Driver, path: &Path) -> anyhow::Result<Option<Problem>> {
     if driver.entry.is_key_value()
-        && let Outcome::Invalid(problem) = check(driver, path, u64::MAX)?
+        && let Recovered::Invalid(problem) = check(driver, path, u64::MAX)?
     {
-        return Ok(Some(problem));
+        return Ok(Some(*problem));
     }
     Ok(None)
 }

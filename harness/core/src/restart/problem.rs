@@ -1,81 +1,39 @@
-//! The ways in which a recovery can fail.
+//! The problems that a restart or the check of a state can have.
 
 use std::time::Duration;
 
 use ordeal_history::display::{printable, shortened};
-use serde::Serialize;
 
-use crate::exit::Cause;
 use crate::mask;
+use crate::problem::{Problem, ProblemKind};
 use crate::verdict::full_stop;
 
 const SENTENCE_CHARS_MAX: usize = 600;
 const OUTPUT_LINES_MAX: usize = 8;
-const FAILED_CHECK: &str = "failed check";
-const NO_RECOVERY: &str = "no recovery";
-const SLOW_CHECK: &str = "check timed out";
-
-/// The failure of one recovery.
-#[derive(Debug, Clone, Serialize)]
-pub(crate) struct Problem {
-    #[serde(skip)]
-    pub(crate) cause: Cause,
-    pub(crate) kind: String,
-    #[serde(rename = "what")]
-    pub(crate) description: String,
-    /// The program's last lines.
-    pub(crate) output: Vec<String>,
-}
 
 impl Problem {
-    pub(crate) fn violation(kind: &str, description: &str) -> Problem {
-        let description = printable(&shortened(&full_stop(description), SENTENCE_CHARS_MAX));
-        Problem { cause: Cause::NotLinearizable, kind: printable(kind), description, output: Vec::new() }
+    pub(super) fn violation(name: &str, description: &str) -> Problem {
+        let message = printable(&shortened(&full_stop(description), SENTENCE_CHARS_MAX));
+        Problem { name: printable(name), ..Problem::new(ProblemKind::Anomaly, message) }.with_log("")
     }
 
-    pub(crate) fn crash(cause: &str, output: Vec<String>) -> Problem {
-        let description = format!("The server stopped: {cause}.");
-        Problem { cause: Cause::Cluster, kind: "server exit".to_owned(), description, output }
+    pub(super) fn not_restarted(timeout: Duration, reason: &str) -> Problem {
+        let reason = crate::system::printable(reason);
+        Problem::new(
+            ProblemKind::NotRestarted,
+            format!("The server did not serve within {timeout:.1?}: {reason}"),
+        )
     }
 
-    pub(crate) fn unavailable(timeout: Duration, reason: &str) -> Problem {
-        let description = format!("The server did not serve within {timeout:.1?}: {reason}");
-        Problem { cause: Cause::Cluster, kind: NO_RECOVERY.to_owned(), description, output: Vec::new() }
-    }
-
-    pub(crate) fn failed_check(ending: &str, log: &str) -> Problem {
-        Problem {
-            output: last_lines(log),
-            ..Problem::violation(FAILED_CHECK, &format!("The check {ending}"))
-        }
-    }
-
-    pub(crate) fn slow_check(timeout: Duration, log: &str) -> Problem {
-        let description = format!("The check did not end within {timeout:.1?}.");
-        Problem { cause: Cause::Cluster, kind: SLOW_CHECK.to_owned(), description, output: last_lines(log) }
-    }
-
-    pub(crate) fn is_timeout(&self) -> bool {
-        [NO_RECOVERY, SLOW_CHECK].contains(&&*self.kind)
-    }
-
-    pub(crate) fn is_of_check(&self) -> bool {
-        [FAILED_CHECK, SLOW_CHECK].contains(&&*self.kind)
-    }
-
-    /// Returns the output, if that is what explains the problem.
-    pub(crate) fn evidence(&self) -> &[String] {
-        if self.cause == Cause::Cluster || self.is_of_check() { &self.output } else { &[] }
-    }
-
-    /// Returns whether both are of one kind, and end with the same message apart from its numbers.
-    pub(crate) fn is_like(&self, other: &Problem) -> bool {
-        let message = |it: &Problem| it.evidence().last().map(|line| mask::template(line));
-        self.kind == other.kind && message(self) == message(other)
-    }
-
-    pub(crate) fn with_output(&self) -> String {
-        self.evidence().iter().fold(self.description.clone(), |text, line| format!("{text}\n  | {line}"))
+    /// Adds the last lines of the program's log. They explain any problem but an anomaly, so the last of them is then
+    /// part of the signature.
+    pub(crate) fn with_log(mut self, log: &str) -> Problem {
+        self.output = last_lines(log);
+        let evidence = if self.kind == ProblemKind::Anomaly { &[][..] } else { &self.output };
+        self.text = evidence.iter().fold(self.message.clone(), |text, line| format!("{text}\n  | {line}"));
+        let last = evidence.last().map(|line| mask::template(line)).unwrap_or_default();
+        let symptom = format!("{}: {last}", self.name);
+        self.with_symptom(&symptom)
     }
 }
 

@@ -4,33 +4,27 @@
 //! [`Site`] therefore has a mount namespace and a network of its own.
 
 use std::fs;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use nix::mount::{MsFlags, mount};
 use nix::sched::{CloneFlags, unshare};
-use ordeal_history::{Call, Recorder};
+use ordeal_history::Call;
 
 use super::history::{HISTORY, History};
-use super::oracle::{self, Outcome};
-use super::problem::Problem;
-use super::{RETRY_PAUSE_MAX, RETRY_PAUSE_MIN, reason};
+use super::{Attempt, Nodes, Recovered, Replicas, Restart, oracle};
 use crate::cluster::ClusterConfig;
 use crate::cluster::copy::ClusterCopy;
-use crate::exit::Cause;
 use crate::lab::clocks::Speed;
 use crate::lab::disk::image::Image;
 use crate::lab::{self, Lab, LabKind};
 use crate::node_id::NodeId;
 use crate::op::Op;
-use crate::system::{printable, split_quote};
-use crate::workload::recovery::{Driver, RecoveryClient};
+use crate::problem::Problem;
+use crate::workload::recovery::{Driver, Script};
 
-/// A wrong answer counts only if it stays wrong for this many rounds of reads, since replicas may lag.
-const READ_ROUNDS: u32 = 4;
-const ROUND_PAUSE: Duration = Duration::from_millis(500);
 /// How long a node may take to answer a read itself, on top of twice its first start. Not every node does.
 const REPLICA_TIME: Duration = Duration::from_secs(1);
 
@@ -44,15 +38,6 @@ pub(crate) struct ClusterState {
     pub(crate) replica: Option<NodeId>,
     /// A key to read, besides a sample of the others.
     pub(crate) key: Option<String>,
-}
-
-/// The result of a restart.
-pub(crate) enum Restarted {
-    Valid,
-    /// Nothing follows from it.
-    Unknown,
-    /// The cause, a description without names and numbers, and the details.
-    Invalid(Cause, &'static str, String),
 }
 
 /// The cluster that is copied.
@@ -86,7 +71,7 @@ impl<'a> Original<'a> {
 
     /// Returns whether a history of its workload has a violation.
     pub(crate) fn is_invalid(&self, history: &Path) -> anyhow::Result<bool> {
-        Ok(self.history.is_some() && oracle::check(&self.driver, history, u64::MAX)?.is_invalid())
+        Ok(self.history.is_some() && oracle::check(&self.driver, history, u64::MAX)?.is_anomaly())
     }
 
     /// Calls `work` on a thread to which the new directory `dir` appears in place of the original's. It keeps the
@@ -117,154 +102,79 @@ impl ClusterState {
 }
 
 impl Site<'_> {
-    pub(crate) fn restart(&self, state: &ClusterState) -> anyhow::Result<Restarted> {
-        let Original { driver, config, speed, start_time, .. } = self.original;
-        let parts = (Arc::clone(&self.lab), Arc::clone(&driver.system));
-        let copy = ClusterCopy::mount((config, *speed), parts, &state.images, *start_time)?;
-        let restarted = self.start_and_read(&copy, state)?;
-        Ok(match (copy.crash(), restarted) {
-            _ if (self.original.give_up)() => Restarted::Unknown,
-            (_, lost @ Restarted::Invalid(Cause::NotLinearizable, ..)) => lost,
-            (Some(crash), _) => {
-                let description = crash.describe();
-                let (exit, output) = split_quote(&description);
-                Restarted::Invalid(
-                    Cause::Cluster,
-                    "a node cannot restart",
-                    [&[&*exit], &output[..]].concat().join("\n"),
-                )
+    /// Restarts the cluster, and reads a sample of its keys.
+    pub(crate) fn restart(&self, state: &ClusterState) -> anyhow::Result<Recovered> {
+        let Original { driver, config, history, start_time, timeouts, give_up, .. } = self.original;
+        let sample = history.as_ref().and_then(|history| history.sample(state.time_ns, state.key.as_deref()));
+        let (history, keys) = sample.unwrap_or_else(|| (History::of_output(Vec::new(), &[]), Vec::new()));
+        let script = Script {
+            reads: keys.iter().map(|key| Op::of_call(key, Call::Read)).collect(),
+            writes: Vec::new(),
+        };
+        let replicas = Replicas {
+            early: config.nodes.iter().copied().filter(|node| !state.late.contains(node)).collect(),
+            late: state.late.clone(),
+            quorum_timeout: timeouts.0,
+            reader: state.replica.filter(|node| driver.members.contains_key(node)),
+            reader_timeout: REPLICA_TIME + 2 * *start_time,
+        };
+        let restart = Restart {
+            replicas: Some(&replicas),
+            ..Restart::new(&history, &script, state.time_ns, timeouts.1)
+        };
+        let history_path = &config.dir.join(HISTORY);
+        let nodes = &self.mount(&state.images)?;
+        let origin = History::origin(state.time_ns)?;
+        let recovered = Attempt { restart, nodes, driver, history_path, origin, give_up }.run()?;
+        if give_up() {
+            return Ok(Recovered::Unknown("interrupted".to_owned()));
+        }
+        if recovered.is_anomaly() {
+            let before = history_path.with_extension("before");
+            history.cut(state.time_ns, &before, Instant::now())?.sync()?;
+            let was_invalid = self.original.is_invalid(&before)?;
+            fs::remove_file(before)?;
+            if was_invalid {
+                return Ok(Recovered::Unknown("the run's own check reports the anomaly".to_owned()));
             }
-            (None, restarted) => restarted,
-        })
+        }
+        Ok(recovered)
     }
 
     /// Starts one node without its peers, and returns whether it stays up for as long again as its start took. That is
     /// far cheaper than a restart, but proves nothing, since a node may need its peers.
     pub(crate) fn starts_alone(&self, node: NodeId, image: Image) -> anyhow::Result<bool> {
-        let Original { driver, config, speed, start_time, .. } = self.original;
-        let parts = (Arc::clone(&self.lab), Arc::clone(&driver.system));
-        let (copy, since) =
-            (ClusterCopy::mount((config, *speed), parts, &[(node, image)], *start_time)?, Instant::now());
+        let copy = self.mount(&[(node, image)])?;
+        let since = Instant::now();
         if copy.start(&[node]).is_err() {
             return Ok(false);
         }
-        std::thread::sleep(since.elapsed().min(*start_time));
+        std::thread::sleep(since.elapsed().min(self.original.start_time));
         Ok(copy.crash().is_none())
     }
 
-    fn start_and_read(&self, copy: &ClusterCopy, state: &ClusterState) -> anyhow::Result<Restarted> {
-        let Original { config, history, timeouts, .. } = self.original;
-        let down = |reason: &str| {
-            Restarted::Invalid(Cause::Cluster, "the cluster does not serve again", printable(reason))
-        };
-        let unrecorded = History::create(&self.history_path(), true, Instant::now())?;
-        let mut prober = self.connect(Arc::new(unrecorded), 0, None)?;
-        let early = Vec::from_iter(config.nodes.iter().copied().filter(|node| !state.late.contains(node)));
-        let mut started = copy.start(&early);
-        if started.is_ok() && !state.late.is_empty() {
-            let _ = self.retry(copy, timeouts.0, || Ok(reason(prober.probe())))?;
-            started = copy.start(&state.late);
-        }
-        if let Err(error) = started {
-            return Ok(down(&format!("{error:#}")));
-        }
-        if let Err(reason) = self.retry(copy, timeouts.1, || Ok(reason(prober.probe())))? {
-            return Ok(down(&format!("no write succeeded within {} s: {reason}", timeouts.1.as_secs())));
-        }
-        let Some((history, keys)) =
-            history.as_ref().and_then(|it| it.sample(state.time_ns, state.key.as_deref()))
-        else {
-            return Ok(Restarted::Valid);
-        };
-        let mut found = None;
-        for round in 0..READ_ROUNDS {
-            std::thread::sleep(ROUND_PAUSE * round.min(1));
-            match self.read(copy, state, (&history, &keys))? {
-                Outcome::Valid => return Ok(Restarted::Valid),
-                Outcome::Refused | Outcome::Unknown(_) => return Ok(Restarted::Unknown),
-                Outcome::Invalid(problem) => found = Some(problem),
-            }
-            // The run's own check reports an anomaly from before the crash.
-            let path = self.history_path().with_extension("before");
-            history.cut(state.time_ns, &path, Instant::now())?.sync()?;
-            let was_invalid = self.original.is_invalid(&path)?;
-            fs::remove_file(path)?;
-            if was_invalid {
-                return Ok(Restarted::Unknown);
-            }
-        }
-        let describe =
-            |Problem { cause, description, .. }| Restarted::Invalid(cause, "a value is lost", description);
-        Ok(found.map_or(Restarted::Unknown, describe))
+    fn mount(&self, images: &[(NodeId, Image)]) -> anyhow::Result<ClusterCopy> {
+        let Original { driver, config, speed, start_time, .. } = self.original;
+        ClusterCopy::mount(
+            (config, *speed),
+            (Arc::clone(&self.lab), Arc::clone(&driver.system)),
+            images,
+            *start_time,
+        )
+    }
+}
+
+impl Nodes for ClusterCopy {
+    fn start(&self, nodes: &[NodeId]) -> anyhow::Result<()> {
+        self.start_nodes(nodes)
     }
 
-    /// Reads the keys, and checks that against the history up to the crash.
-    fn read(
-        &self,
-        copy: &ClusterCopy,
-        state: &ClusterState,
-        (history, keys): (&History, &[Arc<str>]),
-    ) -> anyhow::Result<Outcome> {
-        let Original { driver, start_time, timeouts, .. } = self.original;
-        let recorder =
-            Arc::new(history.cut(state.time_ns, &self.history_path(), History::origin(state.time_ns)?)?);
-        let (final_from_ns, mut unread) = (recorder.now_ns(), keys);
-        let replica = state.replica.filter(|node| driver.members.contains_key(node));
-        let replica = replica.map(|node| (Some(node), REPLICA_TIME + 2 * *start_time));
-        // Each unknown outcome takes a client name.
-        for (first_name, (node, timeout)) in
-            (0..).step_by(1 << 20).zip(replica.into_iter().chain([(None, timeouts.1)]))
-        {
-            let mut client = self.connect(Arc::clone(&recorder), history.free_process + first_name, node)?;
-            while let [key, rest @ ..] = unread
-                && self
-                    .retry(copy, timeout, || client.perform(&Op::of_call(key, Call::Read), true).map(reason))?
-                    .is_ok()
-            {
-                unread = rest;
-            }
-        }
-        recorder.sync()?;
-        if unread.is_empty() {
-            oracle::check(driver, &self.history_path(), final_from_ns)
-        } else {
-            Ok(Outcome::Refused)
-        }
+    fn crash(&self) -> Option<Problem> {
+        self.first_crash().map(|crash| crash.problem())
     }
 
-    fn connect(
-        &self,
-        recorder: Arc<Recorder>,
-        name: u64,
-        replica: Option<NodeId>,
-    ) -> anyhow::Result<RecoveryClient> {
-        self.original.driver.connect(recorder, (name, replica), self.original.timeouts.1)
-    }
-
-    /// Repeats a request until it succeeds, a node exits, or the time is up.
-    fn retry(
-        &self,
-        copy: &ClusterCopy,
-        timeout: Duration,
-        mut request: impl FnMut() -> anyhow::Result<Result<(), String>>,
-    ) -> anyhow::Result<Result<(), String>> {
-        let since = Instant::now();
-        loop {
-            let result = request()?;
-            if result.is_ok()
-                || since.elapsed() >= timeout
-                || copy.crash().is_some()
-                || (self.original.give_up)()
-            {
-                return Ok(result);
-            }
-            std::thread::sleep((since.elapsed() / 10).clamp(RETRY_PAUSE_MIN, RETRY_PAUSE_MAX));
-            copy.restart_exited()?;
-        }
-    }
-
-    fn history_path(&self) -> PathBuf {
-        self.original.config.dir.join(HISTORY)
+    fn restart_exited(&self) -> anyhow::Result<()> {
+        self.start_exited()
     }
 }
 

@@ -15,7 +15,7 @@ pub fn add_real_time_replay(summary: &mut Summary, replay: RealTimeReplay) -> an
     let mut coverage = dir.read_coverage().context("the run has no coverage")?;
     let record = coverage.speed.as_mut().context("the run has no speed")?;
     record.replay = Some(replay);
-    speed::reconsider(summary, record);
+    speed::reconsider(summary, record)?;
     dir.write_coverage(&coverage)?;
     dir.write_summary(summary)?;
     Ok(dir.write_report(&report::html(&reload(&dir, summary.clone())?))?)

@@ -7,10 +7,10 @@ use ordeal_history::display::moment;
 
 use super::Run;
 use crate::cluster::lifecycle::lifecycle_of;
-use crate::exit::Cause;
 use crate::latch::Latch;
 use crate::observe::Hub;
-use crate::system::{Assertion, AssertionFailure, quote_tail};
+use crate::problem::{Problem, ProblemKind};
+use crate::system::{Assertion, AssertionFailure};
 use crate::threads::Lock;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(25);
@@ -42,7 +42,7 @@ impl Run<'_> {
         });
         let assertions = collector.close();
         for (assertion, failure) in assertions.failures().into_iter().take(FINDINGS_MAX) {
-            session.report(Cause::NotLinearizable, describe_failure(assertion, failure));
+            session.report(failed_assertion(assertion, failure));
         }
         self.coverage.locked().assertions = assertions;
         result
@@ -54,15 +54,13 @@ impl Run<'_> {
     }
 }
 
-/// The first line is the same whenever an assertion fails, so that a night can group by it.
-pub(super) fn describe_failure(assertion: &Assertion, failure: &AssertionFailure) -> String {
+/// The message is the same whenever an assertion fails, so that a night can group by it.
+pub(super) fn failed_assertion(assertion: &Assertion, failure: &AssertionFailure) -> Problem {
     let (Assertion { kind, message, location, .. }, AssertionFailure { at_ns, source, details }) =
         (assertion, failure);
     let verb = if kind == "unreachable" { "unreachable code was reached" } else { "assertion failed" };
     let location = if location.is_empty() { String::new() } else { format!(" ({location})") };
     let details = if details.is_empty() || details == "{}" { String::new() } else { format!("{details}, ") };
-    format!(
-        "{verb}: {message}{location}{}",
-        quote_tail(&format!("{details}in {source} at {}", moment(*at_ns)))
-    )
+    let problem = Problem::new(ProblemKind::Assertion, format!("{verb}: {message}{location}"));
+    Problem { at_ns: Some(*at_ns), ..problem }.quoting(&format!("{details}in {source} at {}", moment(*at_ns)))
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use ordeal_history::{Budget, Recorder, Verdict};
 
-use super::assertions::describe_failure;
+use super::assertions::failed_assertion;
 use super::session::Session;
 use super::transport::{Sockets, Start, Transport};
 use crate::artifacts::{CommandCounts, Coverage};
@@ -190,7 +190,7 @@ pub fn try_commands(
     // Also after an error, because the collector has a mount in `dir`.
     let assertions = collector.close();
     if let Some((assertion, failure)) = assertions.failures().first() {
-        bail!("without faults, {}", describe_failure(assertion, failure));
+        bail!("without faults, {}", failed_assertion(assertion, failure).text);
     }
     let mut notes = result?;
     notes

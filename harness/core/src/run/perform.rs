@@ -19,6 +19,7 @@ use crate::lab::disk::Disks;
 use crate::latch::Latch;
 use crate::node_id::NodeId;
 use crate::plan::seconds;
+use crate::problem::{Problem, ProblemKind};
 use crate::system::NodeView;
 use crate::threads::Lock;
 use crate::units::millis;
@@ -55,10 +56,9 @@ impl Run<'_> {
                 self.coverage.locked().snapshots_installed =
                     super::monitor::snapshots_installed(cluster, &cluster.all_nodes());
                 self.coverage.locked().lost_nodes = cluster.lost().iter().map(ToString::to_string).collect();
-                self.monitor
-                    .violations()
-                    .into_iter()
-                    .for_each(|description| self.session.report(Cause::NotLinearizable, description));
+                for violation in self.monitor.violations() {
+                    self.session.report(Problem::new(ProblemKind::Invariant, violation));
+                }
                 result
             })
         });
@@ -73,23 +73,19 @@ impl Run<'_> {
         (completed, failed, unknown): (u64, u64, u64),
     ) -> anyhow::Result<()> {
         let session = &self.session;
-        if session.has_findings() || session.interrupt.is_requested() {
+        if session.has_problems() || session.interrupt.is_requested() {
             return Ok(());
         }
         let is_effect = |event: &Event| matches!(event, Event::FaultBegan { .. } | Event::Stopped { .. });
         let sent = completed + failed + unknown;
         if is_starved(completed, sent, self.spec.options.is_aimed()) {
-            session.report(
-                Cause::Undecided,
-                format!("only {completed} of {sent} operations completed; try a longer --op-timeout"),
-            );
+            let text = format!("only {completed} of {sent} operations completed; try a longer --op-timeout");
+            session.report(Problem::new(ProblemKind::Undecided, text));
         } else if crate::plan::has_episodes(&session.plan.faults)
             && !session.dir.read_events()?.iter().any(is_effect)
         {
-            session.report(
-                Cause::Undecided,
-                "no episode could inject a fault; check the leader probe, or try a longer --time",
-            );
+            let text = "no episode could inject a fault; check the leader probe, or try a longer --time";
+            session.report(Problem::new(ProblemKind::Undecided, text));
         }
         Ok(())
     }
@@ -121,7 +117,7 @@ impl Run<'_> {
         let is_over = || {
             (session.interrupt.is_requested() && (!probes || !cluster.crashed().is_empty()))
                 || session.check_clients().is_err()
-                || (!capabilities.recovers && session.has_findings())
+                || (!capabilities.recovers && session.has_problems())
         };
         // Created before the first operation, because it must see every write.
         let checker = self.online_checker();
@@ -144,7 +140,7 @@ impl Run<'_> {
         let (stopped, pending) = (stopped?, watched??);
         session.check_clients()?;
         // A fault that could not be undone would fail commands that rely on a healthy cluster.
-        if capabilities.runs_commands && session.has_finding(Cause::SetUp) {
+        if capabilities.runs_commands && session.has_problem(Cause::SetUp) {
             return Ok(());
         }
         if !stopped.has_final_reads() {
@@ -181,7 +177,7 @@ impl Run<'_> {
             session.interrupt.is_requested()
                 || load.failed()
                 || session.check_clients().is_err()
-                || session.has_finding(Cause::SetUp)
+                || session.has_problem(Cause::SetUp)
         };
         self.recovery(cluster, Some(clients), &give_up).sample_clients();
         clients.service.reset_outages();
@@ -223,7 +219,7 @@ impl Run<'_> {
         // A node that is no member need not catch up.
         let is_whole = self.restore_members(cluster, pending)?;
         // Nor is anything known about a cluster that has broken an invariant, or that could not be healed.
-        if is_whole && self.monitor.violations().is_empty() && !session.has_finding(Cause::SetUp) {
+        if is_whole && self.monitor.violations().is_empty() && !session.has_problem(Cause::SetUp) {
             check.require(true);
         }
         Ok(true)
@@ -272,7 +268,7 @@ impl Run<'_> {
         cluster.clear_disk_faults();
         let (since, now_ns) = (Instant::now(), || self.session.now_ns());
         for error in heal(cluster, &self.session.events, &now_ns, &|it| cluster.excuses(it, since))? {
-            self.session.report(error.cause, format!("could not be undone: {}", error.reason));
+            self.session.report(Problem::of(error.cause, format!("could not be undone: {}", error.reason)));
         }
         Ok(())
     }

@@ -1,7 +1,7 @@
 //! The lifecycle that plans and scenarios share: create the run directory, start a cluster, let a driver use
 //! it, stop it, check the history, and write the verdict.
 //!
-//! Once a session exists, errors become findings. Whatever was recorded is always checked.
+//! Once a session exists, errors become problems. Whatever was recorded is always checked.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,16 +13,16 @@ use ordeal_history::{Budget, Header, Recorder};
 
 use super::interrupt::Interrupt;
 use super::progress::{Screen, explain};
-use crate::artifacts::{Coverage, Event, EventLog, Finding, RunDir, Store, Summary};
+use crate::artifacts::{Coverage, Event, EventLog, RunDir, Store, Summary};
 use crate::cluster::{Cluster, ClusterConfig, Crash};
 use crate::exit::Cause;
 use crate::lab::Lab;
 use crate::lab::clocks::Speed;
 use crate::lab::disk::Disks;
 use crate::latch::Latch;
-use crate::mask;
 use crate::node_id::NodeId;
 use crate::plan::{FaultKind, Plan};
+use crate::problem::{Problem, ProblemKind};
 use crate::report;
 use crate::system::System;
 use crate::threads::Lock;
@@ -46,7 +46,7 @@ pub struct Session<'a> {
     pub(crate) interrupt: &'a Interrupt,
     /// Set when clients and faults must stop.
     pub stop: &'a Latch,
-    findings: Mutex<Vec<(Cause, String)>>,
+    problems: Mutex<Vec<Problem>>,
     reported_crashes: Mutex<Vec<Crash>>,
     is_workload_complete: AtomicBool,
 }
@@ -82,7 +82,7 @@ impl<'a> Session<'a> {
         Ok(Session {
             recorder: Arc::new(recorder),
             events: EventLog::create(&dir.events())?,
-            findings: Mutex::default(),
+            problems: Mutex::default(),
             reported_crashes: Mutex::default(),
             is_workload_complete: AtomicBool::new(false),
             plan,
@@ -133,27 +133,26 @@ impl<'a> Session<'a> {
         budget: &Budget,
     ) -> anyhow::Result<Summary> {
         if self.interrupt.is_requested() {
-            self.report(Cause::Interrupted, "interrupted");
+            self.report(Problem::new(ProblemKind::Interrupted, "interrupted"));
         }
         self.report_error(self.phase("check"));
         let synced = self.recorder.sync().map_err(Into::into);
         facts.broke_off = synced.is_err();
         self.report_error(synced);
-        facts.causes.splice(..0, self.findings.locked().clone());
         facts.system = self.system.name();
         // The diagnosis names the episodes. An error shows when the complete coverage is written.
         coverage.iter().for_each(|(coverage, _)| _ = self.dir.write_coverage(coverage));
         let is_complete = self.is_workload_complete.load(Ordering::Relaxed);
-        let mut concluded = conclude_run(&self.dir, facts, is_complete, budget, &|progress| {
+        let problems = self.problems.locked().clone();
+        let mut concluded = conclude_run(&self.dir, facts, problems, is_complete, budget, &|progress| {
             self.screen.progress(|| format!("checking: {} of {} keys", progress.keys_done, progress.keys));
         })?;
         let covered = coverage.map_or(Ok(()), |(mut coverage, expected)| {
             crate::verdict::coverage::complete(&mut coverage, &concluded);
-            let has_crashes = !self.reported_crashes.locked().is_empty();
-            let liveness_only = speed::is_liveness_only(concluded.summary.exit, has_crashes, &coverage);
+            let mut problems = self.dir.read_problems(&concluded.summary);
             if let Some(record) = &mut coverage.speed {
                 record.too_high = speed::too_high(record.factor, &concluded.events, &concluded.history);
-                record.liveness_only = liveness_only;
+                record.liveness_only = speed::is_liveness_only(&problems);
             }
             if concluded.summary.exit == 0 {
                 coverage.weak = weaknesses(&coverage, &expected, &concluded);
@@ -161,10 +160,12 @@ impl<'a> Session<'a> {
                 coverage.suggested_speed = speed_hint(&coverage, &concluded);
             }
             if expected.is_required && !coverage.weak.is_empty() {
-                let (code, description) =
-                    (Cause::Requirement.code(), "the run is weak, and coverage is required".to_owned());
-                concluded.summary.findings.push(Finding { code, what: description });
-                concluded.summary.exit = concluded.summary.outcome().exit;
+                problems.push(Problem::new(
+                    ProblemKind::Requirement,
+                    "the run is weak, and coverage is required",
+                ));
+                // Without the file, the problems are rebuilt from the findings.
+                let _ = concluded.summary.set_problems(problems);
             }
             self.dir.write_coverage(&coverage)
         });
@@ -200,19 +201,20 @@ impl<'a> Session<'a> {
     }
 
     /// Records and prints a reason why the run fails, unless it is already known.
-    pub fn report(&self, cause: Cause, description: impl Into<String>) {
-        let (finding, mut findings) = ((cause, description.into()), self.findings.locked());
-        if !findings.contains(&finding) {
-            self.screen.say(&finding.1);
-            findings.push(finding);
+    pub fn report(&self, problem: Problem) {
+        let mut problems = self.problems.locked();
+        if !problems.contains(&problem) {
+            self.screen.say(&problem.text);
+            problems.push(problem);
         }
     }
 
     /// Records that the cluster does not work as it should. After an error of the harness, a fault may still be active
     /// or a node may be down, so the cluster is not to blame.
     pub fn report_unavailable(&self, description: impl Into<String>) {
-        let cause = if self.has_finding(Cause::SetUp) { Cause::SetUp } else { Cause::Cluster };
-        self.report(cause, description);
+        let kind =
+            if self.has_problem(Cause::SetUp) { ProblemKind::SetUp } else { ProblemKind::NotRecovered };
+        self.report(Problem::new(kind, description));
     }
 
     /// Records that the workload has run to its end, final reads included.
@@ -223,12 +225,12 @@ impl<'a> Session<'a> {
     /// Records an error of the harness itself.
     pub fn report_error(&self, result: anyhow::Result<()>) {
         if let Err(error) = result.context("set-up failed") {
-            self.report(Cause::SetUp, explain(&error));
+            self.report(Problem::new(ProblemKind::SetUp, explain(&error)));
         }
     }
 
     /// Records crashes that are not yet known, and returns whether there were any. Each is an event, but crashes that
-    /// differ only in nodes and numbers are one finding.
+    /// differ only in nodes and numbers are one problem.
     pub(crate) fn report_crashes(&self, cluster: &Cluster) -> bool {
         let mut reported = self.reported_crashes.locked();
         let new = || {
@@ -244,36 +246,36 @@ impl<'a> Session<'a> {
             self.stop.wait(SIGNAL_DELAY_MAX);
         }
         let crashes = new();
-        for crash in &crashes {
-            if reported.iter().all(|old| symptom(old) != symptom(crash)) {
-                self.report(Cause::Cluster, crash.describe());
+        let has_crashes = !crashes.is_empty();
+        for mut crash in crashes {
+            if crash.log.is_none() {
+                crash.set_output(&cluster.output(crash.node));
+            }
+            let at_ns = self.now_ns().saturating_sub(nanos(crash.at.elapsed()));
+            if !reported.iter().any(|old| crash.repeats(old)) {
+                self.report(Problem { at_ns: Some(at_ns), ..crash.problem() });
             }
             reported.push(crash.clone());
             if !crash.is_corruption() {
-                let Crash { node, at, cause, last_lines, .. } = crash.clone();
-                let at_ns = self.now_ns().saturating_sub(nanos(at.elapsed()));
+                let Crash { node, cause, last_lines, .. } = crash;
                 let event = Event::Crashed { at_ns, node, how: cause, last_words: last_lines };
                 self.report_error(self.events.write(&event).map_err(Into::into));
             }
         }
-        // A fatal signal is the most serious failure of a cluster.
-        let fatal = Vec::from_iter(reported.iter().filter(|it| it.signal.is_some()).map(Crash::describe));
-        self.findings.locked().sort_by_key(|(_, description)| !fatal.contains(description));
-        !crashes.is_empty()
+        if has_crashes {
+            // A fatal signal is the most serious failure of a cluster.
+            let fatal = reported.iter().filter(|crash| crash.signal.is_some());
+            let fatal = Vec::from_iter(fatal.map(|crash| crash.problem().text));
+            self.problems.locked().sort_by_key(|problem| !fatal.contains(&problem.text));
+        }
+        has_crashes
     }
 
-    pub(crate) fn has_finding(&self, cause: Cause) -> bool {
-        self.findings.locked().iter().any(|(other, _)| *other == cause)
+    pub(crate) fn has_problem(&self, cause: Cause) -> bool {
+        self.problems.locked().iter().any(|problem| problem.cause == cause)
     }
 
-    pub(crate) fn has_findings(&self) -> bool {
-        !self.findings.locked().is_empty()
+    pub(crate) fn has_problems(&self) -> bool {
+        !self.problems.locked().is_empty()
     }
-}
-
-/// Returns what is equal for two crashes with the same cause.
-fn symptom(crash: &Crash) -> (Option<&str>, Vec<String>) {
-    let code = crash.cause.strip_prefix("exit code ");
-    let description = Crash { node: NodeId(1), was_starting: false, ..crash.clone() }.describe();
-    (code, description.lines().map(|line| mask::template_within(line, usize::MAX)).collect())
 }

@@ -67,6 +67,21 @@ pub struct Environment {
     pub pcap: bool,
 }
 
+impl Checks {
+    /// The flags of `ordeal run` that affect its result and are in no schedule: those of the checks, and the network
+    /// backend. Each takes a value.
+    pub const UNSCHEDULED_FLAGS: [&str; 5] =
+        ["--require", "--require-ops", "--check-time", "--check-memory", "--net"];
+
+    /// Returns the flags for the requirements. A run does not store its budget, so a replay has the default one.
+    pub fn flags(&self) -> Vec<String> {
+        let mut flags = Vec::from_iter(self.require.iter().map(|required| format!("--require={required}")));
+        flags.extend(self.require_ops.map(|count| format!("--require-ops={count}")));
+        flags.extend(self.stop_at_violation.then(|| "--stop-at-violation".to_owned()));
+        flags
+    }
+}
+
 impl Environment {
     /// Returns the defaults for a directory of runs.
     pub fn at(store: PathBuf) -> Environment {

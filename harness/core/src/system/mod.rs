@@ -8,7 +8,6 @@ mod clients;
 #[expect(missing_docs, reason = "exported only by `internal`")]
 pub(crate) mod external;
 pub(crate) mod maelstrom;
-pub(crate) mod quote;
 pub(crate) mod sdk;
 mod signals;
 pub(crate) mod stack_trace;
@@ -22,12 +21,12 @@ use std::time::Duration;
 use ordeal_client::wire::{AdminChange, CommandId, Configuration, Decision, MoveStage, NodeId, ReadLevel};
 use ordeal_history::{Call, Outcome};
 
+pub(crate) use crate::text::{printable, quote_tail};
 pub use capabilities::{Capabilities, Copies, Feature, NodeRole};
 pub(crate) use clients::RoundRobin;
 pub use clients::{KeyValueClient, Routing};
 pub use external::ExternalSystem;
 pub use maelstrom::MaelstromSystem;
-pub(crate) use quote::{join_quote, one_line, printable, quote_tail, split_quote};
 pub use sdk::{Assertion, AssertionFailure, Assertions};
 pub use signals::FatalSignal;
 

@@ -4,6 +4,7 @@ use ordeal_history::{Budget, History, Progress, Report, Verdict};
 
 use super::availability::RequestLog;
 use super::check as words;
+use super::diagnosis;
 use super::history_check::HistoryCheck;
 use super::metrics::{Metrics, metrics, window};
 use super::require::{Required, required};
@@ -11,14 +12,15 @@ use super::stop::{self, SavedFile};
 use super::untested::no_effect_warning;
 use super::workload::{RunCheck, check_run};
 use crate::artifacts::{
-    Availability, Event, FaultCount, FaultSpan, FaultUnavailability, Finding, Measure, RunDir, RunVerdict,
+    Availability, Event, FaultCount, FaultSpan, FaultUnavailability, Measure, RunDir, RunResult, RunVerdict,
     SUMMARY_VERSION, Summary, WireCounts, spans,
 };
-use crate::exit::{Cause, code_of};
+use crate::exit::Cause;
 use crate::lab::LabKind;
 use crate::lab::net::impairment::{JOURNAL, Window};
 use crate::plan::{FaultKind, Plan};
-use crate::system::join_quote;
+use crate::problem::signature::{normalize, signature};
+use crate::problem::{Problem, ProblemKind};
 
 /// Measurements from the end of a run that its files do not hold.
 #[derive(Debug, Default)]
@@ -103,42 +105,68 @@ pub fn conclude(
     budget: &Budget,
     progress: &(dyn Fn(Progress) + Sync),
 ) -> anyhow::Result<Concluded> {
-    conclude_run(dir, facts, false, budget, progress)
+    conclude_run(dir, facts, Vec::new(), false, budget, progress)
 }
 
-/// Like [`conclude`]. If the workload `is_complete`, its history is judged whatever else has failed, such as a node.
+/// Like [`conclude`], with the `problems` found so far. If the workload `is_complete`, its history is judged whatever
+/// else has failed, such as a node.
 pub(crate) fn conclude_run(
     dir: &RunDir,
     mut facts: RunFacts,
+    mut problems: Vec<Problem>,
     is_complete: bool,
     budget: &Budget,
     progress: &(dyn Fn(Progress) + Sync),
 ) -> anyhow::Result<Concluded> {
     let (plan, events) = (dir.read_plan()?, dir.read_events()?);
     let check = check_run(dir, &spans(&events), budget, true, progress)?;
+    problems.extend(facts.causes.drain(..).map(|(cause, text)| Problem::of(cause, text)));
     // A full disk must not hide a finding.
-    if let Some(record) = &check.record {
-        facts.causes.extend(dir.write_workload(record).err().map(|error| (Cause::SetUp, error.to_string())));
-    }
-    facts.causes.extend(check.error.clone().map(|error| (Cause::SetUp, error)));
-    if let Some(results) = &check.results {
-        facts.causes.extend(dir.write_results(results).err().map(|error| (Cause::SetUp, error.to_string())));
-    }
+    let errors = [
+        check
+            .record
+            .as_ref()
+            .and_then(|record| dir.write_workload(record).err())
+            .map(|error| error.to_string()),
+        check.error.clone(),
+        check
+            .results
+            .as_ref()
+            .and_then(|results| dir.write_results(results).err())
+            .map(|error| error.to_string()),
+    ];
+    problems.extend(errors.into_iter().flatten().map(|error| Problem::new(ProblemKind::SetUp, error)));
     // A test that ended early has not checked enough to be valid.
-    let has_own_error = facts.causes.iter().any(|(cause, _)| *cause == Cause::SetUp);
-    let has_ended_early = has_own_error || (!is_complete && !facts.causes.is_empty());
+    let has_ended_early = has(&problems, Cause::SetUp) || (!is_complete && !problems.is_empty());
     facts.broke_off |= check.needs_whole_run && has_ended_early;
     if !facts.broke_off {
-        facts.causes.extend(check.causes.iter().cloned());
+        problems.extend(check.problems.iter().cloned());
     }
     let checked = &check.checked;
     let run_metrics = metrics(&checked.history, window(&events, &checked.history));
     let unavailability = unavailability(&plan, &events, &checked.history);
     let required = required(&dir.read_requirements()?, unavailability.as_deref().unwrap_or_default());
-    let mut summary = summarize(dir, &plan, facts, &check, &events, &run_metrics, &required);
+    let verdict = verdict(&facts, &check, &problems);
+    add_problems_of_history(&mut problems, &check, &events);
+    problems.extend(missed_limits(&facts, &run_metrics, &required));
+    for problem in &mut problems {
+        if let (Some(scenario), Cause::Requirement | Cause::Availability) = (&plan.scenario, problem.cause) {
+            problem.signature =
+                signature(problem.cause, &format!("{scenario}: {}", normalize(&problem.message)));
+        }
+    }
+    problems.sort_by_key(|problem| problem.cause.rank());
+    let mut summary = summarize(dir, &plan, facts, verdict, &check, &events, &run_metrics);
+    summary.sentence = sentence(verdict, &check, problems.first());
+    // If set-up failed, warnings about faults that never happened would only be noise.
+    if !checked.history.operations.is_empty() || !has(&problems, Cause::SetUp) {
+        summary.warnings = run_warnings(checked, &required, &events, &summary.faults);
+    }
+    // Without the file, the problems are rebuilt from the findings.
+    let _ = summary.set_problems(problems);
     summary.availability = unavailability.map(Availability::of);
     // Without the file, the diagnosis is computed when it is needed.
-    let _ = super::diagnosis::of_run(dir, &summary, Some(&check)).map(|it| dir.write_diagnosis(&it));
+    let _ = diagnosis::of_run(&RunResult::of(&summary), Some(&check)).map(|it| dir.write_diagnosis(&it));
     let (history, report, kept) = (check.checked.history, check.checked.report, stop::saved_files(dir));
     let packets = relevant_packets(dir, &summary, &events);
     Ok(Concluded { summary, plan, history, events, figures: run_metrics, report, kept, packets })
@@ -178,61 +206,55 @@ fn unavailability(plan: &Plan, events: &[Event], history: &History) -> Option<Ve
     plan.scenario.is_none().then(|| requests.of_run(events))
 }
 
+fn has(problems: &[Problem], cause: Cause) -> bool {
+    problems.iter().any(|problem| problem.cause == cause)
+}
+
+/// Returns the verdict on the history, given the problems that were found outside it.
+fn verdict(facts: &RunFacts, check: &RunCheck, problems: &[Problem]) -> RunVerdict {
+    let report = &check.checked.report;
+    match words::run_verdict(report.verdict, report.counts.known()) {
+        RunVerdict::NotLinearizable => RunVerdict::NotLinearizable,
+        // An invariant that the nodes violated is as conclusive as an anomaly in the history.
+        _ if has(problems, Cause::NotLinearizable) => RunVerdict::Unsafe,
+        RunVerdict::Valid if facts.broke_off || has(problems, Cause::Undecided) => RunVerdict::NotJudged,
+        RunVerdict::Unknown if facts.broke_off && check.needs_whole_run => RunVerdict::NotJudged,
+        verdict => verdict,
+    }
+}
+
+fn sentence(verdict: RunVerdict, check: &RunCheck, first: Option<&Problem>) -> String {
+    match (verdict, first) {
+        (RunVerdict::NotLinearizable, _) if !check.anomalies.is_empty() => check.headline.clone(),
+        (RunVerdict::Unsafe, Some(first)) if first.output.len() == 1 => words::full_stop(&first.headline()),
+        (RunVerdict::Unsafe | RunVerdict::NotJudged, Some(first)) => words::full_stop(&first.text),
+        (RunVerdict::NotJudged, None) => words::full_stop(NO_COMPLETED_OPERATIONS),
+        (RunVerdict::Valid, _) => {
+            words::full_stop(&counting_completed(&check.headline, &check.checked.report))
+        }
+        _ => words::full_stop(&check.headline),
+    }
+}
+
+/// Returns a summary that still lacks its sentence, its warnings and its problems.
 fn summarize(
     dir: &RunDir,
     plan: &Plan,
     facts: RunFacts,
+    verdict: RunVerdict,
     check: &RunCheck,
     events: &[Event],
     metrics: &Metrics,
-    required: &Required,
 ) -> Summary {
-    let (spans, checked) = (spans(events), &check.checked);
-    let safety_broken = facts.causes.iter().any(|(cause, _)| *cause == Cause::NotLinearizable);
-    let verdict = match words::run_verdict(checked.report.verdict, checked.report.counts.known()) {
-        // An invariant that the nodes violated is as conclusive as an anomaly in the history.
-        RunVerdict::Valid | RunVerdict::Unknown | RunVerdict::NotJudged if safety_broken => {
-            RunVerdict::Unsafe
-        }
-        RunVerdict::Valid
-            if facts.broke_off || facts.causes.iter().any(|(cause, _)| *cause == Cause::Undecided) =>
-        {
-            RunVerdict::NotJudged
-        }
-        RunVerdict::Unknown if facts.broke_off && check.needs_whole_run => RunVerdict::NotJudged,
-        verdict => verdict,
-    };
-    let (anomalies, headline) = (check.anomalies.clone(), check.headline.clone());
-    let mut causes = causes(&facts, &checked.report, &headline, metrics, required);
-    let stopped = stop::stop_of(events);
-    if let Some(description) = stopped.and_then(|stop| stop::contradiction(stop, &checked.report)) {
-        causes.push((Cause::OwnBug, description));
-        causes.sort_by_key(|(cause, _)| cause.rank());
-    }
-    let sentence = match (verdict, anomalies.first(), causes.first()) {
-        (RunVerdict::NotLinearizable, Some(_), _) => headline,
-        (RunVerdict::Unsafe, _, Some((_, description))) => words::full_stop(&join_quote(description)),
-        (RunVerdict::NotJudged, _, Some((_, description))) => words::full_stop(description),
-        (RunVerdict::NotJudged, _, None) => words::full_stop(NO_COMPLETED_OPERATIONS),
-        (RunVerdict::Valid, ..) => words::full_stop(&counting_completed(&headline, &checked.report)),
-        _ => words::full_stop(&headline),
-    };
-    let kinds: Vec<Cause> = causes.iter().map(|(cause, _)| *cause).collect();
-    let faults = fault_counts(plan, events, &spans);
-    // If set-up failed, warnings about faults that never happened would only be noise.
-    let has_begun = !checked.history.operations.is_empty() || !kinds.contains(&Cause::SetUp);
-    let warnings = if has_begun { run_warnings(checked, required, events, &faults) } else { Vec::new() };
+    let checked = &check.checked;
     Summary {
         version: SUMMARY_VERSION,
         run: dir.name(),
         dir: dir.path().display().to_string(),
         verdict,
-        sentence,
-        exit: code_of(&kinds),
-        findings: causes
-            .into_iter()
-            .map(|(cause, description)| Finding { code: cause.code(), what: description })
-            .collect(),
+        sentence: String::new(),
+        exit: 0,
+        findings: Vec::new(),
         scenario: plan.scenario.clone(),
         system: facts.system,
         lab: facts.lab,
@@ -247,13 +269,13 @@ fn summarize(
         keys: check.keys,
         keys_unread: facts.course.keys_unread,
         availability: None,
-        stopped: stopped.cloned(),
+        stopped: stop::stop_of(events).cloned(),
         recovery_ms: facts.course.recovery_ms,
         check_ms: checked.report.elapsed_ms,
-        anomalies_count: checked.report.anomalies.len().max(anomalies.len()),
-        anomalies,
-        warnings,
-        faults,
+        anomalies_count: checked.report.anomalies.len().max(check.anomalies.len()),
+        anomalies: check.anomalies.clone(),
+        warnings: Vec::new(),
+        faults: fault_counts(plan, events, &spans(events)),
         measures: facts.measures,
         wire: facts.wire,
     }
@@ -279,35 +301,34 @@ fn run_warnings(
     run_warnings
 }
 
-/// Returns the reasons why the run failed, the most important first.
-fn causes(
-    facts: &RunFacts,
-    report: &Report,
-    headline: &str,
-    metrics: &Metrics,
-    required: &Required,
-) -> Vec<(Cause, String)> {
-    let mut causes = facts.causes.clone();
+/// The checker's verdict is the headline, so it precedes the other problems with its exit code.
+fn add_problems_of_history(problems: &mut Vec<Problem>, check: &RunCheck, events: &[Event]) {
+    let RunCheck { checked: HistoryCheck { report, .. }, headline, anomalies, record, .. } = check;
     match report.verdict {
-        // Nothing was checked. Report that, unless another cause explains it.
-        Verdict::Valid if report.counts.known() == 0 && causes.is_empty() => {
-            causes.push((Cause::Undecided, NO_COMPLETED_OPERATIONS.to_owned()));
+        // Nothing was checked. Report that, unless another problem explains it.
+        Verdict::Valid if report.counts.known() == 0 && problems.is_empty() => {
+            problems.push(Problem::new(ProblemKind::Undecided, NO_COMPLETED_OPERATIONS));
         }
         Verdict::Valid => {}
-        // The anomaly is the headline, so it precedes any violated invariant.
-        Verdict::Invalid => causes.insert(0, (Cause::NotLinearizable, headline.to_owned())),
-        Verdict::Unknown => causes.push((Cause::Undecided, headline.to_owned())),
+        Verdict::Invalid => {
+            let effect = check.impact.as_ref().and_then(diagnosis::effect);
+            problems.insert(0, Problem::of_anomaly(headline, anomalies.first(), effect, record.as_ref()));
+        }
+        Verdict::Unknown => problems.insert(0, Problem::new(ProblemKind::Undecided, headline)),
     }
+    let contradiction = stop::stop_of(events).and_then(|stop| stop::contradiction(stop, report));
+    problems.extend(contradiction.map(|text| Problem::new(ProblemKind::Internal, text)));
+}
+
+fn missed_limits(facts: &RunFacts, metrics: &Metrics, required: &Required) -> Vec<Problem> {
+    let mut problems =
+        Vec::from_iter(required.broken.iter().map(|text| Problem::new(ProblemKind::Availability, text)));
     let completed = metrics.operations.completed;
-    if let Some(required) = facts.require_ops
-        && completed < required
-    {
-        let description = format!("{completed} operations completed, but {required} are required");
-        causes.push((Cause::Requirement, description));
+    if let Some(least) = facts.require_ops.filter(|least| completed < *least) {
+        let text = format!("{completed} operations completed, but {least} are required");
+        problems.push(Problem::new(ProblemKind::Requirement, text));
     }
-    causes.extend(required.broken.iter().map(|description| (Cause::Availability, description.clone())));
-    causes.sort_by_key(|(cause, _)| cause.rank());
-    causes
+    problems
 }
 
 /// Counts the planned and verified faults of each kind.

@@ -8,7 +8,8 @@ use super::kind_counts::{KindCounts, tally};
 use super::rare::rare_lines;
 use super::workload::{RunCheck, check_run};
 use crate::artifacts::{
-    DIAGNOSIS_VERSION, Diagnosis, Effect, Incident, IncidentKind, RunDir, RunVerdict, Summary, spans,
+    DIAGNOSIS_VERSION, Diagnosis, Effect, Incident, IncidentKind, RunDir, RunResult, RunVerdict, Summary,
+    spans,
 };
 use crate::exit::Cause;
 use crate::mask;
@@ -24,16 +25,24 @@ const LOG_DELAY_NS: u64 = 20_000_000;
 /// Returns the diagnosis of a run that has a violation or a crash. That of an earlier release is computed now.
 #[must_use]
 pub fn diagnosis(summary: &Summary) -> Option<Diagnosis> {
-    let dir = summary.run_dir();
-    if !is_failure(summary) {
-        return None;
+    RunResult::of(summary).diagnosed().diagnosis
+}
+
+impl RunResult {
+    /// Gives a run with a violation or a crash its diagnosis, even if it has stored none. Other runs have none.
+    #[must_use]
+    pub fn diagnosed(mut self) -> RunResult {
+        if !self.is_bug() {
+            self.diagnosis = None;
+        } else if self.diagnosis.is_none()
+            && let Ok(events) = self.dir.read_events()
+        {
+            // A run may have been stored without its history.
+            let check = check_run(&self.dir, &spans(&events), &Budget::default(), false, &|_| {}).ok();
+            self.diagnosis = of_run(&self, check.as_ref());
+        }
+        self
     }
-    dir.read_diagnosis().or_else(|| {
-        let spans = spans(&dir.read_events().ok()?);
-        // A run may have been stored without its history.
-        let check = check_run(&dir, &spans, &Budget::default(), false, &|_| {}).ok();
-        of_run(&dir, summary, check.as_ref())
-    })
 }
 
 /// Diagnoses the anomalies of a history. With its `run`, that includes the faults and the logs.
@@ -42,8 +51,7 @@ pub fn diagnose(impact: &Impact, mut counts: KindCounts, run: Option<&RunDir>) -
     for violation in impact.lasting.iter().filter(|it| it.kind == impact.lead.kind || it.kind == DIVERGENT) {
         counts.entry(violation.kind.to_owned()).or_insert(violation.count);
     }
-    let effect =
-        impact.effect.or_else(|| effect_of(&impact.lead.kind).filter(|_| impact.observations.is_empty()));
+    let effect = effect(impact);
     let lead = match effect {
         Some(Effect::Lost) => LOST_WRITE,
         Some(Effect::Divergent) => DIVERGENT,
@@ -63,8 +71,13 @@ pub fn diagnose(impact: &Impact, mut counts: KindCounts, run: Option<&RunDir>) -
     diagnosis
 }
 
-pub(super) fn of_run(dir: &RunDir, summary: &Summary, check: Option<&RunCheck>) -> Option<Diagnosis> {
-    if !is_failure(summary) {
+pub(super) fn effect(impact: &Impact) -> Option<Effect> {
+    impact.effect.or_else(|| effect_of(&impact.lead.kind).filter(|_| impact.observations.is_empty()))
+}
+
+pub(super) fn of_run(result: &RunResult, check: Option<&RunCheck>) -> Option<Diagnosis> {
+    let RunResult { dir, summary, problems, .. } = result;
+    if !result.is_bug() {
         return None;
     }
     let incidents = dir.incidents();
@@ -88,19 +101,15 @@ pub(super) fn of_run(dir: &RunDir, summary: &Summary, check: Option<&RunCheck>) 
             diagnosis
         }
     };
-    // The first finding of a run with an anomaly is that anomaly.
-    for finding in summary.findings.iter().skip((summary.verdict == RunVerdict::NotLinearizable).into()) {
-        if finding.code == Cause::NotLinearizable.code() {
-            add_kind(&mut diagnosis, &mask::template(&crate::system::split_quote(&finding.what).0));
-        } else if finding.code == Cause::Cluster.code() {
+    // The first problem of a run with an anomaly is that anomaly.
+    for problem in problems.iter().skip((summary.verdict == RunVerdict::NotLinearizable).into()) {
+        if problem.cause == Cause::NotLinearizable {
+            add_kind(&mut diagnosis, &mask::template(&problem.message));
+        } else if problem.cause == Cause::Cluster {
             add_kind(&mut diagnosis, if failure_ns.is_some() { "node failure" } else { "cluster failure" });
         }
     }
     Some(diagnosis)
-}
-
-fn is_failure(summary: &Summary) -> bool {
-    [Cause::NotLinearizable, Cause::Cluster].iter().any(|cause| cause.code() == summary.exit)
 }
 
 /// Returns the effect that the name of an anomaly states.

@@ -14,6 +14,7 @@ use crate::artifacts::{Event, RunDir};
 use crate::op::Completion;
 use crate::system::Capabilities;
 use crate::workload::Recording;
+use crate::workload::commands;
 use crate::workload::registry::{self, Entry};
 
 /// The limits on what a workload's own checker says.
@@ -124,7 +125,8 @@ impl RunHistory {
         let check = || {
             let checked = catch_unwind(AssertUnwindSafe(|| workload.checker().check(&self.recording)));
             let analysis = checked.map_err(|_| anyhow!("the checker panicked; see its message above"))??;
-            let count = self.recording.operations()?.len() as u64;
+            let operations = self.recording.operations()?;
+            let count = operations.len() as u64;
             let out_of_range = analysis.counterexample.iter().find(|id| **id >= count);
             ensure!(
                 out_of_range.is_none(),
@@ -132,7 +134,11 @@ impl RunHistory {
                 out_of_range.unwrap_or(&0)
             );
             let plain = |text: &String| printable(&shortened(text, SENTENCE_CHARS_MAX));
+            let blamed =
+                operations.iter().find(|operation| analysis.counterexample.first() == Some(&operation.id));
+            let command = blamed.filter(|_| self.record.workload == commands::WORKLOAD);
             Ok(OwnResult {
+                symptom: command.and_then(commands::symptom).as_ref().map(plain),
                 valid: (analysis.verdict != Verdict::Unknown).then_some(analysis.verdict == Verdict::Valid),
                 sentence: plain(&analysis.sentence),
                 counterexample: analysis.counterexample,

@@ -4,9 +4,9 @@ use ordeal_history::check::{SetStatistics, Strictness};
 use ordeal_history::display::{Row, Status};
 
 use crate::artifacts::{Net, OkFraction, Results, RunDir, SetResults};
-use crate::exit::Cause;
 use crate::plan::Options;
 use crate::plan::maelstrom::Parameters;
+use crate::problem::{Problem, ProblemKind};
 
 /// The quantiles of the stable latencies, in percent.
 const QUANTILES: [u8; 5] = [0, 50, 95, 99, 100];
@@ -32,13 +32,13 @@ impl Rules {
     }
 }
 
-/// Returns the metrics, and adds to `causes` if too few operations succeeded.
+/// Returns the metrics, and adds to `problems` if too few operations succeeded.
 pub(super) fn measure(
     dir: &RunDir,
     required: f64,
     rows: &[Row],
     set: Option<&SetStatistics>,
-    causes: &mut Vec<(Cause, String)>,
+    problems: &mut Vec<Problem>,
 ) -> Results {
     // Maelstrom counts a poll and the commit that follows it as one operation, which needs both to succeed.
     let counted = || rows.iter().filter(|row| row.function != "commit_offsets");
@@ -49,7 +49,7 @@ pub(super) fn measure(
     if ok_fraction < required {
         let description =
             format!("{ok_count} of {count} operations succeeded, but --availability requires {required}");
-        causes.push((Cause::Availability, description));
+        problems.push(Problem::new(ProblemKind::Availability, description));
     }
     let set = set.map(set_results);
     let net = dir.read_network_counts().map(|counts| Net::of(counts, count));

@@ -8,8 +8,10 @@ use std::collections::BTreeMap;
 use ordeal_history::{History, Outcome};
 
 use super::full_stop;
-use crate::artifacts::{Coverage, Event, FaultSpan, RunVerdict, SpeedRecord, Summary, Weakness, spans};
-use crate::exit::Cause;
+use crate::artifacts::{
+    Coverage, Event, FaultSpan, RunVerdict, SpeedRecord, StoreError, Summary, Weakness, spans,
+};
+use crate::problem::{Problem, ProblemKind};
 
 /// The shortest real failover that a suggestion leads to. Below it, scheduling delays begin to cause elections.
 const FAILOVER_MS_MIN: u64 = 200;
@@ -49,24 +51,25 @@ pub(crate) fn too_high(factor: u32, events: &[Event], history: &History) -> Opti
     unrest(factor, changes, (unknown, returns.count()))
 }
 
-/// Returns whether all failures of a run are missed deadlines. A restart that the audit saw fail has lost data.
-pub(crate) fn is_liveness_only(exit: u8, has_crashes: bool, coverage: &Coverage) -> bool {
-    exit == Cause::Cluster.code() && !has_crashes && coverage.audit.as_ref().is_none_or(|it| !it.confirmed)
+/// Returns whether all bugs that a run has found are missed deadlines.
+pub(crate) fn is_liveness_only(problems: &[Problem]) -> bool {
+    let mut bugs = problems.iter().filter(|problem| problem.is_bug());
+    problems.first().is_some_and(Problem::is_bug) && bugs.all(|bug| bug.kind == ProblemKind::NotRecovered)
 }
 
 /// Makes the verdict unknown if the run only missed deadlines, and did not at speed 1.
-pub(crate) fn reconsider(summary: &mut Summary, speed: &SpeedRecord) {
+pub(crate) fn reconsider(summary: &mut Summary, speed: &SpeedRecord) -> Result<(), StoreError> {
     if !speed.is_unconfirmed() {
-        return;
+        return Ok(());
     }
-    for finding in summary.findings.iter_mut().filter(|finding| finding.code == Cause::Cluster.code()) {
-        finding.code = Cause::Undecided.code();
-        finding.what = format!("at speed {}, but not at speed 1: {}", speed.factor, finding.what);
+    let mut problems = summary.run_dir().read_problems(summary);
+    for problem in problems.iter_mut().filter(|problem| problem.is_bug()) {
+        let text = format!("at speed {}, but not at speed 1: {}", speed.factor, problem.text);
+        *problem = Problem::new(ProblemKind::Undecided, text);
     }
     summary.verdict = RunVerdict::NotJudged;
-    summary.sentence = summary.findings.first().map(|first| full_stop(&first.what)).unwrap_or_default();
-    summary.findings.sort_by_key(|finding| Cause::of_code(finding.code).map(Cause::rank));
-    summary.exit = summary.outcome().exit;
+    summary.sentence = problems.first().map(|first| full_stop(&first.text)).unwrap_or_default();
+    summary.set_problems(problems)
 }
 
 /// Returns the time of the first fault or crash, or else the end of the load.
@@ -98,7 +101,7 @@ fn unrest(factor: u32, leader_changes: usize, (unknown, ended): (usize, usize)) 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::artifacts::{AuditCounts, RealTimeReplay, Recurrence};
+    use crate::artifacts::{RealTimeReplay, Recurrence};
     use crate::node_id::NodeId;
     use crate::plan::Overrides;
 
@@ -144,31 +147,34 @@ mod tests {
 
     #[test]
     fn only_a_missed_deadline_that_does_not_recur_becomes_undecided() {
+        use ProblemKind::{Crash, Invariant, NotRecovered, NotRestarted};
         use Recurrence::{NotRecurred, OtherFailure, Recurred, Unknown};
-        for (exit, has_crashes, confirmed, result, expected) in [
-            (12, false, false, NotRecurred, 11),
-            (12, false, false, Recurred, 12),
-            (12, false, false, OtherFailure, 12),
-            (12, false, false, Unknown, 12),
-            (12, true, false, NotRecurred, 12),
-            (12, false, true, NotRecurred, 12),
-            (10, false, false, NotRecurred, 10),
+        for (kinds, result, expected) in [
+            (&[NotRecovered][..], NotRecurred, 11),
+            (&[NotRecovered], Recurred, 12),
+            (&[NotRecovered], OtherFailure, 12),
+            (&[NotRecovered], Unknown, 12),
+            (&[NotRecovered, Crash], NotRecurred, 12),
+            (&[NotRestarted], NotRecurred, 12),
+            (&[Invariant], NotRecurred, 10),
         ] {
-            let audit = Some(AuditCounts { confirmed, ..AuditCounts::default() });
-            let liveness_only =
-                is_liveness_only(exit, has_crashes, &Coverage { audit, ..Coverage::default() });
+            let dir = tempfile::tempdir().unwrap();
+            let problems = Vec::from_iter(kinds.iter().map(|kind| Problem::new(*kind, "n1 is stuck")));
+            let liveness_only = is_liveness_only(&problems);
             let replay = Some(RealTimeReplay { result, ..RealTimeReplay::default() });
-            let mut summary = failed(exit);
-            reconsider(&mut summary, &SpeedRecord { factor: 10, too_high: None, liveness_only, replay });
-            assert_eq!((summary.exit, summary.outcome().exit), (expected, expected), "{exit}, {result:?}");
+            let mut summary = summary(dir.path());
+            summary.set_problems(problems).unwrap();
+            reconsider(&mut summary, &SpeedRecord { factor: 10, too_high: None, liveness_only, replay })
+                .unwrap();
+            assert_eq!((summary.exit, summary.outcome().exit), (expected, expected), "{kinds:?}, {result:?}");
             assert_eq!(summary.outcome().title == "unknown", expected == 11);
         }
     }
 
-    fn failed(exit: u8) -> Summary {
+    fn summary(dir: &std::path::Path) -> Summary {
         let summary = serde_json::json!({
-            "version": 1, "run": "", "dir": "", "verdict": "valid", "sentence": "", "exit": exit,
-            "findings": [{"code": exit, "what": "n1 is stuck"}], "system": "", "lab_reason": "",
+            "version": 1, "run": "", "dir": dir, "verdict": "valid", "sentence": "", "exit": 0,
+            "findings": [], "system": "", "lab_reason": "",
             "settings": Overrides::default().settings(1, Vec::new()), "clients_ms": 0,
             "operations": {"completed": 0, "failed": 0, "unknown": 0}, "ok_per_s": 0,
             "latency_ms": {"p50": 0, "p99": 0, "max": 0}, "gap_longest_ms": 0, "keys": 0, "keys_unread": 0,

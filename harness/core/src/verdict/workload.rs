@@ -20,7 +20,8 @@ use super::kind_counts::{KindCounts, counts_of_analysis, counts_of_report};
 use super::rules::{Rules, measure};
 use crate::artifacts::workload::{CheckRecord, OwnResult, WorkloadRecord};
 use crate::artifacts::{AnomalyRecord, FaultSpan, Results, RunDir, Summary};
-use crate::exit::{Cause, explain};
+use crate::exit::explain;
+use crate::problem::{Problem, ProblemKind};
 
 /// The result of checking the histories of a run.
 pub(super) struct RunCheck {
@@ -34,7 +35,7 @@ pub(super) struct RunCheck {
     pub(super) headline: String,
     pub(super) keys: usize,
     /// Reasons for a failure besides the checker's verdict.
-    pub(super) causes: Vec<(Cause, String)>,
+    pub(super) problems: Vec<Problem>,
     /// Why the workload's own checker gave no verdict.
     pub(super) error: Option<String>,
     /// Whether the verdict depends on the final reads.
@@ -113,14 +114,17 @@ pub(super) fn check_run(
     (check.result.own, check.error) = (own.clone().unwrap_or_default(), own.err());
     let rules = Rules::of(&dir.read_options()?)?;
     if let Some(required) = rules.availability {
-        check.results = Some(measure(dir, required, &all[0].rows()?, check.set.as_ref(), &mut check.causes));
+        check.results =
+            Some(measure(dir, required, &all[0].rows()?, check.set.as_ref(), &mut check.problems));
     }
     // A command that never ran to its end only makes the run weak.
     let has_commands = || dir.read_coverage().is_some_and(|coverage| coverage.commands.is_some());
     if check.checked.report.verdict == Verdict::Valid && !all[0].record.key_value && !has_commands() {
         // A system that refuses every request of some kind would otherwise pass. A queue that pops has no `ack`.
         let description = all[0].recording.never_succeeded(&["ack"])?;
-        check.causes.extend(description.map(|description| (Cause::Undecided, printable(&description))));
+        check.problems.extend(
+            description.map(|description| Problem::new(ProblemKind::Undecided, printable(&description))),
+        );
     }
     if rules.reads_every_node {
         check.checked.warnings.extend(unread_nodes(dir, &check.checked.history)?);
@@ -134,7 +138,7 @@ pub(super) fn check_run(
 
 impl RunCheck {
     fn new(checked: HistoryCheck, anomalies: Vec<AnomalyRecord>, headline: String, keys: usize) -> RunCheck {
-        let (impact, counts, causes, error, needs_whole_run, set, results, record, result) =
+        let (impact, counts, problems, error, needs_whole_run, set, results, record, result) =
             Default::default();
         RunCheck {
             checked,
@@ -143,7 +147,7 @@ impl RunCheck {
             counts,
             headline,
             keys,
-            causes,
+            problems,
             error,
             needs_whole_run,
             set,
@@ -163,7 +167,12 @@ impl RunCheck {
         match (other.checked.report.verdict, self.checked.report.verdict) {
             (Verdict::Valid, _) => {}
             (Verdict::Unknown, _) => self.checked.warnings.push(headline),
-            (Verdict::Invalid, Verdict::Invalid) => self.causes.push((Cause::NotLinearizable, headline)),
+            (Verdict::Invalid, Verdict::Invalid) => {
+                self.problems.push(match other.anomalies.first() {
+                    Some(anomaly) => Problem::of_further_anomaly(&headline, anomaly),
+                    None => Problem::new(ProblemKind::Anomaly, headline),
+                });
+            }
             (Verdict::Invalid, _) => {
                 (self.checked.report.verdict, self.anomalies, self.headline) =
                     (Verdict::Invalid, other.anomalies, headline);

@@ -6,7 +6,7 @@ use ordeal_harness_core::internal::STYLE as COMMON_STYLE;
 use ordeal_harness_core::internal::escape::Escaped;
 
 use super::{Finding, Link, Report, Status, duration, plural};
-use crate::nightly::outcome::scenario_situation;
+use crate::nightly::child_run::scenario_situation;
 
 const STYLE: &str = include_str!("style.css");
 /// Nights in the strip of a group.

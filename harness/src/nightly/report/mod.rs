@@ -59,7 +59,7 @@ struct Night {
     started: String,
     exit: u8,
     /// Reasons to fail other than failing runs.
-    problems: Vec<Problem>,
+    problems: Vec<NightProblem>,
     /// `caught`, `missed`, `unchecked` or `none`.
     canary: &'static str,
     #[serde(skip)]
@@ -78,8 +78,9 @@ struct Night {
     failures: BTreeMap<String, u64>,
 }
 
+/// A reason to fail that belongs to the night as a whole, and to none of its runs.
 #[derive(Debug, Clone, Serialize)]
-pub(super) struct Problem {
+pub(super) struct NightProblem {
     pub(super) code: u8,
     pub(super) what: String,
 }
@@ -166,7 +167,7 @@ impl Report {
     }
 
     /// Adds reasons to fail that the night's records do not show.
-    pub(super) fn add_problems(&mut self, problems: impl IntoIterator<Item = Problem>) {
+    pub(super) fn add_problems(&mut self, problems: impl IntoIterator<Item = NightProblem>) {
         for problem in problems {
             self.night.exit = most_severe(&[self.night.exit, problem.code]);
             self.night.problems.push(problem);
@@ -283,7 +284,7 @@ impl Night {
         let mut problems = Vec::from_iter(records.iter().flat_map(problems));
         let count = records[0].settings.shard.count;
         for index in super::nights::missing_shards(records).into_iter().filter(|_| is_merged) {
-            problems.push(Problem {
+            problems.push(NightProblem {
                 code: Cause::SetUp.code(),
                 what: format!("shard {index}/{count} is missing"),
             });
@@ -448,10 +449,11 @@ fn most_severe(codes: &[u8]) -> u8 {
 }
 
 /// The reasons why one machine's night cannot pass, even without a failing run.
-fn problems(record: &Record) -> Vec<Problem> {
+fn problems(record: &Record) -> Vec<NightProblem> {
     let Record { settings, canary, .. } = record;
     let prefix = if settings.shard.count > 1 { format!("shard {}: ", settings.shard) } else { String::new() };
-    let problem = |cause: Cause, what: &str| Problem { code: cause.code(), what: format!("{prefix}{what}") };
+    let problem =
+        |cause: Cause, what: &str| NightProblem { code: cause.code(), what: format!("{prefix}{what}") };
     match &record.state {
         State::Running => {
             return vec![problem(Cause::Interrupted, "the night is still running, or was killed")];

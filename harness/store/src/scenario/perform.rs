@@ -7,7 +7,7 @@ use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Instant;
 
 use anyhow::Context;
-use ordeal_harness_core::internal::{FaultLog, Session, alongside, concurrently};
+use ordeal_harness_core::internal::{FaultLog, Problem, ProblemKind, Session, alongside, concurrently};
 use ordeal_history::Budget;
 
 use super::context::client::{ClientFactory, Shared};
@@ -123,7 +123,7 @@ impl Driver<'_> {
                     Ok(())
                 };
                 match alongside([()], poll, || self.run_script(cluster, &lab, &monitor, facts)) {
-                    Err(Halt::Fails(cause, what)) => self.session.report(cause, what),
+                    Err(Halt::Fails(cause, what)) => self.session.report(Problem::of(cause, what)),
                     Err(Halt::World(error)) => return Err(error),
                     // The session reports interrupts and crashes.
                     Ok(_) | Err(Halt::Stopped) => {}
@@ -187,7 +187,9 @@ impl Driver<'_> {
         };
         facts.measures = std::mem::take(&mut testbed.measures);
         facts.causes.append(&mut testbed.findings);
-        monitor.invariants().broken.iter().for_each(|what| self.session.report(Cause::NotLinearizable, what));
+        for violation in &monitor.invariants().broken {
+            self.session.report(Problem::new(ProblemKind::Invariant, violation));
+        }
         match lab.traffic() {
             Ok(traffic) => {
                 facts.wire = Some(WireCounts::of(&traffic));

@@ -643,7 +643,7 @@ impl Process {
             let crash = life.crash(self.node, &cause);
             crash.is_clean = logged.is_none() && (exited_on(Signal::SIGTERM) || exited_on(Signal::SIGINT));
             (crash.signal, crash.last_lines) = (crash.signal.or(signal), self.log.locked().tail());
-            crash.trace = self.log.locked().trace();
+            crash.set_output(&self.log.locked().since_start());
             crash.was_starting = was_starting;
             if !matched_pattern {
                 crash.cause.clone_from(&cause);

@@ -10,18 +10,19 @@ use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
 
 use super::Moment;
-use super::states::{Loss, Point, in_turns};
+use super::states::{Point, describe, in_turns};
 use super::values::Suspicion;
 use crate::artifacts::{AuditCounts, Event};
 use crate::cluster::{Cluster, ClusterConfig};
-use crate::exit::Cause;
 use crate::lab::disk::image::Image;
 use crate::lab::disk::{DiskModel, Torn};
 use crate::node_id::NodeId;
 use crate::plan::seconds;
-use crate::restart::site::{ClusterState, Original, Restarted, Site};
+use crate::problem::{Problem, ProblemKind};
+use crate::restart::Recovered;
+use crate::restart::site::{ClusterState, Original, Site};
+use crate::restart::survivors::Survivors;
 use crate::run::Run;
-use crate::system::quote_tail;
 use crate::threads::{Lock, concurrently};
 use crate::units::nanos;
 use crate::workload::recovery::Driver;
@@ -93,7 +94,7 @@ impl Run<'_> {
             audit.note("disks of over 1 GiB were not copied");
         }
         // A run that has failed already must not get a second finding for the same cause.
-        let result = match self.session.has_findings() || self.session.interrupt.is_requested() {
+        let result = match self.session.has_problems() || self.session.interrupt.is_requested() {
             true => Ok(()),
             false => self.restart_copies(remains, (suspicions, &points), &mut counts),
         };
@@ -169,7 +170,7 @@ impl Run<'_> {
     fn try_states(
         &self,
         original: &Original<'_>,
-        states: &[(&Point, Loss)],
+        states: &[(&Point, Survivors)],
         (time, screens): (Duration, bool),
         counts: &mut AuditCounts,
     ) -> anyhow::Result<Option<Failure>> {
@@ -183,7 +184,7 @@ impl Run<'_> {
                 || since.elapsed() < time.mul_f64(SCREENING_SHARE) && !self.session.interrupt.is_requested();
             while let Some(index) = (screens && is_screening()).then(|| unscreened.locked().next()).flatten()
             {
-                let (point, loss) = states[index];
+                let (point, loss) = &states[index];
                 let Some(image) = point.own_image(loss) else { continue };
                 screened.fetch_add(1, Ordering::Relaxed);
                 if !site.starts_alone(point.node, image)? && waiting.locked().remove(&index) {
@@ -195,13 +196,14 @@ impl Run<'_> {
             let has_time = since.elapsed() < time || waiting.len() == states.len();
             anyhow::Ok(has_time.then(|| waiting.pop_first()).flatten())
         };
-        let failure_of = |(point, loss): (&Point, Loss)| {
+        let failure_of = |(point, loss): &(&Point, Survivors)| {
             let Point { pattern, node, moment, .. } = point;
-            let details = format!("{pattern} on {node} at {}; {node} {}", at(moment), loss.describe());
+            let details = format!("{pattern} on {node} at {}; {node} {}", at(moment), describe(loss));
             Failure { state: point.state(loss), headline: "after a power loss of all nodes", details }
         };
-        let (failure, passed) = self
-            .search(original, states.len(), &|site| Ok(next(site)?.map(|index| failure_of(states[index]))))?;
+        let (failure, passed) = self.search(original, states.len(), &|site| {
+            Ok(next(site)?.map(|index| failure_of(&states[index])))
+        })?;
         counts.crash_states = states.len() as u64;
         counts.crash_states_restarted = passed + u64::from(failure.is_some());
         counts.crash_states_screened = screened.into_inner();
@@ -225,9 +227,9 @@ impl Run<'_> {
                     && let Some(candidate) = candidate(site)?
                 {
                     match site.restart(&candidate.state)? {
-                        Restarted::Valid => _ = passed.fetch_add(1, Ordering::Relaxed),
-                        Restarted::Unknown => {}
-                        Restarted::Invalid(..) => _ = failure.locked().get_or_insert(candidate),
+                        Recovered::Valid => _ = passed.fetch_add(1, Ordering::Relaxed),
+                        Recovered::Refused | Recovered::Unknown(_) => {}
+                        Recovered::Invalid(_) => _ = failure.locked().get_or_insert(candidate),
                     }
                 }
                 Ok(())
@@ -247,17 +249,17 @@ impl Run<'_> {
     ) -> anyhow::Result<Option<String>> {
         let (session, dir) = (&self.session, self.session.dir.path().join(DIR));
         let again = original.at_site(&dir, |site| {
-            if let Restarted::Invalid(..) = site.restart(control)? {
+            if let Recovered::Invalid(_) = site.restart(control)? {
                 return Ok(Err("so did an intact copy of the data"));
             }
             for _ in 0..REPETITIONS_MAX {
-                if let Restarted::Invalid(cause, effect, evidence) = site.restart(state)? {
-                    return Ok(Ok((cause, effect, evidence)));
+                if let Recovered::Invalid(problem) = site.restart(state)? {
+                    return Ok(Ok(problem));
                 }
             }
             Ok(Err("not when it was repeated"))
         })?;
-        let (cause, effect, evidence) = match again {
+        let found = match again {
             Ok(failed) => failed,
             Err(doubt) => {
                 fs::remove_dir_all(dir)?;
@@ -265,13 +267,17 @@ impl Run<'_> {
             }
         };
         state.write(&dir)?;
+        let evidence = [&[found.message][..], &found.output].concat().join("\n");
         // The summary shows the last line.
-        let last = match evidence.lines().last().filter(|_| cause == Cause::Cluster) {
-            Some(line) => format!("{details}; {line}"),
-            None => details.clone(),
+        let last = format!("{details}; {}", evidence.lines().last().unwrap_or_default());
+        let (kind, effect, last) = match found.kind {
+            ProblemKind::Anomaly => (ProblemKind::NotDurable, "a value is lost", details),
+            ProblemKind::Crash => (ProblemKind::Crash, "a node cannot restart", &last),
+            kind => (kind, "the cluster does not serve again", &last),
         };
-        let quote = quote_tail(&format!("{evidence}\n{last}"));
-        session.report(cause, format!("{effect} {headline} (see {DIR}/){quote}"));
+        let problem = Problem::new(kind, format!("{effect} {headline} (see {DIR}/)"));
+        let problem = Problem { node: found.node, at_ns: Some(state.time_ns), ..problem };
+        session.report(problem.quoting(&format!("{evidence}\n{last}")));
         let (action, reason) = ("durability audit".to_owned(), format!("{effect} {headline}"));
         session.events.write(&Event::NotVerified { at_ns: state.time_ns, fault: None, action, reason })?;
         Ok(None)

@@ -1,6 +1,7 @@
 //! Copies all disks at some calls of each class, and derives the states that a crash at that call could leave.
 //!
-//! The other nodes lose all that they have not synced. The node that made the call has its turn at each [`Loss`].
+//! The other nodes lose all that they have not synced. The node that made the call has its turn at each of four
+//! kinds of [`Survivors`].
 
 use std::collections::HashMap;
 use std::sync::{Arc, Mutex};
@@ -16,6 +17,7 @@ use crate::lab::disk::{Piece, Torn};
 use crate::node_id::NodeId;
 use crate::observe::{Kind, Pattern};
 use crate::restart::site::ClusterState;
+use crate::restart::survivors::Survivors;
 use crate::rng::{Stream, generator};
 use crate::threads::Lock;
 
@@ -34,16 +36,6 @@ pub(super) struct Point {
     pub(super) node: NodeId,
     pub(super) moment: Moment,
     seed: u64,
-}
-
-/// The loss at the node that made a call.
-#[derive(Debug, Clone, Copy)]
-pub(super) enum Loss {
-    Nothing,
-    /// Its names survive, and their contents do not.
-    Contents,
-    SomeSectors,
-    Everything,
 }
 
 struct State {
@@ -109,7 +101,7 @@ impl States {
 }
 
 /// Returns all crash states of these classes. Each class has its first turn before any has its second.
-pub(super) fn in_turns(classes: &[Vec<Point>]) -> Vec<(&Point, Loss)> {
+pub(super) fn in_turns(classes: &[Vec<Point>]) -> Vec<(&Point, Survivors)> {
     let mut turns = Vec::new();
     for (call, point) in classes.iter().flat_map(|points| points.iter().enumerate()) {
         let losses = point.losses().into_iter().enumerate();
@@ -121,44 +113,36 @@ pub(super) fn in_turns(classes: &[Vec<Point>]) -> Vec<(&Point, Loss)> {
 
 impl Point {
     /// Returns the losses that leave different disks, the most telling first.
-    fn losses(&self) -> Vec<Loss> {
+    fn losses(&self) -> Vec<Survivors> {
+        let some = Survivors::Random { percent: 50, torn: Torn::Sector, seed: self.seed };
         let order = match self.pattern.kind {
             Kind::Call(_, CallKind::Sync) => {
-                [Loss::SomeSectors, Loss::Contents, Loss::Everything, Loss::Nothing]
+                [some, Survivors::Metadata, Survivors::Nothing, Survivors::WrittenBack]
             }
-            _ => [Loss::Contents, Loss::Nothing, Loss::SomeSectors, Loss::Everything],
+            _ => [Survivors::Metadata, Survivors::WrittenBack, some, Survivors::Nothing],
         };
         let own = self.moment.images.iter().filter(|(node, _)| *node == self.node);
         let pieces = Vec::from_iter(own.flat_map(|(_, image)| image.unsynced(Torn::Sector)));
         let contents = pieces.iter().filter(|piece| matches!(piece, Piece::Data { .. })).count();
-        let is_distinct = |loss: &Loss| match loss {
-            Loss::Nothing => true,
-            Loss::Contents => contents > 0 && contents < pieces.len(),
-            Loss::SomeSectors => pieces.len() > 1,
-            Loss::Everything => !pieces.is_empty(),
+        let is_distinct = |survivors: &Survivors| match survivors {
+            Survivors::WrittenBack => true,
+            Survivors::Metadata => contents > 0 && contents < pieces.len(),
+            Survivors::Random { .. } => pieces.len() > 1,
+            _ => !pieces.is_empty(),
         };
         order.into_iter().filter(is_distinct).collect()
     }
 
     /// Returns the disk of the node that made the call.
-    pub(super) fn own_image(&self, loss: Loss) -> Option<Image> {
+    pub(super) fn own_image(&self, survivors: &Survivors) -> Option<Image> {
         let (_, image) = self.moment.images.iter().find(|(node, _)| *node == self.node)?;
-        Some(self.after(image, loss))
+        Some(survivors.apply(image).0)
     }
 
-    fn after(&self, image: &Image, loss: Loss) -> Image {
-        match loss {
-            Loss::Nothing => image.lose_power(Torn::Block, |_| true),
-            Loss::Contents => image.lose_power(Torn::Block, |piece| !matches!(piece, Piece::Data { .. })),
-            Loss::SomeSectors => image.lose_power(Torn::Sector, image.random_survivors(50, self.seed)),
-            Loss::Everything => image.lose_power(Torn::Block, |_| false),
-        }
-    }
-
-    pub(super) fn state(&self, loss: Loss) -> ClusterState {
-        let loss_at = |node| if node == self.node { loss } else { Loss::Everything };
+    pub(super) fn state(&self, survivors: &Survivors) -> ClusterState {
+        let survivors_at = |node| if node == self.node { survivors } else { &Survivors::Nothing };
         let images =
-            self.moment.images.iter().map(|(node, image)| (*node, self.after(image, loss_at(*node))));
+            self.moment.images.iter().map(|(node, image)| (*node, survivors_at(*node).apply(image).0));
         let images = images.collect();
         ClusterState {
             time_ns: self.moment.time_ns,
@@ -170,13 +154,12 @@ impl Point {
     }
 }
 
-impl Loss {
-    pub(super) fn describe(self) -> &'static str {
-        match self {
-            Loss::Nothing => "keeps all that it has written",
-            Loss::Contents => "keeps its file names, but not the unsynced contents",
-            Loss::SomeSectors => "keeps half of its unsynced sectors and names",
-            Loss::Everything => "loses all that it has not synced",
-        }
+/// Says what a node keeps.
+pub(super) fn describe(survivors: &Survivors) -> &'static str {
+    match survivors {
+        Survivors::WrittenBack => "keeps all that it has written",
+        Survivors::Metadata => "keeps its file names, but not the unsynced contents",
+        Survivors::Random { .. } => "keeps half of its unsynced sectors and names",
+        _ => "loses all that it has not synced",
     }
 }

@@ -86,7 +86,7 @@ pub(crate) struct Change {
 }
 
 /// The result of the attempts.
-enum Outcome {
+enum Attempt {
     Verified,
     Missed(NotVerified),
 }
@@ -128,12 +128,12 @@ impl Changes<'_> {
                 done: planned.as_executed(at_ms, self.stage.answered()),
             };
             let began = match self.begin(&planned.fault, &mut change, until)? {
-                Outcome::Verified => {
+                Attempt::Verified => {
                     succeeded += 1;
                     self.stop.wait_until(until);
                     true
                 }
-                Outcome::Missed(reason) => {
+                Attempt::Missed(reason) => {
                     missed.extend(Some(reason).filter(|reason| !reason.waits));
                     false
                 }
@@ -181,7 +181,7 @@ impl Changes<'_> {
     }
 
     /// Retries a change until it is verified or must be given up.
-    fn begin(&self, fault: &Fault, change: &mut Change, until: Instant) -> Result<Outcome, ScheduleError> {
+    fn begin(&self, fault: &Fault, change: &mut Change, until: Instant) -> Result<Attempt, ScheduleError> {
         let outcome = match fault {
             Fault::Members { change: MembersChange::Joins(node) } => self.join(*node, change, until)?,
             Fault::Members { change: MembersChange::Leaves(victims) } => {
@@ -209,15 +209,15 @@ impl Changes<'_> {
         };
         let (fault, done) = ((change.fault, change.kind, change.name.clone()), Some(change.done.clone()));
         match &outcome {
-            Outcome::Verified => self.log().began(fault, BTreeSet::new(), change.evidence.clone(), done)?,
-            Outcome::Missed(NotVerified { action, reason, .. }) => {
+            Attempt::Verified => self.log().began(fault, BTreeSet::new(), change.evidence.clone(), done)?,
+            Attempt::Missed(NotVerified { action, reason, .. }) => {
                 self.log().missed(fault, &format!("{action}: {reason}"))?;
             }
         }
         Ok(outcome)
     }
 
-    fn join(&self, node: NodeId, change: &mut Change, until: Instant) -> Result<Outcome, ScheduleError> {
+    fn join(&self, node: NodeId, change: &mut Change, until: Instant) -> Result<Attempt, ScheduleError> {
         change.name = format!("members plus {node}");
         change.undo = vec![Action::Remove { node }, Action::Kill { node }];
         match self.stage.perform(&Action::Start { node }) {
@@ -272,13 +272,13 @@ impl Changes<'_> {
         change: &mut Change,
         until: Instant,
         attempt: impl Fn(&mut Change) -> Result<Evidence, NotVerified>,
-    ) -> Result<Outcome, ScheduleError> {
+    ) -> Result<Attempt, ScheduleError> {
         let (mut since, end) = (Instant::now(), self.end());
         loop {
             let reason = match attempt(change) {
                 Ok(proof) => {
                     change.evidence.push(proof);
-                    return Ok(Outcome::Verified);
+                    return Ok(Attempt::Verified);
                 }
                 Err(reason) => reason,
             };
@@ -286,12 +286,12 @@ impl Changes<'_> {
                 // The timeout starts once the change is possible, if that happens within this run.
                 since = Instant::now();
                 if self.stop.wait(PAUSE) || since >= end {
-                    return Ok(Outcome::Missed(reason));
+                    return Ok(Attempt::Missed(reason));
                 }
                 continue;
             }
             if self.stop.wait(PAUSE) || (self.trouble.since(since) && Instant::now() >= until) {
-                return Ok(Outcome::Missed(reason));
+                return Ok(Attempt::Missed(reason));
             }
             if !self.trouble.since(since) && since.elapsed() >= self.calm {
                 return Err(self.fail(Cause::SetUp, Some(change.fault), change.name.clone(), reason)?);

@@ -22,9 +22,9 @@ use anyhow::Context;
 use super::Run;
 use crate::artifacts::fault_log::FaultLog;
 use crate::cluster::Cluster;
-use crate::exit::Cause;
 use crate::latch::Latch;
 use crate::plan::{FaultKind, has_episodes};
+use crate::problem::{Problem, ProblemKind};
 use crate::workload::Clients;
 use active::ActiveFaults;
 use admin::{CHANGE_TIMEOUT, Changes, Pending, restore};
@@ -36,7 +36,7 @@ pub(crate) use trigger::check_triggers;
 const RESTORE_TIME_MAX: Duration = Duration::from_secs(20);
 
 /// The result of a nemesis thread: a change that still has to be undone, if any.
-type Outcome = Result<Option<Pending>, ScheduleError>;
+type ThreadResult = Result<Option<Pending>, ScheduleError>;
 
 impl Run<'_> {
     /// Runs the faults while watching for crashes, client errors and interrupts. Returns a change that still
@@ -73,24 +73,26 @@ impl Run<'_> {
                     Ok(left) => pending = pending.or(left),
                     Err(ScheduleError::Store(error)) => return Err(error.into()),
                     Err(ScheduleError::NotVerified { name, reason }) => {
-                        self.session.report(Cause::SetUp, format!("fault not verified: {name}: {reason}"));
+                        let text = format!("fault not verified: {name}: {reason}");
+                        self.session.report(Problem::new(ProblemKind::SetUp, text));
                     }
                     Err(error @ ScheduleError::NotStarted { .. }) => {
-                        self.session.report(Cause::Cluster, format!("a node did not restart: {error}"));
+                        let text = format!("a node did not restart: {error}");
+                        self.session.report(Problem::new(ProblemKind::NotRecovered, text));
                     }
                 }
             }
             let outdated = Vec::from_iter(cluster.system().outdated().iter().map(ToString::to_string));
             if !outdated.is_empty() {
                 let description = format!("the upgrade did not finish: {} not replaced", outdated.join(", "));
-                self.session.report(Cause::SetUp, description);
+                self.session.report(Problem::new(ProblemKind::SetUp, description));
             }
             Ok(pending)
         })
     }
 
     /// Returns the result of each thread, or `None` if it panicked. The first failure stops the others.
-    fn all_faults(&self, target: &Cluster, start: Instant) -> Vec<Option<Outcome>> {
+    fn all_faults(&self, target: &Cluster, start: Instant) -> Vec<Option<ThreadResult>> {
         let (active_faults, now_ns) = (ActiveFaults::default(), || self.session.now_ns());
         let changes = Changes {
             plan: &self.session.plan,
@@ -102,7 +104,7 @@ impl Run<'_> {
             calm: CHANGE_TIMEOUT,
             stop: self.session.stop,
         };
-        let ended = |outcome: Outcome| {
+        let ended = |outcome: ThreadResult| {
             if outcome.is_err() {
                 self.session.stop.set();
             }

@@ -17,8 +17,8 @@ use super::Run;
 use super::progress::explain;
 use crate::artifacts::Event;
 use crate::cluster::Cluster;
-use crate::exit::Cause;
 use crate::node_id::NodeId;
+use crate::problem::{Problem, ProblemKind};
 use crate::run::nemesis::action_error::cause_of;
 use crate::threads::Lock;
 use crate::units::nanos;
@@ -100,7 +100,7 @@ impl Run<'_> {
         if !session.interrupt.is_requested()
             && let Err(error) = cluster.restart_failed(is_healed)
         {
-            session.report(cause_of(&error), explain(&error));
+            session.report(Problem::of(cause_of(&error), explain(&error)));
         }
         cluster.has_quorum()
     }
@@ -159,7 +159,7 @@ impl Check<'_> {
             }
             if began.elapsed() >= STALLS_MAX * limit.max(STALL_MIN) {
                 let description = "the cluster was still recovering when the wait for it ended";
-                self.run.session.report(Cause::Undecided, description);
+                self.run.session.report(Problem::new(ProblemKind::Undecided, description));
                 return self.survey.takes_writes;
             }
             self.set_timeout(began.elapsed() >= 2 * LONG_WAIT);
@@ -277,8 +277,8 @@ impl Check<'_> {
         let report = |action: String, reason: String| {
             match was_crowded_out {
                 true => {
-                    session
-                        .report(Cause::Undecided, format!("the machine was too busy to tell why {reason}"));
+                    let text = format!("the machine was too busy to tell why {reason}");
+                    session.report(Problem::new(ProblemKind::Undecided, text));
                 }
                 false => session.report_unavailable(&reason),
             }

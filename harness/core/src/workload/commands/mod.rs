@@ -18,14 +18,13 @@ use super::{Checker, Context, Generator, Operation, Recording, Setup, Workload};
 use crate::op::{Completion, Op};
 use crate::rng::{Stream, generator};
 use crate::system::ExternalSystem;
-use crate::system::external::commands::{Kind, NO_CLIENT, TestCommand, WORKLOAD};
+pub(crate) use crate::system::external::commands::WORKLOAD;
+use crate::system::external::commands::{Kind, NO_CLIENT, TestCommand};
 pub(crate) use runner::Surroundings;
 pub(crate) use schedule::CommandClients;
 
 /// Separates the cause of a command's failure from the summary of its stack trace, or else from its last line.
 const DETAIL: &str = ": ";
-/// Starts a line of a command's output in an explanation.
-const OUTPUT: &str = "| ";
 
 /// The workload, and its checker.
 pub(super) struct Commands;
@@ -122,15 +121,14 @@ impl Checker for Commands {
     }
 }
 
-/// Returns the sentence by which a night groups a violation. That of a command has its last line in place of a stack
-/// trace, because configurations name the signatures that earlier releases made of it.
-#[must_use]
-pub fn grouping_sentence(workload: &str, sentence: &str, explanation: &[String]) -> String {
-    let last = explanation.iter().rev().find_map(|line| line.strip_prefix(OUTPUT));
-    match (sentence.split_once(DETAIL), last) {
-        (Some((cause, _)), Some(last)) if workload == WORKLOAD => format!("{cause}{DETAIL}{last}"),
-        _ => sentence.to_owned(),
-    }
+/// Returns the symptom of a command that has failed. It has the last line in place of the summary of a stack trace,
+/// because configurations name the signatures that earlier releases made of it.
+pub(crate) fn symptom(operation: &Operation) -> Option<String> {
+    let Completion::Failed(error) = &operation.completion else { return None };
+    let mut lines = error.lines();
+    let status = lines.next()?.split(DETAIL).next()?;
+    let last = lines.next_back().map(|line| format!("{DETAIL}{line}")).unwrap_or_default();
+    Some(format!("command {} failed with {status}{last}", operation.op.f))
 }
 
 /// Takes the failed commands, each with its cause and then its last lines of output.
@@ -147,7 +145,7 @@ fn violation(mut failed: Vec<(&Operation, Vec<&str>)>, all: usize) -> Analysis {
     analysis.counterexample = vec![first.id];
     analysis.explanation =
         vec![format!("#{} {} began at {}", first.id, first.op.f, moment(first.invoked_ns))];
-    analysis.explanation.extend(lines.iter().skip(1).map(|line| format!("{OUTPUT}{line}")));
+    analysis.explanation.extend(lines.iter().skip(1).map(|line| format!("| {line}")));
     analysis.explanation.push(format!("{} of {} failed", failed.len(), counted(all, "command")));
     let mut names = BTreeSet::from([&first.op.f]);
     let others = failed.iter().filter(|(operation, _)| names.insert(&operation.op.f));

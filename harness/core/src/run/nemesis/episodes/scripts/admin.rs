@@ -12,6 +12,7 @@ use crate::cluster::{Action, NotVerified};
 use crate::exit::Cause;
 use crate::node_id::NodeId;
 use crate::plan::{FaultKind, PLAN_VERSION, Plan, PlannedFault};
+use crate::problem::{Problem, ProblemKind};
 use crate::run::nemesis::active::ActiveFaults;
 use crate::run::nemesis::admin::{CHANGE_TIMEOUT, Changes, restore};
 use crate::run::nemesis::injector::ScheduleError;
@@ -345,9 +346,8 @@ pub(crate) fn contact(cx: &Context<'_>, failovers: f64) -> Contact {
 /// A request may need a node that is lost, and that loss has been reported.
 fn report_stuck(cx: &Context<'_>, request: &str, reason: &str) {
     if cx.cluster.lost().is_empty() {
-        cx.run
-            .session
-            .report(Cause::Cluster, format!("{request} did not finish in a healthy cluster: {reason}"));
+        let text = format!("{request} did not finish in a healthy cluster: {reason}");
+        cx.run.session.report(Problem::new(ProblemKind::NotRecovered, text));
     }
 }
 

@@ -1,4 +1,4 @@
-//! Quotes the output of other programs in messages.
+//! Shortens the output of other programs, makes it safe for a terminal, and quotes it in messages.
 
 /// Starts a line of a program's output within a message.
 const QUOTE: &str = "  | ";
@@ -22,16 +22,22 @@ pub fn quote_tail(output: &str) -> String {
         .collect()
 }
 
-/// Separates a message from the lines that [`quote_tail`] added to it.
-pub fn split_quote(message: &str) -> (String, Vec<&str>) {
+/// Separates the message of an error from the lines that [`quote_tail`] added to it.
+pub(crate) fn split_quote(message: &str) -> (String, Vec<&str>) {
     let own = Vec::from_iter(message.lines().filter(|line| !line.starts_with(QUOTE)));
     (own.join("\n"), message.lines().filter_map(|line| line.strip_prefix(QUOTE)).collect())
 }
 
-/// Puts a message that quotes a single line on one line.
-pub(crate) fn join_quote(message: &str) -> String {
-    match split_quote(message) {
-        (own, quoted) if quoted.len() == 1 => format!("{own}: {}", quoted[0]),
-        _ => message.to_owned(),
+/// Keeps the first `chars_max` characters.
+pub fn head(text: &str, chars_max: usize) -> String {
+    let surplus = text.chars().count().saturating_sub(chars_max);
+    match surplus {
+        0 => text.to_owned(),
+        _ => text.chars().take(chars_max.saturating_sub(1)).chain(std::iter::once('…')).collect(),
     }
+}
+
+/// Keeps the last `bytes_max` bytes.
+pub(crate) fn end(text: &str, bytes_max: usize) -> &str {
+    &text[text.ceil_char_boundary(text.len().saturating_sub(bytes_max))..]
 }

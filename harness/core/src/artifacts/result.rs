@@ -1,0 +1,239 @@
+//! The one result of a run, from which its last line, its JSON, its report and its nightly groups follow.
+//!
+//! A released [`Summary`] cannot gain fields, so later facts are in files beside it. [`RunResult`] reads them all once.
+//! The history is only one of the things that a run checks, so its verdict is not the run's.
+
+use std::collections::BTreeSet;
+use std::fmt;
+
+use serde::Serialize;
+
+use super::workload::WorkloadRecord;
+use super::{Coverage, Diagnosis, Effect, Finding, Results, RunDir, RunVerdict, Summary, Weakness};
+use crate::exit::Cause;
+use crate::problem::signature::{LOST, signature};
+use crate::problem::{Problem, ProblemKind};
+
+/// All that a finished run has concluded.
+#[derive(Debug)]
+#[non_exhaustive]
+pub struct RunResult {
+    pub dir: RunDir,
+    pub summary: Summary,
+    /// The most serious first.
+    pub problems: Vec<Problem>,
+    /// Scenarios and runs of the first release have none.
+    pub coverage: Option<Coverage>,
+    pub workload: Option<WorkloadRecord>,
+    pub diagnosis: Option<Diagnosis>,
+    pub(crate) maelstrom: Option<Results>,
+}
+
+/// The result of a run: the `outcome` field of its JSON.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct RunOutcome {
+    /// The exit code.
+    pub exit: u8,
+    /// A few words, such as `valid` or `cluster failure`.
+    pub title: String,
+    /// The most serious problem or, without one, what was checked.
+    pub headline: String,
+    /// The result of the history, unless that is the headline.
+    pub history: Option<String>,
+    /// The distinct problems, the most serious first.
+    pub problems: Vec<Finding>,
+}
+
+/// `verdict.json`, and the output of `--json`.
+#[derive(Serialize)]
+struct Json<'a> {
+    #[serde(flatten)]
+    summary: &'a Summary,
+    outcome: RunOutcome,
+    problems: &'a [Problem],
+    weak: &'a [Weakness],
+    #[serde(skip_serializing_if = "Option::is_none")]
+    coverage: &'a Option<Coverage>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    maelstrom: &'a Option<Results>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    workload: &'a Option<WorkloadRecord>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    diagnosis: &'a Option<Diagnosis>,
+}
+
+impl RunResult {
+    /// Completes a summary from the directory that it names.
+    pub fn of(summary: &Summary) -> RunResult {
+        RunResult::read(summary.run_dir(), summary)
+    }
+
+    pub(super) fn read(dir: RunDir, summary: &Summary) -> RunResult {
+        RunResult {
+            summary: summary.clone(),
+            problems: dir.read_problems(summary),
+            coverage: dir.read_coverage(),
+            workload: dir.read_workload().ok().flatten(),
+            diagnosis: dir.read_diagnosis(),
+            maelstrom: dir.read_results(),
+            dir,
+        }
+    }
+
+    pub fn json(&self) -> impl Serialize {
+        let RunResult { dir, summary, problems, coverage, workload, diagnosis, maelstrom } = self;
+        let (outcome, weak) = (self.outcome(), self.weaknesses());
+        let json = Json { summary, outcome, problems, weak, coverage, maelstrom, workload, diagnosis };
+        dir.with_workload_name(json, &summary.settings)
+    }
+
+    pub fn outcome(&self) -> RunOutcome {
+        let cause = self.problems.first().map(|first| first.cause);
+        let (verdict, sentence) = (self.verdict_name(), self.history_sentence());
+        let title = match cause {
+            None | Some(Cause::NotLinearizable | Cause::Undecided) => None,
+            Some(Cause::Cluster) => Some("cluster failure"),
+            Some(Cause::OwnBug) => Some("internal error"),
+            Some(Cause::Interrupted) => Some("interrupted"),
+            Some(Cause::Requirement) => Some("requirement missed"),
+            Some(Cause::Availability) => Some("availability limit exceeded"),
+            Some(Cause::SetUp | Cause::BadInput | Cause::Usage) => Some("harness error"),
+        };
+        let exit = cause.map_or(0, Cause::code);
+        let problems =
+            Vec::from_iter(self.problems.iter().take(1).chain(self.other_problems()).map(Finding::of));
+        let Some(title) = title else {
+            return RunOutcome {
+                exit,
+                title: verdict,
+                headline: sentence.to_owned(),
+                history: None,
+                problems,
+            };
+        };
+        let summary = &self.summary;
+        let history = match summary.verdict {
+            RunVerdict::NotJudged if summary.operations.completed == 0 => {
+                format!("{verdict}: too little was recorded to judge it")
+            }
+            RunVerdict::NotJudged => {
+                format!("{verdict}: it shows no violation, but its checks are incomplete")
+            }
+            _ => format!("{verdict}: {sentence}"),
+        };
+        let headline = match self.problems[0].kind {
+            ProblemKind::Interrupted => "the run was stopped before its end".to_owned(),
+            _ => self.problems[0].text.clone(),
+        };
+        RunOutcome { exit, title: title.to_owned(), headline, history: Some(history), problems }
+    }
+
+    /// Returns the problems after the one that the headline states. If the headline is not about the history, the
+    /// history has a row of its own, which says when it decides nothing.
+    pub(crate) fn other_problems(&self) -> impl Iterator<Item = &Problem> {
+        let is_of_history =
+            |first: &Problem| matches!(first.cause, Cause::NotLinearizable | Cause::Undecided);
+        let shows_undecided = self.problems.first().is_some_and(is_of_history);
+        self.problems
+            .iter()
+            .skip(1)
+            .filter(move |problem| shows_undecided || problem.cause != Cause::Undecided)
+    }
+
+    /// Returns the problems that a night groups: one for each signature, the most serious first.
+    pub fn distinct_problems(&self) -> Vec<Problem> {
+        // An accepted crash must not hide that the checker gave up.
+        let keeps_undecided =
+            self.summary.exit == Cause::Undecided.code() || self.summary.verdict == RunVerdict::Unknown;
+        let mut signatures = BTreeSet::new();
+        // An interruption explains everything that ranks below it.
+        let problems = self.problems.iter().take_while(|problem| problem.cause != Cause::Interrupted);
+        let problems = problems.filter(|problem| keeps_undecided || problem.cause != Cause::Undecided);
+        problems.filter(|problem| signatures.insert(&problem.signature)).cloned().collect()
+    }
+
+    /// Returns whether it has a problem with this exit code and, if one is given, of this kind of the diagnosis.
+    pub fn has_failure(&self, code: u8, kind: Option<&String>) -> bool {
+        let has_kind = |kind| self.diagnosis.as_ref().is_some_and(|diagnosis| diagnosis.kinds.contains(kind));
+        self.problems.iter().any(|problem| problem.cause.code() == code) && kind.is_none_or(has_kind)
+    }
+
+    /// Returns whether it shows the failure of a night's group. A failure of the cluster must have the same
+    /// signature. A violation may be any of the run's anomalies, although only the gravest has a problem.
+    pub fn has_failure_of_group(&self, code: u8, group: &str) -> bool {
+        if self.problems.iter().any(|problem| problem.cause.code() == code && problem.has_signature(group)) {
+            return true;
+        }
+        let is_shown = match (Cause::of_code(code), &self.diagnosis) {
+            (Some(Cause::Cluster), _) => false,
+            (Some(cause @ Cause::NotLinearizable), Some(diagnosis)) => {
+                let mut kinds = diagnosis.counts.keys().chain(&diagnosis.kinds);
+                (group.ends_with(LOST) && diagnosis.effect == Some(Effect::Lost))
+                    || kinds.any(|kind| signature(cause, kind) == group)
+            }
+            _ => true,
+        };
+        is_shown && self.has_failure(code, None)
+    }
+
+    /// Returns whether its most serious problem is a violation or a failure of the cluster.
+    pub fn is_bug(&self) -> bool {
+        self.problems.first().is_some_and(Problem::is_bug)
+    }
+
+    pub fn weaknesses(&self) -> &[Weakness] {
+        self.coverage.as_ref().map_or(&[], |coverage| &coverage.weak)
+    }
+
+    /// Returns whether the history that decided the verdict was checked for linearizability.
+    pub fn is_of_linearizability(&self) -> bool {
+        let check = self.workload.as_ref().and_then(|record| record.result.as_ref());
+        check.map_or(self.summary.settings.workload.is_linearizable(), |check| check.linearizability)
+    }
+
+    fn verdict_name(&self) -> String {
+        match self.summary.verdict {
+            RunVerdict::NotLinearizable if !self.is_of_linearizability() => "invalid".to_owned(),
+            RunVerdict::Valid if !self.weaknesses().is_empty() => "valid, but weak".to_owned(),
+            verdict => verdict.to_string(),
+        }
+    }
+
+    /// Returns the released field `sentence` without the verdict with which it may start.
+    fn history_sentence(&self) -> &str {
+        let verdict = self.verdict_name();
+        let word = verdict.split(',').next().unwrap_or_default();
+        match self.summary.sentence.split_once(':') {
+            Some((start, rest)) if start.eq_ignore_ascii_case(word) => rest.trim_start(),
+            _ => &self.summary.sentence,
+        }
+    }
+}
+
+impl Summary {
+    /// Returns the result of the run as a whole.
+    #[must_use]
+    pub fn outcome(&self) -> RunOutcome {
+        RunResult::of(self).outcome()
+    }
+
+    /// Returns the reasons why a run that passed tested little.
+    #[must_use]
+    pub fn weaknesses(&self) -> Vec<Weakness> {
+        RunResult::of(self).weaknesses().to_vec()
+    }
+
+    /// The directory in which the run was recorded.
+    #[doc(hidden)]
+    pub fn run_dir(&self) -> RunDir {
+        RunDir::new(self.dir.clone().into())
+    }
+}
+
+/// The last line of a run.
+impl fmt::Display for RunOutcome {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}: {}", self.title, self.headline)
+    }
+}
