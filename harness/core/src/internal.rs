@@ -1,6 +1,6 @@
 //! Plumbing for the other crates of the harness. It may change in any release.
 
-pub use crate::artifacts::fault_log::FaultLog;
+pub use crate::artifacts::fault_log::{FaultEntry, FaultLog};
 pub use crate::artifacts::result::RunResult;
 pub use crate::failure::Failure;
 pub use crate::lab::image::PULL_VARIABLE;
@@ -11,7 +11,7 @@ pub use crate::observe::is_glob_match;
 pub use crate::observe::memory::Memories;
 pub use crate::op::emulation::{Emulation, Keys};
 pub use crate::op::reject::{reject, unsupported};
-pub use crate::plan::faults::episode::has_episodes;
+pub use crate::plan::faults::episode::{has_episodes, without_steps};
 pub use crate::plan::script::{check_written_for, repeated, rescale, round_ms};
 pub use crate::problem::signature::{LOST, panic_site};
 pub use crate::problem::{LOG_BYTES_MAX, Problem, ProblemKind};

@@ -6,11 +6,11 @@
 
 use std::time::Duration;
 
-use ordeal_harness_core::internal::round_ms;
+use ordeal_harness_core::internal::{round_ms, without_steps};
 
 use super::steps::close_gaps;
 use super::{FIRST_REPLAYS_MAX, Rate, Search};
-use crate::plan::{Fault, PlannedFault, Script, TIME_MS_MIN};
+use crate::plan::{PlannedFault, Script, TIME_MS_MIN};
 
 /// The time for which a candidate is repeated, unless the original run was shorter.
 const TIME_MS_MAX: u64 = 24_000;
@@ -46,7 +46,7 @@ impl Search<'_> {
             tried.extend(smaller);
         }
         tried.retain(|script| !script.faults.is_empty() || *script == self.best);
-        tried.push(build(&without_steps(&self.best.faults)));
+        tried.push(build(&Vec::from_iter(self.best.faults.iter().map(without_steps))));
         self.choose(&unique(tried.iter().cloned()), LOW_PRIOR);
         while self.trim() {}
         // Another episode may provoke the same failure more often than the one that happened to.
@@ -200,19 +200,6 @@ fn subsets(episodes: &[PlannedFault], failed_ms: Option<u64>) -> Vec<Vec<Planned
     subsets
 }
 
-/// Lets episodes choose their own events and faults, instead of waiting for those that were recorded.
-fn without_steps(episodes: &[PlannedFault]) -> Vec<PlannedFault> {
-    let mut episodes = episodes.to_vec();
-    for planned in &mut episodes {
-        if let Fault::Episode { name, .. } = &mut planned.fault {
-            // The conditions stay.
-            let words = if name.split(' ').nth(1) == Some("with") { 3 } else { 1 };
-            *name = Vec::from_iter(name.split(' ').take(words)).join(" ");
-        }
-    }
-    episodes
-}
-
 fn running_at(episodes: &[PlannedFault], at_ms: u64) -> usize {
     episodes.iter().rposition(|planned| planned.at_ms <= at_ms).unwrap_or(0)
 }
@@ -230,6 +217,7 @@ mod tests {
     use rand_pcg::Pcg64Mcg;
 
     use super::*;
+    use crate::plan::Fault;
     use crate::rng::{Stream, generator};
     use crate::shrink::{Oracle, Trial, shrink};
 

@@ -19,6 +19,8 @@ const COVERAGE: &str = "coverage.json";
 pub struct Coverage {
     /// Changes of leader or term that the leader probe saw, in groups that hold data.
     pub leader_changes: u64,
+    /// The number of verified faults of each kind, including those that a summary counts under another.
+    pub faults: BTreeMap<String, usize>,
     /// Operations that completed while a fault was active.
     pub operations_during_faults: u64,
     /// Reads sent to a leader that was still cut off after its successor was elected. Measured by episodes

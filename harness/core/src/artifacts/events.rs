@@ -1,6 +1,6 @@
 //! The event log of a run: phases, faults, leaders and crashes, as JSON lines with one write(2) each.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -139,6 +139,8 @@ pub struct EventLog {
     file: Mutex<File>,
     /// The number of faults that have been given a number.
     pub(super) faults: AtomicUsize,
+    /// The number of faults that have begun, by their true kinds.
+    pub(crate) verified: Mutex<BTreeMap<String, usize>>,
 }
 
 impl EventLog {
@@ -150,7 +152,12 @@ impl EventLog {
         let file = OpenOptions::new().append(true).create_new(true).open(path);
         let file = file.map_err(|source| StoreError::io(path, source))?;
         file.lock().map_err(|source| StoreError::io(path, source))?;
-        Ok(EventLog { path: path.to_owned(), file: Mutex::new(file), faults: AtomicUsize::new(0) })
+        Ok(EventLog {
+            path: path.to_owned(),
+            file: Mutex::new(file),
+            faults: AtomicUsize::new(0),
+            verified: Mutex::default(),
+        })
     }
 
     /// Adds an event.
@@ -158,6 +165,10 @@ impl EventLog {
     /// # Errors
     /// If the file cannot be written.
     pub fn write(&self, event: &Event) -> Result<(), StoreError> {
+        self.append(event)
+    }
+
+    pub(super) fn append(&self, event: &impl Serialize) -> Result<(), StoreError> {
         let mut line = serde_json::to_vec(event).expect("our types always have a JSON form");
         line.push(b'\n');
         let mut file = self.file.locked();

@@ -1,7 +1,4 @@
 //! Writes the events of faults. Schedules, admin faults, episodes and scenarios all log through it.
-//!
-//! A fault needs only a number, a kind and a name here, so one that is no [`Action`](crate::cluster::Action) is
-//! logged like any other.
 
 use std::collections::BTreeSet;
 use std::sync::atomic::Ordering;
@@ -9,9 +6,25 @@ use std::sync::atomic::Ordering;
 use super::{Event, EventLog, StoreError};
 use crate::cluster::{Evidence, NotVerified};
 use crate::lab::Link;
-use crate::plan::{FaultKind, PlannedFault};
+use crate::plan::{Kind, PlannedFault};
+use crate::threads::Lock;
 
 type Logged = Result<(), StoreError>;
+
+/// Identifies a fault in the log.
+pub struct FaultEntry {
+    pub number: usize,
+    pub kind: Kind,
+    pub name: String,
+}
+
+/// The released [`Event`] has only the nearest kind.
+#[derive(serde::Serialize)]
+struct FaultEvent<'a> {
+    #[serde(flatten)]
+    event: &'a Event,
+    true_kind: &'a str,
+}
 
 /// A run's event log with the run's clock.
 #[derive(Clone, Copy)]
@@ -36,31 +49,31 @@ impl FaultLog<'_> {
     /// `done` is the fault's line in the stored schedule.
     pub fn began(
         self,
-        (fault, kind, name): (usize, FaultKind, String),
+        FaultEntry { number: fault, kind, name }: FaultEntry,
         links: BTreeSet<Link>,
         evidence: Vec<Evidence>,
         done: Option<PlannedFault>,
     ) -> Logged {
-        self.events.write(&Event::FaultBegan { fault, kind, name, links, evidence, done })
+        *self.events.verified.locked().entry(kind.name().to_owned()).or_default() += 1;
+        self.write(&Event::FaultBegan { fault, kind: kind.nearest(), name, links, evidence, done }, kind)
     }
 
     pub fn undone(self, fault: usize, evidence: Vec<Evidence>) -> Logged {
         self.events.write(&Event::FaultUndone { fault, evidence })
     }
 
-    pub(crate) fn missed(self, (fault, kind, name): (usize, FaultKind, String), reason: &str) -> Logged {
-        self.events.write(&Event::FaultMissed {
-            at_ns: (self.now_ns)(),
-            fault,
-            kind,
-            name,
-            reason: reason.to_owned(),
-        })
+    pub(crate) fn missed(self, FaultEntry { number: fault, kind, name }: FaultEntry, reason: &str) -> Logged {
+        let (at_ns, reason) = ((self.now_ns)(), reason.to_owned());
+        self.write(&Event::FaultMissed { at_ns, fault, kind: kind.nearest(), name, reason }, kind)
     }
 
     /// Logs a fault of the plan that was not injected.
     pub(crate) fn skipped(self, number: usize, fault: &crate::plan::Fault, reason: &str) -> Logged {
-        self.missed((number, fault.kind(), fault.to_string()), reason)
+        self.missed(FaultEntry { number, kind: fault.true_kind(), name: fault.to_string() }, reason)
+    }
+
+    fn write(self, event: &Event, kind: Kind) -> Logged {
+        self.events.append(&FaultEvent { event, true_kind: kind.name() })
     }
 }
 

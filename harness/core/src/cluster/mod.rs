@@ -49,6 +49,7 @@ pub(crate) use crash::Crash;
 pub(crate) use failed_start::FailedStart;
 pub use freeze::Frozen;
 pub(crate) use log::{TIMES_HEADER, TIMES_SUFFIX};
+pub(crate) use proof::until;
 pub(crate) use roles::roles_of;
 pub use running::{Clock, Cluster};
 

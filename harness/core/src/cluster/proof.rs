@@ -54,7 +54,7 @@ fn state_of(stat: &str) -> Option<char> {
 }
 
 /// Polls `poll` until `is_done` holds or the time is up. Returns the last observation and whether `is_done` held.
-pub(super) fn until<T>(
+pub(crate) fn until<T>(
     timeout: Duration,
     mut poll: impl FnMut() -> T,
     is_done: impl Fn(&T) -> bool,

@@ -30,6 +30,7 @@ use crate::lab::sandbox::command::Launch;
 use crate::lab::{Lab, LabKind};
 use crate::node_id::NodeId;
 use crate::observe::{Hub, Phase, Release};
+use crate::system::client_pause::Pause;
 use crate::system::external::NodeProcess;
 use crate::system::{Capabilities, Gauge, NodeRole, NodeView, Place, System, leaders};
 use crate::threads::{Lock, concurrently};
@@ -64,6 +65,7 @@ pub struct Cluster {
     pub(crate) start_time: Duration,
     /// Counts the completed operations, once clients run.
     pub(crate) completed: OnceLock<Box<dyn Fn() -> u64 + Send + Sync>>,
+    pub(crate) client_pause: OnceLock<Arc<Pause>>,
 }
 
 /// The cluster's state for one node.
@@ -188,6 +190,7 @@ impl Cluster {
             damage_target,
             start_time,
             completed,
+            client_pause: OnceLock::new(),
         };
         cluster.lifecycle().prepare(&cluster)?;
         if cluster.config.disks == Disks::Forgetting {

@@ -170,31 +170,31 @@ impl Fault {
         match self {
             Fault::Disk { trouble: DiskFault::Errors { .. }, .. } => "error".to_owned(),
             Fault::Disk { trouble: DiskFault::Full, .. } => "full".to_owned(),
-            fault => fault.kind().to_string(),
+            fault => fault.true_kind().name().to_owned(),
         }
     }
 
     /// Aims a fault at the nodes on which its event happened: `it` is the first, and a set of nodes starts with them.
     pub(crate) fn aimed_at(&self, hits: &[Hit]) -> Fault {
-        let (mut fault, nodes) = (self.clone(), hits.iter().map(|hit| hit.node));
-        match fault.victims_mut() {
-            Some(Victims::Nodes(named)) if named.is_empty() => named.extend(nodes.take(1)),
-            Some(Victims::Role { role: Role::Majority | Role::Minority, otherwise })
+        let nodes = hits.iter().map(|hit| hit.node);
+        match self.victims() {
+            Some(victims) if victims == Victims::IT => {
+                self.with_victims(Victims::Nodes(nodes.take(1).collect()))
+            }
+            Some(Victims::Role { role: role @ (Role::Majority | Role::Minority), otherwise })
                 if otherwise.is_empty() =>
             {
-                otherwise.extend(nodes);
+                self.with_victims(Victims::Role { role, otherwise: nodes.collect() })
             }
-            _ => {}
+            _ => self.clone(),
         }
-        fault
     }
 }
 
 impl Sequence {
-    /// Splits the name of a [`Fault::Episode`] into the episode's own name and its sequence.
-    pub(crate) fn of(text: &str) -> (&str, Sequence) {
-        let (name, rest) = text.split_once(' ').unwrap_or((text, ""));
-        (name, Sequence::read(&mut Words::of(rest)).unwrap_or_default())
+    /// Parses a stored sequence.
+    pub(crate) fn of(text: &str) -> Sequence {
+        Sequence::read(&mut Words::of(text)).unwrap_or_default()
     }
 
     pub(super) fn read(words: &mut Words<'_>) -> Result<Sequence, SyntaxError> {

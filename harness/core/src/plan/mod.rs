@@ -36,10 +36,10 @@ pub(crate) use conditions::{Conditions, LoadLevel};
 pub(crate) use event_trigger::{EventTrigger, Sequence, Source};
 pub use fault_kind::FaultKind;
 pub use fault_set::{Capabilities, FaultSet, LeftOut};
-pub(crate) use faults::Injection;
-pub(crate) use faults::episode::has_episodes;
+pub(crate) use faults::episode::{PlannedEpisode, has_episodes};
 pub use faults::packets::{ImpairedLinks, Reach};
 pub use faults::partition::{Cut, Ways};
+pub(crate) use faults::{Injection, Kind};
 pub use generate::draw;
 pub use lexer::{SyntaxError, Words};
 pub use options::{Options, Strategy};
@@ -92,6 +92,7 @@ pub struct PlannedFault {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub anchor: Option<Trigger>,
     /// The fault.
+    #[serde(with = "faults::added")]
     pub fault: Fault,
 }
 
@@ -205,6 +206,8 @@ pub enum Fault {
         moment: Moment,
     },
     /// A short sequence of faults that reacts to the cluster. Episodes run one after another.
+    ///
+    /// A fault of a kind that [`FaultKind`] lacks is held here too. [`Fault::kind`] tells the two apart.
     Episode {
         /// Its name in the catalogue. Explicit steps may follow it, after a space.
         name: String,
@@ -270,11 +273,9 @@ impl PlannedFault {
 
     /// Returns the event triggers of the fault, or of the steps of an episode.
     pub(crate) fn event_triggers(&self) -> Vec<EventTrigger> {
-        match &self.fault {
-            Fault::Episode { name, .. } => {
-                Sequence::of(name).1.steps.into_iter().map(|step| step.0).collect()
-            }
-            _ => Vec::from_iter(self.anchor.as_ref().and_then(Trigger::event)),
+        match self.episode() {
+            Some(episode) => episode.sequence.steps.into_iter().map(|(trigger, _)| trigger).collect(),
+            None => Vec::from_iter(self.anchor.as_ref().and_then(Trigger::event)),
         }
     }
 
@@ -294,7 +295,7 @@ impl PlannedFault {
 }
 
 impl Fault {
-    /// Returns the fault's kind.
+    /// Returns the fault's kind, or the nearest one if [`FaultKind`] lacks it.
     #[must_use]
     pub fn kind(&self) -> FaultKind {
         match self {
@@ -312,8 +313,12 @@ impl Fault {
             Fault::MoveShards { .. } => FaultKind::MoveShards,
             Fault::JoinLeave { .. } => FaultKind::JoinLeave,
             Fault::KillMover { .. } => FaultKind::KillMover,
-            Fault::Episode { .. } => FaultKind::Episode,
+            Fault::Episode { .. } => self.added().map_or(FaultKind::Episode, |added| added.kind.nearest),
         }
+    }
+
+    pub(crate) fn true_kind(&self) -> Kind {
+        self.added().map_or_else(|| self.kind().into(), |added| Kind::Added(added.kind))
     }
 
     /// Returns whether the fault is undone as soon as it is verified.
@@ -331,10 +336,23 @@ impl Fault {
     #[must_use]
     pub fn victims(&self) -> Option<Victims> {
         // Uses a copy, so that the faults with victims are listed only once.
-        self.clone().victims_mut().cloned()
+        self.added().map_or_else(|| self.clone().victims_mut().cloned(), |added| added.victims)
     }
 
-    /// Like [`Fault::victims`], but mutable.
+    /// Returns the fault with other victims, if it has any.
+    pub(crate) fn with_victims(&self, victims: Victims) -> Fault {
+        if let Some(mut added) = self.added() {
+            added.victims = added.victims.and(Some(victims));
+            return added.into();
+        }
+        let mut fault = self.clone();
+        if let Some(own) = fault.victims_mut() {
+            *own = victims;
+        }
+        fault
+    }
+
+    /// Like [`Fault::victims`], but mutable. A fault of a kind that [`FaultKind`] lacks has none.
     pub fn victims_mut(&mut self) -> Option<&mut Victims> {
         match self {
             Fault::Kill { victims }
@@ -379,7 +397,7 @@ impl Plan {
         let holds = |planned: &PlannedFault| {
             matches!(planned.anchor, Some(Trigger::BeforeSync { .. }))
                 || planned.event_triggers().iter().any(EventTrigger::is_of_disks)
-                || matches!(&planned.fault, Fault::Episode { name, .. } if Sequence::of(name).0 == KILL_POINT)
+                || planned.episode().is_some_and(|episode| episode.name == KILL_POINT)
         };
         if self.faults.iter().any(holds) { Disks::Forgetting } else { self.settings.disks() }
     }

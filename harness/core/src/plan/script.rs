@@ -7,8 +7,8 @@ use std::time::Duration;
 use super::lexer::unquoted;
 use super::settings::invalid;
 use super::{
-    Fault, FaultKind, MembersChange, Options, Overrides, PlannedFault, Sequence, Settings, SettingsError,
-    Source, TIME_MS_MAX, TIME_MS_MIN, Trigger, Words,
+    Fault, FaultKind, MembersChange, Options, Overrides, PlannedFault, Settings, SettingsError, Source,
+    TIME_MS_MAX, TIME_MS_MIN, Trigger, Words,
 };
 use crate::lab::clocks::Speed;
 use crate::node_id::NodeId;
@@ -104,13 +104,10 @@ pub fn check_written_for(
                 (vec![*node], Vec::from_iter(settings.spare()))
             }
             Fault::Transfer { order } => (order.clone(), cluster.to_vec()),
-            Fault::Episode { name, .. } => {
-                let victims = Sequence::of(name).1.steps.into_iter().filter_map(|(_, fault)| fault.victims());
-                (victims.flat_map(|victims| victims.named().to_vec()).collect(), cluster.to_vec())
-            }
             fault => {
-                let named = fault.victims().map(|victims| victims.named().to_vec());
-                (named.unwrap_or_default(), cluster.to_vec())
+                let steps = planned.episode().into_iter().flat_map(|episode| episode.sequence.steps);
+                let victims = steps.filter_map(|(_, step)| step.victims()).chain(fault.victims());
+                (victims.flat_map(|victims| victims.named().to_vec()).collect(), cluster.to_vec())
             }
         };
         check_trigger(planned, settings, cluster)?;

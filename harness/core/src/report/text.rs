@@ -9,7 +9,8 @@ use crate::artifacts::{
 };
 use crate::exit::Cause;
 use crate::node_id::NodeId;
-use crate::plan::seconds;
+use crate::plan::faults::added::KINDS;
+use crate::plan::{Kind, seconds};
 use crate::problem::Problem;
 use crate::verdict::full_stop;
 
@@ -31,12 +32,7 @@ pub fn brief(summary: &Summary) -> String {
     }
     let row = |label: &str, value: &str| wrap(&format!("  {label:<12} {value}"), 1).concat();
     let verified: usize = summary.faults.iter().map(|count| count.verified).sum();
-    let kinds: Vec<String> = summary
-        .faults
-        .iter()
-        .filter(|count| count.verified > 0)
-        .map(|count| count.kind.to_string())
-        .collect();
+    let kinds = Vec::from_iter(verified_faults(&run).into_iter().map(|(kind, _)| kind.name()));
     let mut kinds_text = format!("{verified} verified: {}", kinds.join(", "));
     if kinds.is_empty() || kinds.len() > 6 {
         kinds_text = format!("{verified} verified, of {} kinds", kinds.len());
@@ -228,7 +224,7 @@ fn numbers(run: &RunResult) -> String {
         "latency",
         format!("p50 {:.1} ms, p99 {:.1} ms, max {:.0} ms", latency.p50, latency.p99, latency.max),
     );
-    row("faults", describe_faults(summary));
+    row("faults", describe_faults(run));
     for (label, value) in run.coverage.iter().flat_map(Coverage::rows) {
         row(label, value);
     }
@@ -277,19 +273,38 @@ pub fn verdict_line(summary: &Summary) -> String {
     summary.outcome().to_string()
 }
 
-fn describe_faults(summary: &Summary) -> String {
-    if summary.faults.is_empty() {
-        return "none".to_owned();
+/// Returns the number of verified faults of each kind that has any. The summary counts an added kind as its nearest.
+fn verified_faults(run: &RunResult) -> Vec<(Kind, usize)> {
+    let verified = |kind: Kind| {
+        run.coverage.as_ref().and_then(|it| it.faults.get(kind.name())).map_or(0, |count| *count)
+    };
+    let mut all = Vec::new();
+    for count in &run.summary.faults {
+        let added = Vec::from_iter(
+            KINDS.iter().map(|kind| Kind::Added(kind)).filter(|kind| kind.nearest() == count.kind),
+        );
+        let others: usize = added.iter().copied().map(verified).sum();
+        all.push((Kind::Released(count.kind), count.verified.saturating_sub(others)));
+        all.extend(added.into_iter().map(|kind| (kind, verified(kind))));
     }
-    let words = summary.faults.iter().map(|count| {
+    all.retain(|(_, count)| *count > 0);
+    all
+}
+
+fn describe_faults(run: &RunResult) -> String {
+    let verified = verified_faults(run);
+    let mut parts = Vec::new();
+    for count in &run.summary.faults {
         let missing = match count.planned - count.verified.min(count.planned) {
             0 => String::new(),
             missing if missing == count.missed => format!(" ({missing} more skipped)"),
             missing => format!(" ({missing} more were planned)"),
         };
-        format!("{} verified{missing}", count.kind.counted(count.verified))
-    });
-    words.collect::<Vec<_>>().join(", ")
+        let own = verified.iter().filter(|(kind, _)| kind.nearest() == count.kind);
+        let own = Vec::from_iter(own.map(|(kind, count)| kind.counted(*count))).join(" and ");
+        parts.push(format!("{} verified{missing}", if own.is_empty() { count.kind.counted(0) } else { own }));
+    }
+    if parts.is_empty() { "none".to_owned() } else { parts.join(", ") }
 }
 
 /// Formats the faults of a run, one per line.

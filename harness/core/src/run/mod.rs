@@ -189,6 +189,7 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
         is_time_auto: options.auto_time,
         is_required: options.require_coverage == Some(true),
     };
+    run.coverage.locked().faults = run.session.events.verified.locked().clone();
     let summary = run.session.conclude(facts, Some((run.coverage.locked().clone(), expected)), budget)?;
     screen.clear();
     Ok(summary)

@@ -4,6 +4,7 @@
 //! [`MaelstromSystem`] is a node that was written for Maelstrom.
 
 mod capabilities;
+pub(crate) mod client_pause;
 mod clients;
 #[expect(missing_docs, reason = "exported only by `internal`")]
 pub(crate) mod external;

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use super::Concluded;
 use crate::artifacts::{Coverage, Event, Operations, Summary, Weakness};
-use crate::plan::{Fault, FaultKind, Options, PlannedFault, Role, Settings, TIME_MS_MAX, Victims, seconds};
+use crate::plan::{FaultKind, Options, PlannedFault, Role, Settings, TIME_MS_MAX, Victims, seconds};
 use crate::system::NodeRole;
 use crate::system::external::commands::Kind;
 
@@ -81,10 +81,8 @@ fn has_drawn_episodes(run: &Concluded) -> bool {
 }
 
 fn missing_episodes(coverage: &Coverage, run: &Concluded, time: &str) -> Option<Weakness> {
-    let mut names = BTreeSet::from_iter(run.plan.faults.iter().filter_map(|planned| match &planned.fault {
-        Fault::Episode { name, .. } => name.split(' ').next(),
-        _ => None,
-    }));
+    let mut names =
+        BTreeSet::from_iter(run.plan.faults.iter().filter_map(|planned| Some(planned.episode()?.name)));
     names.retain(|name| coverage.episodes.iter().all(|episode| episode.name != *name));
     let names = Vec::from_iter(names).join(", ");
     (!names.is_empty()).then(|| weakness("missing-episodes", format!("no time for {names}"), time.to_owned()))

@@ -30,7 +30,6 @@ mod observers;
 mod pacer;
 mod padding;
 mod part;
-mod pause;
 mod process;
 mod process_model;
 mod queue;

@@ -7,7 +7,6 @@ use std::time::{Duration, Instant};
 
 use super::level::{Demand, Level};
 use super::pacer::{Pacer, Rationing};
-use super::pause::Pause;
 use super::relay::{Relay, ReplyLoss};
 use super::service::Service;
 use super::throttle::Throttle;
@@ -19,6 +18,7 @@ use crate::op::{Completion, Op};
 use crate::plan::LoadLevel;
 use crate::rng::{Stream, derive};
 use crate::system::ClientSetup;
+use crate::system::client_pause::Pause;
 use crate::threads::Lock;
 
 /// How far clients may fall behind their rate and still catch up. More would turn every outage into a flood.
@@ -54,7 +54,7 @@ pub(crate) struct Observers {
     pub(super) writes: AtomicU64,
     pub(crate) traffic: Traffic,
     pub(crate) service: Service,
-    pub(crate) pause: Pause,
+    pub(crate) pause: Arc<Pause>,
     /// Receives the acknowledgements.
     pub(crate) hub: OnceLock<Arc<Hub>>,
     pub(crate) witness: OnceLock<Arc<dyn Witness>>,
@@ -249,7 +249,7 @@ impl Observers {
             writes: AtomicU64::new(0),
             traffic: Traffic::default(),
             service: Service::default(),
-            pause: Pause::default(),
+            pause: Arc::default(),
             hub: OnceLock::new(),
             witness: OnceLock::new(),
             level: Mutex::default(),

@@ -1,5 +1,7 @@
-//! One module per fault kind, each with its [`Descriptor`], syntax, generator and cluster actions.
+//! One module per released fault kind, each with its [`Descriptor`], syntax, generator and cluster actions. Later kinds
+//! are in `added`.
 
+pub(crate) mod added;
 mod clocks;
 mod damage;
 mod disk;
@@ -18,12 +20,20 @@ mod transfer;
 
 use std::fmt;
 
+use self::added::{AddedFault, AddedKind};
 use super::slot::Slot;
 use super::{Fault, FaultKind, MembersChange, PlannedFault, Settings, SyntaxError, Words};
 use crate::cluster::Action;
 use crate::node_id::NodeId;
 
-/// The facts about one fault kind.
+/// The true kind of a fault.
+#[derive(Clone, Copy)]
+pub enum Kind {
+    Released(FaultKind),
+    Added(&'static AddedKind),
+}
+
+/// The facts about one released fault kind.
 pub(super) struct Descriptor {
     /// The name in `--faults`.
     name: &'static str,
@@ -65,6 +75,34 @@ pub(crate) struct Injection {
     pub(crate) steps: Vec<(Action, Action)>,
 }
 
+impl Kind {
+    pub(crate) fn name(self) -> &'static str {
+        match self {
+            Kind::Released(kind) => kind.descriptor().name,
+            Kind::Added(kind) => kind.name,
+        }
+    }
+
+    pub(crate) fn nearest(self) -> FaultKind {
+        match self {
+            Kind::Released(kind) => kind,
+            Kind::Added(kind) => kind.nearest,
+        }
+    }
+
+    pub(crate) fn counted(self, count: usize) -> String {
+        let (singular, plural) =
+            if let Kind::Added(kind) = self { kind.noun } else { self.nearest().descriptor().noun };
+        format!("{count} {}", if count == 1 { singular } else { plural })
+    }
+}
+
+impl From<FaultKind> for Kind {
+    fn from(kind: FaultKind) -> Kind {
+        Kind::Released(kind)
+    }
+}
+
 impl FaultKind {
     /// Whether it needs several data groups.
     #[must_use]
@@ -87,8 +125,7 @@ impl FaultKind {
     /// Formats a count: `1 kill`, `6 membership changes`.
     #[must_use]
     pub fn counted(self, count: usize) -> String {
-        let (singular, plural) = self.descriptor().noun;
-        format!("{count} {}", if count == 1 { singular } else { plural })
+        Kind::Released(self).counted(count)
     }
 
     /// Returns the reason if a uniform plan cannot use this kind on the given topology.
@@ -145,7 +182,11 @@ impl Fault {
         if words.take(resources::OLD_KEYWORD) {
             return resources::read(words);
         }
-        let keywords: Vec<&str> = syntax().map(|(keyword, _)| *keyword).collect();
+        if let Some(added) = AddedFault::read(words)? {
+            return Ok(added.into());
+        }
+        let keywords: Vec<&str> =
+            syntax().map(|(keyword, _)| *keyword).chain(AddedKind::keywords()).collect();
         Err(words.error(&format!("a fault: one of {}", keywords.join(", "))))
     }
 
@@ -207,7 +248,10 @@ impl fmt::Display for Fault {
                 order.iter().try_for_each(|node| write!(f, " {node}"))
             }
             Fault::MoveShards { shard, steps } => write!(f, "move s{shard} +{steps}"),
-            Fault::Episode { name, seed } => write!(f, "episode {name} seed {seed}"),
+            Fault::Episode { name, seed } => match self.added() {
+                Some(added) => added.fmt(f),
+                None => write!(f, "episode {name} seed {seed}"),
+            },
             Fault::JoinLeave { group } => write!(f, "leave g{group}"),
             Fault::KillMover { shard, steps, part, moment } => {
                 write!(f, "kill-mover {part} s{shard} +{steps} {moment}")

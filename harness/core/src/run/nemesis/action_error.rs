@@ -13,6 +13,11 @@ pub struct ActionError {
 }
 
 impl ActionError {
+    /// Like [`ActionError::new`], for a step that is not an [`Action`].
+    pub(super) fn of_step(step: impl std::fmt::Display, error: &anyhow::Error) -> ActionError {
+        ActionError { cause: cause_of(error), reason: NotVerified::new(step, format!("{error:#}")) }
+    }
+
     pub(super) fn new(action: &Action, error: &anyhow::Error) -> ActionError {
         ActionError { cause: cause_of(error), reason: NotVerified::from_error(action, error) }
     }

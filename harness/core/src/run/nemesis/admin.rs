@@ -16,7 +16,7 @@ use super::roles;
 use super::target::FaultTarget;
 use super::trigger::{POLL_INTERVAL, TRIGGER_NOT_FIRED, Watch};
 use crate::artifacts::EventLog;
-use crate::artifacts::fault_log::FaultLog;
+use crate::artifacts::fault_log::{FaultEntry, FaultLog};
 use crate::cluster::{Action, Evidence, NodeState, NotVerified};
 use crate::exit::Cause;
 use crate::latch::Latch;
@@ -207,7 +207,8 @@ impl Changes<'_> {
             }
             _ => unreachable!("{fault} does not use the admin API"),
         };
-        let (fault, done) = ((change.fault, change.kind, change.name.clone()), Some(change.done.clone()));
+        let fault = FaultEntry { number: change.fault, kind: change.kind.into(), name: change.name.clone() };
+        let done = Some(change.done.clone());
         match &outcome {
             Attempt::Verified => self.log().began(fault, BTreeSet::new(), change.evidence.clone(), done)?,
             Attempt::Missed(NotVerified { action, reason, .. }) => {

@@ -9,13 +9,14 @@ use super::action_error::{ActionError, cause_of};
 use super::roles::{self, Found};
 use super::target::{FaultTarget, running};
 use crate::artifacts::StoreError;
-use crate::artifacts::fault_log::FaultLog;
+use crate::artifacts::fault_log::{FaultEntry, FaultLog};
 use crate::cluster::{Action, Evidence, NodeState, NotVerified};
 use crate::exit::Cause;
 use crate::lab::limits::ResourceLimit;
 use crate::lab::{Impairments, Link};
 use crate::node_id::NodeId;
-use crate::plan::{Fault, FaultKind, Injection, PlannedFault, Role, Victims};
+use crate::plan::faults::added::{AddedFault, Injected};
+use crate::plan::{Fault, FaultKind, Injection, Kind, PlannedFault, Role, Victims};
 
 // Reasons why a fault is missed.
 const NO_VICTIM: &str = "no node matches";
@@ -73,12 +74,22 @@ pub(super) struct Injector<'a> {
     pub(super) log: FaultLog<'a>,
     /// By fault number, each with the time at which it began.
     active: BTreeMap<usize, (Injection, u64)>,
+    /// Those of them that are of an added kind, and so have no steps.
+    added: BTreeMap<usize, AddedFault>,
     impairments: Impairments,
 }
 
 impl<'a> Injector<'a> {
     pub(super) fn new(spare: Option<NodeId>, target: &'a dyn FaultTarget, log: FaultLog<'a>) -> Self {
-        Injector { spare, role: None, target, log, active: BTreeMap::new(), impairments: Impairments::new() }
+        Injector {
+            spare,
+            role: None,
+            target,
+            log,
+            active: BTreeMap::new(),
+            added: BTreeMap::new(),
+            impairments: Impairments::new(),
+        }
     }
 
     /// The numbers of the active faults, ascending.
@@ -98,6 +109,9 @@ impl<'a> Injector<'a> {
         fault: &Fault,
         done: Option<PlannedFault>,
     ) -> Result<(), ScheduleError> {
+        if let Some(added) = fault.added() {
+            return self.inject_added(number, added, done);
+        }
         let injection = fault.injection(&self.nodes(), self.spare, &running(self.target));
         self.apply(
             number,
@@ -121,8 +135,9 @@ impl<'a> Injector<'a> {
                 }
             }
         }
+        let entry = FaultEntry { number: fault, kind: kind.into(), name: name.clone() };
         if let Some(reason) = self.conflict(&steps) {
-            return Ok(self.log.missed((fault, kind, name), reason)?);
+            return Ok(self.log.missed(entry, reason)?);
         }
         let (mut evidence, mut applied, mut unmet) = (Vec::new(), Vec::new(), NO_VICTIM.to_owned());
         for (action, undo) in steps {
@@ -142,11 +157,49 @@ impl<'a> Injector<'a> {
             }
         }
         if evidence.is_empty() {
-            return Ok(self.log.missed((fault, kind, name), &unmet)?);
+            return Ok(self.log.missed(entry, &unmet)?);
         }
         let links = cut_links(applied.iter().map(|(action, _)| action));
-        self.active.insert(fault, (Injection { name: name.clone(), steps: applied }, (self.log.now_ns)()));
-        Ok(self.log.began((fault, kind, name), links, evidence, done)?)
+        self.active.insert(fault, (Injection { name, steps: applied }, (self.log.now_ns)()));
+        Ok(self.log.began(entry, links, evidence, done)?)
+    }
+
+    fn inject_added(
+        &mut self,
+        number: usize,
+        fault: AddedFault,
+        done: Option<PlannedFault>,
+    ) -> Result<(), ScheduleError> {
+        let name = fault.to_string();
+        let entry = FaultEntry { number, kind: Kind::Added(fault.kind), name: name.clone() };
+        // Healing one could end the other.
+        let overlaps = |other: &AddedFault| {
+            other.kind.name == fault.kind.name
+                || other.nodes().iter().any(|node| fault.nodes().contains(node))
+        };
+        let Some(cluster) = self.target.cluster().filter(|_| !self.added.values().any(overlaps)) else {
+            return Ok(self.log.missed(entry, SAME_KIND_ACTIVE)?);
+        };
+        let asked_ns = (self.log.now_ns)();
+        let skipped = match fault.parameters.inject(cluster, fault.nodes()) {
+            Ok(Injected::Verified(proof)) => {
+                self.active.insert(number, (Injection { name, steps: Vec::new() }, asked_ns));
+                self.added.insert(number, fault);
+                return Ok(self.log.began(
+                    entry,
+                    BTreeSet::new(),
+                    vec![self.log.evidence(asked_ns, proof)],
+                    done,
+                )?);
+            }
+            Ok(Injected::Skipped(reason)) => Ok(reason),
+            Err(error) => Err(error),
+        };
+        let healed = fault.parameters.heal(cluster, fault.nodes());
+        match skipped.and_then(|reason| healed.map(|_| reason)) {
+            Ok(reason) => Ok(self.log.missed(entry, &reason)?),
+            Err(error) => Err(self.fail(number, name, ActionError::of_step(&fault, &error))?),
+        }
     }
 
     /// Undoes a fault, and returns whether it was active.
@@ -155,6 +208,19 @@ impl<'a> Injector<'a> {
             return Ok(false);
         };
         let mut evidence = Vec::new();
+        if let Some((added, cluster)) = self.added.remove(&fault).zip(self.target.cluster()) {
+            let asked_ns = (self.log.now_ns)();
+            match added.parameters.heal(cluster, added.nodes()) {
+                Ok(proof) => evidence.push(self.log.evidence(asked_ns, proof)),
+                Err(error) => {
+                    return Err(self.fail(
+                        fault,
+                        format!("undo {name}"),
+                        ActionError::of_step(&added, &error),
+                    )?);
+                }
+            }
+        }
         for (action, undo) in steps {
             let ended_ns = self.ended_by_restart(&action, began_ns);
             let (since, asked_ns) = (Instant::now(), (self.log.now_ns)());
@@ -174,8 +240,7 @@ impl<'a> Injector<'a> {
 
     /// Resolves a fault's victims to the nodes that have the role, or to the fallbacks.
     pub(super) fn resolve(&self, planned: &Fault) -> Result<Fault, String> {
-        let mut fault = planned.clone();
-        let Some(victims) = fault.victims_mut() else { return Ok(fault) };
+        let Some(victims) = &planned.victims() else { return Ok(planned.clone()) };
         let (kind, cluster) = (planned.kind(), self.candidates(victims, planned.kind()));
         if cluster.is_empty() {
             return Err(format!("no node takes {kind} faults"));
@@ -201,8 +266,7 @@ impl<'a> Injector<'a> {
         } else {
             nodes = running_among(&states, &nodes, planned)?;
         }
-        *victims = if by_role { victims.found(&nodes) } else { Victims::Nodes(nodes) };
-        Ok(fault)
+        Ok(planned.with_victims(if by_role { victims.found(&nodes) } else { Victims::Nodes(nodes) }))
     }
 
     fn allows(&self, node: NodeId, kind: FaultKind) -> bool {
@@ -278,6 +342,16 @@ impl<'a> Injector<'a> {
     fn fail(&self, fault: usize, name: String, error: ActionError) -> Result<ScheduleError, StoreError> {
         self.log.events.not_verified((self.log.now_ns)(), Some(fault), &error.reason)?;
         Ok(ScheduleError::new(error.cause, name, error.reason))
+    }
+}
+
+/// After an error, the run's final healing knows only the released kinds.
+impl Drop for Injector<'_> {
+    fn drop(&mut self) {
+        for number in Vec::from_iter(self.added.keys().copied()) {
+            // The first error is the one that is reported.
+            let _ = self.undo(number);
+        }
     }
 }
 

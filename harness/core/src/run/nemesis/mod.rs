@@ -49,6 +49,7 @@ impl Run<'_> {
         let start = Instant::now();
         let over = Latch::new();
         let _ = clients.observers().hub.set(Arc::clone(&cluster.hub));
+        let _ = cluster.client_pause.set(Arc::clone(&clients.observers().pause));
         cluster.hub.set_situation(episodes::STEADY);
         let tally = Arc::clone(clients.tally());
         let _ = cluster.completed.set(Box::new(move || tally.counts().0));

@@ -146,11 +146,10 @@ impl<'a> Schedule<'a> {
     }
 
     /// Removes the spare from the victims. It may have had the role, but a schedule cannot name it.
-    fn without_spare(&self, mut fault: Fault) -> Fault {
-        if let Some(Victims::Role { otherwise, .. }) = fault.victims_mut() {
-            otherwise.retain(|node| Some(*node) != self.plan.settings.spare());
-        }
-        fault
+    fn without_spare(&self, fault: Fault) -> Fault {
+        let Some(Victims::Role { role, mut otherwise }) = fault.victims() else { return fault };
+        otherwise.retain(|node| Some(*node) != self.plan.settings.spare());
+        fault.with_victims(Victims::Role { role, otherwise })
     }
 }
 

@@ -12,6 +12,7 @@ use crate::cluster::{Action, Cluster, Evidence, NodeState};
 use crate::lab::{CutMode, FaultProfile, Lab, Link, all_links};
 use crate::plan::FaultKind;
 use crate::scenario::{Halt, Step};
+use ordeal_harness_core::internal::FaultEntry;
 
 impl Testbed<'_> {
     /// Isolates nodes in both directions: frames are dropped and connections stay open. Verified by probes.
@@ -243,7 +244,7 @@ impl Testbed<'_> {
     ) -> Step<usize> {
         let fault = self.log.next_number();
         self.progress(|| name.clone());
-        self.log.began((fault, kind, name), links, vec![evidence], None)?;
+        self.log.began(FaultEntry { number: fault, kind: kind.into(), name }, links, vec![evidence], None)?;
         Ok(fault)
     }
 

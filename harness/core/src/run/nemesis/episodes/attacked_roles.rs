@@ -4,11 +4,11 @@ use rand::seq::IndexedRandom;
 
 use super::catalogue::{needs_failover, replaces_failover};
 use super::context::Context;
-use super::context::names::{
-    ACTION_PREFIX, CUT_CLIENTS, CUT_ROLES, KILL_PROCESS, PAUSE_CLIENTS, PAUSE_PROCESS,
-};
+use super::context::names::{ACTION_PREFIX, CUT_ROLES};
 use super::context::roles::{settings_of, timed_role};
 use super::scripts::{Nemesis, fits};
+use crate::plan::PlannedEpisode;
+use crate::plan::faults::added::AddedKind;
 use crate::plan::{FaultKind, Settings};
 use crate::rng::{Stream, generator};
 use crate::system::NodeRole;
@@ -23,28 +23,28 @@ pub(super) fn candidates(
     roles: &[NodeRole],
     settings: &Settings,
 ) -> Vec<usize> {
+    let added = AddedKind::find(name).and_then(|kind| Some((kind.episode.as_ref()?, kind.has_victims)));
     let can_attack = |&at: &usize| {
         let (role, mut own) = (&roles[at], settings_of(&roles[at], settings));
         let has_failover = if role.nodes.len() >= 3 { role.fails_over } else { role.serves_clients };
         // A node that is alone in its role still has links.
-        own.nodes = if [CUT_ROLES, CUT_CLIENTS].contains(&name) { settings.nodes } else { own.nodes };
-        let is_apt = match name {
+        own.nodes = if name == CUT_ROLES || added.is_some() { settings.nodes } else { own.nodes };
+        let is_apt = match (name, added) {
             _ if role.name.is_empty() && role.serves_clients => true,
-            KILL_PROCESS | PAUSE_PROCESS => role.processes > 1,
-            CUT_CLIENTS => role.serves_clients || role.serves_commands,
-            PAUSE_CLIENTS => at == 0 && role.serves_clients,
-            CUT_ROLES => roles.len() > 1,
+            // A fault without victims needs only one role's turns.
+            (_, Some((episode, has_victims))) => (episode.suits)(role) && (has_victims || at == 0),
+            (CUT_ROLES, _) => roles.len() > 1,
             _ if name.starts_with(ACTION_PREFIX) => at == 0,
             _ if needs_failover(name) => has_failover,
             _ => !replaces_failover(name) || !has_failover,
         };
-        is_apt && fits(episode, if name == PAUSE_CLIENTS { settings } else { &own })
+        is_apt && fits(episode, if matches!(added, Some((_, false))) { settings } else { &own })
     };
     (0..roles.len()).filter(can_attack).collect()
 }
 
 /// Returns whether an episode is fair to a cluster that has lost some of its nodes.
-pub(super) fn can_run_without(episode: &dyn Nemesis, lost: usize, nodes: usize) -> bool {
+fn can_run_without(episode: &dyn Nemesis, lost: usize, nodes: usize) -> bool {
     let needs_all = |kind: &FaultKind| kind.is_change() || *kind == FaultKind::Damage;
     lost == 0
         || (nodes >= lost + episode.nodes_min() as usize
@@ -52,9 +52,18 @@ pub(super) fn can_run_without(episode: &dyn Nemesis, lost: usize, nodes: usize) 
 }
 
 impl Context<'_> {
-    /// Draws the role of an episode, unless it can attack none.
-    pub(super) fn draw_role(&self, name: &str, episode: &dyn Nemesis, seed: u64) -> Option<usize> {
+    /// Returns the role that a schedule gives an episode, or else draws one. `None` if it cannot run now.
+    pub(super) fn role_for(&self, planned: &PlannedEpisode, episode: &dyn Nemesis) -> Option<usize> {
+        let PlannedEpisode { name, sequence, seed, .. } = planned;
         let roles = self.cluster.roles();
+        if !can_run_without(episode, self.cluster.lost().len(), self.cluster.nodes().len()) {
+            return None;
+        }
+        if let Some(given) =
+            roles.iter().position(|role| Some(&role.name) == sequence.conditions.role.as_ref())
+        {
+            return Some(given);
+        }
         let (mut found, timed) =
             (candidates(name, episode, roles, self.run.spec.settings()), timed_role(roles));
         let lost =
@@ -64,6 +73,6 @@ impl Context<'_> {
             return Some(timed);
         }
         let weight = |&at: &usize| if roles[at].serves_clients || at == timed { SERVING_WEIGHT } else { 1 };
-        found.choose_weighted(&mut generator(seed, Stream::Faults), weight).ok().copied()
+        found.choose_weighted(&mut generator(*seed, Stream::Faults), weight).ok().copied()
     }
 }

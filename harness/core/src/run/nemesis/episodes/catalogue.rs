@@ -1,18 +1,16 @@
 //! The episodes by name: the built-in ones, one for each action of the system, and those that a test registers.
 
-use std::sync::Mutex;
+use std::sync::{LazyLock, Mutex};
 
 use anyhow::ensure;
 
-use super::context::names::{
-    ACTION_PREFIX, COMPOSE, CRASH_POINT, CUT_CLIENTS, CUT_ROLES, INTERRUPT, KILL_PROCESS, PAUSE_CLIENTS,
-    PAUSE_PROCESS,
-};
+use super::context::names::{ACTION_PREFIX, COMPOSE, CRASH_POINT, CUT_ROLES, INTERRUPT};
 use super::scripts::{Episode, LINKS, Nemesis, SCRIPTS, episode};
-use super::scripts::{admin, general, parts, storage};
+use super::scripts::{admin, general, storage};
 use super::search::{compose, crash_points, interrupt};
 use crate::plan::FaultKind::{self, Kill, Packets, Partition, Pause, Power};
 use crate::plan::KILL_POINT;
+use crate::plan::faults::added::{AddedKind, KINDS};
 use crate::threads::Lock;
 
 static REGISTERED: Mutex<Vec<&'static dyn Nemesis>> = Mutex::new(Vec::new());
@@ -55,13 +53,17 @@ const WITHOUT_FAILOVER: &[Episode] = &[
 ];
 
 /// The episodes that a default plan has if the system has roles. Any other system gets them on request.
-const WITH_ROLES: &[Episode] = &[
-    episode(CUT_ROLES, 6, 2, &[LINKS], general::cut_roles),
-    episode(KILL_PROCESS, 2, 1, &[&[Kill]], |cx| parts::halt_process(cx, Kill)),
-    episode(PAUSE_PROCESS, 2, 1, &[&[Pause]], |cx| parts::halt_process(cx, Pause)),
-    episode(CUT_CLIENTS, 1, 2, &[&[Partition]], parts::cut_clients),
-    episode(PAUSE_CLIENTS, 1, 1, &[&[Pause]], parts::pause_clients),
-];
+const WITH_ROLES: &[Episode] = &[episode(CUT_ROLES, 6, 2, &[LINKS], general::cut_roles)];
+
+/// The episodes of the added fault kinds.
+static ADDED: LazyLock<Vec<Episode>> = LazyLock::new(|| {
+    let episode_of = |kind: &&'static AddedKind| {
+        let own = kind.episode.as_ref()?;
+        let needs = vec![std::slice::from_ref(&kind.nearest)].leak();
+        Some(episode(kind.name, own.weight, own.nodes_min, needs, general::added_fault))
+    };
+    KINDS.iter().filter_map(episode_of).collect()
+});
 
 /// Stands for the episode of each action of a system.
 const ACTION: Episode = episode("action", 1, 1, &[], admin::action);
@@ -86,12 +88,18 @@ pub(in crate::run) fn registered() -> Vec<&'static str> {
 /// Returns the episodes of a default plan. Their order is part of what a seed means.
 pub(super) fn defaults(fails_over: bool) -> impl Iterator<Item = &'static Episode> {
     let scripts = SCRIPTS.iter().filter(move |episode| fails_over || !NEED_FAILOVER.contains(&episode.name));
-    scripts.chain(SEARCHES).chain(WITHOUT_FAILOVER.iter().filter(move |_| !fails_over))
+    let is_general = |episode: &&Episode| {
+        AddedKind::find(episode.name).and_then(|kind| kind.episode.as_ref()).is_some_and(|own| own.is_general)
+    };
+    scripts
+        .chain(SEARCHES)
+        .chain(WITHOUT_FAILOVER.iter().filter(move |_| !fails_over))
+        .chain(ADDED.iter().filter(is_general))
 }
 
 /// Returns the episodes of a default plan for a system with roles, some of which may suit none of them.
 pub(super) fn defaults_with_roles() -> impl Iterator<Item = &'static Episode> {
-    [SCRIPTS, SEARCHES, WITHOUT_FAILOVER, WITH_ROLES].into_iter().flatten()
+    [SCRIPTS, SEARCHES, WITHOUT_FAILOVER, WITH_ROLES, &ADDED].into_iter().flatten()
 }
 
 pub(super) fn needs_failover(name: &str) -> bool {
@@ -110,7 +118,7 @@ pub(super) fn names() -> impl Iterator<Item = &'static str> {
 /// Returns the fault kind that an episode needs and certainly injects, if it needs only that one.
 pub(super) fn main_kind(episode: &dyn Nemesis) -> Option<FaultKind> {
     // A fault of a process or a client does not stand for one of a node.
-    let is_partial = WITH_ROLES.iter().any(|it| it.name == episode.name());
+    let is_partial = WITH_ROLES.iter().chain(&*ADDED).any(|it| it.name == episode.name());
     if let ([[kind]], false) = (episode.needs(), is_partial) { Some(*kind) } else { None }
 }
 
@@ -121,5 +129,5 @@ pub(super) fn find(name: &str) -> Option<&'static dyn Nemesis> {
 }
 
 fn built_in() -> impl Iterator<Item = &'static Episode> {
-    [SCRIPTS, SEARCHES, WITHOUT_FAILOVER, WITH_ROLES, OPTIONAL].into_iter().flatten()
+    [SCRIPTS, SEARCHES, WITHOUT_FAILOVER, WITH_ROLES, &ADDED, OPTIONAL].into_iter().flatten()
 }

@@ -3,39 +3,44 @@
 //! An episode starts from a serving cluster, steers it into one situation, and heals it. It uses only links,
 //! processes, disks, clocks, client results and the optional leader probe, and measures its waits in failover
 //! times. A correct system may refuse to be steered; the episode then ends early, and the coverage shows it.
+//!
+//! ```text
+//!   catalogue, order, scheduler   which episodes exist, which are planned, and which runs next
+//!     └─▶ search                  those that choose their own steps
+//!           └─▶ scripts           those that follow fixed steps
+//!                 └─▶ context     what an episode can do, and wait for
+//! ```
 
 mod attacked_roles;
 mod catalogue;
 mod context;
 mod order;
+mod scheduler;
 mod scripts;
 mod search;
-mod shares;
 mod upgrade;
 
-use std::collections::BTreeMap;
-use std::time::{Duration, Instant};
+use std::time::Instant;
 
 use super::injector::ScheduleError;
 use crate::artifacts::EpisodeSpan;
 use crate::cluster::Cluster;
-use crate::plan::{Fault, FaultKind, PlannedFault, Sequence};
+use crate::plan::{FaultKind, PlannedEpisode, PlannedFault};
 use crate::run::Run;
 use crate::threads::Lock;
 use crate::workload::Clients;
-use attacked_roles::can_run_without;
 pub use catalogue::register;
 pub(in crate::run) use catalogue::registered;
 use context::names::COMPOSE;
 pub(super) use context::names::STEADY;
 pub use context::{Context, FaultId, Halt, Step};
 pub use order::{can_come_first, draw, validate};
+use scheduler::{Entry, Progress, Scheduler, Turn};
 pub use scripts::Nemesis;
-use shares::Shares;
 
 /// Returns the fault kinds that the episodes of a plan inject, given enough time.
 pub(in crate::run) fn kinds(faults: &[PlannedFault]) -> impl Iterator<Item = FaultKind> {
-    episodes(faults).filter_map(|(_, _, episode, _)| catalogue::main_kind(episode))
+    episodes(faults).filter_map(|(_, episode)| catalogue::main_kind(episode))
 }
 
 /// Runs the plan's episodes in order. An error or a violated invariant stops the run.
@@ -45,66 +50,46 @@ pub(super) fn run(
     load: &dyn Clients,
     start: Instant,
 ) -> Result<(), ScheduleError> {
-    let (session, end) = (&run.session, start + run.time());
+    let session = &run.session;
     let now_ns = || session.now_ns();
-    let (mut cx, clients) = (Context::new(run, cluster, load, &now_ns, end), load.observers());
-    episodes(&session.plan.faults)
-        .for_each(|(_, text, ..)| run.coverage.locked().count(Sequence::of(text).0, 0));
-    // The position of the last episode of each kind that has not had its turn.
-    let positions = episodes(&session.plan.faults).enumerate();
-    let mut waiting =
-        BTreeMap::from_iter(positions.filter_map(|(at, it)| Some((catalogue::main_kind(it.2)?, at))));
-    let mut shares = Shares::of(episodes(&session.plan.faults).map(|(_, text, ..)| Sequence::of(text).0));
-    'plan: for (at, (planned, name, episode, seed)) in episodes(&session.plan.faults).enumerate() {
-        upgrade::advance(&mut cx, start)?;
-        let (short_name, Sequence { conditions, .. }) = Sequence::of(name);
-        let given = conditions.role.and_then(|role| cluster.roles().iter().position(|it| it.name == role));
-        let Some(role) = given.or_else(|| cx.draw_role(short_name, episode, seed)) else { continue };
-        if !can_run_without(episode, cluster.lost().len(), cluster.nodes().len()) {
-            continue;
-        }
-        let is_untimed = planned.is_untimed_episode();
-        waiting.retain(|kind, last| *last >= at && !cx.injected.contains(kind));
-        let is_rationed = is_untimed && !run.spec.options.auto_time;
-        cx.waiting = if is_rationed { waiting.len().try_into().expect("there are few kinds") } else { 0 };
-        let is_first_turn = catalogue::main_kind(episode).is_some_and(|kind| waiting.remove(&kind).is_some());
-        // When time runs short, the kinds that are waiting come first.
-        let mean =
-            start.elapsed().checked_div(run.coverage.locked().episodes.len().try_into().unwrap_or(u32::MAX));
-        if !is_first_turn
-            && !cx.failover.needs_measurement()
-            && cx.share().is_some_and(|share| Some(share) < mean)
-        {
-            continue;
-        }
-        let began = Instant::now();
-        let is_spare = is_rationed && !is_first_turn && !cx.failover.needs_measurement();
-        if is_spare && shares.is_ahead(short_name, at, end.saturating_duration_since(began)) {
-            continue;
-        }
-        cx.recorded = Duration::from_millis(planned.for_ms);
-        for repetition in 0.. {
-            while run.wants_quiet()
-                && Instant::now() < end
-                && !session.stop.wait(context::waits::POLL_INTERVAL_MAX)
-            {}
-            let is_late = (is_untimed || run.wants_quiet()) && Instant::now() >= end;
-            if is_late || session.stop.wait_until(start + Duration::from_millis(planned.at_ms)) {
-                break 'plan;
-            }
-            let attempts = cx.failover.attempts();
-            cx.with_role(role, |cx| run_one(cx, name, episode, seed.wrapping_add(repetition), is_untimed))?;
-            // An episode that looked for the first failover in vain is repeated, for longer or on another node. A kind
-            // that was missed gets one more turn.
-            let needs_measurement = cx.failover.attempts() > attempts && cx.failover.needs_measurement();
-            let is_missed = catalogue::main_kind(episode).is_some_and(|kind| !cx.injected.contains(&kind));
-            if !is_untimed || !(needs_measurement || (is_missed && is_first_turn && repetition == 0)) {
-                break;
-            }
-        }
-        shares.spend(short_name, began.elapsed());
+    let (mut cx, clients) = (Context::new(run, cluster, load, &now_ns, start), load.observers());
+    let plan = Vec::from_iter(episodes(&session.plan.faults));
+    let mut entries = Vec::new();
+    for (PlannedEpisode { name, start, recorded, .. }, episode) in &plan {
+        run.coverage.locked().count(name, 0);
+        entries.push(Entry {
+            name,
+            kind: catalogue::main_kind(*episode),
+            start: *start,
+            recorded: *recorded,
+        });
     }
-    upgrade::finish(&mut cx, start)?;
+    let mut scheduler = Scheduler::new(entries, run.time(), run.spec.options.auto_time);
+    loop {
+        upgrade::advance(&mut cx)?;
+        while run.wants_quiet()
+            && cx.elapsed() < run.time()
+            && !session.stop.wait(context::waits::POLL_INTERVAL_MAX)
+        {}
+        let progress = Progress {
+            now: cx.elapsed(),
+            injected: &cx.injected,
+            needs_failover: cx.failover.needs_measurement(),
+            failover_attempts: cx.failover.attempts(),
+        };
+        let role_for = |index: usize| cx.role_for(&plan[index].0, plan[index].1);
+        let Some(turn) = scheduler.next(&progress, |index| role_for(index).is_some()) else { break };
+        let is_quiet_to_the_end = run.wants_quiet() && cx.elapsed() >= run.time();
+        if is_quiet_to_the_end || session.stop.wait_until(start + turn.start) {
+            break;
+        }
+        let Some(role) = role_for(turn.index) else { continue };
+        let (planned, episode) = &plan[turn.index];
+        let began = Instant::now();
+        cx.with_role(role, |cx| run_one(cx, planned, *episode, turn))?;
+        scheduler.finish(turn, began.elapsed());
+    }
+    upgrade::finish(&mut cx)?;
     let mut coverage = run.coverage.locked();
     coverage.leaderless_ms =
         cx.failover.longest_leaderless().and_then(|time| time.as_millis().try_into().ok());
@@ -117,14 +102,16 @@ pub(super) fn run(
 
 fn run_one(
     cx: &mut Context<'_>,
-    text: &str,
+    planned: &PlannedEpisode,
     episode: &dyn Nemesis,
-    seed: u64,
-    must_fit: bool,
+    turn: Turn,
 ) -> Result<(), ScheduleError> {
     let (run, from_ns) = (cx.run, cx.run.session.now_ns());
-    let ((name, given), novelty) = (Sequence::of(text), cx.cluster.hub.novelty());
-    (cx.name, cx.given) = (name.to_owned(), given);
+    let name = planned.name.as_str();
+    let seed = planned.seed.wrapping_add(turn.repetition);
+    let novelty = cx.cluster.hub.novelty();
+    cx.name = name.to_owned();
+    cx.given = planned.sequence.clone();
     cx.given.conditions.role = None;
     let body = |cx: &mut Context<'_>| {
         cx.is_custom = registered().contains(&name);
@@ -132,7 +119,7 @@ fn run_one(
         cx.is_custom = false;
         step
     };
-    let result = cx.perform(&body, seed, must_fit);
+    let result = cx.perform(&body, seed, turn.allowance);
     // An episode that the end of the run has cut short may have left something undone.
     run.audit.iter().filter(|_| !run.session.stop.is_set()).for_each(|audit| audit.resume(cx.cluster));
     // A replay of this replay waits for the same events, even those that did not come.
@@ -170,14 +157,8 @@ fn run_one(
     result.map(drop)
 }
 
-/// Returns each episode of a plan with its text, which starts with its name, and its seed.
-fn episodes(
-    faults: &[PlannedFault],
-) -> impl Iterator<Item = (&PlannedFault, &str, &'static dyn Nemesis, u64)> {
-    faults.iter().filter_map(|planned| match &planned.fault {
-        Fault::Episode { name, seed } => {
-            Some((planned, name.as_str(), catalogue::find(name.split(' ').next()?)?, *seed))
-        }
-        _ => None,
-    })
+/// Returns each episode of a plan with its entry in the catalogue.
+fn episodes(faults: &[PlannedFault]) -> impl Iterator<Item = (PlannedEpisode, &'static dyn Nemesis)> {
+    let planned = faults.iter().filter_map(PlannedFault::episode);
+    planned.filter_map(|planned| catalogue::find(&planned.name).map(|episode| (planned, episode)))
 }

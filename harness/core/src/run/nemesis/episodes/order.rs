@@ -15,7 +15,7 @@ use super::scripts::fits;
 use super::search::sequence::check_sequence;
 use crate::cluster::roles_of;
 use crate::plan::{
-    Fault, FaultKind, KILL_POINT, Options, PlannedFault, Sequence, Settings, Variation, has_episodes,
+    Fault, FaultKind, KILL_POINT, Options, PlannedEpisode, PlannedFault, Settings, Variation, has_episodes,
 };
 use crate::rng::{Stream, generator};
 use crate::system::Capabilities;
@@ -154,12 +154,12 @@ pub fn validate(
     }
     let actions = Vec::from_iter(capabilities.actions.iter().map(|name| format!("{ACTION_PREFIX}{name}")));
     for planned in faults {
-        let (Fault::Episode { name, .. }, None) = (&planned.fault, &planned.anchor) else {
+        let (Some(PlannedEpisode { name, sequence, .. }), None) = (&planned.episode(), &planned.anchor)
+        else {
             bail!(
                 "`{planned}` cannot run in a schedule of episodes\nhint: use either episodes, or timed faults and triggers"
             );
         };
-        let (name, sequence) = Sequence::of(name);
         let Some(episode) = find(name).filter(|it| it.name() == name || actions.iter().any(|it| it == name))
         else {
             let names = Vec::from_iter(catalogue::names().map(str::to_owned).chain(actions));
@@ -189,7 +189,7 @@ pub fn validate(
                 }
             );
         }
-        check_sequence(name, &sequence, settings)?;
+        check_sequence(name, sequence, settings)?;
     }
     Ok(())
 }
@@ -246,7 +246,7 @@ mod tests {
         for seed in 0..20 {
             let settings = Overrides::default().settings(seed, FaultKind::ALL.to_vec());
             let plan = draw(&settings, &options, &Capabilities::default(), false);
-            let names = Vec::from_iter(super::super::episodes(&plan).map(|(_, name, ..)| name.to_owned()));
+            let names = Vec::from_iter(plan.iter().map(|planned| planned.episode().unwrap().name));
             let set = std::collections::BTreeSet::from_iter(names[1..].iter().cloned());
             assert!(
                 MEASURING.contains(&&*names[0]) && set.len() == FOCUS && set.contains("figure-8"),

@@ -1,10 +1,11 @@
 //! A rolling upgrade. Nodes are replaced one at a time between episodes, at even intervals, so that episodes
 //! attack the old cluster, every mix of versions, and the new cluster.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rand::seq::IndexedRandom;
 
+use super::context::time::Allowance;
 use super::context::{Context, Step};
 use crate::node_id::NodeId;
 use crate::plan::{Fault, FaultKind, Victims};
@@ -13,16 +14,16 @@ use crate::run::nemesis::injector::ScheduleError;
 use crate::threads::Lock;
 
 /// Replaces the nodes whose turn has come.
-pub(super) fn advance(cx: &mut Context<'_>, start: Instant) -> Result<(), ScheduleError> {
-    while next_turn(cx).is_some_and(|turn| start.elapsed() >= turn) && attempt(cx)? {}
+pub(super) fn advance(cx: &mut Context<'_>) -> Result<(), ScheduleError> {
+    while next_turn(cx).is_some_and(|turn| cx.elapsed() >= turn) && attempt(cx)? {}
     Ok(())
 }
 
 /// Replaces the remaining nodes after the last episode. The run fails later if any is left.
-pub(super) fn finish(cx: &mut Context<'_>, start: Instant) -> Result<(), ScheduleError> {
+pub(super) fn finish(cx: &mut Context<'_>) -> Result<(), ScheduleError> {
     // An attempt does nothing while the cluster has no leader.
     for _ in 0..3 * cx.cluster.nodes().len() {
-        if next_turn(cx).is_none_or(|turn| cx.run.session.stop.wait_until(start + turn)) {
+        if next_turn(cx).is_none_or(|turn| cx.run.session.stop.wait(turn.saturating_sub(cx.elapsed()))) {
             break;
         }
         attempt(cx)?;
@@ -45,8 +46,9 @@ fn attempt(cx: &mut Context<'_>) -> Result<bool, ScheduleError> {
     let before = cx.cluster.system().outdated().len();
     let outdated = cx.cluster.system().outdated();
     let Some(&node) = outdated.choose(&mut generator(seed, Stream::Faults)) else { return Ok(false) };
-    let performed =
-        cx.with_role(cx.cluster.role_index(node), |cx| cx.perform(&|cx| replace(cx, node), seed, false));
+    let performed = cx.with_role(cx.cluster.role_index(node), |cx| {
+        cx.perform(&|cx| replace(cx, node), seed, Allowance::default())
+    });
     performed.inspect_err(|_| run.session.stop.set())?;
     let replaced = cx.cluster.system().outdated().len() < before;
     run.coverage.locked().count("node upgraded", replaced.into());

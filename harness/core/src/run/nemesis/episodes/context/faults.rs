@@ -8,11 +8,13 @@ use rand::seq::IndexedRandom;
 use rand_pcg::Pcg64Mcg;
 
 use super::{Context, FaultId, HOP, Step};
+use crate::artifacts::fault_log::FaultEntry;
 use crate::cluster::{Action, Evidence, NodeState};
 use crate::lab::disk::{Loss, Torn};
 use crate::lab::{Impairment, LabKind, Link, all_links};
 use crate::node_id::NodeId;
-use crate::plan::{self, Fault, FaultKind, Injection, Reach, Role, Settings, Victims};
+use crate::plan::faults::added::sync_stall;
+use crate::plan::{self, Fault, FaultKind, Injection, Kind, Reach, Role, Settings, Victims};
 use crate::run::nemesis::make_tolerated;
 use crate::threads::Lock;
 
@@ -48,7 +50,7 @@ impl Context<'_> {
                 return Err(self.not_reached(format!("`{fault}` was skipped: {reason}")));
             }
         }
-        self.note_fault(id, fault.kind());
+        self.note_fault(id, fault.true_kind());
         Ok(id)
     }
 
@@ -76,7 +78,7 @@ impl Context<'_> {
 
     /// Undoes one fault, unless it is already over.
     pub fn undo(&mut self, fault: FaultId) -> Step {
-        let (since, left) = (Instant::now(), self.deadline.saturating_duration_since(Instant::now()));
+        let (since, left) = (Instant::now(), self.time_left());
         self.injector.undo(fault.0)?;
         if since.elapsed() >= SLOW_RESTART {
             self.allow(left);
@@ -84,16 +86,16 @@ impl Context<'_> {
         Ok(())
     }
 
-    fn note_fault(&mut self, id: FaultId, kind: FaultKind) {
+    fn note_fault(&mut self, id: FaultId, kind: Kind) {
         if let Some(name) = self.injector.name(id.0) {
             self.note_verified(kind, name.to_owned());
             self.changed = Instant::now();
         }
     }
 
-    pub(crate) fn note_verified(&mut self, kind: FaultKind, evidence: String) {
+    pub(crate) fn note_verified(&mut self, kind: Kind, evidence: String) {
         self.note(evidence);
-        self.injected.insert(kind);
+        self.injected.insert(kind.nearest());
     }
 
     pub(crate) fn next_id(&self) -> FaultId {
@@ -164,7 +166,7 @@ impl Context<'_> {
         for (node, since_ns) in std::mem::take(&mut self.stalled) {
             let (name, proof) = (format!("sync stall of {node}"), "the node waited for a sync");
             match (self.cluster.holds_sync(node), self.allows(FaultKind::Disk)) {
-                (true, true) => self.log(FaultKind::Disk, name, since_ns, proof)?,
+                (true, true) => self.log(Kind::Added(&sync_stall::KIND), name, since_ns, proof)?,
                 // It only times a power loss, and the user asked for no disk fault.
                 (true, false) => self.note(format!("{name}: {proof}")),
                 (false, _) => {}
@@ -174,12 +176,13 @@ impl Context<'_> {
     }
 
     /// Logs a fault that began at `since_ns`, is verified, and ends now.
-    pub(crate) fn log(&mut self, kind: FaultKind, name: String, since_ns: u64, proof: &str) -> Step {
+    pub(crate) fn log(&mut self, kind: impl Into<Kind>, name: String, since_ns: u64, proof: &str) -> Step {
         let (fault, log) = (self.next_id().0, self.injector.log);
+        let kind = kind.into();
         let end = log.evidence((log.now_ns)(), proof);
         let start = Evidence { asked_ns: since_ns, applied_ns: since_ns, ..end.clone() };
         self.note_verified(kind, format!("{name}: {proof}"));
-        log.began((fault, kind, name), BTreeSet::new(), vec![start], None)?;
+        log.began(FaultEntry { number: fault, kind, name }, BTreeSet::new(), vec![start], None)?;
         Ok(log.undone(fault, vec![end])?)
     }
 
@@ -261,7 +264,7 @@ impl Context<'_> {
             };
             let name = format!("{verb} {}", describe(&self.linked_nodes(), &links));
             self.injector.apply(id.0, kind, Injection { name, steps: vec![step] }, None)?;
-            self.note_fault(id, kind);
+            self.note_fault(id, kind.into());
         }
         self.count_deposed_reads();
         let (_, previous) = std::mem::replace(&mut self.blocked, (links, id));

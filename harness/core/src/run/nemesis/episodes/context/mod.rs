@@ -1,4 +1,5 @@
-//! The state of an episode and its life cycle. `faults` has what it can do, and `observe` what it can wait for.
+//! The state of an episode and its life cycle. `faults` has what it can do, `waits` what it can wait for, and
+//! `time` its deadline.
 //!
 //! An episode has a deadline, after which every wait ends it. It has reached its situation if it ran to its end
 //! and nothing that it relies on was missing.
@@ -10,6 +11,7 @@ pub(super) mod faults;
 mod leaders;
 pub(super) mod names;
 pub(super) mod roles;
+pub(super) mod time;
 pub(super) mod waits;
 
 use std::cell::RefCell;
@@ -23,6 +25,7 @@ use rand_pcg::Pcg64Mcg;
 use self::failover::Failover;
 use self::leaders::Leaders;
 use self::roles::{settings_of, timed_role};
+use self::time::{Allowance, Clock, Deadline};
 use crate::artifacts::fault_log::FaultLog;
 use crate::cluster::{Cluster, NodeState};
 use crate::lab::Link;
@@ -41,20 +44,12 @@ pub(super) const TIMEOUT_FAILOVERS: f64 = 4.0;
 /// The delay of a slowed link, in failover times. An election still succeeds, and its steps can be told
 /// apart.
 pub(super) const HOP: f64 = 0.08;
-/// An episode may take this many failover times, and this time for restarts.
-const BUDGET: (u32, Duration) = (12, Duration::from_secs(3));
-/// The part of that which is spent in waits that the conditions may stretch.
-const STRETCHED_FAILOVERS: f64 = 4.0;
-/// In a short run, an episode may take this long although that is over a quarter of the run.
-const BUDGET_MIN: Duration = Duration::from_secs(5);
 /// A node may notice the end of a fault only when a timer of a second or so expires.
 const RECOVERY_TIME_MIN: Duration = Duration::from_secs(2);
 /// At a higher speed, the clients run for this long before the first fault, which shows whether the machine keeps up.
 const CALM_TIME: Duration = Duration::from_secs(1);
 /// A wait for the nodes' timers shrinks to no less than this share, because it also covers work that is no faster.
 const TIMER_FLOOR_DIVISOR: u32 = 4;
-/// The share of `--time` by which the last episode may exceed it. Healing may take as long again.
-const OVERRUN_DIVISOR: u32 = 8;
 
 /// The result of a step of an episode.
 pub type Step<T = ()> = Result<T, Halt>;
@@ -141,10 +136,6 @@ pub struct Context<'a> {
     pub(super) stalled: BTreeMap<NodeId, u64>,
     /// The kinds of the faults that were verified so far.
     pub(super) injected: BTreeSet<FaultKind>,
-    /// The number of kinds that later episodes would inject for the first time.
-    pub(super) waiting: u32,
-    /// The time that the current episode took when its schedule was recorded, or zero.
-    pub(super) recorded: Duration,
     /// When the faults last changed, and the delay of the links.
     pub(super) changed: Instant,
     pub(super) link_delay: Duration,
@@ -163,10 +154,11 @@ pub struct Context<'a> {
     pub(super) findings: RefCell<Findings>,
     /// The start of the current episode.
     pub(super) began: Instant,
-    /// The end of `--time`, the latest end of the current episode, and its deadline.
-    end: Instant,
-    limit: Option<Instant>,
-    pub(super) deadline: Instant,
+    /// When the faults began.
+    start: Instant,
+    clock: RefCell<Clock>,
+    pub(super) allowance: Allowance,
+    deadline: Deadline,
 }
 
 impl<'a> Context<'a> {
@@ -175,7 +167,7 @@ impl<'a> Context<'a> {
         cluster: &'a Cluster,
         load: &'a dyn Clients,
         now_ns: &'a (dyn Fn() -> u64 + Sync),
-        end: Instant,
+        start: Instant,
     ) -> Self {
         let (role_index, leaders_by_role) = (timed_role(cluster.roles()), Leaders::of(cluster));
         let role = &cluster.roles()[role_index];
@@ -193,9 +185,10 @@ impl<'a> Context<'a> {
             activities: BTreeMap::new(),
             capabilities: cluster.system().capabilities(),
             began: Instant::now(),
-            end,
-            limit: None,
-            deadline: end,
+            start,
+            clock: RefCell::default(),
+            allowance: Allowance::default(),
+            deadline: Deadline::default(),
             rng: generator(0, Stream::Episodes),
             name: String::new(),
             is_custom: false,
@@ -212,8 +205,6 @@ impl<'a> Context<'a> {
             blocked: Default::default(),
             stalled: BTreeMap::new(),
             injected: BTreeSet::new(),
-            waiting: 0,
-            recorded: Duration::ZERO,
             changed: Instant::now(),
             link_delay: Duration::ZERO,
             deposed: None,
@@ -232,12 +223,12 @@ impl<'a> Context<'a> {
         }
     }
 
-    /// Runs one episode and heals the cluster. With `must_fit`, it ends soon after the run's time at the latest.
+    /// Runs one episode and heals the cluster.
     pub(super) fn perform(
         &mut self,
         episode: &dyn Fn(&mut Context<'_>) -> Step,
         seed: u64,
-        must_fit: bool,
+        allowance: Allowance,
     ) -> Result<Findings, ScheduleError> {
         self.began = Instant::now();
         let (cluster, began, recovers) = (self.cluster, self.began, self.capabilities.recovers);
@@ -254,9 +245,9 @@ impl<'a> Context<'a> {
         };
         self.rng = generator(seed, Stream::Episodes);
         self.cluster.lab().seed_heals(seed);
-        self.limit = must_fit.then(|| self.end + self.run.time_scale() / OVERRUN_DIVISOR);
+        self.allowance = allowance;
         // Only a drawn episode draws. A stored one has the conditions that it had.
-        let draws = must_fit && self.given.conditions == Conditions::default();
+        let draws = allowance.must_fit && self.given.conditions == Conditions::default();
         let conditions = if draws { self.draw_conditions(seed) } else { self.given.conditions.clone() };
         self.done.conditions = conditions.clone();
         let outcome = ended(self.prepare(conditions).and_then(|()| {
@@ -266,7 +257,7 @@ impl<'a> Context<'a> {
         self.clients.lose_replies(false);
         if !outcome? {
             self.not_reached("the cluster did not get there");
-            self.findings.borrow_mut().is_cut_short = Instant::now() >= self.deadline;
+            self.findings.borrow_mut().is_cut_short = self.time_left().is_zero();
         }
         let findings = self.findings.take();
         ended(self.wind_down())?;
@@ -291,7 +282,7 @@ impl<'a> Context<'a> {
         self.last_deposed = None;
         let is_observable = self.leaders.has_probe || self.role().serves_clients;
         self.failover.begin_episode(&mut self.rng, is_observable);
-        self.allow(self.budget());
+        self.renew();
         if self.baseline.is_none() {
             self.serve(60)?;
             if self.cluster.speed.is_fast() {
@@ -311,7 +302,7 @@ impl<'a> Context<'a> {
         self.nodes.sort_by_key(|node| lost.contains(node));
         self.choose_leader()?;
         self.conditions = conditions;
-        self.allow(self.budget());
+        self.renew();
         if let Some(view) = self.view(self.leader).filter(|view| view.voters.len() >= 3) {
             self.nodes.retain(|node| view.voters.contains(node));
         }
@@ -323,19 +314,6 @@ impl<'a> Context<'a> {
         self.apply_conditions()
     }
 
-    /// Returns the time for an episode. It is shorter while other fault kinds are waiting for their first turn.
-    fn budget(&self) -> Duration {
-        let unit = self.failover();
-        let usual =
-            (unit * BUDGET.0 + BUDGET.1).min((self.run.time_scale() / 4).max(BUDGET_MIN).max(3 * unit));
-        let usual = usual + unit.mul_f64(STRETCHED_FAILOVERS * (self.conditions.stretch() - 1.0).max(0.0));
-        // A schedule that was shrunk has a shorter time, which must not cut its episodes short.
-        let usual = usual.max(self.recorded);
-        // A failover time that the user gave must fit.
-        let least = self.run.spec.options.failover.map_or(BUDGET.1, |_| 2 * unit + BUDGET.1);
-        self.share().map_or(usual, |share| usual.min(share.max(least))) + self.slow_start()
-    }
-
     /// Returns the real length of a fixed wait for the nodes' timers.
     pub(super) fn timer(&self, time: Duration) -> Duration {
         self.cluster.speed.shorten(time, time / TIMER_FLOOR_DIVISOR)
@@ -344,37 +322,6 @@ impl<'a> Context<'a> {
     /// Returns the operation timeout in real time.
     pub(super) fn op_timeout(&self) -> Duration {
         self.run.spec.options.real_op_timeout(self.run.spec.settings())
-    }
-
-    /// Returns the time by which a start of this system exceeds what every episode allows for.
-    pub(super) fn slow_start(&self) -> Duration {
-        (2 * self.cluster.start_time).saturating_sub(BUDGET.1)
-    }
-
-    /// Returns the time that is left for each of the fault kinds that are waiting, if any are.
-    pub(super) fn share(&self) -> Option<Duration> {
-        self.end.saturating_duration_since(Instant::now()).checked_div(self.waiting)
-    }
-
-    /// Sets the deadline to `time` from now, as far as the run's time allows.
-    pub(super) fn allow(&mut self, time: Duration) {
-        let deadline = Instant::now() + time;
-        self.deadline = self.limit.map_or(deadline, |limit| limit.min(deadline));
-    }
-
-    /// Like [`Context::allow`], for a wait that is followed by the rest of the episode.
-    pub(super) fn extend(&mut self, time: Duration) {
-        self.allow(time + self.deadline.saturating_duration_since(Instant::now()));
-    }
-
-    /// Returns whether this many failover times fit before the deadline.
-    pub(super) fn has_time_for(&self, time: f64) -> bool {
-        Instant::now() + self.failover().mul_f64(time) <= self.deadline
-    }
-
-    /// Gives the episode a new budget, once the failover time is known.
-    pub(super) fn renew(&mut self) {
-        self.allow(self.budget());
     }
 
     /// Records evidence of the episode's situation.
@@ -406,11 +353,8 @@ impl<'a> Context<'a> {
         self.end_conditions();
         let (run, before) = (self.run, self.clients.writes());
         // The clients notice the end of an outage sooner than a probe that has to time out.
-        let left = self
-            .end
-            .saturating_duration_since(Instant::now())
-            .min(run.time_scale())
-            .div_duration_f64(self.failover());
+        let left =
+            run.time().saturating_sub(self.elapsed()).min(run.time_scale()).div_duration_f64(self.failover());
         let limit = if self.capabilities.recovers { TIMEOUT_FAILOVERS } else { left.max(TIMEOUT_FAILOVERS) };
         self.allow(self.failover().mul_f64(2.0 * limit));
         let _ = self.until(limit, || (self.clients.writes() >= before + 3).then_some(()));
@@ -434,7 +378,7 @@ impl<'a> Context<'a> {
 
     /// Returns whether a node is soon seen to work, while other faults may last.
     pub(super) fn has_recovered(&self, node: NodeId) -> bool {
-        let give_up = || self.run.session.stop.is_set() || Instant::now() >= self.deadline;
+        let give_up = || self.run.session.stop.is_set() || self.time_left().is_zero();
         let check = self.run.recovery(self.cluster, Some(self.clients), &give_up);
         let limit = self.failover().mul_f64(TIMEOUT_FAILOVERS).max(self.timer(RECOVERY_TIME_MIN));
         self.with_writes(|| check.has_recovered(node, limit))

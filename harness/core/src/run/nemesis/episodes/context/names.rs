@@ -7,12 +7,7 @@ pub(crate) const ACTION_PREFIX: &str = "action-";
 pub(crate) const INTERRUPT: &str = "interrupt";
 pub(crate) const SLOW_CLOCK: &str = "slow-clock";
 pub(crate) const LONG_OUTAGE: &str = "long-outage";
-/// The episodes of a system with roles.
 pub(crate) const CUT_ROLES: &str = "cut-roles";
-pub(crate) const KILL_PROCESS: &str = "kill-process";
-pub(crate) const PAUSE_PROCESS: &str = "pause-process";
-pub(crate) const CUT_CLIENTS: &str = "cut-clients";
-pub(crate) const PAUSE_CLIENTS: &str = "pause-clients";
 /// The episodes that can have explicit steps, and the one that can name its files.
 pub(crate) const CRASH_POINT: &str = "crash-point";
 pub(crate) const COMPOSE: &str = "compose";

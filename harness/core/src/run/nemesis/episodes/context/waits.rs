@@ -53,7 +53,6 @@ impl Context<'_> {
 
     pub(crate) fn sleep(&self, time: Duration) -> Step {
         let until = Instant::now() + time;
-        let end = until.min(self.deadline);
         loop {
             if self.trap.as_ref().is_some_and(|trap| !trap.hits().is_empty()) {
                 return Err(Halt::NotReached);
@@ -62,15 +61,23 @@ impl Context<'_> {
                 return Err(self.not_reached("a command asked for a time without faults"));
             }
             let interval = if self.trap.is_some() { TRAP_INTERVAL } else { POLL_INTERVAL_MAX };
-            let next = end.min(Instant::now() + interval);
-            if self.run.session.stop.wait_until(next) {
+            let (rest, time_left) = (until.saturating_duration_since(Instant::now()), self.time_left());
+            let step = interval.min(rest).min(time_left);
+            if self.run.session.stop.wait(step) {
                 return Err(self.not_reached("the run ended"));
             }
-            if next == end {
-                break;
+            if time_left.is_zero() {
+                return Err(self.not_reached("the episode's time was up"));
+            }
+            if step == rest {
+                return Ok(());
             }
         }
-        if until > self.deadline { Err(self.not_reached("the episode's time was up")) } else { Ok(()) }
+    }
+
+    /// Lets the faults last for this many failover times, but leaves time for the steps after it.
+    pub(crate) fn linger(&self, time: f64) -> Step {
+        self.sleep(self.failover().mul_f64(time).min(self.time_left() / 2))
     }
 
     pub(crate) fn wait_up_to(&mut self, time: f64) -> Step {
@@ -80,12 +87,12 @@ impl Context<'_> {
 
     /// Polls a condition. The caller says what is missing if it does not come true.
     pub(crate) fn until<T>(&self, limit: f64, mut condition: impl FnMut() -> Option<T>) -> Step<T> {
-        let deadline = Instant::now() + self.failover().mul_f64(limit);
+        let deadline = self.now() + self.failover().mul_f64(limit);
         loop {
             if let Some(found) = condition() {
                 return Ok(found);
             }
-            if Instant::now() >= deadline {
+            if self.now() >= deadline {
                 return Err(Halt::NotReached);
             }
             self.sleep((self.failover() / POLLS_PER_FAILOVER).min(POLL_INTERVAL_MAX))?;
@@ -94,7 +101,7 @@ impl Context<'_> {
 
     /// Like [`Context::until`], for a condition that need not come true. It leaves time for the steps after it.
     pub(crate) fn wait_at_most(&self, limit: f64, mut condition: impl FnMut() -> bool) -> Step {
-        let left = self.deadline.saturating_duration_since(Instant::now()).div_duration_f64(self.failover());
+        let left = self.time_left().div_duration_f64(self.failover());
         self.until(limit.min(left / 2.0), || condition().then_some(())).or_else(|_| self.wait(0.0))
     }
 
@@ -259,7 +266,7 @@ impl Context<'_> {
         // The pace of the writes sets the time to the next snapshot, however short the failover time is. That time is
         // not the episode's own, unless other fault kinds are waiting for their turn.
         let limit = if before == 0 { 0.7 } else { SNAPSHOT_TIME.div_duration_f64(self.failover()).max(6.0) };
-        let left = (self.waiting == 0).then(|| self.deadline.saturating_duration_since(Instant::now()));
+        let left = (self.allowance.waiting_kinds == 0).then(|| self.time_left());
         left.into_iter().for_each(|left| self.allow(left + 2 * SNAPSHOT_TIME));
         let is_done = || newest(self) > goal || self.sleep(self.failover() / 10).is_err();
         let waited = self.with_writes(|| self.wait_at_most(limit, is_done));

@@ -98,13 +98,13 @@ fn finish_change(
 /// Heals the cluster, and requires that a request which has worked before can finish again.
 fn require_again(cx: &mut Context<'_>, name: &str, mut request: impl FnMut() -> Result<(), String>) -> Step {
     cx.recover_midway()?;
-    let (since, limit) = (Instant::now(), cx.run.stall_limit(cx.cluster));
+    let deadline = cx.now() + cx.run.stall_limit(cx.cluster);
     // The request may need every node.
     while cx.cluster.expected_nodes() == cx.cluster.nodes()
         && let Err(error) = request()
         && !cx.run.session.stop.wait(RETRY_PAUSE)
     {
-        if since.elapsed() >= limit {
+        if cx.now() >= deadline {
             report_stuck(cx, name, &error);
             break;
         }
@@ -281,13 +281,14 @@ pub(crate) fn interrupt_migration(cx: &mut Context<'_>) -> Step {
 /// Requires that migrations which began at `since_ns` finish in the healed cluster.
 pub(crate) fn settle(cx: &mut Context<'_>, moves: Vec<Moving>, since_ns: u64) -> Step {
     // The faults are over, so this wait is recovery, and the run's time does not limit it.
-    (cx.group, cx.deadline) = (0, Instant::now() + FINISH_TIMEOUT * 5);
+    cx.allow_overrun(FINISH_TIMEOUT * 5);
+    cx.group = 0;
     for moving in moves {
-        let (settle, deadline) = (Action::Settle { shard: moving.shard }, Instant::now() + FINISH_TIMEOUT);
+        let (settle, deadline) = (Action::Settle { shard: moving.shard }, cx.now() + FINISH_TIMEOUT);
         let evidence = loop {
             match cx.cluster.act(&settle) {
                 Ok(evidence) => break evidence,
-                Err(_) if Instant::now() < deadline => cx.wait(0.2)?,
+                Err(_) if cx.now() < deadline => cx.wait(0.2)?,
                 Err(reason) => {
                     report_stuck_migration(cx, &reason);
                     return Ok(());
@@ -335,7 +336,7 @@ pub(crate) fn random(cx: &mut Context<'_>, kind: FaultKind) -> Step {
         _ => None,
     });
     let (name, proof) = began.ok_or_else(|| cx.not_reached("the change did not finish"))?;
-    cx.note_verified(kind, format!("{name}: {proof}"));
+    cx.note_verified(kind.into(), format!("{name}: {proof}"));
     Ok(())
 }
 

@@ -23,17 +23,18 @@ pub(crate) fn fill_log(cx: &mut Context<'_>) -> Step<bool> {
         ));
     }
     // A trap would hold a call for all that time, and other fault kinds come first.
-    let is_busy = cx.trap.is_some() || cx.waiting > 0;
+    let is_busy = cx.trap.is_some() || cx.allowance.waiting_kinds > 0;
     if !(1..=WRITES_MAX).contains(&needed) || !cx.capabilities.takes_probe_writes || is_busy {
         return Ok(false);
     }
     cx.allow(TIME_MAX);
-    if cx.deadline < Instant::now() + TIME_MAX / 2 {
+    if cx.time_left() < TIME_MAX / 2 {
         return Ok(false);
     }
     let mut setup = client_setup(cx.cluster, cx.run.spec.settings(), cx.leader);
     setup.members.retain(|node, _| *node == cx.leader || cx.is_up(*node));
-    let (system, stop, deadline) = (cx.cluster.system(), cx.run.session.stop, cx.deadline);
+    let (system, stop, deadline) =
+        (cx.cluster.system(), cx.run.session.stop, Instant::now() + cx.time_left());
     let written = AtomicU64::new(0);
     let write = || {
         let Ok(mut client) = system.client(setup.clone()) else { return };

@@ -6,11 +6,14 @@ use rand::seq::IndexedRandom;
 use super::super::context::{Context, Step};
 use crate::lab::all_links;
 use crate::node_id::NodeId;
+use crate::plan::faults::added::{AddedKind, Draw};
 use crate::plan::{Fault, FaultKind, Victims};
 
 /// The range of a long outage, in failover times, and its largest share of the run.
 const LONG: std::ops::Range<f64> = 5.0..40.0;
 const LONG_SHARE: f64 = 0.2;
+/// The failover times for which a fault of an added kind lasts.
+const ADDED: std::ops::Range<f64> = 0.5..3.0;
 
 /// Leaves the cluster degraded by one fault of the uniform strategy.
 pub(crate) fn degrade(cx: &mut Context<'_>, kind: FaultKind) -> Step {
@@ -19,7 +22,7 @@ pub(crate) fn degrade(cx: &mut Context<'_>, kind: FaultKind) -> Step {
         let fault = cx.sample(kind);
         let id = cx.try_inject(&fault)?;
         if cx.is_active(id) {
-            return cx.wait_at_most(2.0 * cx.conditions.stretch().min(1.0), || false);
+            return cx.linger(2.0 * cx.conditions.stretch().min(1.0));
         }
     }
     Err(cx.not_reached(format!("every {kind} fault was skipped")))
@@ -31,14 +34,14 @@ pub(crate) fn crash_node(cx: &mut Context<'_>) -> Step {
     cx.slow_links()?;
     cx.commit(10)?;
     cx.inject(&Fault::Kill { victims })?;
-    cx.wait_at_most(1.0, || false)
+    cx.linger(1.0)
 }
 
 /// Pauses a node while the others take writes, and resumes it with requests waiting.
 pub(crate) fn pause_node(cx: &mut Context<'_>) -> Step {
     let node = any_node(cx);
     let pause = cx.inject(&Fault::Pause { victims: Victims::Nodes(vec![node]) })?;
-    cx.wait_at_most(1.5, || false)?;
+    cx.linger(1.5)?;
     cx.clients.burst(node);
     cx.undo(pause)
 }
@@ -52,7 +55,7 @@ pub(crate) fn isolate_minorities(cx: &mut Context<'_>) -> Step {
     for minority in [sides.rest, sides.leading] {
         cx.isolate(&minority)?;
         minority.iter().for_each(|&node| cx.clients.burst(node));
-        cx.wait_at_most(1.5, || false)?;
+        cx.linger(1.5)?;
     }
     Ok(())
 }
@@ -97,11 +100,28 @@ pub(crate) fn cut_roles(cx: &mut Context<'_>) -> Step {
     cx.serve(10)?;
     cx.block_links(links)?;
     cx.note(format!("role {} is cut from role {}", cx.role().name, other.name));
-    cx.wait_at_most(2.0 * cx.conditions.stretch(), || false)?;
+    cx.linger(2.0 * cx.conditions.stretch())?;
     own.iter().for_each(|&node| cx.clients.burst(node));
-    cx.wait_at_most(0.3, || false)
+    cx.linger(0.3)
 }
 
-pub(crate) fn any_node(cx: &mut Context<'_>) -> NodeId {
+/// Injects one fault of the added kind that the episode is named after.
+pub(crate) fn added_fault(cx: &mut Context<'_>) -> Step {
+    let mut draw = Draw {
+        cluster: cx.cluster,
+        leader: cx.leader,
+        nodes: &cx.nodes,
+        clients: cx.settings.clients,
+        rng: &mut cx.rng,
+    };
+    let fault =
+        AddedKind::find(&cx.name).and_then(|kind| kind.draw(&mut draw)).expect("the catalogue has this kind");
+    cx.serve(10)?;
+    cx.inject(&fault)?;
+    let time = cx.rng.random_range(ADDED) * cx.conditions.stretch();
+    cx.linger(time)
+}
+
+fn any_node(cx: &mut Context<'_>) -> NodeId {
     if cx.coin() { cx.leader } else { cx.nodes[0] }
 }

@@ -4,7 +4,6 @@ pub(super) mod admin;
 mod elections;
 mod filler;
 pub(super) mod general;
-pub(super) mod parts;
 mod reads;
 mod replication;
 pub(super) mod storage;

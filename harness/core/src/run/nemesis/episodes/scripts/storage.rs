@@ -10,7 +10,8 @@ use crate::cluster::Action;
 use crate::exit::Cause;
 use crate::lab::disk::DiskFault;
 use crate::node_id::NodeId;
-use crate::plan::{Fault, FaultKind, Victims};
+use crate::plan::faults::added;
+use crate::plan::{Fault, FaultKind, Kind, Victims};
 use crate::run::nemesis::injector::ScheduleError;
 
 /// Cuts the power while syncs hang. A write that was acknowledged meanwhile is lost.
@@ -51,7 +52,7 @@ pub(crate) fn disk_error(cx: &mut Context<'_>) -> Step {
         let fault = |disk_fault| Fault::disk(Victims::Nodes(vec![victim]), disk_fault);
         let fill = |cx: &mut Context<'_>| {
             let id = cx.inject(&fault(DiskFault::Full))?;
-            cx.wait_at_most(2.0, || false)?;
+            cx.linger(2.0)?;
             end_disk_fault(cx, victim, id)
         };
         let fails = cx.coin() || cx.coin();
@@ -87,8 +88,8 @@ fn end_disk_fault(cx: &mut Context<'_>, victim: NodeId, fault: FaultId) -> Step 
 pub(crate) fn corrupt_replica(cx: &mut Context<'_>) -> Step {
     // A second node with corrupted files would exceed what replication can hide.
     on_bare_quorum(cx, cx.cluster.corrupted(), |cx, victim| {
-        let (mut fault, was_intact) = (cx.sample(FaultKind::Damage), cx.cluster.corrupted().is_none());
-        *fault.victims_mut().expect("damage has victims") = Victims::Nodes(vec![victim]);
+        let fault = cx.sample(FaultKind::Damage).with_victims(Victims::Nodes(vec![victim]));
+        let was_intact = cx.cluster.corrupted().is_none();
         cx.serve(30)?;
         cx.done.file = cx.given.file.clone().or_else(|| least_damaged(cx, victim));
         cx.cluster.aim_damage(cx.done.file.clone());
@@ -139,7 +140,12 @@ pub(crate) fn rollback(cx: &mut Context<'_>) -> Step {
         .act(&Action::Kill { node: victim })
         .map_err(|reason| ScheduleError::new(Cause::SetUp, kill.to_string(), reason))?;
     let proof = cx.cluster.roll_back(victim).map_err(|error| failed(victim, &error))?;
-    cx.log(FaultKind::Damage, format!("put older files of {victim} back"), since_ns, &proof)?;
+    cx.log(
+        Kind::Added(&added::rollback::KIND),
+        format!("put older files of {victim} back"),
+        since_ns,
+        &proof,
+    )?;
     let mut has_taken_part = false;
     let outcome = rely_on(cx, victim, &[rest, pivot].concat(), &mut has_taken_part);
     if !(has_taken_part && cx.is_up(victim)) {

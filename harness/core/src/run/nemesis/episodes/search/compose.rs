@@ -66,11 +66,11 @@ fn follow(
             None if situation == RESTART => cx.restart(&nodes[..1])?,
             None => {}
         }
-        cx.wait_at_most(1.0, || false)
+        cx.linger(1.0)
     })?;
     if fired.is_none() && strikes.is_free() {
         let any = |_: &mut Pcg64Mcg| -> Filter { Box::new(|seen| seen.kind == Kind::Ack) };
-        fired = strikes.during(cx, &nodes, any, |cx| cx.wait_at_most(4.0 * DURATION, || false))?;
+        fired = strikes.during(cx, &nodes, any, |cx| cx.linger(4.0 * DURATION))?;
     }
     while let Some(event) = fired {
         let (last, fault) = strike(cx, strikes, event)?;
@@ -109,7 +109,7 @@ fn wait_and_heal(cx: &mut Context<'_>, last: FaultId, is_brief: bool, is_last: b
     })?;
     cx.nodes.iter().for_each(|&node| cx.clients.burst(node));
     cx.heal()?;
-    if is_last { Ok(()) } else { cx.serve(10).and_then(|()| cx.wait_at_most(0.5, || false)) }
+    if is_last { Ok(()) } else { cx.serve(10).and_then(|()| cx.linger(0.5)) }
 }
 
 /// Accepts some of the events that a cluster without faults does not have all the time.
@@ -139,7 +139,7 @@ fn aim(cx: &Context<'_>, memory: &Memory, rng: &mut Pcg64Mcg) -> Option<(Pattern
 /// Half of the time, returns a variation of a kept sequence, and the number of free steps to add to it.
 fn mutate(cx: &mut Context<'_>, memory: &Memory, rng: &mut Pcg64Mcg) -> Option<(Sequence, usize)> {
     let text = memory.sequences.keys().choose(rng).filter(|_| rng.random())?;
-    let mut sequence = Sequence::of(&format!("compose {text}")).1;
+    let mut sequence = Sequence::of(text);
     // Another run may have had other faults, or another size.
     check_sequence(COMPOSE, &sequence, &cx.settings).ok()?;
     // Whether damage or a clock fault is fair depends on the run and on the other steps.
@@ -205,8 +205,7 @@ fn choose_fault(cx: &mut Context<'_>, event: &Pattern, is_starting: bool, rng: &
     if let Fault::Packets { reach: reach @ Reach::Along, .. } = &mut fault {
         *reach = Reach::Around;
     }
-    *fault.victims_mut().expect("these kinds have victims") = victims;
-    fault
+    fault.with_victims(victims)
 }
 
 fn is_crash(kind: FaultKind) -> bool {

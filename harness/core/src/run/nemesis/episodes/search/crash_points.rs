@@ -5,7 +5,7 @@
 //! node starts, recovers and catches up. Then the node has to matter: the next quorum consists of it and of nodes
 //! that lack the latest writes.
 
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
 use rand::RngExt;
 use rand::seq::IndexedRandom;
@@ -39,11 +39,11 @@ struct CrashSearch {
     /// The rare point for which the situation was chosen, until it comes.
     target: Option<Point>,
     /// After this it starts no further strike, so that the struck node has time to matter.
-    half_time: Instant,
+    half_time: Duration,
 }
 
 pub(crate) fn crash_point(cx: &mut Context<'_>) -> Step {
-    let half_time = Instant::now() + cx.deadline.saturating_duration_since(Instant::now()) / 2;
+    let half_time = cx.now() + cx.time_left() / 2;
     let mut search = CrashSearch { strikes: Strikes::new(cx, STRIKES_MAX), target: None, half_time };
     let situation = cx.given.during.clone().unwrap_or_else(|| search.choose_situation(cx));
     cx.cluster.hub.set_situation(&situation);
@@ -207,9 +207,8 @@ impl CrashSearch {
             if self.is_done(cx) {
                 break;
             }
-            let fired = self.watch(cx, nodes, Aim { regular, starting: None }, |cx| {
-                cx.wait_at_most(TIMEOUT_FAILOVERS, || false)
-            })?;
+            let fired =
+                self.watch(cx, nodes, Aim { regular, starting: None }, |cx| cx.linger(TIMEOUT_FAILOVERS))?;
             if fired.is_some() {
                 return Ok(fired);
             }
@@ -288,7 +287,7 @@ impl CrashSearch {
     }
 
     fn is_done(&self, cx: &Context<'_>) -> bool {
-        let is_late = !cx.done.steps.is_empty() && Instant::now() >= self.half_time;
+        let is_late = !cx.done.steps.is_empty() && cx.now() >= self.half_time;
         self.strikes.is_done() || (self.strikes.is_free() && is_late)
     }
 

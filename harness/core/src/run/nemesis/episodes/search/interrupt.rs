@@ -12,7 +12,7 @@ use super::super::context::conditions::whole;
 use super::super::context::{Context, HOP, Halt, Step, TIMEOUT_FAILOVERS};
 use super::super::scripts::admin;
 use crate::node_id::NodeId;
-use crate::plan::{Fault, FaultKind, Settings, Victims};
+use crate::plan::{Fault, FaultKind, PlannedFault, Settings, Victims};
 
 /// The failover times for which a fault lasts: from a moment to longer than a failover.
 const FAULT_DOUBLINGS: std::ops::Range<f64> = -6.0..1.5;
@@ -80,10 +80,10 @@ pub(crate) fn interrupt(cx: &mut Context<'_>) -> Step {
     let length = cx.failover().mul_f64(FIRST_LENGTH);
     cx.activities.entry(activity.name.to_owned()).or_insert((0, length)).0 += 1;
     cx.done.during = Some(activity.name.to_owned());
-    let since = Instant::now();
+    let end = cx.now() + cx.failover().mul_f64(TURN_MIN);
     (activity.run)(cx)?;
     for _ in 1..STRIKES_MAX {
-        if since.elapsed() >= cx.failover().mul_f64(TURN_MIN) || cx.failover.needs_measurement() {
+        if cx.now() >= end || cx.failover.needs_measurement() {
             break;
         }
         // The next fault could cure a node that is stuck.
@@ -127,7 +127,15 @@ fn actions(cx: &Context<'_>) -> Vec<String> {
     let is_named = cx.given.during.is_some();
     let is_planned = |action: &&String| {
         let episode = format!("{}{action}", super::super::context::names::ACTION_PREFIX);
-        is_named || super::super::episodes(&cx.run.session.plan.faults).any(|(_, name, ..)| name == episode)
+        is_named
+            || cx
+                .run
+                .session
+                .plan
+                .faults
+                .iter()
+                .filter_map(PlannedFault::episode)
+                .any(|planned| planned.name == episode)
     };
     cx.capabilities.actions.iter().filter(is_planned).cloned().collect()
 }
@@ -271,7 +279,7 @@ fn strike(cx: &mut Context<'_>, subject: NodeId, is_over: &dyn Fn(&Context<'_>) 
             cx.block(|from, to| (out && from == victim) || (inward && to == victim))?;
         }
     }
-    cx.wait_at_most(length * cx.conditions.stretch(), || false)?;
+    cx.linger(length * cx.conditions.stretch())?;
     // Without a reset, TCP would deliver everything in the end.
     if matches!(fault, Interruption::Cut { .. }) && cx.can_reset() && cx.coin() {
         cx.reset_connections(victim)?;

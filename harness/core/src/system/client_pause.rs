@@ -18,6 +18,10 @@ impl Pause {
         self.state.locked().0 = Some(is_odd.into());
     }
 
+    pub(crate) fn waiting(&self) -> usize {
+        self.state.locked().1
+    }
+
     /// Returns the number of clients that were waiting.
     pub(crate) fn end(&self) -> usize {
         let mut state = self.state.locked();
@@ -27,7 +31,7 @@ impl Pause {
     }
 
     /// Waits for as long as the client with this number is paused.
-    pub(super) fn obey(&self, number: usize, client: &mut dyn Client) {
+    pub(crate) fn obey(&self, number: usize, client: &mut dyn Client) {
         let (mut state, is_paused) =
             (self.state.locked(), |state: &mut (_, usize)| state.0 == Some(number % 2));
         if is_paused(&mut state) {

@@ -1,0 +1,225 @@
+//! Chooses the next episode of a plan. It is handed the time, and reads no clock.
+//!
+//! 1. Episodes run in the order of the plan: one with a start time always runs, and the others until the time is over.
+//! 2. An episode that sought the first failover in vain is repeated, and so, once, is one that failed to inject a fault
+//!    kind on that kind's first turn.
+//! 3. While kinds wait for their first turn, the time left is divided evenly among them, and an episode may take one
+//!    such share.
+//! 4. An episode that brings no new kind is skipped if that share is shorter than an average episode, or if it has had
+//!    more of the time than of the plan's entries and the later entries can fill the rest.
+//! 5. Nothing is skipped while the failover time is still sought, and nothing is divided or skipped with `--time auto`.
+//!
+//! Episodes differ in length by a factor of ten. Without rule 4, the long ones would take most of the time.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
+
+use super::context::time::Allowance;
+use crate::plan::FaultKind;
+
+/// An episode of the plan.
+pub(super) struct Entry<'a> {
+    pub(super) name: &'a str,
+    /// The fault kind that it certainly injects.
+    pub(super) kind: Option<FaultKind>,
+    pub(super) start: Option<Duration>,
+    /// The time that it took when its schedule was stored.
+    pub(super) recorded: Duration,
+}
+
+/// The state of the run.
+pub(super) struct Progress<'a> {
+    /// The time since the faults began.
+    pub(super) now: Duration,
+    pub(super) injected: &'a BTreeSet<FaultKind>,
+    pub(super) needs_failover: bool,
+    /// The episodes that have waited for a failover in vain.
+    pub(super) failover_attempts: usize,
+}
+
+#[derive(Clone, Copy)]
+pub(super) struct Turn {
+    /// The position in the plan.
+    pub(super) index: usize,
+    pub(super) repetition: u64,
+    pub(super) start: Duration,
+    pub(super) allowance: Allowance,
+    /// The kind whose first turn it is.
+    new_kind: Option<FaultKind>,
+    earlier_attempts: usize,
+}
+
+pub(super) struct Scheduler<'a> {
+    entries: Vec<Entry<'a>>,
+    time: Duration,
+    is_auto: bool,
+    /// The first entry that has not been considered.
+    position: usize,
+    /// The kinds that have not had a turn, each with the position of its last entry.
+    waiting: BTreeMap<FaultKind, usize>,
+    spent: BTreeMap<&'a str, Duration>,
+    turns: u32,
+    finished: Option<Turn>,
+}
+
+impl<'a> Scheduler<'a> {
+    pub(super) fn new(entries: Vec<Entry<'a>>, time: Duration, is_auto: bool) -> Self {
+        let waiting =
+            entries.iter().enumerate().filter_map(|(index, entry)| Some((entry.kind?, index))).collect();
+        Scheduler {
+            entries,
+            time,
+            is_auto,
+            position: 0,
+            waiting,
+            spent: BTreeMap::new(),
+            turns: 0,
+            finished: None,
+        }
+    }
+
+    /// Returns the next turn, among the entries that `can_run` on the cluster as it is.
+    pub(super) fn next(&mut self, progress: &Progress<'_>, can_run: impl Fn(usize) -> bool) -> Option<Turn> {
+        let earlier_attempts = progress.failover_attempts;
+        let is_over = progress.now >= self.time;
+        if let Some(last) = self.finished.take().filter(|last| !is_over && last.is_repeated(progress)) {
+            return Some(Turn { repetition: last.repetition + 1, new_kind: None, earlier_attempts, ..last });
+        }
+        while let Some(&Entry { kind, start, recorded, .. }) = self.entries.get(self.position) {
+            let index = self.position;
+            self.position += 1;
+            if (start.is_none() && is_over) || !can_run(index) {
+                continue;
+            }
+            self.waiting.retain(|kind, last| *last >= index && !progress.injected.contains(kind));
+            let is_divided = start.is_none() && !self.is_auto;
+            let waiting_kinds = if is_divided { count(self.waiting.len()) } else { 0 };
+            let allowance = Allowance { must_fit: start.is_none(), waiting_kinds, recorded };
+            let new_kind = kind.filter(|kind| self.waiting.remove(kind).is_some());
+            let may_skip = is_divided && new_kind.is_none() && !progress.needs_failover;
+            if !(may_skip && self.lacks_time(index, allowance, self.time.saturating_sub(progress.now))) {
+                let start = start.unwrap_or_default();
+                return Some(Turn { index, repetition: 0, start, allowance, new_kind, earlier_attempts });
+            }
+        }
+        None
+    }
+
+    pub(super) fn finish(&mut self, turn: Turn, took: Duration) {
+        *self.spent.entry(self.entries[turn.index].name).or_default() += took;
+        self.turns += 1;
+        self.finished = Some(turn);
+    }
+
+    /// Rule 4.
+    fn lacks_time(&self, index: usize, allowance: Allowance, left: Duration) -> bool {
+        let name = self.entries[index].name;
+        let total: Duration = self.spent.values().sum();
+        let mean = total.checked_div(self.turns).unwrap_or_default();
+        let own_entries = count(self.entries.iter().filter(|entry| entry.name == name).count());
+        let own_time = self.spent.get(name).copied().unwrap_or_default();
+        let is_ahead = own_time * count(self.entries.len()) > total * own_entries;
+        // Some of the later entries will be skipped too.
+        let can_fill = mean * count(self.entries.len() - index - 1) > 2 * left;
+        allowance.share(left).is_some_and(|share| share < mean) || (is_ahead && can_fill)
+    }
+}
+
+impl Turn {
+    /// Rule 2.
+    fn is_repeated(&self, progress: &Progress<'_>) -> bool {
+        let saw_no_failover = progress.needs_failover && progress.failover_attempts > self.earlier_attempts;
+        let missed_its_kind = self.new_kind.is_some_and(|kind| !progress.injected.contains(&kind));
+        self.allowance.must_fit && (saw_no_failover || missed_its_kind)
+    }
+}
+
+fn count(number: usize) -> u32 {
+    number.try_into().unwrap_or(u32::MAX)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Runs a plan whose words are a name and the seconds that it takes, such as `kill3`. A name that is a fault kind
+    /// injects that kind, unless it is `disk`. `timed` has a start time, and `depose` sees a failover at its third
+    /// attempt. Returns the turns, each with the number of kinds among which the time is divided.
+    fn turns(plan: &str, seconds: u64, is_auto: bool) -> Vec<(&str, u32)> {
+        let words = Vec::from_iter(plan.split_whitespace().map(|word| word.split_at(word.len() - 1)));
+        let kind = |name: &str| FaultKind::ALL.into_iter().find(|kind| kind.to_string() == name);
+        let entries = words.iter().map(|&(name, _)| Entry {
+            name,
+            kind: kind(name),
+            start: (name == "timed").then_some(Duration::ZERO),
+            recorded: Duration::ZERO,
+        });
+        let mut scheduler = Scheduler::new(entries.collect(), Duration::from_secs(seconds), is_auto);
+        let (mut now, mut injected, mut turns) = (Duration::ZERO, BTreeSet::new(), Vec::new());
+        loop {
+            let attempts = turns.iter().filter(|(name, _)| *name == "depose").count();
+            let needs_failover = plan.contains("depose") && attempts < 3;
+            let progress =
+                Progress { now, injected: &injected, needs_failover, failover_attempts: attempts.min(2) };
+            let Some(turn) = scheduler.next(&progress, |index| words[index].0 != "impossible") else {
+                return turns;
+            };
+            let (name, length) = words[turn.index];
+            let took = Duration::from_secs(length.parse().unwrap());
+            now += took;
+            injected.extend(kind(name).filter(|kind| *kind != FaultKind::Disk));
+            turns.push((name, turn.allowance.waiting_kinds));
+            scheduler.finish(turn, took);
+        }
+    }
+
+    fn names(plan: &str, seconds: u64, is_auto: bool) -> String {
+        Vec::from_iter(turns(plan, seconds, is_auto).into_iter().map(|(name, _)| name)).join(" ")
+    }
+
+    #[test]
+    fn episodes_run_in_order_until_the_time_is_over_but_timed_ones_always() {
+        assert_eq!(names("a2 impossible1 b2 c2 timed9 d1 timed9", 4, false), "a b timed timed");
+    }
+
+    #[test]
+    fn a_search_for_a_failover_is_repeated_and_a_missed_kind_once() {
+        assert_eq!(names("depose1 a1", 60, false), "depose depose depose a");
+        assert_eq!(names("depose1 a1", 2, false), "depose depose");
+        assert_eq!(names("disk1 kill1 disk1", 60, false), "disk disk kill disk");
+    }
+
+    #[test]
+    fn the_time_is_divided_among_the_kinds_that_wait() {
+        assert_eq!(
+            turns("kill1 a1 pause1 b1 timed1", 60, false),
+            [("kill", 2), ("a", 1), ("pause", 1), ("b", 0), ("timed", 0)]
+        );
+        let allowance = Allowance { waiting_kinds: 4, ..Allowance::default() };
+        assert_eq!(allowance.share(Duration::from_secs(20)), Some(Duration::from_secs(5)));
+    }
+
+    #[test]
+    fn new_kinds_come_first_when_time_runs_short() {
+        let plan = "kill4 a4 kill4 pause2 power2";
+        assert_eq!(names(plan, 10, false), "kill pause power");
+        assert_eq!(names(plan, 60, false), "kill a kill pause power");
+    }
+
+    #[test]
+    fn a_long_episode_gets_its_share_of_the_time_and_the_plan_lasts() {
+        let plan = "long9 a1 b1 c1 ".repeat(120);
+        let turns = turns(&plan, 120, false);
+        let long = turns.iter().filter(|(name, _)| *name == "long").count();
+        assert!((3..=4).contains(&long) && turns.len() + 8 * long >= 120, "{turns:?}");
+    }
+
+    #[test]
+    fn nothing_is_skipped_before_the_first_failover_or_with_time_auto() {
+        assert_eq!(names("kill4 a4 depose1 pause2 power2", 9, false), "kill a depose");
+        assert_eq!(
+            turns("kill4 a4 pause1 power1", 10, true),
+            [("kill", 0), ("a", 0), ("pause", 0), ("power", 0)]
+        );
+    }
+}
