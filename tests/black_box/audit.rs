@@ -25,6 +25,9 @@ fn assert_confirmed(example: &Example, summary: &Value) {
     let finding = summary["findings"][0]["what"].as_str().unwrap();
     assert!(finding.contains("promised nodes"), "{finding}");
     assert_eq!(summary["coverage"]["audit"]["confirmed"], true);
+    let problem = &summary["problems"][0];
+    let signature = "violation: a value is lost if the power fails just after a client has seen a write (see crash-state/)";
+    assert_eq!([&problem["kind"], &problem["signature"]], ["not-durable", signature]);
     assert_eq!(summary["anomalies"], Value::Array(Vec::new()));
     let kept = example.0.path().join(Path::new(summary["dir"].as_str().unwrap())).join("crash-state");
     assert!(kept.join("n1/data").is_dir() && kept.join("n1/log").is_file(), "{}", kept.display());
@@ -63,7 +66,7 @@ fn a_node_that_keeps_exiting_on_a_crash_state_is_quoted() {
     example.write("start.sh", script);
     example.edit("system.toml", "  \"python3\", ", "  \"sh\", \"{{ here }}/start.sh\", \"python3\", ");
     example.edit("system.toml", "fails_over = false\n", "retries_start = true\nstart_timeout = \"7s\"\n");
-    example.write("plan", "set nodes 1\nset time 1s\nset faults kill,power\nset audit true\nset audit-time 5s\nepisode crash-leader seed 1\n");
+    example.write("plan", "set nodes 1\nset time 1s\nset faults kill,power\nset audit true\nset audit-time 5s\n0 episode crash-leader seed 1 for 1\n");
     let findings = example.json("run --system system.toml --schedule plan", 12)["findings"].to_string();
     assert!(
         findings.contains("cannot restart after") && findings.contains("pid file is empty"),

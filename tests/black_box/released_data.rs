@@ -4,6 +4,8 @@
 use std::path::Path;
 use std::process::Command;
 
+use test_support::{Need, require};
+
 use crate::{ORDEAL, execute, json, ordeal};
 
 #[test]
@@ -36,4 +38,29 @@ fn runs_with_version_1_of_the_workload_file_open() {
 fn the_runs_backup_and_nightly_store_of_c10d5e2_open() {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases/c10d5e2/compat-c10d5e2.sh");
     assert_eq!(execute(Command::new("bash").arg(script).arg(ORDEAL)).exits(0).stdout, "compatible\n");
+}
+
+#[test]
+#[ignore = "long"]
+fn the_cluster_runs_night_export_and_crash_test_of_5e7d84f_open() {
+    if require(&[Need::SimulatedDisks, Need::Program("python3")]) {
+        test_support::cluster_slots(1);
+        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases/5e7d84f/compat-5e7d84f.sh");
+        assert_eq!(execute(Command::new("bash").arg(script).arg(ORDEAL)).exits(0).stdout, "compatible\n");
+    }
+}
+
+/// The signatures are those that the nights of earlier releases gave these runs.
+#[test]
+fn runs_with_and_without_version_1_of_the_problems_file_have_their_signatures() {
+    for (archive, run, expected) in [
+        ("problems-1/run.tar.xz", "run", ["crash", "cluster failure: a node exited, exit code 3: FATAL: no log #"]),
+        ("workload-1/runs.tar.xz", "tickets", ["anomaly", "violation: ticket # of desk b was handed out twice"]),
+    ] {
+        let dir = tempfile::tempdir().unwrap();
+        let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases").join(archive);
+        execute(Command::new("tar").arg("-xJf").arg(archive).current_dir(&dir)).exits(0);
+        let shown = json(&execute(ordeal(["show", "--json"]).arg(dir.path().join(run))).exits(0).stdout);
+        assert_eq!([&shown["problems"][0]["kind"], &shown["problems"][0]["signature"]], expected);
+    }
 }
