@@ -45,7 +45,7 @@ const NODE_MODULES: &[(&str, &[&str])] = &[
 const UNSAFE_FILES: [&str; 2] = ["wal/src/mmap.rs", "harness/core/src/lab/seccomp/listener.rs"];
 
 /// Modules that every module may import.
-const SHARED_MODULES: [&str; 3] = ["node_id", "threads", "units"];
+const SHARED_MODULES: [&str; 5] = ["node_id", "problem", "text", "threads", "units"];
 /// Modules that only re-export, and so may name every module.
 const FACADES: [&str; 4] = ["lib", "main", "compat", "internal"];
 
@@ -60,6 +60,8 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
     ("units", &[]),
     ("failure", &["exit"]),
     ("op", &[]),
+    ("text", &[]),
+    ("problem", &["exit"]),
     ("terminal", &["exit", "latch"]),
     ("restart", &["cluster", "lab", "op", "system", "verdict", "workload", "exit", "mask"]),
     (
@@ -70,8 +72,8 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
     ("observe", &["lab", "mask"]),
     ("system", &["lab", "op"]),
     ("test", &["cli", "artifacts", "lab", "plan", "report", "run", "workload", "exit"]),
-    ("cluster", &["lab", "system", "observe"]),
-    ("plan", &["lab", "cluster", "observe", "rng"]),
+    ("cluster", &["lab", "system", "observe", "mask"]),
+    ("plan", &["lab", "cluster", "system", "observe", "rng"]),
     ("workload", &["op", "system", "lab", "plan", "observe", "rng", "latch", "mask"]),
     ("artifacts", &["plan", "cluster", "system", "lab", "mask", "exit"]),
     ("verdict", &["op", "system", "workload", "plan", "artifacts", "cluster", "lab", "exit", "mask"]),
@@ -167,6 +169,10 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
     ),
 ];
 
+const EPISODES: &str = "harness/core/src/run/nemesis/episodes/";
+/// The folders of the episodes. Each may import those before it, and none the files beside them.
+const EPISODE_FOLDERS: [&str; 3] = ["context", "scripts", "search"];
+
 /// The sans-I/O modules of `node`, and the names that they must not use.
 const PURE_MODULES: [&str; 6] = ["raft", "kv", "shard", "controller", "mover", "engine"];
 const IMPURE_WORDS: [&str; 12] = [
@@ -206,6 +212,27 @@ fn node_takes_only_the_wire_of_client_and_modules_keep_their_edges() {
         [source("node/src/raft/x.rs", "use crate::storage::Storage;\nuse ordeal_client::Client;\n")];
     assert_eq!(module_violations(&violation, "node/src/", NODE_MODULES).len(), 1);
     assert_eq!(wire_violations(&violation).len(), 1);
+}
+
+#[test]
+fn no_import_cycle_joins_runs_and_crash_tests() {
+    assert!(!can_import("run", "crash_test") && !can_import("crash_test", "run"));
+    assert!(can_import("run", "restart") && can_import("crash_test", "lab"), "edges must be seen");
+}
+
+#[test]
+fn no_import_cycle_crosses_the_folders_of_the_episodes() {
+    let violations = episode_violations(&sources());
+    assert!(violations.is_empty(), "{violations:#?}");
+    for (path, text, count) in [
+        ("context/waits.rs", "use super::super::scripts::fits;", 1),
+        ("context/mod.rs", "use super::{catalogue, order};", 1),
+        ("scripts/reads.rs", "use crate::run::nemesis::episodes::search::compose;", 1),
+        ("search/compose.rs", "super::super::catalogue::find(super::targets::ranked())", 1),
+        ("search/compose.rs", "use super::super::scripts::storage;", 0),
+    ] {
+        assert_eq!(episode_violations(&[source(&format!("{EPISODES}{path}"), text)]).len(), count, "{text}");
+    }
 }
 
 #[test]
@@ -296,6 +323,40 @@ fn module_violations(sources: &[Source], base: &str, modules: &[(&str, &[&str])]
                 let is_allowed = allowed.iter().chain(&SHARED_MODULES).any(|name| *name == target);
                 if is_listed && target != module && !is_allowed {
                     violations.push(format!("{}:{number}: {module} must not import {target}", source.path));
+                }
+            }
+        }
+    }
+    violations
+}
+
+/// Returns whether one module of the harness may import another, directly or through others.
+fn can_import(from: &str, to: &str) -> bool {
+    let mut reached = vec![from];
+    let mut next = 0;
+    while let Some(&module) = reached.get(next) {
+        let (_, imports) = HARNESS_MODULES.iter().find(|(name, _)| *name == module).expect("a module");
+        for import in *imports {
+            if !reached.contains(import) {
+                reached.push(import);
+            }
+        }
+        next += 1;
+    }
+    reached.contains(&to)
+}
+
+fn episode_violations(sources: &[Source]) -> Vec<String> {
+    let mut violations = Vec::new();
+    for source in sources {
+        let inside = source.path.strip_prefix(EPISODES).and_then(|path| path.split_once('/'));
+        let Some((folder, file)) = inside else { continue };
+        let rank = EPISODE_FOLDERS.iter().position(|name| *name == folder).expect("a folder of the episodes");
+        let parent = if file == "mod.rs" { "super::" } else { "super::super::" };
+        for (number, line) in code_lines(source) {
+            for path in [parent, "episodes::"].iter().flat_map(|prefix| line.split(prefix).skip(1)) {
+                if !EPISODE_FOLDERS[..=rank].iter().any(|allowed| path.starts_with(allowed)) {
+                    violations.push(format!("{}:{number}: {folder} must not import {path}", source.path));
                 }
             }
         }
