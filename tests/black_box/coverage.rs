@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use serde_json::Value;
 use test_support::{Need, require};
 
-use super::example::Example;
+use super::example::{Example, timed_episodes};
 
 /// Every episode of a default plan, with a text that its evidence must contain.
 const EPISODES: [(&str, &str); 32] = [
@@ -44,12 +44,6 @@ const EPISODES: [(&str, &str); 32] = [
     ("interrupt", " ms earlier"),
 ];
 
-/// A schedule whose episodes all run, however long they take.
-fn schedule(settings: &str, names: &[&str]) -> String {
-    let episodes = (1..).zip(names).map(|(seed, name)| format!("0 episode {name} seed {seed} for 1\n"));
-    format!("{settings}\n{}", String::from_iter(episodes))
-}
-
 #[track_caller]
 fn assert_reached(summary: &Value, name: &str, evidence: &str) {
     let episodes = summary["coverage"]["episodes"].as_array().unwrap();
@@ -79,7 +73,7 @@ fn every_episode_reaches_its_situation_and_shows_the_evidence() {
     let names = EPISODES.map(|(name, _)| name);
     assert_eq!(BTreeSet::from_iter(drawn), BTreeSet::from(names));
     // A correct cluster may refuse to be steered, so each episode gets three turns.
-    example.write("episodes", &schedule("set nodes 3\nset groups 2\nset time 10s", &names.repeat(3)));
+    example.write("episodes", &timed_episodes("set nodes 3\nset groups 2\nset time 10s", &names.repeat(3)));
     let summary = example.json("run --schedule episodes --seed 1", 0);
     EPISODES.iter().for_each(|(name, evidence)| assert_reached(&summary, name, evidence));
     assert_eq!(weak_kinds(&summary), [""; 0]);
@@ -102,7 +96,7 @@ fn the_stored_schedule_keeps_the_conditions_that_a_run_drew() {
     assert!(drawn.iter().any(|[_, conditions, _]| conditions.as_str().is_some_and(is_varied)), "{drawn:?}");
     assert_eq!(turns(&example.json("run --schedule ordeal-runs/latest/schedule", 0)), drawn);
 
-    example.write("plain", &schedule("set nodes 3\nset time 1s", &["partition"; 6]));
+    example.write("plain", &timed_episodes("set nodes 3\nset time 1s", &["partition"; 6]));
     let plain = turns(&example.json("run --schedule plain --seed 1", 0));
     assert!(plain.len() == 6 && plain.iter().all(|[_, conditions, _]| conditions.is_null()), "{plain:?}");
 }
@@ -185,7 +179,7 @@ fn clients_alone_show_a_failover_of_etcd() {
     // of them times out at least twice before the election.
     let settings = "set system etcd/system.toml\nset set election_ms=2000\nset op-timeout 800ms\n\
                     set faults partition\nset time 36s";
-    example.write("episodes", &schedule(settings, &["depose-leader"; 5]).replace("for 1\n", "for 15\n"));
+    example.write("episodes", &timed_episodes(settings, &["depose-leader"; 5]).replace("for 1\n", "for 15\n"));
     let summary = example.json("run --schedule episodes --workload register --clients 72 --rate 150", 0);
     assert_reached(&summary, "depose-leader", "acknowledges writes after");
     assert!(summary["coverage"]["failover_ms"].as_u64() >= Some(400), "{}", summary["coverage"]);
@@ -197,7 +191,7 @@ fn redis_cluster_loses_writes_when_one_of_its_leaders_is_replaced() {
     let Some(example) = Example::needing("redis") else { return };
     example.copy_example("redis-cluster", "system.toml");
     example.copy_example("redis-cluster", "cluster_client.py");
-    example.write("episodes", &schedule("set faults partition\nset time 12s", &["depose-leader"; 3]));
+    example.write("episodes", &timed_episodes("set faults partition\nset time 12s", &["depose-leader"; 3]));
     let summary = example.json("run --system . --schedule episodes --set node_timeout_ms=500", 10);
     assert_reached(&summary, "depose-leader", "cut n");
     assert!(summary["coverage"]["failover_ms"].as_u64() >= Some(400), "{}", summary["coverage"]);
@@ -210,7 +204,7 @@ fn etcd_takes_every_admin_action() {
     let settings = "set system etcd\nset set election_ms=300\nset set snapshot_count=20\n\
                     set faults kill,partition,members,transfer\nset time 1s";
     let names = ["depose-leader", "transfer", "action-compact", "action-defragment", "lagging-follower"];
-    example.write("episodes", &schedule(settings, &[&names.repeat(2)[..], &["reconfigure"; 2]].concat()));
+    example.write("episodes", &timed_episodes(settings, &[&names.repeat(2)[..], &["reconfigure"; 2]].concat()));
     let summary = example.json("run --schedule episodes --workload register --rate 100", 0);
     for (name, evidence) in [
         ("transfer", "transfer g1"),
@@ -235,7 +229,7 @@ fn every_damage_episode_corrupts_a_file() {
         "[[process]]",
         &format!("[files]\n\"a.pad\" = \"{}\"\n[[process]]", "x".repeat(40_000)),
     );
-    example.write("episodes", &schedule("set faults damage\nset time 1s", &["corrupt-replica"; 4]));
+    example.write("episodes", &timed_episodes("set faults damage\nset time 1s", &["corrupt-replica"; 4]));
     let faults = &example.json("run --system . --schedule episodes", 0)["faults"][0];
     assert_eq!((&faults["verified"], &faults["missed"]), (&4.into(), &0.into()), "{faults}");
 }
@@ -247,7 +241,7 @@ fn older_files_keep_a_node_of_the_store_out() {
     let example = Example::new();
     let settings = "set nodes 3\nset faults kill,partition\nset failover 300ms\nset time 1s";
     // The episode needs 4 s, and its default limit of 5 s is too tight on a busy machine.
-    let episodes = schedule(settings, &["rollback"; 2]).replace("for 1\n", "for 30\n");
+    let episodes = timed_episodes(settings, &["rollback"; 2]).replace("for 1\n", "for 30\n");
     example.write("episodes", &episodes);
     assert_reached(&example.json("run --schedule episodes", 0), "rollback", "stayed out");
 }

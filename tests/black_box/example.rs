@@ -10,6 +10,13 @@ use test_support::{Need, require};
 
 use super::{CommandOutput, execute, json, ordeal};
 
+/// Returns a schedule whose episodes all run, however slow the machine is. A test that asserts what an episode has
+/// reached uses this or `--time auto`, because `--time` would skip or shorten episodes.
+pub(super) fn timed_episodes(settings: &str, names: &[&str]) -> String {
+    let episodes = (1..).zip(names).map(|(seed, name)| format!("0 episode {name} seed {seed} for 1\n"));
+    format!("{settings}\n{}", String::from_iter(episodes))
+}
+
 /// A directory that holds the example system.
 pub(super) struct Example(pub(super) TempDir);
 

@@ -69,8 +69,9 @@ use shards::json;
 /// The program under test.
 const ORDEAL: &str = env!("CARGO_BIN_EXE_ordeal");
 
-/// Returns an `ordeal` command that ignores the caller's `ORDEAL_*` settings.
+/// Returns an `ordeal` command that ignores the caller's `ORDEAL_*` settings. The test first waits for a slot.
 fn ordeal<S: AsRef<OsStr>>(args: impl IntoIterator<Item = S>) -> Command {
+    test_support::cluster_slots(1);
     let mut command = Command::new(ORDEAL);
     command.args(args);
     for name in ["ENDPOINTS", "STORE", "CLUSTER", "LOG", "CACERT", "CERT", "KEY"] {

@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
-use serde_json::Value;
+use serde_json::{Value, json};
 
-use super::example::Example;
+use super::example::{Example, timed_episodes};
 
 /// The example's primary as one role, and its proxies as another, each with a second process. A proxy finds the primary
 /// by its name. The job runs between them.
@@ -63,9 +63,7 @@ fn reached(summary: &Value) -> BTreeSet<&str> {
 fn faults_hit_a_role_a_process_and_the_clients() {
     let Some(example) = example() else { return };
     let names = ["cut-clients", "cut-roles", "kill-process", "pause-clients", "pause-process"];
-    // Episodes with a time all run, however long they take.
-    let episodes = names.map(|name| format!("0 episode {name} seed 1 for 1\n")).concat();
-    example.write("faults", &format!("{episodes}0 episode crash-node with role=store seed 1 for 1\n"));
+    example.write("faults", &timed_episodes("", &[&names[..], &["crash-node with role=store"]].concat()));
     let summary = example.json("run --system system.toml --schedule faults --failover 300ms --time 5s", 0);
     assert_eq!(reached(&summary), BTreeSet::from_iter(names.into_iter().chain(["crash-node"])), "{summary}");
     let roles = &summary["coverage"]["roles"];
@@ -83,10 +81,31 @@ fn faults_hit_a_role_a_process_and_the_clients() {
 
 #[test]
 #[ignore = "long"]
+fn added_fault_kinds_run_from_a_schedule_and_keep_their_names() {
+    let Some(example) = example() else { return };
+    let schedule = "set time 3s\n0.2 kill-process n1 number 2 for 0.2\n0.8 pause-process n2 number 1 for 0.2\n\
+                    1.4 cut-clients n1 replies for 0.2\n2 pause-clients even for 0.2\n2.6 pause n2 for 0.1\n";
+    example.write("faults", schedule);
+    for path in ["faults", "ordeal-runs/latest/schedule"] {
+        let summary = example.json(&format!("run --system system.toml --schedule {path}"), 0);
+        let by_name = json!({"kill-process": 1, "pause-process": 1, "cut-clients": 1, "pause-clients": 1, "pause": 1});
+        assert_eq!(summary["coverage"]["faults"], by_name, "{summary}");
+        let counts = summary["faults"].as_array().unwrap().iter().map(|count| json!([count["kind"], count["undone"]]));
+        assert_eq!(Value::from_iter(counts), json!([["kill", 1], ["pause", 3], ["partition", 1]]));
+    }
+    let events = example.read("ordeal-runs/latest/events.jsonl");
+    let first = events.lines().map(super::json).find(|event| event["event"] == "fault_began").unwrap();
+    assert_eq!([&first["kind"], &first["true_kind"]], ["kill", "kill-process"]);
+    assert!(example.run("show").exits(0).stdout.contains("1 pause and 1 process pause and 1 client pause verified"));
+}
+
+#[test]
+#[ignore = "long"]
 fn a_bug_between_two_roles_is_found() {
     let Some(example) = example() else { return };
     example.edit("server.py", "CACHE_FALLBACK = False", "CACHE_FALLBACK = True");
-    let line = "run --system system.toml --nemesis cut-roles --failover 300ms --time 4s --seed 1";
+    example.write("faults", &timed_episodes("set faults partition", &["cut-roles"; 8]));
+    let line = "run --system system.toml --schedule faults --failover 300ms --time 4s --seed 1";
     let output = example.run(line).exits(10).stdout;
     assert!(output.contains("proxy: n1 n2; store: n3") && output.contains("Stale read"), "{output}");
 }
