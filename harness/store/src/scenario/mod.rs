@@ -96,6 +96,10 @@ impl Layout {
 /// Like the suite's `maxraftstate` of 1000 bytes: a snapshot every few dozen entries, with minimal watch
 /// history.
 const SHORT_LOGS: &[&str] = &["--snapshot-entries", "50", "--snapshot-bytes", "1000", "--kept-changes", "1"];
+/// The limit for a log with [`SHORT_LOGS`]: 8 × 1000 bytes, as in the suite.
+const LOG_BYTES_MAX: f64 = 8_000.0;
+/// Like a `maxraftstate` of 1: nearly all state is in the snapshot. Four of every eight entries are kept.
+const SHORTEST: &[&str] = &["--snapshot-entries", "8", "--snapshot-bytes", "1", "--kept-changes", "1"];
 
 /// The result of a script's step.
 pub type Step<T = ()> = Result<T, Halt>;

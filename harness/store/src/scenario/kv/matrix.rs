@@ -11,7 +11,7 @@ use crate::exit::Cause;
 use crate::lab::Lab;
 use crate::plan::{ReadLevel, Settings, WorkloadKind};
 use crate::scenario::context::{ELECTION, Testbed};
-use crate::scenario::{Layout, SHORT_LOGS, Scenario, Step};
+use crate::scenario::{LOG_BYTES_MAX, SHORT_LOGS, Step};
 use crate::workload::{KeyPool, Workers, WorkersConfig, final_reads};
 
 /// One combination of settings.
@@ -34,171 +34,123 @@ const PLAIN: Row = Row {
     random_keys: false,
 };
 
-/// Builds the scenario for one combination.
-macro_rules! row {
-    ($name:literal, $source:literal, $seconds:literal, $nodes:literal, $args:expr, $what:literal, $row:expr) => {
-        Scenario {
-            name: $name,
-            what: $what,
-            source: $source,
-            seconds: $seconds,
-            nodes: $nodes,
-            node_args: $args,
-            layout: Layout::ONE,
-            script: |testbed| generic(testbed, $row),
-        }
-    };
-}
-
 /// Disables snapshots, like a `maxraftstate` of -1.
 const NEVER: &[&str] = &["--snapshot-entries", "1000000000", "--snapshot-bytes", "1000000000000"];
 
-pub(crate) const SCENARIOS: &[Scenario] = &[
-    row!("kv-basic", "TestBasic 3A/4B", 9, 5, NEVER, "One client.", Row { clients: 1, ..PLAIN }),
-    row!("kv-concurrent", "TestConcurrent 3A/4B", 9, 5, NEVER, "Five clients.", PLAIN),
-    row!(
-        "kv-unreliable",
-        "TestUnreliable 3A/4B",
-        9,
-        5,
-        NEVER,
-        "Five clients, an unreliable network.",
-        Row { unreliable: true, ..PLAIN }
-    ),
-    row!(
-        "kv-partitions-one-client",
-        "TestManyPartitionsOneClient 3A/4B",
-        14,
-        5,
-        NEVER,
-        "One client, random partitions.",
-        Row { clients: 1, partitions: true, ..PLAIN }
-    ),
-    row!(
-        "kv-partitions-many-clients",
-        "TestManyPartitionsManyClients 3A/4B",
-        14,
-        5,
-        NEVER,
-        "Five clients, random partitions.",
-        Row { partitions: true, ..PLAIN }
-    ),
-    row!(
-        "kv-persist-one-client",
-        "TestPersistOneClient 3A/4B",
-        12,
-        5,
-        NEVER,
-        "One client, all nodes killed and restarted.",
-        Row { clients: 1, crash: true, ..PLAIN }
-    ),
-    row!(
-        "kv-persist-concurrent",
-        "TestPersistConcurrent 3A/4B",
-        12,
-        5,
-        NEVER,
-        "Five clients, all nodes killed and restarted.",
-        Row { crash: true, ..PLAIN }
-    ),
-    row!(
-        "kv-persist-concurrent-unreliable",
-        "TestPersistConcurrentUnreliable 3A/4B",
-        12,
-        5,
-        NEVER,
-        "Five clients, all nodes killed and restarted, an unreliable network.",
-        Row { crash: true, unreliable: true, ..PLAIN }
-    ),
-    row!(
-        "kv-persist-partition",
-        "TestPersistPartition 3A/4B",
-        17,
-        5,
-        NEVER,
-        "Five clients, random partitions, all nodes killed and restarted.",
-        Row { crash: true, partitions: true, ..PLAIN }
-    ),
-    row!(
-        "kv-persist-partition-unreliable",
-        "TestPersistPartitionUnreliable 3A/4B",
-        17,
-        5,
-        NEVER,
-        "Five clients, random partitions, all nodes killed and restarted, an unreliable network.",
-        Row { crash: true, partitions: true, unreliable: true, ..PLAIN }
-    ),
-    row!(
-        "kv-persist-partition-unreliable-linearizable",
-        "TestPersistPartitionUnreliableLinearizable 3A/4B",
-        20,
-        7,
-        NEVER,
-        "Like kv-persist-partition-unreliable, with fifteen clients, seven nodes and compare-and-sets.",
-        Row { clients: 15, crash: true, partitions: true, unreliable: true, random_keys: true, ..PLAIN }
-    ),
-    row!(
-        "kv-snapshot-recover",
-        "TestSnapshotRecover 3B/4C",
-        12,
-        5,
-        SHORT_LOGS,
-        "One client, short logs, all nodes killed and restarted.",
-        Row { clients: 1, crash: true, short_logs: true, ..PLAIN }
-    ),
-    row!(
-        "kv-snapshot-recover-many-clients",
-        "TestSnapshotRecoverManyClients 3B/4C",
-        12,
-        5,
-        SHORT_LOGS,
-        "Twenty clients, short logs, all nodes killed and restarted.",
-        Row { clients: 20, crash: true, short_logs: true, ..PLAIN }
-    ),
-    row!(
-        "kv-snapshot-unreliable",
-        "TestSnapshotUnreliable 3B/4C",
-        9,
-        5,
-        SHORT_LOGS,
-        "Five clients, short logs, an unreliable network.",
-        Row { unreliable: true, short_logs: true, ..PLAIN }
-    ),
-    row!(
-        "kv-snapshot-unreliable-recover",
-        "TestSnapshotUnreliableRecover 3B/4C",
-        12,
-        5,
-        SHORT_LOGS,
-        "Five clients, short logs, all nodes killed and restarted, an unreliable network.",
-        Row { crash: true, unreliable: true, short_logs: true, ..PLAIN }
-    ),
-    row!(
-        "kv-snapshot-unreliable-recover-partition",
-        "TestSnapshotUnreliableRecoverConcurrentPartition 3B/4C",
-        17,
-        5,
-        SHORT_LOGS,
-        "Five clients, short logs, random partitions, all nodes killed and restarted, an unreliable network.",
-        Row { crash: true, partitions: true, unreliable: true, short_logs: true, ..PLAIN }
-    ),
-    row!(
-        "kv-snapshot-unreliable-recover-partition-linearizable",
-        "TestSnapshotUnreliableRecoverConcurrentPartitionLinearizable 3B/4C",
-        20,
-        7,
-        SHORT_LOGS,
-        "Like kv-snapshot-unreliable-recover-partition, with fifteen clients, seven nodes and compare-and-sets.",
-        Row {
-            clients: 15,
-            crash: true,
-            partitions: true,
-            unreliable: true,
-            short_logs: true,
-            random_keys: true
-        }
-    ),
-];
+scenarios! {
+    defaults { nodes: 5, node_args: NEVER }
+
+    /// One client.
+    "kv-basic" {
+        source: "TestBasic 3A/4B", seconds: 9, script: |testbed| generic(testbed, Row { clients: 1, ..PLAIN })
+    }
+    /// Five clients.
+    "kv-concurrent" { source: "TestConcurrent 3A/4B", seconds: 9, script: |testbed| generic(testbed, PLAIN) }
+    /// Five clients, an unreliable network.
+    "kv-unreliable" {
+        source: "TestUnreliable 3A/4B",
+        seconds: 9,
+        script: |testbed| generic(testbed, Row { unreliable: true, ..PLAIN }),
+    }
+    /// One client, random partitions.
+    "kv-partitions-one-client" {
+        source: "TestManyPartitionsOneClient 3A/4B",
+        seconds: 14,
+        script: |testbed| generic(testbed, Row { clients: 1, partitions: true, ..PLAIN }),
+    }
+    /// Five clients, random partitions.
+    "kv-partitions-many-clients" {
+        source: "TestManyPartitionsManyClients 3A/4B",
+        seconds: 14,
+        script: |testbed| generic(testbed, Row { partitions: true, ..PLAIN }),
+    }
+    /// One client, all nodes killed and restarted.
+    "kv-persist-one-client" {
+        source: "TestPersistOneClient 3A/4B",
+        seconds: 12,
+        script: |testbed| generic(testbed, Row { clients: 1, crash: true, ..PLAIN }),
+    }
+    /// Five clients, all nodes killed and restarted.
+    "kv-persist-concurrent" {
+        source: "TestPersistConcurrent 3A/4B",
+        seconds: 12,
+        script: |testbed| generic(testbed, Row { crash: true, ..PLAIN }),
+    }
+    /// Five clients, all nodes killed and restarted, an unreliable network.
+    "kv-persist-concurrent-unreliable" {
+        source: "TestPersistConcurrentUnreliable 3A/4B",
+        seconds: 12,
+        script: |testbed| generic(testbed, Row { crash: true, unreliable: true, ..PLAIN }),
+    }
+    /// Five clients, random partitions, all nodes killed and restarted.
+    "kv-persist-partition" {
+        source: "TestPersistPartition 3A/4B",
+        seconds: 17,
+        script: |testbed| generic(testbed, Row { crash: true, partitions: true, ..PLAIN }),
+    }
+    /// Five clients, random partitions, all nodes killed and restarted, an unreliable network.
+    "kv-persist-partition-unreliable" {
+        source: "TestPersistPartitionUnreliable 3A/4B",
+        seconds: 17,
+        script: |testbed| generic(testbed, Row { crash: true, partitions: true, unreliable: true, ..PLAIN }),
+    }
+    /// Like kv-persist-partition-unreliable, with fifteen clients, seven nodes and compare-and-sets.
+    "kv-persist-partition-unreliable-linearizable" {
+        source: "TestPersistPartitionUnreliableLinearizable 3A/4B",
+        seconds: 20,
+        nodes: 7,
+        script: |testbed| generic(testbed, Row {
+            clients: 15, crash: true, partitions: true, unreliable: true, random_keys: true, ..PLAIN
+        }),
+    }
+    /// One client, short logs, all nodes killed and restarted.
+    "kv-snapshot-recover" {
+        source: "TestSnapshotRecover 3B/4C",
+        seconds: 12,
+        node_args: SHORT_LOGS,
+        script: |testbed| generic(testbed, Row { clients: 1, crash: true, short_logs: true, ..PLAIN }),
+    }
+    /// Twenty clients, short logs, all nodes killed and restarted.
+    "kv-snapshot-recover-many-clients" {
+        source: "TestSnapshotRecoverManyClients 3B/4C",
+        seconds: 12,
+        node_args: SHORT_LOGS,
+        script: |testbed| generic(testbed, Row { clients: 20, crash: true, short_logs: true, ..PLAIN }),
+    }
+    /// Five clients, short logs, an unreliable network.
+    "kv-snapshot-unreliable" {
+        source: "TestSnapshotUnreliable 3B/4C",
+        seconds: 9,
+        node_args: SHORT_LOGS,
+        script: |testbed| generic(testbed, Row { unreliable: true, short_logs: true, ..PLAIN }),
+    }
+    /// Five clients, short logs, all nodes killed and restarted, an unreliable network.
+    "kv-snapshot-unreliable-recover" {
+        source: "TestSnapshotUnreliableRecover 3B/4C",
+        seconds: 12,
+        node_args: SHORT_LOGS,
+        script: |testbed| generic(testbed, Row { crash: true, unreliable: true, short_logs: true, ..PLAIN }),
+    }
+    /// Five clients, short logs, random partitions, all nodes killed and restarted, an unreliable network.
+    "kv-snapshot-unreliable-recover-partition" {
+        source: "TestSnapshotUnreliableRecoverConcurrentPartition 3B/4C",
+        seconds: 17,
+        node_args: SHORT_LOGS,
+        script: |testbed| generic(testbed, Row {
+            crash: true, partitions: true, unreliable: true, short_logs: true, ..PLAIN
+        }),
+    }
+    /// Like kv-snapshot-unreliable-recover-partition, with fifteen clients, seven nodes and compare-and-sets.
+    "kv-snapshot-unreliable-recover-partition-linearizable" {
+        source: "TestSnapshotUnreliableRecoverConcurrentPartitionLinearizable 3B/4C",
+        seconds: 20,
+        nodes: 7,
+        node_args: SHORT_LOGS,
+        script: |testbed| generic(testbed, Row {
+            clients: 15, crash: true, partitions: true, unreliable: true, short_logs: true, random_keys: true
+        }),
+    }
+}
 
 const ROUNDS: u32 = 3;
 /// The length of a round. It doubles with partitions, so that several occur.
@@ -207,8 +159,6 @@ const ROUND: Duration = Duration::from_secs(2);
 const RATE: u32 = 1_000;
 /// The minimum of replies per client and round, so that the check is not vacuous. It allows for a 4 s outage.
 const ANSWERS_MIN: u32 = 2;
-/// 8 × 1000 bytes, as in the suite.
-const LOG_BYTES_MAX: f64 = 8_000.0;
 const FINAL_READS_TIME_MAX: Duration = Duration::from_secs(60);
 
 fn generic(testbed: &mut Testbed<'_>, row: Row) -> Step {

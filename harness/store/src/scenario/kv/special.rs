@@ -7,7 +7,7 @@ use std::time::{Duration, Instant};
 use crate::lab::Lab;
 use crate::scenario::context::expect::AGREE_TIME_MAX;
 use crate::scenario::context::{ELECTION, Testbed, ms};
-use crate::scenario::{Halt, SHORT_LOGS, Step};
+use crate::scenario::{Halt, LOG_BYTES_MAX, SHORT_LOGS, Step};
 use ordeal_harness_core::internal::concurrently;
 
 scenarios! {
@@ -34,8 +34,6 @@ scenarios! {
     }
 }
 
-/// 8 × 1000 bytes, as in the suite.
-const LOG_BYTES_MAX: f64 = 8_000.0;
 /// The suite's limit for a snapshot with one key and one client.
 const SNAPSHOT_BYTES_MAX: f64 = 500.0;
 /// 100 ms / 3.

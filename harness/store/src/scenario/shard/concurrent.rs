@@ -10,38 +10,26 @@ use crate::scenario::context::{ELECTION, Testbed};
 use crate::scenario::{SHORT_LOGS, Step};
 
 scenarios! {
-    defaults { nodes: NODES, layout: LAYOUT }
+    defaults { nodes: NODES, layout: LAYOUT, node_args: SHORT_LOGS }
 
     /// Ten clients append while groups join and leave; all groups are killed during migrations, and another
     /// change follows.
-    "concurrent-1" {
-        source: "TestConcurrent1 shardkv", seconds: 15, node_args: SHORT_LOGS, script: concurrent_1
-    }
+    "concurrent-1" { source: "TestConcurrent1 shardkv", seconds: 15, script: concurrent_1 }
     /// Ten clients append while shards migrate to one group, to two others and back; then two groups are
     /// killed and restarted.
-    "concurrent-2" { source: "TestConcurrent2 shardkv", seconds: 20, script: concurrent_2 }
+    "concurrent-2" { source: "TestConcurrent2 shardkv", seconds: 20, node_args: &[], script: concurrent_2 }
     /// For 12 s groups join, leave, crash and restart while ten clients append continuously.
-    "concurrent-3" {
-        source: "TestConcurrent3 shardkv", seconds: 25, node_args: SHORT_LOGS, script: concurrent_3
-    }
+    "concurrent-3" { source: "TestConcurrent3 shardkv", seconds: 25, script: concurrent_3 }
     /// Checks and appends over an unreliable network while groups join and leave.
-    "unreliable-1" {
-        source: "TestUnreliable1 shardkv", seconds: 20, node_args: SHORT_LOGS, script: unreliable_1
-    }
+    "unreliable-1" { source: "TestUnreliable1 shardkv", seconds: 20, script: unreliable_1 }
     /// Ten clients append over an unreliable network while groups join and leave.
     "unreliable-2" {
-        source: "TestUnreliable2 shardkv",
-        seconds: 15,
-        node_args: SHORT_LOGS,
-        script: |testbed| unreliable_2(testbed, Kind::Append),
+        source: "TestUnreliable2 shardkv", seconds: 15, script: |testbed| unreliable_2(testbed, Kind::Append)
     }
     /// Ten clients put, append and get ten shared keys over an unreliable network while groups join and
     /// leave.
     "unreliable-3" {
-        source: "TestUnreliable3 shardkv",
-        seconds: 15,
-        node_args: SHORT_LOGS,
-        script: |testbed| unreliable_2(testbed, Kind::Mixed),
+        source: "TestUnreliable3 shardkv", seconds: 15, script: |testbed| unreliable_2(testbed, Kind::Mixed)
     }
 }
 

@@ -13,23 +13,21 @@ use crate::scenario::context::{ELECTION, Testbed, ms};
 use crate::scenario::{Halt, SHORT_LOGS, Step};
 
 scenarios! {
-    defaults { nodes: NODES, layout: LAYOUT }
+    defaults { source: "not in the suite", nodes: NODES, layout: LAYOUT }
 
     /// A shard migrates back and forth under writes while migration messages are seconds late; stale ones
     /// must not delete it.
-    "ping-pong" { source: "not in the suite", seconds: 30, node_args: SHORT_LOGS, script: ping_pong }
+    "ping-pong" { seconds: 30, node_args: SHORT_LOGS, script: ping_pong }
     /// Writes whose replies are lost are retried after their shards migrate; each applies once.
-    "retry-across-move" { source: "not in the suite", seconds: 12, script: retry_across_move }
+    "retry-across-move" { seconds: 12, script: retry_across_move }
     /// Two groups repeatedly swap all their shards, and both leaders are killed during the migrations.
-    "opposite-moves" { source: "not in the suite", seconds: 25, script: opposite_moves }
+    "opposite-moves" { seconds: 25, script: opposite_moves }
     /// All groups are killed during migrations and restarted while the controller is down; they still serve
     /// their shards.
-    "restart-without-controller" {
-        source: "not in the suite", seconds: 12, node_args: SHORT_LOGS, script: restart_without_controller
-    }
+    "restart-without-controller" { seconds: 12, node_args: SHORT_LOGS, script: restart_without_controller }
     /// A group is paused through several configurations; other groups' shards stay available, and it catches
     /// up.
-    "stopped-over-two-configurations" { source: "not in the suite", seconds: 20, script: paused_over_two }
+    "stopped-over-two-configurations" { seconds: 20, script: paused_over_two }
 }
 
 /// The shard that single-shard scenarios use.

@@ -12,7 +12,7 @@ use crate::scenario::context::admin::{is_even, owned};
 use crate::scenario::context::groups::{A, B, C, ExpectedValues, MOVES_TIME_MAX, NODES};
 use crate::scenario::context::load::{Kind, Load, TIMEOUT};
 use crate::scenario::context::{ELECTION, Testbed, ms};
-use crate::scenario::{Halt, Layout, Step};
+use crate::scenario::{Halt, Layout, SHORTEST, Step};
 
 scenarios! {
     defaults { nodes: NODES, layout: FEW }
@@ -88,8 +88,6 @@ const MANY: Layout = Layout { groups: 10, replicas: Some(3), shards: 12 };
 /// Groups on the same nodes as A, which go down with it.
 const SAME_NODES_AS_A: u32 = A + 4;
 const AGAIN_SAME_NODES_AS_A: u32 = A + 8;
-/// Nearly all state is in the snapshot. Four of every eight entries are kept.
-const SHORTEST: &[&str] = &["--snapshot-entries", "8", "--snapshot-bytes", "1", "--kept-changes", "1"];
 /// 60 keys, as in the suite.
 const KEYS_PER_SHARD: usize = 5;
 

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use crate::scenario::context::groups::{A, B, C, ExpectedValues, LAYOUT, MOVES_TIME_MAX, NODES};
 use crate::scenario::context::{ELECTION, Testbed};
-use crate::scenario::{Halt, SHORT_LOGS, Step};
+use crate::scenario::{Halt, LOG_BYTES_MAX, SHORT_LOGS, SHORTEST, Step};
 use crate::system::{GroupView, NodeView};
 
 scenarios! {
@@ -44,10 +44,6 @@ scenarios! {
     }
 }
 
-/// Like a `maxraftstate` of 1: nearly all state is in the snapshot. Four of every eight entries are kept.
-const SHORTEST: &[&str] = &["--snapshot-entries", "8", "--snapshot-bytes", "1", "--kept-changes", "1"];
-/// 8 × 1000 bytes, as in the suite.
-const LOG_BYTES_MAX: f64 = 8_000.0;
 /// The limit for migrating ten short keys. The suite sleeps this long and then kills the donor.
 const MOVED_IN: Duration = Duration::from_secs(1);
 
