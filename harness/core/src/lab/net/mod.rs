@@ -2,5 +2,6 @@
 
 pub mod impairment;
 pub mod kernel;
+mod nonblocking;
 pub mod partition;
 pub mod proxy;

@@ -150,24 +150,6 @@ impl ProbeStats {
         ))
     }
 
-    /// Combines the statistics of two links.
-    pub(crate) fn merge(self, other: ProbeStats) -> ProbeStats {
-        let fastest = [self.fastest, other.fastest].into_iter().flatten().min();
-        ProbeStats {
-            settled: self.settled + other.settled,
-            lost: self.lost + other.lost,
-            arrived: self.arrived + other.arrived,
-            copies: self.copies + other.copies,
-            overtaken: self.overtaken + other.overtaken,
-            changed: self.changed + other.changed,
-            fastest,
-            slowest: self.slowest.max(other.slowest),
-            flow: (self.flow.0 + other.flow.0, self.flow.1 + other.flow.1),
-            size: self.size.max(other.size),
-            broken: self.broken + other.broken,
-        }
-    }
-
     /// Describes the evidence for `impairment`.
     pub(crate) fn proof(&self, impairment: &Impairment) -> String {
         let settled = self.settled;
@@ -220,9 +202,22 @@ pub(crate) fn verify_all(
     sum.verify_random(impairment).map_err(|mismatch| format!("{}: {mismatch}", links()))
 }
 
+/// Combines the statistics of several links.
 impl std::iter::Sum for ProbeStats {
     fn sum<I: Iterator<Item = ProbeStats>>(link_stats: I) -> ProbeStats {
-        link_stats.fold(ProbeStats::default(), ProbeStats::merge)
+        link_stats.fold(ProbeStats::default(), |sum, other| ProbeStats {
+            settled: sum.settled + other.settled,
+            lost: sum.lost + other.lost,
+            arrived: sum.arrived + other.arrived,
+            copies: sum.copies + other.copies,
+            overtaken: sum.overtaken + other.overtaken,
+            changed: sum.changed + other.changed,
+            fastest: [sum.fastest, other.fastest].into_iter().flatten().min(),
+            slowest: sum.slowest.max(other.slowest),
+            flow: (sum.flow.0 + other.flow.0, sum.flow.1 + other.flow.1),
+            size: sum.size.max(other.size),
+            broken: sum.broken + other.broken,
+        })
     }
 }
 

@@ -1,18 +1,16 @@
 //! Probes that measure an impairment. They have their own port and bypass partitions.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::net::{SocketAddr, UdpSocket};
-use std::sync::Mutex;
+use std::net::UdpSocket;
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail};
+use anyhow::bail;
 
+use super::probe_sockets::ProbeSockets;
 use crate::lab::net::impairment::Impairment;
 use crate::lab::net::impairment::stats::{ProbeStats, verify_all};
 use crate::lab::{Link, PROBE_TIMEOUT, SILENCE};
 use crate::node_id::NodeId;
-use crate::threads::Lock;
 
 /// The minimum interval between two probes on a link.
 const PACE: Duration = Duration::from_millis(1);
@@ -33,10 +31,7 @@ const PROBE_BYTES_MAX: usize = 1_400;
 /// Measures impairments with one UDP socket in each node's namespace.
 #[derive(Debug)]
 pub(crate) struct Meter {
-    sockets: BTreeMap<NodeId, UdpSocket>,
-    addresses: BTreeMap<NodeId, SocketAddr>,
-    /// The current round. Late probes of earlier rounds are ignored.
-    round: Mutex<u64>,
+    sockets: ProbeSockets,
 }
 
 /// The probes over one link.
@@ -52,12 +47,7 @@ struct LinkProbes {
 
 impl Meter {
     pub(crate) fn new(sockets: BTreeMap<NodeId, UdpSocket>) -> anyhow::Result<Meter> {
-        let mut addresses = BTreeMap::new();
-        for (&node, socket) in &sockets {
-            socket.set_nonblocking(true)?;
-            addresses.insert(node, socket.local_addr()?);
-        }
-        Ok(Meter { sockets, addresses, round: Mutex::new(0) })
+        Ok(Meter { sockets: ProbeSockets::new(sockets)? })
     }
 
     /// Sends probes until they confirm `impairment` on all `links`, and describes the evidence.
@@ -87,8 +77,7 @@ impl Meter {
         links: &BTreeSet<Link>,
         is_done: impl Fn(&BTreeSet<Link>) -> anyhow::Result<bool>,
     ) -> anyhow::Result<()> {
-        let mut round = self.round.locked();
-        *round += 1;
+        let round = self.sockets.begin_round();
         let mut by_link: BTreeMap<Link, LinkProbes> =
             links.iter().map(|&link| (link, LinkProbes::default())).collect();
         let (start, mut sent) = (Instant::now(), 0);
@@ -119,8 +108,7 @@ impl Meter {
         backoff: u32,
         deadline: Instant,
     ) -> anyhow::Result<BTreeMap<Link, ProbeStats>> {
-        let mut round = self.round.locked();
-        *round += 1;
+        let round = self.sockets.begin_round();
         let mut by_link: BTreeMap<Link, LinkProbes> =
             links.iter().map(|&link| (link, LinkProbes::default())).collect();
         let pace = pace(links) * backoff;
@@ -165,42 +153,22 @@ impl Meter {
     }
 
     fn send(&self, link: Link, round: u64, probes: &mut LinkProbes, bytes: usize) -> anyhow::Result<()> {
-        let (Some(socket), Some(to)) = (self.sockets.get(&link.from), self.addresses.get(&link.to)) else {
-            bail!("no probe socket for {link}");
-        };
         let number = u64::try_from(probes.probes.len()).expect("the probe count is small");
         let probe = probe(link, round, number, bytes);
         let now = Instant::now();
-        match socket.send_to(&probe, to) {
-            Ok(_) => probes.probes.push((now, false)),
-            // The buffers are full under load. This probe does not count.
-            Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::OutOfMemory) => {}
-            Err(error) => return Err(error).with_context(|| format!("send a probe over {link}")),
+        // A probe that the buffers refuse does not count.
+        if self.sockets.send(link, &probe)? {
+            probes.probes.push((now, false));
         }
         Ok(())
     }
 
     fn receive(&self, round: u64, by_link: &mut BTreeMap<Link, LinkProbes>) -> anyhow::Result<()> {
-        for (&to, socket) in &self.sockets {
-            let mut bytes = [0; PROBE_BYTES_MAX];
-            loop {
-                match socket.recv_from(&mut bytes) {
-                    Ok((length, source)) => {
-                        let from = self.addresses.iter().find(|(_, address)| **address == source);
-                        let link = from.map(|(&from, _)| Link { from, to });
-                        if let Some((link, probes)) =
-                            link.and_then(|link| Some((link, by_link.get_mut(&link)?)))
-                        {
-                            probes.on_arrival(link, round, &bytes[..length]);
-                        }
-                    }
-                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-                    Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                    Err(error) => return Err(error).with_context(|| format!("receive probes at {to}")),
-                }
+        self.sockets.receive(&mut [0; PROBE_BYTES_MAX], |link, bytes| {
+            if let Some(probes) = by_link.get_mut(&link) {
+                probes.on_arrival(link, round, bytes);
             }
-        }
-        Ok(())
+        })
     }
 }
 

@@ -9,6 +9,7 @@ pub(crate) mod firewall;
 mod lost_segments;
 mod meter;
 pub(crate) mod namespace;
+mod probe_sockets;
 pub(crate) mod prober;
 mod queue;
 mod recorder;
@@ -37,8 +38,8 @@ use self::prober::Prober;
 use self::recorder::Recorder;
 use self::redelivery::Redelivery;
 use self::shaper::{Port, Shaper};
-use super::impairment::Impairment;
 use super::impairment::journal::Journal;
+use super::impairment::{Impairment, JOURNAL};
 use crate::lab::sandbox::command::is_inside;
 use crate::lab::{
     Impairments, Keep, Lab, LabKind, Link, PROBE_TIMEOUT, SILENCE, all_links, check_links, same_impairment,
@@ -464,7 +465,7 @@ impl Lab for KernelLab {
 
     fn keep(&self, keep: &Keep) -> anyhow::Result<()> {
         let mut state = self.state.locked();
-        let journal = Arc::new(Mutex::new(Journal::create(keep.journal(), keep.origin)?));
+        let journal = Arc::new(Mutex::new(Journal::create(keep.dir.join(JOURNAL), keep.origin)?));
         if keep.pcap {
             let ports: Vec<String> = self.networks.keys().map(|&node| port_of(node)).collect();
             state.recorder =

@@ -2,16 +2,14 @@
 //! link can be probed even if its nodes are paused or dead.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::io;
-use std::net::{Ipv4Addr, SocketAddr, UdpSocket};
-use std::sync::Mutex;
+use std::net::{Ipv4Addr, UdpSocket};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail};
 
+use super::probe_sockets::ProbeSockets;
 use crate::lab::{Link, SILENCE};
 use crate::node_id::NodeId;
-use crate::threads::Lock;
 
 /// The interval between retransmissions. Several fit within [`SILENCE`].
 const RESEND_INTERVAL: Duration = Duration::from_millis(20);
@@ -24,10 +22,7 @@ const PROBE_BYTES: usize = 16;
 /// Probes links with one UDP socket per namespace.
 #[derive(Debug)]
 pub(crate) struct Prober {
-    sockets: BTreeMap<NodeId, UdpSocket>,
-    addresses: BTreeMap<NodeId, SocketAddr>,
-    /// The current round. Late probes of earlier rounds are ignored.
-    round: Mutex<u64>,
+    sockets: ProbeSockets,
 }
 
 impl Prober {
@@ -36,12 +31,7 @@ impl Prober {
         let own =
             UdpSocket::bind((harness, 0)).with_context(|| format!("bind a probe socket to {harness}"))?;
         sockets.insert(HARNESS, own);
-        let mut addresses = BTreeMap::new();
-        for (&node, socket) in &sockets {
-            socket.set_nonblocking(true)?;
-            addresses.insert(node, socket.local_addr()?);
-        }
-        Ok(Prober { sockets, addresses, round: Mutex::new(0) })
+        Ok(Prober { sockets: ProbeSockets::new(sockets)? })
     }
 
     /// Probes `links` concurrently and returns those on which a probe arrived. Ends when all but the `silent`
@@ -55,8 +45,7 @@ impl Prober {
         silent: &BTreeSet<Link>,
         timeout: Duration,
     ) -> anyhow::Result<BTreeSet<Link>> {
-        let mut round = self.round.locked();
-        *round += 1;
+        let round = self.sockets.begin_round();
         let controls: BTreeSet<Link> = links.iter().map(|link| Link { from: HARNESS, to: link.to }).collect();
         let probed: BTreeSet<Link> = links.union(&controls).copied().collect();
         let awaited: BTreeSet<Link> = probed.difference(silent).copied().collect();
@@ -66,14 +55,19 @@ impl Prober {
         loop {
             if start.elapsed() >= RESEND_INTERVAL * sends {
                 for link in probed.difference(&arrived) {
-                    self.send(*link, *round)?;
+                    // A probe that the buffers refuse will be resent.
+                    self.sockets.send(*link, &probe(*link, *round))?;
                 }
                 sends += 1;
             }
             // Reads the clock before the sockets, so that a probe that arrived in time counts even if this
             // thread was descheduled.
             let elapsed = start.elapsed();
-            self.receive(*round, &mut arrived)?;
+            self.sockets.receive(&mut [0; PROBE_BYTES], |link, bytes| {
+                if bytes == probe(link, *round) {
+                    arrived.insert(link);
+                }
+            })?;
             let complete = awaited.is_subset(&arrived) && elapsed >= duration_min;
             if complete || elapsed >= timeout {
                 break;
@@ -85,48 +79,12 @@ impl Prober {
         }
         Ok(arrived.intersection(links).copied().collect())
     }
-
-    fn send(&self, link: Link, round: u64) -> anyhow::Result<()> {
-        let (Some(socket), Some(to)) = (self.sockets.get(&link.from), self.addresses.get(&link.to)) else {
-            bail!("no probe socket for {link}");
-        };
-        let mut probe = [0; PROBE_BYTES];
-        probe[..8].copy_from_slice(&round.to_le_bytes());
-        probe[8..12].copy_from_slice(&link.from.0.to_le_bytes());
-        probe[12..].copy_from_slice(&link.to.0.to_le_bytes());
-        match socket.send_to(&probe, to) {
-            Ok(_) => Ok(()),
-            // The buffers are full under load. The probe will be resent.
-            Err(error) if matches!(error.kind(), io::ErrorKind::WouldBlock | io::ErrorKind::OutOfMemory) => {
-                Ok(())
-            }
-            Err(error) => Err(error).with_context(|| format!("send a probe over {link}")),
-        }
-    }
-
-    fn receive(&self, round: u64, arrived: &mut BTreeSet<Link>) -> anyhow::Result<()> {
-        for (&node, socket) in &self.sockets {
-            let mut probe = [0; PROBE_BYTES];
-            loop {
-                match socket.recv_from(&mut probe) {
-                    Ok((PROBE_BYTES, source)) => {
-                        let link = Link { from: number(&probe[8..12]), to: number(&probe[12..]) };
-                        let fresh = probe[..8] == round.to_le_bytes();
-                        if fresh && link.to == node && self.addresses.get(&link.from) == Some(&source) {
-                            arrived.insert(link);
-                        }
-                    }
-                    Ok(_) => {}
-                    Err(error) if error.kind() == io::ErrorKind::WouldBlock => break,
-                    Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-                    Err(error) => return Err(error).with_context(|| format!("receive probes at {node}")),
-                }
-            }
-        }
-        Ok(())
-    }
 }
 
-fn number(bytes: &[u8]) -> NodeId {
-    NodeId(bytes.iter().rev().fold(0, |sum, &byte| sum << 8 | u32::from(byte)))
+fn probe(link: Link, round: u64) -> [u8; PROBE_BYTES] {
+    let mut probe = [0; PROBE_BYTES];
+    probe[..8].copy_from_slice(&round.to_le_bytes());
+    probe[8..12].copy_from_slice(&link.from.0.to_le_bytes());
+    probe[12..].copy_from_slice(&link.to.0.to_le_bytes());
+    probe
 }

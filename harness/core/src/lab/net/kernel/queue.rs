@@ -32,7 +32,6 @@ const SUBSYSTEM: u16 = 3 << 8;
 const PACKET: u16 = SUBSYSTEM;
 const VERDICT: u16 = SUBSYSTEM | 1;
 const CONFIG: u16 = SUBSYSTEM | 2;
-const ERROR: u16 = 2;
 const REQUEST: u16 = 1;
 const ACKNOWLEDGE: u16 = 4;
 const HEAD_BYTES: usize = 20;
@@ -185,7 +184,7 @@ fn end(message: &mut [u8], start: usize) {
 /// Parses a netlink message. Returns `None` if it is not a packet.
 fn read(message: &[u8]) -> Option<QueuedPacket> {
     let kind = u16::from_ne_bytes(message.get(4..6)?.try_into().ok()?);
-    if kind == ERROR || kind != PACKET {
+    if kind != PACKET {
         return None;
     }
     let (mut id, mut bytes) = (None, Vec::new());

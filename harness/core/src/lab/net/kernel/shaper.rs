@@ -57,15 +57,8 @@ pub(crate) struct Port {
     raw: OwnedFd,
 }
 
-#[derive(Debug)]
-enum Command {
-    /// Impairs exactly these links, then acknowledges.
-    Impair(Impairments, Sender<()>),
-    /// Reports the links with held packets.
-    Holding(Sender<BTreeSet<Link>>),
-    /// Releases all packets and exits.
-    Stop,
-}
+/// Work for the shaper thread.
+type Command = Box<dyn FnOnce(&mut Worker) + Send>;
 
 /// A packet that is waiting for delivery.
 #[derive(Debug)]
@@ -91,6 +84,7 @@ struct Worker {
     waiting: BTreeMap<(Instant, u64), PendingPacket>,
     held: Vec<PendingPacket>,
     next: u64,
+    is_stopped: bool,
     journal: Option<Arc<Mutex<Journal>>>,
 }
 
@@ -124,6 +118,7 @@ impl Shaper {
             waiting: BTreeMap::new(),
             held: Vec::new(),
             next: 0,
+            is_stopped: false,
             journal,
         };
         let thread = std::thread::Builder::new().name("packets".to_owned()).spawn(move || work.run());
@@ -132,15 +127,22 @@ impl Shaper {
 
     /// Impairs exactly these links.
     pub(crate) fn impair(&self, links: Impairments) -> anyhow::Result<()> {
-        let (done, reply) = channel();
-        self.send_command(Command::Impair(links, done))?;
-        reply.recv_timeout(REPLY_TIMEOUT).context("the packet thread has ended")
+        self.query(move |worker| worker.change(links))
     }
 
     /// Returns the links on which packets are being held.
     pub(crate) fn holding(&self) -> anyhow::Result<BTreeSet<Link>> {
-        let (sender, reply) = channel();
-        self.send_command(Command::Holding(sender))?;
+        self.query(|worker| worker.held.iter().map(|packet| packet.link).collect())
+    }
+
+    /// Runs `request` on the thread, and waits for its result.
+    fn query<T: Send + 'static>(
+        &self,
+        request: impl FnOnce(&mut Worker) -> T + Send + 'static,
+    ) -> anyhow::Result<T> {
+        let (answer, reply) = channel();
+        // A failed send means that the caller gave up.
+        self.send_command(Box::new(move |worker| drop(answer.send(request(worker)))))?;
         reply.recv_timeout(REPLY_TIMEOUT).context("the packet thread has ended")
     }
 
@@ -154,7 +156,7 @@ impl Shaper {
 
 impl Drop for Shaper {
     fn drop(&mut self) {
-        if self.send_command(Command::Stop).is_ok()
+        if self.send_command(Box::new(|worker| worker.is_stopped = true)).is_ok()
             && let Some(thread) = self.thread.take()
         {
             let _ = thread.join();
@@ -171,8 +173,9 @@ impl Worker {
                 Ok(ready) => ready,
                 Err(error) => return tracing::error!(%error, "the shaper cannot poll its queues"),
             };
-            if self.handle_commands() {
-                return;
+            self.handle_commands();
+            if self.is_stopped {
+                return self.change(Impairments::new());
             }
             for port in ready {
                 if let Err(error) = self.drain_queue(port) {
@@ -200,27 +203,13 @@ impl Worker {
         Ok((0..self.ports.len()).filter(|&port| is_ready(&sockets[port])).collect())
     }
 
-    /// Executes pending commands and returns whether to stop.
-    fn handle_commands(&mut self) -> bool {
+    /// Executes pending commands.
+    fn handle_commands(&mut self) {
         let mut drained = [0; 64];
         while self.wake_receiver.read(&mut drained).is_ok_and(|count| count == drained.len()) {}
-        // A failed send means that the caller gave up.
         while let Ok(command) = self.commands.try_recv() {
-            match command {
-                Command::Impair(links, done) => {
-                    self.change(links);
-                    let _ = done.send(());
-                }
-                Command::Holding(sender) => {
-                    let _ = sender.send(self.held.iter().map(|packet| packet.link).collect());
-                }
-                Command::Stop => {
-                    self.change(Impairments::new());
-                    return true;
-                }
-            }
+            command(self);
         }
-        false
     }
 
     /// Decides what happens to a batch of packets from one queue.

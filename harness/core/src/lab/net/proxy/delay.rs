@@ -7,9 +7,9 @@ use std::time::Instant;
 
 use mio::net::TcpStream;
 
-use super::nonblocking::try_io;
 use crate::lab::net::impairment::model::{LinkModel, QUEUE_TIME_MAX};
 use crate::lab::net::impairment::{ConnectionFault, Impairment};
+use crate::lab::net::nonblocking::try_io;
 
 /// The size of one read. Small chunks keep a rate limit smooth.
 const CHUNK_BYTES: usize = 4 * 1024;

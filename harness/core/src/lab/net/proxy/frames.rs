@@ -6,12 +6,12 @@ use ordeal_client::wire::frame::HEADER_BYTES;
 use ordeal_client::wire::{Message, NodeId};
 
 use super::profile::{Class, CutMode, FaultProfile, FaultRng, FrameDecision, class_of};
-use super::traffic::{Direction, Traffic};
+use super::traffic::{Direction, Frames, Traffic};
 use crate::lab::Link;
 use crate::rng::{Stream, derive};
 
 /// Decides what happens to every frame, and counts it.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct FrameFaults {
     seed: u64,
     pub(super) profile: FaultProfile,
@@ -19,20 +19,12 @@ pub(super) struct FrameFaults {
     /// Nodes whose replies to clients are dropped.
     pub(super) mute: BTreeSet<NodeId>,
     rng: BTreeMap<Direction, FaultRng>,
-    traffic: Traffic,
+    pub(super) traffic: Traffic,
 }
 
 impl FrameFaults {
     pub(super) fn new(seed: u64) -> FrameFaults {
-        let traffic = Traffic::default();
-        FrameFaults {
-            seed,
-            profile: FaultProfile::default(),
-            cut_mode: CutMode::Swallow,
-            mute: BTreeSet::new(),
-            rng: BTreeMap::new(),
-            traffic,
-        }
+        FrameFaults { seed, cut_mode: CutMode::Swallow, ..FrameFaults::default() }
     }
 
     /// Counts a frame and decides what happens to it.
@@ -75,20 +67,8 @@ impl FrameFaults {
         decision
     }
 
-    pub(super) fn swallowed(&mut self, direction: Direction) {
-        self.traffic.ways.entry(direction).or_default().frames.swallowed += 1;
-    }
-
-    pub(super) fn overtaken(&mut self, direction: Direction) {
-        self.traffic.ways.entry(direction).or_default().frames.overtaken += 1;
-    }
-
-    pub(super) fn reset(&mut self) {
-        self.traffic.resets += 1;
-    }
-
-    pub(super) fn traffic(&self) -> Traffic {
-        self.traffic.clone()
+    pub(super) fn frames(&mut self, direction: Direction) -> &mut Frames {
+        &mut self.traffic.ways.entry(direction).or_default().frames
     }
 }
 

@@ -9,7 +9,6 @@
 
 mod delay;
 mod frames;
-mod nonblocking;
 mod pair;
 mod pipe;
 mod profile;
@@ -34,7 +33,7 @@ use nix::sys::socket::{AddressFamily, SockFlag, SockType, SockaddrIn, bind, conn
 
 use self::frames::FrameFaults;
 pub use self::profile::{CutMode, FaultProfile};
-use self::switch::{Command, Handle, Switch};
+use self::switch::{Handle, Switch};
 pub use self::traffic::{Count, Direction, Frames, Tally, Traffic};
 use super::impairment::Impairment;
 use super::impairment::stats::ProbeStats;
@@ -89,7 +88,7 @@ impl ProxyLab {
         let links = all_links(nodes).into_iter().map(Route::Link);
         let routes = links.chain(nodes.iter().map(|&node| Route::Client(node)));
         let switch = Switch::new(routes, net).context("open the proxy's listeners")?;
-        let (routes, handle) = (switch.addresses(), switch.handle());
+        let (routes, handle) = (switch.addresses(), Arc::clone(&switch.handle));
         let thread = std::thread::Builder::new().name("proxy".to_owned()).spawn(move || switch.run());
         Ok(ProxyLab {
             nodes: nodes.to_vec(),
@@ -120,9 +119,11 @@ impl ProxyLab {
     /// # Errors
     /// If the proxy thread has exited.
     pub fn set_profile(&self, profile: FaultProfile) -> anyhow::Result<()> {
-        let (done, reply) = mpsc::channel();
-        self.send_command(Command::Profile(profile, done))?;
-        reply.recv_timeout(REPLY_TIMEOUT).context("the proxy's thread has ended")
+        self.query(move |switch| {
+            if let Some(net) = &mut switch.net {
+                net.profile = profile;
+            }
+        })
     }
 
     /// Sets the behaviour of links that are cut from now on.
@@ -130,7 +131,11 @@ impl ProxyLab {
     /// # Errors
     /// If the proxy thread has exited.
     pub fn set_cut_mode(&self, cut_mode: CutMode) -> anyhow::Result<()> {
-        self.send_command(Command::CutMode(cut_mode))
+        self.handle.send_command(move |switch| {
+            if let Some(net) = &mut switch.net {
+                net.cut_mode = cut_mode;
+            }
+        })
     }
 
     /// Drops the replies of exactly these nodes to their clients.
@@ -138,19 +143,20 @@ impl ProxyLab {
     /// # Errors
     /// If the proxy thread has exited.
     pub fn set_mute(&self, nodes: &BTreeSet<NodeId>) -> anyhow::Result<()> {
-        let (done, reply) = mpsc::channel();
-        self.send_command(Command::Mute(nodes.clone(), done))?;
-        reply.recv_timeout(REPLY_TIMEOUT).context("the proxy's thread has ended")
+        let nodes = nodes.clone();
+        self.query(move |switch| {
+            if let Some(net) = &mut switch.net {
+                net.mute = nodes;
+            }
+        })
     }
 
-    /// Returns the traffic counters.
+    /// Returns the traffic counters, which are empty for an unframed proxy.
     ///
     /// # Errors
     /// If the proxy thread has exited.
     pub fn traffic(&self) -> anyhow::Result<Traffic> {
-        let (answer, counted) = mpsc::channel();
-        self.send_command(Command::Count(answer))?;
-        counted.recv_timeout(REPLY_TIMEOUT).context("the proxy's thread has ended")
+        self.query(|switch| switch.net.as_ref().map(|net| net.traffic.clone()).unwrap_or_default())
     }
 
     fn address(&self, route: Route) -> SocketAddr {
@@ -190,8 +196,15 @@ impl ProxyLab {
         Ok(Some(TcpStream::from(fd)))
     }
 
-    fn send_command(&self, command: Command) -> anyhow::Result<()> {
-        self.handle.send_command(command).context("wake the proxy's thread")
+    /// Runs `request` on the proxy thread, and waits for its result.
+    fn query<T: Send + 'static>(
+        &self,
+        request: impl FnOnce(&mut Switch) -> T + Send + 'static,
+    ) -> anyhow::Result<T> {
+        let (answer, reply) = mpsc::channel();
+        // The caller may have timed out.
+        self.handle.send_command(move |switch| drop(answer.send(request(switch))))?;
+        reply.recv_timeout(REPLY_TIMEOUT).context("the proxy's thread has ended")
     }
 }
 
@@ -221,19 +234,18 @@ impl Lab for ProxyLab {
     fn listening(&self, node: NodeId, address: SocketAddr) {
         self.direct.locked().insert(node, address);
         // If the proxy thread has exited, the next cut or probe reports it.
-        let _ = self.send_command(Command::Target(node, Some(address)));
+        let _ = self.handle.send_command(move |switch| _ = switch.targets.insert(node, address));
     }
 
     fn ended(&self, node: NodeId) {
         self.direct.locked().remove(&node);
-        let _ = self.send_command(Command::Target(node, None));
+        let _ = self.handle.send_command(move |switch| _ = switch.targets.remove(&node));
     }
 
     fn cut(&self, links: &BTreeSet<Link>) -> anyhow::Result<()> {
         check_links(links, |node| self.has_node(node))?;
-        let (done, reply) = mpsc::channel();
-        self.send_command(Command::Cut(links.clone(), done))?;
-        reply.recv_timeout(REPLY_TIMEOUT).context("the proxy's thread has ended")
+        let links = links.clone();
+        self.query(move |switch| switch.set_cut(links))
     }
 
     fn treat(&self, links: &BTreeSet<Link>, impairment: &Impairment, seed: u64) -> anyhow::Result<()> {
@@ -252,9 +264,8 @@ impl Lab for ProxyLab {
         let seeded = impairments.iter().map(|(&link, &(impairment, seed))| {
             (link, (impairment, derive(seed, Stream::Link(link.from.0, link.to.0))))
         });
-        let (done, reply) = mpsc::channel();
-        self.send_command(Command::Impair(seeded.collect(), done))?;
-        reply.recv_timeout(REPLY_TIMEOUT).context("the proxy's thread has ended")
+        let seeded = seeded.collect();
+        self.query(move |switch| switch.impair(seeded))
     }
 
     fn prove_treated(&self, links: &BTreeSet<Link>, impairment: &Impairment) -> anyhow::Result<String> {
@@ -307,7 +318,7 @@ fn nowhere() -> anyhow::Result<(OwnedFd, SocketAddr)> {
 
 impl Drop for ProxyLab {
     fn drop(&mut self) {
-        if self.send_command(Command::Stop).is_ok()
+        if self.handle.send_command(|switch| switch.is_stopped = true).is_ok()
             && let Some(thread) = self.thread.take()
         {
             let _ = thread.join();

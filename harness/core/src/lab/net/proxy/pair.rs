@@ -1,6 +1,5 @@
 //! An accepted connection and its upstream side.
 
-use std::collections::BTreeMap;
 use std::io::{self, Read, Write};
 use std::net::SocketAddr;
 use std::os::fd::AsFd;
@@ -10,22 +9,19 @@ use mio::net::TcpStream;
 use nix::sys::socket::{setsockopt, sockopt};
 
 use super::frames::FrameFaults;
-use super::nonblocking::try_io;
 use super::pipe::Pipe;
 use super::pump::{Flow, Pump};
 use super::route::{Route, directions_of};
 use super::traffic::Direction;
-use crate::lab::Link;
-use crate::lab::net::impairment::{ConnectionFault, Impairment};
-
-/// The impaired links, each with its seed.
-pub(super) type SeededImpairments = BTreeMap<Link, (Impairment, u64)>;
+use crate::lab::Impairments;
+use crate::lab::net::impairment::ConnectionFault;
+use crate::lab::net::nonblocking::try_io;
 
 /// A proxied connection: `near` is the accepted socket and `far` its upstream side.
 #[derive(Debug)]
 pub(super) struct Pair {
     pub(super) route: Route,
-    near: TcpStream,
+    pub(super) near: TcpStream,
     pub(super) far: Far,
     up: Forwarder,
     down: Forwarder,
@@ -82,18 +78,13 @@ impl Pair {
     }
 
     /// Applies each link's impairment to its direction. Framed connections use the fault profile instead.
-    pub(super) fn impair(&mut self, impairments: &SeededImpairments) {
+    pub(super) fn impair(&mut self, impairments: &Impairments) {
         let directions = directions_of(self.route);
         for (direction, forwarder) in directions.into_iter().zip([&mut self.up, &mut self.down]) {
             if let (Direction::Peers(link), Forwarder::Plain(pump)) = (direction, forwarder) {
                 pump.impair(impairments.get(&link).copied());
             }
         }
-    }
-
-    /// Returns the accepted socket, for registration.
-    pub(super) fn near(&mut self) -> &mut TcpStream {
-        &mut self.near
     }
 
     /// Starts connecting to `target` and returns the socket, for registration.
@@ -119,8 +110,9 @@ impl Pair {
     pub(super) fn advance(&mut self, net: &mut Option<FrameFaults>, is_cut: bool) -> Progress {
         match &mut self.far {
             Far::Waiting | Far::Forwarded(_) => Progress::Idle,
-            Far::Echo(_) => echo(&mut self.near),
-            Far::Gone => discard_input(&mut self.near),
+            // A probe is short enough for one write, so any failure closes the connection.
+            Far::Echo(_) => read_input(&mut self.near, &mut [0; 64], TcpStream::write_all),
+            Far::Gone => read_input(&mut self.near, &mut [0; 4096], |_, _| Ok(())),
             Far::Node { stream, connected } => {
                 if !*connected {
                     match is_connected(stream) {
@@ -182,12 +174,16 @@ fn abort(stream: &TcpStream) {
     let _ = setsockopt(&stream.as_fd(), sockopt::Linger, &at_once);
 }
 
-/// Reads and discards all input.
-fn discard_input(near: &mut TcpStream) -> Progress {
-    let mut bytes = [0; 4096];
+/// Reads all input, and passes each chunk to `answer`.
+fn read_input(
+    near: &mut TcpStream,
+    buffer: &mut [u8],
+    answer: fn(&mut TcpStream, &[u8]) -> io::Result<()>,
+) -> Progress {
     loop {
-        match try_io(|| near.read(&mut bytes)) {
+        match try_io(|| near.read(buffer)) {
             Ok(Some(0)) | Err(_) => return Progress::Closed,
+            Ok(Some(count)) if answer(near, &buffer[..count]).is_err() => return Progress::Closed,
             Ok(Some(_)) => {}
             Ok(None) => return Progress::Idle,
         }
@@ -233,20 +229,5 @@ fn is_connected(stream: &TcpStream) -> io::Result<bool> {
         Ok(_) => Ok(true),
         Err(error) if error.kind() == io::ErrorKind::NotConnected => Ok(false),
         Err(error) => Err(error),
-    }
-}
-
-/// Echoes a probe. It is short enough for one write, so any failure closes the connection.
-fn echo(near: &mut TcpStream) -> Progress {
-    let mut probe = [0; 64];
-    loop {
-        match near.read(&mut probe) {
-            Ok(0) => return Progress::Closed,
-            Ok(count) if near.write_all(&probe[..count]).is_err() => return Progress::Closed,
-            Ok(_) => {}
-            Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
-            Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Progress::Idle,
-            Err(_) => return Progress::Closed,
-        }
     }
 }

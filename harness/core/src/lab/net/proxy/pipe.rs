@@ -9,10 +9,10 @@ use mio::net::TcpStream;
 use ordeal_client::wire::{FrameBuilder, FrameReader, Message};
 
 use super::frames::FrameFaults;
-use super::nonblocking::try_io;
 use super::profile::FrameDecision;
 use super::pump::{Flow, ROUNDS_MAX};
 use super::traffic::Direction;
+use crate::lab::net::nonblocking::try_io;
 
 /// The size of one read.
 const READ_BYTES: usize = 32 * 1024;
@@ -93,21 +93,17 @@ impl Pipe {
             return Ok(false);
         }
         let mut bytes = [0; READ_BYTES];
-        match try_io(|| from.read(&mut bytes))? {
-            None => Ok(false),
-            Some(0) => {
-                self.ended = true;
-                Ok(true)
-            }
-            Some(count) => {
-                self.reader.feed(&bytes[..count]);
-                let broken = |error| io::Error::new(io::ErrorKind::InvalidData, error);
-                while let Some(messages) = self.reader.next_frame().map_err(broken)? {
-                    self.admit(&messages, net, is_cut);
-                }
-                Ok(true)
-            }
+        let Some(count) = try_io(|| from.read(&mut bytes))? else { return Ok(false) };
+        if count == 0 {
+            self.ended = true;
+            return Ok(true);
         }
+        self.reader.feed(&bytes[..count]);
+        let broken = |error| io::Error::new(io::ErrorKind::InvalidData, error);
+        while let Some(messages) = self.reader.next_frame().map_err(broken)? {
+            self.admit(&messages, net, is_cut);
+        }
+        Ok(true)
     }
 
     fn admit(&mut self, messages: &[Message], net: &mut FrameFaults, is_cut: bool) {
@@ -132,11 +128,11 @@ impl Pipe {
             let frame = entry.remove();
             self.waiting_bytes -= frame.len();
             if is_cut {
-                net.swallowed(self.direction);
+                net.frames(self.direction).swallowed += 1;
                 continue;
             }
             if self.last_out.is_some_and(|last| last > number) {
-                net.overtaken(self.direction);
+                net.frames(self.direction).overtaken += 1;
             }
             self.last_out = self.last_out.max(Some(number));
             self.out.extend(frame);
@@ -147,13 +143,9 @@ impl Pipe {
         let mut wrote = false;
         while !self.out.is_empty() {
             let (head, _) = self.out.as_slices();
-            match try_io(|| to.write(head))? {
-                Some(count) => {
-                    self.out.drain(..count);
-                    wrote = true;
-                }
-                None => return Ok(wrote),
-            }
+            let Some(count) = try_io(|| to.write(head))? else { break };
+            self.out.drain(..count);
+            wrote = true;
         }
         Ok(wrote)
     }

@@ -7,8 +7,8 @@ use std::time::Instant;
 use mio::net::TcpStream;
 
 use super::delay::DelayQueue;
-use super::nonblocking::try_io;
 use crate::lab::net::impairment::{ConnectionFault, Impairment};
+use crate::lab::net::nonblocking::try_io;
 
 /// The buffer size: a few frames. A larger one would hide a stalled receiver from the sender.
 const BUFFER_BYTES: usize = 32 * 1024;
@@ -103,26 +103,17 @@ impl Pump {
         self.buffer.resize(BUFFER_BYTES, 0);
         let result = try_io(|| from.read(&mut self.buffer));
         self.buffer.truncate(result.as_ref().map_or(0, |count| count.unwrap_or(0)));
-        match result? {
-            Some(0) => {
-                self.ended = true;
-                Ok(true)
-            }
-            Some(_) => Ok(true),
-            None => Ok(false),
-        }
+        let count = result?;
+        self.ended = count == Some(0);
+        Ok(count.is_some())
     }
 
     fn drain(&mut self, to: &mut TcpStream) -> io::Result<bool> {
         if self.start == self.buffer.len() {
             return Ok(false);
         }
-        match try_io(|| to.write(&self.buffer[self.start..]))? {
-            Some(count) => {
-                self.start += count;
-                Ok(true)
-            }
-            None => Ok(false),
-        }
+        let Some(count) = try_io(|| to.write(&self.buffer[self.start..]))? else { return Ok(false) };
+        self.start += count;
+        Ok(true)
     }
 }

@@ -3,20 +3,19 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::io;
 use std::net::{Ipv4Addr, SocketAddr};
-use std::sync::mpsc::Sender;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
+use anyhow::Context;
 use mio::event::Event;
 use mio::net::{TcpListener, TcpStream};
 use mio::{Events, Interest, Poll, Token, Waker};
 
 use super::frames::FrameFaults;
-use super::pair::{Far, Pair, Progress, SeededImpairments};
-use super::profile::{CutMode, FaultProfile};
+use super::pair::{Far, Pair, Progress};
+use super::profile::CutMode;
 use super::route::Route;
-use super::traffic::Traffic;
-use crate::lab::Link;
+use crate::lab::{Impairments, Link};
 use crate::node_id::NodeId;
 use crate::threads::Lock;
 
@@ -30,35 +29,10 @@ const EVENTS_PER_TURN: usize = 256;
 const WAKER: Token = Token(0);
 const LISTENERS_FROM: usize = 1;
 
-/// A command for the proxy thread. A `Sender<()>` acknowledges that it has taken effect.
-#[derive(Debug)]
-pub(super) enum Command {
-    /// Cuts exactly these links.
-    Cut(BTreeSet<Link>, Sender<()>),
-    /// Sets the behaviour of later cuts. Framed proxies only.
-    CutMode(CutMode),
-    /// Sets the fault profile. Framed proxies only.
-    Profile(FaultProfile, Sender<()>),
-    /// Drops these nodes' replies to clients. Framed proxies only.
-    Mute(BTreeSet<NodeId>, Sender<()>),
-    /// Impairs exactly these links. Unframed proxies only.
-    Impair(SeededImpairments, Sender<()>),
-    /// Reports the traffic counters, which are empty for an unframed proxy.
-    Count(Sender<Traffic>),
-    /// Sets a node's address, or `None` while it is down.
-    Target(NodeId, Option<SocketAddr>),
-    /// Stops the thread.
-    Stop,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Turn {
-    More,
-    Last,
-}
+/// Work for the proxy thread.
+type Command = Box<dyn FnOnce(&mut Switch) + Send>;
 
 /// A handle to the proxy thread.
-#[derive(Debug)]
 pub(super) struct Handle {
     waker: Waker,
     commands: Mutex<VecDeque<Command>>,
@@ -67,9 +41,12 @@ pub(super) struct Handle {
 }
 
 impl Handle {
-    pub(super) fn send_command(&self, command: Command) -> io::Result<()> {
-        self.commands.locked().push_back(command);
-        self.waker.wake()
+    pub(super) fn send_command(
+        &self,
+        command: impl FnOnce(&mut Switch) + Send + 'static,
+    ) -> anyhow::Result<()> {
+        self.commands.locked().push_back(Box::new(command));
+        self.waker.wake().context("wake the proxy's thread")
     }
 
     /// Marks the next connection from this loopback port as a probe.
@@ -80,9 +57,11 @@ impl Handle {
     pub(super) fn forget_probe(&self, port: u16) {
         self.probes.locked().remove(&port);
     }
+}
 
-    fn probe(&self, port: u16) -> Option<Option<SocketAddr>> {
-        self.probes.locked().get(&port).copied()
+impl std::fmt::Debug for Handle {
+    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
+        f.debug_struct("Handle").field("probes", &self.probes).finish_non_exhaustive()
     }
 }
 
@@ -90,18 +69,20 @@ impl Handle {
 #[derive(Debug)]
 pub(super) struct Switch {
     poll: Poll,
-    handle: Arc<Handle>,
+    pub(super) handle: Arc<Handle>,
     listeners: Vec<(Route, TcpListener)>,
     pairs: BTreeMap<usize, Pair>,
     next_pair: usize,
     runnable: BTreeSet<usize>,
     cut: BTreeSet<Link>,
-    targets: BTreeMap<NodeId, SocketAddr>,
-    impairments: SeededImpairments,
+    /// The addresses of the nodes that are up.
+    pub(super) targets: BTreeMap<NodeId, SocketAddr>,
+    impairments: Impairments,
     /// The frame-level state, if this is a framed proxy.
-    net: Option<FrameFaults>,
+    pub(super) net: Option<FrameFaults>,
     /// Connections with delayed data, by due time. Entries may be stale.
     timers: BTreeSet<(Instant, usize)>,
+    pub(super) is_stopped: bool,
 }
 
 impl Switch {
@@ -124,9 +105,10 @@ impl Switch {
             runnable: BTreeSet::new(),
             cut: BTreeSet::new(),
             targets: BTreeMap::new(),
-            impairments: SeededImpairments::new(),
+            impairments: Impairments::new(),
             net,
             timers: BTreeSet::new(),
+            is_stopped: false,
         })
     }
 
@@ -135,11 +117,7 @@ impl Switch {
         self.listeners.iter().filter_map(address).collect()
     }
 
-    pub(super) fn handle(&self) -> Arc<Handle> {
-        Arc::clone(&self.handle)
-    }
-
-    /// Runs until [`Command::Stop`].
+    /// Runs until a command sets `is_stopped`.
     pub(super) fn run(mut self) {
         let mut events = Events::with_capacity(EVENTS_PER_TURN);
         loop {
@@ -152,7 +130,11 @@ impl Switch {
                 }
             }
             // Commands come first, so that they apply to every connection that was opened after them.
-            if self.handle_commands() == Turn::Last {
+            let commands = std::mem::take(&mut *self.handle.commands.locked());
+            for command in commands {
+                command(&mut self);
+            }
+            if self.is_stopped {
                 return;
             }
             for event in &events {
@@ -189,53 +171,13 @@ impl Switch {
         }
     }
 
-    fn handle_commands(&mut self) -> Turn {
-        let commands = std::mem::take(&mut *self.handle.commands.locked());
-        for command in commands {
-            match command {
-                Command::Cut(links, done) => {
-                    self.set_cut(links);
-                    // The caller may have timed out.
-                    let _ = done.send(());
-                }
-                Command::CutMode(cut_mode) => {
-                    if let Some(net) = &mut self.net {
-                        net.cut_mode = cut_mode;
-                    }
-                }
-                Command::Profile(profile, done) => {
-                    if let Some(net) = &mut self.net {
-                        net.profile = profile;
-                    }
-                    let _ = done.send(());
-                }
-                Command::Mute(nodes, done) => {
-                    if let Some(net) = &mut self.net {
-                        net.mute = nodes;
-                    }
-                    let _ = done.send(());
-                }
-                Command::Impair(impairments, done) => {
-                    self.impairments = impairments;
-                    for (&id, pair) in &mut self.pairs {
-                        pair.impair(&self.impairments);
-                        self.runnable.insert(id);
-                    }
-                    let _ = done.send(());
-                }
-                Command::Count(answer) => {
-                    let _ = answer.send(self.net.as_ref().map(FrameFaults::traffic).unwrap_or_default());
-                }
-                Command::Target(node, Some(address)) => {
-                    self.targets.insert(node, address);
-                }
-                Command::Target(node, None) => {
-                    self.targets.remove(&node);
-                }
-                Command::Stop => return Turn::Last,
-            }
+    /// Impairs exactly these links. Unframed proxies only.
+    pub(super) fn impair(&mut self, impairments: Impairments) {
+        self.impairments = impairments;
+        for (&id, pair) in &mut self.pairs {
+            pair.impair(&self.impairments);
+            self.runnable.insert(id);
         }
-        Turn::More
     }
 
     /// Returns the tokens of a connection's near and far sockets.
@@ -255,7 +197,8 @@ impl Switch {
         }
     }
 
-    fn set_cut(&mut self, links: BTreeSet<Link>) {
+    /// Cuts exactly these links.
+    pub(super) fn set_cut(&mut self, links: BTreeSet<Link>) {
         let before = std::mem::replace(&mut self.cut, links);
         // Readiness events were ignored while these links were cut, so their connections must be advanced
         // now.
@@ -263,8 +206,7 @@ impl Switch {
             Route::Link(link) => before.contains(&link) && !self.cut.contains(&link),
             Route::Client(_) => false,
         };
-        let ids: Vec<usize> = self.pairs.iter().filter(|(_, pair)| healed(pair)).map(|(&id, _)| id).collect();
-        self.runnable.extend(ids);
+        self.runnable.extend(self.pairs.iter().filter(|(_, pair)| healed(pair)).map(|(&id, _)| id));
         if self.cut_mode() == CutMode::Reset {
             let ids = self.pairs.iter().filter(|(_, pair)| self.is_cut(pair.route));
             for id in ids.map(|(&id, _)| id).collect::<Vec<_>>() {
@@ -280,7 +222,9 @@ impl Switch {
     /// Resets a connection on a cut link.
     fn reset(&mut self, id: usize) {
         self.pairs.get(&id).iter().for_each(|pair| pair.refuse());
-        self.net.iter_mut().for_each(FrameFaults::reset);
+        if let Some(net) = &mut self.net {
+            net.traffic.resets += 1;
+        }
         self.end(id);
     }
 
@@ -301,7 +245,8 @@ impl Switch {
     }
 
     fn admit(&mut self, route: Route, stream: TcpStream, peer: SocketAddr) {
-        let far = match self.handle.probe(peer.port()) {
+        let probe = self.handle.probes.locked().get(&peer.port()).copied();
+        let far = match probe {
             Some(None) => Far::Echo(peer.port()),
             Some(Some(forward_to)) => {
                 self.handle.forget_probe(peer.port());
@@ -318,7 +263,7 @@ impl Switch {
         if !self.impairments.is_empty() {
             pair.impair(&self.impairments);
         }
-        let registered = self.poll.registry().register(pair.near(), self.tokens_of(id)[0], watched);
+        let registered = self.poll.registry().register(&mut pair.near, self.tokens_of(id)[0], watched);
         if self.pairs.len() >= PAIRS_MAX || registered.is_err() {
             tracing::warn!(?route, "the proxy is full: a connection is refused");
             pair.refuse();
@@ -344,12 +289,7 @@ impl Switch {
     fn ready(&mut self, id: usize, event: &Event) {
         let Some(pair) = self.pairs.get(&id) else { return };
         let gone = event.is_read_closed() || event.is_error();
-        match pair.far {
-            Far::Waiting | Far::Forwarded(_) | Far::Gone | Far::Echo(_) if gone => self.end(id),
-            Far::Waiting | Far::Forwarded(_) | Far::Gone | Far::Echo(_) | Far::Node { .. } => {
-                self.advance(id);
-            }
-        }
+        if gone && !matches!(pair.far, Far::Node { .. }) { self.end(id) } else { self.advance(id) }
     }
 
     fn advance(&mut self, id: usize) {

@@ -3,10 +3,10 @@
 use std::io;
 
 /// Runs a non-blocking call, retrying on EINTR. Returns `None` if it would block.
-pub(super) fn try_io(mut call: impl FnMut() -> io::Result<usize>) -> io::Result<Option<usize>> {
+pub(super) fn try_io<T>(mut call: impl FnMut() -> io::Result<T>) -> io::Result<Option<T>> {
     loop {
         match call() {
-            Ok(count) => return Ok(Some(count)),
+            Ok(value) => return Ok(Some(value)),
             Err(error) if error.kind() == io::ErrorKind::WouldBlock => return Ok(None),
             Err(error) if error.kind() == io::ErrorKind::Interrupted => {}
             Err(error) => return Err(error),
