@@ -24,8 +24,8 @@ use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 use serde::{Deserialize, Serialize};
 
-use super::directory;
 use super::sandbox::command::run_lab_exec;
+use super::{directory, write_name};
 use crate::mask;
 
 #[doc(hidden)]
@@ -291,14 +291,10 @@ fn corrupt_files(
 
 impl fmt::Display for Corruption {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Corruption::Rot => "rot",
-            Corruption::Sector => "sector",
-            Corruption::Block => "block",
-            Corruption::Astray => "misdirected",
-            Corruption::Torn => "torn",
-            Corruption::Short => "short",
-        })
+        match self {
+            Corruption::Astray => f.write_str("misdirected"),
+            _ => write_name(self, f),
+        }
     }
 }
 

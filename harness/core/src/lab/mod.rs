@@ -191,12 +191,6 @@ pub struct Keep {
     pub pcap: bool,
 }
 
-impl Keep {
-    fn journal(&self) -> PathBuf {
-        self.dir.join(net::impairment::JOURNAL)
-    }
-}
-
 /// Creates a network. The kernel backend works only inside the sandbox.
 ///
 /// # Errors
@@ -271,11 +265,13 @@ pub enum LabKind {
 
 impl fmt::Display for LabKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            LabKind::Kernel => "kernel",
-            LabKind::Proxy => "proxy",
-        })
+        write_name(self, f)
     }
+}
+
+/// Writes the name that a unit variant has in JSON. Like `write_str`, it ignores the width.
+fn write_name(variant: &impl Serialize, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    write!(f, "{}", fmt::from_fn(|f| variant.serialize(f)))
 }
 
 fn same_impairment(links: &BTreeSet<Link>, impairment: &Impairment, seed: u64) -> Impairments {

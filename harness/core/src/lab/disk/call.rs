@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 
 use super::inode::Time;
 use super::tree::{ROOT, Tree};
+use crate::lab::write_name;
 use crate::mask;
 
 /// Stands for the path of a file that has none.
@@ -211,21 +212,7 @@ impl CallKind {
 
 impl fmt::Display for CallKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            CallKind::Create => "create",
-            CallKind::Mkdir => "mkdir",
-            CallKind::Link => "link",
-            CallKind::Remove => "remove",
-            CallKind::Rename => "rename",
-            CallKind::Write => "write",
-            CallKind::Truncate => "truncate",
-            CallKind::Allocate => "allocate",
-            CallKind::Chmod => "chmod",
-            CallKind::Setattr => "setattr",
-            CallKind::Sync => "sync",
-            CallKind::Close => "close",
-            CallKind::Flush => "flush",
-        })
+        write_name(self, f)
     }
 }
 

@@ -6,7 +6,7 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::lab::{Link, all_links};
+use crate::lab::{Link, all_links, write_name};
 use crate::node_id::NodeId;
 
 #[doc(hidden)]
@@ -104,15 +104,7 @@ fn ring(order: &[NodeId]) -> BTreeSet<Link> {
 
 impl fmt::Display for Shape {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Shape::Halves => "halves",
-            Shape::Minority => "minority",
-            Shape::Isolate => "isolate",
-            Shape::Mute => "mute",
-            Shape::Deaf => "deaf",
-            Shape::Bridge => "bridge",
-            Shape::Ring => "ring",
-        })
+        write_name(self, f)
     }
 }
 

@@ -13,10 +13,12 @@ use std::time::Instant;
 
 use ordeal_client::wire::Kind;
 use ordeal_client::wire::frame::{FRAME_BYTES_MAX, HEADER_BYTES};
+use serde::de::value::{self, StrDeserializer};
+use serde::{Deserialize, Serialize};
 
 use super::datagram;
 use super::rotating::{self, RotatingFile};
-use crate::lab::Link;
+use crate::lab::{Link, write_name};
 use crate::units::nanos;
 
 /// About a million packets. At least the latest half is always kept.
@@ -25,7 +27,8 @@ const BYTES_MAX: usize = 64 << 20;
 const FRAME_HEAD_BYTES: usize = 8;
 
 /// The outcome of a packet.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "lowercase")]
 pub enum PacketOutcome {
     /// Delivered.
     Passed,
@@ -191,16 +194,7 @@ pub(crate) fn first_kind(payload: &[u8]) -> Option<Kind> {
 
 impl fmt::Display for PacketOutcome {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            PacketOutcome::Passed => "passed",
-            PacketOutcome::Lost => "lost",
-            PacketOutcome::Full => "full",
-            PacketOutcome::Cut => "cut",
-            PacketOutcome::Held => "held",
-            PacketOutcome::Late => "late",
-            PacketOutcome::Copied => "copied",
-            PacketOutcome::Changed => "changed",
-        })
+        write_name(self, f)
     }
 }
 
@@ -208,17 +202,7 @@ impl FromStr for PacketOutcome {
     type Err = ();
 
     fn from_str(text: &str) -> Result<PacketOutcome, ()> {
-        let all = [
-            PacketOutcome::Passed,
-            PacketOutcome::Lost,
-            PacketOutcome::Full,
-            PacketOutcome::Cut,
-            PacketOutcome::Held,
-            PacketOutcome::Late,
-            PacketOutcome::Copied,
-            PacketOutcome::Changed,
-        ];
-        all.into_iter().find(|outcome| outcome.to_string() == text).ok_or(())
+        PacketOutcome::deserialize(StrDeserializer::<value::Error>::new(text)).map_err(|_| ())
     }
 }
 
