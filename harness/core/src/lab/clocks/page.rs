@@ -184,7 +184,8 @@ impl Page {
     /// # Errors
     /// If the process does not read the time through the vDSO within `timeout`.
     pub fn read_clock(&self, clock: ClockId, timeout: Duration) -> anyhow::Result<ClockReading> {
-        self.request(clock)?;
+        self.write(READY, &[0])?;
+        self.write(REQUEST, &[u8::try_from(clock.as_raw() + 1).context("unsupported clock id")?])?;
         let deadline = Instant::now() + timeout;
         while Instant::now() < deadline {
             if let Some(reading) = self.answer(clock)? {
@@ -194,12 +195,6 @@ impl Page {
         }
         self.write(REQUEST, &[0])?;
         anyhow::bail!("it did not read its clock within {timeout:?}")
-    }
-
-    /// Requests a reading of `clock`.
-    fn request(&self, clock: ClockId) -> anyhow::Result<()> {
-        self.write(READY, &[0])?;
-        self.write(REQUEST, &[u8::try_from(clock.as_raw() + 1).context("unsupported clock id")?])
     }
 
     /// Returns the requested reading, if it is available.

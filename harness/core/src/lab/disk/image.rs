@@ -8,7 +8,7 @@ use std::path::Path;
 use nix::errno::Errno;
 
 use super::call::{Change, UNNAMED};
-use super::inode::{Body, Time};
+use super::inode::Time;
 use super::journal::{Edit, RecordKind};
 use super::mount::THREADS;
 use super::state::State;
@@ -183,11 +183,9 @@ impl Image {
         let (mut all, mut next) = (vec![(String::new(), ROOT)], 0);
         while let Some((dir, ino)) = all.get(next).cloned() {
             next += 1;
-            if let Ok(Body::Directory { entries, .. }) = self.0.inode(ino).map(|inode| &inode.body) {
-                for (name, &child) in entries {
-                    let slash = if self.0.entries(child).is_ok() { "/" } else { "" };
-                    all.push((format!("{dir}{}{slash}", name.to_string_lossy()), child));
-                }
+            for (name, &child) in self.0.entries(ino).into_iter().flatten() {
+                let slash = if self.0.entries(child).is_ok() { "/" } else { "" };
+                all.push((format!("{dir}{}{slash}", name.to_string_lossy()), child));
             }
         }
         all

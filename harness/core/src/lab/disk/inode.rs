@@ -113,13 +113,6 @@ impl Inode {
         }
     }
 
-    pub(super) fn entries(&self) -> Option<&Entries> {
-        match &self.body {
-            Body::File(_) => None,
-            Body::Directory { entries, .. } => Some(entries),
-        }
-    }
-
     pub(super) fn is_synced(&self) -> bool {
         self.history.is_empty() && self.content().is_none_or(Content::is_synced)
     }

@@ -24,8 +24,10 @@ pub(super) struct Journal {
     pub(super) records: Vec<Arc<Record>>,
     /// The stamp before the current one.
     clock: u64,
-    committed: u64,
-    reached: u64,
+    /// The stamp up to which everything is durable.
+    pub(super) committed: u64,
+    /// The stamp of the last commit. It has usually taken all changes along, and not just those that it had to.
+    pub(super) reached: u64,
 }
 
 #[derive(Debug)]
@@ -62,16 +64,6 @@ impl Journal {
     /// Returns the stamp of the next record.
     pub(super) fn next_stamp(&self) -> u64 {
         self.clock + 2
-    }
-
-    /// Returns the stamp up to which everything is durable.
-    pub(super) fn committed(&self) -> u64 {
-        self.committed
-    }
-
-    /// Returns the stamp of the last commit. It has usually taken all changes along, and not just those that it had to.
-    pub(super) fn reached(&self) -> u64 {
-        self.reached
     }
 }
 

@@ -23,10 +23,10 @@ impl Tree {
         lost.names_kept = kept.iter().map(|record| record.edits().len()).sum();
         lost.names = records.iter().map(|record| record.edits().len()).sum::<usize>() - lost.names_kept;
         self.rebuild_directories(&records);
-        let committed = self.journal.committed().max(kept.last().map_or(0, |record| record.stamp));
+        let committed = self.journal.committed.max(kept.last().map_or(0, |record| record.stamp));
         let keeps_times = survives(Piece::Times);
         let first_lost = records.get(kept.len()).map_or(u64::MAX, |record| record.stamp);
-        let reached = self.journal.reached().min(first_lost - 1).max(committed);
+        let reached = self.journal.reached.min(first_lost - 1).max(committed);
         let cut = Cut { committed, reached, possible: if keeps_times { first_lost - 1 } else { reached } };
         for (&ino, inode) in self.inodes.iter_mut().filter(|(_, inode)| !inode.is_synced()) {
             let inode = Arc::make_mut(inode);

@@ -39,6 +39,7 @@ pub(crate) enum Failure {
     Full,
 }
 
+#[derive(Default)]
 pub(super) struct State {
     pub(super) tree: Tree,
     paths: Paths,
@@ -81,29 +82,7 @@ pub(super) struct State {
 
 impl State {
     pub(super) fn new(tree: Tree) -> State {
-        State {
-            tree,
-            paths: Paths::default(),
-            sink: None,
-            watcher: None,
-            tracker: None,
-            covered: None,
-            ext4: Ext4Guarantees::default(),
-            beyond_ext4: false,
-            syncs: 0,
-            fails_from: None,
-            fails_once: None,
-            failed: 0,
-            full: false,
-            delay: Duration::ZERO,
-            latency: Duration::ZERO,
-            held_from: None,
-            holding: false,
-            unanswered: 0,
-            mappable: BTreeMap::new(),
-            unsupported: BTreeSet::new(),
-            misses_syncs: false,
-        }
+        State { tree, ..State::default() }
     }
 
     /// Names a change that is about to be applied.

@@ -37,6 +37,12 @@ pub(super) struct Tree {
     pub(super) now: Time,
 }
 
+impl Default for Tree {
+    fn default() -> Tree {
+        Tree::new(DiskModel::Strict)
+    }
+}
+
 impl Tree {
     pub(super) fn new(model: DiskModel) -> Tree {
         let now = Time::now();
@@ -65,7 +71,10 @@ impl Tree {
     }
 
     pub(super) fn entries(&self, ino: u64) -> Result<&Entries, Errno> {
-        self.inode(ino)?.entries().ok_or(Errno::ENOTDIR)
+        match &self.inode(ino)?.body {
+            Body::File(_) => Err(Errno::ENOTDIR),
+            Body::Directory { entries, .. } => Ok(entries),
+        }
     }
 
     pub(super) fn lookup(&self, (dir, name): Name<'_>) -> Result<u64, Errno> {
@@ -289,8 +298,7 @@ impl Tree {
 
     /// Saves the attributes of an inode that is about to change, and sets its change time.
     fn touch(&mut self, ino: u64, stamp: u64) -> Result<&mut Inode, Errno> {
-        let (now, committed, is_ordered) =
-            (self.now, self.journal.committed(), self.model == DiskModel::Ext4);
+        let (now, committed, is_ordered) = (self.now, self.journal.committed, self.model == DiskModel::Ext4);
         let inode = self.inode_mut(ino)?;
         inode.history.drain(..inode.history.partition_point(|(at, _)| *at <= committed));
         if inode.history.last().is_none_or(|(at, _)| is_ordered && *at != stamp) {
@@ -302,7 +310,7 @@ impl Tree {
 
     /// Keeps the version of a file that a commit has written. `zeroes` says whether the next commit will do so too.
     fn before_change(&mut self, ino: u64, zeroes: bool) -> Result<(), Errno> {
-        let reached = self.journal.reached();
+        let reached = self.journal.reached;
         if self.file_mut(ino)?.zeroed_at.take_if(|stamp| *stamp <= reached).is_some() {
             let data_stamp = self.inode(ino)?.data_stamp;
             self.add_step(ino, self.journal.stamp(), StepKind::WriteBack)?;

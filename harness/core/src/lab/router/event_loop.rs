@@ -418,7 +418,7 @@ impl EventLoop {
     /// Creates, counts and charges a message.
     fn compose(&mut self, [from, src, to]: [Address; 3], payer: Option<usize>, body: &str) -> Message {
         let mut line = String::with_capacity(body.len() + 64);
-        let (id, names) = (self.next_id.to_string(), [src, to].map(|address| self.name(address)));
+        let (id, names) = (self.next_id.to_string(), [src, to].map(|address| address.name(&self.config)));
         line.extend([r#"{"id":"#, &id, r#","src":""#, &names[0], r#"","dest":""#, &names[1], r#"","body":"#]);
         let body_at = line.len();
         line.extend([body, "}\n"]);
@@ -554,10 +554,6 @@ impl EventLoop {
             let hint = "use a name from `node_ids` of `init`, a client, lin-kv, seq-kv, lww-kv or lin-tso";
             (format!("sent a message with the unknown `{field}` {name:?}"), hint)
         })
-    }
-
-    fn name(&self, address: Address) -> Cow<'_, str> {
-        address.name(&self.config)
     }
 
     fn index(&self, node: NodeId) -> usize {

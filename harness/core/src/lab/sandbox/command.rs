@@ -73,10 +73,7 @@ pub(in crate::lab) fn stdout_or_error(output: Output) -> anyhow::Result<Vec<u8>>
 pub fn is_inside() -> bool {
     let current = std::fs::read_link("/proc/self/ns/net").ok();
     let outside = std::env::var_os(OUTSIDE);
-    match (current, outside) {
-        (Some(current), Some(outside)) => current.as_os_str() != outside,
-        _ => false,
-    }
+    current.zip(outside).is_some_and(|(current, outside)| current.as_os_str() != outside)
 }
 
 /// Returns a command that runs this program with `arguments` inside the sandbox.
