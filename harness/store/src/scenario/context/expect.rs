@@ -95,37 +95,28 @@ impl Testbed<'_> {
     /// Waits for an isolated leader to step down. The suite cannot observe this on a disconnected server.
     pub(crate) fn steps_down(&mut self, node: NodeId) -> Step {
         let since = Instant::now();
-        loop {
-            let views = self.monitor.poll();
-            let leads = views.get(&node).is_some_and(|view| view.data().any(|replica| replica.leads));
-            if !leads {
-                break;
+        self.retry(LEADER_TIME_MAX, POLL_INTERVAL, || match self.monitor.poll().get(&node) {
+            Some(view) if view.data().any(|replica| replica.leads) => {
+                Halt::limit_missed(format!("{node} still leads {} s after it was cut off", 5))
             }
-            if since.elapsed() > LEADER_TIME_MAX {
-                return Halt::limit_missed(format!("{node} still leads {} s after it was cut off", 5));
-            }
-            self.pause(POLL_INTERVAL)?;
-        }
+            _ => Ok(()),
+        })?;
         self.at_most("cut-off leader steps down", ms(since.elapsed()), ms(STEP_DOWN_TIME_MAX), "ms");
         Ok(())
     }
 
     /// Waits until all connected nodes are in the same term, and returns it.
     pub(crate) fn one_term(&mut self) -> Step<u64> {
-        let since = Instant::now();
-        loop {
+        self.retry(SLACK, POLL_INTERVAL, || {
             let views = self.connected_views();
             let mut terms: Vec<u64> =
                 views.values().flat_map(|view| view.data().map(|replica| replica.term)).collect();
             terms.dedup();
-            if let ([term], true) = (&terms[..], views.len() + self.isolated.len() == self.nodes().len()) {
-                return Ok(*term);
+            match terms[..] {
+                [term] if views.len() + self.isolated.len() == self.nodes().len() => Ok(term),
+                _ => Halt::limit_missed(format!("the nodes do not agree on a term: {terms:?}")),
             }
-            if since.elapsed() >= SLACK {
-                return Halt::limit_missed(format!("the nodes do not agree on a term: {terms:?}"));
-            }
-            self.pause(POLL_INTERVAL)?;
-        }
+        })
     }
 
     /// Appends a word and waits until `nodes` nodes have applied it, all within 10 s. Returns its log index.

@@ -185,7 +185,7 @@ impl Testbed<'_> {
     /// Waits up to 5 s until every group has a leader.
     pub(crate) fn wait_for_all_leaders(&mut self) -> Step {
         let since = Instant::now();
-        loop {
+        self.retry(LEADERS_TIME_MAX, POLL_INTERVAL, || {
             let views = self.monitor.poll();
             let leads = |group: u32| {
                 views
@@ -193,33 +193,27 @@ impl Testbed<'_> {
                     .any(|view| view.groups.iter().any(|replica| replica.group == group && replica.leads))
             };
             let leaderless: Vec<u32> = (0..=self.layout.groups).filter(|&group| !leads(group)).collect();
-            if leaderless.is_empty() {
-                self.at_most("leaders elected", ms(since.elapsed()), ms(LEADERS_TIME_MAX), "ms");
-                return self.check();
+            match leaderless.is_empty() {
+                true => Ok(()),
+                false => Halt::limit_missed(format!("no leader of {leaderless:?} within 5 s")),
             }
-            if since.elapsed() > LEADERS_TIME_MAX {
-                return Halt::limit_missed(format!("no leader of {leaderless:?} within 5 s"));
-            }
-            self.pause(POLL_INTERVAL)?;
-        }
+        })?;
+        self.at_most("leaders elected", ms(since.elapsed()), ms(LEADERS_TIME_MAX), "ms");
+        self.check()
     }
 
     /// Waits up to 5 s for a group's leader.
     pub(crate) fn leader_of(&mut self, group: u32) -> Step<NodeId> {
-        let since = Instant::now();
-        loop {
+        self.retry(LEADERS_TIME_MAX, POLL_INTERVAL, || {
             let views = self.monitor.poll();
             let leading =
                 views.values().flat_map(|view| view.groups.iter().map(|replica| (view.node, replica)));
             let leading = leading.filter(|(_, replica)| replica.group == group && replica.leads);
-            if let Some((node, _)) = leading.max_by_key(|(_, replica)| replica.term) {
-                return Ok(node);
+            match leading.max_by_key(|(_, replica)| replica.term) {
+                Some((node, _)) => Ok(node),
+                None => Halt::limit_missed(format!("no leader of g{group} within 5 s")),
             }
-            if since.elapsed() > LEADERS_TIME_MAX {
-                return Halt::limit_missed(format!("no leader of g{group} within 5 s"));
-            }
-            self.pause(POLL_INTERVAL)?;
-        }
+        })
     }
 
     /// Transfers the controller's leadership to a node that holds no data.
@@ -262,8 +256,7 @@ impl Testbed<'_> {
 
     /// Waits until each leader owns as many shards as the controller assigns to its group.
     fn owners_agree(&mut self, configuration: &Configuration) -> Step {
-        let since = Instant::now();
-        loop {
+        self.retry(MOVES_TIME_MAX, POLL_INTERVAL, || {
             let views = self.monitor.poll();
             let leading = views.values().flat_map(|view| view.data().filter(|replica| replica.leads));
             let reported: BTreeMap<u32, u64> =
@@ -273,13 +266,8 @@ impl Testbed<'_> {
             if reported == expected {
                 return Ok(());
             }
-            if since.elapsed() > MOVES_TIME_MAX {
-                return Halt::violation(format!(
-                    "groups own {reported:?} shards, the controller says {expected:?}"
-                ));
-            }
-            self.pause(POLL_INTERVAL)?;
-        }
+            Halt::violation(format!("groups own {reported:?} shards, the controller says {expected:?}"))
+        })
     }
 
     /// Appends a unique word to each key.

@@ -119,7 +119,7 @@ impl Testbed<'_> {
     }
 
     /// Sleeps, and then checks that the script may continue.
-    pub(super) fn pause(&mut self, time: Duration) -> Step {
+    pub(super) fn pause(&self, time: Duration) -> Step {
         if self.stop.wait(time) {
             return Err(Halt::Stopped);
         }
@@ -130,6 +130,23 @@ impl Testbed<'_> {
     pub(super) fn pause_up_to(&mut self, ms: u64) -> Step {
         let ms = self.rng.random_range(0..ms.max(1));
         self.pause(Duration::from_millis(ms))
+    }
+
+    /// Repeats `attempt` every `interval` until it succeeds. After `limit`, its latest error is returned.
+    pub(super) fn retry<T>(
+        &self,
+        limit: Duration,
+        interval: Duration,
+        attempt: impl Fn() -> Step<T>,
+    ) -> Step<T> {
+        let since = Instant::now();
+        loop {
+            let result = attempt();
+            if result.is_ok() || since.elapsed() >= limit {
+                return result;
+            }
+            self.pause(interval)?;
+        }
     }
 
     /// Fails after an interrupt, an invariant violation or a crash, or when time is up.

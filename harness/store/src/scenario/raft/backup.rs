@@ -105,20 +105,10 @@ fn repair(testbed: &mut Testbed<'_>, connected: &[NodeId], lagging: &[NodeId]) -
     let before: BTreeMap<(NodeId, NodeId), u64> = requests(testbed)?;
     testbed.connect_only(connected)?;
     let since = Instant::now();
-    let leader = loop {
-        if let Some(leader) = testbed.leader_now().filter(|leader| !lagging.contains(leader))
-            && is_repaired(testbed, leader, lagging)
-        {
-            break leader;
-        }
-        if since.elapsed() >= REPAIR_TIME_MAX {
-            return Halt::limit_missed(format!(
-                "the logs were not repaired within {} s",
-                REPAIR_TIME_MAX.as_secs()
-            ));
-        }
-        testbed.pause(POLL_INTERVAL)?;
-    };
+    let leader = testbed.retry(REPAIR_TIME_MAX, POLL_INTERVAL, || match testbed.leader_now() {
+        Some(leader) if !lagging.contains(&leader) && is_repaired(testbed, leader, lagging) => Ok(leader),
+        _ => Halt::limit_missed(format!("the logs were not repaired within {} s", REPAIR_TIME_MAX.as_secs())),
+    })?;
     let after = requests(testbed)?;
     for &node in lagging {
         let link = (leader, node);

@@ -125,14 +125,10 @@ impl Testbed<'_> {
 
     /// Waits until some replica of `group` has applied `index`.
     fn has_applied(&mut self, group: u32, index: u64) -> Step {
-        let since = Instant::now();
-        while self.applied(group) < index {
-            if since.elapsed() > MOVES_TIME_MAX {
-                return Halt::limit_missed(format!("g{group} has not applied {index} within 10 s"));
-            }
-            self.pause(Duration::from_millis(10))?;
-        }
-        Ok(())
+        self.retry(MOVES_TIME_MAX, Duration::from_millis(10), || match self.applied(group) >= index {
+            true => Ok(()),
+            false => Halt::limit_missed(format!("g{group} has not applied {index} within 10 s")),
+        })
     }
 }
 
