@@ -17,7 +17,7 @@ use crate::lab::Lab;
 use crate::latch::Latch;
 use crate::scenario::context::admin::{AdminClient, is_settled, leaving};
 use crate::scenario::context::groups::{A, B, C, MOVES_TIME_MAX, NODES};
-use crate::scenario::context::load::{Kind, Load, TIMEOUT};
+use crate::scenario::context::load::{Kind, Load};
 use crate::scenario::context::{ELECTION, Testbed, ms};
 use crate::scenario::{Halt, Step};
 
@@ -200,7 +200,7 @@ fn recovery(testbed: &mut Testbed<'_>, options: Recovery) -> Step {
     // Separate keys, so that the expected values stay valid.
     let keys: Vec<String> = testbed.key_of_each_shard().iter().map(|key| format!("{{{key}}}busy")).collect();
     let pause = Duration::from_millis(10);
-    let load = Load { clients: options.clients, pause, keys, kind: Kind::PutAndGet, timeout: TIMEOUT };
+    let load = Load { clients: options.clients, pause, keys, kind: Kind::PutAndGet };
     let script = |testbed: &mut Testbed<'_>| -> Step {
         for round in 0..options.rounds {
             testbed.progress(|| format!("round {} of {}", round + 1, options.rounds));

@@ -62,7 +62,7 @@ fn concurrent_1(testbed: &mut Testbed<'_>) -> Step {
         testbed.pause(ELECTION)?;
         testbed.settle(MOVES_TIME_MAX).map(|_| ())
     })?;
-    testbed.check_all(&background.expected)
+    testbed.check_all(&background)
 }
 
 fn concurrent_2(testbed: &mut Testbed<'_>) -> Step {
@@ -83,7 +83,7 @@ fn concurrent_2(testbed: &mut Testbed<'_>) -> Step {
         testbed.restart_groups(&[B, C])?;
         testbed.pause(2 * ELECTION)
     })?;
-    testbed.check_all(&background.expected)
+    testbed.check_all(&background)
 }
 
 fn concurrent_3(testbed: &mut Testbed<'_>) -> Step {
@@ -104,7 +104,7 @@ fn concurrent_3(testbed: &mut Testbed<'_>) -> Step {
         testbed.pause(2 * ELECTION)?;
         testbed.settle(MOVES_TIME_MAX).map(|_| ())
     })?;
-    testbed.check_all(&background.expected)
+    testbed.check_all(&background)
 }
 
 fn unreliable_1(testbed: &mut Testbed<'_>) -> Step {
@@ -149,5 +149,5 @@ fn unreliable_2(testbed: &mut Testbed<'_>, kind: Kind) -> Step {
     })?;
     testbed.unreliable_for_all(false)?;
     testbed.settle(MOVES_TIME_MAX)?;
-    testbed.check_all(&background.expected)
+    testbed.check_all(&background)
 }

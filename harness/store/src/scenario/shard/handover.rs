@@ -53,7 +53,7 @@ fn ping_pong(testbed: &mut Testbed<'_>) -> Step {
     testbed.wait_for_owner(SHARD, A)?;
     testbed.delay_migration_messages(true)?;
     let pause = Duration::from_millis(5);
-    let load = Load { clients: 5, pause, keys: busy, kind: Kind::Append, timeout: TIMEOUT };
+    let load = Load { clients: 5, pause, keys: busy, kind: Kind::Append };
     let background = testbed.with_load(&load, |testbed| {
         for migration in 0..MIGRATIONS {
             let to = if migration % 2 == 0 { B } else { A };
@@ -68,7 +68,7 @@ fn ping_pong(testbed: &mut Testbed<'_>) -> Step {
     })?;
     testbed.delay_migration_messages(false)?;
     testbed.settle(MOVES_TIME_MAX)?;
-    testbed.check_all(&background.expected)?;
+    testbed.check_all(&background)?;
     testbed.check_all(&expected)
 }
 
@@ -165,7 +165,7 @@ fn opposite_moves(testbed: &mut Testbed<'_>) -> Step {
         }
         Ok(())
     })?;
-    testbed.check_all(&background.expected)?;
+    testbed.check_all(&background)?;
     testbed.check_all(&expected)
 }
 

@@ -10,7 +10,7 @@ use ordeal_client::wire::{Cause as ChangeCause, GroupId};
 
 use crate::scenario::context::admin::{is_even, owned};
 use crate::scenario::context::groups::{A, B, C, ExpectedValues, MOVES_TIME_MAX, NODES};
-use crate::scenario::context::load::{Kind, Load, TIMEOUT};
+use crate::scenario::context::load::{Kind, Load};
 use crate::scenario::context::{ELECTION, Testbed, ms};
 use crate::scenario::{Halt, Layout, SHORTEST, Step};
 
@@ -331,7 +331,7 @@ fn concurrent_clients(testbed: &mut Testbed<'_>, clients: usize, unreliable: boo
     testbed.unreliable_for_all(unreliable)?;
     let keys = testbed.keys_of_each_shard(KEYS_PER_SHARD);
     let pause = Duration::from_millis(2);
-    let load = Load { clients, pause, keys, kind: Kind::PutAndGet, timeout: TIMEOUT };
+    let load = Load { clients, pause, keys, kind: Kind::PutAndGet };
     testbed.with_load(&load, |testbed| {
         for group in joining_groups() {
             testbed.join(&[group])?;
