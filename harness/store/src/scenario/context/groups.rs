@@ -45,7 +45,7 @@ impl Testbed<'_> {
     }
 
     /// The initial members of several groups.
-    pub(crate) fn nodes_of_all(&self, groups: &[u32]) -> Vec<NodeId> {
+    fn nodes_of_all(&self, groups: &[u32]) -> Vec<NodeId> {
         groups.iter().flat_map(|&group| self.nodes_of(group)).collect()
     }
 
@@ -70,6 +70,15 @@ impl Testbed<'_> {
             keys.filter(move |key| self.shard_of(key) == ShardId(shard)).take(count)
         };
         (0..self.layout.shards).flat_map(keys_of).collect()
+    }
+
+    /// Returns those of `keys` whose shard one of `groups` currently owns.
+    pub(crate) fn keys_owned_by(&mut self, keys: &[String], groups: &[u32]) -> Step<Vec<String>> {
+        let now = self.admin()?.newest()?;
+        let is_owned = |key: &&String| {
+            now.owner(self.shard_of(key)).is_some_and(|owner| groups.contains(&owner.group.0))
+        };
+        Ok(keys.iter().filter(is_owned).cloned().collect())
     }
 
     /// Returns the default admin client.
@@ -270,6 +279,14 @@ impl Testbed<'_> {
         })
     }
 
+    /// Appends a first word to `count` keys of each shard, and returns their values.
+    pub(crate) fn fill_shards(&mut self, count: usize, padding: usize) -> Step<ExpectedValues> {
+        let mut expected = ExpectedValues::default();
+        let keys = self.keys_of_each_shard(count);
+        self.append_to(&mut expected, &keys, padding)?;
+        Ok(expected)
+    }
+
     /// Appends a unique word to each key.
     pub(crate) fn append_to(
         &mut self,
@@ -314,6 +331,12 @@ impl Testbed<'_> {
     pub(crate) fn check_all(&mut self, expected: &ExpectedValues) -> Step {
         let keys: Vec<String> = expected.0.keys().cloned().collect();
         self.check_keys(expected, &keys)
+    }
+
+    /// Waits for all migrations to finish, and then checks all expected values.
+    pub(crate) fn settle_and_check(&mut self, expected: &ExpectedValues) -> Step {
+        self.settle(MOVES_TIME_MAX)?;
+        self.check_all(expected)
     }
 
     /// Checks each key and appends to it, like the suite's `check` and `append`.

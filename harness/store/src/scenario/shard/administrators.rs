@@ -12,7 +12,7 @@ use ordeal_client::wire::{
 };
 use ordeal_harness_core::internal::alongside;
 
-use super::reconfigure::{FEW, sixty_keys};
+use super::reconfigure::{FEW, sixty_keys_in};
 use crate::lab::Lab;
 use crate::latch::Latch;
 use crate::scenario::context::admin::{AdminClient, is_settled, leaving};
@@ -192,8 +192,7 @@ struct Recovery {
 }
 
 fn recovery(testbed: &mut Testbed<'_>, options: Recovery) -> Step {
-    testbed.keep_only(&[A, C])?;
-    let expected = sixty_keys(testbed, 8)?;
+    let expected = sixty_keys_in(testbed, &[A, C])?;
     if options.unreliable {
         testbed.unreliable_for_all(true)?;
     }
@@ -275,8 +274,7 @@ fn cut_off_in_the_middle(testbed: &mut Testbed<'_>) -> Step {
 }
 
 fn concurrent(testbed: &mut Testbed<'_>, unreliable: bool) -> Step {
-    testbed.keep_only(&[A])?;
-    let expected = sixty_keys(testbed, 8)?;
+    let expected = sixty_keys_in(testbed, &[A])?;
     testbed.unreliable_for_all(unreliable)?;
     let mut admins = Vec::new();
     // Two clients compete for group C.
@@ -302,8 +300,7 @@ fn concurrent(testbed: &mut Testbed<'_>, unreliable: bool) -> Step {
 }
 
 fn partition_join(testbed: &mut Testbed<'_>) -> Step {
-    testbed.keep_only(&[A, C])?;
-    let expected = sixty_keys(testbed, 8)?;
+    let expected = sixty_keys_in(testbed, &[A, C])?;
     testbed.kill_groups(&[B])?;
     let mut first = testbed.admin_via_last_node()?;
     let now = first.admin.newest()?;

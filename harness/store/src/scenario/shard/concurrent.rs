@@ -4,7 +4,7 @@
 
 use std::time::{Duration, Instant};
 
-use crate::scenario::context::groups::{A, B, C, ExpectedValues, LAYOUT, MOVES_TIME_MAX, NODES};
+use crate::scenario::context::groups::{A, B, C, LAYOUT, MOVES_TIME_MAX, NODES};
 use crate::scenario::context::load::{Kind, Load};
 use crate::scenario::context::{ELECTION, Testbed};
 use crate::scenario::{SHORT_LOGS, Step};
@@ -110,9 +110,7 @@ fn concurrent_3(testbed: &mut Testbed<'_>) -> Step {
 fn unreliable_1(testbed: &mut Testbed<'_>) -> Step {
     testbed.keep_only(&[A])?;
     testbed.unreliable_for_all(true)?;
-    let mut expected = ExpectedValues::default();
-    let keys = testbed.key_of_each_shard();
-    testbed.append_to(&mut expected, &keys, 8)?;
+    let mut expected = testbed.fill_shards(1, 8)?;
     testbed.join(&[B])?;
     testbed.join(&[C])?;
     testbed.leave(&[A])?;
@@ -125,8 +123,7 @@ fn unreliable_1(testbed: &mut Testbed<'_>) -> Step {
     for _ in 0..2 {
         testbed.check_all(&expected)?;
     }
-    testbed.settle(MOVES_TIME_MAX)?;
-    testbed.check_all(&expected)
+    testbed.settle_and_check(&expected)
 }
 
 fn unreliable_2(testbed: &mut Testbed<'_>, kind: Kind) -> Step {
@@ -148,6 +145,5 @@ fn unreliable_2(testbed: &mut Testbed<'_>, kind: Kind) -> Step {
         testbed.pause(2 * ELECTION)
     })?;
     testbed.unreliable_for_all(false)?;
-    testbed.settle(MOVES_TIME_MAX)?;
-    testbed.check_all(&background)
+    testbed.settle_and_check(&background)
 }

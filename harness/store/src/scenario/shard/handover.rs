@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use ordeal_client::wire::{AdminChange, GroupId, Owner, ShardId};
+use ordeal_client::wire::{GroupId, Owner, ShardId};
 use ordeal_harness_core::internal::alongside;
 use ordeal_history::{Call, Value};
 
@@ -67,8 +67,7 @@ fn ping_pong(testbed: &mut Testbed<'_>) -> Step {
         testbed.pause(2 * ELECTION + ELECTION / 4)
     })?;
     testbed.delay_migration_messages(false)?;
-    testbed.settle(MOVES_TIME_MAX)?;
-    testbed.check_all(&background)?;
+    testbed.settle_and_check(&background)?;
     testbed.check_all(&expected)
 }
 
@@ -136,9 +135,8 @@ fn opposite_moves(testbed: &mut Testbed<'_>) -> Step {
     const ROUNDS: u32 = 12;
     const KILLS: [u32; 4] = [2, 5, 8, 11];
     testbed.keep_only(&[A, B])?;
+    let expected = testbed.fill_shards(1, 8)?;
     let keys = testbed.key_of_each_shard();
-    let mut expected = ExpectedValues::default();
-    testbed.append_to(&mut expected, &keys, 8)?;
     // The last shard has no writer, so an idle shard migrates too.
     let busy: Vec<String> = keys.iter().map(|key| format!("{{{key}}}busy")).take(9).collect();
     let load = Load { clients: 9, ..Load::ten_append(busy, 5) };
@@ -171,9 +169,8 @@ fn opposite_moves(testbed: &mut Testbed<'_>) -> Step {
 
 fn restart_without_controller(testbed: &mut Testbed<'_>) -> Step {
     testbed.keep_only(&[A, B])?;
-    let mut expected = ExpectedValues::default();
+    let mut expected = testbed.fill_shards(3, 20)?;
     let keys = testbed.keys_of_each_shard(3);
-    testbed.append_to(&mut expected, &keys, 20)?;
     // These migrations cannot finish, because the recipient is down.
     testbed.kill_groups(&[C])?;
     testbed.join(&[C])?;
@@ -189,26 +186,22 @@ fn restart_without_controller(testbed: &mut Testbed<'_>) -> Step {
     testbed.note("all keys read and written without a controller", ms(since.elapsed()), "ms");
     testbed.restart_all(&controllers)?;
     testbed.restart_groups(&[C])?;
-    testbed.settle(MOVES_TIME_MAX)?;
-    testbed.check_all(&expected)
+    testbed.settle_and_check(&expected)
 }
 
 /// B is paused, so its connections stay open but silent. Meanwhile its shards are reassigned twice.
 fn paused_over_two(testbed: &mut Testbed<'_>) -> Step {
     testbed.keep_only(&[A, B])?;
-    let mut expected = ExpectedValues::default();
+    let mut expected = testbed.fill_shards(1, 8)?;
     let keys = testbed.key_of_each_shard();
-    testbed.append_to(&mut expected, &keys, 8)?;
-    let now = testbed.admin()?.newest()?;
     let stopped = testbed.nodes_of(B);
     // Keys that B does not own must stay available.
-    let mut keys_in_a = keys.clone();
-    keys_in_a.retain(|key| now.owner(testbed.shard_of(key)).is_some_and(|owner| owner.group == GroupId(A)));
+    let keys_in_a = testbed.keys_owned_by(&keys, &[A])?;
     testbed.pause_all(&stopped)?;
     testbed.join(&[C])?;
     testbed.leave(&[B])?;
     let moved_shard = testbed.shard_of(&keys_in_a[0]);
-    testbed.admin()?.change(&AdminChange::Move { shard: moved_shard, to: GroupId(C) })?;
+    testbed.move_shard(moved_shard, C)?;
     testbed.stays_unsettled(2 * ELECTION)?;
     testbed.check_keys(&expected, &keys_in_a)?;
     testbed.append_to(&mut expected, &keys_in_a, 2)?;
@@ -216,6 +209,5 @@ fn paused_over_two(testbed: &mut Testbed<'_>) -> Step {
     testbed.stays_unsettled(ELECTION)?;
     testbed.check_keys(&expected, &keys_in_a)?;
     testbed.resume_all()?;
-    testbed.settle(MOVES_TIME_MAX)?;
-    testbed.check_all(&expected)
+    testbed.settle_and_check(&expected)
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use ordeal_client::wire::{Cause as ChangeCause, GroupId};
 
-use crate::scenario::context::admin::{is_even, owned};
+use crate::scenario::context::admin::{is_even, is_settled, owned};
 use crate::scenario::context::groups::{A, B, C, ExpectedValues, MOVES_TIME_MAX, NODES};
 use crate::scenario::context::load::{Kind, Load};
 use crate::scenario::context::{ELECTION, Testbed, ms};
@@ -91,12 +91,10 @@ const AGAIN_SAME_NODES_AS_A: u32 = A + 8;
 /// 60 keys, as in the suite.
 const KEYS_PER_SHARD: usize = 5;
 
-/// Writes one word to each of the suite's sixty keys.
-pub(crate) fn sixty_keys(testbed: &mut Testbed<'_>, padding: usize) -> Step<ExpectedValues> {
-    let mut expected = ExpectedValues::default();
-    let keys = testbed.keys_of_each_shard(KEYS_PER_SHARD);
-    testbed.append_to(&mut expected, &keys, padding)?;
-    Ok(expected)
+/// Keeps only `groups`, and writes one word to each of the suite's sixty keys.
+pub(crate) fn sixty_keys_in(testbed: &mut Testbed<'_>, groups: &[u32]) -> Step<ExpectedValues> {
+    testbed.keep_only(groups)?;
+    testbed.fill_shards(KEYS_PER_SHARD, 8)
 }
 
 /// suite: the first configuration has one group. Here it has all initial groups.
@@ -117,8 +115,7 @@ fn init_query(testbed: &mut Testbed<'_>) -> Step {
 }
 
 fn static_one_group(testbed: &mut Testbed<'_>) -> Step {
-    testbed.keep_only(&[A])?;
-    let expected = sixty_keys(testbed, 8)?;
+    let expected = sixty_keys_in(testbed, &[A])?;
     testbed.check_all(&expected)?;
     let leader = testbed.leader_of(A)?;
     testbed.crash(leader)?;
@@ -145,7 +142,7 @@ fn joined(testbed: &mut Testbed<'_>, group: u32, expected: &ExpectedValues) -> S
 }
 
 /// Checks that exactly the other groups' keys are readable while `down` is down, and restarts it.
-fn only_the_others_serve(
+pub(crate) fn only_the_others_serve(
     testbed: &mut Testbed<'_>,
     expected: &ExpectedValues,
     down: u32,
@@ -158,8 +155,7 @@ fn only_the_others_serve(
 }
 
 fn join_basic(testbed: &mut Testbed<'_>) -> Step {
-    testbed.keep_only(&[A])?;
-    let expected = sixty_keys(testbed, 8)?;
+    let expected = sixty_keys_in(testbed, &[A])?;
     joined(testbed, B, &expected)?;
     only_the_others_serve(testbed, &expected, A, &[B])?;
     only_the_others_serve(testbed, &expected, B, &[A])
@@ -170,7 +166,7 @@ const MORE_BYTES_MAX: f64 = 10_000.0;
 
 fn delete_basic(testbed: &mut Testbed<'_>) -> Step {
     testbed.keep_only(&[A])?;
-    let expected = sixty_keys(testbed, 990)?;
+    let expected = testbed.fill_shards(KEYS_PER_SHARD, 990)?;
     testbed.write_until_snapshots()?;
     let before = held_by(testbed, &[A], 60.0 * 1_000.0)?;
     testbed.join(&[B])?;
@@ -204,8 +200,7 @@ fn held_by(testbed: &mut Testbed<'_>, groups: &[u32], expected: f64) -> Step<f64
 }
 
 fn join_leave_basic(testbed: &mut Testbed<'_>) -> Step {
-    testbed.keep_only(&[A])?;
-    let expected = sixty_keys(testbed, 8)?;
+    let expected = sixty_keys_in(testbed, &[A])?;
     joined(testbed, B, &expected)?;
     only_the_others_serve(testbed, &expected, A, &[B])?;
     testbed.leave(&[A])?;
@@ -226,7 +221,7 @@ fn many_join_leave(testbed: &mut Testbed<'_>, unreliable: bool) -> Step {
     const BETWEEN: Duration = Duration::from_millis(200);
     testbed.keep_only(&[A])?;
     testbed.unreliable_for_all(unreliable)?;
-    let expected = sixty_keys(testbed, 8)?;
+    let expected = testbed.fill_shards(KEYS_PER_SHARD, 8)?;
     for group in joining_groups() {
         testbed.join(&[group])?;
         testbed.pause(BETWEEN)?;
@@ -250,8 +245,7 @@ fn many_join_leave(testbed: &mut Testbed<'_>, unreliable: bool) -> Step {
 }
 
 fn shutdown(testbed: &mut Testbed<'_>) -> Step {
-    testbed.keep_only(&[A])?;
-    let expected = sixty_keys(testbed, 8)?;
+    let expected = sixty_keys_in(testbed, &[A])?;
     testbed.join(&[B])?;
     testbed.join(&[C])?;
     testbed.settle(MOVES_TIME_MAX)?;
@@ -262,14 +256,11 @@ fn shutdown(testbed: &mut Testbed<'_>) -> Step {
 
 /// suite: kills two of five groups. Here it is two of four, sparing the controller's nodes.
 fn progress_shutdown(testbed: &mut Testbed<'_>) -> Step {
-    testbed.keep_only(&[A])?;
-    let expected = sixty_keys(testbed, 8)?;
+    let expected = sixty_keys_in(testbed, &[A])?;
     testbed.join(&[1, B, C])?;
     testbed.settle(MOVES_TIME_MAX)?;
-    let now = testbed.admin()?.newest()?;
-    let is_up =
-        |key: &&String| now.owner(testbed.shard_of(key)).is_some_and(|owner| [1, A].contains(&owner.group.0));
-    let available: Vec<String> = expected.0.keys().filter(is_up).cloned().collect();
+    let keys: Vec<String> = expected.0.keys().cloned().collect();
+    let available = testbed.keys_owned_by(&keys, &[1, A])?;
     testbed.kill_groups(&[B, C])?;
     let since = Instant::now();
     testbed.check_keys(&expected, &available)?;
@@ -283,8 +274,7 @@ fn progress_shutdown(testbed: &mut Testbed<'_>) -> Step {
 /// end.
 fn progress_join(testbed: &mut Testbed<'_>) -> Step {
     const TIME: Duration = Duration::from_secs(4);
-    testbed.keep_only(&[A, B, 1])?;
-    let expected = sixty_keys(testbed, 8)?;
+    let expected = sixty_keys_in(testbed, &[A, B, 1])?;
     let before = testbed.admin()?.newest()?;
     let mut admin = testbed.factory.admin()?;
     let stop = crate::latch::Latch::new();
@@ -294,9 +284,9 @@ fn progress_join(testbed: &mut Testbed<'_>) -> Step {
             let mut changes = 0;
             while !stop.is_set() {
                 admin.join(&[C])?;
-                admin.wait(MOVES_TIME_MAX, crate::scenario::context::admin::is_settled)?.ok();
+                admin.wait(MOVES_TIME_MAX, is_settled)?.ok();
                 admin.leave(&[C])?;
-                admin.wait(MOVES_TIME_MAX, crate::scenario::context::admin::is_settled)?.ok();
+                admin.wait(MOVES_TIME_MAX, is_settled)?.ok();
                 changes += 2;
             }
             Ok(changes)
@@ -350,8 +340,7 @@ fn concurrent_clients(testbed: &mut Testbed<'_>, clients: usize, unreliable: boo
 fn join_leave_blocked(testbed: &mut Testbed<'_>) -> Step {
     const BLOCKED: Duration = Duration::from_secs(2);
     const ENDS_IN: Duration = Duration::from_secs(2);
-    testbed.keep_only(&[A])?;
-    let expected = sixty_keys(testbed, 8)?;
+    let expected = sixty_keys_in(testbed, &[A])?;
     testbed.kill_groups(&[A])?;
     let number = testbed.join(&[B])?;
     testbed.stays_unsettled(BLOCKED)?;

@@ -6,8 +6,9 @@
 
 use std::time::{Duration, Instant};
 
+use super::reconfigure::only_the_others_serve;
 use crate::scenario::context::groups::{A, B, C, ExpectedValues, LAYOUT, MOVES_TIME_MAX, NODES};
-use crate::scenario::context::{ELECTION, Testbed};
+use crate::scenario::context::{ELECTION, Testbed, ms};
 use crate::scenario::{Halt, LOG_BYTES_MAX, SHORT_LOGS, SHORTEST, Step};
 use crate::system::{GroupView, NodeView};
 
@@ -49,21 +50,14 @@ const MOVED_IN: Duration = Duration::from_secs(1);
 
 fn static_shards(testbed: &mut Testbed<'_>) -> Step {
     testbed.keep_only(&[A, B])?;
-    let mut expected = ExpectedValues::default();
-    let keys = testbed.key_of_each_shard();
-    testbed.append_to(&mut expected, &keys, 8)?;
+    let expected = testbed.fill_shards(1, 8)?;
     testbed.check_all(&expected)?;
-    testbed.kill_groups(&[B])?;
-    testbed.answered_only_by(&expected, &[A])?;
-    testbed.restart_groups(&[B])?;
-    testbed.check_all(&expected)
+    only_the_others_serve(testbed, &expected, B, &[A])
 }
 
 fn join_leave(testbed: &mut Testbed<'_>) -> Step {
     testbed.keep_only(&[A])?;
-    let mut expected = ExpectedValues::default();
-    let keys = testbed.key_of_each_shard();
-    testbed.append_to(&mut expected, &keys, 8)?;
+    let mut expected = testbed.fill_shards(1, 8)?;
     testbed.check_all(&expected)?;
     testbed.join(&[B])?;
     testbed.check_and_append(&mut expected)?;
@@ -77,9 +71,7 @@ fn join_leave(testbed: &mut Testbed<'_>) -> Step {
 
 fn snapshot(testbed: &mut Testbed<'_>) -> Step {
     testbed.keep_only(&[A])?;
-    let mut expected = ExpectedValues::default();
-    let keys = testbed.keys_of_each_shard(3);
-    testbed.append_to(&mut expected, &keys, 20)?;
+    let mut expected = testbed.fill_shards(3, 20)?;
     testbed.check_all(&expected)?;
     testbed.join(&[B])?;
     testbed.join(&[C])?;
@@ -88,8 +80,7 @@ fn snapshot(testbed: &mut Testbed<'_>) -> Step {
     testbed.leave(&[B])?;
     testbed.join(&[A])?;
     testbed.check_and_append(&mut expected)?;
-    testbed.settle(MOVES_TIME_MAX)?;
-    testbed.check_all(&expected)?;
+    testbed.settle_and_check(&expected)?;
     has_short_logs(testbed)?;
     testbed.kill_groups(&[A, B, C])?;
     testbed.restart_groups(&[A, B, C])?;
@@ -121,9 +112,7 @@ fn has_short_logs(testbed: &mut Testbed<'_>) -> Step {
 fn miss_change(testbed: &mut Testbed<'_>) -> Step {
     let groups = [A, B, C];
     testbed.keep_only(&[A])?;
-    let mut expected = ExpectedValues::default();
-    let keys = testbed.key_of_each_shard();
-    testbed.append_to(&mut expected, &keys, 20)?;
+    let mut expected = testbed.fill_shards(1, 20)?;
     testbed.check_all(&expected)?;
     testbed.join(&[B])?;
     let down: Vec<_> = groups.iter().map(|&group| testbed.nodes_of(group)[0]).collect();
@@ -144,8 +133,7 @@ fn miss_change(testbed: &mut Testbed<'_>) -> Step {
     testbed.leave(&[C])?;
     testbed.check_and_append(&mut expected)?;
     testbed.restart_all(&down)?;
-    testbed.settle(MOVES_TIME_MAX)?;
-    testbed.check_all(&expected)
+    testbed.settle_and_check(&expected)
 }
 
 /// suite: for each of three replicas, 27 keys of 1000 bytes, 2 × 3 more for cached replies, and 6000 bytes of
@@ -154,25 +142,20 @@ const HELD_BYTES_MAX: f64 = 3.0 * (27.0 * 1000.0 + 2.0 * 3.0 * 1000.0 + 6000.0);
 
 fn challenge1_delete(testbed: &mut Testbed<'_>) -> Step {
     testbed.keep_only(&[A])?;
-    let mut expected = ExpectedValues::default();
-    let keys = testbed.keys_of_each_shard(3);
-    testbed.append_to(&mut expected, &keys, 990)?;
+    let expected = testbed.fill_shards(3, 990)?;
     for _ in 0..2 {
         testbed.join(&[B])?;
         testbed.leave(&[A])?;
         testbed.join(&[C])?;
-        testbed.settle(MOVES_TIME_MAX)?;
-        testbed.check_all(&expected)?;
+        testbed.settle_and_check(&expected)?;
         testbed.leave(&[B])?;
         testbed.join(&[A])?;
         testbed.leave(&[C])?;
-        testbed.settle(MOVES_TIME_MAX)?;
-        testbed.check_all(&expected)?;
+        testbed.settle_and_check(&expected)?;
     }
     testbed.join(&[B])?;
     testbed.join(&[C])?;
-    testbed.settle(MOVES_TIME_MAX)?;
-    testbed.check_all(&expected)?;
+    testbed.settle_and_check(&expected)?;
     held_bytes(testbed)
 }
 
@@ -214,35 +197,21 @@ fn are_served(testbed: &mut Testbed<'_>, expected: &mut ExpectedValues, keys: &[
         testbed.check_keys(expected, keys)?;
     }
     let each = since.elapsed() / u32::try_from(5 * keys.len()).expect("a small count");
-    testbed.at_most(
-        "mean latency during the blocked migration",
-        crate::scenario::context::ms(each),
-        SERVED_MS_MAX,
-        "ms",
-    );
+    testbed.at_most("mean latency during the blocked migration", ms(each), SERVED_MS_MAX, "ms");
     Ok(())
 }
 
 /// Well below the client timeout, and well above a commit on a busy machine.
 const SERVED_MS_MAX: f64 = 100.0;
 
-/// Returns the keys whose shard `group` currently owns.
-fn owned_by(testbed: &mut Testbed<'_>, keys: &[String], group: u32) -> Step<Vec<String>> {
-    let now = testbed.admin()?.newest()?;
-    let is_owned =
-        |key: &&String| now.owner(testbed.shard_of(key)).is_some_and(|owner| owner.group.0 == group);
-    Ok(keys.iter().filter(is_owned).cloned().collect())
-}
-
 fn challenge2_unaffected(testbed: &mut Testbed<'_>) -> Step {
     testbed.keep_only(&[A])?;
     testbed.unreliable_for_all(true)?;
-    let mut expected = ExpectedValues::default();
+    let mut expected = testbed.fill_shards(1, 2)?;
     let keys = testbed.key_of_each_shard();
-    testbed.append_to(&mut expected, &keys, 2)?;
     testbed.join(&[B])?;
     testbed.settle(MOVES_TIME_MAX)?;
-    let own = owned_by(testbed, &keys, B)?;
+    let own = testbed.keys_owned_by(&keys, &[B])?;
     testbed.append_to(&mut expected, &own, 2)?;
     testbed.unreliable_for_all(false)?;
     testbed.kill_groups(&[A])?;
@@ -251,17 +220,15 @@ fn challenge2_unaffected(testbed: &mut Testbed<'_>) -> Step {
     are_served(testbed, &mut expected, &own)?;
     // suite: ends here. This also checks the group's data after its restart.
     testbed.restart_groups(&[A])?;
-    testbed.settle(MOVES_TIME_MAX)?;
-    testbed.check_all(&expected)
+    testbed.settle_and_check(&expected)
 }
 
 fn challenge2_partial(testbed: &mut Testbed<'_>) -> Step {
     testbed.keep_only(&[A, B, C])?;
     testbed.unreliable_for_all(true)?;
-    let mut expected = ExpectedValues::default();
+    let mut expected = testbed.fill_shards(1, 2)?;
     let keys = testbed.key_of_each_shard();
-    testbed.append_to(&mut expected, &keys, 2)?;
-    let keys_in_c = owned_by(testbed, &keys, C)?;
+    let keys_in_c = testbed.keys_owned_by(&keys, &[C])?;
     testbed.unreliable_for_all(false)?;
     testbed.kill_groups(&[A])?;
     testbed.leave(&[A, C])?;
@@ -271,6 +238,5 @@ fn challenge2_partial(testbed: &mut Testbed<'_>) -> Step {
     testbed.stays_unsettled(ELECTION)?;
     are_served(testbed, &mut expected, &keys_in_c)?;
     testbed.restart_groups(&[A])?;
-    testbed.settle(MOVES_TIME_MAX)?;
-    testbed.check_all(&expected)
+    testbed.settle_and_check(&expected)
 }
