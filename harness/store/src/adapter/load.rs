@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::ensure;
 use ordeal_client::wire::WriteOp;
-use ordeal_client::{ClientConfig, Operation, Pipeline, Prefer};
+use ordeal_client::{ClientConfig, Operation, Pipeline};
 use ordeal_harness_core::internal::concurrently;
 
 use super::OrdealSystem;
@@ -25,13 +25,10 @@ impl OrdealSystem {
     pub(crate) fn clients(&self, setup: &ClientSetup, count: usize) -> anyhow::Result<Box<dyn Flood>> {
         let client = |number: usize| {
             let config = ClientConfig {
-                cluster: Some(self.cluster()),
-                prefer: Some(Prefer::Node(setup.prefer)),
                 seed: setup.seed.wrapping_add(number as u64),
-                dial: setup.dial.clone(),
                 deadline: DEADLINE,
                 attempt_timeout: ATTEMPT_TIMEOUT,
-                ..ClientConfig::new(setup.members.values().cloned())
+                ..self.config(setup)
             };
             Pipeline::new(config, 1)
         };

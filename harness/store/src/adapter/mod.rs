@@ -64,10 +64,6 @@ impl OrdealSystem {
     pub fn new(options: OrdealOptions) -> Self {
         OrdealSystem { options, old: Arc::default(), certificates: None }
     }
-
-    pub(super) fn cluster(&self) -> ClusterId {
-        self.options.cluster
-    }
 }
 
 impl System for OrdealSystem {

@@ -167,7 +167,6 @@ impl Driver<'_> {
             words: 0,
             local_readers: BTreeMap::new(),
             isolated: BTreeSet::new(),
-            cut: BTreeSet::new(),
             profile: FaultProfile::default(),
             requested: RequestedFaults::default(),
             faults: ActiveFaults::default(),

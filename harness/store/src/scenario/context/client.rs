@@ -125,11 +125,6 @@ impl ClientFactory {
     pub(crate) fn written(&self) -> Vec<Arc<str>> {
         self.shared.written.locked().iter().cloned().collect()
     }
-
-    /// Adds a key to the final reads.
-    pub(crate) fn mark_written(&self, key: &str) {
-        self.shared.written.locked().insert(Arc::from(key));
-    }
 }
 
 impl RecordingClient {
@@ -140,7 +135,8 @@ impl RecordingClient {
         let node = node.map(|node| node.to_string());
         self.factory.recorder.returned(op, outcome.clone(), node.as_deref())?;
         if *call != Call::Read && !matches!(outcome, Outcome::Failed(_)) {
-            self.factory.mark_written(key);
+            // Adds the key to the final reads.
+            self.factory.shared.written.locked().insert(Arc::from(key));
         }
         if let Outcome::Unknown(_) = outcome {
             // The operation stays open forever, so later ones need a new client id.
@@ -151,12 +147,12 @@ impl RecordingClient {
 
     /// Sets a key, and returns whether the write was acknowledged.
     pub(crate) fn put(&mut self, key: &str, value: &str) -> Step<bool> {
-        Ok(is_ok(&self.request(key, &Call::Write(Value::from(value.to_owned())))?))
+        Ok(is_ok(&self.request(key, &Call::Write(Value::from(value)))?))
     }
 
     /// Appends to a key, and returns whether the write was acknowledged.
     pub(crate) fn append(&mut self, key: &str, value: &str) -> Step<bool> {
-        Ok(is_ok(&self.request(key, &Call::Append(Value::from(value.to_owned())))?))
+        Ok(is_ok(&self.request(key, &Call::Append(Value::from(value)))?))
     }
 
     /// Reads a key. The outer `None` means that the read failed.
@@ -169,8 +165,7 @@ impl RecordingClient {
 
     /// Compares and sets. `None` means that the outcome is unknown.
     pub(crate) fn cas(&mut self, key: &str, expected: Option<&str>, new: &str) -> Step<Option<bool>> {
-        let value = |text: &str| Value::from(text.to_owned());
-        let call = Call::Cas { expected: expected.map(value), new: value(new) };
+        let call = Call::Cas { expected: expected.map(Value::from), new: Value::from(new) };
         Ok(match self.request(key, &call)? {
             Outcome::Ok(Answer::CasDone, _) => Some(true),
             Outcome::Ok(..) | Outcome::Failed(_) => Some(false),

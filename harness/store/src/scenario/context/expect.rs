@@ -212,18 +212,13 @@ impl Testbed<'_> {
         self.check()
     }
 
-    /// Creates a client that reaches only `nodes` and times out after 2 s.
-    pub(crate) fn client_at(&self, nodes: &[NodeId]) -> Step<RecordingClient> {
-        self.factory.client_at(nodes, NO_REPLY_TIME)
-    }
-
     /// Prepares an append through a client that reaches only `node`. If the node leads, the session is opened
     /// now, so that after a partition it is the append itself that enters the node's log.
     pub(crate) fn prepare_request(&mut self, node: NodeId) -> Step<Request> {
         let (_, word) = self.next_word(0);
         // A separate key, because an unknown outcome makes its key's history costlier to check.
         let key = format!("at-{node}-{}", self.words);
-        let mut client = self.client_at(&[node])?;
+        let mut client = self.factory.client_at(&[node], NO_REPLY_TIME)?;
         if self.leader_now() == Some(node) {
             client.append(&key, "first,")?;
         }

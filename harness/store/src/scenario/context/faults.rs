@@ -40,9 +40,8 @@ impl Testbed<'_> {
     }
 
     fn cut_isolated(&mut self) -> Step {
-        let links = links_of(&self.nodes(), &self.isolated);
-        let names: Vec<String> = self.isolated.iter().map(NodeId::to_string).collect();
-        self.cut(links, format!("cut off {}", names.join(" ")))
+        let (links, name) = around(&self.nodes(), &self.isolated);
+        self.cut(links, name)
     }
 
     /// Cuts all links between two sides. Verified by probes.
@@ -62,9 +61,8 @@ impl Testbed<'_> {
     /// Isolates exactly these nodes, without probes.
     pub(crate) fn isolate_quickly(&mut self, isolated: BTreeSet<NodeId>) -> Step {
         self.isolated = isolated;
-        let links = links_of(&self.nodes(), &self.isolated);
-        let names: Vec<String> = self.isolated.iter().map(NodeId::to_string).collect();
-        self.cut_quickly(links, format!("cut off {}", names.join(" ")))
+        let (links, name) = around(&self.nodes(), &self.isolated);
+        self.cut_quickly(links, name)
     }
 
     /// Restores all links, without probes.
@@ -83,7 +81,7 @@ impl Testbed<'_> {
             true => Action::Heal,
             false => Action::Cut { links: links.clone() },
         };
-        let evidence = self.act(&action)?;
+        let evidence = act(self.cluster, &action)?;
         self.record_cut(links, name, evidence)
     }
 
@@ -103,10 +101,9 @@ impl Testbed<'_> {
             self.log.undone(fault, vec![evidence.clone()])?;
         }
         if !links.is_empty() {
-            let fault = self.begin(FaultKind::Partition, name, links.clone(), evidence)?;
+            let fault = self.begin(FaultKind::Partition, name, links, evidence)?;
             self.faults.cut = Some(fault);
         }
-        self.cut = links;
         self.check()
     }
 
@@ -201,8 +198,7 @@ impl Testbed<'_> {
     pub(crate) fn drop_replies(&mut self, nodes: &[NodeId]) -> Step {
         self.requested.dropped_replies |= !nodes.is_empty();
         self.lab.set_mute(&nodes.iter().copied().collect())?;
-        let names: Vec<String> = nodes.iter().map(NodeId::to_string).collect();
-        let phase = format!("dropping replies to clients from: {}", names.join(" "));
+        let phase = format!("dropping replies to clients from: {}", names(nodes));
         Ok(self.log.events.write(&Event::Phase { at_ns: (self.log.now_ns)(), phase })?)
     }
 
@@ -225,7 +221,7 @@ impl Testbed<'_> {
         if self.profile != FaultProfile::default() {
             self.set_profile(FaultProfile::default())?;
         }
-        if !self.cut.is_empty() {
+        if self.faults.cut.is_some() {
             self.connect_all()?;
         }
         self.lab.set_mute(&BTreeSet::new())?;
@@ -248,10 +244,6 @@ impl Testbed<'_> {
         Ok(fault)
     }
 
-    fn act(&self, action: &Action) -> Step<Evidence> {
-        act(self.cluster, action)
-    }
-
     fn act_on_all(&self, nodes: &[NodeId], action: impl Fn(NodeId) -> Action) -> Step<Vec<Evidence>> {
         let cluster = self.cluster;
         concurrently(nodes.iter().map(|&node| action(node)), |action| act(cluster, &action))
@@ -262,16 +254,19 @@ fn act(cluster: &Cluster, action: &Action) -> Step<Evidence> {
     FaultTarget::perform(cluster, action).map_err(|error| Halt::Fails(error.cause, error.reason.to_string()))
 }
 
-/// Returns all links from or to an isolated node.
-fn links_of(nodes: &[NodeId], isolated: &BTreeSet<NodeId>) -> BTreeSet<Link> {
+/// Returns all links from or to an isolated node, and the partition's name.
+fn around(nodes: &[NodeId], isolated: &BTreeSet<NodeId>) -> (BTreeSet<Link>, String) {
     let concerns = |link: &Link| isolated.contains(&link.from) || isolated.contains(&link.to);
-    all_links(nodes).into_iter().filter(concerns).collect()
+    (all_links(nodes).into_iter().filter(concerns).collect(), format!("cut off {}", names(isolated)))
 }
 
 /// Returns all links between two sides, and the partition's name.
 fn between(left: &[NodeId], right: &[NodeId]) -> (BTreeSet<Link>, String) {
     let pairs = left.iter().flat_map(|&from| right.iter().map(move |&to| [(from, to), (to, from)]));
     let links = pairs.flatten().map(|(from, to)| Link { from, to }).collect();
-    let names = |nodes: &[NodeId]| nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ");
     (links, format!("({} | {})", names(left), names(right)))
+}
+
+fn names<'a>(nodes: impl IntoIterator<Item = &'a NodeId>) -> String {
+    nodes.into_iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ")
 }

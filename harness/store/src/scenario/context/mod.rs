@@ -23,7 +23,7 @@ use super::{Halt, Layout, Step};
 use crate::artifacts::Measure;
 use crate::cluster::Cluster;
 use crate::exit::Cause;
-use crate::lab::{FaultProfile, Link, ProxyLab};
+use crate::lab::{FaultProfile, ProxyLab};
 use crate::latch::Latch;
 use crate::run::progress::Screen;
 use crate::system::SystemClient;
@@ -62,8 +62,6 @@ pub struct Testbed<'a> {
     pub(super) local_readers: BTreeMap<NodeId, (SocketAddr, Box<dyn SystemClient>)>,
     /// Nodes that are cut off from all others.
     pub(super) isolated: BTreeSet<NodeId>,
-    /// The links that are cut.
-    pub(super) cut: BTreeSet<Link>,
     pub(super) profile: FaultProfile,
     pub(super) requested: RequestedFaults,
     pub(super) faults: ActiveFaults,

@@ -157,9 +157,7 @@ fn shutdown(testbed: &mut Testbed<'_>) -> Step {
 }
 
 fn restart_submit(testbed: &mut Testbed<'_>) -> Step {
-    increments(testbed, "rsm")?;
-    restart_all_after_a_second(testbed)?;
-    next_is(testbed, "rsm", MANY + 1)?;
+    restart_replay(testbed)?;
     let clients = open_clients(testbed, Duration::from_secs(2))?;
     while_pending(testbed, clients, |testbed| {
         restart_all_after_a_second(testbed)?;

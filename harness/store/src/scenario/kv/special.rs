@@ -96,11 +96,10 @@ fn one_partition(testbed: &mut Testbed<'_>) -> Step {
     let leader = testbed.one_leader()?;
     let others = testbed.others(&[leader]);
     let (minority, majority) = ([leader, others[0]], others[1..].to_vec());
-    let timeout = crate::scenario::context::expect::AGREE_TIME_MAX;
-    let mut majority_client = testbed.factory.client_at(&majority, timeout)?;
+    let mut majority_client = testbed.factory.client_at(&majority, AGREE_TIME_MAX)?;
     // The minority's clients reach the majority over the leader's links, so the partition cuts them off too.
-    let mut putter = testbed.factory.client_via(&minority, testbed.lab.dial(leader), timeout)?;
-    let mut getter = testbed.factory.client_via(&minority, testbed.lab.dial(leader), timeout)?;
+    let mut putter = testbed.factory.client_via(&minority, testbed.lab.dial(leader), AGREE_TIME_MAX)?;
+    let mut getter = testbed.factory.client_via(&minority, testbed.lab.dial(leader), AGREE_TIME_MAX)?;
     // Opens the session before the partition, so that the put itself is what blocks.
     putter.put("other", "1")?;
     testbed.partition(&minority, &majority)?;
@@ -201,7 +200,8 @@ fn snapshot_size(testbed: &mut Testbed<'_>) -> Step {
     testbed.one_leader()?;
     for _ in 0..200 {
         for value in ["0", "1"] {
-            expect_put_and_get(testbed, value)?;
+            expect_put(testbed, value)?;
+            expect(testbed, "1", value)?;
         }
     }
     testbed.converge()?;
@@ -213,11 +213,6 @@ fn snapshot_size(testbed: &mut Testbed<'_>) -> Step {
     testbed.at_least("largest snapshot file", largest as f64, 1.0, "bytes");
     testbed.at_most("largest snapshot", largest as f64, SNAPSHOT_BYTES_MAX, "bytes");
     Ok(())
-}
-
-fn expect_put_and_get(testbed: &mut Testbed<'_>, value: &str) -> Step {
-    expect_put(testbed, value)?;
-    expect(testbed, "1", value)
 }
 
 /// The size of a node's largest snapshot file. Files may disappear during the listing.
