@@ -5,7 +5,6 @@
 
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
-use std::os::fd::AsRawFd;
 use std::os::unix::net::{UnixListener, UnixStream};
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
@@ -17,7 +16,7 @@ use ordeal_client::local::LocalCluster;
 use ordeal_client::wire::NodeId;
 use serde::{Deserialize, Serialize};
 
-use super::{dir_flag, pids};
+use super::{dir_flag, pids, socket_path};
 use crate::lab::Impairment;
 
 const LINE_BYTES_MAX: u64 = 1 << 20;
@@ -83,7 +82,8 @@ pub struct NodeStatus {
 /// # Errors
 /// When no cluster runs there, or it does not answer in time.
 pub fn send(dir: &Path, request: &Request) -> anyhow::Result<Response> {
-    let connected = File::open(dir).and_then(|dir_handle| UnixStream::connect(socket_path(&dir_handle)));
+    let connected =
+        File::open(dir).and_then(|dir_handle| UnixStream::connect(socket_path(&dir_handle, SOCKET)));
     let stream = connected.map_err(|error| unreachable(dir, &error))?;
     stream.set_read_timeout(Some(RESPONSE_TIMEOUT))?;
     write_line(&stream, request)?;
@@ -143,7 +143,7 @@ impl Control {
     pub fn listen(dir: &Path) -> anyhow::Result<Control> {
         let path = dir.join(SOCKET);
         let dir_handle = File::open(dir).with_context(|| format!("open {}", dir.display()))?;
-        match UnixStream::connect(socket_path(&dir_handle)) {
+        match UnixStream::connect(socket_path(&dir_handle, SOCKET)) {
             Ok(_) => bail!(
                 "a cluster runs in {} already\nhint: name another --dir, or stop it with: ordeal cluster down{}",
                 dir.display(),
@@ -162,19 +162,19 @@ impl Control {
             }
             _ => {}
         }
-        let listener = UnixListener::bind(socket_path(&dir_handle))
+        let listener = UnixListener::bind(socket_path(&dir_handle, SOCKET))
             .with_context(|| format!("listen on {}", path.display()))?;
         Ok(Control { listener, path })
     }
 
-    /// Serves requests one at a time in the background. Notifies `shutdown` when `handler` returns [`Next::Stop`]
-    /// or the socket fails.
+    /// Serves requests one at a time in the background. Notifies `shutdown` when [`Request::Down`] has been
+    /// answered or the socket fails.
     ///
     /// # Errors
     /// If the thread cannot be started.
     pub fn serve(
         &self,
-        handler: impl FnMut(Request) -> (Response, Next) + Send + 'static,
+        handler: impl FnMut(Request) -> Response + Send + 'static,
         shutdown: mpsc::Sender<anyhow::Result<()>>,
     ) -> anyhow::Result<()> {
         let listener = self.listener.try_clone()?;
@@ -189,18 +189,17 @@ impl Control {
 /// A request that cannot be read only ends its own connection.
 fn serve_connections(
     listener: &UnixListener,
-    mut handler: impl FnMut(Request) -> (Response, Next),
+    mut handler: impl FnMut(Request) -> Response,
 ) -> anyhow::Result<()> {
     for stream in listener.incoming() {
         let stream = stream.context("accept on the control socket")?;
         stream.set_read_timeout(Some(Duration::from_secs(1)))?;
-        let (response, next) = match read_line(&stream) {
-            Ok(request) => handler(request),
-            Err(error) => (Response::Refused(format!("{error:#}")), Next::Continue),
-        };
+        let request = read_line(&stream);
+        let is_last = matches!(request, Ok(Request::Down));
+        let response = request.map_or_else(|error| Response::Refused(format!("{error:#}")), &mut handler);
         // The caller may have disconnected.
         let _ignored = write_line(&stream, &response);
-        if next == Next::Stop {
+        if is_last {
             break;
         }
     }
@@ -211,19 +210,6 @@ impl Drop for Control {
     fn drop(&mut self) {
         let _ignored = std::fs::remove_file(&self.path);
     }
-}
-
-/// Whether to keep serving after a response.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Next {
-    /// Accept another request.
-    Continue,
-    /// Stop the cluster.
-    Stop,
-}
-
-fn socket_path(dir_handle: &File) -> PathBuf {
-    PathBuf::from(format!("/proc/self/fd/{}/{SOCKET}", dir_handle.as_raw_fd()))
 }
 
 fn write_line<T: Serialize>(mut stream: &UnixStream, value: &T) -> anyhow::Result<()> {
@@ -250,8 +236,8 @@ mod tests {
         assert!(send(&dir, &Request::Heal).is_err(), "no cluster is listening yet");
         let control = Control::listen(&dir).expect("listen");
         let handler = |request| match request {
-            Request::Down => (Response::Done("down".to_owned()), Next::Stop),
-            other => (Response::Refused(format!("{other:?}")), Next::Continue),
+            Request::Down => Response::Done("down".to_owned()),
+            other => Response::Refused(format!("{other:?}")),
         };
         let (shutdown, ended) = mpsc::channel();
         control.serve(handler, shutdown).expect("serve");

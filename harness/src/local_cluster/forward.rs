@@ -11,9 +11,8 @@ use std::collections::BTreeMap;
 use std::fs::File;
 use std::io;
 use std::net::{Shutdown, TcpListener, TcpStream};
-use std::os::fd::AsRawFd;
 use std::os::unix::net::{UnixListener, UnixStream};
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::sync::{Arc, mpsc};
 use std::thread;
@@ -21,6 +20,8 @@ use std::time::{Duration, Instant};
 
 use anyhow::Context;
 use ordeal_client::wire::NodeId;
+
+use super::socket_path;
 
 /// The limit on concurrent connections, which cost three threads each. It is per node, so that a paused node
 /// does not block the others.
@@ -51,11 +52,8 @@ pub fn listen(
         let (dir, open) = (dir.to_owned(), Arc::default());
         thread::Builder::new().name(format!("forward-{node}")).spawn(move || {
             for stream in listener.incoming().flatten() {
-                spawn_limited(
-                    &open,
-                    move |dir: PathBuf| forward_to_sandbox(&stream, node, &dir),
-                    dir.clone(),
-                );
+                let dir = dir.clone();
+                spawn_limited(&open, move || forward_to_sandbox(&stream, node, &dir));
             }
         })?;
     }
@@ -85,12 +83,13 @@ pub fn accept(dir: &Path, targets: BTreeMap<NodeId, String>) -> anyhow::Result<(
     for (node, target) in targets {
         let path = dir.join(socket(node));
         let _removed = std::fs::remove_file(&path);
-        let listener = UnixListener::bind(socket_path(&dir_handle, node))
+        let listener = UnixListener::bind(socket_path(&dir_handle, &socket(node)))
             .with_context(|| format!("listen on {}", path.display()))?;
         let open = Arc::default();
         thread::Builder::new().name(format!("forward-{node}")).spawn(move || {
             for stream in listener.incoming().flatten() {
-                spawn_limited(&open, move |target: String| forward_to_node(&stream, &target), target.clone());
+                let target = target.clone();
+                spawn_limited(&open, move || forward_to_node(&stream, &target));
             }
         })?;
     }
@@ -98,11 +97,7 @@ pub fn accept(dir: &Path, targets: BTreeMap<NodeId, String>) -> anyhow::Result<(
 }
 
 /// Runs `work` in a new thread, or drops the connection if there are too many.
-fn spawn_limited<T: Send + 'static>(
-    open: &Arc<AtomicUsize>,
-    work: impl FnOnce(T) -> io::Result<()> + Send + 'static,
-    argument: T,
-) {
+fn spawn_limited(open: &Arc<AtomicUsize>, work: impl FnOnce() -> io::Result<()> + Send + 'static) {
     if open.fetch_add(1, Ordering::Relaxed) >= CONNECTIONS_MAX {
         open.fetch_sub(1, Ordering::Relaxed);
         return;
@@ -110,7 +105,7 @@ fn spawn_limited<T: Send + 'static>(
     let counter = Arc::clone(open);
     let spawned = thread::Builder::new().name("forward-one".to_owned()).spawn(move || {
         // On an error the connection closes, just as if the node were down.
-        let _closed = work(argument);
+        let _closed = work();
         counter.fetch_sub(1, Ordering::Relaxed);
     });
     if spawned.is_err() {
@@ -119,7 +114,7 @@ fn spawn_limited<T: Send + 'static>(
 }
 
 fn forward_to_sandbox(client: &TcpStream, node: NodeId, dir: &Path) -> io::Result<()> {
-    let inner = UnixStream::connect(socket_path(&File::open(dir)?, node))?;
+    let inner = UnixStream::connect(socket_path(&File::open(dir)?, &socket(node)))?;
     client.set_nodelay(true)?;
     join(client, &inner)
 }
@@ -162,10 +157,6 @@ fn join(tcp: &TcpStream, unix: &UnixStream) -> io::Result<()> {
 
 fn socket(node: NodeId) -> String {
     format!("forward-{node}.sock")
-}
-
-fn socket_path(dir_handle: &File, node: NodeId) -> PathBuf {
-    PathBuf::from(format!("/proc/self/fd/{}/{}", dir_handle.as_raw_fd(), socket(node)))
 }
 
 #[cfg(test)]

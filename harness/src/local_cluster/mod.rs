@@ -13,7 +13,9 @@ mod split;
 mod up;
 
 use std::ffi::OsStr;
+use std::fs::File;
 use std::io::{self, Write};
+use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
 
 use anyhow::bail;
@@ -237,6 +239,11 @@ fn dir_flag(dir: &Path) -> String {
 /// Whether a later command finds `dir` by default. `ORDEAL_CLUSTER` may have been set for this command only.
 fn is_default_dir(dir: &Path) -> bool {
     std::env::var_os("ORDEAL_CLUSTER").is_none() && dir == LocalCluster::default_dir()
+}
+
+/// The path of a socket in an open directory. It fits the limit of 107 bytes, however deep the directory is.
+fn socket_path(dir_handle: &File, name: &str) -> PathBuf {
+    PathBuf::from(format!("/proc/self/fd/{}/{name}", dir_handle.as_raw_fd()))
 }
 
 /// Quotes a word for a shell.

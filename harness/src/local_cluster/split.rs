@@ -36,23 +36,21 @@ fn one_way(text: &str, nodes: &[NodeId]) -> anyhow::Result<BTreeSet<Link>> {
 }
 
 fn between(text: &str, nodes: &[NodeId]) -> anyhow::Result<BTreeSet<Link>> {
-    let mut sides: Vec<Vec<NodeId>> = Vec::new();
+    let mut links = BTreeSet::new();
+    let mut earlier_sides = Vec::new();
     for part in text.split('|') {
         let names = part.split([',', ' ']).filter(|name| !name.is_empty());
         let side = names.map(|name| node(name, nodes)).collect::<anyhow::Result<Vec<_>>>()?;
-        if let Some(twice) = side.iter().find(|node| sides.iter().any(|other| other.contains(node))) {
+        if let Some(twice) = side.iter().find(|node| earlier_sides.contains(*node)) {
             bail!("{twice} is on two sides of `{text}`");
         }
-        sides.push(side);
-    }
-    let mut links = BTreeSet::new();
-    for (at, side) in sides.iter().enumerate() {
-        for other in sides[at + 1..].iter().flatten() {
-            for &node in side {
-                links.insert(Link { from: node, to: *other });
-                links.insert(Link { from: *other, to: node });
+        for &other in &earlier_sides {
+            for &node in &side {
+                links.insert(Link { from: node, to: other });
+                links.insert(Link { from: other, to: node });
             }
         }
+        earlier_sides.extend(side);
     }
     Ok(links)
 }

@@ -18,7 +18,7 @@ use ordeal_harness_store::internal::Certificates;
 use serde::{Deserialize, Serialize};
 
 use super::access::{self, HttpArgs};
-use super::control::{Control, Next, NodeStatus, Request, Response};
+use super::control::{Control, NodeStatus, Request, Response};
 use super::{detach, dir_flag, forward, quarantine, split};
 use crate::cluster::{Action, Cluster, ClusterConfig, NodeState};
 use crate::lab::disk::Disks;
@@ -389,19 +389,14 @@ fn handle_request(
     lab: &dyn Lab,
     active_faults: &mut ActiveFaults,
     request: Request,
-) -> (Response, Next) {
+) -> Response {
     match request {
-        Request::Status => {
-            (Response::Status(status(cluster, lab, &active_faults.descriptions())), Next::Continue)
-        }
-        Request::Down => (Response::Done("stopping".to_owned()), Next::Stop),
-        request => {
-            let result = execute(cluster, lab, active_faults, &request);
-            (
-                result.map_or_else(|error| Response::Refused(format!("{error:#}")), Response::Done),
-                Next::Continue,
-            )
-        }
+        Request::Status => Response::Status(status(cluster, lab, &active_faults.descriptions())),
+        Request::Down => Response::Done("stopping".to_owned()),
+        request => match execute(cluster, lab, active_faults, &request) {
+            Ok(evidence) => Response::Done(evidence),
+            Err(error) => Response::Refused(format!("{error:#}")),
+        },
     }
 }
 

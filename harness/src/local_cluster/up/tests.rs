@@ -45,10 +45,9 @@ fn a_refused_request_keeps_the_active_faults() {
     let packets = "packets all: delay=20ms".to_owned();
     let mut active_faults = ActiveFaults { packets: Some(packets.clone()), ..ActiveFaults::default() };
     let hold = Request::Packets("n1>n9".to_owned(), "hold".parse().expect("an impairment"));
-    let (reported, _) = handle_request(&cluster, lab.as_ref(), &mut active_faults, hold);
+    let reported = handle_request(&cluster, lab.as_ref(), &mut active_faults, hold);
     assert!(matches!(&reported, Response::Refused(reason) if reason.contains("is not in")), "{reported:?}");
-    let (Response::Status(lines), _) =
-        handle_request(&cluster, lab.as_ref(), &mut active_faults, Request::Status)
+    let Response::Status(lines) = handle_request(&cluster, lab.as_ref(), &mut active_faults, Request::Status)
     else {
         panic!("expected a status")
     };
