@@ -231,11 +231,11 @@ fn open_files() -> anyhow::Result<String> {
 /// Checks each prerequisite of the kernel backend.
 fn namespaces() -> Vec<Check> {
     let what = "namespaces";
-    let with_pids = Trial::in_child(true);
-    let (trial, found) = match with_pids {
-        Ok(trial) => (trial, Ok("user, network, mount and pid namespaces with a fresh /proc")),
+    let root = if nix::unistd::geteuid().is_root() { "as root" } else { "without root" };
+    let (trial, found) = match Trial::in_child(true) {
+        Ok(trial) => (trial, format!("user, network, mount and pid namespaces with a fresh /proc, {root}")),
         Err(refused) => match Trial::in_child(false) {
-            Ok(trial) => (trial, Err(refused)),
+            Ok(trial) => (trial, format!("all but a pid namespace, {root}: {refused:#}")),
             Err(_) => {
                 let packets = anyhow::anyhow!("needs namespaces; runs leave `packets` out of their faults");
                 return vec![
@@ -245,13 +245,7 @@ fn namespaces() -> Vec<Check> {
             }
         },
     };
-    let root = if nix::unistd::geteuid().is_root() { "as root" } else { "without root" };
-    let mut checks = vec![match found {
-        Ok(found) => check(what, State::Missing, Ok(format!("{found}, {root}"))),
-        Err(refused) => {
-            check(what, State::Missing, Ok(format!("all but a pid namespace, {root}: {refused:#}")))
-        }
-    }];
+    let mut checks = vec![check(what, State::Missing, Ok(found))];
     let is_complete = trial.steps.iter().all(|step| step.failed.is_none());
     for (kind, step) in StepKind::ALL.into_iter().zip(trial.steps) {
         let found = match step.failed {
