@@ -20,7 +20,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow, bail, ensure};
 
 use super::failed_start::FailedStart;
-use super::lifecycle::{Lifecycle, ReadyProbe};
+use super::lifecycle::Lifecycle;
 use super::process::{Process, describe};
 use super::{Cluster, NodeState, boot};
 use crate::lab::directory;
@@ -83,8 +83,12 @@ impl Lifecycle for ExternalSystem {
         ExternalSystem::lock_files(self.version_of(node), node)
     }
 
-    fn ready_probe(&self) -> Option<&dyn ReadyProbe> {
-        Some(self)
+    fn prints_ready_line(&self) -> bool {
+        false
+    }
+
+    fn probe_ready(&self, node: NodeId, output: &dyn Fn() -> String) -> anyhow::Result<()> {
+        self.check_ready(node, output)
     }
 
     /// Starts all nodes and waits until the cluster accepts a write.
@@ -206,12 +210,6 @@ impl Lifecycle for ExternalSystem {
             }
             (pid, _) => format!("pid {pid} is running, and has no port open yet"),
         })
-    }
-}
-
-impl ReadyProbe for ExternalSystem {
-    fn probe(&self, node: NodeId, output: &dyn Fn() -> String) -> anyhow::Result<()> {
-        self.check_ready(node, output)
     }
 }
 

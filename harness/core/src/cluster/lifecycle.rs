@@ -43,9 +43,14 @@ pub(crate) trait Lifecycle {
         &[]
     }
 
-    /// Returns the probe that shows whether a node is ready, if the node prints no line for that.
-    fn ready_probe(&self) -> Option<&dyn ReadyProbe> {
-        None
+    /// Returns whether a node prints a line when it is ready. If not, a probe shows that.
+    fn prints_ready_line(&self) -> bool {
+        true
+    }
+
+    /// Runs the probe that shows whether a node is ready, if the node prints no line for that.
+    fn probe_ready(&self, _node: NodeId, _output: &dyn Fn() -> String) -> anyhow::Result<()> {
+        Ok(())
     }
 
     /// Starts all nodes and waits until they are ready, or until `give_up` returns true.
@@ -110,11 +115,6 @@ pub(crate) trait Lifecycle {
     fn stop(&self, cluster: &Cluster) {
         cluster.terminate();
     }
-}
-
-/// A request that succeeds once a node is ready.
-pub(crate) trait ReadyProbe {
-    fn probe(&self, node: NodeId, output: &dyn Fn() -> String) -> anyhow::Result<()>;
 }
 
 struct ReadyLine;

@@ -111,7 +111,8 @@ impl Cluster {
             let has_ended = self.slot(node).is_ok_and(|it| it.process.wait_for_end(EXIT_TIME_MAX).is_some());
             has_ended && self.has_failed(node, since)
         };
-        let has_failed = |&node: &NodeId| self.has_failed(node, since) || self.is_crashed(node);
+        let is_crashed = |node| matches!(self.state(node), NodeState::Crashed { .. });
+        let has_failed = |&node: &NodeId| self.has_failed(node, since) || is_crashed(node);
         self.capabilities.recovers && (nodes.iter().any(has_failed) || nodes.iter().any(is_exiting))
     }
 
@@ -123,10 +124,6 @@ impl Cluster {
     fn has_failed(&self, node: NodeId, since: Instant) -> bool {
         (self.lost().contains(&node) && !self.slots[&node].is_abandoned.load(Ordering::Relaxed))
             || self.crashes().iter().any(|crash| crash.node == node && crash.at >= since)
-    }
-
-    fn is_crashed(&self, node: NodeId) -> bool {
-        matches!(self.state(node), NodeState::Crashed { .. })
     }
 
     fn keeps_failing(&self, node: NodeId) -> bool {

@@ -372,7 +372,7 @@ impl Cluster {
     /// Returns whether a node passes its readiness probe, if it has one.
     pub(crate) fn is_ready(&self, node: NodeId) -> bool {
         let output = || self.slots[&node].process.output();
-        self.lifecycle().ready_probe().is_none_or(|probe| probe.probe(node, &output).is_ok())
+        self.lifecycle().probe_ready(node, &output).is_ok()
     }
 
     /// Returns the state of each node, without spares.

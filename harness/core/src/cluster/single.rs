@@ -74,19 +74,18 @@ impl SingleNode {
 
     /// Waits for the ready line of a node that prints one. Clients of other nodes have to retry.
     pub(crate) fn await_ready_line(&self) -> anyhow::Result<()> {
-        let Some(stdout) =
-            self.stdout.locked().take().filter(|_| self.cluster.lifecycle().ready_probe().is_none())
-        else {
+        let lifecycle = self.cluster.lifecycle();
+        let Some(stdout) = self.stdout.locked().take().filter(|_| lifecycle.prints_ready_line()) else {
             return Ok(());
         };
-        let address = self.cluster.lifecycle().await_address(&self.cluster, NODE, &stdout)?;
+        let address = lifecycle.await_address(&self.cluster, NODE, &stdout)?;
         self.cluster.lab.listening(NODE, address);
         Ok(())
     }
 
     /// Runs the readiness probe once.
     pub(crate) fn check_ready(&self) -> anyhow::Result<()> {
-        self.cluster.lifecycle().ready_probe().map_or(Ok(()), |ready| ready.probe(NODE, &|| self.output()))
+        self.cluster.lifecycle().probe_ready(NODE, &|| self.output())
     }
 
     /// Returns what the node has printed.

@@ -67,6 +67,13 @@ impl ProcessTree {
     }
 }
 
+pub(super) fn send(pids: &BTreeSet<i32>, signal: Signal) {
+    for &pid in pids {
+        // It may have just exited.
+        let _ = kill(Pid::from_raw(pid), signal);
+    }
+}
+
 fn signal_all(find: &dyn Fn() -> BTreeSet<i32>, signal: Signal) -> BTreeSet<i32> {
     let mut signalled = BTreeSet::new();
     for _ in 0..ROUNDS_MAX {
@@ -74,10 +81,7 @@ fn signal_all(find: &dyn Fn() -> BTreeSet<i32>, signal: Signal) -> BTreeSet<i32>
         if new.is_empty() {
             break;
         }
-        for &pid in &new {
-            // It may have just exited.
-            let _ = kill(Pid::from_raw(pid), signal);
-        }
+        send(&new, signal);
         signalled.extend(new);
     }
     signalled

@@ -7,7 +7,7 @@ use std::time::Duration;
 use anyhow::{Context, ensure};
 
 use super::Verification;
-use crate::cluster::{Action, Cluster, NodeState, Unmet, describe_state};
+use crate::cluster::{Action, Cluster, NodeState, Unmet};
 use crate::lab::clocks::{ClockFault, Clocks, Page};
 use crate::lab::disk::Disk;
 use crate::node_id::NodeId;
@@ -43,10 +43,7 @@ impl Cluster {
         if drifts && !self.capabilities.allows_clock_drift {
             return Err(Unmet("the system file does not set `tolerates_clock_drift`").into());
         }
-        let state = self.slot(node)?.process.state();
-        let NodeState::Up { pid } = state else {
-            anyhow::bail!("it is not running: {}", describe_state(&state))
-        };
+        let pid = self.slot(node)?.process.running_pid()?;
         let page = self.clocks(node)?;
         page.set(Some(fault))?;
         // A thread that is blocked on a held sync does not read the clock.

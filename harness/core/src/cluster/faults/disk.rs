@@ -8,7 +8,7 @@ use nix::errno::Errno;
 
 use super::Verification;
 use crate::cluster::process::{ExitAllowance, describe};
-use crate::cluster::{Cluster, NodeState, Unmet, describe_state, proof};
+use crate::cluster::{Cluster, NodeState, Unmet, proof};
 use crate::lab::disk::call::{CallKind, Side};
 use crate::lab::disk::self_test::{Answer, probe};
 use crate::lab::disk::{Disk, DiskFault};
@@ -26,8 +26,7 @@ impl Cluster {
     pub(crate) fn inject_disk_fault(&self, node: NodeId, fault: DiskFault) -> Verification {
         let slot = self.slot(node)?;
         let disk = slot.disk()?;
-        let state = slot.process.state();
-        ensure!(matches!(state, NodeState::Up { .. }), "it is not running: {}", describe_state(&state));
+        slot.process.running_pid()?;
         let held = self.hub.held(node).filter(|(side, _)| *side == Side::Before).map(|(_, call)| call);
         match fault {
             DiskFault::Errors { from: 1 } if held.is_some() => return self.fail_call(node),

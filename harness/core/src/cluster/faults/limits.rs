@@ -3,13 +3,13 @@
 
 use std::collections::BTreeSet;
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, ensure};
 use rustix::process::{Pid, Rlimit, prlimit};
 
 use super::Verification;
 use crate::cluster::active_limit::{ActiveLimit, Limited, Throttle};
 use crate::cluster::process::{ExitAllowance, Process};
-use crate::cluster::running::{KILL_TIME_MAX, Slot};
+use crate::cluster::running::KILL_TIME_MAX;
 use crate::cluster::{Cluster, NodeState, describe_state};
 use crate::lab::limits::ResourceLimit;
 use crate::lab::procfs::status_field;
@@ -26,7 +26,7 @@ impl Cluster {
         match resource_limit {
             ResourceLimit::Cpu { percent } => {
                 ensure!((1..100).contains(&percent), "invalid CPU share {percent} %");
-                let pid = running(slot)?;
+                let pid = slot.process.running_pid()?;
                 let (throttle, verification) = Throttle::start(&slot.process, &slot.action_lock, percent)?;
 
                 let applied = (self.clock)();
@@ -36,7 +36,7 @@ impl Cluster {
             }
             ResourceLimit::Files { more } => {
                 let _guard = slot.action_lock.locked();
-                let pid = running(slot)?;
+                let pid = slot.process.running_pid()?;
                 // Any server needs some descriptors to start.
                 if !self.capabilities.survives_descriptor_limit || self.hub.is_starting(node) {
                     slot.process.allow_exit(ExitAllowance::Resources);
@@ -57,7 +57,7 @@ impl Cluster {
             }
             ResourceLimit::Memory { more_mb } => {
                 let _guard = slot.action_lock.locked();
-                let pid = running(slot)?;
+                let pid = slot.process.running_pid()?;
                 slot.process.allow_exit(ExitAllowance::Resources);
                 let has = address_space(pid)?;
                 let limit_for = |pid| Ok(address_space(pid)? + (u64::from(more_mb) << 20));
@@ -129,15 +129,6 @@ fn lower_all(
     let others = process.pids().into_iter().filter(|&pid| pid != main);
     let before = others.filter_map(|pid| Some((pid, lower(pid).ok()?.0))).chain([(main, original)]).collect();
     Ok((ActiveLimit::Limited { resource_kind, main, before }, limit))
-}
-
-fn running(slot: &Slot) -> anyhow::Result<i32> {
-    match slot.process.state() {
-        NodeState::Up { pid } => Ok(pid),
-        state @ (NodeState::Down | NodeState::Paused { .. } | NodeState::Crashed { .. }) => {
-            bail!("it is not running: {}", describe_state(&state))
-        }
-    }
 }
 
 /// Returns a process's open file descriptors.

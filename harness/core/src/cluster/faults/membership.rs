@@ -82,19 +82,8 @@ impl Cluster {
         Ok(self.admin()?.open_move(&self.contact(), shard, steps)?)
     }
 
-    pub(crate) fn settle(&self, shard: u32) -> Verification {
-        self.reconfigure(|admin, contact| admin.settle(contact, shard))
-    }
-
-    pub(crate) fn leave(&self, group: u32) -> Verification {
-        self.reconfigure(|admin, contact| admin.leave(contact, group))
-    }
-
-    pub(crate) fn join(&self, group: u32) -> Verification {
-        self.reconfigure(|admin, contact| admin.join(contact, group))
-    }
-
-    fn reconfigure(
+    /// Makes one request of the admin API, whose reply is the evidence.
+    pub(super) fn reconfigure(
         &self,
         change: impl FnOnce(&dyn ClusterAdmin, &Contact) -> Result<String, String>,
     ) -> Verification {
@@ -114,9 +103,7 @@ impl Cluster {
         &self,
         change: impl Fn(&dyn ClusterAdmin, &Contact, u32) -> Result<(), String>,
     ) -> anyhow::Result<()> {
-        let views = self.views();
-        let groups: BTreeSet<u32> =
-            views.values().flat_map(|view| &view.groups).map(|group| group.group).collect();
+        let groups = groups_in(&self.views());
         ensure!(!groups.is_empty(), "no node reports any groups");
         let (admin, contact) = (self.admin()?, self.contact());
         for group in groups {
@@ -139,16 +126,18 @@ impl Cluster {
     }
 }
 
+fn groups_in(views: &BTreeMap<NodeId, NodeView>) -> BTreeSet<u32> {
+    views.values().flat_map(|view| &view.groups).map(|group| group.group).collect()
+}
+
 /// Checks a condition on the leader of every group.
 fn by_leaders(
     views: &BTreeMap<NodeId, NodeView>,
     so: impl Fn(&GroupView) -> anyhow::Result<()>,
 ) -> anyhow::Result<String> {
-    let groups: BTreeSet<u32> =
-        views.values().flat_map(|view| &view.groups).map(|group| group.group).collect();
     let leaders = leaders(views);
     let mut proofs = Vec::new();
-    for group in groups {
+    for group in groups_in(views) {
         let Some((term, leader)) = leaders.get(&group) else { bail!("no node claims to lead g{group}") };
         let group_view = views
             .get(leader)

@@ -20,7 +20,7 @@ use nix::sys::signal::Signal;
 use super::failed_start::FailedStart;
 use super::process::describe;
 use super::running::KILL_TIME_MAX;
-use super::{Action, Cluster, Evidence, NodeState, NotVerified, Unmet, describe_state, proof};
+use super::{Action, Cluster, Evidence, NodeState, NotVerified, Unmet, describe_state, format_links, proof};
 use crate::lab::{Impairment, Link, PROBE_TIMEOUT, all_links};
 use crate::node_id::NodeId;
 use crate::observe::Release;
@@ -80,9 +80,9 @@ impl Cluster {
             Action::Remove { node } => self.remove(*node),
             Action::Transfer { group, to } => self.transfer(*group, *to),
             Action::MoveShard { shard, steps } => self.move_shard(*shard, *steps),
-            Action::Settle { shard } => self.settle(*shard),
-            Action::Leave { group } => self.leave(*group),
-            Action::Join { group } => self.join(*group),
+            Action::Settle { shard } => self.reconfigure(|admin, contact| admin.settle(contact, *shard)),
+            Action::Leave { group } => self.reconfigure(|admin, contact| admin.leave(contact, *group)),
+            Action::Join { group } => self.reconfigure(|admin, contact| admin.join(contact, *group)),
         };
         match verification {
             Ok((applied_ns, proof)) => {
@@ -160,8 +160,7 @@ impl Cluster {
 
     fn pause(&self, node: NodeId) -> Verification {
         let process = &self.slot(node)?.process;
-        let state = process.state();
-        ensure!(matches!(state, NodeState::Up { .. }), "it is not running: {}", describe_state(&state));
+        process.running_pid()?;
         let pid = process.signal(Signal::SIGSTOP)?;
         // A thread that is blocked on a held sync cannot stop.
         self.hold_sync(node, None);
@@ -189,13 +188,12 @@ impl Cluster {
         self.lab.cut(links)?;
         let applied = (self.clock)();
         let arrived = self.lab.survey(links, PROBE_TIMEOUT)?;
-        let slots: Vec<NodeId> = self.slots.keys().copied().collect();
-        let all = all_links(&slots);
-        let leaking: Vec<String> = links.intersection(&arrived).map(ToString::to_string).collect();
-        ensure!(leaking.is_empty(), "cut, but probes still arrive: {}", leaking.join(" "));
-        let others: BTreeSet<Link> = all.difference(links).copied().collect();
-        let silent: Vec<String> = others.difference(&arrived).map(ToString::to_string).collect();
-        ensure!(silent.is_empty(), "not cut, but no probe arrives: {}", silent.join(" "));
+        let all = all_links(&self.all_nodes());
+        let leaking = links & &arrived;
+        ensure!(leaking.is_empty(), "cut, but probes still arrive: {}", format_links(&leaking));
+        let others = &all - links;
+        let silent = &others - &arrived;
+        ensure!(silent.is_empty(), "not cut, but no probe arrives: {}", format_links(&silent));
         let (cut, open) = (links.len(), others.len());
         let proof = match (cut, open) {
             (0, _) => format!("all {open} links answer"),

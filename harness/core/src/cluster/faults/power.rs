@@ -52,11 +52,11 @@ impl Cluster {
     }
 
     /// Runs `work` for all nodes in parallel, and returns the first error.
-    fn at_once(
+    fn at_once<T: Send>(
         &self,
         slots: &[(NodeId, &Slot)],
-        work: impl Fn(NodeId, &Slot) -> anyhow::Result<String> + Sync,
-    ) -> anyhow::Result<Vec<String>> {
+        work: impl Fn(NodeId, &Slot) -> anyhow::Result<T> + Sync,
+    ) -> anyhow::Result<Vec<T>> {
         concurrently(slots, |&(node, slot)| work(node, slot).with_context(|| node.to_string()))
     }
 
@@ -66,10 +66,7 @@ impl Cluster {
     /// If a disk is still in use or its files cannot be written.
     pub fn close_disks(&self) -> anyhow::Result<()> {
         let slots: Vec<(NodeId, &Slot)> = self.slots.iter().map(|(&node, slot)| (node, slot)).collect();
-        self.at_once(&slots, |_, slot| {
-            slot.disk.as_ref().map_or(Ok(()), Disk::close).map(|()| String::new())
-        })?;
-        Ok(())
+        self.at_once(&slots, |_, slot| slot.disk.as_ref().map_or(Ok(()), Disk::close)).map(drop)
     }
 
     /// Blocks a node's syncs from the `count`th next one on, or releases them with `None`. If the node is

@@ -19,12 +19,12 @@ use nix::sys::signal::{Signal, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
 
-use super::NodeState;
 use super::crash::{CORRUPTION_REPORT, Crash};
 use super::log::NodeLog;
 use super::log_files::LogFiles;
 use super::proof::{self, Threads};
 use super::tree::ProcessTree;
+use super::{NodeState, describe_state};
 use crate::lab::router::{Router, Supervisor};
 use crate::node_id::NodeId;
 use crate::observe::Hub;
@@ -195,6 +195,14 @@ impl Process {
 
     pub(super) fn state(&self) -> NodeState {
         self.life.locked().state.clone()
+    }
+
+    /// Returns the main pid, or an error unless the node is up.
+    pub(super) fn running_pid(&self) -> anyhow::Result<i32> {
+        match self.state() {
+            NodeState::Up { pid } => Ok(pid),
+            state => bail!("it is not running: {}", describe_state(&state)),
+        }
     }
 
     /// Starts the node by consuming `spawns`, and returns the main pid and the lines of stdout. `on_end` runs

@@ -5,12 +5,12 @@ use std::process::Child;
 use std::sync::Arc;
 
 use anyhow::{Context, ensure};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::sys::signal::Signal;
 
 use super::{END_TIME_MAX, Process};
 use crate::cluster::NodeState;
 use crate::cluster::proof::{self, Threads};
+use crate::cluster::tree::send;
 use crate::threads::Lock;
 
 /// The one process that a fault has halted.
@@ -79,9 +79,4 @@ impl Process {
         life.state = NodeState::Up { pid: life.current.roots[0] };
         watched
     }
-}
-
-fn send(pids: &BTreeSet<i32>, signal: Signal) {
-    // One may have just exited.
-    pids.iter().for_each(|&pid| _ = kill(Pid::from_raw(pid), signal));
 }
