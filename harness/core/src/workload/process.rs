@@ -15,6 +15,7 @@ use serde::de::DeserializeOwned;
 
 use super::process_model::ProcessModel;
 use super::{Checker, Context, Generator, Recording, Setup, Workload};
+use crate::lab::clocks::Speed;
 use crate::op::{Completion, Op, Value, json};
 use crate::system::external::child::{
     self, LineProcess, OUTPUT_TOTAL_BYTES_MAX, REPLY_TIMEOUT, copy, read_end,
@@ -67,7 +68,7 @@ impl Workload for ProcessWorkload {
         let path = setup.dir.join("generator.log");
         let log = File::options().create(true).read(true).append(true).open(&path);
         let log = log.with_context(|| format!("open {}", path.display()))?;
-        let process = LineProcess::start(&mut copy(&self.programs.generator), Some(&log))?;
+        let process = LineProcess::start(Speed::REAL, &mut copy(&self.programs.generator), Some(&log))?;
         let mut generator = ProcessGenerator { process, log, error: None };
         let settings = &setup.settings;
         let (seed, clients, nodes, keys) = (settings.seed, settings.clients, settings.nodes, settings.keys);
@@ -134,11 +135,8 @@ impl Generator for ProcessGenerator {
     }
 
     fn final_reads(&mut self) -> anyhow::Result<Vec<Op>> {
-        Ok(self
-            .request_reply::<Vec<Request>>(&json!({"type": "final"}))?
-            .into_iter()
-            .map(Request::into_op)
-            .collect())
+        let requests: Vec<Request> = self.request_reply(&json!({"type": "final"}))?;
+        Ok(requests.into_iter().map(Request::into_op).collect())
     }
 }
 

@@ -19,6 +19,7 @@ use ordeal_history::linear::Model;
 use serde_json::value::RawValue;
 
 use super::{Checker, Linearizable, Recording};
+use crate::lab::clocks::Speed;
 use crate::op::{Op, Value, json};
 use crate::system::external::child::{self, LineProcess, OUTPUT_TOTAL_BYTES_MAX, REPLY_TIMEOUT, read_end};
 use crate::system::external::excerpt;
@@ -170,7 +171,7 @@ struct OutOfTime;
 impl Connection {
     fn start(command: &Command, time: Duration) -> anyhow::Result<Connection> {
         let log = tempfile::tempfile()?;
-        let process = LineProcess::start(&mut child::copy(command), Some(&log))?;
+        let process = LineProcess::start(Speed::REAL, &mut child::copy(command), Some(&log))?;
         // Even in a short check, a program that hangs must differ from a search that runs out of time.
         let reply_timeout = REPLY_TIMEOUT.min(time / 2);
         Ok(Connection { process, log, reply_timeout, end: Instant::now() + time, error: None })

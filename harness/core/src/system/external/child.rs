@@ -41,13 +41,8 @@ pub(crate) struct LineProcess {
 }
 
 impl LineProcess {
-    /// Starts a child whose stderr goes to `log`, or else to ours.
-    pub(crate) fn start(command: &mut Command, log: Option<&File>) -> anyhow::Result<LineProcess> {
-        LineProcess::start_at(Speed::REAL, command, log)
-    }
-
-    /// Like [`LineProcess::start`], on clocks of this speed.
-    pub(crate) fn start_at(
+    /// Starts a child on clocks of this speed. Its stderr goes to `log`, or else to ours.
+    pub(crate) fn start(
         speed: Speed,
         command: &mut Command,
         log: Option<&File>,

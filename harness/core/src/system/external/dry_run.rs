@@ -19,11 +19,9 @@ impl ExternalSystem {
         // Templates often treat the first node specially.
         let nodes = self.layout.nodes.keys().copied().take(self.layout.size().map_or(2, |_| usize::MAX));
         for node in nodes {
-            let (place, label) =
-                (Place { joins: node != NodeId(1), ..sample_place(node) }, self.layout.table(node).label());
+            let place = Place { joins: node != NodeId(1), ..sample_place(node) };
             self.dry_run_node(&place, &mut |key, error| {
-                let error = error.map(|error| error.context(key));
-                errors.extend(error.map(|error| label.iter().cloned().fold(error, anyhow::Error::context)));
+                errors.extend(error.map(|error| self.layout.table(node).in_context(error.context(key))));
             });
         }
         let mut note = |key: &'static str, error: Option<anyhow::Error>| {

@@ -26,7 +26,7 @@ mod template;
 mod upgrade;
 mod volumes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::io::Write;
 use std::net::{IpAddr, SocketAddr};
@@ -237,13 +237,11 @@ impl ExternalSystem {
 
     /// Returns the fault kinds that any role allows.
     fn faults(&self) -> Vec<String> {
-        let all =
-            Vec::from_iter(self.layout.tables.iter().filter(|it| !it.is_job).flat_map(|it| it.file.faults()));
-        all.iter()
-            .enumerate()
-            .filter(|(at, kind)| !all[..*at].contains(kind))
-            .map(|(_, kind)| kind.clone())
-            .collect()
+        let tables = self.layout.tables.iter().filter(|table| !table.is_job);
+        let mut kinds = Vec::from_iter(tables.flat_map(|table| table.file.faults()));
+        let mut seen = BTreeSet::new();
+        kinds.retain(|kind| seen.insert(kind.clone()));
+        kinds
     }
 
     /// Returns the workloads that a built-in client has without emulation, or `None` for any other client.
@@ -353,13 +351,9 @@ impl ExternalSystem {
         if !self.capabilities().takes_probe_writes {
             return Ok(());
         }
-        let hosts = &self
-            .hosts()?
-            .clone()
-            .into_iter()
-            .filter(|(node, _)| self.layout.table(*node).serves())
-            .collect();
-        let mut client = self.round_robin(hosts, NodeId(1), PROBE_TIMEOUT)?;
+        let mut hosts = self.hosts()?.clone();
+        hosts.retain(|node, _| self.layout.table(*node).serves());
+        let mut client = self.round_robin(&hosts, NodeId(1), PROBE_TIMEOUT)?;
         let mut reasons = Vec::new();
         for _ in hosts {
             match client.probe() {
@@ -430,9 +424,11 @@ impl ExternalSystem {
         })
     }
 
-    fn started_client(&self, setup: &ClientSetup) -> anyhow::Result<Calls> {
+    fn client_for(&self, setup: &ClientSetup, routing: Routing) -> anyhow::Result<Calls> {
         let mut client = self.round_robin(&parse_hosts(&setup.members)?, setup.prefer, setup.deadline)?;
-        if self.file.client.command.is_some() && self.capabilities().takes_probe_writes {
+        // A final read does not need a warm client, and a probe of a node that is down would delay it.
+        let warms_up = routing != Routing::Replica && self.file.client.command.is_some();
+        if warms_up && self.capabilities().takes_probe_writes {
             // Starts the process now. Otherwise a slow runtime would miss the first faults.
             client.probe();
         }
@@ -468,11 +464,8 @@ impl ExternalSystem {
             return spec.builtin.context("the system file has no [client]")?.client(&scope, ip, seen);
         };
         let command = scope.command(argv, &spec.env)?;
-        Ok(Box::new(ProcessClient::new(
-            command,
-            Arc::clone(&self.clients),
-            self.emulated_workloads().to_vec(),
-        )))
+        let emulated = self.emulated_workloads().to_vec();
+        Ok(Box::new(ProcessClient::new(command, Arc::clone(&self.clients), emulated)))
     }
 }
 
@@ -498,19 +491,12 @@ impl System for ExternalSystem {
     }
 
     fn client(&self, setup: ClientSetup) -> anyhow::Result<Box<dyn SystemClient>> {
-        Ok(Box::new(self.started_client(&setup)?))
+        Ok(Box::new(self.client_for(&setup, Routing::Any)?))
     }
 
     fn connect(&self, mut setup: ClientSetup, routing: Routing) -> anyhow::Result<Box<dyn Client>> {
         setup.members.retain(|node, _| routing == Routing::Any || *node == setup.prefer);
-        // A final read does not need a warm client, and a probe of a node that is down would delay it.
-        let client = match routing {
-            Routing::Replica => {
-                self.round_robin(&parse_hosts(&setup.members)?, setup.prefer, setup.deadline)?
-            }
-            _ => self.started_client(&setup)?,
-        };
-        Ok(Box::new(client.client))
+        Ok(Box::new(self.client_for(&setup, routing)?.client))
     }
 
     fn capabilities(&self) -> Capabilities {

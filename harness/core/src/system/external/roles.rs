@@ -115,14 +115,9 @@ impl Layout {
     pub(super) fn of(file: &SystemFile, here: &Path) -> anyhow::Result<Layout> {
         let mut layout = Layout::default();
         for (table, count) in tables(file, here)? {
-            let context = table.label();
             layout.tables.push(table);
-            (1..=count).try_for_each(|replica| layout.add_node(replica, here)).map_err(
-                |error| match context {
-                    Some(label) => error.context(label),
-                    None => error,
-                },
-            )?;
+            let added = (1..=count).try_for_each(|replica| layout.add_node(replica, here));
+            added.map_err(|error| layout.tables[layout.tables.len() - 1].in_context(error))?;
         }
         if !file.roles.is_empty() {
             layout.check_roles()?;
@@ -260,9 +255,9 @@ impl Table {
         !self.is_job && self.file.ports.contains_key("client")
     }
 
-    /// Returns the context of its errors.
-    pub(super) fn label(&self) -> Option<String> {
-        (!self.role.is_empty()).then(|| format!("role {}", self.role))
+    /// Names its role, if it has one, as the context of an error.
+    pub(super) fn in_context(&self, error: anyhow::Error) -> anyhow::Error {
+        if self.role.is_empty() { error } else { error.context(format!("role {}", self.role)) }
     }
 }
 
@@ -395,16 +390,10 @@ impl ExternalSystem {
 fn tables(file: &SystemFile, here: &Path) -> anyhow::Result<Vec<(Table, u32)>> {
     let base = SystemFile { roles: Vec::new(), ..file.clone() };
     if file.roles.is_empty() {
-        return Ok(vec![(
-            Table {
-                role: String::new(),
-                has_own_faults: base.faults.is_some(),
-                file: base,
-                is_job: false,
-                after: BTreeMap::new(),
-            },
-            NODE_MAX,
-        )]);
+        let has_own_faults = base.faults.is_some();
+        let table =
+            Table { role: String::new(), file: base, is_job: false, has_own_faults, after: BTreeMap::new() };
+        return Ok(vec![(table, NODE_MAX)]);
     }
     let mut tables = Vec::new();
     for role in &file.roles {
@@ -428,16 +417,9 @@ fn tables(file: &SystemFile, here: &Path) -> anyhow::Result<Vec<(Table, u32)>> {
         let count = count().with_context(|| format!("role {}", role.name))?;
         let is_alone = file.roles.iter().all(|other| other.once || other.name == role.name);
         let has_own_faults = role.faults.is_some() || (is_alone && file.faults.is_some());
-        tables.push((
-            Table {
-                role: role.name.clone(),
-                file: own,
-                is_job: role.once,
-                has_own_faults,
-                after: role.after.clone(),
-            },
-            count,
-        ));
+        let after = role.after.clone();
+        let table = Table { role: role.name.clone(), file: own, is_job: role.once, has_own_faults, after };
+        tables.push((table, count));
     }
     tables.retain(|(_, count)| *count > 0);
     let position = |table: &Table| file.roles.iter().position(|role| role.name == table.role);

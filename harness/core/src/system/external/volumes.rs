@@ -34,7 +34,7 @@ const IGNORED_MODES: [&str; 12] = [
 const MODES: [&str; 3] = ["ro", "nocopy", "optional"];
 
 /// An entry of `volumes`, or one of the image.
-#[derive(Debug, Clone)]
+#[derive(Debug, Clone, Default)]
 pub(super) struct Volume {
     source: Source,
     target: PathBuf,
@@ -45,8 +45,9 @@ pub(super) struct Volume {
     is_optional: bool,
 }
 
-#[derive(Debug, Clone, PartialEq, Eq)]
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
 enum Source {
+    #[default]
     Anonymous,
     Named(String),
     Host(PathBuf),
@@ -137,9 +138,8 @@ impl ExternalSystem {
                     cluster.join("shared").join(name)
                 }
                 Storage::Host(path) => {
-                    let is_there = path.exists();
                     ensure!(
-                        is_there,
+                        path.exists(),
                         "the volume {} does not exist\nhint: create it, or check `volumes`",
                         path.display()
                     );
@@ -216,13 +216,7 @@ impl ExternalSystem {
                 || own.data_dir.iter().any(|dir| target.starts_with(dir))
                 || self.file_of(node).tmpfs.iter().any(|dir| target == Path::new(dir));
             if !is_replaced && Volume::check_target(path).is_ok() {
-                volumes.push(Volume {
-                    source: Source::Anonymous,
-                    target: target.to_owned(),
-                    is_read_only: false,
-                    copies_image: true,
-                    is_optional: false,
-                });
+                volumes.push(Volume { target: target.to_owned(), copies_image: true, ..Volume::default() });
             }
         }
         volumes.sort_by_key(|volume| volume.target.components().count());

@@ -146,7 +146,7 @@ struct State {
     losses: Losses,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Source {
     name: String,
     group: String,
@@ -228,12 +228,10 @@ impl Collector {
             name,
             group: group.to_owned(),
             is_node,
-            language: None,
-            go_greetings: 0,
-            assertion_lines: 0,
             watch: state.opens.as_mut().and_then(|opens| opens.watch(&dir)),
             files: FILES.map(|name| Tail::new(dir.join(name), line::BYTES_MAX)),
             dir,
+            ..Source::default()
         };
         state.next_id += 1;
         state.open.insert(id, source);

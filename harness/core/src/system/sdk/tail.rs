@@ -14,7 +14,7 @@ const POLL_BYTES_MAX: u64 = 4 << 20;
 const ANCHOR_BYTES: usize = 256;
 const FREED_BYTES_STEP: u64 = 1 << 20;
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(crate) struct Tail {
     path: PathBuf,
     line_bytes_max: usize,
@@ -29,15 +29,7 @@ pub(crate) struct Tail {
 impl Tail {
     /// Follows a file that need not exist yet. Lines are cut at `line_bytes_max`.
     pub(crate) fn new(path: PathBuf, line_bytes_max: usize) -> Tail {
-        Tail {
-            path,
-            line_bytes_max,
-            offset: 0,
-            anchor: Vec::new(),
-            partial: Vec::new(),
-            opens: 0,
-            was_rewritten: false,
-        }
+        Tail { path, line_bytes_max, ..Tail::default() }
     }
 
     /// Returns how much of the file has been read, once it exists.
@@ -71,11 +63,8 @@ impl Tail {
                 self.was_rewritten = true;
             }
             self.opens += 1;
-            self.read_until(
-                &file,
-                if is_last { length } else { length.min(self.offset + POLL_BYTES_MAX) },
-                line,
-            );
+            let end = if is_last { length } else { length.min(self.offset + POLL_BYTES_MAX) };
+            self.read_until(&file, end, line);
         }
         if is_last && !self.partial.is_empty() {
             line(&std::mem::take(&mut self.partial));

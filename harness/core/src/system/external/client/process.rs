@@ -100,7 +100,7 @@ impl Transport for ProcessClient {
         let (mut running, grace) = match self.running.take() {
             Some(running) => (running, speed.shorten(REPLY_GRACE, REPLY_GRACE_MIN)),
             None => {
-                let started = LineProcess::start_at(speed, &mut self.command, self.shared.log.get());
+                let started = LineProcess::start(speed, &mut self.command, self.shared.log.get());
                 (started.or_else(|error| reject(format!("{error:#}")))?, START_GRACE)
             }
         };
