@@ -31,11 +31,7 @@ pub fn draw(rng: &mut Pcg64Mcg, key_state: Option<&Accounts>) -> Call {
     if rng.random_range(0..100u32) < 25 {
         return read_all();
     }
-    txn(transfer(rng, key_state).unwrap_or_else(|| Txn {
-        compares: vec![],
-        then: get_all_ops(),
-        or_else: vec![],
-    }))
+    transfer(rng, key_state).map_or_else(read_all, txn)
 }
 
 /// Returns a transaction that reads all accounts.

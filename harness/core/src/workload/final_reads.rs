@@ -56,11 +56,16 @@ impl Stopped for Vec<Worker> {
             false => Worker::readers(&self, READERS_PER_NODE)?,
         };
         self.retain(Worker::is_roaming);
-        self.iter_mut().for_each(Worker::begin_final_reads);
+        for worker in self.iter_mut() {
+            worker.is_final = true;
+        }
         let (mut pending, mut unread, mut since) = (Vec::from_iter(0..reads.len()), Vec::new(), None);
         let mut answers: BTreeMap<NodeId, Answers> = BTreeMap::new();
         while !pending.is_empty() && !give_up() {
-            for (node, latest) in read_replicas(&mut replicas, &reads, &pending, give_up)? {
+            let round = concurrently(&mut replicas, |(node, workers)| {
+                anyhow::Ok((*node, read(workers, &reads, &pending, NODE_SILENCE_MAX, give_up)?))
+            })?;
+            for (node, latest) in round {
                 answers.entry(node).or_default().extend(latest);
             }
             replicas.retain(|node, _| !answers[node].is_empty());
@@ -91,18 +96,6 @@ impl Stopped for Vec<Worker> {
         })?;
         Ok(unread.len() - answered.len())
     }
-}
-
-fn read_replicas(
-    replicas: &mut BTreeMap<NodeId, Vec<Worker>>,
-    reads: &[Op],
-    pending: &[usize],
-    give_up: GiveUp<'_>,
-) -> anyhow::Result<BTreeMap<NodeId, Answers>> {
-    let answers = concurrently(replicas.iter_mut(), |(node, workers)| {
-        anyhow::Ok((*node, read(workers, reads, pending, NODE_SILENCE_MAX, give_up)?))
-    });
-    Ok(answers?.into_iter().collect())
 }
 
 /// Shares the `pending` reads among workers, until all are answered or none has been for `silence_max`.

@@ -36,11 +36,8 @@ impl Journal {
         let Some(call) = op.call() else {
             return self.line(sender, op, "invoke", &op.value.to_string(), None).map(|()| None);
         };
-        Ok(Some(self.recorder.invoke(
-            ClientId(u32::try_from(sender.process)?),
-            op.key_str(),
-            call.clone(),
-        )?))
+        let client = ClientId(u32::try_from(sender.process)?);
+        Ok(Some(self.recorder.invoke(client, op.key_str(), call.clone())?))
     }
 
     /// Records a completion. `raw` is the result as the system wrote it, in which large integers keep their digits.
@@ -52,21 +49,17 @@ impl Journal {
         completion: &Completion,
         raw: Option<String>,
     ) -> anyhow::Result<()> {
-        match (id, completion) {
-            (Some(id), _) => Ok(self.recorder.returned(id, completion.outcome(), sender.node)?),
-            (None, Completion::Ok(result)) => {
+        if let Some(id) = id {
+            return Ok(self.recorder.returned(id, completion.outcome(), sender.node)?);
+        }
+        match completion {
+            Completion::Ok(result) => {
                 let result = op.result.store(raw.unwrap_or_else(|| result.to_string()), &op.value);
                 self.line(sender, op, "ok", &result, None)
             }
-            (None, Completion::Failed(error)) => {
-                self.line(sender, op, "fail", &op.value.to_string(), Some(error))
-            }
-            (None, Completion::Unknown(error)) => {
-                self.line(sender, op, "info", &op.value.to_string(), Some(error))
-            }
-            (None, Completion::Answered(..)) => {
-                anyhow::bail!("a client gave a key-value answer to `{}`", op.f)
-            }
+            Completion::Failed(error) => self.line(sender, op, "fail", &op.value.to_string(), Some(error)),
+            Completion::Unknown(error) => self.line(sender, op, "info", &op.value.to_string(), Some(error)),
+            Completion::Answered(..) => anyhow::bail!("a client gave a key-value answer to `{}`", op.f),
         }
     }
 

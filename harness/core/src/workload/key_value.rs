@@ -156,12 +156,7 @@ impl Generator for KeyValue {
     fn final_reads(&mut self) -> anyhow::Result<Vec<Op>> {
         let large = (0..self.large_operations.div_ceil(LARGE_OPERATIONS_MAX)).map(padding::key);
         let others = self.written_once.iter().cloned().chain(large).map(|key| Op::of_call(&key, Call::Read));
-        Ok(self
-            .pool
-            .final_reads()
-            .into_iter()
-            .map(|(key, read)| Op::of_call(&key, read))
-            .chain(others)
-            .collect())
+        let pooled = self.pool.final_reads().into_iter().map(|(key, read)| Op::of_call(&key, read));
+        Ok(pooled.chain(others).collect())
     }
 }

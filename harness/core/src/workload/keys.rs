@@ -4,7 +4,6 @@
 //! shared pool every worker uses every slot, and low slots are hot. In a partitioned pool (the uniform
 //! strategy) a slot belongs to at most four workers and every key is short-lived.
 
-use std::collections::VecDeque;
 use std::sync::{Arc, Mutex};
 
 use ordeal_history::{Call, Outcome, Value};
@@ -64,7 +63,7 @@ struct Slots {
     all: Vec<(Arc<str>, usize)>,
 }
 
-#[derive(Debug)]
+#[derive(Debug, Default)]
 struct Live {
     name: Arc<str>,
     operations: u32,
@@ -147,13 +146,9 @@ impl KeyPool {
         });
     }
 
-    pub(super) fn final_reads(&self) -> VecDeque<(Arc<str>, Call)> {
-        self.slots
-            .locked()
-            .all
-            .iter()
-            .map(|(key, slot)| (Arc::clone(key), self.kind.in_slot(*slot).read()))
-            .collect()
+    pub(super) fn final_reads(&self) -> Vec<(Arc<str>, Call)> {
+        let slots = self.slots.locked();
+        slots.all.iter().map(|(key, slot)| (Arc::clone(key), self.kind.in_slot(*slot).read())).collect()
     }
 
     /// Does nothing if the key has been replaced since it was drawn.
@@ -181,13 +176,7 @@ impl Slots {
         let (workload, number) = (kind.in_slot(slot), self.all.len() as u64);
         let name = Arc::from(workload.key_name(number));
         self.all.push((Arc::clone(&name), slot));
-        Live {
-            name,
-            operations: 0,
-            early_end: workload.early_end(number),
-            unknown: 0,
-            known: KeyState::default(),
-        }
+        Live { name, early_end: workload.early_end(number), ..Live::default() }
     }
 }
 

@@ -73,15 +73,10 @@ impl<M: Model> Linearizable<M> {
                 }
             }
         }
+        let all = counted(keys.len(), "key");
         let mut analysis = match undecided {
-            0 => Analysis::new(
-                Verdict::Valid,
-                &format!("the operations on {} are linearizable", counted(keys.len(), "key")),
-            ),
-            _ => Analysis::new(
-                Verdict::Unknown,
-                &format!("the search gave up on {undecided} of {}", counted(keys.len(), "key")),
-            ),
+            0 => Analysis::new(Verdict::Valid, &format!("the operations on {all} are linearizable")),
+            _ => Analysis::new(Verdict::Unknown, &format!("the search gave up on {undecided} of {all}")),
         };
         analysis.keys = keys.len();
         Ok(analysis)

@@ -10,7 +10,7 @@ use ordeal_history::{Budget, Header, Recorder, Verdict};
 
 use super::part::Part;
 use super::registry::Entry;
-use super::{Clients, Members, Observers, Recording, Stopped, Tally, Workers};
+use super::{Clients, Members, Observers, Recording, Stopped, Workers};
 use crate::plan::{LoadLevel, Options, Settings};
 use crate::system::System;
 
@@ -38,10 +38,6 @@ impl Load {
 impl Clients for Load {
     fn observers(&self) -> &Observers {
         self.0[0].observers()
-    }
-
-    fn tally(&self) -> &Arc<Tally> {
-        self.0[0].tally()
     }
 
     fn set_level(&self, load: LoadLevel) {
@@ -90,7 +86,7 @@ pub fn trial(
     let part = Part::new(entry.clone(), (&settings, &options), system, members, (Arc::new(recorder), dir))?;
     let (workers, since) = (Box::new(Workers::start_part(part, false)?), Instant::now());
     let is_broken = || system.check_protocol().is_err();
-    let completed = || Clients::tally(&*workers).counts().0;
+    let completed = || workers.tally().counts().0;
     while completed() < TRIAL_OPERATIONS
         && since.elapsed() < TRIAL_TIME_MAX
         && !workers.failed()

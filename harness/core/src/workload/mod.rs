@@ -153,7 +153,12 @@ pub struct Context<'a> {
     pub(crate) rng: &'a mut Pcg64Mcg,
 }
 
-impl Context<'_> {
+impl<'a> Context<'a> {
+    /// Returns the context of a client that may both read and write.
+    fn new(client: usize, process: u64, rng: &'a mut Pcg64Mcg) -> Context<'a> {
+        Context { client, read_only: false, write_only: false, process, count: 0, rng }
+    }
+
     /// Returns a number below `bound`, which must not be 0. It is drawn from the run's seed.
     pub fn below(&mut self, bound: u64) -> u64 {
         self.rng.random_range(0..bound)
@@ -183,7 +188,9 @@ pub(crate) trait Witness: Send + Sync {
 pub(crate) trait Clients: Sync {
     fn observers(&self) -> &Observers;
 
-    fn tally(&self) -> &Arc<Tally>;
+    fn tally(&self) -> &Arc<Tally> {
+        &self.observers().tally
+    }
 
     /// Changes what they send.
     fn set_level(&self, load: LoadLevel) {

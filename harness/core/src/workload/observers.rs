@@ -11,7 +11,7 @@ use super::relay::{Relay, ReplyLoss};
 use super::service::Service;
 use super::throttle::Throttle;
 use super::traffic::Traffic;
-use super::{Part, Witness};
+use super::{Part, Tally, Witness};
 use crate::node_id::NodeId;
 use crate::observe::{Hub, Kind};
 use crate::op::{Completion, Op};
@@ -52,6 +52,7 @@ pub(crate) struct Observers {
     pub(super) pacers: BTreeMap<Role, Pacer>,
     pub(super) nodes: BTreeMap<NodeId, NodeCounts>,
     pub(super) writes: AtomicU64,
+    pub(super) tally: Arc<Tally>,
     pub(crate) traffic: Traffic,
     pub(crate) service: Service,
     pub(crate) pause: Arc<Pause>,
@@ -76,18 +77,13 @@ pub(super) struct NodeCounts {
 impl Observers {
     /// Makes the idle clients pinned to `node` send at once.
     pub(crate) fn burst(&self, node: NodeId) {
-        [Role::Pinned(node), Role::Reader(node)]
-            .iter()
-            .filter_map(|role| self.pacers.get(role))
-            .for_each(Pacer::burst);
+        self.pacers_at(node).for_each(Pacer::burst);
     }
 
     /// Keeps the clients that are pinned to `node` idle for `time` from now.
     pub(crate) fn defer(&self, node: NodeId, time: Duration) {
-        for role in [Role::Pinned(node), Role::Reader(node)] {
-            if let Some(pacer) = self.pacers.get(&role) {
-                pacer.defer(time);
-            }
+        for pacer in self.pacers_at(node) {
+            pacer.defer(time);
         }
     }
 
@@ -247,6 +243,7 @@ impl Observers {
             relays,
             loss,
             writes: AtomicU64::new(0),
+            tally: Arc::default(),
             traffic: Traffic::default(),
             service: Service::default(),
             pause: Arc::default(),
@@ -279,6 +276,10 @@ impl Observers {
             seed: derive(part.setup.settings.seed, Stream::Retries(number)),
             deadline,
         }
+    }
+
+    fn pacers_at(&self, node: NodeId) -> impl Iterator<Item = &Pacer> {
+        [Role::Pinned(node), Role::Reader(node)].into_iter().filter_map(|role| self.pacers.get(&role))
     }
 
     fn throttle(&self) -> Option<MutexGuard<'_, Throttle>> {

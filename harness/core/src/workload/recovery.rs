@@ -102,14 +102,7 @@ impl Driver {
         let draws = if self.entry.builtin().is_some() { SPARE_DRAWS } else { 0 };
         let (mut rng, mut writes) = (generator(self.settings.seed, Stream::Script), Vec::new());
         for _ in 0..draws {
-            let op = part.next(Context {
-                client: 0,
-                read_only: false,
-                write_only: false,
-                process: 0,
-                count: 0,
-                rng: &mut rng,
-            })?;
+            let op = part.next(Context::new(0, 0, &mut rng))?;
             let is_independent = match op.call() {
                 // A guard may name a version from after the crash.
                 Some(Call::Txn(txn)) => txn.compares.is_empty(),

@@ -65,7 +65,6 @@ pub struct WorkersConfig {
 pub struct Workers {
     threads: Vec<JoinHandle<anyhow::Result<Worker>>>,
     observers: Arc<Observers>,
-    tally: Arc<Tally>,
 }
 
 /// Counts of operation outcomes.
@@ -89,7 +88,6 @@ pub struct Worker {
     stride: u64,
     pub(super) client: Box<dyn Client>,
     pub(super) timeout: Duration,
-    tally: Arc<Tally>,
     rng: Pcg64Mcg,
     pub(super) is_final: bool,
     /// Whether its connection may hold messages that it has not acknowledged.
@@ -143,11 +141,11 @@ impl Workers {
             }
         };
         let roles = Vec::from_iter((0..count).map(role));
-        let (observers, tally) = (Arc::new(Observers::new(&part, &roles)?), Arc::new(Tally::default()));
+        let observers = Arc::new(Observers::new(&part, &roles)?);
         let part = Arc::new(part);
         let worker = |(number, role): (u32, Role)| {
             let routing = if role.node().is_some() { Routing::Pinned } else { Routing::Any };
-            let worker = Worker::new(&part, &observers, &tally, number, role, routing)?;
+            let worker = Worker::new(&part, &observers, number, role, routing)?;
             let mut worker = Worker { stride: count.into(), ..worker };
             observers.service.note_client(worker.first_node);
             // Without a probe, only an operation shows that a client's process has started.
@@ -167,13 +165,13 @@ impl Workers {
             let thread = std::thread::Builder::new().name(format!("client-{}", worker.number));
             thread.spawn(move || worker.run(&observers.pacers[&role]))
         });
-        Ok(Workers { threads: threads.collect::<Result<_, _>>()?, observers, tally })
+        Ok(Workers { threads: threads.collect::<Result<_, _>>()?, observers })
     }
 
     /// Returns the counts of outcomes so far.
     #[must_use]
     pub fn tally(&self) -> &Arc<Tally> {
-        &self.tally
+        &self.observers.tally
     }
 
     /// Returns whether a worker has stopped by itself, which happens if it cannot draw or record an operation.
@@ -197,10 +195,6 @@ impl Clients for Workers {
         &self.observers
     }
 
-    fn tally(&self) -> &Arc<Tally> {
-        &self.tally
-    }
-
     fn failed(&self) -> bool {
         Workers::failed(self)
     }
@@ -220,7 +214,6 @@ impl Worker {
     fn new(
         part: &Arc<Part>,
         observers: &Arc<Observers>,
-        tally: &Arc<Tally>,
         number: u32,
         role: Role,
         routing: Routing,
@@ -238,7 +231,6 @@ impl Worker {
             timeout: setup.deadline,
             client: part.connect(setup, routing)?,
             part: Arc::clone(part),
-            tally: Arc::clone(tally),
             observers: Arc::clone(observers),
             rng: generator(part.setup.settings.seed, Stream::Lane(number)),
             is_final: false,
@@ -251,17 +243,17 @@ impl Worker {
         let (role, routing) =
             replica.map_or((Role::Alone(0), Routing::Any), |node| (Role::Reader(node), Routing::Replica));
         let observers = Arc::new(Observers::new(&part, &[role])?);
-        Ok(Worker { process, ..Worker::new(&Arc::new(part), &observers, &Arc::default(), 0, role, routing)? })
+        Ok(Worker { process, ..Worker::new(&Arc::new(part), &observers, 0, role, routing)? })
     }
 
     /// Creates `count` final readers for each node, with names that none of the `workers` will reach.
     pub(super) fn readers(workers: &[Worker], count: usize) -> anyhow::Result<BTreeMap<NodeId, Vec<Worker>>> {
-        let Worker { part, observers, tally, stride, .. } = &workers[0];
+        let Worker { part, observers, stride, .. } = &workers[0];
         let first =
             workers.iter().map(|worker| worker.process).max().unwrap_or(0) + READER_NAMES_GAP * stride;
         let (mut readers, stride) = (BTreeMap::<_, Vec<_>>::new(), (count * part.members.len()) as u64);
         for (number, &node) in (0..).zip(part.members.keys().cycle().take(count * part.members.len())) {
-            let reader = Worker::new(part, observers, tally, number, Role::Reader(node), Routing::Replica)?;
+            let reader = Worker::new(part, observers, number, Role::Reader(node), Routing::Replica)?;
             let process = first + u64::from(number);
             readers.entry(node).or_default().push(Worker { process, stride, is_final: true, ..reader });
         }
@@ -270,10 +262,6 @@ impl Worker {
 
     pub(super) fn is_roaming(&self) -> bool {
         self.role.node().is_none()
-    }
-
-    pub(super) fn begin_final_reads(&mut self) {
-        self.is_final = true;
     }
 
     fn run(mut self, pacer: &Pacer) -> anyhow::Result<Worker> {
@@ -287,13 +275,13 @@ impl Worker {
             let op = self.draw()?;
             let is_write = op.is_write();
             let completion = self.perform_while(op, &|| !pacer.is_stopped())?;
-            let is_ok = completion.as_ref().is_some_and(Completion::is_ok);
+            let is_ok = completion.is_ok();
             if let Some(watch) = watch {
                 self.observers.service.note_outcome(watch, self.first_node, is_write, is_ok);
             }
             // A node that is stuck must not keep the worker from the others.
             failures = if is_ok || !self.is_roaming() { 0 } else { (failures + 1) % self.part.members.len() };
-            pacer.release(completion.as_ref());
+            pacer.release(Some(&completion));
         }
         Ok(self)
     }
@@ -318,32 +306,27 @@ impl Worker {
 
     /// Performs an operation and those that must follow it. Returns whether the last one succeeded.
     pub(super) fn perform(&mut self, op: Op) -> anyhow::Result<bool> {
-        Ok(self.perform_while(op, &|| true)?.is_some_and(|completion| completion.is_ok()))
+        Ok(self.perform_while(op, &|| true)?.is_ok())
     }
 
     fn perform_while(
         &mut self,
-        op: Op,
+        mut op: Op,
         should_continue: &dyn Fn() -> bool,
-    ) -> anyhow::Result<Option<Completion>> {
-        let (mut next, mut last) = (Some(op), None);
-        while let Some(op) = next.filter(|_| last.is_none() || should_continue()) {
+    ) -> anyhow::Result<Completion> {
+        loop {
             self.observers.pause.obey(self.number, &mut *self.client);
             self.observers.note_sent(self.number, &op, self.role.node());
             self.has_dequeued |= op.f == "dequeue";
             let sent = Instant::now();
             let completion = self.invoke_once(&op)?;
             self.observers.note_latency(&op, &completion, sent);
-            self.observers.note_completed(
-                self.number,
-                &op,
-                &completion,
-                self.client.node().or(self.role.node()),
-            );
-            next = self.part.complete(self.number, &op, &completion)?;
-            last = Some(completion);
+            let node = self.client.node().or(self.role.node());
+            self.observers.note_completed(self.number, &op, &completion, node);
+            let next = self.part.complete(self.number, &op, &completion)?;
+            let Some(next) = next.filter(|_| should_continue()) else { return Ok(completion) };
+            op = next;
         }
-        Ok(last)
     }
 
     /// Performs and records one operation.
@@ -365,7 +348,7 @@ impl Worker {
         let asked = self.role.node().filter(|_| self.is_final);
         let node = asked.or(self.client.node()).filter(|_| completion.is_ok()).map(|node| node.to_string());
         journal.complete(id, Sender { node: node.as_deref(), ..sender }, op, &completion, None)?;
-        self.tally.note(&completion);
+        self.observers.tally.note(&completion);
         if let Completion::Unknown(_) = completion {
             self.process += self.stride;
         }

@@ -4,6 +4,7 @@ use std::collections::VecDeque;
 use std::fs::File;
 use std::path::PathBuf;
 use std::process::Stdio;
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -21,7 +22,7 @@ use crate::system::sdk::tail::Tail;
 use crate::system::{ExternalSystem, printable, quote_tail, stack_trace};
 use crate::threads::Lock;
 use crate::workload::journal::Sender;
-use crate::workload::{Observers, Part, Tally};
+use crate::workload::{Observers, Part};
 
 /// The bounds of the interval at which a command is polled, which grows with its age.
 const POLL_BOUNDS: (Duration, Duration) = (Duration::from_millis(1), Duration::from_millis(20));
@@ -51,7 +52,8 @@ pub(crate) struct Surroundings {
 pub(super) struct Runner {
     pub(super) part: Part,
     pub(super) observers: Observers,
-    pub(super) tally: Arc<Tally>,
+    /// Whether a command did not run to its end, because of a fault or because the time was up.
+    pub(super) was_killed: AtomicBool,
     surroundings: Surroundings,
     /// Whether the template has a driver. If not, its `anytime_` commands show that the system works.
     has_driver: bool,
@@ -84,8 +86,8 @@ impl Runner {
         surroundings: Surroundings,
         has_driver: bool,
     ) -> Runner {
-        let (tally, next_id, background) = Default::default();
-        Runner { part, observers, tally, surroundings, has_driver, next_id, background }
+        let (was_killed, next_id, background) = Default::default();
+        Runner { part, observers, was_killed, surroundings, has_driver, next_id, background }
     }
 
     /// Adds a line to the log of the commands.
@@ -128,7 +130,8 @@ impl Runner {
             Err(_) => Completion::Unknown("could not be started".to_owned()),
         };
         self.part.journal.complete(None, sender, &op, &completion, None)?;
-        self.tally.note(&completion);
+        self.observers.tally.note(&completion);
+        self.was_killed.fetch_or(matches!(result, Ok(Completion::Unknown(_))), Ordering::Relaxed);
         if command.kind.is_driver() || (command.kind == Kind::Anytime && !self.has_driver) {
             self.observers.note_completed(lane.number, &op, &completion, None);
         }

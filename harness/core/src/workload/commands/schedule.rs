@@ -7,7 +7,7 @@
 //! Each of the run's clients is a lane. The last ones run `anytime_` commands, and the others run drivers, if there are
 //! any.
 
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::thread::JoinHandle;
 use std::time::{Duration, Instant};
@@ -17,14 +17,14 @@ use rand::seq::SliceRandom;
 use rand_pcg::Pcg64Mcg;
 
 use super::Template;
-use super::runner::{Deadline, Lane, Runner, Surroundings};
+use super::runner::{Lane, Runner, Surroundings};
 use crate::latch::Latch;
 use crate::op::Completion;
 use crate::rng::{Stream, generator};
 use crate::system::external::commands::{Kind, TestCommand};
 use crate::threads::{Lock, all_joined};
 use crate::workload::observers::Role;
-use crate::workload::{Clients, Observers, Part, Stopped, Tally};
+use crate::workload::{Clients, Observers, Part, Stopped};
 
 const TICK: Duration = Duration::from_millis(20);
 /// A parallel driver has this many turns for each turn of a serial one.
@@ -53,8 +53,6 @@ struct Shared {
     /// Set when no more commands may start, and when those that run must be killed.
     stop: Latch,
     kill: Latch,
-    /// Whether a command did not run to its end, because of a fault or because the time was up.
-    was_killed: AtomicBool,
     /// The drivers that are still to have their turn in this round.
     deck: Mutex<Vec<TestCommand>>,
     drivers: Mutex<Drivers>,
@@ -79,9 +77,9 @@ impl CommandClients {
     ) -> anyhow::Result<CommandClients> {
         let (count, seed) = (part.setup.settings.clients as usize, part.setup.settings.seed);
         let observers = Observers::new(&part, &vec![PACER; count])?;
-        let (stop, kill, was_killed, deck, drivers, changed) = Default::default();
+        let (stop, kill, deck, drivers, changed) = Default::default();
         let runner = Runner::new(part, observers, surroundings, template.has_driver());
-        let shared = Arc::new(Shared { runner, template, stop, kill, was_killed, deck, drivers, changed });
+        let shared = Arc::new(Shared { runner, template, stop, kill, deck, drivers, changed });
         let mut clients = CommandClients { shared: Arc::clone(&shared), threads: Vec::new() };
         for command in shared.template.of_kind(Kind::First) {
             if !shared.run_without_faults(&mut Lane::new(0), command, give_up)?.is_ok() {
@@ -121,10 +119,6 @@ impl Clients for CommandClients {
         &self.shared.runner.observers
     }
 
-    fn tally(&self) -> &Arc<Tally> {
-        &self.shared.runner.tally
-    }
-
     /// The end of a singleton driver is the end of the run.
     fn failed(&self) -> bool {
         self.threads.is_empty() || self.shared.stop.is_set()
@@ -160,7 +154,7 @@ impl Stopped for CommandClients {
         for command in shared.template.of_kind(Kind::Finally).chain(shared.template.of_kind(Kind::Eventually))
         {
             // A `finally_` command may assume that all others have run to their end.
-            if command.kind == Kind::Finally && shared.was_killed.load(Ordering::Relaxed) {
+            if command.kind == Kind::Finally && shared.runner.was_killed.load(Ordering::Relaxed) {
                 shared.runner.log(&format!("{} is skipped, because a command was killed", command.name));
             } else if !give_up() {
                 shared.run_without_faults(&mut lane, command, give_up)?;
@@ -219,7 +213,7 @@ impl Shared {
             return Ok(None);
         }
         let deadline = || self.kill.is_set().then(|| "was killed at the end of the run".to_owned());
-        self.run_until(lane, command, &deadline).map(Some).inspect_err(|_| {
+        self.runner.run(lane, command, &deadline).map(Some).inspect_err(|_| {
             self.runner.observers.stop();
             self.kill.set();
             self.stop.set();
@@ -236,21 +230,10 @@ impl Shared {
         while !self.runner.can_run(command) && since.elapsed() < CONTAINER_START_MAX && !give_up() {
             std::thread::sleep(TICK);
         }
-        self.run_until(lane, command, &|| match since.elapsed() >= limit {
+        self.runner.run(lane, command, &|| match since.elapsed() >= limit {
             true => Some(format!("did not end within {limit:?} without faults; see `timeout` in [commands]")),
             false => give_up().then(|| "was killed when the run stopped".to_owned()),
         })
-    }
-
-    fn run_until(
-        &self,
-        lane: &mut Lane,
-        command: &TestCommand,
-        deadline: Deadline<'_>,
-    ) -> anyhow::Result<Completion> {
-        let completion = self.runner.run(lane, command, deadline)?;
-        self.was_killed.fetch_or(matches!(completion, Completion::Unknown(_)), Ordering::Relaxed);
-        Ok(completion)
     }
 
     fn draw(&self, rng: &mut Pcg64Mcg) -> TestCommand {

@@ -25,7 +25,7 @@ use crate::rng::{Stream, generator};
 use crate::system::maelstrom::stray_reply;
 use crate::workload::journal::Sender;
 use crate::workload::observers::Role;
-use crate::workload::{Clients, Context, Observers, Part, Stopped, Tally};
+use crate::workload::{Clients, Context, Observers, Part, Stopped};
 
 /// The error of a request to a node that is not running.
 pub(super) const NODE_DOWN: &str = "node-down";
@@ -45,7 +45,6 @@ pub(crate) struct MaelstromClients {
     thread: JoinHandle<anyhow::Result<Driver>>,
     stop: Arc<Latch>,
     observers: Arc<Observers>,
-    tally: Arc<Tally>,
 }
 
 /// The clients between two phases.
@@ -53,7 +52,6 @@ pub(crate) struct Driver {
     router: Arc<Router>,
     part: Part,
     observers: Arc<Observers>,
-    tally: Arc<Tally>,
     rng: Pcg64Mcg,
     /// At least one for each node, so that every kind of operation reaches all nodes.
     clients: Vec<Client>,
@@ -93,7 +91,7 @@ impl MaelstromClients {
         // The episodes steer and observe these clients like any others that are pinned to a node.
         part.members = nodes.iter().cloned().collect();
         let roles = Vec::from_iter(nodes.iter().map(|(node, _)| Role::Pinned(*node)));
-        let (observers, tally) = (Arc::new(Observers::new(&part, &roles)?), Arc::<Tally>::default());
+        let observers = Arc::new(Observers::new(&part, &roles)?);
         let names = (nodes.len() as u64..).take(settings.clients.max(settings.nodes) as usize);
         let client =
             |(name, node): (u64, &(NodeId, String))| Client { name, node: node.clone(), requests: 0 };
@@ -101,7 +99,6 @@ impl MaelstromClients {
             clients: names.zip(nodes.iter().cycle()).map(client).collect(),
             part,
             observers: Arc::clone(&observers),
-            tally: Arc::clone(&tally),
             rng: generator(settings.seed, Stream::Lane(0)),
             idle: (0..settings.clients.max(settings.nodes) as usize).collect(),
             open_max: settings.clients as usize,
@@ -122,17 +119,13 @@ impl MaelstromClients {
         let stopped = Arc::clone(&stop);
         let thread = std::thread::Builder::new().name("clients".to_owned());
         let thread = thread.spawn(move || driver.run(interval, &stopped).map(|()| driver))?;
-        Ok(MaelstromClients { thread, stop, observers, tally })
+        Ok(MaelstromClients { thread, stop, observers })
     }
 }
 
 impl Clients for MaelstromClients {
     fn observers(&self) -> &Observers {
         &self.observers
-    }
-
-    fn tally(&self) -> &Arc<Tally> {
-        &self.tally
     }
 
     fn failed(&self) -> bool {
@@ -237,14 +230,7 @@ impl Driver {
     fn start_idle(&mut self, at: usize) -> anyhow::Result<()> {
         let client = self.idle.swap_remove(at);
         let process = self.clients[client].name;
-        let operation = self.part.next(Context {
-            client,
-            read_only: false,
-            write_only: false,
-            process,
-            count: 0,
-            rng: &mut self.rng,
-        })?;
+        let operation = self.part.next(Context::new(client, process, &mut self.rng))?;
         self.invoke(client, operation)
     }
 
@@ -314,7 +300,7 @@ impl Driver {
     fn complete(&mut self, client: usize, operation: &Op, checked: Checked) -> anyhow::Result<Ended> {
         let Checked { completion, text } = checked;
         self.part.journal.complete(None, self.sender(client), operation, &completion, text)?;
-        self.tally.note(&completion);
+        self.observers.tally.note(&completion);
         self.observers.note_completed(client, operation, &completion, Some(self.clients[client].node.0));
         if matches!(completion, Completion::Unknown(_)) {
             self.rename(client);
