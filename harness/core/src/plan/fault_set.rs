@@ -1,6 +1,6 @@
 //! The fault kinds that a run asks for, and those that its topology and machine allow.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::str::FromStr;
 
 use super::FaultKind;
@@ -87,10 +87,8 @@ impl FaultSet {
         let (requested, required): (Vec<FaultKind>, &[FaultKind]) = match self {
             FaultSet::All | FaultSet::Swarm => (of_all().collect(), &[]),
             FaultSet::AllAnd(kinds) => {
-                let mut requested: Vec<FaultKind> = of_all().chain(kinds.iter().copied()).collect();
-                requested.sort_unstable();
-                requested.dedup();
-                (requested, kinds)
+                let requested = BTreeSet::from_iter(of_all().chain(kinds.iter().copied()));
+                (Vec::from_iter(requested), kinds)
             }
             FaultSet::Named(kinds) => (kinds.clone(), kinds),
         };
@@ -128,7 +126,7 @@ impl FromStr for FaultSet {
         if text == "swarm" {
             return Ok(FaultSet::Swarm);
         }
-        let (mut all, mut kinds) = (false, Vec::new());
+        let (mut all, mut kinds) = (false, BTreeSet::new());
         for name in text.split(',') {
             if name.trim() == "all" {
                 all = true;
@@ -140,10 +138,9 @@ impl FromStr for FaultSet {
                     "none, swarm, or all or some of kill,pause,partition,members,transfer,packets,power,disk,clocks,resources,damage,move-shards,join-leave,kill-mover",
                 );
             };
-            kinds.push(kind);
+            kinds.insert(kind);
         }
-        kinds.sort_unstable();
-        kinds.dedup();
+        let kinds = Vec::from_iter(kinds);
         Ok(match (all, kinds.is_empty()) {
             (true, true) => FaultSet::All,
             (true, false) => FaultSet::AllAnd(kinds),

@@ -12,7 +12,7 @@
 use rand::seq::SliceRandom;
 
 use super::faults::{Generator, kill_mover};
-use super::slot::{GAP_MS, Slot, times, victim_choices};
+use super::slot::{GAP_MS, Slot, shuffled_nodes, times, victim_choices};
 use super::{FaultKind, PLAN_VERSION, Plan, PlannedFault, Settings, Victims};
 use crate::lab::Shape;
 use crate::rng::{Stream, generator};
@@ -52,8 +52,7 @@ pub fn draw(settings: &Settings) -> Plan {
         }
         let times = times(settings.time_ms, track.len(), &mut rng);
         for (at, (kind, (at_ms, for_ms))) in track.into_iter().zip(times).enumerate() {
-            let mut order = nodes.clone();
-            order.shuffle(&mut rng);
+            let order = shuffled_nodes(settings, &mut rng);
             let Generator::Shared(generate) = kind.descriptor().generator else {
                 unreachable!("{kind} has no track")
             };

@@ -64,9 +64,7 @@ impl<'a> Words<'a> {
     /// # Errors
     /// At the end of the line.
     pub fn next(&mut self, expected: &str) -> Result<&'a str, SyntaxError> {
-        let word = self.peek().ok_or_else(|| self.error(expected))?;
-        self.at += 1;
-        Ok(word)
+        self.parse(expected, Some)
     }
 
     /// Consumes the next word if it equals `word`, and returns whether it did.
@@ -89,9 +87,7 @@ impl<'a> Words<'a> {
     /// # Errors
     /// If the word is invalid or missing.
     pub fn read<T: FromStr>(&mut self, expected: &str) -> Result<T, SyntaxError> {
-        let read = self.peek().and_then(|word| word.parse().ok()).ok_or_else(|| self.error(expected))?;
-        self.at += 1;
-        Ok(read)
+        self.parse(expected, |word| word.parse().ok())
     }
 
     /// Parses words until one is invalid. The result may be empty.
@@ -104,10 +100,7 @@ impl<'a> Words<'a> {
     /// # Errors
     /// If the word is invalid or has no colon.
     pub fn before_colon<T: FromStr>(&mut self, expected: &str) -> Result<T, SyntaxError> {
-        let read = self.peek().and_then(|word| word.strip_suffix(':')?.parse().ok());
-        let read = read.ok_or_else(|| self.error(expected))?;
-        self.at += 1;
-        Ok(read)
+        self.parse(expected, |word| word.strip_suffix(':')?.parse().ok())
     }
 
     /// Parses the next word as the printed form of one of `choices`.
@@ -115,11 +108,8 @@ impl<'a> Words<'a> {
     /// # Errors
     /// If none matches. The error lists the choices.
     pub fn one_of<T: Copy + ToString>(&mut self, choices: &[T]) -> Result<T, SyntaxError> {
-        let found = choices.iter().find(|one| self.peek() == Some(one.to_string().as_str()));
-        let names = || choices.iter().map(T::to_string).collect::<Vec<_>>().join(", ");
-        let found = found.ok_or_else(|| self.error(&format!("one of {}", names())))?;
-        self.at += 1;
-        Ok(*found)
+        let expected = format!("one of {}", Vec::from_iter(choices.iter().map(T::to_string)).join(", "));
+        self.parse(&expected, |word| choices.iter().copied().find(|one| one.to_string() == word))
     }
 
     /// Parses seconds such as `12.401` or `3`, and returns milliseconds.
@@ -127,9 +117,7 @@ impl<'a> Words<'a> {
     /// # Errors
     /// If the word is not a time.
     pub fn seconds(&mut self) -> Result<u64, SyntaxError> {
-        let ms = self.peek().and_then(milliseconds).ok_or_else(|| self.error("seconds like 12.401"))?;
-        self.at += 1;
-        Ok(ms)
+        self.parse("seconds like 12.401", milliseconds)
     }
 
     /// Checks that the line has ended.
@@ -145,6 +133,17 @@ impl<'a> Words<'a> {
     pub fn error(&self, expected: &str) -> SyntaxError {
         let found = self.peek().map_or_else(|| "the line ends".to_owned(), |word| format!("`{word}`"));
         SyntaxError { word: self.at + 1, found, expected: expected.to_owned() }
+    }
+
+    /// Consumes the next word if `parser` accepts it.
+    pub(super) fn parse<T>(
+        &mut self,
+        expected: &str,
+        parser: impl FnOnce(&'a str) -> Option<T>,
+    ) -> Result<T, SyntaxError> {
+        let value = self.peek().and_then(parser).ok_or_else(|| self.error(expected))?;
+        self.at += 1;
+        Ok(value)
     }
 }
 

@@ -1,5 +1,6 @@
 //! Parses, prints and validates schedule files. docs/faults.md has the syntax.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::str::FromStr;
 use std::time::Duration;
@@ -41,10 +42,7 @@ pub struct ScriptError {
 /// Returns the kinds of these faults, sorted and without duplicates.
 #[must_use]
 pub fn kinds(faults: &[PlannedFault]) -> Vec<FaultKind> {
-    let mut kinds: Vec<FaultKind> = faults.iter().map(|planned| planned.fault.kind()).collect();
-    kinds.sort_unstable();
-    kinds.dedup();
-    kinds
+    BTreeSet::from_iter(faults.iter().map(|planned| planned.fault.kind())).into_iter().collect()
 }
 
 /// Returns the length of one round of faults that are repeated.

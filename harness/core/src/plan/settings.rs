@@ -7,6 +7,7 @@ use ordeal_client::wire::{GROUPS_MAX, SHARDS_MAX};
 use serde::{Deserialize, Serialize};
 
 use super::FaultKind;
+use super::text::write_name;
 use crate::lab::disk::Disks;
 
 /// The largest cluster. On one machine, more processes would measure the scheduler rather than the cluster.
@@ -247,10 +248,6 @@ impl From<ReadLevel> for ordeal_client::wire::ReadLevel {
 
 impl fmt::Display for ReadLevel {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            ReadLevel::Linearizable => "linearizable",
-            ReadLevel::Follower => "follower",
-            ReadLevel::Stale => "stale",
-        })
+        write_name(self, f)
     }
 }

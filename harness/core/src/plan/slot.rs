@@ -23,7 +23,7 @@ const QUIET_MS: u64 = 1_000;
 pub(super) struct Slot<'a> {
     pub(super) settings: &'a Settings,
     pub(super) index: usize,
-    pub(super) choice: Choice,
+    pub(super) choice: Extent,
     /// All nodes, shuffled.
     pub(super) order: Vec<NodeId>,
     pub(super) shapes: &'a [(Shape, bool)],
@@ -31,14 +31,7 @@ pub(super) struct Slot<'a> {
     pub(super) rng: &'a mut Pcg64Mcg,
 }
 
-#[derive(Clone, Copy, PartialEq)]
-pub(super) enum Choice {
-    Leader,
-    One,
-    Majority,
-}
-
-/// The nodes that a storage fault hits.
+/// The nodes that a fault hits.
 #[derive(Clone, Copy)]
 pub(super) enum Extent {
     All,
@@ -77,22 +70,30 @@ pub(super) fn times(time_ms: u64, count: usize, rng: &mut Pcg64Mcg) -> Vec<(u64,
 }
 
 /// Chooses the targets of `count` faults: a third hit the leader, a sixth a majority, and the rest any node.
-pub(super) fn victim_choices(count: usize) -> Vec<Choice> {
-    let pattern = [Choice::Leader, Choice::One, Choice::Majority, Choice::One, Choice::Leader, Choice::One];
+pub(super) fn victim_choices(count: usize) -> Vec<Extent> {
+    let pattern = [Extent::Leader, Extent::One, Extent::Majority, Extent::One, Extent::Leader, Extent::One];
     pattern.into_iter().cycle().take(count).collect()
 }
 
-pub(super) fn choose(choice: Choice, order: &[NodeId]) -> Victims {
+/// Like [`Extent::victims`], except that a majority of fewer than three nodes is one node.
+pub(super) fn choose(choice: Extent, order: Vec<NodeId>) -> Victims {
     match choice {
-        Choice::Leader => Victims::leader(order[0]),
-        Choice::One => Victims::Nodes(vec![order[0]]),
-        Choice::Majority if order.len() < 3 => Victims::Nodes(vec![order[0]]),
-        Choice::Majority => {
-            let mut nodes = order[..order.len() / 2 + 1].to_vec();
-            nodes.sort_unstable();
-            Victims::Nodes(nodes)
-        }
+        Extent::Majority if order.len() < 3 => Extent::One.victims(order),
+        _ => choice.victims(order),
     }
+}
+
+pub(super) fn shuffled_nodes(settings: &Settings, rng: &mut Pcg64Mcg) -> Vec<NodeId> {
+    let mut nodes = settings.node_ids();
+    nodes.shuffle(rng);
+    nodes
+}
+
+/// Draws the leader half of the time, and otherwise any one node.
+pub(super) fn leader_or_one(settings: &Settings, rng: &mut Pcg64Mcg) -> Victims {
+    let nodes = shuffled_nodes(settings, rng);
+    let extent = if rng.random_bool(0.5) { Extent::Leader } else { Extent::One };
+    extent.victims(nodes)
 }
 
 /// Draws `count` faults, using every variant once before repeating any.
@@ -109,14 +110,8 @@ pub(super) fn draw_variants<T: Copy>(
     let times = times(settings.time_ms, count, &mut rng);
     let mut faults = Vec::new();
     for (((at_ms, for_ms), choice), &variant) in times.into_iter().zip(choices).zip(variants.iter().cycle()) {
-        let mut order = settings.node_ids();
-        order.shuffle(&mut rng);
-        faults.push(PlannedFault {
-            at_ms,
-            for_ms,
-            anchor: None,
-            fault: fault(choose(choice, &order), variant),
-        });
+        let victims = choose(choice, shuffled_nodes(settings, &mut rng));
+        faults.push(PlannedFault { at_ms, for_ms, anchor: None, fault: fault(victims, variant) });
     }
     faults
 }

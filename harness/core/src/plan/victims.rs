@@ -7,6 +7,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::lexer::{SyntaxError, Words};
+use super::text::write_name;
 use crate::node_id::NodeId;
 
 /// The nodes that a fault targets.
@@ -117,9 +118,7 @@ impl Victims {
 
     /// Parses victims in their printed form.
     pub(super) fn read(words: &mut Words<'_>) -> Result<Victims, SyntaxError> {
-        let role = Role::ALL.into_iter().find(|role| words.peek() == Some(role.to_string().as_str()));
-        if let Some(role) = role {
-            words.next("a role")?;
+        if let Ok(role) = words.one_of(&Role::ALL) {
             return Ok(Victims::Role { role, otherwise: words.all() });
         }
         if words.has_event
@@ -135,17 +134,7 @@ impl Victims {
 
 impl fmt::Display for Role {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Role::Leader => "leader",
-            Role::Follower => "follower",
-            Role::Minority => "minority",
-            Role::Majority => "majority",
-            Role::Controller => "controller",
-            Role::Source => "source",
-            Role::Recipient => "recipient",
-            Role::Fresh => "fresh",
-            Role::All => "all",
-        })
+        write_name(self, f)
     }
 }
 

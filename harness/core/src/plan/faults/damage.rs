@@ -7,7 +7,7 @@ use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
 use crate::lab::corruption::Corruption;
 use crate::node_id::NodeId;
-use crate::plan::slot::{Extent, times};
+use crate::plan::slot::{leader_or_one, times};
 use crate::plan::{Fault, PlannedFault, Settings, SyntaxError, Victims, Words};
 use crate::rng::{Stream, generator};
 
@@ -44,11 +44,9 @@ fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
     let times = times(settings.time_ms, count, &mut rng).into_iter().zip(corruptions.into_iter().cycle());
     times
         .map(|((at_ms, _), corruption)| {
-            let mut nodes = settings.node_ids();
-            nodes.shuffle(&mut rng);
-            let extent = if rng.random_bool(0.5) { Extent::Leader } else { Extent::One };
+            let victims = leader_or_one(settings, &mut rng);
             let seed = u64::from(rng.random::<u32>());
-            let fault = Fault::damage(extent.victims(nodes), corruption, seed);
+            let fault = Fault::damage(victims, corruption, seed);
             PlannedFault { at_ms, for_ms: 0, anchor: None, fault }
         })
         .collect()

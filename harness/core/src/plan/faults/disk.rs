@@ -4,13 +4,12 @@ use std::fmt;
 use std::num::NonZeroU64;
 
 use rand::RngExt;
-use rand::seq::SliceRandom;
 
 use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
 use crate::lab::disk::DiskFault;
 use crate::node_id::NodeId;
-use crate::plan::slot::{Extent, times};
+use crate::plan::slot::{leader_or_one, times};
 use crate::plan::{Fault, PlannedFault, Settings, SyntaxError, Victims, Words};
 use crate::rng::{Stream, generator};
 
@@ -61,15 +60,13 @@ fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
     let times = times(settings.time_ms, count, &mut rng);
     let mut faults = Vec::new();
     for (at, (at_ms, for_ms)) in times.into_iter().enumerate() {
-        let mut nodes = settings.node_ids();
-        nodes.shuffle(&mut rng);
-        let extent = if rng.random_bool(0.5) { Extent::Leader } else { Extent::One };
+        let victims = leader_or_one(settings, &mut rng);
         let disk_fault = match at % 3 {
             0 => DiskFault::Errors { from: rng.random_range(1..=SYNCS_MAX) },
             1 => DiskFault::Full,
             _ => DiskFault::Slow { ms: rng.random_range(SLOW_MS) },
         };
-        let fault = Fault::disk(extent.victims(nodes), disk_fault);
+        let fault = Fault::disk(victims, disk_fault);
         // A node exits on the first error and is restarted at once.
         let for_ms = if fault.is_moment() { 0 } else { for_ms };
         faults.push(PlannedFault { at_ms, for_ms, anchor: None, fault });

@@ -11,7 +11,7 @@ pub(super) const DESCRIPTOR: Descriptor = Descriptor {
     noun: ("kill", "kills"),
     needs: Needs::Nothing,
     is_admin: false,
-    generator: Generator::Shared(|slot| Fault::Kill { victims: choose(slot.choice, &slot.order) }),
+    generator: Generator::Shared(|slot| Fault::Kill { victims: choose(slot.choice, slot.order) }),
     syntax: &[("kill", |words| Ok(Fault::Kill { victims: Victims::read(words)? }))],
 };
 

@@ -4,6 +4,7 @@ use std::fmt;
 
 use super::{Descriptor, Generator, Needs};
 use crate::plan::slot::Slot;
+use crate::plan::text::write_name;
 use crate::plan::{Fault, Moment, Part, SyntaxError, Words};
 
 pub(super) const DESCRIPTOR: Descriptor = Descriptor {
@@ -33,22 +34,13 @@ impl Moment {
 
 impl fmt::Display for Part {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Part::Source => "source",
-            Part::Recipient => "recipient",
-            Part::Controller => "controller",
-        })
+        write_name(self, f)
     }
 }
 
 impl fmt::Display for Moment {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Moment::Opened => "opened",
-            Moment::Copied => "copied",
-            Moment::Frozen => "frozen",
-            Moment::Over => "over",
-        })
+        write_name(self, f)
     }
 }
 

@@ -2,7 +2,7 @@
 
 use super::{Descriptor, Generator, Needs};
 use crate::node_id::NodeId;
-use crate::plan::slot::Choice;
+use crate::plan::slot::Extent;
 use crate::plan::{Fault, MembersChange, Settings, SyntaxError, VOTERS_MIN, Victims, Words};
 
 pub(super) const DESCRIPTOR: Descriptor = Descriptor {
@@ -25,13 +25,13 @@ fn read_remove(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
 }
 
 /// Alternates between adding and removing, as far as the cluster size allows.
-fn change(settings: &Settings, at: usize, choice: Choice, order: &[NodeId]) -> MembersChange {
+fn change(settings: &Settings, at: usize, choice: Extent, order: &[NodeId]) -> MembersChange {
     let may_leave = settings.nodes > VOTERS_MIN;
     match settings.spare() {
         Some(spare) if at.is_multiple_of(2) || !may_leave => MembersChange::Joins(spare),
         Some(_) | None => MembersChange::Leaves(match choice {
-            Choice::Leader => Victims::leader(order[0]),
-            Choice::One | Choice::Majority => Victims::Nodes(vec![order[0]]),
+            Extent::Leader => Victims::leader(order[0]),
+            Extent::One | Extent::Majority | Extent::All => Victims::Nodes(vec![order[0]]),
         }),
     }
 }

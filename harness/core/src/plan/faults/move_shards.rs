@@ -19,10 +19,8 @@ pub(super) const DESCRIPTOR: Descriptor = Descriptor {
 /// Parses a shard and the distance to its new group: `s3 +1`.
 pub(super) fn read_route(words: &mut Words<'_>) -> Result<(u32, u32), SyntaxError> {
     let ShardId(shard) = words.read("a shard like s3")?;
-    let steps = words.peek().and_then(|word| word.strip_prefix('+')).and_then(|steps| steps.parse().ok());
-    let steps = steps.filter(|&steps| steps > 0);
-    let steps = steps.ok_or_else(|| words.error("a distance in groups, like +1"))?;
-    words.next("a distance").map(|_| (shard, steps))
+    let distance = |word: &str| word.strip_prefix('+')?.parse().ok().filter(|&steps: &u32| steps > 0);
+    Ok((shard, words.parse("a distance in groups, like +1", distance)?))
 }
 
 pub(super) fn draw_route(slot: &mut Slot<'_>) -> (u32, u32) {

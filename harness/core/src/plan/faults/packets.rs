@@ -19,7 +19,8 @@ use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
 use crate::lab::{Impairment, Link, all_links};
 use crate::node_id::NodeId;
-use crate::plan::slot::times;
+use crate::plan::slot::{shuffled_nodes, times};
+use crate::plan::text::write_name;
 use crate::plan::{Fault, PlannedFault, Role, Settings, SyntaxError, Victims, Words};
 use crate::rng::{Stream, generator};
 
@@ -96,12 +97,7 @@ fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
 
 impl fmt::Display for Reach {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Reach::Around => "around",
-            Reach::From => "from",
-            Reach::To => "to",
-            Reach::Along => "along",
-        })
+        write_name(self, f)
     }
 }
 
@@ -161,8 +157,7 @@ fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
     let mut impairments = impairments(rng).into_iter().cycle();
     let mut draw = |(at_ms, for_ms): (u64, u64)| {
         let (impairment, scope) = impairments.next().expect("the cycle is infinite");
-        let mut order = settings.node_ids();
-        order.shuffle(rng);
+        let order = shuffled_nodes(settings, rng);
         let (first, leads) = (order[0], rng.random());
         let one = if leads { Victims::leader(first) } else { Victims::Nodes(vec![first]) };
         let all = Victims::Role { role: Role::All, otherwise: Vec::new() };

@@ -11,7 +11,7 @@ pub(super) const DESCRIPTOR: Descriptor = Descriptor {
     noun: ("pause", "pauses"),
     needs: Needs::Nothing,
     is_admin: false,
-    generator: Generator::Shared(|slot| Fault::Pause { victims: choose(slot.choice, &slot.order) }),
+    generator: Generator::Shared(|slot| Fault::Pause { victims: choose(slot.choice, slot.order) }),
     syntax: &[("pause", |words| Ok(Fault::Pause { victims: Victims::read(words)? }))],
 };
 

@@ -14,7 +14,7 @@ use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
 use crate::lab::disk::{Loss, Torn};
 use crate::node_id::NodeId;
-use crate::plan::slot::{Extent, times};
+use crate::plan::slot::{Extent, shuffled_nodes, times};
 use crate::plan::{Fault, PlannedFault, Settings, SyntaxError, Victims, Words};
 use crate::rng::{Stream, generator};
 
@@ -47,9 +47,8 @@ fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
     let victims = Victims::read(words)?;
     let mut loss = Loss::ALL;
     if words.take("keep") {
-        let percent = words.peek().and_then(|word| word.parse().ok()).filter(|&percent| percent <= 100);
-        loss.keep_percent = percent.ok_or_else(|| words.error("a percentage, like 40"))?;
-        words.next("a percentage")?;
+        let percentage = |word: &str| word.parse().ok().filter(|&percent| percent <= 100);
+        loss.keep_percent = words.parse("a percentage, like 40", percentage)?;
         words.must("torn")?;
         loss.torn =
             if words.take("512") { Torn::Sector } else { words.must("4096").map(|()| Torn::Block)? };
@@ -68,8 +67,7 @@ fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
     let times = times(settings.time_ms, count, &mut rng);
     let mut faults = Vec::new();
     for (at, ((at_ms, _), extent)) in times.into_iter().zip(extents).enumerate() {
-        let mut nodes = settings.node_ids();
-        nodes.shuffle(&mut rng);
+        let nodes = shuffled_nodes(settings, &mut rng);
         // The first failure always loses everything that is unsynced.
         let keep_percent = if at == 0 { 0 } else { rng.random_range(0..=90) };
         let torn = if rng.random_bool(0.5) { Torn::Sector } else { Torn::Block };
