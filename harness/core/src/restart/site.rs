@@ -29,6 +29,7 @@ use crate::workload::recovery::{Driver, Script};
 const REPLICA_TIME: Duration = Duration::from_secs(1);
 
 /// The disks of all nodes after a crash.
+#[derive(Default)]
 pub(crate) struct ClusterState {
     pub(crate) time_ns: u64,
     pub(crate) images: Vec<(NodeId, Image)>,
@@ -40,15 +41,20 @@ pub(crate) struct ClusterState {
     pub(crate) key: Option<String>,
 }
 
+/// The facts about a cluster that the restarts need, taken before it stops.
+pub(crate) struct Remains {
+    pub(crate) driver: Driver,
+    pub(crate) config: ClusterConfig,
+    pub(crate) speed: Speed,
+    pub(crate) start_time: Duration,
+    /// How long a part of the nodes gets to take a write, and how long all of them get.
+    pub(crate) timeouts: (Duration, Duration),
+}
+
 /// The cluster that is copied.
 pub(crate) struct Original<'a> {
-    driver: Driver,
-    config: ClusterConfig,
-    speed: Speed,
+    remains: &'a Remains,
     history: Option<History>,
-    start_time: Duration,
-    /// How long a part of the nodes gets to take a write, and how long all of them get.
-    timeouts: (Duration, Duration),
     give_up: &'a (dyn Fn() -> bool + Sync),
 }
 
@@ -60,18 +66,18 @@ pub(crate) struct Site<'a> {
 
 impl<'a> Original<'a> {
     pub(crate) fn new(
-        (driver, history): (Driver, &Path),
-        (config, speed, start_time): (ClusterConfig, Speed, Duration),
-        timeouts: (Duration, Duration),
+        remains: &'a Remains,
+        history: &Path,
         give_up: &'a (dyn Fn() -> bool + Sync),
     ) -> anyhow::Result<Original<'a>> {
-        let history = driver.entry.is_key_value().then(|| History::read(history, true)).transpose()?;
-        Ok(Original { driver, config, speed, history, start_time, timeouts, give_up })
+        let history =
+            remains.driver.entry.is_key_value().then(|| History::read(history, true)).transpose()?;
+        Ok(Original { remains, history, give_up })
     }
 
     /// Returns whether a history of its workload has a violation.
     pub(crate) fn is_invalid(&self, history: &Path) -> anyhow::Result<bool> {
-        Ok(self.history.is_some() && oracle::check(&self.driver, history, u64::MAX)?.is_anomaly())
+        Ok(self.history.is_some() && oracle::check(&self.remains.driver, history, u64::MAX)?.is_anomaly())
     }
 
     /// Calls `work` on a thread to which the new directory `dir` appears in place of the original's. It keeps the
@@ -82,9 +88,10 @@ impl<'a> Original<'a> {
         work: impl FnOnce(&Site<'_>) -> anyhow::Result<T> + Send,
     ) -> anyhow::Result<T> {
         fs::create_dir(dir).with_context(|| format!("create {}", dir.display()))?;
+        let config = &self.remains.config;
         lab::apart(LabKind::Kernel, || {
-            hide_behind(&self.config.dir, dir)?;
-            let lab = lab::open(LabKind::Kernel, &[&self.config.nodes[..], &self.config.spares].concat())?;
+            hide_behind(&config.dir, dir)?;
+            let lab = lab::open(LabKind::Kernel, &[&config.nodes[..], &config.spares].concat())?;
             work(&Site { original: self, lab })
         })
     }
@@ -104,7 +111,8 @@ impl ClusterState {
 impl Site<'_> {
     /// Restarts the cluster, and reads a sample of its keys.
     pub(crate) fn restart(&self, state: &ClusterState) -> anyhow::Result<Recovered> {
-        let Original { driver, config, history, start_time, timeouts, give_up, .. } = self.original;
+        let Original { remains, history, give_up } = self.original;
+        let Remains { driver, config, start_time, timeouts, .. } = remains;
         let sample = history.as_ref().and_then(|history| history.sample(state.time_ns, state.key.as_deref()));
         let (history, keys) = sample.unwrap_or_else(|| (History::of_output(Vec::new(), &[]), Vec::new()));
         let script = Script {
@@ -149,12 +157,12 @@ impl Site<'_> {
         if copy.start(&[node]).is_err() {
             return Ok(false);
         }
-        std::thread::sleep(since.elapsed().min(self.original.start_time));
+        std::thread::sleep(since.elapsed().min(self.original.remains.start_time));
         Ok(copy.crash().is_none())
     }
 
     fn mount(&self, images: &[(NodeId, Image)]) -> anyhow::Result<ClusterCopy> {
-        let Original { driver, config, speed, start_time, .. } = self.original;
+        let Remains { driver, config, speed, start_time, .. } = self.original.remains;
         ClusterCopy::mount(
             (config, *speed),
             (Arc::clone(&self.lab), Arc::clone(&driver.system)),

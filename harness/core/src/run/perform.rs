@@ -64,7 +64,7 @@ impl Run<'_> {
         });
         let covered = self.transport.cover(&self.session, &mut self.coverage.locked());
         result.and(covered).and(self.transport.close(&self.session))?;
-        remains.map_or(Ok(()), |remains| self.confirm_audit(remains))
+        remains.map_or(Ok(()), |remains| self.confirm_audit(&remains))
     }
 
     /// Final reads of an untouched cluster would pass, so a run that tested nothing must not be called valid.

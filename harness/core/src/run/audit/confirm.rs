@@ -20,7 +20,7 @@ use crate::node_id::NodeId;
 use crate::plan::seconds;
 use crate::problem::{Problem, ProblemKind};
 use crate::restart::Recovered;
-use crate::restart::site::{ClusterState, Original, Site};
+use crate::restart::site::{ClusterState, Original, Remains, Site};
 use crate::restart::survivors::Survivors;
 use crate::run::Run;
 use crate::threads::{Lock, concurrently};
@@ -42,14 +42,6 @@ const SITES_MAX: usize = 6;
 const REPETITIONS_MAX: usize = 3;
 /// How long a bare quorum gets to take a write, on top of some failovers and starts.
 const QUORUM_TIME: Duration = Duration::from_secs(4);
-
-/// The facts about a cluster that the restarts need, taken before it stops.
-pub(in crate::run) struct Remains {
-    driver: Driver,
-    config: ClusterConfig,
-    start_time: Duration,
-    timeouts: (Duration, Duration),
-}
 
 /// A state whose restart has failed, and how it came about.
 struct Failure {
@@ -73,11 +65,18 @@ impl Run<'_> {
         let failover = self.coverage.locked().failover_ms.map(Duration::from_millis).unwrap_or_default();
         let all = self.stall_limit(cluster).max(self.session.system.capabilities().start_timeout);
         let timeouts = (QUORUM_TIME + 4 * failover + 2 * cluster.start_time, all);
-        Some(Remains { driver, config: cluster.config().clone(), start_time: cluster.start_time, timeouts })
+        let config = cluster.config().clone();
+        Some(Remains {
+            driver,
+            config,
+            speed: self.spec.options.speed(),
+            start_time: cluster.start_time,
+            timeouts,
+        })
     }
 
     /// Restarts the copies, once the cluster has stopped.
-    pub(in crate::run) fn confirm_audit(&self, remains: Remains) -> anyhow::Result<()> {
+    pub(in crate::run) fn confirm_audit(&self, remains: &Remains) -> anyhow::Result<()> {
         let Some(audit) = &self.audit else { return Ok(()) };
         let (values, suspicions) =
             audit.values.as_ref().map_or((Some(0), Vec::new()), |values| values.finish());
@@ -105,13 +104,14 @@ impl Run<'_> {
 
     fn restart_copies(
         &self,
-        Remains { driver, config, start_time, timeouts }: Remains,
+        remains: &Remains,
         (suspicions, mut points): (Vec<Suspicion>, &[Vec<Point>]),
         counts: &mut AuditCounts,
     ) -> anyhow::Result<()> {
-        let (session, nodes) = (&self.session, config.nodes.clone());
+        let session = &self.session;
+        let ClusterConfig { nodes, spares, dir, .. } = &remains.config;
         let share = (session.origin.elapsed() / TIME_DIVISOR).min(TIME_BOUNDS.1);
-        let is_worthwhile = share >= TIME_BOUNDS.0.max(start_time);
+        let is_worthwhile = share >= TIME_BOUNDS.0.max(remains.start_time);
         let time = self.spec.options.audit_time.or(is_worthwhile.then_some(share)).unwrap_or_default();
         if time.is_zero() {
             points = &[];
@@ -122,15 +122,9 @@ impl Run<'_> {
         session.phase("audit")?;
         session.screen.progress(|| "restarting copies of the disks".to_owned());
         session.recorder.sync()?;
-        let (dir, all) = (config.dir.clone(), [&config.nodes[..], &config.spares].concat());
         let give_up = || session.interrupt.is_requested();
-        let original = Original::new(
-            (driver, &session.dir.history()),
-            (config, self.spec.options.speed(), start_time),
-            timeouts,
-            &give_up,
-        )?;
-        let failure = match self.try_suspicions(&original, suspicions, &nodes, counts)? {
+        let original = Original::new(remains, &session.dir.history(), &give_up)?;
+        let failure = match self.try_suspicions(&original, suspicions, nodes, counts)? {
             None => self.try_states(&original, &in_turns(points), (time, nodes.len() > 1), counts)?,
             failure => failure,
         };
@@ -142,7 +136,7 @@ impl Run<'_> {
         let read = |node: NodeId| {
             Ok((node, Image::read(&dir.join(node.to_string()).join("data"), DiskModel::Strict)?))
         };
-        let images = all.into_iter().map(read).collect::<std::io::Result<_>>()?;
+        let images = nodes.iter().chain(spares).copied().map(read).collect::<std::io::Result<_>>()?;
         let stopped = Moment { time_ns: nanos(session.origin.elapsed()), images };
         counts.unconfirmed = self.report_failure(&original, &failure, &state_of(&stopped))?;
         counts.confirmed = counts.unconfirmed.is_none();
@@ -306,13 +300,7 @@ fn suspected_state(suspicion: &Suspicion, nodes: &[NodeId], fails_over: bool) ->
 /// Returns the state in which every node has lost all that it had not synced.
 fn state_of(moment: &Moment) -> ClusterState {
     let images = moment.images.iter().map(|(node, image)| (*node, image.lose_power(Torn::Block, |_| false)));
-    ClusterState {
-        time_ns: moment.time_ns,
-        images: images.collect(),
-        late: Vec::new(),
-        replica: None,
-        key: None,
-    }
+    ClusterState { time_ns: moment.time_ns, images: images.collect(), ..ClusterState::default() }
 }
 
 fn at(moment: &Moment) -> String {

@@ -147,9 +147,8 @@ impl Point {
         ClusterState {
             time_ns: self.moment.time_ns,
             images,
-            late: Vec::new(),
             replica: Some(self.node),
-            key: None,
+            ..ClusterState::default()
         }
     }
 }
