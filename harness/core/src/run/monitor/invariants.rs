@@ -1,7 +1,6 @@
 //! Checks the status that nodes report against Raft's safety properties (Figure 3), which clients may never
 //! see broken: one leader per term, leader completeness, and equal state and voters at equal log positions.
 
-use std::collections::btree_map::Entry;
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
@@ -62,21 +61,14 @@ impl InvariantMonitor {
             if states.len() >= STATES_MAX {
                 states.pop_first();
             }
-            match states.entry(replica.applied) {
-                Entry::Vacant(free) => {
-                    free.insert((replica.digest, view.node));
-                }
-                Entry::Occupied(entry) => {
-                    let (digest, node) = *entry.get();
-                    if digest != replica.digest {
-                        self.find(format!(
-                            "{node} and {} have applied g{} up to {} and differ: digests {digest:016x} and {:016x}",
-                            view.node, replica.group, replica.applied, replica.digest
-                        ));
-                    } else if node != view.node {
-                        self.compared += 1;
-                    }
-                }
+            let (digest, node) = *states.entry(replica.applied).or_insert((replica.digest, view.node));
+            if digest != replica.digest {
+                self.find(format!(
+                    "{node} and {} have applied g{} up to {} and differ: digests {digest:016x} and {:016x}",
+                    view.node, replica.group, replica.applied, replica.digest
+                ));
+            } else if node != view.node {
+                self.compared += 1;
             }
         }
     }

@@ -18,6 +18,11 @@ impl ActionError {
         ActionError { cause: cause_of(error), reason: NotVerified::new(step, format!("{error:#}")) }
     }
 
+    /// Returns a failure that the cluster is not to blame for.
+    pub(super) fn set_up(reason: NotVerified) -> ActionError {
+        ActionError { cause: Cause::SetUp, reason }
+    }
+
     pub(super) fn new(action: &Action, error: &anyhow::Error) -> ActionError {
         ActionError { cause: cause_of(error), reason: NotVerified::from_error(action, error) }
     }

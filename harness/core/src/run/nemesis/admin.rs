@@ -18,7 +18,6 @@ use super::trigger::{POLL_INTERVAL, TRIGGER_NOT_FIRED, Watch};
 use crate::artifacts::EventLog;
 use crate::artifacts::fault_log::{FaultEntry, FaultLog};
 use crate::cluster::{Action, Evidence, NodeState, NotVerified};
-use crate::exit::Cause;
 use crate::latch::Latch;
 use crate::node_id::NodeId;
 use crate::plan::{Fault, FaultKind, MembersChange, Plan, PlannedFault, Victims};
@@ -147,7 +146,7 @@ impl Changes<'_> {
                 if succeeded == 0 && missed.len() + 1 >= PLANNED_FOR_ONE_SUCCESS && !self.stop.is_set() =>
             {
                 let name = format!("none of {}", kind.counted(missed.len() + 1));
-                Err(self.fail(Cause::SetUp, None, name, reason)?)
+                Err(self.log().fail(None, name, ActionError::set_up(reason)))
             }
             _ => Ok(None),
         }
@@ -224,9 +223,7 @@ impl Changes<'_> {
         match self.stage.perform(&Action::Start { node }) {
             Ok(started) => change.evidence.push(started),
             // Other active faults cannot explain this failure.
-            Err(ActionError { cause, reason }) => {
-                return Err(self.fail(cause, Some(change.fault), change.name.clone(), reason)?);
-            }
+            Err(error) => return Err(self.log().fail(Some(change.fault), change.name.clone(), error)),
         }
         self.retry(change, until, |_| self.stage.act(&Action::Add { node }))
     }
@@ -295,7 +292,8 @@ impl Changes<'_> {
                 return Ok(Attempt::Missed(reason));
             }
             if !self.trouble.since(since) && since.elapsed() >= self.calm {
-                return Err(self.fail(Cause::SetUp, Some(change.fault), change.name.clone(), reason)?);
+                let error = ActionError::set_up(reason);
+                return Err(self.log().fail(Some(change.fault), change.name.clone(), error));
             }
         }
     }
@@ -329,7 +327,7 @@ impl Changes<'_> {
         let since = Instant::now();
         let mut stopped_at = None;
         loop {
-            let ActionError { cause, reason } = match self.stage.perform(action) {
+            let error = match self.stage.perform(action) {
                 Ok(proof) => return Ok(Some(proof)),
                 Err(error) => error,
             };
@@ -343,22 +341,11 @@ impl Changes<'_> {
                 return Ok(None);
             }
             if !self.trouble.since(since) && since.elapsed() >= self.calm {
-                return Err(self.fail(cause, Some(change.fault), format!("undo {}", change.name), reason)?);
+                return Err(self.log().fail(Some(change.fault), format!("undo {}", change.name), error));
             }
             // Waiting on a latch that is already set would return immediately.
             std::thread::sleep(PAUSE);
         }
-    }
-
-    fn fail(
-        &self,
-        cause: Cause,
-        fault: Option<usize>,
-        name: String,
-        reason: NotVerified,
-    ) -> Result<ScheduleError, ScheduleError> {
-        self.events.not_verified((self.now_ns)(), fault, &reason)?;
-        Ok(ScheduleError::new(cause, name, reason))
     }
 }
 
@@ -367,12 +354,7 @@ impl Changes<'_> {
 pub fn restore(target: &dyn FaultTarget, plan: &Plan, limit: Duration) -> Option<NotVerified> {
     let since = Instant::now();
     loop {
-        let pending_step = next_step(target, plan)?;
-        let failed = match pending_step {
-            Ok(action) => target.act(&action).err(),
-            Err(reason) => Some(reason),
-        };
-        if let Some(failed) = failed {
+        if let Err(failed) = next_step(target, plan)?.and_then(|action| target.act(&action)) {
             if since.elapsed() >= limit {
                 return Some(failed);
             }

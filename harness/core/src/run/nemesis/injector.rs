@@ -66,6 +66,16 @@ impl ScheduleError {
     }
 }
 
+impl FaultLog<'_> {
+    /// Logs a failed action, and returns the error that ends the schedule.
+    pub(super) fn fail(self, fault: Option<usize>, name: String, error: ActionError) -> ScheduleError {
+        match self.events.not_verified((self.now_ns)(), fault, &error.reason) {
+            Ok(()) => ScheduleError::new(error.cause, name, error.reason),
+            Err(error) => error.into(),
+        }
+    }
+}
+
 pub(super) struct Injector<'a> {
     spare: Option<NodeId>,
     /// The position of the role that an episode attacks.
@@ -153,7 +163,7 @@ impl<'a> Injector<'a> {
                 {
                     unmet = failed.reason;
                 }
-                Err(error) => return Err(self.fail(fault, name, error)?),
+                Err(error) => return Err(self.log.fail(Some(fault), name, error)),
             }
         }
         if evidence.is_empty() {
@@ -198,7 +208,7 @@ impl<'a> Injector<'a> {
         let healed = fault.parameters.heal(cluster, fault.nodes());
         match skipped.and_then(|reason| healed.map(|_| reason)) {
             Ok(reason) => Ok(self.log.missed(entry, &reason)?),
-            Err(error) => Err(self.fail(number, name, ActionError::of_step(&fault, &error))?),
+            Err(error) => Err(self.log.fail(Some(number), name, ActionError::of_step(&fault, &error))),
         }
     }
 
@@ -213,11 +223,8 @@ impl<'a> Injector<'a> {
             match added.parameters.heal(cluster, added.nodes()) {
                 Ok(proof) => evidence.push(self.log.evidence(asked_ns, proof)),
                 Err(error) => {
-                    return Err(self.fail(
-                        fault,
-                        format!("undo {name}"),
-                        ActionError::of_step(&added, &error),
-                    )?);
+                    let error = ActionError::of_step(&added, &error);
+                    return Err(self.log.fail(Some(fault), format!("undo {name}"), error));
                 }
             }
         }
@@ -231,7 +238,7 @@ impl<'a> Injector<'a> {
                 (Err(error), _) if self.is_excused(&undo, since) => {
                     evidence.push(self.log.evidence(asked_ns, error.reason.to_string()));
                 }
-                (Err(error), _) => return Err(self.fail(fault, format!("undo {name}"), error)?),
+                (Err(error), _) => return Err(self.log.fail(Some(fault), format!("undo {name}"), error)),
             }
         }
         self.log.undone(fault, evidence)?;
@@ -313,8 +320,7 @@ impl<'a> Injector<'a> {
             Action::Treat { .. } => {
                 let after = impairments(all);
                 let before = std::mem::replace(&mut self.impairments, after);
-                let impaired = self.target.impair(action, &before, &self.impairments);
-                impaired.map_err(|reason| ActionError { cause: Cause::SetUp, reason })
+                self.target.impair(action, &before, &self.impairments).map_err(ActionError::set_up)
             }
             _ => self.target.perform(action),
         }
@@ -337,11 +343,6 @@ impl<'a> Injector<'a> {
             }
             _ => None,
         }
-    }
-
-    fn fail(&self, fault: usize, name: String, error: ActionError) -> Result<ScheduleError, StoreError> {
-        self.log.events.not_verified((self.log.now_ns)(), Some(fault), &error.reason)?;
-        Ok(ScheduleError::new(error.cause, name, error.reason))
     }
 }
 

@@ -105,12 +105,7 @@ impl Run<'_> {
             calm: CHANGE_TIMEOUT,
             stop: self.session.stop,
         };
-        let ended = |outcome: ThreadResult| {
-            if outcome.is_err() {
-                self.session.stop.set();
-            }
-            outcome
-        };
+        let ended = |outcome: ThreadResult| outcome.inspect_err(|_| self.session.stop.set());
         // A change may need every node.
         let change = |kind| match changes.run(kind) {
             Err(ScheduleError::NotVerified { .. } | ScheduleError::NotStarted { .. })

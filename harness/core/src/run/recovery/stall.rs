@@ -6,7 +6,7 @@ use std::time::{Duration, Instant};
 
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(500);
 /// A node that spins waits for a processor too, so some of the time always counts.
-const STARVED_SHARE_MAX: f64 = 0.8;
+pub(in crate::run) const STARVED_SHARE_MAX: f64 = 0.8;
 
 /// Other programs crowd the nodes out if their threads wait for so many seconds per second, while they get less than
 /// this share of the machine.
@@ -14,7 +14,7 @@ const CROWDED_WAITS_MIN: f64 = 1.5;
 const CROWDED_SHARE_MAX: f64 = 0.6;
 
 /// The time that each thread has run, and the time that it has waited for a processor.
-type Times = BTreeMap<PathBuf, [Duration; 2]>;
+pub(in crate::run) type Times = BTreeMap<PathBuf, [Duration; 2]>;
 
 #[derive(Default)]
 pub(super) struct StallClock {

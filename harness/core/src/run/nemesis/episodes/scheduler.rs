@@ -49,6 +49,7 @@ pub(super) struct Turn {
     earlier_attempts: usize,
 }
 
+#[derive(Default)]
 pub(super) struct Scheduler<'a> {
     entries: Vec<Entry<'a>>,
     time: Duration,
@@ -66,16 +67,7 @@ impl<'a> Scheduler<'a> {
     pub(super) fn new(entries: Vec<Entry<'a>>, time: Duration, is_auto: bool) -> Self {
         let waiting =
             entries.iter().enumerate().filter_map(|(index, entry)| Some((entry.kind?, index))).collect();
-        Scheduler {
-            entries,
-            time,
-            is_auto,
-            position: 0,
-            waiting,
-            spent: BTreeMap::new(),
-            turns: 0,
-            finished: None,
-        }
+        Scheduler { entries, time, is_auto, waiting, ..Scheduler::default() }
     }
 
     /// Returns the next turn, among the entries that `can_run` on the cluster as it is.

@@ -24,6 +24,7 @@ const UNIT_FLOOR: Duration = Duration::from_millis(50);
 /// The shortest wait for a first failover.
 const ATTEMPT_MIN: Duration = Duration::from_secs(2);
 
+#[derive(Default)]
 pub(crate) struct Failover {
     given: Option<Duration>,
     /// Sorted.
@@ -46,15 +47,8 @@ impl Failover {
         speed: Speed,
     ) -> Failover {
         let given = given.map(|time| time.clamp(CONFIGURED_BOUNDS.0, CONFIGURED_BOUNDS.1));
-        Failover {
-            given,
-            measured: Vec::new(),
-            is_possible,
-            attempts: Vec::new(),
-            drawn: speed.shorten(INITIAL_UNIT, 2 * UNIT_FLOOR),
-            run_time,
-            speed,
-        }
+        let drawn = speed.shorten(INITIAL_UNIT, 2 * UNIT_FLOOR);
+        Failover { given, is_possible, drawn, run_time, speed, ..Failover::default() }
     }
 
     pub(crate) fn unit(&self) -> Duration {

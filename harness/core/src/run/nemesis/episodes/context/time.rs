@@ -3,11 +3,10 @@
 //! A busy machine keeps the nodes waiting for a processor, so they need longer for the same work. Deadlines and
 //! timeouts therefore count on a clock that leaves out such waits. The length of a fault and `--time` are real time.
 
-use std::collections::BTreeMap;
-use std::path::PathBuf;
 use std::time::Duration;
 
 use super::Context;
+use crate::run::recovery::{STARVED_SHARE_MAX, Times};
 
 /// An episode may take this many failover times, and this time for restarts.
 const BUDGET: (u32, Duration) = (12, Duration::from_secs(3));
@@ -18,8 +17,6 @@ const BUDGET_MIN: Duration = Duration::from_secs(5);
 /// The share of `--time` by which the last episode may exceed it. Healing may take as long again.
 const OVERRUN_DIVISOR: u32 = 8;
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
-/// A node that spins waits for a processor too, so some of the time always counts.
-const STARVED_SHARE_MAX: f64 = 0.8;
 
 /// The terms on which the scheduler lets an episode run.
 #[derive(Debug, Clone, Copy, Default)]
@@ -39,9 +36,6 @@ pub(super) struct Deadline {
     /// In real time.
     latest: Option<Duration>,
 }
-
-/// The time that each thread of the nodes has run, and the time that it has waited for a processor.
-type Times = BTreeMap<PathBuf, [Duration; 2]>;
 
 #[derive(Default)]
 pub(super) struct Clock {
@@ -138,6 +132,8 @@ impl Context<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::path::PathBuf;
+
     use super::*;
 
     #[test]

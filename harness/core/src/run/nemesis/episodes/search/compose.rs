@@ -14,7 +14,7 @@ use super::super::context::names::{COMPOSE, RESTART, STEADY};
 use super::super::context::{Context, FaultId, Step};
 use super::super::scripts;
 use super::sequence::{KINDS, check_sequence};
-use super::strikes::{Filter, FiredTrap, Strikes, class_fraction, situation_of};
+use super::strikes::{Filter, Strikes, class_fraction, situation_of};
 use crate::lab::Impairment;
 use crate::lab::clocks::ClockFault;
 use crate::observe::memory::Memory;
@@ -73,7 +73,9 @@ fn follow(
         fired = strikes.during(cx, &nodes, any, |cx| cx.linger(4.0 * DURATION))?;
     }
     while let Some(event) = fired {
-        let (last, fault) = strike(cx, strikes, event)?;
+        let hit = event.hit.clone();
+        let (last, fault) =
+            strikes.strike(cx, event, |cx, rng| choose_fault(cx, &hit.pattern, hit.is_starting, rng))?;
         cx.cluster.hub.set_situation(if is_crash(fault.kind()) { RESTART } else { COMPOSE });
         // The next event comes either while the fault lasts, or during the recovery from it.
         let is_brief = fault.is_moment() || cx.rng.random_ratio(1, 4);
@@ -86,11 +88,6 @@ fn follow(
         )?;
     }
     Ok(())
-}
-
-fn strike(cx: &mut Context<'_>, strikes: &mut Strikes, fired: FiredTrap) -> Step<(FaultId, Fault)> {
-    let hit = fired.hit.clone();
-    strikes.strike(cx, fired, |cx, rng| choose_fault(cx, &hit.pattern, hit.is_starting, rng))
 }
 
 /// Lets the faults work, with clients that press every node, and then heals the cluster.
