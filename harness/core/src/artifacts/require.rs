@@ -57,14 +57,11 @@ impl FromStr for Requirement {
             Some((kind, metric)) => (Some(kind.trim()), metric.trim()),
             None => (None, subject.trim()),
         };
-        let named =
-            |name: &str| FaultKind::ALL.into_iter().find(|kind| kind.to_string().eq_ignore_ascii_case(name));
-        let kind = match kind {
-            None => None,
-            Some(name) => {
-                Some(named(name).ok_or_else(|| invalid(format!("`{text}`: unknown fault `{name}`")))?)
-            }
+        let named = |name: &str| {
+            let kind = FaultKind::ALL.into_iter().find(|kind| kind.to_string().eq_ignore_ascii_case(name));
+            kind.ok_or_else(|| invalid(format!("`{text}`: unknown fault `{name}`")))
         };
+        let kind = kind.map(named).transpose()?;
         let Some(metric) = Metric::ALL.into_iter().find(|candidate| candidate.to_string() == metric) else {
             return Err(invalid(format!("`{text}`: no metric is named `{metric}`")));
         };

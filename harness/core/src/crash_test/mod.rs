@@ -331,33 +331,26 @@ fn note_gaps(config: &Config, recording: &Recording, summary: &mut Summary) {
 
 /// Returns whether a crash of the recording could show anything, and otherwise notes why not.
 fn is_testable(config: &Config, recording: &Recording, summary: &mut Summary) -> bool {
-    if config.program.server().is_none() {
+    let (kind, reason, hint) = if config.program.server().is_none() {
         if summary.calls > 0 {
             return true;
         }
         let hint = "the command must keep its files in its working directory, $HOME or $TMPDIR";
-        summary.note_undecided("no-calls", "--run changed nothing on the simulated disk", hint);
+        ("no-calls", "--run changed nothing on the simulated disk", hint)
     } else if recording.journal.time_ns(usize::MAX) < recording.booted_ns {
-        let reason = "the first start wrote more than Ordeal records";
-        summary.note_undecided(
-            "cut-short",
-            reason,
-            "create the files in an [[init]] step, or make them smaller",
-        );
+        let hint = "create the files in an [[init]] step, or make them smaller";
+        ("cut-short", "the first start wrote more than Ordeal records", hint)
     } else if summary.calls == 0 {
         let hint = "the server must keep its files in its working directory, {{ dir }}";
-        summary.note_undecided("no-calls", "the server changed nothing in its data directory", hint);
+        ("no-calls", "the server changed nothing in its data directory", hint)
     } else if summary.acknowledged_writes == 0 {
-        summary.note_undecided(
-            "nothing-acknowledged",
-            "no write was acknowledged",
-            "try `ordeal system check`",
-        );
+        ("nothing-acknowledged", "no write was acknowledged", "try `ordeal system check`")
     } else if recording.script.reads.is_empty() {
         let hint = "choose a --workload that reads its state at the end";
-        summary.note_undecided("no-final-reads", "the workload has no final reads", hint);
+        ("no-final-reads", "the workload has no final reads", hint)
     } else {
         return true;
-    }
+    };
+    summary.note_undecided(kind, reason, hint);
     false
 }

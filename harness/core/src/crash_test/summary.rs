@@ -9,6 +9,7 @@ use serde::Serialize;
 
 use super::findings::{Finding, Needs};
 use super::{Config, Program};
+use crate::artifacts::Weakness;
 use crate::exit::{Cause, code_of};
 use crate::lab::disk::DiskModel;
 use crate::problem::ProblemKind;
@@ -72,13 +73,6 @@ pub(super) struct Classes {
     pub(super) untried: BTreeSet<String>,
 }
 
-#[derive(Debug, Serialize)]
-struct Weakness {
-    kind: &'static str,
-    reason: String,
-    hint: &'static str,
-}
-
 impl Summary {
     pub(super) fn new(config: &Config, dir: PathBuf) -> Summary {
         let (system, workload) = match &config.program {
@@ -108,24 +102,14 @@ impl Summary {
     }
 
     /// Notes a gap in a test that still has a verdict.
-    pub(super) fn note_weakness(
-        &mut self,
-        kind: &'static str,
-        reason: impl Into<String>,
-        hint: &'static str,
-    ) {
+    pub(super) fn note_weakness(&mut self, kind: &str, reason: impl Into<String>, hint: &str) {
         if self.weak.iter().all(|existing| existing.kind != kind) {
-            self.weak.push(Weakness { kind, reason: reason.into(), hint });
+            self.weak.push(Weakness { kind: kind.to_owned(), reason: reason.into(), hint: hint.to_owned() });
         }
     }
 
     /// Notes why the test cannot be called valid.
-    pub(super) fn note_undecided(
-        &mut self,
-        kind: &'static str,
-        reason: impl Into<String>,
-        hint: &'static str,
-    ) {
+    pub(super) fn note_undecided(&mut self, kind: &str, reason: impl Into<String>, hint: &str) {
         self.note_weakness(kind, reason, hint);
         self.is_undecided = true;
     }

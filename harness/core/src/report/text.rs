@@ -324,29 +324,26 @@ pub fn faults(spans: &[FaultSpan]) -> String {
 /// Formats crashes, abandoned or unverified faults, and early stops, one per line.
 #[must_use]
 pub fn incidents(events: &[Event]) -> String {
-    let at = |ns: &u64| seconds(ns / 1_000_000);
-    events.iter().fold(String::new(), |mut text, event| {
-        let _ = match event {
+    let mut text = String::new();
+    for event in events {
+        let (at_ns, description) = match event {
             Event::Crashed { at_ns, node, how: cause, .. } => {
-                writeln!(text, "  {:>10}  {node} exited unexpectedly: {cause}", at(at_ns))
+                (at_ns, format!("{node} exited unexpectedly: {cause}"))
             }
             Event::NotVerified { at_ns, action, reason, .. } => {
-                writeln!(text, "  {:>10}  not verified: {action}: {reason}", at(at_ns))
+                (at_ns, format!("not verified: {action}: {reason}"))
             }
-            Event::FaultMissed { at_ns, name, reason, .. } => {
-                writeln!(text, "  {:>10}  abandoned: {name}: {reason}", at(at_ns))
-            }
-            Event::Stopped { stop } => {
-                writeln!(text, "  {:>10}  stopped at a violation: {stop}", at(&stop.frozen_ns))
-            }
-            Event::Interrupted { at_ns } => writeln!(text, "  {:>10}  interrupted", at(at_ns)),
+            Event::FaultMissed { at_ns, name, reason, .. } => (at_ns, format!("abandoned: {name}: {reason}")),
+            Event::Stopped { stop } => (&stop.frozen_ns, format!("stopped at a violation: {stop}")),
+            Event::Interrupted { at_ns } => (at_ns, "interrupted".to_owned()),
             Event::Phase { .. }
             | Event::Leader { .. }
             | Event::FaultBegan { .. }
             | Event::FaultUndone { .. }
             | Event::JudgedMeanwhile { .. }
-            | Event::Recovered { .. } => Ok(()),
+            | Event::Recovered { .. } => continue,
         };
-        text
-    })
+        let _ = writeln!(text, "  {:>10}  {description}", seconds(at_ns / 1_000_000));
+    }
+    text
 }

@@ -13,7 +13,7 @@ use super::untested::no_effect_warning;
 use super::workload::{RunCheck, check_run};
 use crate::artifacts::{
     Availability, Event, FaultCount, FaultSpan, FaultUnavailability, Measure, RunDir, RunResult, RunVerdict,
-    SUMMARY_VERSION, Summary, WireCounts, spans,
+    SUMMARY_VERSION, StoreError, Summary, WireCounts, spans,
 };
 use crate::exit::Cause;
 use crate::lab::LabKind;
@@ -122,19 +122,10 @@ pub(crate) fn conclude_run(
     let check = check_run(dir, &spans(&events), budget, true, progress)?;
     problems.extend(facts.causes.drain(..).map(|(cause, text)| Problem::of(cause, text)));
     // A full disk must not hide a finding.
-    let errors = [
-        check
-            .record
-            .as_ref()
-            .and_then(|record| dir.write_workload(record).err())
-            .map(|error| error.to_string()),
-        check.error.clone(),
-        check
-            .results
-            .as_ref()
-            .and_then(|results| dir.write_results(results).err())
-            .map(|error| error.to_string()),
-    ];
+    let workload_error = check.record.as_ref().and_then(|record| dir.write_workload(record).err());
+    let results_error = check.results.as_ref().and_then(|results| dir.write_results(results).err());
+    let text = |error: StoreError| error.to_string();
+    let errors = [workload_error.map(text), check.error.clone(), results_error.map(text)];
     problems.extend(errors.into_iter().flatten().map(|error| Problem::new(ProblemKind::SetUp, error)));
     // A test that ended early has not checked enough to be valid.
     let has_ended_early = has(&problems, Cause::SetUp) || (!is_complete && !problems.is_empty());
