@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 
 use anyhow::{Context, bail};
+use ordeal_harness_core::internal::histories::phase_ns;
 use ordeal_harness_core::internal::spec::{Checks, Environment, Layer, TestSpec};
 use ordeal_harness_core::internal::{
     FILE_NAME, RunResult, UPGRADE_FILE_NAME, check_written_for, has_episodes, host,
@@ -218,16 +219,9 @@ fn fault_kinds(script: &Script, options: &Options) -> Vec<FaultKind> {
 
 /// Returns the window of a diagnosis in milliseconds since the clients started.
 pub(crate) fn window_ms(dir: &RunDir, diagnosis: &Diagnosis) -> Option<(u64, u64)> {
-    let clients_ns = clients_ns(&dir.read_events().ok()?)?;
+    let clients_ns = phase_ns(&dir.read_events().ok()?, "clients")?;
     let since = |at_ns: u64| at_ns.saturating_sub(clients_ns) / 1_000_000;
     Some((since(diagnosis.from_ns), since(diagnosis.until_ns)))
-}
-
-fn clients_ns(events: &[Event]) -> Option<u64> {
-    events.iter().find_map(|event| match event {
-        Event::Phase { at_ns, phase } if phase == "clients" => Some(*at_ns),
-        _ => None,
-    })
 }
 
 /// Counts the missed faults.
@@ -247,7 +241,7 @@ pub fn has(summary: &Summary, code: u8) -> bool {
 /// If its events cannot be read.
 pub fn shown_ms(dir: &std::path::Path, summary: &Summary) -> anyhow::Result<Option<u64>> {
     let events = Store::at(dir).find(&summary.dir)?.read_events()?;
-    let clients_ns = clients_ns(&events);
+    let clients_ns = phase_ns(&events, "clients");
     let crashed_ns = events.iter().find_map(|event| match event {
         Event::Crashed { at_ns, .. } => Some(*at_ns),
         _ => None,

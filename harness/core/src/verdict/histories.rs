@@ -2,7 +2,7 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, anyhow, bail};
 use ordeal_history::check::{Analysis, Consistency, Pipeline, Strictness};
 use ordeal_history::display::{Row, printable, shortened};
 use ordeal_history::models::ModelKind;
@@ -79,11 +79,15 @@ pub fn of_run(dir: &RunDir, budget: &Budget) -> anyhow::Result<Vec<RunHistory>> 
 
 /// Returns when the final reads began, or `u64::MAX` if they never did.
 pub fn final_from_ns(dir: &RunDir) -> u64 {
-    let start = |event: Event| match event {
-        Event::Phase { at_ns, phase } if phase == "final reads" => Some(at_ns),
+    phase_ns(&dir.read_events().unwrap_or_default(), "final reads").unwrap_or(u64::MAX)
+}
+
+/// Returns when a phase of a run began.
+pub fn phase_ns(events: &[Event], name: &str) -> Option<u64> {
+    events.iter().find_map(|event| match event {
+        Event::Phase { at_ns, phase } if phase == name => Some(*at_ns),
         _ => None,
-    };
-    dir.read_events().unwrap_or_default().into_iter().find_map(start).unwrap_or(u64::MAX)
+    })
 }
 
 impl RunHistory {
@@ -127,12 +131,9 @@ impl RunHistory {
             let analysis = checked.map_err(|_| anyhow!("the checker panicked; see its message above"))??;
             let operations = self.recording.operations()?;
             let count = operations.len() as u64;
-            let out_of_range = analysis.counterexample.iter().find(|id| **id >= count);
-            ensure!(
-                out_of_range.is_none(),
-                "the checker names the operation #{}, but there are only {count}",
-                out_of_range.unwrap_or(&0)
-            );
+            if let Some(id) = analysis.counterexample.iter().find(|id| **id >= count) {
+                bail!("the checker names the operation #{id}, but there are only {count}");
+            }
             let plain = |text: &String| printable(&shortened(text, SENTENCE_CHARS_MAX));
             let blamed =
                 operations.iter().find(|operation| analysis.counterexample.first() == Some(&operation.id));

@@ -35,17 +35,13 @@ pub fn check_file(
 #[must_use]
 pub fn check_history(
     history: History,
-    warnings: Vec<String>,
+    mut warnings: Vec<String>,
     budget: &Budget,
     progress: &(dyn Fn(Progress) + Sync),
 ) -> HistoryCheck {
     let report = check(&history, budget, progress);
-    with_warnings(history, report, warnings)
-}
-
-pub(super) fn with_warnings(history: History, report: Report, warnings: Vec<String>) -> HistoryCheck {
     let mut observed = Observations::default();
     observed.add(&history);
-    let warnings = warnings.into_iter().chain(observed.warning()).collect();
+    warnings.extend(observed.warning());
     HistoryCheck { history, report, warnings }
 }

@@ -3,6 +3,7 @@
 use hdrhistogram::Histogram;
 use ordeal_history::{History, Operation, Outcome};
 
+use super::histories::phase_ns;
 use crate::artifacts::{Event, Latency, Operations};
 
 /// The shortest bucket.
@@ -57,16 +58,10 @@ pub fn window(events: &[Event], history: &History) -> (u64, u64) {
 
 /// Like [`window`], given the first invocation and the last completion.
 pub(super) fn window_of(events: &[Event], first_ns: u64, last_ns: u64) -> (u64, u64) {
-    let phase = |name: &str| {
-        events.iter().find_map(|event| match event {
-            Event::Phase { at_ns, phase } if phase == name => Some(*at_ns),
-            _ => None,
-        })
-    };
-    let from_ns = phase("clients").unwrap_or(first_ns);
+    let from_ns = phase_ns(events, "clients").unwrap_or(first_ns);
     // Nodes that the harness has frozen cannot reply, so later operations do not count.
     let held_ns = super::stop::stop_of(events).map_or(u64::MAX, |stop| stop.found_ns);
-    (from_ns, phase("heal").unwrap_or(last_ns).min(held_ns).max(from_ns))
+    (from_ns, phase_ns(events, "heal").unwrap_or(last_ns).min(held_ns).max(from_ns))
 }
 
 pub(super) fn end_ns(operation: &Operation) -> u64 {

@@ -8,6 +8,7 @@ use std::collections::BTreeMap;
 use ordeal_history::{History, Outcome};
 
 use super::full_stop;
+use super::weak::weakness;
 use crate::artifacts::{
     Coverage, Event, FaultSpan, RunVerdict, SpeedRecord, StoreError, Summary, Weakness, spans,
 };
@@ -91,11 +92,8 @@ fn unrest(factor: u32, leader_changes: usize, (unknown, ended): (usize, usize)) 
     } else {
         return None;
     };
-    Some(Weakness {
-        kind: "speed-too-high".to_owned(),
-        reason: format!("speed {factor} is too high for this machine: {evidence} before any fault"),
-        hint: format!("--speed {}", (factor / 2).max(1)),
-    })
+    let reason = format!("speed {factor} is too high for this machine: {evidence} before any fault");
+    Some(weakness("speed-too-high", reason, format!("--speed {}", (factor / 2).max(1))))
 }
 
 #[cfg(test)]

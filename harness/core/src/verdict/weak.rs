@@ -85,7 +85,7 @@ fn missing_episodes(coverage: &Coverage, run: &Concluded, time: &str) -> Option<
         BTreeSet::from_iter(run.plan.faults.iter().filter_map(|planned| Some(planned.episode()?.name)));
     names.retain(|name| coverage.episodes.iter().all(|episode| episode.name != *name));
     let names = Vec::from_iter(names).join(", ");
-    (!names.is_empty()).then(|| weakness("missing-episodes", format!("no time for {names}"), time.to_owned()))
+    (!names.is_empty()).then(|| weakness("missing-episodes", format!("no time for {names}"), time))
 }
 
 fn no_failover(coverage: &Coverage, run: &Concluded, time: &str) -> Option<Weakness> {
@@ -153,11 +153,7 @@ fn unreached_episodes(coverage: &Coverage, expected: &Expected, time: &str) -> O
 fn unfired_triggers(coverage: &Coverage) -> Option<Weakness> {
     (!coverage.unfired_triggers.is_empty()).then(|| {
         let reason = format!("never fired: {}", coverage.unfired_triggers.join("; "));
-        weakness(
-            "unfired-triggers",
-            reason,
-            "an event from the run's observations.jsonl, or a longer --time".to_owned(),
-        )
+        weakness("unfired-triggers", reason, "an event from the run's observations.jsonl, or a longer --time")
     })
 }
 
@@ -175,8 +171,8 @@ fn unfinished_commands(coverage: &Coverage, time: &str) -> Option<Weakness> {
 }
 
 fn early_commands(coverage: &Coverage) -> Option<Weakness> {
-    let hint = "a health check that passes after the set-up, or a longer `start_timeout`".to_owned();
-    let reason = "the commands began before set-up was complete".to_owned();
+    let hint = "a health check that passes after the set-up, or a longer `start_timeout`";
+    let reason = "the commands began before set-up was complete";
     coverage.commands.as_ref()?.began_early.then(|| weakness("early-commands", reason, hint))
 }
 
@@ -186,15 +182,14 @@ fn no_victim(coverage: &Coverage, summary: &Summary) -> Option<Weakness> {
     let has_no_victim =
         coverage.roles.iter().all(is_spared) && summary.faults.iter().all(|it| it.verified == 0);
     (coverage.commands.is_some() && !kinds.is_empty() && has_no_victim).then(|| {
-        let hint =
-            "`faults = [\"kill\"]` for a service that has commands, which is otherwise spared".to_owned();
-        weakness(NO_FAULTS, "no fault was injected".to_owned(), hint)
+        let hint = "`faults = [\"kill\"]` for a service that has commands, which is otherwise spared";
+        weakness(NO_FAULTS, "no fault was injected", hint)
     })
 }
 
 fn unreadable_assertions(coverage: &Coverage) -> Option<Weakness> {
     let (count, first) = (coverage.assertions.unreadable, coverage.assertions.first_unreadable.as_ref()?);
-    let hint = "lines of valid JSON, under 8 MiB, with the fields that the Antithesis SDKs write".to_owned();
+    let hint = "lines of valid JSON, under 8 MiB, with the fields that the Antithesis SDKs write";
     Some(weakness(
         "unreadable-assertions",
         format!("unreadable assertions: {count}, the first in {first}"),
@@ -204,29 +199,28 @@ fn unreadable_assertions(coverage: &Coverage) -> Option<Weakness> {
 
 fn incomplete_assertions(coverage: &Coverage) -> Option<Weakness> {
     let first = coverage.assertions.first_incomplete.as_ref()?;
-    let hint = "a machine with FUSE, an SDK that flushes each line, and in Go only finite numbers".to_owned();
+    let hint = "a machine with FUSE, an SDK that flushes each line, and in Go only finite numbers";
     Some(weakness("incomplete-assertions", format!("assertions may be lost: {first}"), hint))
 }
 
 fn unconfirmed_restart(coverage: &Coverage) -> Option<Weakness> {
     let hint = "--faults power, and check that a node keeps all its files in its data directory";
-    Some(weakness("unconfirmed-restart", coverage.audit.as_ref()?.unconfirmed.clone()?, hint.to_owned()))
+    Some(weakness("unconfirmed-restart", coverage.audit.as_ref()?.unconfirmed.clone()?, hint))
 }
 
 fn unchecked_recovery(coverage: &Coverage, summary: &Summary) -> Option<Weakness> {
     let nodes = coverage.unchecked_nodes.join(", ");
     (!nodes.is_empty() && summary.faults.iter().any(|it| it.verified > 0)).then(|| {
         let reason = format!("too few operations before the first fault to check the recovery of {nodes}");
-        weakness("unchecked-recovery", reason, "a higher --rate, or more --clients".to_owned())
+        weakness("unchecked-recovery", reason, "a higher --rate, or more --clients")
     })
 }
 
 fn short_episodes(coverage: &Coverage, time: &str) -> Option<Weakness> {
     let (short, all) = (coverage.episodes_cut_short, coverage.episodes.len() as u64);
     // The end of the run cuts one short.
-    (short > 1 && 2 * short >= all).then(|| {
-        weakness("short-episodes", format!("{short} of {all} episodes ran out of time"), time.to_owned())
-    })
+    (short > 1 && 2 * short >= all)
+        .then(|| weakness("short-episodes", format!("{short} of {all} episodes ran out of time"), time))
 }
 
 fn few_operations(
@@ -252,8 +246,8 @@ fn few_operations(
         .then(|| weakness("few-operations", format!("only {completed} of {sent} operations completed"), hint))
 }
 
-fn weakness(kind: &str, reason: String, hint: String) -> Weakness {
-    Weakness { kind: kind.to_owned(), reason, hint }
+pub(super) fn weakness(kind: &str, reason: impl Into<String>, hint: impl Into<String>) -> Weakness {
+    Weakness { kind: kind.to_owned(), reason: reason.into(), hint: hint.into() }
 }
 
 #[cfg(test)]
