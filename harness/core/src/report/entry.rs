@@ -17,7 +17,7 @@ pub fn call_text(op: &Operation, chars_max: usize) -> String {
 /// Describes an outcome. It starts with a sign, so that colour is never the only cue.
 #[must_use]
 pub fn result_text(op: &Operation, chars_max: usize) -> String {
-    op.result(chars_max)
+    op.result_with(&op.excerpts(chars_max))
 }
 
 impl Failing {
@@ -66,12 +66,9 @@ pub(super) trait Entry {
     /// Shortens its values for an operation that is shown by itself.
     fn excerpts(&self, chars_max: usize) -> Excerpts<'_>;
 
-    fn argument(&self, chars_max: usize) -> String {
-        self.argument_with(&self.excerpts(chars_max))
-    }
-
-    fn result(&self, chars_max: usize) -> String {
-        self.result_with(&self.excerpts(chars_max))
+    /// Returns its argument and its result.
+    fn texts(&self, excerpts: &Excerpts<'_>) -> [String; 2] {
+        [self.argument_with(excerpts), self.result_with(excerpts)]
     }
 
     fn call_with(&self, excerpts: &Excerpts<'_>) -> String {
@@ -144,14 +141,11 @@ impl Entry for Operation {
     }
 
     fn result_with(&self, excerpts: &Excerpts<'_>) -> String {
+        let unsuccessful = |sign, reason: &str| format!("{sign} ({})", head(reason, excerpts.chars_max()));
         let answer = match &self.returned {
             None => return "? (never returned)".to_owned(),
-            Some((_, Outcome::Unknown(reason))) => {
-                return format!("? ({})", head(reason, excerpts.chars_max()));
-            }
-            Some((_, Outcome::Failed(reason))) => {
-                return format!("✗ ({})", head(reason, excerpts.chars_max()));
-            }
+            Some((_, Outcome::Unknown(reason))) => return unsuccessful('?', reason),
+            Some((_, Outcome::Failed(reason))) => return unsuccessful('✗', reason),
             Some((_, Outcome::Ok(answer, _))) => answer,
         };
         match (answer, &self.call) {

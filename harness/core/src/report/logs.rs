@@ -3,11 +3,11 @@
 //! A page has room for only part of a large log. It keeps the lines nearest to those that the diagnosis points at.
 
 use std::collections::{BTreeMap, BinaryHeap};
-use std::fmt::Write;
 
 use serde::Serialize;
 
 use super::escape::head;
+use super::markup;
 use crate::artifacts::{Diagnosis, LogLine, RunDir};
 
 const FRAME: &str = include_str!("logs/frame.html");
@@ -74,13 +74,7 @@ pub(super) fn section(
         columns.text.push(line.text);
     }
     columns.start = diagnosis.map_or(0, |diagnosis| diagnosis.from_ns / 1_000);
-    // Without `<`, no line can end the script element.
-    let json =
-        serde_json::to_string(&columns).expect("strings and numbers serialize").replace('<', "\\u003c");
-    let _ = writeln!(
-        page,
-        "{FRAME}<script type=\"application/json\" id=\"log-data\">{json}</script>\n<script>\n{SCRIPT}</script>"
-    );
+    markup::interactive(page, FRAME, "log-data", &columns, SCRIPT);
 }
 
 /// Returns the lines that fit, in order, and whether any after the last of them were left out.

@@ -1,6 +1,8 @@
-//! Bounded HTML fragments. Every function escapes the text that it is given.
+//! Bounded HTML fragments. Every function escapes the external text that it is given.
 
 use std::fmt::Write;
+
+use serde::Serialize;
 
 use super::escape::{Escaped, head};
 
@@ -69,6 +71,16 @@ pub(super) fn table<const N: usize>(
         let _ = writeln!(page, "<tr>{}</tr>", row.map(|text| format!("<td>{}</td>", cell(&text))).concat());
     }
     page.push_str("</tbody></table>\n");
+}
+
+/// Writes our own `frame` and `script` as they are, and the `data` that the script reads from the element `id`.
+pub(super) fn interactive(page: &mut String, frame: &str, id: &str, data: &impl Serialize, script: &str) {
+    // Without `<`, no value can end the script element.
+    let json = serde_json::to_string(data).expect("strings and numbers serialize").replace('<', "\\u003c");
+    let _ = writeln!(
+        page,
+        "{frame}<script type=\"application/json\" id=\"{id}\">{json}</script>\n<script>\n{script}</script>"
+    );
 }
 
 /// Writes a row of large numbers, each with its label.

@@ -13,7 +13,11 @@ const LABEL_CHARS: usize = 49;
 
 /// Writes the diagram, if packets were recorded. It is folded unless `is_open`.
 pub(super) fn section(page: &mut String, window: Option<&Window>, is_open: bool) {
-    let Some(window) = window else { return };
+    let Some(Window { packets, around_ns, .. }) = window else { return };
+    let nodes = BTreeSet::from_iter(packets.iter().flat_map(|packet| [packet.link.from, packet.link.to]));
+    let participants = nodes.iter().map(ToString::to_string).collect();
+    let arrows = Vec::from_iter(packets.iter().map(arrow));
+    let diagram = Diagram { participants, arrows: &arrows, around_ns: *around_ns, label_chars: LABEL_CHARS };
     let _ = writeln!(
         page,
         "<details id=\"packets\"{}><summary>Packets around {}</summary>\n<p class=\"dim\">Each arrow is a packet, and time \
@@ -21,23 +25,9 @@ pub(super) fn section(page: &mut String, window: Option<&Window>, is_open: bool)
          <code>packets.log</code> has the full record, <code>ordeal report RUN --again --around 12.5s</code> shows another \
          time, and <code>ordeal run --pcap</code> also records unimpaired links.</p>\n{}</details>",
         if is_open { " open" } else { "" },
-        moment(window.around_ns),
-        draw(window)
+        moment(*around_ns),
+        diagram.draw("packets between nodes, time downwards")
     );
-}
-
-fn draw(window: &Window) -> String {
-    let nodes =
-        BTreeSet::from_iter(window.packets.iter().flat_map(|packet| [packet.link.from, packet.link.to]));
-    let (participants, arrows) =
-        (nodes.iter().map(ToString::to_string), Vec::from_iter(window.packets.iter().map(arrow)));
-    Diagram {
-        participants: participants.collect(),
-        arrows: &arrows,
-        around_ns: window.around_ns,
-        label_chars: LABEL_CHARS,
-    }
-    .draw("packets between nodes, time downwards")
 }
 
 fn arrow(packet: &PacketRecord) -> Arrow {

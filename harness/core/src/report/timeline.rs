@@ -1,7 +1,6 @@
 //! Embeds a history as JSON columns, with the script in `timeline/` that draws it.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
-use std::fmt::Write;
 
 use ordeal_history::display::Status;
 use ordeal_history::{Certificate, History, Report};
@@ -13,6 +12,7 @@ use super::counterexample::Counterexample;
 use super::entry::Entry;
 use super::escape::{head, tail};
 use super::lanes::NodeLane;
+use super::markup;
 
 /// The files are wrapped in one function, so that they share a scope and define no globals.
 const SCRIPT: &str = concat!(
@@ -65,16 +65,9 @@ pub(super) fn linearization_points(report: &Report, history: &History) -> HashMa
 
 impl<'a> TimelineData<'a> {
     pub fn section(&self, page: &mut String) {
-        if self.entries.is_empty() {
-            return page.push_str(&self.logs);
+        if !self.entries.is_empty() {
+            markup::interactive(page, FRAME, "picture-data", &self.data(), SCRIPT);
         }
-        let json = serde_json::to_string(&self.data()).expect("strings and numbers serialize");
-        // Without `<`, no value can end the script element.
-        let json = json.replace('<', "\\u003c");
-        let _ = writeln!(
-            page,
-            "{FRAME}<script type=\"application/json\" id=\"picture-data\">{json}</script>\n<script>\n{SCRIPT}</script>"
-        );
         page.push_str(&self.logs);
     }
 
@@ -101,8 +94,7 @@ impl<'a> TimelineData<'a> {
             ops.key.push(keys.index(&op.key()));
             ops.call.push(strings.index(&head(facts.function, chars)));
             // The text of a transaction holds several values.
-            let texts =
-                cited.get(&facts.id).cloned().unwrap_or_else(|| [op.argument(chars), op.result(chars)]);
+            let texts = cited.get(&facts.id).cloned().unwrap_or_else(|| op.texts(&op.excerpts(chars)));
             let [argument, result] = texts.map(|text| strings.index(&head(&text, 3 * chars)));
             ops.argument.push(argument);
             ops.result.push(result);
@@ -153,9 +145,7 @@ impl<'a> TimelineData<'a> {
             let rows = Vec::from_iter(entries.iter().copied().filter(|op| ids.contains(&op.facts().id)));
             let excerpts = each.excerpts(&rows, HIGHLIGHTED_CHARS);
             for op in rows {
-                texts
-                    .entry(op.facts().id)
-                    .or_insert_with(|| [op.argument_with(&excerpts), op.result_with(&excerpts)]);
+                texts.entry(op.facts().id).or_insert_with(|| op.texts(&excerpts));
             }
         }
         texts
