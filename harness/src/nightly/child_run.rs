@@ -27,15 +27,13 @@ impl ChildRun {
         let Some(summary) = read_summary(dir) else {
             let stderr = read_stderr(dir);
             let refusals = [Cause::SetUp, Cause::Usage, Cause::BadInput];
-            return match panic_site(&stderr) {
-                Some(site) => ChildRun::error(dir, Cause::OwnBug, &site),
-                None if refusals.iter().any(|cause| status.code() == Some(cause.code().into())) => {
-                    ChildRun::error(dir, Cause::SetUp, &error_line(&stderr))
-                }
-                None => {
-                    ChildRun::error(dir, Cause::SetUp, &format!("the run ended without a verdict, {status}"))
-                }
+            let is_refused = refusals.iter().any(|cause| status.code() == Some(cause.code().into()));
+            let (cause, message) = match panic_site(&stderr) {
+                Some(site) => (Cause::OwnBug, site),
+                None if is_refused => (Cause::SetUp, error_line(&stderr)),
+                None => (Cause::SetUp, format!("the run ended without a verdict, {status}")),
             };
+            return ChildRun::error(dir, cause, &message);
         };
         let result = RunResult::of(&summary);
         let problems = result.distinct_problems();

@@ -240,6 +240,14 @@ impl std::iter::Sum for Counts {
 }
 
 impl ProfileStats {
+    pub(super) fn sum<'a>(all: impl IntoIterator<Item = &'a ProfileStats>) -> ProfileStats {
+        let mut sum = ProfileStats::default();
+        for stats in all {
+            sum.add(stats);
+        }
+        sum
+    }
+
     pub(super) fn add(&mut self, other: &ProfileStats) {
         self.counts = [self.counts, other.counts].into_iter().sum();
         for (name, runs) in &other.situations {

@@ -65,10 +65,7 @@ impl Scheduler {
         let mut rng = generator(settings.shard.seed(settings.seed.into()), Stream::Settings);
         let mut entries = Vec::new();
         for profile in &settings.config.profiles {
-            let mut sum = ProfileStats::default();
-            past.iter()
-                .filter_map(|record| record.profiles.get(&profile.name))
-                .for_each(|stats| sum.add(stats));
+            let sum = ProfileStats::sum(past.iter().filter_map(|record| record.profiles.get(&profile.name)));
             let stats = tonight.profiles.entry(profile.name.clone()).or_default();
             stats.skipped = None;
 
@@ -113,8 +110,7 @@ impl Scheduler {
         running_ms: impl Fn(&str) -> u64,
     ) -> Option<Draw> {
         let settings = &tonight.settings;
-        let mut covered = ProfileStats::default();
-        tonight.profiles.values().for_each(|stats| covered.add(stats));
+        let covered = ProfileStats::sum(tonight.profiles.values());
         let candidates = self.entries.iter_mut().filter_map(|entry| {
             let stats = tonight.profiles.get(&entry.profile.name).filter(|stats| stats.skipped.is_none())?;
             let time_ms = entry.time_ms(settings, left_ms)?;
@@ -184,8 +180,7 @@ impl Entry {
     }
 
     fn boost(&self, tonight: &ProfileStats, covered: &BTreeMap<String, u64>) -> f64 {
-        let mut all = self.past.clone();
-        all.add(tonight);
+        let all = ProfileStats::sum([&self.past, tonight]);
         let gains = all.situations.iter().map(|(name, &hits)| {
             let likelihood = (hits as f64 + 0.5) / (all.counts.runs as f64 + 1.0);
             likelihood / (covered.get(name).copied().unwrap_or(0) as f64 + 1.0).powi(2)

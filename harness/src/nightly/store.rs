@@ -88,18 +88,12 @@ impl Store {
         self.dir.join(FAILURES).join(id)
     }
 
-    /// The size of the records and the reports.
-    pub(super) fn report_bytes(&self) -> u64 {
-        [NIGHTS, SCHEDULES, MEMORY, PAGE, JSON, MARKDOWN]
-            .iter()
-            .map(|name| retention::size(&self.dir.join(name)))
-            .sum()
-    }
-
     /// Deletes failures until the store fits. Returns the remaining size, without runs in progress. It exceeds
     /// `max_bytes` if only reports and schedules are left.
     pub(super) fn prune(&self, records: &[Record], max_bytes: u64) -> u64 {
-        retention::prune(&self.dir.join(FAILURES), self.report_bytes(), records, max_bytes)
+        let records_and_reports = [NIGHTS, SCHEDULES, MEMORY, PAGE, JSON, MARKDOWN];
+        let report_bytes = records_and_reports.iter().map(|name| retention::size(&self.dir.join(name))).sum();
+        retention::prune(&self.dir.join(FAILURES), report_bytes, records, max_bytes)
     }
 
     /// Removes the directories of runs that were in progress when a night was killed.

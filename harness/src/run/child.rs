@@ -11,6 +11,7 @@ use nix::unistd::Pid;
 use ordeal_harness_core::internal::{LOG_BYTES_MAX, one_line, this_program};
 
 use crate::artifacts::{Summary, tail};
+use crate::exit::Cause;
 use crate::lab::sandbox::exec::SELF;
 
 const STDOUT: &str = "stdout.txt";
@@ -72,6 +73,11 @@ pub(crate) fn dry_run(args: &[String]) -> anyhow::Result<()> {
     let output = command("run").arg("--dry-run").args(args).output().context("start a dry run")?;
     ensure!(output.status.success(), error_line(&String::from_utf8_lossy(&output.stderr)));
     Ok(())
+}
+
+/// Returns the most severe of these exit codes, or 0.
+pub(crate) fn most_severe(codes: &[u8]) -> u8 {
+    Cause::BY_RANK.into_iter().map(Cause::code).find(|code| codes.contains(code)).unwrap_or(0)
 }
 
 /// Reads the verdict of an `ordeal run --json` whose output went to `dir`.

@@ -11,7 +11,7 @@ use std::fmt;
 use std::path::PathBuf;
 
 use ordeal_harness_core::internal::escape::head;
-use ordeal_history::display::shell_word;
+use ordeal_history::display::{counted, shell_word};
 use serde::Serialize;
 
 use self::weak::WeakProfile;
@@ -19,12 +19,12 @@ use super::record::{self, Counts, Example, Group, ProfileStats, Rate, Recipe, Re
 use super::store::{self, FAILURES, JSON, MARKDOWN, PAGE, SCHEDULES, Store};
 use super::triage;
 use crate::artifacts::RealTimeReplay;
-use crate::exit::{Cause, code_of};
+use crate::exit::Cause;
+use crate::run::child::{STDERR, most_severe};
 use crate::system::Assertion;
 
 /// The page lists all assertions that never held.
 const NEVER_HELD_CHARS_MAX: usize = 400;
-use crate::run::child::STDERR;
 
 const VERSION: u32 = 1;
 /// Nights in the trend.
@@ -205,17 +205,12 @@ impl Report {
         }
         let count =
             |status| self.groups.iter().filter(|group| group.status == status && group.is_finding()).count();
-        match (count(Status::New), count(Status::Known)) {
-            (0, 0) if self.weak.is_empty() => format!("{}: no findings", self.night.result()),
-            (0, 0) => format!(
-                "{}: no findings, {}",
-                self.night.result(),
-                plural(self.weak.len() as u64, "weak profile")
-            ),
-            (new, known) => {
-                format!("{}: {}, {known} known", self.night.result(), plural(new as u64, "new finding"))
-            }
-        }
+        let findings = match (count(Status::New), count(Status::Known)) {
+            (0, 0) if self.weak.is_empty() => "no findings".to_owned(),
+            (0, 0) => format!("no findings, {}", counted(self.weak.len(), "weak profile")),
+            (new, known) => format!("{}, {known} known", counted(new, "new finding")),
+        };
+        format!("{}: {findings}", self.night.result())
     }
 
     /// The lines that precede the findings: reasons to fail, and weak profiles.
@@ -226,16 +221,12 @@ impl Report {
 
     /// The sections of a report that have any groups.
     fn sections(&self) -> Vec<(&'static str, Vec<&Finding>)> {
-        let select =
-            |keep: fn(&Finding) -> bool| Vec::from_iter(self.groups.iter().filter(|group| keep(group)));
-        let mut sections = vec![
-            ("Findings", select(|group| group.status != Status::NoLongerSeen && group.is_finding())),
-            (
-                "Inconclusive runs",
-                select(|group| group.status != Status::NoLongerSeen && !group.is_finding()),
-            ),
-            ("No longer seen", select(|group| group.status == Status::NoLongerSeen && group.is_finding())),
-        ];
+        let (gone, seen): (Vec<_>, Vec<_>) =
+            self.groups.iter().partition(|group| group.status == Status::NoLongerSeen);
+        let (findings, inconclusive) = seen.into_iter().partition(|group| group.is_finding());
+        let gone = Vec::from_iter(gone.into_iter().filter(|group| group.is_finding()));
+        let mut sections =
+            vec![("Findings", findings), ("Inconclusive runs", inconclusive), ("No longer seen", gone)];
         sections.retain(|(_, groups)| !groups.is_empty());
         sections
     }
@@ -267,9 +258,8 @@ impl Report {
             Vec::from_iter(missed.filter_map(|(name, _)| name.strip_prefix(Assertion::SITUATION_PREFIX)));
         let list = head(&missed.join("; "), NEVER_HELD_CHARS_MAX);
         facts.extend(
-            (!missed.is_empty()).then(|| {
-                ("unmet", format!("{} never held: {list}", plural(missed.len() as u64, "assertion")))
-            }),
+            (!missed.is_empty())
+                .then(|| ("unmet", format!("{} never held: {list}", counted(missed.len(), "assertion")))),
         );
         let idle = self.profiles.iter().filter(|(_, stats)| stats.counts.runs == 0);
         let idle = Vec::from_iter(idle.map(|(name, _)| name.as_str()));
@@ -393,8 +383,7 @@ impl Finding {
             is_gone.then(|| format!("last seen {}", self.last_seen)),
             (self.replays.runs > 0).then(|| format!("stored schedule failed {}", rate(self.replays))),
             (is_gone && self.replays.runs == 0).then(|| "not replayed this night".to_owned()),
-            shrunk
-                .map(|(before, after)| format!("shrunk from {} to {after}", plural(before as u64, "fault"))),
+            shrunk.map(|(before, after)| format!("shrunk from {} to {after}", counted(before, "fault"))),
             (!is_gone && self.is_finding()).then(|| match self.reproduction.runs {
                 0 => "reproduction rate not measured".to_owned(),
                 _ => format!("reproduced in {}", rate(self.reproduction)),
@@ -442,10 +431,6 @@ pub(crate) fn duration(ms: u64) -> String {
 /// Returns the exit code of a night that must have all of its shards.
 pub(super) fn exit_of_night(records: &[Record]) -> u8 {
     Night::new(records, true).exit
-}
-
-fn most_severe(codes: &[u8]) -> u8 {
-    code_of(&Vec::from_iter(codes.iter().copied().filter_map(Cause::of_code)))
 }
 
 /// The reasons why one machine's night cannot pass, even without a failing run.
@@ -496,9 +481,7 @@ fn problems(record: &Record) -> Vec<NightProblem> {
 }
 
 fn total(records: &[Record]) -> ProfileStats {
-    let mut total = ProfileStats::default();
-    records.iter().flat_map(|record| record.profiles.values()).for_each(|stats| total.add(stats));
-    total
+    ProfileStats::sum(records.iter().flat_map(|record| record.profiles.values()))
 }
 
 fn command(store: &Store, id: &str, record: &Record, recipe: &Recipe) -> String {
