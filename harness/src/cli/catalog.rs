@@ -3,9 +3,8 @@
 use clap::Args;
 use serde::Serialize;
 
-use super::output::print;
-use super::{CommandResult, Failure};
-use crate::exit::Cause;
+use super::CommandResult;
+use super::output::{json_lines, print};
 use crate::scenario::{Scenario, catalog};
 
 /// Flags of `ordeal catalog`.
@@ -54,10 +53,7 @@ impl From<&'static Scenario> for Row {
 
 pub(super) fn execute(args: &CatalogArgs) -> CommandResult {
     if args.json {
-        let lines: Result<Vec<String>, _> =
-            catalog().map(|scenario| serde_json::to_string(&Row::from(scenario))).collect();
-        let lines = lines.map_err(Failure::of(Cause::SetUp))?;
-        return print(&lines.iter().map(|line| format!("{line}\n")).collect::<String>(), 0);
+        return print(&json_lines(catalog().map(Row::from))?, 0);
     }
     print(&catalog().map(line).collect::<String>(), 0)
 }

@@ -9,9 +9,8 @@ use serde::Serialize;
 use super::input::{HistoryArgs, Subject, warn};
 use super::outfile::{is_stdout, write_atomically};
 use super::output::{print, print_json};
-use super::{CommandResult, Failure};
+use super::{CommandResult, Failure, input_error, set_up_error, usage_error};
 use crate::artifacts::FaultSpan;
-use crate::exit::Cause;
 use crate::run::progress::say;
 
 /// Flags of `ordeal convert`.
@@ -54,7 +53,7 @@ pub struct ConvertArgs {
 }
 
 #[derive(Serialize)]
-struct ConversionSummary<'a> {
+struct ConversionSummary {
     version: u32,
     file: String,
     from: &'static str,
@@ -62,37 +61,39 @@ struct ConversionSummary<'a> {
     operations: usize,
     returns: usize,
     faults: usize,
-    warnings: &'a [String],
+    warnings: Vec<String>,
 }
 
 pub(super) fn execute(args: &ConvertArgs) -> CommandResult {
     let to = target(args)?;
     let subject = args.history.open(&args.input)?;
-    let from = subject.pipeline.input.detected_format().map_err(Failure::of(Cause::BadInput))?;
+    let from = subject.pipeline.input.detected_format().map_err(input_error)?;
     let totals = write_atomically(&args.output, |part| write(args, &subject, part, to))?;
-    print_summary(args, from, to, &totals)
+    print_summary(args, from, to, totals)
 }
 
 /// Validates the output flags and returns the format to write.
 fn target(args: &ConvertArgs) -> Result<Format, Failure> {
-    let usage = |error| Failure { cause: Cause::Usage, error };
     let shown = args.output.display();
     let to = args.to.or_else(|| Format::of_name(&args.output)).ok_or_else(|| {
-        usage(anyhow::anyhow!(
+        usage_error(anyhow::anyhow!(
             "{shown}: cannot infer the output format from the name\nhint: add --to, one of {}",
             writable()
         ))
     })?;
     if !to.can_be_written() {
-        return Err(usage(anyhow::anyhow!("{to} can be read, but not written\nhint: --to {}", writable())));
+        return Err(usage_error(anyhow::anyhow!(
+            "{to} can be read, but not written\nhint: --to {}",
+            writable()
+        )));
     }
     if is_stdout(&args.output) && args.json {
-        return Err(usage(anyhow::anyhow!(
+        return Err(usage_error(anyhow::anyhow!(
             "--json: the history already goes to standard output\nhint: leave it out, or name a file"
         )));
     }
     if args.output.is_file() && !args.force {
-        return Err(usage(anyhow::anyhow!(
+        return Err(usage_error(anyhow::anyhow!(
             "{shown} already exists\nhint: choose another name, or add --force"
         )));
     }
@@ -109,17 +110,14 @@ fn write(args: &ConvertArgs, subject: &Subject, part: &Path, to: Format) -> Resu
     let (output, keys) = (&args.output, &args.history.key);
     let failed = |error: FormatError| match error {
         // Name the output in the error: the user does not know the temporary file.
-        FormatError::Io { path, source, .. } if path == part => Failure {
-            cause: Cause::SetUp,
-            error: anyhow::anyhow!(
-                "{}: cannot be written: {source}\nhint: choose a writable directory with free space",
-                output.display()
-            ),
-        },
+        FormatError::Io { path, source, .. } if path == part => set_up_error(anyhow::anyhow!(
+            "{}: cannot be written: {source}\nhint: choose a writable directory with free space",
+            output.display()
+        )),
         FormatError::Unwritable { detail, .. } => {
-            Failure::of(Cause::SetUp)(FormatError::Unwritable { path: output.clone(), detail })
+            set_up_error(FormatError::Unwritable { path: output.clone(), detail })
         }
-        error => Failure { cause: Cause::BadInput, error: error.into() },
+        error => input_error(error),
     };
     let faults: Vec<FaultNote> = subject.spans.iter().flat_map(notes).collect();
     let conversion =
@@ -128,12 +126,11 @@ fn write(args: &ConvertArgs, subject: &Subject, part: &Path, to: Format) -> Resu
         .run_with_final_reads(&subject.pipeline.input, subject.pipeline.final_from_ns)
         .map_err(failed)?;
     if converted.operations == 0 && !keys.is_empty() {
-        let error = anyhow::anyhow!(
+        return Err(usage_error(anyhow::anyhow!(
             "{}: no operation on {}\nhint: `ordeal show` lists the keys",
             subject.name,
             keys.join(", ")
-        );
-        return Err(Failure { cause: Cause::Usage, error });
+        )));
     }
     if to == Format::Ordeal {
         // Ordeal's JSON lines cannot hold faults. The conversion warns about that.
@@ -160,24 +157,15 @@ fn notes(span: &FaultSpan) -> Vec<FaultNote> {
     began.into_iter().chain(ended.into_iter().flatten()).collect()
 }
 
-fn print_summary(args: &ConvertArgs, from: Format, to: Format, totals: &Converted) -> CommandResult {
+fn print_summary(args: &ConvertArgs, from: Format, to: Format, totals: Converted) -> CommandResult {
     let Converted { operations, returns, faults, warnings } = totals;
     let file = args.output.display().to_string();
     if args.json {
         let (from, to) = (from.name(), to.name());
-        let totals = ConversionSummary {
-            version: 1,
-            file,
-            from,
-            to,
-            operations: *operations,
-            returns: *returns,
-            faults: *faults,
-            warnings,
-        };
+        let totals = ConversionSummary { version: 1, file, from, to, operations, returns, faults, warnings };
         return print_json(&totals, 0);
     }
-    warn(warnings);
+    warn(&warnings);
     let open = operations - returns.min(operations);
     let text = format!(
         "{file}: {operations} operations ({open} without a return) and {faults} fault entries, {from} to {to}"

@@ -16,8 +16,7 @@ use ordeal_history::check::isolation::ConsistencyModel;
 
 use super::output::{print, print_json};
 use super::run::{Output, execute_request};
-use super::{CommandResult, Failure, StoreArgs, time};
-use crate::exit::Cause;
+use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error, time, usage_error};
 use crate::lab::disk::DiskModel;
 use crate::lab::{self, LabKind, NetChoice};
 use crate::plan::{FaultKind, FaultSet, Script, Strategy};
@@ -138,14 +137,14 @@ pub(super) fn execute(args: &CrashTestArgs) -> CommandResult {
     let config = args.config()?;
     let kept = args.recheck.as_deref().map(|dir| KeptImage::read(&config, dir).map_err(not_an_image(dir)));
     let kept = kept.transpose()?;
-    if let Entry::Elsewhere(code) = enter_sandbox().map_err(Failure::of(Cause::SetUp))? {
+    if let Entry::Elsewhere(code) = enter_sandbox().map_err(set_up_error)? {
         return Ok(ExitCode::from(code));
     }
     let summary = match kept {
         Some(kept) => kept.recheck(&config),
         None => crash_test::run(&config, &args.store.store),
     };
-    let summary = summary.map_err(Failure::of(Cause::SetUp))?;
+    let summary = summary.map_err(set_up_error)?;
     if args.json { print_json(&summary, summary.exit) } else { print(&summary.to_string(), summary.exit) }
 }
 
@@ -153,8 +152,7 @@ impl CrashTestArgs {
     /// Returns the flags in the form that `ordeal run` has.
     fn flags(&self) -> Result<Layer, Failure> {
         let workload = self.workload.as_ref().map(|name| Layer::read("workload", name)).transpose();
-        let mut layer =
-            workload.map_err(|error| Failure::of(Cause::Usage)(anyhow!(error)))?.unwrap_or_default();
+        let mut layer = workload.map_err(|error| usage_error(anyhow!(error)))?.unwrap_or_default();
         let Layer { overrides, options } = &mut layer;
         (overrides.nodes, overrides.clients) = (Some(1), self.clients);
         overrides.seed = self.recheck.is_none().then(|| self.seed.unwrap_or_else(fresh_seed));
@@ -188,15 +186,14 @@ impl CrashTestArgs {
         let name = layer.options.system.as_deref().unwrap_or_default();
         if adapter.own_network().is_some() {
             let error = anyhow!("{name} nodes keep no files\nhint: name a system file or a preset");
-            return Err(Failure { cause: Cause::BadInput, error });
+            return Err(input_error(error));
         }
         if let nodes @ 2.. = adapter.nodes_min() {
             let hint = format!("hint: add --nodes {nodes} to test a cluster");
-            let error = anyhow!("{name} needs {nodes} nodes, but crash-test runs one\n{hint}");
-            return Err(Failure { cause: Cause::Usage, error });
+            return Err(usage_error(anyhow!("{name} needs {nodes} nodes, but crash-test runs one\n{hint}")));
         }
-        let mut layer = adapter.complete(layer).map_err(Failure::of(Cause::Usage))?;
-        adapter.fetch().map_err(Failure::of(Cause::SetUp))?;
+        let mut layer = adapter.complete(layer).map_err(usage_error)?;
+        adapter.fetch().map_err(set_up_error)?;
         // A system file's strategy and speed are about faults between nodes.
         (layer.options.strategy, layer.options.speed) = (None, None);
         if is_new {
@@ -233,15 +230,13 @@ impl CrashTestArgs {
 
     /// Returns the commands, if the test has them in place of a server. `--check` overrides that of a kept image.
     fn commands(&self) -> Result<Option<Commands>, Failure> {
-        let usage = |message: &str| Failure { cause: Cause::Usage, error: anyhow!("{message}") };
+        let usage = |message: &str| usage_error(anyhow!("{message}"));
         let mut commands = match (&self.recheck, &self.run, &self.check) {
             (Some(dir), ..) if dir.join(COMMANDS).exists() => {
                 Commands::read(dir).map_err(not_an_image(dir))?
             }
             (_, Some(run), Some(check)) => {
-                let here = std::env::current_dir()
-                    .context("the current directory")
-                    .map_err(Failure::of(Cause::SetUp))?;
+                let here = std::env::current_dir().context("the current directory").map_err(set_up_error)?;
                 Commands::new(self.setup.clone(), run.clone(), check.clone(), here)
             }
             (.., Some(_)) => {
@@ -272,12 +267,12 @@ impl CrashTestArgs {
     fn server(&self) -> Result<Server, Failure> {
         let (adapter, layer) = self.resolve()?;
         let (settings, mut overrides) = (layer.settings(), layer.overrides.clone());
-        settings.check().map_err(Failure::of(Cause::Usage))?;
+        settings.check().map_err(usage_error)?;
         let spec =
             TestSpec::new(adapter, layer, (settings, Vec::new()), Environment::at(self.store.store.clone()))?;
         overrides.node_bin = overrides.node_bin.map(|_| spec.node_bin.clone());
         Ok(Server {
-            system: spec.adapter.open(&spec).map_err(Failure::of(Cause::SetUp))?.system,
+            system: spec.adapter.open(&spec).map_err(set_up_error)?.system,
             settings_text: spec.options.schedule(&overrides),
             settings: spec.plan.settings,
             options: spec.options,
@@ -320,10 +315,7 @@ fn enter_sandbox() -> anyhow::Result<Entry> {
 fn not_an_image(dir: &Path) -> impl Fn(anyhow::Error) -> Failure {
     move |error| {
         let hint = "hint: name a directory like ordeal-runs/crash-tests/latest/failure-1";
-        Failure {
-            cause: Cause::BadInput,
-            error: error.context(format!("--recheck {}\n{hint}", dir.display())),
-        }
+        input_error(error.context(format!("--recheck {}\n{hint}", dir.display())))
     }
 }
 

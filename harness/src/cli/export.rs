@@ -10,7 +10,7 @@ use ordeal_harness_core::internal::printable;
 use ordeal_history::display::shell_word;
 
 use super::output::print;
-use super::{CommandResult, Failure, StoreArgs};
+use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error, usage_error};
 use crate::artifacts::{LATEST, RunDir, RunState, Store, Summary};
 use crate::exit::Cause;
 use crate::export::{CrashExport, RunExport, SCHEDULE, SetUp, Written};
@@ -55,17 +55,17 @@ pub(super) fn execute(args: &ExportArgs) -> CommandResult {
         Ok(run) => export_run(&run, args),
         Err(no_run) => {
             let found = CrashExport::find(store, &args.run).and_then(|found| Ok(found.ok_or(no_run)?));
-            let export = found.map_err(Failure::of(Cause::BadInput))?;
+            let export = found.map_err(input_error)?;
             write_atomically(&args.output, |dir| export.write(dir, &args.include))
         }
     }
 }
 
 fn export_run(run: &RunDir, args: &ExportArgs) -> CommandResult {
-    let summary = failed(run).map_err(Failure::of(Cause::BadInput))?;
+    let summary = failed(run).map_err(input_error)?;
     let required_ops = summary.require_ops.map(|count| format!(" --require-ops {count}")).unwrap_or_default();
-    let export = RunExport::of(run, &summary).map_err(Failure::of(Cause::BadInput))?;
-    let required = run.read_requirements().map_err(Failure::of(Cause::BadInput))?;
+    let export = RunExport::of(run, &summary).map_err(input_error)?;
+    let required = run.read_requirements().map_err(input_error)?;
     let command = super::shrink::command(
         SCHEDULE,
         applicable(&required, &export.schedule.script, &export.schedule.options),
@@ -82,20 +82,19 @@ fn export_run(run: &RunDir, args: &ExportArgs) -> CommandResult {
 fn write_atomically(out: &Path, write: impl FnOnce(&Path) -> anyhow::Result<Written>) -> CommandResult {
     if out.symlink_metadata().is_ok() && !fs::read_dir(out).is_ok_and(|mut entries| entries.next().is_none())
     {
-        let error = anyhow!(
+        return Err(usage_error(anyhow!(
             "{} already exists and is not an empty directory\nhint: name another with -o",
             out.display()
-        );
-        return Err(Failure { cause: Cause::Usage, error });
+        )));
     }
     // An export that cannot be written leaves nothing behind.
     let context = || format!("write {}", out.display());
-    let part = create_staging_dir(out).with_context(context).map_err(Failure::of(Cause::SetUp))?;
+    let part = create_staging_dir(out).with_context(context).map_err(set_up_error)?;
     let Written { notes, set_up } = write(part.path()).map_err(|error| {
         let is_output = error.chain().count() == 1 && error.is::<std::io::Error>();
         Failure { cause: if is_output { Cause::SetUp } else { Cause::BadInput }, error }
     })?;
-    publish(part.path(), out).with_context(context).map_err(Failure::of(Cause::SetUp))?;
+    publish(part.path(), out).with_context(context).map_err(set_up_error)?;
     notes.iter().for_each(|note| say(&printable(&format!("note: {note}"))));
     let explain = |headline: &str, error: anyhow::Error| {
         format!("{headline}: {error:#}").lines().for_each(|line| say(&printable(line)));

@@ -21,7 +21,7 @@ use ordeal_history::models::ModelKind;
 use ordeal_history::{Budget, Verdict};
 
 use super::watchdog::Watchdog;
-use super::{Failure, StoreArgs, time};
+use super::{Failure, StoreArgs, input_error, set_up_error, time, usage_error};
 use crate::artifacts::{FaultSpan, RunDir, RunState, Store, spans};
 use crate::exit::Cause;
 use crate::run::progress::{Screen, say};
@@ -91,17 +91,12 @@ impl HistoryArgs {
 
     /// Opens a file, a directory, a stream or a run.
     pub(super) fn open(&self, what: &str) -> Result<Subject, Failure> {
-        let (path, run) = locate(what, &self.store.store).map_err(Failure::of(Cause::BadInput))?;
+        let (path, run) = locate(what, &self.store.store).map_err(input_error)?;
         let watchdog = Watchdog::new(self.timeout, self.memory);
         let budget = watchdog.budget();
         let stored = run.as_ref().map(|run| self.history_of(run, &budget)).transpose();
-        let stored = stored.map_err(Failure::of(Cause::BadInput))?;
-        let own = stored
-            .as_ref()
-            .map(RunHistory::pipeline)
-            .transpose()
-            .map_err(Failure::of(Cause::BadInput))?
-            .flatten();
+        let stored = stored.map_err(input_error)?;
+        let own = stored.as_ref().map(RunHistory::pipeline).transpose().map_err(input_error)?.flatten();
         let (mut model, mut levels) = (self.model.clone(), self.consistency_models.clone());
         if let Some(own) = &own
             && *model.get_or_insert_with(|| own.model.clone()) == own.model
@@ -113,10 +108,9 @@ impl HistoryArgs {
         let is_own = self.model.is_none() && stored.as_ref().is_some_and(|it| it.model.is_none());
         let model = match model {
             Some(model) if has_isolation && !model.is_transactional() && !is_own => {
-                let error = anyhow!(
+                return Err(usage_error(anyhow!(
                     "an isolation level does not apply to the model {model}\nhint: use --model list-append or rw-register"
-                );
-                return Err(Failure { cause: Cause::Usage, error });
+                )));
             }
             None if has_isolation && !is_own => Some(ModelKind::ListAppend),
             model => model,
@@ -126,7 +120,7 @@ impl HistoryArgs {
             (self.format.or(input.format), self.independent.or(input.independent));
         input.initial.clone_from(&self.initial);
         let path = input.path.clone();
-        let mut pipeline = Pipeline::new(input, model).map_err(Failure::of(Cause::BadInput))?;
+        let mut pipeline = Pipeline::new(input, model).map_err(input_error)?;
         (pipeline.keys, pipeline.consistency_models) = (self.key.clone(), levels);
         pipeline.strictness =
             if self.strict { Strictness::Strict } else { own.map(|own| own.strictness).unwrap_or_default() };
@@ -227,11 +221,10 @@ impl Subject {
             super::system::load(&file.to_string_lossy(), &[])?;
         }
         let rechecked = self.runs_checker.then(|| history.check_own()).flatten();
-        let rechecked = rechecked.transpose().map_err(Failure::of(Cause::SetUp))?;
+        let rechecked = rechecked.transpose().map_err(set_up_error)?;
         let is_stale = self.runs_checker && rechecked.is_none();
         let stored = || run.read_workload().ok()??.result?.own;
-        let mut analysis =
-            history.own_analysis(rechecked.or_else(stored)).map_err(Failure::of(Cause::BadInput))?;
+        let mut analysis = history.own_analysis(rechecked.or_else(stored)).map_err(input_error)?;
         analysis.warnings.extend(
             is_stale.then(|| "the workload's checker is missing; this is its stored answer".to_owned()),
         );
@@ -241,7 +234,7 @@ impl Subject {
     /// Reads all operations of a history of any model, as text.
     pub(super) fn timeline(&self, cited: &[u64]) -> Result<Timeline, Failure> {
         Timeline::read_citing(&self.pipeline.input, self.pipeline.model.is_transactional(), cited)
-            .map_err(Failure::of(Cause::BadInput))
+            .map_err(input_error)
     }
 
     pub(super) fn failure(&self, error: CheckError) -> Failure {

@@ -3,10 +3,9 @@
 use clap::Args;
 use serde::Serialize;
 
-use super::output::print;
-use super::{CommandResult, Failure, StoreArgs};
+use super::output::{json_lines, print};
+use super::{CommandResult, StoreArgs, input_error};
 use crate::artifacts::{RunDir, RunState, Store};
-use crate::exit::Cause;
 use crate::plan::seconds;
 use crate::run::progress::say;
 
@@ -37,15 +36,13 @@ struct Row {
 }
 
 pub(super) fn execute(args: &ListArgs) -> CommandResult {
-    let runs = Store::at(&args.store.store).runs().map_err(Failure::of(Cause::BadInput))?;
+    let runs = Store::at(&args.store.store).runs().map_err(input_error)?;
     if runs.is_empty() {
         say(&format!("no runs in {}\nhint: `ordeal run` makes one", args.store.store.display()));
     }
     let rows: Vec<Row> = runs.iter().map(row).collect();
     if args.json {
-        let lines: Result<Vec<String>, _> = rows.iter().map(serde_json::to_string).collect();
-        let lines = lines.map_err(Failure::of(Cause::SetUp))?;
-        return print(&lines.iter().map(|line| format!("{line}\n")).collect::<String>(), 0);
+        return print(&json_lines(&rows)?, 0);
     }
     let cells = |row: Row| {
         let completed = row.completed.map_or("-".to_owned(), |completed| completed.to_string());

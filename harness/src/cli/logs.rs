@@ -11,9 +11,9 @@ use ordeal_history::display::printable;
 use ordeal_history::{Budget, OpId};
 use regex_lite::Regex;
 
-use super::{CommandResult, Failure, StoreArgs, time};
+use super::output::ignore_closed_pipe;
+use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error, time, usage_error};
 use crate::artifacts::{LATEST, LogLine, RunDir, Store};
-use crate::exit::Cause;
 use crate::report::{call_text, result_text};
 use crate::run::progress::say;
 
@@ -71,11 +71,11 @@ struct JsonLine<'a> {
 }
 
 pub(super) fn execute(args: &LogsArgs) -> CommandResult {
-    let run = Store::at(&args.store.store).find(&args.run).map_err(Failure::of(Cause::BadInput))?;
+    let run = Store::at(&args.store.store).find(&args.run).map_err(input_error)?;
     if run.events().exists() {
-        run.read_events().map_err(Failure::of(Cause::BadInput))?;
+        run.read_events().map_err(input_error)?;
     }
-    let nodes = chosen_nodes(&run, &args.node).map_err(Failure::of(Cause::Usage))?;
+    let nodes = chosen_nodes(&run, &args.node).map_err(usage_error)?;
     let (added, interval) = match args.around {
         None => (Vec::new(), None),
         Some(Around::Time(at_ns)) => (Vec::new(), Some((at_ns, at_ns))),
@@ -118,12 +118,8 @@ pub(super) fn execute(args: &LogsArgs) -> CommandResult {
         }
         false => writeln!(out, "{line}"),
     });
-    match written.and_then(|()| out.flush()) {
-        Err(error) if error.kind() != io::ErrorKind::BrokenPipe => {
-            Err(error).context("write the logs").map_err(Failure::of(Cause::SetUp))
-        }
-        Ok(()) | Err(_) => Ok(ExitCode::SUCCESS),
-    }
+    ignore_closed_pipe(written.and_then(|()| out.flush())).context("write the logs").map_err(set_up_error)?;
+    Ok(ExitCode::SUCCESS)
 }
 
 fn parse_around(text: &str) -> Result<Around, String> {
@@ -167,11 +163,10 @@ fn operation_lines(run: &RunDir, id: u64) -> Result<Vec<LogLine>, Failure> {
             (row.invoked_ns, call, row.returned_ns, format!("{:?} {}", row.status, shorten(&row.result)))
         }))
     };
-    let Some((invoked_ns, call, returned_ns, result)) = find().map_err(Failure::of(Cause::BadInput))? else {
-        let error = anyhow!(
+    let Some((invoked_ns, call, returned_ns, result)) = find().map_err(input_error)? else {
+        return Err(usage_error(anyhow!(
             "--around {id}: the run has no operation #{id}\nhint: a time needs its unit, as in {id}s"
-        );
-        return Err(Failure { cause: Cause::Usage, error });
+        )));
     };
     let completion = returned_ns.map(|at_ns| LogLine::new(at_ns, format!("#{id} completed: {result}")));
     Ok([LogLine::new(invoked_ns, format!("#{id} invoked by {call}"))].into_iter().chain(completion).collect())

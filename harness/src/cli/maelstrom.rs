@@ -16,8 +16,7 @@ use ordeal_harness_core::internal::spec::{Checks, Environment, Layer, Request};
 use ordeal_history::display::shell_word;
 
 use super::run::{Output, execute_request};
-use super::{CommandResult, Failure, StoreArgs};
-use crate::exit::Cause;
+use super::{CommandResult, Failure, StoreArgs, set_up_error, usage_error};
 use crate::plan::{FaultKind, FaultSet, KEYS_MAX, Options, Overrides, Strategy, WorkloadKind};
 use crate::run::hint;
 use crate::run::progress::say;
@@ -147,7 +146,7 @@ impl TestArgs {
         if self.node_count.is_some() {
             parameters.nodes.clear();
         } else if let Some(path) = &self.nodes_file {
-            parameters.nodes.splice(..0, read_nodes(path).map_err(Failure::of(Cause::Usage))?);
+            parameters.nodes.splice(..0, read_nodes(path).map_err(usage_error)?);
         } else if parameters.nodes.is_empty() {
             parameters.nodes = (1..=5).map(|id| format!("n{id}")).collect();
         }
@@ -156,12 +155,12 @@ impl TestArgs {
         let bin = check_executable(&self.bin).and_then(|()| {
             self.bin.to_str().context("the path is not UTF-8\nhint: rename the file, or link to it")
         });
-        let bin = bin.with_context(|| format!("start {first}")).map_err(Failure::of(Cause::SetUp))?;
+        let bin = bin.with_context(|| format!("start {first}")).map_err(set_up_error)?;
         let (count, is_per_node) = self.concurrency;
         let clients = if is_per_node { count.saturating_mul(nodes) } else { count };
         if clients > CLIENTS_MAX {
             let error = anyhow!("--concurrency gives {clients} clients\nhint: the limit is {CLIENTS_MAX}");
-            return Err(Failure { cause: Cause::Usage, error });
+            return Err(usage_error(error));
         }
         // A positive whole rate is a setting of the run, which `--rate` can override in a replay of the schedule.
         let rate = parameters.rate.take_if(|rate| *rate > 0.0 && rate.fract() == 0.0);
@@ -182,9 +181,7 @@ impl TestArgs {
         (options.system, options.set) = (Some(SYSTEM.to_owned()), parameters.assignments());
         for model in self.consistency_models.iter().filter(|_| self.workload.has_isolation_levels()) {
             let layer = Layer::read("consistency-models", model.trim()).map_err(anyhow::Error::msg);
-            options
-                .consistency_models
-                .extend(layer.map_err(Failure::of(Cause::Usage))?.options.consistency_models);
+            options.consistency_models.extend(layer.map_err(usage_error)?.options.consistency_models);
         }
         Ok((Layer { overrides, options }, faults(&parameters.nemesis, nodes)))
     }

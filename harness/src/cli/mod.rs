@@ -35,6 +35,7 @@ use ordeal_harness_core::internal::Failure;
 use ordeal_harness_core::internal::spec::FileAdapter;
 
 use crate::doctor::{self, DoctorArgs};
+use crate::exit::Cause;
 use crate::local_cluster;
 use crate::local_cluster::ClusterArgs;
 use crate::run::progress::{explain, say};
@@ -143,6 +144,19 @@ fn exit_code(result: CommandResult) -> ExitCode {
         say(&format!("error: {}", explain(&failure.error)));
         ExitCode::from(failure.cause.code())
     })
+}
+
+/// This and the next two give an error the exit code of its [`Cause`].
+fn usage_error(error: impl Into<anyhow::Error>) -> Failure {
+    Failure::of(Cause::Usage)(error)
+}
+
+fn input_error(error: impl Into<anyhow::Error>) -> Failure {
+    Failure::of(Cause::BadInput)(error)
+}
+
+fn set_up_error(error: impl Into<anyhow::Error>) -> Failure {
+    Failure::of(Cause::SetUp)(error)
 }
 
 type CommandResult = Result<ExitCode, Failure>;

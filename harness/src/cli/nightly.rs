@@ -9,7 +9,7 @@ use ordeal_harness_core::internal::spec::FileAdapter;
 use ordeal_harness_core::internal::{maelstrom, millis};
 
 use super::output::{print, print_json};
-use super::{CommandResult, Failure};
+use super::{CommandResult, Failure, input_error, set_up_error, usage_error};
 use crate::exit::Cause;
 use crate::lab::clocks::Speed;
 use crate::nightly::config::{Config, Settings, Time, parse_size};
@@ -167,11 +167,11 @@ pub(super) fn execute(args: &NightlyArgs) -> CommandResult {
     if args.dry_run && args.output.json {
         return print_json(&settings.config, 0);
     } else if args.dry_run {
-        return print(&toml::to_string(&settings.config).map_err(Failure::of(Cause::SetUp))?, 0);
+        return print(&toml::to_string(&settings.config).map_err(set_up_error)?, 0);
     }
     let (store, mut records) = args.output.open().inspect_err(|failure| args.note_failed_start(failure))?;
     if let Err(error) = args.begin(settings, &mut records) {
-        let failure = Failure { cause: Cause::Usage, error };
+        let failure = usage_error(error);
         // A night that has finished needs no resuming, and its results stand.
         if !args.resume {
             drop(store);
@@ -188,12 +188,12 @@ pub(super) fn execute(args: &NightlyArgs) -> CommandResult {
 
 fn merge(dirs: &[PathBuf], output: &Output) -> CommandResult {
     let sources: anyhow::Result<Vec<_>> = dirs.iter().map(|dir| Source::read(dir)).collect();
-    let sources = sources.map_err(Failure::of(Cause::BadInput))?;
+    let sources = sources.map_err(input_error)?;
     let (store, records) = output.open()?;
     check_one_system(records.iter().chain(sources.iter().flat_map(|source| &source.records)))
-        .map_err(Failure::of(Cause::BadInput))?;
+        .map_err(input_error)?;
     let report = merge::merge(&store, records, &sources, output.max_disk.unwrap_or(MAX_DISK_BYTES));
-    output.publish(&store, &report.map_err(Failure::of(Cause::SetUp))?)
+    output.publish(&store, &report.map_err(set_up_error)?)
 }
 
 impl NightlyArgs {
@@ -234,15 +234,15 @@ impl NightlyArgs {
         args.extend(self.speed.map(|speed| format!("--speed={speed}")));
         dry_run(&args)
             .context("`ordeal run` refuses these settings\nhint: see `ordeal run --help`")
-            .map_err(Failure::of(Cause::Usage))?;
-        file.iter().try_for_each(|file| file.system.load_images()).map_err(Failure::of(Cause::SetUp))?;
+            .map_err(usage_error)?;
+        file.iter().try_for_each(|file| file.system.load_images()).map_err(set_up_error)?;
         if let Some(path) = &self.config {
             settings.config = read_config(path, &settings.target, self.speed)
                 .with_context(|| format!("{}\n{CONFIG_HINT}", path.display()))
-                .map_err(Failure::of(Cause::BadInput))?;
+                .map_err(input_error)?;
         }
         settings.config.speed = self.speed.map(Speed::factor).or(settings.config.speed);
-        self.select_profiles(&mut settings, defaults).map_err(Failure::of(Cause::Usage))?;
+        self.select_profiles(&mut settings, defaults).map_err(usage_error)?;
         Ok(settings)
     }
 
@@ -332,19 +332,7 @@ impl NightlyArgs {
 impl Target {
     /// Returns the system's name, and its profiles and canary, and its file.
     fn defaults(&self) -> Result<(String, Config, Option<FileAdapter>), Failure> {
-        let (name, mut config, file) = self.all_profiles()?;
-        if self.workload.is_some() {
-            config.profiles.retain(|profile| profile.args.iter().all(|arg| !arg.starts_with("--workload")));
-        }
-        // The canary is a violation of the default consistency model, with the default workload and strategy.
-        if self.workload.is_some() || self.consistency_models.is_some() || self.strategy.is_some() {
-            config.canary = Some(Vec::new());
-        }
-        Ok((name, config, file))
-    }
-
-    fn all_profiles(&self) -> Result<(String, Config, Option<FileAdapter>), Failure> {
-        let (name, config, file) = match self.system.as_deref() {
+        let (mut name, mut config, file) = match self.system.as_deref() {
             None => ("ordeal".to_owned(), profiles::for_store(&self.node_arg), None),
             Some(name @ maelstrom::SYSTEM) => {
                 let workload = self.workload.as_deref().unwrap_or("lin-kv");
@@ -355,10 +343,18 @@ impl Target {
                 (file.summary.name.clone(), profiles::for_system(&file.summary), Some(file))
             }
         };
-        Ok(match &self.test {
-            Some(test) => (format!("test {test}"), profiles::for_test(), file),
-            None => (name, config, file),
-        })
+        if let Some(test) = &self.test {
+            name = format!("test {test}");
+            config = profiles::for_test();
+        }
+        if self.workload.is_some() {
+            config.profiles.retain(|profile| profile.args.iter().all(|arg| !arg.starts_with("--workload")));
+        }
+        // The canary is a violation of the default consistency model, with the default workload and strategy.
+        if self.workload.is_some() || self.consistency_models.is_some() || self.strategy.is_some() {
+            config.canary = Some(Vec::new());
+        }
+        Ok((name, config, file))
     }
 
     /// Returns `--upgrade-from`, with an absolute path if it is a file.
@@ -387,8 +383,8 @@ impl Target {
 
 impl Output {
     fn open(&self) -> Result<(Store, Vec<Record>), Failure> {
-        let store = Store::open(&self.store).map_err(Failure::of(Cause::SetUp))?;
-        let records = read_records(&self.store).map_err(Failure::of(Cause::BadInput))?;
+        let store = Store::open(&self.store).map_err(set_up_error)?;
+        let records = read_records(&self.store).map_err(input_error)?;
         // A mistake in the path must show now, not in the morning.
         self.with_junit(|path| {
             path.parent().map_or(Ok(()), std::fs::create_dir_all)?;
@@ -396,7 +392,7 @@ impl Output {
             std::fs::File::options().create(true).append(true).open(path)?;
             if is_new { std::fs::remove_file(path) } else { Ok(()) }
         })
-        .map_err(Failure::of(Cause::SetUp))?;
+        .map_err(set_up_error)?;
         Ok((store, records))
     }
 
@@ -462,5 +458,5 @@ fn check_one_system<'a>(records: impl Iterator<Item = &'a Record>) -> anyhow::Re
 fn resolve(executable: &Path) -> Result<String, Failure> {
     let path = executable.canonicalize().map(|path| path.display().to_string());
     path.with_context(|| format!("{}\nhint: name an executable file", executable.display()))
-        .map_err(Failure::of(Cause::SetUp))
+        .map_err(set_up_error)
 }

@@ -8,10 +8,12 @@ use std::io::{self, Write};
 use std::path::{Path, PathBuf};
 use std::thread;
 
+use anyhow::anyhow;
 use signal_hook::consts::{SIGINT, SIGTERM};
 use signal_hook::iterator::Signals;
 
-use super::Failure;
+use super::output::ignore_closed_pipe;
+use super::{Failure, set_up_error};
 use crate::exit::Cause;
 
 /// Calls `write` with a temporary path, then moves the result to `output`.
@@ -19,10 +21,8 @@ pub(super) fn write_atomically<T>(
     output: &Path,
     write: impl FnOnce(&Path) -> Result<T, Failure>,
 ) -> Result<T, Failure> {
-    let write_error = |error: io::Error| {
-        let error = anyhow::anyhow!("{}: {error}\nhint: check the path", output.display());
-        Failure { cause: Cause::SetUp, error }
-    };
+    let write_error =
+        |error: io::Error| set_up_error(anyhow!("{}: {error}\nhint: check the path", output.display()));
     let destination = Destination::of(output).map_err(write_error)?;
     let temp_path = destination.temp_path();
     remove_on_signal(&temp_path).map_err(write_error)?;
@@ -91,9 +91,7 @@ impl Destination {
             Destination::Stream(path) => Box::new(OpenOptions::new().write(true).open(path)?),
             Destination::Stdout => Box::new(io::stdout().lock()),
         };
-        match io::copy(&mut File::open(temp_path)?, &mut stream).and_then(|_| stream.flush()) {
-            Err(error) if error.kind() != io::ErrorKind::BrokenPipe => Err(error),
-            Ok(()) | Err(_) => remove_file(temp_path),
-        }
+        ignore_closed_pipe(io::copy(&mut File::open(temp_path)?, &mut stream).and_then(|_| stream.flush()))?;
+        remove_file(temp_path)
     }
 }

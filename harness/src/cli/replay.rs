@@ -1,15 +1,16 @@
 //! `ordeal replay`: reruns a stored schedule and measures how often its result reproduces.
 
 use clap::Args;
-use ordeal_harness_core::internal::{printable, router};
+use ordeal_harness_core::internal::{millis, printable, router};
 use serde::Serialize;
 
 use super::output::{print, print_json};
-use super::{CommandResult, Failure, StoreArgs};
+use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error};
 use crate::artifacts::{LATEST, Reproduction, RunDir, Store, Summary};
-use crate::exit::{Cause, code_of};
+use crate::exit::Cause;
 use crate::lab::clocks::Speed;
 use crate::lab::{self, NetChoice};
+use crate::run::child::most_severe;
 use crate::run::pool::Pool;
 use crate::run::progress::say;
 use crate::run::replay::{Replay, has};
@@ -81,8 +82,8 @@ pub(super) fn execute(args: &ReplayArgs) -> CommandResult {
     let (run, mut original) = load(&store, &args.run, args.net)?;
     original.other_speed = args.speed.filter(|speed| *speed != original.options.speed());
     let latest = store.latest();
-    let mut pool = Pool::new(&original, args.net, args.store.store.clone(), args.jobs)
-        .map_err(Failure::of(Cause::SetUp))?;
+    let mut pool =
+        Pool::new(&original, args.net, args.store.store.clone(), args.jobs).map_err(set_up_error)?;
     let (mut measured, mut summaries, mut fatal_error) = (Reproduction::default(), Vec::new(), None);
     for number in 1..=args.times {
         let upcoming = vec![original.script.clone(); ((args.times - number) as usize).min(pool.jobs)];
@@ -97,7 +98,7 @@ pub(super) fn execute(args: &ReplayArgs) -> CommandResult {
         let other = if !is_same && summary.exit == original.code { " (another kind of failure)" } else { "" };
         say(&format!("replay {number} of {}{other}: {}", args.times, describe(&summary)));
         if is_same || !(is_finished || original.is_inconclusive(&summary)) {
-            measured.note(is_same, took.as_millis().try_into().unwrap_or(u64::MAX));
+            measured.note(is_same, millis(took));
         }
         summaries.push(summary);
         if is_finished || pool.is_interrupted() {
@@ -116,18 +117,15 @@ pub(super) fn execute(args: &ReplayArgs) -> CommandResult {
     let stopped_by =
         if is_interrupted { Some(Cause::Interrupted) } else { fatal_error.as_ref().map(|_| Cause::SetUp) };
     match fatal_error.filter(|_| !is_interrupted) {
-        Some(error) if summaries.is_empty() => return Err(Failure { cause: Cause::SetUp, error }),
+        Some(error) if summaries.is_empty() => return Err(set_up_error(error)),
         // Still report the earlier replays.
         Some(error) => say(&format!("{error:#}")),
         None => {}
     }
     let rate = Rate { failed: measured.failed, plays: measured.replays };
-    let codes = summaries.iter().map(|summary| summary.exit);
-    let mut codes = Vec::from_iter(codes);
+    let mut codes = Vec::from_iter(summaries.iter().map(|summary| summary.exit));
     codes.extend(stopped_by.map(Cause::code).filter(|code| !is_interrupted || !codes.contains(code)));
-    let causes: Vec<Cause> =
-        Cause::BY_RANK.into_iter().filter(|cause| codes.contains(&cause.code())).collect();
-    let exit = code_of(&causes);
+    let exit = most_severe(&codes);
     if !args.json {
         let (failure, per_minute) = (original.failure(), measured.per_minute());
         let speed = original.other_speed.map(|speed| format!(" at speed {speed}")).unwrap_or_default();
@@ -159,10 +157,10 @@ pub(super) fn execute(args: &ReplayArgs) -> CommandResult {
 
 /// Finds a run and prepares its replays. A missing run fails before the network is tried.
 pub(super) fn load(store: &Store, name: &str, net: NetChoice) -> Result<(RunDir, Replay), Failure> {
-    let run = store.find(name).map_err(Failure::of(Cause::BadInput))?;
+    let run = store.find(name).map_err(input_error)?;
     let choice = if run.is_routed() { Ok(router::choice()) } else { lab::choose(net) };
-    let choice = choice.map_err(Failure::of(Cause::SetUp))?;
-    let replay = Replay::of(&run, choice).map_err(Failure::of(Cause::BadInput))?;
+    let choice = choice.map_err(set_up_error)?;
+    let replay = Replay::of(&run, choice).map_err(input_error)?;
     Ok((run, replay))
 }
 

@@ -14,7 +14,7 @@ use ordeal_history::check::Checked;
 use super::input::{HistoryArgs, is_history, stream};
 use super::outfile::{is_stdout, write_atomically};
 use super::output::print;
-use super::{CommandResult, Failure, time};
+use super::{CommandResult, input_error, set_up_error, time, usage_error};
 use crate::artifacts::{LATEST, RunDir, RunState, Store};
 use crate::exit::Cause;
 use crate::report::{CheckedHistory, GENERATOR, analysis_page, html_of_file};
@@ -57,25 +57,21 @@ pub(super) fn execute(args: &ReportArgs) -> CommandResult {
     if is_history(&args.run) || args.history.is_custom() {
         return execute_file(args);
     }
-    let run = Store::at(&args.history.store.store).find(&args.run).map_err(Failure::of(Cause::BadInput))?;
+    let run = Store::at(&args.history.store.store).find(&args.run).map_err(input_error)?;
     if let Some(output) = &args.output {
-        let error = anyhow::anyhow!(
+        return Err(usage_error(anyhow::anyhow!(
             "-o {}: {} is not a history file, and the report of a run stays in its directory\nhint: leave -o out",
             output.display(),
             args.run
-        );
-        return Err(Failure { cause: Cause::Usage, error });
+        )));
     }
     if args.again || !run.report().exists() {
-        make(&run, args.around).map_err(Failure::of(Cause::BadInput))?;
+        make(&run, args.around).map_err(input_error)?;
     } else {
         // The run may have been moved. A report that cannot be changed can still be read.
         let _ = repeat::relocate(run.path(), run.path());
     }
-    if args.open {
-        open(&run.report()).map_err(Failure::of(Cause::SetUp))?;
-    }
-    print(&format!("{}\n", run.report().display()), 0)
+    present(args, &run.report())
 }
 
 /// Checks a history file and writes its report.
@@ -83,18 +79,16 @@ fn execute_file(args: &ReportArgs) -> CommandResult {
     let file = Path::new(if stream(&args.run).is_some() { "" } else { &args.run });
     let output = args.output.clone().unwrap_or_else(|| file.with_file_name("report.html"));
     if output.exists() && !args.again && args.output.is_none() {
-        let error = anyhow::anyhow!(
+        return Err(usage_error(anyhow::anyhow!(
             "{} already exists\nhint: replace it with --again, or name another file with -o",
             output.display()
-        );
-        return Err(Failure { cause: Cause::Usage, error });
+        )));
     }
     if is_other_file(&output) {
-        let error = anyhow::anyhow!(
+        return Err(usage_error(anyhow::anyhow!(
             "{} already exists and is not a report\nhint: name another file with -o",
             output.display()
-        );
-        return Err(Failure { cause: Cause::Usage, error });
+        )));
     }
     let subject = args.history.open(&args.run)?;
     let page = match subject.check()? {
@@ -112,19 +106,10 @@ fn execute_file(args: &ReportArgs) -> CommandResult {
     if is_stdout(&output) {
         return print(&page, 0);
     }
-    write_atomically(&output, |part| {
-        std::fs::write(part, page).map_err(|error| Failure {
-            cause: Cause::SetUp,
-            error: anyhow::anyhow!(
-                "{}: {error}\nhint: use -o FILE in an existing, writable directory",
-                output.display()
-            ),
-        })
-    })?;
-    if args.open {
-        open(&output).map_err(Failure::of(Cause::SetUp))?;
-    }
-    print(&format!("{}\n", output.display()), 0)
+    let hint = "hint: use -o FILE in an existing, writable directory";
+    let write_error = |error| set_up_error(anyhow::anyhow!("{}: {error}\n{hint}", output.display()));
+    write_atomically(&output, |part| std::fs::write(part, page).map_err(write_error))?;
+    present(args, &output)
 }
 
 /// Whether `output` is a file other than a report, such as the history itself.
@@ -162,10 +147,17 @@ fn make(run: &RunDir, around_ns: Option<u64>) -> anyhow::Result<()> {
     Ok(run.write_report(&html_around(&concluded, around_ns))?)
 }
 
+/// Prints the path of a report, after opening it in a browser if the flags ask for that.
+fn present(args: &ReportArgs, report: &Path) -> CommandResult {
+    if args.open {
+        open(report).map_err(set_up_error)?;
+    }
+    print(&format!("{}\n", report.display()), 0)
+}
+
 fn open(report: &Path) -> anyhow::Result<()> {
     let opener = if cfg!(target_os = "macos") { "open" } else { "xdg-open" };
     let hint = || format!("{opener} does not work here\nhint: open {} in a browser", report.display());
-    let quiet = |command: &mut Command| command.stdout(Stdio::null()).stderr(Stdio::null()).status();
-    let status = quiet(Command::new(opener).arg(report)).with_context(hint)?;
-    if status.success() { Ok(()) } else { Err(anyhow::anyhow!(hint())) }
+    let status = Command::new(opener).arg(report).stdout(Stdio::null()).stderr(Stdio::null()).status();
+    if status.with_context(hint)?.success() { Ok(()) } else { Err(anyhow::anyhow!(hint())) }
 }

@@ -12,9 +12,8 @@ use ordeal_history::Budget;
 use super::output::{print, print_json};
 use super::scenarios::{self, ScenarioOptions};
 use super::settings::Flags;
-use super::{CommandResult, Failure, StoreArgs, time};
+use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error, time};
 use crate::artifacts::Requirement;
-use crate::exit::Cause;
 use crate::lab::NetChoice;
 use crate::plan::{FaultSet, Overrides, PlannedFault, Script};
 use crate::report::text;
@@ -135,14 +134,14 @@ pub(super) fn execute_request(
     output: &Output,
     reword: impl Fn(String) -> String,
 ) -> CommandResult {
-    if let Some(code) = delegate(&request.layer().options).map_err(Failure::of(Cause::SetUp))? {
+    if let Some(code) = delegate(&request.layer().options).map_err(set_up_error)? {
         return Ok(ExitCode::from(code));
     }
     let spec = resolve(request)?;
     if let Some(path) = &spec.options.memory {
         let checked =
             if output.dry_run { Memories::read(path).map(drop) } else { Memories::update(path, |_| {}) };
-        checked.map_err(Failure::of(Cause::BadInput))?;
+        checked.map_err(input_error)?;
     }
     if output.dry_run {
         let (TestSpec { plan, options, .. }, Overrides { node_bin, node_args, .. }) =
@@ -155,7 +154,7 @@ pub(super) fn execute_request(
             false => print(&options.schedule(&format!("{node}{plan}\n")), 0),
         };
     }
-    let mut ended = execute_spec(&spec).map_err(Failure::of(Cause::SetUp))?;
+    let mut ended = execute_spec(&spec).map_err(set_up_error)?;
     if let Ended::Here(summary) = &mut ended {
         super::real_time::replay_failure(summary, spec.options.speed(), spec.environment.net);
     }
@@ -207,21 +206,18 @@ fn scenario_conflicts() -> Vec<Id> {
 }
 
 fn read_schedule(path: &Path) -> Result<(Layer, Vec<PlannedFault>), Failure> {
-    let usage_error = |what: String| Failure {
-        cause: Cause::BadInput,
-        error: anyhow::anyhow!("schedule {}: {what}", path.display()),
-    };
+    let invalid = |what: String| input_error(anyhow::anyhow!("schedule {}: {what}", path.display()));
     let hint = "hint: `ordeal run --dry-run` prints a schedule to start from";
-    let read_error = |error: std::io::Error| usage_error(format!("{error}\n{hint}"));
+    let read_error = |error: std::io::Error| invalid(format!("{error}\n{hint}"));
     // With the kernel backend this program re-executes itself and reads the file again, which a pipe does not
     // allow.
     if !std::fs::metadata(path).map_err(read_error)?.is_file() {
         let hint = "hint: write it to a file first, and use `--schedule faults.txt`";
-        return Err(usage_error(format!("not a regular file, but it must be read more than once\n{hint}")));
+        return Err(invalid(format!("not a regular file, but it must be read more than once\n{hint}")));
     }
     let text = std::fs::read_to_string(path).map_err(read_error)?;
     let (mut script, mut options) =
-        Script::with_options(&text).map_err(|error| usage_error(error.to_string()))?;
+        Script::with_options(&text).map_err(|error| invalid(error.to_string()))?;
     // A file that is not in the working directory may be beside the schedule, as in an export.
     let next_to_schedule =
         |name: &Path| Some(path.with_file_name(name)).filter(|it| !name.exists() && it.exists());

@@ -8,14 +8,15 @@ use ordeal_client::wire::ClusterId;
 use ordeal_history::Budget;
 
 use super::catalog::line;
-use super::output::{print, print_json};
-use super::{CommandResult, Failure};
+use super::output::{json_lines, print};
+use super::{CommandResult, Failure, set_up_error, usage_error};
 use crate::artifacts::Summary;
 use crate::exit::Cause;
 use crate::latch::Latch;
 use crate::plan::seconds;
 use crate::report::text;
 use crate::rng::{Stream, derive};
+use crate::run::child::most_severe;
 use crate::run::interrupt::Interrupt;
 use crate::run::progress::Screen;
 use crate::scenario::{Scenario, ScenarioContext, catalog, find, perform};
@@ -45,7 +46,7 @@ pub(super) fn named(names: &[String]) -> Result<Vec<&'static Scenario>, Failure>
             None => {
                 let error =
                     anyhow::anyhow!("no scenario is named `{name}`\nhint: `ordeal catalog` lists them");
-                return Err(Failure { cause: Cause::Usage, error });
+                return Err(usage_error(error));
             }
         }
     }
@@ -60,7 +61,7 @@ pub(super) fn dry_run(options: &ScenarioOptions) -> CommandResult {
 /// Runs each scenario in its own run directory, and exits with the most severe code.
 pub(super) fn run(options: &ScenarioOptions) -> CommandResult {
     let stop = Arc::new(Latch::new());
-    let interrupt = Interrupt::watch(Arc::clone(&stop)).map_err(Failure::of(Cause::SetUp))?;
+    let interrupt = Interrupt::watch(Arc::clone(&stop)).map_err(set_up_error)?;
     let screen = Screen::new();
     let (mut summaries, mut set_up_errors) = (Vec::new(), 0);
     for scenario in &options.scenarios {
@@ -82,7 +83,7 @@ pub(super) fn run(options: &ScenarioOptions) -> CommandResult {
                 screen.say(&outcome(&summary));
                 summaries.push(summary);
             }
-            Err(error) if options.scenarios.len() == 1 => return Err(Failure { cause: Cause::SetUp, error }),
+            Err(error) if options.scenarios.len() == 1 => return Err(set_up_error(error)),
             // The other scenarios still run and are reported.
             Err(error) => {
                 screen.say(&format!("  {}: exit code {}: {error:#}", scenario.name, Cause::SetUp.code()));
@@ -96,10 +97,7 @@ pub(super) fn run(options: &ScenarioOptions) -> CommandResult {
     let skipped = options.scenarios.len() - exits.len();
     let exit = worst(&exits, skipped);
     if options.json {
-        for summary in &summaries {
-            print_json(summary, exit)?;
-        }
-        return print("", exit);
+        return print(&json_lines(&summaries)?, exit);
     }
     match &summaries[..] {
         [one] if options.scenarios.len() == 1 => print(&text::result(one), exit),
@@ -127,9 +125,8 @@ fn system(options: &ScenarioOptions, scenario: &Scenario) -> OrdealSystem {
 /// Returns the most severe exit code. A skipped scenario implies an interrupt, which the last summary misses
 /// if it arrived during the final check.
 fn worst(exits: &[u8], skipped: usize) -> u8 {
-    let holds =
-        |cause: &Cause| exits.contains(&cause.code()) || (*cause == Cause::Interrupted && skipped > 0);
-    Cause::BY_RANK.into_iter().find(holds).map_or(0, Cause::code)
+    let interrupted = (skipped > 0).then_some(Cause::Interrupted.code());
+    most_severe(&[exits, interrupted.as_slice()].concat())
 }
 
 /// The summary line after several scenarios.

@@ -12,8 +12,8 @@ use ordeal_history::{ClientId, Operation, Verdict};
 use serde::Serialize;
 
 use super::input::{HistoryArgs, Subject, is_history, warn};
-use super::output::{print, print_json};
-use super::{CommandResult, Failure, time};
+use super::output::{json_lines, print, print_json};
+use super::{CommandResult, Failure, input_error, time};
 use crate::artifacts::{Event, LATEST, Operations, RunDir, RunState, Store, spans};
 use crate::exit::Cause;
 use crate::plan::Plan;
@@ -87,43 +87,27 @@ pub(super) fn execute(args: &ShowArgs) -> CommandResult {
         let view = View { args, subject: args.history.open(&args.what)? };
         return if args.failing { view.counterexamples() } else { view.operations() };
     }
-    let bad_input = || Failure::of(Cause::BadInput);
-    let run = Store::at(&args.history.store.store).find(&args.what).map_err(Failure::of(Cause::BadInput))?;
-    let plan = run.read_plan().map_err(Failure::of(Cause::BadInput))?;
-    let state = run.state().map_err(Failure::of(Cause::BadInput))?;
+    let run = Store::at(&args.history.store.store).find(&args.what).map_err(input_error)?;
+    let plan = run.read_plan().map_err(input_error)?;
+    let state = run.state().map_err(input_error)?;
     // A harness that was killed very early never created the file.
-    let events = if run.events().exists() { run.read_events().map_err(bad_input())? } else { Vec::new() };
-    match state {
-        RunState::Judged(summary) if args.json => print_json(&RunResult::of(&summary).json(), 0),
+    let events = if run.events().exists() { run.read_events().map_err(input_error)? } else { Vec::new() };
+    let state = match state {
+        RunState::Judged(summary) if args.json => return print_json(&RunResult::of(&summary).json(), 0),
         RunState::Judged(summary) => {
-            let text = format!("{}\n{}", head(&run, &plan, &events), text::result(&summary));
-            print(&text, 0)
+            return print(&format!("{}\n{}", head(&run, &plan, &events), text::result(&summary)), 0);
         }
-        RunState::Running => show_unfinished(args, &run, &plan, &events, "running, no verdict yet"),
-        RunState::Interrupted => show_unfinished(args, &run, &plan, &events, "interrupted, no verdict"),
-    }
-}
-
-fn head(run: &RunDir, plan: &Plan, events: &[Event]) -> String {
-    let first = plan.to_string().lines().next().unwrap_or_default().to_owned();
-    format!("{}\n{first}\n{}{}", run.name(), text::faults(&spans(events)), text::incidents(events))
-}
-
-/// Shows what a run without a verdict has recorded so far.
-fn show_unfinished(
-    args: &ShowArgs,
-    run: &RunDir,
-    plan: &Plan,
-    events: &[Event],
-    state: &str,
-) -> CommandResult {
+        RunState::Running => "running, no verdict yet",
+        RunState::Interrupted => "interrupted, no verdict",
+    };
+    // A run without a verdict shows what it has recorded so far.
     let (history, warnings) = match run.history().exists() {
-        true => recorded(run).map_err(Failure::of(Cause::BadInput))?,
+        true => recorded(&run).map_err(input_error)?,
         false => Default::default(),
     };
-    let operations = metrics(&history, window(events, &history)).operations;
+    let operations = metrics(&history, window(&events, &history)).operations;
     if args.json {
-        let faults_verified = spans(events).len();
+        let faults_verified = spans(&events).len();
         return print_json(
             &Unfinished { version: 1, run: run.name(), state, operations, faults_verified, warnings },
             0,
@@ -132,13 +116,18 @@ fn show_unfinished(
     let warnings: String = warnings.iter().map(|warning| format!("  warning      {warning}\n")).collect();
     let text = format!(
         "{}\n  operations   {} completed, {} failed, {} unknown or open\n{warnings}{state}; `ordeal check {}` checks what was recorded\n",
-        head(run, plan, events),
+        head(&run, &plan, &events),
         operations.completed,
         operations.failed,
         operations.unknown,
         run.path().display(),
     );
     print(&text, 0)
+}
+
+fn head(run: &RunDir, plan: &Plan, events: &[Event]) -> String {
+    let first = plan.to_string().lines().next().unwrap_or_default().to_owned();
+    format!("{}\n{first}\n{}{}", run.name(), text::faults(&spans(events)), text::incidents(events))
 }
 
 /// An operation as a row of the table, or as a line of JSON.
@@ -171,9 +160,7 @@ struct View<'a> {
 impl View<'_> {
     fn operations(&self) -> CommandResult {
         let pipeline = &self.subject.pipeline;
-        if pipeline.model.is_key_value()
-            && pipeline.input.is_key_value().map_err(Failure::of(Cause::BadInput))?
-        {
+        if pipeline.model.is_key_value() && pipeline.input.is_key_value().map_err(input_error)? {
             let (imported, caveats) = pipeline.load().map_err(|error| self.subject.failure(error))?;
             warn(&imported.loaded.warnings);
             let chars = self.value_chars();
@@ -381,9 +368,7 @@ impl View<'_> {
             }
         });
         if self.args.json {
-            return shown
-                .map(|row| Ok(serde_json::to_string(&row).map_err(Failure::of(Cause::SetUp))? + "\n"))
-                .collect();
+            return json_lines(shown);
         }
         let text = aligned(&shown.collect::<Vec<_>>());
         Ok(match rows.count() {

@@ -5,11 +5,11 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use ordeal_harness_core::internal::{RunResult, has_episodes, printable, repeated};
+use ordeal_harness_core::internal::{RunResult, has_episodes, millis, printable, repeated};
 use ordeal_history::display::{counted, shell_word};
 
 use super::output::print;
-use super::{CommandResult, Failure, StoreArgs, time};
+use super::{CommandResult, StoreArgs, input_error, set_up_error, time};
 use crate::artifacts::{LATEST, Reproduction, Requirement, RunDir, RunState, Store, Summary};
 use crate::exit::Cause;
 use crate::lab::NetChoice;
@@ -82,16 +82,15 @@ pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
     if original.code == 0 {
         let error =
             anyhow::anyhow!("run {} did not fail\nhint: `ordeal list` shows those that did", run.name());
-        return Err(Failure { cause: Cause::BadInput, error });
+        return Err(input_error(error));
     }
     if original.code == Cause::Requirement.code() {
-        let error = anyhow::anyhow!(
+        return Err(input_error(anyhow::anyhow!(
             "run {} completed too few operations, and a shorter run would complete even fewer\n\
              hint: `{}` shows how often that happens",
             run.name(),
             ordeal_harness_core::internal::repeat::command(run.path())
-        );
-        return Err(Failure { cause: Cause::BadInput, error });
+        )));
     }
     // A change of members or shards cannot simply be made again.
     let faults = &original.script.faults;
@@ -103,11 +102,10 @@ pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
         (original.kind, original.window_ms) = (None, None);
     }
     original.options.repeat = original.window_ms.map(|_| true);
-    let mut options = run.read_options().map_err(Failure::of(Cause::BadInput))?;
+    let mut options = run.read_options().map_err(input_error)?;
     options.repeat = original.options.repeat;
     let replays = run.path().join("replays");
-    let pool =
-        Pool::new(&original, args.net, replays.clone(), args.jobs).map_err(Failure::of(Cause::SetUp))?;
+    let pool = Pool::new(&original, args.net, replays.clone(), args.jobs).map_err(set_up_error)?;
     say(&format!("looking for {} with {} replays at a time", original.failure(), pool.jobs));
     let (last_failed, upcoming, measured, fatal_error) = Default::default();
     let mut replayer = Replayer {
@@ -129,7 +127,7 @@ pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
     drop(pool);
     remove_others(&replays, last_failed.as_deref());
     if let Some(error) = fatal_error.filter(|_| interrupted.is_none()) {
-        return Err(Failure { cause: Cause::SetUp, error });
+        return Err(set_up_error(error));
     }
     let Some(shrunk) = shrunk else {
         let text = format!("none of {replay_count} replays reproduced {}\n", original.failure());
@@ -138,7 +136,7 @@ pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
     let measured = measured.get(&shrunk.script.to_string()).copied().unwrap_or_default();
     run.write_shrunk_with(&shrunk.script, &options, &shrunk.to_string())
         .and_then(|()| run.add_reproduction(&run.shrunk(), measured))
-        .map_err(Failure::of(Cause::SetUp))?;
+        .map_err(set_up_error)?;
     let command = command(&run.shrunk().display().to_string(), original.requirements(&shrunk.script));
     let (schedule, per_minute) = (options.schedule(&shrunk.script), measured.per_minute());
     let text =
@@ -200,7 +198,7 @@ impl Replayer<'_> {
             None => shown_ms(dir.path(), &summary)?,
         };
         let measured = self.measured.entry(script.to_string()).or_default();
-        measured.note(failed, took.as_millis().try_into().unwrap_or(u64::MAX));
+        measured.note(failed, millis(took));
         let end = match diagnosis.as_ref().and_then(|it| it.kinds.first()) {
             _ if failed => "failed".to_owned(),
             Some(kind) => format!("failed in another way ({})", printable(kind)),

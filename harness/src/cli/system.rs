@@ -12,8 +12,7 @@ use ordeal_harness_core::internal::{EXAMPLE, FILE_NAME, PRESETS, SystemSummary, 
 use serde_json::json;
 
 use super::output::{print, print_json};
-use super::{CommandResult, Failure};
-use crate::exit::Cause;
+use super::{CommandResult, Failure, set_up_error};
 use crate::lab::NetChoice;
 use crate::run::preflight;
 use crate::run::replay::{Entry, enter};
@@ -69,12 +68,10 @@ enum SystemCommand {
 pub(super) fn execute(args: &SystemArgs) -> CommandResult {
     match &args.command {
         SystemCommand::List { system, json } => list(system.as_deref(), *json),
-        SystemCommand::Init { dir, from } => {
-            print(&init(dir, from.as_deref()).map_err(Failure::of(Cause::SetUp))?, 0)
-        }
+        SystemCommand::Init { dir, from } => print(&init(dir, from.as_deref()).map_err(set_up_error)?, 0),
         SystemCommand::Check { system, compose, set } => {
             let name = system.as_ref().or(compose.as_ref()).expect("clap requires one");
-            check(&load(name, set)?).map_err(Failure::of(Cause::SetUp))
+            check(&load(name, set)?).map_err(set_up_error)
         }
     }
 }

@@ -24,7 +24,7 @@ use serde::Serialize;
 use self::total::Total;
 use super::input::{HistoryArgs, Subject, warn};
 use super::output::{print, print_json};
-use super::{CommandResult, Failure};
+use super::{CommandResult, Failure, input_error, set_up_error, usage_error};
 use crate::artifacts::{
     AnomalyRecord, Availability, Diagnosis, Event, Requirement, RunDir, RunState, RunVerdict, Store,
     StoreError,
@@ -161,20 +161,12 @@ struct CheckFailure<'a> {
     error: String,
 }
 
-impl CheckFailure<'_> {
-    fn of<'a>(file: &'a str, failure: &Failure) -> CheckFailure<'a> {
-        let (exit, error) = (failure.cause.code(), explain(&failure.error));
-        let verdict = if failure.cause == Cause::BadInput { "damaged" } else { "not_judged" };
-        CheckFailure { version: 1, file, verdict, exit, error }
-    }
-}
-
 pub(super) fn execute(args: &CheckArgs) -> CommandResult {
     // Only its test executable has the checker of a Rust workload. Without that, the stored answer is used.
     let runs = args.what.iter().filter_map(|what| Store::at(&args.history.store.store).find(what).ok());
     let is_built = |options: &Options| options.test_bin.as_ref().is_some_and(|path| path.is_file());
     if let Some(options) = runs.filter_map(|run| run.read_options().ok()).find(is_built)
-        && let Some(code) = crate::run::replay::delegate(&options).map_err(Failure::of(Cause::SetUp))?
+        && let Some(code) = crate::run::replay::delegate(&options).map_err(set_up_error)?
     {
         return Ok(code.into());
     }
@@ -215,7 +207,9 @@ fn print_result(
         Err(failure) => failure,
     };
     if args.json {
-        print_json(&CheckFailure::of(file, &failure), 0)?;
+        let verdict = if failure.cause == Cause::BadInput { "damaged" } else { "not_judged" };
+        let error = explain(&failure.error);
+        print_json(&CheckFailure { version: 1, file, verdict, exit: failure.cause.code(), error }, 0)?;
     }
     if is_alone {
         return Err(failure);
@@ -253,27 +247,18 @@ fn resume(total: &Total) -> Failure {
     let (mut command, mut args) = (Command::new("/proc/self/exe"), std::env::args_os());
     command.arg0(args.next().unwrap_or_default()).args(args);
     let error = command.env(RESUME_VARIABLE, serde_json::json!(total).to_string()).exec();
-    Failure { cause: Cause::SetUp, error: anyhow::Error::new(error).context("check the remaining files") }
-}
-
-fn cause_of(verdict: RunVerdict) -> Option<Cause> {
-    match verdict {
-        RunVerdict::Valid => None,
-        RunVerdict::NotLinearizable | RunVerdict::Unsafe => Some(Cause::NotLinearizable),
-        RunVerdict::Unknown | RunVerdict::NotJudged => Some(Cause::Undecided),
-    }
+    set_up_error(anyhow::Error::new(error).context("check the remaining files"))
 }
 
 fn check(args: &CheckArgs, what: &str, subject: &Subject) -> Result<Checked, Failure> {
     // Availability and the state of the nodes are properties of the whole run, not of some keys.
     let run = subject.run.as_ref().filter(|_| args.history.key.is_empty());
-    let mut stored = run.map(Stored::of).transpose().map_err(Failure::of(Cause::BadInput))?.flatten();
+    let mut stored = run.map(Stored::of).transpose().map_err(input_error)?.flatten();
     if let Some((first, speed)) = args.require.first().zip(run.and_then(fast_speed)) {
-        let error = anyhow::anyhow!(
+        return Err(usage_error(anyhow::anyhow!(
             "--require {first} cannot be checked at speed {speed}, which `{what}` had\n\
              hint: measure availability with `ordeal run --speed 1`"
-        );
-        return Err(Failure { cause: Cause::Usage, error });
+        )));
     }
     require(&mut stored, &args.require, what)?;
     let shards = stored.as_ref().map(|stored| stored.shards);
@@ -300,7 +285,7 @@ fn check(args: &CheckArgs, what: &str, subject: &Subject) -> Result<Checked, Fai
             check::Checked::Other(analysis) => {
                 let mut requests = RequestLog::default();
                 if let Some((run, shards)) = run.zip(shards) {
-                    requests.add(&recorded(run).map_err(Failure::of(Cause::BadInput))?.0, shards);
+                    requests.add(&recorded(run).map_err(input_error)?.0, shards);
                 }
                 let failed = subject.run.as_ref().filter(|_| analysis.verdict == Verdict::Invalid);
                 let examined =
@@ -400,25 +385,20 @@ impl Checked {
         analysis.counterexample = anomalies.first().map(|first| first.operations.clone()).unwrap_or_default();
         (analysis.counts, analysis.keys, analysis.elapsed_ms) =
             (report.counts, report.keys.len(), report.elapsed_ms);
-        let (promises, anomalies_count) = (Some(promises), report.anomalies.len().max(anomalies.len()));
-        (
-            Checked {
-                anomalies,
-                anomalies_count,
-                diagnosis,
-                failing,
-                promises,
-                warnings,
-                ..Checked::of(subject, analysis)
-            },
-            requests,
-        )
+        let mut checked = Checked::of(subject, analysis);
+        checked.anomalies_count = report.anomalies.len().max(anomalies.len());
+        (Checked { anomalies, diagnosis, failing, promises: Some(promises), warnings, ..checked }, requests)
     }
 
     /// Returns the reasons for a non-zero exit code.
     fn causes(&self) -> Vec<Cause> {
+        let cause = match self.verdict {
+            RunVerdict::Valid => None,
+            RunVerdict::NotLinearizable | RunVerdict::Unsafe => Some(Cause::NotLinearizable),
+            RunVerdict::Unknown | RunVerdict::NotJudged => Some(Cause::Undecided),
+        };
         let is_late = !self.late.is_empty();
-        cause_of(self.verdict).into_iter().chain(is_late.then_some(Cause::Availability)).collect()
+        cause.into_iter().chain(is_late.then_some(Cause::Availability)).collect()
     }
 
     /// The verdict and its sentence.
@@ -481,12 +461,11 @@ fn fast_speed(run: &RunDir) -> Option<u32> {
 fn require(stored: &mut Option<Stored>, requirements: &[Requirement], what: &str) -> Result<(), Failure> {
     let Some(first) = requirements.first() else { return Ok(()) };
     let Some(stored) = stored else {
-        let error = anyhow::anyhow!(
+        return Err(usage_error(anyhow::anyhow!(
             "--require {first}: no faults are known for `{what}`\nhint: name a run (`ordeal list`) that is not a scenario"
-        );
-        return Err(Failure { cause: Cause::Usage, error });
+        )));
     };
-    check_measurable(requirements, &stored.kinds).map_err(Failure::of(Cause::Usage))?;
+    check_measurable(requirements, &stored.kinds).map_err(usage_error)?;
     stored.requirements.extend(requirements);
     Ok(())
 }
