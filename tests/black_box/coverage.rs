@@ -179,7 +179,8 @@ fn clients_alone_show_a_failover_of_etcd() {
     // of them times out at least twice before the election.
     let settings = "set system etcd/system.toml\nset set election_ms=2000\nset op-timeout 800ms\n\
                     set faults partition\nset time 36s";
-    example.write("episodes", &timed_episodes(settings, &["depose-leader"; 5]).replace("for 1\n", "for 15\n"));
+    example
+        .write("episodes", &timed_episodes(settings, &["depose-leader"; 5]).replace("for 1\n", "for 15\n"));
     let summary = example.json("run --schedule episodes --workload register --clients 72 --rate 150", 0);
     assert_reached(&summary, "depose-leader", "acknowledges writes after");
     assert!(summary["coverage"]["failover_ms"].as_u64() >= Some(400), "{}", summary["coverage"]);
@@ -204,7 +205,8 @@ fn etcd_takes_every_admin_action() {
     let settings = "set system etcd\nset set election_ms=300\nset set snapshot_count=20\n\
                     set faults kill,partition,members,transfer\nset time 1s";
     let names = ["depose-leader", "transfer", "action-compact", "action-defragment", "lagging-follower"];
-    example.write("episodes", &timed_episodes(settings, &[&names.repeat(2)[..], &["reconfigure"; 2]].concat()));
+    example
+        .write("episodes", &timed_episodes(settings, &[&names.repeat(2)[..], &["reconfigure"; 2]].concat()));
     let summary = example.json("run --schedule episodes --workload register --rate 100", 0);
     for (name, evidence) in [
         ("transfer", "transfer g1"),

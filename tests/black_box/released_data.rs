@@ -54,8 +54,16 @@ fn the_cluster_runs_night_export_and_crash_test_of_5e7d84f_open() {
 #[test]
 fn runs_with_and_without_version_1_of_the_problems_file_have_their_signatures() {
     for (archive, run, expected) in [
-        ("problems-1/run.tar.xz", "run", ["crash", "cluster failure: a node exited, exit code 3: FATAL: no log #"]),
-        ("workload-1/runs.tar.xz", "tickets", ["anomaly", "violation: ticket # of desk b was handed out twice"]),
+        (
+            "problems-1/run.tar.xz",
+            "run",
+            ["crash", "cluster failure: a node exited, exit code 3: FATAL: no log #"],
+        ),
+        (
+            "workload-1/runs.tar.xz",
+            "tickets",
+            ["anomaly", "violation: ticket # of desk b was handed out twice"],
+        ),
     ] {
         let dir = tempfile::tempdir().unwrap();
         let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases").join(archive);

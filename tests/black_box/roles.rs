@@ -88,15 +88,23 @@ fn added_fault_kinds_run_from_a_schedule_and_keep_their_names() {
     example.write("faults", schedule);
     for path in ["faults", "ordeal-runs/latest/schedule"] {
         let summary = example.json(&format!("run --system system.toml --schedule {path}"), 0);
-        let by_name = json!({"kill-process": 1, "pause-process": 1, "cut-clients": 1, "pause-clients": 1, "pause": 1});
+        let by_name =
+            json!({"kill-process": 1, "pause-process": 1, "cut-clients": 1, "pause-clients": 1, "pause": 1});
         assert_eq!(summary["coverage"]["faults"], by_name, "{summary}");
-        let counts = summary["faults"].as_array().unwrap().iter().map(|count| json!([count["kind"], count["undone"]]));
+        let counts =
+            summary["faults"].as_array().unwrap().iter().map(|count| json!([count["kind"], count["undone"]]));
         assert_eq!(Value::from_iter(counts), json!([["kill", 1], ["pause", 3], ["partition", 1]]));
     }
     let events = example.read("ordeal-runs/latest/events.jsonl");
     let first = events.lines().map(super::json).find(|event| event["event"] == "fault_began").unwrap();
     assert_eq!([&first["kind"], &first["true_kind"]], ["kill", "kill-process"]);
-    assert!(example.run("show").exits(0).stdout.contains("1 pause and 1 process pause and 1 client pause verified"));
+    assert!(
+        example
+            .run("show")
+            .exits(0)
+            .stdout
+            .contains("1 pause and 1 process pause and 1 client pause verified")
+    );
 }
 
 #[test]

@@ -16,10 +16,8 @@ pub fn one_line(text: &str) -> String {
 /// Formats the last lines of a program's output for the end of an error message.
 pub fn quote_tail(output: &str) -> String {
     let lines: Vec<&str> = output.lines().filter(|line| !line.trim().is_empty()).collect();
-    lines[lines.len().saturating_sub(10)..]
-        .iter()
-        .map(|line| format!("\n{QUOTE}{}", printable(line)))
-        .collect()
+    let tail = &lines[lines.len().saturating_sub(10)..];
+    tail.iter().map(|line| format!("\n{QUOTE}{}", printable(line))).collect()
 }
 
 /// Separates the message of an error from the lines that [`quote_tail`] added to it.

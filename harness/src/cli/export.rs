@@ -133,10 +133,8 @@ fn failed(run: &RunDir) -> anyhow::Result<Summary> {
 fn create_staging_dir(out: &Path) -> std::io::Result<tempfile::TempDir> {
     let parent = if out.is_dir() { out.to_owned() } else { std::path::absolute(out)?.with_file_name("") };
     fs::create_dir_all(&parent)?;
-    tempfile::Builder::new()
-        .prefix(".export")
-        .permissions(PermissionsExt::from_mode(0o777))
-        .tempdir_in(parent)
+    let mode = PermissionsExt::from_mode(0o777);
+    tempfile::Builder::new().prefix(".export").permissions(mode).tempdir_in(parent)
 }
 
 /// An existing directory is filled and not replaced, because it may be the working directory.

@@ -127,18 +127,11 @@ impl HistoryArgs {
         // A history file in the directory of a run has that run's final reads.
         let parent =
             || Store::at(Path::new("")).find(path.parent()?.to_str()?).ok().filter(|it| it.history() == path);
-        pipeline.final_from_ns = run
-            .clone()
-            .or_else(parent)
-            .filter(|it| it.events().exists())
-            .as_ref()
-            .map(histories::final_from_ns);
+        let recorded = run.clone().or_else(parent).filter(|dir| dir.events().exists());
+        pipeline.final_from_ns = recorded.as_ref().map(histories::final_from_ns);
         (pipeline.budget, pipeline.negative_balances) = (budget, self.negative_balances);
-        let spans = run
-            .as_ref()
-            .and_then(|run| run.read_events().ok())
-            .map(|events| spans(&events))
-            .unwrap_or_default();
+        let events = run.as_ref().and_then(|run| run.read_events().ok());
+        let spans = events.map(|events| spans(&events)).unwrap_or_default();
         let name = if run.is_some() { path.display().to_string() } else { what.to_owned() };
         Ok(Subject {
             name,
@@ -160,10 +153,9 @@ impl HistoryArgs {
                 .and_then(|record| record.result)
                 .is_some_and(|result| result.history == 0);
         if !self.consistency_models.is_empty() {
-            let accepts_levels = all
-                .iter_mut()
-                .enumerate()
-                .filter(|(at, it)| *at == 0 || !it.recording.consistency_models.is_empty());
+            let numbered = all.iter_mut().enumerate();
+            let accepts_levels =
+                numbered.filter(|(at, part)| *at == 0 || !part.recording.consistency_models.is_empty());
             accepts_levels
                 .for_each(|(_, it)| it.recording.consistency_models.clone_from(&self.consistency_models));
         }

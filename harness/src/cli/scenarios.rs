@@ -148,11 +148,8 @@ fn outcome(summary: &Summary) -> String {
 }
 
 fn table(summaries: &[Summary]) -> String {
-    let width = summaries
-        .iter()
-        .map(|summary| summary.scenario.as_deref().unwrap_or_default().len())
-        .max()
-        .unwrap_or(0);
+    let names = summaries.iter().filter_map(|summary| summary.scenario.as_deref());
+    let width = names.map(str::len).max().unwrap_or(0);
     let mut text = String::new();
     for summary in summaries {
         let name = summary.scenario.as_deref().unwrap_or_default();

@@ -221,12 +221,8 @@ impl View<'_> {
             return print_json(&line, 0);
         }
         let busiest: BTreeSet<_> = keys.iter().map(|(key, count)| (count, key)).collect();
-        let mut busiest: Vec<_> = busiest
-            .iter()
-            .rev()
-            .take(10)
-            .map(|(count, key)| format!("{} ({count})", printable(key)))
-            .collect();
+        let top = busiest.iter().rev().take(10);
+        let mut busiest = Vec::from_iter(top.map(|(count, key)| format!("{} ({count})", printable(key))));
         busiest.extend((keys.len() > busiest.len()).then(|| "…".to_owned()));
         let Operations { completed, failed, unknown } = operations;
         let lines = [
@@ -346,11 +342,8 @@ impl View<'_> {
     ) -> Result<String, Failure> {
         let limit = if self.args.failing { usize::MAX } else { self.limit() };
         let shown = rows.by_ref().take(limit).map(|row| {
-            let faults = self
-                .subject
-                .spans
-                .iter()
-                .filter(|span| span.in_force(row.invoked_ns, row.returned_ns.unwrap_or(u64::MAX)));
+            let returned_ns = row.returned_ns.unwrap_or(u64::MAX);
+            let faults = self.subject.spans.iter().filter(|span| span.in_force(row.invoked_ns, returned_ns));
             Row {
                 version: 1,
                 operation: row.id,

@@ -106,10 +106,9 @@ fn describe(system: &SystemSummary) -> String {
         row("--set", &format!("{name}={}", values.join("|")));
     }
     system.vary.iter().for_each(|(name, values)| row("varies", &format!("{name}: {}", values.join(", "))));
-    system
-        .vary_fast
-        .iter()
-        .for_each(|(name, values)| row("if fast", &format!("{name}: {}", values.join(", "))));
+    for (name, values) in &system.vary_fast {
+        row("if fast", &format!("{name}: {}", values.join(", ")));
+    }
     if !system.actions.is_empty() {
         row("actions", &system.actions.join(", "));
     }

@@ -129,10 +129,8 @@ impl Bundle {
     pub(super) fn images(&self) -> std::collections::BTreeSet<String> {
         let digests =
             self.table.iter().chain(&self.older).filter_map(|table| table.get("digests")?.as_table());
-        digests
-            .flatten()
-            .filter_map(|(reference, id)| Some(format!("{reference} ({})", id.as_str()?)))
-            .collect()
+        let pairs = digests.flatten();
+        pairs.filter_map(|(reference, id)| Some(format!("{reference} ({})", id.as_str()?))).collect()
     }
 
     fn point_at_copies(&mut self) {
@@ -158,11 +156,9 @@ impl Bundle {
                 removed.push(format!("Pass the executable {} to `ordeal run --node-bin`.", file_name(path)));
             }
             *path = base.join(file_name(path));
-            script
-                .asked
-                .node_args
-                .iter_mut()
-                .for_each(|it| *it = layout.rewrite(it, &base.to_string_lossy()));
+            for argument in &mut script.asked.node_args {
+                *argument = layout.rewrite(argument, &base.to_string_lossy());
+            }
         }
         options.upgrade_from.take_if(|_| self.older.is_some());
         for (flag, path) in

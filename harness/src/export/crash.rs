@@ -124,11 +124,8 @@ impl CrashExport {
         let test = regex_lite::escape(&self.dir.parent().unwrap_or(&self.dir).to_string_lossy());
         let mount = Regex::new(&format!(r#"({test}|/[^\s"'=:,/][^\s"'=:,]*)/scratch/n1/data"#))?;
         let disk = out.join(DISK).canonicalize()?;
-        let names = bundle
-            .table
-            .iter()
-            .filter_map(|table| table.get("files")?.as_table())
-            .flat_map(toml::Table::keys);
+        let files = bundle.table.as_ref().and_then(|table| table.get("files")?.as_table());
+        let names = files.into_iter().flat_map(toml::Table::keys);
         for path in
             names.filter_map(|name| disk.join(name).canonicalize().ok()).filter(|it| it.starts_with(&disk))
         {

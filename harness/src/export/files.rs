@@ -202,11 +202,8 @@ fn words<'a>(text: &'a str, punctuation: &str) -> BTreeSet<&'a str> {
 
 /// Returns the names in a directory, without hidden files, caches and stored runs.
 fn entries(dir: &Path) -> BTreeSet<String> {
-    let names = fs::read_dir(dir)
-        .into_iter()
-        .flatten()
-        .flatten()
-        .filter_map(|entry| entry.file_name().into_string().ok());
+    let entries = fs::read_dir(dir).into_iter().flatten().flatten();
+    let names = entries.filter_map(|entry| entry.file_name().into_string().ok());
     names.filter(|name| !name.starts_with('.') && name != "__pycache__" && name != "ordeal-runs").collect()
 }
 

@@ -112,10 +112,11 @@ pub(super) fn collect_table(files: &mut Files, table: &Table) {
             "parameters" => {}
             "volumes" => {
                 let source = text.split_once(':').map(|(source, _)| files.resolve(source.replace(HERE, ".")));
-                source
-                    .iter()
-                    .filter(|path| path.exists() && !text.starts_with(char::is_alphanumeric))
-                    .for_each(|path| files.add(path));
+                for path in
+                    source.iter().filter(|path| path.exists() && !text.starts_with(char::is_alphanumeric))
+                {
+                    files.add(path);
+                }
             }
             "commands" if key == "dir" => {
                 // The system's own directory is never taken whole.
@@ -161,10 +162,9 @@ pub(super) fn visit(table: &mut Table, action: &mut dyn FnMut(&str, &str, &mut S
         for (key, value) in table.iter_mut().filter(|(key, _)| !PROSE.contains(&key.as_str())) {
             match value.as_array_mut().filter(|_| key == "role") {
                 Some(roles) => {
-                    roles
-                        .iter_mut()
-                        .filter_map(Value::as_table_mut)
-                        .for_each(|it| top(it, has_image, action));
+                    for role in roles.iter_mut().filter_map(Value::as_table_mut) {
+                        top(role, has_image, action);
+                    }
                 }
                 None if has_image && IN_IMAGE.contains(&key.as_str()) => {}
                 None => descend(key, key, value, action),

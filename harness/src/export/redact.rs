@@ -109,11 +109,8 @@ impl Redactor {
         let (line, mut kept, mut from) = (self.text(line), String::new(), 0);
         for (at, _) in line.match_indices(['=', ':']) {
             let Some(before) = line.get(from..at) else { continue };
-            let name = before
-                .trim_end_matches(['"', '\'', ' '])
-                .rsplit(|it| !is_name_char(it))
-                .next()
-                .unwrap_or_default();
+            let unquoted = before.trim_end_matches(['"', '\'', ' ']);
+            let name = unquoted.rsplit(|letter| !is_name_char(letter)).next().unwrap_or_default();
             let rest = line[at + 1..].trim_start_matches(['"', '\'', ' ']);
             let value = rest.split(['"', '\'', ' ', ',', ';']).next().unwrap_or_default();
             // A number is more likely a fencing token or a setting.

@@ -204,10 +204,8 @@ fn incidents(export: &RunExport<'_>, diagnosis: Option<&Diagnosis>) -> Vec<Strin
     let omitted = all.len().saturating_sub(INCIDENTS_MAX);
     let note = (omitted > 0).then(|| format!("({omitted} earlier events are in logs.txt)"));
     let none = all.is_empty().then(|| "none".to_owned());
-    note.into_iter()
-        .chain(none)
-        .chain(all[omitted..].iter().map(|incident| incident.line().to_string()))
-        .collect()
+    let lines = all[omitted..].iter().map(|incident| incident.line().to_string());
+    note.into_iter().chain(none).chain(lines).collect()
 }
 
 /// Returns each rare line between the neighbouring lines of its node.

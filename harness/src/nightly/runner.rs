@@ -458,12 +458,8 @@ impl Runner<'_> {
         match &job.task.purpose {
             Purpose::Canary => self.finish_canary(job, &outcome)?,
             Purpose::Explore { profile, retry_of } => {
-                let is_optional = self
-                    .settings
-                    .config
-                    .profiles
-                    .iter()
-                    .any(|other| other.name == *profile && other.optional);
+                let profiles = &self.settings.config.profiles;
+                let is_optional = profiles.iter().any(|other| other.name == *profile && other.optional);
                 if is_optional && is_refused {
                     self.skip(job, profile, outcome.message());
                 } else {
@@ -476,11 +472,8 @@ impl Runner<'_> {
             }
             Purpose::Stored { signature, code } => {
                 if !is_inconclusive(outcome.code) {
-                    self.tonight_mut()
-                        .replays
-                        .entry(signature.clone())
-                        .or_default()
-                        .note(outcome.reproduces(signature, *code));
+                    let replays = self.tonight_mut().replays.entry(signature.clone()).or_default();
+                    replays.note(outcome.reproduces(signature, *code));
                 }
                 self.finish_run(job, STORED, None, &outcome)?;
             }
@@ -603,11 +596,8 @@ impl Runner<'_> {
     /// Moves the files of a run into the store.
     fn keep_run(&self, job: &Job, profile: &str, outcome: &ChildRun) -> anyhow::Result<Example> {
         // The executed schedule of a set-up error may lack the fault that failed.
-        let summary = outcome
-            .result
-            .as_ref()
-            .map(|result| &result.summary)
-            .filter(|summary| summary.scenario.is_none() && !is_inconclusive(summary.exit));
+        let summary = outcome.result.as_ref().map(|result| &result.summary);
+        let summary = summary.filter(|summary| summary.scenario.is_none() && !is_inconclusive(summary.exit));
         let recipe = match summary.and_then(|summary| fs::read_to_string(summary.run_dir().schedule()).ok()) {
             Some(schedule) => job.task.recipe.with_schedule(&schedule, &self.settings.target),
             None => job.task.recipe.clone(),

@@ -39,6 +39,7 @@ pub fn cluster_slots(count: usize) {
 }
 
 fn open(name: &str) -> File {
-    let path = std::env::current_exe().expect("the test's path").with_file_name(format!("cluster-slot-{name}"));
+    let path =
+        std::env::current_exe().expect("the test's path").with_file_name(format!("cluster-slot-{name}"));
     File::create(path).expect("the file of a slot")
 }

@@ -136,10 +136,10 @@ impl fmt::Display for FrameCounts {
             (overtaken, "overtaken"),
             (swallowed, "dropped at cut links"),
         ];
-        outcomes
-            .into_iter()
-            .filter(|(count, _)| **count > 0)
-            .try_for_each(|(count, description)| write!(f, ", {count} {description}"))
+        for (count, description) in outcomes.into_iter().filter(|(count, _)| **count > 0) {
+            write!(f, ", {count} {description}")?;
+        }
+        Ok(())
     }
 }
 

@@ -135,10 +135,8 @@ impl RunResult {
         let is_of_history =
             |first: &Problem| matches!(first.cause, Cause::NotLinearizable | Cause::Undecided);
         let shows_undecided = self.problems.first().is_some_and(is_of_history);
-        self.problems
-            .iter()
-            .skip(1)
-            .filter(move |problem| shows_undecided || problem.cause != Cause::Undecided)
+        let others = self.problems.iter().skip(1);
+        others.filter(move |problem| shows_undecided || problem.cause != Cause::Undecided)
     }
 
     /// Returns the problems that a night groups: one for each signature, the most serious first.

@@ -165,10 +165,8 @@ pub(super) fn prepare_jobs(system: &ExternalSystem) -> anyhow::Result<()> {
     system.jobs().into_iter().try_for_each(|job| {
         let place = system.place_of(job)?;
         fs::create_dir_all(&place.dir)?;
-        system
-            .version_of(job)
-            .write_files(&place, &place.dir)
-            .with_context(|| format!("prepare {}", system.label(job)))
+        let written = system.version_of(job).write_files(&place, &place.dir);
+        written.with_context(|| format!("prepare {}", system.label(job)))
     })
 }
 

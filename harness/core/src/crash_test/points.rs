@@ -87,10 +87,8 @@ impl SyncPoints {
             match (&entry.event, entry.ino) {
                 (Event::Call(_, Some((offset, length))), Some(ino)) => {
                     let sector = Torn::Sector.bytes();
-                    unsynced
-                        .entry(ino)
-                        .or_default()
-                        .extend(offset / sector..(offset + length).div_ceil(sector));
+                    let sectors = offset / sector..(offset + length).div_ceil(sector);
+                    unsynced.entry(ino).or_default().extend(sectors);
                 }
                 (event, Some(ino)) if event.is(CallKind::Sync) => {
                     let sectors = unsynced.remove(&ino).unwrap_or_default();

@@ -331,11 +331,8 @@ impl<'a> Tester<'a> {
         failure: Failure,
     ) -> anyhow::Result<Option<Failure>> {
         let is_familiar = || {
-            self.ledger()
-                .summary
-                .findings
-                .iter()
-                .any(|it| it.problem.has_signature(&failure.problem.signature))
+            let signature = &failure.problem.signature;
+            self.ledger().summary.findings.iter().any(|found| found.problem.has_signature(signature))
         };
         if !failure.had_company || self.interrupt.is_requested() || is_familiar() {
             return Ok(Some(failure));

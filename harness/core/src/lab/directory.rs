@@ -79,10 +79,8 @@ pub(in crate::lab) fn main(args: &[OsString]) -> anyhow::Result<()> {
         _ if hidden.exists() => unhide(&hidden, to),
         _ => fs::create_dir_all(to),
     };
-    prepared
-        .and_then(|()| remove_extra(to, from))
-        .and_then(|()| copy(from, to, false))
-        .with_context(|| format!("copy {} to {}", from.display(), to.display()))
+    let copied = prepared.and_then(|()| remove_extra(to, from)).and_then(|()| copy(from, to, false));
+    copied.with_context(|| format!("copy {} to {}", from.display(), to.display()))
 }
 
 /// Returns the entries of a directory, without the displaced files.

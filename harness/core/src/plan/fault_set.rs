@@ -92,10 +92,8 @@ impl FaultSet {
             }
             FaultSet::Named(kinds) => (kinds.clone(), kinds),
         };
-        let left_out: Vec<LeftOut> = requested
-            .iter()
-            .filter_map(|&kind| Some((kind, capabilities.obstacle(kind, is_uniform)?)))
-            .collect();
+        let with_obstacle = |&kind: &FaultKind| Some((kind, capabilities.obstacle(kind, is_uniform)?));
+        let left_out: Vec<LeftOut> = requested.iter().filter_map(with_obstacle).collect();
         if let Some((kind, reason)) = left_out.iter().find(|(kind, _)| required.contains(kind)) {
             let Capabilities { nodes, groups, .. } = capabilities;
             let more = match kind {

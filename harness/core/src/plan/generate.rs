@@ -96,13 +96,10 @@ fn tracks(settings: &Settings, count: usize) -> Vec<Vec<FaultKind>> {
 /// Reduces a fault with several victims to one if, with overlapping faults, it would stop every node.
 pub(super) fn spare(faults: &mut [PlannedFault], nodes: usize) {
     for at in 0..faults.len() {
-        let others: usize = faults
-            .iter()
-            .enumerate()
-            .filter(|&(other, _)| other != at)
-            .filter(|(_, other)| other.overlaps(&faults[at]))
-            .map(|(_, other)| other.victims().map_or(0, |victims| victims.count(nodes)))
-            .sum();
+        let overlapping =
+            faults.iter().enumerate().filter(|&(index, other)| index != at && other.overlaps(&faults[at]));
+        let victims = overlapping.filter_map(|(_, other)| other.victims());
+        let others: usize = victims.map(|victims| victims.count(nodes)).sum();
         if faults[at].fault.stops_nodes()
             && let Some(victims) = faults[at].fault.victims_mut()
             && victims.count(nodes) > 1

@@ -333,10 +333,8 @@ pub fn number(text: &str, low: f64, high: f64) -> Result<f64, String> {
 }
 
 fn rate(text: &str) -> Result<f64, String> {
-    number(text, 0.0, 0.0)
-        .map(f64::abs)
-        .or_else(|_| number(text, 0.001, 100_000.0))
-        .map_err(|error| error + ", or 0")
+    let zero = number(text, 0.0, 0.0).map(f64::abs);
+    zero.or_else(|_| number(text, 0.001, 100_000.0)).map_err(|error| error + ", or 0")
 }
 
 fn share(text: &str) -> Result<f64, String> {

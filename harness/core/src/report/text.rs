@@ -109,10 +109,8 @@ fn diagnosis_rows(diagnosis: &Diagnosis) -> Vec<(String, String)> {
 /// Returns the warnings, without those that the diagnosis states.
 fn warnings(run: &RunResult) -> impl Iterator<Item = &String> {
     let stated = run.diagnosis.as_ref().and_then(|diagnosis| Some(format!("{}: ", diagnosis.kinds.first()?)));
-    run.summary
-        .warnings
-        .iter()
-        .filter(move |warning| stated.as_ref().is_none_or(|start| !warning.starts_with(start)))
+    let warnings = run.summary.warnings.iter();
+    warnings.filter(move |warning| stated.as_ref().is_none_or(|start| !warning.starts_with(start)))
 }
 
 /// Says why the run tested less than it might have.

@@ -90,10 +90,9 @@ impl History {
         let writes = before.iter().rev().filter(|it| !matches!(it.call, Call::Read | Call::Txn(_)));
         let written = Vec::from_iter(writes.map(|it| &it.key).filter(|key| seen.insert(*key)));
         let step = written.len().div_ceil(SAMPLE_KEYS);
-        let chosen = written
-            .into_iter()
-            .enumerate()
-            .filter(|(age, key)| *age < SAMPLE_KEYS || age % step == 0 || wanted == Some(&***key));
+        let by_age = written.into_iter().enumerate();
+        let chosen =
+            by_age.filter(|(age, key)| *age < SAMPLE_KEYS || age % step == 0 || wanted == Some(&***key));
         let keys = Vec::from_iter(chosen.map(|(_, key)| Arc::clone(key)));
         let renumbered = (0..).zip(before.iter().filter(|it| keys.contains(&it.key)));
         let events =

@@ -138,11 +138,9 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
     let run = format!("seed {seed} (--seed {seed} repeats the plan), run {path}");
     let lines = transport.introduce(spec, &choice, if kinds.is_empty() { "none" } else { &kinds }, run);
     let warning = memory::free_bytes().and_then(|free| memory::low_memory_warning(settings, free));
-    lines
-        .iter()
-        .chain(&warning)
-        .chain(&describe_roles(&capabilities.roles))
-        .for_each(|line| screen.say(line));
+    for line in lines.iter().chain(&warning).chain(&describe_roles(&capabilities.roles)) {
+        screen.say(line);
+    }
     let roles = Vec::from_iter(capabilities.roles.iter().filter(|role| !role.name.is_empty()).cloned());
     if options.auto_time {
         let (count, minutes) = (session.plan.faults.len(), Options::AUTO_TIME_MAX.as_secs() / 60);
@@ -205,11 +203,8 @@ fn describe_roles(roles: &[NodeRole]) -> Vec<String> {
                 "note: {subject} has no volume of its own, so it gets no power or disk faults; see `volumes`"
             )
         });
-    (!named.is_empty())
-        .then(|| format!("roles: {}", named.join("; ")))
-        .into_iter()
-        .chain(without_disk)
-        .collect()
+    let roles = (!named.is_empty()).then(|| format!("roles: {}", named.join("; ")));
+    roles.into_iter().chain(without_disk).collect()
 }
 
 /// Refuses admin faults if the system under test has no admin API.

@@ -34,11 +34,8 @@ impl Run<'_> {
         };
         faults.sort_by_key(|planned| planned.at_ms);
         // From here on, the run is one of the length that it turned out to have.
-        let time_ms = self
-            .spec
-            .options
-            .auto_time
-            .then(|| faults.iter().map(PlannedFault::until_ms).fold(TIME_MS_MIN, u64::max));
+        let end_ms = faults.iter().map(PlannedFault::until_ms).fold(TIME_MS_MIN, u64::max);
+        let time_ms = self.spec.options.auto_time.then_some(end_ms);
         if let Some(time_ms) = time_ms {
             let mut plan = self.session.plan.clone();
             plan.settings.time_ms = time_ms;

@@ -263,12 +263,8 @@ impl Measurements<'_> {
 impl Shard {
     fn sort(&mut self) {
         self.requests.sort_unstable_by_key(|request| request.called_ns);
-        self.successes = self
-            .requests
-            .iter()
-            .filter(|request| request.is_success)
-            .map(|request| request.ended_ns)
-            .collect();
+        let successes = self.requests.iter().filter(|request| request.is_success);
+        self.successes = successes.map(|request| request.ended_ns).collect();
         self.successes.sort_unstable();
         let is_endless = |request: &&Request| request.ended_ns == u64::MAX;
         self.endless = self.requests.iter().find(is_endless).map(|request| request.called_ns);

@@ -118,9 +118,9 @@ impl PartialCheck {
         let impact = leading.min_by_key(|impact| (!impact.is_lasting(), impact.effect, impact.window_ns.1));
         impact.iter().for_each(|impact| impact.promote(&mut anomalies));
         let failing = with_proofs(&anomalies, |record| {
-            self.failing
-                .iter()
-                .find(|it| it.operations == record.operations && it.sentence == record.sentence)
+            let mut failing = self.failing.iter();
+            failing
+                .find(|known| known.operations == record.operations && known.sentence == record.sentence)
                 .cloned()
         });
         let guarantees = self.tally.finish(&named, &report);

@@ -87,10 +87,8 @@ pub(super) fn rare_lines(
     let rare = templates.into_iter().filter(|(_, template)| template.outside <= OUTSIDE_MAX);
     let mut ranked = Vec::from_iter(rare.filter_map(|(text, Template { inside, outside, first })| {
         let (line, text) = (first?, text.to_lowercase());
-        let weight = WORDS
-            .iter()
-            .find(|(words, _)| words.iter().any(|word| text.contains(word)))
-            .map_or(0.0, |it| it.1);
+        let matched = WORDS.iter().find(|(words, _)| words.iter().any(|word| text.contains(word)));
+        let weight = matched.map_or(0.0, |(_, weight)| *weight);
         let score = weight - (outside as f64).ln_1p() - (inside as f64).ln() / 2.0;
         Some((score, RareLine { line, count: inside + outside }))
     }));

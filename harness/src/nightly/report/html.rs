@@ -138,10 +138,8 @@ impl Report {
                     (runs * 120).div_ceil(runs_max)
                 )
             }));
-            let groups = self
-                .groups
-                .iter()
-                .filter(|finding| finding.is_finding() && night.failures.contains_key(&finding.id));
+            let findings = self.groups.iter().filter(|group| group.is_finding());
+            let groups = findings.filter(|finding| night.failures.contains_key(&finding.id));
             let link = |finding: &Finding| {
                 format!("<a href=#g{0} title='{1}'>{0}</a> ", finding.id, Escaped(&finding.signature))
             };

@@ -44,10 +44,8 @@ impl Cluster {
                 // The limit applies to descriptor numbers, so it must leave `more` gaps below it.
                 let limit_for = |pid| {
                     let open = descriptors(pid)?;
-                    (0..)
-                        .filter(|number| !open.contains(number))
-                        .nth(more as usize)
-                        .context("a free descriptor")
+                    let mut free = (0..).filter(|number| !open.contains(number));
+                    free.nth(more as usize).context("a free descriptor")
                 };
                 let open = descriptors(pid)?.len();
                 let (limited, limit) = lower_all(&slot.process, pid, Limited::Files, limit_for)?;

@@ -594,10 +594,8 @@ impl Process {
     fn await_exit(&self, exits: &mpsc::Receiver<i32>) -> usize {
         let first = exits.iter().find_map(|pid| {
             let current = &mut self.life.locked().current;
-            let index = current
-                .roots
-                .iter()
-                .position(|root| *root == pid && !current.ignored_exits.contains(root))?;
+            let is_awaited = |root: &i32| *root == pid && !current.ignored_exits.contains(root);
+            let index = current.roots.iter().position(is_awaited)?;
             current.watchers = None;
             Some(index)
         });
@@ -628,10 +626,8 @@ impl Process {
         life.current.ended = status.or(Some(ExitStatus::from_raw(0)));
         let is_external = self.tree.is_some();
         let exited_on = |signal| status.is_some_and(|status| results_from(signal, status));
-        let is_requested = life
-            .current
-            .requested_signal
-            .is_some_and(|signal| exited_on(signal) || (is_external && signal == Signal::SIGTERM));
+        let explains_exit = |signal| exited_on(signal) || (is_external && signal == Signal::SIGTERM);
+        let is_requested = life.current.requested_signal.is_some_and(explains_exit);
         let may_abort = is_external || life.current.allowances_now().any(|it| it == ExitAllowance::Resources);
         let has_code = status.is_some_and(|status| status.code().is_some());
         let mut signals = statuses.iter().flatten().filter_map(|status| FatalSignal::of_status(*status));

@@ -142,10 +142,9 @@ impl Image {
                 .hash(&mut hasher);
             if let Some(content) = inode.content() {
                 content.size().hash(&mut hasher);
-                content
-                    .blocks()
-                    .nonzero()
-                    .for_each(|(offset, bytes)| (offset, crc32fast::hash(bytes)).hash(&mut hasher));
+                for (offset, bytes) in content.blocks().nonzero() {
+                    (offset, crc32fast::hash(bytes)).hash(&mut hasher);
+                }
             }
         }
         hasher.finish()

@@ -96,10 +96,9 @@ impl Tree {
                 (Some(content), S_IFREG) => {
                     let file = File::create_new(&path)?;
                     file.set_len(content.size() as u64)?;
-                    content
-                        .blocks()
-                        .nonzero()
-                        .try_for_each(|(at, bytes)| file.write_all_at(bytes, at as u64))?;
+                    for (at, bytes) in content.blocks().nonzero() {
+                        file.write_all_at(bytes, at as u64)?;
+                    }
                 }
                 (_, kind) => rustix::fs::mknodat(CWD, &path, FileType::from_raw_mode(kind), Mode::RWXU, 0)?,
             }

@@ -486,12 +486,8 @@ impl Filesystem for FuseDisk {
 
     fn listxattr(&self, _: &Request, ino: INodeNo, room: u32, reply: ReplyXattr) {
         let names = |inode: &Inode| {
-            inode
-                .attributes
-                .extended
-                .keys()
-                .flat_map(|name| name.as_bytes().iter().copied().chain([0]))
-                .collect()
+            let names = inode.attributes.extended.keys();
+            names.flat_map(|name| name.as_bytes().iter().copied().chain([0])).collect()
         };
         reply_xattr(self.state().tree.inode(ino.0).map(names), room, reply);
     }

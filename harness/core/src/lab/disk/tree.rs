@@ -91,12 +91,8 @@ impl Tree {
 
     /// Returns the bytes that all files occupy.
     pub(super) fn allocated(&self) -> usize {
-        self.inodes
-            .values()
-            .filter(|it| it.links > 0)
-            .filter_map(|it| it.content())
-            .map(Content::allocated)
-            .sum()
+        let linked = self.inodes.values().filter(|inode| inode.links > 0);
+        linked.filter_map(|inode| inode.content()).map(Content::allocated).sum()
     }
 
     /// Creates a file of the type in `mode`, with durable `bytes`. Without a name, it must be opened at once.

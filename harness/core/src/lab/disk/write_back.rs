@@ -17,11 +17,8 @@ pub(super) struct WriteBack(Child);
 impl WriteBack {
     pub(super) fn start(dir: &Path) -> io::Result<WriteBack> {
         let mut command = this_program();
-        command
-            .args(["lab-exec", "disk", "write-back"])
-            .arg(dir)
-            .stdin(Stdio::piped())
-            .stdout(Stdio::piped());
+        command.args(["lab-exec", "disk", "write-back"]).arg(dir);
+        command.stdin(Stdio::piped()).stdout(Stdio::piped());
         // In its own group, it does not receive the terminal's Ctrl-C.
         std::os::unix::process::CommandExt::process_group(&mut command, 0).spawn().map(WriteBack)
     }

@@ -245,10 +245,8 @@ fn format_digest(bytes: &[u8]) -> String {
 fn hex_of(digest: &str) -> anyhow::Result<&str> {
     let is_hex =
         |hex: &&str| hex.len() == 64 && hex.bytes().all(|it| matches!(it, b'0'..=b'9' | b'a'..=b'f'));
-    digest
-        .strip_prefix("sha256:")
-        .filter(is_hex)
-        .with_context(|| format!("{digest:?} is not a SHA-256 digest"))
+    let hex = digest.strip_prefix("sha256:").filter(is_hex);
+    hex.with_context(|| format!("{digest:?} is not a SHA-256 digest"))
 }
 
 fn say(line: &str) {

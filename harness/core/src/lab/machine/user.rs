@@ -94,10 +94,8 @@ impl Replacements {
         trees.into_iter().try_for_each(Tree::attach)?;
         let libraries =
             Vec::from_iter((0..self.library_dirs.len()).map(|number| format!("{TOOLS_DIR}/lib{number}")));
-        let loader = self
-            .loader
-            .as_ref()
-            .map(|_| format!("{TOOLS_DIR}/loader --library-path {}", libraries.join(":")));
+        let path = libraries.join(":");
+        let loader = self.loader.as_ref().map(|_| format!("{TOOLS_DIR}/loader --library-path {path}"));
         let dirs = search_path.split(':').chain(["/usr/local/bin", "/usr/sbin", "/usr/bin", "/sbin", "/bin"]);
         let found = dirs.flat_map(|dir| TOOLS.map(|tool| (Path::new(dir).join(tool).canonicalize(), tool)));
         // A link to BusyBox must stay as it is.

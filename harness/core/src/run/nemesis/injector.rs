@@ -265,10 +265,8 @@ impl<'a> Injector<'a> {
             nodes = machines(states, &nodes);
         } else if let Fault::Cut { .. } | Fault::Packets { .. } = planned {
             let spare = cluster.iter().copied().find(|node| !nodes.contains(node));
-            nodes = nodes
-                .iter()
-                .filter_map(|&node| if self.allows(node, kind) { Some(node) } else { spare })
-                .collect();
+            let or_spare = |&node: &NodeId| if self.allows(node, kind) { Some(node) } else { spare };
+            nodes = nodes.iter().filter_map(or_spare).collect();
             nodes.dedup();
         } else {
             nodes = running_among(&states, &nodes, planned)?;
@@ -288,11 +286,8 @@ impl<'a> Injector<'a> {
         let first = victims.named().iter().chain(&allowed).find(|node| allowed.contains(node));
         let is_of_one_role = matches!(victims, Victims::Role { role, .. } if *role != Role::All);
         let role = self.role.or(first.filter(|_| is_of_one_role).map(|&node| cluster.role_index(node)));
-        allowed
-            .iter()
-            .copied()
-            .filter(|&node| role.is_none_or(|role| cluster.role_index(node) == role))
-            .collect()
+        let has_role = |&node: &NodeId| role.is_none_or(|role| cluster.role_index(node) == role);
+        allowed.iter().copied().filter(has_role).collect()
     }
 
     /// The nodes without the spare. Those of a Maelstrom test need not count from `n1`.

@@ -225,10 +225,8 @@ impl Survey {
                 self.applied.iter().filter(|((_, other), _)| *other == group).map(|(_, index)| *index);
             if let Some(newest) = indexes.max().filter(|_| self.takes_writes) {
                 // The node that was ahead may have had to discard entries.
-                self.targets
-                    .entry(group)
-                    .and_modify(|target| *target = newest.min(*target))
-                    .or_insert(newest);
+                let target = self.targets.entry(group).or_insert(newest);
+                *target = newest.min(*target);
             }
         }
     }

@@ -132,10 +132,8 @@ impl ExternalSystem {
         let programs = self.file_of(place.node).process.iter();
         let programs = programs.chain(self.file_of(place.node).process.is_empty().then_some(&default));
         let entry = |index| if index == 0 { Entry::Main } else { Entry::Beside };
-        programs
-            .enumerate()
-            .map(|(index, program)| self.process(place, &scope, program, entry(index)))
-            .collect()
+        let process = |(index, program)| self.process(place, &scope, program, entry(index));
+        programs.enumerate().map(process).collect()
     }
 
     /// Lets the processes that start from now on report their assertions, through files in `dir`.

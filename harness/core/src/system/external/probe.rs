@@ -34,10 +34,9 @@ impl Probe {
         for template in [&self.send, &self.http, &self.body].into_iter().flatten() {
             scope.render(template)?;
         }
-        [&self.log, &self.term]
-            .into_iter()
-            .flatten()
-            .try_for_each(|pattern| pattern.regex(scope).map(drop))?;
+        for pattern in [&self.log, &self.term].into_iter().flatten() {
+            pattern.regex(scope)?;
+        }
         let expect = self.expect.as_ref().map(|pattern| pattern.regex(scope)).transpose()?;
         self.command.iter().try_for_each(|argv| scope.command(argv, &BTreeMap::new()).map(drop))?;
         self.exec.iter().try_for_each(|argv| scope.words(argv).map(drop))?;

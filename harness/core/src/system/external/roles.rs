@@ -197,10 +197,8 @@ impl Layout {
             "the [client] needs a role that has a port named `client`\n\
              hint: add it to the `ports` of a role; in a compose file, to those in `x-ordeal`"
         );
-        self.tables[0]
-            .file
-            .validate_requests()
-            .with_context(|| format!("for the first role, {}", self.tables[0].role))?;
+        let first = &self.tables[0];
+        first.file.validate_requests().with_context(|| format!("for the first role, {}", first.role))?;
         let traits = |it: &Table| {
             (it.is_job, it.serves(), it.file.faults(), it.file.fails_over, it.file.leader.is_some())
         };
@@ -295,11 +293,8 @@ impl ExternalSystem {
             .with("node_count", i64::try_from(peers.len()).unwrap_or(i64::MAX))
             .with("nodes", list(peers));
         if self.layout.size().is_some() {
-            let roles = self
-                .layout
-                .roles()
-                .into_iter()
-                .map(|role| (role.to_owned(), list(self.hosts_in(role, hosts))));
+            let names = self.layout.roles().into_iter();
+            let roles = names.map(|role| (role.to_owned(), list(self.hosts_in(role, hosts))));
             scope = scope.with("roles", Value::Map(roles.collect()));
         }
         let own = self.ip_of(node, hosts).map(|ip| self.describe(node, ip, node)).into_iter().flatten();

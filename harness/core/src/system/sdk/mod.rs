@@ -309,10 +309,8 @@ impl Collector {
                 }
                 Line::Unreadable(text) => {
                     state.counts.unreadable += 1;
-                    state
-                        .counts
-                        .first_unreadable
-                        .get_or_insert_with(|| printable(&format!("{name}: {text}")));
+                    let first = &mut state.counts.first_unreadable;
+                    first.get_or_insert_with(|| printable(&format!("{name}: {text}")));
                 }
                 Line::Sdk(own) => {
                     *language = Some(own);

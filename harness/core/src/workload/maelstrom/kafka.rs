@@ -86,10 +86,8 @@ impl Generator for Kafka {
                     self.acknowledged.iter().filter(|(key, last)| self.polled.get(*key) < Some(*last));
                 keys.extend(unseen.map(|(key, _)| key.clone()));
             }
-            *assignment = keys
-                .into_iter()
-                .map(|key| (key.clone(), assignment.get(&key).copied().unwrap_or(0)))
-                .collect();
+            let offset = |key: &String| assignment.get(key).copied().unwrap_or(0);
+            *assignment = keys.into_iter().map(|key| (key.clone(), offset(&key))).collect();
             let keys = json!({"keys": Vec::from_iter(assignment.keys())});
             return Ok(Op::new("list_committed_offsets", keys).returning(OFFSETS));
         }

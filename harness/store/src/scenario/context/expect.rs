@@ -39,10 +39,8 @@ impl Testbed<'_> {
     pub(crate) fn leader_now(&self) -> Option<NodeId> {
         let views = self.connected_views();
         let groups = views.values().flat_map(|view| view.data().map(|replica| (view.node, replica)));
-        groups
-            .filter(|(_, replica)| replica.leads)
-            .max_by_key(|(_, replica)| replica.term)
-            .map(|(node, _)| node)
+        let leaders = groups.filter(|(_, replica)| replica.leads);
+        leaders.max_by_key(|(_, replica)| replica.term).map(|(node, _)| node)
     }
 
     /// The number of connected nodes that lead any group, including the controller.

@@ -99,11 +99,8 @@ fn leader_failure(testbed: &mut Testbed<'_>) -> Step {
     testbed.pause(ELECTION)?;
     testbed.agree(2)?;
     let second = testbed.one_leader()?;
-    let requests = testbed
-        .nodes()
-        .into_iter()
-        .map(|node| testbed.prepare_request(node))
-        .collect::<Step<Vec<Request>>>()?;
+    let requests = testbed.nodes().into_iter().map(|node| testbed.prepare_request(node));
+    let requests = requests.collect::<Step<Vec<Request>>>()?;
     testbed.disconnect(&[second])?;
     testbed.must_not_complete(requests)
 }

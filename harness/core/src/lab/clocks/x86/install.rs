@@ -55,11 +55,8 @@ impl Header {
     }
 
     fn bytes(&self) -> Vec<u8> {
-        [MAGIC, self.vdso.start, self.vdso.end]
-            .iter()
-            .chain(&self.areas)
-            .flat_map(|it| it.to_le_bytes())
-            .collect()
+        let header = [MAGIC, self.vdso.start, self.vdso.end];
+        header.iter().chain(&self.areas).flat_map(|word| word.to_le_bytes()).collect()
     }
 }
 

@@ -230,11 +230,8 @@ impl KernelLab {
         let mut changes: Vec<(NodeId, Rules)> = Vec::new();
         for &node in self.networks.keys() {
             let senders = |links: &BTreeSet<Link>| {
-                links
-                    .iter()
-                    .filter(|link| link.to == node)
-                    .map(|link| self.network(link.from).address)
-                    .collect()
+                let incoming = links.iter().filter(|link| link.to == node);
+                incoming.map(|link| self.network(link.from).address).collect()
             };
             let dropped: BTreeSet<Ipv4Addr> = senders(&state.cut);
             let drops_replies = state.without_clients.0.contains(&node);

@@ -91,10 +91,8 @@ pub(super) fn defaults(fails_over: bool) -> impl Iterator<Item = &'static Episod
     let is_general = |episode: &&Episode| {
         AddedKind::find(episode.name).and_then(|kind| kind.episode.as_ref()).is_some_and(|own| own.is_general)
     };
-    scripts
-        .chain(SEARCHES)
-        .chain(WITHOUT_FAILOVER.iter().filter(move |_| !fails_over))
-        .chain(ADDED.iter().filter(is_general))
+    let without_failover = WITHOUT_FAILOVER.iter().filter(move |_| !fails_over);
+    scripts.chain(SEARCHES).chain(without_failover).chain(ADDED.iter().filter(is_general))
 }
 
 /// Returns the episodes of a default plan for a system with roles, some of which may suit none of them.

@@ -155,10 +155,9 @@ fn assign_roles(services: &mut [Service], roles: &Object) -> anyhow::Result<()> 
         let context = format!("x-ordeal.roles.{}", printable(role));
         for name in strings(keys.get("services")).with_context(|| format!("{context}.services"))? {
             let service = services.iter_mut().find(|it| it.name == name);
-            service
-                .with_context(|| format!("{context}.services: there is no service {name:?}"))?
-                .role
-                .clone_from(role);
+            let service =
+                service.with_context(|| format!("{context}.services: there is no service {name:?}"))?;
+            service.role.clone_from(role);
         }
     }
     let all = BTreeSet::from_iter(services.iter().map(|it| it.role.as_str()));

@@ -113,13 +113,9 @@ impl Context<'_> {
     pub(crate) fn sample_with(&self, kind: FaultKind, rng: &mut Pcg64Mcg) -> Fault {
         let settings =
             Settings { seed: rng.random(), faults: vec![kind], time_ms: 30_000, ..self.settings.clone() };
-        let mut fault = plan::draw(&settings)
-            .faults
-            .choose(rng)
-            .expect("every kind has a generator")
-            .fault
-            .clone()
-            .renumbered(&self.role().nodes);
+        let drawn = plan::draw(&settings).faults;
+        let chosen = drawn.choose(rng).expect("every kind has a generator");
+        let mut fault = chosen.fault.clone().renumbered(&self.role().nodes);
         make_tolerated(&mut fault, &self.capabilities);
         fault
     }

@@ -384,10 +384,8 @@ impl Context<'_> {
         let for_claims = quiet.min(self.failover().mul_f64(QUIET_MAX));
         let awaits_claim = || self.leaders.has_probe && start.elapsed() < for_claims;
         let successor = self.until(limit, || {
-            let claims = self
-                .claims(nodes)
-                .into_iter()
-                .filter(|(node, term)| self.leaders.others.get(node) != Some(term));
+            let is_new = |(node, term): &(NodeId, u64)| self.leaders.others.get(node) != Some(term);
+            let claims = self.claims(nodes).into_iter().filter(is_new);
             if let Some((node, term)) = claims.max_by_key(|&(node, term)| (term, node)) {
                 let term = if term == 0 { String::new() } else { format!(" in term {term}") };
                 return Some(Successor {
@@ -434,10 +432,8 @@ impl Context<'_> {
 
     /// Returns those of `nodes` that claim to lead, with their terms.
     fn claims(&self, nodes: &[NodeId]) -> Vec<(NodeId, u64)> {
-        nodes
-            .iter()
-            .filter_map(|&node| self.view(node).filter(|view| view.leads).map(|view| (node, view.term)))
-            .collect()
+        let claim = |&node: &NodeId| self.view(node).filter(|view| view.leads).map(|view| (node, view.term));
+        nodes.iter().filter_map(claim).collect()
     }
 
     fn effect(&self, nodes: &[NodeId]) -> Effect {
@@ -459,9 +455,7 @@ impl Context<'_> {
     }
 
     fn has_acknowledged(&self, before: &[(NodeId, u64)]) -> Option<NodeId> {
-        before
-            .iter()
-            .find(|(node, count)| self.clients.writes_acknowledged(*node) > *count)
-            .map(|(node, _)| *node)
+        let found = before.iter().find(|(node, count)| self.clients.writes_acknowledged(*node) > *count);
+        found.map(|(node, _)| *node)
     }
 }

@@ -104,10 +104,8 @@ impl Strikes {
             self.free -= 1;
             (EventTrigger::of_hit(&hit), choose(cx, &mut self.rng))
         });
-        let count = fault
-            .victims()
-            .filter(|victims| *victims != Victims::IT)
-            .map_or(1, |it| it.count(cx.nodes.len()));
+        let victims = fault.victims().filter(|victims| *victims != Victims::IT);
+        let count = victims.map_or(1, |victims| victims.count(cx.nodes.len()));
         if count > 1 && trigger.is_of_disks() {
             trap.gather(hit.pattern.clone());
         }
