@@ -39,3 +39,11 @@ pub fn head(text: &str, chars_max: usize) -> String {
 pub(crate) fn end(text: &str, bytes_max: usize) -> &str {
     &text[text.ceil_char_boundary(text.len().saturating_sub(bytes_max))..]
 }
+
+/// Writes the name that a unit variant has in JSON. Like `write_str`, it ignores the width.
+pub(crate) fn write_name(
+    variant: &impl serde::Serialize,
+    f: &mut std::fmt::Formatter<'_>,
+) -> std::fmt::Result {
+    write!(f, "{}", std::fmt::from_fn(|f| variant.serialize(f)))
+}

@@ -24,9 +24,10 @@ use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 use serde::{Deserialize, Serialize};
 
+use super::directory;
 use super::sandbox::command::run_lab_exec;
-use super::{directory, write_name};
 use crate::mask;
+use crate::text::write_name;
 
 #[doc(hidden)]
 pub use crate::compat::corruption::*;

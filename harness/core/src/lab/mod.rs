@@ -265,13 +265,8 @@ pub enum LabKind {
 
 impl fmt::Display for LabKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write_name(self, f)
+        crate::text::write_name(self, f)
     }
-}
-
-/// Writes the name that a unit variant has in JSON. Like `write_str`, it ignores the width.
-fn write_name(variant: &impl Serialize, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-    write!(f, "{}", fmt::from_fn(|f| variant.serialize(f)))
 }
 
 fn same_impairment(links: &BTreeSet<Link>, impairment: &Impairment, seed: u64) -> Impairments {

@@ -7,8 +7,8 @@ use ordeal_client::wire::{GROUPS_MAX, SHARDS_MAX};
 use serde::{Deserialize, Serialize};
 
 use super::FaultKind;
-use super::text::write_name;
 use crate::lab::disk::Disks;
+use crate::text::write_name;
 
 /// The largest cluster. On one machine, more processes would measure the scheduler rather than the cluster.
 pub const NODES_MAX: u32 = 15;

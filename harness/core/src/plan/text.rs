@@ -57,11 +57,6 @@ pub fn seconds(ms: u64) -> String {
     format!("{} s", digits(ms))
 }
 
-/// Writes the name that a unit variant has in JSON. Like `write_str`, it ignores the width.
-pub(super) fn write_name(variant: &impl serde::Serialize, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-    write!(f, "{}", fmt::from_fn(|f| variant.serialize(f)))
-}
-
 fn digits(ms: u64) -> String {
     format!("{}.{:03}", ms / 1_000, ms % 1_000)
 }

@@ -7,8 +7,8 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::lexer::{SyntaxError, Words};
-use super::text::write_name;
 use crate::node_id::NodeId;
+use crate::text::write_name;
 
 /// The nodes that a fault targets.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

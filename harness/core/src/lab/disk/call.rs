@@ -11,8 +11,8 @@ use serde::{Deserialize, Serialize};
 
 use super::inode::Time;
 use super::tree::{ROOT, Tree};
-use crate::lab::write_name;
 use crate::mask;
+use crate::text::write_name;
 
 /// Stands for the path of a file that has none.
 pub(super) const UNNAMED: &str = "(unnamed)";

@@ -6,8 +6,9 @@ use std::str::FromStr;
 
 use serde::{Deserialize, Serialize};
 
-use crate::lab::{Link, all_links, write_name};
+use crate::lab::{Link, all_links};
 use crate::node_id::NodeId;
+use crate::text::write_name;
 
 #[doc(hidden)]
 pub use crate::compat::NoShape;

@@ -4,8 +4,8 @@ use std::fmt;
 
 use super::{Descriptor, Generator, Needs};
 use crate::plan::slot::Slot;
-use crate::plan::text::write_name;
 use crate::plan::{Fault, Moment, Part, SyntaxError, Words};
+use crate::text::write_name;
 
 pub(super) const DESCRIPTOR: Descriptor = Descriptor {
     name: "kill-mover",

@@ -20,9 +20,9 @@ use crate::cluster::Action;
 use crate::lab::{Impairment, Link, all_links};
 use crate::node_id::NodeId;
 use crate::plan::slot::{shuffled_nodes, times};
-use crate::plan::text::write_name;
 use crate::plan::{Fault, PlannedFault, Role, Settings, SyntaxError, Victims, Words};
 use crate::rng::{Stream, generator};
+use crate::text::write_name;
 
 pub(super) const DESCRIPTOR: Descriptor = Descriptor {
     name: "packets",

@@ -18,7 +18,8 @@ use serde::{Deserialize, Serialize};
 
 use super::datagram;
 use super::rotating::{self, RotatingFile};
-use crate::lab::{Link, write_name};
+use crate::lab::Link;
+use crate::text::write_name;
 use crate::units::nanos;
 
 /// About a million packets. At least the latest half is always kept.
