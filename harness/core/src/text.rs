@@ -1,4 +1,4 @@
-//! Shortens the output of other programs, makes it safe for a terminal, and quotes it in messages.
+//! Helpers for printed text. Most shorten the output of other programs, make it safe for a terminal, or quote it.
 
 /// Starts a line of a program's output within a message.
 const QUOTE: &str = "  | ";

@@ -129,13 +129,9 @@ pub(super) fn execute(args: &ReplayArgs) -> CommandResult {
     if !args.json {
         let (failure, per_minute) = (original.failure(), measured.per_minute());
         let speed = original.other_speed.map(|speed| format!(" at speed {speed}")).unwrap_or_default();
-        return print(
-            &format!(
-                "{}: {failure} reproduced{speed} in {rate}, {per_minute:.1} times a minute\n",
-                run.name()
-            ),
-            exit,
-        );
+        let name = run.name();
+        let line = format!("{name}: {failure} reproduced{speed} in {rate}, {per_minute:.1} times a minute\n");
+        return print(&line, exit);
     }
     let (low, high) = rate.interval();
     let outcome = Replays {

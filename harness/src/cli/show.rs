@@ -256,13 +256,8 @@ impl View<'_> {
                     let rows = rows.map(|(op, call, result)| key_value_row(op, call, result, &caveats));
                     text.extend([one.sentence.clone(), String::new()].map(prose));
                     text += &self.table(rows, &one.operations, &one.open)?;
-                    text.extend(
-                        one.reasons(history)
-                            .iter()
-                            .map(|line| format!("  {line}"))
-                            .chain([String::new()])
-                            .map(prose),
-                    );
+                    text.extend(one.reasons(history).iter().map(|line| prose(format!("  {line}"))));
+                    text.push_str(&prose(String::new()));
                 }
                 match all.len() {
                     0 => text += &prose(full_stop(&report.sentence())),
@@ -287,13 +282,9 @@ impl View<'_> {
                         prose(format!("… and {}: raise --limit", counted(hidden, "earlier operation")))
                     }));
                 }
-                text.extend(
-                    analysis
-                        .violations
-                        .iter()
-                        .skip(1)
-                        .map(|it| prose(format!("{}: {}", it.kind, it.sentence))),
-                );
+                for violation in analysis.violations.iter().skip(1) {
+                    text += &prose(format!("{}: {}", violation.kind, violation.sentence));
+                }
                 text.extend(super::check::permitted(&analysis.permitted).map(prose));
                 let anomalies = analysis.isolation.map(|report| report.to_string()).unwrap_or_default();
                 text.extend(anomalies.lines().skip(1).map(str::to_owned).map(prose));

@@ -141,13 +141,11 @@ impl Finding {
     /// Returns the section of a report that describes the failure. `caption` introduces the output.
     pub(super) fn seen(&self, caption: &str, redactor: &Redactor) -> String {
         let crash = [("crash", &*self.class), ("state", &self.state), ("needs", self.needs.words())];
+        let rows = markdown::rows(crash.map(|(label, value)| (label, value.to_owned())).into());
         markdown::join(&[
             "## Seen".to_owned(),
             markdown::text(self.what.as_deref().unwrap_or("See the files below."), redactor),
-            markdown::block(
-                &markdown::rows(crash.map(|(label, value)| (label, value.to_owned())).into()),
-                redactor,
-            ),
+            markdown::block(&rows, redactor),
             String::from_iter((!self.output.is_empty()).then_some(caption)),
             markdown::block(&self.output, redactor),
         ])

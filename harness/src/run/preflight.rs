@@ -119,13 +119,9 @@ fn check_cluster(
             }
             // The keys of two key-value workloads have the same names, so only one of them can have a trial.
             if !entry.is_key_value() || (name == "mixed" && !capabilities.features.is_empty()) {
-                count += trial(
-                    &entry,
-                    (&settings, &options.consistency_models),
-                    &(system.clone() as Arc<dyn System>),
-                    cluster.members(),
-                    dir,
-                )?;
+                let system: Arc<dyn System> = system.clone();
+                let setup = (&settings, &options.consistency_models[..]);
+                count += trial(&entry, setup, &system, cluster.members(), dir)?;
             }
             anyhow::Ok(count)
         };

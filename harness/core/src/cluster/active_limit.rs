@@ -106,11 +106,8 @@ fn throttle(
             };
             if round == 0 {
                 // The receiver may be gone.
-                let _ = proof_sender.send(
-                    pid.as_ref()
-                        .map_err(|error| anyhow::anyhow!("{error:#}"))
-                        .and_then(|_| process.verify_stopped()),
-                );
+                let started = pid.as_ref().map_err(|error| anyhow::anyhow!("{error:#}"));
+                let _ = proof_sender.send(started.and_then(|_| process.verify_stopped()));
             }
             let over = is_over(THROTTLE_PERIOD - runs);
             if pid.is_ok() {

@@ -224,11 +224,12 @@ fn record_and_search(context: (&Config, &Screen, &Interrupt), summary: &mut Summ
             return Err(limit::blame(anyhow!("{}", problem.text), recording.unsupported));
         }
         let writes = summary.acknowledged_writes;
+        let state = "no fault was injected";
         summary.findings.push(Finding::new(
             problem,
             findings::WHILE_RECORDING,
             Needs::NoCrash,
-            "no fault was injected",
+            state,
             writes,
         ));
         return Ok(());
@@ -288,36 +289,24 @@ fn check_without_crash(
 fn note_gaps(config: &Config, recording: &Recording, summary: &mut Summary) {
     let hint = "raise --time or --states";
     if summary.classes.seen == 0 {
-        summary.note_undecided(
-            "no-classes",
-            "the recording has nothing that these faults apply to",
-            "try other --faults",
-        );
+        let reason = "the recording has nothing that these faults apply to";
+        summary.note_undecided("no-classes", reason, "try other --faults");
     } else if summary.states.with_writes == 0
         && summary.acknowledged_writes > 0
         && config.faults.iter().any(|it| config.program.server().is_some() || it.is_crash())
     {
-        summary.note_undecided(
-            "no-writes-at-risk",
-            "no state that was tried had an acknowledged write to lose",
-            hint,
-        );
+        let reason = "no state that was tried had an acknowledged write to lose";
+        summary.note_undecided("no-writes-at-risk", reason, hint);
     }
     if let count @ 1.. = summary.classes.untried.len()
         && (!config.fail_fast || summary.findings.is_empty())
     {
-        summary.note_weakness(
-            "untried-classes",
-            format!("the budget did not reach {count} of the classes"),
-            hint,
-        );
+        let reason = format!("the budget did not reach {count} of the classes");
+        summary.note_weakness("untried-classes", reason, hint);
     }
     if recording.journal.is_cut_short() {
-        summary.note_weakness(
-            "cut-short",
-            "the recording was stopped at its limit of time or size",
-            "let the program do less",
-        );
+        let reason = "the recording was stopped at its limit of time or size";
+        summary.note_weakness("cut-short", reason, "let the program do less");
     }
     if config.faults.contains(&Fault::SyncError) && config.program.disk_model() == DiskModel::Ext4 {
         let reason = "the ext4 model lets a later sync save the data of a failed one, which Linux does not";

@@ -150,11 +150,8 @@ impl<'a> Search<'a> {
             let reason = format!(
                 "{unreachable} classes were left out: a shared mapping had changes that Ordeal had not seen"
             );
-            summary.note_weakness(
-                "shared-mapping",
-                reason,
-                "`ordeal run --faults kill` kills the real process",
-            );
+            let hint = "`ordeal run --faults kill` kills the real process";
+            summary.note_weakness("shared-mapping", reason, hint);
         }
         Ok(queues)
     }

@@ -175,11 +175,8 @@ impl<'a> Tester<'a> {
             Recovered::Refused => ledger.summary.states.refused += 1,
             Recovered::Unknown(reason) => {
                 ledger.summary.states.unknown += 1;
-                ledger.summary.note_undecided(
-                    "checker-gave-up",
-                    reason,
-                    "try fewer --operations or --clients",
-                );
+                let hint = "try fewer --operations or --clients";
+                ledger.summary.note_undecided("checker-gave-up", reason, hint);
             }
             Recovered::Invalid(_) if !recovery.unsupported.is_subset(&ledger.harmless) => {
                 let reason = limit::reason(recovery.unsupported.difference(&ledger.harmless).copied());
@@ -189,10 +186,11 @@ impl<'a> Tester<'a> {
             Recovered::Invalid(problem) => {
                 let had_company = began_in_company || ledger.workers > 1;
                 drop(ledger);
+                let problem = (**problem).clone();
                 self.report(
                     runner,
                     recording,
-                    Failure { crash: crash.clone(), problem: (**problem).clone(), recovery, had_company },
+                    Failure { crash: crash.clone(), problem, recovery, had_company },
                 )?;
             }
         }
@@ -341,11 +339,8 @@ impl<'a> Tester<'a> {
         if confirmed.is_none() && !self.interrupt.is_requested() {
             let (mut ledger, Problem { name, message, .. }) = (self.ledger(), failure.problem);
             let reason = format!("a state failed beside other checks, and passed alone: {name}: {message}");
-            ledger.summary.note_weakness(
-                "interference",
-                reason,
-                "the rest ran one at a time; `taskset -c 0` starts so",
-            );
+            let hint = "the rest ran one at a time; `taskset -c 0` starts so";
+            ledger.summary.note_weakness("interference", reason, hint);
             ledger.is_serial = true;
         }
         Ok(confirmed)

@@ -46,12 +46,8 @@ impl Counterexample {
 
     pub fn of_anomaly(anomaly: &isolation::Anomaly) -> Self {
         let reasons: Vec<String> = anomaly.cycle.iter().map(ToString::to_string).collect();
-        Self::new(
-            &anomaly.kind,
-            &anomaly.sentence,
-            anomaly.transactions.iter().map(|txn| txn.id).collect(),
-            &reasons,
-        )
+        let ids = anomaly.transactions.iter().map(|txn| txn.id).collect();
+        Self::new(&anomaly.kind, &anomaly.sentence, ids, &reasons)
     }
 
     pub fn of_record(record: &AnomalyRecord) -> Self {

@@ -61,12 +61,8 @@ impl Panel {
         let decades = || ops.clone().map(|op| latency_ns(op).ilog10());
         let (low, high) = (decades().min().unwrap_or(0), decades().max().unwrap_or(0) + 1);
         let scale = |log: f64| (log - f64::from(low)) / f64::from(high - low);
-        self.begin(
-            svg,
-            "latency",
-            "Latency, by time of invocation",
-            &["ok", "failed", "unknown", "p50", "p99"],
-        );
+        let legend = ["ok", "failed", "unknown", "p50", "p99"];
+        self.begin(svg, "latency", "Latency, by time of invocation", &legend);
         for decade in low..=high {
             let unit = (decade / 3).min(3);
             let label =

@@ -210,13 +210,11 @@ fn numbers(run: &RunResult) -> String {
         let _ = writeln!(text, "  {name:<12} {value}");
     };
     let operations = &summary.operations;
-    row(
-        "operations",
-        format!(
-            "{} completed, {} failed, {} unknown; {:.0} completed/s",
-            operations.completed, operations.failed, operations.unknown, summary.ok_per_s
-        ),
+    let counts = format!(
+        "{} completed, {} failed, {} unknown",
+        operations.completed, operations.failed, operations.unknown
     );
+    row("operations", format!("{counts}; {:.0} completed/s", summary.ok_per_s));
     let latency = &summary.latency_ms;
     row(
         "latency",

@@ -163,12 +163,8 @@ impl Site<'_> {
 
     fn mount(&self, images: &[(NodeId, Image)]) -> anyhow::Result<ClusterCopy> {
         let Remains { driver, config, speed, start_time, .. } = self.original.remains;
-        ClusterCopy::mount(
-            (config, *speed),
-            (Arc::clone(&self.lab), Arc::clone(&driver.system)),
-            images,
-            *start_time,
-        )
+        let (lab, system) = (Arc::clone(&self.lab), Arc::clone(&driver.system));
+        ClusterCopy::mount((config, *speed), (lab, system), images, *start_time)
     }
 }
 

@@ -242,13 +242,8 @@ impl Run<'_> {
                 recorder = Arc::new(Recorder::create_empty(&path, session.origin)?);
             }
             let files = (recorder, &*session.dir.nodes());
-            Part::new(
-                entry.clone(),
-                (&settings, &self.spec.options),
-                &session.system,
-                cluster.members(),
-                files,
-            )
+            let setup = (&settings, &self.spec.options);
+            Part::new(entry.clone(), setup, &session.system, cluster.members(), files)
         };
         self.workloads.iter().enumerate().map(part).collect()
     }

@@ -209,12 +209,8 @@ impl<'a> Trace<'a> {
             }
             Some(ns) => (ns, String::new()),
         };
-        let mut all = vec![observation(
-            "written",
-            write,
-            written_ns,
-            &format!("{element} to {}{note}", self.write.key),
-        )];
+        let detail = format!("{element} to {}{note}", self.write.key);
+        let mut all = vec![observation("written", write, written_ns, &detail)];
         all.extend(self.last_seen.iter().map(|read| describe("last seen", read)));
         all.push(describe("first missed", &self.first_miss));
         all.extend(self.seen_again.iter().map(|read| describe("seen again", read)));

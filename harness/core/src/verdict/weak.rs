@@ -190,11 +190,8 @@ fn no_victim(coverage: &Coverage, summary: &Summary) -> Option<Weakness> {
 fn unreadable_assertions(coverage: &Coverage) -> Option<Weakness> {
     let (count, first) = (coverage.assertions.unreadable, coverage.assertions.first_unreadable.as_ref()?);
     let hint = "lines of valid JSON, under 8 MiB, with the fields that the Antithesis SDKs write";
-    Some(weakness(
-        "unreadable-assertions",
-        format!("unreadable assertions: {count}, the first in {first}"),
-        hint,
-    ))
+    let reason = format!("unreadable assertions: {count}, the first in {first}");
+    Some(weakness("unreadable-assertions", reason, hint))
 }
 
 fn incomplete_assertions(coverage: &Coverage) -> Option<Weakness> {

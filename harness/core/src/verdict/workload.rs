@@ -294,11 +294,8 @@ fn examine(
     let violations = analysis.violations.iter().map(|it| (it.kind, &*it.sentence, it.operations.clone()));
     let mut named = Vec::from_iter(violations.chain(cycles));
     if analysis.verdict == Verdict::Invalid && named.is_empty() {
-        named.push((
-            "violation",
-            analysis.sentence.trim_start_matches("invalid: "),
-            analysis.counterexample.clone(),
-        ));
+        let sentence = analysis.sentence.trim_start_matches("invalid: ");
+        named.push(("violation", sentence, analysis.counterexample.clone()));
     }
     let named = named.into_iter().take(Summary::ANOMALIES_MAX);
     let mut anomalies =

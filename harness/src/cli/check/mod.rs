@@ -428,12 +428,9 @@ impl Checked {
         details.extend((!self.core.is_empty()).then(|| "counterexample:".to_owned()));
         details.extend(self.core.iter().map(|line| format!("  {line}")));
         details.extend(permitted(&self.permitted));
-        details.extend(
-            self.promises
-                .iter()
-                .filter(|_| self.verdict == RunVerdict::NotLinearizable)
-                .flat_map(describe_guarantees),
-        );
+        if self.verdict == RunVerdict::NotLinearizable {
+            details.extend(self.promises.iter().flat_map(describe_guarantees));
+        }
         let clock =
             self.run.as_ref().and_then(fast_speed).map(|speed| format!(" (real time, at speed {speed})"));
         let (lines, clock) = (self.availability.iter().flat_map(availability), clock.unwrap_or_default());

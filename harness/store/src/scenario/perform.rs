@@ -64,15 +64,9 @@ struct Driver<'a> {
 pub fn perform(scenario: &Scenario, context: &ScenarioContext<'_>) -> anyhow::Result<Summary> {
     let (name, settings) = (Some(scenario.name.to_owned()), settings(scenario, context.seed));
     let plan = Plan { version: PLAN_VERSION, scenario: name, settings, faults: Vec::new() };
-    let session = Session::create(
-        context.store,
-        plan,
-        &[],
-        Arc::clone(&context.system),
-        context.screen,
-        context.interrupt,
-        context.stop,
-    )?;
+    let system = Arc::clone(&context.system);
+    let session =
+        Session::create(context.store, plan, &[], system, context.screen, context.interrupt, context.stop)?;
     let driver = Driver { scenario, session };
     let mut facts = RunFacts {
         lab: Some(LabKind::Proxy),

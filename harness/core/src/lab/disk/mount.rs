@@ -78,11 +78,8 @@ impl Disk {
     }
 
     pub(crate) fn with_model(dir: &Path, model: DiskModel) -> anyhow::Result<Disk> {
-        Disk::of_tree(
-            dir,
-            Tree::load(dir, model).with_context(|| format!("read {}", dir.display()))?,
-            THREADS,
-        )
+        let tree = Tree::load(dir, model).with_context(|| format!("read {}", dir.display()))?;
+        Disk::of_tree(dir, tree, THREADS)
     }
 
     pub(super) fn of_tree(dir: &Path, tree: Tree, threads: usize) -> anyhow::Result<Disk> {

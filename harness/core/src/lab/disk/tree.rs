@@ -183,11 +183,9 @@ impl Tree {
         let whole = first..(bytes.end / BLOCK).max(first);
         self.file_mut(ino)?.zero(bytes.start..bytes.end.min(whole.start * BLOCK), stamp);
         self.file_mut(ino)?.zero(whole.end * BLOCK..bytes.end, stamp);
-        self.add_step(
-            ino,
-            self.journal.next_stamp(),
-            StepKind::Punch(whole.clone(), bytes.end.min(self.file(ino)?.size())),
-        )?;
+        let stamp = self.journal.next_stamp();
+        let end = bytes.end.min(self.file(ino)?.size());
+        self.add_step(ino, stamp, StepKind::Punch(whole.clone(), end))?;
         self.file_mut(ino)?.punch(whole);
         self.modify(ino, self.journal.next_stamp())?;
         self.record(ino, RecordKind::Hole);

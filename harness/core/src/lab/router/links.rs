@@ -65,14 +65,12 @@ impl Links {
 
     /// Decides the outcome of a message. `link` is `None` if one end is a service. Cuts and holds apply on arrival.
     pub(super) fn send(&mut self, link: Option<Link>, bytes: usize, now: Instant) -> SendOutcome {
-        let latency = self.latency.mean.mul_f64(
-            match self.latency.distribution {
-                Distribution::Constant => 1.0,
-                Distribution::Uniform => self.rng.random_range(0.0..2.0),
-                Distribution::Exponential => -(1.0 - self.rng.random::<f64>()).ln(),
-            }
-            .abs(),
-        );
+        let factor: f64 = match self.latency.distribution {
+            Distribution::Constant => 1.0,
+            Distribution::Uniform => self.rng.random_range(0.0..2.0),
+            Distribution::Exponential => -(1.0 - self.rng.random::<f64>()).ln(),
+        };
+        let latency = self.latency.mean.mul_f64(factor.abs());
         match link.and_then(|link| self.impaired.get_mut(&link)).map(|(_, model)| model.admit(now, bytes)) {
             None | Some(PacketDecision::Held) => {
                 SendOutcome::Arrives { due: now + latency, is_duplicated: false }

@@ -232,11 +232,8 @@ impl Options {
         // The sockets are in the harness's network namespace.
         match &self.clock_server {
             Some((socket, is_fast)) => {
-                clocks::attach(
-                    socket,
-                    *is_fast,
-                    self.disk.iter().flat_map(|_| intercept::rules()).collect(),
-                )?;
+                let rules = self.disk.iter().flat_map(|_| intercept::rules()).collect();
+                clocks::attach(socket, *is_fast, rules)?;
             }
             None => self.disk.as_deref().map_or(Ok(()), intercept::attach)?,
         }

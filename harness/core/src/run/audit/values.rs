@@ -188,11 +188,8 @@ impl Witness for Values {
         let answer = if let Completion::Answered(answer, _) = completion { Some(answer) } else { None };
         if let Some(Answer::Value(Some(value)) | Answer::CasFailed(Some(value))) = answer {
             // The earlier elements of a list came before its last one.
-            self.check(
-                op.key_str(),
-                value.trim_end_matches(',').rsplit(',').next().unwrap_or_default(),
-                true,
-            );
+            let last = value.trim_end_matches(',').rsplit(',').next().unwrap_or_default();
+            self.check(op.key_str(), last, true);
         }
         match (written(op), answer) {
             (Some(value), Some(Answer::Done | Answer::CasDone)) => self.check(op.key_str(), value, false),

@@ -54,10 +54,6 @@ pub(super) fn snapshots_installed(cluster: &Cluster, nodes: &[NodeId]) -> Option
     let marker = cluster.system().snapshot_marker()?;
     let files =
         nodes.iter().map(|&node| cluster.log_file(node)).flat_map(|log| [log.with_extension("old"), log]);
-    Some(
-        files
-            .flat_map(std::fs::read)
-            .map(|log| String::from_utf8_lossy(&log).matches(marker).count() as u64)
-            .sum(),
-    )
+    let logs = files.flat_map(std::fs::read);
+    Some(logs.map(|log| String::from_utf8_lossy(&log).matches(marker).count() as u64).sum())
 }

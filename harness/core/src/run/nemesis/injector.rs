@@ -123,12 +123,8 @@ impl<'a> Injector<'a> {
             return self.inject_added(number, added, done);
         }
         let injection = fault.injection(&self.nodes(), self.spare, &running(self.target));
-        self.apply(
-            number,
-            fault.kind(),
-            injection.expect("admin faults and episodes have their own drivers"),
-            done,
-        )
+        let injection = injection.expect("admin faults and episodes have their own drivers");
+        self.apply(number, fault.kind(), injection, done)
     }
 
     pub(super) fn apply(
@@ -195,12 +191,8 @@ impl<'a> Injector<'a> {
             Ok(Injected::Verified(proof)) => {
                 self.active.insert(number, (Injection { name, steps: Vec::new() }, asked_ns));
                 self.added.insert(number, fault);
-                return Ok(self.log.began(
-                    entry,
-                    BTreeSet::new(),
-                    vec![self.log.evidence(asked_ns, proof)],
-                    done,
-                )?);
+                let evidence = vec![self.log.evidence(asked_ns, proof)];
+                return Ok(self.log.began(entry, BTreeSet::new(), evidence, done)?);
             }
             Ok(Injected::Skipped(reason)) => Ok(reason),
             Err(error) => Err(error),

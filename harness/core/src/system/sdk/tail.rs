@@ -91,12 +91,8 @@ impl Tail {
         let freed = |offset: u64| (offset / FREED_BYTES_STEP).saturating_sub(1) * FREED_BYTES_STEP;
         if freed(self.offset) > freed(start) {
             // Not every file system can do that.
-            let _ = fallocate(
-                file,
-                FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE,
-                0,
-                freed(self.offset),
-            );
+            let flags = FallocateFlags::PUNCH_HOLE | FallocateFlags::KEEP_SIZE;
+            let _ = fallocate(file, flags, 0, freed(self.offset));
         }
     }
 }

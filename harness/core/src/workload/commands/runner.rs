@@ -166,11 +166,8 @@ impl Runner {
         let pid = || command.node.map(|node| process_of(node).map(|(pid, _)| pid));
         let (since, container) = (Instant::now(), pid());
         let mut process = self.system().command_process(command, dir, (&outlet, *can_stop_faults))?;
-        let process = Group::spawn_at(
-            self.system().speed(),
-            &mut process,
-            [Stdio::null(), stdout?.into(), stderr?.into()],
-        )?;
+        let streams = [Stdio::null(), stdout?.into(), stderr?.into()];
+        let process = Group::spawn_at(self.system().speed(), &mut process, streams)?;
 
         let mut streams = paths.map(|path| (Tail::new(path, LINE_BYTES_MAX), VecDeque::new()));
         let mut read = |is_last| {

@@ -89,11 +89,8 @@ impl Testbed<'_> {
         let asked_ns = (self.log.now_ns)();
         self.lab.cut(&links)?;
         self.requested.quick_cuts |= !links.is_empty();
-        self.record_cut(
-            links,
-            name,
-            self.log.evidence(asked_ns, "the proxy counts the frames dropped on cut links"),
-        )
+        let evidence = self.log.evidence(asked_ns, "the proxy counts the frames dropped on cut links");
+        self.record_cut(links, name, evidence)
     }
 
     fn record_cut(&mut self, links: BTreeSet<Link>, name: String, evidence: Evidence) -> Step {

@@ -263,11 +263,7 @@ fn count(testbed: &mut Testbed<'_>) -> Step {
     testbed.pause(Duration::from_secs(1))?;
     let idle = testbed.lab.traffic()?.between_nodes(is_request).messages - before;
     // The suite's 3 × 20, for each node that leads. A node batches the heartbeats of all its groups.
-    testbed.at_most(
-        "requests in an idle second",
-        idle as f64,
-        60.0 * testbed.leading_now() as f64,
-        "messages",
-    );
+    let limit = 60.0 * testbed.leading_now() as f64;
+    testbed.at_most("requests in an idle second", idle as f64, limit, "messages");
     Ok(())
 }

@@ -236,12 +236,8 @@ fn run_recovery(testbed: &mut Testbed<'_>, options: Recovery) -> Step {
         testbed.connect_all_quickly()?;
         let since = Instant::now();
         first.retry_unanswered();
-        testbed.at_most(
-            "the reconnected admin client gets its replies",
-            ms(since.elapsed()),
-            REPLY_MS_MAX,
-            "ms",
-        );
+        let waited_ms = ms(since.elapsed());
+        testbed.at_most("the reconnected admin client gets its replies", waited_ms, REPLY_MS_MAX, "ms");
         for command in &first.commands {
             if let Some(Decision::Done { number: made }) = command.reply
                 && made > number

@@ -175,15 +175,13 @@ impl Program {
         let page_offset = area_offset + AREA_BYTES;
         let base = self.map_private(BASE.into(), page_offset + PAGE_BYTES, READ_WRITE)?;
         ensure!(!speed.is_fast() || base == u64::from(BASE), "the address {BASE:#x} is not free in it");
-        let code = assemble(
-            Addresses {
-                code: base + HEADER_BYTES,
-                page: base + page_offset,
-                clock_gettime: vdso.address_of("clock_gettime")?,
-                gettimeofday: vdso.address_of("gettimeofday")?,
-            },
-            speed,
-        )?;
+        let addresses = Addresses {
+            code: base + HEADER_BYTES,
+            page: base + page_offset,
+            clock_gettime: vdso.address_of("clock_gettime")?,
+            gettimeofday: vdso.address_of("gettimeofday")?,
+        };
+        let code = assemble(addresses, speed)?;
         assert!(HEADER_BYTES + code.bytes.len() as u64 <= CODE_BYTES, "the code fits into its pages");
         self.memory.write(base + HEADER_BYTES, &code.bytes)?;
         self.memory.write(base + CODE_BYTES, &vdso.patched(&code)?)?;

@@ -40,12 +40,9 @@ impl<'a> Context<'a> {
             return body(self);
         }
         let role = &self.cluster.roles()[index];
-        let borrowed = Failover::new(
-            Some(self.failover()),
-            role.fails_over && role.nodes.len() >= 3,
-            self.run.time_scale(),
-            self.cluster.speed,
-        );
+        let is_possible = role.fails_over && role.nodes.len() >= 3;
+        let borrowed =
+            Failover::new(Some(self.failover()), is_possible, self.run.time_scale(), self.cluster.speed);
         let failover = std::mem::replace(&mut self.failover, borrowed);
         self.switch_role(index);
         let result = body(self);

@@ -227,12 +227,8 @@ pub(crate) fn transfer(cx: &mut Context<'_>) -> Step {
     }
     has_begun?;
     let new = if cx.can_split() { cx.replaced(old, &followers)? } else { cx.elected(&followers)? };
-    cx.log(
-        FaultKind::Transfer,
-        format!("transfer g{group} from {old} to {new}"),
-        since_ns,
-        "the new leader reports it",
-    )?;
+    let name = format!("transfer g{group} from {old} to {new}");
+    cx.log(FaultKind::Transfer, name, since_ns, "the new leader reports it")?;
     if !cx.can_split() {
         return cx.serve(100);
     }
@@ -295,12 +291,8 @@ pub(crate) fn settle(cx: &mut Context<'_>, moves: Vec<Moving>, since_ns: u64) ->
                 }
             }
         };
-        cx.log(
-            FaultKind::MoveShards,
-            format!("move s{} from g{} to g{}", moving.shard, moving.from, moving.to),
-            since_ns,
-            &evidence.proof,
-        )?;
+        let name = format!("move s{} from g{} to g{}", moving.shard, moving.from, moving.to);
+        cx.log(FaultKind::MoveShards, name, since_ns, &evidence.proof)?;
     }
     Ok(())
 }

@@ -140,12 +140,8 @@ pub(crate) fn rollback(cx: &mut Context<'_>) -> Step {
         .act(&Action::Kill { node: victim })
         .map_err(|reason| ScheduleError::new(Cause::SetUp, kill.to_string(), reason))?;
     let proof = cx.cluster.roll_back(victim).map_err(|error| failed(victim, &error))?;
-    cx.log(
-        Kind::Added(&added::rollback::KIND),
-        format!("put older files of {victim} back"),
-        since_ns,
-        &proof,
-    )?;
+    let name = format!("put older files of {victim} back");
+    cx.log(Kind::Added(&added::rollback::KIND), name, since_ns, &proof)?;
     let mut has_taken_part = false;
     let outcome = rely_on(cx, victim, &[rest, pivot].concat(), &mut has_taken_part);
     if !(has_taken_part && cx.is_up(victim)) {
