@@ -186,8 +186,7 @@ impl Replay {
     /// Returns whether a run has the same kind of failure, possibly alongside a more severe one.
     #[must_use]
     pub fn is_same(&self, summary: &Summary) -> bool {
-        let has_passed_again = self.code == 0 && summary.exit == 0;
-        has_passed_again || RunResult::of(summary).diagnosed().has_failure(self.code, self.kind.as_ref())
+        RunResult::of(summary).diagnosed().has_failure(self.code, self.kind.as_ref())
     }
 
     /// Returns whether a run with another result is inconclusive: its faults could not be injected, or it

@@ -122,10 +122,10 @@ impl RunResult {
             }
             _ => format!("{verdict}: {sentence}"),
         };
-        let headline = match self.problems[0].kind {
-            ProblemKind::Interrupted => "the run was stopped before its end".to_owned(),
-            _ => self.problems[0].text.clone(),
-        };
+        let first = &self.problems[0];
+        // The problem of a signal has no text but its name.
+        let is_signal = first.kind == ProblemKind::Interrupted && first.text == first.name;
+        let headline = if is_signal { "the run was stopped before its end" } else { &first.text }.to_owned();
         RunOutcome { exit, title: title.to_owned(), headline, history: Some(history), problems }
     }
 
@@ -154,7 +154,8 @@ impl RunResult {
     /// Returns whether it has a problem with this exit code and, if one is given, of this kind of the diagnosis.
     pub fn has_failure(&self, code: u8, kind: Option<&String>) -> bool {
         let has_kind = |kind| self.diagnosis.as_ref().is_some_and(|diagnosis| diagnosis.kinds.contains(kind));
-        self.problems.iter().any(|problem| problem.cause.code() == code) && kind.is_none_or(has_kind)
+        let has_code = self.problems.iter().any(|problem| problem.cause.code() == code);
+        (self.summary.exit == code || has_code) && kind.is_none_or(has_kind)
     }
 
     /// Returns whether it shows the failure of a night's group. A failure of the cluster must have the same
