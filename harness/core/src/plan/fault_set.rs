@@ -5,6 +5,7 @@ use std::str::FromStr;
 
 use super::FaultKind;
 use super::faults::Needs;
+use super::faults::added::AddedKind;
 use super::settings::{SettingsError, VOTERS_MIN, invalid};
 
 /// The requested fault kinds.
@@ -129,6 +130,10 @@ impl FromStr for FaultSet {
             if name.trim() == "all" {
                 all = true;
                 continue;
+            }
+            if let Some(AddedKind { name, nearest, .. }) = AddedKind::find(name.trim()) {
+                let hint = format!("--faults {nearest}, which allows it too");
+                return invalid(format!("`{name}` belongs to the fault `{nearest}`"), hint);
             }
             let Some(kind) = FaultKind::ALL.into_iter().find(|kind| kind.to_string() == name.trim()) else {
                 return invalid(

@@ -197,6 +197,8 @@ fn fault_sets_are_read_and_resolved() {
     assert_eq!("pause,kill,pause".parse(), Ok(FaultSet::Named(vec![FaultKind::Kill, FaultKind::Pause])));
     let message = "kill,fire".parse::<FaultSet>().expect_err("an unknown fault").to_string();
     assert!(message.contains("`fire`") && message.contains("hint:"), "{message}");
+    let message = "kill,sync-stall".parse::<FaultSet>().expect_err("part of another kind").to_string();
+    assert!(message.contains("--faults disk"), "{message}");
     let (kinds, left_out) =
         FaultSet::All.resolve(&Capabilities::of(1, 1)).expect("`all` skips unsupported kinds");
     assert_eq!(kinds, [FaultKind::Kill, FaultKind::Pause]);
