@@ -81,7 +81,9 @@ impl Context<'_> {
     /// Returns the time until the deadline.
     pub(crate) fn time_left(&self) -> Duration {
         let left = self.deadline.at.saturating_sub(self.now());
-        self.deadline.latest.map_or(left, |latest| left.min(latest.saturating_sub(self.elapsed())))
+        // A run without any fault would decide nothing, so the end of its time does not prevent the first.
+        let latest = self.deadline.latest.filter(|_| !self.injected.is_empty());
+        latest.map_or(left, |latest| left.min(latest.saturating_sub(self.elapsed())))
     }
 
     /// Returns whether this many failover times fit before the deadline.
