@@ -173,10 +173,12 @@ fn etcd_containers_pass_and_fail_without_syncs() {
         run(User::Ordinary, "--strategy uniform --faults kill,pause,partition,packets,resources --time 7s");
     let summary = json(&output.exits(0).stderr_has("with skopeo").stdout);
     assert_verified(&summary, &["kill", "pause", "partition", "packets", "resources"]);
-    assert_verified(
-        &json(&run(User::OneId, "--faults power,disk --strategy uniform --time 7s").exits(0).stdout),
-        &["power", "disk"],
+    // A node that restarts after a power loss makes no syncs for a while, so the power loss comes last.
+    project.write(
+        "faults",
+        "set time 7s\n1 disk leader fails 1 for 0\n3 disk n2 slow 20 for 1\n5 power all for 0\n",
     );
+    assert_verified(&json(&run(User::OneId, "--schedule faults").exits(0).stdout), &["power", "disk"]);
     run(User::OneId, "--set NO_FSYNC=true --faults none --time 2s").exits(10);
 
     project.run(User::OneId, "export latest -o bug").exits(0);
@@ -229,7 +231,7 @@ x-ordeal: {client: {builtin: etcd}, workloads: [register], ports: {client: 2379}
 
 #[test]
 #[ignore = "long"]
-fn postgres_drops_its_privileges_with_gosu() {
+fn slow_postgres_drops_its_privileges_with_gosu() {
     let needs =
         [Need::SimulatedDisks, Need::Program("gosu"), Need::Command("ls /usr/lib/postgresql/*/bin/initdb")];
     let Some(project) = Project::needing(&[&needs[..], &REGISTRY].concat()) else { return };
