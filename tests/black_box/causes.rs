@@ -167,7 +167,8 @@ fn a_lost_write_leads_to_its_log_line_and_to_an_export_that_reproduces() {
 
 #[test]
 #[ignore = "long"]
-fn a_node_that_prints_a_gigabyte_costs_little_memory_and_disk() {
+fn slow_a_node_that_prints_a_gigabyte_costs_little_memory_and_disk() {
+    test_support::cluster_slots(2);
     let flood = "import sys\nfor _ in range(1 << 16): sys.stdout.buffer.write(b'<\\x1b\\xff' + b'x' * 16380 + b'\\n')";
     let Some(example) = example(&format!("{flood}\nargs = parser.parse_args()")) else { return };
     example.edit(

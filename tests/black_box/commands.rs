@@ -356,7 +356,7 @@ fn the_rust_sdk_reports_across_restarts_and_over_a_night() {
 
 #[test]
 #[ignore = "long"]
-fn a_retry_that_charges_twice_is_caught_by_the_example_and_passes_once_fixed() {
+fn slow_a_retry_that_charges_twice_is_caught_by_the_example_and_passes_once_fixed() {
     let needs = [
         Need::PacketFaults,
         Need::Program("curl"),
