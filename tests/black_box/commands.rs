@@ -345,8 +345,9 @@ fn the_rust_sdk_reports_across_restarts_and_over_a_night() {
 
     let profiles = "[[profile]]\nname = 'calm'\nargs = ['--faults=none']\n[[profile]]\nname = 'kills'\nargs = ['--faults=kill']\n";
     example.write("nightly.toml", profiles);
-    let night =
-        example.run("nightly --system system.toml --config nightly.toml --budget 10s --run-time 2s").exits(0);
+    // Both profiles start at once, so neither depends on the time that the other leaves.
+    let line = "nightly --system system.toml --config nightly.toml --budget 20s --run-time 2s --jobs 2";
+    let night = example.run(line).exits(0);
     assert!(
         night.stdout.contains("1 assertion never held: reachable: the node restarts very often"),
         "{}",
