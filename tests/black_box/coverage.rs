@@ -90,7 +90,8 @@ fn the_stored_schedule_keeps_the_conditions_that_a_run_drew() {
         let episodes = summary["coverage"]["episodes"].as_array().unwrap();
         Vec::from_iter(episodes.iter().map(|it| ["name", "conditions", "seed"].map(|key| it[key].clone())))
     };
-    let run = "run --seed 1 --nodes 3 --time 8s --failover 100ms --nemesis partition,interrupt --audit=false";
+    let run =
+        "run --seed 1 --nodes 3 --time auto --failover 100ms --nemesis partition,interrupt --audit=false";
     let drawn = turns(&example.json(run, 0));
     let is_varied = |text: &str| ["load=", "waits=", "syncs=", "heal="].iter().any(|it| text.contains(it));
     assert!(drawn.iter().any(|[_, conditions, _]| conditions.as_str().is_some_and(is_varied)), "{drawn:?}");

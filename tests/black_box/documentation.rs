@@ -61,6 +61,13 @@ fn follow(page: &str, skips: impl Fn(&str) -> bool) -> usize {
 #[test]
 #[ignore = "long"]
 fn the_readme_works_as_written() {
+    assert!(follow("README.md", |line| line.starts_with("cargo ") || line.contains("etcd-single.toml")) >= 2);
+}
+
+/// A busy machine gets through too few episodes in the ten seconds of the first example.
+#[test]
+#[ignore = "long"]
+fn slow_the_readme_finds_the_bug_of_etcd() {
     // The first example needs etcd 3.4.16, which loses writes on a single node. Debian's release has the fix.
     let has_etcd = require(&[Need::SimulatedDisks, Need::Command("test -x \"$ORDEAL_CONTROL_ETCD\"")]);
     // CI runs the cargo commands.
