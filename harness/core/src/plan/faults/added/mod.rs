@@ -77,7 +77,7 @@ pub(crate) struct Draw<'a> {
 }
 
 /// The parameters of a fault, which print as its parser reads them.
-pub(crate) trait Injectable: fmt::Display + Send {
+pub(crate) trait Injectable: fmt::Display + Send + Sync {
     /// Injects the fault into running nodes, and verifies it. An error ends the run.
     fn inject(&self, cluster: &Cluster, nodes: &[NodeId]) -> anyhow::Result<Injected>;
 
