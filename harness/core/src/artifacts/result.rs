@@ -178,7 +178,7 @@ impl RunResult {
 
     /// Returns whether its most serious problem is a violation or a failure of the cluster.
     pub fn is_bug(&self) -> bool {
-        self.problems.first().is_some_and(Problem::is_bug)
+        matches!(Cause::of_code(self.summary.exit), Some(Cause::NotLinearizable | Cause::Cluster))
     }
 
     pub fn weaknesses(&self) -> &[Weakness] {
