@@ -9,7 +9,7 @@ use test_support::{Need, require};
 use super::example::{Example, timed_episodes};
 
 /// Every episode of a default plan, with a text that its evidence must contain.
-const EPISODES: [(&str, &str); 32] = [
+const EPISODES: [(&str, &str); 34] = [
     ("depose-leader", "leads in term"),
     ("crash-leader", "leads in term"),
     ("restart-voter", "leads in term"),
@@ -39,6 +39,8 @@ const EPISODES: [(&str, &str); 32] = [
     ("flaky-links", "packets"),
     ("starve", "limit n"),
     ("long-outage", "was away for"),
+    ("stop", "stop n"),
+    ("rolling-restart", "stop n"),
     ("crash-point", " on n"),
     ("compose", " on n"),
     ("interrupt", " ms earlier"),

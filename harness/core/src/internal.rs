@@ -11,6 +11,7 @@ pub use crate::observe::is_glob_match;
 pub use crate::observe::memory::Memories;
 pub use crate::op::emulation::{Emulation, Keys};
 pub use crate::op::reject::{reject, unsupported};
+pub use crate::plan::fault_set::FaultList;
 pub use crate::plan::faults::episode::{has_episodes, without_steps};
 pub use crate::plan::script::{check_written_for, repeated, rescale, round_ms};
 pub use crate::problem::signature::{LOST, panic_site};

@@ -5,8 +5,8 @@ use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Command, Id};
-use ordeal_harness_core::internal::Memories;
 use ordeal_harness_core::internal::spec::{self, Checks, Environment, Layer, Request, TestSpec};
+use ordeal_harness_core::internal::{FaultList, Memories};
 use ordeal_history::Budget;
 
 use super::output::{print, print_json};
@@ -15,7 +15,7 @@ use super::settings::Flags;
 use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error, time};
 use crate::artifacts::Requirement;
 use crate::lab::NetChoice;
-use crate::plan::{FaultSet, Overrides, PlannedFault, Script};
+use crate::plan::{Overrides, PlannedFault, Script};
 use crate::report::text;
 use crate::rng::fresh_seed;
 use crate::run::progress::say;
@@ -53,12 +53,12 @@ const SCENARIO_CONFLICTS: [&str; 7] =
 pub struct RunArgs {
     #[command(flatten, next_help_heading = "Cluster and workload")]
     settings: Flags,
-    /// Fault kinds: all, none, or a list such as kill,partition. swarm lets the seed choose. The kinds are kill, pause,
-    /// partition, packets, power, disk, damage, clocks, resources, members, transfer, move-shards, join-leave
-    /// and kill-mover. The last three need --groups 2 or more; `ordeal doctor` shows what this machine
+    /// Fault kinds: all, none, or a list such as kill,partition. swarm lets the seed choose. The kinds are kill, stop,
+    /// pause, partition, packets, power, disk, damage, clocks, resources, members, transfer, move-shards, join-leave
+    /// and kill-mover. kill includes stop. The last three need --groups 2 or more; `ordeal doctor` shows what this machine
     /// supports
     #[arg(long, value_name = "FAULTS", default_value = "all")]
-    faults: FaultSet,
+    faults: FaultList,
     /// Run the faults in this file. Flags override its settings. --dry-run prints a schedule, and every run
     /// stores one
     #[arg(long, value_name = "FILE", conflicts_with = "faults")]
@@ -177,10 +177,14 @@ pub(super) fn resolve(request: Request) -> Result<TestSpec, Failure> {
 
 impl RunArgs {
     pub(super) fn request(&self) -> Result<Request, Failure> {
+        let mut flags = self.settings.0.clone();
+        if self.faults.only_stops {
+            flags.options.only_stops = Some(true);
+        }
         Ok(Request {
-            flags: self.settings.0.clone(),
+            flags,
             schedule: self.schedule.as_deref().map(read_schedule).transpose()?,
-            faults: self.faults.clone(),
+            faults: self.faults.set.clone(),
             checks: Checks {
                 budget: self.budget(),
                 require_ops: self.require_ops,

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::rundir::{read_json, write_json};
-use super::{RunDir, SpeedRecord, StoreError};
+use super::{FaultTable, RunDir, SpeedRecord, StoreError};
 use crate::lab::disk::DiskModel;
 use crate::plan::seconds;
 use crate::system::{Assertion, Assertions, NodeRole};
@@ -21,6 +21,9 @@ pub struct Coverage {
     pub leader_changes: u64,
     /// The number of verified faults of each kind, including those that a summary counts under another.
     pub faults: BTreeMap<String, usize>,
+    /// The faults of each role, by kind, with the operations that ran during them.
+    #[serde(skip_serializing_if = "FaultTable::is_empty")]
+    pub by_role: FaultTable,
     /// Operations that completed while a fault was active.
     pub operations_during_faults: u64,
     /// Reads sent to a leader that was still cut off after its successor was elected. Measured by episodes
@@ -245,6 +248,11 @@ impl Coverage {
         let mut rows = vec![
             Row::new("coverage", join(&counts[..3])),
             Row::new("", join(&counts[3..])),
+            Row::new(
+                "fault kinds",
+                if self.roles.len() > 1 { self.by_role.summary() } else { String::new() },
+            )
+            .optional(5),
             Row::new("assertions", self.assertion_counts()),
             Row::new("never held", self.never_held().join("; ")),
             Row::new("outages", self.outages()).optional(3),

@@ -1,6 +1,6 @@
 //! The event log of a run: phases, faults, leaders and crashes, as JSON lines with one write(2) each.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fs::{self, File, OpenOptions};
 use std::io::Write;
 use std::path::{Path, PathBuf};
@@ -9,6 +9,7 @@ use std::sync::atomic::AtomicUsize;
 
 use serde::{Deserialize, Serialize};
 
+use super::fault_log::VerifiedFault;
 use super::{Stop, StoreError};
 use crate::cluster::Evidence;
 use crate::lab::Link;
@@ -139,8 +140,8 @@ pub struct EventLog {
     file: Mutex<File>,
     /// The number of faults that have been given a number.
     pub(super) faults: AtomicUsize,
-    /// The number of faults that have begun, by their true kinds.
-    pub(crate) verified: Mutex<BTreeMap<String, usize>>,
+    /// The faults that have begun.
+    pub(crate) verified: Mutex<Vec<VerifiedFault>>,
 }
 
 impl EventLog {

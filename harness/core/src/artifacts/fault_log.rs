@@ -6,6 +6,7 @@ use std::sync::atomic::Ordering;
 use super::{Event, EventLog, StoreError};
 use crate::cluster::{Evidence, NotVerified};
 use crate::lab::Link;
+use crate::node_id::NodeId;
 use crate::plan::{Kind, PlannedFault};
 use crate::threads::Lock;
 
@@ -16,6 +17,16 @@ pub struct FaultEntry {
     pub number: usize,
     pub kind: Kind,
     pub name: String,
+}
+
+/// A fault that has begun.
+#[derive(Debug)]
+pub(crate) struct VerifiedFault {
+    pub(crate) number: usize,
+    pub(crate) kind: Kind,
+    /// The nodes and the links that it has hit, if it named them.
+    pub(crate) nodes: Vec<NodeId>,
+    pub(crate) links: BTreeSet<Link>,
 }
 
 /// The released [`Event`] has only the nearest kind.
@@ -54,8 +65,16 @@ impl FaultLog<'_> {
         evidence: Vec<Evidence>,
         done: Option<PlannedFault>,
     ) -> Logged {
-        *self.events.verified.locked().entry(kind.name().to_owned()).or_default() += 1;
+        let verified = VerifiedFault { number: fault, kind, nodes: Vec::new(), links: BTreeSet::new() };
+        self.events.verified.locked().push(verified);
         self.write(&Event::FaultBegan { fault, kind: kind.nearest(), name, links, evidence, done }, kind)
+    }
+
+    /// Records what a fault that has begun has hit.
+    pub(crate) fn hit(self, fault: usize, nodes: Vec<NodeId>, links: BTreeSet<Link>) {
+        if let Some(verified) = self.events.verified.locked().iter_mut().rfind(|it| it.number == fault) {
+            (verified.nodes, verified.links) = (nodes, links);
+        }
     }
 
     pub fn undone(self, fault: usize, evidence: Vec<Evidence>) -> Logged {

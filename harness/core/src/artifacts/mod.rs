@@ -9,6 +9,7 @@ mod diagnosis;
 mod events;
 #[expect(missing_docs, reason = "exported only by `internal`")]
 pub(crate) mod fault_log;
+mod fault_table;
 mod incidents;
 mod logs;
 mod maelstrom;
@@ -36,6 +37,7 @@ pub use coverage::{AuditCounts, CommandCounts, Coverage, EpisodeSpan, EventCount
 pub(crate) use diagnosis::DIAGNOSIS_VERSION;
 pub use diagnosis::{Diagnosis, Effect, Observation, RareLine};
 pub use events::{Event, EventLog, FaultSpan, read_events, spans};
+pub use fault_table::{FaultCell, FaultTable};
 pub use incidents::{Incident, IncidentKind};
 pub use logs::LogLine;
 pub(crate) use maelstrom::{Net, OkFraction, Results, SetResults};

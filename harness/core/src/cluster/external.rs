@@ -22,7 +22,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use super::failed_start::FailedStart;
 use super::lifecycle::Lifecycle;
 use super::process::{Process, describe};
-use super::{Cluster, NodeState, boot};
+use super::{Cluster, NodeState, StopPolicy, boot};
 use crate::lab::directory;
 use crate::lab::disk::Disk;
 use crate::lab::machine::Root;
@@ -173,6 +173,12 @@ impl Lifecycle for ExternalSystem {
 
     fn log_files(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<Vec<std::path::PathBuf>> {
         self.version_of(node).log_paths(&cluster.place(node))
+    }
+
+    fn stop_policy(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<StopPolicy> {
+        let system = self.version_of(node);
+        let grace = system.stop_grace_period(node).unwrap_or(StopPolicy::default().grace);
+        Ok(StopPolicy { signals: system.stop_signals(&cluster.place(node))?, grace })
     }
 
     fn rejoin(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<String> {

@@ -8,8 +8,8 @@ use std::time::Instant;
 
 use anyhow::Context;
 
-use super::Cluster;
 use super::failed_start::FailedStart;
+use super::{Cluster, StopPolicy};
 use crate::node_id::NodeId;
 use crate::system::System;
 use crate::system::external::NodeProcess;
@@ -109,6 +109,11 @@ pub(crate) trait Lifecycle {
     /// Starts a stopped node with new files, as a member that has just been added. Returns the evidence.
     fn rejoin(&self, _cluster: &Cluster, _node: NodeId) -> anyhow::Result<String> {
         anyhow::bail!("its nodes cannot start anew")
+    }
+
+    /// Returns how a fault asks a node to stop.
+    fn stop_policy(&self, _cluster: &Cluster, _node: NodeId) -> anyhow::Result<StopPolicy> {
+        Ok(StopPolicy::default())
     }
 
     /// Ends all nodes.

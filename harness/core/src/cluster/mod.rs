@@ -2,7 +2,7 @@
 //!
 //! [`running`] starts, queries and stops the cluster, with the steps that `lifecycle` selects for the system.
 //! `boot` orders the first starts of a system file, `settle` says when a start that may be repeated has succeeded, and
-//! `roles` says which kind each node is of.
+//! `roles` says which kind each node is of, and `traffic` which nodes talk to each other.
 //! `faults` performs each [`Action`]. `process` supervises one node, using
 //! `spawner`, `tree`, `log`, `log_files` and the `/proc` readers in `proof`.
 //! `restart` deals with a `crash`, and `failed_start` marks a node's own errors. `freeze` stops all nodes for
@@ -28,6 +28,7 @@ pub mod running;
 mod settle;
 pub(crate) mod single;
 mod spawner;
+mod traffic;
 mod tree;
 
 use std::collections::BTreeSet;
@@ -47,6 +48,7 @@ use crate::system::Unmoved;
 
 pub(crate) use crash::Crash;
 pub(crate) use failed_start::FailedStart;
+pub(crate) use faults::stop::StopPolicy;
 pub use freeze::Frozen;
 pub(crate) use log::{TIMES_HEADER, TIMES_SUFFIX};
 pub(crate) use proof::until;
@@ -284,6 +286,28 @@ pub struct ClusterConfig {
     pub disks: Disks,
     /// Whether nodes are prepared for clock faults.
     pub clocks: bool,
+}
+
+impl Action {
+    /// Returns the nodes whose processes, disks or clocks it acts on.
+    pub(crate) fn nodes(&self) -> Vec<NodeId> {
+        match self {
+            Action::Kill { node }
+            | Action::Start { node }
+            | Action::Pause { node }
+            | Action::Resume { node }
+            | Action::SpoilDisk { node, .. }
+            | Action::MendDisk { node }
+            | Action::Damage { node, .. }
+            | Action::StartDamaged { node }
+            | Action::SetClocks { node, .. }
+            | Action::RightClocks { node }
+            | Action::Strain { node, .. }
+            | Action::Relieve { node } => vec![*node],
+            Action::LosePower { nodes, .. } | Action::StartAll { nodes } => Vec::from_iter(nodes.clone()),
+            _ => Vec::new(),
+        }
+    }
 }
 
 impl fmt::Display for Action {

@@ -91,22 +91,7 @@ impl Cluster {
 
     /// Returns whether the failure of one of its nodes explains why an action that began at `since` has failed.
     pub(crate) fn excuses(&self, action: &Action, since: Instant) -> bool {
-        let nodes = match action {
-            Action::Kill { node }
-            | Action::Start { node }
-            | Action::Pause { node }
-            | Action::Resume { node }
-            | Action::SpoilDisk { node, .. }
-            | Action::MendDisk { node }
-            | Action::Damage { node, .. }
-            | Action::StartDamaged { node }
-            | Action::SetClocks { node, .. }
-            | Action::RightClocks { node }
-            | Action::Strain { node, .. }
-            | Action::Relieve { node } => vec![*node],
-            Action::LosePower { nodes, .. } | Action::StartAll { nodes } => Vec::from_iter(nodes.clone()),
-            _ => Vec::new(),
-        };
+        let nodes = action.nodes();
         let is_exiting = |&node: &NodeId| {
             let has_ended = self.slot(node).is_ok_and(|it| it.process.wait_for_end(EXIT_TIME_MAX).is_some());
             has_ended && self.has_failed(node, since)

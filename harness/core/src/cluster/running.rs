@@ -18,6 +18,7 @@ use super::log::NodeLog;
 use super::log_files::LogFiles;
 use super::process::Process;
 use super::spawner::Spawner;
+use super::traffic::Traffic;
 use super::tree::ProcessTree;
 use super::{ClusterConfig, NodeState};
 use crate::lab::clocks::{Clocks, Speed};
@@ -61,6 +62,7 @@ pub struct Cluster {
     pub(super) network: Mutex<()>,
     /// The files that the next damage hits.
     pub(super) damage_target: Mutex<Option<Target>>,
+    pub(super) traffic: Mutex<Traffic>,
     /// How long the first start of a node took.
     pub(crate) start_time: Duration,
     /// Counts the completed operations, once clients run.
@@ -91,6 +93,8 @@ pub(super) struct Slot {
     pub(super) is_lost: AtomicBool,
     /// Whether that is because a step of the harness has failed, and not the node.
     pub(super) is_abandoned: AtomicBool,
+    /// Whether a graceful stop has ended in SIGKILL.
+    pub(super) has_outlasted_grace: AtomicBool,
     /// The time of each start.
     start_times: Mutex<Vec<u64>>,
 }
@@ -109,6 +113,7 @@ impl Slot {
             has_rejoined: AtomicBool::new(false),
             is_lost: AtomicBool::new(false),
             is_abandoned: AtomicBool::new(false),
+            has_outlasted_grace: AtomicBool::new(false),
             start_times: Mutex::default(),
         }
     }
@@ -188,6 +193,7 @@ impl Cluster {
             slots,
             network,
             damage_target,
+            traffic: Mutex::default(),
             start_time,
             completed,
             client_pause: OnceLock::new(),

@@ -3,7 +3,7 @@
 //! A trap on a file-system call holds the calling thread until the trap is dropped or the call is released, so a
 //! fault hits exactly that point. Other events have already happened when they arrive.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write;
 use std::sync::{Arc, Condvar, Mutex, OnceLock, PoisonError};
 use std::time::{Duration, Instant};
@@ -87,6 +87,8 @@ struct State {
     situation: String,
     journal: Journal,
     nodes: BTreeMap<NodeId, Node>,
+    /// The nodes that have changed a file, apart from their starts.
+    writers: BTreeSet<NodeId>,
     traps: BTreeMap<u64, Armed>,
     holds: BTreeMap<u64, Hold>,
     next_id: u64,
@@ -308,6 +310,16 @@ impl Hub {
         self.state.locked().novelty
     }
 
+    /// Returns the nodes that have changed a file on their simulated disks while they served.
+    pub(crate) fn writers(&self) -> BTreeSet<NodeId> {
+        self.state.locked().writers.clone()
+    }
+
+    /// Forgets the writes of the cluster's first start.
+    pub(crate) fn forget_writers(&self) {
+        self.state.locked().writers.clear();
+    }
+
     pub(crate) fn take_journal(&self) -> Vec<u8> {
         std::mem::take(&mut self.state.locked().journal.bytes)
     }
@@ -341,6 +353,10 @@ impl State {
         let seen = Seen { node, kind, class, texts, is_starting, leads };
         if !matches!(kind, Kind::Call(Side::After, _)) {
             self.count(at_ns, &seen);
+        }
+        if matches!(kind, Kind::Call(_, CallKind::Write | CallKind::Sync | CallKind::Rename)) && !is_starting
+        {
+            self.writers.insert(node);
         }
         let is_open = |trap: &Armed| {
             trap.hits.is_empty() || (trap.gathers && trap.hits.iter().all(|hit| hit.node != node))

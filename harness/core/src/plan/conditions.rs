@@ -13,6 +13,7 @@ use super::NODES_MAX;
 
 const WAITS_PERCENT_MAX: u32 = 1_600;
 const MS_MAX: u32 = 60_000;
+const OUTAGE_MS_MAX: u32 = 3_600_000;
 
 /// Something that a run draws from its seed, instead of keeping it constant.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
@@ -62,6 +63,8 @@ pub(crate) struct Conditions {
     pub(crate) heals_gradually: bool,
     /// For `interrupt`, the time from the start of the activity to the fault.
     pub(crate) after_ms: Option<u32>,
+    /// For `long-outage`, its length on the nodes' clocks.
+    pub(crate) outage_ms: Option<u32>,
 }
 
 impl Variation {
@@ -82,8 +85,7 @@ impl LoadLevel {
 }
 
 impl Conditions {
-    pub(super) const SYNTAX: &str =
-        "conditions like role=db,load=silence,waits=400%,syncs=0/12/3,clock=stopped,heal=gradual,after=5ms";
+    pub(super) const SYNTAX: &str = "conditions like role=db,load=silence,waits=400%,syncs=0/12/3,clock=stopped,heal=gradual,after=5ms,outage=9000ms";
 
     /// Returns the factor on the length of waits.
     pub(crate) fn stretch(&self) -> f64 {
@@ -102,6 +104,7 @@ impl Conditions {
             ("clock", "stopped") => self.stops_clock = true,
             ("heal", "gradual") => self.heals_gradually = true,
             ("after", _) => self.after_ms = Some(number(value.strip_suffix("ms")?, MS_MAX)?),
+            ("outage", _) => self.outage_ms = Some(number(value.strip_suffix("ms")?, OUTAGE_MS_MAX)?),
             _ => return None,
         }
         Some(())
@@ -135,6 +138,7 @@ impl fmt::Display for Conditions {
             self.stops_clock.then(|| "clock=stopped".to_owned()),
             self.heals_gradually.then(|| "heal=gradual".to_owned()),
             self.after_ms.map(|ms| format!("after={ms}ms")),
+            self.outage_ms.map(|ms| format!("outage={ms}ms")),
         ];
         f.write_str(&Vec::from_iter(parts.into_iter().flatten()).join(","))
     }

@@ -5,7 +5,7 @@ use std::str::FromStr;
 
 use super::FaultKind;
 use super::faults::Needs;
-use super::faults::added::AddedKind;
+use super::faults::added::{AddedKind, stop};
 use super::settings::{SettingsError, VOTERS_MIN, invalid};
 
 /// The requested fault kinds.
@@ -19,6 +19,15 @@ pub enum FaultSet {
     Swarm,
     /// Exactly these kinds, all required. Sorted and without duplicates.
     Named(Vec<FaultKind>),
+}
+
+/// The value of `--faults`. The released [`FaultSet`] cannot name `stop`, so it has `kill` in that place.
+#[derive(Debug, Clone)]
+pub struct FaultList {
+    /// The released kinds.
+    pub set: FaultSet,
+    /// Whether the list has `stop` but not `kill`.
+    pub only_stops: bool,
 }
 
 /// An unavailable fault kind, with the reason.
@@ -114,6 +123,17 @@ impl FaultSet {
     }
 }
 
+impl FromStr for FaultList {
+    type Err = SettingsError;
+
+    fn from_str(text: &str) -> Result<Self, SettingsError> {
+        let has = |wanted: &str| text.split(',').any(|name| name.trim() == wanted);
+        let names = text.split(',').map(|name| if name.trim() == stop::NAME { "kill" } else { name });
+        let set = Vec::from_iter(names).join(",").parse()?;
+        Ok(FaultList { set, only_stops: has(stop::NAME) && !has("kill") && !has("all") })
+    }
+}
+
 impl FromStr for FaultSet {
     type Err = SettingsError;
 
@@ -138,7 +158,7 @@ impl FromStr for FaultSet {
             let Some(kind) = FaultKind::ALL.into_iter().find(|kind| kind.to_string() == name.trim()) else {
                 return invalid(
                     format!("unknown fault `{}`", name.trim()),
-                    "none, swarm, or all or some of kill,pause,partition,members,transfer,packets,power,disk,clocks,resources,damage,move-shards,join-leave,kill-mover",
+                    "none, swarm, or all or some of kill,stop,pause,partition,members,transfer,packets,power,disk,clocks,resources,damage,move-shards,join-leave,kill-mover",
                 );
             };
             kinds.insert(kind);

@@ -6,7 +6,7 @@ mod conditions;
 mod declare;
 mod event_trigger;
 mod fault_kind;
-mod fault_set;
+pub(crate) mod fault_set;
 pub(crate) mod faults;
 mod generate;
 mod lexer;

@@ -9,6 +9,7 @@ use clap::{Parser, ValueEnum};
 use ordeal_history::check::isolation::ConsistencyModel;
 
 use super::declare::{millis, name, path, settings, text};
+use super::fault_set::FaultList;
 use super::overrides::parse_flag;
 use super::{FaultSet, Settings, Variation, WorkloadKind};
 use crate::lab::clocks::Speed;
@@ -76,6 +77,10 @@ settings! {
         /// The fault kinds that the episodes of a schedule may use (`set faults`).
         #[arg(skip)]
         episode_faults: Option<FaultSet> = Option::or => "faults" kinds;
+        /// Stop nodes gracefully wherever an episode would kill them, as `--faults stop` asks
+        #[arg(long, value_name = "BOOL", hide = true)]
+        #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        only_stops: Option<bool> = Option::or => "only-stops" if_true;
         /// The system's promise: linearizable, sequential, durable or acknowledged for keys, sets, logs and counters; for
         /// transactions an isolation level, such as snapshot-isolation [default: see docs/workloads.md]
         #[arg(long, value_name = "MODELS", value_delimiter = ',', help_heading = "Checking")]
@@ -179,8 +184,12 @@ impl Options {
     /// Parses `set NAME VALUE`. Returns `None` if `name` is not one of these options.
     pub(crate) fn read(name: &str, value: &str) -> Option<Result<Options, String>> {
         if name == "faults" {
-            let faults = value.parse::<FaultSet>().map_err(|error| error.to_string());
-            return Some(faults.map(|faults| Options { episode_faults: Some(faults), ..Options::default() }));
+            let options = |FaultList { set, only_stops }| Options {
+                episode_faults: Some(set),
+                only_stops: only_stops.then_some(true),
+                ..Options::default()
+            };
+            return Some(value.parse().map(options).map_err(|error| error.to_string()));
         }
         // The flags that need each other are checked once the whole schedule is known.
         match name {

@@ -44,7 +44,7 @@ settings! {
         /// How long one operation may take before its outcome counts as unknown [default: 500ms; uniform: 2s]
         #[arg(long, value_name = "TIME", value_parser = span)]
         op_timeout: Option<Duration> = Option::or => "op-timeout" millis;
-        /// Duration of the workload and the faults [default: 30s]
+        /// Duration of the workload and the faults [default: 30s, and 10s more for each further role]
         #[arg(long, value_name = "TIME", value_parser = span)]
         time: Option<Duration> = Option::or => "time" millis;
         /// Executable of the nodes [default: this one]

@@ -65,10 +65,16 @@ pub(super) fn table<const N: usize>(
     columns: [&str; N],
     rows: impl Iterator<Item = [String; N]>,
 ) {
-    let header = columns.map(|name| format!("<th>{}</th>", cell(name))).concat();
+    grid(page, &columns.map(str::to_owned), rows);
+}
+
+/// Like [`table`], with any number of columns.
+pub(super) fn grid(page: &mut String, columns: &[String], rows: impl Iterator<Item = impl AsRef<[String]>>) {
+    let header = String::from_iter(columns.iter().map(|name| format!("<th>{}</th>", cell(name))));
     let _ = writeln!(page, "<table><thead><tr>{header}</tr></thead><tbody>");
     for row in rows {
-        let _ = writeln!(page, "<tr>{}</tr>", row.map(|text| format!("<td>{}</td>", cell(&text))).concat());
+        let cells = String::from_iter(row.as_ref().iter().map(|text| format!("<td>{}</td>", cell(text))));
+        let _ = writeln!(page, "<tr>{cells}</tr>");
     }
     page.push_str("</tbody></table>\n");
 }

@@ -4,7 +4,7 @@ use std::fmt::Write;
 
 use super::markup::{self, cell};
 use super::repeat;
-use crate::artifacts::{Coverage, Event, FaultSpan, RunResult};
+use crate::artifacts::{Coverage, Event, FaultSpan, FaultTable, RunResult};
 use crate::lab::LabKind;
 use crate::plan::seconds;
 
@@ -104,6 +104,12 @@ pub(super) fn coverage(page: &mut String, coverage: &Coverage) {
     ];
     let times = times.into_iter().filter_map(|(label, ms)| Some((label, format!("{} ms", ms?))));
     markup::numbers(page, counts.chain(times));
+    if let [header, rows @ ..] = &coverage.by_role.grid()[..]
+        && !rows.is_empty()
+    {
+        markup::grid(page, header, rows.iter());
+        markup::note(page, FaultTable::LEGEND);
+    }
     if !coverage.never_reached.is_empty() {
         let names = markup::sentence(&coverage.never_reached.join(", "));
         let _ = writeln!(page, "<p><b>Not reached:</b> {names}.</p>");

@@ -224,6 +224,10 @@ fn numbers(run: &RunResult) -> String {
     for (label, value) in run.coverage.iter().flat_map(Coverage::rows) {
         row(label, value);
     }
+    for coverage in run.coverage.iter().filter(|it| it.roles.len() > 1 && !it.by_role.is_empty()) {
+        row("by role", "faults (operations during them)".to_owned());
+        coverage.by_role.lines().iter().for_each(|line| row("", crate::system::printable(line)));
+    }
     for (label, value) in run.maelstrom.iter().flat_map(|results| results.rows()) {
         row(label, value);
     }

@@ -11,6 +11,7 @@ mod assertions;
 mod audit;
 mod capabilities;
 pub(crate) mod commands;
+mod fault_table;
 mod memory;
 pub(crate) mod monitor;
 pub mod nemesis;
@@ -34,6 +35,7 @@ use ordeal_history::Budget;
 use crate::artifacts::{Coverage, Requirement, SpeedRecord, Summary};
 use crate::lab::{Choice, NetChoice};
 use crate::latch::Latch;
+use crate::plan::faults::added::stop;
 use crate::plan::{FaultKind, LeftOut, Options, PLAN_VERSION, Plan, PlannedFault, Settings, draw};
 use crate::spec::{Checks, Target, TestSpec};
 use crate::system::sdk::Collector;
@@ -134,7 +136,11 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
         Session::create(&environment.store, plan.clone(), &workloads, system, screen, &interrupt, &stop)?;
     session.dir.write_requirements(require)?;
     let (seed, path) = (settings.seed, session.dir.path().display());
-    let kinds = Vec::from_iter(settings.faults.iter().map(FaultKind::to_string)).join(", ");
+    let name = |kind: &FaultKind| match (kind, options.only_stops) {
+        (FaultKind::Kill, Some(true)) => stop::NAME.to_owned(),
+        _ => kind.to_string(),
+    };
+    let kinds = Vec::from_iter(settings.faults.iter().map(name)).join(", ");
     let run = format!("seed {seed} (--seed {seed} repeats the plan), run {path}");
     let lines = transport.introduce(spec, &choice, if kinds.is_empty() { "none" } else { &kinds }, run);
     let warning = memory::free_bytes().and_then(|free| memory::low_memory_warning(settings, free));
@@ -187,7 +193,9 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
         is_time_auto: options.auto_time,
         is_required: options.require_coverage == Some(true),
     };
-    run.coverage.locked().faults = run.session.events.verified.locked().clone();
+    for fault in &*run.session.events.verified.locked() {
+        *run.coverage.locked().faults.entry(fault.kind.name().to_owned()).or_default() += 1;
+    }
     let summary = run.session.conclude(facts, Some((run.coverage.locked().clone(), expected)), budget)?;
     screen.clear();
     Ok(summary)

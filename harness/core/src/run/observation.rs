@@ -31,9 +31,12 @@ impl Run<'_> {
         if let Some(model) = self.spec.options.disk_model {
             cluster.disks().for_each(|disk| disk.set_model(model));
         }
+        cluster.hub.forget_writers();
+        cluster.observe_traffic();
         let connections = self.watch_connections(cluster)?;
         let result = drive();
         drop(connections);
+        cluster.observe_traffic();
 
         let own = cluster.hub.with_own(|own| own.clone());
         let stored = self
@@ -62,6 +65,7 @@ impl Run<'_> {
     fn cover(&self, cluster: &Cluster, own: &Memory) -> anyhow::Result<()> {
         let (events, plan) = (self.session.dir.read_events()?, &self.session.plan);
         let mut coverage = self.coverage.locked();
+        coverage.by_role = self.fault_table(cluster);
         for (name, class) in own.events.iter().chain(&own.templates) {
             for pattern in Pattern::of_class(name) {
                 let list = match pattern.kind {
@@ -86,6 +90,12 @@ impl Run<'_> {
         coverage
             .unfired_triggers
             .extend(unfired.map(|trigger| trigger.to_string().trim_end_matches(':').to_owned()));
+        for node in cluster.nodes().iter().filter(|&&node| cluster.has_outlasted_grace(node)) {
+            self.session.screen.say(&format!(
+                "note: {node} did not exit within its grace period, and was killed; \
+                 see `stop_signal` and `stop_grace_period`"
+            ));
+        }
         let refused = BTreeSet::from_iter(cluster.disks().flat_map(Disk::unsupported));
         let missed = cluster.disks().any(Disk::misses_syncs).then_some("sync and syncfs on this machine");
         for call in refused.into_iter().chain(missed) {

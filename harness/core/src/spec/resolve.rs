@@ -15,6 +15,7 @@ use crate::failure::Failure;
 use crate::lab::NetChoice;
 use crate::lab::clocks::{Speed, prove_speed};
 use crate::node_id::NodeId;
+use crate::plan::faults::added::stop;
 use crate::plan::script::{check_written_for, repeated, rescale};
 use crate::plan::{
     FaultKind, FaultSet, LeftOut, Options, PlannedFault, Settings, Strategy, Variation, WorkloadKind, draw,
@@ -86,6 +87,9 @@ impl Request {
             let spares_power = matches!(&self.faults, FaultSet::Named(kinds) if !kinds.is_empty() && !kinds.contains(&FaultKind::Power));
             layer.options.audit.get_or_insert(!spares_power);
         }
+        if layer.options.runs_episodes() && written.is_none() && layer.overrides.time.is_none() {
+            layer.overrides.time = episodes::time_for_roles(&adapter.capabilities(&layer.settings()));
+        }
         if layer.options.is_aimed() {
             layer.fill_aimed_defaults();
             adapter.tune(&mut layer);
@@ -151,12 +155,16 @@ impl Request {
         if !options.runs_episodes() {
             let mut faults = swarmed.unwrap_or_else(|| draw(settings).faults);
             faults.iter_mut().for_each(|planned| make_tolerated(&mut planned.fault, &declared));
+            for planned in faults.iter_mut().filter(|_| options.only_stops == Some(true)) {
+                planned.fault = stop::in_place_of_kill(planned.fault.clone());
+            }
             return faults;
         }
         // An action is not a fault kind, so a list of kinds does not include it.
         declared.actions.retain(|_| !matches!(self.faults, FaultSet::Named(_)));
         // Without power losses there is no `crash-point`, although the machine may be able to watch the files.
         let kill_points = !declared.tolerates_power_loss
+            && options.only_stops != Some(true)
             && !crate::run::capabilities(1, 1, self.environment.net).refused.contains_key(&FaultKind::Power);
         episodes::draw(settings, options, &declared, kill_points)
     }

@@ -69,6 +69,9 @@ pub struct NodeRole {
     pub processes: usize,
     /// Whether its nodes have files on their disks.
     pub has_disk: bool,
+    /// Whether it gets a graceful stop in place of each kill.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub only_stops: bool,
 }
 
 impl NodeRole {

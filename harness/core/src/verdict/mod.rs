@@ -19,6 +19,7 @@ mod merge;
 mod metrics;
 mod rare;
 mod require;
+mod roles;
 mod rules;
 pub(crate) mod speed;
 mod stop;

@@ -40,6 +40,8 @@ pub(crate) fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Conclud
         coverage.speed.as_ref().and_then(|speed| speed.too_high.clone()),
         failover,
         missing_faults(coverage, expected, &run.summary, time),
+        super::roles::spared_roles(coverage, time),
+        super::roles::idle_faults(coverage, run, time),
         unreached_episodes(coverage, expected, time),
         unfired_triggers(coverage),
         unconfirmed_restart(coverage),

@@ -9,6 +9,7 @@ pub(super) mod membership;
 mod packets;
 mod parts;
 pub(super) mod power;
+pub(super) mod stop;
 
 use std::collections::BTreeSet;
 use std::os::unix::process::ExitStatusExt;

@@ -15,7 +15,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use nix::errno::Errno;
-use nix::sys::signal::{Signal, killpg};
+use nix::sys::signal::{Signal, kill, killpg};
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
 
@@ -319,6 +319,19 @@ impl Process {
             return life.current.ended;
         }
         self.ended(life, timeout)
+    }
+
+    /// Sends each process that the harness started its stop signal, and returns the main pid if the node was running.
+    /// As with `docker stop`, they must pass it on to their children themselves.
+    pub(super) fn request_stop(&self, signals: &[Signal]) -> Option<i32> {
+        let mut life = self.life.locked();
+        let NodeState::Up { pid } = life.state else { return None };
+        life.current.requested_signal = Some(Signal::SIGTERM);
+        for (index, &root) in life.current.roots.iter().enumerate() {
+            // It may have just exited.
+            let _ = kill(Pid::from_raw(root), signals.get(index).copied().unwrap_or(Signal::SIGTERM));
+        }
+        Some(pid)
     }
 
     pub(super) fn wait_for_end(&self, timeout: Duration) -> Option<ExitStatus> {

@@ -97,6 +97,12 @@ impl Kind {
     }
 }
 
+impl fmt::Debug for Kind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.name())
+    }
+}
+
 impl From<FaultKind> for Kind {
     fn from(kind: FaultKind) -> Kind {
         Kind::Released(kind)

@@ -209,7 +209,11 @@ impl Changes<'_> {
         let fault = FaultEntry { number: change.fault, kind: change.kind.into(), name: change.name.clone() };
         let done = Some(change.done.clone());
         match &outcome {
-            Attempt::Verified => self.log().began(fault, BTreeSet::new(), change.evidence.clone(), done)?,
+            Attempt::Verified => {
+                self.log().began(fault, BTreeSet::new(), change.evidence.clone(), done)?;
+                // Only the first role has an admin API.
+                self.log().hit(change.fault, vec![NodeId(1)], BTreeSet::new());
+            }
             Attempt::Missed(NotVerified { action, reason, .. }) => {
                 self.log().missed(fault, &format!("{action}: {reason}"))?;
             }

@@ -15,7 +15,7 @@ use crate::exit::Cause;
 use crate::lab::limits::ResourceLimit;
 use crate::lab::{Impairments, Link};
 use crate::node_id::NodeId;
-use crate::plan::faults::added::{AddedFault, Injected};
+use crate::plan::faults::added::{AddedFault, Injected, stop};
 use crate::plan::{Fault, FaultKind, Injection, Kind, PlannedFault, Role, Victims};
 
 // Reasons why a fault is missed.
@@ -166,8 +166,13 @@ impl<'a> Injector<'a> {
             return Ok(self.log.missed(entry, &unmet)?);
         }
         let links = cut_links(applied.iter().map(|(action, _)| action));
+        let nodes = applied.iter().flat_map(|(action, _)| action.nodes()).collect();
+        let hit_links =
+            applied.iter().filter_map(|(action, _)| links_of(action)).flatten().copied().collect();
         self.active.insert(fault, (Injection { name, steps: applied }, (self.log.now_ns)()));
-        Ok(self.log.began(entry, links, evidence, done)?)
+        self.log.began(entry, links, evidence, done)?;
+        self.log.hit(fault, nodes, hit_links);
+        Ok(())
     }
 
     fn inject_added(
@@ -180,7 +185,7 @@ impl<'a> Injector<'a> {
         let entry = FaultEntry { number, kind: Kind::Added(fault.kind), name: name.clone() };
         // Healing one could end the other.
         let overlaps = |other: &AddedFault| {
-            other.kind.name == fault.kind.name
+            (other.kind.name == fault.kind.name && fault.kind.name != stop::NAME)
                 || other.nodes().iter().any(|node| fault.nodes().contains(node))
         };
         let Some(cluster) = self.target.cluster().filter(|_| !self.added.values().any(overlaps)) else {
@@ -190,9 +195,13 @@ impl<'a> Injector<'a> {
         let skipped = match fault.parameters.inject(cluster, fault.nodes()) {
             Ok(Injected::Verified(proof)) => {
                 self.active.insert(number, (Injection { name, steps: Vec::new() }, asked_ns));
+                let nodes = fault.nodes().to_vec();
                 self.added.insert(number, fault);
-                let evidence = vec![self.log.evidence(asked_ns, proof)];
-                return Ok(self.log.began(entry, BTreeSet::new(), evidence, done)?);
+                // A stop takes effect with its signal, long before the exit verifies it.
+                let evidence = Evidence { applied_ns: asked_ns, ..self.log.evidence(asked_ns, proof) };
+                self.log.began(entry, BTreeSet::new(), vec![evidence], done)?;
+                self.log.hit(number, nodes, BTreeSet::new());
+                return Ok(());
             }
             Ok(Injected::Skipped(reason)) => Ok(reason),
             Err(error) => Err(error),
@@ -263,7 +272,10 @@ impl<'a> Injector<'a> {
         } else {
             nodes = running_among(&states, &nodes, planned)?;
         }
-        Ok(planned.with_victims(if by_role { victims.found(&nodes) } else { Victims::Nodes(nodes) }))
+        let only_stops = |&node: &NodeId| self.target.cluster().is_some_and(|it| it.role_of(node).only_stops);
+        let is_graceful = nodes.iter().any(only_stops);
+        let fault = planned.with_victims(if by_role { victims.found(&nodes) } else { Victims::Nodes(nodes) });
+        Ok(if is_graceful { stop::in_place_of_kill(fault) } else { fault })
     }
 
     fn allows(&self, node: NodeId, kind: FaultKind) -> bool {
@@ -369,6 +381,10 @@ fn running_among(
         return Err(format!("only {} of {} victims are up", chosen.len(), wanted.len()));
     }
     Ok(chosen)
+}
+
+fn links_of(action: &Action) -> Option<&BTreeSet<Link>> {
+    if let Action::Cut { links } | Action::Treat { links, .. } = action { Some(links) } else { None }
 }
 
 fn cut_links<'a>(actions: impl IntoIterator<Item = &'a Action>) -> BTreeSet<Link> {

@@ -57,6 +57,7 @@ impl ExternalSystem {
         for step in file.setup.iter().filter(|_| is_of_first_role) {
             note("[[setup]]", step.command.as_ref().and_then(|it| scope.command(it, &step.env).err()));
         }
+        note("`stop_signal`", self.stop_signals(place).err());
         note("[files]", self.render_files(place).err());
         note("`log_files`", self.log_paths(place).err());
         let scope = self.scope_at(node, &hosts);

@@ -95,6 +95,7 @@ pub(super) struct SystemFile {
     #[serde(default)]
     pub(super) tolerates_torn_sectors: bool,
     pub(super) start_timeout: Option<Timeout>,
+    pub(super) stop_grace_period: Option<Timeout>,
     #[serde(default)]
     pub(super) parameters: BTreeMap<String, Parameter>,
     #[serde(default)]
@@ -183,7 +184,7 @@ pub(super) enum ModelSpec {
 #[serde(deny_unknown_fields)]
 pub(super) struct Program {
     pub(super) command: Option<Argv>,
-    /// These four replace the settings of an image.
+    /// These four replace the settings of an image. Only the last also applies without one.
     pub(super) entrypoint: Option<Argv>,
     pub(super) user: Option<String>,
     pub(super) working_dir: Option<String>,
@@ -321,10 +322,19 @@ impl SystemFile {
         Ok(())
     }
 
-    /// Returns the fault kinds that the file allows.
+    /// Returns the fault kinds that the file allows. `stop` is given as `kill`, to which it belongs.
     pub(super) fn faults(&self) -> Vec<String> {
         let possible = || self.possible_faults().into_iter().map(str::to_owned).collect();
-        self.faults.clone().unwrap_or_else(possible)
+        let mut faults = self.faults.clone().unwrap_or_else(possible);
+        faults.extend(self.only_stops().then(|| "kill".to_owned()));
+        faults.retain(|kind| kind != "stop");
+        faults
+    }
+
+    /// Returns whether the file allows graceful stops, but no kills.
+    pub(super) fn only_stops(&self) -> bool {
+        let has = |wanted: &str| self.faults.iter().flatten().any(|kind| kind == wanted);
+        has("stop") && !has("kill")
     }
 
     fn possible_faults(&self) -> Vec<&'static str> {
@@ -428,7 +438,8 @@ impl SystemFile {
         if let Some(name) = self.sysctls.keys().find(|name| !name.starts_with("net.")) {
             bail!("`sysctls`: {name:?} would change the host; only those of `net.` belong to a node");
         }
-        let possible = self.possible_faults();
+        let mut possible = self.possible_faults();
+        possible.insert(1, "stop");
         for fault in self.faults.iter().flatten() {
             ensure!(
                 possible.contains(&fault.as_str()),
@@ -477,12 +488,9 @@ impl SystemFile {
 
 impl Program {
     fn validate(&self, has_image: bool) -> anyhow::Result<()> {
-        let settings = [&self.user, &self.working_dir, &self.stop_signal];
+        let settings = [&self.user, &self.working_dir];
         let has_settings = self.entrypoint.is_some() || settings.iter().any(|it| it.is_some());
-        ensure!(
-            has_image || !has_settings,
-            "`entrypoint`, `user`, `working_dir` and `stop_signal` need an `image`"
-        );
+        ensure!(has_image || !has_settings, "`entrypoint`, `user` and `working_dir` need an `image`");
         ensure!(has_image || !(self.stdin_open || self.tty), "`stdin_open` and `tty` need an `image`");
         ensure!(has_image || self.unset_env.is_empty(), "`unset_env` needs an `image`");
         ensure!(has_image || self.command.is_some(), "`command` is missing");

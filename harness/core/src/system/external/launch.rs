@@ -161,6 +161,18 @@ impl ExternalSystem {
         Ok(processes)
     }
 
+    /// Returns the stop signal of each of a node's processes. A container gets SIGTERM, and translates that itself.
+    pub(crate) fn stop_signals(&self, place: &Place) -> anyhow::Result<Vec<Signal>> {
+        let (file, scope) = (self.file_of(place.node), self.node_scope(place)?);
+        let of =
+            |program: &Program| signal(&scope.render(program.stop_signal.as_deref().unwrap_or_default())?);
+        file.process.iter().filter(|_| file.image.is_none()).map(of).collect()
+    }
+
+    pub(crate) fn stop_grace_period(&self, node: NodeId) -> Option<std::time::Duration> {
+        self.file_of(node).stop_grace_period.map(|time| time.0)
+    }
+
     /// Returns a process that runs in the main container of a node.
     pub(super) fn exec_process(&self, node: NodeId, words: &[String]) -> anyhow::Result<NodeProcess> {
         let place = self.place_of(node)?;

@@ -14,7 +14,7 @@ use serde::Deserialize;
 use upon::Value;
 
 use super::ExternalSystem;
-use super::file::{Probe, Program, Scalar, SystemFile};
+use super::file::{Probe, Program, Scalar, SystemFile, Timeout};
 use super::inline_files::InlineFile;
 use super::names::{is_alias, is_hostname};
 use super::template::{Hosts, Scope};
@@ -59,7 +59,7 @@ role_table! {
     lock_files: Vec<String>, log_files: Vec<String>, non_root: bool, start_in_order: bool, aliases: Vec<String>,
     volumes: Vec<String>, tmpfs: Vec<String>, sysctls: BTreeMap<String, Scalar>, retries_start: bool, may_exit: bool;
     image: String, hostname: String, data_dir: String, faults: Vec<String>, fails_over: bool, ready: Probe,
-    leader: Probe, applied: Probe, snapshots: Probe
+    leader: Probe, applied: Probe, snapshots: Probe, stop_grace_period: Timeout
 }
 
 impl RoleTable {
@@ -348,9 +348,13 @@ impl ExternalSystem {
                     .min()
                     .unwrap_or(1),
                 has_disk,
+                only_stops: table.file.only_stops(),
             }
         };
-        let is_plain = self.layout.size().is_none() && self.file.image.is_none() && !has_commands;
+        let is_plain = self.layout.size().is_none()
+            && self.file.image.is_none()
+            && !has_commands
+            && !self.file.only_stops();
         self.layout.roles().into_iter().filter(|_| !is_plain).map(role).collect()
     }
 

@@ -30,6 +30,7 @@ kinds! {
     pause_clients,
     sync_stall,
     rollback,
+    stop,
 }
 
 /// [`Fault`] cannot get another variant, so an added fault travels as an episode whose name is this and its text. No
@@ -193,6 +194,7 @@ mod tests {
             ("1.000 cut-clients n1 n2 for 1.000", "partition", "cut-clients"),
             ("1.000 cut-clients all replies for 1.000", "partition", "cut-clients"),
             ("1.000 pause-clients odd for 1.000", "pause", "pause-clients"),
+            ("1.000 stop leader for 2.000", "kill", "stop"),
             ("1.000 sync-stall n3 for 1.000", "disk", "sync-stall"),
         ] {
             let faults = line.parse::<Script>().unwrap().faults;
@@ -210,7 +212,7 @@ mod tests {
             ("1 kill-process n1 number 0 for 1", "a number like 2"),
             ("1 kill-process it number 1 for 1", "a node like n3"),
             ("1 pause-clients n1 for 1", "one of even, odd"),
-            ("1 rollback n1 for 1", "pause-clients, sync-stall\n"),
+            ("1 rollback n1 for 1", "pause-clients, sync-stall, stop\n"),
         ] {
             let error = line.parse::<Script>().expect_err(line).to_string();
             assert!(error.contains(expected), "{line}: {error}");

@@ -4,13 +4,13 @@ use std::sync::{LazyLock, Mutex};
 
 use anyhow::ensure;
 
-use super::context::names::{ACTION_PREFIX, COMPOSE, CRASH_POINT, CUT_ROLES, INTERRUPT};
+use super::context::names::{ACTION_PREFIX, COMPOSE, CRASH_POINT, CUT_ROLES, INTERRUPT, ROLLING_RESTART};
 use super::scripts::{Episode, LINKS, Nemesis, SCRIPTS, episode};
-use super::scripts::{admin, general, storage};
+use super::scripts::{admin, general, services, storage};
 use super::search::{compose, crash_points, interrupt};
 use crate::plan::FaultKind::{self, Kill, Packets, Partition, Pause, Power};
-use crate::plan::KILL_POINT;
-use crate::plan::faults::added::{AddedKind, KINDS};
+use crate::plan::faults::added::{AddedKind, KINDS, stop};
+use crate::plan::{KILL_POINT, Kind};
 use crate::threads::Lock;
 
 static REGISTERED: Mutex<Vec<&'static dyn Nemesis>> = Mutex::new(Vec::new());
@@ -53,7 +53,10 @@ const WITHOUT_FAILOVER: &[Episode] = &[
 ];
 
 /// The episodes that a default plan has if the system has roles. Any other system gets them on request.
-const WITH_ROLES: &[Episode] = &[episode(CUT_ROLES, 6, 2, &[LINKS], general::cut_roles)];
+const WITH_ROLES: &[Episode] = &[episode(CUT_ROLES, 6, 2, &[LINKS], services::cut_roles)];
+
+/// The episodes of a default plan that stop nodes gracefully, besides that of the kind `stop`.
+const DEPLOYS: &[Episode] = &[episode(ROLLING_RESTART, 1, 2, &[&[Kill]], services::rolling_restart)];
 
 /// The episodes of the added fault kinds.
 static ADDED: LazyLock<Vec<Episode>> = LazyLock::new(|| {
@@ -92,12 +95,12 @@ pub(super) fn defaults(fails_over: bool) -> impl Iterator<Item = &'static Episod
         AddedKind::find(episode.name).and_then(|kind| kind.episode.as_ref()).is_some_and(|own| own.is_general)
     };
     let without_failover = WITHOUT_FAILOVER.iter().filter(move |_| !fails_over);
-    scripts.chain(SEARCHES).chain(without_failover).chain(ADDED.iter().filter(is_general))
+    scripts.chain(SEARCHES).chain(without_failover).chain(ADDED.iter().filter(is_general)).chain(DEPLOYS)
 }
 
 /// Returns the episodes of a default plan for a system with roles, some of which may suit none of them.
 pub(super) fn defaults_with_roles() -> impl Iterator<Item = &'static Episode> {
-    [SCRIPTS, SEARCHES, WITHOUT_FAILOVER, WITH_ROLES, &ADDED].into_iter().flatten()
+    [SCRIPTS, SEARCHES, WITHOUT_FAILOVER, WITH_ROLES, &ADDED, DEPLOYS].into_iter().flatten()
 }
 
 pub(super) fn needs_failover(name: &str) -> bool {
@@ -115,9 +118,19 @@ pub(super) fn names() -> impl Iterator<Item = &'static str> {
 
 /// Returns the fault kind that an episode needs and certainly injects, if it needs only that one.
 pub(super) fn main_kind(episode: &dyn Nemesis) -> Option<FaultKind> {
-    // A fault of a process or a client does not stand for one of a node.
-    let is_partial = WITH_ROLES.iter().chain(&*ADDED).any(|it| it.name == episode.name());
-    if let ([[kind]], false) = (episode.needs(), is_partial) { Some(*kind) } else { None }
+    // A stop, or a fault of a process or a client, does not stand for the kind that it belongs to.
+    let is_partial = DEPLOYS.iter().chain(&*ADDED).any(|it| it.name == episode.name());
+    match episode.needs() {
+        _ if episode.name() == CUT_ROLES => Some(Partition),
+        [[kind]] if !is_partial => Some(*kind),
+        _ => None,
+    }
+}
+
+/// Returns the kind whose cell an episode fills in the table of roles against fault kinds.
+pub(super) fn cell_kind(episode: &dyn Nemesis) -> Option<&'static str> {
+    let stops = [stop::NAME, ROLLING_RESTART].contains(&episode.name());
+    if stops { Some(stop::NAME) } else { main_kind(episode).map(|kind| Kind::from(kind).name()) }
 }
 
 pub(super) fn find(name: &str) -> Option<&'static dyn Nemesis> {
@@ -127,5 +140,5 @@ pub(super) fn find(name: &str) -> Option<&'static dyn Nemesis> {
 }
 
 fn built_in() -> impl Iterator<Item = &'static Episode> {
-    [SCRIPTS, SEARCHES, WITHOUT_FAILOVER, WITH_ROLES, &ADDED, OPTIONAL].into_iter().flatten()
+    [SCRIPTS, SEARCHES, WITHOUT_FAILOVER, WITH_ROLES, &ADDED, DEPLOYS, OPTIONAL].into_iter().flatten()
 }

@@ -34,7 +34,7 @@ pub(in crate::run) use catalogue::registered;
 use context::names::COMPOSE;
 pub(super) use context::names::STEADY;
 pub use context::{Context, FaultId, Halt, Step};
-pub use order::{can_come_first, draw, validate};
+pub use order::{can_come_first, draw, time_for_roles, validate};
 use scheduler::{Entry, Progress, Scheduler, Turn};
 pub use scripts::Nemesis;
 
@@ -71,19 +71,21 @@ pub(super) fn run(
             && cx.elapsed() < run.time()
             && !session.stop.wait(context::waits::POLL_INTERVAL_MAX)
         {}
+        cluster.observe_traffic();
         let progress = Progress {
             now: cx.elapsed(),
             injected: &cx.injected,
+            spared_roles: cx.spared_roles(),
             needs_failover: cx.failover.needs_measurement(),
             failover_attempts: cx.failover.attempts(),
         };
         let role_for = |index: usize| cx.role_for(&plan[index].0, plan[index].1);
-        let Some(turn) = scheduler.next(&progress, |index| role_for(index).is_some()) else { break };
+        let Some(turn) = scheduler.next(&progress, |index| Some(role_for(index)?.1)) else { break };
         let is_quiet_to_the_end = run.wants_quiet() && cx.elapsed() >= run.time();
         if is_quiet_to_the_end || session.stop.wait_until(start + turn.start) {
             break;
         }
-        let Some(role) = role_for(turn.index) else { continue };
+        let Some((role, _)) = role_for(turn.index) else { continue };
         let (planned, episode) = &plan[turn.index];
         let began = Instant::now();
         cx.with_role(role, |cx| run_one(cx, planned, *episode, turn))?;

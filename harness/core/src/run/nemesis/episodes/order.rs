@@ -1,7 +1,12 @@
 //! Draws the episodes of an aimed plan, and checks those of a schedule.
 //!
 //! A plan is a series of shuffled rounds. A slow system gets through only the start of the first, so that start
-//! measures the failover time and then has one episode for each fault kind.
+//! measures the failover time and then has one episode for each fault kind. In a system with several roles, it has
+//! one for each role and kind: a kill of each role, then each other kind once, then each a second time, and so on.
+
+use std::cell::Cell;
+use std::ops::Range;
+use std::time::Duration;
 
 use anyhow::{bail, ensure};
 use rand::RngExt;
@@ -9,16 +14,17 @@ use rand::seq::SliceRandom;
 use rand_pcg::Pcg64Mcg;
 
 use super::attacked_roles::candidates;
-use super::catalogue::{self, find, main_kind};
+use super::catalogue::{self, cell_kind, find, main_kind};
 use super::context::names::{ACTION_PREFIX, LONG_OUTAGE, strikes_calls};
 use super::scripts::fits;
 use super::search::sequence::check_sequence;
 use crate::cluster::roles_of;
+use crate::plan::faults::added::stop;
 use crate::plan::{
     Fault, FaultKind, KILL_POINT, Options, PlannedEpisode, PlannedFault, Settings, Variation, has_episodes,
 };
 use crate::rng::{Stream, generator};
-use crate::system::Capabilities;
+use crate::system::{Capabilities, NodeRole};
 
 /// A plan has one episode for each such interval, which is more than can run.
 const EPISODE_MS_MIN: u64 = 250;
@@ -27,6 +33,8 @@ const MEASURING: [&str; 2] = ["depose-leader", "paused-leader"];
 const CRASH: &str = "crash-leader";
 /// The number of episodes on which a run with `--vary episodes` spends its time.
 const FOCUS: usize = 3;
+const FIRST_ROLE_TIME: Duration = Duration::from_secs(30);
+const FURTHER_ROLE_TIME: Duration = Duration::from_secs(10);
 
 /// Draws rounds of the episodes that `--nemesis` names, or else of all that the settings allow and of the actions.
 /// `kill_points` adds the episode `kill-point`, if kills are allowed.
@@ -60,23 +68,39 @@ pub fn draw(
     }
     let mut plan = Vec::new();
     if options.varies(Variation::Episodes) && !options.auto_time {
-        let opening;
-        (opening, round) = focus(round, &options.first, &mut rng);
+        let kills = column(&round, "kill", &roles, settings);
+        let measuring;
+        (measuring, round) = focus(round, &options.first, &mut rng);
+        let opening = measuring.into_iter().chain(kills.into_iter().filter(|_| roles.len() > 1));
         let episode =
             |name: &str| Fault::Episode { name: name.to_owned(), seed: rng.random_range(0..1_000_000) };
         plan.extend(opening.map(episode).map(PlannedFault::untimed));
     }
     while !round.is_empty() && (plan.len() as u64) < length {
         round.shuffle(&mut rng);
+        let mut entries = round.clone();
         if plan.is_empty() {
-            open(&mut round, &options.first, &mut rng);
+            let kinds = open(&mut round, &options.first, &mut rng);
+            if roles.len() > 1 {
+                entries = with_cells(&round, kinds, &roles, settings);
+            } else {
+                entries.clone_from(&round);
+            }
         }
-        let faults = round
+        let faults = entries
             .iter()
             .map(|&name| Fault::Episode { name: name.to_owned(), seed: rng.random_range(0..1_000_000) });
         plan.extend(faults.map(PlannedFault::untimed));
     }
     plan
+}
+
+/// Returns the default length of a run of episodes, if the system has several roles. Each needs faults of its own.
+pub fn time_for_roles(capabilities: &Capabilities) -> Option<Duration> {
+    let roles =
+        capabilities.roles.iter().filter(|role| role.faults.as_ref().is_none_or(|kinds| !kinds.is_empty()));
+    let further = u32::try_from(roles.count()).ok()?.checked_sub(1).filter(|count| *count > 0)?;
+    Some(FIRST_ROLE_TIME + further * FURTHER_ROLE_TIME)
 }
 
 /// Returns whether `--first` accepts a name.
@@ -109,17 +133,49 @@ fn is_named(episode: &str, wanted: &str) -> bool {
     episode == wanted || find(episode).and_then(main_kind).is_some_and(|kind| kind.to_string() == wanted)
 }
 
-/// Moves the episodes that must come early to the start of a shuffled round.
-fn open(round: &mut [&str], first: &[String], rng: &mut Pcg64Mcg) {
+/// Returns, for each role that can have a kind, the first episode of a round that injects it there.
+fn column<'a>(round: &[&'a str], kind: &str, roles: &[NodeRole], settings: &Settings) -> Vec<&'a str> {
+    let fills = |name: &str, role: usize| {
+        let episode = find(name).filter(|episode| cell_kind(*episode) == Some(kind) && name != KILL_POINT);
+        episode.is_some_and(|episode| candidates(name, episode, roles, settings).contains(&role))
+    };
+    (0..roles.len()).filter_map(|role| round.iter().copied().find(|name| fills(name, role))).collect()
+}
+
+/// Replaces the episodes in the range `kinds` of a round, one for each kind, by one for each role and kind.
+fn with_cells<'a>(
+    round: &[&'a str],
+    kinds: Range<usize>,
+    roles: &[NodeRole],
+    settings: &Settings,
+) -> Vec<&'a str> {
+    let mut names = vec!["kill", stop::NAME, "partition"];
+    for kind in round.iter().filter_map(|name| cell_kind(find(name)?)) {
+        if !names.contains(&kind) {
+            names.push(kind);
+        }
+    }
+    let mut columns = Vec::from_iter(names.iter().map(|kind| column(round, kind, roles, settings)));
+    let kills = columns.remove(0);
+    let turn = |turn: usize| columns.iter().filter_map(move |column| column.get(turn).copied());
+    let cells = kills.into_iter().chain((0..roles.len()).flat_map(turn));
+    let cells = Vec::from_iter(cells);
+    // An episode that only this range had must keep its turn.
+    let rest = round[kinds.clone()].iter().filter(|name| !cells.contains(name)).chain(&round[kinds.end..]);
+    round[..kinds.start].iter().chain(&cells).chain(rest).copied().collect()
+}
+
+/// Moves the episodes that must come early to the start of a shuffled round. Returns the range that has one for each kind.
+fn open(round: &mut [&str], first: &[String], rng: &mut Pcg64Mcg) -> Range<usize> {
     let kind = |name: &str| find(name).and_then(main_kind);
     let mut kinds = Vec::from_iter(FaultKind::ALL);
     kinds.shuffle(rng);
-    let mut placed = 0;
+    let placed = Cell::new(0);
     let mut place = |is_wanted: &dyn Fn(&str) -> bool| {
         let at = round.iter().position(|name| is_wanted(name));
-        if let Some(at) = at.filter(|at| *at >= placed) {
-            round[placed..=at].rotate_right(1);
-            placed += 1;
+        if let Some(at) = at.filter(|at| *at >= placed.get()) {
+            round[placed.get()..=at].rotate_right(1);
+            placed.set(placed.get() + 1);
         }
         at.is_some()
     };
@@ -133,14 +189,20 @@ fn open(round: &mut [&str], first: &[String], rng: &mut Pcg64Mcg) {
     for wanted in first {
         place(&|name| is_named(name, wanted));
     }
+    let start = placed.get();
     for wanted in kinds {
         if !(wanted == FaultKind::Power && place(&strikes_calls)) {
             place(&|name| kind(name) == Some(wanted));
         }
+        if wanted == FaultKind::Kill {
+            place(&|name| find(name).and_then(cell_kind) == Some(stop::NAME));
+        }
     }
+    let end = placed.get();
     if rng.random() {
         place(&|name| name == LONG_OUTAGE);
     }
+    start..end
 }
 
 /// Checks that the episodes of a schedule exist and can run.
@@ -197,6 +259,7 @@ pub fn validate(
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::node_id::NodeId;
     use crate::plan::{Overrides, Script};
 
     #[test]
@@ -229,13 +292,42 @@ mod tests {
                 ));
             assert!(names[..2].iter().any(|name| MEASURING.contains(&name.as_str())), "{names:?}");
             assert!(names[..3].contains(&options.first[0]), "{names:?}");
-            let kinds = Vec::from_iter(
-                names[..FaultKind::ALL.len() + 2].iter().filter_map(|it| main_kind(find(it)?)),
+            let opening = &names[..FaultKind::ALL.len() + 3];
+            assert!(
+                opening.iter().any(|name| cell_kind(find(name).unwrap()) == Some(stop::NAME)),
+                "{names:?}"
             );
+            let kinds = Vec::from_iter(opening.iter().filter_map(|it| main_kind(find(it)?)));
             assert!(FaultKind::ALL.iter().all(|kind| kinds.contains(kind)), "{names:?}");
             firsts.push(names[0].clone());
         }
         assert_eq!(std::collections::BTreeSet::from_iter(firsts).len(), 3);
+    }
+
+    #[test]
+    fn a_plan_for_roles_kills_each_and_then_has_every_kind_for_each() {
+        let role = |(name, id): (&str, u32)| NodeRole {
+            name: name.into(),
+            nodes: vec![NodeId(id)],
+            ..NodeRole::default()
+        };
+        let roles = [("api", 1), ("db", 2), ("worker", 3)].map(role).into();
+        let capabilities = Capabilities { roles, fails_over: false, ..Capabilities::default() };
+        let faults = vec![FaultKind::Kill, FaultKind::Pause, FaultKind::Partition, FaultKind::Packets];
+        for seed in 0..20 {
+            let settings = Settings { nodes: 3, ..Overrides::default().settings(seed, faults.clone()) };
+            let kinds = |options: &Options| {
+                let plan = draw(&settings, options, &capabilities, true);
+                Vec::from_iter(plan.iter().map(|it| cell_kind(find(&it.episode().unwrap().name).unwrap())))
+            };
+            let all = kinds(&Options::default());
+            let focused = kinds(&Options { vary: vec![Variation::All], ..Options::default() });
+            assert_eq!([&all[..3], &focused[..3]], [[Some("kill"); 3]; 2]);
+            for turn in all[3..15].chunks(4) {
+                let turn = std::collections::BTreeSet::from_iter(turn.iter().flatten().copied());
+                assert_eq!(turn, ["packets", "partition", "pause", "stop"].into());
+            }
+        }
     }
 
     #[test]

@@ -3,10 +3,11 @@
 //! 1. Episodes run in the order of the plan: one with a start time always runs, and the others until the time is over.
 //! 2. An episode that sought the first failover in vain is repeated, and so, once, is one that failed to inject a fault
 //!    kind on that kind's first turn.
-//! 3. While kinds wait for their first turn, the time left is divided evenly among them, and an episode may take one
+//! 3. While kinds or roles wait for their first fault, the time left is divided evenly among them, and an episode may take one
 //!    such share.
 //! 4. An episode that brings no new kind is skipped if that share is shorter than an average episode, or if it has had
-//!    more of the time than of the plan's entries and the later entries can fill the rest.
+//!    more of the time than of the plan's entries and the later entries can fill the rest. The second reason
+//!    does not apply to one that fills an empty cell of the table of roles against kinds, and neither to an essential one.
 //! 5. Nothing is skipped while the failover time is still sought, and nothing is divided or skipped with `--time auto`.
 //!
 //! Episodes differ in length by a factor of ten. Without rule 4, the long ones would take most of the time.
@@ -27,11 +28,22 @@ pub(super) struct Entry<'a> {
     pub(super) recorded: Duration,
 }
 
+/// What an episode would add to the table of roles against fault kinds, from the least to the most.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(super) enum Gain {
+    Nothing,
+    Cell,
+    /// The first fault or the first kill of a role, or the first stop of the run.
+    Essential,
+}
+
 /// The state of the run.
 pub(super) struct Progress<'a> {
     /// The time since the faults began.
     pub(super) now: Duration,
     pub(super) injected: &'a BTreeSet<FaultKind>,
+    /// The roles that have had no fault.
+    pub(super) spared_roles: usize,
     pub(super) needs_failover: bool,
     /// The episodes that have waited for a failover in vain.
     pub(super) failover_attempts: usize,
@@ -70,8 +82,12 @@ impl<'a> Scheduler<'a> {
         Scheduler { entries, time, is_auto, waiting, ..Scheduler::default() }
     }
 
-    /// Returns the next turn, among the entries that `can_run` on the cluster as it is.
-    pub(super) fn next(&mut self, progress: &Progress<'_>, can_run: impl Fn(usize) -> bool) -> Option<Turn> {
+    /// Returns the next turn, among the entries that have a `gain_of` because they can run on the cluster as it is.
+    pub(super) fn next(
+        &mut self,
+        progress: &Progress<'_>,
+        gain_of: impl Fn(usize) -> Option<Gain>,
+    ) -> Option<Turn> {
         let earlier_attempts = progress.failover_attempts;
         let is_over = progress.now >= self.time;
         if let Some(last) = self.finished.take().filter(|last| !is_over && last.is_repeated(progress)) {
@@ -80,16 +96,20 @@ impl<'a> Scheduler<'a> {
         while let Some(&Entry { kind, start, recorded, .. }) = self.entries.get(self.position) {
             let index = self.position;
             self.position += 1;
-            if (start.is_none() && is_over) || !can_run(index) {
+            if start.is_none() && is_over {
                 continue;
             }
+            let Some(gain) = gain_of(index) else { continue };
             self.waiting.retain(|kind, last| *last >= index && !progress.injected.contains(kind));
             let is_divided = start.is_none() && !self.is_auto;
-            let waiting_kinds = if is_divided { count(self.waiting.len()) } else { 0 };
+            let waiting_kinds =
+                if is_divided { count(self.waiting.len() + progress.spared_roles) } else { 0 };
             let allowance = Allowance { must_fit: start.is_none(), waiting_kinds, recorded };
             let new_kind = kind.filter(|kind| self.waiting.remove(kind).is_some());
-            let may_skip = is_divided && new_kind.is_none() && !progress.needs_failover;
-            if !(may_skip && self.lacks_time(index, allowance, self.time.saturating_sub(progress.now))) {
+            let may_skip =
+                is_divided && new_kind.is_none() && gain != Gain::Essential && !progress.needs_failover;
+            if !(may_skip && self.lacks_time(index, gain, allowance, self.time.saturating_sub(progress.now)))
+            {
                 let start = start.unwrap_or_default();
                 return Some(Turn { index, repetition: 0, start, allowance, new_kind, earlier_attempts });
             }
@@ -104,7 +124,7 @@ impl<'a> Scheduler<'a> {
     }
 
     /// Rule 4.
-    fn lacks_time(&self, index: usize, allowance: Allowance, left: Duration) -> bool {
+    fn lacks_time(&self, index: usize, gain: Gain, allowance: Allowance, left: Duration) -> bool {
         let name = self.entries[index].name;
         let total: Duration = self.spent.values().sum();
         let mean = total.checked_div(self.turns).unwrap_or_default();
@@ -113,7 +133,8 @@ impl<'a> Scheduler<'a> {
         let is_ahead = own_time * count(self.entries.len()) > total * own_entries;
         // Some of the later entries will be skipped too.
         let can_fill = mean * count(self.entries.len() - index - 1) > 2 * left;
-        allowance.share(left).is_some_and(|share| share < mean) || (is_ahead && can_fill)
+        allowance.share(left).is_some_and(|share| share < mean)
+            || (is_ahead && can_fill && gain == Gain::Nothing)
     }
 }
 
@@ -151,9 +172,20 @@ mod tests {
         loop {
             let attempts = turns.iter().filter(|(name, _)| *name == "depose").count();
             let needs_failover = plan.contains("depose") && attempts < 3;
-            let progress =
-                Progress { now, injected: &injected, needs_failover, failover_attempts: attempts.min(2) };
-            let Some(turn) = scheduler.next(&progress, |index| words[index].0 != "impossible") else {
+            let progress = Progress {
+                now,
+                injected: &injected,
+                spared_roles: 0,
+                needs_failover,
+                failover_attempts: attempts.min(2),
+            };
+            let gain_of = |index: usize| match words[index].0 {
+                "impossible" => None,
+                "essential" => Some(Gain::Essential),
+                "cell" => Some(Gain::Cell),
+                _ => Some(Gain::Nothing),
+            };
+            let Some(turn) = scheduler.next(&progress, gain_of) else {
                 return turns;
             };
             let (name, length) = words[turn.index];
@@ -196,6 +228,13 @@ mod tests {
         let plan = "kill4 a4 kill4 pause2 power2";
         assert_eq!(names(plan, 10, false), "kill pause power");
         assert_eq!(names(plan, 60, false), "kill a kill pause power");
+    }
+
+    #[test]
+    fn an_empty_cell_is_filled_before_others_get_their_share_but_only_an_essential_one_before_new_kinds() {
+        assert_eq!(names("kill4 cell1 essential1 pause2 power2", 10, false), "kill essential pause power");
+        let plan = format!("cell2 cell2 cell2 {}", "a1 ".repeat(100));
+        assert_eq!(names(&plan, 7, false), "cell cell cell a");
     }
 
     #[test]

@@ -19,7 +19,7 @@ const LINKS_MAX: usize = 100;
 /// The templates of every node have the ports of all others.
 const PORTS_MAX: usize = 500;
 /// Keys that change nothing in a test, or that only take away from what a container may do.
-const HARMLESS: [&str; 20] = [
+const HARMLESS: [&str; 19] = [
     "annotations",
     "attach",
     "cap_drop",
@@ -39,7 +39,6 @@ const HARMLESS: [&str; 20] = [
     "pull_refresh_after",
     "security_opt",
     "shm_size",
-    "stop_grace_period",
 ];
 /// Limits that a test does not enforce, and says so.
 const LIMITS: [&str; 19] = [
@@ -236,9 +235,15 @@ impl Service {
             "build" => self.build = Some(value.clone()),
             "command" | "entrypoint" => self.read_command(key, value)?,
             // An unset variable leaves these empty, which is how Docker writes their default.
-            "hostname" | "container_name" | "domainname" | "restart" if value == "" => {}
+            "hostname" | "container_name" | "domainname" | "restart" | "stop_grace_period" if value == "" => {
+            }
             "user" | "working_dir" | "stop_signal" => {
                 _ = self.process.insert(key.to_owned(), literal(&text(value)?).into());
+            }
+            "stop_grace_period" => {
+                let time: jiff::SignedDuration =
+                    text(value)?.parse().ok().context("expected a duration such as 30s")?;
+                set(key, format!("{}ms", time.as_millis().clamp(1, 3_600_000)).into());
             }
             "stdin_open" | "tty" => {
                 _ = self.process.insert(key.to_owned(), (flag(value)? == Some(true)).into());

@@ -13,7 +13,7 @@ use crate::cluster::{Action, Evidence, NodeState};
 use crate::lab::disk::{Loss, Torn};
 use crate::lab::{Impairment, LabKind, Link, all_links};
 use crate::node_id::NodeId;
-use crate::plan::faults::added::sync_stall;
+use crate::plan::faults::added::{stop, sync_stall};
 use crate::plan::{self, Fault, FaultKind, Injection, Kind, Reach, Role, Settings, Victims};
 use crate::run::nemesis::make_tolerated;
 use crate::threads::Lock;
@@ -43,6 +43,8 @@ impl Context<'_> {
             (Some(audit), FaultKind::Disk) => audit.suspend_states(),
             _ => {}
         }
+        let only_stops = self.run.spec.options.only_stops == Some(true);
+        let fault = &if only_stops { stop::in_place_of_kill(fault.clone()) } else { fault.clone() };
         match self.resolve(fault) {
             Ok(resolved) => self.injector.inject(id.0, &resolved, None)?,
             Err(reason) => {
@@ -111,11 +113,21 @@ impl Context<'_> {
     }
 
     pub(crate) fn sample_with(&self, kind: FaultKind, rng: &mut Pcg64Mcg) -> Fault {
-        let settings =
+        let mut settings =
             Settings { seed: rng.random(), faults: vec![kind], time_ms: 30_000, ..self.settings.clone() };
+        let aims_outward =
+            kind == FaultKind::Packets && (settings.nodes == 1 || self.talks_only_to_other_roles());
+        if aims_outward {
+            settings.nodes = 2;
+        }
         let drawn = plan::draw(&settings).faults;
-        let chosen = drawn.choose(rng).expect("every kind has a generator");
-        let mut fault = chosen.fault.clone().renumbered(&self.role().nodes);
+        let mut fault = match drawn.choose(rng).expect("every kind has a generator").fault.clone() {
+            Fault::Packets { reach, treatment, seed, .. } if aims_outward => {
+                let reach = if reach == Reach::Along { Reach::Around } else { reach };
+                Fault::packets(reach, Victims::Nodes(vec![self.nodes[0]]), treatment, seed)
+            }
+            fault => fault.renumbered(&self.role().nodes),
+        };
         make_tolerated(&mut fault, &self.capabilities);
         fault
     }
@@ -162,7 +174,7 @@ impl Context<'_> {
         for (node, since_ns) in std::mem::take(&mut self.stalled) {
             let (name, proof) = (format!("sync stall of {node}"), "the node waited for a sync");
             match (self.cluster.holds_sync(node), self.allows(FaultKind::Disk)) {
-                (true, true) => self.log(Kind::Added(&sync_stall::KIND), name, since_ns, proof)?,
+                (true, true) => self.log_at(node, Kind::Added(&sync_stall::KIND), name, since_ns, proof)?,
                 // It only times a power loss, and the user asked for no disk fault.
                 (true, false) => self.note(format!("{name}: {proof}")),
                 (false, _) => {}
@@ -171,14 +183,19 @@ impl Context<'_> {
         Ok(())
     }
 
-    /// Logs a fault that began at `since_ns`, is verified, and ends now.
+    /// Logs a fault of the role under attack that began at `since_ns`, is verified, and ends now.
     pub(crate) fn log(&mut self, kind: impl Into<Kind>, name: String, since_ns: u64, proof: &str) -> Step {
+        self.log_at(self.role().nodes[0], kind.into(), name, since_ns, proof)
+    }
+
+    /// Like [`Context::log`], for the role of `node`.
+    fn log_at(&mut self, node: NodeId, kind: Kind, name: String, since_ns: u64, proof: &str) -> Step {
         let (fault, log) = (self.next_id().0, self.injector.log);
-        let kind = kind.into();
         let end = log.evidence((log.now_ns)(), proof);
         let start = Evidence { asked_ns: since_ns, applied_ns: since_ns, ..end.clone() };
         self.note_verified(kind, format!("{name}: {proof}"));
         log.began(FaultEntry { number: fault, kind, name }, BTreeSet::new(), vec![start], None)?;
+        log.hit(fault, vec![node], BTreeSet::new());
         Ok(log.undone(fault, vec![end])?)
     }
 
@@ -201,7 +218,7 @@ impl Context<'_> {
     }
 
     pub(crate) fn can_reset(&self) -> bool {
-        self.nodes.len() > 1
+        self.cluster.nodes().len() > 1
             && self.allows(FaultKind::Packets)
             && self.cluster.lab().kind() == LabKind::Kernel
     }

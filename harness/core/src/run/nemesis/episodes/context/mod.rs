@@ -357,7 +357,8 @@ impl<'a> Context<'a> {
             run.time().saturating_sub(self.elapsed()).min(run.time_scale()).div_duration_f64(self.failover());
         let limit = if self.capabilities.recovers { TIMEOUT_FAILOVERS } else { left.max(TIMEOUT_FAILOVERS) };
         self.allow(self.failover().mul_f64(2.0 * limit));
-        let _ = self.until(limit, || (self.clients.writes() >= before + 3).then_some(()));
+        let target = before + self.writes_max().min(3);
+        let _ = self.until(limit, || (self.clients.writes() >= target).then_some(()));
         let give_up = || run.session.stop.is_set() || !run.monitor.violations().is_empty();
         let mut check = run.recovery(self.cluster, Some(self.clients), &give_up).after(self.began.elapsed());
         if !check.require(true) {

@@ -8,6 +8,8 @@ pub(crate) const INTERRUPT: &str = "interrupt";
 pub(crate) const SLOW_CLOCK: &str = "slow-clock";
 pub(crate) const LONG_OUTAGE: &str = "long-outage";
 pub(crate) const CUT_ROLES: &str = "cut-roles";
+pub(crate) const FLAKY_LINKS: &str = "flaky-links";
+pub(crate) const ROLLING_RESTART: &str = "rolling-restart";
 /// The episodes that can have explicit steps, and the one that can name its files.
 pub(crate) const CRASH_POINT: &str = "crash-point";
 pub(crate) const COMPOSE: &str = "compose";

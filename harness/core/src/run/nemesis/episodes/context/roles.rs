@@ -33,6 +33,17 @@ impl<'a> Context<'a> {
         &self.cluster.roles()[self.role_index]
     }
 
+    /// Returns whether the nodes under attack were seen to talk to another role, and never to each other.
+    pub(crate) fn talks_only_to_other_roles(&self) -> bool {
+        let (traffic, own) = (self.cluster.traffic(), &self.role().nodes);
+        traffic.connects(own, self.cluster.nodes()) && !traffic.connects(own, own)
+    }
+
+    /// Returns whether a stop of one of a role's nodes has ended in SIGKILL.
+    pub(crate) fn has_outlasted_grace(&self, role: &NodeRole) -> bool {
+        role.nodes.iter().any(|&node| self.cluster.has_outlasted_grace(node))
+    }
+
     /// Runs `body` against the role at `index`. Any other than the timed role borrows that one's failover time.
     pub(crate) fn with_role<T>(&mut self, index: usize, body: impl FnOnce(&mut Self) -> T) -> T {
         let timed = self.role_index;

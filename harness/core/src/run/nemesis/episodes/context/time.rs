@@ -23,7 +23,7 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) struct Allowance {
     /// Whether it must end soon after the run's time at the latest.
     pub(crate) must_fit: bool,
-    /// The number of fault kinds among which the time left is divided.
+    /// The number of fault kinds and roles among which the time left is divided.
     pub(crate) waiting_kinds: u32,
     /// The time that it took when its schedule was stored.
     pub(crate) recorded: Duration,
@@ -127,7 +127,7 @@ impl Context<'_> {
     }
 
     /// Returns the time that is left for each of the fault kinds that are waiting, if any are.
-    pub(super) fn share(&self) -> Option<Duration> {
+    pub(crate) fn share(&self) -> Option<Duration> {
         self.allowance.share(self.run.time().saturating_sub(self.elapsed()))
     }
 }

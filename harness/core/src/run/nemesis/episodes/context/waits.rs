@@ -108,7 +108,7 @@ impl Context<'_> {
     /// Lets clients complete this many writes, for a few failover times at most. Your own episode is not reached if none
     /// completes, so use [`Context::wait`] during an outage.
     pub fn serve(&self, writes: u64) -> Step {
-        let before = self.clients.writes();
+        let (before, writes) = (self.clients.writes(), writes.min(self.writes_max()));
         self.with_writes(|| {
             self.wait_at_most(TIMEOUT_FAILOVERS, || self.clients.writes() - before >= writes)
         })?;
@@ -116,6 +116,11 @@ impl Context<'_> {
             self.note_no_effect("no write was acknowledged");
         }
         Ok(())
+    }
+
+    /// Returns the most writes that are worth a wait: one command, which stands for many, or a second's worth at a low rate.
+    pub(super) fn writes_max(&self) -> u64 {
+        if self.capabilities.runs_commands { 1 } else { self.settings.rate.into() }
     }
 
     /// Like [`Context::serve`], for an episode whose situation needs at least one of these writes.

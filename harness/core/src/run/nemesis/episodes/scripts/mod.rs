@@ -6,9 +6,10 @@ mod filler;
 pub(super) mod general;
 mod reads;
 mod replication;
+pub(super) mod services;
 pub(super) mod storage;
 
-use super::context::names::{CORRUPT_REPLICA, LONG_OUTAGE, SLOW_CLOCK};
+use super::context::names::{CORRUPT_REPLICA, FLAKY_LINKS, LONG_OUTAGE, SLOW_CLOCK};
 use super::context::{Context, Step};
 use crate::plan::FaultKind::{
     self, Clocks, Damage, Disk, JoinLeave, Kill, KillMover, Members, MoveShards, Packets, Partition, Pause,
@@ -80,10 +81,10 @@ pub(super) const SCRIPTS: &[Episode] = &[
     episode("interrupt-migration", 6, 1, &[&[MoveShards]], admin::interrupt_migration),
     episode("kill-mover", 3, 1, &[&[KillMover]], |cx| admin::random(cx, KillMover)),
     episode("join-leave", 2, 1, &[&[JoinLeave]], |cx| admin::random(cx, JoinLeave)),
-    episode("partition", 1, 2, &[&[Partition]], |cx| general::degrade(cx, Partition)),
-    episode("flaky-links", 1, 2, &[&[Packets]], |cx| general::degrade(cx, Packets)),
+    episode("partition", 1, 2, &[&[Partition]], services::partition),
+    episode(FLAKY_LINKS, 1, 2, &[&[Packets]], |cx| general::degrade(cx, Packets)),
     episode("starve", 1, 1, &[&[Resources]], |cx| general::degrade(cx, Resources)),
-    episode(LONG_OUTAGE, 1, 1, &[&[Kill, Pause, Partition]], general::long_outage),
+    episode(LONG_OUTAGE, 1, 1, &[&[Kill, Pause, Partition]], services::long_outage),
 ];
 
 pub(super) const fn episode(

@@ -288,7 +288,8 @@ fn strike(cx: &mut Context<'_>, subject: NodeId, is_over: &dyn Fn(&Context<'_>) 
 }
 
 fn draw_interruption(cx: &mut Context<'_>) -> Step<Interruption> {
-    let has_links = cx.nodes.len() > 1 && (cx.allows(FaultKind::Packets) || cx.allows(FaultKind::Partition));
+    let has_links =
+        cx.cluster.nodes().len() > 1 && (cx.allows(FaultKind::Packets) || cx.allows(FaultKind::Partition));
     let can_crash = CRASHES.iter().any(|kind| cx.allows(*kind));
     let cut = |out, inward| (Interruption::Cut { out, inward }, has_links);
     let all = [

@@ -1,0 +1,133 @@
+//! Finds out which nodes connect to which, so that faults can aim at links that carry traffic.
+//!
+//! The evidence is the table of TCP sockets in each node's network namespace. It has the connections that are open,
+//! however old, and for a minute those that have closed.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fs;
+use std::net::Ipv4Addr;
+
+use super::{Cluster, NodeState};
+use crate::lab::Link;
+use crate::lab::net::kernel::node_at;
+use crate::node_id::NodeId;
+use crate::threads::Lock;
+
+/// The state of a listening socket in `/proc/net/tcp`.
+const LISTEN: &str = "0A";
+
+/// The connections that have been seen, each from the node that connects to the one that listens.
+#[derive(Debug, Clone, Default)]
+pub(crate) struct Traffic(BTreeSet<Link>);
+
+/// The TCP sockets of one node.
+#[derive(Debug, Default, PartialEq)]
+struct Sockets {
+    listening: BTreeSet<u16>,
+    /// The local port, the other node and its port.
+    connected: Vec<(u16, NodeId, u16)>,
+}
+
+impl Traffic {
+    /// Returns whether any connection between nodes was seen. If not, they may talk in another way, such as UDP.
+    pub(crate) fn is_known(&self) -> bool {
+        !self.0.is_empty()
+    }
+
+    /// Returns whether a node of one set has a connection with a node of the other, whichever opened it.
+    pub(crate) fn connects(&self, some: &[NodeId], others: &[NodeId]) -> bool {
+        let joins = |from, to| some.contains(from) && others.contains(to);
+        self.0.iter().any(|link| joins(&link.from, &link.to) || joins(&link.to, &link.from))
+    }
+
+    /// Returns whether a node outside of a set connects to one in it.
+    pub(crate) fn serves_others(&self, nodes: &[NodeId]) -> bool {
+        self.0.iter().any(|link| nodes.contains(&link.to) && !nodes.contains(&link.from))
+    }
+
+    fn add(&mut self, sockets: &BTreeMap<NodeId, Sockets>) {
+        for (&node, own) in sockets {
+            for &(port, peer, peer_port) in own.connected.iter().filter(|(_, peer, _)| *peer != node) {
+                if own.listening.contains(&port) {
+                    self.0.insert(Link { from: peer, to: node });
+                } else if sockets.get(&peer).is_some_and(|other| other.listening.contains(&peer_port)) {
+                    self.0.insert(Link { from: node, to: peer });
+                }
+            }
+        }
+    }
+}
+
+impl Cluster {
+    /// Adds the present connections to [`Cluster::traffic`]. Only a system with several roles needs to know them.
+    pub(crate) fn observe_traffic(&self) {
+        if self.roles.len() < 2 {
+            return;
+        }
+        let mut sockets = BTreeMap::new();
+        for (node, state) in self.states() {
+            if let NodeState::Up { pid } | NodeState::Paused { pid } = state {
+                // The node may have just exited, and the kernel may have no IPv6.
+                let read = |name| fs::read_to_string(format!("/proc/{pid}/net/{name}")).unwrap_or_default();
+                sockets.insert(node, Sockets::parse(&(read("tcp") + &read("tcp6"))));
+            }
+        }
+        self.traffic.locked().add(&sockets);
+    }
+
+    pub(crate) fn traffic(&self) -> Traffic {
+        self.traffic.locked().clone()
+    }
+}
+
+impl Sockets {
+    fn parse(table: &str) -> Sockets {
+        let mut sockets = Sockets::default();
+        for line in table.lines() {
+            let [_, local, remote, state, ..] = Vec::from_iter(line.split_whitespace().take(4))[..] else {
+                continue;
+            };
+            let Some(((_, port), (address, peer_port))) = endpoint(local).zip(endpoint(remote)) else {
+                continue;
+            };
+            if state == LISTEN {
+                sockets.listening.insert(port);
+            } else if let Some(peer) = node_at(address) {
+                sockets.connected.push((port, peer, peer_port));
+            }
+        }
+        sockets
+    }
+}
+
+/// Parses `ADDRESS:PORT` in hexadecimal. An IPv4 address that is mapped to IPv6 is in the last word.
+fn endpoint(text: &str) -> Option<(Ipv4Addr, u16)> {
+    let (address, port) = text.split_once(':')?;
+    let word = u32::from_str_radix(address.get(address.len().checked_sub(8)?..)?, 16).ok()?;
+    Some((word.to_ne_bytes().into(), u16::from_str_radix(port, 16).ok()?))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn line(port: u16, peer: u8, peer_port: u16, state: &str) -> String {
+        let address = u32::from_ne_bytes([10, 77, 0, peer]);
+        format!("0: 00000000:{port:04X} 0000000000000000FFFF0000{address:08X}:{peer_port:04X} {state} 0:0\n")
+    }
+
+    #[test]
+    fn a_connection_is_seen_from_either_end_and_points_to_the_listener() {
+        let header = "sl local_address rem_address st\n".to_owned();
+        let server =
+            header + &line(80, 0, 0, LISTEN) + &line(80, 2, 40_000, "01") + &line(80, 254, 40_000, "01");
+        // The third node has closed its connection. The fourth had a listener once.
+        let tables = [server, String::new(), line(40_001, 1, 80, "06"), line(80, 2, 40_002, "06")];
+        let mut traffic = Traffic::default();
+        traffic.add(&(1..).map(NodeId).zip(tables.iter().map(|table| Sockets::parse(table))).collect());
+        assert_eq!(format!("{:?}", traffic.0), "{n2→n1, n3→n1}");
+        let [n1, n2, n3] = [1, 2, 3].map(|id| [NodeId(id)]);
+        assert!(traffic.connects(&n1, &n2) && !traffic.connects(&n2, &n3));
+        assert!(traffic.serves_others(&n1) && !traffic.serves_others(&n2));
+    }
+}
