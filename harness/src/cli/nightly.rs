@@ -5,6 +5,7 @@ use std::time::Instant;
 
 use anyhow::{Context, ensure};
 use clap::{Args, Subcommand};
+use ordeal_harness_core::internal::episodes::time_for_roles;
 use ordeal_harness_core::internal::spec::FileAdapter;
 use ordeal_harness_core::internal::{maelstrom, millis};
 
@@ -340,7 +341,8 @@ impl Target {
             }
             Some(name) => {
                 let file = super::system::load(name, &self.set)?;
-                (file.summary.name.clone(), profiles::for_system(&file.summary), Some(file))
+                let config = profiles::for_system(&file.summary, file.system.capabilities().fails_over);
+                (file.summary.name.clone(), config, Some(file))
             }
         };
         if let Some(test) = &self.test {
@@ -422,7 +424,10 @@ fn default_run_ms(file: Option<&FileAdapter>, budget_ms: u64) -> (u64, u64) {
         // The budget needs runs of a known length. The scheduler gives the episodes their turns across runs.
         Some((true, _)) => (share_ms(4, 300), 0),
         Some((_, Some(time))) => (millis(time), 0),
-        _ => (share_ms(8, 30), share_ms(8, 300)),
+        _ => {
+            let time = file.and_then(|file| time_for_roles(&file.system.capabilities()));
+            (share_ms(8, time.map_or(30, |time| time.as_secs())), share_ms(8, 300))
+        }
     }
 }
 

@@ -61,6 +61,12 @@ impl ChildRun {
         self.result.as_ref()?.replay_at_speed_1()
     }
 
+    /// Returns whether the machine did not keep up with the speed of the run.
+    pub(super) fn was_too_fast(&self) -> bool {
+        let speed = self.result.as_ref().and_then(|result| result.coverage.as_ref()?.speed.as_ref());
+        speed.is_some_and(|speed| speed.too_high.is_some())
+    }
+
     pub(super) fn load_ms(&self) -> u64 {
         self.result.as_ref().map_or(0, |result| result.summary.clients_ms)
     }
@@ -89,6 +95,7 @@ impl ChildRun {
         stats.counts.faults = summary.faults.iter().map(|count| count.verified as u64).sum();
         let coverage = coverage.clone().unwrap_or_default();
         stats.weak_runs = u64::from(self.code == 0 && !coverage.weak.is_empty());
+        stats.by_role = coverage.by_role;
         let faster =
             coverage.suggested_speed.map(|speed| format!("--speed {speed}, or ")).unwrap_or_default();
         let weak = coverage.weak.into_iter();

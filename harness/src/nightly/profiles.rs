@@ -19,6 +19,7 @@ const STORE: &[(&str, f64, &str)] = &[
     ("membership", 1.0, "--faults=members,transfer,kill,partition"),
     ("swarm", 1.0, "--faults=swarm"),
 ];
+const OUTAGES: &str = "--nemesis=long-outage";
 const NETWORK: &str = "network";
 const FAULT_MIXES: [(&str, &[&str]); 2] =
     [(NETWORK, &["partition", "packets", "pause"]), ("storage", &["kill", "power", "disk"])];
@@ -38,7 +39,7 @@ pub(crate) fn for_store(node_args: &[String]) -> Config {
 }
 
 /// The defaults for another system, from what its system file declares.
-pub(crate) fn for_system(system: &SystemSummary) -> Config {
+pub(crate) fn for_system(system: &SystemSummary, fails_over: bool) -> Config {
     let mut profiles = vec![required(DEFAULT, 4.0, Vec::new())];
     // Many workloads are emulated on the same few calls, so together they get no more than the default one.
     let others = system.workloads.iter().skip(1);
@@ -56,6 +57,17 @@ pub(crate) fn for_system(system: &SystemSummary) -> Config {
         if !kinds.is_empty() && (has_links || name != NETWORK) {
             profiles.push(optional(name, 1.0, &format!("--faults={}", kinds.join(","))));
         }
+    }
+    // These runs restart no client of a server, so one that an outage has left stuck is still stuck at the end.
+    let has_outages =
+        system.faults.iter().any(|kind| ["kill", "pause", "partition"].contains(&kind.as_str()));
+    let has_leader = fails_over && system.max_nodes.is_none_or(|nodes| nodes >= 3);
+    if has_outages && (!has_leader || !system.roles.is_empty()) {
+        profiles.push(optional("outages", 2.0, OUTAGES));
+    }
+    // The heartbeats of a replicated system may be too short for this speed.
+    if has_outages && !has_leader {
+        profiles.push(optional("fast-outages", 2.0, &format!("{OUTAGES} --speed=10")));
     }
     profiles.push(optional("swarm", 1.0, "--faults=swarm"));
     // Faults keep the rate low, and at a low rate few operations overlap.

@@ -7,7 +7,7 @@ use ordeal_harness_core::internal::{LOST, Problem};
 use serde::{Deserialize, Serialize};
 
 use super::config::Settings;
-use crate::artifacts::{RealTimeReplay, Recurrence};
+use crate::artifacts::{FaultTable, RealTimeReplay, Recurrence};
 use crate::exit::Cause;
 
 pub(super) const VERSION: u32 = 1;
@@ -86,6 +86,9 @@ pub(super) struct ProfileStats {
     pub(super) counts: Counts,
     /// The number of runs that reached each situation. Zero means possible but never reached.
     pub(super) situations: BTreeMap<String, u64>,
+    /// The faults of each role, by kind.
+    #[serde(default, skip_serializing_if = "FaultTable::is_empty")]
+    pub(super) by_role: FaultTable,
     /// The runs that passed but were weak, and the latest reason of each kind, with its hint.
     #[serde(default)]
     pub(super) weak_runs: u64,
@@ -253,6 +256,7 @@ impl ProfileStats {
         for (name, runs) in &other.situations {
             *self.situations.entry(name.clone()).or_default() += runs;
         }
+        self.by_role.add(&other.by_role);
         self.weak_runs += other.weak_runs;
         self.weaknesses.extend(other.weaknesses.clone());
         self.skipped = self.skipped.take().or_else(|| other.skipped.clone());

@@ -459,8 +459,10 @@ impl Runner<'_> {
             Purpose::Canary => self.finish_canary(job, &outcome)?,
             Purpose::Explore { profile, retry_of } => {
                 let profiles = &self.settings.config.profiles;
-                let is_optional = profiles.iter().any(|other| other.name == *profile && other.optional);
-                if is_optional && is_refused {
+                let optional = profiles.iter().find(|other| other.name == *profile && other.optional);
+                // Only a start shows whether the programs can run at another speed.
+                let has_not_started = outcome.code == Cause::SetUp.code() && outcome.load_ms() == 0;
+                if optional.is_some_and(|it| is_refused || (has_not_started && it.has_flag("--speed"))) {
                     self.skip(job, profile, outcome.message());
                 } else {
                     self.finish_run(job, profile, retry_of.as_deref(), &outcome)?;
@@ -540,6 +542,9 @@ impl Runner<'_> {
         *errors = if outcome.code == Cause::SetUp.code() { *errors + 1 } else { 0 };
         if *errors == ERRORS_MAX && profile != STORED {
             self.skip(job, profile, format!("{ERRORS_MAX} set-up errors in a row"));
+        }
+        if outcome.was_too_fast() {
+            self.scheduler.slow_down(profile);
         }
         if outcome.code == 0 {
             self.overhead_ms = self.overhead_ms.midpoint(time_ms.saturating_sub(job.task.time_ms));

@@ -140,6 +140,16 @@ impl Scheduler {
         Some(Draw { profile: entry.profile.name.clone(), recipe: Recipe { args, schedule: None }, time_ms })
     }
 
+    /// Halves the speed of an optional profile that has its own, because a run found it too high.
+    pub(super) fn slow_down(&mut self, profile: &str) {
+        let entries = self.entries.iter_mut().filter(|it| it.profile.name == profile && it.profile.optional);
+        for arg in entries.flat_map(|entry| &mut entry.profile.args) {
+            if let Some(Ok(speed)) = arg.strip_prefix("--speed=").map(str::parse::<u32>) {
+                *arg = format!("--speed={}", (speed / 2).max(1));
+            }
+        }
+    }
+
     /// Notes the lengths of the episodes of a run that passed.
     pub(super) fn note_episodes(&mut self, profile: &str, lengths_ms: &[u64]) {
         if let Some(entry) = self.entries.iter_mut().find(|entry| entry.profile.name == profile) {
@@ -299,6 +309,18 @@ mod tests {
             let mut scheduler = Scheduler::new(&[], &mut record);
             scheduler.note_episodes("a", lengths_ms);
             assert_eq!(scheduler.draw(&record, u64::MAX, |_| 0).unwrap().time_ms, expected);
+        }
+    }
+
+    #[test]
+    fn only_an_optional_profile_gives_up_a_speed_that_is_too_high() {
+        for (optional, expected) in [(true, "--speed=5"), (false, "--speed=10")] {
+            let mut record = night([1.0, 0.000_001]);
+            record.settings.config.profiles[0] =
+                Profile { optional, ..required("a", 1.0, vec!["--speed=10".into()]) };
+            let mut scheduler = Scheduler::new(&[], &mut record);
+            scheduler.slow_down("a");
+            assert_eq!(scheduler.draw(&record, u64::MAX, |_| 0).unwrap().recipe.args[0], expected);
         }
     }
 

@@ -6,6 +6,7 @@ use ordeal_harness_core::internal::STYLE as COMMON_STYLE;
 use ordeal_harness_core::internal::escape::Escaped;
 
 use super::{Finding, Link, Report, Status, duration, plural};
+use crate::artifacts::FaultTable;
 use crate::nightly::child_run::scenario_situation;
 
 const STYLE: &str = include_str!("style.css");
@@ -95,6 +96,14 @@ impl Report {
 
     fn write_coverage(&self, out: &mut String) -> fmt::Result {
         out.push_str("<h2>Coverage</h2>");
+        if let [header, rows @ ..] = &self.by_role.grid()[..]
+            && !rows.is_empty()
+        {
+            let escaped =
+                |row: &Vec<String>| Vec::from_iter(row.iter().map(|text| Escaped(text).to_string()));
+            table(out, "roles", &escaped(header).join("<th>"), rows.iter().map(escaped))?;
+            writeln!(out, "<p class=dim>{}</p>", FaultTable::LEGEND)?;
+        }
         let prefix = scenario_situation("");
         let (scenarios, situations): (Vec<_>, Vec<_>) =
             self.coverage.iter().partition(|(name, _)| name.starts_with(&prefix));

@@ -18,7 +18,7 @@ use self::weak::WeakProfile;
 use super::record::{self, Counts, Example, Group, ProfileStats, Rate, Recipe, Record, State, group_id};
 use super::store::{self, FAILURES, JSON, MARKDOWN, PAGE, SCHEDULES, Store};
 use super::triage;
-use crate::artifacts::RealTimeReplay;
+use crate::artifacts::{FaultTable, RealTimeReplay};
 use crate::exit::Cause;
 use crate::run::child::{STDERR, most_severe};
 use crate::system::Assertion;
@@ -46,6 +46,8 @@ pub(crate) struct Report {
     profiles: BTreeMap<String, ProfileStats>,
     /// The number of runs that reached each situation.
     coverage: BTreeMap<String, u64>,
+    /// The faults of each role, by kind.
+    by_role: FaultTable,
     /// Newest first, starting with this night.
     nights: Vec<Night>,
     #[serde(skip)]
@@ -156,6 +158,7 @@ impl Report {
             groups,
             profiles: weak::profiles(tonight),
             coverage: total(tonight).situations,
+            by_role: total(tonight).by_role,
             nights,
             page: store.dir.join(PAGE),
             is_outdated: false,

@@ -29,6 +29,10 @@ impl Report {
             }
             lines.extend(omitted(groups.len(), TERMINAL_GROUPS_MAX));
         }
+        if self.by_role.roles.len() > 1 {
+            lines.extend([String::new(), "Faults by role (operations during them)".to_owned()]);
+            lines.extend(self.by_role.lines().iter().map(|line| format!("  {line}")));
+        }
         lines.push(String::new());
         let canary = self.canary_runs.last().filter(|_| self.night.canary != "caught");
         let canary =
@@ -57,6 +61,10 @@ impl Report {
                 }
             }
             blocks.extend(omitted(groups.len(), MARKDOWN_GROUPS_MAX));
+        }
+        if self.by_role.roles.len() > 1 {
+            blocks.push("### Faults by role (operations during them)".to_owned());
+            blocks.push(markdown_block(self.by_role.lines()));
         }
         blocks.push(
             self.facts().iter().map(|(name, value)| format!("- {name}: {}\n", escape(value))).collect(),
