@@ -48,6 +48,7 @@ mod services;
 mod shards;
 mod speed;
 mod speed_reports;
+mod stacks;
 mod store;
 mod stored_results;
 mod systems;
