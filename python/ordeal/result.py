@@ -135,9 +135,10 @@ class Result:
             if more := summary["findings"][FINDINGS_SHOWN:]:
                 yield f"and {len(more)} more in the report"
         else:
-            headline = summary.get("outcome", {}).get("headline", self.error)
+            outcome = summary.get("named_outcome") or summary.get("outcome", {})
+            headline = outcome.get("headline", self.error)
             yield f"{self.outcome.value}: {_without_protocol(headline)}"
-            problems = summary.get("outcome", {}).get("problems", [])
+            problems = outcome.get("problems", [])
             yield from (f"also: {it['what']}" for it in problems if it["what"] not in headline)
         yield from (f"warning: {warning}" for warning in summary.get("warnings", []))
         if self.outcome in (Outcome.WEAK, Outcome.UNKNOWN, Outcome.REQUIREMENT_MISSED):

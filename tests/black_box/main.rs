@@ -32,6 +32,7 @@ mod mapreduce;
 mod members;
 mod models;
 mod mutants;
+mod names;
 mod nightly;
 mod own_errors;
 mod power;

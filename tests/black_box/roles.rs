@@ -71,7 +71,7 @@ fn faults_hit_a_role_a_process_and_the_clients() {
     assert_eq!((&roles[0]["name"], &roles[1]["name"]), (&"proxy".into(), &"store".into()), "{roles}");
 
     let logs = example.run("logs latest").exits(0).stdout;
-    for line in ["proxy1 is 1 of 2 in /no/such/data", "proxy2 is 2 of 2 in /no/such/data", "kill n3"] {
+    for line in ["proxy1 is 1 of 2 in /no/such/data", "proxy2 is 2 of 2 in /no/such/data", "kill the-store"] {
         assert!(logs.contains(line), "no `{line}` in:\n{logs}");
     }
     let history = example.read("ordeal-runs/latest/history.jsonl");

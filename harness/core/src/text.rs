@@ -26,6 +26,11 @@ pub(crate) fn split_quote(message: &str) -> (String, Vec<&str>) {
     (own.join("\n"), message.lines().filter_map(|line| line.strip_prefix(QUOTE)).collect())
 }
 
+/// Returns whether [`quote_tail`] has made this line.
+pub(crate) fn is_quoted_line(line: &str) -> bool {
+    line.starts_with(QUOTE)
+}
+
 /// Keeps the first `chars_max` characters.
 pub fn head(text: &str, chars_max: usize) -> String {
     let surplus = text.chars().count().saturating_sub(chars_max);

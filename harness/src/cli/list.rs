@@ -1,6 +1,7 @@
 //! `ordeal list`.
 
 use clap::Args;
+use ordeal_harness_core::internal::RunResult;
 use serde::Serialize;
 
 use super::output::{json_lines, print};
@@ -40,7 +41,7 @@ pub(super) fn execute(args: &ListArgs) -> CommandResult {
     if runs.is_empty() {
         say(&format!("no runs in {}\nhint: `ordeal run` makes one", args.store.store.display()));
     }
-    let rows: Vec<Row> = runs.iter().map(row).collect();
+    let rows: Vec<Row> = runs.iter().map(|run| row(run, args.json)).collect();
     if args.json {
         return print(&json_lines(&rows)?, 0);
     }
@@ -55,7 +56,7 @@ pub(super) fn execute(args: &ListArgs) -> CommandResult {
 }
 
 /// A damaged run is listed as damaged, so that it does not hide the others.
-fn row(run: &RunDir) -> Row {
+fn row(run: &RunDir, is_json: bool) -> Row {
     let plan = run.read_plan().ok();
     let settings = plan.as_ref().map(|plan| &plan.settings);
     let scenario = plan.as_ref().and_then(|plan| plan.scenario.clone());
@@ -64,7 +65,8 @@ fn row(run: &RunDir) -> Row {
         Ok(RunState::Running) => ("running".to_owned(), None, None),
         Ok(RunState::Interrupted) => ("interrupted, no verdict".to_owned(), None, None),
         Ok(RunState::Judged(summary)) => {
-            let outcome = summary.outcome();
+            // JSON keeps the numbers of the nodes.
+            let outcome = if is_json { summary.outcome() } else { RunResult::of(&summary).named().outcome() };
             let verdict = match outcome.history {
                 Some(_) => outcome.to_string().lines().next().unwrap_or_default().to_owned(),
                 None => outcome.title,

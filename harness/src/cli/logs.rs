@@ -4,9 +4,9 @@ use std::io::{self, BufWriter, Write};
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, ensure};
+use anyhow::{Context, anyhow, bail};
 use clap::Args;
-use ordeal_harness_core::internal::{histories, recorded};
+use ordeal_harness_core::internal::{NodeNames, histories, recorded};
 use ordeal_history::display::printable;
 use ordeal_history::{Budget, OpId};
 use regex_lite::Regex;
@@ -38,7 +38,7 @@ pub struct LogsArgs {
     /// The name or path of a run
     #[arg(value_name = "RUN", default_value = LATEST)]
     run: String,
-    /// Print only these nodes, and the faults; can be repeated
+    /// Print only these nodes, roles or services, and the faults; can be repeated
     #[arg(long, value_name = "NODE", value_delimiter = ',')]
     node: Vec<String>,
     /// Print only the lines around an operation, such as 57 or '#57', or a time, such as 12.55s
@@ -68,6 +68,9 @@ struct JsonLine<'a> {
     version: u32,
     #[serde(flatten)]
     line: &'a LogLine,
+    /// The user's name for the node.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    name: Option<String>,
 }
 
 pub(super) fn execute(args: &LogsArgs) -> CommandResult {
@@ -75,7 +78,11 @@ pub(super) fn execute(args: &LogsArgs) -> CommandResult {
     if run.events().exists() {
         run.read_events().map_err(input_error)?;
     }
-    let nodes = chosen_nodes(&run, &args.node).map_err(usage_error)?;
+    let names = run.names();
+    // JSON keeps the numbers.
+    let shown = if args.json { NodeNames::default() } else { names.clone() };
+    let nodes = chosen_nodes(&run, &names, &args.node).map_err(usage_error)?;
+    let nodes = Vec::from_iter(nodes.iter().map(|node| shown.label_of(node)));
     let (added, interval) = match args.around {
         None => (Vec::new(), None),
         Some(Around::Time(at_ns)) => (Vec::new(), Some((at_ns, at_ns))),
@@ -101,7 +108,7 @@ pub(super) fn execute(args: &LogsArgs) -> CommandResult {
     let interval = interval.map(|(from, until)| from.saturating_sub(half_ns)..=until.saturating_add(half_ns));
     // The regular expression is far slower than a search for plain text.
     let plain = args.grep.as_ref().map(Regex::as_str).filter(|text| regex_lite::escape(text) == *text);
-    let mut lines = run.log_lines(added).filter(|line| {
+    let mut lines = run.named_log_lines(added, &shown).filter(|line| {
         line.node.as_ref().is_none_or(|node| nodes.is_empty() || nodes.iter().any(|it| **it == **node))
             && interval
                 .as_ref()
@@ -114,7 +121,12 @@ pub(super) fn execute(args: &LogsArgs) -> CommandResult {
     let mut out = BufWriter::new(io::stdout().lock());
     let written = lines.try_for_each(|line| match args.json {
         true => {
-            writeln!(out, "{}", printable(&serde_json::to_string(&JsonLine { version: 1, line: &line })?))
+            let name = line.node.as_deref().filter(|_| !names.is_empty()).map(|node| names.label_of(node));
+            writeln!(
+                out,
+                "{}",
+                printable(&serde_json::to_string(&JsonLine { version: 1, line: &line, name })?)
+            )
         }
         false => writeln!(out, "{line}"),
     });
@@ -131,19 +143,22 @@ fn parse_around(text: &str) -> Result<Around, String> {
     }
 }
 
-/// Returns the names of the nodes that `--node` asks for. A number stands for the node with that number.
-fn chosen_nodes(run: &RunDir, requested: &[String]) -> anyhow::Result<Vec<String>> {
-    let logged = run.logged_nodes();
-    let name = |requested: &String| {
-        let name = if requested.parse::<u32>().is_ok() { format!("n{requested}") } else { requested.clone() };
-        let nodes = if logged.is_empty() { "none".to_owned() } else { printable(&logged.join(", ")) };
-        ensure!(
-            logged.contains(&name),
-            "--node {requested:?}: no such node\nhint: the nodes with a log are {nodes}"
-        );
-        Ok(name)
-    };
-    requested.iter().map(name).collect()
+/// Returns the logs that `--node` asks for. As in a schedule, a number wins over a name that is not in double quotes.
+fn chosen_nodes(run: &RunDir, names: &NodeNames, requested: &[String]) -> anyhow::Result<Vec<String>> {
+    let (logged, mut chosen) = (run.logged_nodes(), Vec::new());
+    for word in requested {
+        let number = if word.parse::<u32>().is_ok() { format!("n{word}") } else { word.clone() };
+        if logged.contains(&number) {
+            chosen.push(number);
+        } else if let Some(nodes) = names.find(word.trim_matches('"')) {
+            chosen.extend(nodes.iter().map(ToString::to_string));
+        } else {
+            let labels = Vec::from_iter(logged.iter().map(|node| names.label_of(node)));
+            let nodes = if logged.is_empty() { "none".to_owned() } else { printable(&labels.join(", ")) };
+            bail!("--node {word:?}: no such node\nhint: the nodes with a log are {nodes}");
+        }
+    }
+    Ok(chosen)
 }
 
 /// Returns the invocation and any completion of an operation, in the history that decided the verdict.

@@ -15,6 +15,7 @@ use crate::run::pool::Pool;
 use crate::run::progress::say;
 use crate::run::replay::{Replay, has};
 use crate::shrink::Rate;
+use ordeal_harness_core::internal::RunResult;
 
 /// Flags of `ordeal replay`.
 #[derive(Debug, Args)]
@@ -162,7 +163,8 @@ pub(super) fn load(store: &Store, name: &str, net: NetChoice) -> Result<(RunDir,
 
 /// Describes one replay in a line.
 pub(super) fn describe(summary: &Summary) -> String {
-    let what = summary.findings.first().map_or(summary.sentence.as_str(), |first| first.what.as_str());
+    let named = RunResult::of(summary).named();
+    let what = named.problems.first().map_or(&named.summary.sentence, |first| &first.text);
     format!(
         "exit code {}, run {}: {}",
         summary.exit,

@@ -1,12 +1,12 @@
 //! `ordeal run`.
 
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
 use clap::{Args, Command, Id};
-use ordeal_harness_core::internal::spec::{self, Checks, Environment, Layer, Request, TestSpec};
-use ordeal_harness_core::internal::{FaultList, Memories};
+use ordeal_harness_core::internal::spec::{self, Checks, Environment, Request, ScheduleFile, TestSpec};
+use ordeal_harness_core::internal::{FaultList, Memories, NodeNames};
 use ordeal_history::Budget;
 
 use super::output::{print, print_json};
@@ -15,10 +15,9 @@ use super::settings::Flags;
 use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error, time};
 use crate::artifacts::Requirement;
 use crate::lab::NetChoice;
-use crate::plan::{Overrides, PlannedFault, Script};
+use crate::plan::Overrides;
 use crate::report::text;
 use crate::rng::fresh_seed;
-use crate::run::progress::say;
 use crate::run::replay::delegate;
 use crate::run::{Ended, adapter, execute_spec};
 use ordeal_harness_core::internal::RunResult;
@@ -149,9 +148,10 @@ pub(super) fn execute_request(
         let node = Overrides { node_bin, node_args, ..Overrides::default() };
         let mut json = serde_json::json!(plan);
         options.workload.iter().for_each(|name| json["settings"]["workload"] = name.as_str().into());
+        let names = NodeNames::of(&spec.adapter.capabilities(&plan.settings));
         return match output.json {
             true => print_json(&json, 0),
-            false => print(&options.schedule(&format!("{node}{plan}\n")), 0),
+            false => print(&names.annotate(&options.schedule(&format!("{node}{plan}\n"))), 0),
         };
     }
     let mut ended = execute_spec(&spec).map_err(set_up_error)?;
@@ -183,7 +183,7 @@ impl RunArgs {
         }
         Ok(Request {
             flags,
-            schedule: self.schedule.as_deref().map(read_schedule).transpose()?,
+            schedule: self.schedule.as_deref().map(ScheduleFile::read).transpose()?,
             faults: self.faults.set.clone(),
             checks: Checks {
                 budget: self.budget(),
@@ -207,33 +207,4 @@ fn scenario_conflicts() -> Vec<Id> {
     let mut conflicts = Vec::from_iter(ids.filter(|id| !SCENARIO_SETTINGS.contains(&id.as_str())));
     conflicts.extend(SCENARIO_CONFLICTS.map(Id::from));
     conflicts
-}
-
-fn read_schedule(path: &Path) -> Result<(Layer, Vec<PlannedFault>), Failure> {
-    let invalid = |what: String| input_error(anyhow::anyhow!("schedule {}: {what}", path.display()));
-    let hint = "hint: `ordeal run --dry-run` prints a schedule to start from";
-    let read_error = |error: std::io::Error| invalid(format!("{error}\n{hint}"));
-    // With the kernel backend this program re-executes itself and reads the file again, which a pipe does not
-    // allow.
-    if !std::fs::metadata(path).map_err(read_error)?.is_file() {
-        let hint = "hint: write it to a file first, and use `--schedule faults.txt`";
-        return Err(invalid(format!("not a regular file, but it must be read more than once\n{hint}")));
-    }
-    let text = std::fs::read_to_string(path).map_err(read_error)?;
-    let (mut script, mut options) =
-        Script::with_options(&text).map_err(|error| invalid(error.to_string()))?;
-    // A file that is not in the working directory may be beside the schedule, as in an export.
-    let next_to_schedule =
-        |name: &Path| Some(path.with_file_name(name)).filter(|it| !name.exists() && it.exists());
-    script.asked.node_bin = script.asked.node_bin.map(|name| next_to_schedule(&name).unwrap_or(name));
-    if let Some(name) = options.system.as_mut().filter(|name| name.contains(['/', '.']))
-        && let Some(found) = next_to_schedule(Path::new(name))
-    {
-        *name = found.display().to_string();
-    }
-    // Warn once: inside the namespaces, the file is being read for the second time.
-    if script.faults.is_empty() && !crate::lab::is_inside() {
-        say(&format!("warning: schedule {} has no faults, so none will be injected", path.display()));
-    }
-    Ok((Layer { overrides: script.asked, options }, script.faults))
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use clap::Args;
-use ordeal_harness_core::internal::{ranked, recorded};
+use ordeal_harness_core::internal::{NodeNames, ranked, recorded};
 use ordeal_history::check::{Analysis, Checked};
 use ordeal_history::display::{self, Excerpts, Status, counted, moment, printable, shortened};
 use ordeal_history::formats::Caveats;
@@ -84,7 +84,10 @@ struct Unfinished<'a> {
 
 pub(super) fn execute(args: &ShowArgs) -> CommandResult {
     if args.failing || args.history.is_custom() || args.around.is_some() || is_history(&args.what) {
-        let view = View { args, subject: args.history.open(&args.what)? };
+        let subject = args.history.open(&args.what)?;
+        // JSON keeps the numbers.
+        let names = subject.run.as_ref().filter(|_| !args.json).map(RunDir::names).unwrap_or_default();
+        let view = View { args, subject, names };
         return if args.failing { view.counterexamples() } else { view.operations() };
     }
     let run = Store::at(&args.history.store.store).find(&args.what).map_err(input_error)?;
@@ -127,7 +130,9 @@ pub(super) fn execute(args: &ShowArgs) -> CommandResult {
 
 fn head(run: &RunDir, plan: &Plan, events: &[Event]) -> String {
     let first = plan.to_string().lines().next().unwrap_or_default().to_owned();
-    format!("{}\n{first}\n{}{}", run.name(), text::faults(&spans(events)), text::incidents(events))
+    let names = run.names();
+    let faults = text::faults(&spans(&names.events(events)));
+    format!("{}\n{first}\n{faults}{}", run.name(), text::named_incidents(events, &names))
 }
 
 /// An operation as a row of the table, or as a line of JSON.
@@ -155,6 +160,7 @@ struct Row {
 struct View<'a> {
     args: &'a ShowArgs,
     subject: Subject,
+    names: NodeNames,
 }
 
 impl View<'_> {
@@ -254,7 +260,7 @@ impl View<'_> {
                 for one in all.iter().take(FAILING_MAX) {
                     let rows = one.table(history, self.value_chars()).into_iter();
                     let rows = rows.map(|(op, call, result)| key_value_row(op, call, result, &caveats));
-                    text.extend([one.sentence.clone(), String::new()].map(prose));
+                    text.extend([self.names.in_own_text(&one.sentence), String::new()].map(prose));
                     text += &self.table(rows, &one.operations, &one.open)?;
                     text.extend(one.reasons(history).iter().map(|line| prose(format!("  {line}"))));
                     text.push_str(&prose(String::new()));
@@ -345,8 +351,8 @@ impl View<'_> {
                 key: row.keys.join(" "),
                 argument: row.argument,
                 result: row.result,
-                node: row.node,
-                faults: faults.map(|span| span.name.clone()).collect(),
+                node: row.node.map(|node| self.names.label_of(&node)),
+                faults: faults.map(|span| self.names.in_own_text(&span.name)).collect(),
                 named: named.contains(&row.id),
                 open: open.contains(&row.id),
             }

@@ -138,7 +138,8 @@ pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
         .and_then(|()| run.add_reproduction(&run.shrunk(), measured))
         .map_err(set_up_error)?;
     let command = command(&run.shrunk().display().to_string(), original.requirements(&shrunk.script));
-    let (schedule, per_minute) = (options.schedule(&shrunk.script), measured.per_minute());
+    let (schedule, per_minute) =
+        (run.names().annotate(&options.schedule(&shrunk.script)), measured.per_minute());
     let text =
         format!("{schedule}\n`{command}` runs it, and fails {per_minute:.1} times a minute\n{shrunk}\n");
     print(&text, interrupted.unwrap_or(0))

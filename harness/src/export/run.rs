@@ -54,7 +54,7 @@ impl<'a> RunExport<'a> {
         let set_up = Trial::of(out, &bundle)?.set_up(&bundle);
 
         let mut logs = BufWriter::new(File::create(out.join("logs.txt"))?);
-        for mut line in self.run.log_lines(Vec::new()) {
+        for mut line in self.run.named_log_lines(Vec::new(), &self.run.names()) {
             line.text = redactor.log_line(&line.text);
             writeln!(logs, "{line}")?;
         }
@@ -85,7 +85,7 @@ impl<'a> RunExport<'a> {
 fn report(export: &RunExport<'_>, bundle: &Bundle, instructions: String, redactor: &Redactor) -> String {
     let text = |text: &str| markdown::text(text, redactor);
     let block = |lines: Vec<String>| markdown::block(&lines, redactor);
-    let RunResult { summary, problems, diagnosis, .. } = &export.result;
+    let RunResult { summary, problems, diagnosis, .. } = &export.result.clone().named();
     let diagnosis = diagnosis.as_ref();
     let kind = diagnosis
         .and_then(|it| it.kinds.first().cloned())
@@ -113,6 +113,7 @@ fn report(export: &RunExport<'_>, bundle: &Bundle, instructions: String, redacto
     blocks.push(instructions);
     blocks.push("The faults of that schedule:".to_owned());
     let faults = Vec::from_iter(export.schedule.script.faults.iter().map(ToString::to_string));
+    let faults = Vec::from_iter(export.run.names().annotate(&faults.join("\n")).lines().map(str::to_owned));
     blocks.push(block(if faults.is_empty() { vec!["none".to_owned()] } else { faults }));
 
     blocks.push(settings(export, bundle, redactor));
@@ -204,13 +205,14 @@ fn incidents(export: &RunExport<'_>, diagnosis: Option<&Diagnosis>) -> Vec<Strin
     let omitted = all.len().saturating_sub(INCIDENTS_MAX);
     let note = (omitted > 0).then(|| format!("({omitted} earlier events are in logs.txt)"));
     let none = all.is_empty().then(|| "none".to_owned());
-    let lines = all[omitted..].iter().map(|incident| incident.line().to_string());
+    let names = export.run.names();
+    let lines = all[omitted..].iter().map(|incident| names.incident(incident).line().to_string());
     note.into_iter().chain(none).chain(lines).collect()
 }
 
 /// Returns each rare line between the neighbouring lines of its node.
 fn excerpts(export: &RunExport<'_>, diagnosis: &Diagnosis) -> Vec<String> {
-    let lines = export.run.log_lines(Vec::new()).filter_map(|line| {
+    let lines = export.run.named_log_lines(Vec::new(), &export.run.names()).filter_map(|line| {
         let distance = diagnosis.rare_lines.iter().filter_map(|rare| rare.line.distance(&line)).min()?;
         (distance <= CONTEXT_LINES).then(|| format!("{} {line}", if distance == 0 { '>' } else { ' ' }))
     });

@@ -16,6 +16,8 @@ pub(super) struct ChildRun {
     pub(super) code: u8,
     /// One for each signature, the most serious first.
     pub(super) problems: Vec<Problem>,
+    /// The same with the user's names for the nodes.
+    pub(super) named_problems: Vec<Problem>,
     pub(super) result: Option<RunResult>,
     /// The run directory, if the run got far enough to create one.
     pub(super) dir: Option<PathBuf>,
@@ -37,7 +39,14 @@ impl ChildRun {
         };
         let result = RunResult::of(&summary);
         let problems = result.distinct_problems();
-        ChildRun { code: summary.exit, problems, dir: Some(summary.dir.into()), result: Some(result) }
+        let named_problems = result.clone().named().distinct_problems();
+        ChildRun {
+            code: summary.exit,
+            problems,
+            named_problems,
+            dir: Some(summary.dir.into()),
+            result: Some(result),
+        }
     }
 
     /// A run without a verdict.
@@ -45,7 +54,13 @@ impl ChildRun {
         let mut problem = Problem::of(cause, message);
         problem.log = Some(read_stderr(dir));
         let dir = Store::at(dir).runs().unwrap_or_default().pop().map(|run| run.path().to_owned());
-        ChildRun { code: cause.code(), problems: vec![problem], result: None, dir }
+        ChildRun {
+            code: cause.code(),
+            problems: vec![problem],
+            named_problems: Vec::new(),
+            result: None,
+            dir,
+        }
     }
 
     /// Describes the most serious problem.

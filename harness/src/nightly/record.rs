@@ -123,6 +123,9 @@ pub(super) struct Example {
     pub(super) profile: String,
     pub(super) time_ms: u64,
     pub(super) message: String,
+    /// The message with the user's names for the nodes, if that differs.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) named_message: Option<String>,
     /// The last output of the node that crashed, or of a run without a verdict.
     pub(super) output: String,
     /// Whether the run had a more serious problem too.

@@ -584,8 +584,10 @@ impl Runner<'_> {
         }
         let run = self.keep_run(job, profile, outcome)?;
         for (at, problem) in outcome.problems.iter().enumerate() {
-            let signature =
-                self.tonight_mut().add_problem(problem, Example { is_secondary: at > 0, ..run.clone() });
+            let named = outcome.named_problems.get(at).filter(|named| named.message != problem.message);
+            let named_message = named.map(super::record::message);
+            let example = Example { is_secondary: at > 0, named_message, ..run.clone() };
+            let signature = self.tonight_mut().add_problem(problem, example);
             // The replays looked for the most serious problem.
             if let Some(replay) = outcome.at_speed_1().filter(|_| at == 0) {
                 self.tonight_mut().groups.entry(signature.clone()).and_modify(|it| it.note_speed_1(replay));

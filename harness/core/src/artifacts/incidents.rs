@@ -5,6 +5,9 @@ use serde::{Deserialize, Serialize};
 use super::{Event, RunDir, spans};
 use crate::plan::FaultKind;
 
+/// Starts the description of an action that failed.
+const FAILED_ACTION: &str = "failed: ";
+
 /// One thing that happened to the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[non_exhaustive]
@@ -46,6 +49,11 @@ pub enum IncidentKind {
 impl Incident {
     fn new(at_ns: u64, kind: IncidentKind, text: String) -> Incident {
         Incident { at_ns, kind, text, until_ns: at_ns }
+    }
+
+    /// Returns whether a failure ends with a program's words, as a crash and an assertion do.
+    pub(super) fn has_user_text(&self) -> bool {
+        !self.text.starts_with(FAILED_ACTION)
     }
 }
 
@@ -89,7 +97,7 @@ impl RunDir {
                 Event::NotVerified { at_ns, action, reason, .. } => (
                     at_ns,
                     Failure,
-                    format!("failed: {action}: {}", reason.lines().next().unwrap_or_default()),
+                    format!("{FAILED_ACTION}{action}: {}", reason.lines().next().unwrap_or_default()),
                 ),
                 _ => return None,
             };

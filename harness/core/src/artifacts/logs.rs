@@ -16,6 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::{Incident, RunDir};
 use crate::cluster::{TIMES_HEADER, TIMES_SUFFIX};
 use crate::mask;
+use crate::node_names::NodeNames;
 
 /// Longer lines are split.
 const LINE_BYTES_MAX: u64 = 64 * 1024;
@@ -95,10 +96,23 @@ impl RunDir {
 
     /// Returns the lines of all nodes, the run's incidents and the `added` lines, in the order of their times.
     pub fn log_lines(&self, added: Vec<LogLine>) -> impl Iterator<Item = LogLine> + use<> {
-        let mut own = Vec::from_iter(self.incidents().iter().map(Incident::line).chain(added));
+        self.named_log_lines(added, &NodeNames::default())
+    }
+
+    /// Like [`RunDir::log_lines`], with names for the nodes.
+    #[doc(hidden)]
+    pub fn named_log_lines(
+        &self,
+        added: Vec<LogLine>,
+        names: &NodeNames,
+    ) -> impl Iterator<Item = LogLine> + use<> {
+        let incidents = self.incidents().into_iter().map(|incident| names.incident(&incident).line());
+        let mut own = Vec::from_iter(incidents.chain(added));
         own.sort_by_key(|line| line.at_ns);
-        let nodes =
-            self.logged_nodes().into_iter().map(|node| node_lines(&self.nodes().join(&node), &node.into()));
+        let nodes = self
+            .logged_nodes()
+            .into_iter()
+            .map(|node| node_lines(&self.nodes(), &node, &names.label_of(&node).into()));
         let own: Box<dyn Iterator<Item = LogLine>> = Box::new(own.into_iter());
         let mut sources: Vec<Source> = std::iter::once(own).chain(nodes).map(Iterator::peekable).collect();
         std::iter::from_fn(move || {
@@ -108,8 +122,9 @@ impl RunDir {
     }
 }
 
-/// Returns the lines of a node, after a note if rotation has dropped earlier ones.
-fn node_lines(dir: &Path, node: &Arc<str>) -> Box<dyn Iterator<Item = LogLine>> {
+/// Returns the lines of the node `id` under the name `node`, after a note if rotation has dropped earlier ones.
+fn node_lines(nodes_dir: &Path, id: &str, node: &Arc<str>) -> Box<dyn Iterator<Item = LogLine>> {
+    let dir = nodes_dir.join(id);
     let (mut files, mut note) = (Vec::new(), None);
     for name in ["log.old", "log"] {
         let path = dir.join(name);
@@ -123,8 +138,19 @@ fn node_lines(dir: &Path, node: &Arc<str>) -> Box<dyn Iterator<Item = LogLine>> 
         let (reader, stamps) = (BufReader::new(file), stamps.into_iter().peekable());
         files.push(FileLines { node: Arc::clone(node), reader, offset: 0, at_ns: None, stamps });
     }
-    let lines = (1..).zip(files.into_iter().flatten()).map(|(number, line)| LogLine { number, ..line });
+    let (id, node) = (id.to_owned(), Arc::clone(node));
+    let lines = (1..).zip(files.into_iter().flatten()).map(move |(number, line)| {
+        let text = renamed_marker(&line.text, &id, &node).unwrap_or(line.text);
+        LogLine { number, text, ..line }
+    });
     Box::new(note.into_iter().chain(lines))
+}
+
+/// If Ordeal has written a line to mark a start or an exit of the node `id`, returns it with the node's name.
+fn renamed_marker(line: &str, id: &str, name: &str) -> Option<String> {
+    let event = line.strip_prefix("--- ")?.strip_prefix(id)?;
+    let is_marker = [" starts as pid ", " has ended: "].iter().any(|start| event.starts_with(start));
+    is_marker.then(|| format!("--- {name}{event}"))
 }
 
 /// Returns the bytes that came before a log, and its stamps up to the first one that is damaged.

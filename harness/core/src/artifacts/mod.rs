@@ -14,6 +14,7 @@ mod incidents;
 mod logs;
 mod maelstrom;
 mod measure;
+mod names;
 mod problems;
 mod reproduction;
 mod require;

@@ -15,7 +15,7 @@ use crate::problem::signature::{LOST, signature};
 use crate::problem::{Problem, ProblemKind};
 
 /// All that a finished run has concluded.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 #[non_exhaustive]
 pub struct RunResult {
     pub dir: RunDir,
@@ -51,6 +51,9 @@ struct Json<'a> {
     #[serde(flatten)]
     summary: &'a Summary,
     outcome: RunOutcome,
+    /// The outcome with the user's names for the nodes, if that differs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    named_outcome: Option<RunOutcome>,
     problems: &'a [Problem],
     weak: &'a [Weakness],
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -84,7 +87,18 @@ impl RunResult {
     pub fn json(&self) -> impl Serialize {
         let RunResult { dir, summary, problems, coverage, workload, diagnosis, maelstrom } = self;
         let (outcome, weak) = (self.outcome(), self.weaknesses());
-        let json = Json { summary, outcome, problems, weak, coverage, maelstrom, workload, diagnosis };
+        let named_outcome = Some(self.clone().named().outcome()).filter(|named| *named != outcome);
+        let json = Json {
+            summary,
+            outcome,
+            named_outcome,
+            problems,
+            weak,
+            coverage,
+            maelstrom,
+            workload,
+            diagnosis,
+        };
         dir.with_workload_name(json, &summary.settings)
     }
 

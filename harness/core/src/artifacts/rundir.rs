@@ -189,7 +189,8 @@ impl RunDir {
         options: &Options,
         remark: &str,
     ) -> Result<(), StoreError> {
-        write_atomically(&self.schedule(), format!("# {remark}\n{}", options.schedule(script)).as_bytes())
+        let text = self.names().annotate(&options.schedule(script));
+        write_atomically(&self.schedule(), format!("# {remark}\n{text}").as_bytes())
     }
 
     /// Reads the options from the run's schedule. A run without a schedule has the defaults.
@@ -227,7 +228,8 @@ impl RunDir {
         options: &Options,
         remark: &str,
     ) -> Result<(), StoreError> {
-        write_atomically(&self.shrunk(), format!("# {remark}\n{}", options.schedule(script)).as_bytes())
+        let text = self.names().annotate(&options.schedule(script));
+        write_atomically(&self.shrunk(), format!("# {remark}\n{text}").as_bytes())
     }
 
     /// Reads the availability requirements. A missing file means that there are none.

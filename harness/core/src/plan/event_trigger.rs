@@ -27,10 +27,10 @@ pub(crate) struct EventTrigger {
 }
 
 /// The nodes whose events count.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Source {
     Any,
-    Node(NodeId),
+    Nodes(Vec<NodeId>),
     Leader,
     /// A node that has started and does not lead.
     Follower,
@@ -58,6 +58,15 @@ impl Source {
         ("starting", Source::Starting),
         ("ready", Source::Ready),
     ];
+
+    fn read(words: &mut Words<'_>) -> Result<Source, SyntaxError> {
+        if let Some((_, source)) = Source::NAMED.into_iter().find(|(name, _)| words.take(name)) {
+            return Ok(source);
+        }
+        let nodes = Some(words.nodes()).filter(|nodes| !nodes.is_empty());
+        let expected = "a node like n1, or one of leader, follower, starting, ready";
+        nodes.map(Source::Nodes).ok_or_else(|| words.error(expected))
+    }
 }
 
 impl EventTrigger {
@@ -78,9 +87,7 @@ impl EventTrigger {
             None => Source::Any,
             Some("on") => {
                 own.must("on")?;
-                let named = Source::NAMED.into_iter().find(|(name, _)| own.take(name));
-                let mut node = || own.read("a node like n1, or one of leader, follower, starting, ready");
-                named.map_or_else(|| node().map(Source::Node), |(_, source)| Ok(source))?
+                Source::read(&mut own)?
             }
             Some(_) if kind.has_text() && text.is_empty() => {
                 return Err(own.error("a pattern in double quotes"));
@@ -108,9 +115,9 @@ impl EventTrigger {
     pub(crate) fn filter(&self) -> impl FnMut(&Seen<'_>) -> bool + Send + use<> {
         let EventTrigger { pattern, mut count, source } = self.clone();
         move |seen| {
-            let is_source = match source {
+            let is_source = match &source {
                 Source::Any => true,
-                Source::Node(node) => seen.node == node,
+                Source::Nodes(nodes) => nodes.contains(&seen.node),
                 Source::Leader => seen.leads == Some(true),
                 Source::Follower => seen.leads != Some(true) && !seen.is_starting,
                 Source::Starting => seen.is_starting,
@@ -155,8 +162,8 @@ impl fmt::Display for EventTrigger {
             1 => f.write_str(&pattern)?,
             count => f.write_str(&pattern.replacen(' ', &format!(" {count} "), 1))?,
         }
-        if let Source::Node(node) = self.source {
-            write!(f, " on {node}")?;
+        if let Source::Nodes(nodes) = &self.source {
+            write!(f, " on {}", Victims::Nodes(nodes.clone()))?;
         }
         let mut named = Source::NAMED.into_iter().filter(|(_, source)| *source == self.source);
         named.try_for_each(|(name, _)| write!(f, " on {name}"))?;
@@ -288,7 +295,7 @@ mod tests {
             ("1 after renaming \"dump\": kill", "create, mkdir"),
             ("1 on logs \"x\": kill", "log, connect"),
             ("on ack \"x\": kill", "`on` or a colon"),
-            ("on start on n1 n2: kill", "the end of the line"),
+            ("on start on n1 leader: kill", "the end of the line"),
             ("on start: kill ledaer", "`ledaer`"),
             ("on start: remove it", "a node or a role"),
             ("1 kill it for 1", "a node like n3"),

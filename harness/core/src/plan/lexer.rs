@@ -2,6 +2,8 @@
 
 use std::str::FromStr;
 
+use crate::node_names::NodeNames;
+
 /// A cursor over the words of a line.
 #[derive(Debug, Clone)]
 pub struct Words<'a> {
@@ -9,6 +11,10 @@ pub struct Words<'a> {
     at: usize,
     /// Whether an event trigger has been read, whose node a fault may call `it`.
     pub(super) has_event: bool,
+    /// The names that may stand for nodes.
+    pub(super) names: Option<&'a NodeNames>,
+    /// The position of a word that is not read as a name.
+    pub(super) keyword_at: Option<usize>,
 }
 
 /// An unexpected word.
@@ -35,7 +41,17 @@ impl<'a> Words<'a> {
             words.push(word);
             rest = after.trim_start();
         }
-        Words { words, at: 0, has_event: false }
+        Words { words, at: 0, has_event: false, names: None, keyword_at: None }
+    }
+
+    /// Returns the number of words in the line.
+    pub(super) fn count(&self) -> usize {
+        self.words.len()
+    }
+
+    /// Returns the position of the next word, from 0.
+    pub(super) fn position(&self) -> usize {
+        self.at
     }
 
     /// Consumes the next word if it is a JSON string, and returns its value.

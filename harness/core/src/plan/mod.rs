@@ -12,6 +12,7 @@ mod generate;
 mod lexer;
 #[expect(missing_docs, reason = "exported only by `internal`")]
 pub(crate) mod maelstrom;
+mod names;
 mod options;
 mod overrides;
 pub(crate) mod script;
@@ -42,6 +43,7 @@ pub use faults::partition::{Cut, Ways};
 pub(crate) use faults::{Injection, Kind};
 pub use generate::draw;
 pub use lexer::{SyntaxError, Words};
+pub(crate) use names::shadowed_names;
 pub use options::{Options, Strategy};
 pub use overrides::{Overrides, span};
 pub use script::{Script, ScriptError, check_written, kinds};
@@ -207,7 +209,8 @@ pub enum Fault {
     },
     /// A short sequence of faults that reacts to the cluster. Episodes run one after another.
     ///
-    /// A fault of a kind that [`FaultKind`] lacks is held here too. [`Fault::kind`] tells the two apart.
+    /// A fault of a kind that [`FaultKind`] lacks is held here too, and so is one between two sets of nodes.
+    /// [`Fault::kind`] tells them apart.
     Episode {
         /// Its name in the catalogue. Explicit steps may follow it, after a space.
         name: String,
@@ -313,7 +316,10 @@ impl Fault {
             Fault::MoveShards { .. } => FaultKind::MoveShards,
             Fault::JoinLeave { .. } => FaultKind::JoinLeave,
             Fault::KillMover { .. } => FaultKind::KillMover,
-            Fault::Episode { .. } => self.added().map_or(FaultKind::Episode, |added| added.kind.nearest),
+            Fault::Episode { .. } => match self.between() {
+                Some(between) => between.kind(),
+                None => self.added().map_or(FaultKind::Episode, |added| added.kind.nearest),
+            },
         }
     }
 
@@ -335,6 +341,9 @@ impl Fault {
     /// Returns the victims, if the fault names nodes or a role.
     #[must_use]
     pub fn victims(&self) -> Option<Victims> {
+        if let Some(between) = self.between() {
+            return Some(between.victims);
+        }
         // Uses a copy, so that the faults with victims are listed only once.
         self.added().map_or_else(|| self.clone().victims_mut().cloned(), |added| added.victims)
     }
@@ -344,6 +353,10 @@ impl Fault {
         if let Some(mut added) = self.added() {
             added.victims = added.victims.and(Some(victims));
             return added.into();
+        }
+        if let Some(mut between) = self.between() {
+            between.victims = victims;
+            return between.into();
         }
         let mut fault = self.clone();
         if let Some(own) = fault.victims_mut() {

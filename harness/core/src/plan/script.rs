@@ -6,6 +6,7 @@ use std::str::FromStr;
 use std::time::Duration;
 
 use super::lexer::unquoted;
+use super::names::check_allowed;
 use super::settings::invalid;
 use super::{
     Fault, FaultKind, MembersChange, Options, Overrides, PlannedFault, Settings, SettingsError, Source,
@@ -13,6 +14,8 @@ use super::{
 };
 use crate::lab::clocks::Speed;
 use crate::node_id::NodeId;
+use crate::node_names::NodeNames;
+use crate::system::Capabilities;
 use crate::units::millis;
 
 /// The pause between the rounds of timed faults, the shortest round, and the most faults that repetition makes.
@@ -36,7 +39,7 @@ pub struct ScriptError {
     /// The line number, from 1.
     line: usize,
     message: String,
-    hint: &'static str,
+    hint: String,
 }
 
 /// Returns the kinds of these faults, sorted and without duplicates.
@@ -104,8 +107,12 @@ pub fn check_written_for(
             Fault::Transfer { order } => (order.clone(), cluster.to_vec()),
             fault => {
                 let steps = planned.episode().into_iter().flat_map(|episode| episode.sequence.steps);
-                let victims = steps.filter_map(|(_, step)| step.victims()).chain(fault.victims());
-                (victims.flat_map(|victims| victims.named().to_vec()).collect(), cluster.to_vec())
+                let mut named = Vec::new();
+                for step in steps.map(|(_, step)| step).chain([fault.clone()]) {
+                    named.extend(step.victims().iter().flat_map(|victims| victims.named()));
+                    named.extend(step.between().into_iter().flat_map(|between| between.others));
+                }
+                (named, cluster.to_vec())
             }
         };
         check_trigger(planned, settings, cluster)?;
@@ -128,7 +135,7 @@ fn check_trigger(
     let nodes = match &planned.anchor {
         _ if !events.is_empty() => events
             .iter()
-            .filter_map(|it| if let Source::Node(node) = it.source { Some(node) } else { None })
+            .flat_map(|it| if let Source::Nodes(nodes) = &it.source { nodes.clone() } else { Vec::new() })
             .collect(),
         None | Some(Trigger::Answered(_)) => return Ok(()),
         Some(Trigger::Leads { node, group }) => {
@@ -165,15 +172,33 @@ impl Script {
     /// # Errors
     /// The first invalid line.
     pub fn with_options(text: &str) -> Result<(Script, Options), ScriptError> {
+        Script::for_system(text, &Capabilities::default())
+    }
+
+    /// Like [`Script::with_options`], and faults may use the names that a system gives its nodes.
+    pub(crate) fn for_system(text: &str, system: &Capabilities) -> Result<(Script, Options), ScriptError> {
+        let names = NodeNames::of(system);
+        Script::parse(text, |line| read_fault(line, &names, system).map(Some))
+    }
+
+    /// Parses only the `set` lines, which say whose names the faults use.
+    pub(crate) fn without_faults(text: &str) -> Result<(Script, Options), ScriptError> {
+        Script::parse(text, |_| Ok(None))
+    }
+
+    fn parse(
+        text: &str,
+        read_fault: impl Fn(&str) -> Result<Option<PlannedFault>, LineError>,
+    ) -> Result<(Script, Options), ScriptError> {
         let (mut script, mut options) = (Script::default(), Options::default());
         let text = text.trim_start_matches('\u{feff}').replace("\r\n", "\n").replace('\r', "\n");
         for (at, line) in text.lines().enumerate() {
             let mut words = Words::of(line);
-            let line_error = |message: String, hint| {
+            let line_error = |message: String, hint: &str| {
                 // The message quotes the file, which must not control the terminal.
                 let message =
                     message.replace(|letter: char| letter.is_control() && letter != '\n', "\u{fffd}");
-                ScriptError { line: at + 1, message, hint }
+                ScriptError { line: at + 1, message, hint: hint.to_owned() }
             };
             if words.peek().is_none() {
                 continue;
@@ -192,14 +217,37 @@ impl Script {
                 }
                 continue;
             }
-            let hint = "a fault is like `1.5 kill leader for 2.0`; `ordeal run --dry-run` prints many";
-            let fault =
-                PlannedFault::read(&mut words).map_err(|error| line_error(error.to_string(), hint))?;
-            script.faults.push(fault);
+            script.faults.extend(read_fault(line).map_err(|error| line_error(error.message, &error.hint))?);
         }
         script.faults.sort_by_key(|planned| planned.at_ms);
         Ok((script, options))
     }
+}
+
+/// The reason why a fault's line is invalid.
+struct LineError {
+    message: String,
+    hint: String,
+}
+
+fn read_fault(line: &str, names: &NodeNames, system: &Capabilities) -> Result<PlannedFault, LineError> {
+    match PlannedFault::read(&mut Words::of(line)) {
+        Ok(planned) => return Ok(planned),
+        Err(error) if names.is_empty() => {
+            let hint = "a fault is like `1.5 kill leader for 2.0`; `ordeal run --dry-run` prints many";
+            return Err(LineError { message: error.to_string(), hint: hint.to_owned() });
+        }
+        Err(_) => {}
+    }
+    let planned = PlannedFault::read_named(line, names).map_err(|error| LineError {
+        message: error.to_string(),
+        hint: format!("a fault is like `1.5 kill NAME for 2.0`; the names are {}", names.listing()),
+    })?;
+    check_allowed(&planned.fault, names, &system.roles).map_err(|message| LineError {
+        message,
+        hint: "see `faults` and `volumes` of its role".to_owned(),
+    })?;
+    Ok(planned)
 }
 
 impl fmt::Display for Script {

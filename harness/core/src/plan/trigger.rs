@@ -64,7 +64,7 @@ impl Trigger {
                 .map_err(|_| words.error(&format!("one of answer, {}", names_after("on"))))?;
             Trigger::Answered(words.before_colon("the number of an answer, like 987:")?)
         } else if words.take("when") {
-            let node = words.read("a node like n3")?;
+            let node = words.node("", "a node like n3")?;
             words.must("leads")?;
             let GroupId(group) = words.before_colon("a group like g1:")?;
             Trigger::Leads { node, group }
@@ -74,13 +74,13 @@ impl Trigger {
             let kinds = Kind::ALL.map(|kind| format!("{kind:?}"));
             let message = kinds.into_iter().find(|kind| words.take(kind));
             let message = message.ok_or_else(|| words.error("a message like AppendEntries"))?;
-            let (from, to) = (words.read("a node like n1")?, words.before_colon("a node like n2:")?);
+            let (from, to) = (words.node("", "a node like n1")?, words.node(":", "a node like n2:")?);
             Trigger::Passed { count, message, link: Link { from, to } }
         } else if words.take("before") {
             words.must("sync").map_err(|_| words.error(&format!("one of {}", names_after("before"))))?;
             let count = words.read::<NonZeroU64>("a sync number, like 3")?.get();
             words.must("of")?;
-            Trigger::BeforeSync { count, node: words.before_colon("a node like n1:")? }
+            Trigger::BeforeSync { count, node: words.node(":", "a node like n1:")? }
         } else {
             return Ok(None);
         };

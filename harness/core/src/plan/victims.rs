@@ -119,15 +119,22 @@ impl Victims {
     /// Parses victims in their printed form.
     pub(super) fn read(words: &mut Words<'_>) -> Result<Victims, SyntaxError> {
         if let Ok(role) = words.one_of(&Role::ALL) {
-            return Ok(Victims::Role { role, otherwise: words.all() });
+            // `all` ignores the numbers after it, but `all worker` must not hit other roles.
+            if role == Role::All && words.peek_name().is_some() {
+                return Ok(Victims::Nodes(words.nodes()));
+            }
+            return Ok(Victims::Role { role, otherwise: words.nodes() });
         }
-        if words.has_event
-            && (words.take("it") || words.peek().is_none_or(|word| word.parse::<NodeId>().is_err()))
-        {
+        if words.has_event && words.take("it") {
             return Ok(Victims::IT);
         }
-        let mut nodes = vec![words.read("a node like n3, or a role like leader, follower, minority, all")?];
-        nodes.extend(words.all::<NodeId>());
+        let nodes = words.nodes();
+        if nodes.is_empty() && !words.has_event {
+            return Err(words.error(match words.names {
+                Some(_) => "a name, a node like n3, or one of leader, follower, minority, all",
+                None => "a node like n3, or a role like leader, follower, minority, all",
+            }));
+        }
         Ok(Victims::Nodes(nodes))
     }
 }

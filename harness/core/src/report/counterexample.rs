@@ -14,6 +14,7 @@ use super::escape::{Escaped, head};
 use super::markup::{self, SENTENCE_CHARS, cell};
 use super::svg::{Axis, BandRows, WIDTH, open};
 use crate::artifacts::AnomalyRecord;
+use crate::node_names::NodeNames;
 use crate::verdict::{Failing, full_stop};
 
 /// A long counterexample is shown by its culprit and its last operations, the same that the timeline pins.
@@ -60,7 +61,7 @@ impl Counterexample {
         Some(Self { open: open.clone(), ..Self::new(&title, sentence, counterexample.clone(), explanation) })
     }
 
-    pub fn section(&self, page: &mut String, entries: &[&dyn Entry], bands: &[Band]) {
+    pub fn section(&self, page: &mut String, entries: &[&dyn Entry], bands: &[Band], names: &NodeNames) {
         let ids: HashSet<u64> = self.operations.iter().copied().collect();
         let mut rows: Vec<&dyn Entry> =
             entries.iter().copied().filter(|op| ids.contains(&op.facts().id)).collect();
@@ -76,7 +77,7 @@ impl Counterexample {
             self.draw(&rows, bands),
         );
         let excerpts = self.excerpts(&rows, TABLE_CHARS);
-        rows.iter().for_each(|&op| self.row(page, op, &excerpts));
+        rows.iter().for_each(|&op| self.row(page, op, &excerpts, names));
         page.push_str("</tbody></table>\n");
         markup::omitted(page, ids.len(), rows.len());
         markup::items(page, &self.reasons, self.reasons.len());
@@ -106,7 +107,7 @@ impl Counterexample {
         Excerpts::new(rows.iter().flat_map(|&op| op.values()), &explanation, chars_max)
     }
 
-    fn row(&self, page: &mut String, op: &dyn Entry, excerpts: &Excerpts<'_>) {
+    fn row(&self, page: &mut String, op: &dyn Entry, excerpts: &Excerpts<'_>, names: &NodeNames) {
         let facts = op.facts();
         let time = |ns: u64| format!("{}.{:06} s", ns / 1_000_000_000, ns / 1_000 % 1_000_000);
         let (class, marker) = self.marks(facts.id);
@@ -119,7 +120,7 @@ impl Counterexample {
             facts.returned_ns.map_or("never".to_owned(), time),
             markup::sentence(&op.text(excerpts)),
             if self.open.contains(&facts.id) { " (whether or not it took effect)" } else { "" },
-            cell(facts.node.unwrap_or_default()),
+            cell(&names.label_of(facts.node.unwrap_or_default())),
         );
     }
 

@@ -8,8 +8,9 @@ use serde::{Deserialize, Serialize};
 
 use super::bands::Leadership;
 use super::escape::head;
-use crate::artifacts::{Event, FaultSpan, RunDir};
+use crate::artifacts::{Event, FaultSpan, RunDir, spans};
 use crate::node_id::NodeId;
+use crate::node_names::NodeNames;
 use crate::plan::FaultKind;
 
 /// More lanes would leave no room for the operations.
@@ -50,7 +51,8 @@ struct Observed {
 }
 
 /// Returns the lanes of a run. Of too many calls, those nearest to `focus_ns` are kept.
-pub(super) fn of_run(dir: &RunDir, events: &[Event], faults: &[FaultSpan], focus_ns: u64) -> Vec<NodeLane> {
+pub(super) fn of_run(dir: &RunDir, names: &NodeNames, events: &[Event], focus_ns: u64) -> Vec<NodeLane> {
+    let faults = spans(events);
     let mut lanes =
         Vec::from_iter(dir.logged_nodes().into_iter().map(|name| NodeLane { name, ..NodeLane::default() }));
     lanes.truncate(LANES_MAX);
@@ -83,7 +85,7 @@ pub(super) fn of_run(dir: &RunDir, events: &[Event], faults: &[FaultSpan], focus
         let mut others = Vec::from_iter(faults.iter().filter(hits).filter_map(|fault| {
             let (state, label) = match fault.kind {
                 FaultKind::Pause => ("paused", "paused"),
-                FaultKind::Disk => ("disk", &*fault.name),
+                FaultKind::Disk => ("disk", &*names.in_own_text(&fault.name)),
                 _ if fault.stops_nodes() && !has_exits => ("down", "down"),
                 _ => return None,
             };
@@ -104,6 +106,7 @@ pub(super) fn of_run(dir: &RunDir, events: &[Event], faults: &[FaultSpan], focus
         lane.marks.sort_by_key(|(at_ns, _)| at_ns.abs_diff(focus_ns));
         lane.marks.truncate(MARKS_MAX);
         lane.marks.sort();
+        lane.name = names.label_of(&lane.name);
     }
     lanes
 }

@@ -9,6 +9,7 @@ use serde::Serialize;
 use super::escape::head;
 use super::markup;
 use crate::artifacts::{Diagnosis, LogLine, RunDir};
+use crate::node_names::NodeNames;
 
 const FRAME: &str = include_str!("logs/frame.html");
 const SCRIPT: &str = include_str!("logs/pane.js");
@@ -51,18 +52,19 @@ struct Columns {
     start: u64,
 }
 
-/// Writes the pane. `filter` rewrites each line before it is shortened.
+/// Writes the pane. The diagnosis already has the names. `filter` rewrites each line before it is shortened.
 pub(super) fn section(
     page: &mut String,
     dir: &RunDir,
+    names: &NodeNames,
     diagnosis: Option<&Diagnosis>,
     filter: &dyn Fn(String) -> String,
 ) {
-    let nodes = dir.logged_nodes();
+    let nodes = Vec::from_iter(dir.logged_nodes().iter().map(|node| names.label_of(node)));
     if nodes.is_empty() {
         return;
     }
-    let (kept, is_cut) = select(dir.log_lines(Vec::new()), &nodes, diagnosis, filter);
+    let (kept, is_cut) = select(dir.named_log_lines(Vec::new(), names), &nodes, diagnosis, filter);
     let mut columns =
         Columns { sources: [vec!["--".to_owned()], nodes].concat(), is_cut, ..Columns::default() };
     let mut next = 0;

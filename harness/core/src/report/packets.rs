@@ -6,17 +6,18 @@ use std::fmt::Write;
 use super::escape::head;
 use super::sequence::{Arrow, Diagram, moment};
 use crate::lab::net::impairment::{PacketOutcome, PacketRecord, Window};
+use crate::node_names::NodeNames;
 
 /// The characters of a packet's description, and of its whole label.
 const CARRIES_CHARS: usize = 40;
 const LABEL_CHARS: usize = 49;
 
 /// Writes the diagram, if packets were recorded. It is folded unless `is_open`.
-pub(super) fn section(page: &mut String, window: Option<&Window>, is_open: bool) {
+pub(super) fn section(page: &mut String, window: Option<&Window>, names: &NodeNames, is_open: bool) {
     let Some(Window { packets, around_ns, .. }) = window else { return };
     let nodes = BTreeSet::from_iter(packets.iter().flat_map(|packet| [packet.link.from, packet.link.to]));
-    let participants = nodes.iter().map(ToString::to_string).collect();
-    let arrows = Vec::from_iter(packets.iter().map(arrow));
+    let participants = nodes.iter().map(|&node| names.label(node)).collect();
+    let arrows = Vec::from_iter(packets.iter().map(|packet| arrow(packet, names)));
     let diagram = Diagram { participants, arrows: &arrows, around_ns: *around_ns, label_chars: LABEL_CHARS };
     let _ = writeln!(
         page,
@@ -30,7 +31,7 @@ pub(super) fn section(page: &mut String, window: Option<&Window>, is_open: bool)
     );
 }
 
-fn arrow(packet: &PacketRecord) -> Arrow {
+fn arrow(packet: &PacketRecord, names: &NodeNames) -> Arrow {
     let PacketRecord { at_ns, link, befell: packet_outcome, bytes, carries, number, wait_us } = packet;
     let (class, progress) = match packet_outcome {
         PacketOutcome::Passed => ("passed", 1.0),
@@ -40,16 +41,17 @@ fn arrow(packet: &PacketRecord) -> Arrow {
         PacketOutcome::Held => ("gone", 0.3),
     };
     let outcome = if class == "passed" { String::new() } else { format!(" {packet_outcome}") };
+    let (from, to) = (names.label(link.from), names.label(link.to));
     Arrow {
-        from: link.from.to_string(),
-        to: link.to.to_string(),
+        from: from.clone(),
+        to: to.clone(),
         sent_ns: *at_ns,
         arrived_ns: at_ns + wait_us * 1_000,
         class,
         progress,
         label: head(carries, CARRIES_CHARS) + &outcome,
         tooltip: format!(
-            "{} {link} number {number}: {carries}, {bytes} bytes, {packet_outcome}, {wait_us} µs later",
+            "{} {from}→{to} number {number}: {carries}, {bytes} bytes, {packet_outcome}, {wait_us} µs later",
             moment(*at_ns)
         ),
     }
@@ -69,7 +71,7 @@ mod tests {
             line("2500000 n3>n1 9 cut 0 60 ack"),
         ];
         let mut page = String::new();
-        section(&mut page, Some(&Window { around_ns: 1_500_000, packets }), false);
+        section(&mut page, Some(&Window { around_ns: 1_500_000, packets }), &NodeNames::default(), false);
         for expected in [
             "<details id=\"packets\"><summary>Packets around 0.0015 s",
             "class=\"packet gone\"",
@@ -81,7 +83,7 @@ mod tests {
         }
         assert_eq!((page.matches("class=\"packet").count(), page.matches('✗').count()), (4, 3));
         let mut nothing = String::new();
-        section(&mut nothing, None, true);
+        section(&mut nothing, None, &NodeNames::default(), true);
         assert_eq!(nothing, "");
     }
 }

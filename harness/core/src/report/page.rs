@@ -54,9 +54,11 @@ pub fn html_filtered(of: &Concluded, filter: &dyn Fn(String) -> String) -> Strin
 }
 
 fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> String) -> String {
-    let Concluded { summary, history, report, events, .. } = of;
-    let result = RunResult::of(summary).diagnosed();
-    let RunResult { dir, coverage, workload, .. } = &result;
+    let Concluded { history, report, .. } = of;
+    let result = RunResult::of(&of.summary).diagnosed().named();
+    let RunResult { dir, summary, coverage, workload, .. } = &result;
+    let names = dir.names();
+    let events = &names.events(&of.events);
     let spans = spans(events);
     let (Settings { nodes, clients, .. }, is_routed) = (&summary.settings, dir.is_routed());
     let (nodes, clients) = (*nodes, *clients);
@@ -72,7 +74,7 @@ fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> S
         rare.line.text = filter(std::mem::take(&mut rare.line.text));
     }
     diagnosed.iter().for_each(|it| diagnosis::section(&mut page, it));
-    logs::section(&mut pane, dir, diagnosed.as_ref(), filter);
+    logs::section(&mut pane, dir, &names, diagnosed.as_ref(), filter);
     let episodes = coverage.iter().flat_map(Band::of_episodes);
     if is_routed {
         messages::logs(&mut page, dir, nodes);
@@ -95,8 +97,9 @@ fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> S
     let timeline_data = TimelineData {
         bands: spans.iter().map(Band::of_span).chain(episodes).collect(),
         leaders: Leadership::of_events(events),
-        nodes: lanes::of_run(dir, events, &spans, diagnosed.map_or(0, |it| it.until_ns)),
+        nodes: lanes::of_run(dir, &names, &of.events, diagnosed.map_or(0, |it| it.until_ns)),
         logs: pane,
+        names: names.clone(),
         workers: Some(if is_routed { clients.max(nodes) } else { clients }),
         ..operations
     };
@@ -117,7 +120,7 @@ fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> S
     let speed = coverage.as_ref().and_then(|coverage| Some(coverage.speed.as_ref()?.factor));
     availability::table(&mut page, summary.availability.as_ref(), &spans, speed);
     run::faults(&mut page, &spans, events);
-    packets::section(&mut page, of.packets.as_ref(), summary.verdict != RunVerdict::Valid);
+    packets::section(&mut page, of.packets.as_ref(), &names, summary.verdict != RunVerdict::Valid);
     page + END
 }
 
@@ -258,7 +261,7 @@ fn drawings(
         cycle::others(page, others);
     } else if let Some(first) = timeline_data.counterexamples.first() {
         timeline_data.section(page);
-        first.section(page, &timeline_data.entries, &timeline_data.bands);
+        first.section(page, &timeline_data.entries, &timeline_data.bands, &timeline_data.names);
     } else if let Some(result) = isolation.filter(|result| !result.allowed.is_empty()) {
         markup::note(
             page,

@@ -9,6 +9,7 @@ use crate::artifacts::{
 };
 use crate::exit::Cause;
 use crate::node_id::NodeId;
+use crate::node_names::NodeNames;
 use crate::plan::faults::added::KINDS;
 use crate::plan::{Kind, seconds};
 use crate::problem::Problem;
@@ -25,7 +26,7 @@ const COLUMNS_MAX: usize = 100;
 /// never shortened.
 #[must_use]
 pub fn brief(summary: &Summary) -> String {
-    let run = RunResult::of(summary).diagnosed();
+    let run = RunResult::of(summary).diagnosed().named();
     let Operations { completed, failed, unknown } = summary.operations;
     if completed + failed + unknown == 0 && summary.exit == Cause::SetUp.code() {
         return full(&run);
@@ -121,7 +122,8 @@ fn weak_rows(run: &RunResult) -> Vec<(&'static str, String)> {
     let has_quorum = 2 * lost_nodes.len() < run.summary.settings.nodes as usize
         && roles.iter().all(|role| 2 * lost(&role.nodes) < role.nodes.len());
     let sequel = if has_quorum { "" } else { "; without a majority, the faults ended" };
-    let lost = (!lost_nodes.is_empty()).then(|| ("gave up on", format!("{}{sequel}", lost_nodes.join(", "))));
+    let lost = (!lost_nodes.is_empty())
+        .then(|| ("gave up on", run.dir.names().in_own_text(&lost_nodes.join(", ")) + sequel));
     let speed = speed_advice(run).into_iter().map(|advice| ("hint", advice));
     weak.chain(speed).chain(hint.map(|hint| ("hint", hint))).chain(lost).collect()
 }
@@ -171,7 +173,7 @@ fn wrap(text: &str, lines_max: usize) -> Vec<String> {
 /// The full summary.
 #[must_use]
 pub fn result(summary: &Summary) -> String {
-    full(&RunResult::of(summary).diagnosed())
+    full(&RunResult::of(summary).diagnosed().named())
 }
 
 fn full(run: &RunResult) -> String {
@@ -324,11 +326,18 @@ pub fn faults(spans: &[FaultSpan]) -> String {
 /// Formats crashes, abandoned or unverified faults, and early stops, one per line.
 #[must_use]
 pub fn incidents(events: &[Event]) -> String {
+    named_incidents(events, &NodeNames::default())
+}
+
+/// Like [`incidents`], with names for the nodes.
+#[doc(hidden)]
+#[must_use]
+pub fn named_incidents(events: &[Event], names: &NodeNames) -> String {
     let mut text = String::new();
-    for event in events {
+    for event in &names.events(events) {
         let (at_ns, description) = match event {
             Event::Crashed { at_ns, node, how: cause, .. } => {
-                (at_ns, format!("{node} exited unexpectedly: {cause}"))
+                (at_ns, format!("{} exited unexpectedly: {cause}", names.label(*node)))
             }
             Event::NotVerified { at_ns, action, reason, .. } => {
                 (at_ns, format!("not verified: {action}: {reason}"))

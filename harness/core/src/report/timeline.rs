@@ -13,6 +13,7 @@ use super::entry::Entry;
 use super::escape::{head, tail};
 use super::lanes::NodeLane;
 use super::markup;
+use crate::node_names::NodeNames;
 
 /// The files are wrapped in one function, so that they share a scope and define no globals.
 const SCRIPT: &str = concat!(
@@ -43,6 +44,7 @@ pub(super) struct TimelineData<'a> {
     pub bands: Vec<Band>,
     pub leaders: Vec<Leadership>,
     pub nodes: Vec<NodeLane>,
+    pub names: NodeNames,
     /// The log pane, which follows the timeline on the page.
     pub logs: String,
     /// The number of workers, if known. Client `c` runs on worker `c % workers`.
@@ -98,7 +100,8 @@ impl<'a> TimelineData<'a> {
             let [argument, result] = texts.map(|text| strings.index(&head(&text, 3 * chars)));
             ops.argument.push(argument);
             ops.result.push(result);
-            ops.node.push(strings.index(&tail(facts.node.unwrap_or_default(), NAME_CHARS)));
+            ops.node
+                .push(strings.index(&tail(&self.names.label_of(facts.node.unwrap_or_default()), NAME_CHARS)));
             ops.status.push(match facts.status {
                 Status::Ok => 0,
                 Status::Failed => 1,
@@ -112,7 +115,8 @@ impl<'a> TimelineData<'a> {
         };
         let leader = |leader: &Leadership| {
             let (from, until) = (leader.from_ns.saturating_sub(base), since(base, leader.until_ns));
-            json!({ "group": leader.group, "node": leader.node, "term": leader.term, "from": from, "until": until })
+            let (Leadership { group, node, term, .. }, name) = (leader, self.names.label_of(&leader.node));
+            json!({ "group": group, "node": node, "name": name, "term": term, "from": from, "until": until })
         };
         Data {
             base,

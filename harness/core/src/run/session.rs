@@ -21,6 +21,7 @@ use crate::lab::clocks::Speed;
 use crate::lab::disk::Disks;
 use crate::latch::Latch;
 use crate::node_id::NodeId;
+use crate::node_names::NodeNames;
 use crate::plan::{FaultKind, Plan};
 use crate::problem::{Problem, ProblemKind};
 use crate::report;
@@ -42,6 +43,7 @@ pub struct Session<'a> {
     pub recorder: Arc<Recorder>,
     pub events: EventLog,
     pub system: Arc<dyn System>,
+    pub(crate) names: NodeNames,
     pub screen: &'a Screen,
     pub(crate) interrupt: &'a Interrupt,
     /// Set when clients and faults must stop.
@@ -70,6 +72,8 @@ impl<'a> Session<'a> {
         }
         dir.write_plan(&plan)?;
         system.save(dir.path())?;
+        let names = NodeNames::of(&system.capabilities());
+        dir.write_names(&names)?;
         let mut header = Header::default();
         header.notes.insert("run".to_owned(), dir.name());
         header.notes.insert("seed".to_owned(), seed.to_string());
@@ -89,6 +93,7 @@ impl<'a> Session<'a> {
             dir,
             origin,
             system,
+            names,
             screen,
             interrupt,
             stop,
@@ -204,7 +209,7 @@ impl<'a> Session<'a> {
     pub fn report(&self, problem: Problem) {
         let mut problems = self.problems.locked();
         if !problems.contains(&problem) {
-            self.screen.say(&problem.text);
+            self.screen.say(&self.names.problem(&problem).text);
             problems.push(problem);
         }
     }

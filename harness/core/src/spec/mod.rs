@@ -12,6 +12,7 @@ mod file;
 mod layer;
 mod maelstrom;
 mod resolve;
+mod schedule_file;
 
 use std::path::PathBuf;
 use std::sync::Arc;
@@ -23,6 +24,7 @@ pub use file::FileAdapter;
 pub use layer::Layer;
 pub use maelstrom::MaelstromAdapter;
 pub use resolve::{Request, check_measurable, resolve};
+pub use schedule_file::ScheduleFile;
 
 use crate::artifacts::{Requirement, Summary};
 use crate::exit::Cause;

@@ -8,7 +8,7 @@ use anyhow::{Context, bail, ensure};
 use ordeal_history::check::Consistency;
 use ordeal_history::check::isolation::ConsistencyModel;
 
-use super::{Adapter, Checks, Environment, Layer, TestSpec};
+use super::{Adapter, Checks, Environment, Layer, ScheduleFile, TestSpec};
 use crate::artifacts::Requirement;
 use crate::exit::Cause;
 use crate::failure::Failure;
@@ -30,7 +30,7 @@ pub struct Request {
     /// The settings of the command line.
     pub flags: Layer,
     /// The settings and the faults of a schedule.
-    pub schedule: Option<(Layer, Vec<PlannedFault>)>,
+    pub schedule: Option<ScheduleFile>,
     /// The kinds to draw faults from, if there is no schedule.
     pub faults: FaultSet,
     pub checks: Checks,
@@ -40,7 +40,7 @@ pub struct Request {
 impl Request {
     /// Returns the flags over the settings of the schedule.
     pub fn layer(&self) -> Layer {
-        self.flags.clone().over(self.schedule.as_ref().map(|(layer, _)| layer.clone()).unwrap_or_default())
+        self.flags.clone().over(self.schedule.as_ref().map(|file| file.layer.clone()).unwrap_or_default())
     }
 
     /// Completes the settings and repeats the faults of a schedule.
@@ -210,20 +210,22 @@ impl Request {
 }
 
 /// Resolves a request. `layer` is [`Request::layer`], with a seed and the parameters that the adapter has drawn.
-pub fn resolve(
-    mut request: Request,
-    adapter: Arc<dyn Adapter>,
-    mut layer: Layer,
-) -> Result<TestSpec, Failure> {
+pub fn resolve(request: Request, adapter: Arc<dyn Adapter>, mut layer: Layer) -> Result<TestSpec, Failure> {
     let (usage, time) = (Failure::of(Cause::Usage), request.flags.overrides.time);
-    if let Some((schedule, faults)) = &mut request.schedule
-        && let Some((from, to)) = schedule.options.speed.zip(request.flags.options.speed)
-    {
-        // `--time` is already meant for the new speed.
-        rescale(faults, layer.overrides.time.as_mut().filter(|_| time.is_none()), from, to);
+    let mut written = None;
+    if let Some(schedule) = &request.schedule {
+        let mut faults = schedule.faults(&adapter.capabilities(&layer.settings()))?;
+        if let Some((from, to)) = schedule.layer.options.speed.zip(request.flags.options.speed) {
+            // `--time` is already meant for the new speed.
+            rescale(&mut faults, layer.overrides.time.as_mut().filter(|_| time.is_none()), from, to);
+        }
+        written = Some(truncated(faults, time));
     }
-    let mut written = request.schedule.as_ref().map(|(_, faults)| truncated(faults.clone(), time));
     let mut layer = request.complete(&*adapter, layer, &mut written).map_err(&usage)?;
+    if let Some(schedule) = &request.schedule {
+        // Which faults a role takes depends on the workload, which is known only now.
+        schedule.parse(&adapter.capabilities(&layer.settings()))?;
+    }
     let (settings, faults, left_out) = request.plan(&*adapter, &mut layer, written).map_err(usage)?;
     let spec = TestSpec::new(adapter, layer, (settings, faults), request.environment)?;
     Ok(TestSpec { left_out, checks: request.checks, ..spec })

@@ -1,6 +1,7 @@
 //! What a system declares about itself. Code outside an adapter reads this, and never asks which system it is
 //! testing.
 
+use std::collections::BTreeMap;
 use std::fmt;
 use std::time::Duration;
 
@@ -159,6 +160,8 @@ pub struct Capabilities {
     pub actions: Vec<String>,
     /// Its kinds of node, those that serve clients first. Empty if all nodes are alike and take every fault.
     pub roles: Vec<NodeRole>,
+    /// All names of each node and job, the host name first, if it has roles.
+    pub(crate) host_names: BTreeMap<NodeId, Vec<String>>,
     /// Why its nodes cannot start on copies of their disks, which the audit needs.
     pub copy_obstacle: Option<String>,
     /// Whether its workload is the user's own commands, which may outlast the faults and make their own checks.
@@ -197,6 +200,7 @@ impl Default for Capabilities {
             admits_spares: true,
             actions: Vec::new(),
             roles: Vec::new(),
+            host_names: BTreeMap::new(),
             copy_obstacle: None,
             runs_commands: false,
         }

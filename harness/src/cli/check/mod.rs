@@ -435,7 +435,9 @@ impl Checked {
             self.run.as_ref().and_then(fast_speed).map(|speed| format!(" (real time, at speed {speed})"));
         let (lines, clock) = (self.availability.iter().flat_map(availability), clock.unwrap_or_default());
         details.extend(lines.map(|line| format!("availability: {line}{clock}")));
-        let diagnosed = self.diagnosis.iter().flat_map(|it| diagnosis::rows(it, self.run.as_ref()));
+        let names = self.run.as_ref().map(RunDir::names).unwrap_or_default();
+        let diagnosed =
+            self.diagnosis.iter().flat_map(|it| diagnosis::rows(&names.diagnosis(it), self.run.as_ref()));
         details.extend(diagnosed.map(|(label, value)| format!("{label:<12} {value}")));
         let details = details.iter().map(|line| format!("  {}\n", printable(line)));
         let late = self.late.iter().map(|late| format!("availability: {late}\n"));

@@ -77,7 +77,7 @@ impl Report {
             out,
             "</span><br><span class=dim>{}</span></summary><p>{}</p><pre class=command>{}</pre>",
             Escaped(&group.details()),
-            Escaped(&group.message),
+            Escaped(group.printed_message()),
             Escaped(&group.command)
         )?;
         links(out, "Reports", &group.reports)?;

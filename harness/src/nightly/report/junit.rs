@@ -58,8 +58,8 @@ impl Report {
         }];
         for group in self.sections().into_iter().flat_map(|(_, groups)| groups) {
             let result = match (group.fails_night, group.inconclusive) {
-                (true, false) => Some(("failure", group.message.clone())),
-                (true, true) => Some(("error", group.message.clone())),
+                (true, false) => Some(("failure", group.printed_message().to_owned())),
+                (true, true) => Some(("error", group.printed_message().to_owned())),
                 _ if group.status == Status::NoLongerSeen && group.replays.runs > 0 => None,
                 _ => Some(("skipped", group.details())),
             };

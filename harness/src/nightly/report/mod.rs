@@ -104,6 +104,8 @@ struct Finding {
     first_seen: String,
     last_seen: String,
     message: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    named_message: Option<String>,
     output: String,
     command: String,
     /// How often `command` failed again.
@@ -328,6 +330,11 @@ impl Night {
 }
 
 impl Finding {
+    /// Returns the message as it is printed.
+    fn printed_message(&self) -> &str {
+        self.named_message.as_ref().unwrap_or(&self.message)
+    }
+
     /// `seen` lists the group's occurrences, newest first.
     fn new(store: &Store, signature: &str, seen: &[(&Record, &Group)], tonight: &[Record]) -> Finding {
         let ((newest, group), id) = (seen[0], group_id(signature));
@@ -357,6 +364,7 @@ impl Finding {
             first_seen: date(seen[seen.len() - 1].0),
             last_seen: date(newest),
             message: example.message.clone(),
+            named_message: example.named_message.clone(),
             output: example.output.clone(),
             command: command(store, &id, newest, recipe),
             reproduction: triage.map(|triage| triage.rate).unwrap_or_default(),

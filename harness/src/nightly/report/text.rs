@@ -52,7 +52,7 @@ impl Report {
                 let (signature, details) = (escape(&group.signature), escape(&group.details()));
                 blocks.push(format!("**{}** `{}` {signature} ({details})", group.status, group.id));
                 if group.status != Status::NoLongerSeen {
-                    blocks.push(format!("> {}", escape(&group.message)));
+                    blocks.push(format!("> {}", escape(group.printed_message())));
                     blocks.push(markdown_block([&group.command]));
                     let output = last_lines(&group.output, MARKDOWN_OUTPUT_LINES);
                     if !output.is_empty() {

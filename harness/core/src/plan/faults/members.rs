@@ -17,11 +17,15 @@ pub(super) const DESCRIPTOR: Descriptor = Descriptor {
 };
 
 fn read_add(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
-    Ok(Fault::Members { change: MembersChange::Joins(words.read("a node like n6")?) })
+    Ok(Fault::Members { change: MembersChange::Joins(words.node("", "a node like n6")?) })
 }
 
 fn read_remove(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
-    Ok(Fault::Members { change: MembersChange::Leaves(Victims::read(words)?) })
+    let victims = match words.peek_name() {
+        Some(_) => Victims::Nodes(vec![words.node("", "a node like n3")?]),
+        None => Victims::read(words)?,
+    };
+    Ok(Fault::Members { change: MembersChange::Leaves(victims) })
 }
 
 /// Alternates between adding and removing, as far as the cluster size allows.

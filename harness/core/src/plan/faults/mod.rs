@@ -2,6 +2,7 @@
 //! are in `added`.
 
 pub(crate) mod added;
+mod between;
 mod clocks;
 mod damage;
 mod disk;
@@ -204,6 +205,9 @@ impl Fault {
         spare: Option<NodeId>,
         running: &[NodeId],
     ) -> Option<Injection> {
+        if let Some(between) = self.between() {
+            return Some(between.injection());
+        }
         Some(match self {
             Fault::Kill { victims } => kill::inject(victims.named()),
             Fault::Pause { victims } => pause::inject(victims.named()),
@@ -254,9 +258,10 @@ impl fmt::Display for Fault {
                 order.iter().try_for_each(|node| write!(f, " {node}"))
             }
             Fault::MoveShards { shard, steps } => write!(f, "move s{shard} +{steps}"),
-            Fault::Episode { name, seed } => match self.added() {
-                Some(added) => added.fmt(f),
-                None => write!(f, "episode {name} seed {seed}"),
+            Fault::Episode { name, seed } => match (self.added(), self.between()) {
+                (Some(added), _) => added.fmt(f),
+                (_, Some(between)) => between.fmt(f),
+                (None, None) => write!(f, "episode {name} seed {seed}"),
             },
             Fault::JoinLeave { group } => write!(f, "leave g{group}"),
             Fault::KillMover { shard, steps, part, moment } => {

@@ -5,6 +5,7 @@
 //! packets from n1 n2 loss=10%                              everything that n1 and n2 send
 //! packets to follower hold                                 everything sent to one follower
 //! packets along n1 n2 corrupt=1%                           from n1 to n2 only
+//! packets along n1 n2 > n3 hold                            see `between`
 //! ```
 
 use std::collections::BTreeSet;
@@ -15,6 +16,7 @@ use rand::seq::SliceRandom;
 use rand_pcg::Pcg64Mcg;
 use serde::{Deserialize, Serialize};
 
+use super::between::{Between, Effect};
 use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
 use crate::lab::{Impairment, Link, all_links};
@@ -89,10 +91,32 @@ impl Fault {
 
 /// Parses the words after `packets`.
 fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
-    let (reach, victims) = (words.one_of(&Reach::ALL)?, Victims::read(words)?);
+    let reach = words.one_of(&Reach::ALL)?;
+    let (start, mut victims) = (words.clone(), Victims::read(words)?);
+    let mut others = None;
+    if reach == Reach::Along {
+        let mut again = start;
+        let sets = Vec::from_iter(std::iter::from_fn(|| again.node_set()));
+        if words.take(">") {
+            others = Some(Between::read_others(words, &victims, "the nodes that receive the packets")?);
+        } else if sets.iter().any(|nodes| nodes.len() > 1) {
+            let [senders, receivers] = <[Vec<NodeId>; 2]>::try_from(sets)
+                .map_err(|_| words.error("`>` between the nodes that send and those that receive"))?;
+            (victims, others) = (Victims::Nodes(senders), Some(receivers));
+        }
+    }
+    let (impairment, seed) = read_impairment(words)?;
+    Ok(match others {
+        Some(others) => Between { victims, others, effect: Effect::Packets(impairment, seed) }.into(),
+        None => Fault::packets(reach, victims, impairment, seed),
+    })
+}
+
+/// Parses an impairment and its seed.
+pub(super) fn read_impairment(words: &mut Words<'_>) -> Result<(Impairment, u64), SyntaxError> {
     let impairment = words.read("what becomes of packets, like delay=20ms,loss=1%")?;
     let seed = if words.take("seed") { words.read("a number like 7")? } else { 0 };
-    Ok(Fault::packets(reach, victims, impairment, seed))
+    Ok((impairment, seed))
 }
 
 impl fmt::Display for Reach {

@@ -3,6 +3,7 @@
 //! ```text
 //! partition isolate leader n2 n1 n3     the leader takes the first position of the shape
 //! cut n1 n2 > rest                      drops what n1 and n2 send to the others; also `<` and `<>`
+//! cut n1 > n3                           see `between`
 //! ```
 
 use std::collections::BTreeSet;
@@ -10,6 +11,7 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
+use super::between::{Between, Effect};
 use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
 use crate::lab::{Link, Shape, all_links};
@@ -147,7 +149,17 @@ pub(super) fn inject(cut: Cut) -> Injection {
 }
 
 fn read_shape(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
-    Ok(Fault::Partition { shape: words.one_of(&Shape::ALL)?, around: Victims::read(words)? })
+    let shape = words.one_of(&Shape::ALL)?;
+    let group = words.peek_name().filter(|nodes| nodes.len() > 1);
+    let around = Victims::read(words)?;
+    // These shapes have room for one node, but the name of a role stands for all of its nodes.
+    let (nodes, ways) = match (group, shape) {
+        (Some(nodes), Shape::Isolate) => (nodes, Ways::Both),
+        (Some(nodes), Shape::Mute) => (nodes, Ways::Out),
+        (Some(nodes), Shape::Deaf) => (nodes, Ways::In),
+        _ => return Ok(Fault::Partition { shape, around }),
+    };
+    Ok(Fault::Cut { victims: Victims::Nodes(nodes), ways })
 }
 
 fn read_cut(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
@@ -156,7 +168,11 @@ fn read_cut(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
         return Ok(Fault::Cut { victims, ways: Ways::Both });
     }
     let directions = words.one_of(&Ways::ALL)?;
-    words.must("rest").map(|()| Fault::Cut { victims, ways: directions })
+    if words.take("rest") {
+        return Ok(Fault::Cut { victims, ways: directions });
+    }
+    let others = Between::read_others(words, &victims, "`rest`, or the nodes on the other side")?;
+    Ok(Between { victims, others, effect: Effect::Cut(directions) }.into())
 }
 
 fn generate(slot: Slot<'_>) -> Fault {

@@ -1,7 +1,6 @@
 //! `transfer n3 n1`: transfers leadership to the first of these nodes that can take it.
 
 use super::{Descriptor, Generator, Needs};
-use crate::node_id::NodeId;
 use crate::plan::{Fault, SyntaxError, Words};
 
 pub(super) const DESCRIPTOR: Descriptor = Descriptor {
@@ -14,6 +13,6 @@ pub(super) const DESCRIPTOR: Descriptor = Descriptor {
 };
 
 fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
-    let first: NodeId = words.read("a node like n3")?;
-    Ok(Fault::Transfer { order: [vec![first], words.all()].concat() })
+    let order = Some(words.nodes()).filter(|order| !order.is_empty());
+    Ok(Fault::Transfer { order: order.ok_or_else(|| words.error("a node like n3"))? })
 }

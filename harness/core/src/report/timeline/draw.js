@@ -110,7 +110,7 @@ function drawHeads(pen) {
   for (const lead of source.leaders) {
     const row = visibleKinds.length + groups.indexOf(lead.group);
     const color = colors[`v${(Number(lead.node.replace(/\D/g, "")) + 5) % 6}`];
-    head(pen, x(lead.from), x(bandUntil(lead)), AXIS + row * BAND, color, `${lead.node} · term ${lead.term}`);
+    head(pen, x(lead.from), x(bandUntil(lead)), AXIS + row * BAND, color, `${lead.name} · term ${lead.term}`);
   }
 }
 
@@ -142,7 +142,11 @@ function drawNames(pen, first, until) {
     const name = groups.length > 1 ? `leader g${group}` : "leader";
     pen.fillText(name, LEFT - 10, AXIS + (visibleKinds.length + row) * BAND + BAND / 2);
   });
-  source.nodes.forEach((node, row) => pen.fillText(node.name, LEFT - 10, nodesTop() + row * BAND + BAND / 2));
+  source.nodes.forEach(({ name }, row) => {
+    // The replicas of a service differ at the end of their names.
+    const label = name.length > 15 ? `${name.slice(0, 7)}…${name.slice(-7)}` : name;
+    pen.fillText(label, LEFT - 10, nodesTop() + row * BAND + BAND / 2, LEFT - 12);
+  });
   for (let row = first; row < until; row++) {
     if (y(row) < top() - view.lane / 2) continue;
     pen.fillStyle = row < pinned.length ? colors.fg : colors.dim;

@@ -269,13 +269,17 @@ impl<'a> Injector<'a> {
             let or_spare = |&node: &NodeId| if self.allows(node, kind) { Some(node) } else { spare };
             nodes = nodes.iter().filter_map(or_spare).collect();
             nodes.dedup();
-        } else {
-            nodes = running_among(&states, &nodes, planned)?;
+        } else if planned.between().is_none() {
+            nodes = running_among(&states, &nodes, planned, |node| self.role_index(node))?;
         }
         let only_stops = |&node: &NodeId| self.target.cluster().is_some_and(|it| it.role_of(node).only_stops);
         let is_graceful = nodes.iter().any(only_stops);
         let fault = planned.with_victims(if by_role { victims.found(&nodes) } else { Victims::Nodes(nodes) });
         Ok(if is_graceful { stop::in_place_of_kill(fault) } else { fault })
+    }
+
+    fn role_index(&self, node: NodeId) -> usize {
+        self.target.cluster().map_or(0, |cluster| cluster.role_index(node))
     }
 
     fn allows(&self, node: NodeId, kind: FaultKind) -> bool {
@@ -362,19 +366,22 @@ fn machines(mut states: BTreeMap<NodeId, NodeState>, wanted: &[NodeId]) -> Vec<N
     if found.is_empty() { states.into_keys().take(1).collect() } else { found }
 }
 
-/// Returns the wanted nodes, replacing any that is down with the next running one. A fault that stops no
-/// node may get fewer, but at least one.
+/// Returns the wanted nodes, replacing any that is down with the next running one of its role. A fault that
+/// stops no node may get fewer, but at least one.
 fn running_among(
     states: &BTreeMap<NodeId, NodeState>,
     wanted: &[NodeId],
     fault: &Fault,
+    role_of: impl Fn(NodeId) -> usize,
 ) -> Result<Vec<NodeId>, String> {
     let is_up = |node: &NodeId| matches!(states.get(node), Some(NodeState::Up { .. }));
     let mut chosen: Vec<NodeId> = wanted.iter().copied().filter(is_up).collect();
     for &missing in wanted.iter().filter(|node| !is_up(node)) {
         let after = states.keys().filter(|&&node| node > missing);
         let round = after.chain(states.keys().filter(|&&node| node <= missing));
-        chosen.extend(round.copied().find(|node| is_up(node) && !chosen.contains(node)));
+        // A generated plan may name a node whose role does not take the fault. Any other can replace that.
+        let is_peer = |node: &NodeId| !states.contains_key(&missing) || role_of(*node) == role_of(missing);
+        chosen.extend(round.copied().filter(is_peer).find(|node| is_up(node) && !chosen.contains(node)));
     }
     let least = if fault.stops_nodes() { wanted.len() } else { 1 };
     if chosen.len() < least {

@@ -320,7 +320,9 @@ impl Check<'_> {
         self.clients.iter().for_each(|clients| clients.trickle(true));
         let is_cause = |ability: Ability| self.survey.takes_writes || ability <= Ability::ReportsStatus;
         let line = match missing.iter().find(|(_, ability)| is_cause(**ability)) {
-            Some((node, ability)) => format!("waiting for {node}, which {}", ability.lack()),
+            Some((node, ability)) => {
+                format!("waiting for {}, which {}", self.run.session.names.label(*node), ability.lack())
+            }
             None => "waiting for the cluster to take writes".to_owned(),
         };
         let (stall, limit) = (stall.as_secs(), limit.as_secs());

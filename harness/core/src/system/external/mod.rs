@@ -541,6 +541,7 @@ impl System for ExternalSystem {
             admits_spares: false,
             runs_commands: self.runs_commands(),
             actions: file.actions.keys().cloned().collect(),
+            host_names: self.layout.host_names(),
             copy_obstacle: self.copy_obstacle(&roles).map(str::to_owned),
             roles,
         }

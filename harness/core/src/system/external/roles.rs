@@ -141,6 +141,12 @@ impl Layout {
         self.nodes.keys().copied().filter(move |&node| self.table(node).role == role)
     }
 
+    /// Returns the names of each node and job, or nothing for a file without roles.
+    pub(super) fn host_names(&self) -> BTreeMap<NodeId, Vec<String>> {
+        let nodes = self.nodes.iter().filter(|(id, _)| !self.table(**id).role.is_empty());
+        nodes.map(|(id, node)| (*id, node.names.clone())).collect()
+    }
+
     /// Returns the size of the cluster, if the file fixes it with roles.
     pub(super) fn size(&self) -> Option<u32> {
         let nodes = self.nodes.keys().filter(|&&node| !self.table(node).is_job);

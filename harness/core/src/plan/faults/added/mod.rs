@@ -35,7 +35,7 @@ kinds! {
 
 /// [`Fault`] cannot get another variant, so an added fault travels as an episode whose name is this and its text. No
 /// schedule can name such an episode.
-const MARK: char = '#';
+pub(super) const MARK: char = '#';
 
 pub struct AddedKind {
     /// Its keyword in a schedule, the name of its episode, and its `true_kind`.
@@ -166,9 +166,11 @@ impl Fault {
 
 /// Writes the fault of a plan. An added one has its nearest kind, and its text.
 pub(in crate::plan) fn serialize<S: Serializer>(fault: &Fault, serializer: S) -> Result<S::Ok, S::Error> {
-    let Some(added) = fault.added() else { return fault.serialize(serializer) };
-    let AddedKind { name, nearest, .. } = added.kind;
-    serde_json::json!({"kind": nearest, "true_kind": name, "victims": added.victims, "text": added.to_string()})
+    if !is_carried(fault) {
+        return fault.serialize(serializer);
+    }
+    let (kind, name) = (fault.kind(), fault.true_kind().name());
+    serde_json::json!({"kind": kind, "true_kind": name, "victims": fault.victims(), "text": fault.to_string()})
         .serialize(serializer)
 }
 
@@ -178,7 +180,12 @@ pub(in crate::plan) fn deserialize<'de, D: Deserializer<'de>>(deserializer: D) -
         return serde_json::from_value(json).map_err(Error::custom);
     };
     let fault = Fault::Episode { name: format!("{MARK}{text}"), seed: 0 };
-    fault.added().map(Fault::from).ok_or_else(|| Error::custom(format!("unknown fault {text:?}")))
+    Some(fault).filter(is_carried).ok_or_else(|| Error::custom(format!("unknown fault {text:?}")))
+}
+
+/// Returns whether a fault travels as its text.
+fn is_carried(fault: &Fault) -> bool {
+    fault.added().is_some() || fault.between().is_some()
 }
 
 #[cfg(test)]

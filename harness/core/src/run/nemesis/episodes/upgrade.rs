@@ -68,6 +68,6 @@ fn replace(cx: &mut Context<'_>, node: NodeId) -> Step {
     };
     cx.serve(50)?;
     system.upgrade(node);
-    cx.run.session.screen.say(&format!("upgrading {node}"));
+    cx.run.session.screen.say(&format!("upgrading {}", cx.run.session.names.label(node)));
     cx.undo(down)
 }
