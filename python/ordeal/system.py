@@ -8,6 +8,7 @@ import os
 import re
 import site
 import sys
+import warnings
 from collections.abc import Mapping, Sequence
 from dataclasses import dataclass
 from pathlib import Path
@@ -30,6 +31,8 @@ NATIVE = {
 EMULATED = {"set": "read write append", **dict.fromkeys(["log", "queue", "counter", "ids", "lock"], "read write cas")}
 # These are offered if the class has a method with their prefix, such as `bank_transfer`.
 PREFIXED = [*EMULATED, "watch", "listing", "bank", "rw-register"]
+# These programs say nothing about the system that they run.
+INTERPRETER = re.compile(r"(python|pypy|node|java|ruby|perl|php|sh|bash|env)[0-9.]*")
 
 
 @dataclass(frozen=True)
@@ -80,13 +83,19 @@ class System:
     def server(
         cls, command: Sequence[Any], *, port: int, client: type, workload: Workload | None = None, **keys: Any
     ) -> System:
-        """Nodes that run `command` and listen on `port`, where `client(host, port, timeout_seconds)` reaches them."""
+        """Nodes that run `command` and listen on `port`, where `client(host, port, timeout_seconds)` reaches them.
+
+        With `role`, there are only the nodes of those roles, and `command` and `port` are their defaults.
+        """
         if isinstance(command, str):
             raise Error(f"the command {command!r} is a string\nhint: pass a list of words, since no shell is involved")
         table, commands = _describe(client, 3, workload, keys)
         arguments = commands.node("client", client, table["parameters"], "{{ timeout_ms }}")
         table["client"].update(command=arguments, env=commands.env)
         table.update(ports={"client": port}, process=[{"command": list(command)}])
+        if table["name"] == "client":
+            table["name"] = _program_name(command)
+        _warn_of_inherited_port(keys.get("role"), port)
         return cls(_merge(table, keys))
 
     def toml(self) -> str:
@@ -167,7 +176,7 @@ def _describe(
             "hint: define read(self, key) and write(self, key, value), or pass a workload of your own"
         )
     table = {
-        "name": re.sub(r"[^a-z0-9]+", "-", cls.__name__.lower()).strip("-") or "system",
+        "name": _slug(cls.__name__),
         "here": commands.here,
         "workloads": list(dict.fromkeys(native + emulated)),
         "features": ["write-once", *({"delete"} & methods)] if "mixed" in native else [],
@@ -179,6 +188,31 @@ def _describe(
         "workload": {workload.name: commands.workload(workload)} if workload else {},
     }
     return table, commands
+
+
+def _slug(name: str) -> str:
+    return re.sub(r"[^a-z0-9]+", "-", name.lower()).strip("-") or "system"
+
+
+def _program_name(command: Sequence[Any]) -> str:
+    """Returns the name of the program, script or module that a command runs."""
+    for word in command:
+        name = os.path.basename(word) if isinstance(word, (str, os.PathLike)) else ""
+        if re.fullmatch(r"\w[\w.-]*", name) and not INTERPRETER.fullmatch(name):
+            return _slug(re.sub(r"\.(py|js|jar|rb|pl|php|sh)$", "", name))
+    return "system"
+
+
+def _warn_of_inherited_port(roles: object, port: int) -> None:
+    """A role that runs another program probably does not listen on the port, but clients would be sent there."""
+    tables = [role for role in roles if isinstance(role, Mapping)] if isinstance(roles, (list, tuple)) else []
+    for role in tables:
+        if len(tables) > 1 and {"process", "image"} & set(role) and "ports" not in role and not role.get("once"):
+            warnings.warn(
+                f"the role {role.get('name')} has its own program, but inherits the client port {port}\n"
+                f'hint: give it "ports": {{}} if it serves no clients, and otherwise "ports": {{"client": {port}}}',
+                stacklevel=3,
+            )
 
 
 def _merge(table: Mapping[str, Any], changes: Mapping[str, Any]) -> dict[str, Any]:

@@ -2,6 +2,7 @@
 
 import json
 import sys
+import warnings
 
 import ordeal
 import pytest
@@ -64,6 +65,37 @@ def test_a_mistake_is_not_an_outcome(exchange, operation, text):
     replies, log = exchange([operation, *reads("count")])
     assert [type(reply) for reply in replies] == [str]
     assert text in log
+
+
+def test_a_role_with_its_own_program_must_say_whether_it_serves_clients():
+    def build(**keys):
+        worker = {"name": "worker", "process": [{"command": ["work"]}], **keys}
+        return ordeal.System.server(["db"], port=4000, client=subjects.Misspelt, role=[{"name": "db"}, worker])
+
+    with pytest.warns(UserWarning, match="role worker .* client port 4000"):
+        build()
+    with warnings.catch_warnings():
+        warnings.simplefilter("error")
+        build(ports={})
+        build(ports={"client": 4000})
+        build(once=True)
+
+
+class Client(subjects.Misspelt):
+    pass
+
+
+@pytest.mark.parametrize(
+    ("command", "name"),
+    [
+        (["/usr/bin/redis-server", "--port", 4000], "redis-server"),
+        ([sys.executable, "-u", "{{ here }}/shop.py"], "shop"),
+        (["env", "A=1", "python3", "-m", "http.server"], "http-server"),
+        (["sh", "-c", "exec db"], "system"),
+    ],
+)
+def test_a_system_whose_class_is_only_called_client_is_named_after_its_program(command, name):
+    assert ordeal.System.server(command, port=4000, client=Client).table["name"] == name
 
 
 def test_a_mistake_ends_the_run_with_its_traceback():
