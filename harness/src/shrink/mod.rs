@@ -260,10 +260,14 @@ impl fmt::Display for Shrunk {
             write!(f, " at most: the budget ran out before all were tested")?;
         }
         for (fault, rate) in self.without.iter().filter(|(_, rate)| rate.plays > 0) {
-            write!(f, "; without `{}` {} of {} replays fail", fault.fault, rate.failed, rate.plays)?;
+            write!(f, "\n  without `{}`, {} of {} replays fail", fault.fault, rate.failed, rate.plays)?;
         }
         let Rate { failed, plays } = self.rate;
-        write!(f, "; the reduced schedule fails in {failed} of {plays}; {} replays in total", self.plays)
+        write!(
+            f,
+            "\nthe reduced schedule fails in {failed} of {plays} replays; {} replays in total",
+            self.plays
+        )
     }
 }
 

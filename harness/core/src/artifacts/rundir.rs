@@ -228,6 +228,7 @@ impl RunDir {
         options: &Options,
         remark: &str,
     ) -> Result<(), StoreError> {
+        let remark = remark.replace('\n', "\n# ");
         let text = self.names().annotate(&options.schedule(script));
         write_atomically(&self.shrunk(), format!("# {remark}\n{text}").as_bytes())
     }
