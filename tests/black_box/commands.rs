@@ -24,6 +24,17 @@ timeout = "3s"
 [[process]]
 command = ["sleep", "1000"]
 "#;
+/// As in the translation of a compose service, its port is declared and no probe covers it.
+const SERVER: &str = r#"
+name = "server"
+[commands]
+dir = "test"
+[[role]]
+name = "api"
+ports = { api = 7000 }
+process = [{ command = ["sh", "-c", "sleep 0; exec python3 {{ here }}/listen.py"] }]
+"#;
+const CONNECT: &str = "exec 3<>/dev/tcp/api1/7000";
 const RUN: &str = "run --system system.toml --faults none --time 1s";
 
 /// Names and contents.
@@ -37,6 +48,12 @@ fn project(needs: &[Need<'_>], system: &str, scripts: Scripts<'_>) -> Option<Exa
         scripts.iter().for_each(|(name, text)| add(&example, name, text));
         example
     })
+}
+
+fn server_project(scripts: Scripts<'_>) -> Option<Example> {
+    let example = project(&[Need::Program("python3"), Need::Program("bash")], SERVER, scripts)?;
+    example.write("listen.py", "import socket\ns = socket.create_server(('', 7000))\nwhile s.accept(): pass");
+    Some(example)
 }
 
 fn add(example: &Example, name: &str, text: &str) {
@@ -122,6 +139,42 @@ fn the_verdict_follows_from_how_the_commands_end() {
     }
 }
 
+/// The `anytime_` command keeps passing while the server is down, and must not hide that.
+#[test]
+fn availability_is_measured_only_with_a_harmless_exit_code() {
+    let Some(example) = server_project(&[("anytime_a", "true")]) else { return };
+    let run = |code: u8, flags: &str, exit: i32| {
+        add(&example, "parallel_driver_a", &format!("#!/bin/bash\nsleep 0.05; ({CONNECT}) || exit {code}"));
+        example.json(&format!("run --system system.toml --schedule faults --time 3s {flags}"), exit)
+    };
+    example.write("faults", "0.5 kill n1 for 2");
+    let summary = run(0, "--require first<1m --require-coverage", 14);
+    assert!(weak_kinds(&summary).contains(&"unmeasured-availability"), "{summary}");
+
+    example.edit("system.toml", "[commands]", "[commands]\nharmless_exit_code = 75");
+    let summary = run(75, "--require gap<1s", 15);
+    assert!(summary["verdict"] == "valid" && summary["operations"]["failed"] != 0, "{summary}");
+    example.run("check latest --require gap<1s").exits(15);
+
+    example.edit("system.toml", "= 75", "= 127");
+    example.run(RUN).exits(3).reports_error("1 to 125");
+}
+
+/// The harmless code is a failure too, once there are no faults.
+#[test]
+fn a_failed_final_command_blames_no_fault_in_particular() {
+    let system = IDLE_NODE.replace("timeout = \"3s\"", "harmless_exit_code = 75");
+    let scripts = [("parallel_driver_a", "sleep 0.05"), ("finally_a", "echo 6 are lost; exit 75")];
+    let Some(example) = project(&[], &system, &scripts) else { return };
+    example.write("faults", "0.1 kill n1 for 0.1\n1 pause n1 for 0.1");
+    let summary = example.json("run --system system.toml --schedule faults --time 2s --set disk=ext4", 10);
+    let headline = summary["outcome"]["headline"].as_str().unwrap();
+    assert!(["kill", "pause", "ordeal shrink"].iter().all(|word| headline.contains(word)), "{headline}");
+    let report = example.read("ordeal-runs/latest/report.html");
+    assert!(report.contains("✗ exit code 75: 6 are lost") && report.contains("disk=ext4"));
+    assert!(!report.contains("linearizable reads"));
+}
+
 /// The node makes its own load, and one template cannot run at all.
 #[test]
 fn a_template_needs_only_an_anytime_command() {
@@ -186,6 +239,21 @@ fn a_command_that_is_stopped_with_the_harness_has_not_failed() {
         let _ = kill(Pid::from_raw(pid), Signal::SIGTERM);
     }
     assert_eq!(run.0.wait().unwrap().code(), Some(130));
+}
+
+/// The first command fails unless the late port is open.
+#[test]
+fn a_late_port_is_waited_for_aloud_and_one_that_never_opens_fails_nothing() {
+    let first = format!("#!/bin/bash\n{CONNECT}");
+    let Some(example) = server_project(&[("first_a", &first), ("parallel_driver_a", "true")]) else { return };
+    example.edit("system.toml", "sleep 0;", "sleep 7;");
+    example.run(RUN).exits(0).stderr_has("to open port 7000");
+
+    let system =
+        IDLE_NODE.replace("max_nodes = 1", "max_nodes = 1\nstart_timeout = '2s'\nports = { debug = 9229 }");
+    example.write("system.toml", &system);
+    add(&example, "first_a", "true");
+    example.run(RUN).exits(0).stderr_has("did not open port 9229");
 }
 
 #[test]

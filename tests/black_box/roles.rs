@@ -142,11 +142,37 @@ fn an_upgrade_replaces_each_node_under_faults() {
     assert!(example.read("ordeal-runs/latest/upgrade-from.toml").contains("version = \"1\""));
 }
 
+/// The log shows that the worker is ready, so only the check of its port can notice the mistake.
+#[test]
+fn a_role_that_inherits_the_client_port_and_does_not_listen_is_named() {
+    let Some(example) = example() else { return };
+    let (top, _) = ROLES.split_once("[[role]]").unwrap();
+    let roles = r#"
+ports = { client = 4000 }
+start_timeout = "10s"
+[[role]]
+name = "db"
+process = [{ command = ["python3", "{{ here }}/server.py", "--ip={{ ip }}", "--port=4000", "--primary={{ ip }}"] }]
+[[role]]
+name = "worker"
+process = [{ command = ["sh", "-c", "echo listening; exec sleep 600"] }]
+"#;
+    example.write("system.toml", &format!("{top}{roles}"));
+    let output = example.run("run --system system.toml --faults none --time 1s --json").exits(0);
+    let summary = super::json(&output.stderr_has("role worker inherits the client port 4000").stdout);
+    assert_eq!(summary["coverage"]["roles_without_client_port"], json!(["worker"]));
+    assert!(
+        summary["weak"].as_array().unwrap().iter().any(|it| it["kind"] == "closed-client-port"),
+        "{summary}"
+    );
+}
+
 #[test]
 fn mistakes_in_roles_are_named() {
     let example = Example::new();
     for (from, to, message) in [
         ("{ store = \"ready\" }", "{ stor = \"ready\" }", "`after` names \"stor\""),
+        ("{ store = \"ready\" }", "{ roles = \"ready\" }", "the top level is no node"),
         ("{ store = \"ready\" }", "{ proxy = \"ready\" }", "wait for each other"),
         ("{ store = \"ready\" }", "{ store = \"finished\" }", "needs `once = true`"),
         ("count = 2", "count = 99", "0 to 15"),

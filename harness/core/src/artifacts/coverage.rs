@@ -52,6 +52,9 @@ pub struct Coverage {
     /// The nodes that got too few operations before the first fault for a check that they serve clients again.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub unchecked_nodes: Vec<String>,
+    /// The roles that inherit the port named `client`, and did not listen on it before the first fault.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub roles_without_client_port: Vec<String>,
     /// Advice for a run that passed with few episodes.
     pub hint: Option<String>,
     /// How often each situation was reached.
@@ -100,6 +103,9 @@ pub struct CommandCounts {
     pub succeeded: BTreeMap<String, u64>,
     /// Whether a node reported that set-up is complete only after they had begun.
     pub began_early: bool,
+    /// The code with which they report a failed request, if the system names one.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub harmless_exit_code: Option<i32>,
 }
 
 /// The work of the durability audit.

@@ -10,12 +10,14 @@ use anyhow::{Context, bail, ensure};
 use super::Cluster;
 use super::external::{READY_INTERVAL, RETRY_PAUSE, stays_alive};
 use super::lifecycle::Lifecycle;
+use super::ports::PortWait;
 use super::process::describe;
 use crate::lab::machine::Root;
 use crate::node_id::NodeId;
 use crate::system::external::Condition;
 use crate::system::external::child::{Group, read_end};
 use crate::system::{ExternalSystem, System, quote_tail};
+use crate::threads::Lock;
 
 /// A start in progress.
 struct Boot<'a> {
@@ -26,6 +28,17 @@ struct Boot<'a> {
     /// How far each node and job has come.
     reached: BTreeMap<NodeId, Condition>,
     jobs: BTreeMap<NodeId, Job>,
+    ports: BTreeMap<NodeId, PortWait>,
+    /// When a node or a job last got further, other than because a wait for its ports was given up.
+    advanced: Instant,
+}
+
+/// Why a node is not ready, or a job has not finished.
+struct Obstacle {
+    /// Completes "waiting for".
+    subject: String,
+    /// The error, if the start times out.
+    error: String,
 }
 
 /// A job that runs. Dropping it kills it.
@@ -42,7 +55,16 @@ pub(super) fn start_all(
     is_new: bool,
     give_up: &dyn Fn() -> bool,
 ) -> anyhow::Result<()> {
-    let mut boot = Boot { cluster, system, is_new, reached: BTreeMap::new(), jobs: BTreeMap::new() };
+    let mut boot = Boot {
+        cluster,
+        system,
+        is_new,
+        reached: BTreeMap::new(),
+        jobs: BTreeMap::new(),
+        ports: BTreeMap::new(),
+        advanced: Instant::now(),
+    };
+    let wait = cluster.waits.begin("the nodes to start");
     let jobs = if is_new { system.jobs() } else { Vec::new() };
     let (all, mut progress) =
         (BTreeSet::from_iter(cluster.nodes().iter().chain(&jobs).copied()), Instant::now());
@@ -57,12 +79,16 @@ pub(super) fn start_all(
         system.check_protocol()?;
         cluster.check_started(system)?;
         if obstacles.is_empty() && boot.reached.len() == all.len() {
+            cluster.closed_ports.locked().wasted = boot.advanced.elapsed();
             return Ok(());
+        }
+        if let Some(first) = obstacles.first() {
+            wait.set(&first.subject);
         }
         if boot.reached != before {
             progress = Instant::now();
         } else if progress.elapsed() >= system.start_timeout() {
-            bail!("{}", obstacles.first().map_or("the nodes wait for each other", String::as_str));
+            bail!("{}", obstacles.first().map_or("the nodes wait for each other", |first| &first.error));
         } else {
             std::thread::sleep(READY_INTERVAL);
         }
@@ -80,37 +106,57 @@ impl Boot<'_> {
             return Ok(());
         }
         let context = || format!("start {}", system.label(node));
+        let _wait =
+            cluster.waits.begin(&format!("the [[init]] steps and the start of {}", system.label(node)));
         if is_job {
             self.jobs.insert(node, Job::start(system.version_of(node), node).with_context(context)?);
         } else {
             system.initialize_once(cluster, node)?;
             cluster.spawn_node(node, false).with_context(context)?;
+            self.ports.extend(PortWait::begin(system, node).filter(|_| self.is_new).map(|wait| (node, wait)));
         }
         self.reached.insert(node, Condition::Started);
+        self.advanced = Instant::now();
         Ok(())
     }
 
     /// Returns why a node is not ready, if it is not.
-    fn poll_node(&mut self, node: NodeId) -> Option<String> {
+    fn poll_node(&mut self, node: NodeId) -> Option<Obstacle> {
         let (system, process) = (self.system, &self.cluster.slots[&node].process);
-        if self.reached[&node] == Condition::Started {
-            if let Err(error) = system.check_ready(node, || process.output()) {
-                return Some(format!(
-                    "{} was not ready within {:?}: {error:#}{}\n\
-                     hint: check the [ready] probe, and that the server listens on {{{{ ip }}}}; its log is {}",
-                    system.label(node),
-                    system.start_timeout(),
-                    process.log_tail(),
-                    self.cluster.log_file(node).display()
-                ));
-            }
-            self.reached.insert(node, Condition::Ready);
+        if self.reached[&node] != Condition::Started {
+            return None;
         }
+        if let Some(ports) = self.ports.get_mut(&node) {
+            if let Some(subject) = ports.poll(self.cluster, system) {
+                return Some(Obstacle {
+                    error: format!("the start timed out while waiting for {subject}"),
+                    subject,
+                });
+            }
+            self.advanced = self.advanced.max(ports.progress);
+        } else if let Err(reason) = system.check_ready(node, || process.output()) {
+            let label = system.label(node);
+            let inherited = system.inherited_client_port(node).map(|port| {
+                format!("\nhint: its role inherits the client port {port}; if it serves no clients, give it `ports = {{}}`")
+            });
+            let error = format!(
+                "{label} was not ready within {:?}: {reason:#}{}\n\
+                 hint: check the [ready] probe, and that the server listens on {{{{ ip }}}}; its log is {}{}",
+                system.start_timeout(),
+                process.log_tail(),
+                self.cluster.log_file(node).display(),
+                inherited.unwrap_or_default()
+            );
+            return Some(Obstacle { subject: format!("{label} to be ready: {reason:#}"), error });
+        } else {
+            self.advanced = Instant::now();
+        }
+        self.reached.insert(node, Condition::Ready);
         None
     }
 
     /// Returns why a job has not finished, if it has not. An error means that it has failed.
-    fn poll_job(&mut self, node: NodeId) -> anyhow::Result<Option<String>> {
+    fn poll_job(&mut self, node: NodeId) -> anyhow::Result<Option<Obstacle>> {
         let Some(job) = self.jobs.get_mut(&node) else { return Ok(None) };
         let (label, status) = (self.system.label(node), job.process.status());
         let output = || read_end(&job.output);
@@ -119,13 +165,14 @@ impl Boot<'_> {
                 self.reached.insert(node, Condition::Ready);
             }
             let (timeout, tail) = (self.system.start_timeout(), quote_tail(&output()));
-            return Ok(Some(format!(
-                "{label} did not finish within {timeout:?}{tail}\nhint: raise `start_timeout`"
-            )));
+            let error =
+                format!("{label} did not finish within {timeout:?}{tail}\nhint: raise `start_timeout`");
+            return Ok(Some(Obstacle { subject: format!("{label} to finish"), error }));
         };
         if status.success() {
             self.jobs.remove(&node);
             self.reached.insert(node, Condition::Finished);
+            self.advanced = Instant::now();
             return Ok(None);
         }
         let failure = format!(
@@ -136,7 +183,7 @@ impl Boot<'_> {
         ensure!(self.system.tolerated_exits(node).0, failure);
         std::thread::sleep(RETRY_PAUSE);
         job.process = Job::spawn(self.system.version_of(node), node, &job.output)?;
-        Ok(Some(failure))
+        Ok(Some(Obstacle { subject: format!("{label} to succeed"), error: failure }))
     }
 }
 

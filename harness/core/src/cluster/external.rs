@@ -94,19 +94,25 @@ impl Lifecycle for ExternalSystem {
     /// Starts all nodes and waits until the cluster accepts a write.
     fn boot(&self, cluster: &Cluster, give_up: &dyn Fn() -> bool) -> anyhow::Result<()> {
         let marker = cluster.config.dir.join(MARKER);
-        boot::start_all(cluster, self, !marker.exists(), give_up)?;
+        let is_new = !marker.exists();
+        boot::start_all(cluster, self, is_new, give_up)?;
         let timeout = self.start_timeout();
-        if let Some(&first) = cluster.nodes().first().filter(|_| !marker.exists()) {
-            self.set_up(&cluster.place(first))?;
+        if let Some(&first) = cluster.nodes().first().filter(|_| is_new) {
+            cluster.waits.during("the [[setup]] steps", || self.set_up(&cluster.place(first)))?;
             fs::write(marker, "")?;
         }
-        if let Err(error) = cluster.retry(self, give_up, || self.check_serves())? {
+        if let Err(error) =
+            cluster.retry(self, "a first write to succeed", give_up, || self.check_serves())?
+        {
             bail!(
                 "no write succeeded within {timeout:?}: {error:#}\n\
                  hint: the server must listen on the node's address, and a [client] process must flush each reply; \
                  the logs are in {}",
                 cluster.config.dir.display()
             );
+        }
+        if is_new {
+            cluster.await_inherited_ports(self, give_up);
         }
         cluster.note_ready(self);
         // Commands first wait for a report of set-up, and the nodes have that time too.
@@ -237,12 +243,14 @@ impl Cluster {
     fn retry(
         &self,
         system: &ExternalSystem,
+        subject: &str,
         give_up: &dyn Fn() -> bool,
         attempt: impl Fn() -> anyhow::Result<()>,
     ) -> anyhow::Result<anyhow::Result<()>> {
         let deadline = Instant::now() + system.start_timeout();
+        let wait = self.waits.begin(subject);
         loop {
-            let result = attempt();
+            let result = attempt().inspect_err(|error| wait.set(&format!("{subject}: {error:#}")));
             ensure!(!give_up(), "interrupted during start-up");
             system.check_protocol()?;
             self.check_started(system)?;

@@ -3,6 +3,7 @@
 //! [`running`] starts, queries and stops the cluster, with the steps that `lifecycle` selects for the system.
 //! `boot` orders the first starts of a system file, `settle` says when a start that may be repeated has succeeded, and
 //! `roles` says which kind each node is of, and `traffic` which nodes talk to each other.
+//! `ports` waits for the ports that no probe covers.
 //! `faults` performs each [`Action`]. `process` supervises one node, using
 //! `spawner`, `tree`, `log`, `log_files` and the `/proc` readers in `proof`.
 //! `restart` deals with a `crash`, and `failed_start` marks a node's own errors. `freeze` stops all nodes for
@@ -19,6 +20,7 @@ mod freeze;
 pub(crate) mod lifecycle;
 mod log;
 mod log_files;
+mod ports;
 mod process;
 mod proof;
 mod restart;

@@ -16,6 +16,7 @@ use super::active_limit::ActiveLimit;
 use super::crash::Crash;
 use super::log::NodeLog;
 use super::log_files::LogFiles;
+use super::ports::ClosedPorts;
 use super::process::Process;
 use super::spawner::Spawner;
 use super::traffic::Traffic;
@@ -34,6 +35,7 @@ use crate::observe::{Hub, Phase, Release};
 use crate::system::client_pause::Pause;
 use crate::system::external::NodeProcess;
 use crate::system::{Capabilities, Gauge, NodeRole, NodeView, Place, System, leaders};
+use crate::terminal::waits::Waits;
 use crate::threads::{Lock, concurrently};
 
 /// Nanoseconds since the run began.
@@ -68,6 +70,9 @@ pub struct Cluster {
     /// Counts the completed operations, once clients run.
     pub(crate) completed: OnceLock<Box<dyn Fn() -> u64 + Send + Sync>>,
     pub(crate) client_pause: OnceLock<Arc<Pause>>,
+    /// Shows what its start waits for.
+    pub(crate) waits: Waits,
+    pub(super) closed_ports: Mutex<ClosedPorts>,
 }
 
 /// The cluster's state for one node.
@@ -130,7 +135,7 @@ impl Cluster {
         system: Arc<dyn System>,
         clock: Clock,
     ) -> anyhow::Result<Cluster> {
-        Cluster::start_unless((config, Speed::REAL), lab, system, clock, &|| false)
+        Cluster::start_unless((config, Speed::REAL), lab, system, clock, &Waits::shown(None), &|| false)
     }
 
     /// Like [`start`](Self::start), but at any speed, and stops waiting for an external system when `give_up` returns true.
@@ -139,17 +144,22 @@ impl Cluster {
         lab: Arc<dyn Lab>,
         system: Arc<dyn System>,
         clock: Clock,
+        waits: &Waits,
         give_up: &dyn Fn() -> bool,
     ) -> anyhow::Result<Cluster> {
+        let wait = waits.begin("the nodes' disks, files and [[init]] steps");
         if config.disks == Disks::Forgetting {
             self_test::prove(&config.dir.join("self-test"))?;
         }
         let mut cluster = Cluster::prepare((config, speed), lab, system, clock)?;
+        cluster.waits = waits.clone();
+        wait.set("the nodes to start");
         cluster.replace_clocks()?;
         let booted = cluster.lifecycle().boot(&cluster, give_up);
         cluster.check_speed().and(booted)?;
         // Nodes may have started one after another.
-        cluster.start_time = cluster.since_last_start();
+        let wasted = cluster.closed_ports.locked().wasted;
+        cluster.start_time = cluster.since_last_start().saturating_sub(wasted);
         cluster.slots.values().for_each(|slot| slot.process.scale_attribution(cluster.start_time));
         Ok(cluster)
     }
@@ -197,6 +207,8 @@ impl Cluster {
             start_time,
             completed,
             client_pause: OnceLock::new(),
+            waits: Waits::default(),
+            closed_ports: Mutex::default(),
         };
         cluster.lifecycle().prepare(&cluster)?;
         if cluster.config.disks == Disks::Forgetting {

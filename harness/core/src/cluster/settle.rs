@@ -39,7 +39,9 @@ impl Cluster {
     ) -> anyhow::Result<()> {
         let mut nodes = self.nodes().to_vec();
         nodes.retain(|node| self.slots[node].is_settling.load(Ordering::Relaxed));
-        while !nodes.iter().all(|&node| self.has_settled(system, node)) && !give_up() {
+        let wait = self.waits.begin("the nodes to stay up");
+        while let Some(&node) = nodes.iter().find(|&&node| !self.has_settled(system, node) && !give_up()) {
+            wait.set(&format!("{} to stay up", system.label(node)));
             self.check_started(system)?;
             std::thread::sleep(READY_INTERVAL);
         }

@@ -205,6 +205,16 @@ impl Options {
             <Line as clap::CommandFactory>::command().get_arguments().any(|arg| arg.get_long() == Some(name));
         is_known.then(|| parse_flag::<Line>(name, value).map(|line| line.options))
     }
+
+    /// Returns the values of `--set` that are in effect. The last value of a parameter wins.
+    pub(crate) fn assignments(&self) -> Vec<&str> {
+        let mut assignments = Vec::<&str>::new();
+        for assignment in &self.set {
+            assignments.retain(|earlier| earlier.split('=').next() != assignment.split('=').next());
+            assignments.push(assignment);
+        }
+        assignments
+    }
 }
 
 fn replace<T>(above: Vec<T>, below: Vec<T>) -> Vec<T> {

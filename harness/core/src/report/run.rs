@@ -26,7 +26,9 @@ pub(super) fn settings(page: &mut String, run: &RunResult) {
         None => {
             let (clients, time) = (settings.clients, seconds(settings.time_ms));
             let mut load = format!("{clients} clients, {time}, workload {}", dir.workload_name(settings));
-            if !dir.is_routed() {
+            let has_reads =
+                run.workload.as_ref().is_none_or(|record| record.histories.iter().any(|it| it.key_value));
+            if !dir.is_routed() && has_reads {
                 load += &format!(", {} reads", settings.read_level);
             }
             (load, repeat::command(dir.path()))
@@ -42,6 +44,10 @@ pub(super) fn settings(page: &mut String, run: &RunResult) {
         summary.exit,
         repeat::line(&command),
     );
+    let options = dir.read_options().unwrap_or_default();
+    if !options.set.is_empty() {
+        markup::note(page, &format!("Parameters: {}", options.assignments().join(", ")));
+    }
     if let Some((_, roles)) = run.coverage.as_ref().and_then(Coverage::roles_row) {
         let _ = writeln!(page, "<p class=\"dim\">Roles: {}</p>", cell(&roles));
     }

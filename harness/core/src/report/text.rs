@@ -107,10 +107,11 @@ fn diagnosis_rows(diagnosis: &Diagnosis) -> Vec<(String, String)> {
     rows
 }
 
-/// Returns the warnings, without those that the diagnosis states.
+/// Returns the warnings, without those that the diagnosis or a weakness states.
 fn warnings(run: &RunResult) -> impl Iterator<Item = &String> {
     let stated = run.diagnosis.as_ref().and_then(|diagnosis| Some(format!("{}: ", diagnosis.kinds.first()?)));
-    let warnings = run.summary.warnings.iter();
+    let is_weakness = |warning: &String| run.weaknesses().iter().any(|weakness| weakness.reason == *warning);
+    let warnings = run.summary.warnings.iter().filter(move |warning| !is_weakness(warning));
     warnings.filter(move |warning| stated.as_ref().is_none_or(|start| !warning.starts_with(start)))
 }
 

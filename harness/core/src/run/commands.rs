@@ -75,7 +75,7 @@ impl CommandTransport {
         let (collector, since) = (self.system.collector()?, Instant::now());
         let (is_in_image, is_mentioned) =
             (self.template.commands.iter().any(|it| it.node.is_some()), self.system.mentions_setup());
-        let mut is_announced = false;
+        let wait = cluster.waits.begin("a node to report that set-up is complete");
         while !collector.setup().is_complete && !give_up() {
             let (has_sdk, waited) = (collector.setup().has_sdk, since.elapsed());
             let limit = match (is_in_image, has_sdk) {
@@ -91,9 +91,9 @@ impl CommandTransport {
                 );
                 break;
             }
-            if waited > SETUP_GRACE && !std::mem::replace(&mut is_announced, true) {
-                say(&format!(
-                    "waiting up to {limit:?} (`start_timeout`) for a node to report that set-up is complete"
+            if limit > SETUP_GRACE {
+                wait.set(&format!(
+                    "a node to report that set-up is complete, for up to {limit:?} (`start_timeout`)"
                 ));
             }
             cluster.check_started(&self.system)?;
@@ -120,8 +120,9 @@ impl CommandTransport {
         let is_interrupted = Box::new(move || interrupt.is_requested());
         let can_stop_faults = session.is_some_and(|session| has_episodes(&session.plan.faults));
         let system = Arc::clone(&self.system);
+        let waits = cluster.waits.clone();
         let surroundings =
-            Surroundings { system, collector, process_of, is_interrupted, log, dir, can_stop_faults };
+            Surroundings { system, collector, process_of, is_interrupted, log, dir, can_stop_faults, waits };
         let clients = CommandClients::start(part, self.template.clone(), surroundings, give_up)?;
         // Like an installation, the data of a set-up reaches the disk long before the first power loss.
         cluster.disks().for_each(crate::lab::disk::Disk::sync_all);
@@ -147,7 +148,9 @@ impl Transport for CommandTransport {
     /// No probe writes, so only the nodes' own readiness shows that they have recovered.
     fn await_service(&self, cluster: &Cluster, give_up: &dyn Fn() -> bool) {
         let until = Instant::now() + READY_TIME + 2 * cluster.start_time;
+        let wait = cluster.waits.begin("the nodes to be ready again");
         for node in cluster.expected_nodes() {
+            wait.set(&format!("{} to be ready again", self.system.label(node)));
             while !cluster.is_ready(node) && Instant::now() < until && !give_up() {
                 std::thread::sleep(TICK);
             }
@@ -161,6 +164,7 @@ impl Transport for CommandTransport {
         for operation in history.operations()?.into_iter().filter(|it| it.completion.is_ok()) {
             *counts.succeeded.entry(operation.op.f).or_default() += 1;
         }
+        counts.harmless_exit_code = self.system.harmless_exit_code();
         counts.began_early =
             self.is_unannounced.load(Ordering::Relaxed) && self.system.collector()?.setup().is_complete;
         if counts.began_early {

@@ -43,7 +43,8 @@ const PROBE_PAUSE: Duration = Duration::from_millis(20);
 impl Run<'_> {
     /// Starts the cluster, runs clients and faults, heals, reads every key, and stops.
     pub(super) fn perform(&self, stats: &mut RunStats) -> anyhow::Result<()> {
-        let lab = self.transport.open(self.spec, &self.session, &self.choice)?;
+        let open = || self.transport.open(self.spec, &self.session, &self.choice);
+        let lab = self.session.screen.waits.during("the network", open)?;
         let nodes = self.spec.adapter.nodes(self.spec.settings())?;
         let is_audited = self.audit.as_ref().is_some_and(Audit::needs_disks);
         let (disks, mut remains) =
@@ -101,6 +102,7 @@ impl Run<'_> {
 
     fn drive(&self, cluster: &Cluster, stats: &mut RunStats) -> anyhow::Result<()> {
         let is_interrupted = || self.session.interrupt.is_requested();
+        self.coverage.locked().roles_without_client_port = cluster.roles_without_client_port();
         let mut result = self.recovery(cluster, None, &is_interrupted).take_baseline();
         if result.is_ok() && !is_interrupted() {
             result = self.clients_and_faults(cluster, stats);
@@ -121,16 +123,18 @@ impl Run<'_> {
         };
         // Created before the first operation, because it must see every write.
         let checker = self.online_checker();
+        let wait = cluster.waits.begin("the clients to start");
         let parts = self.parts(cluster)?;
         self.poll_status(cluster);
         let start = |part, is_aimed| {
             self.transport.start_clients(part, &Start { session, cluster, is_aimed, give_up: &is_over })
         };
         let load = Box::new(Load::start(parts, &start)?);
+        drop(wait);
         let watched = self.with_online_checker(cluster, checker, || self.under_load(cluster, &load));
         // Clients are stopped and the cluster is healed even after an error.
         let tally = Arc::clone(load.tally());
-        let stopped = load.stop(&is_over);
+        let stopped = cluster.waits.during("the last operations to end", || load.stop(&is_over));
         // Commands may still be running, and their checker asks for progress itself.
         let needs_progress = (probes || self.spec.options.is_aimed()) && !capabilities.runs_commands;
         if stopped.is_ok() && session.check_clients().is_ok() && needs_progress {
@@ -154,7 +158,7 @@ impl Run<'_> {
         }
         self.transport.await_service(cluster, &is_over);
         session.phase("final reads")?;
-        stats.keys_unread = stopped.finish(&is_over)?;
+        stats.keys_unread = cluster.waits.during("the final reads", || stopped.finish(&is_over))?;
         if is_over() {
             return Ok(());
         }
@@ -217,7 +221,8 @@ impl Run<'_> {
             self.pause_for_recovery(cluster, is_over);
         }
         // A node that is no member need not catch up.
-        let is_whole = self.restore_members(cluster, pending)?;
+        let is_whole =
+            cluster.waits.during("the last admin action", || self.restore_members(cluster, pending))?;
         // Nor is anything known about a cluster that has broken an invariant, or that could not be healed.
         if is_whole && self.monitor.violations().is_empty() && !session.has_problem(Cause::SetUp) {
             check.require(true);
@@ -260,6 +265,7 @@ impl Run<'_> {
     /// Undoes every fault that is still active.
     pub(super) fn heal(&self, cluster: &Cluster) -> anyhow::Result<()> {
         self.session.phase("heal")?;
+        let _wait = cluster.waits.begin("the faults to be healed");
         cluster.clear_disk_faults();
         let (since, now_ns) = (Instant::now(), || self.session.now_ns());
         for error in heal(cluster, &self.session.events, &now_ns, &|it| cluster.excuses(it, since))? {

@@ -119,11 +119,14 @@ impl<'a> Session<'a> {
         };
         let (system, clock) = (Arc::clone(&self.system), Arc::new(move || nanos(origin.elapsed())));
         let cluster =
-            Cluster::start_unless((config, speed), lab, system, clock, &|| self.interrupt.is_requested())?;
+            Cluster::start_unless((config, speed), lab, system, clock, &self.screen.waits, &|| {
+                self.interrupt.is_requested()
+            })?;
         self.report_error(drive(&cluster));
         self.report_error(self.check_clients().and(cluster.check_speed()));
         self.report_error(self.phase("stop"));
         self.report_crashes(&cluster);
+        let _wait = self.screen.waits.begin("the nodes to stop");
         cluster.stop();
         // A node may also panic while it shuts down.
         self.report_crashes(&cluster);
@@ -149,9 +152,14 @@ impl<'a> Session<'a> {
         coverage.iter().for_each(|(coverage, _)| _ = self.dir.write_coverage(coverage));
         let is_complete = self.is_workload_complete.load(Ordering::Relaxed);
         let problems = self.problems.locked().clone();
+        let wait = self.screen.waits.begin("the checker");
         let mut concluded = conclude_run(&self.dir, facts, problems, is_complete, budget, &|progress| {
-            self.screen.progress(|| format!("checking: {} of {} keys", progress.keys_done, progress.keys));
+            wait.set(&format!(
+                "the checker, which has done {} of {} keys",
+                progress.keys_done, progress.keys
+            ));
         })?;
+        wait.set("the report");
         let covered = coverage.map_or(Ok(()), |(mut coverage, expected)| {
             crate::verdict::coverage::complete(&mut coverage, &concluded);
             let mut problems = self.dir.read_problems(&concluded.summary);

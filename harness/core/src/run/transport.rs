@@ -65,12 +65,7 @@ impl Transport for Sockets {
         if !left_out.is_empty() {
             lines[0] += &format!("; left out: {}", left_out.join(", "));
         }
-        let mut parameters = Vec::<&str>::new();
-        for assignment in &spec.options.set {
-            // The last value of a parameter wins.
-            parameters.retain(|earlier| earlier.split('=').next() != assignment.split('=').next());
-            parameters.push(assignment);
-        }
+        let parameters = spec.options.assignments();
         if !parameters.is_empty() {
             lines.push(printable(&format!("parameters: {}", parameters.join(", "))));
         }

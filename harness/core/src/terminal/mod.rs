@@ -2,3 +2,4 @@
 
 pub mod interrupt;
 pub mod progress;
+pub(crate) mod waits;

@@ -7,8 +7,10 @@ use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
 
+use super::waits::Waits;
+
 /// The interval between progress lines if stderr is not a terminal.
-const PLAIN_EVERY: Duration = Duration::from_secs(5);
+pub(super) const PLAIN_EVERY: Duration = Duration::from_secs(5);
 
 /// The progress display.
 #[derive(Debug)]
@@ -16,6 +18,7 @@ pub struct Screen {
     spinner: Option<ProgressBar>,
     last_plain: Mutex<Instant>,
     silent: bool,
+    pub(crate) waits: Waits,
 }
 
 impl Screen {
@@ -29,13 +32,19 @@ impl Screen {
             spinner.enable_steady_tick(Duration::from_millis(100));
             spinner
         });
-        Screen { spinner, last_plain: Mutex::new(Instant::now()), silent: false }
+        let waits = Waits::shown(spinner.clone());
+        Screen { spinner, last_plain: Mutex::new(Instant::now()), silent: false, waits }
     }
 
     /// Creates a display that prints nothing, for one of many runs. Its findings are in its verdict.
     #[must_use]
     pub fn silent() -> Self {
-        Screen { spinner: None, last_plain: Mutex::new(Instant::now()), silent: true }
+        Screen {
+            spinner: None,
+            last_plain: Mutex::new(Instant::now()),
+            silent: true,
+            waits: Waits::default(),
+        }
     }
 
     /// Prints a permanent line.

@@ -7,6 +7,7 @@ use super::check as words;
 use super::diagnosis;
 use super::history_check::HistoryCheck;
 use super::metrics::{Metrics, metrics, window};
+use super::requests::requests;
 use super::require::{Required, required};
 use super::stop::{self, SavedFile};
 use super::untested::no_effect_warning;
@@ -135,7 +136,7 @@ pub(crate) fn conclude_run(
     }
     let checked = &check.checked;
     let run_metrics = metrics(&checked.history, window(&events, &checked.history));
-    let unavailability = unavailability(&plan, &events, &checked.history);
+    let unavailability = unavailability(&plan, &events, &*requests(dir, &checked.history)?);
     let required = required(&dir.read_requirements()?, unavailability.as_deref().unwrap_or_default());
     let verdict = verdict(&facts, &check, &problems);
     add_problems_of_history(&mut problems, &check, &events);
@@ -175,7 +176,7 @@ pub fn reload(dir: &RunDir, mut summary: Summary) -> anyhow::Result<Concluded> {
     // The caller may have read the summary from another place.
     summary.dir = dir.path().display().to_string();
     let run_metrics = metrics(&history, window(&events, &history));
-    summary.availability = unavailability(&plan, &events, &history).map(Availability::of);
+    summary.availability = unavailability(&plan, &events, &*requests(dir, &history)?).map(Availability::of);
     let packets = relevant_packets(dir, &summary, &events);
     Ok(Concluded {
         summary,

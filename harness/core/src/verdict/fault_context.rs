@@ -10,6 +10,9 @@ use super::metrics::end_ns;
 use crate::artifacts::FaultSpan;
 use crate::plan::FaultKind;
 
+/// As many as a diagnosis lists.
+const CANDIDATES_MAX: usize = 8;
+
 /// The faults that a headline names.
 #[derive(Debug, Default)]
 pub(super) struct FaultContext {
@@ -78,6 +81,29 @@ impl FaultContext {
         FaultContext { text: text + ".", starts_ns: named.map(FaultSpan::asked_ns).collect() }
     }
 
+    /// Lists the faults that may have caused a failure which only a check after all of them shows. Their order says
+    /// nothing about that, so the most destructive ones are named.
+    pub(super) fn of_final_check(spans: &[FaultSpan]) -> FaultContext {
+        let mut named = Vec::from_iter(spans);
+        named.sort_by_key(|span| destructiveness(span));
+        named.truncate(CANDIDATES_MAX);
+        named.sort_by_key(|span| span.asked_ns());
+        let list =
+            Vec::from_iter(named.iter().map(|span| format!("{} at {}", span.name, moment(span.asked_ns()))));
+        let mut list = list.join(", ");
+        if spans.len() > named.len() {
+            list += &format!(", and {} more", spans.len() - named.len());
+        }
+        let text = match spans.len() {
+            0 => String::new(),
+            1 => format!("`ordeal shrink` shows whether the only fault is the cause: {list}."),
+            count => format!(
+                "Any of the {count} faults may be the cause, and `ordeal shrink` finds which: {list}."
+            ),
+        };
+        FaultContext { text, starts_ns: named.into_iter().map(FaultSpan::asked_ns).collect() }
+    }
+
     /// Returns a sentence, followed by those on the faults.
     pub(super) fn after(&self, sentence: &str) -> String {
         format!("{sentence} {}", self.text).trim_end().to_owned()
@@ -122,6 +148,16 @@ pub(super) mod tests {
             vec![Evidence { asked_ns: ns, applied_ns: ns, verified_ns: ns, proof: "seen".to_owned() }]
         });
         FaultSpan { fault: 0, kind, name: name.to_owned(), links: [].into(), began, undone }
+    }
+
+    #[test]
+    fn a_final_check_names_the_most_destructive_faults_in_order() {
+        let mut spans =
+            Vec::from_iter((1..10).map(|at| span(FaultKind::Pause, "pause n2", at * 1_000, 10_000)));
+        spans.push(span(FaultKind::Kill, "kill n1", 20_000, 21_000));
+        let FaultContext { text, starts_ns } = FaultContext::of_final_check(&spans);
+        assert_eq!(starts_ns, [1, 2, 3, 4, 5, 6, 7, 20].map(|second| second * 1_000_000_000));
+        assert!(text.ends_with("kill n1 at 20.000 s, and 2 more."), "{text}");
     }
 
     #[test]

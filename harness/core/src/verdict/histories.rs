@@ -28,7 +28,7 @@ pub struct RunHistory {
     /// `None` if the workload has a checker of its own.
     pub model: Option<ModelKind>,
     strictness: Strictness,
-    final_from_ns: u64,
+    pub(super) final_from_ns: u64,
 }
 
 /// Returns the record of a run with these workloads.
@@ -117,7 +117,12 @@ impl RunHistory {
 
     /// Like [`RunHistory::rows`], with the whole values of the `cited` operations.
     pub(crate) fn rows_citing(&self, cited: &[u64]) -> anyhow::Result<Vec<Row>> {
-        self.recording.rows(self.model.as_ref().is_some_and(ModelKind::is_transactional), cited)
+        let mut rows =
+            self.recording.rows(self.model.as_ref().is_some_and(ModelKind::is_transactional), cited)?;
+        for row in rows.iter_mut().filter(|_| self.record.workload == commands::WORKLOAD) {
+            row.result = commands::error_line(&row.result);
+        }
+        Ok(rows)
     }
 
     /// Runs the workload's own checker, or returns `None` if this process does not have that workload.

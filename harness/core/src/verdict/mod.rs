@@ -18,6 +18,8 @@ pub(crate) mod kind_counts;
 mod merge;
 mod metrics;
 mod rare;
+#[expect(clippy::missing_errors_doc, reason = "exported only by `internal`")]
+pub(crate) mod requests;
 mod require;
 mod roles;
 mod rules;

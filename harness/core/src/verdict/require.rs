@@ -2,7 +2,8 @@
 
 use std::cmp::Reverse;
 
-use crate::artifacts::{FaultUnavailability, Metric, Requirement, percent};
+use super::weak::weakness;
+use crate::artifacts::{Coverage, FaultUnavailability, Metric, Requirement, Summary, Weakness, percent};
 use crate::plan::seconds;
 
 /// The result of checking availability requirements.
@@ -23,8 +24,7 @@ pub fn required(requirements: &[Requirement], faults: &[FaultUnavailability]) ->
         let mut measured: Vec<(u64, &FaultUnavailability)> =
             about.filter_map(|fault| Some((fault.absence.number(requirement.figure)?, fault))).collect();
         if measured.is_empty() {
-            let line = format!("--require {requirement} was not tested: no fault has this metric");
-            required.untested.push(line);
+            required.untested.push(untested(requirement));
             continue;
         }
         // The worst comes first, and ties go to the earliest.
@@ -35,6 +35,32 @@ pub fn required(requirements: &[Requirement], faults: &[FaultUnavailability]) ->
         }
     }
     required
+}
+
+/// Returns the weakness of a run that has met its requirements without measuring them.
+pub(super) fn unmeasured(coverage: &Coverage, summary: &Summary) -> Option<Weakness> {
+    const KIND: &str = "unmeasured-availability";
+    let requirements = summary.run_dir().read_requirements().ok().filter(|all| !all.is_empty())?;
+    if coverage.commands.as_ref().is_some_and(|commands| commands.harmless_exit_code.is_none()) {
+        let reason = "--require measured nothing, because the commands cannot report a failed request";
+        return Some(weakness(
+            KIND,
+            reason,
+            "`harmless_exit_code = 75` in [commands], and exit with 75 after one",
+        ));
+    }
+    let is_measured = |requirement: &Requirement| {
+        let mut kinds = summary.availability.iter().flat_map(|availability| &availability.worst);
+        kinds.any(|worst| {
+            requirement.is_about(worst.kind) && worst.absence.number(requirement.figure).is_some()
+        })
+    };
+    let first = requirements.iter().find(|requirement| !is_measured(requirement))?;
+    Some(weakness(KIND, untested(first), "a longer --time, or more operations before each fault"))
+}
+
+fn untested(requirement: &Requirement) -> String {
+    format!("--require {requirement} was not tested: no fault has this metric")
 }
 
 /// Describes a violated requirement by its worst fault.

@@ -55,6 +55,8 @@ pub(crate) fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Conclud
         no_victim(coverage, &run.summary),
         unreadable_assertions(coverage),
         incomplete_assertions(coverage),
+        super::require::unmeasured(coverage, &run.summary),
+        closed_client_port(coverage),
     ]
     .into_iter()
     .flatten()
@@ -168,14 +170,27 @@ fn unfinished_commands(coverage: &Coverage, time: &str) -> Option<Weakness> {
         }
         false => format!("{time}, or a longer `timeout` in [commands]"),
     };
+    let lack = match coverage.commands.as_ref()?.harmless_exit_code {
+        Some(_) => "never succeeded",
+        None => "never ran to the end",
+    };
     (!names.is_empty())
-        .then(|| weakness("unfinished-commands", format!("never ran to the end: {}", names.join(", ")), hint))
+        .then(|| weakness("unfinished-commands", format!("{lack}: {}", names.join(", ")), hint))
 }
 
 fn early_commands(coverage: &Coverage) -> Option<Weakness> {
     let hint = "a health check that passes after the set-up, or a longer `start_timeout`";
     let reason = "the commands began before set-up was complete";
     coverage.commands.as_ref()?.began_early.then(|| weakness("early-commands", reason, hint))
+}
+
+fn closed_client_port(coverage: &Coverage) -> Option<Weakness> {
+    let roles = coverage.roles_without_client_port.join(", ");
+    (!roles.is_empty()).then(|| {
+        let reason =
+            format!("clients were sent to {roles}, where nothing listens on the inherited client port");
+        weakness("closed-client-port", reason, "`ports = {}` for a role that serves no clients")
+    })
 }
 
 fn no_victim(coverage: &Coverage, summary: &Summary) -> Option<Weakness> {

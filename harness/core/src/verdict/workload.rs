@@ -13,6 +13,7 @@ use ordeal_history::{
 };
 
 use super::check::{anomalies, full_stop, named_record};
+use super::fault_context::FaultContext;
 use super::histories::{self, RunHistory};
 use super::history_check::{HistoryCheck, check_history};
 use super::impact::Impact;
@@ -220,7 +221,7 @@ fn check_one(
         (None, None) if history.recording.is_empty() => {
             of_analysis(Analysis::new(Verdict::Valid, "no operations"), History::default(), spans, None)
         }
-        (None, None) => of_analysis(history.own_analysis(own)?, outline(&history.rows()?), spans, None),
+        (None, None) => of_own_checker(history, own, spans)?,
     };
     check.needs_whole_run = !history.record.key_value;
     check.result.completed.insert(history.record.workload.clone(), check.checked.report.counts.ok);
@@ -258,6 +259,30 @@ fn of_keys(checked: HistoryCheck, spans: &[FaultSpan], final_from_ns: Option<u64
     let mut check = RunCheck::new(checked, anomalies, headline, keys);
     check.result.linearizability = true;
     RunCheck { impact, counts, ..check }
+}
+
+/// A violation that only final operations show, such as a failed `finally_` command, points to no fault in particular.
+fn of_own_checker(
+    history: &RunHistory,
+    own: Option<OwnResult>,
+    spans: &[FaultSpan],
+) -> anyhow::Result<RunCheck> {
+    let analysis = history.own_analysis(own)?;
+    let operations = outline(&history.rows()?);
+    let is_final =
+        |id: &u64| operations.operation(OpId(*id)).is_some_and(|it| it.invoked_ns >= history.final_from_ns);
+    if analysis.counterexample.is_empty() || !analysis.counterexample.iter().all(is_final) {
+        return Ok(of_analysis(analysis, operations, spans, None));
+    }
+    let mut check = of_analysis(analysis, operations, &[], None);
+    if let (Some(anomaly), Some(impact)) = (check.anomalies.first_mut(), &mut check.impact) {
+        let faults = FaultContext::of_final_check(spans);
+        anomaly.sentence = faults.after(&anomaly.sentence);
+        check.headline.clone_from(&anomaly.sentence);
+        impact.lead = anomaly.clone();
+        impact.fault_starts_ns = faults.starts_ns;
+    }
+    Ok(check)
 }
 
 /// With `final_from_ns`, the history has the values of its operations and not only their outline.

@@ -65,6 +65,8 @@ pub struct Operation {
     pub node: Option<String>,
     /// Whether it is a final read.
     pub is_final: bool,
+    /// Whether its error does not count against the system.
+    pub(crate) is_error_expected: bool,
 }
 
 impl Recording {
@@ -166,6 +168,7 @@ fn read(path: &Path) -> anyhow::Result<Vec<Operation>> {
                 returned_ns: None,
                 node: None,
                 is_final: line["final?"] == true,
+                is_error_expected: false,
             });
             continue;
         }
@@ -176,6 +179,7 @@ fn read(path: &Path) -> anyhow::Result<Vec<Operation>> {
             Some("fail") => (Completion::Failed(error), Some(time_ns)),
             _ => (Completion::Unknown(error), None),
         };
+        operation.is_error_expected = line["excused?"] == true;
         operation.node = line["node"].as_str().map(str::to_owned);
     }
     Ok(operations)

@@ -13,7 +13,7 @@ use std::time::Instant;
 use clap::Args;
 use ordeal_harness_core::internal::spec::check_measurable;
 use ordeal_harness_core::internal::{
-    counts_of_report, diagnose, diagnosis, examine_analysis, millis, recorded,
+    counts_of_report, diagnose, diagnosis, examine_analysis, millis, recorded, requests as requests_of,
 };
 use ordeal_history::check::isolation::IsolationReport;
 use ordeal_history::check::{self, Analysis};
@@ -285,7 +285,8 @@ fn check(args: &CheckArgs, what: &str, subject: &Subject) -> Result<Checked, Fai
             check::Checked::Other(analysis) => {
                 let mut requests = RequestLog::default();
                 if let Some((run, shards)) = run.zip(shards) {
-                    requests.add(&recorded(run).map_err(input_error)?.0, shards);
+                    let (history, _) = recorded(run).map_err(input_error)?;
+                    requests.add(&*requests_of(run, &history).map_err(input_error)?, shards);
                 }
                 let failed = subject.run.as_ref().filter(|_| analysis.verdict == Verdict::Invalid);
                 let examined =

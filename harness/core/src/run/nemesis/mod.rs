@@ -66,7 +66,10 @@ impl Run<'_> {
             });
             let watched = self.watch(cluster, clients, start, &over);
             self.session.stop.set();
-            let ended = faults.join().unwrap_or_else(|_| vec![None]);
+            let ended = cluster
+                .waits
+                .during("the last fault to end", || faults.join())
+                .unwrap_or_else(|_| vec![None]);
             watched?;
             let mut pending = None;
             for ended in ended {

@@ -24,10 +24,12 @@ const POLLS_MIN: u32 = 5;
 impl Check<'_> {
     /// Waits until a new cluster serves, and notes what its nodes can do.
     pub(in crate::run) fn take_baseline(mut self) -> anyhow::Result<()> {
+        let wait = self.cluster.waits.begin("the cluster to take a write");
         self.state.probes.connect(self.cluster, self.run.spec.settings(), Duration::ZERO)?;
         let (nodes, limit) = (self.cluster.nodes(), self.run.stall_limit(self.cluster));
         let serves = self.poll_until(nodes, nodes, limit, |check| check.survey.takes_writes);
         ensure!(serves || (self.give_up)(), "the cluster does not serve within {} s", limit.as_secs());
+        wait.set("each node to answer its probes");
         // A node that caches the first value for ever must not pass for one that shows new writes.
         self.survey = self.state.probes.renew_marker(&self.survey);
         let (began, (least, most)) = (Instant::now(), self.baseline_times());
@@ -60,7 +62,14 @@ impl Check<'_> {
                 clients.writes() == 0 && self.since.elapsed() < BASELINE_TIME + self.cluster.start_time;
             !awaits_write && nodes.iter().all(is_settled)
         };
+        let wait = self.cluster.waits.begin("the first answers to the clients");
         while !is_sampled() && self.since.elapsed() < most && !(self.give_up)() {
+            if let Some(node) = nodes
+                .iter()
+                .find(|&&node| matches!(service.sample(node), Sample::Doubtful | Sample::TooSmall))
+            {
+                wait.set(&format!("{node} to answer enough requests before the first fault"));
+            }
             self.pause();
         }
         // A workload that is not built in may run out of writes that can succeed.

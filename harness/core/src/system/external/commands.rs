@@ -125,6 +125,11 @@ impl ExternalSystem {
         self.file.commands.as_ref().and_then(|it| it.timeout).map_or(TIMEOUT, |timeout| timeout.0)
     }
 
+    /// Returns the code with which a command under faults reports a request that has merely failed.
+    pub(crate) fn harmless_exit_code(&self) -> Option<i32> {
+        self.file.commands.as_ref()?.harmless_exit_code
+    }
+
     /// Returns the templates from which a run draws one. Each has a command that runs under faults.
     pub(crate) fn templates(&self) -> anyhow::Result<Templates> {
         let mut templates = self.all_templates()?;

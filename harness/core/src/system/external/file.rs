@@ -167,6 +167,8 @@ pub(super) struct CommandsSpec {
     /// The directory of those that run on the host.
     pub(super) dir: Option<String>,
     pub(super) timeout: Option<Timeout>,
+    /// With this code, a command under faults says that its request failed and that nothing is wrong.
+    pub(super) harmless_exit_code: Option<i32>,
     #[serde(default)]
     pub(super) env: BTreeMap<String, Scalar>,
 }
@@ -403,6 +405,11 @@ impl SystemFile {
             ensure!(
                 commands.timeout.is_none_or(|timeout| !timeout.0.is_zero()),
                 "[commands]: `timeout` is zero"
+            );
+            ensure!(
+                commands.harmless_exit_code.is_none_or(|code| (1..=125).contains(&code)),
+                "[commands]: `harmless_exit_code` must be 1 to 125\n\
+                 hint: a shell uses the higher codes for signals and missing programs; 75 is a common choice"
             );
             ensure!(
                 !self.workload.contains_key(commands::WORKLOAD),

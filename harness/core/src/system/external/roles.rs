@@ -94,6 +94,7 @@ pub(super) struct Table {
     pub(super) is_job: bool,
     /// Whether `faults` was written for this role, rather than for several.
     has_own_faults: bool,
+    pub(super) has_own_ports: bool,
     after: BTreeMap<String, Condition>,
 }
 
@@ -230,8 +231,9 @@ impl Layout {
                 let found = found.unwrap_or_else(|| self.members(name).collect());
                 ensure!(
                     !found.is_empty(),
-                    "role {}: `after` names {name:?}, which is no role or host",
-                    table.role
+                    "role {}: `after` names {name:?}, which is no role or host\nhint: {}",
+                    table.role,
+                    self.suggest_role(name)
                 );
                 ensure!(
                     condition != Condition::Finished || found.iter().all(|&other| self.table(other).is_job),
@@ -251,6 +253,19 @@ impl Layout {
         let names = Vec::from_iter(waiting.iter().map(|id| self.nodes[id].names[0].as_str())).join(", ");
         ensure!(names.is_empty(), "these wait for each other in a circle, or for one in it: {names}");
         Ok(())
+    }
+
+    /// Returns the hint for a name that is no role.
+    fn suggest_role(&self, name: &str) -> String {
+        if name == self.tables[0].file.name {
+            return format!(
+                "that is the name of the system. Once there are roles, the top level is no node and only holds their \
+                 defaults, so add a role named {name:?}"
+            );
+        }
+        let mut roles = Vec::from_iter(self.tables.iter().map(|table| table.role.as_str()));
+        roles.dedup();
+        format!("the roles are {}", roles.join(", "))
     }
 }
 
@@ -396,8 +411,14 @@ fn tables(file: &SystemFile, here: &Path) -> anyhow::Result<Vec<(Table, u32)>> {
     let base = SystemFile { roles: Vec::new(), ..file.clone() };
     if file.roles.is_empty() {
         let has_own_faults = base.faults.is_some();
-        let table =
-            Table { role: String::new(), file: base, is_job: false, has_own_faults, after: BTreeMap::new() };
+        let table = Table {
+            role: String::new(),
+            file: base,
+            is_job: false,
+            has_own_faults,
+            has_own_ports: true,
+            after: BTreeMap::new(),
+        };
         return Ok(vec![(table, NODE_MAX)]);
     }
     let mut tables = Vec::new();
@@ -423,7 +444,14 @@ fn tables(file: &SystemFile, here: &Path) -> anyhow::Result<Vec<(Table, u32)>> {
         let is_alone = file.roles.iter().all(|other| other.once || other.name == role.name);
         let has_own_faults = role.faults.is_some() || (is_alone && file.faults.is_some());
         let after = role.after.clone();
-        let table = Table { role: role.name.clone(), file: own, is_job: role.once, has_own_faults, after };
+        let table = Table {
+            role: role.name.clone(),
+            file: own,
+            is_job: role.once,
+            has_own_faults,
+            has_own_ports: role.ports.is_some(),
+            after,
+        };
         tables.push((table, count));
     }
     tables.retain(|(_, count)| *count > 0);

@@ -1,5 +1,6 @@
 //! The parts of a node's start that a system file decides: its files, its steps, its order and its ports.
 
+use std::collections::BTreeSet;
 use std::fs::{self, File};
 use std::net::{IpAddr, SocketAddr, TcpStream};
 use std::path::{Path, PathBuf};
@@ -99,6 +100,18 @@ impl ExternalSystem {
 
     pub(crate) fn has_ports(&self, node: NodeId) -> bool {
         !self.file_of(node).ports.is_empty()
+    }
+
+    pub(crate) fn ports(&self, node: NodeId) -> BTreeSet<u16> {
+        self.file_of(node).ports.values().map(|port| port.get()).collect()
+    }
+
+    /// Returns the port at which a node gets requests, if only the top level of a file with several roles declares it.
+    pub(crate) fn inherited_client_port(&self, node: NodeId) -> Option<u16> {
+        let table = self.layout.table(node);
+        let is_inherited = !table.has_own_ports && self.layout.roles().len() > 1;
+        let port = table.file.ports.get("client").filter(|_| is_inherited && !self.runs_commands())?;
+        Some(port.get())
     }
 
     /// Returns whether a node has to show anything to be ready.

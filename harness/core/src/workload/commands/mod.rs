@@ -2,6 +2,7 @@
 //!
 //! A run draws one [`Template`]. `schedule` decides when its commands run, and `runner` runs and records each. A
 //! command that exits with 0 is `ok`, one that Ordeal or a fault has killed is unknown, and any other has failed.
+//! A failure is a violation, unless the command has declared it harmless by its exit code.
 
 mod runner;
 mod schedule;
@@ -88,7 +89,7 @@ impl Checker for Commands {
     fn check(&self, history: &Recording) -> anyhow::Result<Analysis> {
         let operations = history.operations()?;
         let failed = Vec::from_iter(operations.iter().filter_map(|it| match &it.completion {
-            Completion::Failed(error) => Some((it, Vec::from_iter(error.lines()))),
+            Completion::Failed(error) if !it.is_error_expected => Some((it, Vec::from_iter(error.lines()))),
             _ => None,
         }));
         if !failed.is_empty() {
@@ -102,7 +103,14 @@ impl Checker for Commands {
         });
         let succeeded = Vec::from_iter(operations.iter().filter(|it| it.completion.is_ok()));
         let has_driver = operations.iter().any(|operation| is_kind(operation, Kind::is_driver));
-        Ok(match unfinished {
+        let is_request =
+            |it: &Operation| is_kind(it, if has_driver { Kind::is_driver } else { Kind::runs_under_faults });
+        let refused = operations.iter().find_map(|it| match &it.completion {
+            Completion::Failed(error) if is_request(it) => Some(format!("{} failed with {error}", it.op.f)),
+            _ => None,
+        });
+        let refused = refused.filter(|_| !succeeded.iter().any(|it| is_request(it)));
+        Ok(match unfinished.or(refused.map(|first| format!("no request succeeded; {first}"))) {
             Some(reason) => Analysis::new(Verdict::Unknown, &reason),
             None if has_driver && !succeeded.iter().any(|it| is_kind(it, Kind::is_driver)) => {
                 Analysis::new(Verdict::Unknown, "no driver command ran to its end; see `ordeal logs`")
@@ -129,6 +137,14 @@ pub(crate) fn symptom(operation: &Operation) -> Option<String> {
     let status = lines.next()?.split(DETAIL).next()?;
     let last = lines.next_back().map(|line| format!("{DETAIL}{line}")).unwrap_or_default();
     Some(format!("command {} failed with {status}{last}", operation.op.f))
+}
+
+/// Returns the error of a command on one line: its cause, and then its lines of output.
+pub(crate) fn error_line(error: &str) -> String {
+    const SEPARATOR: &str = " | ";
+    let Some((cause, output)) = error.split_once('\n') else { return error.to_owned() };
+    let separator = if cause.contains(DETAIL) { SEPARATOR } else { DETAIL };
+    format!("{cause}{separator}{}", output.replace('\n', SEPARATOR))
 }
 
 /// Takes the failed commands, each with its cause and then its last lines of output.

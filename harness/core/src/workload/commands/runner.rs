@@ -20,6 +20,8 @@ use crate::system::external::commands::{Kind, TestCommand};
 use crate::system::sdk::Collector;
 use crate::system::sdk::tail::Tail;
 use crate::system::{ExternalSystem, printable, quote_tail, stack_trace};
+use crate::terminal::waits::Waits;
+use crate::text::head;
 use crate::threads::Lock;
 use crate::workload::journal::Sender;
 use crate::workload::{Observers, Part};
@@ -29,6 +31,8 @@ const POLL_BOUNDS: (Duration, Duration) = (Duration::from_millis(1), Duration::f
 const LINE_BYTES_MAX: usize = 16 << 10;
 /// The lines of each stream that the history keeps of a failed command.
 const LAST_LINES: usize = 10;
+/// What it keeps of the last line after a harmless failure, of which an outage has thousands.
+const HARMLESS_CHARS_MAX: usize = 200;
 /// The lines that are searched for a stack trace.
 const TRACE_LINES_MAX: usize = 2_000;
 /// A command may end this long before the harness learns of the fault or the signal that ended it.
@@ -47,6 +51,7 @@ pub(crate) struct Surroundings {
     /// The working directory of the commands that run on the host.
     pub(crate) dir: PathBuf,
     pub(crate) can_stop_faults: bool,
+    pub(crate) waits: Waits,
 }
 
 pub(super) struct Runner {
@@ -68,6 +73,13 @@ pub(super) struct Lane {
     number: usize,
     /// Its name in the history, which changes after an unknown outcome.
     process: u64,
+}
+
+/// How a command that was started has ended.
+enum Ending {
+    /// It exited with the code that stands for a failed request. The text is its error.
+    Harmless(String),
+    Other(Completion),
 }
 
 /// Returns why a command must be killed, if it must.
@@ -99,6 +111,10 @@ impl Runner {
         &self.surroundings.system
     }
 
+    pub(super) fn waits(&self) -> &Waits {
+        &self.surroundings.waits
+    }
+
     /// Returns whether a command can start now.
     pub(super) fn can_run(&self, command: &TestCommand) -> bool {
         command.node.is_none_or(|node| {
@@ -124,7 +140,13 @@ impl Runner {
             *next_id - 1
         };
         let label = format!("#{id} {}", command.name);
-        let result = self.execute(command, &label, deadline);
+        let ending = self.execute(command, &label, deadline);
+        let is_harmless = matches!(ending, Ok(Ending::Harmless(_)));
+        let sender = Sender { is_error_expected: is_harmless, ..sender };
+        let result = ending.map(|ending| match ending {
+            Ending::Harmless(error) => Completion::Failed(error),
+            Ending::Other(completion) => completion,
+        });
         let completion = match &result {
             Ok(completion) => completion.clone(),
             Err(_) => Completion::Unknown("could not be started".to_owned()),
@@ -150,12 +172,7 @@ impl Runner {
         })
     }
 
-    fn execute(
-        &self,
-        command: &TestCommand,
-        label: &str,
-        deadline: Deadline<'_>,
-    ) -> anyhow::Result<Completion> {
+    fn execute(&self, command: &TestCommand, label: &str, deadline: Deadline<'_>) -> anyhow::Result<Ending> {
         let Surroundings { collector, process_of, is_interrupted, log, dir, can_stop_faults, .. } =
             &self.surroundings;
         let group = command.node.map_or("host".to_owned(), |node| node.to_string());
@@ -202,10 +219,20 @@ impl Runner {
             read(true);
             collector.release(&outlet);
         }
+        let unknown = |reason: String| Ok(Ending::Other(Completion::Unknown(reason)));
+        let harmless = self.system().harmless_exit_code().filter(|_| command.kind.runs_under_faults());
         let status = match ending {
-            Ok(_) if has_succeeded => return Ok(Completion::Ok(Value::Null)),
+            Ok(_) if has_succeeded => return Ok(Ending::Other(Completion::Ok(Value::Null))),
+            Ok(WaitStatus::Exited(_, code)) if Some(code) == harmless => {
+                let last = streams.iter().rev().find_map(|(_, lines)| lines.back());
+                let last = last.map(|line| format!("{DETAIL}{}", head(line, HARMLESS_CHARS_MAX)));
+                return Ok(Ending::Harmless(format!(
+                    "the harmless exit code {code}{}",
+                    last.unwrap_or_default()
+                )));
+            }
             Ok(status) => status,
-            Err(reason) => return Ok(Completion::Unknown(reason)),
+            Err(reason) => return unknown(reason),
         };
 
         let was_signalled = !matches!(status, WaitStatus::Exited(_, ..128));
@@ -214,10 +241,10 @@ impl Runner {
         let until = Instant::now() + NOTICE_DELAY * u32::from(was_signalled || is_exposed);
         loop {
             if is_interrupted() {
-                return Ok(Completion::Unknown("ended while the run was interrupted".to_owned()));
+                return unknown("ended while the run was interrupted".to_owned());
             } else if let Some(node) = command.node.filter(|_| pid() != container || container == Some(None))
             {
-                return Ok(Completion::Unknown(format!("ended with its node, {node}")));
+                return unknown(format!("ended with its node, {node}"));
             } else if Instant::now() >= until {
                 break;
             }
@@ -232,13 +259,13 @@ impl Runner {
         let trace = stack_trace::summary(&last_lines(TRACE_LINES_MAX));
         let trace = trace.map(|trace| format!("{DETAIL}{trace}")).unwrap_or_default();
         let is_ours = output.lines().last().is_some_and(|line| line.starts_with("ordeal lab-exec: "));
-        Ok(Completion::Failed(match status {
+        Ok(Ending::Other(Completion::Failed(match status {
             WaitStatus::Exited(_, code) if is_ours || [126, 127].contains(&code) => {
                 bail!("it exited with {code}, so a program could not be started{}", quote_tail(&output))
             }
             WaitStatus::Exited(_, code) => format!("exit code {code}{trace}{output}"),
             WaitStatus::Signaled(_, signal, _) => format!("{signal}{trace}{output}"),
             status => bail!("unexpected status {status:?}"),
-        }))
+        })))
     }
 }

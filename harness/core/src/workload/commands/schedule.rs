@@ -147,7 +147,9 @@ impl Stopped for CommandClients {
             true => shared.runner.system().command_timeout(),
             false => GRACE,
         };
+        let wait = shared.runner.waits().begin("the running commands to end");
         while !self.threads.iter().all(JoinHandle::is_finished) && since.elapsed() < limit() && !give_up() {
+            wait.set(&format!("the running commands to end, for up to {:?}", limit()));
             std::thread::sleep(TICK);
         }
         let mut lane = self.end()?.swap_remove(0);
@@ -227,6 +229,8 @@ impl Shared {
         give_up: &dyn Fn() -> bool,
     ) -> anyhow::Result<Completion> {
         let (since, limit) = (Instant::now(), self.runner.system().command_timeout());
+        let _wait =
+            self.runner.waits().begin(&format!("the command {} to end, for up to {limit:?}", command.name));
         while !self.runner.can_run(command) && since.elapsed() < CONTAINER_START_MAX && !give_up() {
             std::thread::sleep(TICK);
         }
