@@ -149,7 +149,6 @@ fn a_role_that_inherits_the_client_port_and_does_not_listen_is_named() {
     let (top, _) = ROLES.split_once("[[role]]").unwrap();
     let roles = r#"
 ports = { client = 4000 }
-start_timeout = "10s"
 [[role]]
 name = "db"
 process = [{ command = ["python3", "{{ here }}/server.py", "--ip={{ ip }}", "--port=4000", "--primary={{ ip }}"] }]

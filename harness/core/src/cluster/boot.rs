@@ -37,8 +37,8 @@ struct Boot<'a> {
 struct Obstacle {
     /// Completes "waiting for".
     subject: String,
-    /// The error, if the start times out.
-    error: String,
+    /// The error if the start times out, or `None` for a wait that ends by itself.
+    error: Option<String>,
 }
 
 /// A job that runs. Dropping it kills it.
@@ -85,10 +85,14 @@ pub(super) fn start_all(
         if let Some(first) = obstacles.first() {
             wait.set(&first.subject);
         }
+        let error = match obstacles.is_empty() {
+            true => Some("the nodes wait for each other"),
+            false => obstacles.iter().find_map(|obstacle| obstacle.error.as_deref()),
+        };
         if boot.reached != before {
             progress = Instant::now();
-        } else if progress.elapsed() >= system.start_timeout() {
-            bail!("{}", obstacles.first().map_or("the nodes wait for each other", |first| &first.error));
+        } else if let Some(error) = error.filter(|_| progress.elapsed() >= system.start_timeout()) {
+            bail!("{error}");
         } else {
             std::thread::sleep(READY_INTERVAL);
         }
@@ -128,10 +132,7 @@ impl Boot<'_> {
         }
         if let Some(ports) = self.ports.get_mut(&node) {
             if let Some(subject) = ports.poll(self.cluster, system) {
-                return Some(Obstacle {
-                    error: format!("the start timed out while waiting for {subject}"),
-                    subject,
-                });
+                return Some(Obstacle { subject, error: None });
             }
             self.advanced = self.advanced.max(ports.progress);
         } else if let Err(reason) = system.check_ready(node, || process.output()) {
@@ -147,7 +148,10 @@ impl Boot<'_> {
                 self.cluster.log_file(node).display(),
                 inherited.unwrap_or_default()
             );
-            return Some(Obstacle { subject: format!("{label} to be ready: {reason:#}"), error });
+            return Some(Obstacle {
+                subject: format!("{label} to be ready: {reason:#}"),
+                error: Some(error),
+            });
         } else {
             self.advanced = Instant::now();
         }
@@ -167,7 +171,7 @@ impl Boot<'_> {
             let (timeout, tail) = (self.system.start_timeout(), quote_tail(&output()));
             let error =
                 format!("{label} did not finish within {timeout:?}{tail}\nhint: raise `start_timeout`");
-            return Ok(Some(Obstacle { subject: format!("{label} to finish"), error }));
+            return Ok(Some(Obstacle { subject: format!("{label} to finish"), error: Some(error) }));
         };
         if status.success() {
             self.jobs.remove(&node);
@@ -183,7 +187,7 @@ impl Boot<'_> {
         ensure!(self.system.tolerated_exits(node).0, failure);
         std::thread::sleep(RETRY_PAUSE);
         job.process = Job::spawn(self.system.version_of(node), node, &job.output)?;
-        Ok(Some(Obstacle { subject: format!("{label} to succeed"), error: failure }))
+        Ok(Some(Obstacle { subject: format!("{label} to succeed"), error: Some(failure) }))
     }
 }
 

@@ -58,7 +58,7 @@ impl PortWait {
             return None;
         }
         let limit = if self.closed.len() == self.declared { FIRST_PORT_TIME } else { FURTHER_PORT_TIME };
-        // The start must not time out over this.
+        // A node that needs this one must still have time to start.
         let limit = limit.min(system.start_timeout() / 2);
         let label = system.label(self.node);
         let ports = describe(&self.closed);

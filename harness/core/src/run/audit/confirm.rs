@@ -120,7 +120,7 @@ impl Run<'_> {
             return Ok(());
         }
         session.phase("audit")?;
-        session.screen.progress(|| "restarting copies of the disks".to_owned());
+        let _wait = session.screen.waits.begin("the audit, which restarts copies of the disks");
         session.recorder.sync()?;
         let give_up = || session.interrupt.is_requested();
         let original = Original::new(remains, &session.dir.history(), &give_up)?;

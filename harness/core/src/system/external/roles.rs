@@ -231,9 +231,9 @@ impl Layout {
                 let found = found.unwrap_or_else(|| self.members(name).collect());
                 ensure!(
                     !found.is_empty(),
-                    "role {}: `after` names {name:?}, which is no role or host\nhint: {}",
+                    "role {}: `after` names {name:?}, which is {}",
                     table.role,
-                    self.suggest_role(name)
+                    self.describe_unknown(name)
                 );
                 ensure!(
                     condition != Condition::Finished || found.iter().all(|&other| self.table(other).is_job),
@@ -255,17 +255,17 @@ impl Layout {
         Ok(())
     }
 
-    /// Returns the hint for a name that is no role.
-    fn suggest_role(&self, name: &str) -> String {
+    /// Explains a name that is neither a role nor a host.
+    fn describe_unknown(&self, name: &str) -> String {
         if name == self.tables[0].file.name {
             return format!(
-                "that is the name of the system. Once there are roles, the top level is no node and only holds their \
-                 defaults, so add a role named {name:?}"
+                "the name of the system, but with roles the top level is no node\n\
+                 hint: it only holds their defaults, so add a role named {name:?}"
             );
         }
         let mut roles = Vec::from_iter(self.tables.iter().map(|table| table.role.as_str()));
         roles.dedup();
-        format!("the roles are {}", roles.join(", "))
+        format!("no role or host\nhint: the roles are {}", roles.join(", "))
     }
 }
 
