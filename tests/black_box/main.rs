@@ -26,6 +26,7 @@ mod histories;
 mod imports;
 mod inspect;
 mod isolation;
+mod jobs;
 mod local_cluster;
 mod maelstrom;
 mod mapreduce;

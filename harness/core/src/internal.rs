@@ -20,6 +20,7 @@ pub use crate::problem::{LOG_BYTES_MAX, Problem, ProblemKind};
 pub use crate::report::page::{STYLE, html_around, html_filtered};
 pub use crate::run::amend::add_real_time_replay;
 pub use crate::run::commands::try_commands;
+pub use crate::run::jobs::try_jobs;
 pub use crate::run::monitor::invariants::InvariantMonitor;
 pub use crate::run::nemesis::action_error::ActionError;
 pub use crate::run::session::Session;

@@ -208,6 +208,9 @@ impl Subject {
     }
 
     fn check_own(&self, history: &RunHistory, run: &RunDir) -> Result<Analysis, Failure> {
+        if let Some(analysis) = history.analyze_jobs().map_err(input_error)? {
+            return Ok(analysis);
+        }
         let file = run.path().join(FILE_NAME);
         if self.runs_checker && file.exists() {
             super::system::load(&file.to_string_lossy(), &[])?;

@@ -77,7 +77,9 @@ impl TypedValueParser for AnyName {
 
     fn possible_values(&self) -> Option<Box<dyn Iterator<Item = PossibleValue> + '_>> {
         Some(Box::new(
-            registry::general().map(|builtin| PossibleValue::new(builtin.name).help(builtin.about)),
+            registry::general()
+                .chain(registry::OF_FILES)
+                .map(|builtin| PossibleValue::new(builtin.name).help(builtin.about)),
         ))
     }
 }

@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use ordeal_client::wire::{NodeId, ReadLevel};
 use ordeal_harness_core::internal::spec::{FileAdapter, Layer};
-use ordeal_harness_core::internal::{nanos, registry, trial, try_commands};
+use ordeal_harness_core::internal::{nanos, registry, trial, try_commands, try_jobs};
 use ordeal_history::models::{OpResult, Txn, TxnOp, TxnRet};
 use ordeal_history::{Answer, Call, Outcome};
 
@@ -111,6 +111,9 @@ fn check_cluster(
     for name in names {
         let entry = registry::find(&name, &capabilities)?;
         let run = || {
+            if entry.is_jobs() {
+                return try_jobs(system, cluster, &settings, dir);
+            }
             let mut count = 0;
             if entry.is_key_value() {
                 let (mut client, script) = (system.client(setup.clone())?, script(&name));

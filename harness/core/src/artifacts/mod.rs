@@ -11,6 +11,7 @@ mod events;
 pub(crate) mod fault_log;
 mod fault_table;
 mod incidents;
+pub(crate) mod jobs;
 mod logs;
 mod maelstrom;
 mod measure;

@@ -42,8 +42,13 @@ impl<'a> Node<'a> {
     pub(super) fn new(server: &'a Server, dir: &Path, interrupt: Interrupt) -> anyhow::Result<Node<'a>> {
         let lab = lab::open(LabKind::Kernel, &[NODE]).context("set up the network")?;
         let Server { settings, options, system, .. } = server;
+        let entry = registry::find(&options.workload_name(settings), &system.capabilities())?;
+        anyhow::ensure!(
+            !entry.is_jobs(),
+            "jobs cannot be crash-tested\nhint: use `ordeal run --faults power`"
+        );
         let driver = Driver {
-            entry: registry::find(&options.workload_name(settings), &system.capabilities())?,
+            entry,
             settings: settings.clone(),
             options: options.clone(),
             system: Arc::clone(system),

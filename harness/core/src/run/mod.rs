@@ -12,6 +12,7 @@ mod audit;
 mod capabilities;
 pub(crate) mod commands;
 mod fault_table;
+pub(crate) mod jobs;
 mod memory;
 pub(crate) mod monitor;
 pub mod nemesis;
@@ -105,6 +106,8 @@ struct Run<'a> {
     workloads: Vec<Entry>,
     monitor: Monitor,
     audit: Option<audit::Audit>,
+    /// Present if they are the workload.
+    jobs: Option<jobs::Jobs>,
     /// Set before the nodes start, if they can report assertions.
     collector: OnceLock<Arc<Collector>>,
     coverage: Mutex<Coverage>,
@@ -159,6 +162,7 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
     let speed = speed.map(|speed| SpeedRecord { factor: speed.factor(), ..SpeedRecord::default() });
     let run = Run {
         audit: audit::Audit::of(spec, &capabilities, choice.kind, session.origin),
+        jobs: workload.is_jobs().then(|| jobs::Jobs::of_session(&session)).transpose()?,
         session,
         spec,
         transport,

@@ -105,7 +105,7 @@ impl Run<'_> {
         self.coverage.locked().roles_without_client_port = cluster.roles_without_client_port();
         let mut result = self.recovery(cluster, None, &is_interrupted).take_baseline();
         if result.is_ok() && !is_interrupted() {
-            result = self.clients_and_faults(cluster, stats);
+            result = self.with_effects(|| self.clients_and_faults(cluster, stats));
         }
         // A server may not shut down while the probes are connected.
         *self.recovery.locked() = Default::default();
@@ -159,7 +159,7 @@ impl Run<'_> {
         self.transport.await_service(cluster, &is_over);
         session.phase("final reads")?;
         stats.keys_unread = cluster.waits.during("the final reads", || stopped.finish(&is_over))?;
-        if is_over() {
+        if !self.await_jobs(cluster, &is_over)? || is_over() {
             return Ok(());
         }
         if stats.keys_unread == 0 && !session.interrupt.is_requested() {
@@ -184,6 +184,7 @@ impl Run<'_> {
                 || session.has_problem(Cause::SetUp)
         };
         self.recovery(cluster, Some(clients), &give_up).sample_clients();
+        self.await_first_job(cluster, &give_up)?;
         clients.service.reset_outages();
         session.phase("clients")?;
         self.audit.iter().for_each(|audit| audit.begin(cluster, clients));
@@ -230,7 +231,7 @@ impl Run<'_> {
         Ok(true)
     }
 
-    fn longest_fault(&self) -> anyhow::Result<Duration> {
+    pub(super) fn longest_fault(&self) -> anyhow::Result<Duration> {
         let spans = spans(&self.session.dir.read_events()?);
         let lengths = spans.iter().filter_map(|span| span.undone_ns()?.checked_sub(span.applied_ns()));
         Ok(Duration::from_nanos(lengths.max().unwrap_or(0)))

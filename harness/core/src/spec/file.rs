@@ -16,7 +16,7 @@ use crate::node_id::NodeId;
 use crate::plan::{self, FaultKind, FaultSet, Options, Settings, WorkloadKind};
 use crate::rng::{Stream, derive, generator};
 use crate::run::commands::CommandTransport;
-use crate::system::external::{InvalidFile, PRESETS, SetError, SystemSummary};
+use crate::system::external::{InvalidFile, PRESETS, SetError, SystemSummary, jobs};
 use crate::system::{Capabilities, ExternalSystem, System};
 use crate::workload::registry;
 
@@ -37,6 +37,9 @@ const DEFAULT_FLAGS: [&str; 11] = [
 
 const COMMANDS_AT_ONCE: u32 = 6;
 const COMMANDS_PER_SECOND: u32 = 100;
+/// Workers run jobs far more slowly than a queue accepts them, and a backlog lengthens the final wait.
+const JOBS_PER_SECOND: u32 = 20;
+const JOB_CLIENTS: u32 = 4;
 
 /// A loaded system file. It serves one run.
 pub struct FileAdapter {
@@ -79,12 +82,15 @@ impl FileAdapter {
         Failure { cause, error }
     }
 
-    /// Selects a workload. If that is the one of commands, which are far heavier than requests, it adds their defaults.
+    /// Selects a workload. If that is the one of commands or jobs, which are far heavier than requests, it adds their defaults.
     pub fn fill_command_defaults(&self, workload: &str, layer: &mut Layer) {
         self.system.select_workload(workload);
         if self.system.runs_commands() {
             layer.overrides.clients.get_or_insert(COMMANDS_AT_ONCE);
             layer.overrides.rate.get_or_insert(COMMANDS_PER_SECOND);
+        } else if workload == jobs::WORKLOAD && self.system.takes_jobs() {
+            layer.overrides.clients.get_or_insert(JOB_CLIENTS);
+            layer.overrides.rate.get_or_insert(JOBS_PER_SECOND);
         }
     }
 

@@ -3,7 +3,7 @@
 
 use std::time::Duration;
 
-use anyhow::bail;
+use anyhow::{bail, ensure};
 use ordeal_history::check::Consistency;
 use ordeal_history::check::isolation::ConsistencyModel;
 
@@ -86,8 +86,13 @@ impl Layer {
         use Consistency::{Acknowledged, Durable, Sequential};
         use ConsistencyOptions::{Fixed, Isolation, Objects};
         let entry = registry::find(&self.workload_name(), capabilities)?;
+        ensure!(
+            !entry.is_jobs() || self.options.system.is_some(),
+            "the workload jobs needs a system with workers\nhint: name one with --system; see docs/workloads.md"
+        );
         for model in &self.options.consistency_models {
             let hint = match (entry.consistency_options(), model.consistency()) {
+                _ if entry.is_jobs() => "leave it out, and set `promise` in [jobs] of the system file",
                 (Some(Fixed), None | Some(Acknowledged | Durable | Sequential)) => {
                     "leave it out, or use --workload list-append or mixed"
                 }

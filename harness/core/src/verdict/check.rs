@@ -71,6 +71,10 @@ pub(super) fn named_record(
 
 /// Returns the faults that the sentence of an anomaly names.
 pub(super) fn faults_around(kind: &str, ids: &[u64], history: &History, spans: &[FaultSpan]) -> FaultContext {
+    // These name their own faults, because a job runs long after its operation has ended.
+    if super::jobs::KINDS.contains(&kind) {
+        return FaultContext::default();
+    }
     // The further operations of these kinds only support the proof, and may be much older.
     let count = if is_stale(kind) || MISSES.contains(&kind) { 2 } else { ids.len() };
     let operations = Vec::from_iter(ids.iter().take(count).filter_map(|id| history.operation(OpId(*id))));

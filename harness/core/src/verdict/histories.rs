@@ -8,9 +8,10 @@ use ordeal_history::display::{Row, printable, shortened};
 use ordeal_history::models::ModelKind;
 use ordeal_history::{Budget, Counts, Verdict};
 
+use super::jobs::{self, JobsCheck};
 use super::rules::Rules;
 use crate::artifacts::workload::{HistoryRecord, OwnResult, WORKLOAD_VERSION, WorkloadRecord};
-use crate::artifacts::{Event, RunDir};
+use crate::artifacts::{Event, RunDir, spans};
 use crate::op::Completion;
 use crate::system::Capabilities;
 use crate::workload::Recording;
@@ -27,6 +28,8 @@ pub struct RunHistory {
     pub recording: Recording,
     /// `None` if the workload has a checker of its own.
     pub model: Option<ModelKind>,
+    /// The run, if this is a history of the built-in workload `jobs`.
+    jobs_of: Option<RunDir>,
     strictness: Strictness,
     pub(super) final_from_ns: u64,
 }
@@ -72,7 +75,8 @@ pub fn of_run(dir: &RunDir, budget: &Budget) -> anyhow::Result<Vec<RunHistory>> 
             models.retain(|_| model == Some(ModelKind::SetFull));
         }
         let recording = Recording::new(path, record.key_value, models, *budget);
-        Ok(RunHistory { record, recording, model, strictness, final_from_ns })
+        let jobs_of = (at == 0 && dir.has_jobs()).then(|| dir.clone());
+        Ok(RunHistory { record, recording, model, jobs_of, strictness, final_from_ns })
     };
     record(dir)?.histories.into_iter().enumerate().map(history).collect()
 }
@@ -95,7 +99,14 @@ impl RunHistory {
     pub(crate) fn alone(entry: &Entry, recording: Recording, final_from_ns: u64) -> RunHistory {
         let record = record_of(std::slice::from_ref(entry)).histories.remove(0);
         let model = entry.workload().checker().model();
-        RunHistory { record, recording, model, strictness: Strictness::Standard, final_from_ns }
+        RunHistory {
+            record,
+            recording,
+            model,
+            jobs_of: None,
+            strictness: Strictness::Standard,
+            final_from_ns,
+        }
     }
 
     /// Returns the check of a built-in model, or `None` if there is no such model or no operation.
@@ -123,6 +134,16 @@ impl RunHistory {
             row.result = commands::error_line(&row.result);
         }
         Ok(rows)
+    }
+
+    /// Checks the workload `jobs`, or returns `None` for any other.
+    pub fn analyze_jobs(&self) -> anyhow::Result<Option<Analysis>> {
+        Ok(self.check_jobs()?.map(|check| check.analysis))
+    }
+
+    pub(super) fn check_jobs(&self) -> anyhow::Result<Option<JobsCheck>> {
+        let Some(dir) = &self.jobs_of else { return Ok(None) };
+        jobs::check(dir, &self.recording, &spans(&dir.read_events()?)).map(Some)
     }
 
     /// Runs the workload's own checker, or returns `None` if this process does not have that workload.

@@ -14,6 +14,7 @@ mod guarantees;
 pub(crate) mod histories;
 mod history_check;
 pub(crate) mod impact;
+pub(crate) mod jobs;
 pub(crate) mod kind_counts;
 mod merge;
 mod metrics;

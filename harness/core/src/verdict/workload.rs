@@ -82,7 +82,11 @@ pub fn examine_analysis(dir: &RunDir, path: &Path, analysis: &Analysis) -> Optio
         false => (outline(&recorded.rows().ok()?), None),
     };
     let (_, impact, counts) = examine(analysis, &history, &[], final_from_ns);
-    Some((impact?, counts))
+    let mut impact = impact?;
+    if let Ok(Some(jobs)) = recorded.check_jobs() {
+        jobs.locate(&mut impact);
+    }
+    Some((impact, counts))
 }
 
 /// Checks the transactions of a run again, for the cycles that a report draws.
@@ -221,7 +225,14 @@ fn check_one(
         (None, None) if history.recording.is_empty() => {
             of_analysis(Analysis::new(Verdict::Valid, "no operations"), History::default(), spans, None)
         }
-        (None, None) => of_own_checker(history, own, spans)?,
+        (None, None) => match history.check_jobs()? {
+            Some(jobs) => {
+                let mut check = of_analysis(jobs.analysis.clone(), outline(&history.rows()?), spans, None);
+                check.impact.iter_mut().for_each(|impact| jobs.locate(impact));
+                check
+            }
+            None => of_own_checker(history, own, spans)?,
+        },
     };
     check.needs_whole_run = !history.record.key_value;
     check.result.completed.insert(history.record.workload.clone(), check.checked.report.counts.ok);

@@ -13,7 +13,8 @@ pub struct Builtin {
     pub name: &'static str,
     /// A one-line description.
     pub about: &'static str,
-    pub(super) model: ModelKindOf,
+    /// `None` for `jobs`, whose check needs more than a history.
+    pub(super) model: Option<ModelKindOf>,
     /// The consistency models that it can be checked against.
     pub consistency_options: ConsistencyOptions,
     pub(super) generator: fn(&Setup) -> Box<dyn Generator>,
@@ -49,7 +50,7 @@ impl Builtin {
         Builtin {
             name,
             about,
-            model,
+            model: Some(model),
             consistency_options,
             generator,
             emulation: None,
@@ -69,6 +70,9 @@ impl Workload for Builtin {
     }
 
     fn checker(&self) -> Box<dyn Checker> {
-        Box::new((self.model)())
+        match self.model {
+            Some(model) => Box::new(model()),
+            None => Box::new(super::jobs::Jobs),
+        }
     }
 }

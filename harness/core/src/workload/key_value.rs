@@ -33,7 +33,7 @@ pub(super) const WORKLOADS: &[Builtin] = &[
     },
     Builtin {
         consistency_options: ConsistencyOptions::Isolation,
-        model: || ModelKind::ListAppend,
+        model: Some(|| ModelKind::ListAppend),
         ..workload("list-append", "Transactions that read and append to lists")
     },
 ];

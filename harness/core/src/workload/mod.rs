@@ -12,6 +12,7 @@ pub(crate) mod commands;
 mod counter;
 mod final_reads;
 mod ids;
+mod jobs;
 mod journal;
 mod key_value;
 pub(crate) mod key_workload;

@@ -28,6 +28,9 @@ const GENERAL: &[Builtin] = &[
     super::ids::WORKLOAD,
 ];
 
+/// Those that only a system file can have.
+pub const OF_FILES: &[Builtin] = &[super::jobs::WORKLOAD];
+
 static REGISTERED: Mutex<Vec<Arc<dyn Workload>>> = Mutex::new(Vec::new());
 
 /// A workload that was found by name.
@@ -64,6 +67,11 @@ impl Entry {
         self.builtin().is_some_and(|builtin| builtin.is_key_value)
     }
 
+    /// Returns whether this is the built-in `jobs`, and not a user's workload with that name.
+    pub fn is_jobs(&self) -> bool {
+        self.builtin().is_some_and(|builtin| builtin.name == super::jobs::WORKLOAD.name)
+    }
+
     pub(crate) fn builtin(&self) -> Option<&Builtin> {
         if let Entry::Builtin(builtin) = self { Some(builtin) } else { None }
     }
@@ -94,9 +102,10 @@ pub fn find(name: &str, system: &Capabilities) -> anyhow::Result<Entry> {
         return Ok(Entry::Custom(Arc::clone(workload)));
     }
     let calls = key_value::WORKLOADS.iter().filter(|it| system.guarded_transactions || it.name != "bank");
-    let found = calls.chain(GENERAL).chain(maelstrom::WORKLOADS).find(|builtin| builtin.name == name);
+    let found =
+        calls.chain(GENERAL).chain(OF_FILES).chain(maelstrom::WORKLOADS).find(|builtin| builtin.name == name);
     found.copied().map(Entry::Builtin).with_context(|| {
-        let names = Vec::from_iter(general().map(|builtin| builtin.name)).join(", ");
+        let names = Vec::from_iter(general().chain(OF_FILES).map(|builtin| builtin.name)).join(", ");
         format!("unknown workload `{}`\nhint: the built-in ones are {names}", printable(name))
     })
 }

@@ -26,8 +26,7 @@ use crate::workload::Observers;
 use abilities::{Abilities, Ability};
 pub(super) use probes::client_setup;
 use probes::{Probes, Survey};
-use stall::StallClock;
-pub(super) use stall::{STARVED_SHARE_MAX, Times};
+pub(super) use stall::{STARVED_SHARE_MAX, StallClock, Times};
 
 /// A cluster is stuck if nothing gets better for the longest of this time, so many failovers and so many starts.
 const STALL_MIN: Duration = Duration::from_secs(30);

@@ -17,7 +17,7 @@ const CROWDED_SHARE_MAX: f64 = 0.6;
 pub(in crate::run) type Times = BTreeMap<PathBuf, [Duration; 2]>;
 
 #[derive(Default)]
-pub(super) struct StallClock {
+pub(in crate::run) struct StallClock {
     /// The progress from which it counts.
     since: Option<Instant>,
     starved: Duration,
@@ -29,7 +29,7 @@ pub(super) struct StallClock {
 
 impl StallClock {
     /// Returns the time from `progress` until `now` in which the nodes could run.
-    pub(super) fn read(
+    pub(in crate::run) fn read(
         &mut self,
         progress: Instant,
         now: Instant,

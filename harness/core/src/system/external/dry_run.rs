@@ -37,6 +37,7 @@ impl ExternalSystem {
         for value in file.commands.iter().flat_map(|it| it.env.values()) {
             note("[commands]", self.scope_at(NodeId(1), &hosts).render(&value.0).err());
         }
+        note("[jobs]", self.job_settings().err());
         note("`snapshot_lag`", self.snapshot_lag().err());
         note("`durable_copies`", self.durable_copies().err());
         note("[defaults]", self.defaults().err());

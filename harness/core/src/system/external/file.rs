@@ -52,6 +52,7 @@ pub(super) struct SystemFile {
     #[serde(default)]
     pub(super) workload: BTreeMap<String, WorkloadSpec>,
     pub(super) commands: Option<CommandsSpec>,
+    pub(super) jobs: Option<super::jobs::JobsSpec>,
     /// The template that `--set` has chosen.
     #[serde(skip)]
     pub(super) template: Option<String>,

@@ -158,6 +158,7 @@ impl ExternalSystem {
             let outlet = collector.open(&place.node.to_string(), self.label(place.node), true)?;
             outlet.iter().for_each(|outlet| process.report_to(outlet, false));
         }
+        processes.iter_mut().try_for_each(|process| self.provide_effects_file(place.node, process))?;
         Ok(processes)
     }
 

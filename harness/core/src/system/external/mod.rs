@@ -14,6 +14,7 @@ mod dry_run;
 mod engine;
 mod file;
 mod inline_files;
+pub(crate) mod jobs;
 mod launch;
 mod names;
 mod probe;
