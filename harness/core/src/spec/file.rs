@@ -2,6 +2,7 @@
 
 use std::path::Path;
 use std::sync::Arc;
+use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
 use rand::seq::IndexedRandom;
@@ -40,6 +41,8 @@ const COMMANDS_PER_SECOND: u32 = 100;
 /// Workers run jobs far more slowly than a queue accepts them, and a backlog lengthens the final wait.
 const JOBS_PER_SECOND: u32 = 20;
 const JOB_CLIENTS: u32 = 4;
+/// A client that is late is restarted, and one that loads a whole application takes seconds to start.
+const SUBMIT_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A loaded system file. It serves one run.
 pub struct FileAdapter {
@@ -91,6 +94,7 @@ impl FileAdapter {
         } else if workload == jobs::WORKLOAD && self.system.takes_jobs() {
             layer.overrides.clients.get_or_insert(JOB_CLIENTS);
             layer.overrides.rate.get_or_insert(JOBS_PER_SECOND);
+            layer.overrides.op_timeout.get_or_insert(SUBMIT_TIMEOUT);
         }
     }
 

@@ -36,7 +36,7 @@ use crate::workload::Recording;
 
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// A wait is announced after this time.
-const LONG_WAIT: Duration = Duration::from_secs(5);
+const LONG_WAIT: Duration = Duration::from_secs(3);
 /// The shortest idle timeout at a higher speed, which makes neither starts nor TCP's timers faster.
 const IDLE_TIMEOUT_FLOOR: Duration = Duration::from_secs(10);
 
@@ -220,7 +220,6 @@ impl Jobs {
     ) -> Option<WaitEnd> {
         let began = Instant::now();
         let mut clock = StallClock::default();
-        let mut is_announced = false;
         loop {
             let now = Instant::now();
             let mut effects = self.effects.locked();
@@ -238,15 +237,13 @@ impl Jobs {
             if now - began >= limit {
                 return Some(WaitEnd::Limit);
             }
-            let timeout_s = idle_timeout.as_secs();
-            if now - began >= LONG_WAIT && !std::mem::replace(&mut is_announced, true) {
-                let end = format!("until none has finished for {timeout_s} s (`idle_timeout` in [jobs])");
-                waiter.screen.say(&format!("waiting for {subject}, {end}"));
+            if now - began >= LONG_WAIT {
+                let state =
+                    format!("{} of at most {} s without progress", idle.as_secs(), idle_timeout.as_secs());
+                waiter
+                    .screen
+                    .progress(|| format!("waiting for {subject} ({state}; see `idle_timeout` in [jobs])"));
             }
-            let idle_s = idle.as_secs();
-            waiter.screen.progress(|| {
-                format!("waiting for {subject} ({idle_s} of at most {timeout_s} s without progress)")
-            });
             std::thread::sleep(POLL_INTERVAL);
         }
     }

@@ -12,9 +12,9 @@ use crate::op::Completion;
 
 /// The neighbours on each side. With several workers, the very next job may overtake this one.
 const NEIGHBOURS: usize = 3;
-/// The faults and runs that a sentence lists, and the jobs that an explanation lists.
+/// The faults and runs that a sentence lists, and the jobs and faults that an explanation lists.
 const LISTED_MAX: usize = 4;
-const LISTED_JOBS_MAX: usize = 20;
+const EXPLAINED_MAX: usize = 20;
 
 pub(super) struct Explainer<'a> {
     pub(super) record: &'a JobsRecord,
@@ -33,10 +33,12 @@ pub(super) struct Explained {
 
 /// The part of an explanation that depends on the anomaly.
 struct Account<'a> {
-    /// What happened, in whole sentences.
+    /// A sentence on what happened.
     text: String,
     /// Names the window.
-    period: &'static str,
+    period: String,
+    /// A sentence on the other jobs, or nothing. It comes last, because a terminal may cut it off.
+    extent: String,
     from_ns: u64,
     until_ns: u64,
     neighbours: Vec<&'a Job<'a>>,
@@ -50,7 +52,7 @@ impl<'a> Explainer<'a> {
             REPEATED | REFUSED => self.of_runs(finding),
             _ => self.of_missing(finding),
         };
-        let Account { text, period, from_ns, until_ns, neighbours } = account;
+        let Account { text, period, extent, from_ns, until_ns, neighbours } = account;
         let faults = Vec::from_iter(self.spans.iter().filter(|span| span.in_force(from_ns, until_ns)));
         let earlier = self.spans.iter().filter_map(|span| Some((span.undone_ns()?, span)));
         let earlier =
@@ -68,12 +70,15 @@ impl<'a> Explainer<'a> {
         cited.sort_by_key(|job| job.submit.id);
         let mut lines = Vec::from_iter(cited.iter().map(|job| self.line(job)));
         if finding.jobs.len() > 1 {
-            let ids = listed(&finding.jobs, LISTED_JOBS_MAX, |&at| self.jobs[at].id.to_string());
+            let ids = listed(&finding.jobs, EXPLAINED_MAX, |&at| self.jobs[at].id.to_string());
             lines.push(format!("the same happened to the jobs {ids}"));
+        }
+        if faults.len() > LISTED_MAX {
+            lines.push(format!("the faults were {}", listed(&faults, EXPLAINED_MAX, |span| fault(span))));
         }
         let fault_starts_ns = faults.iter().take(LISTED_MAX).map(|span| span.asked_ns()).collect();
         Explained {
-            sentence: printable(&format!("{text} {suspects}")),
+            sentence: printable(&format!("{text} {suspects}{extent}")),
             lines: lines.iter().map(|line| printable(line)).collect(),
             operations,
             window: Window { from_ns, until_ns, fault_starts_ns },
@@ -88,13 +93,14 @@ impl<'a> Explainer<'a> {
             }
             _ => (format!("although the promise is {}", self.record.promise), "repeated"),
         };
-        let mut text = format!("job {} {}, {what}.", job.id, self.fate(job));
-        if finding.jobs.len() > 1 {
-            text += &format!(" In all, {} jobs were {total}.", finding.jobs.len());
-        }
+        let extent = match finding.jobs.len() {
+            1 => String::new(),
+            count => format!(". In all, {count} jobs were {total}"),
+        };
         Account {
-            text,
-            period: "between its submission and its last run",
+            text: format!("job {} {}, {what}.", job.id, self.fate(job)),
+            period: "between its submission and its last run".to_owned(),
+            extent,
             from_ns: job.submit.invoked_ns,
             until_ns: job.runs.last().map_or(job.submit.invoked_ns, |run| run.at_ns),
             neighbours: Vec::new(),
@@ -116,26 +122,31 @@ impl<'a> Explainer<'a> {
         nodes.sort_unstable();
         nodes.dedup();
         let receiver = job.submit.node.as_ref().map_or("the system", |node| self.name(node));
-        let mut text =
+        let text =
             format!("job {} never ran, although {receiver} accepted it at {}.", job.id, moment(accepted_ns));
-        if !nodes.is_empty() {
-            text += &format!(" Its neighbours ran on {} by {}.", nodes.join(" and "), moment(completed_ns));
-        }
-        let accepted = counted(self.jobs.iter().filter(|job| job.is_accepted()).count(), "accepted job");
-        let idle_s = self.record.wait.map_or(0, |wait| wait.idle_timeout_ms / 1_000);
-        text += &match finding.kind {
-            STUCK => {
-                format!(" No later job ran either: the last {} of {accepted} are missing", finding.jobs.len())
-            }
-            _ => format!(" In all, {} of {accepted} never ran", finding.jobs.len()),
-        };
-        text += &format!(", and the wait ended after {idle_s} s in which none finished.");
-
         let (period, until_ns) = match self.record.wait.filter(|_| is_last) {
-            Some(wait) => ("after its submission", wait.from_ns),
-            None => ("between its submission and its neighbours' completion", completed_ns.max(accepted_ns)),
+            Some(wait) => ("after its submission".to_owned(), wait.from_ns),
+            None => {
+                let place = format!(
+                    "on {} at {}",
+                    listed(&nodes, LISTED_MAX, ToString::to_string),
+                    moment(completed_ns)
+                );
+                (
+                    format!("between its submission and its neighbours' completion ({place})"),
+                    completed_ns.max(accepted_ns),
+                )
+            }
         };
-        Account { text, period, from_ns: job.submit.invoked_ns, until_ns, neighbours }
+
+        let accepted = counted(self.jobs.iter().filter(|job| job.is_accepted()).count(), "accepted job");
+        let which = if finding.kind == STUCK { "The last" } else { "In all," };
+        let idle_s = self.record.wait.map_or(0, |wait| wait.idle_timeout_ms / 1_000);
+        let extent = format!(
+            ". {which} {} of {accepted} never ran, and none finished for {idle_s} s",
+            finding.jobs.len()
+        );
+        Account { text, period, extent, from_ns: job.submit.invoked_ns, until_ns, neighbours }
     }
 
     fn line(&self, job: &Job<'_>) -> String {
