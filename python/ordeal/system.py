@@ -30,7 +30,7 @@ NATIVE = {
 }
 EMULATED = {"set": "read write append", **dict.fromkeys(["log", "queue", "counter", "ids", "lock"], "read write cas")}
 # These are offered if the class has a method with their prefix, such as `bank_transfer`.
-PREFIXED = [*EMULATED, "watch", "listing", "bank", "rw-register"]
+PREFIXED = [*EMULATED, "watch", "listing", "bank", "rw-register", "jobs"]
 # These programs say nothing about the system that they run.
 INTERPRETER = re.compile(r"(python|pypy|node|java|ruby|perl|php|sh|bash|env)[0-9.]*")
 
@@ -167,6 +167,8 @@ def _describe(
     native = [name for name, needs in NATIVE.items() if methods.issuperset(needs.split())]
     native += ["rw-register"] if issubclass(cls, Store) and "list-append" in native else []
     native += [it for it in PREFIXED if any(name.startswith(it.replace("-", "_") + "_") for name in methods)]
+    # In a client of other workloads, `submit` may be a helper.
+    native += ["jobs"] if not native and "submit" in methods else []
     emulated = [name for name, needs in EMULATED.items() if name not in native and methods.issuperset(needs.split())]
     if workload:
         native, emulated = [workload.name], []
