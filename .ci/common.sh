@@ -32,5 +32,7 @@ install_servers() {
   go telemetry off
   python3 -m venv "$work/python"
   "$work/python/bin/pip" install --quiet --no-deps --target "$work/sdk" antithesis==0.4.0
+  # The library of examples/job-queue.
+  "$work/python/bin/pip" install --quiet --target "$work/sdk" procrastinate==3.10.0 'psycopg[binary]==3.3.11'
   export PYTHONPATH=$work/sdk
 }

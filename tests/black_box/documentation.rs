@@ -93,6 +93,22 @@ fn the_tutorial_works_as_written() {
 }
 
 #[test]
+fn the_job_queue_tutorial_quotes_its_example() {
+    let files = [
+        include_str!("../../examples/job-queue/app.py"),
+        include_str!("../../examples/job-queue/system.toml"),
+    ];
+    let lines = Vec::from_iter(files.iter().flat_map(|file| file.lines()).map(str::trim));
+    let page = include_str!("../../docs/job-queue-tutorial.md");
+    assert!(page.contains(&format!("the {} lines", lines.len())));
+    for block in page.split("```python\n").skip(1).chain(page.split("```toml\n").skip(1)) {
+        for line in block.lines().take_while(|line| *line != "```") {
+            assert!(lines.contains(&line.trim()), "the example lacks `{line}`");
+        }
+    }
+}
+
+#[test]
 fn the_crash_test_tutorial_works_as_written() {
     if require(&[Need::SimulatedDisks]) {
         assert_eq!(follow("docs/crash-test-tutorial.md", |line| line.contains("examples/git")), 3);
