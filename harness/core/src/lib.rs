@@ -49,4 +49,5 @@ mod threads;
 #[expect(missing_docs, reason = "exported only by `internal`")]
 mod units;
 pub mod verdict;
+mod waits;
 pub mod workload;

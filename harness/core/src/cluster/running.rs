@@ -35,8 +35,8 @@ use crate::observe::{Hub, Phase, Release};
 use crate::system::client_pause::Pause;
 use crate::system::external::NodeProcess;
 use crate::system::{Capabilities, Gauge, NodeRole, NodeView, Place, System, leaders};
-use crate::terminal::waits::Waits;
 use crate::threads::{Lock, concurrently};
+use crate::waits::Waits;
 
 /// Nanoseconds since the run began.
 pub type Clock = Arc<dyn Fn() -> u64 + Send + Sync>;

@@ -2,4 +2,3 @@
 
 pub mod interrupt;
 pub mod progress;
-pub(crate) mod waits;

@@ -7,10 +7,10 @@ use std::time::{Duration, Instant};
 
 use indicatif::{ProgressBar, ProgressStyle};
 
-use super::waits::Waits;
+use crate::waits::Waits;
 
 /// The interval between progress lines if stderr is not a terminal.
-pub(super) const PLAIN_EVERY: Duration = Duration::from_secs(5);
+const PLAIN_EVERY: Duration = Duration::from_secs(5);
 
 /// The progress display.
 #[derive(Debug)]

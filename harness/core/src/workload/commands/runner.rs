@@ -20,9 +20,9 @@ use crate::system::external::commands::{Kind, TestCommand};
 use crate::system::sdk::Collector;
 use crate::system::sdk::tail::Tail;
 use crate::system::{ExternalSystem, printable, quote_tail, stack_trace};
-use crate::terminal::waits::Waits;
 use crate::text::head;
 use crate::threads::Lock;
+use crate::waits::Waits;
 use crate::workload::journal::Sender;
 use crate::workload::{Observers, Part};
 

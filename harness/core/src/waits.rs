@@ -3,17 +3,18 @@
 //! Waits nest: the start of a cluster contains the wait for one node. The outermost has the clock, so that many short
 //! waits add up, and the innermost gives the words. A thread prints them, because most waits block.
 
+use std::io::Write;
 use std::sync::{Arc, Mutex};
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
 use indicatif::ProgressBar;
 
-use super::progress::{PLAIN_EVERY, say};
 use crate::latch::Latch;
-use crate::system::printable;
 use crate::text::{head, one_line};
 use crate::threads::Lock;
 
+/// Without a spinner, a wait gets a line after this time, and again after each further one.
+const LINE_INTERVAL: Duration = Duration::from_secs(5);
 /// The words may quote a node's reply.
 const SUBJECT_CHARS_MAX: usize = 200;
 
@@ -83,7 +84,7 @@ impl Waits {
 
     fn print_until(&self, ended: &Latch) {
         let since = Instant::now();
-        while !ended.wait(PLAIN_EVERY) {
+        while !ended.wait(LINE_INTERVAL) {
             if let Some(line) = self.line() {
                 say(&format!("{} s: {line}", since.elapsed().as_secs()));
             }
@@ -105,7 +106,7 @@ impl Wait {
     /// Changes what the wait is for.
     pub(crate) fn set(&self, subject: &str) {
         if let Some(own) = self.waits.subjects.locked().get_mut(self.depth) {
-            *own = printable(&head(&one_line(subject), SUBJECT_CHARS_MAX));
+            *own = head(&one_line(subject), SUBJECT_CHARS_MAX);
         }
         self.waits.update_spinner();
     }
@@ -117,6 +118,11 @@ impl Drop for Wait {
         self.waits.subjects.locked().truncate(self.depth);
         self.waits.update_spinner();
     }
+}
+
+fn say(line: &str) {
+    // A closed pipe is not an error.
+    let _ = writeln!(std::io::stderr(), "{line}");
 }
 
 #[cfg(test)]
