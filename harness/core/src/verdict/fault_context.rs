@@ -156,7 +156,7 @@ pub(super) mod tests {
             Vec::from_iter((1..10).map(|at| span(FaultKind::Pause, "pause n2", at * 1_000, 10_000)));
         spans.push(span(FaultKind::Kill, "kill n1", 20_000, 21_000));
         let FaultContext { text, starts_ns } = FaultContext::of_final_check(&spans);
-        assert_eq!(starts_ns, [1, 2, 3, 4, 5, 6, 7, 20].map(|second| second * 1_000_000_000));
+        assert_eq!(starts_ns, [1_u64, 2, 3, 4, 5, 6, 7, 20].map(|second| second * 1_000_000_000));
         assert!(text.ends_with("kill n1 at 20.000 s, and 2 more."), "{text}");
     }
 
