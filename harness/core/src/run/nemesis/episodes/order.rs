@@ -66,12 +66,15 @@ pub fn draw(
         round.dedup();
         length = Options::EPISODES_MIN as u64;
     }
+    // Without a failover to measure, the kills of the roles come first.
+    let measures = capabilities.fails_over || roles.len() == 1;
     let mut plan = Vec::new();
     if options.varies(Variation::Episodes) && !options.auto_time {
         let kills = column(&round, "kill", &roles, settings);
         let measuring;
         (measuring, round) = focus(round, &options.first, &mut rng);
-        let opening = measuring.into_iter().chain(kills.into_iter().filter(|_| roles.len() > 1));
+        let opening =
+            measuring.filter(|_| measures).into_iter().chain(kills.into_iter().filter(|_| roles.len() > 1));
         let episode =
             |name: &str| Fault::Episode { name: name.to_owned(), seed: rng.random_range(0..1_000_000) };
         plan.extend(opening.map(episode).map(PlannedFault::untimed));
@@ -80,7 +83,7 @@ pub fn draw(
         round.shuffle(&mut rng);
         let mut entries = round.clone();
         if plan.is_empty() {
-            let kinds = open(&mut round, &options.first, &mut rng);
+            let kinds = open(&mut round, &options.first, measures, &mut rng);
             if roles.len() > 1 {
                 entries = with_cells(&round, kinds, &roles, settings);
             } else {
@@ -166,7 +169,7 @@ fn with_cells<'a>(
 }
 
 /// Moves the episodes that must come early to the start of a shuffled round. Returns the range that has one for each kind.
-fn open(round: &mut [&str], first: &[String], rng: &mut Pcg64Mcg) -> Range<usize> {
+fn open(round: &mut [&str], first: &[String], measures: bool, rng: &mut Pcg64Mcg) -> Range<usize> {
     let kind = |name: &str| find(name).and_then(main_kind);
     let mut kinds = Vec::from_iter(FaultKind::ALL);
     kinds.shuffle(rng);
@@ -180,10 +183,10 @@ fn open(round: &mut [&str], first: &[String], rng: &mut Pcg64Mcg) -> Range<usize
         at.is_some()
     };
     // A crash needs no timing, so it can precede the measurement.
-    if rng.random_ratio(1, 3) {
+    if rng.random_ratio(1, 3) && measures {
         place(&|name| name == CRASH);
     }
-    if !place(&|name| MEASURING.contains(&name)) {
+    if measures && !place(&|name| MEASURING.contains(&name)) {
         place(&|name| name == CRASH);
     }
     for wanted in first {
@@ -311,7 +314,8 @@ mod tests {
             nodes: vec![NodeId(id)],
             ..NodeRole::default()
         };
-        let roles = [("api", 1), ("db", 2), ("worker", 3)].map(role).into();
+        let mut roles = Vec::from([("api", 1), ("db", 2), ("worker", 3)].map(role));
+        roles[0].serves_clients = true;
         let capabilities = Capabilities { roles, fails_over: false, ..Capabilities::default() };
         let faults = vec![FaultKind::Kill, FaultKind::Pause, FaultKind::Partition, FaultKind::Packets];
         for seed in 0..20 {

@@ -30,8 +30,10 @@ pub(crate) fn depose_leader(cx: &mut Context<'_>) -> Step {
 /// Kills the leader just after it acknowledges a write.
 pub(crate) fn crash_leader(cx: &mut Context<'_>) -> Step {
     let old = cx.leader;
-    // A guessed failover time may be far too long.
-    cx.delay_links(if cx.failover.needs_measurement() { HOP / 8.0 } else { HOP })?;
+    if cx.nodes.len() > 1 {
+        // A guessed failover time may be far too long.
+        cx.delay_links(if cx.failover.needs_measurement() { HOP / 8.0 } else { HOP })?;
+    }
     cx.commit(10)?;
     let since = Instant::now();
     cx.inject(&Fault::Kill { victims: Victims::Nodes(vec![old]) })?;
