@@ -4,7 +4,7 @@ use serde_json::Value;
 use test_support::{Need, require};
 
 use super::containers::{Project, User};
-use super::example::Example;
+use super::example::{Example, timed_episodes};
 use super::json;
 
 /// Ends soon after the last job that runs.
@@ -72,6 +72,16 @@ fn the_wait_for_a_stuck_queue_is_on_the_clocks_of_the_nodes() {
     let Some(example) = queue(&[Need::Speed]) else { return };
     example.write("none", "set time 2s\nset speed 20\n");
     example.json("run --system . --schedule none --set bug=stall --set idle_timeout=5m", 10);
+    assert_eq!(signature(&example), "violation: stuck queue");
+}
+
+#[test]
+#[ignore = "long"]
+fn a_stuck_queue_gets_no_further_fault_that_could_cure_it() {
+    let Some(example) = queue(&[]) else { return };
+    example.write("faults", &timed_episodes("set time 2s", &["pause-node", "crash-node"]));
+    let summary = example.json(&format!("run --system . --schedule faults --set bug=stall {IMPATIENT}"), 10);
+    assert_eq!(summary["coverage"]["faults"], serde_json::json!({"pause": 1}), "{summary}");
     assert_eq!(signature(&example), "violation: stuck queue");
 }
 

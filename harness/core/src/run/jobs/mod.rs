@@ -83,6 +83,23 @@ impl Run<'_> {
         })
     }
 
+    /// Waits after an episode until a job finishes, and returns whether one did. The next fault could restart a worker
+    /// that is stuck, and so hide that.
+    pub(super) fn await_next_job(
+        &self,
+        cluster: &Cluster,
+        outage: Duration,
+        give_up: &dyn Fn() -> bool,
+    ) -> bool {
+        let Some(jobs) = &self.jobs else { return true };
+        let waiter = Waiter { cluster, screen: self.session.screen, outage, give_up };
+        let (since, timeout) = (Instant::now(), jobs.idle_timeout(&waiter).max(IDLE_TIMEOUT_FLOOR));
+        let awaited = |effects: &Effects| {
+            (effects.progress < since && effects.flaw.is_none()).then(|| "the workers to resume".to_owned())
+        };
+        jobs.wait(&waiter, timeout, Duration::MAX, awaited) != Some(WaitEnd::Idle)
+    }
+
     /// Waits for the jobs of a healed cluster. Returns false if that wait was cut short.
     pub(super) fn await_jobs(&self, cluster: &Cluster, is_over: &dyn Fn() -> bool) -> anyhow::Result<bool> {
         let Some(jobs) = &self.jobs else { return Ok(true) };

@@ -361,7 +361,7 @@ impl<'a> Context<'a> {
         let _ = self.until(limit, || (self.clients.writes() >= target).then_some(()));
         let give_up = || run.session.stop.is_set() || !run.monitor.violations().is_empty();
         let mut check = run.recovery(self.cluster, Some(self.clients), &give_up).after(self.began.elapsed());
-        if !check.require(true) {
+        if !check.require(true) || !run.await_next_job(self.cluster, self.began.elapsed(), &give_up) {
             run.session.stop.set();
             return Err(Halt::NotReached);
         }
