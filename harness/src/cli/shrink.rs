@@ -256,7 +256,10 @@ impl Oracle for Replayer<'_> {
             say(&explain(&error.into()));
         }
         say(&format!("best so far: {}", self.describe(best)));
-        best.faults.iter().take(LINES_SHOWN).for_each(|planned| say(&printable(&format!("  {planned}"))));
+        let names = self.run.names();
+        for planned in best.faults.iter().take(LINES_SHOWN) {
+            say(&printable(names.annotate(&format!("  {planned}")).trim_end()));
+        }
     }
 
     fn expect(&mut self, upcoming: Vec<Script>) {

@@ -341,7 +341,7 @@ fn handwritten_faults_are_parsed_and_errors_name_the_word() {
     check("1 kill n1", "word 4: the line ends, expected `for`");
     check("1 kill n1 for ever", "word 5: `ever`, expected seconds");
     check("1 kill n1 for 1 or 2", "word 6: `or`, expected the end");
-    check("1 cut n1 > n2 for 1", "word 5: `n2`, expected `rest`");
+    check("1 cut n1 > others for 1", "word 5: `others`, expected `rest`, or the nodes on the other side");
     check("1 move s1 +0 for 1", "word 4: `+0`, expected a distance in groups");
     check("1 partition square n1 for 1", "word 3: `square`, expected one of halves, minority, ");
 }
