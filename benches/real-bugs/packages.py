@@ -59,7 +59,8 @@ class Release:
         if self.pip:
             python = prefix / "bin/python3"
             call([python if python.exists() else sys.executable, "-m", "venv", prefix / "venv"])
-            call([prefix / "venv/bin/pip", "install", "--quiet", "--disable-pip-version-check", *self.pip])
+            install = ["install", "--quiet", "--disable-pip-version-check"]
+            call([prefix / "venv/bin/pip", *install, *(spec for entry in self.pip for spec in requirements(entry))])
         if self.npm:
             install = ["npm", "install", "--silent", "--no-audit", "--no-fund", "--no-update-notifier"]
             call([*install, "--prefix", prefix, *self.npm], self.environment(work))
@@ -69,7 +70,7 @@ class Release:
 
     def prefix(self, work: Path) -> Path:
         """Returns a directory whose name changes with its contents. Settings of one release share it."""
-        files = [LOCKS / entry for entry in self.conda if entry.endswith(".txt")]
+        files = [LOCKS / entry for entry in self.conda + self.pip if entry.endswith(".txt")]
         if self.cargo is not None:
             files += [self.lock(), STORES / "Cargo.toml", *sorted(STORES.glob("src/**/*.rs"))]
         contents = repr([self.conda, self.pip, self.npm, self.feature, [file.read_bytes() for file in files]])

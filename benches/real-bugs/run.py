@@ -86,11 +86,11 @@ def positive(text: str) -> int:
     return int(text)
 
 
-def parse_args(bugs: list[str], hunts: list[str]) -> argparse.Namespace:
-    listing = f"bugs: {', '.join(bugs)}. hunts: {', '.join(hunts)}"
+def parse_args(groups: dict[str, list[str]]) -> argparse.Namespace:
+    listing = ". ".join(f"{group}: {', '.join(names)}" for group, names in groups.items())
     parser = argparse.ArgumentParser(description=__doc__, epilog=listing)
     add = parser.add_argument
-    add("names", nargs="*", metavar="NAME", help="a bug or a hunt, or all `bugs` (the default) or `hunts`")
+    add("names", nargs="*", metavar="NAME", help="a bug or a hunt, or a group of those below (default: bugs)")
     add("--ordeal", type=Path, help="the binary (default: build one in release mode)")
     add("--work", type=Path, default=ROOT / "target/real-bugs", help="for servers and failures (default: %(default)s)")
     add("--results", type=Path, help="the file of results (default: results.json in --work)")
@@ -104,9 +104,8 @@ def parse_args(bugs: list[str], hunts: list[str]) -> argparse.Namespace:
     add("--show", action="store_true", help="only print the kept results")
     add("--require-hits", action="store_true", help="exit with 1 unless every bug is found")
     args = parser.parse_args()
-    groups = {"bugs": bugs, "hunts": hunts}
     args.names = [name for word in args.names or ["bugs"] for name in groups.get(word, [word])]
-    if unknown := [name for name in args.names if name not in bugs + hunts]:
+    if unknown := [name for name in args.names if not any(name in names for names in groups.values())]:
         parser.error(f"unknown name {unknown[0]!r}. {listing}")
     args.work = args.work.resolve()
     return args
@@ -114,7 +113,8 @@ def parse_args(bugs: list[str], hunts: list[str]) -> argparse.Namespace:
 
 def main() -> int:
     bugs, hunts = manifest.bugs(), manifest.hunts()
-    args = parse_args([bug.name for bug in bugs], [hunt.name for hunt in hunts])
+    suites = {bug.suite: [it.name for it in bugs if it.suite == bug.suite] for bug in bugs}
+    args = parse_args(suites | {"hunts": [hunt.name for hunt in hunts]})
     bugs, hunts = [it for it in bugs if it.name in args.names], [it for it in hunts if it.name in args.names]
     runner, is_complete = Runner(args, bugs, hunts), True
     if not args.show:
@@ -125,7 +125,8 @@ def main() -> int:
         if runner.results.builds(runner.trials()) - {build}:
             print("note: some kept results are from another build; --again discards them", file=sys.stderr)
         is_complete = runner.run(build)
-    tables.print_bugs(runner.benchmark, bugs)
+    for suite in suites:
+        tables.print_bugs(runner.benchmark, [bug for bug in bugs if bug.suite == suite])
     tables.print_hunts(runner.results, hunts, args.hunt_seconds)
     return 0 if is_complete and (not args.require_hits or all(map(runner.benchmark.is_found, bugs))) else 1
 

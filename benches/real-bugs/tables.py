@@ -17,7 +17,9 @@ def print_bugs(benchmark: Benchmark, bugs: list[Bug]) -> None:
         if not selected:
             continue
         counts = benchmark.is_found if selected[0].control else benchmark.is_shown
-        print(f"{title}: {sum(map(counts, selected))} of {len(selected)}\n")
+        is_measured = any(benchmark.results.get(trial) for bug in selected for trial in benchmark.searches(bug))
+        score = f"{sum(map(counts, selected))} of {len(selected)}" if is_measured else "not yet measured"
+        print(f"{title}: {score}\n")
         rows = [bug_row(benchmark, bug) for bug in selected]
         print_table(["Bug", "Release", "Seconds to a hit", "Control", "Random faults"], rows)
 

@@ -4,6 +4,7 @@ import re
 import signal
 import subprocess
 import sys
+from collections import Counter
 from dataclasses import replace
 
 import manifest
@@ -104,7 +105,9 @@ def test_rows_and_hunts_name_files_that_exist():
     for test in [bug.test for bug in bugs] + [test for hunt in manifest.hunts() for test in hunt.tests]:
         assert all((ROOT / path).exists() for path in re.findall(r"(?:benches|examples)/\S+", test)), test
     assert all(re.compile(bug.anomaly) and re.compile(bug.cause) for bug in bugs)
-    assert 3 * sum(bug.held_out for bug in bugs) == len({bug.name for bug in bugs}) == len(bugs)
+    assert len({bug.name for bug in bugs}) == len(bugs)
+    assert Counter(bug.suite for bug in bugs) == {"bugs": 24, "job-queues": 8}
+    assert Counter(bug.suite for bug in bugs if bug.held_out) == {"bugs": 8, "job-queues": 4}
 
 
 def test_each_report_has_its_classification_and_a_check():
