@@ -27,6 +27,7 @@ async def submit(receipt: str) -> None:
 
 
 async def ship(job: Job) -> None:
+    print("shipping", job.id)
     await shop.ship_async(job.payload.decode())
 
 
