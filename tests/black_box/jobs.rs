@@ -5,7 +5,7 @@ use test_support::{Need, require};
 
 use super::containers::{Project, User};
 use super::example::{Example, timed_episodes};
-use super::json;
+use super::{execute, json};
 
 /// Ends soon after the last job that runs.
 const IMPATIENT: &str = "--set idle_timeout=4s";
@@ -71,7 +71,10 @@ fn a_wait_that_reaches_its_limit_is_no_violation() {
 fn the_wait_for_a_stuck_queue_is_on_the_clocks_of_the_nodes() {
     let Some(example) = queue(&[Need::Speed]) else { return };
     example.write("none", "set time 2s\nset speed 20\n");
-    example.json("run --system . --schedule none --set bug=stall --set idle_timeout=5m", 10);
+    let mut command = example.command("run --system . --schedule none --set bug=stall --set idle_timeout=5m");
+    // A replay at speed 1 would wait for the whole five minutes.
+    execute(command.env("ORDEAL_SKIP_REPLAY", "all")).exits(10);
+    assert!(latest(&example, "jobs.json")["wait"]["idle_timeout_ms"].as_u64().unwrap() < 300_000);
     assert_eq!(signature(&example), "violation: stuck queue");
 }
 

@@ -137,7 +137,8 @@ impl Run<'_> {
         let stopped = cluster.waits.during("the last operations to end", || load.stop(&is_over));
         // Commands may still be running, and their checker asks for progress itself.
         let needs_progress = (probes || self.spec.options.is_aimed()) && !capabilities.runs_commands;
-        if stopped.is_ok() && session.check_clients().is_ok() && needs_progress {
+        let has_error = stopped.is_err() || !matches!(watched, Ok(Ok(_))) || session.check_clients().is_err();
+        if needs_progress && !has_error {
             session.report_error(self.require_progress(tally.counts()));
         }
         self.heal(cluster)?;

@@ -54,15 +54,9 @@ impl<'a> Explainer<'a> {
         };
         let Account { text, period, extent, from_ns, until_ns, neighbours } = account;
         let faults = Vec::from_iter(self.spans.iter().filter(|span| span.in_force(from_ns, until_ns)));
-        let earlier = self.spans.iter().filter_map(|span| Some((span.undone_ns()?, span)));
-        let earlier =
-            earlier.filter(|(ended_ns, _)| *ended_ns <= from_ns).max_by_key(|(ended_ns, _)| *ended_ns);
-        let suspects = match earlier {
-            _ if !faults.is_empty() => {
-                format!("Faults {period}: {}", listed(&faults, LISTED_MAX, |span| fault(span)))
-            }
-            Some((_, span)) => format!("No fault fell {period}; the last one before was {}", fault(span)),
-            None => format!("No fault fell {period}"),
+        let suspects = match faults.is_empty() {
+            true => format!("No fault fell {period}{}", self.nearest_faults(from_ns, until_ns)),
+            false => format!("Faults {period}: {}", listed(&faults, LISTED_MAX, |span| fault(span))),
         };
 
         let mut cited = [vec![job], neighbours].concat();
@@ -83,6 +77,17 @@ impl<'a> Explainer<'a> {
             operations,
             window: Window { from_ns, until_ns, fault_starts_ns },
         }
+    }
+
+    /// Names the faults on either side of a window that has none. The effect of one may last, and a job may be slower
+    /// than its neighbours.
+    fn nearest_faults(&self, from_ns: u64, until_ns: u64) -> String {
+        let earlier =
+            self.spans.iter().filter(|span| span.applied_ns() < from_ns).max_by_key(|span| span.undone_ns());
+        let later = self.spans.iter().find(|span| span.applied_ns() > until_ns);
+        let earlier = earlier.map(|span| format!("; before that came {}", fault(span)));
+        let later = later.map(|span| format!("; next came {}", fault(span)));
+        earlier.into_iter().chain(later).collect()
     }
 
     fn of_runs(&self, finding: &Finding) -> Account<'a> {
@@ -112,10 +117,12 @@ impl<'a> Explainer<'a> {
         let job = &self.jobs[at];
         let has_run = |job: &&Job<'_>| !job.runs.is_empty();
         let before = self.jobs[..at].iter().rev().filter(has_run).take(NEIGHBOURS);
-        let after = Vec::from_iter(self.jobs[at..].iter().filter(has_run).take(NEIGHBOURS));
+        let accepted_ns = job.submit.returned_ns.unwrap_or(job.submit.invoked_ns);
+        // A job that was submitted at the same time may be ahead of it in the queue.
+        let later = self.jobs[at..].iter().filter(|job| job.submit.invoked_ns >= accepted_ns);
+        let after = Vec::from_iter(later.filter(has_run).take(NEIGHBOURS));
         let is_last = after.is_empty();
         let neighbours = Vec::from_iter(before.chain(after));
-        let accepted_ns = job.submit.returned_ns.unwrap_or(job.submit.invoked_ns);
         let completed_ns = neighbours.iter().map(|job| job.runs[0].at_ns).max().unwrap_or(accepted_ns);
 
         let mut nodes = Vec::from_iter(neighbours.iter().map(|job| self.name(&job.runs[0].node)));

@@ -119,6 +119,18 @@ fn a_violation_names_the_nodes_and_only_the_faults_of_its_window() {
 }
 
 #[test]
+fn a_window_without_faults_names_the_nearest_ones() {
+    let spans = [(4, 100), (5, 500), (6, 9_000), (7, 9_500)]
+        .map(|(node, ms)| span(FaultKind::Kill, &format!("kill n{node}"), ms, ms + 100));
+    let sentence = judged(AtLeastOnce, Some(WaitEnd::Idle), "o1 o0 o1", &spans).analysis.sentence;
+    assert_eq!(
+        ["n4", "n5", "n6", "n7"].map(|node| sentence.contains(node)),
+        [false, true, true, false],
+        "{sentence}"
+    );
+}
+
+#[test]
 fn an_id_that_was_never_submitted_accuses_nobody() {
     let effects = [JobEffect { job: 7, node: "n1".to_owned(), at_ns: 0 }];
     let analysis = judge(&record(AtLeastOnce, Some(WaitEnd::Idle)), &[], &effects, &[]).analysis;
