@@ -77,7 +77,7 @@ impl Run<'_> {
         let give_up = || give_up() || !self.supervise(cluster, true);
         jobs.await_first(&Waiter {
             cluster,
-            screen: &self.session.screen,
+            screen: self.session.screen,
             outage: Duration::ZERO,
             give_up: &give_up,
         })
