@@ -30,6 +30,7 @@ fn judged(promise: Promise, end: Option<WaitEnd>, jobs: &str, spans: &[FaultSpan
             returned_ns: Some(job * SECOND_NS + 1),
             node: Some("n3".to_owned()),
             is_final: false,
+            is_error_expected: false,
         });
         for run in 0..runs.parse().unwrap() {
             let node = if run == 0 { "n1" } else { "n2" }.to_owned();
