@@ -35,6 +35,20 @@ fn runs_with_version_1_of_the_workload_file_open() {
 }
 
 #[test]
+fn a_run_with_version_1_of_the_jobs_file_keeps_its_verdict_its_names_and_its_table() {
+    let dir = tempfile::tempdir().unwrap();
+    let archive = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases/jobs-1/run.tar.xz");
+    execute(Command::new("tar").arg("-xJf").arg(archive).current_dir(&dir)).exits(0);
+    let command = |args: &[&str]| execute(ordeal(args).arg(dir.path().join("run")));
+    let shown = json(&command(&["show", "--json"]).exits(0).stdout);
+    assert_eq!(shown["problems"][0]["signature"], "violation: lost job");
+    assert_eq!(shown["coverage"]["by_role"]["worker"]["kill"]["faults"], 1);
+    assert!(command(&["show"]).exits(0).stdout.contains("kill worker1"));
+    command(&["report", "--again"]).exits(0);
+    command(&["check"]).exits(10);
+}
+
+#[test]
 fn the_runs_backup_and_nightly_store_of_c10d5e2_open() {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases/c10d5e2/compat-c10d5e2.sh");
     assert_eq!(execute(Command::new("bash").arg(script).arg(ORDEAL)).exits(0).stdout, "compatible\n");
