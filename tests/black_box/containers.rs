@@ -221,7 +221,7 @@ x-ordeal: {client: {builtin: etcd}, workloads: [register], ports: {client: 2379}
     let output = project.run(User::OneId, &line).exits(0).stderr_has("gets no power or disk faults");
     assert!(!json(&output.stdout)["weak"].to_string().contains("power"), "{}", output.stdout);
     let logs = project.run(User::OneId, "logs latest").exits(0).stdout;
-    for node in ["n1", "n2", "n3"] {
+    for node in ["etcd-1", "etcd-2", "etcd-3"] {
         let starts = Vec::from_iter(
             logs.lines().filter_map(|line| Some(line.split_once(&format!("{node}  running "))?.1)),
         );
