@@ -45,7 +45,7 @@ fn a_run_with_version_1_of_the_jobs_file_keeps_its_verdict_its_names_and_its_tab
     assert_eq!(shown["coverage"]["by_role"]["worker"]["kill"]["faults"], 1);
     assert!(command(&["show"]).exits(0).stdout.contains("kill worker1"));
     command(&["report", "--again"]).exits(0);
-    command(&["check"]).exits(10);
+    assert!(command(&["check"]).exits(10).stdout.lines().last().unwrap().contains("kill worker1"));
 }
 
 #[test]

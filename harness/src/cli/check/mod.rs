@@ -13,7 +13,8 @@ use std::time::Instant;
 use clap::Args;
 use ordeal_harness_core::internal::spec::check_measurable;
 use ordeal_harness_core::internal::{
-    counts_of_report, diagnose, diagnosis, examine_analysis, millis, recorded, requests as requests_of,
+    RunResult, counts_of_report, diagnose, diagnosis, examine_analysis, millis, recorded,
+    requests as requests_of,
 };
 use ordeal_history::check::isolation::IsolationReport;
 use ordeal_history::check::{self, Analysis};
@@ -410,7 +411,14 @@ impl Checked {
             (None, _) if self.has_violations => "invalid".to_owned(),
             (None, verdict) => verdict.to_string(),
         };
-        printable(&format!("{verdict}: {}", full_stop(rest)))
+        let mut sentence = full_stop(rest);
+        // The run's own result knows which words are Ordeal's, and so can name the nodes in them.
+        if let Some(Ok(RunState::Judged(summary))) = self.run.as_ref().map(RunDir::state)
+            && summary.sentence == sentence
+        {
+            sentence = RunResult::of(&summary).named().summary.sentence;
+        }
+        printable(&format!("{verdict}: {sentence}"))
     }
 
     /// Returns the anomalies, followed by the verdict.
