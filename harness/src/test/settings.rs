@@ -47,6 +47,8 @@ pub enum BuiltinWorkload {
     Counter,
     /// Takes unique ids from a sequence.
     Ids,
+    /// Submits jobs, and checks that the workers run them.
+    Jobs,
 }
 
 impl Display for BuiltinWorkload {
