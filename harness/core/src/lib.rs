@@ -28,8 +28,6 @@ pub mod lab;
 pub mod latch;
 mod mask;
 mod node_id;
-#[expect(missing_docs, reason = "exported only by `internal`")]
-mod node_names;
 mod observe;
 pub mod op;
 pub mod plan;

@@ -16,7 +16,7 @@ use serde::{Deserialize, Serialize};
 use super::{Incident, RunDir};
 use crate::cluster::{TIMES_HEADER, TIMES_SUFFIX};
 use crate::mask;
-use crate::node_names::NodeNames;
+use crate::plan::NodeNames;
 
 /// Longer lines are split.
 const LINE_BYTES_MAX: u64 = 64 * 1024;

@@ -10,7 +10,7 @@ use super::rundir::{read_json, write_json};
 use super::{
     Diagnosis, Event, FaultSpan, Incident, IncidentKind, LogLine, RunDir, RunResult, StoreError, spans,
 };
-use crate::node_names::NodeNames;
+use crate::plan::NodeNames;
 use crate::problem::{Problem, ProblemKind};
 
 const FILE: &str = "names.json";

@@ -2,7 +2,7 @@
 
 use std::str::FromStr;
 
-use crate::node_names::NodeNames;
+use crate::plan::NodeNames;
 
 /// A cursor over the words of a line.
 #[derive(Debug, Clone)]

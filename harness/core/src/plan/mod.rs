@@ -13,6 +13,7 @@ mod lexer;
 #[expect(missing_docs, reason = "exported only by `internal`")]
 pub(crate) mod maelstrom;
 mod names;
+pub(crate) mod node_names;
 mod options;
 mod overrides;
 pub(crate) mod script;
@@ -44,6 +45,7 @@ pub(crate) use faults::{Injection, Kind};
 pub use generate::draw;
 pub use lexer::{SyntaxError, Words};
 pub(crate) use names::shadowed_names;
+pub(crate) use node_names::NodeNames;
 pub use options::{Options, Strategy};
 pub use overrides::{Overrides, span};
 pub use script::{Script, ScriptError, check_written, kinds};

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 use super::{Fault, PlannedFault, Role, SyntaxError, Victims, Words};
 use crate::node_id::NodeId;
-use crate::node_names::NodeNames;
+use crate::plan::NodeNames;
 use crate::system::NodeRole;
 
 /// Words that may stand where a node does, besides those of [`Role`].
@@ -121,8 +121,8 @@ fn is_reserved(word: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::node_names::tests::roles;
     use crate::plan::Script;
+    use crate::plan::node_names::tests::roles;
     use crate::system::Capabilities;
 
     fn system() -> Capabilities {

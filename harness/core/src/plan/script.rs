@@ -14,7 +14,7 @@ use super::{
 };
 use crate::lab::clocks::Speed;
 use crate::node_id::NodeId;
-use crate::node_names::NodeNames;
+use crate::plan::NodeNames;
 use crate::system::Capabilities;
 use crate::units::millis;
 

@@ -14,7 +14,7 @@ use super::escape::{Escaped, head};
 use super::markup::{self, SENTENCE_CHARS, cell};
 use super::svg::{Axis, BandRows, WIDTH, open};
 use crate::artifacts::AnomalyRecord;
-use crate::node_names::NodeNames;
+use crate::plan::NodeNames;
 use crate::verdict::{Failing, full_stop};
 
 /// A long counterexample is shown by its culprit and its last operations, the same that the timeline pins.

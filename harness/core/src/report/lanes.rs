@@ -10,8 +10,8 @@ use super::bands::Leadership;
 use super::escape::head;
 use crate::artifacts::{Event, FaultSpan, RunDir, spans};
 use crate::node_id::NodeId;
-use crate::node_names::NodeNames;
 use crate::plan::FaultKind;
+use crate::plan::NodeNames;
 
 /// More lanes would leave no room for the operations.
 const LANES_MAX: usize = 9;

@@ -9,7 +9,7 @@ use serde::Serialize;
 use super::escape::head;
 use super::markup;
 use crate::artifacts::{Diagnosis, LogLine, RunDir};
-use crate::node_names::NodeNames;
+use crate::plan::NodeNames;
 
 const FRAME: &str = include_str!("logs/frame.html");
 const SCRIPT: &str = include_str!("logs/pane.js");

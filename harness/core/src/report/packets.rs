@@ -6,7 +6,7 @@ use std::fmt::Write;
 use super::escape::head;
 use super::sequence::{Arrow, Diagram, moment};
 use crate::lab::net::impairment::{PacketOutcome, PacketRecord, Window};
-use crate::node_names::NodeNames;
+use crate::plan::NodeNames;
 
 /// The characters of a packet's description, and of its whole label.
 const CARRIES_CHARS: usize = 40;

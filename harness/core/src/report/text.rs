@@ -9,7 +9,7 @@ use crate::artifacts::{
 };
 use crate::exit::Cause;
 use crate::node_id::NodeId;
-use crate::node_names::NodeNames;
+use crate::plan::NodeNames;
 use crate::plan::faults::added::KINDS;
 use crate::plan::{Kind, seconds};
 use crate::problem::Problem;

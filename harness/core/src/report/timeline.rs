@@ -13,7 +13,7 @@ use super::entry::Entry;
 use super::escape::{head, tail};
 use super::lanes::NodeLane;
 use super::markup;
-use crate::node_names::NodeNames;
+use crate::plan::NodeNames;
 
 /// The files are wrapped in one function, so that they share a scope and define no globals.
 const SCRIPT: &str = concat!(

@@ -21,7 +21,7 @@ use crate::lab::clocks::Speed;
 use crate::lab::disk::Disks;
 use crate::latch::Latch;
 use crate::node_id::NodeId;
-use crate::node_names::NodeNames;
+use crate::plan::NodeNames;
 use crate::plan::{FaultKind, Plan};
 use crate::problem::{Problem, ProblemKind};
 use crate::report;

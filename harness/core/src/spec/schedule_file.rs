@@ -7,7 +7,7 @@ use anyhow::anyhow;
 use super::Layer;
 use crate::exit::Cause;
 use crate::failure::Failure;
-use crate::node_names::NodeNames;
+use crate::plan::NodeNames;
 use crate::plan::{PlannedFault, Script, shadowed_names};
 use crate::system::Capabilities;
 use crate::terminal::progress::say;

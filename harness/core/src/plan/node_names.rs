@@ -43,6 +43,7 @@ impl NodeNames {
         names
     }
 
+    /// Returns whether the system has no names.
     pub fn is_empty(&self) -> bool {
         self.roles.is_empty()
     }
