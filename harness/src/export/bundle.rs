@@ -79,7 +79,7 @@ impl Bundle {
                 "--include {}: not a file of the system\n{hint}",
                 path.display()
             );
-            files.include(&normalize(path));
+            files.include_named(&normalize(path));
         }
         let notes = std::mem::take(&mut files.notes);
         let mut bundle =

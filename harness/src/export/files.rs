@@ -39,7 +39,9 @@ pub(super) struct Files {
     /// The programs that cannot be copied, and that a reader has to install.
     pub(super) programs: BTreeSet<PathBuf>,
     pub(super) notes: Vec<String>,
+    /// The bytes and files that count towards the limits.
     bytes: u64,
+    count: usize,
     /// The directories outside `here` that are taken whole. Each has one note for all its files.
     outside: Vec<PathBuf>,
 }
@@ -72,7 +74,7 @@ impl Files {
             "belongs to an installation"
         } else if self.may_be_private(&target) {
             "may be private"
-        } else if self.bytes + size > BYTES_MAX || self.copied.len() >= FILES_MAX {
+        } else if self.bytes + size > BYTES_MAX || self.count >= FILES_MAX {
             "exceeds the size limit"
         } else {
             return self.include(path);
@@ -83,6 +85,12 @@ impl Files {
             if is_program { format!(": put {} on the PATH", program_name(path)) } else { String::new() };
         let shown = path.strip_prefix(&self.here).unwrap_or(Path::new(&name)).display();
         self.note(format!("{shown} is not included, because it {obstacle}{remedy}."));
+    }
+
+    /// Adds a path that the user named. It has limits of its own, which the files found before it cannot use up.
+    pub(super) fn include_named(&mut self, path: &Path) {
+        (self.bytes, self.count) = (0, 0);
+        self.include(path);
     }
 
     /// Adds a file or directory, wherever it is.
@@ -103,6 +111,7 @@ impl Files {
                 .iter()
                 .for_each(|it| self.add(it));
         } else if path.is_file() && self.copied.insert(path.to_owned()) {
+            self.count += 1;
             self.bytes += path.metadata().map_or(0, |metadata| metadata.len());
             self.add_mentioned(&fs::read_to_string(path).unwrap_or_default(), path.parent().unwrap_or(path));
         }
@@ -209,4 +218,23 @@ fn entries(dir: &Path) -> BTreeSet<String> {
 
 fn is_executable(path: &Path) -> bool {
     path.metadata().is_ok_and(|file| file.is_file() && file.permissions().mode() & 0o111 != 0)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_named_directory_is_included_after_a_large_library() {
+        let dir = tempfile::tempdir().unwrap();
+        let [system, library, named] = ["system", "library", "named"].map(|name| dir.path().join(name));
+        [&system, &library, &named].iter().for_each(|it| fs::create_dir(it).unwrap());
+        (0..=FILES_MAX).for_each(|index| fs::write(library.join(format!("{index}.txt")), "").unwrap());
+        fs::write(named.join("module.py"), "").unwrap();
+        let mut files = Files::new(&system);
+        files.add(&library);
+        assert_eq!(files.copied.len(), FILES_MAX);
+        files.include_named(&named);
+        assert!(files.copied.contains(&named.join("module.py")));
+    }
 }
