@@ -8,7 +8,7 @@ use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow, bail, ensure};
 
-use super::file::{AdminSpec, Probe, Steps};
+use super::probe_spec::{AdminSpec, Probe, Steps};
 use super::template::Scope;
 use super::{ExternalSystem, excerpt};
 use crate::node_id::NodeId;

@@ -12,7 +12,8 @@ use anyhow::{Context, anyhow, ensure};
 use nix::sys::signal::Signal;
 
 use super::dry_run::sample_place;
-use super::file::{Argv, Probe, Program};
+use super::file::{Argv, Program};
+use super::probe_spec::Probe;
 use super::template::Scope;
 use super::{ExternalSystem, printable};
 use crate::lab::clocks::follows_exec;

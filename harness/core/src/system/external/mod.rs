@@ -18,6 +18,7 @@ pub(crate) mod jobs;
 mod launch;
 mod names;
 mod probe;
+mod probe_spec;
 mod roles;
 mod setup_report;
 mod socket;

@@ -10,7 +10,7 @@ use anyhow::{Context, ensure};
 use regex_lite::Regex;
 use serde_json::Value as Json;
 
-use super::file::{Expected, Probe};
+use super::probe_spec::{Expected, Probe};
 use super::socket::Socket;
 use super::template::Scope;
 use super::{ExternalSystem, child, excerpt};

@@ -14,7 +14,8 @@ use serde::Deserialize;
 use upon::Value;
 
 use super::ExternalSystem;
-use super::file::{Probe, Program, Scalar, SystemFile, Timeout};
+use super::file::{Program, Scalar, SystemFile, Timeout};
+use super::probe_spec::Probe;
 use super::inline_files::InlineFile;
 use super::names::{is_alias, is_hostname};
 use super::template::{Hosts, Scope};

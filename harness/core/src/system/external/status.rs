@@ -9,7 +9,7 @@ use anyhow::{Context, ensure};
 use serde_json::Value as Json;
 
 use super::client::NodeClient;
-use super::file::Probe;
+use super::probe_spec::Probe;
 use super::probe::number;
 use super::{ExternalSystem, PROBE_TIMEOUT};
 use crate::node_id::NodeId;
