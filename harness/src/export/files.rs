@@ -17,6 +17,7 @@ use ordeal_harness_core::internal::is_glob_match;
 const BYTES_MAX: u64 = 64 << 20;
 const FILES_MAX: usize = 1_000;
 const NOTES_MAX: usize = 20;
+const TOO_LARGE: &str = "exceeds the size limit";
 /// The directories that are searched for the names in one text.
 const SEARCHED_DIRS_MAX: usize = 100;
 /// Scripts import each other by their names without these endings.
@@ -75,7 +76,7 @@ impl Files {
         } else if self.may_be_private(&target) {
             "may be private"
         } else if self.bytes + size > BYTES_MAX || self.count >= FILES_MAX {
-            "exceeds the size limit"
+            TOO_LARGE
         } else {
             return self.include(path);
         };
@@ -158,7 +159,11 @@ impl Files {
     }
 
     fn note(&mut self, note: String) {
-        self.notes.extend((!self.notes.contains(&note) && self.notes.len() < NOTES_MAX).then_some(note));
+        // At the size limit, any later file may be missing too, so the first such note always has room.
+        let is_first_at_limit = note.contains(TOO_LARGE) && !self.notes.iter().any(|it| it.contains(TOO_LARGE));
+        if is_first_at_limit || (self.notes.len() < NOTES_MAX && !self.notes.contains(&note)) {
+            self.notes.push(note);
+        }
     }
 
     fn is_on_any_machine(&self, path: &Path) -> bool {
@@ -232,8 +237,10 @@ mod tests {
         (0..=FILES_MAX).for_each(|index| fs::write(library.join(format!("{index}.txt")), "").unwrap());
         fs::write(named.join("module.py"), "").unwrap();
         let mut files = Files::new(&system);
+        (0..NOTES_MAX).for_each(|index| files.add(&system.join(format!("missing{index}"))));
         files.add(&library);
         assert_eq!(files.copied.len(), FILES_MAX);
+        assert!(files.notes.iter().any(|note| note.contains(TOO_LARGE)), "{:?}", files.notes);
         files.include_named(&named);
         assert!(files.copied.contains(&named.join("module.py")));
     }
