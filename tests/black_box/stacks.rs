@@ -186,6 +186,21 @@ fn a_stop_sends_the_stop_signal_and_kills_after_the_grace_period() {
 }
 
 #[test]
+#[ignore = "long"]
+fn a_node_is_paused_while_it_starts_a_program() {
+    let Some(example) = stack(&[]) else { return };
+    // The child blocks before its `exec`, and the parent waits for it in `vfork`, where SIGSTOP has no effect.
+    let spawn = "import os; os.mkfifo('fifo'); print('started', flush=True); \
+                 os.posix_spawn('/bin/true', ['true'], {}, file_actions=[(os.POSIX_SPAWN_OPEN, 0, 'fifo', 0, 0)])";
+    let clock = r#""sh", "-c", "trap '' TERM; echo started; exec sleep 600""#;
+    example.edit("system.toml", clock, &format!(r#""python3", "-Sc", "{spawn}""#));
+    example.write("faults", "set time 2s\n1 pause n1 for 0.2\n");
+    example.json("run --system . --schedule faults", 0);
+    let proof = faults(&example)[0]["evidence"].to_string();
+    assert!(proof.contains("1 of 2 threads are in state T, and 1 in vfork"), "{proof}");
+}
+
+#[test]
 fn stops_are_in_the_default_faults_and_can_be_chosen_alone() {
     let Some(example) = stack(&[]) else { return };
     for system in ["", " --system ."] {

@@ -1,17 +1,48 @@
 //! Reads process states from `/proc`, to verify that a signal had its effect.
 
-use std::collections::BTreeMap;
-use std::path::PathBuf;
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
+
+use nix::libc;
 
 /// The polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
+/// The system calls that can have the effect of `vfork`.
+const FORK_CALLS: &[libc::c_long] = &[
+    libc::SYS_clone,
+    libc::SYS_clone3,
+    #[cfg(target_arch = "x86_64")]
+    libc::SYS_vfork,
+];
 
 /// Thread counts.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Threads {
     pub(super) stopped: usize,
+    /// The threads that wait in `vfork` for a child that was stopped before its `exec`. They cannot reach state T, and
+    /// cannot run either.
+    in_vfork: usize,
     pub(super) all: usize,
+}
+
+impl Threads {
+    /// Returns whether no thread can run before a SIGCONT.
+    pub(super) fn are_paused(self) -> bool {
+        self.stopped + self.in_vfork == self.all
+    }
+}
+
+impl fmt::Display for Threads {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Threads { stopped, in_vfork, all } = *self;
+        if stopped == all {
+            return write!(f, "all {all} threads are in state T");
+        }
+        write!(f, "{stopped} of {all} threads are in state T")?;
+        if in_vfork > 0 { write!(f, ", and {in_vfork} in vfork for a stopped child") } else { Ok(()) }
+    }
 }
 
 /// Returns whether a process has exited and been reaped.
@@ -21,15 +52,33 @@ pub(super) fn is_gone(pid: i32) -> bool {
 
 /// Counts the live threads of some processes. Returns `None` if there are none.
 pub(super) fn threads(pids: impl IntoIterator<Item = i32>) -> Option<Threads> {
-    let mut count = Threads { stopped: 0, all: 0 };
-    let tasks = pids.into_iter().filter_map(|pid| std::fs::read_dir(format!("/proc/{pid}/task")).ok());
-    for task in tasks.flatten().flatten() {
-        // A thread may exit between the two reads.
-        let Ok(stat) = std::fs::read_to_string(task.path().join("stat")) else { continue };
-        count.all += usize::from(!matches!(state_of(&stat), Some('Z' | 'X')));
-        count.stopped += usize::from(state_of(&stat) == Some('T'));
+    let mut count = Threads::default();
+    let (mut parents_of_stopped, mut blocked) = (BTreeSet::new(), Vec::new());
+    for pid in pids {
+        for task in std::fs::read_dir(format!("/proc/{pid}/task")).into_iter().flatten().flatten() {
+            // A thread may exit between the two reads.
+            let Ok(stat) = std::fs::read_to_string(task.path().join("stat")) else { continue };
+            match state_of(&stat) {
+                Some('Z' | 'X') => continue,
+                Some('T') => {
+                    count.stopped += 1;
+                    parents_of_stopped.extend(parent_of(&stat));
+                }
+                Some('D') => blocked.push((pid, task.path())),
+                _ => {}
+            }
+            count.all += 1;
+        }
     }
+    count.in_vfork =
+        blocked.iter().filter(|(pid, task)| parents_of_stopped.contains(pid) && is_forking(task)).count();
     (count.all > 0).then_some(count)
+}
+
+/// Returns whether a blocked thread is in a system call that creates a process.
+fn is_forking(task: &Path) -> bool {
+    let call = std::fs::read_to_string(task.join("syscall")).unwrap_or_default();
+    call.split(' ').next().and_then(|number| number.parse().ok()).is_some_and(|it| FORK_CALLS.contains(&it))
 }
 
 /// Returns how long each thread of some processes has run and has waited for a processor, if the kernel counts that.
@@ -44,7 +93,10 @@ pub(super) fn cpu_times(pids: impl IntoIterator<Item = i32>) -> BTreeMap<PathBuf
 }
 
 pub(super) fn parent(pid: i32) -> Option<i32> {
-    let stat = std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?;
+    parent_of(&std::fs::read_to_string(format!("/proc/{pid}/stat")).ok()?)
+}
+
+fn parent_of(stat: &str) -> Option<i32> {
     stat.rsplit_once(')')?.1.split_whitespace().nth(1)?.parse().ok()
 }
 

@@ -346,14 +346,13 @@ impl Process {
 
     /// Waits until every thread has obeyed a SIGSTOP, and describes the evidence.
     pub(super) fn verify_stopped(&self) -> anyhow::Result<String> {
-        self.await_threads(Signal::SIGSTOP, |threads| threads.stopped == threads.all)
-            .map(|all| format!("all {all} threads are in state T"))
+        self.await_threads(Signal::SIGSTOP, Threads::are_paused).map(|threads| threads.to_string())
     }
 
     /// Waits until every thread has obeyed a SIGCONT, and describes the evidence.
     pub(super) fn verify_running(&self) -> anyhow::Result<String> {
         match self.await_threads(Signal::SIGCONT, |threads| threads.stopped == 0) {
-            Ok(all) => Ok(format!("none of {all} threads is in state T")),
+            Ok(Threads { all, .. }) => Ok(format!("none of {all} threads is in state T")),
             Err(_) if proof::threads(self.pids()).is_none() => Ok("it continued and exited".to_owned()),
             Err(error) => Err(error),
         }
@@ -490,7 +489,7 @@ impl Process {
         Ok(pid)
     }
 
-    fn await_threads(&self, signal: Signal, is_done: fn(Threads) -> bool) -> anyhow::Result<usize> {
+    fn await_threads(&self, signal: Signal, is_done: fn(Threads) -> bool) -> anyhow::Result<Threads> {
         let poll = || {
             let threads = proof::threads(self.pids());
             if self.tree.is_some() && !threads.is_none_or(is_done) {
@@ -500,9 +499,9 @@ impl Process {
             threads
         };
         let (threads, done) = proof::until(STOP_TIME_MAX, poll, |threads| threads.is_none_or(is_done));
-        let Threads { stopped, all } = threads.context("it has exited")?;
-        ensure!(done, "after {signal}, {stopped} of {all} threads are in state T");
-        Ok(all)
+        let threads = threads.context("it has exited")?;
+        ensure!(done, "after {signal}, {threads}");
+        Ok(threads)
     }
 
     fn ended(&self, life: MutexGuard<'_, Life>, timeout: Duration) -> Option<ExitStatus> {
