@@ -22,7 +22,7 @@ const SUBJECT_CHARS_MAX: usize = 200;
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Waits {
     output: Output,
-    /// What each is for, the outermost first.
+    /// Their descriptions, the outermost first.
     subjects: Arc<Mutex<Vec<String>>>,
 }
 

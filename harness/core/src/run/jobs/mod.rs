@@ -1,7 +1,7 @@
 //! Drives the jobs workload: collects the effects of jobs while the clients run, and waits for the rest after healing.
 //!
 //! A queue may hold a job back for a long time, for example until the lease of a dead worker has expired. The wait
-//! therefore goes on for as long as jobs keep finishing. It judges nothing, and only records how it ended.
+//! therefore goes on for as long as jobs keep finishing. It checks nothing, and only records how it ended.
 
 mod effects;
 mod trial;

@@ -103,7 +103,7 @@ impl<'a> Explainer<'a> {
             count => format!(". In all, {count} jobs were {total}"),
         };
         Account {
-            text: format!("job {} {}, {what}.", job.id, self.fate(job)),
+            text: format!("job {} {}, {what}.", job.id, self.describe_runs(job)),
             period: "between its submission and its last run".to_owned(),
             extent,
             from_ns: job.submit.invoked_ns,
@@ -167,11 +167,11 @@ impl<'a> Explainer<'a> {
             "#{} job {} was submitted at {submitted} ({outcome}), and {}",
             job.submit.id,
             job.id,
-            self.fate(job)
+            self.describe_runs(job)
         )
     }
 
-    fn fate(&self, job: &Job<'_>) -> String {
+    fn describe_runs(&self, job: &Job<'_>) -> String {
         let place = |run: &&JobEffect| format!("on {} at {}", self.name(&run.node), moment(run.at_ns));
         match &job.runs[..] {
             [] => "never ran".to_owned(),

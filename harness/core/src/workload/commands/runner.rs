@@ -31,7 +31,7 @@ const POLL_BOUNDS: (Duration, Duration) = (Duration::from_millis(1), Duration::f
 const LINE_BYTES_MAX: usize = 16 << 10;
 /// The lines of each stream that the history keeps of a failed command.
 const LAST_LINES: usize = 10;
-/// What it keeps of the last line after a harmless failure, of which an outage has thousands.
+/// The characters that it keeps of the last line after a harmless failure, of which an outage has thousands.
 const HARMLESS_CHARS_MAX: usize = 200;
 /// The lines that are searched for a stack trace.
 const TRACE_LINES_MAX: usize = 2_000;

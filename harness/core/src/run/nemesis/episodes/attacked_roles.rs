@@ -112,7 +112,7 @@ impl Context<'_> {
         roles.iter().filter(|role| roles.len() > 1 && table.has_spared(role)).count()
     }
 
-    /// Returns what an episode on a role would add to the table of roles against fault kinds.
+    /// Returns the gain of an episode on a role for the table of roles against fault kinds.
     fn gain(&self, table: &FaultTable, role: &NodeRole, episode: &dyn Nemesis) -> Gain {
         let is_kill = main_kind(episode) == Some(FaultKind::Kill);
         let kind = if is_kill && self.run.only_stops(role) { Some(stop::NAME) } else { cell_kind(episode) };

@@ -28,7 +28,7 @@ pub(super) struct Entry<'a> {
     pub(super) recorded: Duration,
 }
 
-/// What an episode would add to the table of roles against fault kinds, from the least to the most.
+/// The gain of an episode for the table of roles against fault kinds, from the least to the most.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Gain {
     Nothing,

@@ -24,7 +24,7 @@ const RUN_DIVISORS: (u32, u32) = (3, 5);
 const TIME_LEFT_SHARE: f64 = 0.95;
 
 #[derive(Clone, Copy, PartialEq)]
-enum Absence {
+enum OutageKind {
     Kill,
     Stop,
     Pause,
@@ -39,11 +39,11 @@ pub(crate) fn long_outage(cx: &mut Context<'_>) -> Step {
     let is_whole_role = cx.coin() && cx.cluster.roles().len() > 1 && !cx.role().fails_over;
     let victims = Victims::Nodes(if is_whole_role { cx.nodes.clone() } else { vec![node] });
     cx.prefer_drops();
-    match absences(cx).choose(&mut cx.rng) {
-        Some(Absence::Kill) => cx.inject(&Fault::Kill { victims }).map(drop)?,
-        Some(Absence::Stop) => cx.inject(&stop::of(victims)).map(drop)?,
-        Some(Absence::Pause) => cx.inject(&Fault::Pause { victims }).map(drop)?,
-        Some(Absence::Partition) | None => cx.isolate(&[node])?,
+    match outage_kinds(cx).choose(&mut cx.rng) {
+        Some(OutageKind::Kill) => cx.inject(&Fault::Kill { victims }).map(drop)?,
+        Some(OutageKind::Stop) => cx.inject(&stop::of(victims)).map(drop)?,
+        Some(OutageKind::Pause) => cx.inject(&Fault::Pause { victims }).map(drop)?,
+        Some(OutageKind::Partition) | None => cx.isolate(&[node])?,
     }
     let given = cx.conditions.outage_ms.map(|ms| speed.to_real(Duration::from_millis(ms.into())));
     let wanted = given.unwrap_or_else(|| outage_length(cx, fraction));
@@ -115,19 +115,19 @@ pub(crate) fn rolling_restart(cx: &mut Context<'_>) -> Step {
 
 /// Returns the ways in which the role may be taken away. A restart cures a client that an earlier outage has left
 /// stuck, and its length changes nothing for the client, so only a server is killed or stopped for long.
-fn absences(cx: &Context<'_>) -> Vec<Absence> {
+fn outage_kinds(cx: &Context<'_>) -> Vec<OutageKind> {
     let can_stop = cx.allows(FaultKind::Kill) && !cx.has_outlasted_grace(cx.role());
     let all = [
-        (Absence::Kill, cx.allows(FaultKind::Kill)),
-        (Absence::Stop, can_stop),
-        (Absence::Pause, cx.allows(FaultKind::Pause)),
-        (Absence::Partition, cx.allows(FaultKind::Partition)),
+        (OutageKind::Kill, cx.allows(FaultKind::Kill)),
+        (OutageKind::Stop, can_stop),
+        (OutageKind::Pause, cx.allows(FaultKind::Pause)),
+        (OutageKind::Partition, cx.allows(FaultKind::Partition)),
     ];
     let mut allowed =
-        Vec::from_iter(all.into_iter().filter_map(|(absence, is_allowed)| is_allowed.then_some(absence)));
+        Vec::from_iter(all.into_iter().filter_map(|(kind, is_allowed)| is_allowed.then_some(kind)));
     let traffic = cx.cluster.traffic();
     let is_client = cx.talks_only_to_other_roles() && !traffic.serves_others(&cx.nodes);
-    let keeps_process = |absence: &Absence| matches!(absence, Absence::Pause | Absence::Partition);
+    let keeps_process = |kind: &OutageKind| matches!(kind, OutageKind::Pause | OutageKind::Partition);
     if is_client && allowed.iter().any(keeps_process) {
         allowed.retain(keeps_process);
     }
