@@ -26,7 +26,7 @@ impl Args for Flags {
         let command = Overrides::augment_args(command).mut_arg(TIME_FLAG, |arg| {
             let help = format!(
                 "Duration of the workload and the faults, or auto: until each episode has had a turn, at most {}m \
-                 [default: 30s]",
+                 [default: 30s; longer for several roles, or while a fault kind is untried]",
                 Options::AUTO_TIME_MAX.as_secs() / 60
             );
             arg.value_parser(|text: &str| if text == AUTO { Ok(Options::AUTO_TIME_MAX) } else { span(text) }).help(help)

@@ -160,7 +160,8 @@ impl Files {
 
     fn note(&mut self, note: String) {
         // At the size limit, any later file may be missing too, so the first such note always has room.
-        let is_first_at_limit = note.contains(TOO_LARGE) && !self.notes.iter().any(|it| it.contains(TOO_LARGE));
+        let is_first_at_limit =
+            note.contains(TOO_LARGE) && !self.notes.iter().any(|it| it.contains(TOO_LARGE));
         if is_first_at_limit || (self.notes.len() < NOTES_MAX && !self.notes.contains(&note)) {
             self.notes.push(note);
         }

@@ -31,6 +31,8 @@ use crate::workload::{Clients, Load, Part};
 const INTERRUPTED_WAIT: Duration = Duration::from_secs(10);
 /// With `--time auto`, episodes wait as in a run of this length: up to a minute for the first failover.
 const AUTO_TIME_SCALE: Duration = Duration::from_secs(180);
+/// A run of the default length may take this many times as long.
+const EXTENSION_FACTOR: u32 = 3;
 /// How long idle replicas may take to catch up: 40 heartbeats, each of which carries the commit index.
 const CONVERGENCE_TIME_MAX: Duration = Duration::from_secs(2);
 /// The interval at which the nodes are polled.
@@ -93,6 +95,11 @@ impl Run<'_> {
 
     pub(super) fn time(&self) -> Duration {
         Duration::from_millis(self.spec.settings().time_ms)
+    }
+
+    /// Returns the time to which the run may be extended.
+    pub(super) fn time_limit(&self) -> Duration {
+        self.time() * if self.spec.may_extend { EXTENSION_FACTOR } else { 1 }
     }
 
     /// Returns the time of which episodes take their shares.
@@ -331,12 +338,14 @@ impl Run<'_> {
 
     fn progress_line(&self, elapsed: Duration, clients: &dyn Clients) -> String {
         let (ok, failed, unknown) = clients.tally().counts();
+        let is_extended = self.spec.may_extend && elapsed > self.time();
         let (elapsed, time) = (seconds(millis(elapsed) / 100 * 100), seconds(millis(self.time())));
         let position = match self.spec.options.auto_time {
             true => {
                 let (done, all) = (self.coverage.locked().episodes.len(), self.session.plan.faults.len());
                 format!("{elapsed}, episode {} of {all}", all.min(done + 1))
             }
+            false if is_extended => format!("{elapsed} of at most {}", seconds(millis(self.time_limit()))),
             false => format!("{elapsed} of {time}"),
         };
         let counts = || format!("{ok} operations completed, {failed} failed, {unknown} unknown");

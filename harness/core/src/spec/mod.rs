@@ -43,6 +43,8 @@ pub struct TestSpec {
     pub plan: Plan,
     /// The settings that are stored only as `set` lines of the schedule.
     pub options: Options,
+    /// Whether the run may exceed its time, to try the fault kinds and roles that it has not reached.
+    pub may_extend: bool,
     /// The unavailable kinds of `all`, with the reason.
     pub left_out: Vec<LeftOut>,
     pub node_bin: PathBuf,
@@ -103,6 +105,7 @@ impl TestSpec {
             adapter,
             plan: Plan { version: PLAN_VERSION, scenario: None, settings, faults },
             options: layer.options,
+            may_extend: false,
             left_out: Vec::new(),
             node_bin: node_bin(&layer.overrides)?,
             node_args: layer.overrides.node_args,
@@ -119,6 +122,7 @@ impl TestSpec {
             adapter,
             plan: config.plan(),
             options: options.clone(),
+            may_extend: false,
             left_out,
             node_bin,
             node_args,

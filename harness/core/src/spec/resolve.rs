@@ -43,13 +43,13 @@ impl Request {
         self.flags.clone().over(self.schedule.as_ref().map(|file| file.layer.clone()).unwrap_or_default())
     }
 
-    /// Completes the settings and repeats the faults of a schedule.
+    /// Completes the settings and repeats the faults of a schedule. Also returns whether episodes get the default time.
     fn complete(
         &self,
         adapter: &dyn Adapter,
         mut layer: Layer,
         written: &mut Option<Vec<PlannedFault>>,
-    ) -> anyhow::Result<Layer> {
+    ) -> anyhow::Result<(Layer, bool)> {
         if self.checks.stop_at_violation {
             layer.overrides.workload.get_or_insert(WorkloadKind::Register);
         }
@@ -87,14 +87,16 @@ impl Request {
             let spares_power = matches!(&self.faults, FaultSet::Named(kinds) if !kinds.is_empty() && !kinds.contains(&FaultKind::Power));
             layer.options.audit.get_or_insert(!spares_power);
         }
-        if layer.options.runs_episodes() && written.is_none() && layer.overrides.time.is_none() {
+        let has_default_time =
+            layer.options.runs_episodes() && written.is_none() && layer.overrides.time.is_none();
+        if has_default_time {
             layer.overrides.time = episodes::time_for_roles(&adapter.capabilities(&layer.settings()));
         }
         if layer.options.is_aimed() {
             layer.fill_aimed_defaults();
             adapter.tune(&mut layer);
         }
-        Ok(layer)
+        Ok((layer, has_default_time))
     }
 
     /// Returns the final settings, the faults and the kinds that are left out.
@@ -221,14 +223,16 @@ pub fn resolve(request: Request, adapter: Arc<dyn Adapter>, mut layer: Layer) ->
         }
         written = Some(truncated(faults, time));
     }
-    let mut layer = request.complete(&*adapter, layer, &mut written).map_err(&usage)?;
+    let (mut layer, has_default_time) = request.complete(&*adapter, layer, &mut written).map_err(&usage)?;
     if let Some(schedule) = &request.schedule {
         // Which faults a role takes depends on the workload, which is known only now.
         schedule.parse(&adapter.capabilities(&layer.settings()))?;
     }
     let (settings, faults, left_out) = request.plan(&*adapter, &mut layer, written).map_err(usage)?;
     let spec = TestSpec::new(adapter, layer, (settings, faults), request.environment)?;
-    Ok(TestSpec { left_out, checks: request.checks, ..spec })
+    // An upgrade divides the time into its phases.
+    let may_extend = has_default_time && !spec.options.auto_time && spec.options.upgrade_from.is_none();
+    Ok(TestSpec { left_out, may_extend, checks: request.checks, ..spec })
 }
 
 /// Rejects a requirement that applies to none of the run's faults, because it would hold vacuously.

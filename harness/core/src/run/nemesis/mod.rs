@@ -77,7 +77,8 @@ impl Run<'_> {
                     Ok(left) => pending = pending.or(left),
                     Err(ScheduleError::Store(error)) => return Err(error.into()),
                     Err(ScheduleError::NotVerified { name, reason }) => {
-                        let text = format!("fault not verified: {name}: {reason}");
+                        let fault = if name == reason.action { String::new() } else { format!("{name}: ") };
+                        let text = format!("fault not verified: {fault}{reason}");
                         self.session.report(Problem::new(ProblemKind::SetUp, text));
                     }
                     Err(error @ ScheduleError::NotStarted { .. }) => {

@@ -15,9 +15,9 @@ use upon::Value;
 
 use super::ExternalSystem;
 use super::file::{Program, Scalar, SystemFile, Timeout};
-use super::probe_spec::Probe;
 use super::inline_files::InlineFile;
 use super::names::{is_alias, is_hostname};
+use super::probe_spec::Probe;
 use super::template::{Hosts, Scope};
 use super::volumes::Volume;
 use crate::lab::net::kernel::{HARNESS, NODE_MAX};

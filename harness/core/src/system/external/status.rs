@@ -9,8 +9,8 @@ use anyhow::{Context, ensure};
 use serde_json::Value as Json;
 
 use super::client::NodeClient;
-use super::probe_spec::Probe;
 use super::probe::number;
+use super::probe_spec::Probe;
 use super::{ExternalSystem, PROBE_TIMEOUT};
 use crate::node_id::NodeId;
 use crate::op::Op;

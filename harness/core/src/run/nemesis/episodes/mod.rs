@@ -64,7 +64,7 @@ pub(super) fn run(
             recorded: *recorded,
         });
     }
-    let mut scheduler = Scheduler::new(entries, run.time(), run.spec.options.auto_time);
+    let mut scheduler = Scheduler::new(entries, run.time(), run.time_limit(), run.spec.options.auto_time);
     loop {
         upgrade::advance(&mut cx)?;
         while run.wants_quiet()

@@ -9,6 +9,7 @@
 //!    more of the time than of the plan's entries and the later entries can fill the rest. The second reason
 //!    does not apply to one that fills an empty cell of the table of roles against kinds, and neither to an essential one.
 //! 5. Nothing is skipped while the failover time is still sought, and nothing is divided or skipped with `--time auto`.
+//! 6. If the run has a limit beyond its time, episodes that bring a new kind and essential ones may begin until then.
 //!
 //! Episodes differ in length by a factor of ten. Without rule 4, the long ones would take most of the time.
 
@@ -65,6 +66,7 @@ pub(super) struct Turn {
 pub(super) struct Scheduler<'a> {
     entries: Vec<Entry<'a>>,
     time: Duration,
+    limit: Duration,
     is_auto: bool,
     /// The first entry that has not been considered.
     position: usize,
@@ -76,10 +78,10 @@ pub(super) struct Scheduler<'a> {
 }
 
 impl<'a> Scheduler<'a> {
-    pub(super) fn new(entries: Vec<Entry<'a>>, time: Duration, is_auto: bool) -> Self {
+    pub(super) fn new(entries: Vec<Entry<'a>>, time: Duration, limit: Duration, is_auto: bool) -> Self {
         let waiting =
             entries.iter().enumerate().filter_map(|(index, entry)| Some((entry.kind?, index))).collect();
-        Scheduler { entries, time, is_auto, waiting, ..Scheduler::default() }
+        Scheduler { entries, time, limit, is_auto, waiting, ..Scheduler::default() }
     }
 
     /// Returns the next turn, among the entries that have a `gain_of` because they can run on the cluster as it is.
@@ -89,9 +91,10 @@ impl<'a> Scheduler<'a> {
         gain_of: impl Fn(usize) -> Option<Gain>,
     ) -> Option<Turn> {
         let earlier_attempts = progress.failover_attempts;
-        let is_over = progress.now >= self.time;
+        let (is_extension, is_over) = (progress.now >= self.time, progress.now >= self.limit);
         if let Some(last) = self.finished.take().filter(|last| !is_over && last.is_repeated(progress)) {
-            return Some(Turn { repetition: last.repetition + 1, new_kind: None, earlier_attempts, ..last });
+            let (repetition, allowance) = (last.repetition + 1, Allowance { is_extension, ..last.allowance });
+            return Some(Turn { repetition, allowance, new_kind: None, earlier_attempts, ..last });
         }
         while let Some(&Entry { kind, start, recorded, .. }) = self.entries.get(self.position) {
             let index = self.position;
@@ -104,10 +107,13 @@ impl<'a> Scheduler<'a> {
             let is_divided = start.is_none() && !self.is_auto;
             let waiting_kinds =
                 if is_divided { count(self.waiting.len() + progress.spared_roles) } else { 0 };
-            let allowance = Allowance { must_fit: start.is_none(), waiting_kinds, recorded };
+            let allowance = Allowance { must_fit: start.is_none(), is_extension, waiting_kinds, recorded };
             let new_kind = kind.filter(|kind| self.waiting.remove(kind).is_some());
-            let may_skip =
-                is_divided && new_kind.is_none() && gain != Gain::Essential && !progress.needs_failover;
+            let is_optional = is_divided && new_kind.is_none() && gain != Gain::Essential;
+            if is_optional && is_extension {
+                continue;
+            }
+            let may_skip = is_optional && !progress.needs_failover;
             if !(may_skip && self.lacks_time(index, gain, allowance, self.time.saturating_sub(progress.now)))
             {
                 let start = start.unwrap_or_default();
@@ -159,6 +165,12 @@ mod tests {
     /// injects that kind, unless it is `disk`. `timed` has a start time, and `depose` sees a failover at its third
     /// attempt. Returns the turns, each with the number of kinds among which the time is divided.
     fn turns(plan: &str, seconds: u64, is_auto: bool) -> Vec<(&str, u32)> {
+        turns_within(plan, [seconds; 2], is_auto)
+    }
+
+    /// Like `turns`, with a time and a limit.
+    fn turns_within(plan: &str, seconds: [u64; 2], is_auto: bool) -> Vec<(&str, u32)> {
+        let [time, limit] = seconds.map(Duration::from_secs);
         let words = Vec::from_iter(plan.split_whitespace().map(|word| word.split_at(word.len() - 1)));
         let kind = |name: &str| FaultKind::ALL.into_iter().find(|kind| kind.to_string() == name);
         let entries = words.iter().map(|&(name, _)| Entry {
@@ -167,7 +179,7 @@ mod tests {
             start: (name == "timed").then_some(Duration::ZERO),
             recorded: Duration::ZERO,
         });
-        let mut scheduler = Scheduler::new(entries.collect(), Duration::from_secs(seconds), is_auto);
+        let mut scheduler = Scheduler::new(entries.collect(), time, limit, is_auto);
         let (mut now, mut injected, mut turns) = (Duration::ZERO, BTreeSet::new(), Vec::new());
         loop {
             let attempts = turns.iter().filter(|(name, _)| *name == "depose").count();
@@ -204,6 +216,15 @@ mod tests {
     #[test]
     fn episodes_run_in_order_until_the_time_is_over_but_timed_ones_always() {
         assert_eq!(names("a2 impossible1 b2 c2 timed9 d1 timed9", 4, false), "a b timed timed");
+    }
+
+    #[test]
+    fn a_run_is_extended_only_for_new_kinds_and_essential_episodes() {
+        let names = |plan, limit| Vec::from_iter(turns_within(plan, [4, limit], false).iter().map(|it| it.0));
+        let plan = "kill5 a1 cell1 kill1 pause2 essential1 disk1 a1 power1 pause1";
+        assert_eq!(names(plan, 60), ["kill", "pause", "essential", "disk", "disk", "power"]);
+        assert_eq!(names(plan, 7), ["kill", "pause"]);
+        assert_eq!(names("kill1 a2 a2 a2", 60), ["kill", "a", "a"]);
     }
 
     #[test]

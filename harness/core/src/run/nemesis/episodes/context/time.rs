@@ -23,6 +23,8 @@ const SAMPLE_INTERVAL: Duration = Duration::from_millis(200);
 pub(crate) struct Allowance {
     /// Whether it must end soon after the run's time at the latest.
     pub(crate) must_fit: bool,
+    /// Whether it begins after the run's time, so that it must fit into the run's limit instead.
+    pub(crate) is_extension: bool,
     /// The number of fault kinds and roles among which the time left is divided.
     pub(crate) waiting_kinds: u32,
     /// The time that it took when its schedule was stored.
@@ -93,8 +95,8 @@ impl Context<'_> {
 
     /// Sets the deadline to `time` from now, as far as the run's time allows.
     pub(crate) fn allow(&mut self, time: Duration) {
-        let latest =
-            self.allowance.must_fit.then(|| self.run.time() + self.run.time_scale() / OVERRUN_DIVISOR);
+        let end = if self.allowance.is_extension { self.run.time_limit() } else { self.run.time() };
+        let latest = self.allowance.must_fit.then(|| end + self.run.time_scale() / OVERRUN_DIVISOR);
         self.deadline = Deadline { at: self.now() + time, latest };
     }
 
