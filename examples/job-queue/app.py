@@ -8,7 +8,7 @@ from datetime import UTC, datetime
 import procrastinate
 
 DB = "host=db1 user=postgres connect_timeout=2 keepalives_idle=2 keepalives_interval=1 tcp_user_timeout=5000"
-POOL_TIMEOUT = 1 if sys.argv[1] == "client" else 30
+POOL_TIMEOUT = 1 if sys.argv[1] == "client" else 5
 app = procrastinate.App(connector=procrastinate.PsycopgConnector(conninfo=DB, timeout=POOL_TIMEOUT, reconnect_timeout=1))
 
 @app.task(name="ship", retry=True)
