@@ -81,7 +81,11 @@ fn stack(needs: &[Need]) -> Option<Example> {
 }
 
 fn set_driver(example: &Example, line: &str) {
-    let name = "commands/parallel_driver_wait.sh";
+    set_command(example, "parallel_driver_wait.sh", line);
+}
+
+fn set_command(example: &Example, name: &str, line: &str) {
+    let name = &format!("commands/{name}");
     example.write(name, &format!("#!/bin/sh\n{line}\n"));
     fs::set_permissions(example.0.path().join(name), fs::Permissions::from_mode(0o755)).expect("its mode");
 }
@@ -205,6 +209,29 @@ fn a_stop_sends_the_stop_signal_and_kills_after_the_grace_period() {
 }
 
 #[test]
+fn a_node_that_may_exit_is_restarted_during_the_first_and_the_last_command() {
+    let Some(example) = stack(&[]) else { return };
+    let node =
+        "cd {{ here }}; touch up; echo started; until rm exit 2>/dev/null; do sleep 0.05; done; exit 1";
+    let system = format!(
+        "name = 'exits'\ncommands = {{ dir = 'commands' }}\nready = {{ log = 'started' }}\nmay_exit = true\n\
+         process = [{{ command = ['sh', '-c', '{node}'] }}]\n"
+    );
+    example.write("system.toml", &system);
+    let dir = example.0.path().display();
+    for name in ["first_exit.sh", "eventually_exit.sh"] {
+        set_command(
+            &example,
+            name,
+            &format!("cd {dir}; rm up; touch exit; until [ -e up ]; do sleep 0.05; done"),
+        );
+    }
+    example.json("run --system . --nodes 1 --faults none --time 1s", 0);
+    let log = example.read("ordeal-runs/latest/nodes/n1/log");
+    assert_eq!(log.matches("has ended: exit code 1").count(), 2, "{log}");
+}
+
+#[test]
 #[ignore = "long"]
 fn a_node_is_paused_while_it_starts_a_program() {
     let Some(example) = stack(&[]) else { return };
@@ -261,9 +288,7 @@ fn a_night_has_long_outages_and_shows_the_table() {
     example.write("night.toml", "[[profile]]\nname = 'one'\nargs = ['--schedule=faults']\n");
     example.edit("system.toml", "name = \"stack\"", "name = \"stack\"\ncanary = []");
     // The first run's failure ends the night, however slow the machine is.
-    example.write("commands/finally_fail.sh", "#!/bin/sh\nexit 1\n");
-    fs::set_permissions(example.0.path().join("commands/finally_fail.sh"), fs::Permissions::from_mode(0o755))
-        .unwrap();
+    set_command(&example, "finally_fail.sh", "exit 1");
     let report = example.json("nightly --system . --config night.toml --budget 5m --jobs 1 --fail-fast", 10);
     let faults = ["db", "worker"].map(|role| &report["by_role"][role]["pause"]["faults"]);
     assert_eq!(faults, [1, 0], "{report}");

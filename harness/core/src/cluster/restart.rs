@@ -52,6 +52,13 @@ impl Cluster {
         Ok(())
     }
 
+    /// Returns whether a node is down after an exit that is no crash, and waits to be restarted.
+    pub(crate) fn has_permitted_exit(&self) -> bool {
+        self.slots
+            .values()
+            .any(|slot| slot.process.has_failed_late() && !slot.is_lost.load(Ordering::Relaxed))
+    }
+
     /// Notes that a node does not work yet. It may be shutting down over a fault that allowed that.
     pub(crate) fn mark_recovering(&self, node: NodeId) {
         self.slots[&node].process.extend_attribution();

@@ -140,9 +140,13 @@ impl Transport for CommandTransport {
     }
 
     fn start_clients(&self, part: Part, start: &Start<'_>) -> anyhow::Result<Box<dyn Clients>> {
-        let Start { session, cluster, give_up, .. } = start;
+        let Start { session, cluster, give_up, restart_exited, .. } = start;
         self.await_setup(cluster, &|line| session.screen.say(line), give_up)?;
-        Ok(Box::new(self.start(part, cluster, Some(session), give_up)?))
+        let supervise_first_command = || {
+            restart_exited();
+            give_up()
+        };
+        Ok(Box::new(self.start(part, cluster, Some(session), &supervise_first_command)?))
     }
 
     /// No probe writes, so only the nodes' own readiness shows that they have recovered.

@@ -128,20 +128,32 @@ impl Run<'_> {
                 || session.check_clients().is_err()
                 || (!capabilities.recovers && session.has_problems())
         };
+        // An operation or a command that the run waits for may need a node that has exited.
+        let restart_exited = || {
+            if cluster.has_permitted_exit() {
+                self.supervise(cluster, false);
+            }
+        };
+        let supervise_until_over = || {
+            restart_exited();
+            is_over()
+        };
         // Created before the first operation, because it must see every write.
         let checker = self.online_checker();
         let wait = cluster.waits.begin("the clients to start");
         let parts = self.parts(cluster)?;
         self.poll_status(cluster);
         let start = |part, is_aimed| {
-            self.transport.start_clients(part, &Start { session, cluster, is_aimed, give_up: &is_over })
+            let start =
+                Start { session, cluster, is_aimed, give_up: &is_over, restart_exited: &restart_exited };
+            self.transport.start_clients(part, &start)
         };
         let load = Box::new(Load::start(parts, &start)?);
         drop(wait);
         let watched = self.with_online_checker(cluster, checker, || self.under_load(cluster, &load));
         // Clients are stopped and the cluster is healed even after an error.
         let tally = Arc::clone(load.tally());
-        let stopped = cluster.waits.during("the last operations to end", || load.stop(&is_over));
+        let stopped = cluster.waits.during("the last operations to end", || load.stop(&supervise_until_over));
         // Commands may still be running, and their checker asks for progress itself.
         let needs_progress = (probes || self.spec.options.is_aimed()) && !capabilities.runs_commands;
         let has_error = stopped.is_err() || !matches!(watched, Ok(Ok(_))) || session.check_clients().is_err();
@@ -161,12 +173,13 @@ impl Run<'_> {
             }
             return Ok(());
         }
-        if !self.await_recovery(cluster, pending, stats, &is_over)? {
+        if !self.await_recovery(cluster, pending, stats, &supervise_until_over)? {
             return Ok(());
         }
-        self.transport.await_service(cluster, &is_over);
+        self.transport.await_service(cluster, &supervise_until_over);
         session.phase("final reads")?;
-        stats.keys_unread = cluster.waits.during("the final reads", || stopped.finish(&is_over))?;
+        stats.keys_unread =
+            cluster.waits.during("the final reads", || stopped.finish(&supervise_until_over))?;
         if !self.await_jobs(cluster, &is_over)? || is_over() {
             return Ok(());
         }

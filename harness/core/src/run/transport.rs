@@ -48,6 +48,8 @@ pub(crate) struct Start<'a> {
     /// Whether some of them are pinned to nodes.
     pub(crate) is_aimed: bool,
     pub(crate) give_up: &'a dyn Fn() -> bool,
+    /// Restarts the nodes that were allowed to exit, and have.
+    pub(crate) restart_exited: &'a dyn Fn(),
 }
 
 /// Nodes that listen on sockets, with one thread for each client.
