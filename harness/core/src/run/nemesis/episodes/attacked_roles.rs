@@ -5,7 +5,7 @@ use rand::seq::IndexedRandom;
 
 use super::catalogue::{cell_kind, main_kind, needs_failover, replaces_failover};
 use super::context::Context;
-use super::context::names::{ACTION_PREFIX, CUT_ROLES, FLAKY_LINKS};
+use super::context::names::{ACTION_PREFIX, CUT_ROLES, FLAKY_LINKS, LONG_OUTAGE};
 use super::context::roles::{settings_of, timed_role};
 use super::scheduler::Gain;
 use super::scripts::{Nemesis, fits};
@@ -96,7 +96,9 @@ impl Context<'_> {
         let traffic = self.cluster.traffic();
         let weight = |&at: &usize| {
             let role = &roles[at];
-            if role.serves_clients || role.fails_over || traffic.serves_others(&role.nodes) {
+            // A long outage tests the retries of other nodes. Those of the workload's clients are not under test.
+            let serves_clients = role.serves_clients && name != LONG_OUTAGE;
+            if serves_clients || role.fails_over || traffic.serves_others(&role.nodes) {
                 SERVING_WEIGHT
             } else {
                 1

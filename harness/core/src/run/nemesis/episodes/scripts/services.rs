@@ -33,7 +33,11 @@ enum OutageKind {
 
 /// Takes a node or a whole role away for long. Sessions, leases and retries have longer timeouts than elections.
 pub(crate) fn long_outage(cx: &mut Context<'_>) -> Step {
-    let (speed, fraction) = (cx.cluster.speed, cx.rng.random());
+    let (speed, mut fraction) = (cx.cluster.speed, cx.rng.random::<f64>());
+    // A longer outage also outlasts the retries that a shorter one does, and other episodes have short ones.
+    if is_dependency(cx) {
+        fraction = fraction.sqrt();
+    }
     let node = any_node(cx);
     // While one replica is left, the clients of a stateless role need not retry for long.
     let is_whole_role = cx.coin() && cx.cluster.roles().len() > 1 && !cx.role().fails_over;
@@ -113,7 +117,7 @@ pub(crate) fn rolling_restart(cx: &mut Context<'_>) -> Step {
     Ok(())
 }
 
-/// Returns the ways in which the role may be taken away. A restart cures a client that an earlier outage has left
+/// Returns the ways in which the role may be taken away, the likelier ones twice. A restart cures a client that an earlier outage has left
 /// stuck, and its length changes nothing for the client, so only a server is killed or stopped for long.
 fn outage_kinds(cx: &Context<'_>) -> Vec<OutageKind> {
     let can_stop = cx.allows(FaultKind::Kill) && !cx.has_outlasted_grace(cx.role());
@@ -131,7 +135,16 @@ fn outage_kinds(cx: &Context<'_>) -> Vec<OutageKind> {
     if is_client && allowed.iter().any(keeps_process) {
         allowed.retain(keeps_process);
     }
+    // TCP hides a pause or a partition from a client without timeouts, but any client must reconnect after a kill.
+    if is_dependency(cx) {
+        allowed.extend(allowed.clone().into_iter().filter(|kind| !keeps_process(kind)));
+    }
     allowed
+}
+
+/// Returns whether other roles connect to the role, and have no replica to turn to.
+fn is_dependency(cx: &Context<'_>) -> bool {
+    !cx.role().fails_over && cx.cluster.traffic().serves_others(&cx.nodes)
 }
 
 /// Returns the real length that lies at `fraction` of a logarithmic scale, from the shortest outage to the longest that fits.
