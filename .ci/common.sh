@@ -16,7 +16,7 @@ step() { printf '\n=== %s (%ss)\n' "$1" "$SECONDS"; }
 install_servers() {
   local apt packages=(iptables iproute2 xfsprogs e2fsprogs xz-utils python3-venv chromium curl
     prometheus shellcheck etcd-server redis-server zookeeper postgresql nats-server unionfs-fuse
-    skopeo docker-registry gosu python3-psycopg2 musl-tools default-jdk-headless "$@")
+    skopeo docker-registry gosu python3-psycopg2 musl-tools default-jdk-headless procps "$@")
   if [ "$(id -u)" = 0 ] && command -v apt-get >/dev/null && ! dpkg -s "${packages[@]}" &>/dev/null; then
     apt=(apt-get -qq -o DPkg::Lock::Timeout=60 -o Acquire::Retries=3)
     "${apt[@]}" update
