@@ -277,6 +277,21 @@ fn an_outage_lasts_minutes_on_the_clocks_of_the_nodes_and_keeps_its_length() {
 
 #[test]
 #[ignore = "long"]
+fn clients_that_are_silent_before_an_outage_of_a_server_send_during_it() {
+    let Some(example) = stack(&[]) else { return };
+    let names = ["long-outage with role=db,load=silence,outage=4000ms"];
+    example.write("faults", &timed_episodes("set faults kill", &names));
+    example.json("run --system . --schedule faults --time 2s", 0);
+    let began_ns = faults(&example)[0]["evidence"][0]["asked_ns"].as_u64().expect("a time");
+    let history = Vec::from_iter(example.read("ordeal-runs/latest/history.jsonl").lines().map(super::json));
+    let starts = history.iter().filter(|it| it["type"] == "invoke").filter_map(|it| it["time"].as_u64());
+    let count = |from_ns, until_ns| starts.clone().filter(|ns| (from_ns..until_ns).contains(ns)).count();
+    assert_eq!(count(began_ns - 500_000_000, began_ns), 0);
+    assert!(count(began_ns, began_ns + 4_000_000_000) > 0);
+}
+
+#[test]
+#[ignore = "long"]
 fn a_night_has_long_outages_and_shows_the_table() {
     let Some(example) = stack(&[]) else { return };
     let profiles = example.json("nightly --system . --dry-run", 0)["profile"].clone();

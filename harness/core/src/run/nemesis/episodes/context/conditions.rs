@@ -8,7 +8,7 @@ use std::time::Duration;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 
-use super::names::{COMPOSE, SLOW_CLOCK, strikes_calls};
+use super::names::{COMPOSE, LONG_OUTAGE, SLOW_CLOCK, strikes_calls};
 use super::{Context, Step};
 use crate::node_id::NodeId;
 use crate::plan::LoadLevel::{self, Full, Reads, Silence, Writes};
@@ -73,6 +73,10 @@ impl Context<'_> {
             let latency = |_| whole((slowest_ms + 1.0).powf(rng.random()) - 1.0);
             conditions.syncs_ms = self.cluster.nodes().iter().map(latency).collect();
         }
+        // An idle worker waits in a blocking read, and recovers by other code than one that is busy.
+        if self.is_outage_of_dependency() && self.run.spec.options.varies(Variation::Load) && rng.random() {
+            conditions.load = Silence;
+        }
         conditions.stops_clock = clocks && self.name == SLOW_CLOCK;
         conditions.heals_gradually = healing && has_time;
         conditions
@@ -87,7 +91,11 @@ impl Context<'_> {
         match self.conditions.load {
             Reads => self.wait(LEAD_IN),
             Silence => {
-                let least = self.cluster.speed.to_real(SILENCE_MIN);
+                // Faster clocks do not work off a backlog sooner.
+                let least = match self.is_outage_of_dependency() {
+                    true => SILENCE_MIN,
+                    false => self.cluster.speed.to_real(SILENCE_MIN),
+                };
                 self.extend(least);
                 self.sleep(self.failover().mul_f64(LEAD_IN * self.conditions.stretch()).max(least))
             }
@@ -120,6 +128,15 @@ impl Context<'_> {
         if self.conditions.load == Silence {
             self.load.set_level(Reads);
         }
+    }
+
+    /// Lets all clients send again, while the other conditions last.
+    pub(crate) fn resume_load(&self) {
+        self.load.set_level(Full);
+    }
+
+    fn is_outage_of_dependency(&self) -> bool {
+        self.name == LONG_OUTAGE && self.is_dependency()
     }
 
     pub(crate) fn end_conditions(&mut self) {

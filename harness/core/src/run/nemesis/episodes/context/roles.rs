@@ -33,6 +33,11 @@ impl<'a> Context<'a> {
         &self.cluster.roles()[self.role_index]
     }
 
+    /// Returns whether other roles connect to the role, and have no replica to turn to.
+    pub(crate) fn is_dependency(&self) -> bool {
+        !self.role().fails_over && self.cluster.traffic().serves_others(&self.nodes)
+    }
+
     /// Returns whether the nodes under attack were seen to talk to another role, and never to each other.
     pub(crate) fn talks_only_to_other_roles(&self) -> bool {
         let (traffic, own) = (self.cluster.traffic(), &self.role().nodes);

@@ -35,7 +35,7 @@ enum OutageKind {
 pub(crate) fn long_outage(cx: &mut Context<'_>) -> Step {
     let (speed, mut fraction) = (cx.cluster.speed, cx.rng.random::<f64>());
     // A longer outage also outlasts the retries that a shorter one does, and other episodes have short ones.
-    if is_dependency(cx) {
+    if cx.is_dependency() {
         fraction = fraction.sqrt();
     }
     let node = any_node(cx);
@@ -48,6 +48,9 @@ pub(crate) fn long_outage(cx: &mut Context<'_>) -> Step {
         Some(OutageKind::Stop) => cx.inject(&stop::of(victims)).map(drop)?,
         Some(OutageKind::Pause) => cx.inject(&Fault::Pause { victims }).map(drop)?,
         Some(OutageKind::Partition) | None => cx.isolate(&[node])?,
+    }
+    if cx.is_dependency() {
+        cx.resume_load();
     }
     let given = cx.conditions.outage_ms.map(|ms| speed.to_real(Duration::from_millis(ms.into())));
     let wanted = given.unwrap_or_else(|| outage_length(cx, fraction));
@@ -136,15 +139,10 @@ fn outage_kinds(cx: &Context<'_>) -> Vec<OutageKind> {
         allowed.retain(keeps_process);
     }
     // TCP hides a pause or a partition from a client without timeouts, but any client must reconnect after a kill.
-    if is_dependency(cx) {
+    if cx.is_dependency() {
         allowed.extend(allowed.clone().into_iter().filter(|kind| !keeps_process(kind)));
     }
     allowed
-}
-
-/// Returns whether other roles connect to the role, and have no replica to turn to.
-fn is_dependency(cx: &Context<'_>) -> bool {
-    !cx.role().fails_over && cx.cluster.traffic().serves_others(&cx.nodes)
 }
 
 /// Returns the real length that lies at `fraction` of a logarithmic scale, from the shortest outage to the longest that fits.
