@@ -116,6 +116,7 @@ fn each_role_is_killed_first_however_slow_the_commands_are() {
         assert!(cell["faults"] == 1 && cell["operations"].as_u64() > Some(0), "{role}: {summary}");
     }
     assert_eq!(weakness(&summary, "spared-roles"), None);
+    assert_eq!(faults(&example)[2]["name"], "kill n2", "the server comes after its clients");
     // The warm-up and each episode wait for one command, not for dozens.
     let evidence = summary["coverage"]["episodes"].to_string();
     assert!(evidence.contains("writes acknowledged: 1\""), "{evidence}");

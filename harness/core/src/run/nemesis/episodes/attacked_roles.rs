@@ -94,6 +94,14 @@ impl Context<'_> {
         let best = found.iter().map(|&at| gain(at)).max()?;
         found.retain(|&at| gain(at) == best);
         let traffic = self.cluster.traffic();
+        // Just after a kill of its server, a worker is still reconnecting, and its own kill would interrupt nothing.
+        let is_no_server = |&at: &usize| !traffic.serves_others(&roles[at].nodes);
+        if best == Gain::Essential
+            && main_kind(episode) == Some(FaultKind::Kill)
+            && found.iter().any(is_no_server)
+        {
+            found.retain(is_no_server);
+        }
         let weight = |&at: &usize| {
             let role = &roles[at];
             // A long outage tests the retries of other nodes. Those of the workload's clients are not under test.
