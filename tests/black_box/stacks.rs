@@ -129,15 +129,14 @@ fn each_role_is_killed_first_however_slow_the_commands_are() {
 #[ignore = "long"]
 fn a_run_of_the_default_length_is_extended_until_each_kind_has_had_a_turn() {
     let Some(example) = stack(&[]) else { return };
-    // The first episode restarts the node, and that takes longer than the default time.
-    let start =
-        "[ ! -e ran ] || [ -e slept ] || { touch slept; sleep 31; }; touch ran; echo started; exec sleep 600";
+    // The node ignores its first stop signal, so the first episode takes longer than the default time.
+    let start = r#"[ -e ran ] || trap "" TERM; touch ran; echo started; exec sleep 600"#;
     let system = format!(
-        "name = 'slow'\ncommands = {{ dir = 'commands' }}\nready = {{ log = 'started' }}\nstart_timeout = '2m'\n\
+        "name = 'slow'\ncommands = {{ dir = 'commands' }}\nready = {{ log = 'started' }}\nstop_grace_period = '31s'\n\
          process = [{{ command = ['sh', '-c', '{start}'] }}]\n"
     );
     example.write("system.toml", &system);
-    let summary = example.json("run --system . --nodes 1 --faults kill,pause --first kill --seed 1", 0);
+    let summary = example.json("run --system . --nodes 1 --faults stop,pause --first kill --seed 1", 0);
     assert_eq!(weakness(&summary, "missing-faults"), None, "{summary}");
     let last = summary["coverage"]["episodes"].as_array().and_then(|all| all.last()).expect("an episode");
     assert!(last["from_ns"].as_u64() > Some(30_000_000_000), "{summary}");
