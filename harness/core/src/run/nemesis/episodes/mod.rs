@@ -31,6 +31,7 @@ use crate::threads::Lock;
 use crate::workload::Clients;
 pub use catalogue::register;
 pub(in crate::run) use catalogue::registered;
+pub(in crate::run) use context::filler::SHORT_LAG_MAX;
 use context::names::COMPOSE;
 pub(super) use context::names::STEADY;
 pub use context::{Context, FaultId, Halt, Step};

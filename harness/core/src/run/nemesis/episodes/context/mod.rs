@@ -8,6 +8,7 @@ pub(super) mod conditions;
 mod custom;
 mod failover;
 pub(super) mod faults;
+pub(super) mod filler;
 mod leaders;
 pub(super) mod names;
 pub(super) mod roles;
@@ -119,6 +120,8 @@ pub struct Context<'a> {
     pub(super) conditions: Conditions,
     /// The turns of each activity that `interrupt` has had, and its estimated length.
     pub(super) activities: BTreeMap<String, (u32, Duration)>,
+    /// The time that the run has spent on filling long logs.
+    pub(super) long_fill_time: Duration,
     /// Once this has fired, every wait ends early.
     pub(super) trap: Option<Trap>,
     /// The position of the role under attack, and the settings with its size and its faults.
@@ -194,6 +197,7 @@ impl<'a> Context<'a> {
             is_custom: false,
             given: Sequence::default(),
             done: Sequence::default(),
+            long_fill_time: Duration::ZERO,
             trap: None,
             role_index,
             settings: settings_of(role, run.spec.settings()),

@@ -88,6 +88,11 @@ impl Context<'_> {
         latest.map_or(left, |latest| left.min(latest.saturating_sub(self.elapsed())))
     }
 
+    /// Returns the real time until the episode must have ended, if the run's time limits it.
+    pub(super) fn real_time_left(&self) -> Option<Duration> {
+        Some(self.deadline.latest?.saturating_sub(self.elapsed()))
+    }
+
     /// Returns whether this many failover times fit before the deadline.
     pub(crate) fn has_time_for(&self, time: f64) -> bool {
         self.failover().mul_f64(time) <= self.time_left()

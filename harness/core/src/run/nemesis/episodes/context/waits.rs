@@ -28,10 +28,6 @@ const FAILING_MARGIN: f64 = 0.1;
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 /// A write is disturbed if it takes this long, on top of ten times its usual latency.
 const SLOW_MIN: Duration = Duration::from_millis(100);
-/// The number of entries that a log is assumed to keep behind a snapshot.
-const TRAILING_ENTRIES: u64 = 40;
-/// The longest wait for the next snapshot of a node that has taken one.
-const SNAPSHOT_TIME: Duration = Duration::from_secs(3);
 
 /// A node that serves after a fault.
 struct Successor {
@@ -257,29 +253,6 @@ impl Context<'_> {
             .map_err(|_| self.not_reached(format!("{leader} committed nothing")))?;
         self.note(format!("{leader} committed"));
         Ok(())
-    }
-
-    /// Lets clients write until `node` has compacted entries that an absent follower lacks, if it takes snapshots often
-    /// enough.
-    pub(crate) fn compact_log(&mut self, node: NodeId) -> Step {
-        let left_at = self.view(node).map_or(0, |view| view.last);
-        self.commit(TRAILING_ENTRIES)?;
-        let count = |cx: &Self| cx.cluster.gauge(node, Gauge::Snapshots);
-        let newest = |cx: &Self| count(cx).or_else(|| Some(cx.view(node)?.snapshot)).unwrap_or(0);
-        let before = newest(self);
-        let goal = if count(self).is_some() { before } else { before.max(left_at + TRAILING_ENTRIES) };
-        // The pace of the writes sets the time to the next snapshot, however short the failover time is. That time is
-        // not the episode's own, unless other fault kinds are waiting for their turn.
-        let limit = if before == 0 { 0.7 } else { SNAPSHOT_TIME.div_duration_f64(self.failover()).max(6.0) };
-        let left = (self.allowance.waiting_kinds == 0).then(|| self.time_left());
-        left.into_iter().for_each(|left| self.allow(left + 2 * SNAPSHOT_TIME));
-        let is_done = || newest(self) > goal || self.sleep(self.failover() / 10).is_err();
-        let waited = self.with_writes(|| self.wait_at_most(limit, is_done));
-        left.into_iter().for_each(|left| self.allow(left));
-        if newest(self) > before {
-            self.note(format!("{node} took a snapshot"));
-        }
-        waited
     }
 
     /// Lets clients send reads to the leader that was replaced, for this many failover times.

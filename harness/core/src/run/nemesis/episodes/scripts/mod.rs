@@ -2,7 +2,6 @@
 
 pub(super) mod admin;
 mod elections;
-mod filler;
 pub(super) mod general;
 mod reads;
 mod replication;

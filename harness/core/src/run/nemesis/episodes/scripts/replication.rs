@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use rand::RngExt;
 
+use super::super::context::filler::SHORT_LAG_MAX;
 use super::super::context::{Context, HOP, Sides, Step};
 use super::elections::stop_next_leader;
 use crate::plan::{Fault, FaultKind, Victims};
@@ -107,7 +108,12 @@ pub(crate) fn lagging_follower(cx: &mut Context<'_>) -> Step {
         cx.prefer_drops();
         cx.isolate(&pivot)?;
     }
-    let is_far_behind = super::filler::fill_log(cx)?;
+    if let Some(obstacle) = cx.lag_obstacle() {
+        cx.not_reached(obstacle);
+    }
+    // The snapshot is the whole point of this episode, whatever others have spent on theirs.
+    cx.long_fill_time = Duration::ZERO;
+    let is_far_behind = cx.capabilities.snapshot_lag > SHORT_LAG_MAX && cx.can_outrun_log();
     cx.compact_log(leader)?;
     let (cluster, target) = (cx.cluster, cx.applied(leader));
     let installed = || snapshots_installed(cluster, &pivot);

@@ -110,9 +110,8 @@ impl Activity {
     }
 }
 
-/// Filling a long log would take the time of many turns.
 fn has_snapshots(cx: &Context<'_>) -> bool {
-    cx.cluster.system().snapshot_marker().is_some() && cx.capabilities.snapshot_lag == 0
+    cx.cluster.system().snapshot_marker().is_some() && cx.can_outrun_log()
 }
 
 fn can_change_members(cx: &Context<'_>) -> bool {
