@@ -23,10 +23,10 @@ const SEARCHES: &[Episode] = &[
 ];
 
 /// Episodes that a plan has only on request. Few systems promise to survive a rollback, and `kill-point` stands in
-/// for `crash-point` where a system does not promise to survive a power loss.
+/// for `crash-point` in a run without power losses.
 const OPTIONAL: &[Episode] = &[
     episode("rollback", 1, 3, &[&[Kill], LINKS], storage::rollback),
-    episode(KILL_POINT, 4, 1, &[&[Kill]], crash_points::crash_point),
+    episode(KILL_POINT, 8, 1, &[&[Kill]], crash_points::crash_point),
 ];
 
 /// The episodes whose situation includes a failover, and those that replace them in a system that has none.

@@ -22,6 +22,8 @@ pub(crate) const RESTART: &str = "restart";
 pub(crate) const CATCH_UP: &str = "catch-up";
 pub(crate) const BARE_QUORUM: &str = "bare-quorum";
 pub(crate) const TAKEOVER: &str = "takeover";
+/// A bare quorum whose members change after each strike.
+pub(crate) const ROTATING_QUORUM: &str = "rotating-quorum";
 
 /// Returns whether an episode strikes at file-system calls.
 pub(crate) fn strikes_calls(name: &str) -> bool {

@@ -10,14 +10,15 @@ use std::time::Duration;
 use rand::RngExt;
 use rand::seq::IndexedRandom;
 
-use super::super::context::names::{BARE_QUORUM, CATCH_UP, RESTART, STEADY, TAKEOVER};
+use super::super::context::names::{BARE_QUORUM, CATCH_UP, RESTART, ROTATING_QUORUM, STEADY, TAKEOVER};
 use super::super::context::{Context, FaultId, Sides, Step, TIMEOUT_FAILOVERS};
 use super::super::scripts;
 use super::super::scripts::storage::{self, BareQuorum};
-use super::strikes::{FiredTrap, Strikes, situation_of};
-use super::targets::{self, Aim, Point};
+use super::strikes::{FiredTrap, Strikes, hold_time, situation_of};
+use super::targets::{self, Aim, Crashes, Point};
 use crate::node_id::NodeId;
 use crate::plan::{Fault, FaultKind, Source, Victims};
+use crate::threads::Lock;
 
 const STRIKES_MAX: usize = 7;
 /// The points that one episode in the steady state strikes in turn.
@@ -26,6 +27,10 @@ const SWEEP: usize = 5;
 const RESTART_PROBABILITY: f64 = 0.2;
 /// The probability that a takeover is struck before the follower's first ordinary write, and not at a rare point.
 const BEFORE_DATA: f64 = 0.7;
+/// The probability that a catch-up is struck at the rare points of the follower's start too.
+const CATCH_UP_START: f64 = 0.5;
+/// The probability of a rotating quorum after the first turn, in a run without power losses.
+const ROTATION_PROBABILITY: f64 = 0.75;
 /// A disk in memory syncs so quickly that nothing overlaps a sync. Real disks take about this long.
 const SYNC_LATENCIES_MS: [u64; 3] = [0, 2, 5];
 const RARE_ONLY: Aim = Aim { regular: 0, starting: None };
@@ -56,6 +61,7 @@ pub(crate) fn crash_point(cx: &mut Context<'_>) -> Step {
         (_, Some(script)) => search.in_script(cx, script),
         (CATCH_UP, _) => search.in_catch_up(cx),
         (TAKEOVER, _) if cx.can_replace_leader() => search.in_takeover(cx),
+        (ROTATING_QUORUM, _) if can_rotate(cx) => search.on_rotating_quorum(cx),
         (BARE_QUORUM | RESTART, _) => search.on_bare_quorum(cx, situation == RESTART),
         _ => search.sweep(cx),
     };
@@ -71,7 +77,14 @@ impl CrashSearch {
             return STEADY.to_owned();
         }
         let (memory, rng) = (cx.cluster.hub.memory(), &mut self.strikes.rng);
-        let best = targets::ranked(&memory, rng).into_iter().find(|point| !point.is_starting);
+        // Without power losses there is no audit, so only the next quorum can show what a strike has cost.
+        let is_first_turn = cx.run.coverage.locked().episodes.iter().all(|episode| episode.name != cx.name);
+        let prefers_rotation = is_first_turn || rng.random_bool(ROTATION_PROBABILITY);
+        if prefers_rotation && can_rotate(cx) && !cx.allows(FaultKind::Power) {
+            return ROTATING_QUORUM.to_owned();
+        }
+        let best =
+            targets::ranked(&memory, Crashes::of(cx), rng).into_iter().find(|point| !point.is_starting);
         if let Some(point) = best.filter(|point| !point.is_regular)
             && let Some(name) =
                 memory.class(&point.pattern.class()).and_then(|class| situation_of(cx, class, rng))
@@ -81,7 +94,10 @@ impl CrashSearch {
         }
         let mut situations = vec![STEADY, STEADY, STEADY, STEADY, RESTART];
         if cx.can_split() {
-            situations.extend([BARE_QUORUM, BARE_QUORUM, CATCH_UP, CATCH_UP, CATCH_UP]);
+            situations.extend([BARE_QUORUM; 2]);
+        }
+        if cx.nodes.len() >= 3 {
+            situations.extend([CATCH_UP; 3]);
         }
         if cx.can_replace_leader() {
             situations.extend([TAKEOVER; 4]);
@@ -120,18 +136,47 @@ impl CrashSearch {
         self.until_unstruck(cx, victim, rejoin)
     }
 
+    /// Strikes a bare quorum again and again. Each time, the nodes that were down replace the victim's peers, so the
+    /// victim is the only one left that had the latest writes.
+    fn on_rotating_quorum(&mut self, cx: &mut Context<'_>) -> Step {
+        // Each strike is put to the test at once, so the end of the episode needs little time.
+        self.half_time += cx.time_left() / 4;
+        let minority = (cx.nodes.len() - 1) / 2;
+        let mut absent = cx.others(&[cx.leader])[..minority].to_vec();
+        let mut outage = cx.crash(&absent)?;
+        loop {
+            let quorum = cx.others(&absent);
+            cx.serve(10)?;
+            let Some(fired) = self.await_point(cx, &quorum)? else { return Ok(()) };
+            let victim = fired.hit.node;
+            cx.run.session.stop.wait(hold_time(cx));
+            let (strike, _) = self.strikes.strike(cx, fired, |_, _| Fault::Kill { victims: Victims::IT })?;
+            absent =
+                quorum.into_iter().filter(|node| *node != victim && cx.is_up(*node)).take(minority).collect();
+            if absent.is_empty() {
+                return Ok(());
+            }
+            let next_outage = cx.crash(&absent)?;
+            cx.undo(std::mem::replace(&mut outage, next_outage))?;
+            cx.undo(strike)?;
+            cx.elected(&cx.others(&absent))?;
+        }
+    }
+
     /// Strikes a follower while it catches up, from a snapshot if the system takes them. Its calls then look like
     /// those of the steady state, but come in another order and depend on each other.
     fn in_catch_up(&mut self, cx: &mut Context<'_>) -> Step {
         let victim = cx.others(&[cx.leader]).first().copied().unwrap_or(cx.leader);
         // Behind blocked links it would get the held messages, and no snapshot.
         let crash = cx.crash(&[victim])?;
-        if cx.can_split() {
+        if cx.nodes.len() >= 3 {
             cx.compact_log(cx.leader)?;
         }
+        // Many servers install a snapshot before they answer their first request.
+        let aim = Aim { regular: 2, starting: self.strikes.rng.random_bool(CATCH_UP_START).then_some(0) };
         let mut down = Some(crash);
         for _ in 0..3 {
-            let fired = self.watch(cx, &[victim], Aim { regular: 2, starting: None }, |cx| {
+            let fired = self.watch(cx, &[victim], aim, |cx| {
                 down.take().map_or(Ok(()), |crash| cx.undo(crash))?;
                 rejoin(cx)
             })?;
@@ -302,8 +347,13 @@ impl CrashSearch {
             return body(cx).map(|()| None);
         }
         let (hub, target) = (&cx.cluster.hub, self.target.as_ref());
-        self.strikes.during(cx, nodes, |rng| targets::filter(hub.memory(), aim, target, rng), body)
+        let crashes = Crashes::of(cx);
+        self.strikes.during(cx, nodes, |rng| targets::filter(hub.memory(), aim, crashes, target, rng), body)
     }
+}
+
+fn can_rotate(cx: &Context<'_>) -> bool {
+    cx.nodes.len() >= 3 && cx.role().fails_over && cx.allows(FaultKind::Kill)
 }
 
 fn await_start(cx: &Context<'_>, node: NodeId) -> Step {

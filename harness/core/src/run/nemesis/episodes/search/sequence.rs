@@ -3,8 +3,8 @@
 use anyhow::ensure;
 
 use super::super::context::names::{
-    BARE_QUORUM, CATCH_UP, COMPOSE, CORRUPT_REPLICA, CRASH_POINT, INTERRUPT, RESTART, STEADY, TAKEOVER,
-    strikes_calls,
+    BARE_QUORUM, CATCH_UP, COMPOSE, CORRUPT_REPLICA, CRASH_POINT, INTERRUPT, RESTART, ROTATING_QUORUM,
+    STEADY, TAKEOVER, strikes_calls,
 };
 use super::super::scripts::{SCRIPTS, situation};
 use crate::plan::{FaultKind, KILL_POINT, Sequence, Settings};
@@ -37,7 +37,8 @@ pub(crate) fn check_sequence(name: &str, sequence: &Sequence, settings: &Setting
     if let Some(during) = &sequence.during {
         let scripts =
             SCRIPTS.iter().map(|episode| episode.name).filter(|name| situation(name, settings).is_some());
-        let own = [BARE_QUORUM, CATCH_UP, TAKEOVER].into_iter().filter(|_| strikes_calls(name));
+        let own =
+            [BARE_QUORUM, CATCH_UP, TAKEOVER, ROTATING_QUORUM].into_iter().filter(|_| strikes_calls(name));
         let valid_names = match name {
             INTERRUPT => Vec::from_iter(super::interrupt::activities(settings)),
             _ => Vec::from_iter([STEADY, RESTART].into_iter().chain(own).chain(scripts)),

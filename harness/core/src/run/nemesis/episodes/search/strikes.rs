@@ -110,7 +110,7 @@ impl Strikes {
             trap.gather(hit.pattern.clone());
         }
         let should_hold = hit.pattern.kind == Kind::Call(Side::Before, CallKind::Sync) && !hit.is_starting;
-        let until = Instant::now() + cx.failover().mul_f64(HOLD_FAILOVERS).min(HOLD_MAX);
+        let until = Instant::now() + hold_time(cx);
         while trigger.is_of_disks() && (should_hold || trap.hits().len() < count) && Instant::now() < until {
             cx.run.session.stop.wait(super::super::context::waits::TRAP_INTERVAL);
         }
@@ -145,6 +145,11 @@ impl Strikes {
         missing.into_iter().for_each(|description| cx.note(format!("but {description}")));
         Ok(())
     }
+}
+
+/// Returns the longest time for which a call is held before its fault.
+pub(crate) fn hold_time(cx: &Context<'_>) -> Duration {
+    cx.failover().mul_f64(HOLD_FAILOVERS).min(HOLD_MAX)
 }
 
 /// Chooses a situation in which a class has been seen, and that this run can bring about.

@@ -13,7 +13,7 @@ use crate::lab::disk::DiskFault;
 use crate::lab::disk::call::{CallKind, Side};
 use crate::observe::memory::{Class, Memory};
 use crate::observe::{Hit, Hub, Kind, Pattern};
-use crate::plan::{Fault, Role, Victims};
+use crate::plan::{Fault, FaultKind, Role, Victims};
 
 /// The share of the rare points of the lowest promise at which a trap aims.
 const RARE_SHARE: f64 = 0.1;
@@ -36,8 +36,21 @@ pub(crate) struct Aim {
     pub(crate) starting: Option<usize>,
 }
 
+/// The crashes that a run can inject.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Crashes {
+    KillsOnly,
+    PowerLosses,
+}
+
+impl Crashes {
+    pub(crate) fn of(cx: &Context<'_>) -> Crashes {
+        if cx.allows(FaultKind::Power) { Crashes::PowerLosses } else { Crashes::KillsOnly }
+    }
+}
+
 /// Returns the known points, best first.
-pub(crate) fn ranked(memory: &Memory, rng: &mut Pcg64Mcg) -> Vec<Point> {
+pub(crate) fn ranked(memory: &Memory, crashes: Crashes, rng: &mut Pcg64Mcg) -> Vec<Point> {
     let starts = memory.class(&Kind::Start.to_string()).and_then(|it| it.seen.get(Hub::START_UP)).copied();
     let situations = |class: &Class| {
         class.seen.keys().filter(|name| ![Hub::BOOT, Hub::START_UP].contains(&&***name)).count()
@@ -52,7 +65,7 @@ pub(crate) fn ranked(memory: &Memory, rng: &mut Pcg64Mcg) -> Vec<Point> {
             for (is_starting, is_regular) in at_start.into_iter().chain(later) {
                 let tries = class.times_struck(&Hit::moment(pattern.kind, is_starting)) + class.missed;
                 // Rarity and weight only tilt the order, so that runs without a memory differ.
-                let weight = point_weight(side, call) / (class.times_seen() as f64 + 1.0).powf(0.15);
+                let weight = point_weight(side, call, crashes) / (class.times_seen() as f64 + 1.0).powf(0.15);
                 let rank = (tries as f64 + rng.random::<f64>()) / weight;
                 points.push((rank, Point { pattern: pattern.clone(), is_starting, is_regular }));
             }
@@ -63,9 +76,11 @@ pub(crate) fn ranked(memory: &Memory, rng: &mut Pcg64Mcg) -> Vec<Point> {
 }
 
 /// Weighs a point by how much can be wrong there. Just before a sync, the most has been built on data that is not
-/// durable. Just after a removal or a rename, the old data is gone.
-fn point_weight(side: Side, call: CallKind) -> f64 {
+/// durable. Just after a removal or a rename, the old data is gone. A kill loses nothing that was written, so
+/// it finds the same files before a call as after the previous one, and a sync makes no difference to it.
+fn point_weight(side: Side, call: CallKind, crashes: Crashes) -> f64 {
     match (side, call) {
+        (Side::Before, _) | (_, CallKind::Sync) if crashes == Crashes::KillsOnly => 0.2,
         (Side::Before, CallKind::Sync) => 8.0,
         (Side::After, CallKind::Rename | CallKind::Remove) => 5.0,
         (Side::After, CallKind::Truncate | CallKind::Write | CallKind::Sync | CallKind::Link) => 1.5,
@@ -74,8 +89,14 @@ fn point_weight(side: Side, call: CallKind) -> f64 {
 }
 
 /// Returns a filter for the best regular points, and for some of those that are rare or new.
-pub(crate) fn filter(memory: Memory, aim: Aim, extra: Option<&Point>, rng: &mut Pcg64Mcg) -> Filter {
-    let (points, salt): (_, u64) = (ranked(&memory, rng), rng.random());
+pub(crate) fn filter(
+    memory: Memory,
+    aim: Aim,
+    crashes: Crashes,
+    extra: Option<&Point>,
+    rng: &mut Pcg64Mcg,
+) -> Filter {
+    let (points, salt): (_, u64) = (ranked(&memory, crashes, rng), rng.random());
     let key = |point: &Point| (point.pattern.kind, point.pattern.text.clone(), point.is_starting);
     let regular =
         |is_starting| points.iter().filter(move |it| it.is_regular && it.is_starting == is_starting);
@@ -96,7 +117,7 @@ pub(crate) fn filter(memory: Memory, aim: Aim, extra: Option<&Point>, rng: &mut 
         aimed.contains(&point)
             || (is_rare
                 && class_fraction(salt, seen)
-                    < RARE_SHARE * point_weight(side, call) / (1.0 + tries() as f64))
+                    < RARE_SHARE * point_weight(side, call, crashes) / (1.0 + tries() as f64))
     })
 }
 
@@ -159,10 +180,25 @@ mod tests {
             class.seen.insert(situation.to_owned(), seen);
             class.struck.extend(["before power", "after power"].map(|label| (label.to_owned(), struck)));
         }
-        let first = |seed| ranked(&memory, &mut Pcg64Mcg::seed_from_u64(seed)).remove(0).pattern.text;
+        let first = |seed| {
+            ranked(&memory, Crashes::PowerLosses, &mut Pcg64Mcg::seed_from_u64(seed)).remove(0).pattern.text
+        };
         let count = |text: &str| (0..200).filter(|&seed| first(seed) == text).count();
         assert!(count("rare") > 150 && count("often") > 0, "{} and {}", count("rare"), count("often"));
         assert_eq!(count("tried"), 0);
-        assert_eq!(ranked(&memory, &mut Pcg64Mcg::seed_from_u64(0)).len(), 6);
+        assert_eq!(ranked(&memory, Crashes::PowerLosses, &mut Pcg64Mcg::seed_from_u64(0)).len(), 6);
+    }
+
+    #[test]
+    fn a_sync_comes_first_only_if_the_power_can_fail() {
+        let mut memory = Memory::default();
+        for name in ["sync log", "rename snapshot"] {
+            memory.class_mut(name).unwrap().seen.insert("steady".to_owned(), 10);
+        }
+        let syncs = |crashes| {
+            let first = |seed| ranked(&memory, crashes, &mut Pcg64Mcg::seed_from_u64(seed)).remove(0);
+            (0..200).filter(|&seed| first(seed).pattern.text == "log").count()
+        };
+        assert!(syncs(Crashes::PowerLosses) > 100 && syncs(Crashes::KillsOnly) < 20);
     }
 }
