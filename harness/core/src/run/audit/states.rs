@@ -2,8 +2,13 @@
 //!
 //! The other nodes lose all that they have not synced. The node that made the call has its turn at each of four
 //! kinds of [`Survivors`].
+//!
+//! A rare activity makes many of the same calls as a common one, in another order: to install a snapshot, a node writes
+//! the files that it also writes for its own snapshots. A sample of a class would seldom have those calls. Such an
+//! activity usually renames a file, so the calls soon after a rare rename are a class of their own.
 
 use std::collections::HashMap;
+use std::mem::take;
 use std::sync::{Arc, Mutex};
 
 use rand::RngExt;
@@ -22,6 +27,11 @@ use crate::rng::{Stream, generator};
 use crate::threads::Lock;
 
 const CLASSES_MAX: usize = 64;
+/// The further classes of calls that follow a rename.
+const FOLLOWING_CLASSES_MAX: usize = 16;
+/// This many calls of a node follow a rename. It is rare if their class is at least `RARITY` times as common.
+const FOLLOWING_CALLS: usize = 8;
+const RARITY: usize = 2;
 /// The calls of one class differ in what is unsynced at the time.
 const CALLS_PER_CLASS: usize = 3;
 
@@ -38,17 +48,38 @@ pub(super) struct Point {
     seed: u64,
 }
 
+/// The kind of a call, and its masked path.
+type Class = (CallKind, String);
+
+/// How often a class was seen, and some of those times.
+#[derive(Default)]
+struct Sample {
+    seen: usize,
+    points: Vec<Point>,
+}
+
 struct State {
-    /// How often each class was seen, and a sample of those times.
-    classes: HashMap<(CallKind, String), (usize, Vec<Point>)>,
+    classes: HashMap<Class, Sample>,
+    /// By the class of the rename, and that of the call after it.
+    following: HashMap<(Class, Class), Sample>,
+    renames: RecentRenames,
     rng: Pcg64Mcg,
     is_suspended: bool,
 }
 
+/// The last rename of each node, and the number of its calls since.
+#[derive(Default)]
+struct RecentRenames(HashMap<NodeId, (Class, usize)>);
+
 impl States {
     pub(super) fn new(seed: u64, camera: Arc<Camera>) -> States {
-        let state =
-            State { classes: HashMap::new(), rng: generator(seed, Stream::Power), is_suspended: false };
+        let state = State {
+            classes: HashMap::new(),
+            following: HashMap::new(),
+            renames: RecentRenames::default(),
+            rng: generator(seed, Stream::Power),
+            is_suspended: false,
+        };
         States { camera, state: state.into() }
     }
 
@@ -69,34 +100,57 @@ impl States {
         if !is_risky {
             return;
         }
-        let (State { classes, rng, is_suspended }, class) =
-            (&mut *self.state.locked(), (call.kind, call.path.masked.to_string()));
+        let State { classes, following, renames, rng, is_suspended } = &mut *self.state.locked();
+        let class = (call.kind, call.path.masked.to_string());
+        let rename = renames.before(node, &class);
         if *is_suspended || (classes.len() >= CLASSES_MAX && !classes.contains_key(&class)) {
             return;
         }
-        let (seen, points) = classes.entry(class).or_default();
-        *seen += 1;
+        let seen = |class: &Class| classes.get(class).map_or(0, |sample| sample.seen);
+        let rare_rename = rename.filter(|rename| RARITY * seen(rename).max(1) <= seen(&class));
+        let pair = rare_rename.map(|rename| (rename, class.clone()));
+        let sample = match pair {
+            Some(pair) if following.len() < FOLLOWING_CLASSES_MAX || following.contains_key(&pair) => {
+                following.entry(pair).or_default()
+            }
+            _ => classes.entry(class).or_default(),
+        };
+        sample.seen += 1;
         // Each call of a class is equally likely to be kept.
-        let slot = rng.random_range(0..*seen);
+        let slot = rng.random_range(0..sample.seen);
         if slot < CALLS_PER_CLASS
             && let Some(moment) = self.camera.take()
         {
-            if points.len() == CALLS_PER_CLASS {
-                points.swap_remove(slot);
+            if sample.points.len() == CALLS_PER_CLASS {
+                sample.points.swap_remove(slot);
             }
             let pattern = Pattern { kind: Kind::Call(side, call.kind), text: call.path.masked.to_string() };
-            points.push(Point { pattern, node, moment, seed: rng.random() });
+            sample.points.push(Point { pattern, node, moment, seed: rng.random() });
         }
     }
 
     /// Returns the points of each class, all in random order.
     pub(super) fn finish(&self) -> Vec<Vec<Point>> {
-        let State { classes, rng, .. } = &mut *self.state.locked();
-        let mut classes = Vec::from_iter(classes.drain().map(|(_, (_, points))| points));
+        let State { classes, following, rng, .. } = &mut *self.state.locked();
+        let samples = take(classes).into_values().chain(take(following).into_values());
+        let mut classes = Vec::from_iter(samples.map(|sample| sample.points));
         classes.retain(|points| !points.is_empty());
         classes.iter_mut().for_each(|points| points.shuffle(rng));
         classes.shuffle(rng);
         classes
+    }
+}
+
+impl RecentRenames {
+    /// Notes a call, and returns the rename that it follows, if any.
+    fn before(&mut self, node: NodeId, class: &Class) -> Option<Class> {
+        if class.0 == CallKind::Rename {
+            self.0.insert(node, (class.clone(), 0));
+            return None;
+        }
+        let (rename, calls) = self.0.get_mut(&node)?;
+        *calls += 1;
+        (*calls <= FOLLOWING_CALLS).then(|| rename.clone())
     }
 }
 
@@ -160,5 +214,21 @@ pub(super) fn describe(survivors: &Survivors) -> &'static str {
         Survivors::Metadata => "keeps its file names, but not the unsynced contents",
         Survivors::Random { .. } => "keeps half of its unsynced sectors and names",
         _ => "loses all that it has not synced",
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_rename_is_followed_by_the_next_few_calls_of_its_node() {
+        let mut renames = RecentRenames::default();
+        let rename = (CallKind::Rename, "snapshot".to_owned());
+        let sync = (CallKind::Sync, "log".to_owned());
+        assert_eq!(renames.before(NodeId(1), &rename), None);
+        assert_eq!(renames.before(NodeId(2), &sync), None);
+        let following = (0..20).filter(|_| renames.before(NodeId(1), &sync) == Some(rename.clone()));
+        assert_eq!(following.count(), FOLLOWING_CALLS);
     }
 }
