@@ -11,6 +11,7 @@
 //! A restart of a server can be recorded too, and crashed like its first life. Every image is legal under the disk
 //! model, except those of the optional faults, after which a server may refuse to serve.
 
+mod actions;
 mod commands;
 mod crash;
 mod damage;

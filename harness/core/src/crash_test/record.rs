@@ -1,8 +1,8 @@
 //! Records a life of the server: its first start, the workload with the system's actions, and its shutdown.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
@@ -23,7 +23,7 @@ use crate::problem::Problem;
 use crate::restart::Nodes;
 use crate::restart::history::{HISTORY, History};
 use crate::terminal::progress::Screen;
-use crate::threads::alongside;
+use crate::threads::{Lock, alongside};
 use crate::workload::recovery::Script;
 
 pub(super) const JOURNAL: &str = "calls.journal";
@@ -141,17 +141,17 @@ fn run_workload(
     let mut operations = node.server.operations;
     let time_max = WORKLOAD_TIME_MIN.max(Duration::from_secs(operations / RATE_MIN));
     let (actions, interrupt) = (system.capabilities().actions, &node.interrupt);
-    let mut due = (1..).zip(&actions).peekable();
-    let step = operations / (actions.len() as u64 + 1);
+    let mut due =
+        super::actions::draw(&actions, operations, node.server.settings.seed).into_iter().peekable();
+    // The outcome of each action's best turn. A server may refuse one while another is running.
+    let errors = &Mutex::new(BTreeMap::new());
     let script = std::thread::scope(|scope| {
         node.driver.run(recorder, |done| {
             screen.progress(|| format!("recording: {done} of {operations} operations"));
-            if let Some((_, name)) = due.next_if(|(number, _)| done >= number * step) {
+            while let Some((_, name)) = due.next_if(|(after, _)| done >= *after) {
                 scope.spawn(move || match system.action(name, NODE) {
-                    Err(error) if disk.failed() == 0 && !interrupt.is_requested() => {
-                        screen.say(&format!("warning: the action {name} failed: {error:#}"));
-                    }
-                    _ => {}
+                    Ok(_) => _ = errors.locked().insert(name, None),
+                    Err(error) => _ = errors.locked().entry(name).or_insert(Some(error)),
                 });
             }
             if disk.failed() > 0 {
@@ -165,6 +165,11 @@ fn run_workload(
                 || system.check_protocol().is_err()
         })
     })?;
+    for (name, error) in errors.locked().iter().filter(|_| disk.failed() == 0 && !interrupt.is_requested()) {
+        if let Some(error) = error {
+            screen.say(&format!("warning: the action {name} failed: {error:#}"));
+        }
+    }
     system.check_protocol()?;
     Ok(script)
 }
