@@ -177,7 +177,7 @@ fn clients_alone_show_a_failover_of_etcd() {
     example.write("etcd/system.toml", &[&file[..from], &file[to..]].concat());
     // A node whose loss changes nothing is not tried again, so the search finds a leader that stays in place. Without
     // pre-vote, every follower that rejoins would force an election.
-    example.edit("etcd/system.toml", "\"--strict-reconfig", "\"--pre-vote\", \"--strict-reconfig");
+    example.edit("etcd/system.toml", "enable-grpc-gateway", "pre-vote: true\nenable-grpc-gateway");
     // An outage shows once three writes have failed at one node. Here, each node has eight clients that write, and each
     // of them times out at least twice before the election.
     let settings = "set system etcd/system.toml\nset set election_ms=2000\nset op-timeout 800ms\n\

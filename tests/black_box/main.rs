@@ -37,6 +37,7 @@ mod names;
 mod nightly;
 mod own_errors;
 mod power;
+mod rare_states;
 mod released_api;
 mod released_data;
 mod report;

@@ -112,6 +112,9 @@ fn describe(system: &SystemSummary) -> String {
     if !system.actions.is_empty() {
         row("actions", &system.actions.join(", "));
     }
+    if !system.states.is_empty() {
+        row("states", &system.states.join(", "));
+    }
     if let Some(missing) = &system.missing {
         row("missing", &missing.replace('\n', "; "));
     }

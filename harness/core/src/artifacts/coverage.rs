@@ -31,6 +31,12 @@ pub struct Coverage {
     pub deposed_leader_reads: Option<u64>,
     /// Snapshots that followers installed, if the system logs them.
     pub snapshots_installed: Option<u64>,
+    /// How often the logs showed each state that the system declares.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub states: BTreeMap<String, StateCount>,
+    /// How often each of the system's actions ran in the background.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub actions: BTreeMap<String, ActionCount>,
     /// The median time from isolating a leader until its successor was elected.
     pub failover_ms: Option<u64>,
     /// The episodes in which a leader was seen to be replaced.
@@ -90,6 +96,28 @@ pub struct Coverage {
     /// A higher speed, for a run that tested little because it waited for timers.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub suggested_speed: Option<u32>,
+}
+
+/// The log lines that show a rare state.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct StateCount {
+    /// All of them.
+    pub seen: u64,
+    /// Those that were written during a fault, or during the recovery from one.
+    pub under_faults: u64,
+}
+
+/// The turns of an action in the background.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
+#[non_exhaustive]
+pub struct ActionCount {
+    /// Those that finished.
+    pub succeeded: u64,
+    /// Those that were refused, or got no answer in time.
+    pub failed: u64,
 }
 
 /// The commands of a run.
@@ -259,6 +287,8 @@ impl Coverage {
                 if self.roles.len() > 1 { self.by_role.summary() } else { String::new() },
             )
             .optional(5),
+            Row::new("rare states", self.state_counts()),
+            Row::new("actions", self.action_counts()).optional(2),
             Row::new("assertions", self.assertion_counts()),
             Row::new("never held", self.never_held().join("; ")),
             Row::new("outages", self.outages()).optional(3),
@@ -278,6 +308,20 @@ impl Coverage {
             true => (Some(self.leader_changes), "leader changes"),
             false => (Some(self.failovers).filter(|count| *count > 0), "failovers inferred"),
         }
+    }
+
+    fn state_counts(&self) -> String {
+        let counts =
+            Vec::from_iter(self.states.iter().map(|(name, it)| format!("{name} {}", it.under_faults)));
+        if counts.is_empty() { String::new() } else { format!("under faults: {}", counts.join(", ")) }
+    }
+
+    fn action_counts(&self) -> String {
+        let describe = |(name, count): (&String, &ActionCount)| {
+            format!("{name} {} of {}", count.succeeded, count.succeeded + count.failed)
+        };
+        let counts = Vec::from_iter(self.actions.iter().map(describe));
+        if counts.is_empty() { String::new() } else { format!("finished: {}", counts.join(", ")) }
     }
 
     fn assertion_counts(&self) -> String {

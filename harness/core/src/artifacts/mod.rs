@@ -35,7 +35,9 @@ pub use availability::{
     Availability, FaultUnavailability, KindUnavailability, Metric, Unavailability, Wait, percent,
 };
 pub(crate) use coverage::Row;
-pub use coverage::{AuditCounts, CommandCounts, Coverage, EpisodeSpan, EventCount, Weakness};
+pub use coverage::{
+    ActionCount, AuditCounts, CommandCounts, Coverage, EpisodeSpan, EventCount, StateCount, Weakness,
+};
 pub(crate) use diagnosis::DIAGNOSIS_VERSION;
 pub use diagnosis::{Diagnosis, Effect, Observation, RareLine};
 pub use events::{Event, EventLog, FaultSpan, read_events, spans};

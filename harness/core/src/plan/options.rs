@@ -102,6 +102,10 @@ settings! {
         /// schedule, none]
         #[arg(long, value_enum, value_name = "WHAT", value_delimiter = ',')]
         vary: Vec<Variation> = replace => "vary" list;
+        /// Run each of the system's actions this often on average, on random nodes and beside the faults; 0s for never
+        /// [default: the seed chooses 250ms to 2s; never with a schedule, --faults none or --require]
+        #[arg(long, value_name = "TIME", value_parser = super::span)]
+        action_interval: Option<Duration> = Option::or => "action-interval" millis;
         /// Check that each value is durable before a client sees it, and restart copies of the disks after the run
         /// [default: true, unless --faults names kinds without power; false with a schedule or the uniform strategy]
         #[arg(long, value_name = "BOOL", help_heading = "Checking")]

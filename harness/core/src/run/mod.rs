@@ -4,7 +4,7 @@
 //! Alongside the workload, [`nemesis`] injects faults and `monitor`
 //! checks what the nodes report. `recovery` checks that they work again after the faults, and `audit` that their
 //! data is durable. `assertions` collects their own checks, and `commands` stands in for clients. `observation` stores what
-//! they did, and `record` the schedule.
+//! they did, `states` counts their rare states, and `record` stores the schedule.
 
 pub(crate) mod amend;
 mod assertions;
@@ -22,12 +22,14 @@ mod record;
 mod recovery;
 #[expect(missing_docs, reason = "exported only by `internal`")]
 pub(crate) mod session;
+pub(crate) mod states;
 pub(crate) mod transport;
 
 #[doc(hidden)]
 pub use crate::compat::run::*;
 
 use std::path::PathBuf;
+use std::sync::atomic::AtomicBool;
 use std::sync::{Arc, Mutex, OnceLock};
 
 use anyhow::Context;
@@ -114,6 +116,8 @@ struct Run<'a> {
     recovery: Mutex<recovery::Recovery>,
     /// The progress line during a long wait for recovery.
     waiting_for: Mutex<Option<String>>,
+    /// Whether no background action may begin.
+    suspends_actions: AtomicBool,
 }
 
 /// Executes a run of any system in this process, on the given network backend.
@@ -173,6 +177,7 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
         coverage: Mutex::new(Coverage { roles, speed, ..Coverage::default() }),
         recovery: Mutex::default(),
         waiting_for: Mutex::default(),
+        suspends_actions: AtomicBool::new(false),
     };
     run.write_planned()?;
     let mut facts = RunFacts {
@@ -183,6 +188,7 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
     };
     run.session.report_error(run.perform(&mut facts.course));
     run.session.report_error(run.write_executed().map_err(Into::into));
+    run.session.report_error(run.count_states());
     let (faults, roles) = (&run.session.plan.faults, &capabilities.roles);
     let expected = Expected {
         kinds: faults
@@ -194,6 +200,7 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
             .collect(),
         fails_over: capabilities.fails_over && settings.nodes >= 3,
         own_episodes: nemesis::episodes::registered(),
+        states: run.expected_states(),
         is_time_auto: options.auto_time,
         is_required: options.require_coverage == Some(true),
     };

@@ -22,7 +22,7 @@ use crate::system::{Capabilities, ExternalSystem, System};
 use crate::workload::registry;
 
 /// The flags for which a system file can give defaults.
-const DEFAULT_FLAGS: [&str; 11] = [
+const DEFAULT_FLAGS: [&str; 12] = [
     "nodes",
     "clients",
     "keys",
@@ -34,6 +34,7 @@ const DEFAULT_FLAGS: [&str; 11] = [
     "strategy",
     "failover",
     "speed",
+    "action-interval",
 ];
 
 const COMMANDS_AT_ONCE: u32 = 6;

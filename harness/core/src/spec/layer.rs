@@ -14,6 +14,8 @@ use crate::rng::{Stream, derive};
 use crate::system::Capabilities;
 use crate::workload::registry::{self, ConsistencyOptions, Entry};
 
+const ACTION_INTERVAL_MIN: Duration = Duration::from_millis(250);
+
 /// The settings from one source. They are in two types only because [`Overrides`] cannot gain fields.
 #[derive(Debug, Clone, Default)]
 pub struct Layer {
@@ -71,6 +73,15 @@ impl Layer {
         overrides.keys.get_or_insert(clients.div_ceil(CLIENTS_PER_KEY_MAX).max(4));
         overrides.workload.get_or_insert(WorkloadKind::Mixed);
         overrides.op_timeout.get_or_insert(Duration::from_millis(500));
+    }
+
+    /// Lets the seed choose how often the system's actions run in the background, unless that is set.
+    pub(super) fn draw_action_interval(&mut self, capabilities: &Capabilities) {
+        if !capabilities.actions.is_empty() {
+            // The low bits choose the size of the cluster.
+            let doublings = (derive(self.settings().seed, Stream::Settings) >> 32) % 4;
+            self.options.action_interval.get_or_insert(ACTION_INTERVAL_MIN * (1 << doublings));
+        }
     }
 
     /// Selects a workload of transactions if none is named, and an isolation level is.

@@ -87,6 +87,12 @@ impl Request {
             let spares_power = matches!(&self.faults, FaultSet::Named(kinds) if !kinds.is_empty() && !kinds.contains(&FaultKind::Power));
             layer.options.audit.get_or_insert(!spares_power);
         }
+        // Limits of availability and throughput say nothing about maintenance.
+        let has_limits = !require.is_empty() || require_ops.is_some();
+        let is_calm = self.faults == FaultSet::Named(Vec::new());
+        if written.is_none() && !has_limits && !is_calm {
+            layer.draw_action_interval(&adapter.capabilities(&layer.settings()));
+        }
         let has_default_time =
             layer.options.runs_episodes() && written.is_none() && layer.overrides.time.is_none();
         if has_default_time {
@@ -165,7 +171,7 @@ impl Request {
         // An action is not a fault kind, so a list of kinds does not include it.
         declared.actions.retain(|_| !matches!(self.faults, FaultSet::Named(_)));
         // Without power losses there is no `crash-point`, although the machine may be able to watch the files.
-        let kill_points = !declared.tolerates_power_loss
+        let kill_points = !(declared.tolerates_power_loss && settings.faults.contains(&FaultKind::Power))
             && options.only_stops != Some(true)
             && !crate::run::capabilities(1, 1, self.environment.net).refused.contains_key(&FaultKind::Power);
         episodes::draw(settings, options, &declared, kill_points)

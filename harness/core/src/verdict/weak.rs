@@ -5,6 +5,7 @@ use std::collections::BTreeSet;
 use super::Concluded;
 use crate::artifacts::{Coverage, Event, Operations, Summary, Weakness};
 use crate::plan::{FaultKind, Options, PlannedFault, Role, Settings, TIME_MS_MAX, Victims, seconds};
+use crate::run::states::ExpectedStates;
 use crate::system::NodeRole;
 use crate::system::external::commands::Kind;
 
@@ -22,6 +23,7 @@ pub struct Expected {
     pub(crate) fails_over: bool,
     /// The names of the user's own episodes.
     pub(crate) own_episodes: Vec<&'static str>,
+    pub(crate) states: ExpectedStates,
     /// Whether every episode was to have a turn.
     pub(crate) is_time_auto: bool,
     /// Whether a weak run fails.
@@ -43,6 +45,7 @@ pub(crate) fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Conclud
         super::roles::spared_roles(coverage, time),
         super::roles::idle_faults(coverage, run, time),
         unreached_episodes(coverage, expected, time),
+        unreached_states(coverage, &expected.states, time),
         unfired_triggers(coverage),
         unconfirmed_restart(coverage),
         unchecked_recovery(coverage, &run.summary),
@@ -152,6 +155,18 @@ fn unreached_episodes(coverage: &Coverage, expected: &Expected, time: &str) -> O
     let hint = format!("{time} or shorter waits if it ran out of time; coverage.json has its steps");
     (!unreached.is_empty())
         .then(|| weakness("unreached-episodes", format!("never reached: {unreached}"), hint))
+}
+
+fn unreached_states(coverage: &Coverage, expected: &ExpectedStates, time: &str) -> Option<Weakness> {
+    let is_unreached = |name: &&str| coverage.states.get(*name).is_none_or(|count| count.under_faults == 0);
+    let mut names = Vec::from_iter(expected.names.iter().map(String::as_str).filter(is_unreached));
+    if expected.installation && coverage.snapshots_installed == Some(0) {
+        names.push("snapshot installation");
+    }
+    let hint = format!("{time}, or settings that make it more frequent; docs/rare-states.md explains them");
+    (!names.is_empty()).then(|| {
+        weakness("unreached-states", format!("never seen under a fault: {}", names.join(", ")), hint)
+    })
 }
 
 fn unfired_triggers(coverage: &Coverage) -> Option<Weakness> {

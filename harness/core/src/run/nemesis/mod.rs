@@ -1,11 +1,13 @@
 //! The nemesis injects a run's faults.
 //!
 //! An aimed plan is a list of `episodes`. Any other plan has timed faults: [`schedule`] runs most of them,
-//! and [`admin`] runs each kind that needs the cluster's admin API on a thread of its own.
+//! and [`admin`] runs each kind that needs the cluster's admin API on a thread of its own. `background` runs the
+//! system's maintenance actions beside either.
 
 pub(crate) mod action_error;
 pub mod active;
 pub mod admin;
+mod background;
 pub(crate) mod episodes;
 mod injector;
 pub(super) mod roles;
@@ -46,6 +48,10 @@ impl Run<'_> {
         cluster: &Cluster,
         clients: &dyn Clients,
     ) -> anyhow::Result<Option<Pending>> {
+        self.with_background_actions(cluster, || self.watch_faults(cluster, clients))
+    }
+
+    fn watch_faults(&self, cluster: &Cluster, clients: &dyn Clients) -> anyhow::Result<Option<Pending>> {
         let start = Instant::now();
         let over = Latch::new();
         let _ = clients.observers().hub.set(Arc::clone(&cluster.hub));

@@ -39,6 +39,7 @@ impl ExternalSystem {
         }
         note("[jobs]", self.job_settings().err());
         note("`snapshot_lag`", self.snapshot_lag().err());
+        note("[states]", self.states().err());
         note("`durable_copies`", self.durable_copies().err());
         note("[defaults]", self.defaults().err());
         errors

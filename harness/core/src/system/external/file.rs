@@ -15,6 +15,7 @@ use super::engine::literal;
 use super::inline_files::InlineFile;
 use super::probe_spec::{AdminSpec, Probe, Steps};
 use super::roles::RoleTable;
+use super::states::StateSpec;
 use crate::lab::disk::DiskModel;
 use crate::system::{FatalSignal, Feature};
 
@@ -122,6 +123,8 @@ pub(super) struct SystemFile {
     pub(super) admin: AdminSpec,
     #[serde(default)]
     pub(super) actions: BTreeMap<String, Steps>,
+    #[serde(default)]
+    pub(super) states: BTreeMap<String, StateSpec>,
     #[serde(default)]
     pub(super) client: ClientSpec,
     #[serde(default, rename = "role")]
@@ -470,9 +473,8 @@ impl SystemFile {
     pub(super) fn validate_requests(&self) -> anyhow::Result<()> {
         self.admin.validate(self).context("[admin]")?;
         for (name, steps) in &self.actions {
-            let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-_".contains(&byte);
             ensure!(
-                !name.is_empty() && name.bytes().all(is_plain),
+                is_plain_name(name),
                 "[actions]: a name has letters, digits, `-` and `_`, unlike {name:?}"
             );
             steps.validate(self).with_context(|| format!("[actions.{name}]"))?;
@@ -556,6 +558,11 @@ impl Parameter {
         choices.sort_by_key(|choice| *choice != self.value);
         if choices.is_empty() { self.value.as_str().into() } else { choices.into() }
     }
+}
+
+/// Returns whether a text can be the name of an action or a state.
+pub(super) fn is_plain_name(name: &str) -> bool {
+    !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-_".contains(&byte))
 }
 
 fn ext4() -> DiskModel {

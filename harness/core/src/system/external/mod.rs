@@ -23,6 +23,7 @@ mod roles;
 mod setup_report;
 mod socket;
 mod start;
+mod states;
 mod status;
 mod template;
 mod upgrade;
@@ -133,6 +134,7 @@ pub struct SystemSummary {
     /// Those that it draws from instead at a speed above 1.
     pub vary_fast: BTreeMap<String, Vec<String>>,
     pub actions: Vec<String>,
+    pub states: Vec<String>,
     /// Each parameter's value, or its choices with the current one first.
     pub parameters: toml::Table,
     /// One line for each role, with its nodes.
@@ -211,6 +213,7 @@ impl ExternalSystem {
             vary: texts(&file.vary),
             vary_fast: texts(&file.vary_fast),
             actions: file.actions.keys().cloned().collect(),
+            states: file.states.keys().cloned().collect(),
             parameters: file.parameters.iter().map(|(name, it)| (name.clone(), it.declaration())).collect(),
             roles: self
                 .roles()

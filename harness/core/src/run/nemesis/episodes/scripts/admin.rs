@@ -1,6 +1,7 @@
 //! Episodes that interrupt membership changes, leadership transfers, maintenance actions and shard migrations. They
 //! run only on systems with an admin API.
 
+use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
 
 use rand::RngExt;
@@ -114,6 +115,14 @@ fn require_again(cx: &mut Context<'_>, name: &str, mut request: impl FnMut() -> 
 
 /// Runs a maintenance action while a follower lags, and then again on a node that crashes meanwhile.
 pub(crate) fn action(cx: &mut Context<'_>) -> Step {
+    // A system may refuse an action while another is running.
+    cx.run.suspends_actions.store(true, Ordering::Relaxed);
+    let outcome = action_with_crash(cx);
+    cx.run.suspends_actions.store(false, Ordering::Relaxed);
+    outcome
+}
+
+fn action_with_crash(cx: &mut Context<'_>) -> Step {
     let (system, name) =
         (cx.cluster.system(), cx.name.strip_prefix(ACTION_PREFIX).unwrap_or_default().to_owned());
     let lagging = if cx.can_split() && cx.coin() { cx.sides().pivot } else { Vec::new() };

@@ -1,0 +1,85 @@
+//! Runs the system's maintenance actions at random times, beside the faults.
+//!
+//! Each pair of an action and a node has a thread, so actions overlap each other, the faults and the recovery from
+//! them. The faults make many of them fail, so a failure is only logged and counted.
+
+use std::sync::atomic::Ordering;
+use std::time::{Duration, Instant};
+
+use rand::RngExt;
+
+use crate::cluster::{Cluster, NodeState};
+use crate::latch::Latch;
+use crate::node_id::NodeId;
+use crate::rng::{Stream, generator};
+use crate::run::Run;
+use crate::threads::{Lock, alongside};
+
+/// The name of their log, beside those of the nodes.
+const LOG: &str = "actions";
+/// After an action, its thread rests at least this many times as long. The node must also have time to serve.
+const REST_FACTOR: u32 = 3;
+
+impl Run<'_> {
+    /// Runs `faults`, and meanwhile each action once per `--action-interval` on average.
+    pub(super) fn with_background_actions<T>(
+        &self,
+        cluster: &Cluster,
+        faults: impl FnOnce() -> anyhow::Result<T>,
+    ) -> anyhow::Result<T> {
+        let names = cluster.system().capabilities().actions;
+        let interval = self.spec.options.action_interval.unwrap_or_default();
+        if interval.is_zero() || names.is_empty() {
+            return faults();
+        }
+        let (log, _) = cluster.side_log(LOG)?;
+        let nodes = &cluster.roles()[0].nodes;
+        let mean = interval.saturating_mul(nodes.len().try_into()?);
+        let pairs = names.iter().flat_map(|name| nodes.iter().map(move |node| (name, *node)));
+        let repeat = |(number, (name, node)): (u32, (&String, NodeId)), ended: &Latch| {
+            // The actions take the streams of the clients' retries from the far end.
+            let mut rng = generator(self.spec.settings().seed, Stream::Retries(u32::MAX - number));
+            let mut rest = Duration::ZERO;
+            while !ended.wait(rest.max(exponential(mean, rng.random()))) && !self.session.stop.is_set() {
+                rest = self.run_action(cluster, name, node, &log).saturating_mul(REST_FACTOR);
+            }
+            Ok(())
+        };
+        alongside((0..).zip(pairs), repeat, faults).map(|(_, result)| result)
+    }
+
+    /// Runs an action unless it is a bad time for that. Returns the time that a success took.
+    fn run_action(&self, cluster: &Cluster, name: &str, node: NodeId, log: &dyn Fn(&str)) -> Duration {
+        let is_suspended = self.wants_quiet() || self.suspends_actions.load(Ordering::Relaxed);
+        if is_suspended || !matches!(cluster.state(node), NodeState::Up { .. } | NodeState::Paused { .. }) {
+            return Duration::ZERO;
+        }
+        log(&format!("{name} on {node} begins"));
+        let since = Instant::now();
+        let answer = cluster.system().action(name, node);
+        let took = since.elapsed();
+        let mut coverage = self.coverage.locked();
+        let count = coverage.actions.entry(name.to_owned()).or_default();
+        match answer {
+            Ok(answer) => {
+                count.succeeded += 1;
+                log(&format!("{name} on {node} is done: {answer}"));
+                took
+            }
+            Err(error) => {
+                count.failed += 1;
+                let reason = format!("{error:#}");
+                log(&format!(
+                    "{name} on {node} did not finish: {}",
+                    reason.lines().next().unwrap_or_default()
+                ));
+                Duration::ZERO
+            }
+        }
+    }
+}
+
+/// Maps a uniform number in `0.0..1.0` to an exponentially distributed time.
+fn exponential(mean: Duration, uniform: f64) -> Duration {
+    Duration::try_from_secs_f64(-mean.as_secs_f64() * (1.0 - uniform).ln()).unwrap_or(mean)
+}

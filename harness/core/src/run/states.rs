@@ -1,0 +1,89 @@
+//! Counts how often the nodes' logs show each rare state that the system declares.
+
+use std::ops::RangeInclusive;
+
+use super::Run;
+use crate::artifacts::{StateCount, spans};
+use crate::plan::{FaultKind, PlannedFault, Variation};
+use crate::threads::Lock;
+
+/// The recovery from a fault belongs to it. Outside an episode, it is taken to last this long.
+const RECOVERY_NS: u64 = 1_000_000_000;
+
+/// The states that a run is weak without.
+#[derive(Default)]
+pub(crate) struct ExpectedStates {
+    pub(crate) names: Vec<String>,
+    /// Whether a follower should have installed a snapshot.
+    pub(crate) installation: bool,
+}
+
+impl Run<'_> {
+    /// Adds the counts to the coverage. The nodes must have stopped.
+    pub(super) fn count_states(&self) -> anyhow::Result<()> {
+        let Some(system) = self.session.system.external() else { return Ok(()) };
+        let states = system.states()?;
+        if states.is_empty() {
+            return Ok(());
+        }
+        let faulty = self.times_under_faults()?;
+        let nodes =
+            Vec::from_iter(self.spec.adapter.nodes(self.spec.settings())?.iter().map(ToString::to_string));
+        let mut counts = vec![StateCount::default(); states.len()];
+        for line in self.session.dir.log_lines(Vec::new()) {
+            let is_of_node = line.node.is_some_and(|name| nodes.iter().any(|node| **node == *name));
+            if !is_of_node || is_marker(&line.text) {
+                continue;
+            }
+            for (state, count) in states.iter().zip(&mut counts) {
+                if state.pattern.is_match(&line.text) {
+                    let at_ns = line.at_ns.unwrap_or_default();
+                    count.seen += 1;
+                    count.under_faults += u64::from(faulty.iter().any(|time| time.contains(&at_ns)));
+                }
+            }
+        }
+        self.coverage.locked().states = states.into_iter().map(|state| state.name).zip(counts).collect();
+        Ok(())
+    }
+
+    /// Returns the states that the run should reach. One that has only some of the episodes promises none.
+    pub(super) fn expected_states(&self) -> ExpectedStates {
+        let (system, options) = (&self.session.system, &self.spec.options);
+        let has_all_episodes = self.session.plan.faults.iter().any(PlannedFault::is_untimed_episode)
+            && options.nemesis.is_empty()
+            && !options.varies(Variation::Episodes);
+        let Some(external) = system.external().filter(|_| has_all_episodes) else {
+            return ExpectedStates::default();
+        };
+        // Loading the file has checked them.
+        let states = external.states().unwrap_or_default();
+        let (capabilities, settings) = (system.capabilities(), self.spec.settings());
+        ExpectedStates {
+            names: states.into_iter().filter(|state| state.is_expected).map(|state| state.name).collect(),
+            installation: system.snapshot_marker().is_some()
+                && (1..=super::nemesis::episodes::SHORT_LAG_MAX).contains(&capabilities.snapshot_lag)
+                && settings.nodes >= 3
+                && settings.faults.contains(&FaultKind::Kill),
+        }
+    }
+
+    /// Returns the times at which a fault was active, or the cluster recovered from one.
+    fn times_under_faults(&self) -> anyhow::Result<Vec<RangeInclusive<u64>>> {
+        let faults = spans(&self.session.dir.read_events()?);
+        let coverage = self.coverage.locked();
+        let mut times = Vec::new();
+        for fault in &faults {
+            let undone_ns = fault.undone_ns().unwrap_or(u64::MAX);
+            let episode = coverage.episodes.iter().find(|it| (it.from_ns..=it.until_ns).contains(&undone_ns));
+            let recovered_ns = episode.map_or(undone_ns.saturating_add(RECOVERY_NS), |it| it.until_ns);
+            times.push(fault.asked_ns()..=recovered_ns);
+        }
+        Ok(times)
+    }
+}
+
+/// Returns whether Ordeal has written a line of a node's log.
+fn is_marker(line: &str) -> bool {
+    line.starts_with("--- ") && line.ends_with(" ---")
+}

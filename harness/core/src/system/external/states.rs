@@ -1,0 +1,87 @@
+//! The `[states]` table of a system file: the rare states that a run should reach, and the log lines that show them.
+
+use std::collections::BTreeMap;
+
+use anyhow::{Context, anyhow, ensure};
+use regex_lite::Regex;
+use serde::Deserialize;
+use toml::Value;
+
+use super::file::{Scalar, is_plain_name};
+use super::{ExternalSystem, printable};
+
+/// Each pattern is matched against every line of the logs.
+const STATES_MAX: usize = 32;
+
+/// A declared state, with the parameters of a run.
+pub(crate) struct RareState {
+    pub(crate) name: String,
+    pub(crate) pattern: Regex,
+    /// False if the run has drawn a value with which the state is out of reach.
+    pub(crate) is_expected: bool,
+}
+
+/// An entry of the table. A string stands for `{ log = STRING }`.
+#[derive(Debug, Clone, Deserialize)]
+#[serde(try_from = "Value")]
+pub(super) struct StateSpec(Keys);
+
+#[derive(Debug, Clone, Deserialize)]
+#[serde(deny_unknown_fields)]
+struct Keys {
+    log: String,
+    /// The values of parameters, any of which puts the state out of reach.
+    #[serde(default)]
+    unless: BTreeMap<String, Value>,
+}
+
+impl ExternalSystem {
+    /// Returns the declared states.
+    pub(crate) fn states(&self) -> anyhow::Result<Vec<RareState>> {
+        self.checked_states().map_err(|error| match format!("{error:#}") {
+            text if text.contains("\nhint: ") => error,
+            text => anyhow!("{text}\nhint: docs/rare-states.md describes this table"),
+        })
+    }
+
+    fn checked_states(&self) -> anyhow::Result<Vec<RareState>> {
+        ensure!(self.file.states.len() <= STATES_MAX, "a system has at most {STATES_MAX} states");
+        let mut states = Vec::new();
+        for (name, StateSpec(keys)) in &self.file.states {
+            ensure!(is_plain_name(name), "a name has letters, digits, `-` and `_`, unlike {name:?}");
+            states.push(self.state(name, keys).with_context(|| format!("`{name}`"))?);
+        }
+        Ok(states)
+    }
+
+    fn state(&self, name: &str, keys: &Keys) -> anyhow::Result<RareState> {
+        let pattern = self.scope().pattern(&keys.log)?;
+        ensure!(!pattern.is_match(""), "the pattern matches an empty line, and so shows nothing");
+        let mut is_expected = true;
+        for (key, values) in &keys.unless {
+            let parameter = self.file.parameters.get(key);
+            let parameter =
+                parameter.with_context(|| format!("`unless`: {} is no parameter", printable(key)))?;
+            for value in values.as_array().map_or(std::slice::from_ref(values), Vec::as_slice) {
+                let Scalar(value) =
+                    Scalar::try_from(value.clone()).map_err(anyhow::Error::msg).context("`unless`")?;
+                is_expected &= value != parameter.value;
+            }
+        }
+        Ok(RareState { name: name.to_owned(), pattern, is_expected })
+    }
+}
+
+impl TryFrom<Value> for StateSpec {
+    type Error = String;
+
+    fn try_from(value: Value) -> Result<Self, String> {
+        match value {
+            Value::String(log) => Ok(StateSpec(Keys { log, unless: BTreeMap::new() })),
+            Value::Table(keys) => {
+                keys.try_into().map(StateSpec).map_err(|error| format!("[states]: {}", error.message()))
+            }
+            _ => Err(r#"a state is a pattern, or a table such as { log = "compacted" }"#.to_owned()),
+        }
+    }
+}
