@@ -49,6 +49,15 @@ class Store(pysyncobj.SyncObj, ordeal.Store):  # type: ignore[misc, unused-ignor
         """Appends an operation to the log. Every replica performs it once it is committed."""
         return ordeal.perform(self, op)
 
+    # The library logs neither of these events, and has no hook for them.
+    def _SyncObj__deleteEntriesTo(self, index: int) -> None:
+        super()._SyncObj__deleteEntriesTo(index)
+        LOG.info("compacted the log up to %d", index)
+
+    def _SyncObj__loadDumpFile(self, clearJournal: bool) -> None:
+        super()._SyncObj__loadDumpFile(clearJournal)
+        LOG.info("installed a snapshot" if clearJournal else "loaded its own snapshot")
+
 
 class Server(ThreadingTCPServer):
     """Serves each client on a thread of its own."""
