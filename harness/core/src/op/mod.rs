@@ -8,6 +8,7 @@ mod call;
 pub(crate) mod emulation;
 pub(crate) mod reject;
 mod shape;
+pub(crate) mod watch;
 
 use std::sync::Arc;
 use std::time::Instant;

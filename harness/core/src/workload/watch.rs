@@ -1,17 +1,31 @@
-//! The watch workload: puts and deletes a key, and follows its changes. Every watch resumes after the last
-//! revision that its client saw.
+//! The watch workload: puts and deletes keys, and follows their changes.
+//!
+//! A `watch` names the last revision that its client saw. The client can therefore keep one stream open across many
+//! operations, and the checker still sees an event that is lost or repeated between two of them. After a failure the
+//! watch resumes at the same revision, and after a compaction at the oldest one that the server has.
+//!
+//! Most clients never leave their stream, so that it lives through faults and snapshots. The others are *restless*:
+//! they often begin again at a recent revision, which their node may have compacted or may not have reached.
 
-use std::collections::HashMap;
+use std::collections::{HashMap, VecDeque};
 
 use ordeal_history::models::ModelKind;
 
 use super::builtin::Builtin;
 use super::mix::Mix;
 use super::{Context, Generator};
-use crate::op::{Completion, Op, Shape};
+use crate::op::{Completion, Op, Shape, watch};
 use crate::system::Feature;
 
-const KEY: &str = "w0";
+/// Every watcher of a key gets each of its changes, so their number sets the cost of a write.
+const CLIENTS_PER_KEY: usize = 9;
+/// One client in this many is restless. It is coprime to the cycle of the clients' roles.
+const RESTLESS_EVERY: usize = 4;
+/// A restless client begins again with one watch in this many.
+const RESTART_EVERY: u64 = 5;
+/// A client may report a compaction as a plain failure, so one retry in this many begins at the latest revision.
+const SKIP_EVERY: u64 = 8;
+const RECENT_MAX: usize = 64;
 
 pub(super) const WORKLOAD: Builtin = Builtin {
     joins_mix: Some(Feature::Watch),
@@ -27,38 +41,101 @@ pub(super) const WORKLOAD: Builtin = Builtin {
 struct Watches {
     /// Whether the first client falls far behind.
     has_slow_watcher: bool,
-    /// The highest revision that was acknowledged.
-    latest: Option<i64>,
-    /// The revision after which each client resumes.
-    positions: HashMap<usize, i64>,
+    /// The last acknowledged revisions of each key, in ascending order.
+    recent: HashMap<usize, VecDeque<i64>>,
+    watchers: HashMap<usize, Watcher>,
+}
+
+struct Watcher {
+    /// The revision after which it continues.
+    position: i64,
+    /// Whether its last watch failed.
+    has_failed: bool,
 }
 
 impl Generator for Watches {
     fn next(&mut self, context: &mut Context<'_>) -> anyhow::Result<Op> {
-        let percent = if self.has_slow_watcher && context.client == 0 { 3 } else { 35 };
-        let op = match self.latest.filter(|_| context.reads(percent)) {
-            Some(latest) => {
-                let position = *self.positions.entry(context.client).or_insert(latest);
-                Op::new("watch", position).returning(Shape::PAIRS)
-            }
+        let percent = if self.is_slow(context.client) { 3 } else { 35 };
+        let start = if context.reads(percent) { self.start(context) } else { None };
+        let op = match start {
+            Some(after) => Op::new("watch", after).returning(watch::SHAPE),
             None if context.below(4) == 0 => {
                 Op::new("delete", ()).returning(Shape::INTEGER_OR_NULL.stored_as("revision"))
             }
             None => Op::new("put", context.unique()).returning(Shape::INTEGER.stored_as("revision")),
         };
-        Ok(op.on(KEY))
+        Ok(op.on(format!("w{}", context.client / CLIENTS_PER_KEY)))
     }
 
     fn complete(&mut self, client: usize, op: &Op, completion: &Completion) -> Option<Op> {
         match (op.f.as_str(), completion) {
-            ("watch", Completion::Ok(events)) => {
-                self.positions.insert(client, events.as_array()?.last()?[0].as_i64()?);
+            ("watch", Completion::Ok(result)) => {
+                let position = watch::next_position(op.value.as_i64()?, result);
+                self.watchers.insert(client, Watcher { position, has_failed: false });
             }
-            // The position may have been compacted.
-            ("watch", Completion::Failed(_)) => _ = self.positions.insert(client, self.latest?),
-            (_, Completion::Ok(revision)) => self.latest = self.latest.max(revision.as_i64()),
+            ("watch", _) => self.watchers.get_mut(&client)?.has_failed = true,
+            (_, Completion::Ok(revision)) => {
+                let revision = revision.as_i64()?;
+                let recent = self.recent.entry(client / CLIENTS_PER_KEY).or_default();
+                recent.insert(recent.partition_point(|known| *known < revision), revision);
+                if recent.len() > RECENT_MAX {
+                    recent.pop_front();
+                }
+            }
             _ => {}
         }
         None
+    }
+}
+
+impl Watches {
+    fn is_slow(&self, client: usize) -> bool {
+        self.has_slow_watcher && client == 0
+    }
+
+    /// Chooses the revision after which a client watches. Returns `None` until its key has been written.
+    fn start(&mut self, context: &mut Context<'_>) -> Option<i64> {
+        let client = context.client;
+        let is_restless = client.is_multiple_of(RESTLESS_EVERY) && !self.is_slow(client);
+        let recent = self.recent.get(&(client / CLIENTS_PER_KEY))?;
+        let latest = *recent.back()?;
+        let watcher = self.watchers.entry(client).or_insert(Watcher { position: latest, has_failed: false });
+        Some(if watcher.has_failed && context.below(SKIP_EVERY) == 0 {
+            latest
+        } else if is_restless && context.below(RESTART_EVERY) == 0 {
+            // Half of the draws are beyond the end.
+            let index = usize::try_from(context.below(2 * recent.len() as u64)).ok()?;
+            recent.get(index).copied().unwrap_or(latest)
+        } else {
+            watcher.position
+        })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use serde_json::json;
+
+    use super::*;
+    use crate::rng::{Stream, generator};
+
+    #[test]
+    fn a_watch_continues_where_the_last_one_ended() {
+        let mut watches = Watches::default();
+        let mut rng = generator(1, Stream::Lane(1));
+        watches.complete(1, &Op::new("put", 1), &Completion::Ok(json!(50)));
+        for (completion, expected) in [
+            (Completion::Ok(json!([[6, 1], [7, null]])), vec![7]),
+            (Completion::Ok(json!([])), vec![5]),
+            (Completion::Ok(json!({"events": [[6, 1]], "progress": 9})), vec![9]),
+            (Completion::Ok(json!({"events": [[6, 1]], "compacted": 3})), vec![6]),
+            (Completion::Ok(json!({"compacted": 20})), vec![20]),
+            (Completion::Failed("connection closed".to_owned()), vec![20, 50]),
+        ] {
+            watches.complete(1, &Op::new("watch", 5), &completion);
+            let starts = (0..200).filter_map(|_| watches.start(&mut Context::new(1, 1, &mut rng)));
+            let starts = std::collections::BTreeSet::from_iter(starts);
+            assert_eq!(Vec::from_iter(starts), expected, "{completion:?}");
+        }
     }
 }

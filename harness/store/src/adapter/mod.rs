@@ -154,6 +154,7 @@ impl System for OrdealSystem {
             transactions,
             config,
             streams: None,
+            watch: None,
         }))
     }
 

@@ -3,7 +3,7 @@
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
-use ordeal_client::wire::{Interest, Mark, NodeId, Version};
+use ordeal_client::wire::{Interest, Mark, NodeId, ReadLevel, RefusalReason, Version};
 use ordeal_client::{Client as StoreClient, ClientConfig, ClientError, ListOptions, Watch, WatchPosition};
 use ordeal_harness_core::internal::{reject, unsupported};
 
@@ -25,6 +25,15 @@ pub(super) struct Operations {
     pub(super) config: ClientConfig,
     /// Only a leader serves listings and watches, so this client is never pinned. It is created on first use.
     pub(super) streams: Option<StoreClient>,
+    pub(super) watch: Option<OpenWatch>,
+}
+
+/// A watch that stays open for as long as each operation continues where the last one ended.
+pub(super) struct OpenWatch {
+    watch: Watch,
+    key: String,
+    /// The revision after which it continues.
+    position: u64,
 }
 
 impl Client for Operations {
@@ -64,7 +73,15 @@ impl Operations {
                 let written = classify(client.delete(key.as_bytes()))?;
                 written.replaced.map(|_| revision(written.made)).into()
             }
-            "watch" => classify(watch(&self.config, key, op.value.as_u64().context("a revision")?))?,
+            "watch" => {
+                let after = op.value.as_u64().context("a revision")?;
+                let result = classify(watch(&mut self.watch, &self.config, key, after))?;
+                if result == json!([]) {
+                    // A cluster without a leader is silent too, and must not pass for one that serves.
+                    classify(client.get(key.as_bytes(), ReadLevel::Linearizable))?;
+                }
+                result
+            }
             _ => return unsupported(),
         })
     }
@@ -88,16 +105,46 @@ fn list(client: &mut StoreClient, prefix: &str, limit: u64) -> Result<Value, Cli
     Ok(names.into())
 }
 
-fn watch(config: &ClientConfig, key: &str, after: u64) -> Result<Value, ClientError> {
-    let position = WatchPosition::Mark(Mark::after(Version { epoch: after / EPOCH, index: after % EPOCH }));
-    let mut watch = Watch::open(config.clone(), Interest::Key(key.into()), Some(&position))?;
+/// Returns the next changes to `key` after a revision. `kept` holds the watch between calls.
+fn watch(
+    kept: &mut Option<OpenWatch>,
+    config: &ClientConfig,
+    key: &str,
+    after: u64,
+) -> Result<Value, ClientError> {
+    let open = match kept {
+        Some(open) if open.key == key && open.position == after => open,
+        _ => {
+            let mark = Mark::after(Version { epoch: after / EPOCH, index: after % EPOCH });
+            let watch =
+                Watch::open(config.clone(), Interest::Key(key.into()), Some(&WatchPosition::Mark(mark)))?;
+            kept.insert(OpenWatch { watch, key: key.to_owned(), position: after })
+        }
+    };
     let mut events = Vec::new();
-    while events.len() < RESULTS_MAX
-        && let Some(event) = watch.next(if events.is_empty() { WATCH_WAIT } else { Duration::ZERO })?
-    {
-        events.push(json!([revision(event.change.mark.version), event.change.value.as_deref().map(number)]));
+    let Err(error) = receive(open, &mut events) else { return Ok(events.into()) };
+    // A watch outlasts an unreachable shard, but not a refusal.
+    if !matches!(error, ClientError::Unavailable(_) | ClientError::Unknown(_)) {
+        *kept = None;
     }
-    Ok(events.into())
+    match error {
+        ClientError::Refused { reason: RefusalReason::Compacted { oldest, .. }, .. } => {
+            Ok(json!({"events": events, "compacted": revision(oldest.version)}))
+        }
+        _ if events.is_empty() => Err(error),
+        _ => Ok(events.into()),
+    }
+}
+
+/// Adds the events that have arrived to `events`, after a brief wait for the first.
+fn receive(open: &mut OpenWatch, events: &mut Vec<Value>) -> Result<(), ClientError> {
+    while events.len() < RESULTS_MAX
+        && let Some(event) = open.watch.next(if events.is_empty() { WATCH_WAIT } else { Duration::ZERO })?
+    {
+        open.position = revision(event.change.mark.version);
+        events.push(json!([open.position, event.change.value.as_deref().map(number)]));
+    }
+    Ok(())
 }
 
 fn classify<T>(result: Result<T, ClientError>) -> anyhow::Result<T> {

@@ -12,9 +12,11 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, ensure};
 use nix::errno::Errno;
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use socket2::{SockRef, TcpKeepalive};
 
 /// The longest line, frame or body that is accepted.
 const MESSAGE_BYTES_MAX: usize = 16 << 20;
+const KEEPALIVE_TIME: Duration = Duration::from_secs(1);
 
 /// A reader or writer that fails with `TimedOut` if it would have to wait beyond its deadline.
 pub(super) struct Timed<R> {
@@ -51,8 +53,19 @@ impl Socket {
 
     /// Returns whether the connection is open and has no unread data, so that it can carry a new request.
     pub(super) fn is_idle(&mut self) -> bool {
-        self.set_deadline(Instant::now());
+        self.stays_idle(Duration::ZERO)
+    }
+
+    /// Waits up to `time` for data or the end of the connection, and returns whether neither came. It reads nothing.
+    pub(super) fn stays_idle(&mut self, time: Duration) -> bool {
+        self.set_deadline(Instant::now() + time);
         self.0.fill_buf().is_err_and(|error| error.kind() == io::ErrorKind::TimedOut)
+    }
+
+    /// Makes a connection on which nothing is sent notice that its peer has vanished.
+    pub(super) fn keep_alive(&self) -> io::Result<()> {
+        let probes = TcpKeepalive::new().with_time(KEEPALIVE_TIME).with_interval(KEEPALIVE_TIME);
+        SockRef::from(&self.0.get_ref().inner).set_tcp_keepalive(&probes)
     }
 
     pub(super) fn send(&mut self, bytes: &[u8]) -> io::Result<()> {

@@ -99,7 +99,8 @@ impl Builtin {
         let client: Box<dyn NodeClient> = match self {
             Builtin::Etcd => {
                 let serializable = choose("reads", &["linearizable", "serializable"])? == "serializable";
-                Box::new(etcd::Etcd { connection, serializable })
+                let is_requested = choose("progress", &["periodic", "requested"])? == "requested";
+                Box::new(etcd::Etcd::new(connection, serializable).requesting_progress(is_requested))
             }
             Builtin::Redis => Box::new(redis::Redis::new(connection, connect("sentinel"))),
             Builtin::Zookeeper => {

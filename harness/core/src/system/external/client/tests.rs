@@ -79,9 +79,8 @@ fn a_truncated_reply_is_never_an_answer() {
         format!("Transfer-Encoding: chunked\r\n\r\n{:x}\r\n{body}\r\n0\r\n\r\n", body.len()),
         format!("\r\n{body}"),
     ] {
-        check(format!("HTTP/1.1 200 OK\r\n{rest}").as_bytes(), |connection| etcd::Etcd {
-            connection,
-            serializable: false,
+        check(format!("HTTP/1.1 200 OK\r\n{rest}").as_bytes(), |connection| {
+            etcd::Etcd::new(connection, false)
         });
     }
     check(b"*1\r\n$6\r\nmaster\r\n$3\r\n123\r\n", |connection| redis::Redis::new(connection, None));
@@ -99,6 +98,52 @@ fn a_truncated_reply_is_never_an_answer() {
         isolation: "serializable".to_owned(),
     });
     assert_eq!(write(&mut shell(r#"read line; printf '{"id":1,"type":"ok"}'"#).0, "k"), "unknown");
+}
+
+fn of_workload(workload: &str, op: Op) -> Op {
+    let mut op = op.on("k");
+    op.origin = Some((workload.into(), None));
+    op
+}
+
+/// The server accepts one connection, so all events come from one stream.
+#[test]
+fn an_etcd_watch_stays_open_and_passes_on_what_it_gets() {
+    use serde_json::json;
+
+    let put = |revision: &str| json!({"events": [{"kv": {"mod_revision": revision, "value": "MQ=="}}]});
+    let progress = |revision: &str| json!({"header": {"revision": revision}});
+    let delete = json!({"events": [{"type": "DELETE", "kv": {"mod_revision": "7"}}]});
+    let compacted = json!({"canceled": true, "compact_revision": "20"});
+    let mut replies = "HTTP/1.1 200 OK\r\nTransfer-Encoding: chunked\r\n\r\n".to_owned();
+    for result in [json!({"created": true}), put("6"), delete, progress("9"), put("6"), compacted] {
+        let line = format!("{}\n", json!({"result": result}));
+        for chunk in <[&str; 2]>::from(line.split_at(5)) {
+            replies.extend([format!("{:x}\r\n", chunk.len()).as_str(), chunk, "\r\n"]);
+        }
+    }
+    let (results, received) = against(replies.as_bytes(), |connection| {
+        let mut client = etcd::Etcd::new(connection, false);
+        [5, 9].map(|after| client.invoke(&of_workload("watch", Op::new("watch", after)), soon()).unwrap())
+    });
+    assert_eq!(results[0], json!({"events": [[6, 1], [7, null]], "progress": 9}));
+    assert_eq!(results[1], json!({"events": [[6, 1]], "compacted": 19}));
+    assert!(String::from_utf8(received).unwrap().contains(r#""start_revision":6"#));
+}
+
+#[test]
+fn an_etcd_listing_begins_again_after_a_compaction() {
+    let replies = [
+        (200, r#"{"header":{"revision":"5"},"kvs":[{"key":"ay8x"}],"more":true}"#),
+        (400, r#"{"code":11}"#),
+        (200, r#"{"header":{"revision":"9"},"kvs":[{"key":"ay8y"}]}"#),
+    ];
+    let replies = replies
+        .map(|(status, body)| format!("HTTP/1.1 {status} X\r\nContent-Length: {}\r\n\r\n{body}", body.len()));
+    let list = of_workload("listing", Op::new("list", 1));
+    let (names, _) =
+        against(replies.concat().as_bytes(), |it| etcd::Etcd::new(it, false).invoke(&list, soon()));
+    assert_eq!(names.unwrap(), serde_json::json!([2]));
 }
 
 #[test]
@@ -135,7 +180,7 @@ fn a_write_fails_only_if_it_was_definitely_rejected_and_is_never_resent() {
     ] {
         let listener = TcpListener::bind("127.0.0.1:0").unwrap();
         let connection = Connection::to(listener.local_addr().unwrap());
-        let mut client = single(etcd::Etcd { connection, serializable: false }, Duration::from_secs(30));
+        let mut client = single(etcd::Etcd::new(connection, false), Duration::from_secs(30));
         std::thread::scope(|scope| {
             scope.spawn(|| {
                 let (mut stream, _) = listener.accept().unwrap();

@@ -35,7 +35,11 @@ fn acquire(socket: &mut Socket, key: &str, lease_ms: u64) -> anyhow::Result<Json
     create["lease"] = lease.get("ID").context("the reply lacks a lease")?.clone();
     let request = json!({"compare": [equals(key, None)], "success": [{"request_put": create}]});
     let reply = post(socket, "kv/txn", &request)?;
-    if reply["succeeded"] == true { revision(&reply["header"]["revision"]) } else { Ok(Json::Null) }
+    if reply["succeeded"] == true {
+        Ok(revision(&reply["header"]["revision"])?.into())
+    } else {
+        Ok(Json::Null)
+    }
 }
 
 /// Performs `request` if `token` holds the lock, and returns whether it does.

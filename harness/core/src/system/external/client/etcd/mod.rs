@@ -17,9 +17,27 @@ use super::{
 };
 
 pub(super) struct Etcd {
-    pub(super) connection: Connection,
+    connection: Connection,
     /// Whether reads are served from the node's local state.
-    pub(super) serializable: bool,
+    serializable: bool,
+    watcher: watch::Watcher,
+}
+
+/// A request named a revision that the node has compacted, or has not reached.
+#[derive(Debug, thiserror::Error)]
+#[error("{0}")]
+struct OutOfRange(String);
+
+impl Etcd {
+    pub(super) fn new(connection: Connection, serializable: bool) -> Etcd {
+        Etcd { connection, serializable, watcher: watch::Watcher::default() }
+    }
+
+    /// Sets whether each new watch asks for a progress notice.
+    pub(super) fn requesting_progress(mut self, is_requested: bool) -> Etcd {
+        self.watcher.requests_progress = is_requested;
+        self
+    }
 }
 
 impl NodeClient for Etcd {
@@ -46,10 +64,10 @@ impl NodeClient for Etcd {
     fn invoke(&mut self, op: &Op, deadline: Instant) -> anyhow::Result<Json> {
         let (connection, serializable) = (&mut self.connection, self.serializable);
         match (op.workload(), op.f.as_str()) {
-            ("watch", "watch") => {
-                watch::events(connection.address, op.key_str(), integer(&op.value)?, deadline)
-                    .or_else(|error| reject(format!("{error:#}")))
-            }
+            ("watch", "watch") => self
+                .watcher
+                .next(connection, op.key_str(), integer(&op.value)?, deadline)
+                .or_else(|error| reject(format!("{error:#}"))),
             ("watch", _) => connection.with(deadline, |_| Ok(()), |socket| watch::change(socket, op)),
             ("lock", _) => connection.with(deadline, |_| Ok(()), |socket| lock::invoke(socket, op)),
             ("listing", _) => {
@@ -66,7 +84,13 @@ fn listing(socket: &mut Socket, op: &Op, serializable: bool) -> anyhow::Result<J
     match op.f.as_str() {
         "add" => post(socket, "kv/put", &put(&key, &argument.to_string())).map(|_| Json::Null),
         "remove" => post(socket, "kv/deleterange", &range(&key)).map(|_| Json::Null),
-        "list" => list(socket, directory, argument, serializable),
+        // A compaction between two pages ends the listing, which then begins again until the deadline.
+        "list" => loop {
+            match list(socket, directory, argument, serializable) {
+                Err(error) if error.is::<OutOfRange>() && Instant::now() < socket.deadline() => {}
+                result => return result,
+            }
+        },
         _ => unsupported(),
     }
 }
@@ -91,7 +115,7 @@ fn list(socket: &mut Socket, directory: &str, page_size: i64, serializable: bool
             return Ok(elements.into());
         }
         if request["revision"].is_null() {
-            request["revision"] = revision(&page["header"]["revision"])?;
+            request["revision"] = revision(&page["header"]["revision"])?.into();
         }
     }
 }
@@ -146,6 +170,7 @@ fn post(socket: &mut Socket, method: &str, request: &Json) -> anyhow::Result<Jso
         200 if reply["header"].is_object() => Ok(reply),
         // InvalidArgument. A write that was answered with Unavailable can still commit.
         400 if reply["code"] == 3 => reject(message),
+        400 if reply["code"] == 11 => Err(OutOfRange(message.to_owned()).into()),
         _ => bail!("HTTP status {status}: {message}"),
     }
 }
@@ -177,6 +202,6 @@ fn decode(bytes: &Json) -> anyhow::Result<Vec<u8>> {
 }
 
 /// The gateway writes 64-bit integers as strings.
-fn revision(field: &Json) -> anyhow::Result<Json> {
-    Ok(field.as_str().context("the reply lacks a revision")?.parse::<i64>()?.into())
+fn revision(field: &Json) -> anyhow::Result<i64> {
+    Ok(field.as_str().context("the reply lacks a revision")?.parse()?)
 }
