@@ -46,11 +46,14 @@ struct Watches {
     watchers: HashMap<usize, Watcher>,
 }
 
+#[derive(Default)]
 struct Watcher {
     /// The revision after which it continues.
     position: i64,
     /// Whether its last watch failed.
     has_failed: bool,
+    /// Whether its last watch was ended by a compaction.
+    was_compacted: bool,
 }
 
 impl Generator for Watches {
@@ -70,8 +73,13 @@ impl Generator for Watches {
     fn complete(&mut self, client: usize, op: &Op, completion: &Completion) -> Option<Op> {
         match (op.f.as_str(), completion) {
             ("watch", Completion::Ok(result)) => {
-                let position = watch::next_position(op.value.as_i64()?, result);
-                self.watchers.insert(client, Watcher { position, has_failed: false });
+                let mut position = watch::next_position(op.value.as_i64()?, result);
+                let was_compacted = result["compacted"].is_i64();
+                // A server that compacts all the time would keep the watcher from ever catching up.
+                if was_compacted && self.watchers.get(&client).is_some_and(|watcher| watcher.was_compacted) {
+                    position = position.max(*self.recent.get(&(client / CLIENTS_PER_KEY))?.back()?);
+                }
+                self.watchers.insert(client, Watcher { position, has_failed: false, was_compacted });
             }
             ("watch", _) => self.watchers.get_mut(&client)?.has_failed = true,
             (_, Completion::Ok(revision)) => {
@@ -99,7 +107,8 @@ impl Watches {
         let is_restless = client.is_multiple_of(RESTLESS_EVERY) && !self.is_slow(client);
         let recent = self.recent.get(&(client / CLIENTS_PER_KEY))?;
         let latest = *recent.back()?;
-        let watcher = self.watchers.entry(client).or_insert(Watcher { position: latest, has_failed: false });
+        let watcher =
+            self.watchers.entry(client).or_insert(Watcher { position: latest, ..Watcher::default() });
         Some(if watcher.has_failed && context.below(SKIP_EVERY) == 0 {
             latest
         } else if is_restless && context.below(RESTART_EVERY) == 0 {
@@ -127,10 +136,11 @@ mod tests {
         for (completion, expected) in [
             (Completion::Ok(json!([[6, 1], [7, null]])), vec![7]),
             (Completion::Ok(json!([])), vec![5]),
-            (Completion::Ok(json!({"events": [[6, 1]], "progress": 9})), vec![9]),
             (Completion::Ok(json!({"events": [[6, 1]], "compacted": 3})), vec![6]),
+            (Completion::Ok(json!({"events": [[6, 1]], "progress": 9})), vec![9]),
             (Completion::Ok(json!({"compacted": 20})), vec![20]),
             (Completion::Failed("connection closed".to_owned()), vec![20, 50]),
+            (Completion::Ok(json!({"compacted": 30})), vec![50]),
         ] {
             watches.complete(1, &Op::new("watch", 5), &completion);
             let starts = (0..200).filter_map(|_| watches.start(&mut Context::new(1, 1, &mut rng)));
