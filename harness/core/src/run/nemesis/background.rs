@@ -2,6 +2,9 @@
 //!
 //! Each pair of an action and a node has a thread, so actions overlap each other, the faults and the recovery from
 //! them. The faults make many of them fail, so a failure is only logged and counted.
+//!
+//! An action may be disruptive, as a restart is, and must not keep the cluster down. A thread therefore repeats its
+//! action only once an operation has completed, and none begins while a recovery is overdue.
 
 use std::sync::atomic::Ordering;
 use std::time::{Duration, Instant};
@@ -36,24 +39,33 @@ impl Run<'_> {
         let nodes = &cluster.roles()[0].nodes;
         let mean = interval.saturating_mul(nodes.len().try_into()?);
         let pairs = names.iter().flat_map(|name| nodes.iter().map(move |node| (name, *node)));
+        let completed = || cluster.completed.get().map_or(0, |count| count());
         let repeat = |(number, (name, node)): (u32, (&String, NodeId)), ended: &Latch| {
             // The actions take the streams of the clients' retries from the far end.
             let mut rng = generator(self.spec.settings().seed, Stream::Retries(u32::MAX - number));
             let mut rest = Duration::ZERO;
+            let mut completed_before = None;
             while !ended.wait(rest.max(exponential(mean, rng.random()))) && !self.session.stop.is_set() {
-                rest = self.run_action(cluster, name, node, &log).saturating_mul(REST_FACTOR);
+                rest = Duration::ZERO;
+                if self.may_run_action(cluster, node) && completed_before != Some(completed()) {
+                    rest = self.run_action(cluster, name, node, &log).saturating_mul(REST_FACTOR);
+                    completed_before = Some(completed());
+                }
             }
             Ok(())
         };
         alongside((0..).zip(pairs), repeat, faults).map(|(_, result)| result)
     }
 
-    /// Runs an action unless it is a bad time for that. Returns the time that a success took.
+    fn may_run_action(&self, cluster: &Cluster, node: NodeId) -> bool {
+        let is_suspended = self.wants_quiet()
+            || self.suspends_actions.load(Ordering::Relaxed)
+            || self.waiting_for.locked().is_some();
+        !is_suspended && matches!(cluster.state(node), NodeState::Up { .. } | NodeState::Paused { .. })
+    }
+
+    /// Runs an action, and returns the time that a success took.
     fn run_action(&self, cluster: &Cluster, name: &str, node: NodeId, log: &dyn Fn(&str)) -> Duration {
-        let is_suspended = self.wants_quiet() || self.suspends_actions.load(Ordering::Relaxed);
-        if is_suspended || !matches!(cluster.state(node), NodeState::Up { .. } | NodeState::Paused { .. }) {
-            return Duration::ZERO;
-        }
         log(&format!("{name} on {node} begins"));
         let since = Instant::now();
         let answer = cluster.system().action(name, node);

@@ -27,16 +27,17 @@ use crate::artifacts::EpisodeSpan;
 use crate::cluster::Cluster;
 use crate::plan::{FaultKind, PlannedEpisode, PlannedFault};
 use crate::run::Run;
+use crate::run::monitor::snapshots_installed;
 use crate::threads::Lock;
 use crate::workload::Clients;
 pub use catalogue::register;
 pub(in crate::run) use catalogue::registered;
 pub(in crate::run) use context::filler::SHORT_LAG_MAX;
-use context::names::COMPOSE;
 pub(super) use context::names::STEADY;
+use context::names::{COMPOSE, LAGGING_FOLLOWER};
 pub use context::{Context, FaultId, Halt, Step};
 pub use order::{can_come_first, draw, time_for_roles, validate};
-use scheduler::{Entry, Progress, Scheduler, Turn};
+use scheduler::{Entry, Gain, Progress, Scheduler, Turn};
 pub use scripts::Nemesis;
 
 /// Returns the fault kinds that the episodes of a plan inject, given enough time.
@@ -66,6 +67,7 @@ pub(super) fn run(
         });
     }
     let mut scheduler = Scheduler::new(entries, run.time(), run.time_limit(), run.spec.options.auto_time);
+    let expects_installation = run.expected_states().installation;
     loop {
         upgrade::advance(&mut cx)?;
         while run.wants_quiet()
@@ -81,7 +83,14 @@ pub(super) fn run(
             failover_attempts: cx.failover.attempts(),
         };
         let role_for = |index: usize| cx.role_for(&plan[index].0, plan[index].1);
-        let Some(turn) = scheduler.next(&progress, |index| Some(role_for(index)?.1)) else { break };
+        let gain_of = |index: usize| {
+            let gain = role_for(index)?.1;
+            let lacks_installation = expects_installation
+                && plan[index].0.name == LAGGING_FOLLOWER
+                && snapshots_installed(cluster, cluster.nodes()) == Some(0);
+            Some(if lacks_installation { Gain::Essential } else { gain })
+        };
+        let Some(turn) = scheduler.next(&progress, gain_of) else { break };
         let is_quiet_to_the_end = run.wants_quiet() && cx.elapsed() >= run.time();
         if is_quiet_to_the_end || session.stop.wait_until(start + turn.start) {
             break;

@@ -34,7 +34,7 @@ pub(super) struct Entry<'a> {
 pub(super) enum Gain {
     Nothing,
     Cell,
-    /// The first fault or the first kill of a role, or the first stop of the run.
+    /// The first fault or the first kill of a role, the first stop of the run, or its first installation of a snapshot.
     Essential,
 }
 

@@ -8,7 +8,7 @@ mod replication;
 pub(super) mod services;
 pub(super) mod storage;
 
-use super::context::names::{CORRUPT_REPLICA, FLAKY_LINKS, LONG_OUTAGE, SLOW_CLOCK};
+use super::context::names::{CORRUPT_REPLICA, FLAKY_LINKS, LAGGING_FOLLOWER, LONG_OUTAGE, SLOW_CLOCK};
 use super::context::{Context, Step};
 use crate::plan::FaultKind::{
     self, Clocks, Damage, Disk, JoinLeave, Kill, KillMover, Members, MoveShards, Packets, Partition, Pause,
@@ -65,7 +65,7 @@ pub(super) const SCRIPTS: &[Episode] = &[
     episode("swap-quorum", 1, 3, &[LINKS], replication::swap_quorum),
     episode("late-acks", 1, 3, &[&[Packets], &[Disk]], replication::late_acks),
     episode("late-appends", 1, 3, &[&[Packets]], replication::late_appends),
-    episode("lagging-follower", 1, 3, &[&[Kill, Partition]], replication::lagging_follower),
+    episode(LAGGING_FOLLOWER, 1, 3, &[&[Kill, Partition]], replication::lagging_follower),
     episode("interrupt-catch-up", 1, 3, &[&[Packets], CRASHES], replication::interrupt_catch_up),
     episode("paused-leader", 1, 1, &[&[Pause]], reads::paused_leader),
     episode("restart-followers", 1, 3, &[LINKS, CRASHES], reads::restart_followers),
