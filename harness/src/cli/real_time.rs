@@ -1,6 +1,7 @@
 //! Replays a failure at speed 1 after a faster run has found it, and records whether it recurred.
 //!
 //! The whole schedule would take K times as long as the run, so only the faults that `shrink` suspects are replayed.
+//! The record says how many those were, because a replay that passes proves nothing about the others.
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -62,6 +63,7 @@ fn replay(
     let (since, store) = (Instant::now(), summary.run_dir().path().join(DIR));
     let (_, mut original) = load(&Store::at(&store), &summary.dir, net).map_err(|failure| failure.error)?;
     let scripts = scripts(&original.script, original.window_ms, speed);
+    record.candidate_faults = Some(candidate_faults(&original.script, original.window_ms));
     // A change of members or shards cannot simply be made again.
     let faults = &original.script.faults;
     let is_once = !has_episodes(faults) && kinds(faults).iter().any(|it| it.is_change() || it.is_of_groups());
@@ -81,8 +83,7 @@ fn replay(
                 false if has_passed && !original.is_inconclusive(&replayed) => Recurrence::NotRecurred,
                 false => Recurrence::Unknown,
             };
-            record.replays += u32::from(result != Recurrence::Unknown);
-            record.result = record.result.max(result);
+            note_replay(record, script, result);
             if result == Recurrence::Recurred || since.elapsed() + took > BUDGET {
                 break;
             }
@@ -98,6 +99,14 @@ fn replay(
     result
 }
 
+fn note_replay(record: &mut RealTimeReplay, script: &Script, result: Recurrence) {
+    if result != Recurrence::Unknown {
+        record.replays += 1;
+        record.replayed_faults = record.replayed_faults.max(Some(script.faults.len()));
+    }
+    record.result = record.result.max(result);
+}
+
 /// Returns schedules for speed 1 with the faults around the failure, the longest first.
 fn scripts(original: &Script, window_ms: Option<(u64, u64)>, speed: Speed) -> Vec<Script> {
     let span_ms = millis(speed.to_real(REPLAY_TIME));
@@ -107,6 +116,12 @@ fn scripts(original: &Script, window_ms: Option<(u64, u64)>, speed: Speed) -> Ve
         script.asked.time = Some(script.asked.time.map_or(REPLAY_TIME, |time| time.min(REPLAY_TIME)));
     }
     scripts
+}
+
+/// Counts the faults that began before the end of the failure's window. Without a window, any fault may be the cause.
+fn candidate_faults(original: &Script, window_ms: Option<(u64, u64)>) -> usize {
+    let until_ms = window_ms.map_or(u64::MAX, |(_, until_ms)| until_ms);
+    original.faults.iter().filter(|planned| planned.at_ms <= until_ms).count()
 }
 
 /// Returns whether the command that started this run has no use for a replay of its failure.
@@ -128,5 +143,22 @@ mod tests {
             "set time 15s\n0 episode partition seed 19 for 10\n10 episode partition seed 20 for 10";
         assert_eq!(scripts(&original, Some((20_100, 20_900)), speed)[0], expected.parse().unwrap());
         assert_eq!(scripts(&Script::default(), None, speed), ["set time 15s".parse().unwrap()]);
+    }
+
+    #[test]
+    fn a_failure_is_said_not_to_recur_only_if_every_candidate_was_replayed() {
+        let original: Script =
+            "set time 30s\n1 kill n1 for 9\n20 pause n1 for 0.1\n21 kill n2 for 0.1".parse().unwrap();
+        for (window_ms, expected) in [
+            (None, "1 replay passed, but with only 2 of the 3 faults before the failure"),
+            (Some((20_000, 20_500)), "1 replay passed, but with only 1 of the 2 faults before the failure"),
+            (Some((2_000, 3_000)), "the failure did not recur in 1 replay"),
+        ] {
+            let longest = &scripts(&original, window_ms, Speed::new(10).unwrap())[0];
+            let mut record = RealTimeReplay::default();
+            record.candidate_faults = Some(candidate_faults(&original, window_ms));
+            note_replay(&mut record, longest, Recurrence::NotRecurred);
+            assert_eq!((record.result, record.to_string().as_str()), (Recurrence::NotRecurred, expected));
+        }
     }
 }

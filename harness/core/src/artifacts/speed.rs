@@ -32,6 +32,12 @@ pub struct RealTimeReplay {
     pub replays: u32,
     /// The wall time of all replays.
     pub time_ms: u64,
+    /// The number of faults that may have caused the failure. Earlier releases did not record it.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub candidate_faults: Option<usize>,
+    /// The most of those that one conclusive replay had.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub replayed_faults: Option<usize>,
 }
 
 /// Whether a failure recurred, from the weakest evidence of a bug to the strongest.
@@ -58,11 +64,27 @@ impl SpeedRecord {
     }
 }
 
+impl RealTimeReplay {
+    /// Whether the replays passed, but left out faults that may have caused the failure.
+    #[must_use]
+    pub fn is_partial(&self) -> bool {
+        self.result == Recurrence::NotRecurred && self.replayed_faults < self.candidate_faults
+    }
+}
+
 impl fmt::Display for RealTimeReplay {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let replays = ordeal_history::display::counted(self.replays as usize, "replay");
         match self.result {
             Recurrence::Unknown => f.write_str("the replays were inconclusive"),
+            Recurrence::NotRecurred if self.is_partial() => {
+                let replayed = self.replayed_faults.unwrap_or(0);
+                let candidates = self.candidate_faults.unwrap_or(0);
+                write!(
+                    f,
+                    "{replays} passed, but with only {replayed} of the {candidates} faults before the failure"
+                )
+            }
             Recurrence::NotRecurred => write!(f, "the failure did not recur in {replays}"),
             Recurrence::OtherFailure => write!(f, "another kind of failure occurred in {replays}"),
             Recurrence::Recurred => write!(f, "the failure recurred in replay {}", self.replays),
@@ -87,6 +109,16 @@ impl RunResult {
     pub fn speed_rows(&self) -> Vec<(&'static str, String)> {
         let mut rows = Vec::from_iter(self.coverage.as_ref().and_then(Coverage::speed_row));
         rows.extend(self.replay_at_speed_1().map(|replay| ("at speed 1", replay.to_string())));
+        rows
+    }
+
+    /// Like [`RunResult::speed_rows`], with the command for a complete replay on this machine if one is needed.
+    pub(crate) fn local_speed_rows(&self) -> Vec<(&'static str, String)> {
+        let mut rows = self.speed_rows();
+        if self.replay_at_speed_1().is_some_and(|replay| replay.is_partial()) {
+            let run = ordeal_history::display::shell_word(&self.summary.dir);
+            rows.push(("replay all", format!("ordeal replay {run} --speed 1")));
+        }
         rows
     }
 

@@ -51,7 +51,7 @@ pub(super) fn settings(page: &mut String, run: &RunResult) {
     if let Some((_, roles)) = run.coverage.as_ref().and_then(Coverage::roles_row) {
         let _ = writeln!(page, "<p class=\"dim\">Roles: {}</p>", cell(&roles));
     }
-    for (label, value) in run.speed_rows() {
+    for (label, value) in run.local_speed_rows() {
         let _ = writeln!(page, "<p><b>{label}:</b> {}</p>", cell(&value));
     }
 }

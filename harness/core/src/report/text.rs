@@ -56,7 +56,7 @@ pub fn brief(summary: &Summary) -> String {
         (None, _) => {}
     }
     rows.extend(permitted(&run).into_iter().map(essential));
-    let mut speed = Vec::from_iter(run.speed_rows().iter().map(|(label, value)| row(label, value)));
+    let mut speed = Vec::from_iter(run.local_speed_rows().iter().map(|(label, value)| row(label, value)));
 
     let outcome = run.outcome();
     let mut location = vec![format!("  {:<12} {}", "run", summary.dir)];
@@ -184,7 +184,7 @@ fn full(run: &RunResult) -> String {
     let has_begun = !is_empty || summary.exit != Cause::SetUp.code();
     let mut text = if has_begun { numbers(run) } else { String::new() };
     let mut row = |label: &str, value: &str| _ = writeln!(text, "  {label:<12} {value}");
-    for (label, value) in [permitted(run), run.speed_rows(), weak_rows(run)].concat() {
+    for (label, value) in [permitted(run), run.local_speed_rows(), weak_rows(run)].concat() {
         row(label, &value);
     }
     row("run", &summary.dir);

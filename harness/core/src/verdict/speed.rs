@@ -64,8 +64,10 @@ pub(crate) fn reconsider(summary: &mut Summary, speed: &SpeedRecord) -> Result<(
         return Ok(());
     }
     let mut problems = summary.run_dir().read_problems(summary);
+    let is_partial = speed.replay.is_some_and(|replay| replay.is_partial());
+    let doubt = if is_partial { "and not confirmed" } else { "but not" };
     for problem in problems.iter_mut().filter(|problem| problem.is_bug()) {
-        let text = format!("at speed {}, but not at speed 1: {}", speed.factor, problem.text);
+        let text = format!("at speed {}, {doubt} at speed 1: {}", speed.factor, problem.text);
         *problem = Problem::new(ProblemKind::Undecided, text);
     }
     summary.verdict = RunVerdict::NotJudged;
