@@ -462,6 +462,42 @@ fn a_set_up_error_that_passes_on_retry_is_only_reported() {
 }
 
 #[test]
+fn a_night_measures_its_time_under_faults_and_its_own_processor_time() {
+    let fixture = Fixture::new("canary = []");
+    let report = fixture.night("s", "", "passed");
+    let record = json(&fs::read_to_string(&fixture.list("s/nights")[0]).unwrap());
+    for (name, part, whole) in
+        [("fault_percent", "fault_ms", "testing_ms"), ("own_cpu_percent", "own_cpu_ms", "cpu_ms")]
+    {
+        let [part, whole] = [part, whole].map(|field| record["usage"][field].as_u64().unwrap());
+        assert!(0 < part && part < whole, "{record:#}");
+        assert_eq!(report[name], 100 * part / whole);
+    }
+    // A night of an earlier release has no such figures, which is not the same as zero.
+    fixture.edit_record("s", |record| drop(record.as_object_mut().unwrap().remove("usage")));
+    let merged = fixture.report("nightly merge s --store all");
+    assert!(merged.get("fault_percent").is_none() && merged.get("own_cpu_percent").is_none(), "{merged:#}");
+}
+
+#[test]
+#[ignore = "long"]
+fn slow_failovers_make_a_night_raise_its_speed() {
+    let Some(example) = Example::needing("etcd") else { return };
+    let fixture = Fixture(example.0);
+    let config =
+        "canary = []\nprofile = [{name = 'elections', args = ['--nemesis=depose-leader', '--rate=50']}]";
+    fixture.write("config.toml", config);
+    let line = "nightly --system etcd --set election_ms=3000 --budget 1h --jobs 1 --run-time 24s --config config.toml";
+    let night = fixture.start(line, |log| log.contains("speed 5, because"));
+    wait_until("a run has that speed", || {
+        let runs = fixture.list("ordeal-nightly/work").into_iter();
+        runs.filter_map(|dir| fs::read_to_string(dir.join("stderr.txt")).ok())
+            .any(|it| it.contains("5 times faster"))
+    });
+    terminate(night);
+}
+
+#[test]
 fn bad_input_and_a_full_disk_leave_earlier_results_intact() {
     let fixture = Fixture::new("canary = []");
     fixture.run("nightly --store s --budget 1s --config config.toml").exits(14);

@@ -48,13 +48,14 @@ pub struct NightlyArgs {
     /// Total time, including shrinking and replays [default: 8h]
     #[arg(long, value_name = "TIME")]
     budget: Option<Time>,
-    /// Runs at the same time [default: one per two cores, and up to two per core if runs mostly wait]
+    /// Runs at the same time [default: as many as the machine has room for, up to two per core]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..=256))]
     jobs: Option<u64>,
     /// Length of one run [default: the system file's `time`, or else 30s, adapted to the budget and the episodes]
     #[arg(long, value_name = "TIME")]
     run_time: Option<Time>,
     /// Make the nodes' clocks and timers run K times faster, as for `ordeal run`. Scenarios keep real time
+    /// [default: the system file's `speed`, or else up to 10 if failovers are slow]
     #[arg(long, value_name = "K")]
     speed: Option<Speed>,
     /// TOML file with profiles, weights and known failures
@@ -204,7 +205,7 @@ impl NightlyArgs {
         let budget_ms = self.budget.map_or(BUDGET_MS, |time| time.0);
         let max_disk_bytes = self.output.max_disk.unwrap_or(MAX_DISK_BYTES);
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
-        let [fewest, most] =
+        let [first, most] =
             [cores / 2, 2 * cores].map(|jobs| jobs.min(max_disk_bytes / (4 * runner::JOB_BYTES)).max(1));
         let (run_ms, run_ms_max) =
             self.run_time.map_or_else(|| default_run_ms(file.as_ref(), budget_ms), |time| (time.0, 0));
@@ -219,8 +220,9 @@ impl NightlyArgs {
             start_timeout_ms: file
                 .as_ref()
                 .map_or(0, |file| 1_000 * file.system.capabilities().start_timeout.as_secs()),
-            jobs: self.jobs.unwrap_or(fewest),
-            jobs_range: self.jobs.is_none().then_some((fewest, most)),
+            jobs: self.jobs.unwrap_or(first),
+            jobs_range: self.jobs.is_none().then_some((1, most)),
+            chooses_speed: false,
             require_coverage: self.require_coverage,
             max_disk_bytes,
             seed: self.seed.unwrap_or((crate::rng::fresh_cluster_id() >> 32) as u32),
@@ -243,6 +245,10 @@ impl NightlyArgs {
                 .map_err(input_error)?;
         }
         settings.config.speed = self.speed.map(Speed::factor).or(settings.config.speed);
+        // The built-in store fails over quickly, and a Rust test has its own settings.
+        settings.chooses_speed = settings.config.speed.is_none()
+            && self.target.test.is_none()
+            && file.is_some_and(|file| file.defaults.options.speed.is_none());
         self.select_profiles(&mut settings, defaults).map_err(usage_error)?;
         Ok(settings)
     }

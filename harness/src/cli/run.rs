@@ -157,6 +157,7 @@ pub(super) fn execute_request(
     let mut ended = execute_spec(&spec).map_err(set_up_error)?;
     if let Ended::Here(summary) = &mut ended {
         super::real_time::replay_failure(summary, spec.options.speed(), spec.environment.net);
+        crate::run::child::write_own_cpu_time();
     }
     match ended {
         Ended::Elsewhere(code) => Ok(ExitCode::from(code)),

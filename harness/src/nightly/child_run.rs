@@ -1,14 +1,18 @@
 //! The result of one child run.
 
+use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 
+use ordeal_harness_core::internal::histories::phase_ns;
 use ordeal_harness_core::internal::{Problem, RunResult, panic_site};
 
 use super::record::{Counts, ProfileStats, is_inconclusive};
-use crate::artifacts::{RealTimeReplay, Store};
+use crate::artifacts::{Coverage, Event, RealTimeReplay, Recurrence, SpeedRecord, Store, spans};
 use crate::exit::Cause;
 use crate::run::child::{error_line, read_stderr, read_summary};
+
+const NS_PER_MS: u64 = 1_000_000;
 
 #[derive(Debug)]
 pub(super) struct ChildRun {
@@ -78,8 +82,50 @@ impl ChildRun {
 
     /// Returns whether the machine did not keep up with the speed of the run.
     pub(super) fn was_too_fast(&self) -> bool {
-        let speed = self.result.as_ref().and_then(|result| result.coverage.as_ref()?.speed.as_ref());
-        speed.is_some_and(|speed| speed.too_high.is_some())
+        self.speed().is_some_and(|speed| speed.too_high.is_some())
+    }
+
+    /// Returns whether the run went as it does on a machine that is too slow for it.
+    pub(super) fn looks_starved(&self) -> bool {
+        let mut weak = self.coverage().into_iter().flat_map(|coverage| &coverage.weak);
+        self.was_too_fast() || is_inconclusive(self.code) || weak.any(|weak| weak.kind == "few-operations")
+    }
+
+    /// Returns whether a fast run only missed deadlines, and its replays at speed 1 did not fail.
+    pub(super) fn has_unconfirmed_deadline(&self) -> bool {
+        self.speed().is_some_and(|speed| speed.liveness_only)
+            && self.at_speed_1().is_some_and(|replay| replay.result <= Recurrence::NotRecurred)
+    }
+
+    pub(super) fn has_not_started(&self) -> bool {
+        self.code == Cause::SetUp.code() && self.load_ms() == 0
+    }
+
+    pub(super) fn speed_factor(&self) -> u32 {
+        self.speed().map_or(1, |speed| speed.factor)
+    }
+
+    pub(super) fn failover_ms(&self) -> Option<u64> {
+        self.coverage()?.failover_ms
+    }
+
+    /// Returns the times at which each fault was active, for a run that began at `started_ms`.
+    pub(super) fn faults_ms(&self, started_ms: u64) -> Vec<Range<u64>> {
+        let events = self.events();
+        let mut ranges = Vec::new();
+        for span in spans(&events) {
+            let until_ns = span.undone_ns().or_else(|| phase_ns(&events, "heal")).unwrap_or(0);
+            ranges.push(started_ms + span.applied_ns() / NS_PER_MS..started_ms + until_ns / NS_PER_MS);
+        }
+        ranges
+    }
+
+    /// Returns the time for starting, recovering and stopping, which a longer run needs only once too.
+    pub(super) fn fixed_ms(&self) -> Option<u64> {
+        let events = self.events();
+        let stopped_ns = phase_ns(&events, "audit").or_else(|| phase_ns(&events, "check"))?;
+        let end_ns = stopped_ns.saturating_sub(phase_ns(&events, "heal")?);
+        Some((phase_ns(&events, "clients")? + end_ns) / NS_PER_MS)
     }
 
     pub(super) fn load_ms(&self) -> u64 {
@@ -88,8 +134,8 @@ impl ChildRun {
 
     /// Returns the length of each episode.
     pub(super) fn episodes_ms(&self) -> Vec<u64> {
-        let episodes = self.result.iter().flat_map(|result| &result.coverage).flat_map(|it| &it.episodes);
-        episodes.map(|span| span.until_ns.saturating_sub(span.from_ns) / 1_000_000).collect()
+        let episodes = self.coverage().into_iter().flat_map(|coverage| &coverage.episodes);
+        episodes.map(|span| span.until_ns.saturating_sub(span.from_ns) / NS_PER_MS).collect()
     }
 
     /// This run's contribution to its profile.
@@ -122,6 +168,21 @@ impl ChildRun {
         let reached = coverage.reached.into_keys().chain(summary.scenario.as_deref().map(scenario_situation));
         stats.situations.extend(reached.map(|name| (name, 1)));
         stats
+    }
+
+    fn coverage(&self) -> Option<&Coverage> {
+        self.result.as_ref()?.coverage.as_ref()
+    }
+
+    fn speed(&self) -> Option<&SpeedRecord> {
+        self.coverage()?.speed.as_ref()
+    }
+
+    fn events(&self) -> Vec<Event> {
+        self.result
+            .as_ref()
+            .and_then(|result| result.summary.run_dir().read_events().ok())
+            .unwrap_or_default()
     }
 }
 

@@ -96,9 +96,12 @@ pub(crate) struct Settings {
     #[serde(default)]
     pub(crate) start_timeout_ms: u64,
     pub(crate) jobs: u64,
-    /// The range in which `jobs` follows the CPU time that runs need, unless it was given.
+    /// The range in which `jobs` follows the room on the machine, unless it was given.
     #[serde(default)]
     pub(crate) jobs_range: Option<(u64, u64)>,
+    /// Whether the night chooses the speed of its runs.
+    #[serde(default)]
+    pub(crate) chooses_speed: bool,
     /// Whether a weak profile fails the night.
     #[serde(default)]
     pub(crate) require_coverage: bool,
@@ -152,7 +155,7 @@ impl Config {
 
     /// Adds the night's speed to the arguments of a new run. Its schedule keeps that speed for later nights.
     pub(crate) fn with_speed(&self, mut args: Vec<String>) -> Vec<String> {
-        if args.iter().all(|arg| !OWN_SPEED.contains(&flag_name(arg))) {
+        if !has_own_speed(&args) {
             args.extend(self.speed.map(|speed| format!("--speed={speed}")));
         }
         args
@@ -249,6 +252,11 @@ pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
 /// Whether a name can be used unescaped as a file name and in a URL.
 pub(super) fn is_plain_name(name: &str) -> bool {
     (1..=64).contains(&name.len()) && name.bytes().all(|c| c.is_ascii_alphanumeric() || b"-_".contains(&c))
+}
+
+/// Whether a run with these arguments does not get the night's speed.
+pub(super) fn has_own_speed(args: &[String]) -> bool {
+    args.iter().any(|arg| OWN_SPEED.contains(&flag_name(arg)))
 }
 
 pub(super) fn flag_name(arg: &str) -> &str {

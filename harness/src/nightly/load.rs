@@ -1,59 +1,197 @@
-//! Adapts the number of jobs to the CPU time that runs need. Runs of a slow system mostly wait for its timeouts.
+//! Chooses the number of jobs. A run often waits, for a start, a timeout or a stop, and another can use that time.
+//!
+//! Two measurements decide: the processor time that a job needs, and the time for which the machine is idle. The
+//! second covers other programs, such as another night, and the first a container's quota. The number changes by one
+//! at a time, because each change affects the next measurement.
 
 use std::time::Duration;
 
-use nix::sys::resource::{UsageWho, getrusage};
-use nix::sys::time::TimeValLike;
+use nix::sched::sched_getaffinity;
+use nix::unistd::Pid;
 
-/// The share of the cores that the jobs may use. The rest keeps the timing of episodes accurate.
-const UTILIZATION: f64 = 0.6;
+/// The share of the cores that must stay idle after a job is added. It keeps the timing of episodes accurate.
+const RESERVE: f64 = 0.3;
+/// With a smaller idle share, the nodes wait for a processor, and a job is removed.
+const SATURATED: f64 = 0.1;
+/// With a smaller idle share, a run that went badly may have been starved.
+const CONTENDED: f64 = 0.5;
+const SAMPLE_MS: u64 = 10_000;
+/// The weight of the newest sample in the average of the idle cores.
+const SAMPLE_WEIGHT: f64 = 0.3;
+/// No job is added for this long after a change, and after a run that was starved.
+const SETTLE_MS: u64 = 30_000;
+const BACKOFF_MS: u64 = 180_000;
 
-/// The cores that one job uses, as a moving average.
 pub(super) struct Load {
-    /// The CPU time of the children that had ended at the last update.
-    cpu_time: Duration,
-    cores_per_job: Option<f64>,
+    cores: f64,
+    /// The processor time and the real time of the jobs that have ended. Earlier ones count for less.
+    job_cpu_time: Duration,
+    job_time: Duration,
+    /// The idle cores in the last sample, and on average.
+    idle: Option<Idle>,
+    sampled_ms: u64,
+    ticks: Option<Ticks>,
+    hold_until_ms: u64,
+}
+
+#[derive(Clone, Copy)]
+struct Idle {
+    last: f64,
+    average: f64,
+}
+
+/// The times that `/proc/stat` gives for the processors on which this process may run.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Ticks {
+    processors: u64,
+    idle: u64,
+    total: u64,
 }
 
 impl Load {
-    pub(super) fn new() -> Load {
-        Load { cpu_time: children_cpu_time(), cores_per_job: None }
+    pub(super) fn new(now_ms: u64) -> Load {
+        Load {
+            cores: std::thread::available_parallelism().map_or(1, usize::from) as f64,
+            job_cpu_time: Duration::ZERO,
+            job_time: Duration::ZERO,
+            idle: None,
+            sampled_ms: now_ms,
+            ticks: Ticks::read(),
+            hold_until_ms: 0,
+        }
     }
 
-    /// Counts a job that has just been reaped, and returns the new number of jobs within `range`.
-    pub(super) fn adapt(&mut self, took: Duration, jobs: u64, range: (u64, u64)) -> u64 {
-        let before = std::mem::replace(&mut self.cpu_time, children_cpu_time());
-        let used = self.cpu_time.saturating_sub(before).div_duration_f64(took.max(Duration::from_millis(1)));
-        let average = *self.cores_per_job.insert(self.cores_per_job.map_or(used, |it| it.midpoint(used)));
-        let cores = std::thread::available_parallelism().map_or(1, usize::from) as f64;
-        // On a machine that others keep busy, a job gets little CPU time although it needs more.
-        let load =
-            std::fs::read_to_string("/proc/loadavg").ok().and_then(|it| it.split(' ').next()?.parse().ok());
-        next_jobs(jobs, average, cores, load.unwrap_or(0.0)).clamp(range.0, range.1.max(range.0))
+    /// Counts a job that has ended.
+    pub(super) fn note_job(&mut self, cpu_time: Duration, took: Duration) {
+        self.job_cpu_time = self.job_cpu_time / 2 + cpu_time;
+        self.job_time = self.job_time / 2 + took;
+    }
+
+    /// Takes a sample if one is due, and returns the new number of jobs. After a reduction, more are still `running`.
+    pub(super) fn adapt(&mut self, now_ms: u64, jobs: u64, running: u64) -> u64 {
+        if now_ms < self.sampled_ms + SAMPLE_MS {
+            return jobs;
+        }
+        let before = std::mem::replace(&mut self.ticks, Ticks::read());
+        self.sampled_ms = now_ms;
+        let idle = before.zip(self.ticks).and_then(|(before, after)| after.idle_cores_since(before));
+        // Without the kernel's figures, only the night's own jobs count.
+        self.note_idle(idle.unwrap_or(self.cores));
+        self.next_jobs(now_ms, jobs, running)
+    }
+
+    /// Returns the number of jobs after a run with signs of starvation. On a free machine, those have another cause.
+    pub(super) fn back_off(&mut self, now_ms: u64, jobs: u64) -> u64 {
+        if self.idle.is_none_or(|idle| idle.average >= CONTENDED * self.cores) {
+            return jobs;
+        }
+        self.hold_until_ms = now_ms + BACKOFF_MS;
+        jobs.saturating_sub(1)
+    }
+
+    fn note_idle(&mut self, last: f64) {
+        let average = self.idle.map_or(last, |idle| idle.average + SAMPLE_WEIGHT * (last - idle.average));
+        self.idle = Some(Idle { last, average });
+    }
+
+    fn next_jobs(&mut self, now_ms: u64, jobs: u64, running: u64) -> u64 {
+        // The sample must show this number of jobs at work.
+        let Some(idle) = self.idle.filter(|_| running == jobs) else { return jobs };
+        let per_job = (!self.job_time.is_zero()).then(|| self.job_cpu_time.div_duration_f64(self.job_time));
+        let unused = self.cores - jobs as f64 * per_job.unwrap_or(0.0);
+        let is_saturated = unused.min(idle.last.max(idle.average)) < SATURATED * self.cores;
+        let spare = unused.min(idle.last).min(idle.average);
+        let has_room = per_job.is_some_and(|per_job| spare - per_job >= RESERVE * self.cores);
+        if !is_saturated && (!has_room || now_ms < self.hold_until_ms) {
+            return jobs;
+        }
+        self.hold_until_ms = self.hold_until_ms.max(now_ms + SETTLE_MS);
+        if is_saturated { jobs.saturating_sub(1) } else { jobs + 1 }
     }
 }
 
-/// Changes the number by one at most, because each change affects the next measurement.
-fn next_jobs(jobs: u64, cores_per_job: f64, cores: f64, load: f64) -> u64 {
-    let fits = |jobs: u64| jobs as f64 * cores_per_job <= UTILIZATION * cores;
-    if !fits(jobs) { jobs.saturating_sub(1) } else { jobs + u64::from(fits(jobs + 1) && load < cores) }
-}
+impl Ticks {
+    fn read() -> Option<Ticks> {
+        let allowed = sched_getaffinity(Pid::this()).ok()?;
+        let text = std::fs::read_to_string("/proc/stat").ok()?;
+        Some(Ticks::parse(&text, |processor| allowed.is_set(processor).unwrap_or(false)))
+    }
 
-fn children_cpu_time() -> Duration {
-    let micros =
-        getrusage(UsageWho::RUSAGE_CHILDREN).map(|it| (it.user_time() + it.system_time()).num_microseconds());
-    Duration::from_micros(micros.unwrap_or(0).unsigned_abs())
+    fn parse(text: &str, is_allowed: impl Fn(usize) -> bool) -> Ticks {
+        let mut ticks = Ticks::default();
+        for line in text.lines() {
+            let mut words = line.split_whitespace();
+            let processor = words.next().and_then(|name| name.strip_prefix("cpu")?.parse().ok());
+            if processor.is_some_and(&is_allowed) {
+                // User, nice, system, idle, iowait, irq, softirq and steal. The later columns are part of those.
+                let times = Vec::from_iter(words.take(8).map(|word| word.parse().unwrap_or(0_u64)));
+                ticks.processors += 1;
+                ticks.idle += times.iter().skip(3).take(2).sum::<u64>();
+                ticks.total += times.iter().sum::<u64>();
+            }
+        }
+        ticks
+    }
+
+    fn idle_cores_since(self, before: Ticks) -> Option<f64> {
+        let total = self.total.checked_sub(before.total).filter(|total| *total > 0)?;
+        Some((self.processors * self.idle.saturating_sub(before.idle)) as f64 / total as f64)
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
 
+    fn two_cores(cores_per_job: Option<f64>, idle: &[f64]) -> Load {
+        let mut load = Load { cores: 2.0, ..Load::new(0) };
+        if let Some(cores) = cores_per_job {
+            load.note_job(Duration::from_secs_f64(cores), Duration::from_secs(1));
+        }
+        for &cores in idle {
+            load.note_idle(cores);
+        }
+        load
+    }
+
     #[test]
-    fn jobs_are_added_while_they_wait_and_the_machine_is_free() {
-        assert_eq!(next_jobs(1, 0.2, 2.0, 0.5), 2);
-        assert_eq!(next_jobs(1, 0.2, 2.0, 3.0), 1, "others use the machine");
-        assert_eq!(next_jobs(2, 0.5, 2.0, 1.0), 2);
-        assert_eq!(next_jobs(3, 0.5, 2.0, 1.0), 2);
+    fn jobs_follow_the_room_on_the_machine() {
+        for (case, jobs, cores_per_job, idle, expected) in [
+            ("alone", 1, Some(0.6), &[1.4][..], 2),
+            ("no room for a third", 2, Some(0.6), &[0.8], 2),
+            ("beside another night", 1, Some(0.6), &[0.8], 1),
+            ("while that night waits briefly", 1, Some(0.6), &[0.8, 1.9], 1),
+            ("before any job has ended", 1, None, &[1.9], 1),
+            ("others take the machine", 2, Some(0.3), &[0.1], 1),
+            ("a short burst", 2, Some(0.6), &[0.8, 0.0], 2),
+            ("a quota on a large machine", 2, Some(0.95), &[30.0], 1),
+        ] {
+            assert_eq!(two_cores(cores_per_job, idle).next_jobs(0, jobs, jobs), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn a_change_takes_effect_before_the_next() {
+        let mut load = two_cores(Some(0.1), &[1.9]);
+        assert_eq!(load.next_jobs(0, 1, 1), 2);
+        assert_eq!(load.next_jobs(SAMPLE_MS, 2, 2), 2);
+        assert_eq!(load.next_jobs(SETTLE_MS, 2, 2), 3);
+        assert_eq!(two_cores(Some(0.1), &[0.0]).next_jobs(0, 3, 4), 3);
+    }
+
+    #[test]
+    fn a_starved_run_costs_a_job_only_on_a_busy_machine() {
+        assert_eq!(two_cores(Some(0.1), &[1.7]).back_off(0, 3), 3);
+        let mut load = two_cores(Some(0.1), &[0.9]);
+        assert_eq!(load.back_off(0, 3), 2);
+        assert_eq!([SETTLE_MS, BACKOFF_MS].map(|now_ms| load.next_jobs(now_ms, 2, 2)), [2, 3]);
+    }
+
+    #[test]
+    fn only_the_allowed_processors_count() {
+        let text = "cpu 9 9 9 9 9\ncpu0 60 0 10 20 5 0 0 5 50 0\ncpu1 0 0 0 100 0 0 0 0 0 0\nintr 7\n";
+        let ticks = Ticks::parse(text, |processor| processor == 0);
+        assert_eq!(ticks.idle_cores_since(Ticks::default()), Some(0.25));
+        assert_eq!(ticks.idle_cores_since(ticks), None);
     }
 }

@@ -3,6 +3,8 @@
 //! ```text
 //!   config, profiles ─▶ runner ─▶ record (counts and failure groups) ─▶ store ─▶ report
 //!                         ├─ scheduler   chooses a profile
+//!                         ├─ load, speed choose the number of jobs and the speed
+//!                         ├─ usage       measures where the time goes
 //!                         ├─ triage      replays and shrinks failures
 //!                         ├─ run::child  `ordeal run` and `ordeal shrink` as children
 //!                         ├─ child_run   reads the result of one
@@ -24,5 +26,7 @@ mod retention;
 pub(crate) mod runner;
 mod scheduler;
 pub(crate) mod shard;
+mod speed;
 pub(crate) mod store;
 mod triage;
+mod usage;

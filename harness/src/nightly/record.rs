@@ -7,6 +7,7 @@ use ordeal_harness_core::internal::{LOST, Problem};
 use serde::{Deserialize, Serialize};
 
 use super::config::Settings;
+use super::usage::Usage;
 use crate::artifacts::{FaultTable, RealTimeReplay, Recurrence};
 use crate::exit::Cause;
 
@@ -35,6 +36,11 @@ pub(crate) struct Record {
     pub(super) job_ms: u64,
     pub(super) load_ms: u64,
     pub(super) triage_ms: u64,
+    #[serde(default)]
+    pub(super) usage: Usage,
+    /// The highest speed that the night chose for a run that it counted.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) chosen_speed: Option<u32>,
     /// Child processes started. It numbers their directories and seeds.
     pub(super) launched: u64,
     pub(super) canary: Canary,

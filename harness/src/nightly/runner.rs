@@ -12,22 +12,25 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::{Duration, Instant};
 
 use anyhow::ensure;
+use nix::sys::resource::UsageWho;
 use nix::sys::signal::Signal;
 use ordeal_harness_core::internal::millis;
 use signal_hook::consts::{SIGINT, SIGTERM};
 
 use super::child_run::ChildRun;
-use super::config::{Settings, Time, flag_name};
+use super::config::{Settings, Time, flag_name, has_own_speed};
 use super::load::Load;
 use super::record::{Example, Recipe, Record, State, group_id, is_bug, is_inconclusive};
 use super::report::{Report, duration};
 use super::retention;
 use super::scheduler::{Draw, Scheduler};
+use super::speed::SpeedChoice;
 use super::store::{MEMORY, Store, WORK, at};
 use super::triage::{self, RATE_REPLAYS, Stored};
+use super::usage::FaultTimes;
 use crate::exit::Cause;
 use crate::plan::TIME_MS_MIN;
-use crate::run::child::{self, Process, SKIP_REPLAY_VARIABLE, STDERR};
+use crate::run::child::{self, Process, SKIP_REPLAY_VARIABLE, STDERR, cpu_time};
 use crate::run::progress::{Screen, explain};
 use ordeal_harness_core::internal::one_line;
 
@@ -44,6 +47,8 @@ const GRACE_MS: u64 = 8_000;
 const HANG_MARGIN_MS: u64 = 300_000;
 /// A run may wait for a slow system's start, and for its recovery after the last episode and at the end.
 const HANG_START_TIMEOUTS: u64 = 10;
+/// The time by which a run is expected to exceed its `--time`, until one has passed.
+const OVERHEAD_MS: u64 = 1_000;
 const CANARY_ATTEMPTS: u32 = 3;
 /// A profile is given up after this many set-up errors in a row.
 const ERRORS_MAX: u32 = 6;
@@ -62,6 +67,8 @@ enum Purpose {
     /// A run of a profile. A retry has the signatures of the first attempt.
     Explore {
         profile: String,
+        /// The speed above 1 that the night chose for it. The recipe does not have it.
+        speed: Option<u32>,
         retry_of: Option<Vec<String>>,
     },
     Stored {
@@ -98,6 +105,11 @@ struct Runner<'a> {
     settings: Settings,
     scheduler: Scheduler,
     load: Load,
+    speed: SpeedChoice,
+    fault_times: FaultTimes,
+    /// The processor time of this process and of its children, as far as it has been counted.
+    own_cpu_time: Duration,
+    children_cpu_time: Duration,
     screen: Screen,
     jobs: Vec<Job>,
     follow_ups: VecDeque<Task>,
@@ -105,7 +117,7 @@ struct Runner<'a> {
     /// Consecutive set-up errors by profile.
     errors: BTreeMap<String, u32>,
     /// A moving average of the time by which runs exceed their `--time`.
-    overhead_ms: u64,
+    overhead_ms: Option<u64>,
     kept_bytes: u64,
     job_bytes_max: u64,
     /// Set once no more children may start.
@@ -129,14 +141,18 @@ pub(crate) fn run(store: &Store, records: &mut [Record], start: Instant) {
         settings: tonight.settings.clone(),
         scheduler: Scheduler::new(past, tonight),
         stored: triage::stored(past, tonight),
+        load: Load::new(tonight.elapsed_ms),
+        speed: SpeedChoice::new(tonight.settings.chooses_speed),
+        fault_times: FaultTimes::default(),
+        own_cpu_time: Duration::ZERO,
+        children_cpu_time: cpu_time(UsageWho::RUSAGE_CHILDREN),
         store,
         records,
-        load: Load::new(),
         screen: Screen::new(),
         jobs: Vec::new(),
         follow_ups: VecDeque::new(),
         errors: BTreeMap::new(),
-        overhead_ms: 1_000,
+        overhead_ms: None,
         kept_bytes: 0,
         job_bytes_max: JOB_BYTES,
         final_state: None,
@@ -165,9 +181,8 @@ impl Runner<'_> {
         let resumed_ms = self.now_ms();
         let (mut disk_due_ms, mut report_due_ms) = (0, 0);
         loop {
-            let (now_ms, tonight) = (resumed_ms + millis(start.elapsed()), self.tonight_mut());
-            tonight.job_ms += (now_ms - tonight.elapsed_ms) * tonight.settings.jobs;
-            tonight.elapsed_ms = now_ms;
+            let now_ms = resumed_ms + millis(start.elapsed());
+            self.advance_clock(now_ms);
             if interrupted.load(Ordering::Relaxed) && self.final_state.is_none() {
                 self.screen.say("interrupted: stopping the runs and writing the report");
                 self.final_state = Some(State::Interrupted);
@@ -179,6 +194,8 @@ impl Runner<'_> {
                 let Some(task) = self.next_task() else { break };
                 self.launch(task)?;
             }
+            let jobs = self.load.adapt(now_ms, self.settings.jobs, self.jobs.len() as u64);
+            self.set_jobs(jobs);
             if self.jobs.is_empty() {
                 return Ok(self.final_state.take().unwrap_or(State::Finished));
             }
@@ -193,6 +210,32 @@ impl Runner<'_> {
                 Report::new(self.store, self.records, false).write(self.store)?;
             }
             std::thread::sleep(TICK);
+        }
+    }
+
+    fn advance_clock(&mut self, now_ms: u64) {
+        let is_triage = !self.jobs.is_empty() && self.jobs.iter().all(|job| job.task.is_triage());
+        // After a reduction, the runs in progress still end in their own time.
+        let jobs = self.settings.jobs.max(self.jobs.len() as u64);
+        let tonight = self.tonight_mut();
+        let step_ms = now_ms - tonight.elapsed_ms;
+        tonight.job_ms += step_ms * jobs;
+        tonight.usage.testing_ms += if is_triage { 0 } else { step_ms };
+        tonight.elapsed_ms = now_ms;
+    }
+
+    /// Changes the number of jobs, unless the user chose it or the results directory has no space for another.
+    fn set_jobs(&mut self, wanted: u64) {
+        let Settings { jobs, jobs_range: Some((fewest, most)), max_disk_bytes, .. } = self.settings else {
+            return;
+        };
+        let fitting = (max_disk_bytes / 2 / self.job_bytes_max).max(jobs);
+        let next = wanted.min(fitting).min(most).max(fewest);
+        if next != jobs && self.final_state.is_none() {
+            let reason = if next > jobs { "the machine has room" } else { "the machine is busy" };
+            self.say(&format!("jobs {next}, because {reason}"));
+            self.settings.jobs = next;
+            self.tonight_mut().settings.jobs = next;
         }
     }
 
@@ -211,13 +254,9 @@ impl Runner<'_> {
             }
             if let Some(status) = job.process.status() {
                 let job = self.jobs.remove(index);
+                self.count_cpu_time(&job);
                 self.finish(&job, status)?;
                 drop(job);
-                if let Some(range) = self.settings.jobs_range {
-                    self.settings.jobs =
-                        self.load.adapt(Duration::from_millis(age_ms), self.settings.jobs, range);
-                    self.tonight_mut().settings.jobs = self.settings.jobs;
-                }
                 self.store.save(self.tonight())?;
                 self.prune(0);
             } else if job.terminated_ms.is_some_and(|since_ms| now_ms >= since_ms + GRACE_MS)
@@ -270,8 +309,12 @@ impl Runner<'_> {
     }
 
     fn log(&self, task: &Task, text: &str) {
+        self.say(&format!("{}: {text}", task.label()));
+    }
+
+    fn say(&self, text: &str) {
         let (now, budget) = (duration(self.now_ms()), duration(self.settings.budget_ms));
-        self.screen.say(&one_line(&format!("[{now} of {budget}] {}: {text}", task.label())));
+        self.screen.say(&one_line(&format!("[{now} of {budget}] {text}")));
     }
 
     fn tonight(&self) -> &Record {
@@ -288,7 +331,7 @@ impl Runner<'_> {
 
     /// The longest `--time` with which a run still ends within the budget.
     fn left_ms(&self) -> u64 {
-        self.settings.budget_ms.saturating_sub(self.now_ms() + self.overhead_ms)
+        self.settings.budget_ms.saturating_sub(self.now_ms() + self.overhead_ms.unwrap_or(OVERHEAD_MS))
     }
 }
 
@@ -304,7 +347,9 @@ impl Runner<'_> {
             let left_ms = self.left_ms();
             let Draw { profile, recipe, time_ms } =
                 self.scheduler.draw(self.records.last()?, left_ms, running_ms)?;
-            Some(Task { purpose: Purpose::Explore { profile, retry_of: None }, recipe, time_ms })
+            let speed =
+                Some(self.speed.factor()).filter(|speed| *speed > 1 && gains_from_speed(&recipe.args));
+            Some(Task { purpose: Purpose::Explore { profile, speed, retry_of: None }, recipe, time_ms })
         })
     }
 
@@ -398,7 +443,7 @@ impl Runner<'_> {
             }
         } else {
             command = child::command("run");
-            command.arg("--json").args(&self.settings.target).args(&task.recipe.args);
+            command.arg("--json").args(&self.settings.target).args(&task.recipe_as_run().args);
             if matches!(task.purpose, Purpose::Explore { .. } | Purpose::Stored { .. }) {
                 command.env(SKIP_REPLAY_VARIABLE, self.tonight().replayed_at_speed_1().join("\n"));
             }
@@ -431,6 +476,56 @@ impl Runner<'_> {
 
 /// Recording results.
 impl Runner<'_> {
+    /// Counts the processor time of the job that has just been reaped.
+    fn count_cpu_time(&mut self, job: &Job) {
+        let before = std::mem::replace(&mut self.children_cpu_time, cpu_time(UsageWho::RUSAGE_CHILDREN));
+        let used = self.children_cpu_time.saturating_sub(before);
+        self.load.note_job(used, Duration::from_millis(self.now_ms() - job.started_ms));
+        if let Some(own) = child::read_own_cpu_time(&job.process.dir).filter(|_| !job.task.is_triage()) {
+            let before = std::mem::replace(&mut self.own_cpu_time, cpu_time(UsageWho::RUSAGE_SELF));
+            let night = self.own_cpu_time.saturating_sub(before);
+            self.tonight_mut().usage.add_cpu_time(used + night, own + night);
+        }
+    }
+
+    fn count_faults(&mut self, job: &Job, outcome: &ChildRun) {
+        let settled_ms = self.jobs.iter().map(|job| job.started_ms).min().unwrap_or(self.now_ms());
+        let usage = &mut self.records.last_mut().expect("tonight has a record").usage;
+        self.fault_times.add(outcome.faults_ms(job.started_ms), settled_ms, usage);
+    }
+
+    /// Adapts the speed and the jobs to a run of a profile or of the canary.
+    fn adapt_to(&mut self, job: &Job, outcome: &ChildRun) {
+        if outcome.looks_starved() {
+            let jobs = self.load.back_off(self.now_ms(), self.settings.jobs);
+            self.set_jobs(jobs);
+        }
+        let before = self.speed.factor();
+        let reason = match job.task.chosen_speed() {
+            // At speed 1, a missed deadline is a finding. A faster night could hide the next one too.
+            Some(_) if outcome.has_unconfirmed_deadline() => {
+                self.speed.give_up();
+                "a missed deadline is certain only in real time"
+            }
+            Some(_) if outcome.has_not_started() => {
+                self.speed.give_up();
+                "a faster run did not start"
+            }
+            Some(speed) if outcome.looks_starved() => {
+                self.speed.back_off(speed);
+                "the machine did not keep up"
+            }
+            None if outcome.looks_starved() => return,
+            _ => {
+                self.speed.note_run(outcome.speed_factor(), outcome.failover_ms());
+                "failovers are slow"
+            }
+        };
+        if self.speed.factor() != before {
+            self.say(&format!("speed {}, because {reason}", self.speed.factor()));
+        }
+    }
+
     fn finish(&mut self, job: &Job, status: ExitStatus) -> anyhow::Result<()> {
         if let Purpose::Shrink { signature, until_ms, .. } = &job.task.purpose {
             self.finish_shrink(job, signature, *until_ms);
@@ -445,6 +540,9 @@ impl Runner<'_> {
             Purpose::Replay { .. } => self.tonight_mut().triage_ms += time_ms,
             _ => self.tonight_mut().load_ms += outcome.load_ms(),
         }
+        if matches!(job.task.purpose, Purpose::Explore { .. } | Purpose::Stored { .. }) {
+            self.count_faults(job, &outcome);
+        }
         let is_cut_off = job.terminated_ms.is_some() && job.killed.is_none() && outcome.result.is_none();
         if is_cut_off || outcome.code == Cause::Interrupted.code() {
             return Ok(());
@@ -456,15 +554,33 @@ impl Runner<'_> {
         let is_refused =
             [Cause::Usage, Cause::BadInput].iter().any(|cause| status.code() == Some(cause.code().into()));
         match &job.task.purpose {
-            Purpose::Canary => self.finish_canary(job, &outcome)?,
-            Purpose::Explore { profile, retry_of } => {
+            Purpose::Canary => {
+                self.adapt_to(job, &outcome);
+                self.finish_canary(job, &outcome)?;
+            }
+            Purpose::Explore { profile, speed, retry_of } => {
                 let profiles = &self.settings.config.profiles;
                 let optional = profiles.iter().find(|other| other.name == *profile && other.optional);
                 // Only a start shows whether the programs can run at another speed.
-                let has_not_started = outcome.code == Cause::SetUp.code() && outcome.load_ms() == 0;
-                if optional.is_some_and(|it| is_refused || (has_not_started && it.has_flag("--speed"))) {
+                let has_not_started = outcome.has_not_started();
+                if let Some(speed) = speed.filter(|_| has_not_started && job.killed.is_none()) {
+                    self.log(&job.task, &format!("did not start at speed {speed}: {}", outcome.message()));
+                    // An optional profile may be refused at any speed.
+                    if !is_refused || optional.is_none() {
+                        self.adapt_to(job, &outcome);
+                    }
+                    let purpose = Purpose::Explore { profile: profile.clone(), speed: None, retry_of: None };
+                    self.follow_ups.push_back(Task { purpose, ..job.task.clone() });
+                } else if optional.is_some_and(|it| is_refused || (has_not_started && it.has_flag("--speed")))
+                {
                     self.skip(job, profile, outcome.message());
+                } else if let Some(speed) = speed.filter(|_| outcome.code == 0 && outcome.looks_starved()) {
+                    // The night's own choice must not make the profile weak, which gets another run instead.
+                    self.log(&job.task, &format!("not counted, because it was weak at speed {speed}"));
+                    self.adapt_to(job, &outcome);
                 } else {
+                    self.tonight_mut().chosen_speed = self.tonight().chosen_speed.max(*speed);
+                    self.adapt_to(job, &outcome);
                     self.finish_run(job, profile, retry_of.as_deref(), &outcome)?;
                 }
             }
@@ -547,7 +663,13 @@ impl Runner<'_> {
             self.scheduler.slow_down(profile);
         }
         if outcome.code == 0 {
-            self.overhead_ms = self.overhead_ms.midpoint(time_ms.saturating_sub(job.task.time_ms));
+            let overhead_ms = time_ms.saturating_sub(job.task.time_ms);
+            self.overhead_ms = Some(self.overhead_ms.map_or(overhead_ms, |ms| ms.midpoint(overhead_ms)));
+            if let Some(fixed_ms) = outcome.fixed_ms() {
+                let space_bytes = self.settings.max_disk_bytes / 2 / self.settings.jobs;
+                let fitting_ms = self.settings.run_ms.saturating_mul(space_bytes / self.job_bytes_max);
+                self.scheduler.note_costs(fixed_ms, fitting_ms);
+            }
             self.scheduler.note_episodes(profile, &outcome.episodes_ms());
             let (operations, faults) = (stats.counts.operations, stats.counts.faults);
             let weak = if stats.weak_runs > 0 { " but weak" } else { "" };
@@ -555,15 +677,17 @@ impl Runner<'_> {
         }
         let unaccepted = self.record_problems(job, profile, outcome)?;
         // A busy machine can cause a set-up error, an unknown verdict or a missed limit, but none of these.
-        let is_final = job.killed.is_some()
-            || unaccepted.values().any(|&code| is_bug(code) || code == Cause::OwnBug.code());
+        let has_bug = unaccepted.values().any(|&code| is_bug(code) || code == Cause::OwnBug.code());
+        let is_doubtful = job.task.chosen_speed().is_some() && outcome.has_unconfirmed_deadline();
+        let is_final = job.killed.is_some() || (has_bug && !is_doubtful);
         if unaccepted.is_empty() {
             for signature in retry_of.filter(|_| !is_inconclusive(outcome.code)).unwrap_or_default() {
                 self.tonight_mut().groups.entry(signature.clone()).and_modify(|group| group.transient += 1);
             }
         } else if !is_final && retry_of.is_none() {
             let retry_of = Some(unaccepted.into_keys().collect());
-            let purpose = Purpose::Explore { profile: profile.to_owned(), retry_of };
+            // A retry decides whether the night fails, so it does not get a speed that the night chose.
+            let purpose = Purpose::Explore { profile: profile.to_owned(), speed: None, retry_of };
             self.follow_ups.push_back(Task { purpose, ..job.task.clone() });
         } else if self.settings.fail_fast {
             self.final_state.get_or_insert(State::Finished);
@@ -607,7 +731,7 @@ impl Runner<'_> {
         let summary = summary.filter(|summary| summary.scenario.is_none() && !is_inconclusive(summary.exit));
         let recipe = match summary.and_then(|summary| fs::read_to_string(summary.run_dir().schedule()).ok()) {
             Some(schedule) => job.task.recipe.with_schedule(&schedule, &self.settings.target),
-            None => job.task.recipe.clone(),
+            None => job.task.recipe_as_run(),
         };
         let example = Example {
             id: job.id.clone(),
@@ -632,10 +756,28 @@ impl Runner<'_> {
 }
 
 impl Task {
+    fn is_triage(&self) -> bool {
+        matches!(self.purpose, Purpose::Shrink { .. } | Purpose::Replay { .. })
+    }
+
+    fn chosen_speed(&self) -> Option<u32> {
+        match self.purpose {
+            Purpose::Explore { speed, .. } => speed,
+            _ => None,
+        }
+    }
+
+    /// Returns the recipe with the speed that the night chose.
+    fn recipe_as_run(&self) -> Recipe {
+        let mut recipe = self.recipe.clone();
+        recipe.args.extend(self.chosen_speed().map(|speed| format!("--speed={speed}")));
+        recipe
+    }
+
     fn label(&self) -> String {
         match &self.purpose {
             Purpose::Canary => "canary".to_owned(),
-            Purpose::Explore { profile, retry_of: None } => profile.clone(),
+            Purpose::Explore { profile, retry_of: None, .. } => profile.clone(),
             Purpose::Explore { profile, .. } => format!("{profile} (retry)"),
             Purpose::Stored { signature, .. } => format!("stored failure {}", group_id(signature)),
             Purpose::Shrink { signature, .. } => format!("shrink {}", group_id(signature)),
@@ -649,4 +791,11 @@ impl Job {
         self.killed.get_or_insert(reason);
         self.process.signal(Signal::SIGKILL);
     }
+}
+
+/// Whether a run may get a speed that the night chose. One without faults waits for no timeouts.
+fn gains_from_speed(args: &[String]) -> bool {
+    let is_calm = args.iter().any(|arg| arg == "--faults=none")
+        || args.windows(2).any(|pair| pair == ["--faults", "none"]);
+    !has_own_speed(args) && !is_calm && args.iter().all(|arg| flag_name(arg) != "--require-ops")
 }

@@ -4,9 +4,12 @@ use std::fs::{self, File};
 use std::os::unix::process::CommandExt;
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, ExitStatus, Stdio};
+use std::time::Duration;
 
 use anyhow::{Context, ensure};
+use nix::sys::resource::{UsageWho, getrusage};
 use nix::sys::signal::{Signal, kill};
+use nix::sys::time::TimeValLike;
 use nix::unistd::Pid;
 use ordeal_harness_core::internal::{LOG_BYTES_MAX, one_line, this_program};
 
@@ -20,6 +23,9 @@ pub(crate) const STDERR: &str = "stderr.txt";
 /// Unlike a flag, it is harmless to a test executable of an earlier release.
 pub(crate) const SKIP_REPLAY_VARIABLE: &str = "ORDEAL_SKIP_REPLAY";
 pub(crate) const ALL_FAILURES: &str = "all";
+/// Names a file to which a run writes the microseconds of processor time that it has used itself, without its nodes.
+const CPU_FILE_VARIABLE: &str = "ORDEAL_CPU_FILE";
+const CPU_FILE: &str = "cpu.txt";
 
 /// A child and its scratch directory. Dropping it removes both.
 pub(crate) struct Process {
@@ -32,6 +38,7 @@ impl Process {
     pub(crate) fn spawn(mut command: Command, dir: &Path, store: &Path) -> anyhow::Result<Process> {
         let file = |name| File::create(dir.join(name)).with_context(|| format!("write in {}", dir.display()));
         command.arg("--store").arg(store).stdout(file(STDOUT)?).stderr(file(STDERR)?);
+        command.env(CPU_FILE_VARIABLE, dir.join(CPU_FILE));
         // In its own process group the child does not see Ctrl-C. A second signal would end it without a
         // verdict.
         let child = command.process_group(0).spawn().context("start a run")?;
@@ -83,6 +90,25 @@ pub(crate) fn most_severe(codes: &[u8]) -> u8 {
 /// Reads the verdict of an `ordeal run --json` whose output went to `dir`.
 pub(crate) fn read_summary(dir: &Path) -> Option<Summary> {
     serde_json::from_slice(&fs::read(dir.join(STDOUT)).ok()?).ok()
+}
+
+/// Returns the processor time of this process, or of the children that it has reaped.
+pub(crate) fn cpu_time(who: UsageWho) -> Duration {
+    let micros = getrusage(who).map(|usage| (usage.user_time() + usage.system_time()).num_microseconds());
+    Duration::from_micros(micros.unwrap_or(0).unsigned_abs())
+}
+
+/// Tells the command that started this run, if any did, how much processor time this process has used.
+pub(crate) fn write_own_cpu_time() {
+    if let Some(path) = std::env::var_os(CPU_FILE_VARIABLE) {
+        // Without the file, the run is left out of a statistic.
+        let _ = fs::write(path, cpu_time(UsageWho::RUSAGE_SELF).as_micros().to_string());
+    }
+}
+
+/// Reads what [`write_own_cpu_time`] wrote in a child whose output went to `dir`.
+pub(crate) fn read_own_cpu_time(dir: &Path) -> Option<Duration> {
+    fs::read_to_string(dir.join(CPU_FILE)).ok()?.parse().ok().map(Duration::from_micros)
 }
 
 /// Reads the end of the stderr of a child whose output went to `dir`.

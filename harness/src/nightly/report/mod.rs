@@ -37,6 +37,9 @@ pub(crate) struct Report {
     /// The speed that the night was given.
     #[serde(skip_serializing_if = "Option::is_none")]
     speed: Option<u32>,
+    /// The highest speed that the night chose itself.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    chosen_speed: Option<u32>,
     #[serde(flatten)]
     night: Night,
     /// The profiles that tested little or nothing.
@@ -74,6 +77,14 @@ struct Night {
     triage_ms: u64,
     /// The share of the jobs' time outside triage in which clients were running.
     load_percent: u64,
+    /// The share of the real time outside triage in which any run had an active fault, and that of the jobs' time.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    fault_percent: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    job_fault_percent: Option<u64>,
+    /// Ordeal's own share of the processor time of the runs.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    own_cpu_percent: Option<u64>,
     situations_reached: usize,
     situations: usize,
     /// Runs by group id.
@@ -154,6 +165,7 @@ impl Report {
             version: VERSION,
             system: tonight[0].settings.system.clone(),
             speed: tonight[0].settings.config.speed.filter(|speed| *speed > 1),
+            chosen_speed: tonight.iter().filter_map(|record| record.chosen_speed).max(),
             night: nights[0].clone(),
             weak: weak::of_night(tonight),
             canary_runs: canary_runs.filter_map(|run| Link::new(store, run)).collect(),
@@ -256,6 +268,10 @@ impl Report {
             ("coverage", format!("{} of {} situations", night.situations_reached, night.situations)),
             ("canary", night.canary.to_owned()),
         ];
+        facts.extend(night.effort().map(|effort| ("effort", effort)));
+        let chosen =
+            |speed| format!("times are real; the night ran the nodes' clocks up to {speed} times faster");
+        facts.extend(self.chosen_speed.map(|speed| ("speed", chosen(speed))));
         let clock = |speed| format!("times are real; the nodes' clocks ran {speed} times faster");
         facts.extend(self.speed.map(|speed| ("speed", clock(speed))));
         let missed = self.coverage.iter().filter(|(_, runs)| **runs == 0);
@@ -294,6 +310,13 @@ impl Night {
         }
         let values = |field: fn(&Record) -> u64| records.iter().map(field);
         let testing_ms: u64 = values(|record| record.job_ms.saturating_sub(record.triage_ms)).sum();
+        let percent = |part: fn(&Record) -> u64, whole: u64| {
+            (100 * values(part).sum::<u64>()).checked_div(whole).map(|percent| percent.min(100))
+        };
+        // The records of earlier releases have no such times.
+        let fault_percent =
+            percent(|record| record.usage.fault_ms, values(|record| record.usage.testing_ms).sum());
+        let cpu_ms = values(|record| record.usage.cpu_ms).sum();
         let canaries = records.iter().filter(|record| !record.settings.config.canary().is_empty());
         Night {
             started: date(&records[0]),
@@ -312,10 +335,21 @@ impl Night {
             elapsed_ms: values(|record| record.elapsed_ms).max().unwrap_or(0),
             triage_ms: values(|record| record.triage_ms).sum(),
             load_percent: values(|record| record.load_ms).sum::<u64>() * 100 / testing_ms.max(1),
+            fault_percent,
+            job_fault_percent: fault_percent.and(percent(|record| record.usage.job_fault_ms, testing_ms)),
+            own_cpu_percent: percent(|record| record.usage.own_cpu_ms, cpu_ms),
             situations_reached: situations.values().filter(|runs| **runs > 0).count(),
             situations: situations.len(),
             failures,
         }
+    }
+
+    /// Describes where the real time and the processor time went.
+    fn effort(&self) -> Option<String> {
+        let (faults, per_job) = self.fault_percent.zip(self.job_fault_percent)?;
+        let per_job = if per_job == faults { String::new() } else { format!(" ({per_job}% per job)") };
+        let cpu = self.own_cpu_percent.map(|own| format!("; Ordeal used {own}% of the processor time"));
+        Some(format!("faults were active {faults}% of the time{per_job}{}", cpu.unwrap_or_default()))
     }
 
     fn result(&self) -> &'static str {
@@ -400,6 +434,9 @@ impl Finding {
                 _ => format!("reproduced in {}", rate(self.reproduction)),
             }),
             self.at_speed_1.map(|replay| format!("at speed 1, {replay}")),
+            self.at_speed_1
+                .filter(RealTimeReplay::is_partial)
+                .map(|_| "add --speed 1 to its command to replay the whole schedule".to_owned()),
             self.accepted.as_ref().map(|reason| format!("accepted: {reason}")),
         ];
         Vec::from_iter(parts.into_iter().flatten()).join("; ")

@@ -1,0 +1,114 @@
+//! Chooses the speed of a night's runs, unless the user or the system file has.
+//!
+//! Episodes wait in multiples of the failover time, so a system with long timeouts gets through few of them. The night
+//! begins at speed 1, and raises the speed until a failover takes under a second of real time. It halves the speed when
+//! a run shows that the machine did not keep up.
+
+/// The real failover time that a new speed aims at. It is twice what a single run suggests, because runs share the machine.
+const FAILOVER_MS: u64 = 400;
+/// A lower speed is not worth leaving real time for: systems with `[vary_fast]` get longer timeouts at any speed above 1.
+const FIRST_MIN: u32 = 4;
+/// One step multiplies the speed by at most this much.
+const STEP_MAX: u32 = 5;
+/// Above this speed, starts and syncs take most of an episode.
+const SPEED_MAX: u32 = 10;
+/// One failover time may be that of an unusual draw of the system's timeouts.
+const SAMPLES_MIN: u32 = 2;
+/// After this many good runs in a row, a speed that was too high may be tried again.
+const GOOD_RUNS: u32 = 10;
+
+pub(super) struct SpeedChoice {
+    factor: u32,
+    /// The highest speed to try. Zero keeps the night at speed 1.
+    ceiling: u32,
+    /// The runs at this speed that measured a failover time, and the shortest of those times.
+    samples: u32,
+    shortest_ms: u64,
+    good_runs: u32,
+}
+
+impl SpeedChoice {
+    pub(super) fn new(is_free: bool) -> SpeedChoice {
+        SpeedChoice::at(1, if is_free { SPEED_MAX } else { 0 })
+    }
+
+    pub(super) fn factor(&self) -> u32 {
+        self.factor
+    }
+
+    /// Counts a run at speed `factor` with which the machine kept up.
+    pub(super) fn note_run(&mut self, factor: u32, failover_ms: Option<u64>) {
+        if factor != self.factor {
+            return;
+        }
+        self.good_runs += 1;
+        if self.good_runs.is_multiple_of(GOOD_RUNS) {
+            self.ceiling = (2 * self.ceiling).min(SPEED_MAX);
+        }
+        let Some(failover_ms) = failover_ms else { return };
+        self.samples += 1;
+        self.shortest_ms = self.shortest_ms.min(failover_ms);
+        let wanted = self.shortest_ms.saturating_mul(factor.into()) / FAILOVER_MS;
+        let next = u32::try_from(wanted).unwrap_or(u32::MAX).min(STEP_MAX * factor).min(self.ceiling);
+        if self.samples >= SAMPLES_MIN && next >= FIRST_MIN.max(2 * factor) {
+            *self = SpeedChoice::at(next, self.ceiling);
+        }
+    }
+
+    /// Counts a run for which speed `factor` was too high.
+    pub(super) fn back_off(&mut self, factor: u32) {
+        let ceiling = self.ceiling.min((factor / 2).max(1));
+        *self = SpeedChoice::at(self.factor.min(ceiling).max(1), ceiling);
+    }
+
+    /// Returns to speed 1 for the rest of the night.
+    pub(super) fn give_up(&mut self) {
+        *self = SpeedChoice::new(false);
+    }
+
+    fn at(factor: u32, ceiling: u32) -> SpeedChoice {
+        SpeedChoice { factor, ceiling, samples: 0, shortest_ms: u64::MAX, good_runs: 0 }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns the speed after runs with these failover times on the nodes' clocks.
+    fn after(choice: &mut SpeedChoice, failovers_ms: &[u64]) -> u32 {
+        for failover_ms in failovers_ms {
+            choice.note_run(choice.factor(), Some(failover_ms / u64::from(choice.factor())));
+        }
+        choice.factor()
+    }
+
+    #[test]
+    fn only_failovers_that_are_always_slow_raise_the_speed() {
+        for (failovers_ms, expected) in [
+            (&[5_000][..], 1),
+            (&[5_000; 2], 5),
+            (&[5_000; 4], 10),
+            (&[1_700; 9], 4),
+            (&[1_200; 9], 1),
+            (&[5_000, 250, 5_000, 5_000], 1),
+        ] {
+            assert_eq!(after(&mut SpeedChoice::new(true), failovers_ms), expected, "{failovers_ms:?}");
+        }
+        assert_eq!(after(&mut SpeedChoice::new(false), &[5_000; 50]), 1);
+    }
+
+    #[test]
+    fn a_speed_that_was_too_high_is_halved_and_tried_again_much_later() {
+        let mut choice = SpeedChoice::at(10, SPEED_MAX);
+        // Two runs at the same time show the same problem.
+        choice.back_off(10);
+        choice.back_off(10);
+        choice.note_run(10, Some(5_000));
+        assert_eq!(after(&mut choice, &[5_000; 9]), 5);
+        assert_eq!(after(&mut choice, &[5_000]), 10);
+        choice.give_up();
+        choice.back_off(10);
+        assert_eq!(after(&mut choice, &[5_000; 50]), 1);
+    }
+}

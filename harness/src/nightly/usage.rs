@@ -1,0 +1,70 @@
+//! Measures where a night's time goes: the real time in which faults were active, and Ordeal's own processor time.
+//!
+//! Triage is left out, and so are the canary's faults, which test nothing.
+
+use std::ops::Range;
+use std::time::Duration;
+
+use ordeal_harness_core::internal::millis;
+use serde::{Deserialize, Serialize};
+
+/// The totals of one night on one machine.
+#[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
+#[serde(default)]
+pub(super) struct Usage {
+    /// The real time that was not spent on triage alone, and the part of it in which any run had an active fault.
+    pub(super) testing_ms: u64,
+    pub(super) fault_ms: u64,
+    /// The time with an active fault, summed over the runs.
+    pub(super) job_fault_ms: u64,
+    /// The processor time of the runs with their nodes and of the night's process, and the part that Ordeal used.
+    pub(super) cpu_ms: u64,
+    pub(super) own_cpu_ms: u64,
+}
+
+/// The times of the night at which a fault was active, as far as the runs in progress can still overlap them.
+#[derive(Default)]
+pub(super) struct FaultTimes(Vec<Range<u64>>);
+
+impl Usage {
+    pub(super) fn add_cpu_time(&mut self, total: Duration, own: Duration) {
+        self.cpu_ms += millis(total.max(own));
+        self.own_cpu_ms += millis(own);
+    }
+}
+
+impl FaultTimes {
+    /// Adds the faults of a run to `usage`. No later run has a fault before `settled_ms`.
+    pub(super) fn add(&mut self, faults_ms: Vec<Range<u64>>, settled_ms: u64, usage: &mut Usage) {
+        usage.job_fault_ms += covered_ms(&mut faults_ms.clone());
+        let before_ms = covered_ms(&mut self.0);
+        self.0.extend(faults_ms);
+        usage.fault_ms += covered_ms(&mut self.0) - before_ms;
+        self.0.retain(|range| range.end > settled_ms);
+    }
+}
+
+/// Returns the length of the union of some ranges, which it sorts.
+fn covered_ms(ranges: &mut [Range<u64>]) -> u64 {
+    ranges.sort_by_key(|range| range.start);
+    let (mut total, mut end) = (0, 0);
+    for range in ranges {
+        total += range.end.saturating_sub(range.start.max(end));
+        end = end.max(range.end);
+    }
+    total
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn faults_that_overlap_count_once() {
+        let (mut times, mut usage) = (FaultTimes::default(), Usage::default());
+        times.add(vec![0..10, 2..4, 8..12, 20..30], 15, &mut usage);
+        assert_eq!((usage.fault_ms, usage.job_fault_ms), (22, 22));
+        times.add(vec![25..35, 16..18], 40, &mut usage);
+        assert_eq!((usage.fault_ms, usage.job_fault_ms, times.0.len()), (29, 34, 0));
+    }
+}
