@@ -223,6 +223,7 @@ impl NightlyArgs {
             jobs: self.jobs.unwrap_or(first),
             jobs_range: self.jobs.is_none().then_some((1, most)),
             chooses_speed: false,
+            parameters_vary: file.as_ref().is_some_and(|file| !file.summary.vary.is_empty()),
             require_coverage: self.require_coverage,
             max_disk_bytes,
             seed: self.seed.unwrap_or((crate::rng::fresh_cluster_id() >> 32) as u32),

@@ -120,6 +120,13 @@ impl ChildRun {
         ranges
     }
 
+    /// Returns the time in which the run restarted copies of its disks.
+    pub(super) fn audit_ms(&self) -> u64 {
+        let events = self.events();
+        let phases_ns = phase_ns(&events, "audit").zip(phase_ns(&events, "check"));
+        phases_ns.map_or(0, |(from_ns, until_ns)| until_ns.saturating_sub(from_ns) / NS_PER_MS)
+    }
+
     /// Returns the time for starting, recovering and stopping, which a longer run needs only once too.
     pub(super) fn fixed_ms(&self) -> Option<u64> {
         let events = self.events();

@@ -102,6 +102,9 @@ pub(crate) struct Settings {
     /// Whether the night chooses the speed of its runs.
     #[serde(default)]
     pub(crate) chooses_speed: bool,
+    /// Whether each run draws parameters of the system file.
+    #[serde(default)]
+    pub(crate) parameters_vary: bool,
     /// Whether a weak profile fails the night.
     #[serde(default)]
     pub(crate) require_coverage: bool,

@@ -49,6 +49,8 @@ const HANG_MARGIN_MS: u64 = 300_000;
 const HANG_START_TIMEOUTS: u64 = 10;
 /// The time by which a run is expected to exceed its `--time`, until one has passed.
 const OVERHEAD_MS: u64 = 1_000;
+/// A run with one of these flags decides itself how long it restarts crash states.
+const OWN_AUDIT: [&str; 3] = ["--audit-time", "--schedule", "--scenario"];
 const CANARY_ATTEMPTS: u32 = 3;
 /// A profile is given up after this many set-up errors in a row.
 const ERRORS_MAX: u32 = 6;
@@ -142,7 +144,7 @@ pub(crate) fn run(store: &Store, records: &mut [Record], start: Instant) {
         scheduler: Scheduler::new(past, tonight),
         stored: triage::stored(past, tonight),
         load: Load::new(tonight.elapsed_ms),
-        speed: SpeedChoice::new(tonight.settings.chooses_speed),
+        speed: SpeedChoice::new(tonight.settings.chooses_speed, tonight.settings.parameters_vary),
         fault_times: FaultTimes::default(),
         own_cpu_time: Duration::ZERO,
         children_cpu_time: cpu_time(UsageWho::RUSAGE_CHILDREN),
@@ -345,8 +347,13 @@ impl Runner<'_> {
                 self.jobs.iter().filter(|job| job.task.label() == profile).map(|job| job.task.time_ms).sum()
             };
             let left_ms = self.left_ms();
-            let Draw { profile, recipe, time_ms } =
+            let Draw { profile, mut recipe, time_ms } =
                 self.scheduler.draw(self.records.last()?, left_ms, running_ms)?;
+            let Record { usage, job_ms, triage_ms, .. } = self.tonight();
+            let has_own_audit = recipe.args.iter().any(|arg| OWN_AUDIT.contains(&flag_name(arg)));
+            if usage.has_overspent_on_audits(job_ms.saturating_sub(*triage_ms)) && !has_own_audit {
+                recipe.args.push("--audit-time=0s".to_owned());
+            }
             let speed =
                 Some(self.speed.factor()).filter(|speed| *speed > 1 && gains_from_speed(&recipe.args));
             Some(Task { purpose: Purpose::Explore { profile, speed, retry_of: None }, recipe, time_ms })
@@ -488,10 +495,11 @@ impl Runner<'_> {
         }
     }
 
-    fn count_faults(&mut self, job: &Job, outcome: &ChildRun) {
+    fn count_real_time(&mut self, job: &Job, outcome: &ChildRun) {
         let settled_ms = self.jobs.iter().map(|job| job.started_ms).min().unwrap_or(self.now_ms());
         let usage = &mut self.records.last_mut().expect("tonight has a record").usage;
         self.fault_times.add(outcome.faults_ms(job.started_ms), settled_ms, usage);
+        usage.audit_ms += outcome.audit_ms();
     }
 
     /// Adapts the speed and the jobs to a run of a profile or of the canary.
@@ -541,7 +549,7 @@ impl Runner<'_> {
             _ => self.tonight_mut().load_ms += outcome.load_ms(),
         }
         if matches!(job.task.purpose, Purpose::Explore { .. } | Purpose::Stored { .. }) {
-            self.count_faults(job, &outcome);
+            self.count_real_time(job, &outcome);
         }
         let is_cut_off = job.terminated_ms.is_some() && job.killed.is_none() && outcome.result.is_none();
         if is_cut_off || outcome.code == Cause::Interrupted.code() {

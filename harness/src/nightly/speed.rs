@@ -12,8 +12,6 @@ const FIRST_MIN: u32 = 4;
 const STEP_MAX: u32 = 5;
 /// Above this speed, starts and syncs take most of an episode.
 const SPEED_MAX: u32 = 10;
-/// One failover time may be that of an unusual draw of the system's timeouts.
-const SAMPLES_MIN: u32 = 2;
 /// After this many good runs in a row, a speed that was too high may be tried again.
 const GOOD_RUNS: u32 = 10;
 
@@ -21,6 +19,8 @@ pub(super) struct SpeedChoice {
     factor: u32,
     /// The highest speed to try. Zero keeps the night at speed 1.
     ceiling: u32,
+    /// The runs that a decision needs.
+    samples_min: u32,
     /// The runs at this speed that measured a failover time, and the shortest of those times.
     samples: u32,
     shortest_ms: u64,
@@ -28,8 +28,16 @@ pub(super) struct SpeedChoice {
 }
 
 impl SpeedChoice {
-    pub(super) fn new(is_free: bool) -> SpeedChoice {
-        SpeedChoice::at(1, if is_free { SPEED_MAX } else { 0 })
+    /// If the system's parameters vary, one failover time may be that of an unusual draw of its timeouts.
+    pub(super) fn new(is_free: bool, parameters_vary: bool) -> SpeedChoice {
+        SpeedChoice {
+            factor: 1,
+            ceiling: if is_free { SPEED_MAX } else { 0 },
+            samples_min: if parameters_vary { 2 } else { 1 },
+            samples: 0,
+            shortest_ms: u64::MAX,
+            good_runs: 0,
+        }
     }
 
     pub(super) fn factor(&self) -> u32 {
@@ -50,24 +58,24 @@ impl SpeedChoice {
         self.shortest_ms = self.shortest_ms.min(failover_ms);
         let wanted = self.shortest_ms.saturating_mul(factor.into()) / FAILOVER_MS;
         let next = u32::try_from(wanted).unwrap_or(u32::MAX).min(STEP_MAX * factor).min(self.ceiling);
-        if self.samples >= SAMPLES_MIN && next >= FIRST_MIN.max(2 * factor) {
-            *self = SpeedChoice::at(next, self.ceiling);
+        if self.samples >= self.samples_min && next >= FIRST_MIN.max(2 * factor) {
+            self.change(next, self.ceiling);
         }
     }
 
     /// Counts a run for which speed `factor` was too high.
     pub(super) fn back_off(&mut self, factor: u32) {
         let ceiling = self.ceiling.min((factor / 2).max(1));
-        *self = SpeedChoice::at(self.factor.min(ceiling).max(1), ceiling);
+        self.change(self.factor.min(ceiling).max(1), ceiling);
     }
 
     /// Returns to speed 1 for the rest of the night.
     pub(super) fn give_up(&mut self) {
-        *self = SpeedChoice::new(false);
+        self.change(1, 0);
     }
 
-    fn at(factor: u32, ceiling: u32) -> SpeedChoice {
-        SpeedChoice { factor, ceiling, samples: 0, shortest_ms: u64::MAX, good_runs: 0 }
+    fn change(&mut self, factor: u32, ceiling: u32) {
+        *self = SpeedChoice { factor, ceiling, samples: 0, shortest_ms: u64::MAX, good_runs: 0, ..*self };
     }
 }
 
@@ -93,14 +101,16 @@ mod tests {
             (&[1_200; 9], 1),
             (&[5_000, 250, 5_000, 5_000], 1),
         ] {
-            assert_eq!(after(&mut SpeedChoice::new(true), failovers_ms), expected, "{failovers_ms:?}");
+            assert_eq!(after(&mut SpeedChoice::new(true, true), failovers_ms), expected, "{failovers_ms:?}");
         }
-        assert_eq!(after(&mut SpeedChoice::new(false), &[5_000; 50]), 1);
+        assert_eq!(after(&mut SpeedChoice::new(true, false), &[5_000]), 5);
+        assert_eq!(after(&mut SpeedChoice::new(false, false), &[5_000; 50]), 1);
     }
 
     #[test]
     fn a_speed_that_was_too_high_is_halved_and_tried_again_much_later() {
-        let mut choice = SpeedChoice::at(10, SPEED_MAX);
+        let mut choice = SpeedChoice::new(true, false);
+        assert_eq!(after(&mut choice, &[5_000; 2]), 10);
         // Two runs at the same time show the same problem.
         choice.back_off(10);
         choice.back_off(10);

@@ -8,6 +8,9 @@ use std::time::Duration;
 use ordeal_harness_core::internal::millis;
 use serde::{Deserialize, Serialize};
 
+/// Audits may take a fifth of the jobs' time, which is twice the budget that each run gives them.
+const AUDIT_DIVISOR: u64 = 5;
+
 /// The totals of one night on one machine.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
 #[serde(default)]
@@ -17,6 +20,8 @@ pub(super) struct Usage {
     pub(super) fault_ms: u64,
     /// The time with an active fault, summed over the runs.
     pub(super) job_fault_ms: u64,
+    /// The time in which runs restarted copies of their disks.
+    pub(super) audit_ms: u64,
     /// The processor time of the runs with their nodes and of the night's process, and the part that Ordeal used.
     pub(super) cpu_ms: u64,
     pub(super) own_cpu_ms: u64,
@@ -27,6 +32,12 @@ pub(super) struct Usage {
 pub(super) struct FaultTimes(Vec<Range<u64>>);
 
 impl Usage {
+    /// Whether new runs must leave out crash states. A restart that has begun is never cut short, so one that does not
+    /// serve can take minutes, and the same failure can do that in every run.
+    pub(super) fn has_overspent_on_audits(&self, job_ms: u64) -> bool {
+        self.audit_ms > job_ms / AUDIT_DIVISOR
+    }
+
     pub(super) fn add_cpu_time(&mut self, total: Duration, own: Duration) {
         self.cpu_ms += millis(total.max(own));
         self.own_cpu_ms += millis(own);
@@ -58,6 +69,12 @@ fn covered_ms(ranges: &mut [Range<u64>]) -> u64 {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_long_audit_is_paid_off_by_later_runs() {
+        let usage = Usage { audit_ms: 120_000, ..Usage::default() };
+        assert_eq!([180_000, 600_000].map(|job_ms| usage.has_overspent_on_audits(job_ms)), [true, false]);
+    }
 
     #[test]
     fn faults_that_overlap_count_once() {
