@@ -52,6 +52,7 @@ mod shards;
 mod speed;
 mod speed_reports;
 mod stacks;
+mod stalls;
 mod store;
 mod stored_results;
 mod systems;

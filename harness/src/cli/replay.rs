@@ -82,6 +82,9 @@ pub(super) fn execute(args: &ReplayArgs) -> CommandResult {
     let store = Store::at(&args.store.store);
     let (run, mut original) = load(&store, &args.run, args.net)?;
     original.other_speed = args.speed.filter(|speed| *speed != original.options.speed());
+    for pattern in &original.options.stall_at {
+        say(&format!("stalls are aimed at {}", printable(pattern)));
+    }
     let latest = store.latest();
     let mut pool =
         Pool::new(&original, args.net, args.store.store.clone(), args.jobs).map_err(set_up_error)?;

@@ -55,7 +55,7 @@ pub struct RunArgs {
     /// Fault kinds: all, none, or a list such as kill,partition. swarm lets the seed choose. The kinds are kill, stop,
     /// pause, partition, packets, power, disk, damage, clocks, resources, members, transfer, move-shards, join-leave
     /// and kill-mover. kill includes stop. The last three need --groups 2 or more; `ordeal doctor` shows what this machine
-    /// supports
+    /// supports. stalls holds single threads to provoke races, and must be named, as in all,stalls
     #[arg(long, value_name = "FAULTS", default_value = "all")]
     faults: FaultList,
     /// Run the faults in this file. Flags override its settings. --dry-run prints a schedule, and every run
@@ -181,6 +181,9 @@ impl RunArgs {
         let mut flags = self.settings.0.clone();
         if self.faults.only_stops {
             flags.options.only_stops = Some(true);
+        }
+        if self.faults.has_stalls {
+            flags.options.stalls = Some(true);
         }
         Ok(Request {
             flags,

@@ -18,7 +18,9 @@ const STORE: &[(&str, f64, &str)] = &[
     ("storage", 1.0, "--faults=kill,power,disk,damage,partition"),
     ("membership", 1.0, "--faults=members,transfer,kill,partition"),
     ("swarm", 1.0, "--faults=swarm"),
+    ("stalls", 2.0, STALLS),
 ];
+const STALLS: &str = "--faults=all,stalls";
 const OUTAGES: &str = "--nemesis=long-outage";
 const NETWORK: &str = "network";
 const FAULT_MIXES: [(&str, &[&str]); 2] =
@@ -70,6 +72,9 @@ pub(crate) fn for_system(system: &SystemSummary, fails_over: bool) -> Config {
         profiles.push(optional("fast-outages", 2.0, &format!("{OUTAGES} --speed=10")));
     }
     profiles.push(optional("swarm", 1.0, "--faults=swarm"));
+    if system.faults.iter().any(|kind| kind == "pause") {
+        profiles.push(optional("stalls", 2.0, STALLS));
+    }
     // Faults keep the rate low, and at a low rate few operations overlap.
     profiles.push(optional("contention", 2.0, "--faults=none --rate=5000"));
     Config { canary: Some(system.canary.clone()), profiles, ..Config::default() }

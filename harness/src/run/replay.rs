@@ -11,7 +11,7 @@ use ordeal_harness_core::internal::{
 
 use super::adapter;
 use super::progress::Screen;
-use crate::artifacts::{Diagnosis, Event, FaultCount, Requirement, RunDir, RunState, Store, Summary};
+use crate::artifacts::{Diagnosis, Event, FaultCount, Requirement, RunDir, RunState, Stall, Store, Summary};
 use crate::exit::Cause;
 use crate::lab::clocks::Speed;
 use crate::lab::{self, Choice, LabKind, NetChoice};
@@ -118,6 +118,10 @@ impl Replay {
         let diagnosis = if is_unconfirmed { result.diagnosis.take() } else { result.diagnosed().diagnosis };
         let (missed, require_ops) = (missed(&summary.faults), summary.require_ops);
         let window_ms = diagnosis.as_ref().and_then(|diagnosis| window_ms(dir, diagnosis));
+        // Blind stalls would rarely hit the same functions again.
+        if options.stall_at.is_empty() {
+            options.stall_at = diagnosis.iter().flat_map(|it| &it.stalls).map(Stall::pattern).collect();
+        }
         let (kind, require) =
             (diagnosis.and_then(|it| it.kinds.into_iter().next()), dir.read_requirements()?);
         Ok(Replay {

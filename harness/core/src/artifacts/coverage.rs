@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use super::rundir::{read_json, write_json};
-use super::{FaultTable, RunDir, SpeedRecord, StoreError};
+use super::{FaultTable, RunDir, SpeedRecord, StallCounts, StoreError};
 use crate::lab::disk::DiskModel;
 use crate::plan::seconds;
 use crate::system::{Assertion, Assertions, NodeRole};
@@ -90,6 +90,9 @@ pub struct Coverage {
     /// The commands, if they were the workload.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub commands: Option<CommandCounts>,
+    /// The function stalls, if the run asked for them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub stalls: Option<StallCounts>,
     /// The speed of the nodes' clocks, unless it was 1.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub speed: Option<SpeedRecord>,
@@ -289,6 +292,7 @@ impl Coverage {
             .optional(5),
             Row::new("rare states", self.state_counts()),
             Row::new("actions", self.action_counts()).optional(2),
+            Row::new("stalls", self.stalls.as_ref().map(StallCounts::describe).unwrap_or_default()),
             Row::new("assertions", self.assertion_counts()),
             Row::new("never held", self.never_held().join("; ")),
             Row::new("outages", self.outages()).optional(3),

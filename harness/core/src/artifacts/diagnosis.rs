@@ -6,7 +6,7 @@ use std::fmt;
 use serde::{Deserialize, Serialize};
 
 use super::rundir::{read_json, write_json};
-use super::{Incident, LogLine, RunDir, StoreError};
+use super::{Incident, LogLine, RunDir, Stall, StoreError};
 
 const FILE: &str = "diagnosis.json";
 /// The version of that file.
@@ -38,6 +38,9 @@ pub struct Diagnosis {
     pub incidents_omitted: usize,
     /// Log lines of that time whose templates are rare in the run, in order.
     pub rare_lines: Vec<RareLine>,
+    /// The last long function stalls before the failure, in order.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub stalls: Vec<Stall>,
 }
 
 /// The effect of an anomaly on the data, the gravest first.

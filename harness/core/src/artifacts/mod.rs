@@ -23,6 +23,7 @@ mod require;
 pub(crate) mod result;
 mod rundir;
 mod speed;
+mod stalls;
 mod stop;
 mod summary;
 pub(crate) mod workload;
@@ -52,6 +53,7 @@ pub use result::RunOutcome;
 pub(crate) use result::RunResult;
 pub use rundir::{RunDir, RunState, tail};
 pub use speed::{RealTimeReplay, Recurrence, SpeedRecord};
+pub use stalls::{Stall, StallCounts};
 pub use stop::Stop;
 pub use summary::{
     AnomalyRecord, FaultCount, Finding, Latency, Operations, RunVerdict, SUMMARY_VERSION, Summary,

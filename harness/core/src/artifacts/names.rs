@@ -106,6 +106,9 @@ impl NodeNames {
             observation.text = self.before_colon(&observation.text);
         }
         named.incidents = diagnosis.incidents.iter().map(|incident| self.incident(incident)).collect();
+        for stall in &mut named.stalls {
+            stall.node = self.in_own_text(&stall.node);
+        }
         for rare in &mut named.rare_lines {
             rare.line = self.log_line(rare.line.clone());
         }

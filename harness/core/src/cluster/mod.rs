@@ -7,7 +7,7 @@
 //! `faults` performs each [`Action`]. `process` supervises one node, using
 //! `spawner`, `tree`, `log`, `log_files` and the `/proc` readers in `proof`.
 //! `restart` deals with a `crash`, and `failed_start` marks a node's own errors. `freeze` stops all nodes for
-//! inspection. `single` and `copy` run nodes on images.
+//! inspection. `single` and `copy` run nodes on images. `stalls` has what function stalls need.
 
 mod active_limit;
 mod boot;
@@ -30,6 +30,7 @@ pub mod running;
 mod settle;
 pub(crate) mod single;
 mod spawner;
+mod stalls;
 mod traffic;
 mod tree;
 

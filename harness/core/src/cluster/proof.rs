@@ -5,17 +5,10 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, Instant};
 
-use nix::libc;
+use crate::lab::procfs::FORK_CALLS;
 
 /// The polling interval.
 const POLL_INTERVAL: Duration = Duration::from_millis(1);
-/// The system calls that can have the effect of `vfork`.
-const FORK_CALLS: &[libc::c_long] = &[
-    libc::SYS_clone,
-    libc::SYS_clone3,
-    #[cfg(target_arch = "x86_64")]
-    libc::SYS_vfork,
-];
 
 /// Thread counts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]

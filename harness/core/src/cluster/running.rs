@@ -29,6 +29,7 @@ use crate::lab::disk::call::FileCall;
 use crate::lab::disk::{Disk, Disks, is_being_killed, self_test};
 use crate::lab::machine::Root;
 use crate::lab::sandbox::command::Launch;
+use crate::lab::stalls::Budget;
 use crate::lab::{Lab, LabKind};
 use crate::node_id::NodeId;
 use crate::observe::{Hub, Phase, Release};
@@ -73,6 +74,8 @@ pub struct Cluster {
     /// Shows what its start waits for.
     pub(crate) waits: Waits,
     pub(super) closed_ports: Mutex<ClosedPorts>,
+    /// Present if threads are stalled.
+    pub(super) stall_budget: Option<Budget>,
 }
 
 /// The cluster's state for one node.
@@ -135,12 +138,15 @@ impl Cluster {
         system: Arc<dyn System>,
         clock: Clock,
     ) -> anyhow::Result<Cluster> {
-        Cluster::start_unless((config, Speed::REAL), lab, system, clock, &Waits::shown(None), &|| false)
+        Cluster::start_unless((config, Speed::REAL), false, lab, system, clock, &Waits::shown(None), &|| {
+            false
+        })
     }
 
     /// Like [`start`](Self::start), but at any speed, and stops waiting for an external system when `give_up` returns true.
     pub(crate) fn start_unless(
         (config, speed): (ClusterConfig, Speed),
+        has_stalls: bool,
         lab: Arc<dyn Lab>,
         system: Arc<dyn System>,
         clock: Clock,
@@ -153,6 +159,7 @@ impl Cluster {
         }
         let mut cluster = Cluster::prepare((config, speed), lab, system, clock)?;
         cluster.waits = waits.clone();
+        cluster.stall_budget = has_stalls.then(Budget::default);
         wait.set("the nodes to start");
         cluster.replace_clocks()?;
         let booted = cluster.lifecycle().boot(&cluster, give_up);
@@ -209,6 +216,7 @@ impl Cluster {
             client_pause: OnceLock::new(),
             waits: Waits::default(),
             closed_ports: Mutex::default(),
+            stall_budget: None,
         };
         cluster.lifecycle().prepare(&cluster)?;
         if cluster.config.disks == Disks::Forgetting {
@@ -270,7 +278,9 @@ impl Cluster {
         slot.disk.iter().for_each(Disk::clear_faults);
         let bootstrap = !self.config.dir.join(super::external::MARKER).exists();
         self.lifecycle().before_start(self, node)?;
-        let (processes, lab) = (self.lifecycle().processes(self, node, bootstrap)?, Arc::clone(&self.lab));
+        let (mut processes, lab) =
+            (self.lifecycle().processes(self, node, bootstrap)?, Arc::clone(&self.lab));
+        processes.iter_mut().for_each(|process| self.prepare_for_stalls(process));
         let spawns = processes.iter().enumerate().map(|(at, process)| {
             // Only now is it certain that the node does not run.
             slot.clocks.iter().filter(|_| at == 0).try_for_each(|clocks| clocks.page().reset())?;

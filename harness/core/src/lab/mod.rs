@@ -3,6 +3,7 @@
 //! [`net`] has the two network backends behind the [`Lab`] trait. [`disk`], [`clocks`], [`limits`] and
 //! [`corruption`] provide the other faults, and [`sandbox`] the namespaces that make root unnecessary. `router`
 //! is the network of Maelstrom nodes. `image` unpacks container images, and `machine` runs programs in them.
+//! `stalls` holds single threads, and shares a node's `tracer` with the clocks.
 
 pub mod clocks;
 pub mod corruption;
@@ -17,6 +18,8 @@ pub(crate) mod procfs;
 pub(crate) mod router;
 pub mod sandbox;
 pub(crate) mod seccomp;
+pub(crate) mod stalls;
+pub(crate) mod tracer;
 
 #[doc(hidden)]
 pub use crate::compat::lab::*;

@@ -2,6 +2,16 @@
 
 use std::fmt::Display;
 
+use nix::libc;
+
+/// The system calls that create a thread or a process, and can have the effect of `vfork`.
+pub const FORK_CALLS: &[libc::c_long] = &[
+    libc::SYS_clone,
+    libc::SYS_clone3,
+    #[cfg(target_arch = "x86_64")]
+    libc::SYS_vfork,
+];
+
 /// Returns a field of `/proc/PID/status`, or `None` if the process is gone. `pid` may be `self`.
 pub fn status_field(pid: impl Display, name: &str) -> Option<String> {
     // The name of a program need not be UTF-8.

@@ -8,6 +8,9 @@ use super::faults::Needs;
 use super::faults::added::{AddedKind, stop};
 use super::settings::{SettingsError, VOTERS_MIN, invalid};
 
+/// The name of function stalls in `--faults`.
+pub(crate) const STALLS: &str = "stalls";
+
 /// The requested fault kinds.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum FaultSet {
@@ -28,6 +31,8 @@ pub struct FaultList {
     pub set: FaultSet,
     /// Whether the list has `stop` but not `kill`.
     pub only_stops: bool,
+    /// Whether the list has `stalls`, which `all` does not include.
+    pub has_stalls: bool,
 }
 
 /// An unavailable fault kind, with the reason.
@@ -129,8 +134,13 @@ impl FromStr for FaultList {
     fn from_str(text: &str) -> Result<Self, SettingsError> {
         let has = |wanted: &str| text.split(',').any(|name| name.trim() == wanted);
         let names = text.split(',').map(|name| if name.trim() == stop::NAME { "kill" } else { name });
-        let set = Vec::from_iter(names).join(",").parse()?;
-        Ok(FaultList { set, only_stops: has(stop::NAME) && !has("kill") && !has("all") })
+        let names = Vec::from_iter(names.filter(|name| name.trim() != STALLS));
+        let set = if names.is_empty() { FaultSet::Named(Vec::new()) } else { names.join(",").parse()? };
+        Ok(FaultList {
+            set,
+            only_stops: has(stop::NAME) && !has("kill") && !has("all"),
+            has_stalls: has(STALLS),
+        })
     }
 }
 
@@ -158,7 +168,7 @@ impl FromStr for FaultSet {
             let Some(kind) = FaultKind::ALL.into_iter().find(|kind| kind.to_string() == name.trim()) else {
                 return invalid(
                     format!("unknown fault `{}`", name.trim()),
-                    "none, swarm, or all or some of kill,stop,pause,partition,members,transfer,packets,power,disk,clocks,resources,damage,move-shards,join-leave,kill-mover",
+                    "none, swarm, or all or some of kill,stop,pause,partition,members,transfer,packets,power,disk,clocks,resources,damage,stalls,move-shards,join-leave,kill-mover",
                 );
             };
             kinds.insert(kind);

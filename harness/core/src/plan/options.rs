@@ -81,6 +81,14 @@ settings! {
         #[arg(long, value_name = "BOOL", hide = true)]
         #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         only_stops: Option<bool> = Option::or => "only-stops" if_true;
+        /// Stall single threads at the entries of functions, as `stalls` in --faults asks
+        #[arg(long, value_name = "BOOL", hide = true)]
+        #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
+        stalls: Option<bool> = Option::or => "stalls" text;
+        /// Add the fault `stalls`, but only at functions whose names contain PATTERN. * is any text, and ^ and $ are the
+        /// ends of the name; can be repeated
+        #[arg(long, value_name = "PATTERN", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+        stall_at: Vec<String> = replace => "stall-at" Vec::clone;
         /// The system's promise: linearizable, sequential, durable or acknowledged for keys, sets, logs and counters; for
         /// transactions an isolation level, such as snapshot-isolation [default: see docs/workloads.md]
         #[arg(long, value_name = "MODELS", value_delimiter = ',', help_heading = "Checking")]
@@ -144,6 +152,12 @@ impl Options {
         self.speed.unwrap_or_default()
     }
 
+    /// Returns whether threads are stalled at the entries of functions.
+    #[must_use]
+    pub fn has_stalls(&self) -> bool {
+        self.stalls.unwrap_or(!self.stall_at.is_empty())
+    }
+
     /// Returns the operation timeout in real time.
     pub(crate) fn real_op_timeout(&self, settings: &Settings) -> Duration {
         self.speed().shorten(Duration::from_millis(settings.op_timeout_ms), OP_TIMEOUT_FLOOR)
@@ -188,9 +202,10 @@ impl Options {
     /// Parses `set NAME VALUE`. Returns `None` if `name` is not one of these options.
     pub(crate) fn read(name: &str, value: &str) -> Option<Result<Options, String>> {
         if name == "faults" {
-            let options = |FaultList { set, only_stops }| Options {
+            let options = |FaultList { set, only_stops, has_stalls }| Options {
                 episode_faults: Some(set),
                 only_stops: only_stops.then_some(true),
+                stalls: has_stalls.then_some(true),
                 ..Options::default()
             };
             return Some(value.parse().map(options).map_err(|error| error.to_string()));

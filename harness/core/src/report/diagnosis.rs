@@ -24,6 +24,8 @@ pub fn rows(diagnosis: &Diagnosis, run: Option<&RunDir>) -> Vec<(String, String)
     };
     let incidents = diagnosis.incidents.iter().map(|incident| shortened(&incident.line()));
     add("at the time", incidents.chain(omitted(diagnosis)).collect());
+    let stalls = diagnosis.stalls.iter().map(|it| printable(&format!("{} {}", moment(it.at_ns), it.text())));
+    add("stalled", stalls.collect());
     add("rare in logs", diagnosis.rare_lines.iter().map(|rare| shortened(&rare.line)).collect());
     add(
         "logs",
@@ -77,6 +79,10 @@ pub(super) fn section(page: &mut String, diagnosis: &Diagnosis) {
     let counts = counts.map(|(label, text)| format!("<li class=\"dim\">{label}: {}</li>", sentence(&text)));
     let incidents = diagnosis.incidents.iter().map(|it| item(&at(it.at_ns), &moment(it.at_ns), &it.text));
     let incidents = incidents.chain(omitted(diagnosis).map(|text| format!("<li class=\"dim\">{text}</li>")));
+    let stalls = diagnosis
+        .stalls
+        .iter()
+        .map(|it| item(&at(it.at_ns), &moment(it.at_ns), &format!("stalled {}", it.text())));
     let rare = diagnosis.rare_lines.iter().enumerate().map(|(index, RareLine { line, .. })| {
         let (time, node) =
             (line.at_ns.map(moment).unwrap_or_default(), line.node.as_deref().unwrap_or_default());
@@ -88,7 +94,7 @@ pub(super) fn section(page: &mut String, diagnosis: &Diagnosis) {
             diagnosis.effect.map_or("The data".to_owned(), |it| format!("The data: {it}")),
             String::from_iter(data.chain(counts)),
         ),
-        (format!("Until {}", moment(diagnosis.until_ns)), incidents.collect()),
+        (format!("Until {}", moment(diagnosis.until_ns)), incidents.chain(stalls).collect()),
         (
             format!(
                 "Rare log lines{}",

@@ -42,6 +42,10 @@ pub fn brief(summary: &Summary) -> String {
     if skipped > 0 {
         kinds_text += &format!("; {skipped} skipped");
     }
+    if let Some(stalls) = run.coverage.as_ref().and_then(|coverage| coverage.stalls.as_ref()) {
+        let others = if verified + skipped > 0 { format!("; {kinds_text}") } else { String::new() };
+        kinds_text = format!("{} stalls{others}", stalls.count);
+    }
     let (p50, p99) = (summary.latency_ms.p50, summary.latency_ms.p99);
     let operations = format!(
         "{completed} completed, {failed} failed, {unknown} unknown; p50 {p50:.1} ms, p99 {p99:.1} ms"
@@ -104,6 +108,7 @@ fn diagnosis_rows(diagnosis: &Diagnosis) -> Vec<(String, String)> {
         |(label, _): &(String, String)| ["last seen", "first missed", "anomalies"].contains(&&**label);
     rows.extend(diagnosis.effect.map(|effect| ("data".to_owned(), effect.to_string())));
     rows.extend(super::diagnosis::data_rows(diagnosis).into_iter().filter(is_wanted));
+    rows.extend(diagnosis.stalls.last().map(|stall| ("last stall".to_owned(), stall.text())));
     rows
 }
 

@@ -38,6 +38,7 @@ use ordeal_history::Budget;
 use crate::artifacts::{Coverage, Requirement, SpeedRecord, Summary};
 use crate::lab::{Choice, NetChoice};
 use crate::latch::Latch;
+use crate::plan::fault_set::STALLS;
 use crate::plan::faults::added::stop;
 use crate::plan::{FaultKind, LeftOut, Options, PLAN_VERSION, Plan, PlannedFault, Settings, draw};
 use crate::spec::{Checks, Target, TestSpec};
@@ -139,15 +140,17 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
     let workloads = [vec![workload.clone()], workload.companions(&capabilities.features)].concat();
     let stop = Arc::new(Latch::new());
     let interrupt = Interrupt::watch(Arc::clone(&stop)).context("watch for signals")?;
-    let session =
+    let mut session =
         Session::create(&environment.store, plan.clone(), &workloads, system, screen, &interrupt, &stop)?;
+    session.has_stalls = options.has_stalls();
     session.dir.write_requirements(require)?;
     let (seed, path) = (settings.seed, session.dir.path().display());
     let name = |kind: &FaultKind| match (kind, options.only_stops) {
         (FaultKind::Kill, Some(true)) => stop::NAME.to_owned(),
         _ => kind.to_string(),
     };
-    let kinds = Vec::from_iter(settings.faults.iter().map(name)).join(", ");
+    let stalls = options.has_stalls().then(|| STALLS.to_owned());
+    let kinds = Vec::from_iter(settings.faults.iter().map(name).chain(stalls)).join(", ");
     let run = format!("seed {seed} (--seed {seed} repeats the plan), run {path}");
     let lines = transport.introduce(spec, &choice, if kinds.is_empty() { "none" } else { &kinds }, run);
     let warning = memory::free_bytes().and_then(|free| memory::low_memory_warning(settings, free));

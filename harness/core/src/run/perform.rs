@@ -209,7 +209,7 @@ impl Run<'_> {
         clients.service.reset_outages();
         session.phase("clients")?;
         self.audit.iter().for_each(|audit| audit.begin(cluster, clients));
-        let pending = self.faults_until_over(cluster, load)?;
+        let pending = self.with_stalls(cluster, || self.faults_until_over(cluster, load))?;
         let mut check = self.recovery(cluster, Some(clients), &give_up).after(self.longest_fault()?);
         if check.needs_clients() && pending.is_none() {
             check.require(true);

@@ -48,6 +48,8 @@ pub struct Session<'a> {
     pub(crate) interrupt: &'a Interrupt,
     /// Set when clients and faults must stop.
     pub stop: &'a Latch,
+    /// Whether its cluster is prepared for function stalls.
+    pub(super) has_stalls: bool,
     problems: Mutex<Vec<Problem>>,
     reported_crashes: Mutex<Vec<Crash>>,
     is_workload_complete: AtomicBool,
@@ -86,6 +88,7 @@ impl<'a> Session<'a> {
         Ok(Session {
             recorder: Arc::new(recorder),
             events: EventLog::create(&dir.events())?,
+            has_stalls: false,
             problems: Mutex::default(),
             reported_crashes: Mutex::default(),
             is_workload_complete: AtomicBool::new(false),
@@ -118,10 +121,15 @@ impl<'a> Session<'a> {
             clocks: settings.faults.contains(&FaultKind::Clocks),
         };
         let (system, clock) = (Arc::clone(&self.system), Arc::new(move || nanos(origin.elapsed())));
-        let cluster =
-            Cluster::start_unless((config, speed), lab, system, clock, &self.screen.waits, &|| {
-                self.interrupt.is_requested()
-            })?;
+        let cluster = Cluster::start_unless(
+            (config, speed),
+            self.has_stalls,
+            lab,
+            system,
+            clock,
+            &self.screen.waits,
+            &|| self.interrupt.is_requested(),
+        )?;
         self.report_error(drive(&cluster));
         self.report_error(self.check_clients().and(cluster.check_speed()));
         self.report_error(self.phase("stop"));

@@ -141,6 +141,7 @@ impl Request {
         let is_routed = adapter.own_network().is_some();
         self.check_flags(options, &settings, &faults, is_routed)?;
         check_speed(options.speed(), is_routed)?;
+        check_stalls(options, &self.checks)?;
         check_written_for(&faults, &settings, &nodes)?;
         check_triggers(&faults, settings.nodes, (declared.reports_leader, is_routed), net)?;
         Ok((settings, faults, left_out))
@@ -265,6 +266,20 @@ fn check_speed(speed: Speed, is_routed: bool) -> anyhow::Result<()> {
     prove_speed().map(drop).map_err(|error| {
         anyhow::anyhow!("--speed {speed} is unavailable on this machine: {error:#}\nhint: use --speed 1, or see `ordeal doctor`")
     })
+}
+
+/// Refuses stalls where they cannot work.
+fn check_stalls(options: &Options, checks: &Checks) -> anyhow::Result<()> {
+    if !options.has_stalls() {
+        return Ok(());
+    }
+    let hint = "hint: leave `stalls` out of --faults, and give no --stall-at";
+    ensure!(
+        checks.require.is_empty(),
+        "--require cannot be checked with stalls, which delay the nodes at all times\n{hint}"
+    );
+    crate::lab::stalls::prove()
+        .map_err(|error| anyhow::anyhow!("fault `stalls` is unavailable on this machine: {error:#}\n{hint}"))
 }
 
 /// Drops the faults that start after `--time`, and shortens those that end after it.

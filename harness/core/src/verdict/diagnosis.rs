@@ -151,6 +151,7 @@ fn add_context(diagnosis: &mut Diagnosis, dir: &RunDir, named_ns: &[u64]) {
     incidents.truncate(INCIDENTS_MAX);
     incidents.sort_by_key(|incident| incident.at_ns);
     diagnosis.incidents = incidents;
+    diagnosis.stalls = super::stalls::suspects(dir.read_stalls(), from_ns, until_ns);
     diagnosis.rare_lines =
         rare_lines(dir.log_lines(Vec::new()), (from_ns, until_ns.saturating_add(LOG_DELAY_NS)));
 }

@@ -25,6 +25,7 @@ mod require;
 mod roles;
 mod rules;
 pub(crate) mod speed;
+mod stalls;
 mod stop;
 mod trace;
 mod untested;

@@ -47,6 +47,7 @@ pub(crate) fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Conclud
         unreached_episodes(coverage, expected, time),
         unreached_states(coverage, &expected.states, time),
         unfired_triggers(coverage),
+        super::stalls::missing_stalls(coverage),
         unconfirmed_restart(coverage),
         unchecked_recovery(coverage, &run.summary),
         short_episodes(coverage, time),

@@ -42,6 +42,7 @@ impl Cluster {
     /// Like [`Cluster::act`], but an error keeps its type.
     pub(crate) fn try_act(&self, action: &Action) -> anyhow::Result<Evidence> {
         let asked_ns = (self.clock)();
+        let _calm = self.calm_for(action);
         // These faults are verified inside a node that runs.
         if let Action::SetClocks { node, .. }
         | Action::RightClocks { node }

@@ -10,13 +10,12 @@ use std::io::{BufRead, BufReader, Read};
 use std::net::SocketAddr;
 use std::os::unix::process::ExitStatusExt;
 use std::process::{Child, ExitStatus};
-use std::sync::{Arc, Condvar, Mutex, MutexGuard, PoisonError, mpsc};
+use std::sync::{Arc, Condvar, Mutex, MutexGuard, OnceLock, PoisonError, mpsc};
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, bail, ensure};
 use nix::errno::Errno;
 use nix::sys::signal::{Signal, kill, killpg};
-use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
 
 use super::crash::{CORRUPTION_REPORT, Crash};
@@ -26,6 +25,7 @@ use super::proof::{self, Threads};
 use super::tree::ProcessTree;
 use super::{NodeState, describe_state};
 use crate::lab::router::{Router, Supervisor};
+use crate::lab::tracer::{Tracer, has_exited};
 use crate::node_id::NodeId;
 use crate::observe::Hub;
 use crate::system::{FatalSignal, System, printable, quote_tail};
@@ -61,6 +61,8 @@ pub(super) struct Process {
     log: Mutex<NodeLog>,
     life: Mutex<Life>,
     changed: Condvar,
+    /// Present once its threads are stalled.
+    pub(super) tracer: OnceLock<Arc<Tracer>>,
 }
 
 struct Life {
@@ -164,7 +166,16 @@ impl Process {
             next_allowance: None,
             current: Incarnation::default(),
         });
-        Arc::new(Process { node, system, hub, tree, log: Mutex::new(log), life, changed: Condvar::new() })
+        Arc::new(Process {
+            node,
+            system,
+            hub,
+            tree,
+            log: Mutex::new(log),
+            life,
+            changed: Condvar::new(),
+            tracer: OnceLock::new(),
+        })
     }
 
     pub(super) fn crashes(&self) -> Vec<Crash> {
@@ -305,7 +316,11 @@ impl Process {
 
     /// Signals all processes of the node and returns the main pid.
     pub(super) fn signal(&self, signal: Signal) -> anyhow::Result<i32> {
-        self.signal_locked(&mut self.life.locked(), signal)
+        let pid = self.signal_locked(&mut self.life.locked(), signal)?;
+        if signal == Signal::SIGSTOP {
+            self.interrupt_tracer();
+        }
+        Ok(pid)
     }
 
     /// Sends a signal that should end the node, and waits for the exit.
@@ -342,6 +357,17 @@ impl Process {
     pub(super) fn pids(&self) -> BTreeSet<i32> {
         let roots = self.life.locked().current.roots.clone();
         self.tree.as_ref().map_or_else(|| roots.iter().copied().collect(), |tree| tree.members(&roots))
+    }
+
+    /// Like [`pids`](Self::pids), but without the descendants of other children of the harness.
+    pub(super) fn own_pids(&self) -> BTreeSet<i32> {
+        let roots = self.life.locked().current.roots.clone();
+        let harness = std::process::id().cast_signed();
+        let is_own = |pid: &i32| {
+            let mut ancestors = std::iter::successors(Some(*pid), |&pid| proof::parent(pid));
+            !roots.is_empty() && ancestors.find(|it| roots.contains(it) || *it == harness) != Some(harness)
+        };
+        self.pids().into_iter().filter(is_own).collect()
     }
 
     /// Waits until every thread has obeyed a SIGSTOP, and describes the evidence.
@@ -489,6 +515,11 @@ impl Process {
         Ok(pid)
     }
 
+    /// A thread that the tracer holds would not notice a SIGSTOP.
+    fn interrupt_tracer(&self) {
+        self.tracer.get().into_iter().for_each(|tracer| tracer.interrupt());
+    }
+
     fn await_threads(&self, signal: Signal, is_done: fn(Threads) -> bool) -> anyhow::Result<Threads> {
         let poll = || {
             let threads = proof::threads(self.pids());
@@ -519,10 +550,7 @@ impl Process {
         self.copy(child.stdout.take().context("stdout is not piped")?, open.clone(), Some(lines))?;
         self.copy(child.stderr.take().context("stderr is not piped")?, open, None)?;
         self.thread("wait", move || {
-            // A child also reports its stops while another thread installs its clocks.
-            while let Err(Errno::EINTR) | Ok(WaitStatus::PtraceEvent(..) | WaitStatus::PtraceSyscall(_)) =
-                waitid(Id::Pid(pid), WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT)
-            {
+            while !has_exited(pid.as_raw(), true) {
                 std::thread::sleep(TRAP_INTERVAL);
             }
             let _ = exited.send(pid.as_raw());

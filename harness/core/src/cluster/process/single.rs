@@ -37,6 +37,7 @@ impl Process {
             life.current.roots.get(index).copied().zip(self.tree.as_ref()).context("no such process")?;
         // Stopping them first keeps them from forking, and from reacting to each other's death.
         let pids = tree.signal_family(root, Signal::SIGSTOP);
+        self.interrupt_tracer();
         if is_killed {
             send(&pids, signal);
             life.current.ignored_exits.insert(root);

@@ -14,6 +14,7 @@ use super::arch::{self, Patcher};
 use super::{Page, Speed, follows_exec, install};
 use crate::lab::sandbox::command::Launch;
 use crate::lab::seccomp::{self, Answer, Handler, Listener, Notification, Rule, Server};
+use crate::lab::tracer::Tracer;
 
 /// The clocks of a group of programs and of all their descendants. It must outlive them.
 pub(crate) struct Clocks {
@@ -34,6 +35,7 @@ pub(crate) enum Installation {
 struct Supervisor {
     page: Page,
     patcher: Patcher,
+    tracer: Arc<Tracer>,
     /// Why the first program that has kept the real clocks did so.
     failure: OnceLock<String>,
 }
@@ -57,13 +59,18 @@ impl Clocks {
         is_supervised: bool,
     ) -> anyhow::Result<Clocks> {
         let (page, patcher) = (Page::with_speed(speed)?, Patcher::default());
-        let supervisor = Arc::new(Supervisor { page, patcher, failure: OnceLock::new() });
+        let supervisor =
+            Arc::new(Supervisor { page, patcher, tracer: Arc::default(), failure: OnceLock::new() });
         let server = is_supervised.then(|| Dispatcher::start(Arc::clone(&supervisor), other));
         Ok(Clocks { supervisor, server: server.transpose().context("listen for system calls")? })
     }
 
     pub(crate) fn page(&self) -> &Page {
         &self.supervisor.page
+    }
+
+    pub(crate) fn tracer(&self) -> Arc<Tracer> {
+        Arc::clone(&self.supervisor.tracer)
     }
 
     pub(crate) fn installation(&self) -> Installation {
@@ -111,12 +118,7 @@ impl Installation {
 
 impl Supervisor {
     fn serve(&self, listener: &Listener, call: &Notification) {
-        // A tracer can detach only from a thread that has stopped, but its exit releases all of them.
-        let served = std::thread::scope(|scope| {
-            let tracer = thread().spawn_scoped(scope, || self.patcher.serve(listener, call, &self.page))?;
-            tracer.join().map_err(|_| anyhow!("the tracer has panicked"))?
-        });
-        if let Err(error) = served {
+        if let Err(error) = self.tracer.run(|| self.patcher.serve(listener, call, &self.page)) {
             self.failure.get_or_init(|| format!("{error:#}"));
         }
         listener.answer(call, Answer::Continue);

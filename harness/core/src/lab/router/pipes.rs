@@ -6,7 +6,6 @@ use std::process::Child;
 use mio::unix::pipe::{Receiver, Sender};
 use mio::{Interest, Registry, Token};
 use nix::sys::signal::{Signal, killpg};
-use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
 
 use super::Supervisor;
@@ -55,8 +54,7 @@ impl Pipes {
     /// Returns whether the process has exited, and if so kills what is left of its group.
     pub(super) fn has_exited(&self) -> bool {
         let pid = Pid::from_raw(self.child.id().cast_signed());
-        let flags = WaitPidFlag::WEXITED | WaitPidFlag::WNOHANG | WaitPidFlag::WNOWAIT;
-        let has_exited = waitid(Id::Pid(pid), flags) != Ok(WaitStatus::StillAlive);
+        let has_exited = crate::lab::tracer::has_exited(pid.as_raw(), false);
         if has_exited {
             // The process is not reaped yet, so the id of its group cannot have been reused.
             let _ = killpg(pid, Signal::SIGKILL);

@@ -12,6 +12,7 @@ pub(crate) mod episodes;
 mod injector;
 pub(super) mod roles;
 pub mod schedule;
+mod stalls;
 pub mod target;
 mod tolerated;
 pub(super) mod trigger;

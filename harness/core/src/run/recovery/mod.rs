@@ -137,6 +137,7 @@ impl Check<'_> {
         if self.state.is_down {
             return false;
         }
+        let _calm = self.cluster.calm();
         self.survey.progress = Instant::now();
         let (began, mut clock) = (Instant::now(), StallClock::default());
         while !(self.give_up)() {

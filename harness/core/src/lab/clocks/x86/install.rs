@@ -17,11 +17,11 @@ use nix::sys::wait::Id;
 use nix::unistd::Pid;
 
 use super::code::{Addresses, assemble};
-use super::tracee::{self, Memory, Stop};
 use super::vdso::Vdso;
 use crate::lab::clocks::Page;
 use crate::lab::clocks::page::PAGE_BYTES;
 use crate::lab::seccomp::{Answer, Listener, Notification};
+use crate::lab::tracer::tracee::{self, Memory, Stop};
 
 /// The filter knows the hook by this range. Linkers put programs above it, and sanitizers leave it to the application.
 pub(super) const BASE: u32 = 0x10_0000;

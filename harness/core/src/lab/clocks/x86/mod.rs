@@ -1,7 +1,7 @@
 //! Replaces the clocks of programs for x86-64.
 //!
 //! `install` maps `code`, `hook` and a `vdso` copy into a new program. `patch` sends each of the `calls` that have a
-//! timeout to the hook, with the jumps that `site` plans. Both control threads through `tracee`.
+//! timeout to the hook, with the jumps that `site` plans. Both control threads through the tracer's `tracee`.
 
 mod calls;
 mod code;
@@ -9,7 +9,6 @@ mod hook;
 mod install;
 mod patch;
 mod site;
-mod tracee;
 mod vdso;
 
 use nix::libc;

@@ -9,22 +9,20 @@ use std::sync::Mutex;
 use std::time::{Duration, Instant};
 
 use anyhow::{Context, ensure};
-use nix::libc::{self, user_regs_struct};
+use nix::libc::user_regs_struct;
 use nix::sys::ptrace;
 use nix::sys::wait::Id;
 use nix::unistd::Pid;
 
 use super::install::{AREA_BYTES, HOOK, Header};
 use super::site::{Site, TRAMPOLINE_BYTES, WINDOW_BYTES};
-use super::tracee::{self, Memory, POLL_INTERVAL, Stop};
 use crate::lab::procfs::status_field;
 use crate::lab::seccomp::{Answer, Listener, Notification};
+use crate::lab::tracer::tracee::{self, Memory, POLL_INTERVAL, Stop};
 use crate::threads::Lock;
 
 /// The kernel's internal results of a call that is about to be made again: `ERESTARTSYS` and `ERESTARTNOINTR`.
 const RESTARTS: [i64; 2] = [-512, -513];
-/// `ERESTARTNOHAND`, with which a call is made again unless a signal handler runs.
-const RESTART_UNLESS_HANDLED: i64 = -514;
 /// A thread stops as soon as it gets a processor. If one has not by then, the patch is left for the next call.
 const STOP_TIME_MAX: Duration = Duration::from_millis(200);
 /// The bytes before a call by which it is recognized, since processes may have different code at one address.
@@ -95,7 +93,7 @@ fn write_while_stopped(caller: Pid, memory: &Memory, writes: &[(u64, Vec<u8>)]) 
         .and_then(|()| writes.iter().try_for_each(|(at, bytes)| memory.write(*at, bytes)));
     for (thread, stop) in others {
         let Some(stop) = stop.or_else(|| tracee::try_wait(thread).ok()?) else { continue };
-        hide_interruption(thread);
+        tracee::hide_interruption(thread);
         tracee::release(thread, stop);
     }
     written
@@ -129,21 +127,5 @@ fn stop_others(caller: Pid, others: &mut BTreeMap<Pid, Option<Stop>>) -> anyhow:
         }
         ensure!(Instant::now() < deadline, "a thread has not stopped");
         std::thread::sleep(POLL_INTERVAL);
-    }
-}
-
-/// Makes a thread repeat a wait that the stop has ended. `epoll_wait` and a few others would otherwise fail with `EINTR`,
-/// although no signal has come.
-fn hide_interruption(thread: Pid) {
-    let was_interrupted = |it: &user_regs_struct| {
-        let number = it.orig_rax.cast_signed();
-        // A `close` that fails has still closed.
-        it.rax.cast_signed() == -i64::from(libc::EINTR) && number >= 0 && number != libc::SYS_close
-    };
-    if let Some(registers) = ptrace::getregs(thread).ok().filter(was_interrupted) {
-        let _ = ptrace::setregs(
-            thread,
-            user_regs_struct { rax: RESTART_UNLESS_HANDLED.cast_unsigned(), ..registers },
-        );
     }
 }

@@ -1,4 +1,4 @@
-//! Threads that the calling thread traces for a moment, and the memory of their processes.
+//! Threads that the calling thread traces, and the memory of their processes.
 //!
 //! Stops and exits are only peeked at. An exit thus stays for the real parent, and when the tracer ends, the kernel
 //! releases each thread with the signal that it was about to receive.
@@ -16,14 +16,16 @@ use nix::sys::signal::Signal;
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
 
+pub(in crate::lab) use super::registers::{breakpoint_address, hide_interruption, jump};
 use crate::lab::procfs::status_field;
 use crate::lab::seccomp::{Listener, Notification};
 
-pub(super) const POLL_INTERVAL: Duration = Duration::from_micros(100);
+pub(in crate::lab) const POLL_INTERVAL: Duration = Duration::from_micros(100);
+const OWN_TRACEES: WaitPidFlag = WaitPidFlag::__WALL.union(WaitPidFlag::__WNOTHREAD);
 
 /// Why a thread has stopped.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum Stop {
+pub(in crate::lab) enum Stop {
     /// It is at the end of a successful `execve`.
     Exec,
     /// It enters or leaves a system call.
@@ -34,16 +36,20 @@ pub(super) enum Stop {
 }
 
 /// Attaches to a thread without stopping it.
-pub(super) fn seize(thread: Pid) -> nix::Result<()> {
+pub(in crate::lab) fn seize(thread: Pid) -> nix::Result<()> {
+    seize_with(thread, Options::PTRACE_O_TRACEEXEC | Options::PTRACE_O_TRACESYSGOOD)
+}
+
+pub(in crate::lab) fn seize_with(thread: Pid, options: Options) -> nix::Result<()> {
     // An earlier tracer of ours may not have finished exiting.
     while status_field(thread, "TracerPid").is_some_and(|it| Path::new("/proc/self/task").join(it).exists()) {
         std::thread::sleep(POLL_INTERVAL);
     }
-    ptrace::seize(thread, Options::PTRACE_O_TRACEEXEC | Options::PTRACE_O_TRACESYSGOOD)
+    ptrace::seize(thread, options)
 }
 
 /// Attaches to the thread that made a call. Returns `None` if the call no longer waits, since its id may be reused.
-pub(super) fn seize_caller(listener: &Listener, call: &Notification) -> anyhow::Result<Option<Pid>> {
+pub(in crate::lab) fn seize_caller(listener: &Listener, call: &Notification) -> anyhow::Result<Option<Pid>> {
     let thread = Pid::from_raw(call.thread.cast_signed());
     let seized = seize(thread);
     if !listener.is_waiting(call) || seized == Err(Errno::ESRCH) || is_ending(thread) {
@@ -54,23 +60,33 @@ pub(super) fn seize_caller(listener: &Listener, call: &Notification) -> anyhow::
 }
 
 /// Waits until a thread stops, and returns its id, which an `execve` may have changed. It fails if the thread exits.
-pub(super) fn wait(thread: Id<'_>) -> anyhow::Result<(Pid, Stop)> {
+pub(in crate::lab) fn wait(thread: Id<'_>) -> anyhow::Result<(Pid, Stop)> {
     peek(thread, WaitPidFlag::empty())?.context("it has not stopped")
 }
 
 /// Like [`wait`], but returns at once.
-pub(super) fn try_wait(thread: Pid) -> anyhow::Result<Option<Stop>> {
+pub(in crate::lab) fn try_wait(thread: Pid) -> anyhow::Result<Option<Stop>> {
     Ok(peek(Id::Pid(thread), WaitPidFlag::WNOHANG)?.map(|(_, stop)| stop))
 }
 
+/// Peeks at the next stop or exit. It fails with `EINVAL` for a real-time signal.
+pub(in crate::lab) fn status(thread: Id<'_>, more: WaitPidFlag) -> nix::Result<WaitStatus> {
+    waitid(thread, OWN_TRACEES | WaitPidFlag::WSTOPPED | WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT | more)
+}
+
+/// Takes a stop or an exit, so that it is not reported again.
+pub(in crate::lab) fn collect(thread: Pid, kind: WaitPidFlag) {
+    // It may have been killed.
+    let _ = waitid(Id::Pid(thread), OWN_TRACEES | WaitPidFlag::WNOHANG | kind);
+}
+
 fn peek(thread: Id<'_>, more: WaitPidFlag) -> anyhow::Result<Option<(Pid, Stop)>> {
-    let stops = WaitPidFlag::WSTOPPED | WaitPidFlag::__WALL | WaitPidFlag::__WNOTHREAD;
-    Ok(Some(match waitid(thread, stops | WaitPidFlag::WEXITED | WaitPidFlag::WNOWAIT | more)? {
+    Ok(Some(match status(thread, more)? {
         WaitStatus::StillAlive => return Ok(None),
         WaitStatus::PtraceSyscall(thread) => (thread, Stop::Call),
         WaitStatus::PtraceEvent(thread, _, libc::PTRACE_EVENT_EXEC) => {
             // If the thread's id has changed, the kernel accepts no request until this stop is collected.
-            waitid(Id::Pid(thread), stops | WaitPidFlag::WNOHANG)?;
+            collect(thread, WaitPidFlag::WSTOPPED);
             (thread, Stop::Exec)
         }
         WaitStatus::PtraceEvent(thread, signal, 0) => (thread, Stop::Signal(signal)),
@@ -80,49 +96,49 @@ fn peek(thread: Id<'_>, more: WaitPidFlag) -> anyhow::Result<Option<(Pid, Stop)>
 }
 
 /// Lets a stopped thread go on.
-pub(super) fn release(thread: Pid, stop: Stop) {
+pub(in crate::lab) fn release(thread: Pid, stop: Stop) {
     // It may have been killed.
     let _ = ptrace::detach(thread, if let Stop::Signal(signal) = stop { Some(signal) } else { None });
 }
 
 /// Returns whether a thread has exited.
-pub(super) fn is_ending(thread: Pid) -> bool {
+pub(in crate::lab) fn is_ending(thread: Pid) -> bool {
     status_field(thread, "State").is_none_or(|state| state.starts_with(['Z', 'X']))
 }
 
 /// Names a thread in a message.
-pub(super) fn name(thread: Pid) -> String {
+pub(in crate::lab) fn name(thread: Pid) -> String {
     format!("the program {:?}", status_field(thread, "Name").unwrap_or_default())
 }
 
 /// The memory of a process. Its tracer can also write to code.
-pub(super) struct Memory(File);
+pub(in crate::lab) struct Memory(File);
 
 impl Memory {
-    pub(super) fn open(thread: Pid) -> anyhow::Result<Memory> {
+    pub(in crate::lab) fn open(thread: Pid) -> anyhow::Result<Memory> {
         let file = File::options().read(true).write(true).open(format!("/proc/{thread}/mem"));
         file.map(Memory).context("open its memory")
     }
 
-    pub(super) fn read(&self, at: u64, count: u64) -> anyhow::Result<Vec<u8>> {
+    pub(in crate::lab) fn read(&self, at: u64, count: u64) -> anyhow::Result<Vec<u8>> {
         let mut bytes = vec![0; count.try_into()?];
         self.0.read_exact_at(&mut bytes, at).context("read its memory")?;
         Ok(bytes)
     }
 
     /// Reads the words from `at` to the end of its page.
-    pub(super) fn words(&self, at: u64) -> anyhow::Result<Vec<u64>> {
+    pub(in crate::lab) fn words(&self, at: u64) -> anyhow::Result<Vec<u64>> {
         let bytes = self.read(at, 4096 - at % 4096)?;
         Ok(bytes.as_chunks().0.iter().copied().map(u64::from_le_bytes).collect())
     }
 
-    pub(super) fn write(&self, at: u64, bytes: &[u8]) -> anyhow::Result<()> {
+    pub(in crate::lab) fn write(&self, at: u64, bytes: &[u8]) -> anyhow::Result<()> {
         self.0.write_all_at(bytes, at).context("write its memory")
     }
 }
 
 /// Returns the range of the first mapping of a process that is wanted, given its range and its line in `maps`.
-pub(super) fn find_mapping(
+pub(in crate::lab) fn find_mapping(
     thread: Pid,
     is_wanted: impl Fn(&std::ops::Range<u64>, &str) -> bool,
 ) -> Option<std::ops::Range<u64>> {

@@ -1,0 +1,104 @@
+//! Function stalls in unmodified programs, as an ordinary user. The programs are in tests/stalls.
+
+use serde_json::Value;
+use test_support::Need;
+
+use super::containers::{Project, User};
+use super::{execute, json, ordeal};
+
+const PROGRAMS: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stalls");
+const SYSTEM: &str = r#"
+name = "program"
+max_nodes = 1
+[commands]
+dir = "{{ here }}/test"
+[[process]]
+command = ["{{ here }}/program"]
+[ready]
+log = "^ready"
+"#;
+
+/// Returns a project whose node is the `program` that `build` creates.
+fn project(need: Need<'_>, build: &str) -> Option<Project> {
+    let project = Project::without_images(&[Need::KernelNetwork, Need::Speed, need])?;
+    project.write("system.toml", SYSTEM);
+    project.shell(&format!(
+        "mkdir test; printf '#!/bin/sh\\nsleep 0.1\\n' >test/parallel_driver_a; {build}; chmod 755 program test test/*"
+    ));
+    Some(project)
+}
+
+fn compiled(name: &str) -> Option<Project> {
+    project(
+        Need::Program("gcc"),
+        &format!("gcc -O1 -Wall -Wextra -Werror -pthread '{PROGRAMS}/{name}.c' -o program"),
+    )
+}
+
+fn run(project: &Project, flags: &str, code: i32) -> Value {
+    let line = format!("run --system system.toml --clients 1 --json {flags}");
+    json(&project.run(User::Ordinary, &line).exits(code).stdout)
+}
+
+#[test]
+fn an_aimed_stall_shows_a_race_and_a_replay_aims_at_its_function() {
+    let Some(project) = compiled("racy") else { return };
+    let summary = run(&project, "--faults none --stall-at dep*t --time 4s", 12);
+    assert!(summary["findings"].to_string().contains("exit code 42"), "{summary}");
+    assert_eq!(summary["diagnosis"]["stalls"][0]["function"], "deposit", "{summary}");
+
+    // As if the run had found it without a pattern.
+    let dir = summary["dir"].as_str().unwrap();
+    project.shell(&format!("sed -i 's/^set stall-at .*/set stalls true/' '{dir}/schedule'"));
+    let replays = json(&project.run(User::Ordinary, "replay --times 1 --json").exits(12).stdout);
+    let schedule = project.read(&format!("{dir}/../{}/schedule", replays["runs"][0].as_str().unwrap()));
+    assert!(schedule.contains("^deposit$"), "{schedule}");
+}
+
+/// The program checks its own signals, threads and children. Fast clocks need the tracer too.
+#[test]
+fn stalls_disturb_neither_a_correct_program_nor_other_faults() {
+    let Some(project) = compiled("busy") else { return };
+    project.write(
+        "faults",
+        "1 pause n1 for 0.2\n1.6 kill n1 for 0.1\n2.8 pause n1 for 0.1\n3.3 stop n1 for 0.1\n",
+    );
+    let summary = run(&project, "--schedule faults --stall-at * --speed 2 --time 4s", 0);
+    assert_eq!(summary["coverage"]["faults"], serde_json::json!({"kill": 1, "pause": 2, "stop": 1}));
+    let count = summary["coverage"]["stalls"]["count"].as_u64().unwrap();
+    let log = project.read(&format!("{}/stalls.jsonl", summary["dir"].as_str().unwrap()));
+    assert!(count > 0 && log.lines().count() as u64 == count, "{summary}");
+
+    let summary = run(&project, "--faults stalls --time 1s", 0);
+    assert!(summary["coverage"]["stalls"]["refused"].to_string().contains("SIGTRAP"), "{summary}");
+}
+
+#[test]
+fn python_gets_a_shorter_switch_interval_and_a_pattern_without_a_match_is_weak() {
+    let script = "import sys, time\\nprint(\"ready\", flush=True)\\n\
+                  while True: time.sleep(0.05); print(sys.getswitchinterval(), flush=True)";
+    let build = format!("printf '#!/usr/bin/python3\\n{script}\\n' >program");
+    let Some(project) = project(Need::Program("/usr/bin/python3"), &build) else { return };
+    let summary = run(&project, "--faults stalls --stall-at no_such_function --time 2s", 0);
+    assert_eq!(summary["coverage"]["stalls"]["python_processes"], 1, "{summary}");
+    assert_eq!(summary["coverage"]["stalls"]["unmatched"][0], "no_such_function");
+    assert!(summary["coverage"]["weak"].to_string().contains("missing-stalls"), "{summary}");
+    let log = project.read(&format!("{}/nodes/n1/log", summary["dir"].as_str().unwrap()));
+    assert!(log.lines().any(|line| line.parse().is_ok_and(|seconds: f64| seconds < 0.001)), "{log}");
+}
+
+#[test]
+fn stalls_must_be_named_and_exclude_limits_on_availability() {
+    if !test_support::require(&[Need::ClockFaults]) {
+        return;
+    }
+    let dry_run = |flags: &str| execute(ordeal(["run", "--dry-run"]).args(flags.split(' ')));
+    for (faults, has_stalls) in
+        [("all", false), ("all,stalls", true), ("stalls", true), ("stalls,kill", true)]
+    {
+        let schedule = dry_run(&format!("--faults {faults}")).exits(0).stdout;
+        assert_eq!(schedule.contains("set stalls true"), has_stalls, "{faults}");
+    }
+    dry_run("--faults kill,stalls --require recover<5s").exits(2);
+    dry_run("--stall-at=").exits(2);
+}
