@@ -292,7 +292,8 @@ impl Coverage {
             .optional(5),
             Row::new("rare states", self.state_counts()),
             Row::new("actions", self.action_counts()).optional(2),
-            Row::new("stalls", self.stalls.as_ref().map(StallCounts::describe).unwrap_or_default()),
+            Row::new("stalls", self.stalls.as_ref().map(StallCounts::describe).unwrap_or_default())
+                .optional(6),
             Row::new("assertions", self.assertion_counts()),
             Row::new("never held", self.never_held().join("; ")),
             Row::new("outages", self.outages()).optional(3),

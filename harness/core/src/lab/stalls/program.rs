@@ -36,6 +36,8 @@ pub(super) struct Module {
     /// The address of a function, less its offset in the file.
     pub(super) base: u64,
     pub(super) table: Arc<Table>,
+    /// The address of its code.
+    start: u64,
 }
 
 /// What a process turns out to be.
@@ -81,9 +83,11 @@ impl Program {
                 Some(Ok(table)) if table.has_leak_check => {
                     return refuse("LeakSanitizer fails under a tracer");
                 }
-                Some(Ok(table)) => {
-                    modules.push(Module { base: mapping.start.wrapping_sub(mapping.offset), table })
-                }
+                Some(Ok(table)) => modules.push(Module {
+                    base: mapping.start.wrapping_sub(mapping.offset),
+                    table,
+                    start: mapping.start,
+                }),
                 Some(Err(reason)) if is_main => return refuse(&reason),
                 Some(Err(_)) | None => {}
             }
@@ -98,8 +102,7 @@ impl Program {
 
     /// Returns whether the process still runs this program.
     pub(super) fn is_current(&self) -> bool {
-        let first = |module: &Module| Some(module.address(module.table.functions.first()?));
-        self.modules.iter().filter_map(first).any(|address| self.memory.read(address, 1).is_ok())
+        self.modules.iter().any(|module| self.memory.read(module.start, 1).is_ok())
     }
 
     /// Returns the module and the index of the function that begins at an address.

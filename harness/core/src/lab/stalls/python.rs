@@ -9,6 +9,8 @@ use crate::lab::tracer::tracee::Memory;
 pub(super) const DEFAULT_INTERVAL_US: u64 = 5_000;
 /// The intervals that are drawn. The shortest has shown the most.
 pub(super) const INTERVALS_US: [u64; 5] = [1, 1, 1, 20, 400];
+pub(super) const NOT_FOUND: &str =
+    "Python: its switch interval was not found, or the program has set its own";
 
 pub(super) fn is_python(program: &Program) -> bool {
     program.modules.iter().any(|module| module.table.python_state.is_some())

@@ -81,7 +81,17 @@ impl<'a> Staller<'a> {
         for (&pid, (due, program)) in known.iter_mut().filter(|(_, (due, _))| *due <= now) {
             if !may_share_memory(pid) {
                 *due = now + INSPECTION_INTERVAL;
-                *program = self.inspect(pid, rng, findings);
+                let was_python = program.as_ref().is_some_and(python::is_python);
+                *program = self.inspect(pid, findings);
+                if let Some(program) = program.as_ref().filter(|program| python::is_python(program)) {
+                    let interval_us = *python::INTERVALS_US.choose(rng).expect("the list is not empty");
+                    if python::set_switch_interval(program, interval_us) {
+                        findings.python_processes.insert(pid.as_raw());
+                    } else if was_python && program.is_current() {
+                        // The first time, the interpreter may still have been starting.
+                        findings.refusals.insert(python::NOT_FOUND.to_owned());
+                    }
+                }
             }
         }
         for &pid in pids {
@@ -108,23 +118,19 @@ impl<'a> Staller<'a> {
         }
     }
 
-    fn inspect(&self, pid: Pid, rng: &mut Pcg64Mcg, findings: &mut Findings) -> Option<Program> {
-        let program = match Program::inspect(pid, self.tables) {
-            Inspection::Program(program) => program,
-            Inspection::Ignored => return None,
+    fn inspect(&self, pid: Pid, findings: &mut Findings) -> Option<Program> {
+        match Program::inspect(pid, self.tables) {
+            Inspection::Program(program) => Some(program),
+            Inspection::Ignored => None,
             Inspection::Refused(reason) => {
                 // It may have breakpoints from before.
                 if self.programs.locked().extract_if(.., |program| program.pid == pid).count() > 0 {
                     self.tracer.interrupt();
                 }
                 findings.refusals.insert(reason);
-                return None;
+                None
             }
-        };
-        if python::set_switch_interval(&program, *python::INTERVALS_US.choose(rng)?) {
-            findings.python_processes.insert(pid.as_raw());
         }
-        Some(program)
     }
 }
 

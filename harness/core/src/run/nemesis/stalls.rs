@@ -38,24 +38,29 @@ struct Log {
     findings: Findings,
 }
 
-/// Ends the stalls, even after a panic.
-struct Ending<'a>(&'a Latch);
+/// Sets a latch at the end of a scope, even after a panic.
+struct SetOnDrop<'a>(&'a Latch);
 
 impl Run<'_> {
     /// Runs `faults`, and meanwhile stalls threads if the run asks for that.
     pub(in crate::run) fn with_stalls<T>(&self, cluster: &Cluster, faults: impl FnOnce() -> T) -> T {
         let Some(budget) = cluster.stall_budget() else { return faults() };
-        let over = Latch::new();
+        let (ready, over) = (Latch::new(), Latch::new());
         std::thread::scope(|scope| {
             scope.spawn(|| {
-                self.session.report_error(self.stall(cluster, budget, &over).context("stall threads"))
+                let _ready = SetOnDrop(&ready);
+                self.session
+                    .report_error(self.stall(cluster, budget, &ready, &over).context("stall threads"));
             });
-            let _ending = Ending(&over);
+            let _over = SetOnDrop(&over);
+            // Reading a large program takes seconds, which must not count as the run's time.
+            cluster.waits.during("the tables of the nodes' functions", || while !ready.wait(TICK) {});
             faults()
         })
     }
 
-    fn stall(&self, cluster: &Cluster, budget: &Budget, over: &Latch) -> anyhow::Result<()> {
+    /// Sets `ready` once the processes that run already have been inspected.
+    fn stall(&self, cluster: &Cluster, budget: &Budget, ready: &Latch, over: &Latch) -> anyhow::Result<()> {
         let path = self.session.dir.stalls();
         let file = File::create(&path).with_context(|| format!("create {}", path.display()))?;
         let (counts, total_ns, functions, findings) = Default::default();
@@ -75,6 +80,10 @@ impl Run<'_> {
             );
             let mut rng = generator(seed, Stream::Settings);
             let mut result = Ok(());
+            // This only notes the processes.
+            for (node, staller) in &stallers {
+                staller.update(&cluster.own_pids(*node), &mut rng, &mut log.findings);
+            }
             while result.is_ok() && !over.is_set() && !tracers.iter().any(|tracer| tracer.is_finished()) {
                 let _calm = self.wants_quiet().then(|| budget.calm());
                 budget.set_longest(self.longest_stall());
@@ -85,6 +94,7 @@ impl Run<'_> {
                 for reason in log.findings.refusals.difference(&said) {
                     self.session.screen.say(&format!("note: no stalls in {}", printable(reason)));
                 }
+                ready.set();
                 over.wait(TICK);
                 result = self.write_stalls(&stallers, &mut log);
             }
@@ -137,7 +147,7 @@ impl Run<'_> {
     }
 }
 
-impl Drop for Ending<'_> {
+impl Drop for SetOnDrop<'_> {
     fn drop(&mut self) {
         self.0.set();
     }
