@@ -372,6 +372,7 @@ impl Process {
 
     /// Waits until every thread has obeyed a SIGSTOP, and describes the evidence.
     pub(super) fn verify_stopped(&self) -> anyhow::Result<String> {
+        self.await_tracer();
         self.await_threads(Signal::SIGSTOP, Threads::are_paused).map(|threads| threads.to_string())
     }
 
@@ -518,6 +519,11 @@ impl Process {
     /// A thread that the tracer holds would not notice a SIGSTOP.
     fn interrupt_tracer(&self) {
         self.tracer.get().into_iter().for_each(|tracer| tracer.interrupt());
+    }
+
+    /// Removing breakpoints takes time, which must not count against the node.
+    fn await_tracer(&self) {
+        self.tracer.get().into_iter().for_each(|tracer| tracer.await_release());
     }
 
     fn await_threads(&self, signal: Signal, is_done: fn(Threads) -> bool) -> anyhow::Result<Threads> {

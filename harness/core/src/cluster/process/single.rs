@@ -44,6 +44,7 @@ impl Process {
         }
         life.current.halted = Some(Halted { index, pids: pids.clone(), is_killed });
         drop(life);
+        self.await_tracer();
         let is_done = |threads: &Option<Threads>| threads.is_none_or(|it| !is_killed && it.are_paused());
         let (_, has_obeyed) = proof::until(END_TIME_MAX, || proof::threads(pids.iter().copied()), is_done);
         ensure!(has_obeyed, "pid {root} did not obey {signal}");

@@ -297,9 +297,12 @@ impl<'a, 'b> Session<'a, 'b> {
     /// Forgets a thread once it is certain to report neither a breakpoint nor a child that has some. One that waits is
     /// not stopped for this, since it may be waiting for the next job of the tracer.
     fn release(&mut self, id: Pid) {
+        let Some(thread) = self.threads.get(&id) else { return };
         let is_harmless = match threads::activity(id) {
+            // Its process has no breakpoints yet. It may wait in `vfork` for a child that is paused.
+            _ if !thread.is_settled => true,
             Activity::Blocked => !threads::has_pending_trap(id),
-            Activity::Forking => self.threads.get(&id).is_some_and(|thread| thread.is_in_vfork),
+            Activity::Forking => thread.is_in_vfork,
             Activity::Running => false,
         };
         match tracee::status(Id::Pid(id), WaitPidFlag::WNOHANG) {

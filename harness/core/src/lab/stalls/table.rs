@@ -9,9 +9,8 @@ use std::io::{Read, Seek, SeekFrom};
 use std::sync::{Arc, Mutex, OnceLock};
 
 use anyhow::{Context, ensure};
-use object::read::elf::{ElfFile64, Sym};
-use object::read::{ReadCache, ReadCacheOps, StringTable};
-use object::{Architecture, LittleEndian, Object, ObjectSection, ObjectSymbol, SymbolKind};
+use object::read::{ReadCache, ReadCacheOps};
+use object::{Architecture, Object, ObjectSection, ObjectSymbol, SymbolKind};
 
 use super::{golang, names};
 use crate::threads::Lock;
@@ -53,7 +52,7 @@ pub(super) struct Function {
     pub(super) fingerprint: [u8; FINGERPRINT_BYTES],
 }
 
-type Elf<'a> = ElfFile64<'a, LittleEndian, &'a ReadCache<Source>>;
+type Elf<'a> = object::File<'a, &'a ReadCache<Source>>;
 
 /// Reads only the needed parts of a file, whose debugging information may be huge.
 struct Source(File);
@@ -103,11 +102,8 @@ impl Tables {
         let mut table = Table::default();
         let mut symbols = BTreeMap::new();
         let mut go_text = text.address();
-        let full = elf.symbols().zip(std::iter::repeat(strings(&elf, ".strtab")));
-        let exported = elf.dynamic_symbols().zip(std::iter::repeat(strings(&elf, ".dynstr")));
-        for (symbol, strings) in full.chain(exported) {
-            let name = symbol.elf_symbol().name(LittleEndian, strings).unwrap_or_default();
-            match str::from_utf8(name).unwrap_or_default() {
+        for symbol in elf.symbols().chain(elf.dynamic_symbols()) {
+            match symbol.name().unwrap_or_default() {
                 "__asan_init" | "__lsan_init" => table.has_leak_check = true,
                 _ if !symbol.is_definition() => {}
                 "_PyRuntime" => table.python_state = Some((offset_of(symbol.address()), symbol.size())),
@@ -161,12 +157,6 @@ impl Tables {
             false => !names::is_standard(name),
         }
     }
-}
-
-/// Reads a section of names at once. The cache would read each name on its own.
-fn strings<'a>(elf: &Elf<'a>, section: &str) -> StringTable<'a> {
-    let bytes = elf.section_by_name(section).and_then(|section| section.data().ok()).unwrap_or_default();
-    StringTable::new(bytes)
 }
 
 /// Returns the addresses in `.eh_frame_hdr`. After a header, it has two offsets from its own start for each function.

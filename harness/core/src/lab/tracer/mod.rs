@@ -25,6 +25,7 @@ pub(crate) struct Tracer {
     /// The urgent jobs that wait or run.
     urgent: AtomicUsize,
     is_interrupted: AtomicBool,
+    has_background_job: AtomicBool,
 }
 
 /// Returns whether a child has exited, and leaves it to be reaped. While any thread of the harness traces the child, a
@@ -45,6 +46,13 @@ impl Tracer {
         self.is_interrupted.store(true, Ordering::SeqCst);
     }
 
+    /// Waits until a background job that was interrupted has ended.
+    pub(crate) fn await_release(&self) {
+        while self.has_background_job.load(Ordering::SeqCst) && self.is_interrupted.load(Ordering::SeqCst) {
+            std::thread::sleep(10 * tracee::POLL_INTERVAL);
+        }
+    }
+
     /// Runs an urgent job, as soon as the background job has released its threads.
     pub(in crate::lab) fn run(&self, job: impl FnOnce() -> anyhow::Result<()> + Send) -> anyhow::Result<()> {
         self.urgent.fetch_add(1, Ordering::SeqCst);
@@ -59,7 +67,13 @@ impl Tracer {
         job: impl FnOnce() -> anyhow::Result<()> + Send,
     ) -> anyhow::Result<()> {
         self.is_interrupted.store(false, Ordering::SeqCst);
-        if self.is_wanted() { Ok(()) } else { self.take_turn(job) }
+        if self.is_wanted() {
+            return Ok(());
+        }
+        self.has_background_job.store(true, Ordering::SeqCst);
+        let result = self.take_turn(job);
+        self.has_background_job.store(false, Ordering::SeqCst);
+        result
     }
 
     pub(in crate::lab) fn is_wanted(&self) -> bool {
