@@ -35,7 +35,7 @@ pub(crate) struct Budget {
     calm: AtomicUsize,
 }
 
-/// No thread is held while this exists.
+/// No node is traced while this exists.
 pub(crate) struct Calm<'a>(&'a Budget);
 
 #[derive(Debug, Default)]

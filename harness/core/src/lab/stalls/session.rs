@@ -245,7 +245,8 @@ impl<'a, 'b> Session<'a, 'b> {
         let process = self.threads.get(&id).and_then(|thread| self.processes.get(&thread.process));
         let Some((process, address)) = process.zip(tracee::breakpoint_address(id)) else { return false };
         let Some((Module { table, .. }, index)) = process.program.function_at(address) else { return false };
-        process.program.set_one(&table, index, false);
+        // Other processes must be able to overtake this one, and a parent must not pass the breakpoint on to each child.
+        self.processes.values().for_each(|other| other.program.set_one(&table, index, false));
         tracee::jump(id, address);
         let since = Instant::now();
         let length = if self.is_ending { None } else { self.policy.hit(&table, index, since) };
@@ -253,8 +254,6 @@ impl<'a, 'b> Session<'a, 'b> {
             self.resume(id, None);
             return true;
         };
-        // Other processes must be able to overtake this one.
-        self.processes.values().for_each(|other| other.program.set_one(&table, index, false));
         tracee::collect(id, WaitPidFlag::WSTOPPED);
         let function = table.functions[index].name.clone();
         self.holds.insert(id, Held { thread: id.as_raw(), function, since, length });
@@ -269,8 +268,7 @@ impl<'a, 'b> Session<'a, 'b> {
     }
 
     fn end_holds(&mut self, now: Instant) {
-        let ends_all = self.is_ending || self.policy.budget.is_calm();
-        let due = self.holds.iter().filter(|(_, held)| ends_all || now >= held.since + held.length);
+        let due = self.holds.iter().filter(|(_, held)| self.is_ending || now >= held.since + held.length);
         for id in Vec::from_iter(due.map(|(id, _)| *id)) {
             self.log_hold(id);
             self.resume(id, None);

@@ -54,12 +54,14 @@ impl<'a> Staller<'a> {
     pub(crate) fn trace(&self, rng: Pcg64Mcg) -> anyhow::Result<()> {
         let mut policy = Policy::new(self.budget, self.tables.is_aimed(), rng);
         let is_stopped = || self.is_stopped.load(Ordering::SeqCst);
+        // Even breakpoints without stalls slow a node down, so a calm cluster is not traced at all.
+        let must_end = || is_stopped() || self.budget.is_calm() || self.tracer.is_wanted();
         while !is_stopped() {
             let mut ending = Duration::ZERO;
-            if !self.programs.locked().is_empty() {
+            if !self.budget.is_calm() && !self.programs.locked().is_empty() {
                 self.tracer.run_in_background(|| {
                     let mut session = Session::new(&mut policy, &self.log);
-                    session.run(&self.programs, &|| is_stopped() || self.tracer.is_wanted());
+                    session.run(&self.programs, &must_end);
                     let since = Instant::now();
                     session.end().map(|()| ending = since.elapsed())
                 })?;
