@@ -44,7 +44,8 @@ pub fn brief(summary: &Summary) -> String {
     }
     if let Some(stalls) = run.coverage.as_ref().and_then(|coverage| coverage.stalls.as_ref()) {
         let others = if verified + skipped > 0 { format!("; {kinds_text}") } else { String::new() };
-        kinds_text = format!("{} stalls{others}", stalls.count);
+        let noun = if stalls.count == 1 { "stall" } else { "stalls" };
+        kinds_text = format!("{} {noun}{others}", stalls.count);
     }
     let (p50, p99) = (summary.latency_ms.p50, summary.latency_ms.p99);
     let operations = format!(

@@ -109,7 +109,7 @@ impl Tables {
                 "_PyRuntime" => table.python_state = Some((offset_of(symbol.address()), symbol.size())),
                 "runtime.text" => go_text = symbol.address(),
                 name if symbol.kind() == SymbolKind::Text && !name.is_empty() => {
-                    _ = symbols.insert(symbol.address(), name)
+                    symbols.insert(symbol.address(), name);
                 }
                 _ => {}
             }
