@@ -26,5 +26,7 @@ int main(void) {
     fflush(stdout);
     // Two sightings in a row, so that chance alone does not suffice.
     for (int sightings = 0; sightings < 2; usleep(200)) sightings = total == 100 ? 0 : sightings + 1;
+    // The tracer may not have seen the breakpoint yet, and could then not log it.
+    while (total != 100) usleep(200);
     _exit(42);
 }
