@@ -139,7 +139,9 @@ fn weak_rows(run: &RunResult) -> Vec<(&'static str, String)> {
 pub(super) fn speed_advice(run: &RunResult) -> Vec<String> {
     let Coverage { speed, suggested_speed, weak, .. } = run.coverage.clone().unwrap_or_default();
     let speed = speed.unwrap_or_default();
-    let is_open = speed.replay.is_some_and(|replay| replay.result != Recurrence::Recurred);
+    // After a partial replay, a row has the same command.
+    let is_open =
+        speed.replay.is_some_and(|replay| replay.result != Recurrence::Recurred && !replay.is_partial());
     let advice = [
         suggested_speed
             .map(|factor| format!("try --speed {factor}: the run spent its time waiting for timers")),
