@@ -22,6 +22,8 @@ const STORE: &[(&str, f64, &str)] = &[
 ];
 const STALLS: &str = "--faults=all,stalls";
 const OUTAGES: &str = "--nemesis=long-outage";
+/// The second episode measures the failover time, which sets the length of the stalls.
+const SNAPSHOTS: &str = "--nemesis=lagging-follower,depose-leader";
 const NETWORK: &str = "network";
 const FAULT_MIXES: [(&str, &[&str]); 2] =
     [(NETWORK, &["partition", "packets", "pause"]), ("storage", &["kill", "power", "disk"])];
@@ -74,6 +76,12 @@ pub(crate) fn for_system(system: &SystemSummary, fails_over: bool) -> Config {
     profiles.push(optional("swarm", 1.0, "--faults=swarm"));
     if system.faults.iter().any(|kind| kind == "pause") {
         profiles.push(optional("stalls", 2.0, STALLS));
+    }
+    // In other runs, a node installs a snapshot for a few moments, and few faults or stalls fall into those.
+    let has = |wanted: &str| system.faults.iter().any(|kind| kind == wanted);
+    if system.installs_snapshots && has_leader && has("kill") {
+        let stalls = if has("pause") { STALLS } else { "" };
+        profiles.push(optional("snapshots", 4.0, &format!("{SNAPSHOTS} {stalls}")));
     }
     // Faults keep the rate low, and at a low rate few operations overlap.
     profiles.push(optional("contention", 2.0, "--faults=none --rate=5000"));

@@ -135,6 +135,8 @@ pub struct SystemSummary {
     pub vary_fast: BTreeMap<String, Vec<String>>,
     pub actions: Vec<String>,
     pub states: Vec<String>,
+    /// Whether its log shows that a node has installed a snapshot.
+    pub installs_snapshots: bool,
     /// Each parameter's value, or its choices with the current one first.
     pub parameters: toml::Table,
     /// One line for each role, with its nodes.
@@ -213,6 +215,7 @@ impl ExternalSystem {
             vary: texts(&file.vary),
             vary_fast: texts(&file.vary_fast),
             actions: file.actions.keys().cloned().collect(),
+            installs_snapshots: file.snapshot_installed.is_some(),
             states: file.states.keys().cloned().collect(),
             parameters: file.parameters.iter().map(|(name, it)| (name.clone(), it.declaration())).collect(),
             roles: self
