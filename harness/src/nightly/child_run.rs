@@ -85,6 +85,13 @@ impl ChildRun {
         self.speed().is_some_and(|speed| speed.too_high.is_some())
     }
 
+    /// Returns why a run that passed could stall none of the system's programs, if that is so.
+    pub(super) fn stall_obstacle(&self) -> Option<String> {
+        let stalls = self.coverage()?.stalls.as_ref().filter(|_| self.code == 0)?;
+        let reason = stalls.refused.first().filter(|_| stalls.count == 0 && stalls.python_processes == 0)?;
+        Some(format!("no stalls in {reason}"))
+    }
+
     /// Returns whether the run went as it does on a machine that is too slow for it.
     pub(super) fn looks_starved(&self) -> bool {
         let mut weak = self.coverage().into_iter().flat_map(|coverage| &coverage.weak);

@@ -20,7 +20,7 @@ const STORE: &[(&str, f64, &str)] = &[
     ("swarm", 1.0, "--faults=swarm"),
     ("stalls", 2.0, STALLS),
 ];
-const STALLS: &str = "--faults=all,stalls";
+pub(super) const STALLS: &str = "--faults=all,stalls";
 const OUTAGES: &str = "--nemesis=long-outage";
 /// The second episode measures the failover time, which sets the length of the stalls.
 const SNAPSHOTS: &str = "--nemesis=lagging-follower,depose-leader";

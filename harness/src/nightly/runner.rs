@@ -582,6 +582,12 @@ impl Runner<'_> {
                 } else if optional.is_some_and(|it| is_refused || (has_not_started && it.has_flag("--speed")))
                 {
                     self.skip(job, profile, outcome.message());
+                } else if let Some(reason) = outcome.stall_obstacle().filter(|_| optional.is_some()) {
+                    // Each further run with stalls would be weak too.
+                    match self.scheduler.give_up_stalls(profile) {
+                        true => self.log(&job.task, &format!("not counted: {reason}")),
+                        false => self.skip(job, profile, reason),
+                    }
                 } else if let Some(speed) = speed.filter(|_| outcome.code == 0 && outcome.looks_starved()) {
                     // The night's own choice must not make the profile weak, which gets another run instead.
                     self.log(&job.task, &format!("not counted, because it was weak at speed {speed}"));

@@ -18,7 +18,7 @@ use rand::seq::SliceRandom;
 
 use super::child_run::scenario_situation;
 use super::config::{Profile, Settings, Time};
-use super::profiles::DEFAULT;
+use super::profiles::{DEFAULT, STALLS};
 use super::record::{ProfileStats, Recipe, Record};
 use crate::plan::Options;
 use crate::rng::{Stream, generator};
@@ -156,6 +156,15 @@ impl Scheduler {
                 *arg = format!("--speed={}", (speed / 2).max(1));
             }
         }
+    }
+
+    /// Lets a profile go on without stalls, unless they are all that it has. Returns whether it does.
+    pub(super) fn give_up_stalls(&mut self, profile: &str) -> bool {
+        let entry = self.entries.iter_mut().find(|entry| entry.profile.name == profile);
+        let Some(args) = entry.map(|entry| &mut entry.profile.args).filter(|args| args.len() > 1) else {
+            return false;
+        };
+        args.extract_if(.., |arg| arg == STALLS).count() > 0
     }
 
     /// Notes the lengths of the episodes of a run that passed.
@@ -352,6 +361,20 @@ mod tests {
             scheduler.note_costs(5_000, fitting_ms);
             assert_eq!(scheduler.draw(&record, u64::MAX, |_| 0).unwrap().time_ms, expected);
         }
+    }
+
+    #[test]
+    fn a_profile_gives_up_stalls_only_if_it_has_another_purpose() {
+        let mut record = Record::default();
+        record.settings.run_ms = 10_000;
+        record.settings.config.profiles = vec![
+            required("snapshots", 1.0, vec!["--nemesis=lagging-follower".into(), STALLS.into()]),
+            required("stalls", 0.000_001, vec![STALLS.into()]),
+        ];
+        let mut scheduler = Scheduler::new(&[], &mut record);
+        assert!(scheduler.give_up_stalls("snapshots") && !scheduler.give_up_stalls("stalls"));
+        let args = scheduler.draw(&record, u64::MAX, |_| 0).unwrap().recipe.args;
+        assert!(args[0] == "--nemesis=lagging-follower" && !args.contains(&STALLS.to_owned()), "{args:?}");
     }
 
     #[test]
