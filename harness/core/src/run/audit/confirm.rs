@@ -269,7 +269,12 @@ impl Run<'_> {
             ProblemKind::Crash => (ProblemKind::Crash, "a node cannot restart", &last),
             kind => (kind, "the cluster does not serve again", &last),
         };
-        let problem = Problem::new(kind, format!("{effect} {headline} (see {DIR}/)"));
+        let mut problem = Problem::new(kind, format!("{effect} {headline} (see {DIR}/)"));
+        // Different bugs can keep a node from restarting, and a known one must not hide the others.
+        if let (ProblemKind::Crash, Some((_, symptom))) = (kind, found.signature.split_once(": ")) {
+            problem.aliases.push(problem.signature.clone());
+            problem = problem.with_symptom(&format!("{effect} {headline}: {symptom}"));
+        }
         let problem = Problem { node: found.node, at_ns: Some(state.time_ns), ..problem };
         session.report(problem.quoting(&format!("{evidence}\n{last}")));
         let (action, reason) = ("durability audit".to_owned(), format!("{effect} {headline}"));
