@@ -22,7 +22,7 @@ mod record;
 mod recovery;
 #[expect(missing_docs, reason = "exported only by `internal`")]
 pub(crate) mod session;
-pub(crate) mod states;
+mod states;
 pub(crate) mod transport;
 
 #[doc(hidden)]

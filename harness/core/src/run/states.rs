@@ -6,17 +6,10 @@ use super::Run;
 use crate::artifacts::{StateCount, spans};
 use crate::plan::{FaultKind, PlannedFault, Variation};
 use crate::threads::Lock;
+use crate::verdict::weak::ExpectedStates;
 
 /// The recovery from a fault belongs to it. Outside an episode, it is taken to last this long.
 const RECOVERY_NS: u64 = 1_000_000_000;
-
-/// The states that a run is weak without.
-#[derive(Default)]
-pub(crate) struct ExpectedStates {
-    pub(crate) names: Vec<String>,
-    /// Whether a follower should have installed a snapshot.
-    pub(crate) installation: bool,
-}
 
 impl Run<'_> {
     /// Adds the counts to the coverage. The nodes must have stopped.

@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use super::Concluded;
 use crate::artifacts::{Coverage, Event, Operations, Summary, Weakness};
 use crate::plan::{FaultKind, Options, PlannedFault, Role, Settings, TIME_MS_MAX, Victims, seconds};
-use crate::run::states::ExpectedStates;
 use crate::system::NodeRole;
 use crate::system::external::commands::Kind;
 
@@ -28,6 +27,14 @@ pub struct Expected {
     pub(crate) is_time_auto: bool,
     /// Whether a weak run fails.
     pub(crate) is_required: bool,
+}
+
+/// The states that a run is weak without.
+#[derive(Default)]
+pub(crate) struct ExpectedStates {
+    pub(crate) names: Vec<String>,
+    /// Whether a follower should have installed a snapshot.
+    pub(crate) installation: bool,
 }
 
 pub(crate) fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Concluded) -> Vec<Weakness> {
