@@ -153,11 +153,14 @@ fn a_fixed_primary_is_no_failover_and_the_verdict_says_so() {
 #[test]
 fn a_short_run_names_the_kinds_that_it_never_injected_and_keeps_the_given_failover_time() {
     let example = Example::new();
+    let flags = "run --nodes 3 --faults kill,pause,partition --time 1s --failover 20s --first partition";
+    // The plan of a seed depends on whether the machine can watch files.
+    let opens_with_a_long_wait = |run: &String| {
+        example.json(&format!("{run} --dry-run"), 0)["faults"][0]["fault"]["name"] == "depose-leader"
+    };
     let run =
-        "run --nodes 3 --faults kill,pause,partition --time 1s --failover 20s --first partition --seed 1";
-    let plan = example.json(&format!("{run} --dry-run"), 0);
-    assert_eq!(plan["faults"][0]["fault"]["name"], "depose-leader", "this seed must open with a long wait");
-    let summary = example.json(run, 0);
+        (1..=30).map(|seed| format!("{flags} --seed {seed}")).find(opens_with_a_long_wait).expect("a seed");
+    let summary = example.json(&run, 0);
     assert!(weak_kinds(&summary).contains(&"missing-faults"), "{summary}");
     assert!(summary["clients_ms"].as_u64() < Some(10_000), "the deadline ends a wait of 20 s: {summary}");
     assert!(example.read("ordeal-runs/latest/schedule").contains("set failover 20000ms"));
