@@ -1,4 +1,4 @@
-//! What function stalls need of a cluster: each node's tracer and processes, and calm while a fault is verified.
+//! Gives function stalls each node's tracer and processes, and suspends them while a fault is verified.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;

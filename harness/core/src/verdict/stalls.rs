@@ -1,4 +1,4 @@
-//! What function stalls add to a verdict: the suspects of a failure, and a weakness if they had no effect.
+//! Selects the stalls that may have caused a failure, and reports a weakness if stalls had no effect.
 
 use super::weak::weakness;
 use crate::artifacts::{Coverage, Stall, Weakness};

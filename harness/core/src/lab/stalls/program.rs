@@ -40,7 +40,7 @@ pub(super) struct Module {
     start: u64,
 }
 
-/// What a process turns out to be.
+/// The result of inspecting a process.
 pub(super) enum Inspection {
     Program(Program),
     /// It is of no interest, or has exited.

@@ -35,7 +35,7 @@ pub(crate) struct Staller<'a> {
     is_stopped: AtomicBool,
 }
 
-/// What the inspection of processes has shown.
+/// The results of inspecting a node's processes.
 #[derive(Default)]
 pub(crate) struct Findings {
     /// The CPython processes whose switch interval was changed.

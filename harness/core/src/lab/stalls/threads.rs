@@ -1,4 +1,4 @@
-//! What `/proc` shows of the threads of a process, without stopping them.
+//! Reads the state of a process's threads from `/proc`, without stopping them.
 
 use std::fs;
 

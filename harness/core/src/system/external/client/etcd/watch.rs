@@ -35,7 +35,7 @@ struct Stream {
     position: i64,
 }
 
-/// What follows the events of one `watch`.
+/// The message that ends the events of one `watch`.
 enum End {
     /// Nothing more has arrived yet.
     Idle,
