@@ -35,7 +35,7 @@ struct Stream {
     position: i64,
 }
 
-/// The message that ends the events of one `watch`.
+/// The reason why one `watch` returns no further events.
 enum End {
     /// Nothing more has arrived yet.
     Idle,
