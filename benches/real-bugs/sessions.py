@@ -32,15 +32,31 @@ def run(command: list[str], cwd: Path, env: Mapping[str, str], log: IO[str]) -> 
 
 @contextmanager
 def supervised() -> Iterator[None]:
-    """Stops the running tests when the block ends, also by a signal."""
+    """Stops the running tests when the block ends, or when a signal arrives."""
     for number in (signal.SIGHUP, signal.SIGTERM):
         signal.signal(number, signal.default_int_handler)
+    # A handler runs in the main thread, which sleeps on if the signal reaches another thread or comes just before a wait.
+    reader, writer = os.pipe()
+    os.set_blocking(writer, False)
+    signal.set_wakeup_fd(writer)
+    watcher = threading.Thread(target=stop_when_readable, args=[reader])
+    watcher.start()
     try:
         yield
     finally:
+        signal.set_wakeup_fd(-1)
+        os.close(writer)
+        watcher.join()
+
+
+def stop_when_readable(descriptor: int) -> None:
+    with open(descriptor, "rb", buffering=0) as pipe:
+        pipe.read(1)
         with LOCK:
             STOPPED.set()
             for pid in RUNNING:
                 with suppress(ProcessLookupError):
                     # A job in the background inherits that SIGINT is ignored.
                     os.killpg(pid, signal.SIGTERM)
+        # A later signal must still find a reader.
+        pipe.read()

@@ -1,7 +1,6 @@
 """Runs the benchmark's trials with the real binary on a small script, and checks the shipped rows and reports."""
 
 import re
-import signal
 import subprocess
 import sys
 from collections import Counter
@@ -46,18 +45,23 @@ def test_a_test_that_cannot_start_has_no_result(work):
         saves("sync --no-such-flag", seconds=1).run(work)
 
 
-def test_a_signal_to_the_runner_reaches_the_sessions_of_its_trials():
-    script = """
-import os, sessions, sys
+@pytest.mark.parametrize("thread", ["threading.main_thread()", "threading.current_thread()"])
+def test_a_signal_to_any_thread_of_the_runner_reaches_the_sessions_of_its_trials(thread):
+    script = f"""
+import os, sessions, signal, sys, threading
 from concurrent.futures import ThreadPoolExecutor
 child = "trap 'echo down >&2; exit' TERM; echo up >&2; for _ in $(seq 300); do sleep 0.1; done"
+def send():
+    input()
+    signal.pthread_kill({thread}.ident, signal.SIGTERM)
 with ThreadPoolExecutor() as pool, sessions.supervised():
+    pool.submit(send)
     pool.submit(sessions.run, ["sh", "-c", child], ".", os.environ, sys.stdout).result()
 """
-    with subprocess.Popen([sys.executable, "-c", script], cwd=HERE, stdout=subprocess.PIPE, text=True) as runner:
+    pipes = {"stdin": subprocess.PIPE, "stdout": subprocess.PIPE}
+    with subprocess.Popen([sys.executable, "-c", script], cwd=HERE, text=True, **pipes) as runner:
         assert runner.stdout.readline() == "up\n"
-        runner.send_signal(signal.SIGTERM)
-        assert "down\n" in runner.communicate(timeout=60)[0]
+        assert "down\n" in runner.communicate("\n", timeout=60)[0]
 
 
 def test_a_result_is_kept_until_its_trial_changes(tmp_path):
