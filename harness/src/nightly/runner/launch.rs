@@ -1,0 +1,174 @@
+//! Chooses the next task, and starts its process.
+//!
+//! A free job takes the first of: a follow-up (the canary, a retry, a replay), a stored failure, a group to
+//! shrink, a new run.
+
+use std::collections::BTreeMap;
+use std::fs;
+
+use super::job::{Job, Purpose, Task};
+use super::{Runner, STORED};
+use crate::exit::Cause;
+use crate::nightly::config::{Time, flag_name, has_own_speed};
+use crate::nightly::record::{Example, Recipe, Record, State};
+use crate::nightly::report::duration;
+use crate::nightly::retention;
+use crate::nightly::scheduler::Draw;
+use crate::nightly::store::{MEMORY, WORK, at};
+use crate::nightly::triage::{self, RATE_REPLAYS, Stored};
+use crate::plan::TIME_MS_MIN;
+use crate::run::child::{self, Process, SKIP_REPLAY_VARIABLE};
+
+/// A run with one of these flags decides itself how long it restarts crash states.
+const OWN_AUDIT: [&str; 3] = ["--audit-time", "--schedule", "--scenario"];
+const CANARY_ATTEMPTS: u32 = 3;
+
+impl Runner<'_> {
+    pub(super) fn next_task(&mut self) -> Option<Task> {
+        let urgent =
+            self.follow_ups.pop_front().or_else(|| self.next_stored()).or_else(|| self.next_triage());
+        urgent.or_else(|| {
+            let running_ms = |profile: &str| {
+                self.jobs.iter().filter(|job| job.task.label() == profile).map(|job| job.task.time_ms).sum()
+            };
+            let left_ms = self.left_ms();
+            let Draw { profile, mut recipe, time_ms } =
+                self.scheduler.draw(self.records.last()?, left_ms, running_ms)?;
+            let Record { usage, job_ms, triage_ms, .. } = self.tonight();
+            let has_own_audit = recipe.args.iter().any(|arg| OWN_AUDIT.contains(&flag_name(arg)));
+            if usage.has_overspent_on_audits(job_ms.saturating_sub(*triage_ms)) && !has_own_audit {
+                recipe.args.push("--audit-time=0s".to_owned());
+            }
+            let speed =
+                Some(self.speed.factor()).filter(|speed| *speed > 1 && gains_from_speed(&recipe.args));
+            Some(Task { purpose: Purpose::Explore { profile, speed, retry_of: None }, recipe, time_ms })
+        })
+    }
+
+    pub(super) fn queue_canary(&mut self) {
+        let (mut args, canary) = (self.settings.config.canary().to_vec(), &self.tonight().canary);
+        if args.is_empty() || canary.caught {
+            return;
+        }
+        if canary.attempts < CANARY_ATTEMPTS {
+            let time_ms = (self.settings.run_ms << canary.attempts).min(self.left_ms() / 3).max(TIME_MS_MIN);
+            if args.iter().all(|arg| flag_name(arg) != "--time") {
+                args.push(format!("--time={}", Time(time_ms)));
+            }
+            let recipe = Recipe { args: self.settings.config.with_speed(args), schedule: None };
+            self.follow_ups.push_front(Task { purpose: Purpose::Canary, recipe, time_ms });
+        } else if self.settings.fail_fast {
+            self.final_state.get_or_insert(State::Finished);
+        }
+    }
+
+    /// Stored failures get up to a quarter of the budget.
+    fn next_stored(&mut self) -> Option<Task> {
+        let spent_ms = self.tonight().profiles.get(STORED).map_or(0, |stats| stats.counts.time_ms);
+        while spent_ms < self.settings.budget_ms * self.settings.jobs / 4 {
+            let Stored { signature, code, recipe, time_ms } = self.stored.pop_front()?;
+            if self.tonight().replays.get(&signature).is_none_or(|rate| rate.failed == 0) {
+                let time_ms = time_ms.max(recipe.time_ms());
+                return Some(Task { purpose: Purpose::Stored { signature, code }, recipe, time_ms });
+            }
+        }
+        None
+    }
+
+    fn next_triage(&mut self) -> Option<Task> {
+        let (tonight, past) = self.records.split_last()?;
+        let active = BTreeMap::from_iter(self.jobs.iter().filter_map(|job| match &job.task.purpose {
+            Purpose::Shrink { signature, until_ms, .. } | Purpose::Replay { signature, until_ms } => {
+                Some((signature, until_ms.saturating_sub(job.started_ms)))
+            }
+            _ => None,
+        }));
+        let allowed_ms = triage::allowance_ms(tonight, active.values().sum()).min(self.left_ms());
+        let (signature, group) = triage::pending(past, tonight).into_iter().find(|(signature, group)| {
+            !active.contains_key(signature) && group.examples[0].time_ms < allowed_ms
+        })?;
+        let (signature, until_ms) = (signature.clone(), self.now_ms() + allowed_ms);
+        let Example { id, recipe, time_ms, .. } = group.examples[0].clone();
+        // `shrink` needs several replays before it finds anything.
+        if recipe.schedule.is_some() && allowed_ms >= 8 * time_ms {
+            let time_ms = allowed_ms - (allowed_ms / 5).min(RATE_REPLAYS * time_ms);
+            return Some(Task {
+                purpose: Purpose::Shrink { signature, example: id, until_ms },
+                recipe,
+                time_ms,
+            });
+        }
+        self.tonight_mut().groups.get_mut(&signature)?.set_shrunk(recipe, None);
+        self.next_replay(&signature, until_ms)
+    }
+
+    pub(super) fn next_replay(&self, signature: &str, until_ms: u64) -> Option<Task> {
+        let group = self.tonight().groups.get(signature)?;
+        let triage = group.triage.as_ref()?;
+        (triage.rate.runs < RATE_REPLAYS && self.now_ms() < until_ms).then(|| Task {
+            purpose: Purpose::Replay { signature: signature.to_owned(), until_ms },
+            recipe: triage.recipe.clone(),
+            time_ms: group.examples[0].time_ms.max(triage.recipe.time_ms()),
+        })
+    }
+
+    pub(super) fn launch(&mut self, task: Task) -> anyhow::Result<()> {
+        self.store.check_space()?;
+        self.tonight_mut().launched += 1;
+        self.store.save(self.tonight())?;
+        let id = format!("{}-{}", self.tonight().id, self.tonight().launched);
+        let dir = std::path::absolute(self.store.dir.join(WORK).join(&id))?;
+        fs::create_dir(&dir).map_err(at(&dir))?;
+        let mut command;
+        if let Purpose::Shrink { signature, example, .. } = &task.purpose {
+            self.log(&task, &format!("for up to {}", duration(task.time_ms)));
+            // A quicker failure may replace the example meanwhile, so `shrink` works on a copy.
+            retention::copy(&self.store.failure(example), &dir, |path| !retention::is_bulky(path))
+                .map_err(at(&dir))?;
+            command = child::command("shrink");
+            command.arg(&dir).arg("--jobs=1").arg(format!("--budget={}", Time(task.time_ms)));
+            command.args(task.recipe.args.iter().filter(|arg| arg.starts_with("--net=")));
+            // By itself, `shrink` looks for the run's most serious problem, and takes any crash for the same one.
+            let group = &self.tonight().groups[signature];
+            if group.code == Cause::Cluster.code() || group.examples[0].is_secondary {
+                command.arg(format!("--signature={signature}"));
+            }
+        } else {
+            command = child::command("run");
+            command.arg("--json").args(&self.settings.target).args(&task.recipe_as_run().args);
+            if matches!(task.purpose, Purpose::Explore { .. } | Purpose::Stored { .. }) {
+                command.env(SKIP_REPLAY_VARIABLE, self.tonight().replayed_at_speed_1().join("\n"));
+            }
+            if let Some(schedule) = &task.recipe.schedule {
+                let path = dir.join("schedule");
+                fs::write(&path, schedule).map_err(at(&path))?;
+                command.arg("--schedule").arg(path);
+            } else if matches!(task.purpose, Purpose::Explore { .. })
+                && !task
+                    .recipe
+                    .args
+                    .iter()
+                    .any(|arg| arg.starts_with("--scenario") || arg.starts_with("--memory"))
+            {
+                command.arg("--memory").arg(std::path::absolute(self.store.dir.join(MEMORY))?);
+            }
+        }
+        let process = Process::spawn(command, &dir, &dir)?;
+        self.jobs.push(Job {
+            id,
+            task,
+            process,
+            started_ms: self.now_ms(),
+            terminated_ms: None,
+            killed: None,
+        });
+        Ok(())
+    }
+}
+
+/// Whether a run may get a speed that the night chose. One without faults waits for no timeouts.
+fn gains_from_speed(args: &[String]) -> bool {
+    let is_calm = args.iter().any(|arg| arg == "--faults=none")
+        || args.windows(2).any(|pair| pair == ["--faults", "none"]);
+    !has_own_speed(args) && !is_calm && args.iter().all(|arg| flag_name(arg) != "--require-ops")
+}

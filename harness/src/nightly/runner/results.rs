@@ -1,0 +1,307 @@
+//! Records the result of a job that has ended, and queues what follows from it.
+
+use std::collections::BTreeMap;
+use std::fs;
+use std::process::ExitStatus;
+use std::time::Duration;
+
+use nix::sys::resource::UsageWho;
+
+use super::job::{Job, Purpose, Task};
+use super::{Runner, STORED};
+use crate::exit::Cause;
+use crate::nightly::child_run::ChildRun;
+use crate::nightly::record::{self, Example, Recipe, State, group_id, is_bug, is_inconclusive};
+use crate::nightly::retention;
+use crate::nightly::store::at;
+use crate::run::child::{self, STDERR, cpu_time};
+
+/// A profile is given up after this many set-up errors in a row.
+const ERRORS_MAX: u32 = 6;
+
+impl Runner<'_> {
+    /// Counts the processor time of the job that has just been reaped.
+    pub(super) fn count_cpu_time(&mut self, job: &Job) {
+        let before = std::mem::replace(&mut self.children_cpu_time, cpu_time(UsageWho::RUSAGE_CHILDREN));
+        let used = self.children_cpu_time.saturating_sub(before);
+        self.load.note_job(used, Duration::from_millis(self.now_ms() - job.started_ms));
+        if let Some(own) = child::read_own_cpu_time(&job.process.dir).filter(|_| !job.task.is_triage()) {
+            let before = std::mem::replace(&mut self.own_cpu_time, cpu_time(UsageWho::RUSAGE_SELF));
+            let night = self.own_cpu_time.saturating_sub(before);
+            self.tonight_mut().usage.add_cpu_time(used + night, own + night);
+        }
+    }
+
+    fn count_real_time(&mut self, job: &Job, outcome: &ChildRun) {
+        let settled_ms = self.jobs.iter().map(|job| job.started_ms).min().unwrap_or(self.now_ms());
+        let usage = &mut self.records.last_mut().expect("tonight has a record").usage;
+        self.fault_times.add(outcome.faults_ms(job.started_ms), settled_ms, usage);
+        usage.audit_ms += outcome.audit_ms();
+    }
+
+    /// Adapts the speed and the jobs to a run of a profile or of the canary.
+    fn adapt_to(&mut self, job: &Job, outcome: &ChildRun) {
+        if outcome.looks_starved() {
+            let jobs = self.load.back_off(self.now_ms(), self.settings.jobs);
+            self.set_jobs(jobs);
+        }
+        let before = self.speed.factor();
+        let reason = match job.task.chosen_speed() {
+            // At speed 1, a missed deadline is a finding. A faster night could hide the next one too.
+            Some(_) if outcome.has_unconfirmed_deadline() => {
+                self.speed.give_up();
+                "a missed deadline is certain only in real time"
+            }
+            Some(_) if outcome.has_not_started() => {
+                self.speed.give_up();
+                "a faster run did not start"
+            }
+            Some(speed) if outcome.looks_starved() => {
+                self.speed.back_off(speed);
+                "the machine did not keep up"
+            }
+            None if outcome.looks_starved() => return,
+            _ => {
+                self.speed.note_run(outcome.speed_factor(), outcome.failover_ms());
+                "failovers are slow"
+            }
+        };
+        if self.speed.factor() != before {
+            self.say(&format!("speed {}, because {reason}", self.speed.factor()));
+        }
+    }
+
+    pub(super) fn finish(&mut self, job: &Job, status: ExitStatus) -> anyhow::Result<()> {
+        if let Purpose::Shrink { signature, until_ms, .. } = &job.task.purpose {
+            self.finish_shrink(job, signature, *until_ms);
+            return Ok(());
+        }
+        let (dir, time_ms) = (&job.process.dir, self.now_ms() - job.started_ms);
+        let mut outcome = ChildRun::read(dir, status);
+        if let Some(reason) = job.killed.as_ref().filter(|_| outcome.result.is_none()) {
+            outcome = ChildRun::error(dir, Cause::SetUp, reason);
+        }
+        match job.task.purpose {
+            Purpose::Replay { .. } => self.tonight_mut().triage_ms += time_ms,
+            _ => self.tonight_mut().load_ms += outcome.load_ms(),
+        }
+        if matches!(job.task.purpose, Purpose::Explore { .. } | Purpose::Stored { .. }) {
+            self.count_real_time(job, &outcome);
+        }
+        let is_cut_off = job.terminated_ms.is_some() && job.killed.is_none() && outcome.result.is_none();
+        if is_cut_off || outcome.code == Cause::Interrupted.code() {
+            return Ok(());
+        }
+        if ![0, Cause::NotLinearizable.code()].contains(&outcome.code) {
+            // Nodes that crash because our disk is full are not a finding.
+            self.store.check_space()?;
+        }
+        let is_refused =
+            [Cause::Usage, Cause::BadInput].iter().any(|cause| status.code() == Some(cause.code().into()));
+        match &job.task.purpose {
+            Purpose::Canary => {
+                self.adapt_to(job, &outcome);
+                self.finish_canary(job, &outcome)?;
+            }
+            Purpose::Explore { profile, speed, retry_of } => {
+                let profiles = &self.settings.config.profiles;
+                let optional = profiles.iter().find(|other| other.name == *profile && other.optional);
+                // Only a start shows whether the programs can run at another speed.
+                let has_not_started = outcome.has_not_started();
+                if let Some(speed) = speed.filter(|_| has_not_started && job.killed.is_none()) {
+                    self.log(&job.task, &format!("did not start at speed {speed}: {}", outcome.message()));
+                    // An optional profile may be refused at any speed.
+                    if !is_refused || optional.is_none() {
+                        self.adapt_to(job, &outcome);
+                    }
+                    let purpose = Purpose::Explore { profile: profile.clone(), speed: None, retry_of: None };
+                    self.follow_ups.push_back(Task { purpose, ..job.task.clone() });
+                } else if optional.is_some_and(|it| is_refused || (has_not_started && it.has_flag("--speed")))
+                {
+                    self.skip(job, profile, outcome.message());
+                } else if let Some(reason) = outcome.stall_obstacle().filter(|_| optional.is_some()) {
+                    // Each further run with stalls would be weak too.
+                    match self.scheduler.give_up_stalls(profile) {
+                        true => self.log(&job.task, &format!("not counted: {reason}")),
+                        false => self.skip(job, profile, reason),
+                    }
+                } else if let Some(speed) = speed.filter(|_| outcome.code == 0 && outcome.looks_starved()) {
+                    // The night's own choice must not make the profile weak, which gets another run instead.
+                    self.log(&job.task, &format!("not counted, because it was weak at speed {speed}"));
+                    self.adapt_to(job, &outcome);
+                } else {
+                    self.tonight_mut().chosen_speed = self.tonight().chosen_speed.max(*speed);
+                    self.adapt_to(job, &outcome);
+                    self.finish_run(job, profile, retry_of.as_deref(), &outcome)?;
+                }
+            }
+            // A schedule that this machine or version cannot run would otherwise fail every later night.
+            Purpose::Stored { .. } if is_refused => {
+                self.log(&job.task, &format!("not replayed: {}", outcome.message()));
+            }
+            Purpose::Stored { signature, code } => {
+                if !is_inconclusive(outcome.code) {
+                    let replays = self.tonight_mut().replays.entry(signature.clone()).or_default();
+                    replays.note(outcome.reproduces(signature, *code));
+                }
+                self.finish_run(job, STORED, None, &outcome)?;
+            }
+            Purpose::Replay { signature, until_ms } => {
+                self.finish_replay(job, signature, *until_ms, &outcome);
+            }
+            Purpose::Shrink { .. } => unreachable!("handled above"),
+        }
+        Ok(())
+    }
+
+    fn finish_canary(&mut self, job: &Job, outcome: &ChildRun) -> anyhow::Result<()> {
+        let caught = outcome.code == Cause::NotLinearizable.code();
+        let error = (!caught && outcome.code != 0).then(|| outcome.message());
+        let text = if caught { "caught, as expected" } else { "passed, but must fail" };
+        self.log(&job.task, error.as_deref().unwrap_or(text));
+        let run = self.keep_run(job, &job.task.label(), outcome)?;
+        let canary = &mut self.tonight_mut().canary;
+        canary.runs.push(run);
+        (canary.attempts, canary.caught, canary.error) = (canary.attempts + 1, caught, error);
+        self.queue_canary();
+        Ok(())
+    }
+
+    fn finish_shrink(&mut self, job: &Job, signature: &str, until_ms: u64) {
+        self.tonight_mut().triage_ms += self.now_ms() - job.started_ms;
+        let text = fs::read_to_string(job.process.dir.join("shrunk")).ok();
+        let shrunk = text.map(|text| job.task.recipe.with_schedule(&text, &self.settings.target));
+        match shrunk.as_ref().and_then(Recipe::faults).zip(job.task.recipe.faults()) {
+            Some((after, before)) => self.log(&job.task, &format!("{after} of {before} faults left")),
+            // A resumed night starts again.
+            None if job.terminated_ms.is_some() => return,
+            None => self.log(&job.task, "found no shorter schedule"),
+        }
+        if let Some(group) = self.tonight_mut().groups.get_mut(signature) {
+            group.set_shrunk(job.task.recipe.clone(), shrunk);
+        }
+        self.follow_ups.extend(self.next_replay(signature, until_ms));
+    }
+
+    fn finish_replay(&mut self, job: &Job, signature: &str, until_ms: u64, outcome: &ChildRun) {
+        self.log(&job.task, outcome.problems.first().map_or("passed", |problem| &problem.signature));
+        if let Some(group) = self.tonight_mut().groups.get_mut(signature)
+            && !is_inconclusive(outcome.code)
+        {
+            group.record_replay(outcome.reproduces(signature, group.code));
+        }
+        if outcome.load_ms() > 0 {
+            self.follow_ups.extend(self.next_replay(signature, until_ms));
+        }
+    }
+
+    fn finish_run(
+        &mut self,
+        job: &Job,
+        profile: &str,
+        retry_of: Option<&[String]>,
+        outcome: &ChildRun,
+    ) -> anyhow::Result<()> {
+        let time_ms = self.now_ms() - job.started_ms;
+        let stats = outcome.stats(time_ms);
+        self.tonight_mut().profiles.entry(profile.to_owned()).or_default().add(&stats);
+        let errors = self.errors.entry(profile.to_owned()).or_default();
+        *errors = if outcome.code == Cause::SetUp.code() { *errors + 1 } else { 0 };
+        if *errors == ERRORS_MAX && profile != STORED {
+            self.skip(job, profile, format!("{ERRORS_MAX} set-up errors in a row"));
+        }
+        if outcome.was_too_fast() {
+            self.scheduler.slow_down(profile);
+        }
+        if outcome.code == 0 {
+            let overhead_ms = time_ms.saturating_sub(job.task.time_ms);
+            self.overhead_ms = Some(self.overhead_ms.map_or(overhead_ms, |ms| ms.midpoint(overhead_ms)));
+            if let Some(fixed_ms) = outcome.fixed_ms() {
+                let space_bytes = self.settings.max_disk_bytes / 2 / self.settings.jobs;
+                let fitting_ms = self.settings.run_ms.saturating_mul(space_bytes / self.job_bytes_max);
+                self.scheduler.note_costs(fixed_ms, fitting_ms);
+            }
+            self.scheduler.note_episodes(profile, &outcome.episodes_ms());
+            let (operations, faults) = (stats.counts.operations, stats.counts.faults);
+            let weak = if stats.weak_runs > 0 { " but weak" } else { "" };
+            self.log(&job.task, &format!("passed{weak}, {operations} operations, {faults} faults"));
+        }
+        let unaccepted = self.record_problems(job, profile, outcome)?;
+        // A busy machine can cause a set-up error, an unknown verdict or a missed limit, but none of these.
+        let has_bug = unaccepted.values().any(|&code| is_bug(code) || code == Cause::OwnBug.code());
+        let is_doubtful = job.task.chosen_speed().is_some() && outcome.has_unconfirmed_deadline();
+        let is_final = job.killed.is_some() || (has_bug && !is_doubtful);
+        if unaccepted.is_empty() {
+            for signature in retry_of.filter(|_| !is_inconclusive(outcome.code)).unwrap_or_default() {
+                self.tonight_mut().groups.entry(signature.clone()).and_modify(|group| group.transient += 1);
+            }
+        } else if !is_final && retry_of.is_none() {
+            let retry_of = Some(unaccepted.into_keys().collect());
+            // A retry decides whether the night fails, so it does not get a speed that the night chose.
+            let purpose = Purpose::Explore { profile: profile.to_owned(), speed: None, retry_of };
+            self.follow_ups.push_back(Task { purpose, ..job.task.clone() });
+        } else if self.settings.fail_fast {
+            self.final_state.get_or_insert(State::Finished);
+        }
+        Ok(())
+    }
+
+    /// Adds each problem of a run to its group. Returns the signatures and exit codes of those that are not accepted.
+    fn record_problems(
+        &mut self,
+        job: &Job,
+        profile: &str,
+        outcome: &ChildRun,
+    ) -> anyhow::Result<BTreeMap<String, u8>> {
+        let mut unaccepted = BTreeMap::new();
+        if outcome.problems.is_empty() {
+            return Ok(unaccepted);
+        }
+        let run = self.keep_run(job, profile, outcome)?;
+        for (at, problem) in outcome.problems.iter().enumerate() {
+            let named = outcome.named_problems.get(at).filter(|named| named.message != problem.message);
+            let named_message = named.map(record::message);
+            let example = Example { is_secondary: at > 0, named_message, ..run.clone() };
+            let signature = self.tonight_mut().add_problem(problem, example);
+            // The replays looked for the most serious problem.
+            if let Some(replay) = outcome.at_speed_1().filter(|_| at == 0) {
+                self.tonight_mut().groups.entry(signature.clone()).and_modify(|it| it.note_speed_1(replay));
+            }
+            self.log(&job.task, &format!("{signature} (group {})", group_id(&signature)));
+            if self.tonight().accepts(&signature).is_none() {
+                unaccepted.insert(signature, problem.cause.code());
+            }
+        }
+        Ok(unaccepted)
+    }
+
+    /// Moves the files of a run into the store.
+    fn keep_run(&self, job: &Job, profile: &str, outcome: &ChildRun) -> anyhow::Result<Example> {
+        // The executed schedule of a set-up error may lack the fault that failed.
+        let summary = outcome.result.as_ref().map(|result| &result.summary);
+        let summary = summary.filter(|summary| summary.scenario.is_none() && !is_inconclusive(summary.exit));
+        let recipe = match summary.and_then(|summary| fs::read_to_string(summary.run_dir().schedule()).ok()) {
+            Some(schedule) => job.task.recipe.with_schedule(&schedule, &self.settings.target),
+            None => job.task.recipe_as_run(),
+        };
+        let example = Example {
+            id: job.id.clone(),
+            profile: profile.to_owned(),
+            time_ms: (self.now_ms() - job.started_ms)
+                .saturating_sub(outcome.at_speed_1().map_or(0, |replay| replay.time_ms)),
+            message: outcome.message(),
+            recipe,
+            ..Example::default()
+        };
+        let (run, kept) = (outcome.dir.as_ref().unwrap_or(&job.process.dir), self.store.failure(&job.id));
+        fs::rename(job.process.dir.join(STDERR), run.join(STDERR))
+            .and_then(|()| retention::adopt(run, &kept))
+            .map_err(at(&kept))?;
+        Ok(example)
+    }
+
+    fn skip(&mut self, job: &Job, profile: &str, reason: String) {
+        self.log(&job.task, &format!("skipped for the rest of the night: {reason}"));
+        self.tonight_mut().profiles.entry(profile.to_owned()).or_default().skipped = Some(reason);
+    }
+}
