@@ -12,7 +12,7 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use nix::sys::resource::{Resource, getrlimit};
 use nix::sys::statvfs::statvfs;
-use ordeal_harness_core::internal::{StepKind, this_program};
+use ordeal_harness_core::internal::{StepKind, prove_stalls, this_program};
 use serde::{Deserialize, Serialize};
 
 use crate::exit::Cause;
@@ -125,6 +125,7 @@ pub fn doctor() -> Report {
     checks.extend(namespaces());
     checks.push(check("clocks", State::Missing, clocks()));
     checks.push(check("speed", State::Missing, speed()));
+    checks.push(check("stalls", State::Missing, stalls()));
     let (net, why) = match choose(NetChoice::Auto) {
         Ok(choice) => (choice.kind, choice.why),
         Err(error) => (LabKind::Proxy, format!("{error:#}")),
@@ -302,6 +303,13 @@ fn speed() -> anyhow::Result<String> {
         };
         anyhow::anyhow!("--speed is refused, and clock faults skip images and wrapper scripts: {why:#}{hint}")
     })
+}
+
+/// Checks that threads can be held at the entry of a function.
+fn stalls() -> anyhow::Result<String> {
+    prove_stalls()
+        .map_err(|why| anyhow::anyhow!("the fault `stalls` is refused: {why:#}{}", tracing_hint()))?;
+    Ok("attached to a test program".to_owned())
 }
 
 /// Returns a hint if Yama forbids tracing children.

@@ -7,6 +7,7 @@ pub use crate::lab::image::PULL_VARIABLE;
 pub use crate::lab::procfs::{has_signal, status_field};
 pub use crate::lab::sandbox::command::{Launch, this_program};
 pub use crate::lab::sandbox::step_kind::StepKind;
+pub use crate::lab::stalls::prove_stalls;
 pub use crate::observe::is_glob_match;
 pub use crate::observe::memory::Memories;
 pub use crate::op::emulation::{Emulation, Keys};

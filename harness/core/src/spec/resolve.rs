@@ -278,7 +278,7 @@ fn check_stalls(options: &Options, checks: &Checks) -> anyhow::Result<()> {
         checks.require.is_empty(),
         "--require cannot be checked with stalls, which delay the nodes at all times\n{hint}"
     );
-    crate::lab::stalls::prove()
+    crate::lab::stalls::prove_stalls()
         .map_err(|error| anyhow::anyhow!("fault `stalls` is unavailable on this machine: {error:#}\n{hint}"))
 }
 

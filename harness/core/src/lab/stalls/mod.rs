@@ -46,7 +46,10 @@ pub(crate) struct Held {
 }
 
 /// Attaches to a test program, and fails with the reason if this machine cannot stall threads.
-pub(crate) fn prove() -> anyhow::Result<()> {
+///
+/// # Errors
+/// On another processor than x86-64, or without `ptrace`.
+pub fn prove_stalls() -> anyhow::Result<()> {
     ensure!(cfg!(target_arch = "x86_64"), "breakpoints are implemented only for x86-64");
     let mut command = this_program();
     command.args(["lab-exec", "timed-wait", "10000"]).stdin(Stdio::null()).stdout(Stdio::null());
