@@ -48,7 +48,8 @@ pub(crate) fn all_joined<T, E: From<anyhow::Error>>(
     Vec::from_iter(threads).into_iter().map(|ended| ended.unwrap_or_else(panicked)).collect()
 }
 
-struct SetOnDrop<'a>(&'a Latch);
+/// Sets a latch at the end of a scope, even after a panic.
+pub(crate) struct SetOnDrop<'a>(pub(crate) &'a Latch);
 
 impl Drop for SetOnDrop<'_> {
     fn drop(&mut self) {

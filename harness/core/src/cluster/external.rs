@@ -27,6 +27,7 @@ use crate::lab::directory;
 use crate::lab::disk::Disk;
 use crate::lab::machine::Root;
 use crate::node_id::NodeId;
+use crate::system::external::states::RareState;
 use crate::system::external::{NodeProcess, write_all};
 use crate::system::sdk::Collector;
 use crate::system::{ExternalSystem, System};
@@ -179,6 +180,11 @@ impl Lifecycle for ExternalSystem {
 
     fn log_files(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<Vec<std::path::PathBuf>> {
         self.version_of(node).log_paths(&cluster.place(node))
+    }
+
+    fn rare_states(&self) -> Vec<RareState> {
+        // Loading the file has checked them.
+        self.states().unwrap_or_default()
     }
 
     fn stop_policy(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<StopPolicy> {

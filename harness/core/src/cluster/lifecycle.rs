@@ -13,6 +13,7 @@ use super::{Cluster, StopPolicy};
 use crate::node_id::NodeId;
 use crate::system::System;
 use crate::system::external::NodeProcess;
+use crate::system::external::states::RareState;
 use crate::system::sdk::Collector;
 use crate::threads::concurrently;
 
@@ -64,6 +65,11 @@ pub(crate) trait Lifecycle {
     /// Returns the files, besides its standard output and error, to which a node logs.
     fn log_files(&self, _cluster: &Cluster, _node: NodeId) -> anyhow::Result<Vec<std::path::PathBuf>> {
         Ok(Vec::new())
+    }
+
+    /// Returns the rare states that the nodes' logs can show.
+    fn rare_states(&self) -> Vec<RareState> {
+        Vec::new()
     }
 
     /// Returns a node's processes, the main one first. `bootstrap` marks a cluster's first start.

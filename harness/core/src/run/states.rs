@@ -4,6 +4,7 @@ use std::ops::RangeInclusive;
 
 use super::Run;
 use crate::artifacts::{StateCount, spans};
+use crate::cluster::lifecycle::lifecycle_of;
 use crate::plan::{FaultKind, PlannedFault, Variation};
 use crate::threads::Lock;
 use crate::verdict::weak::ExpectedStates;
@@ -14,8 +15,7 @@ const RECOVERY_NS: u64 = 1_000_000_000;
 impl Run<'_> {
     /// Adds the counts to the coverage. The nodes must have stopped.
     pub(super) fn count_states(&self) -> anyhow::Result<()> {
-        let Some(system) = self.session.system.external() else { return Ok(()) };
-        let states = system.states()?;
+        let states = lifecycle_of(&*self.session.system).rare_states();
         if states.is_empty() {
             return Ok(());
         }
@@ -46,11 +46,10 @@ impl Run<'_> {
         let has_all_episodes = self.session.plan.faults.iter().any(PlannedFault::is_untimed_episode)
             && options.nemesis.is_empty()
             && !options.varies(Variation::Episodes);
-        let Some(external) = system.external().filter(|_| has_all_episodes) else {
+        if !has_all_episodes {
             return ExpectedStates::default();
-        };
-        // Loading the file has checked them.
-        let states = external.states().unwrap_or_default();
+        }
+        let states = lifecycle_of(&**system).rare_states();
         let (capabilities, settings) = (system.capabilities(), self.spec.settings());
         ExpectedStates {
             names: states.into_iter().filter(|state| state.is_expected).map(|state| state.name).collect(),

@@ -17,7 +17,7 @@ use crate::plan::FaultKind;
 use crate::rng::{Stream, derive, generator};
 use crate::run::Run;
 use crate::system::printable;
-use crate::threads::Lock;
+use crate::threads::{Lock, SetOnDrop};
 use crate::units::nanos;
 
 /// The interval at which new processes are found.
@@ -37,9 +37,6 @@ struct Log {
     functions: BTreeSet<String>,
     findings: Findings,
 }
-
-/// Sets a latch at the end of a scope, even after a panic.
-struct SetOnDrop<'a>(&'a Latch);
 
 impl Run<'_> {
     /// Runs `faults`, and meanwhile stalls threads if the run asks for that.
@@ -144,11 +141,5 @@ impl Run<'_> {
             }
         }
         log.file.write_all(lines.as_bytes()).context("write stalls.jsonl")
-    }
-}
-
-impl Drop for SetOnDrop<'_> {
-    fn drop(&mut self) {
-        self.0.set();
     }
 }

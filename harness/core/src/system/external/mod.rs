@@ -23,7 +23,7 @@ mod roles;
 mod setup_report;
 mod socket;
 mod start;
-mod states;
+pub(crate) mod states;
 mod status;
 mod template;
 mod upgrade;

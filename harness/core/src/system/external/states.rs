@@ -12,6 +12,7 @@ use super::{ExternalSystem, printable};
 
 /// Each pattern is matched against every line of the logs.
 const STATES_MAX: usize = 32;
+const HINT: &str = "hint: docs/rare-states.md describes this table";
 
 /// A declared state, with the parameters of a run.
 pub(crate) struct RareState {
@@ -38,17 +39,10 @@ struct Keys {
 impl ExternalSystem {
     /// Returns the declared states.
     pub(crate) fn states(&self) -> anyhow::Result<Vec<RareState>> {
-        self.checked_states().map_err(|error| match format!("{error:#}") {
-            text if text.contains("\nhint: ") => error,
-            text => anyhow!("{text}\nhint: docs/rare-states.md describes this table"),
-        })
-    }
-
-    fn checked_states(&self) -> anyhow::Result<Vec<RareState>> {
-        ensure!(self.file.states.len() <= STATES_MAX, "a system has at most {STATES_MAX} states");
+        ensure!(self.file.states.len() <= STATES_MAX, "a system has at most {STATES_MAX} states\n{HINT}");
         let mut states = Vec::new();
         for (name, StateSpec(keys)) in &self.file.states {
-            ensure!(is_plain_name(name), "a name has letters, digits, `-` and `_`, unlike {name:?}");
+            ensure!(is_plain_name(name), "a name has letters, digits, `-` and `_`, unlike {name:?}\n{HINT}");
             states.push(self.state(name, keys).with_context(|| format!("`{name}`"))?);
         }
         Ok(states)
@@ -56,15 +50,15 @@ impl ExternalSystem {
 
     fn state(&self, name: &str, keys: &Keys) -> anyhow::Result<RareState> {
         let pattern = self.scope().pattern(&keys.log)?;
-        ensure!(!pattern.is_match(""), "the pattern matches an empty line, and so shows nothing");
+        ensure!(!pattern.is_match(""), "the pattern matches an empty line, and so shows nothing\n{HINT}");
         let mut is_expected = true;
         for (key, values) in &keys.unless {
             let parameter = self.file.parameters.get(key);
             let parameter =
-                parameter.with_context(|| format!("`unless`: {} is no parameter", printable(key)))?;
+                parameter.with_context(|| format!("`unless`: {} is no parameter\n{HINT}", printable(key)))?;
             for value in values.as_array().map_or(std::slice::from_ref(values), Vec::as_slice) {
                 let Scalar(value) =
-                    Scalar::try_from(value.clone()).map_err(anyhow::Error::msg).context("`unless`")?;
+                    Scalar::try_from(value.clone()).map_err(|error| anyhow!("`unless`: {error}\n{HINT}"))?;
                 is_expected &= value != parameter.value;
             }
         }
