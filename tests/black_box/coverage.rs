@@ -227,6 +227,31 @@ fn etcd_takes_every_admin_action() {
     assert!(episodes.contains("caught up to index"), "the probe of the applied index works: {episodes}");
 }
 
+/// Like etcd, this server exits at once when it is started as a member that has been removed.
+#[test]
+#[ignore = "long"]
+fn a_removed_member_that_crashes_is_not_restarted_on_its_old_files() {
+    let Some(example) = Example::needing("system.toml") else { return };
+    let script = "removed=$1; shift; test ! -e $removed || exit 0
+                  (until test -e $removed; do sleep 0.05; done; kill -SEGV $$) & exec \"$@\"";
+    example.write("start.sh", script);
+    let start = r#"  "sh", "{{ here }}/start.sh", "{{ here }}/{{ name }}", "python3", "#;
+    example.edit("system.toml", "  \"python3\", ", start);
+    let admin = r#"[admin]
+        remove = { command = ["sh", "-c", "touch {{ here }}/{{ target.name }}; sleep 2"] }
+        add = { command = ["rm", "-f", "{{ here }}/{{ target.name }}"] }
+        [ready]"#;
+    example.edit("system.toml", "[ready]", admin);
+    example.write(
+        "episodes",
+        "set nodes 3\nset faults members\nset time 1s\n0 episode reconfigure seed 2 for 1\n",
+    );
+    let summary = example.json("run --system . --schedule episodes", 12);
+    assert_reached(&summary, "reconfigure", "started empty");
+    assert_eq!(summary["problems"].as_array().unwrap().len(), 1, "{}", summary["problems"]);
+    assert!(summary["findings"].to_string().contains("SIGSEGV"), "{}", summary["findings"]);
+}
+
 #[test]
 #[ignore = "long"]
 fn every_damage_episode_corrupts_a_file() {

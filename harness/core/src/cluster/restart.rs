@@ -25,6 +25,8 @@ impl Cluster {
         for (&node, slot) in &self.slots {
             let is_wanted = || match slot.process.state() {
                 _ if slot.is_lost.load(Ordering::Relaxed) => false,
+                // Its files are about to be replaced, and a start on them could only fail again.
+                _ if slot.process.is_discarded() => false,
                 NodeState::Crashed { .. } => true,
                 NodeState::Down if slot.process.has_hung() || slot.process.has_failed_late() => true,
                 NodeState::Down => is_healed && self.expected_nodes().contains(&node),
