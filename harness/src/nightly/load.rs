@@ -1,29 +1,33 @@
 //! Chooses the number of jobs. A run often waits, for a start, a timeout or a stop, and another can use that time.
 //!
-//! Two measurements decide: the processor time that a job needs, and the time for which the machine is idle. The
-//! second covers other programs, such as another night, and the first a container's quota. The number changes by one
-//! at a time, because each change affects the next measurement.
+//! A job is added while much of the machine is idle, and removed when little is. That covers other programs too, such
+//! as another night. What a job will need is not predicted, because runs that share the cores use less of them: a node
+//! spins less, and handles its requests in larger batches. Under a container's quota, idle processors say nothing, so
+//! the jobs' own processor time decides. The number changes by one at a time, because each change affects the next
+//! measurement.
 
 use std::time::Duration;
 
 use nix::sched::sched_getaffinity;
 use nix::unistd::Pid;
 
-/// The share of the cores that must stay idle after a job is added. It keeps the timing of episodes accurate.
-const RESERVE: f64 = 0.3;
+/// With a larger idle share, a job is added.
+const SPARE: f64 = 0.3;
 /// With a smaller idle share, the nodes wait for a processor, and a job is removed.
 const SATURATED: f64 = 0.1;
 /// With a smaller idle share, a run that went badly may have been starved.
 const CONTENDED: f64 = 0.5;
 const SAMPLE_MS: u64 = 10_000;
-/// The weight of the newest sample in the average of the idle cores.
-const SAMPLE_WEIGHT: f64 = 0.3;
+/// The weight of the newest sample in the average of the idle cores. The average outlasts one busy run.
+const SAMPLE_WEIGHT: f64 = 0.15;
 /// No job is added for this long after a change, and after a run that was starved.
 const SETTLE_MS: u64 = 30_000;
 const BACKOFF_MS: u64 = 180_000;
 
 pub(super) struct Load {
     cores: f64,
+    /// Whether it may use only a share of the processors on which it runs.
+    has_quota: bool,
     /// The processor time and the real time of the jobs that have ended. Earlier ones count for less.
     job_cpu_time: Duration,
     job_time: Duration,
@@ -50,13 +54,17 @@ struct Ticks {
 
 impl Load {
     pub(super) fn new(now_ms: u64) -> Load {
+        let cores = std::thread::available_parallelism().map_or(1, usize::from) as u64;
+        let ticks = Ticks::read();
         Load {
-            cores: std::thread::available_parallelism().map_or(1, usize::from) as f64,
+            cores: cores as f64,
+            // Without the kernel's figures, only the night's own jobs count too.
+            has_quota: ticks.is_none_or(|ticks| ticks.processors > cores),
             job_cpu_time: Duration::ZERO,
             job_time: Duration::ZERO,
             idle: None,
             sampled_ms: now_ms,
-            ticks: Ticks::read(),
+            ticks,
             hold_until_ms: 0,
         }
     }
@@ -75,7 +83,6 @@ impl Load {
         let before = std::mem::replace(&mut self.ticks, Ticks::read());
         self.sampled_ms = now_ms;
         let idle = before.zip(self.ticks).and_then(|(before, after)| after.idle_cores_since(before));
-        // Without the kernel's figures, only the night's own jobs count.
         self.note_idle(idle.unwrap_or(self.cores));
         self.next_jobs(now_ms, jobs, running)
     }
@@ -97,16 +104,24 @@ impl Load {
     fn next_jobs(&mut self, now_ms: u64, jobs: u64, running: u64) -> u64 {
         // The sample must show this number of jobs at work.
         let Some(idle) = self.idle.filter(|_| running == jobs) else { return jobs };
-        let per_job = (!self.job_time.is_zero()).then(|| self.job_cpu_time.div_duration_f64(self.job_time));
-        let unused = self.cores - jobs as f64 * per_job.unwrap_or(0.0);
-        let is_saturated = unused.min(idle.last.max(idle.average)) < SATURATED * self.cores;
-        let spare = unused.min(idle.last).min(idle.average);
-        let has_room = per_job.is_some_and(|per_job| spare - per_job >= RESERVE * self.cores);
-        if !is_saturated && (!has_room || now_ms < self.hold_until_ms) {
+        let unused = if self.has_quota { self.unused_quota(jobs) } else { Some(self.cores) };
+        let Some(unused) = unused else { return jobs };
+        if unused.min(idle.last.max(idle.average)) < SATURATED * self.cores {
+            self.hold_until_ms = self.hold_until_ms.max(now_ms + SETTLE_MS);
+            return jobs.saturating_sub(1);
+        }
+        if unused.min(idle.last).min(idle.average) < SPARE * self.cores || now_ms < self.hold_until_ms {
             return jobs;
         }
-        self.hold_until_ms = self.hold_until_ms.max(now_ms + SETTLE_MS);
-        if is_saturated { jobs.saturating_sub(1) } else { jobs + 1 }
+        self.hold_until_ms = now_ms + SETTLE_MS;
+        jobs + 1
+    }
+
+    /// Returns the cores that so many jobs leave, once one has ended.
+    fn unused_quota(&self, jobs: u64) -> Option<f64> {
+        let per_job =
+            (!self.job_time.is_zero()).then(|| self.job_cpu_time.div_duration_f64(self.job_time))?;
+        Some(self.cores - jobs as f64 * per_job)
     }
 }
 
@@ -143,11 +158,8 @@ impl Ticks {
 mod tests {
     use super::*;
 
-    fn two_cores(cores_per_job: Option<f64>, idle: &[f64]) -> Load {
-        let mut load = Load { cores: 2.0, ..Load::new(0) };
-        if let Some(cores) = cores_per_job {
-            load.note_job(Duration::from_secs_f64(cores), Duration::from_secs(1));
-        }
+    fn two_cores(idle: &[f64]) -> Load {
+        let mut load = Load { cores: 2.0, has_quota: false, ..Load::new(0) };
         for &cores in idle {
             load.note_idle(cores);
         }
@@ -156,33 +168,43 @@ mod tests {
 
     #[test]
     fn jobs_follow_the_room_on_the_machine() {
-        for (case, jobs, cores_per_job, idle, expected) in [
-            ("alone", 1, Some(0.6), &[1.4][..], 2),
-            ("no room for a third", 2, Some(0.6), &[0.8], 2),
-            ("beside another night", 1, Some(0.6), &[0.8], 1),
-            ("while that night waits briefly", 1, Some(0.6), &[0.8, 1.9], 1),
-            ("before any job has ended", 1, None, &[1.9], 1),
-            ("others take the machine", 2, Some(0.3), &[0.1], 1),
-            ("a short burst", 2, Some(0.6), &[0.8, 0.0], 2),
-            ("a quota on a large machine", 2, Some(0.95), &[30.0], 1),
+        for (case, jobs, idle, expected) in [
+            ("one job takes over half of the machine", 1, &[0.9][..], 2),
+            ("no room for a third", 2, &[0.4], 2),
+            ("while another night waits briefly", 1, &[0.4, 1.0], 1),
+            ("others take the machine", 2, &[0.1], 1),
+            ("one busy run", 2, &[0.5, 0.0, 0.0, 0.0, 0.0], 2),
         ] {
-            assert_eq!(two_cores(cores_per_job, idle).next_jobs(0, jobs, jobs), expected, "{case}");
+            assert_eq!(two_cores(idle).next_jobs(0, jobs, jobs), expected, "{case}");
+        }
+    }
+
+    #[test]
+    fn under_a_quota_the_jobs_own_time_decides() {
+        for (jobs, cores_per_job, expected) in
+            [(1, None, 1), (1, Some(0.6), 2), (2, Some(0.8), 2), (2, Some(0.95), 1)]
+        {
+            let mut load = Load { has_quota: true, ..two_cores(&[30.0]) };
+            if let Some(cores) = cores_per_job {
+                load.note_job(Duration::from_secs_f64(cores), Duration::from_secs(1));
+            }
+            assert_eq!(load.next_jobs(0, jobs, jobs), expected, "{jobs} jobs of {cores_per_job:?} cores");
         }
     }
 
     #[test]
     fn a_change_takes_effect_before_the_next() {
-        let mut load = two_cores(Some(0.1), &[1.9]);
+        let mut load = two_cores(&[1.9]);
         assert_eq!(load.next_jobs(0, 1, 1), 2);
         assert_eq!(load.next_jobs(SAMPLE_MS, 2, 2), 2);
         assert_eq!(load.next_jobs(SETTLE_MS, 2, 2), 3);
-        assert_eq!(two_cores(Some(0.1), &[0.0]).next_jobs(0, 3, 4), 3);
+        assert_eq!(two_cores(&[0.0]).next_jobs(0, 3, 4), 3);
     }
 
     #[test]
     fn a_starved_run_costs_a_job_only_on_a_busy_machine() {
-        assert_eq!(two_cores(Some(0.1), &[1.7]).back_off(0, 3), 3);
-        let mut load = two_cores(Some(0.1), &[0.9]);
+        assert_eq!(two_cores(&[1.7]).back_off(0, 3), 3);
+        let mut load = two_cores(&[0.9]);
         assert_eq!(load.back_off(0, 3), 2);
         assert_eq!([SETTLE_MS, BACKOFF_MS].map(|now_ms| load.next_jobs(now_ms, 2, 2)), [2, 3]);
     }
