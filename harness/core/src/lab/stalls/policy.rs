@@ -1,7 +1,7 @@
 //! Chooses where threads are stalled, and for how long.
 //!
 //! A function is *armed* while it has a breakpoint. All begin so, and the first thread to arrive disarms it. While the
-//! cluster has credit, one function that has run is armed again, drawn uniformly. Rare code thus gets as many stalls as
+//! node has credit, one function that has run is armed again, drawn uniformly. Rare code thus gets as many stalls as
 //! hot code, which stalls at random instants would not achieve.
 
 use std::collections::BTreeMap;
@@ -15,9 +15,9 @@ use rand_pcg::Pcg64Mcg;
 use super::table::Table;
 use crate::threads::Lock;
 
-/// The stalled seconds that all nodes together earn in a second.
+/// The stalled seconds that a node earns in a second.
 const CREDIT_RATE: f64 = 0.5;
-/// The seconds that they can save up, and that they can owe before armed functions are passed without a stall.
+/// The seconds that it can save up, and that it can owe before armed functions are passed without a stall.
 const CREDIT_MAX: f64 = 0.02;
 const DEBT_MAX: f64 = 0.5;
 const SHORTEST: Duration = Duration::from_millis(1);
@@ -28,26 +28,22 @@ const RARE_AFTER: Duration = Duration::from_millis(250);
 /// With a pattern, a stall at a rare function lasts at least this share of the longest.
 const RARE_SHARE_MIN: f64 = 0.125;
 
-/// The time for which the nodes of a cluster may be stalled.
+/// The limits on stalls that the nodes of a cluster share.
 #[derive(Debug, Default)]
 pub(crate) struct Budget {
-    account: Mutex<Account>,
+    longest: Mutex<Duration>,
     calm: AtomicUsize,
 }
 
 /// No node is traced while this exists.
 pub(crate) struct Calm<'a>(&'a Budget);
 
-#[derive(Debug, Default)]
-struct Account {
-    credit_seconds: f64,
-    updated: Option<Instant>,
-    longest: Duration,
-}
-
 /// The choices for one node. They outlast its processes.
 pub(super) struct Policy<'a> {
-    pub(super) budget: &'a Budget,
+    budget: &'a Budget,
+    /// The time for which the node may be stalled, and when it last earned some.
+    credit_seconds: f64,
+    credited: Option<Instant>,
     is_aimed: bool,
     rng: Pcg64Mcg,
     /// When the first function was armed.
@@ -59,7 +55,7 @@ pub(super) struct Policy<'a> {
 
 impl Budget {
     pub(crate) fn set_longest(&self, longest: Duration) {
-        self.account.locked().longest = longest;
+        *self.longest.locked() = longest;
     }
 
     pub(crate) fn calm(&self) -> Calm<'_> {
@@ -69,19 +65,6 @@ impl Budget {
 
     pub(super) fn is_calm(&self) -> bool {
         self.calm.load(Ordering::SeqCst) > 0
-    }
-
-    /// Returns the rest of a stall that was cut short.
-    pub(super) fn refund(&self, time: Duration) {
-        self.account.locked().credit_seconds += time.as_secs_f64();
-    }
-
-    fn credit_seconds(&self, now: Instant) -> f64 {
-        let mut account = self.account.locked();
-        let elapsed = now.saturating_duration_since(account.updated.unwrap_or(now));
-        account.updated = account.updated.max(Some(now));
-        account.credit_seconds = CREDIT_MAX.min(account.credit_seconds + CREDIT_RATE * elapsed.as_secs_f64());
-        account.credit_seconds
     }
 }
 
@@ -93,7 +76,16 @@ impl Drop for Calm<'_> {
 
 impl<'a> Policy<'a> {
     pub(super) fn new(budget: &'a Budget, is_aimed: bool, rng: Pcg64Mcg) -> Policy<'a> {
-        Policy { budget, is_aimed, rng, began: None, armed_since: BTreeMap::new(), disarmed: Vec::new() }
+        Policy {
+            budget,
+            credit_seconds: 0.0,
+            credited: None,
+            is_aimed,
+            rng,
+            began: None,
+            armed_since: BTreeMap::new(),
+            disarmed: Vec::new(),
+        }
     }
 
     /// Returns since when each function of a table is armed.
@@ -106,9 +98,8 @@ impl<'a> Policy<'a> {
     pub(super) fn hit(&mut self, table: &Arc<Table>, index: usize, now: Instant) -> Option<Duration> {
         let armed_since = self.armed(table, now)[index].take()?;
         self.disarmed.push((Arc::clone(table), index));
-        let credit_seconds = self.budget.credit_seconds(now);
-        let mut account = self.budget.account.locked();
-        let longest = account.longest.max(SHORTEST);
+        let credit_seconds = self.update_credit(now);
+        let longest = SHORTEST.max(*self.budget.longest.locked());
         // There are few chances at a rare function that was asked for, so it gets long stalls, even on credit.
         let is_precious = self.is_aimed && now.saturating_duration_since(armed_since) >= RARE_AFTER;
         let debt_max = if is_precious { DEBT_MAX + longest.as_secs_f64() } else { DEBT_MAX };
@@ -121,18 +112,31 @@ impl<'a> Policy<'a> {
             // The density is 1/d², so that each octave of lengths gets the same share of the time.
             false => SHORTEST.div_f64(1.0 - random * (1.0 - SHORTEST.div_duration_f64(longest))),
         };
-        account.credit_seconds -= length.as_secs_f64();
+        self.credit_seconds -= length.as_secs_f64();
         Some(length)
     }
 
     /// Arms one of the functions that have run, if there is credit.
     pub(super) fn rearm(&mut self, now: Instant) -> Option<(Arc<Table>, usize)> {
-        if self.disarmed.is_empty() || !self.is_active(now) || self.budget.credit_seconds(now) <= 0.0 {
+        if self.disarmed.is_empty() || !self.is_active(now) || self.update_credit(now) <= 0.0 {
             return None;
         }
         let (table, index) = self.disarmed.swap_remove(self.rng.random_range(0..self.disarmed.len()));
         self.armed(&table, now)[index] = Some(now);
         Some((table, index))
+    }
+
+    /// Returns the rest of a stall that was cut short.
+    pub(super) fn refund(&mut self, time: Duration) {
+        self.credit_seconds += time.as_secs_f64();
+    }
+
+    /// Adds what the node has earned since the last call, and returns its credit.
+    fn update_credit(&mut self, now: Instant) -> f64 {
+        let elapsed = now.saturating_duration_since(self.credited.unwrap_or(now));
+        self.credited = self.credited.max(Some(now));
+        self.credit_seconds = CREDIT_MAX.min(self.credit_seconds + CREDIT_RATE * elapsed.as_secs_f64());
+        self.credit_seconds
     }
 
     fn is_active(&self, now: Instant) -> bool {

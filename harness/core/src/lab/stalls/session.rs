@@ -278,7 +278,7 @@ impl<'a, 'b> Session<'a, 'b> {
     fn log_hold(&mut self, id: Pid) {
         let Some(held) = self.holds.remove(&id) else { return };
         let length = held.since.elapsed();
-        self.policy.budget.refund(held.length.saturating_sub(length));
+        self.policy.refund(held.length.saturating_sub(length));
         self.log.locked().push(Held { length, ..held });
     }
 
