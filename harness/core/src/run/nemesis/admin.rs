@@ -393,7 +393,8 @@ fn next_step(target: &dyn FaultTarget, plan: &Plan) -> Option<Result<Action, Not
             return refuse(format!("a membership change of g{group} is still in progress"));
         }
     }
-    let node = spare.filter(|spare| views.contains_key(spare))?;
+    // A spare that is stalled, or short of processor time, runs but reports no status.
+    let node = spare.filter(|spare| target.is_up(*spare))?;
     Some(Ok(Action::Kill { node }))
 }
 

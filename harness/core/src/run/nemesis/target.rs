@@ -49,6 +49,12 @@ pub trait FaultTarget: Send + Sync {
     /// The state of every node's process.
     fn states(&self) -> BTreeMap<NodeId, NodeState>;
 
+    /// Returns whether a node runs. It may be a spare, which a cluster leaves out of its states.
+    #[doc(hidden)]
+    fn is_up(&self, node: NodeId) -> bool {
+        matches!(self.states().get(&node), Some(NodeState::Up { .. }))
+    }
+
     /// Returns the status of the running nodes.
     fn views(&self) -> BTreeMap<NodeId, NodeView>;
 
@@ -123,6 +129,10 @@ impl FaultTarget for Cluster {
 
     fn states(&self) -> BTreeMap<NodeId, NodeState> {
         Cluster::states(self)
+    }
+
+    fn is_up(&self, node: NodeId) -> bool {
+        matches!(self.state(node), NodeState::Up { .. })
     }
 
     fn views(&self) -> BTreeMap<NodeId, NodeView> {

@@ -15,6 +15,8 @@ struct FakeCluster {
     refuses: Mutex<usize>,
     /// The number of attempts for which no group can receive a shard.
     unplaceable_attempts: Mutex<usize>,
+    /// A node that runs but reports no status.
+    silent: Option<NodeId>,
     inner: Mutex<Inner>,
 }
 
@@ -32,6 +34,7 @@ impl FakeCluster {
         FakeCluster {
             refuses: Mutex::new(refuses),
             unplaceable_attempts: Mutex::new(0),
+            silent: None,
             inner: Mutex::new(inner),
         }
     }
@@ -116,7 +119,7 @@ impl FaultTarget for FakeCluster {
             let group = GroupView { group: 1, term, leads, voters, ..GroupView::default() };
             (node, NodeView { node, groups: vec![group] })
         };
-        inner.up.iter().map(view).collect()
+        inner.up.iter().filter(|node| Some(**node) != self.silent).map(view).collect()
     }
 
     fn open_move(&self, shard: u32, _steps: u32) -> Result<Moving, NotVerified> {
@@ -231,6 +234,16 @@ fn a_change_that_cannot_be_undone_is_left_to_the_end() {
     target.act(&Action::Remove { node: NodeId(2) }).unwrap();
     *target.refuses.lock().unwrap() = 100;
     assert!(restore(&target, &plan, Duration::ZERO).is_some_and(|failed| failed.action == "add n2"));
+}
+
+#[test]
+fn a_spare_that_reports_no_status_is_stopped_too() {
+    let plan = plan(1, 5);
+    let node = plan.settings.spare().unwrap();
+    let target = FakeCluster { silent: Some(node), ..FakeCluster::new(5, 0) };
+    target.act(&Action::Start { node }).unwrap();
+    assert_eq!(restore(&target, &plan, Duration::ZERO), None);
+    assert!(target.has_initial_members(5));
 }
 
 #[test]
