@@ -141,14 +141,6 @@ impl ChildRun {
         phases_ns.map_or(0, |(from_ns, until_ns)| until_ns.saturating_sub(from_ns) / NS_PER_MS)
     }
 
-    /// Returns the time for starting, recovering and stopping, which a longer run needs only once too.
-    pub(super) fn fixed_ms(&self) -> Option<u64> {
-        let events = self.events();
-        let stopped_ns = phase_ns(&events, "audit").or_else(|| phase_ns(&events, "check"))?;
-        let end_ns = stopped_ns.saturating_sub(phase_ns(&events, "heal")?);
-        Some((phase_ns(&events, "clients")? + end_ns) / NS_PER_MS)
-    }
-
     pub(super) fn load_ms(&self) -> u64 {
         self.result.as_ref().map_or(0, |result| result.summary.clients_ms)
     }

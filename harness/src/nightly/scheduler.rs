@@ -7,8 +7,7 @@
 //! Most runs repeat only a few episodes, because a deep bug needs many turns of one.
 //!
 //! Every run pays for a start, and opens with the same kinds of episodes. If episodes are slow, a short run has little
-//! else, so the profile's runs grow. They also grow if starting and stopping are slow, as far as every profile still
-//! gets a run.
+//! else, so the profile's runs grow.
 
 use std::collections::{BTreeMap, VecDeque};
 
@@ -32,15 +31,9 @@ const OWN_RUNS_MIN: u64 = 4;
 /// Of so many runs of a profile, the first has all episodes.
 const FOCUS_CYCLE: u64 = 3;
 const BOOST_MAX: f64 = 3.0;
-/// A run grows to this many times its fixed costs, which are then a tenth of the whole.
-const FIXED_COST_FACTOR: u64 = 9;
 
 pub(super) struct Scheduler {
     entries: Vec<Entry>,
-    /// A moving average of the time that a run needs for starting and stopping.
-    fixed_ms: Option<u64>,
-    /// The longest run for which the results directory has space.
-    fitting_ms: u64,
 }
 
 /// The next run of a profile.
@@ -106,7 +99,7 @@ impl Scheduler {
                 scenarios: scenarios.into(),
             });
         }
-        Scheduler { entries, fixed_ms: None, fitting_ms: 0 }
+        Scheduler { entries }
     }
 
     /// Draws a run of at most `left_ms`. `running_ms` gives the planned time of a profile's runs in progress.
@@ -118,10 +111,9 @@ impl Scheduler {
     ) -> Option<Draw> {
         let settings = &tonight.settings;
         let covered = ProfileStats::sum(tonight.profiles.values());
-        let economical_ms = self.economical_ms(settings);
         let candidates = self.entries.iter_mut().filter_map(|entry| {
             let stats = tonight.profiles.get(&entry.profile.name).filter(|stats| stats.skipped.is_none())?;
-            let time_ms = entry.time_ms(settings, economical_ms, left_ms)?;
+            let time_ms = entry.time_ms(settings, left_ms)?;
             let spent_ms = stats.counts.time_ms + running_ms(&entry.profile.name) + entry.offset_ms;
             let weight = entry.profile.weight * entry.boost(stats, &covered.situations);
             let is_first = entry.profile.name == DEFAULT && stats.counts.runs + running_ms(DEFAULT) == 0;
@@ -174,32 +166,15 @@ impl Scheduler {
             entry.episodes_ms += lengths_ms.iter().sum::<u64>();
         }
     }
-
-    /// Notes the fixed costs of a run that passed, and the length up to which runs have enough disk space.
-    pub(super) fn note_costs(&mut self, fixed_ms: u64, fitting_ms: u64) {
-        self.fixed_ms = Some(self.fixed_ms.map_or(fixed_ms, |average_ms| average_ms.midpoint(fixed_ms)));
-        self.fitting_ms = fitting_ms;
-    }
-
-    /// Returns the length at which a run is worth its start.
-    fn economical_ms(&self, settings: &Settings) -> u64 {
-        let fixed_ms = self.fixed_ms.unwrap_or(0);
-        let share_ms =
-            (settings.budget_ms * settings.jobs).checked_div(self.entries.len() as u64).unwrap_or(0);
-        // Half of the share is left for the canary, triage and the profiles with more weight.
-        (FIXED_COST_FACTOR * fixed_ms).min((share_ms / 2).saturating_sub(fixed_ms)).min(self.fitting_ms)
-    }
 }
 
 impl Entry {
     /// The length of the next run, shortened to `left_ms` where that does not change its meaning.
-    fn time_ms(&self, settings: &Settings, economical_ms: u64, left_ms: u64) -> Option<u64> {
+    fn time_ms(&self, settings: &Settings, left_ms: u64) -> Option<u64> {
         let scenario_ms = self.scenarios.front().map(|scenario| u64::from(scenario.seconds) * 1_000);
         let is_fixed = scenario_ms.is_some()
             || ["--schedule", "--require", "--require-ops"].iter().any(|flag| self.profile.has_flag(flag));
         let needed_ms = (Options::EPISODES_MIN as u64 * self.episodes_ms).checked_div(self.episodes);
-        // A profile without episodes may have a rate at which a longer history could not be checked.
-        let needed_ms = needed_ms.map(|needed_ms| needed_ms.max(economical_ms));
         let grown_ms =
             needed_ms.filter(|_| !is_fixed).unwrap_or(0).next_multiple_of(1_000).min(settings.run_ms_max);
         let full_ms =
@@ -342,23 +317,6 @@ mod tests {
             record.settings.run_ms_max = run_ms_max;
             let mut scheduler = Scheduler::new(&[], &mut record);
             scheduler.note_episodes("a", lengths_ms);
-            assert_eq!(scheduler.draw(&record, u64::MAX, |_| 0).unwrap().time_ms, expected);
-        }
-    }
-
-    #[test]
-    fn runs_grow_to_pay_for_a_slow_start_if_the_budget_and_the_disk_allow() {
-        for (budget_ms, fitting_ms, lengths_ms, expected) in [
-            (3_600_000, 500_000, &[500][..], 45_000),
-            (100_000, 500_000, &[500], 20_000),
-            (3_600_000, 15_000, &[500], 15_000),
-            (3_600_000, 500_000, &[], 10_000),
-        ] {
-            let mut record = night([1.0, 0.000_001]);
-            record.settings = Settings { budget_ms, run_ms_max: 60_000, jobs: 1, ..record.settings };
-            let mut scheduler = Scheduler::new(&[], &mut record);
-            scheduler.note_episodes("a", lengths_ms);
-            scheduler.note_costs(5_000, fitting_ms);
             assert_eq!(scheduler.draw(&record, u64::MAX, |_| 0).unwrap().time_ms, expected);
         }
     }

@@ -216,11 +216,6 @@ impl Runner<'_> {
         if outcome.code == 0 {
             let overhead_ms = time_ms.saturating_sub(job.task.time_ms);
             self.overhead_ms = Some(self.overhead_ms.map_or(overhead_ms, |ms| ms.midpoint(overhead_ms)));
-            if let Some(fixed_ms) = outcome.fixed_ms() {
-                let space_bytes = self.settings.max_disk_bytes / 2 / self.settings.jobs;
-                let fitting_ms = self.settings.run_ms.saturating_mul(space_bytes / self.job_bytes_max);
-                self.scheduler.note_costs(fixed_ms, fitting_ms);
-            }
             self.scheduler.note_episodes(profile, &outcome.episodes_ms());
             let (operations, faults) = (stats.counts.operations, stats.counts.faults);
             let weak = if stats.weak_runs > 0 { " but weak" } else { "" };
