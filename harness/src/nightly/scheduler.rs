@@ -47,7 +47,8 @@ struct Entry {
     profile: Profile,
     /// Its results on earlier nights.
     past: ProfileStats,
-    /// A random handicap of up to one run, so that short nights do not all run the same profiles.
+    /// A random handicap of up to one run, so that short nights do not all run the same profiles. One that weighs
+    /// as much as the default profile has none, since even a short night must try it.
     offset_ms: u64,
     /// The runs that it has had tonight.
     draws: u64,
@@ -63,6 +64,8 @@ impl Scheduler {
     pub(super) fn new(past: &[Record], tonight: &mut Record) -> Scheduler {
         let settings = &tonight.settings;
         let mut rng = generator(settings.shard.seed(settings.seed.into()), Stream::Settings);
+        let default = settings.config.profiles.iter().find(|profile| profile.name == DEFAULT);
+        let default_weight = default.map(|profile| profile.weight);
         let mut entries = Vec::new();
         for profile in &settings.config.profiles {
             let sum = ProfileStats::sum(past.iter().filter_map(|record| record.profiles.get(&profile.name)));
@@ -84,7 +87,8 @@ impl Scheduler {
                 let name = scenario_situation(scenario.name);
                 hits(&sum, &name) + hits(stats, &name)
             });
-            let offset_ms = if profile.has_flag("--upgrade-from") {
+            let is_main = default_weight.is_some_and(|weight| profile.weight >= weight);
+            let offset_ms = if is_main || profile.has_flag("--upgrade-from") {
                 0
             } else {
                 rng.random_range(1..=settings.run_ms.max(1))
@@ -244,6 +248,18 @@ mod tests {
     #[test]
     fn time_follows_the_weights() {
         assert!((74..=76).contains(&share(&[], night([3.0, 1.0]))));
+    }
+
+    #[test]
+    fn a_profile_as_heavy_as_the_default_one_runs_second() {
+        for seed in 0..20 {
+            let mut record = night([2.0, 4.0]);
+            record.settings.seed = seed;
+            record.settings.config.profiles.push(required(DEFAULT, 4.0, vec![]));
+            let mut scheduler = Scheduler::new(&[], &mut record);
+            let running_ms = |profile: &str| if profile == DEFAULT { 10_000 } else { 0 };
+            assert_eq!(scheduler.draw(&record, u64::MAX, running_ms).unwrap().profile, "b");
+        }
     }
 
     #[test]
