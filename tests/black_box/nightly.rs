@@ -164,6 +164,22 @@ fn a_failure_is_new_and_shrunk_then_known_then_no_longer_seen() {
 
 #[test]
 #[ignore = "long"]
+fn another_bug_in_a_replay_gets_a_group() {
+    let fixture = Fixture::new("canary = []");
+    let message = "mkdir \"$0.once\" 2> /dev/null && echo the first bug || echo a later one";
+    let panic = format!("{{ echo \"thread 'main' panicked at src/wal.rs:7:1:\"; {message}; }} >&2");
+    fixture.node("buggy", &format!("rm \"$dir.up\" && {panic} && exit 101\ntouch \"$dir.up\""));
+    let has_group = |line: &str| line.contains("] replay ") && line.contains("a later one (group ");
+    let night =
+        fixture.start(&format!("{NIGHT} --store s --node-bin buggy"), |log| log.lines().any(has_group));
+    assert_eq!(terminate(night), Some(12));
+    let report = json(&fixture.read("s/report.json"));
+    let groups = report["groups"].as_array().unwrap();
+    assert_eq!(Vec::from_iter(groups.iter().map(|group| &group["runs"])), [1, 1], "{report:#}");
+}
+
+#[test]
+#[ignore = "long"]
 fn a_known_crash_neither_ends_its_run_nor_excuses_other_problems() {
     // The id that earlier releases gave `cluster failure: panic in wal.rs: entry # is torn`.
     let fixture = Fixture::new("canary = []\nknown = [{signature = '3f9f112a', reason = 'filed'}]");

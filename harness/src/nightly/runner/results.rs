@@ -6,6 +6,7 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use nix::sys::resource::UsageWho;
+use ordeal_harness_core::internal::Problem;
 
 use super::job::{Job, Purpose, Task};
 use super::{Runner, STORED};
@@ -16,6 +17,8 @@ use crate::nightly::retention;
 use crate::nightly::store::at;
 use crate::run::child::{self, STDERR, cpu_time};
 
+/// The profile that is named for a failure which a replay of another has shown.
+const TRIAGE: &str = "triage";
 /// A profile is given up after this many set-up errors in a row.
 const ERRORS_MAX: u32 = 6;
 
@@ -147,7 +150,7 @@ impl Runner<'_> {
                 self.finish_run(job, STORED, None, &outcome)?;
             }
             Purpose::Replay { signature, until_ms } => {
-                self.finish_replay(job, signature, *until_ms, &outcome);
+                self.finish_replay(job, signature, *until_ms, &outcome)?;
             }
             Purpose::Shrink { .. } => unreachable!("handled above"),
         }
@@ -183,16 +186,29 @@ impl Runner<'_> {
         self.follow_ups.extend(self.next_replay(signature, until_ms));
     }
 
-    fn finish_replay(&mut self, job: &Job, signature: &str, until_ms: u64, outcome: &ChildRun) {
+    fn finish_replay(
+        &mut self,
+        job: &Job,
+        signature: &str,
+        until_ms: u64,
+        outcome: &ChildRun,
+    ) -> anyhow::Result<()> {
         self.log(&job.task, outcome.problems.first().map_or("passed", |problem| &problem.signature));
         if let Some(group) = self.tonight_mut().groups.get_mut(signature)
             && !is_inconclusive(outcome.code)
         {
             group.record_replay(outcome.reproduces(signature, group.code));
         }
+        // Replays must not raise the count of a group, but another bug may show only here.
+        let is_new = |problem: &&Problem| {
+            is_bug(problem.cause.code()) && !self.tonight().groups.contains_key(&problem.signature)
+        };
+        let new = Vec::from_iter(outcome.problems.iter().filter(is_new));
+        self.record_problems(job, TRIAGE, outcome, &new)?;
         if outcome.load_ms() > 0 {
             self.follow_ups.extend(self.next_replay(signature, until_ms));
         }
+        Ok(())
     }
 
     fn finish_run(
@@ -221,7 +237,7 @@ impl Runner<'_> {
             let weak = if stats.weak_runs > 0 { " but weak" } else { "" };
             self.log(&job.task, &format!("passed{weak}, {operations} operations, {faults} faults"));
         }
-        let unaccepted = self.record_problems(job, profile, outcome)?;
+        let unaccepted = self.record_problems(job, profile, outcome, &Vec::from_iter(&outcome.problems))?;
         // A busy machine can cause a set-up error, an unknown verdict or a missed limit, but none of these.
         let has_bug = unaccepted.values().any(|&code| is_bug(code) || code == Cause::OwnBug.code());
         let is_doubtful = job.task.chosen_speed().is_some() && outcome.has_unconfirmed_deadline();
@@ -241,19 +257,23 @@ impl Runner<'_> {
         Ok(())
     }
 
-    /// Adds each problem of a run to its group. Returns the signatures and exit codes of those that are not accepted.
+    /// Adds some problems of a run to their groups. Returns the signatures and exit codes of those that are not accepted.
     fn record_problems(
         &mut self,
         job: &Job,
         profile: &str,
         outcome: &ChildRun,
+        chosen: &[&Problem],
     ) -> anyhow::Result<BTreeMap<String, u8>> {
         let mut unaccepted = BTreeMap::new();
-        if outcome.problems.is_empty() {
+        if chosen.is_empty() {
             return Ok(unaccepted);
         }
         let run = self.keep_run(job, profile, outcome)?;
         for (at, problem) in outcome.problems.iter().enumerate() {
+            if chosen.iter().all(|other| other.signature != problem.signature) {
+                continue;
+            }
             let named = outcome.named_problems.get(at).filter(|named| named.message != problem.message);
             let named_message = named.map(record::message);
             let example = Example { is_secondary: at > 0, named_message, ..run.clone() };
