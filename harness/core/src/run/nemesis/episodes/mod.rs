@@ -131,7 +131,11 @@ fn run_one(
         cx.is_custom = false;
         step
     };
+    // Stalls may be why the first attempt ran out of time.
+    let cluster = cx.cluster;
+    let calm = if turn.repetition > 0 { cluster.calm() } else { None };
     let result = cx.perform(&body, seed, turn.allowance);
+    drop(calm);
     // An episode that the end of the run has cut short may have left something undone.
     run.audit.iter().filter(|_| !run.session.stop.is_set()).for_each(|audit| audit.resume(cx.cluster));
     // A replay of this replay waits for the same events, even those that did not come.
