@@ -25,6 +25,8 @@ pub(super) struct Content {
     dirty: BTreeMap<usize, Dirty>,
     /// The blocks that were truncated or punched since then.
     dropped: BTreeSet<usize>,
+    /// The smallest size to which the file was truncated since then.
+    truncated_to: Option<usize>,
     /// The blocks that `fallocate` has reserved.
     reserved: Vec<Range<usize>>,
     /// On ext4, the journalled changes since the last sync, and the appends since the last of them.
@@ -117,6 +119,9 @@ impl Content {
 
     /// Truncates the file or extends it with a hole.
     pub(super) fn resize(&mut self, size: usize) {
+        if size < self.now.size {
+            self.truncated_to = Some(self.truncated_to.map_or(size, |earlier| earlier.min(size)));
+        }
         if size <= self.now.size {
             self.dropped.extend(self.now.map.range(size / BLOCK..).map(|(index, _)| index));
             self.forget(size.div_ceil(BLOCK)..usize::MAX);
@@ -198,6 +203,7 @@ impl Content {
     /// Returns the blocks that may differ from the durable ones, and considers them clean.
     fn take_changed(&mut self) -> BTreeSet<usize> {
         (self.steps, self.appends, self.zeroed_at) = (Vec::new(), Vec::new(), None);
+        self.truncated_to = None;
         let mut changed = std::mem::take(&mut self.dropped);
         changed.extend(std::mem::take(&mut self.dirty).into_keys());
         changed
@@ -229,6 +235,7 @@ impl Content {
         // A later sync may have ended first.
         let is_truncated = !self.dropped.is_empty() || self.durable.size > self.now.size;
         let size = if is_truncated { covered.size } else { covered.size.max(self.durable.size) };
+        self.truncated_to = None;
         for index in std::mem::take(&mut self.dropped) {
             self.durable.copy(index, &self.now);
         }
@@ -250,23 +257,42 @@ impl Content {
     /// shows them and considers them clean.
     pub(super) fn fail_sync(&mut self) {
         self.failed_syncs += 1;
+        if let Some(size) = self.unsynced_truncation() {
+            self.durable.resize(size);
+        }
         self.take_changed();
         self.durable.resize(self.now.size);
         self.now = self.durable.clone();
     }
 
-    /// Keeps or reverts the size and each unsynced piece independently. The result is durable.
+    /// Keeps or reverts a truncation, the size and each unsynced piece independently. The result is durable.
     pub(super) fn lose_power(&mut self, ino: u64, torn: Torn, survives: &mut Survives<'_>) -> Lost {
-        let keeps_size = self.now.size == self.durable.size || survives(Piece::Size { ino });
-        let (size, changed) =
-            (if keeps_size { self.now.size } else { self.durable.size }, self.take_changed());
-        let mut replay = Replay::new(&mut self.durable, ino, torn, Cut::default());
-        for index in changed {
-            replay.overwrite(index, self.now.bytes(index), survives);
+        let mut lost_truncation = None;
+        match self.unsynced_truncation() {
+            Some(size) if survives(Piece::Truncation { ino }) => self.durable.resize(size),
+            size => lost_truncation = size,
         }
-        let lost = replay.lost;
+        let keeps_size = lost_truncation.is_none()
+            && (self.now.size == self.durable.size || survives(Piece::Size { ino }));
+        let size = if keeps_size { self.now.size } else { self.durable.size };
+        let mut lost = Lost { bytes: lost_truncation.map_or(0, |end| size - end), ..Lost::default() };
+        for index in self.take_changed() {
+            let mut block = *self.now.bytes(index);
+            if let Some(end) = lost_truncation {
+                let from = end.saturating_sub(index * BLOCK).min(BLOCK);
+                block[from..].copy_from_slice(&self.durable.bytes(index)[from..]);
+            }
+            let mut replay = Replay::new(&mut self.durable, ino, torn, Cut::default());
+            replay.overwrite(index, &block, survives);
+            lost += replay.lost;
+        }
         self.restart(size);
         lost
+    }
+
+    /// Returns the size that a truncation has left, if it has removed durable bytes.
+    fn unsynced_truncation(&self) -> Option<usize> {
+        self.truncated_to.filter(|size| *size < self.durable.size)
     }
 
     /// Like `lose_power`, in an order that ext4 allows after its journal has ended at `cut`.

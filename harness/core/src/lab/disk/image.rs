@@ -203,6 +203,7 @@ impl Namer<'_> {
             }
             Piece::Times => "the latest file times".to_owned(),
             Piece::Size { ino } => format!("the new size of {}", self.path(ino)),
+            Piece::Truncation { ino } => format!("the truncation of {}", self.path(ino)),
             Piece::Attributes { ino } => format!("the new attributes of {}", self.path(ino)),
             Piece::Data { ino, offset } => {
                 let unit = if torn == Torn::Sector { "sector" } else { "block" };

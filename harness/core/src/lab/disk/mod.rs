@@ -88,6 +88,8 @@ pub(crate) enum Piece {
     Times,
     /// The size of a file, where no record has it.
     Size { ino: u64 },
+    /// Under the strict model, the removal of a file's end. Later writes to that part are lost with it.
+    Truncation { ino: u64 },
     /// Under the strict model, the attributes that were set.
     Attributes { ino: u64 },
     /// A block or a sector.

@@ -159,6 +159,8 @@ fn both_models_keep_what_was_synced_and_may_lose_any_overwritten_block() {
                 ("write f 1 bc; fdatasync f", "f=abc"),
                 ("write f 1 bc; rename f h; touch h; syncfs", "h=abc@"),
                 ("remove f", "f=aa | "),
+                ("truncate f 0", "f=aa | f="),
+                ("truncate f 100b", "f=aa | f=a100"),
                 ("touch f", "f=aa | f=aa@"),
                 ("touch f; fdatasync f", "f=aa | f=aa@"),
                 ("touch f; fsync f", "f=aa@"),
@@ -241,7 +243,9 @@ fn the_strict_model_orders_nothing() {
             ("mkdir d; create d/h; fsync d", "f=aa | d/h= f=aa"),
             ("write f 2 bc", "f=aa | f=aa00 | f=aab0 | f=aa0c | f=aabc"),
             ("create t; write t 0 n; rename t f; fsync .", "f= | f=0 | f=n"),
-            ("truncate f 1; fsync g; fsync .", "f=aa | f=a0 | f=a"),
+            ("truncate f 1; fsync g; fsync .", "f=aa | f=a"),
+            ("truncate f 0; write f 0 bc", "f=aa | f= | f=00 | f=b0 | f=0c | f=bc"),
+            ("truncate f 1; write f 0 b", "f=aa | f=ba | f=a | f=b"),
         ],
     );
 }
