@@ -16,7 +16,7 @@ use anyhow::Context;
 use super::names::Names;
 use crate::lab::disk::call::{CallKind, Change, FileCall, FilePath};
 use crate::lab::disk::image::Image;
-use crate::lab::disk::{Failure, Time};
+use crate::lab::disk::{Failure, Time, Torn};
 use crate::threads::Lock;
 use crate::units::nanos;
 
@@ -342,6 +342,12 @@ impl Event {
         if let Event::Call(call, _) = self { Some(call) } else { None }
     }
 
+    /// Returns whether it is a write to more than one block.
+    pub(super) fn spans_blocks(&self) -> bool {
+        let block = Torn::Block.bytes();
+        matches!(self, Event::Call(_, Some((offset, length))) if offset % block + length > block)
+    }
+
     pub(super) fn is(&self, kind: CallKind) -> bool {
         matches!(self, Event::Call(call, _) if call.kind == kind)
     }
@@ -360,6 +366,9 @@ impl std::fmt::Display for Event {
             Event::Failed(call, Failure::Io) => write!(f, "{} {} fails", call.kind, call.path.raw),
             Event::Failed(call, Failure::Full) => {
                 write!(f, "the disk is full at {} {}", call.kind, call.path.raw)
+            }
+            Event::Failed(call, Failure::NearlyFull) => {
+                write!(f, "the disk is full halfway through {} {}", call.kind, call.path.raw)
             }
             Event::Mark(description) => f.write_str(description),
         }

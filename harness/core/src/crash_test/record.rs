@@ -71,6 +71,7 @@ pub(super) struct FailingCall {
     pub(super) fault: Fault,
     pub(super) class: String,
     pub(super) skipped: usize,
+    pub(super) failure: Failure,
     pub(super) names: Arc<Names>,
 }
 
@@ -220,15 +221,14 @@ impl Recording {
 
 impl FailingCall {
     pub(super) fn arm(mut self, disk: &Disk, journal: &JournalWriter) {
-        let (journal, failure) =
-            (journal.clone(), if self.fault == Fault::Full { Failure::Full } else { Failure::Io });
+        let journal = journal.clone();
         disk.fail_once(Box::new(move |change, call| {
             let is_of_class = self.fault.can_hit(call.kind)
                 && !matches!(change, Change::Write { is_mapped: true, .. })
                 && format!("{} {}", call.kind, self.names.mask(&call.path.raw)) == self.class;
             if is_of_class && self.skipped == 0 {
-                journal.append_failure(change, call, failure);
-                return Some(failure);
+                journal.append_failure(change, call, self.failure);
+                return Some(self.failure);
             }
             self.skipped -= usize::from(is_of_class);
             None

@@ -18,6 +18,7 @@ use super::recover::Recovery;
 use super::runner::Runner;
 use super::tester::Tester;
 use super::{Fault, Program, damage};
+use crate::lab::disk::Failure;
 use crate::lab::disk::call::CallKind;
 use crate::lab::disk::image::Image;
 use crate::latch::Latch;
@@ -54,14 +55,20 @@ struct Queues {
     kills: VecDeque<usize>,
     points: VecDeque<Class>,
     files: VecDeque<(String, usize)>,
-    /// Each class of calls, with the positions in it that have not failed yet.
-    failures: BTreeMap<Fault, VecDeque<(String, Vec<usize>)>>,
+    failures: BTreeMap<Fault, VecDeque<FailingClass>>,
     /// Until each class has had its kill, kills and power losses take turns.
     is_turn_of_kill: bool,
     power_losses: u64,
     first_crashes: u64,
     /// How often each class of points in a recovery has been tried.
     recovery_classes: HashMap<String, u64>,
+}
+
+/// A class of calls that a fault can hit.
+struct FailingClass {
+    name: String,
+    /// The position of a call in the class and its failure, the next one last.
+    pending: Vec<(usize, Failure)>,
 }
 
 /// One thread of the search.
@@ -139,7 +146,7 @@ impl<'a> Search<'a> {
         summary.classes.untried.extend(queues.points.iter().map(|class| class.name.clone()));
         summary.classes.untried.extend(queues.files.iter().map(|(class, _)| damage_class(class)));
         for (fault, classes) in &queues.failures {
-            summary.classes.untried.extend(classes.iter().map(|(class, _)| failure_class(*fault, class)));
+            summary.classes.untried.extend(classes.iter().map(|class| failure_class(*fault, &class.name)));
         }
         summary.classes.seen = summary.classes.untried.len();
         if !self.loses_power && !config.faults.contains(&Fault::Kill) {
@@ -158,25 +165,33 @@ impl<'a> Search<'a> {
 
     /// Lists the classes of the calls that a fault can hit. The commonest come first, since acknowledgements wait for
     /// them.
-    fn failing_classes(&self, fault: Fault, rng: &mut Pcg64Mcg) -> VecDeque<(String, Vec<usize>)> {
-        let (journal, mut positions) = (&self.tester.recording.journal, BTreeMap::<String, Vec<bool>>::new());
-        for (point, entry) in journal.entries().iter().enumerate() {
+    fn failing_classes(&self, fault: Fault, rng: &mut Pcg64Mcg) -> VecDeque<FailingClass> {
+        let entries = self.tester.recording.journal.entries();
+        let mut points = BTreeMap::<String, Vec<usize>>::new();
+        for (point, entry) in entries.iter().enumerate() {
             if matches!(&entry.event, Event::Call(call, _) if fault.can_hit(call.kind)) && !entry.is_mapped()
             {
-                positions.entry(entry.event.class()).or_default().push(self.is_allowed(point));
+                points.entry(entry.event.class()).or_default().push(point);
             }
         }
-        let mut classes = Vec::from_iter(positions);
-        classes.sort_by_key(|(_, calls)| std::cmp::Reverse(calls.len()));
-        let draw = |(class, calls): (String, Vec<bool>)| {
-            let mut allowed = Vec::from_iter((0..calls.len()).filter(|at| calls[*at]));
+        let mut classes = Vec::from_iter(points);
+        classes.sort_by_key(|(_, points)| std::cmp::Reverse(points.len()));
+        let draw = |(name, points): (String, Vec<usize>)| {
+            let mut allowed = Vec::from_iter((0..points.len()).filter(|at| self.is_allowed(points[*at])));
             // Another life of a server may make fewer calls.
             if self.tester.config.program.server().is_some() {
                 allowed.truncate(allowed.len().div_ceil(2));
             }
             allowed.shuffle(rng);
             allowed.truncate(FAILURES_MAX);
-            (!allowed.is_empty()).then_some((class, allowed))
+            let mut pending = Vec::new();
+            for at in allowed {
+                pending.push((at, if fault == Fault::Full { Failure::Full } else { Failure::Io }));
+                if fault == Fault::Full && entries[points[at]].event.spans_blocks() {
+                    pending.push((at, Failure::NearlyFull));
+                }
+            }
+            (!pending.is_empty()).then_some(FailingClass { name, pending })
         };
         classes.into_iter().filter_map(draw).collect()
     }
@@ -373,11 +388,13 @@ impl Worker<'_, '_> {
     fn fail_next_call(&mut self, fault: Fault) -> anyhow::Result<bool> {
         let (first, mut queues) = (self.tester.recording, self.search.queues.locked());
         let classes = queues.failures.entry(fault).or_default();
-        let Some((class, mut positions)) = classes.pop_front() else { return Ok(false) };
-        let skipped = positions.pop().expect("a class has a position");
-        classes.extend((!positions.is_empty()).then(|| (class.clone(), positions)));
+        let Some(mut next) = classes.pop_front() else { return Ok(false) };
+        let (skipped, failure) = next.pending.pop().expect("a class has a position");
+        let class = next.name.clone();
+        classes.extend((!next.pending.is_empty()).then_some(next));
         drop(queues);
-        let failing = FailingCall { fault, class: class.clone(), skipped, names: Arc::clone(&first.names) };
+        let names = Arc::clone(&first.names);
+        let failing = FailingCall { fault, class: class.clone(), skipped, failure, names };
         let (initial, screen) = (first.journal.image(0)?, self.tester.screen);
         let (recording, _) = self
             .tester

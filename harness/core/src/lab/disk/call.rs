@@ -201,6 +201,7 @@ impl CallKind {
         !matches!(
             self,
             CallKind::Remove
+                | CallKind::Truncate
                 | CallKind::Chmod
                 | CallKind::Setattr
                 | CallKind::Sync

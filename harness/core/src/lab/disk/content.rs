@@ -80,6 +80,15 @@ impl Content {
         (self.now.map.len() + unwritten.sum::<usize>()) * BLOCK
     }
 
+    /// Returns how many of these blocks are neither written nor reserved.
+    pub(super) fn holes(&self, indexes: Range<usize>) -> usize {
+        let unwritten = |part: Range<usize>| part.len() - self.now.map.range(part).count();
+        let overlaps =
+            self.reserved.iter().map(|range| range.start.max(indexes.start)..range.end.min(indexes.end));
+        let reserved: usize = overlaps.filter(|part| !part.is_empty()).map(unwritten).sum();
+        unwritten(indexes) - reserved
+    }
+
     pub(super) fn is_synced(&self) -> bool {
         self.dirty.is_empty()
             && self.dropped.is_empty()

@@ -32,6 +32,14 @@ pub(super) struct Device {
     write_back_pid: AtomicU32,
 }
 
+/// The result of a change.
+#[derive(Debug, Default)]
+pub(super) struct Applied {
+    /// The number that the last new inode got.
+    pub(super) newest: u64,
+    pub(super) written_bytes: usize,
+}
+
 impl Device {
     pub(super) fn new(dir: PathBuf, state: State) -> Device {
         Device {
@@ -43,10 +51,10 @@ impl Device {
         }
     }
 
-    /// Performs a change for the thread that asked for it. Returns the newest inode.
-    pub(super) fn change(&self, caller: u32, change: &Change) -> Result<u64, Errno> {
+    /// Performs a change for the thread that asked for it.
+    pub(super) fn change(&self, caller: u32, change: &Change) -> Result<Applied, Errno> {
         if change.is_sync() && caller == self.write_back_pid.load(Ordering::SeqCst) {
-            return Ok(0);
+            return Ok(Applied::default());
         }
         let (watched, covered) = {
             let mut state = self.state.locked();
@@ -60,16 +68,16 @@ impl Device {
         if change.is_sync() {
             self.wait(caller)?;
         }
-        let newest = {
+        let applied = {
             let mut state = self.state.locked();
-            state.finish(change, covered)?;
+            let written_bytes = state.finish(change, covered)?;
             state.unanswered += 1;
-            state.tree.newest()
+            Applied { newest: state.tree.newest(), written_bytes }
         };
         // The call has happened, whatever becomes of its caller.
         let _ = watch(Side::After);
         self.state.locked().unanswered -= 1;
-        Ok(newest)
+        Ok(applied)
     }
 
     /// Makes the kernel write back all that has been written to mappings so far. Returns whether that succeeded.

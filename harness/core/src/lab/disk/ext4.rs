@@ -104,7 +104,7 @@ mod tests {
             (vec![&create, &sync, &sync_directory, &write], false),
         ] {
             let mut state = State::new(Tree::new(DiskModel::Strict));
-            changes.iter().for_each(|change| state.apply(change).unwrap());
+            changes.iter().for_each(|change| _ = state.apply(change).unwrap());
             state.lose_power(&Loss::ALL);
             assert_eq!(state.beyond_ext4, is_beyond, "{changes:?}");
         }

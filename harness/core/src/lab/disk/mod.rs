@@ -7,7 +7,7 @@
 //! ```
 //!
 //! [`Disk`] mounts one. `serve` turns the kernel's requests into the changes of `call`, and `state` applies them under
-//! the active faults. `tree`, `inode` and `content` hold the data, `journal` tracks what is durable, and `power` and
+//! the active faults and within the free `space`. `tree`, `inode` and `content` hold the data, `journal` tracks what is durable, and `power` and
 //! `ordered` decide what a power loss leaves. docs/disk-model.md has the rules. [`self_test`] is a self-test.
 //!
 //! The page cache is the kernel's, so killing a process loses nothing. A power loss unmounts the file system,
@@ -32,6 +32,7 @@ mod plain;
 mod power;
 pub mod self_test;
 mod serve;
+mod space;
 mod state;
 mod tree;
 mod view;
@@ -139,7 +140,7 @@ pub enum DiskFault {
         /// The first sync to fail; 1 is the next one.
         from: u64,
     },
-    /// Files cannot grow.
+    /// No blocks can be allocated.
     Full,
     /// Syncs take longer.
     Slow {

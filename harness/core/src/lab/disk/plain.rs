@@ -12,6 +12,7 @@ use nix::libc::{S_IFDIR, S_IFLNK, S_IFREG};
 use rustix::fs::{AtFlags, CWD, FileType, Mode, SeekFrom, Timestamps, XattrFlags};
 
 use super::DiskModel;
+use super::blocks::BLOCK;
 use super::content::Content;
 use super::inode::Attributes;
 use super::tree::{ROOT, Tree};
@@ -110,7 +111,8 @@ impl Tree {
 }
 
 fn load_content(content: &mut Content, file: &File) -> io::Result<()> {
-    let (size, mut end) = (file.metadata()?.len(), 0);
+    let metadata = file.metadata()?;
+    let (size, mut end) = (metadata.len(), 0);
     let to_usize = |offset: u64| usize::try_from(offset).map_err(io::Error::other);
     while end < size {
         let start = match rustix::fs::seek(file, SeekFrom::Data(end)) {
@@ -123,6 +125,10 @@ fn load_content(content: &mut Content, file: &File) -> io::Result<()> {
         content.write(to_usize(start)?, &bytes, 0);
     }
     content.resize(to_usize(size)?);
+    // Blocks that `fallocate` has reserved look like holes.
+    if metadata.blocks() * 512 >= size && content.allocated() < content.size() {
+        content.reserve(0..content.size().div_ceil(BLOCK));
+    }
     Ok(())
 }
 

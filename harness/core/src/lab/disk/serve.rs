@@ -57,7 +57,7 @@ impl FuseDisk {
 
     fn create_and_open(&self, request: &Request, change: &Change, flags: i32, reply: ReplyCreate) {
         let (created, mut state) = (self.0.change(request.pid(), change), self.state());
-        match created.and_then(|ino| attributes(&state.tree, ino)) {
+        match created.and_then(|applied| attributes(&state.tree, applied.newest)) {
             Ok(attributes) => {
                 let handle = handle(&mut state, attributes.ino, flags);
                 reply.created(&CACHE_TTL, &attributes, Generation(0), handle, OPEN_FLAGS);
@@ -415,7 +415,7 @@ impl Filesystem for FuseDisk {
         let change = Change::Write { ino: ino.0, offset: to_usize(offset), bytes: bytes.to_vec(), is_mapped };
         // Newer kernels name the thread that has started a write-back.
         match self.0.change(if is_mapped { 0 } else { request.pid() }, &change) {
-            Ok(_) => reply.written(u32::try_from(bytes.len()).expect("a request is short")),
+            Ok(applied) => reply.written(u32::try_from(applied.written_bytes).expect("a request is short")),
             Err(error) => reply.error(code(error)),
         }
     }
@@ -515,7 +515,7 @@ impl Filesystem for FuseDisk {
     fn statfs(&self, _: &Request, _: INodeNo, reply: ReplyStatfs) {
         let state = self.state();
         let used = state.tree.allocated() / BLOCK;
-        let all = if state.full { used } else { BYTES / BLOCK };
+        let all = state.free_blocks.map_or(BYTES / BLOCK, |free| used + free);
         let (all, free) = (all as u64, all.saturating_sub(used) as u64);
         reply.statfs(all, free, free, all, free, 4096, NAME_BYTES_MAX.into(), 4096);
     }

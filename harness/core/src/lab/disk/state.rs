@@ -17,7 +17,7 @@ use super::ext4::Ext4Guarantees;
 use super::inode::Time;
 use super::marks::Tracker;
 use super::tree::Tree;
-use super::{DiskFault, DiskModel, Loss, Lost};
+use super::{DiskFault, DiskModel, Loss, Lost, space};
 
 /// The reported capacity.
 pub(super) const BYTES: usize = 1 << 40;
@@ -37,6 +37,8 @@ pub(crate) enum Failure {
     Io,
     /// The disk is full from this call on.
     Full,
+    /// The same, but half of the blocks that this call needs are left.
+    NearlyFull,
 }
 
 #[derive(Default)]
@@ -59,8 +61,8 @@ pub(super) struct State {
     pub(super) fails_once: Option<Selector>,
     /// The number of failed syncs and selected calls.
     pub(super) failed: u64,
-    /// Whether files cannot grow.
-    pub(super) full: bool,
+    /// The blocks that are left, if the disk is full or nearly so.
+    pub(super) free_blocks: Option<usize>,
     /// Added to each sync.
     pub(super) delay: Duration,
     /// Added too, but no fault: it outlasts restarts.
@@ -96,19 +98,27 @@ impl State {
         files.filter(|(_, path)| path != UNNAMED).collect()
     }
 
-    /// Applies a change under the active faults, and records it if it succeeds.
-    pub(super) fn apply(&mut self, change: &Change) -> Result<(), Errno> {
+    /// Applies a change under the active faults, and records it if it succeeds. Returns the number of bytes written.
+    pub(super) fn apply(&mut self, change: &Change) -> Result<usize, Errno> {
         let call = self.sink.is_some().then(|| self.describe(change));
         let failure =
             self.fails_once.as_mut().zip(call.as_ref()).and_then(|(selects, call)| selects(change, call));
         if let Some(failure) = failure {
             (self.fails_once, self.failed) = (None, self.failed + 1);
-            self.full |= failure == Failure::Full;
-            if failure == Failure::Io {
-                self.fail(change, Errno::EIO);
-                return Err(Errno::EIO);
+            match failure {
+                Failure::Full => self.free_blocks = Some(0),
+                Failure::NearlyFull => self.free_blocks = Some(space::needed_blocks(&self.tree, change) / 2),
+                Failure::Io => {
+                    self.fail(change, Errno::EIO);
+                    return Err(Errno::EIO);
+                }
             }
         }
+        let shorter = match &mut self.free_blocks {
+            Some(free_blocks) => space::take(&self.tree, change, free_blocks)?,
+            None => None,
+        };
+        let change = shorter.as_ref().unwrap_or(change);
         if self.tree.model == DiskModel::Strict {
             self.ext4.note(&self.tree, change);
         }
@@ -118,7 +128,7 @@ impl State {
         if let Some((sink, call)) = self.sink.as_mut().zip(call) {
             sink(change, &call, now);
         }
-        Ok(())
+        Ok(if let Change::Write { bytes, .. } = change { bytes.len() } else { 0 })
     }
 
     pub(super) fn apply_at(&mut self, change: &Change, now: Time) -> Result<(), Errno> {
@@ -129,10 +139,7 @@ impl State {
                 self.tree.opened(ino);
                 Ok(())
             }
-            Change::MakeNode { parent, name, mode } => {
-                self.grow(mode & S_IFMT == libc::S_IFDIR)?;
-                self.create(*parent, Some(name), *mode, &[]).map(drop)
-            }
+            Change::MakeNode { parent, name, mode } => self.create(*parent, Some(name), *mode, &[]).map(drop),
             Change::Symlink { parent, name, target } => {
                 self.create(*parent, Some(name), S_IFLNK | 0o777, target.as_bytes()).map(drop)
             }
@@ -151,11 +158,11 @@ impl State {
                 if *exchanges { self.tree.exchange(from, to) } else { self.tree.rename(from, to) }
             }
             Change::Write { ino, offset, bytes, .. } => {
-                self.check_growth(*ino, offset.saturating_add(bytes.len()))?;
+                check_size(offset.saturating_add(bytes.len()))?;
                 self.tree.write(*ino, *offset, bytes)
             }
             Change::Resize { ino, size } => {
-                self.check_growth(*ino, *size)?;
+                check_size(*size)?;
                 self.tree.resize(*ino, *size)
             }
             Change::Allocate { ino, offset, length, mode } => self.allocate(*ino, *offset, *length, *mode),
@@ -185,7 +192,7 @@ impl State {
     }
 
     /// Applies a change with the result of [`State::begin`].
-    pub(super) fn finish(&mut self, change: &Change, covered: Option<Unsynced>) -> Result<(), Errno> {
+    pub(super) fn finish(&mut self, change: &Change, covered: Option<Unsynced>) -> Result<usize, Errno> {
         self.covered = covered;
         let applied = self.apply(change);
         self.covered = None;
@@ -205,13 +212,13 @@ impl State {
     pub(super) fn inject(&mut self, fault: DiskFault) {
         match fault {
             DiskFault::Errors { from } => self.fails_from = Some(self.syncs + from),
-            DiskFault::Full => self.full = true,
+            DiskFault::Full => self.free_blocks = Some(0),
             DiskFault::Slow { ms } => self.delay = Duration::from_millis(ms),
         }
     }
 
     pub(super) fn clear_faults(&mut self) {
-        (self.fails_from, self.full, self.delay) = (None, false, Duration::ZERO);
+        (self.fails_from, self.free_blocks, self.delay) = (None, None, Duration::ZERO);
         self.hold(None);
     }
 
@@ -225,14 +232,6 @@ impl State {
         let held = self.held_from.is_some_and(|from| self.syncs + 1 >= from);
         self.holding |= held;
         held
-    }
-
-    /// Refuses growth on a full disk.
-    fn grow(&mut self, grows: bool) -> Result<(), Errno> {
-        if self.full && grows {
-            return Err(Errno::ENOSPC);
-        }
-        Ok(())
     }
 
     fn create(
@@ -260,7 +259,7 @@ impl State {
             let end = if end > size { size.next_multiple_of(BLOCK) } else { end };
             return self.tree.punch(ino, if offset < size { offset..end } else { 0..0 });
         }
-        self.check_growth(ino, end)?;
+        check_size(end)?;
         if length > BYTES {
             return Err(Errno::ENOSPC);
         }
@@ -307,15 +306,6 @@ impl State {
         }
     }
 
-    /// Checks that a file may extend to `end`.
-    fn check_growth(&mut self, ino: u64, end: usize) -> Result<(), Errno> {
-        if end > FILE_BYTES_MAX {
-            return Err(Errno::EFBIG);
-        }
-        let grows = end > self.tree.file(ino)?.size();
-        self.grow(grows)
-    }
-
     fn sync(&mut self, ino: u64, data_only: bool) -> Result<(), Errno> {
         let (covered, file) = (self.covered.take(), self.tree.file(ino)?);
         if covered.as_ref().is_some_and(|covered| file.has_failed_since(covered)) {
@@ -347,6 +337,10 @@ impl State {
             self.tree.model == DiskModel::Strict && guarantees.are_broken_by(lost, loss.keep_percent > 0);
         lost
     }
+}
+
+fn check_size(size: usize) -> Result<(), Errno> {
+    if size > FILE_BYTES_MAX { Err(Errno::EFBIG) } else { Ok(()) }
 }
 
 impl std::fmt::Debug for State {

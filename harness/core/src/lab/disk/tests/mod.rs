@@ -332,13 +332,24 @@ fn a_failed_sync_discards_its_data() {
 }
 
 #[test]
-fn a_full_disk_allows_overwrites_but_not_growth() {
+fn a_full_disk_refuses_only_new_blocks() {
     let mut state = disk(Strict);
-    state.full = true;
-    run(&mut state, "write f 0b fits").unwrap();
-    for call in ["write f 8191b more", "truncate f 3", "allocate f 4", "mkdir d"] {
+    run(&mut state, "allocate g 2").unwrap();
+    state.inject(DiskFault::Full);
+    run(&mut state, "write f 0b fits; truncate f 4; allocate f 2; write g 1 r; create h").unwrap();
+    for call in ["write f 2 b", "write f 4 b", "allocate f 3", "mkdir d"] {
         assert_eq!(run(&mut state, call), Err(Errno::ENOSPC), "{call}");
     }
+}
+
+#[test]
+fn a_write_is_short_before_one_fails() {
+    let mut state = disk(Strict);
+    state.free_blocks = Some(1);
+    let file = ino(&state, "f");
+    let mut write = |offset| state.apply(&Change::write(file, offset, vec![b'b'; 3 * BLOCK]));
+    assert_eq!([BLOCK, 3 * BLOCK].map(&mut write), [Ok(2 * BLOCK), Err(Errno::ENOSPC)]);
+    assert_eq!(show(&state.tree, ROOT, ""), ["f=abb"]);
 }
 
 #[test]
@@ -416,7 +427,7 @@ fn a_sync_covers_only_what_was_written_before_it_began() {
             begun.push(state.begin(&sync));
         }
         // The second sync overtakes the first, and the third never ends.
-        begun.into_iter().take(2).rev().for_each(|covered| state.finish(&sync, covered).unwrap());
+        begun.into_iter().take(2).rev().for_each(|covered| _ = state.finish(&sync, covered).unwrap());
         state.lose_power(&Loss::ALL);
         assert_eq!(show(&state.tree, ROOT, ""), ["f=aabc"]);
     }

@@ -2,6 +2,7 @@
 //!
 //! Results and metadata must agree after each call. After each sync, a copy of ext4's backing file stands for a power
 //! loss, and the model must allow what it holds. `ORDEAL_EXT4_SEEDS` sets the number of sequences, or a range.
+//! A fixed list of calls is also made on a full disk.
 
 use std::collections::BTreeMap;
 use std::io::{BufRead, BufReader, Write};
@@ -14,8 +15,9 @@ use nix::sched::{CloneFlags, unshare};
 use test_support::{Need, require};
 
 use super::super::tree::{ROOT, Tree};
-use super::super::{Disk, DiskModel, Piece};
+use super::super::{Disk, DiskFault, DiskModel, Piece};
 use super::any_outcome;
+use crate::threads::Lock;
 
 const CALLS: usize = 50;
 /// The journal commits only on request. Without `dioread_nolock`, a commit waits for the data that it refers to.
@@ -26,14 +28,14 @@ const PROBE: &str = "test $(id -u) = 0 && losetup -f && command -v mkfs.ext4 pyt
 struct Caller(Child);
 
 impl Caller {
-    fn start(dir: &Path, seed: u64) -> Caller {
+    fn start(script: &str, dir: &Path, seed: u64) -> Caller {
         let mut command = Command::new("python3");
-        command.args(["-S", "-c", include_str!("calls.py")]).arg(dir).arg(seed.to_string());
+        command.args(["-S", "-c", script]).arg(dir).arg(seed.to_string());
         Caller(command.stdin(Stdio::piped()).stdout(Stdio::piped()).spawn().unwrap())
     }
 
-    fn call(&mut self) -> String {
-        self.0.stdin.as_mut().unwrap().write_all(b"\n").unwrap();
+    fn call(&mut self, line: &str) -> String {
+        writeln!(self.0.stdin.as_mut().unwrap(), "{line}").unwrap();
         BufReader::new(self.0.stdout.as_mut().unwrap())
             .lines()
             .next()
@@ -102,10 +104,12 @@ fn allows(model: &Tree, real: &Tree) -> bool {
 fn compare(work: &Path, seed: u64) {
     shell(work, &format!("cp empty live; {MOUNT} live real; rmdir real/lost+found; sync -f real"));
     let disk = Disk::mount_tree(&work.join("simulated"), Tree::new(DiskModel::Ext4), 1).unwrap();
-    let (mut callers, mut log) =
-        (["real", "simulated"].map(|dir| Caller::start(&work.join(dir), seed)), String::new());
+    let (mut callers, mut log) = (
+        ["real", "simulated"].map(|dir| Caller::start(include_str!("calls.py"), &work.join(dir), seed)),
+        String::new(),
+    );
     for number in 1..=CALLS {
-        let [real, simulated] = callers.each_mut().map(Caller::call);
+        let [real, simulated] = callers.each_mut().map(|caller| caller.call(""));
         let call = real.split(" | ").next().unwrap();
         log += &format!("{call}\n");
         assert_eq!(real, simulated, "seed {seed}:\n{log}");
@@ -128,16 +132,13 @@ fn compare(work: &Path, seed: u64) {
     shell(work, "umount real; rm live copy");
 }
 
-#[test]
-#[ignore = "long"]
-fn the_model_agrees_with_ext4_and_allows_what_it_leaves() {
+/// Calls `test` with a directory that has the image `empty`, and a mount point for each disk.
+fn with_ext4(test: impl FnOnce(&Path) + Send) {
     if !require(&[Need::SimulatedDisks, Need::Command(PROBE)]) {
         return;
     }
-    let (work, seeds) =
-        (tempfile::tempdir().unwrap(), std::env::var("ORDEAL_EXT4_SEEDS").unwrap_or("20".to_owned()));
-    let (first, end) = seeds.split_once("..").unwrap_or(("0", &seeds));
-    let options = "-b 4096 -I 256 -O ^fast_commit -E lazy_itable_init=0,lazy_journal_init=0";
+    let work = tempfile::tempdir().unwrap();
+    let options = "-b 4096 -I 256 -m 0 -O ^fast_commit -E lazy_itable_init=0,lazy_journal_init=0";
     shell(
         work.path(),
         &format!("mkdir real simulated crashed; truncate -s 16M empty; mkfs.ext4 -q {options} empty"),
@@ -148,7 +149,64 @@ fn the_model_agrees_with_ext4_and_allows_what_it_leaves() {
             unshare(CloneFlags::CLONE_NEWNS).unwrap();
             mount(None::<&str>, "/", None::<&str>, MsFlags::MS_REC | MsFlags::MS_PRIVATE, None::<&str>)
                 .unwrap();
-            (first.parse().unwrap()..end.parse().unwrap()).for_each(|seed| compare(work.path(), seed));
+            test(work.path());
         });
+    });
+}
+
+#[test]
+#[ignore = "long"]
+fn the_model_agrees_with_ext4_and_allows_what_it_leaves() {
+    let seeds = std::env::var("ORDEAL_EXT4_SEEDS").unwrap_or("20".to_owned());
+    let (first, end) = seeds.split_once("..").unwrap_or(("0", &seeds));
+    with_ext4(|work| (first.parse().unwrap()..end.parse().unwrap()).for_each(|seed| compare(work, seed)));
+}
+
+#[test]
+#[ignore = "long"]
+fn the_model_agrees_with_ext4_on_a_full_disk() {
+    with_ext4(|work| {
+        shell(work, &format!("{MOUNT} empty real"));
+        let disk = Disk::mount_tree(&work.join("simulated"), Tree::new(DiskModel::Ext4), 1).unwrap();
+        let mut callers =
+            ["real", "simulated"].map(|dir| Caller::start(include_str!("full_disk.py"), &work.join(dir), 0));
+        let mut agree = |call: &str, expected: &str| {
+            let [real, simulated] = callers.each_mut().map(|caller| caller.call(call));
+            assert_eq!(real, simulated, "{call}");
+            assert_eq!(real.split(" | ").next(), Some(expected), "{call}");
+        };
+        agree("None", "None");
+        // Large writes may leave a few blocks, which small ones then take.
+        shell(
+            &work.join("real"),
+            "touch large rest; fallocate -l 16384 four; dd if=/dev/zero of=large bs=1M status=none 2>&- || sync -f .; \
+             dd if=/dev/zero of=rest bs=4096 status=none 2>&- || sync -f .",
+        );
+        disk.inject(DiskFault::Full);
+        for (call, expected) in [
+            ("os.pwrite(small, b'b' * 50, 0)", "50"),
+            ("os.pwrite(small, b'c' * 50, 100)", "50"),
+            ("os.pwrite(small, b'd' * 5000, 150)", "3946"),
+            ("os.pwrite(small, b'e', 4096)", "ENOSPC"),
+            ("os.pwrite(sparse, b'f', 5000)", "ENOSPC"),
+            ("os.ftruncate(sparse, 1 << 19)", "None"),
+            ("os.pwrite(reserved, b'g' * 4096, 4096)", "4096"),
+            ("os.posix_fallocate(reserved, 0, 8192)", "None"),
+            ("os.posix_fallocate(sparse, 0, 4096)", "ENOSPC"),
+            ("os.mkdir('directory')", "ENOSPC"),
+            ("os.close(os.open('file', os.O_CREAT))", "None"),
+            ("os.rename('file', 'renamed')", "None"),
+            ("os.symlink('x' * 59, 'short')", "None"),
+            ("os.symlink('x' * 60, 'long')", "ENOSPC"),
+        ] {
+            agree(call, expected);
+        }
+        shell(work, "rm real/four; sync -f real");
+        disk.view().device.state.locked().free_blocks = Some(4);
+        agree("os.pwrite(empty, b'h' * 20000, 0)", "16384");
+        agree("os.pwrite(empty, b'i', 16384)", "ENOSPC");
+        agree("'read'", "read");
+        drop(callers);
+        disk.unmount().unwrap();
     });
 }
