@@ -13,9 +13,10 @@ use serde::{Deserialize, Serialize};
 use super::journal::JournalWriter;
 use super::record::{FailingCall, JOURNAL, Recording, with_write_back};
 use super::recover::Recovery;
-use super::shell::{self, DIRS, Exit, Shell};
+use super::shell::{self, DIRS, Exit, Shell, Stage};
 use crate::lab::disk::image::Image;
 use crate::lab::disk::{Disk, DiskModel};
+use crate::lab::machine::create_top_dir;
 use crate::lab::net::kernel::start_loopback;
 use crate::problem::{Problem, ProblemKind};
 use crate::restart::Recovered;
@@ -29,7 +30,11 @@ use crate::units::nanos;
 
 /// The file of a kept image that holds its [`Commands`].
 pub const COMMANDS: &str = "commands.json";
-const VERSION: u32 = 1;
+/// Version 1 has the same fields, but its disk was mounted in the directory of the test.
+const VERSION: u32 = 2;
+/// It is the same for all commands, because they may store it. No parent directory has files of the user, and the
+/// paths of sockets stay short.
+const MOUNT_POINT: &str = "/ordeal-disk";
 /// A run is stopped at either limit.
 const RUN_TIME_MAX: Duration = Duration::from_secs(60);
 const PRINTED_BYTES_MAX: usize = 16 << 20;
@@ -52,7 +57,9 @@ pub(super) struct CommandRunner<'a> {
     commands: &'a Commands,
     interrupt: Interrupt,
     scratch: PathBuf,
-    /// The mount point, which is the same for all commands, because they may store it.
+    /// A directory with the contents of a new disk.
+    empty: PathBuf,
+    /// The mount point.
     root: PathBuf,
 }
 
@@ -75,7 +82,11 @@ impl Commands {
     pub fn read(dir: &Path) -> anyhow::Result<Commands> {
         let read = || {
             let commands: Commands = serde_json::from_slice(&fs::read(dir.join(COMMANDS))?)?;
-            ensure!(commands.version == VERSION, "version {} is not supported", commands.version);
+            ensure!(
+                (1..=VERSION).contains(&commands.version),
+                "version {} is not supported",
+                commands.version
+            );
             Ok(Commands { here: dir.canonicalize()?.join(&commands.here), ..commands })
         };
         read().context(COMMANDS)
@@ -89,19 +100,25 @@ impl Commands {
 impl<'a> CommandRunner<'a> {
     pub(super) fn new(commands: &'a Commands, scratch: &Path, interrupt: Interrupt) -> anyhow::Result<Self> {
         start_loopback()?;
-        let root = scratch.join("disk");
+        let empty = scratch.join("disk");
         DIRS.iter()
-            .try_for_each(|name| fs::create_dir_all(root.join(name)))
-            .context("create the mount point")?;
-        Ok(CommandRunner { commands, interrupt, scratch: scratch.to_owned(), root: root.canonicalize()? })
+            .try_for_each(|name| fs::create_dir_all(empty.join(name)))
+            .context("create an empty disk")?;
+        // An image of version 1 that is still in its test may contain the path that it had there.
+        let is_in_old_test = commands.version == 1 && scratch.with_file_name(JOURNAL).is_file();
+        let root = if is_in_old_test { empty.canonicalize()? } else { MOUNT_POINT.into() };
+        if !root.exists() {
+            create_top_dir(&root, &empty).with_context(|| format!("create {MOUNT_POINT} in the sandbox"))?;
+        }
+        Ok(CommandRunner { commands, interrupt, scratch: scratch.to_owned(), empty, root })
     }
 
     /// Returns the disk after the set-up command.
     pub(super) fn install(&self) -> anyhow::Result<Image> {
-        let empty = Image::read(&self.root, self.commands.disk).context("read the mount point")?;
+        let empty = Image::read(&self.empty, self.commands.disk).context("read the empty disk")?;
         let Some(setup) = &self.commands.setup else { return Ok(empty) };
         let disk = empty.mount(&self.root, false)?;
-        let exit = self.shell(setup, &disk).run(|| self.interrupt.is_requested())?;
+        let exit = self.shell(setup, Stage::Setup, &disk).run(|| self.interrupt.is_requested())?;
         disk.unmount()?;
         match ending(&exit) {
             None => Ok(Image::of(&disk)),
@@ -128,7 +145,7 @@ impl<'a> CommandRunner<'a> {
         }));
         failing.into_iter().for_each(|failing| failing.arm(&disk, &journal));
         let exit = with_write_back(&disk, &journal, || {
-            Shell { stdout: Some(stdout), ..self.shell(&self.commands.run, &disk) }.run(|| {
+            Shell { stdout: Some(stdout), ..self.shell(&self.commands.run, Stage::Run, &disk) }.run(|| {
                 screen.progress(|| format!("recording: {} lines printed", printed.locked().lines.len()));
                 let is_full = printed.locked().read() >= PRINTED_BYTES_MAX || journal.is_full();
                 let is_over = is_full || origin.elapsed() >= RUN_TIME_MAX || self.interrupt.is_requested();
@@ -152,7 +169,9 @@ impl<'a> CommandRunner<'a> {
         let (history, since) = (self.scratch.join(format!("{name}.txt")), Instant::now());
         fs::write(&history, restart.history.printed(restart.time_ns)).context("write the check's input")?;
         let disk = image.mount(&self.root, false)?;
-        let shell = Shell { stdin: Some(File::open(&history)?), ..self.shell(&self.commands.check, &disk) };
+        let stage = if restart.continues { Stage::RecordedCheck } else { Stage::Check };
+        let shell =
+            Shell { stdin: Some(File::open(&history)?), ..self.shell(&self.commands.check, stage, &disk) };
         let exit = shell.run(|| since.elapsed() >= restart.timeout || self.interrupt.is_requested())?;
         disk.unmount()?;
         let problem = ending(&exit).map(|ending| match exit.status {
@@ -167,8 +186,8 @@ impl<'a> CommandRunner<'a> {
         Ok(Recovery { outcome, journal: None, history, log: exit.log, unsupported: disk.unsupported() })
     }
 
-    fn shell<'b>(&'b self, text: &'b str, disk: &'b Disk) -> Shell<'b> {
-        Shell { text, disk: (disk, &self.root), here: &self.commands.here, stdin: None, stdout: None }
+    fn shell<'b>(&'b self, text: &'b str, stage: Stage, disk: &'b Disk) -> Shell<'b> {
+        Shell { text, stage, disk: (disk, &self.root), here: &self.commands.here, stdin: None, stdout: None }
     }
 }
 

@@ -210,6 +210,12 @@ fn record_and_search(context: (&Config, &Screen, &Interrupt), summary: &mut Summ
     let (mut recording, mut problem) = runner.record(&runner.install()?, &dir, None, screen)?;
     summary.calls = recording.journal.calls();
     summary.acknowledged_writes = recording.history.acknowledged(u64::MAX);
+    if !recording.outside.is_empty() {
+        let files = summary::listed(recording.outside.iter().map(|path| path.display().to_string()));
+        let reason = format!("--run wrote to real files, which no crash affects: {files}");
+        let hint = "keep them in the working directory, $HOME or $TMPDIR; --setup can copy them there";
+        summary.note_weakness("outside-writes", reason, hint);
+    }
     if interrupt.is_requested() {
         return Ok(());
     }

@@ -342,6 +342,7 @@ impl Worker<'_, '_> {
             names: Arc::clone(&earlier.names),
             unsupported: recovery.unsupported,
             misses_syncs: earlier.misses_syncs,
+            outside: Vec::new(),
             log: recovery.log,
         };
         let (journal, end) = (&recording.journal, recording.journal.entries().len());

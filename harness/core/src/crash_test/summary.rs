@@ -18,6 +18,7 @@ use crate::system::printable;
 pub(super) const RESULT: &str = "result.json";
 const VERSION: u32 = 1;
 const FINDINGS_SHOWN: usize = 3;
+const NAMES_SHOWN: usize = 5;
 const COMMAND_CHARS_MAX: usize = 100;
 
 /// The result of a crash test.
@@ -161,6 +162,13 @@ impl Summary {
         writeln!(f, "  classes   {} of {} tried{rest}", self.classes.tried, self.classes.seen)?;
         writeln!(f, "  files     {}", self.dir.display())
     }
+}
+
+/// Lists the first few names in one line, and counts the rest.
+pub(super) fn listed(names: impl ExactSizeIterator<Item = impl AsRef<str>>) -> String {
+    let more = names.len().saturating_sub(NAMES_SHOWN);
+    let shown = Vec::from_iter(names.take(NAMES_SHOWN).map(|name| printable(name.as_ref()))).join(", ");
+    if more == 0 { shown } else { format!("{shown} and {more} more") }
 }
 
 impl fmt::Display for Summary {

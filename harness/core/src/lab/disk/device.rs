@@ -9,6 +9,7 @@ use nix::errno::Errno;
 use nix::sys::signal::Signal;
 
 use super::call::{Change, Side};
+use super::outside::Outside;
 use super::state::State;
 use super::write_back::WriteBack;
 use crate::lab::procfs::{has_signal, status_field};
@@ -25,6 +26,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(1);
 pub(super) struct Device {
     pub(super) dir: PathBuf,
     pub(super) state: Mutex<State>,
+    pub(super) outside: Mutex<Outside>,
     /// Whether a connection to the kernel is being served.
     pub(super) is_served: AtomicBool,
     /// Started on first use.
@@ -45,6 +47,7 @@ impl Device {
         Device {
             dir,
             state: state.into(),
+            outside: Mutex::default(),
             is_served: false.into(),
             write_back: Mutex::default(),
             write_back_pid: u32::MAX.into(),

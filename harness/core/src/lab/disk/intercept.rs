@@ -10,6 +10,7 @@ use nix::libc;
 use super::call::Change;
 use super::device::Device;
 use super::mount::SOURCE;
+use super::outside;
 use crate::lab::seccomp::{self, Answer, Condition, Handler, Listener, Notification, Rule};
 use crate::threads::Lock;
 
@@ -31,15 +32,20 @@ pub(in crate::lab) fn rules() -> Vec<Rule> {
     ]
 }
 
-/// Sends the calls of this process to the disk with this socket, if the kernel allows that.
-pub(in crate::lab) fn attach(name: &OsStr) -> anyhow::Result<()> {
+/// Sends the calls of this process to the disk with this socket, if the kernel allows that. `reports_writes` adds
+/// the calls of [`outside`].
+pub(in crate::lab) fn attach(name: &OsStr, reports_writes: bool) -> anyhow::Result<()> {
     let socket = seccomp::connect(name).context("connect to the simulated disk")?;
-    Listener::install(&rules())
-        .map_or(Ok(()), |listener| listener.send(&socket).context("pass on the filter"))
+    let mut rules = rules();
+    rules.extend(outside::rules().filter(|_| reports_writes));
+    Listener::install(&rules).map_or(Ok(()), |listener| listener.send(&socket).context("pass on the filter"))
 }
 
 impl Handler for Device {
     fn handle(&self, listener: &Arc<Listener>, call: Notification) {
+        if self.note_path(&call) {
+            return listener.answer(&call, Answer::Continue);
+        }
         let descriptor = (call.number != libc::SYS_sync).then_some(call.arguments[0]);
         let unsupported = |name| {
             self.state.locked().unsupported.insert(name);

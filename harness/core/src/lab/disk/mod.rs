@@ -28,6 +28,7 @@ mod journal;
 pub(crate) mod marks;
 mod mount;
 mod ordered;
+mod outside;
 mod plain;
 mod power;
 pub mod self_test;

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::fs;
 use std::io;
-use std::path::Path;
+use std::path::{Path, PathBuf};
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Mutex, OnceLock};
 use std::time::{Duration, Instant};
@@ -221,6 +221,11 @@ impl Disk {
     /// Returns whether `sync` and `syncfs` have no effect here, because the kernel refused to intercept them.
     pub(crate) fn misses_syncs(&self) -> bool {
         self.device.state.locked().misses_syncs
+    }
+
+    /// Returns the files elsewhere that have been written by a program which was launched to report its writes.
+    pub(crate) fn files_written_outside(&self) -> Vec<PathBuf> {
+        self.device.outside.locked().written_files()
     }
 
     /// Fails the first call that `selects` accepts. It sees the changes of a disk that is being recorded.

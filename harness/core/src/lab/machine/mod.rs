@@ -20,7 +20,7 @@ use std::path::PathBuf;
 use serde::{Deserialize, Serialize};
 
 pub(crate) use container::is_running;
-pub(crate) use host::publish_names;
+pub(crate) use host::{create_top_dir, publish_names};
 pub(crate) use mounts::resolve_within;
 pub(crate) use root::Root;
 pub(crate) use sdk::{OUTPUT_DIR_VARIABLE, SDK_FILE_VARIABLE};

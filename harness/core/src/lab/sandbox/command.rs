@@ -108,6 +108,10 @@ pub struct Launch<'a> {
     pub(crate) outlives_thread: bool,
     /// The socket of the simulated disk that receives the program's calls of `sync` and `syncfs`.
     pub(crate) disk: Option<&'a str>,
+    /// Whether that disk also learns which files the program opens for writing.
+    pub(crate) reports_writes: bool,
+    /// The program's pid in a namespace that ends with it, if it gets one.
+    pub(crate) first_pid: Option<u32>,
     /// The program's host name and files, if they are not the harness's.
     pub(crate) machine: Option<&'a Machine>,
 }
@@ -133,6 +137,10 @@ impl Launch<'_> {
             }
         }
         outer.args(self.non_root.then_some("--non-root"));
+        outer.args(self.reports_writes.then_some("--report-writes"));
+        if let Some(pid) = self.first_pid {
+            outer.arg("--first-pid").arg(pid.to_string());
+        }
         if let Some(machine) = self.machine {
             // It fails only for a path that is not UTF-8, which `lab-exec` then reports.
             outer.arg("--machine").arg(serde_json::to_string(machine).unwrap_or_default());

@@ -8,6 +8,7 @@
 //!   lab-exec disk …, damage …, files …                 accesses a simulated disk
 //!   lab-exec timed-wait MILLISECONDS                   tests replacement clocks
 //!   lab-exec container --machine JSON -- CMD ARGS…     pid 1 of a container
+//!   lab-exec reap --first-pid N -- CMD ARGS…           pid 1 of a command; see `pids`
 //!   lab-exec as-user TOOL ARGS…                        stands in for `gosu` in a container
 //!   lab-exec [OPTIONS] -- CMD ARGS…                    executes CMD; see `Launch`
 //! ```
@@ -31,6 +32,7 @@ use nix::unistd::{getegid, geteuid, getppid};
 
 use super::command::this_program;
 use super::ids::map_ids;
+use super::pids;
 use super::probe::Trial;
 use super::signals::{FORWARDED, Reap, SETUP_FAILED, SignalForwarder};
 use crate::lab::disk::{intercept, self_test};
@@ -81,6 +83,8 @@ struct Options {
     /// The socket of the server that installs replacement clocks, and whether they are fast.
     clock_server: Option<(OsString, bool)>,
     disk: Option<OsString>,
+    reports_writes: bool,
+    first_pid: Option<u32>,
     machine: Option<Machine>,
     parent: Option<i32>,
     netns: Option<OsString>,
@@ -100,6 +104,7 @@ enum Mode {
     TimedWait,
     Container,
     AsUser,
+    Reap,
     #[default]
     Exec,
 }
@@ -117,6 +122,7 @@ impl Options {
             Some("timed-wait") => Mode::TimedWait,
             Some("container") => Mode::Container,
             Some("as-user") => Mode::AsUser,
+            Some("reap") => Mode::Reap,
             _ => Mode::Exec,
         };
         let mut options = Options { mode, ..Options::default() };
@@ -137,6 +143,10 @@ impl Options {
                 Some("--supervised-clocks") => options.clock_server = Some((value()?, false)),
                 Some("--fast-clocks") => options.clock_server = Some((value()?, true)),
                 Some("--disk") => options.disk = Some(value()?),
+                Some("--report-writes") => options.reports_writes = true,
+                Some("--first-pid") => {
+                    options.first_pid = Some(value()?.to_string_lossy().parse().context("--first-pid")?);
+                }
                 Some("--machine") => {
                     let machine = serde_json::from_slice(value()?.as_encoded_bytes());
                     options.machine = Some(machine.context("the paths of a node must be UTF-8")?);
@@ -172,6 +182,7 @@ impl Options {
                 container::init(machine, own, &self.rest)
             }
             Mode::AsUser => user::main(&self.rest),
+            Mode::Reap => pids::init(self.first_pid.context("--first-pid is missing")?, &self.rest),
             Mode::Exec => self.exec(),
         }
     }
@@ -235,7 +246,9 @@ impl Options {
                 let rules = self.disk.iter().flat_map(|_| intercept::rules()).collect();
                 clocks::attach(socket, *is_fast, rules)?;
             }
-            None => self.disk.as_deref().map_or(Ok(()), intercept::attach)?,
+            None => {
+                self.disk.as_deref().map_or(Ok(()), |name| intercept::attach(name, self.reports_writes))?;
+            }
         }
         if let Some(path) = &self.netns {
             let namespace =
@@ -261,6 +274,9 @@ impl Options {
         }
         if let Some(parent) = self.parent {
             die_with(parent, own_parent)?;
+        }
+        if let Some(first_pid) = self.first_pid {
+            return pids::run(first_pid, &self.rest);
         }
         let [program, arguments @ ..] = self.rest.as_slice() else { bail!("nothing to run") };
         if self.traced || clocks.is_some() {

@@ -6,6 +6,7 @@ pub mod exec;
 #[expect(missing_docs, reason = "exported only by `internal`")]
 pub(crate) mod host;
 pub(super) mod ids;
+mod pids;
 pub mod probe;
 pub(crate) mod signals;
 #[expect(missing_docs, reason = "exported only by `internal`")]
