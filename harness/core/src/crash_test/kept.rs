@@ -69,7 +69,7 @@ impl Finding {
             minimized: self.minimized,
             time_ns: restart.time_ns,
             is_booted: restart.is_booted,
-            timeout_ms: u64::try_from(restart.timeout.as_millis())?,
+            timeout_ms: u64::try_from(restart.serving_timeout.unwrap_or(restart.timeout).as_millis())?,
             reads: restart.script.reads.iter().map(SavedOp::from).collect(),
         };
         let write = || {
@@ -141,9 +141,11 @@ impl KeptImage {
         let runner = super::prepare(config, &scratch, &interrupt)?;
         let script = Script { reads: state.reads.into_iter().map(Into::into).collect(), writes: Vec::new() };
         let timeout = config.recovery_timeout.unwrap_or(Duration::from_millis(state.timeout_ms));
+        let may_refuse = state.needs.fault().allows_refusal();
         let restart = Restart {
             is_booted: state.is_booted,
-            may_refuse: state.needs.fault().allows_refusal(),
+            may_refuse,
+            serving_timeout: (may_refuse && state.needs != Needs::Damage).then_some(timeout),
             ..Restart::new(&history, &script, state.time_ns, timeout)
         };
         // A check that cannot pass at all would seem to fail on the image.

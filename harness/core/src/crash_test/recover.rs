@@ -37,6 +37,14 @@ impl Node<'_> {
         // After a crash during the first start, an operator would try both commands.
         match recovery.outcome {
             Recovered::Invalid(_) if has_other_command => Ok(self.start(image, restart, name, false)?.0),
+            // A server that may refuse is given little time, which cannot prove that it withholds data.
+            Recovered::Invalid(ref problem)
+                if problem.kind == ProblemKind::NotRestarted
+                    && restart.serving_timeout > Some(restart.timeout) =>
+            {
+                let timeout = restart.serving_timeout.unwrap_or(restart.timeout);
+                self.restart(image, Restart { timeout, ..restart }, name)
+            }
             _ => Ok(recovery),
         }
     }
@@ -73,6 +81,14 @@ impl Node<'_> {
         } else {
             attempt.run()?
         };
+        if matches!(outcome, Recovered::Refused)
+            && restart.serving_timeout.is_some()
+            && restart.history.acknowledged(restart.time_ns) > 0
+            && life.server.crash().is_none()
+            && let Some(problem) = attempt.withheld_read(life.server.check_ready().is_ok())?
+        {
+            outcome = Recovered::Invalid(problem.into());
+        }
         let log = life.server.output();
         if let Recovered::Invalid(problem) = outcome {
             outcome = Recovered::Invalid(problem.with_log(&log).into());

@@ -18,6 +18,8 @@ use crate::system::printable;
 pub(super) const RESULT: &str = "result.json";
 const VERSION: u32 = 1;
 const FINDINGS_SHOWN: usize = 3;
+/// A test is weak if the server refused more than this part of the states.
+const REFUSED_DIVISOR: u64 = 4;
 const NAMES_SHOWN: usize = 5;
 const COMMAND_CHARS_MAX: usize = 100;
 
@@ -117,6 +119,17 @@ impl Summary {
 
     /// Sets the verdict and the exit code, and puts the most serious findings first.
     pub(super) fn conclude(&mut self, is_interrupted: bool) {
+        let States { tried, refused, .. } = self.states;
+        if refused * REFUSED_DIVISOR > tried {
+            let reason = format!(
+                "the server refused to serve in {refused} of {tried} states, whose data was not checked"
+            );
+            self.note_weakness(
+                "refused-states",
+                reason,
+                "if it has a tool or a setting for repairs, start it with that",
+            );
+        }
         self.findings
             .sort_by_key(|it| (it.image.is_none(), it.acknowledged_writes == 0, it.needs, it.problem.cause));
         let mut causes = Vec::from_iter(self.findings.iter().map(|finding| finding.problem.cause));

@@ -220,7 +220,8 @@ impl<'a> Tester<'a> {
             crash.needs.fault().allows_refusal() && matches!(self.config.program, Program::Server(_));
         let timeout = if may_refuse { self.short_timeout() } else { self.timeout };
         let restart = Restart::new(&recording.history, &recording.script, crash.time_ns, timeout);
-        Restart { is_booted: crash.time_ns > recording.booted_ns, may_refuse, ..restart }
+        let serving_timeout = (may_refuse && crash.needs != Needs::Damage).then_some(self.timeout);
+        Restart { is_booted: crash.time_ns > recording.booted_ns, may_refuse, serving_timeout, ..restart }
     }
 
     /// Returns how long to wait where running out of time is no failure.

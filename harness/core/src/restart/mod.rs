@@ -65,6 +65,9 @@ pub(crate) struct Restart<'a> {
     pub(crate) is_booted: bool,
     /// Whether a server may decline to serve, because its disk has misbehaved.
     pub(crate) may_refuse: bool,
+    /// If the server may refuse but serves, it must return every value within this time. That is `None` after damage,
+    /// which can destroy a value.
+    pub(crate) serving_timeout: Option<Duration>,
     /// Whether to write after a successful check, for a second crash.
     pub(crate) continues: bool,
     /// `None` for a single server.
@@ -119,6 +122,7 @@ impl<'a> Restart<'a> {
             timeout,
             is_booted: true,
             may_refuse: false,
+            serving_timeout: None,
             continues: false,
             replicas: None,
         }
@@ -158,6 +162,29 @@ impl Attempt<'_> {
             }
             _ => recovered,
         })
+    }
+
+    /// Looks at a server that seems to refuse, and returns a problem if it only withholds data. It serves if it
+    /// `is_ready` by its own probe, takes a write or answers another read.
+    pub(crate) fn withheld_read(&self, is_ready: bool) -> anyhow::Result<Option<Problem>> {
+        let (_recorder, mut client) = self.connect()?;
+        let takes_probes = self.driver.system.capabilities().takes_probe_writes;
+        let mut serves = is_ready
+            || (takes_probes && !matches!(client.probe(), Completion::Failed(_) | Completion::Unknown(_)));
+        let mut problem = None;
+        let since = Instant::now();
+        for read in &self.restart.script.reads {
+            match client.perform(read, true)? {
+                Completion::Failed(reason) | Completion::Unknown(reason) => {
+                    problem.get_or_insert_with(|| Problem::unreadable(read, self.restart.timeout, &reason));
+                }
+                _ => serves = true,
+            }
+            if (serves && problem.is_some()) || since.elapsed() >= self.restart.timeout {
+                break;
+            }
+        }
+        Ok(problem.filter(|_| serves && self.nodes.crash().is_none()))
     }
 
     /// Repeats a request until it succeeds. Returns the problem if a server exits first, or the time is up.

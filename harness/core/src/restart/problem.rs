@@ -5,6 +5,7 @@ use std::time::Duration;
 use ordeal_history::display::{printable, shortened};
 
 use crate::mask;
+use crate::op::Op;
 use crate::problem::{Problem, ProblemKind};
 use crate::verdict::full_stop;
 
@@ -23,6 +24,12 @@ impl Problem {
             ProblemKind::NotRestarted,
             format!("The server did not serve within {timeout:.1?}: {reason}"),
         )
+    }
+
+    pub(super) fn unreadable(read: &Op, timeout: Duration, reason: &str) -> Problem {
+        let object = if read.key.is_null() { "its data".to_owned() } else { read.key.to_string() };
+        let message = format!("The server is up, but did not return {object} within {timeout:.1?}: {reason}");
+        Problem::new(ProblemKind::NotRestarted, crate::system::printable(&message))
     }
 
     /// Adds the last lines of the program's log. They explain any problem but an anomaly, so the last of them is then
