@@ -7,10 +7,12 @@ use ordeal_history::display::{printable, shortened};
 use crate::mask;
 use crate::op::Op;
 use crate::problem::{Problem, ProblemKind};
+use crate::system::stack_trace;
 use crate::verdict::full_stop;
 
 const SENTENCE_CHARS_MAX: usize = 600;
 const OUTPUT_LINES_MAX: usize = 8;
+const ERROR_WORDS: [&str; 6] = ["error", "exception", "fatal", "panic", "assert", "fail"];
 
 impl Problem {
     pub(super) fn violation(name: &str, description: &str) -> Problem {
@@ -44,11 +46,41 @@ impl Problem {
     }
 }
 
-/// Returns the last lines of a log, which are safe for a terminal.
+/// Returns the lines of a log that explain a failure, safe for a terminal. They are its last ones, with an error
+/// message from further up. The summary of a stack trace replaces its frames, and comes last.
 pub(crate) fn last_lines(log: &str) -> Vec<String> {
-    let lines = log.lines().filter(|line| !line.trim().is_empty() && !line.starts_with("--- n1 "));
-    let shown = |line| printable(&shortened(line, SENTENCE_CHARS_MAX));
-    let mut lines = Vec::from_iter(lines.rev().take(OUTPUT_LINES_MAX).map(shown));
-    lines.reverse();
-    lines
+    let trace = stack_trace::summary(log);
+    let is_shown = |line: &&str| {
+        let is_summarized =
+            |trace: &String| line.starts_with([' ', '\t']) || trace.starts_with(&format!("{line}, at "));
+        !line.trim().is_empty() && !line.starts_with("--- n1 ") && !trace.as_ref().is_some_and(is_summarized)
+    };
+    let all = Vec::from_iter(log.lines().filter(is_shown));
+    let (earlier, last) = all.split_at(all.len().saturating_sub(OUTPUT_LINES_MAX));
+    let is_error = |line: &&&str| ERROR_WORDS.iter().any(|word| line.to_ascii_lowercase().contains(word));
+    let mut lines = Vec::new();
+    if trace.is_none() && !earlier.is_empty() {
+        lines.push(*earlier.iter().rfind(is_error).unwrap_or(&earlier[0]));
+        lines.extend((earlier.len() > 1).then_some("…"));
+    }
+    lines.extend(last);
+    lines.into_iter().map(|line| printable(&shortened(line, SENTENCE_CHARS_MAX))).chain(trace).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_error_message_is_not_cut_off() {
+        let frames = "    at load (/app/check.js:1:2)\n".repeat(10);
+        assert_eq!(
+            last_lines(&format!("Error: empty\n{frames}\nNode.js v18.1.0\n")),
+            ["Node.js v18.1.0", "Error: empty, at load (/app/check.js:1:2)"]
+        );
+        let usage = "a line of advice\n".repeat(20);
+        assert_eq!(last_lines(&format!("starting\nFatal: no index\n{usage}"))[..2], ["Fatal: no index", "…"]);
+        assert_eq!(last_lines(&format!("the index is empty\n{usage}"))[0], "the index is empty");
+        assert_eq!(last_lines("one\n\n  two\n"), ["one", "  two"]);
+    }
 }
