@@ -4,6 +4,7 @@ use std::fs::{self, File};
 use std::io::PipeReader;
 use std::os::unix::process::ExitStatusExt;
 use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
@@ -172,8 +173,17 @@ impl<'a> CommandRunner<'a> {
         let stage = if restart.continues { Stage::RecordedCheck } else { Stage::Check };
         let shell =
             Shell { stdin: Some(File::open(&history)?), ..self.shell(&self.commands.check, stage, &disk) };
-        let exit = shell.run(|| since.elapsed() >= restart.timeout || self.interrupt.is_requested())?;
+        let run = || shell.run(|| since.elapsed() >= restart.timeout || self.interrupt.is_requested());
+        let writer = restart.continues.then(|| self.record_check(&disk)).transpose()?;
+        let exit = match &writer {
+            Some(writer) => with_write_back(&disk, writer, run)?,
+            None => run()?,
+        };
         disk.unmount()?;
+        let mut journal = writer.map(|writer| writer.finish(image.clone())).transpose()?;
+        if let Some(journal) = &mut journal {
+            journal.is_temporary = true;
+        }
         let problem = ending(&exit).map(|ending| match exit.status {
             Some(_) => Problem::new(ProblemKind::FailedCheck, format!("The check {ending}.")),
             None => Problem::new(
@@ -183,7 +193,16 @@ impl<'a> CommandRunner<'a> {
         });
         let outcome = problem
             .map_or(Recovered::Valid, |problem| Recovered::Invalid(problem.with_log(&exit.log).into()));
-        Ok(Recovery { outcome, journal: None, history, log: exit.log, unsupported: disk.unsupported() })
+        Ok(Recovery { outcome, journal, history, log: exit.log, unsupported: disk.unsupported() })
+    }
+
+    fn record_check(&self, disk: &Disk) -> anyhow::Result<JournalWriter> {
+        static RECORDED: AtomicU64 = AtomicU64::new(0);
+        let name = format!("check-{}.journal", RECORDED.fetch_add(1, Ordering::Relaxed));
+        let writer = JournalWriter::create(&self.scratch.join(name), Instant::now())?;
+        let sink = writer.clone();
+        disk.record(Box::new(move |change, call, time| sink.append(change, call, time)));
+        Ok(writer)
     }
 
     fn shell<'b>(&'b self, text: &'b str, stage: Stage, disk: &'b Disk) -> Shell<'b> {

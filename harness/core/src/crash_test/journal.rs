@@ -40,6 +40,8 @@ pub(super) struct Journal {
     /// The entries that write a mapping back.
     mapped: Vec<usize>,
     is_cut_short: bool,
+    /// Whether its file is removed with it.
+    pub(super) is_temporary: bool,
 }
 
 pub(super) struct Entry {
@@ -151,7 +153,15 @@ impl JournalWriter {
         let (entries, end_ns) =
             (std::mem::take(&mut writing.entries), writing.end_ns.unwrap_or(writing.now_ns()));
         let checkpoints = BTreeMap::from([(0, initial)]).into();
-        let mut journal = Journal { path, entries, end_ns, checkpoints, mapped: Vec::new(), is_cut_short };
+        let mut journal = Journal {
+            path,
+            entries,
+            end_ns,
+            checkpoints,
+            mapped: Vec::new(),
+            is_cut_short,
+            is_temporary: false,
+        };
         journal.index();
         Ok(journal)
     }
@@ -329,6 +339,14 @@ impl Journal {
     }
 }
 
+impl Drop for Journal {
+    fn drop(&mut self) {
+        if self.is_temporary {
+            let _ = std::fs::remove_file(&self.path);
+        }
+    }
+}
+
 impl Event {
     pub(super) fn class(&self) -> String {
         match self {
@@ -338,7 +356,7 @@ impl Event {
         }
     }
 
-    fn call(&self) -> Option<&FileCall> {
+    pub(super) fn call(&self) -> Option<&FileCall> {
         if let Event::Call(call, _) = self { Some(call) } else { None }
     }
 

@@ -8,7 +8,8 @@
 //!                                   └─▶ points, names, damage
 //! ```
 //!
-//! A restart of a server can be recorded too, and crashed like its first life. Every image is legal under the disk
+//! A restart of a server can be recorded too, and crashed like its first life. So can a check (`second`).
+//! Every image is legal under the disk
 //! model, except those of the optional faults, after which a server may refuse to serve.
 
 mod actions;
@@ -27,6 +28,7 @@ mod record;
 mod recover;
 mod runner;
 mod search;
+mod second;
 mod shell;
 mod summary;
 mod tester;

@@ -8,10 +8,12 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 use ordeal_history::Recorder;
 
+use super::crash::Crash;
 use super::findings::Needs;
 use super::journal::{Journal, JournalWriter};
 use super::names::Names;
 use super::node::{Life, Node};
+use super::recover::Recovery;
 use super::runner::Runner;
 use super::{Fault, limit};
 use crate::cluster::single::NODE;
@@ -194,6 +196,33 @@ impl Recording {
             outside: disk.files_written_outside(),
             log,
         }
+    }
+
+    /// Returns the recording of the recovery from one of its crashes, if that has one.
+    pub(super) fn of_recovery(&self, crash: &Crash, recovery: Recovery) -> anyhow::Result<Option<Recording>> {
+        let Some(mut journal) = recovery.journal.filter(|journal| journal.calls() > 0) else {
+            return Ok(None);
+        };
+        journal.mask_with(&self.names);
+        let earlier = EarlierCrash {
+            description: crash.description.clone(),
+            calls: crash.calls(self),
+            needs: crash.needs,
+            journal: Arc::clone(&self.journal),
+            point: crash.point,
+        };
+        Ok(Some(Recording {
+            journal: Arc::new(journal),
+            history: self.history.read_like(&recovery.history)?,
+            booted_ns: 0,
+            earlier: Some(earlier),
+            script: Arc::clone(&self.script),
+            names: Arc::clone(&self.names),
+            unsupported: recovery.unsupported,
+            misses_syncs: self.misses_syncs,
+            outside: Vec::new(),
+            log: recovery.log,
+        }))
     }
 
     /// Returns the disk and the time at the end, or at the start if the program did not get there.

@@ -13,9 +13,10 @@ use super::crash::Crash;
 use super::findings::Needs;
 use super::journal::{Event, Journal};
 use super::points::{self, Class, Point, SyncPoint, SyncPoints};
-use super::record::{EarlierCrash, FailingCall, Recording, SHUTDOWN};
+use super::record::{FailingCall, Recording, SHUTDOWN};
 use super::recover::Recovery;
 use super::runner::Runner;
+use super::second::{CheckCrash, CheckCrashes};
 use super::tester::Tester;
 use super::{Fault, Program, damage};
 use crate::lab::disk::Failure;
@@ -26,7 +27,7 @@ use crate::restart::survivors::Survivors;
 use crate::rng::{Stream, generator};
 use crate::threads::Lock;
 
-/// One correct recovery in this many is crashed again.
+/// One correct recovery of a server in this many is crashed again, and a crashed check gets one turn in this many.
 const SECOND_CRASH_ONE_IN: u64 = 4;
 /// One power loss in this many tears a file before its sync.
 const TEAR_ONE_IN: u64 = 3;
@@ -78,6 +79,8 @@ struct Worker<'a, 'b> {
     runner: &'b Runner<'b>,
     scratch: &'b Path,
     rng: Pcg64Mcg,
+    turns: u64,
+    check_crashes: CheckCrashes,
 }
 
 impl<'a> Search<'a> {
@@ -103,7 +106,16 @@ impl<'a> Search<'a> {
         }
         let (tester, number) = (&self.tester, self.tester.ledger().join());
         let seed = generator(tester.config.seed, Stream::Power).random::<u64>().wrapping_add(number);
-        let mut worker = Worker { search: self, tester, runner, scratch, rng: Pcg64Mcg::seed_from_u64(seed) };
+        let rng = Pcg64Mcg::seed_from_u64(seed);
+        let mut worker = Worker {
+            search: self,
+            tester,
+            runner,
+            scratch,
+            rng,
+            turns: 0,
+            check_crashes: CheckCrashes::default(),
+        };
         let (result, mut ledger) = (worker.run(is_first), tester.ledger());
         self.has_begun.set();
         ledger.workers -= 1;
@@ -218,7 +230,7 @@ impl Worker<'_, '_> {
             let Some((&fault, time)) = spent.iter_mut().min_by_key(|(_, time)| **time) else { break };
             let since = Instant::now();
             let has_more = match fault {
-                Fault::Kill | Fault::Power => self.crash_next_point()?,
+                Fault::Kill | Fault::Power => self.crash_next()?,
                 Fault::Damage => self.damage_next_file()?,
                 Fault::SyncError | Fault::WriteError | Fault::Full => self.fail_next_call(fault)?,
             };
@@ -230,6 +242,15 @@ impl Worker<'_, '_> {
     }
 
     /// Tries one new state. Returns whether any is left.
+    fn crash_next(&mut self) -> anyhow::Result<bool> {
+        self.turns += 1;
+        if self.turns.is_multiple_of(SECOND_CRASH_ONE_IN) && self.crash_next_check()? {
+            return Ok(true);
+        }
+        Ok(self.crash_next_point()? || self.crash_next_check()?)
+    }
+
+    /// Tries one new state of the first recording. Returns whether any is left.
     fn crash_next_point(&mut self) -> anyhow::Result<bool> {
         let (recording, mut queues) = (self.tester.recording, self.search.queues.locked());
         let kill =
@@ -245,7 +266,7 @@ impl Worker<'_, '_> {
             None if tears => self.tear_a_file()?,
             None => None,
         };
-        match crash.filter(|crash| !self.tester.is_duplicate(crash)) {
+        match crash.filter(|crash| !self.tester.is_duplicate(recording, crash)) {
             // A class counts as tried only once it has had a power loss.
             Some(crash) => self.test(&crash, kill.is_none()).map(|()| true),
             None if kill.is_some() => {
@@ -271,7 +292,7 @@ impl Worker<'_, '_> {
             let crash = Crash::new(recording, point.at, &before, survivors);
             point.states_tried += 1;
             class.pending.extend((point.states_tried < states.len()).then_some(point));
-            match self.tester.is_duplicate(&crash) {
+            match self.tester.is_duplicate(recording, &crash) {
                 true => _ = self.tester.ledger().summary.classes.untried.remove(&crash.class),
                 false => found = Some(crash),
             }
@@ -296,14 +317,46 @@ impl Worker<'_, '_> {
     fn test(&mut self, crash: &Crash, covers_class: bool) -> anyhow::Result<()> {
         let (recording, mut queues) = (self.tester.recording, self.search.queues.locked());
         queues.first_crashes += u64::from(covers_class);
+        let is_server = self.tester.config.program.server().is_some();
         // A torn sector always needs a repair.
-        let continues = (queues.first_crashes.is_multiple_of(SECOND_CRASH_ONE_IN)
-            || crash.needs == Needs::TornSector)
-            && crash.time_ns > recording.booted_ns
-            && covers_class;
+        let is_due =
+            queues.first_crashes.is_multiple_of(SECOND_CRASH_ONE_IN) || crash.needs == Needs::TornSector;
         drop(queues);
-        let recovery = self.test_once(recording, crash, covers_class, continues)?;
-        recovery.map_or(Ok(()), |recovery| self.crash_again(crash, recovery))
+        let continues = match is_server {
+            true => is_due && crash.time_ns > recording.booted_ns && covers_class,
+            false => self.check_crashes.has_room() && self.tester.ledger().can_crash_checks,
+        };
+        let Some(recovery) = self.test_once(recording, crash, covers_class, continues)? else {
+            return Ok(());
+        };
+        match recording.of_recovery(crash, recovery)? {
+            Some(second) if is_server => self.crash_again(&second)?,
+            Some(second) => {
+                self.check_crashes.add(
+                    second,
+                    &mut self.search.queues.locked().recovery_classes,
+                    &mut self.rng,
+                );
+            }
+            None => {}
+        }
+        Ok(())
+    }
+
+    /// Tries one new state of a check that was crashed. Returns whether there was one.
+    fn crash_next_check(&mut self) -> anyhow::Result<bool> {
+        while self.tester.ledger().can_crash_checks
+            && let Some(CheckCrash { recording, point, state }) = self.check_crashes.next()
+        {
+            let before = recording.journal.image(point)?;
+            let states = self.search.states(&recording.journal, point, &before, self.rng.random());
+            let Some(survivors) = states.get(state) else { continue };
+            let crash = Crash::new(&recording, point, &before, survivors);
+            if !self.tester.is_duplicate(&recording, &crash) {
+                return self.test_once(&recording, &crash, false, false).map(|_| true);
+            }
+        }
+        Ok(false)
     }
 
     fn test_once(
@@ -323,28 +376,7 @@ impl Worker<'_, '_> {
     }
 
     /// Crashes a recovery after its new writes, before them and among them, at points of the classes tried least.
-    fn crash_again(&mut self, first: &Crash, recovery: Recovery) -> anyhow::Result<()> {
-        let (earlier, Some(mut journal)) = (self.tester.recording, recovery.journal) else { return Ok(()) };
-        journal.mask_with(&earlier.names);
-        let (description, calls) = (first.description.clone(), first.calls(earlier));
-        let recording = Recording {
-            journal: Arc::new(journal),
-            history: earlier.history.read_like(&recovery.history)?,
-            booted_ns: 0,
-            earlier: Some(EarlierCrash {
-                description,
-                calls,
-                needs: first.needs,
-                journal: Arc::clone(&earlier.journal),
-                point: first.point,
-            }),
-            script: Arc::clone(&earlier.script),
-            names: Arc::clone(&earlier.names),
-            unsupported: recovery.unsupported,
-            misses_syncs: earlier.misses_syncs,
-            outside: Vec::new(),
-            log: recovery.log,
-        };
+    fn crash_again(&mut self, recording: &Recording) -> anyhow::Result<()> {
         let (journal, end) = (&recording.journal, recording.journal.entries().len());
         // The calls of a repair often look like those of the new writes, which outnumber them.
         let acknowledged = |point| recording.history.acknowledged(journal.time_ns(point));
@@ -361,7 +393,7 @@ impl Worker<'_, '_> {
             let chosen = if point == end { states.first() } else { states.choose(&mut self.rng) };
             if let Some(survivors) = chosen.filter(|_| !self.tester.is_over()) {
                 *self.search.queues.locked().recovery_classes.entry(journal.class(point)).or_default() += 1;
-                self.test_once(&recording, &Crash::new(&recording, point, &before, survivors), false, false)?;
+                self.test_once(recording, &Crash::new(recording, point, &before, survivors), false, false)?;
             }
         }
         Ok(())

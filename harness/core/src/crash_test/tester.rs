@@ -13,7 +13,7 @@ use super::record::Recording;
 use super::recover::Recovery;
 use super::runner::Runner;
 use super::summary::Summary;
-use super::{Config, Fault, Program, limit, milder};
+use super::{Config, Fault, Program, limit, milder, second};
 use crate::problem::{Problem, ProblemKind};
 use crate::restart::Restart;
 use crate::restart::survivors::Survivors;
@@ -53,6 +53,8 @@ pub(super) struct Ledger<'a> {
     /// Whether all but the first must end, because they disturb each other.
     pub(super) is_serial: bool,
     pub(super) has_error: bool,
+    /// False once the check has proved unable to run after its own crash.
+    pub(super) can_crash_checks: bool,
     started: u64,
     slowest: Duration,
     /// The most acknowledged writes with which an image was tried, by its digest.
@@ -95,6 +97,7 @@ impl<'a> Tester<'a> {
             workers: 0,
             is_serial: false,
             has_error: false,
+            can_crash_checks: true,
             started: 0,
             slowest: first_start,
             images,
@@ -119,8 +122,8 @@ impl<'a> Tester<'a> {
     }
 
     /// Returns whether the same image was tried before with as much to lose, and remembers it otherwise.
-    pub(super) fn is_duplicate(&self, crash: &Crash) -> bool {
-        let acknowledged = self.recording.history.acknowledged(crash.time_ns);
+    pub(super) fn is_duplicate(&self, recording: &Recording, crash: &Crash) -> bool {
+        let acknowledged = recording.history.acknowledged(crash.time_ns);
         // A check may also object to more than was acknowledged.
         let is_check = matches!(self.config.program, Program::Commands(_));
         let (key, mut ledger) = ((crash.image.digest(), is_check.then_some(acknowledged)), self.ledger());
@@ -246,6 +249,9 @@ impl<'a> Tester<'a> {
         if self.is_known(recording, &failure) {
             return Ok(());
         }
+        if self.share_machine(|| self.is_flaw_of_check(runner, recording, &failure))? {
+            return Ok(());
+        }
         if let Some(earlier) = self.share_machine(|| self.before_failed_call(runner, recording, &failure))? {
             return self.report(runner, recording, earlier);
         }
@@ -280,6 +286,32 @@ impl<'a> Tester<'a> {
         summary.findings.push(finding);
         self.show_progress(summary);
         Ok(())
+    }
+
+    /// Returns whether a second crash has failed only because the check cannot run twice, and then ends such crashes.
+    fn is_flaw_of_check(
+        &self,
+        runner: &Runner<'_>,
+        recording: &Recording,
+        failure: &Failure,
+    ) -> anyhow::Result<bool> {
+        if recording.earlier.is_none() || self.config.program.server().is_some() {
+            return Ok(false);
+        }
+        let (image, time_ns) = self.recording.without_crash()?;
+        let control = Restart::new(&self.recording.history, &self.recording.script, time_ns, self.timeout);
+        let failed = (recording, &failure.crash, self.restart(recording, &failure.crash));
+        let Some(flaw) = second::flaw_of_check(runner, (&image, control), failed)? else { return Ok(false) };
+        let mut ledger = self.ledger();
+        ledger.can_crash_checks = false;
+        ledger.summary.states.unknown += 1;
+        let reason = printable(&format!("crashes during the check were not tested, because {flaw}"));
+        ledger.summary.note_weakness(
+            "unrepeatable-check",
+            reason,
+            "let the check first remove what it creates",
+        );
+        Ok(true)
     }
 
     /// Returns a violation from before the failed call, since that is then not to blame. Each failed call has a

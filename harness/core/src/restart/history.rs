@@ -42,7 +42,10 @@ impl History {
 
     /// Reads another history of the same workload.
     pub(crate) fn read_like(&self, path: &Path) -> anyhow::Result<History> {
-        History::read(path, matches!(self.events, Events::KeyValue(_)))
+        match self.events {
+            Events::Output(..) => History::read_output(path),
+            _ => History::read(path, matches!(self.events, Events::KeyValue(_))),
+        }
     }
 
     /// Takes each line that a command has printed, given by its time and its end, for an acknowledgement.

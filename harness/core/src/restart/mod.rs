@@ -68,7 +68,7 @@ pub(crate) struct Restart<'a> {
     /// If the server may refuse but serves, it must return every value within this time. That is `None` after damage,
     /// which can destroy a value.
     pub(crate) serving_timeout: Option<Duration>,
-    /// Whether to write after a successful check, for a second crash.
+    /// Whether it is recorded for a second crash. A server then gets new writes after a successful check.
     pub(crate) continues: bool,
     /// `None` for a single server.
     pub(crate) replicas: Option<&'a Replicas>,

@@ -177,6 +177,11 @@ impl Image {
         self.0.file(ino).map(|content| content.read(offset, length)).unwrap_or_default()
     }
 
+    /// Returns all paths, each directory before its entries.
+    pub(crate) fn paths(&self) -> impl Iterator<Item = String> + use<> {
+        self.walk().into_iter().map(|(path, _)| path)
+    }
+
     /// Lists all entries. The path of a directory ends with a slash, and that of the root is empty.
     fn walk(&self) -> Vec<(String, u64)> {
         let (mut all, mut next) = (vec![(String::new(), ROOT)], 0);
