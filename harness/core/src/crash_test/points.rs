@@ -79,6 +79,34 @@ pub(super) fn classes(journal: &Journal, history: &History, rng: &mut Pcg64Mcg) 
     classes
 }
 
+/// Returns the points at which a kill is most likely to do harm, one for each class of files. At each, a file is
+/// incomplete under the name that it keeps, so a later reader may take it for whole. Files with more writes come first.
+pub(super) fn incomplete_files(journal: &Journal) -> anyhow::Result<Vec<usize>> {
+    let kept = BTreeSet::from_iter(journal.image(journal.entries().len())?.paths());
+    let mut writes = BTreeMap::<&str, (&str, Vec<usize>)>::new();
+    for (point, entry) in journal.entries().iter().enumerate() {
+        if let Some(call) =
+            entry.event.call().filter(|call| call.kind == CallKind::Write && kept.contains(&call.path.raw))
+        {
+            writes.entry(&call.path.raw).or_insert((&call.path.masked, Vec::new())).1.push(point);
+        }
+    }
+    let mut files = Vec::from_iter(writes.into_values());
+    files.sort_by_key(|(_, points)| (Reverse(points.len()), points[0]));
+    // Many files in one directory are usually written by the same code, so directories take turns.
+    let mut classes = BTreeSet::new();
+    let mut of_directory = HashMap::<&str, usize>::new();
+    files.retain(|(class, _)| classes.insert(*class));
+    let mut ranked = Vec::new();
+    for (class, points) in files {
+        let earlier = of_directory.entry(class.rsplit_once('/').map_or("", |(dir, _)| dir)).or_default();
+        ranked.push((*earlier, points[points.len() / 2]));
+        *earlier += 1;
+    }
+    ranked.sort_by_key(|(earlier, _)| *earlier);
+    Ok(ranked.into_iter().map(|(_, point)| point).collect())
+}
+
 impl SyncPoints {
     pub(super) fn of(journal: &Journal) -> SyncPoints {
         let (mut all, mut unsynced) = (SyncPoints::default(), HashMap::<u64, BTreeSet<usize>>::new());

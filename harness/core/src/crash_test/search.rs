@@ -52,7 +52,8 @@ pub(super) struct Search<'a> {
 /// The states that are left, in the order of the next turns.
 #[derive(Default)]
 struct Queues {
-    /// One point of each class, first those just after something was destroyed.
+    /// One point of each class, first those just after something was destroyed. Those with an incomplete file
+    /// alternate with them.
     kills: VecDeque<usize>,
     points: VecDeque<Class>,
     files: VecDeque<(String, usize)>,
@@ -140,7 +141,11 @@ impl<'a> Search<'a> {
                     let kills = queues.points.iter().filter(|_| self.loses_power).filter_map(latest);
                     let mut kills = Vec::from_iter(kills.map(|(_, at)| at));
                     kills.sort_by_key(|at| !journal.follows_destruction(*at));
-                    queues.kills = kills.into();
+                    let mut incomplete = points::incomplete_files(journal)?;
+                    incomplete.retain(|at| self.is_allowed(*at) && journal.kill_time_ns(*at).is_some());
+                    for turn in 0..kills.len().max(incomplete.len()) {
+                        queues.kills.extend(kills.get(turn).into_iter().chain(incomplete.get(turn)));
+                    }
                 }
                 (Fault::Damage, Program::Server(server)) => {
                     // A shutdown may merge or delete files.
