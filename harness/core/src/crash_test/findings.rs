@@ -1,9 +1,11 @@
-//! Failures, grouped by class and kind, and the conditions that they need.
+//! Failures, grouped by their cause or else by class and kind, and the conditions that they need.
 
+use std::collections::BTreeSet;
 use std::path::PathBuf;
 
 use serde::{Deserialize, Serialize, Serializer};
 
+use super::cause::RootCause;
 use super::{Fault, Summary};
 use crate::lab::disk::{DiskModel, Torn};
 use crate::problem::Problem;
@@ -30,7 +32,7 @@ pub enum Needs {
     Damage,
 }
 
-/// The failures of one kind in one class, described by one of them.
+/// The failures with one cause, or of one kind in one class, described by one of them.
 #[derive(Debug, Serialize)]
 pub(super) struct Finding {
     #[serde(flatten, serialize_with = "write_problem")]
@@ -45,6 +47,11 @@ pub(super) struct Finding {
     pub(super) minimized: bool,
     /// The crash and the state of the disk, in words.
     pub(super) state: String,
+    /// Known only for a power loss whose failure depends on what is lost.
+    pub(super) cause: Option<RootCause>,
+    /// The classes and signatures of the other failures with that cause.
+    #[serde(skip)]
+    pub(super) merged: BTreeSet<(String, String)>,
     pub(super) image: Option<PathBuf>,
     /// The command that checks the image again.
     pub(super) recheck: Option<String>,
@@ -105,14 +112,28 @@ impl Finding {
             needs,
             minimized: false,
             state: state.to_owned(),
+            cause: None,
+            merged: BTreeSet::new(),
             image: None,
             recheck: None,
         }
     }
 
+    /// Whether it has counted a failure like this one.
+    pub(super) fn has(&self, class: &str, problem: &Problem, writes: usize) -> bool {
+        let is_merged = || self.merged.contains(&(class.to_owned(), problem.signature.clone()));
+        (self.class == class && self.covers(problem, writes))
+            || (is_merged() && self.is_as_grave(problem, writes))
+    }
+
+    /// Whether it has the exit code of a failure, and like that has or lacks something to lose.
+    pub(super) fn is_as_grave(&self, problem: &Problem, writes: usize) -> bool {
+        self.problem.cause == problem.cause && (self.acknowledged_writes == 0) == (writes == 0)
+    }
+
     /// Whether the finding also stands for this failure. One with nothing to lose never hides another.
     pub(super) fn covers(&self, problem: &Problem, writes: usize) -> bool {
-        self.problem.has_signature(&problem.signature) && (self.acknowledged_writes == 0) == (writes == 0)
+        self.problem.has_signature(&problem.signature) && self.is_as_grave(problem, writes)
     }
 
     /// Returns a new directory for this finding's image, unless the test has enough images.

@@ -14,7 +14,7 @@ use std::time::{Duration, Instant};
 use anyhow::Context;
 
 use super::names::Names;
-use crate::lab::disk::call::{CallKind, Change, FileCall, FilePath};
+use crate::lab::disk::call::{CallKind, Change, EVERYTHING, FileCall, FilePath};
 use crate::lab::disk::image::Image;
 use crate::lab::disk::{Failure, Time, Torn};
 use crate::threads::Lock;
@@ -48,7 +48,7 @@ pub(super) struct Entry {
     /// On the clock of the history. The call has taken effect, and its caller has not continued yet.
     pub(super) time_ns: u64,
     pub(super) event: Event,
-    /// The file that is written or synced.
+    /// The file that is synced, or whose contents or attributes change.
     pub(super) ino: Option<u64>,
     /// For the write-back of a mapping, the earliest time at which the program may have made the change.
     dirty_since_ns: Option<u64>,
@@ -178,7 +178,14 @@ impl Writing {
         }
         let (ino, is_mapped) = match change {
             Some((Change::Write { ino, is_mapped, .. }, _)) => (Some(*ino), *is_mapped),
-            Some((Change::Sync { ino, .. }, _)) => (Some(*ino), false),
+            Some((
+                Change::Sync { ino, .. }
+                | Change::Resize { ino, .. }
+                | Change::Allocate { ino, .. }
+                | Change::SetAttributes { ino, .. }
+                | Change::SetExtended { ino, .. },
+                _,
+            )) => (Some(*ino), false),
             _ => (None, false),
         };
         let (dirty_since_ns, position) =
@@ -213,6 +220,12 @@ impl Writing {
 }
 
 impl Entry {
+    /// Returns whether it has made the contents of a file durable.
+    pub(super) fn syncs(&self, ino: u64) -> bool {
+        let is_of_all = self.event.call().is_some_and(|call| call.path.raw == EVERYTHING);
+        self.event.is(CallKind::Sync) && (self.ino == Some(ino) || is_of_all)
+    }
+
     pub(super) fn is_mapped(&self) -> bool {
         self.dirty_since_ns.is_some()
     }

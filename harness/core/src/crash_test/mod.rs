@@ -4,7 +4,7 @@
 //! ```text
 //!   record ─▶ journal, history ─▶ search ─▶ crash ─▶ tester ─▶ runner ─▶ recover ─▶ restart
 //!                                   │                   │         └────▶ commands ─▶ shell
-//!                                   │                   └─▶ milder, findings ─▶ kept, summary
+//!                                   │                   └─▶ milder, cause, findings ─▶ kept, summary
 //!                                   └─▶ points, names, damage
 //! ```
 //!
@@ -13,6 +13,8 @@
 //! model, except those of the optional faults, after which a server may refuse to serve.
 
 mod actions;
+mod advice;
+mod cause;
 mod commands;
 mod crash;
 mod damage;
@@ -20,6 +22,7 @@ mod findings;
 mod journal;
 mod kept;
 mod limit;
+mod losses;
 mod milder;
 mod names;
 mod node;
@@ -212,6 +215,9 @@ fn record_and_search(context: (&Config, &Screen, &Interrupt), summary: &mut Summ
     let (mut recording, mut problem) = runner.record(&runner.install()?, &dir, None, screen)?;
     summary.calls = recording.journal.calls();
     summary.acknowledged_writes = recording.history.acknowledged(u64::MAX);
+    let never_synced = losses::never_synced(&recording)?.into_iter();
+    summary.never_synced =
+        never_synced.map(|path| advice::user_path(&path, config.program.server().is_some())).collect();
     if !recording.outside.is_empty() {
         let files = summary::listed(recording.outside.iter().map(|path| path.display().to_string()));
         let reason = format!("--run wrote to real files, which no crash affects: {files}");

@@ -14,12 +14,15 @@ use crate::exit::{Cause, code_of};
 use crate::lab::disk::DiskModel;
 use crate::problem::ProblemKind;
 use crate::system::printable;
+use crate::text::one_line;
 
 pub(super) const RESULT: &str = "result.json";
 const VERSION: u32 = 1;
 const FINDINGS_SHOWN: usize = 3;
 /// A test is weak if the server refused more than this part of the states.
 const REFUSED_DIVISOR: u64 = 4;
+const KILL_FIX: &str =
+    "no sync helps; make the step atomic, as a rename is, or let the recovery accept this state";
 const NAMES_SHOWN: usize = 5;
 const COMMAND_CHARS_MAX: usize = 100;
 
@@ -42,6 +45,8 @@ pub struct Summary {
     /// Whether every state that the search builds was tried.
     pub(super) exhausted: bool,
     pub(super) findings: Vec<Finding>,
+    /// The files that the program has written and left, but never synced.
+    pub(super) never_synced: Vec<String>,
     /// Why the test shows little.
     weak: Vec<Weakness>,
     pub(super) dir: PathBuf,
@@ -97,6 +102,7 @@ impl Summary {
             classes: Classes::default(),
             exhausted: false,
             findings: Vec::new(),
+            never_synced: Vec::new(),
             weak: Vec::new(),
             dir,
             is_recheck: false,
@@ -130,8 +136,9 @@ impl Summary {
                 "if it has a tool or a setting for repairs, start it with that",
             );
         }
-        self.findings
-            .sort_by_key(|it| (it.image.is_none(), it.acknowledged_writes == 0, it.needs, it.problem.cause));
+        self.findings.sort_by_key(|it| {
+            (it.image.is_none(), it.acknowledged_writes == 0, it.needs, it.cause.is_none(), it.problem.cause)
+        });
         let mut causes = Vec::from_iter(self.findings.iter().map(|finding| finding.problem.cause));
         causes.extend(is_interrupted.then_some(Cause::Interrupted));
         causes.extend(self.is_undecided.then_some(Cause::Undecided));
@@ -173,6 +180,9 @@ impl Summary {
         writeln!(f, "  states    {states}; {skipped} skipped as identical")?;
         let rest = if self.exhausted { "; no state is left" } else { "" };
         writeln!(f, "  classes   {} of {} tried{rest}", self.classes.tried, self.classes.seen)?;
+        if self.findings.is_empty() && !self.never_synced.is_empty() {
+            writeln!(f, "  unsynced  {}", listed(self.never_synced.iter()))?;
+        }
         writeln!(f, "  files     {}", self.dir.display())
     }
 }
@@ -202,7 +212,10 @@ impl fmt::Display for Summary {
         }
         // Different kinds come before repetitions.
         let is_new = |(at, it): &(usize, &Finding)| {
-            !self.findings[..*at].iter().any(|other| other.problem.has_signature(&it.problem.signature))
+            it.cause.is_some()
+                || !self.findings[..*at]
+                    .iter()
+                    .any(|other| other.problem.has_signature(&it.problem.signature))
         };
         let (new, repeated): (Vec<_>, Vec<_>) = self.findings.iter().enumerate().partition(is_new);
         new.iter().chain(&repeated).take(FINDINGS_SHOWN).try_for_each(|(_, it)| write!(f, "\n{it}"))?;
@@ -224,6 +237,13 @@ impl fmt::Display for Finding {
             Needs::Ext4Torn | Needs::Strict | Needs::StrictTorn => "; less may be enough",
             _ => "",
         };
+        match &self.cause {
+            Some(cause) => {
+                writeln!(f, "  cause     {}\n  fix       {}", one_line(&cause.text), one_line(&cause.fix))?
+            }
+            None if self.needs == Needs::Kill => writeln!(f, "  fix       {KILL_FIX}")?,
+            None => {}
+        }
         writeln!(f, "  state     {}\n  needs     {}{milder}", self.state, self.needs.words())?;
         let is_of_check = matches!(self.problem.kind, ProblemKind::FailedCheck | ProblemKind::CheckTimeout);
         if self.acknowledged_writes == 0 && !is_of_check {

@@ -7,8 +7,11 @@ use std::collections::{BTreeSet, HashMap};
 use std::sync::{Mutex, MutexGuard, PoisonError, RwLock};
 use std::time::{Duration, Instant};
 
+use super::advice::Wording;
+use super::cause::{CauseKey, Investigation, RootCause};
 use super::crash::Crash;
 use super::findings::{Finding, Needs, WHILE_RECORDING};
+use super::losses::Disks;
 use super::record::Recording;
 use super::recover::Recovery;
 use super::runner::Runner;
@@ -31,6 +34,8 @@ const REFUSAL_TIME_MIN: Duration = Duration::from_millis(500);
 /// The range of the default recovery timeout. The first start includes set-up steps, which a restart does not repeat.
 const TIMEOUT_MIN: Duration = Duration::from_secs(10);
 pub(super) const TIMEOUT_MAX: Duration = Duration::from_secs(60);
+/// The search for one cause ends after this time.
+const CAUSE_TIME_MAX: Duration = Duration::from_secs(60);
 
 pub(super) struct Tester<'a> {
     pub(super) config: &'a Config,
@@ -71,6 +76,10 @@ struct Failure {
     /// Whether other workers may have run at the same time.
     had_company: bool,
 }
+
+#[derive(Debug, thiserror::Error)]
+#[error("the search for a cause took too long")]
+struct OutOfTime;
 
 impl Ledger<'_> {
     /// Counts a new worker, and returns its number.
@@ -239,8 +248,7 @@ impl<'a> Tester<'a> {
             summary.states.tried -= 1;
             return true;
         }
-        let known =
-            summary.findings.iter_mut().find(|it| it.class == crash.class && it.covers(problem, writes));
+        let known = summary.findings.iter_mut().find(|it| it.has(&crash.class, problem, writes));
         summary.states.failed += u64::from(known.is_some());
         known.map(|finding| finding.states += 1).is_some()
     }
@@ -258,6 +266,9 @@ impl<'a> Tester<'a> {
         if let Some(plain) = self.share_machine(|| self.without_failed_sync(runner, recording, &failure))? {
             return self.report(runner, self.recording, plain);
         }
+        if self.share_machine(|| self.has_known_cause(runner, recording, &failure))? {
+            return Ok(());
+        }
         let _alone = self.machine.write().unwrap_or_else(PoisonError::into_inner);
         if self.is_known(recording, &failure) {
             return Ok(());
@@ -272,9 +283,11 @@ impl<'a> Tester<'a> {
         let Some(failure) = self.confirm(runner, recording, milder.unwrap_or(failure))? else {
             return Ok(());
         };
+        let Some((failure, cause)) = self.find_cause(runner, recording, failure)? else { return Ok(()) };
         let (mut finding, Failure { crash, problem, recovery, .. }) =
             (finding(recording, &failure), &failure);
         finding.minimized = is_minimal;
+        finding.cause = cause;
         if let Some(dir) = dir {
             self.screen.say(&printable(&format!("found: {}, {}", problem.name, crash.class)));
             let evidence = (&crash.image, self.restart(recording, crash), recovery);
@@ -286,6 +299,91 @@ impl<'a> Tester<'a> {
         summary.findings.push(finding);
         self.show_progress(summary);
         Ok(())
+    }
+
+    /// Counts a failure if it shrinks to the cause of a finding.
+    fn has_known_cause(
+        &self,
+        runner: &Runner<'_>,
+        recording: &Recording,
+        failure: &Failure,
+    ) -> anyhow::Result<bool> {
+        if self.ledger().summary.findings.iter().all(|finding| finding.cause.is_none()) {
+            return Ok(false);
+        }
+        let shrunk = self
+            .investigate(runner, recording, failure, |investigation| investigation.shrink(&failure.crash))?;
+        Ok(shrunk.is_some_and(|shrunk| self.merge(recording, failure, &shrunk.key)))
+    }
+
+    /// Returns the failure at its smallest with its cause, unless a finding with that cause has counted it.
+    fn find_cause(
+        &self,
+        runner: &Runner<'_>,
+        recording: &Recording,
+        failure: Failure,
+    ) -> anyhow::Result<Option<(Failure, Option<RootCause>)>> {
+        let mut is_merged = false;
+        let found = self.investigate(runner, recording, &failure, |investigation| {
+            let Some(shrunk) = investigation.shrink(&failure.crash)? else { return Ok(None) };
+            is_merged = self.merge(recording, &failure, &shrunk.key);
+            if is_merged {
+                return Ok(None);
+            }
+            let wording = Wording { recording, is_server: self.config.program.server().is_some() };
+            Ok(Some((investigation.explain(&shrunk, &wording)?, shrunk.crash)))
+        })?;
+        let Some((cause, shrunk)) = found else { return Ok((!is_merged).then_some((failure, None))) };
+        Ok(Some(match self.fail(runner, recording, shrunk, ("shrunk", self.timeout))? {
+            Some(shrunk) if shrunk.problem.kind == failure.problem.kind => (shrunk, Some(cause)),
+            _ => (failure, None),
+        }))
+    }
+
+    /// Lets `work` check further states of a power loss. There is no result if they take too long.
+    fn investigate<T>(
+        &self,
+        runner: &Runner<'_>,
+        recording: &Recording,
+        Failure { crash, problem, .. }: &Failure,
+        work: impl FnOnce(&mut Investigation<'_>) -> anyhow::Result<Option<T>>,
+    ) -> anyhow::Result<Option<T>> {
+        let is_power_loss = crash.needs.fault() == Fault::Power && crash.needs > Needs::Kill;
+        let Some((before, _)) = crash.origin.as_ref().filter(|_| is_power_loss) else { return Ok(None) };
+        let is_first = self.ledger().summary.findings.iter().all(|finding| finding.cause.is_none());
+        let since = Instant::now();
+        let check = |state: Crash| {
+            let is_late = since.elapsed() >= CAUSE_TIME_MAX || (!is_first && self.is_past_explaining());
+            anyhow::ensure!(!is_late && !self.interrupt.is_requested(), OutOfTime);
+            self.screen.progress(|| "looking for the cause of a failure".to_owned());
+            let found = self.fail(runner, recording, state, ("cause", self.timeout))?;
+            Ok(found.is_some_and(|found| found.problem.kind == problem.kind))
+        };
+        let disks = Disks { recording, runner, model: before.model() };
+        match work(&mut Investigation::new(disks, crash, &check)) {
+            Err(error) if error.is::<OutOfTime>() => Ok(None),
+            result => result,
+        }
+    }
+
+    /// Counts a failure in the finding with this cause, if there is one.
+    fn merge(&self, recording: &Recording, Failure { crash, problem, .. }: &Failure, key: &CauseKey) -> bool {
+        let writes = recording.history.acknowledged(crash.time_ns);
+        let summary = &mut self.ledger().summary;
+        let has_cause = |finding: &&mut Finding| {
+            finding.cause.as_ref().is_some_and(|cause| cause.key == *key)
+                && finding.is_as_grave(problem, writes)
+        };
+        let Some(finding) = summary.findings.iter_mut().find(has_cause) else { return false };
+        finding.states += 1;
+        finding.merged.insert((crash.class.clone(), problem.signature.clone()));
+        summary.states.failed += 1;
+        true
+    }
+
+    /// The explanation of a finding may take half of the budget more.
+    fn is_past_explaining(&self) -> bool {
+        self.config.time.is_some_and(|time| self.since.elapsed() >= time + time / 2)
     }
 
     /// Returns whether a second crash has failed only because the check cannot run twice, and then ends such crashes.
@@ -390,8 +488,7 @@ impl<'a> Tester<'a> {
         let is_timeout = matches!(problem.kind, ProblemKind::NotRestarted | ProblemKind::CheckTimeout);
         let timeout = if is_timeout { self.timeout } else { self.short_timeout() };
         for candidate in candidates {
-            // The explanation of a finding may take half of the budget more.
-            if self.config.time.is_some_and(|time| self.since.elapsed() >= time + time / 2) {
+            if self.is_past_explaining() {
                 return Ok((None, false));
             }
             self.screen.progress(|| format!("trying the failure with {}", candidate.needs.words()));

@@ -1,5 +1,7 @@
 //! The states that a crash can leave: which unsynced pieces survive. They follow ALICE (Pillai et al., OSDI 2014).
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
@@ -23,6 +25,8 @@ pub(crate) enum Survivors {
     /// Names and sizes, but no data.
     Metadata,
     AllBut(Piece, Torn),
+    /// All but these pieces, as shrinking leaves them.
+    Without(BTreeSet<Piece>, Torn),
     /// One name or size, or one block with all names and sizes.
     Only(Piece),
     /// All but the data of one file from an offset on.
@@ -134,12 +138,30 @@ impl Survivors {
 
     /// Returns the image after the crash, and the pieces that were lost.
     pub(crate) fn apply(&self, image: &Image) -> (Image, Vec<Piece>) {
+        let (after, fates) = self.decide(image);
+        (after, fates.into_iter().filter(|(_, survives)| !survives).map(|(piece, _)| piece).collect())
+    }
+
+    /// Returns the pieces that are lost, with those that they take along.
+    pub(crate) fn all_lost(&self, image: &Image) -> BTreeSet<Piece> {
+        if *self == Survivors::Everything {
+            return BTreeSet::new();
+        }
+        let (_, mut fates) = self.decide(image);
+        for piece in image.unsynced(self.torn()) {
+            fates.entry(piece).or_insert(false);
+        }
+        fates.into_iter().filter(|(_, survives)| !survives).map(|(piece, _)| piece).collect()
+    }
+
+    /// Returns the image after the crash, and for each piece that could survive whether it does.
+    fn decide(&self, image: &Image) -> (Image, BTreeMap<Piece, bool>) {
         let mut random = match *self {
-            Survivors::Everything => return (image.clone(), Vec::new()),
+            Survivors::Everything => return (image.clone(), BTreeMap::new()),
             Survivors::Random { percent, seed, .. } => Some(image.random_survivors(percent, seed)),
             _ => None,
         };
-        let (is_ordered, mut data_seen, mut lost) = (image.model() == DiskModel::Ext4, 0, Vec::new());
+        let (is_ordered, mut data_seen, mut fates) = (image.model() == DiskModel::Ext4, 0, BTreeMap::new());
         let after = image.lose_power(self.torn(), |piece| {
             data_seen += usize::from(is_data(&piece));
             let survives = match self {
@@ -150,6 +172,7 @@ impl Survivors {
                 }
                 Survivors::Metadata => !is_data(&piece),
                 Survivors::AllBut(other, _) => piece != *other,
+                Survivors::Without(lost, _) => !lost.contains(&piece),
                 Survivors::Only(last @ Piece::Record { .. }) if is_ordered => piece <= *last,
                 Survivors::Only(other) => piece == *other || (is_data(other) && !is_data(&piece)),
                 Survivors::AllButTail { ino: file, offset: from, .. } => {
@@ -158,18 +181,19 @@ impl Survivors {
                 Survivors::Prefix(count, _) => !is_data(&piece) || data_seen <= *count,
                 Survivors::Random { .. } => random.as_mut().is_some_and(|survives| survives(piece)),
             };
-            lost.extend((!survives && piece != Piece::Times).then_some(piece));
+            if piece != Piece::Times {
+                *fates.entry(piece).or_insert(true) &= survives;
+            }
             survives
         });
-        lost.sort_unstable();
-        lost.dedup();
-        let Survivors::PartOfSector { ino, offset, lost: words, .. } = *self else { return (after, lost) };
-        (with_words(after, ino, offset, &synced_sector(image, ino, offset), words), lost)
+        let Survivors::PartOfSector { ino, offset, lost: words, .. } = *self else { return (after, fates) };
+        (with_words(after, ino, offset, &synced_sector(image, ino, offset), words), fates)
     }
 
     pub(crate) fn torn(&self) -> Torn {
         match self {
             Survivors::AllBut(_, torn)
+            | Survivors::Without(_, torn)
             | Survivors::AllButTail { torn, .. }
             | Survivors::Prefix(_, torn)
             | Survivors::Random { torn, .. } => *torn,
@@ -187,6 +211,7 @@ impl Survivors {
             Survivors::WrittenBack => "all survives but the latest changes to shared mappings".to_owned(),
             Survivors::Metadata => "unsynced names and sizes survive, but no unsynced data".to_owned(),
             Survivors::AllBut(piece, torn) => format!("all survives but {}", name(&namer, *piece, *torn)),
+            Survivors::Without(lost, torn) => format!("all survives but {}", names(&namer, lost, *torn)),
             Survivors::Only(piece) if is_data(piece) => {
                 format!("of the unsynced data, only {} survives", namer.piece(*piece, Torn::Block))
             }
@@ -227,6 +252,24 @@ pub(crate) fn name(namer: &Namer<'_>, piece: Piece, torn: Torn) -> String {
     namer.piece(piece, torn) + if namer.has_neighbours(piece).0 { " and all later metadata" } else { "" }
 }
 
+/// Names several pieces. Those of one file's data are named together.
+fn names(namer: &Namer<'_>, pieces: &BTreeSet<Piece>, torn: Torn) -> String {
+    let pieces = Vec::from_iter(pieces.iter().copied());
+    let is_same_file =
+        |one: &Piece, other: &Piece| is_data(one) && is_data(other) && one.ino() == other.ino();
+    let mut names = Vec::new();
+    for group in pieces.chunk_by(is_same_file) {
+        names.push(match group {
+            [Piece::Data { ino, .. }, _, ..] => {
+                let unit = if torn == Torn::Sector { "sectors" } else { "blocks" };
+                format!("{} {unit} of {}", group.len(), namer.path(*ino))
+            }
+            _ => name(namer, group[0], torn),
+        });
+    }
+    names.join(", and ")
+}
+
 /// Returns the bytes that a sector has if its unsynced write is lost. They are fewer if the write appended.
 fn synced_sector(image: &Image, ino: u64, offset: usize) -> Vec<u8> {
     let lost = Piece::Data { ino, offset };
@@ -245,8 +288,6 @@ fn is_data(piece: &Piece) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
     use crate::lab::disk::Time;
     use crate::lab::disk::call::Change;

@@ -16,6 +16,8 @@ use crate::text::write_name;
 
 /// Stands for the path of a file that has none.
 pub(super) const UNNAMED: &str = "(unnamed)";
+/// Stands for the path of a sync of the whole disk.
+pub(crate) const EVERYTHING: &str = "(everything)";
 
 /// A request that changes a disk. Inodes are numbered in order of creation, so applying the same changes to the
 /// same tree gives the same state.
@@ -255,7 +257,7 @@ impl Paths {
             Change::Sync { ino, .. } | Change::SyncDirectory { ino } => (CallKind::Sync, self.of(tree, *ino)),
             Change::Close { ino } => (CallKind::Close, self.of(tree, *ino)),
             Change::Flush { ino } => (CallKind::Flush, self.of(tree, *ino)),
-            Change::SyncAll => (CallKind::Sync, FilePath::new("(everything)".to_owned())),
+            Change::SyncAll => (CallKind::Sync, FilePath::new(EVERYTHING.to_owned())),
         };
         FileCall { kind, path, from }
     }

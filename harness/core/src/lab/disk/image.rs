@@ -123,6 +123,23 @@ impl Image {
         pieces.into_iter().collect()
     }
 
+    /// Returns the stamp that its next [`Piece::Record`] would have.
+    pub(crate) fn next_stamp(&self) -> u64 {
+        self.0.journal.next_stamp()
+    }
+
+    /// Returns the sync that makes a piece durable, and the inode that it is called on.
+    pub(crate) fn sync_for(&self, piece: Piece) -> Option<(u64, Change)> {
+        let sync = |ino| match self.0.entries(ino) {
+            Ok(_) => (ino, Change::SyncDirectory { ino }),
+            Err(_) => (ino, Change::Sync { ino, data_only: false }),
+        };
+        let record =
+            self.0.journal.records.iter().find(|record| piece == Piece::Record { stamp: record.stamp });
+        let ino = record.map(|record| record.edits().last().map_or(record.ino, |edit| edit.dir));
+        ino.or(piece.ino()).map(sync)
+    }
+
     /// Removes a file, if it exists.
     pub(crate) fn remove(&mut self, path: &Path) {
         let Some((dir, name)) = path.parent().zip(path.file_name()) else { return };

@@ -155,6 +155,19 @@ impl Loss {
     pub const ALL: Loss = Loss { keep_percent: 0, torn: Torn::Block, seed: 0 };
 }
 
+impl Piece {
+    /// Returns its file, unless it belongs to the journal.
+    pub(crate) fn ino(self) -> Option<u64> {
+        match self {
+            Piece::Size { ino }
+            | Piece::Truncation { ino }
+            | Piece::Attributes { ino }
+            | Piece::Data { ino, .. } => Some(ino),
+            Piece::Record { .. } | Piece::Times => None,
+        }
+    }
+}
+
 impl Torn {
     /// Returns the size of the unit.
     #[must_use]
