@@ -4,7 +4,7 @@
 //! ```text
 //!   record ─▶ journal, history ─▶ search ─▶ crash ─▶ tester ─▶ runner ─▶ recover ─▶ restart
 //!                                   │                   │         └────▶ commands ─▶ shell
-//!                                   │                   └─▶ milder, cause, findings ─▶ kept, summary
+//!                                   │                   └─▶ triage ─▶ milder, cause, findings ─▶ kept, summary
 //!                                   └─▶ points, names, damage
 //! ```
 //!
@@ -35,6 +35,7 @@ mod second;
 mod shell;
 mod summary;
 mod tester;
+mod triage;
 
 use std::collections::BTreeSet;
 use std::fs::{self, File};
