@@ -125,6 +125,7 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
     (
         "crash_test",
         &[
+            "report",
             "restart",
             "terminal",
             "plan",

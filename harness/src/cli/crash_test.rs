@@ -9,7 +9,7 @@ use anyhow::{Context, anyhow};
 use clap::{Args, ValueEnum};
 use ordeal_harness_core::internal::FILE_NAME;
 use ordeal_harness_core::internal::crash_test::{
-    self, COMMANDS, Commands, Config, Fault, KeptImage, Program, SETTINGS, Server,
+    self, COMMANDS, Commands, Config, Fault, KeptImage, Program, SETTINGS, Server, StoredTest,
 };
 use ordeal_harness_core::internal::spec::{Adapter, Checks, Environment, Layer, Request, TestSpec};
 use ordeal_history::check::isolation::ConsistencyModel;
@@ -17,6 +17,7 @@ use ordeal_history::check::isolation::ConsistencyModel;
 use super::output::{print, print_json};
 use super::run::{Output, execute_request};
 use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error, time, usage_error};
+use crate::artifacts::Store;
 use crate::lab::disk::DiskModel;
 use crate::lab::{self, LabKind, NetChoice};
 use crate::plan::{FaultKind, FaultSet, Script, Strategy};
@@ -146,6 +147,11 @@ pub(super) fn execute(args: &CrashTestArgs) -> CommandResult {
     };
     let summary = summary.map_err(set_up_error)?;
     if args.json { print_json(&summary, summary.exit) } else { print(&summary.to_string(), summary.exit) }
+}
+
+/// Finds a stored crash test, unless `name` is that of a run.
+pub(super) fn stored(store: &Path, name: &str) -> Option<StoredTest> {
+    Store::at(store).find(name).err().and_then(|_| StoredTest::find(store, name))
 }
 
 impl CrashTestArgs {

@@ -1,7 +1,9 @@
 //! `ordeal list`.
 
 use clap::Args;
-use ordeal_harness_core::internal::RunResult;
+use ordeal_harness_core::internal::crash_test::{CRASH_TESTS, StoredTest};
+use ordeal_harness_core::internal::{RunResult, millis, one_line};
+use ordeal_history::display::shortened;
 use serde::Serialize;
 
 use super::output::{json_lines, print};
@@ -10,11 +12,14 @@ use crate::artifacts::{RunDir, RunState, Store};
 use crate::plan::seconds;
 use crate::run::progress::say;
 
+/// A crash test has its command in place of a workload.
+const WORKLOAD_CHARS_MAX: usize = 24;
+
 /// Flags of `ordeal list`.
 #[derive(Debug, Args)]
 #[command(after_help = "Examples:\n  \
     ordeal list\n      \
-        list the runs in ./ordeal-runs, oldest first\n  \
+        list the runs and crash tests in ./ordeal-runs, oldest first\n  \
     ordeal list --store /tmp/runs --json\n      \
         list another directory, as one JSON object per line")]
 pub struct ListArgs {
@@ -28,6 +33,8 @@ pub struct ListArgs {
 #[derive(Serialize)]
 struct Row {
     version: u32,
+    /// `run` or `crash-test`.
+    kind: &'static str,
     run: String,
     workload: String,
     time: String,
@@ -38,10 +45,14 @@ struct Row {
 
 pub(super) fn execute(args: &ListArgs) -> CommandResult {
     let runs = Store::at(&args.store.store).runs().map_err(input_error)?;
-    if runs.is_empty() {
+    let tests = StoredTest::all(&args.store.store);
+    if runs.is_empty() && tests.is_empty() {
         say(&format!("no runs in {}\nhint: `ordeal run` makes one", args.store.store.display()));
     }
-    let rows: Vec<Row> = runs.iter().map(|run| row(run, args.json)).collect();
+    let mut rows =
+        Vec::from_iter(runs.iter().map(|run| row(run, args.json)).chain(tests.iter().map(crash_test_row)));
+    // A name begins with its time.
+    rows.sort_by_cached_key(|row| row.run.rsplit('/').next().map(str::to_owned));
     if args.json {
         return print(&json_lines(&rows)?, 0);
     }
@@ -53,6 +64,24 @@ pub(super) fn execute(args: &ListArgs) -> CommandResult {
     let mut table = vec![["run", "workload", "time", "completed", "exit", "verdict"].map(str::to_owned)];
     table.extend(rows.into_iter().map(cells));
     print(&ordeal_client::internal::align(&table, 2..5), 0)
+}
+
+fn crash_test_row(test: &StoredTest) -> Row {
+    let summary = test.summary().ok();
+    let workload = summary.as_ref().map_or("-", |summary| &summary.workload);
+    Row {
+        version: 1,
+        kind: "crash-test",
+        run: format!("{CRASH_TESTS}/{}", test.name()),
+        workload: one_line(&shortened(workload, WORKLOAD_CHARS_MAX)),
+        time: summary
+            .as_ref()
+            .map_or("-".to_owned(), |summary| seconds(millis(summary.time()).next_multiple_of(100))),
+        completed: None,
+        exit: summary.as_ref().map(|summary| summary.exit),
+        verdict: summary
+            .map_or_else(|| test.unfinished().unwrap_or("damaged").to_owned(), |summary| summary.headline()),
+    }
 }
 
 /// A damaged run is listed as damaged, so that it does not hide the others.
@@ -77,6 +106,7 @@ fn row(run: &RunDir, is_json: bool) -> Row {
     };
     Row {
         version: 1,
+        kind: "run",
         run: run.name(),
         workload: workload.unwrap_or("-".to_owned()),
         time: settings.map_or("-".to_owned(), |settings| seconds(settings.time_ms)),

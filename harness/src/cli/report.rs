@@ -34,7 +34,7 @@ const HEAD_BYTES: u64 = 512;
         check and draw a history file; without -o, as report.html next to it\n\n\
     Exit codes: 0 the report exists (whatever its verdict), 3 the run or file is missing or damaged, 2 the output already exists.")]
 pub struct ReportArgs {
-    /// The name or path of a run, or a history file of any format
+    /// The name or path of a run or a crash test, or a history file of any format
     #[arg(value_name = "RUN|FILE", default_value = LATEST)]
     run: String,
     /// Output for a history file, or `-` for standard output. Replaces an older report, but no other file
@@ -57,14 +57,20 @@ pub(super) fn execute(args: &ReportArgs) -> CommandResult {
     if is_history(&args.run) || args.history.is_custom() {
         return execute_file(args);
     }
-    let run = Store::at(&args.history.store.store).find(&args.run).map_err(input_error)?;
-    if let Some(output) = &args.output {
+    let store = &args.history.store.store;
+    let test = super::crash_test::stored(store, &args.run);
+    if let Some(test) = test.as_ref().filter(|_| args.output.is_none()) {
+        return present(args, &test.report(args.again).map_err(input_error)?);
+    }
+    let run = Store::at(store).find(&args.run).map_err(input_error);
+    if let Some(output) = args.output.as_ref().filter(|_| run.is_ok() || test.is_some()) {
         return Err(usage_error(anyhow::anyhow!(
             "-o {}: {} is not a history file, and the report of a run stays in its directory\nhint: leave -o out",
             output.display(),
             args.run
         )));
     }
+    let run = run?;
     if args.again || !run.report().exists() {
         make(&run, args.around).map_err(input_error)?;
     } else {

@@ -49,7 +49,7 @@ In a table, ▶ marks the operations that the headline names, and * those that t
 Exit codes: 0 shown, 3 the file or run is missing or damaged, 2 a flag is wrong or a key does not occur, 11 the \
 verdict of --failing is unknown.")]
 pub struct ShowArgs {
-    /// The name or path of a run, or a history file of any format
+    /// The name or path of a run or a crash test, or a history file of any format
     #[arg(value_name = "RUN|FILE", default_value = LATEST)]
     what: String,
     /// Check the history and show its counterexample
@@ -83,6 +83,17 @@ struct Unfinished<'a> {
 }
 
 pub(super) fn execute(args: &ShowArgs) -> CommandResult {
+    if let Some(test) = super::crash_test::stored(&args.history.store.store, &args.what) {
+        if args.history.is_custom() || args.around.is_some() {
+            let hint = "hint: leave out the flags, or name the history.jsonl of a server's test";
+            return Err(super::usage_error(anyhow::anyhow!(
+                "{} is a crash test, not a history\n{hint}",
+                args.what
+            )));
+        }
+        let summary = test.summary().map_err(input_error)?;
+        return if args.json { print_json(&summary, 0) } else { print(&summary.to_string(), 0) };
+    }
     if args.failing || args.history.is_custom() || args.around.is_some() || is_history(&args.what) {
         let subject = args.history.open(&args.what)?;
         // JSON keeps the numbers.

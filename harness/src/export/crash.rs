@@ -4,7 +4,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use anyhow::Context;
-use ordeal_harness_core::internal::crash_test::{COMMANDS, Needs, RECORDING_LOG, SETTINGS};
+use ordeal_harness_core::internal::crash_test::{COMMANDS, CRASH_TESTS, Needs, RECORDING_LOG, SETTINGS};
 use regex_lite::Regex;
 use serde::Deserialize;
 
@@ -43,13 +43,20 @@ pub(super) struct Finding {
     what: Option<String>,
     #[serde(default)]
     pub(super) output: Vec<String>,
+    cause: Option<RootCause>,
     image: Option<PathBuf>,
+}
+
+#[derive(Clone, Deserialize)]
+struct RootCause {
+    text: String,
+    fix: String,
 }
 
 impl CrashExport {
     /// Finds an image by its name or path, or by that of its test, which stands for the most serious finding.
     pub(crate) fn find(store: &Path, name: &str) -> anyhow::Result<Option<CrashExport>> {
-        let candidates = [store.join("crash-tests").join(name), store.join(name), name.into()];
+        let candidates = [store.join(CRASH_TESTS).join(name), store.join(name), name.into()];
         let Some(mut dir) =
             candidates.into_iter().find(|it| it.join(STATE).is_file() || it.join(RESULT).is_file())
         else {
@@ -141,7 +148,9 @@ impl Finding {
     /// Returns the section of a report that describes the failure. `caption` introduces the output.
     pub(super) fn seen(&self, caption: &str, redactor: &Redactor) -> String {
         let crash = [("crash", &*self.class), ("state", &self.state), ("needs", self.needs.words())];
-        let rows = markdown::rows(crash.map(|(label, value)| (label, value.to_owned())).into());
+        let cause = self.cause.iter().flat_map(|cause| [("cause", &*cause.text), ("fix", &cause.fix)]);
+        let rows =
+            markdown::rows(cause.chain(crash).map(|(label, value)| (label, value.to_owned())).collect());
         markdown::join(&[
             "## Seen".to_owned(),
             markdown::text(self.what.as_deref().unwrap_or("See the files below."), redactor),

@@ -19,7 +19,7 @@ use crate::restart::survivors::Survivors;
 const ROUNDS_MAX: usize = 4;
 
 /// Why a state has failed, and what would prevent that.
-#[derive(Debug, Serialize, Deserialize)]
+#[derive(Debug, Clone, Serialize, Deserialize)]
 pub(super) struct RootCause {
     pub(super) text: String,
     pub(super) fix: String,

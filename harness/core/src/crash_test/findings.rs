@@ -3,15 +3,20 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use serde::{Deserialize, Serialize, Serializer};
+use ordeal_history::display::shell_word;
+use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::cause::RootCause;
+use super::timeline::Step;
 use super::{Fault, Summary};
 use crate::lab::disk::{DiskModel, Torn};
-use crate::problem::Problem;
+use crate::problem::{Problem, ProblemKind};
+use crate::text::one_line;
 
 /// The class of a failure that came before any fault.
 pub(super) const WHILE_RECORDING: &str = "while recording";
+const KILL_FIX: &str =
+    "no sync helps; make the step atomic, as a rename is, or let the recovery accept this state";
 const IMAGES_MAX: usize = 10;
 const IMAGES_OF_A_KIND_MAX: usize = 4;
 
@@ -33,9 +38,9 @@ pub enum Needs {
 }
 
 /// The failures with one cause, or of one kind in one class, described by one of them.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub(super) struct Finding {
-    #[serde(flatten, serialize_with = "write_problem")]
+    #[serde(flatten, serialize_with = "write_problem", deserialize_with = "read_problem")]
     pub(super) problem: Problem,
     pub(super) class: String,
     /// The number of states that failed.
@@ -44,6 +49,7 @@ pub(super) struct Finding {
     pub(super) acknowledged_writes: usize,
     pub(super) needs: Needs,
     /// Whether milder conditions were tried too.
+    #[serde(default)]
     pub(super) minimized: bool,
     /// The crash and the state of the disk, in words.
     pub(super) state: String,
@@ -52,6 +58,8 @@ pub(super) struct Finding {
     /// The classes and signatures of the other failures with that cause.
     #[serde(skip)]
     pub(super) merged: BTreeSet<(String, String)>,
+    #[serde(skip)]
+    pub(super) timeline: Vec<Step>,
     pub(super) image: Option<PathBuf>,
     /// The command that checks the image again.
     pub(super) recheck: Option<String>,
@@ -114,6 +122,7 @@ impl Finding {
             state: state.to_owned(),
             cause: None,
             merged: BTreeSet::new(),
+            timeline: Vec::new(),
             image: None,
             recheck: None,
         }
@@ -136,6 +145,31 @@ impl Finding {
         self.problem.has_signature(&problem.signature) && self.is_as_grave(problem, writes)
     }
 
+    pub(super) fn fix(&self) -> Option<&str> {
+        self.cause
+            .as_ref()
+            .map(|cause| cause.fix.as_str())
+            .or((self.needs == Needs::Kill).then_some(KILL_FIX))
+    }
+
+    /// Returns what it needs, and what is known about milder conditions.
+    pub(super) fn conditions(&self) -> String {
+        let milder = match self.needs {
+            Needs::Strict | Needs::StrictTorn if self.minimized => "; not reproduced on ext4",
+            Needs::Ext4 | Needs::Ext4Torn if self.minimized => "; a process kill is not enough",
+            Needs::Ext4 => "; a kill was not tried",
+            Needs::Ext4Torn | Needs::Strict | Needs::StrictTorn => "; less may be enough",
+            _ => "",
+        };
+        format!("{}{milder}", self.needs.words())
+    }
+
+    pub(super) fn set_image(&mut self, dir: PathBuf) {
+        self.recheck =
+            Some(format!("ordeal crash-test --recheck {}", shell_word(&dir.display().to_string())));
+        self.image = Some(dir);
+    }
+
     /// Returns a new directory for this finding's image, unless the test has enough images.
     pub(super) fn image_dir(&self, summary: &Summary) -> Option<PathBuf> {
         let kept = Vec::from_iter(summary.findings.iter().filter(|other| other.image.is_some()));
@@ -149,4 +183,20 @@ impl Finding {
 fn write_problem<S: Serializer>(problem: &Problem, serializer: S) -> Result<S::Ok, S::Error> {
     serde_json::json!({"kind": problem.name, "what": problem.message, "output": problem.output})
         .serialize(serializer)
+}
+
+fn read_problem<'de, D: Deserializer<'de>>(deserializer: D) -> Result<Problem, D::Error> {
+    #[derive(Deserialize)]
+    struct Fields {
+        kind: String,
+        what: String,
+        #[serde(default)]
+        output: Vec<String>,
+    }
+    let Fields { kind: name, what, output } = Fields::deserialize(deserializer)?;
+    let kinds =
+        [ProblemKind::FailedCheck, ProblemKind::CheckTimeout, ProblemKind::Crash, ProblemKind::NotRestarted];
+    let kind = kinds.into_iter().find(|kind| kind.definition().name == name).unwrap_or(ProblemKind::Anomaly);
+    let problem = Problem { name, ..Problem::new(kind, one_line(&what)) };
+    Ok(problem.with_output(output.iter().map(|line| one_line(line)).collect()))
 }

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context;
-use ordeal_history::display::shell_word;
 use serde::{Deserialize, Serialize};
 
+use super::cause::RootCause;
 use super::findings::{Finding, Needs};
 use super::record::{JOURNAL, Recording};
 use super::recover::Recovery;
@@ -47,6 +47,7 @@ struct KeptState {
     needs: Needs,
     #[serde(default)]
     minimized: bool,
+    cause: Option<RootCause>,
     time_ns: u64,
     is_booted: bool,
     timeout_ms: u64,
@@ -67,6 +68,7 @@ impl Finding {
             state: self.state.clone(),
             needs: self.needs,
             minimized: self.minimized,
+            cause: self.cause.clone(),
             time_ns: restart.time_ns,
             is_booted: restart.is_booted,
             timeout_ms: u64::try_from(restart.serving_timeout.unwrap_or(restart.timeout).as_millis())?,
@@ -97,9 +99,7 @@ impl Finding {
             config.program.save(dir)
         };
         write().with_context(|| format!("keep the image in {}", dir.display()))?;
-        self.recheck =
-            Some(format!("ordeal crash-test --recheck {}", shell_word(&dir.display().to_string())));
-        self.image = Some(dir.to_owned());
+        self.set_image(dir.to_owned());
         Ok(())
     }
 }
@@ -169,7 +169,7 @@ impl KeptImage {
                 summary.states.failed = 1;
                 let writes = summary.acknowledged_writes;
                 let finding = Finding::new(*problem, &state.class, state.needs, &state.state, writes);
-                summary.findings.push(Finding { minimized: state.minimized, ..finding });
+                summary.findings.push(Finding { minimized: state.minimized, cause: state.cause, ..finding });
             }
         }
         summary.conclude(interrupt.is_requested());

@@ -4,8 +4,10 @@
 //! ```text
 //!   record ─▶ journal, history ─▶ search ─▶ crash ─▶ tester ─▶ runner ─▶ recover ─▶ restart
 //!                                   │                   │         └────▶ commands ─▶ shell
-//!                                   │                   └─▶ triage ─▶ milder, cause, findings ─▶ kept, summary
+//!                                   │                   └─▶ triage ─▶ milder, cause, findings ─▶ kept
 //!                                   └─▶ points, names, damage
+//!
+//!   summary, timeline ─▶ stored ─▶ page ─▶ lanes
 //! ```
 //!
 //! A restart of a server can be recorded too, and crashed like its first life. So can a check (`second`).
@@ -21,11 +23,13 @@ mod damage;
 mod findings;
 mod journal;
 mod kept;
+mod lanes;
 mod limit;
 mod losses;
 mod milder;
 mod names;
 mod node;
+mod page;
 mod points;
 mod record;
 mod recover;
@@ -33,8 +37,10 @@ mod runner;
 mod search;
 mod second;
 mod shell;
+mod stored;
 mod summary;
 mod tester;
+mod timeline;
 mod triage;
 
 use std::collections::BTreeSet;
@@ -53,9 +59,10 @@ use self::limit::Limit;
 use self::record::{JOURNAL, Recording};
 use self::runner::Runner;
 use self::search::Search;
-use self::summary::RESULT;
+pub use self::stored::{CRASH_TESTS, StoredTest};
 pub use self::summary::Summary;
 use self::tester::{TIMEOUT_MAX, Tester};
+use self::timeline::Excerpt;
 use crate::artifacts::Store;
 use crate::lab::disk::call::CallKind;
 use crate::lab::disk::image::Image;
@@ -169,7 +176,7 @@ impl Program {
 /// Runs a crash test in a new directory below `store`. The process must be inside the sandbox.
 pub fn run(config: &Config, store: &Path) -> anyhow::Result<Summary> {
     let (screen, interrupt) = (Screen::new(), Interrupt::watch_with_notice(Arc::default(), INTERRUPTED)?);
-    let store = Store::prepare(&store.join("crash-tests"))?;
+    let store = Store::prepare(&store.join(CRASH_TESTS))?;
     let dir = store.create_run(jiff::Zoned::now().datetime(), config.seed)?.path().to_owned();
     let _lock = lock(&dir);
     let mut summary = Summary::new(config, dir.clone());
@@ -190,8 +197,8 @@ pub fn run(config: &Config, store: &Path) -> anyhow::Result<Summary> {
     summary.classes.tried = summary.classes.seen - summary.classes.untried.len();
     summary.conclude(interrupt.is_requested());
     // A full disk must not hide a finding.
-    if let Err(error) = fs::write(dir.join(RESULT), serde_json::to_string_pretty(&summary)? + "\n") {
-        screen.say(&format!("warning: {}: {error}", dir.join(RESULT).display()));
+    if let Err(error) = stored::save(&mut summary) {
+        screen.say(&format!("warning: {error:#}"));
     }
     Ok(summary)
 }
@@ -214,17 +221,7 @@ fn record_and_search(context: (&Config, &Screen, &Interrupt), summary: &mut Summ
     config.program.save(&dir)?;
     screen.progress(|| "preparing the data directory".to_owned());
     let (mut recording, mut problem) = runner.record(&runner.install()?, &dir, None, screen)?;
-    summary.calls = recording.journal.calls();
-    summary.acknowledged_writes = recording.history.acknowledged(u64::MAX);
-    let never_synced = losses::never_synced(&recording)?.into_iter();
-    summary.never_synced =
-        never_synced.map(|path| advice::user_path(&path, config.program.server().is_some())).collect();
-    if !recording.outside.is_empty() {
-        let files = summary::listed(recording.outside.iter().map(|path| path.display().to_string()));
-        let reason = format!("--run wrote to real files, which no crash affects: {files}");
-        let hint = "keep them in the working directory, $HOME or $TMPDIR; --setup can copy them there";
-        summary.note_weakness("outside-writes", reason, hint);
-    }
+    describe_recording(config, &recording, summary)?;
     if interrupt.is_requested() {
         return Ok(());
     }
@@ -262,6 +259,26 @@ fn record_and_search(context: (&Config, &Screen, &Interrupt), summary: &mut Summ
     drop(search);
     summary.exhausted = !exhausted.contains(&false);
     note_gaps(config, &recording, summary);
+    Ok(())
+}
+
+/// Notes what the recording shows by itself.
+fn describe_recording(config: &Config, recording: &Recording, summary: &mut Summary) -> anyhow::Result<()> {
+    let is_server = config.program.server().is_some();
+    summary.calls = recording.journal.calls();
+    summary.acknowledged_writes = recording.history.acknowledged(u64::MAX);
+    summary.never_synced =
+        losses::never_synced(recording)?.iter().map(|path| advice::user_path(path, is_server)).collect();
+    let point = recording.journal.entries().len();
+    summary.timeline =
+        Excerpt { recording, is_server, point, time_ns: u64::MAX, lost: BTreeSet::new(), focus: vec![1] }
+            .timeline();
+    if !recording.outside.is_empty() {
+        let files = summary::listed(recording.outside.iter().map(|path| path.display().to_string()));
+        let reason = format!("--run wrote to real files, which no crash affects: {files}");
+        let hint = "keep them in the working directory, $HOME or $TMPDIR; --setup can copy them there";
+        summary.note_weakness("outside-writes", reason, hint);
+    }
     Ok(())
 }
 

@@ -1,13 +1,16 @@
 //! The result of a crash test, as JSON and as text.
 
 use std::collections::BTreeSet;
-use std::fmt::{self, Write};
-use std::path::PathBuf;
+use std::fmt;
+use std::path::{Path, PathBuf};
+use std::time::Duration;
 
-use ordeal_history::display::shortened;
-use serde::Serialize;
+use ordeal_history::display::{counted, shortened};
+use serde::{Deserialize, Serialize};
 
-use super::findings::{Finding, Needs};
+use super::findings::Finding;
+use super::stored::REPORT;
+use super::timeline::Step;
 use super::{Config, Program};
 use crate::artifacts::Weakness;
 use crate::exit::{Cause, code_of};
@@ -21,20 +24,20 @@ const VERSION: u32 = 1;
 const FINDINGS_SHOWN: usize = 3;
 /// A test is weak if the server refused more than this part of the states.
 const REFUSED_DIVISOR: u64 = 4;
-const KILL_FIX: &str =
-    "no sync helps; make the step atomic, as a rename is, or let the recovery accept this state";
+/// The `system` of a test that has no server.
+const COMMANDS_SYSTEM: &str = "commands";
 const NAMES_SHOWN: usize = 5;
 const COMMAND_CHARS_MAX: usize = 100;
 
 /// The result of a crash test.
-#[derive(Debug, Serialize)]
+#[derive(Debug, Serialize, Deserialize)]
 pub struct Summary {
     version: u32,
     /// `valid`, `invalid`, `unknown` or `interrupted`.
-    verdict: &'static str,
+    verdict: String,
     pub exit: u8,
     system: String,
-    workload: String,
+    pub workload: String,
     seed: u64,
     disk: DiskModel,
     /// The size of the recording.
@@ -46,19 +49,21 @@ pub struct Summary {
     pub(super) exhausted: bool,
     pub(super) findings: Vec<Finding>,
     /// The files that the program has written and left, but never synced.
+    #[serde(default)]
     pub(super) never_synced: Vec<String>,
     /// Why the test shows little.
-    weak: Vec<Weakness>,
+    pub(super) weak: Vec<Weakness>,
     pub(super) dir: PathBuf,
     #[serde(skip)]
     pub(super) is_recheck: bool,
     #[serde(skip)]
-    is_server: bool,
+    pub(super) timeline: Vec<Step>,
     #[serde(skip)]
     is_undecided: bool,
 }
 
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
+#[serde(default)]
 pub(super) struct States {
     pub(super) tried: u64,
     /// Of those, the states after a second crash.
@@ -74,7 +79,7 @@ pub(super) struct States {
     pub(super) per_second: f64,
 }
 
-#[derive(Debug, Default, Serialize)]
+#[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Classes {
     pub(super) seen: usize,
     pub(super) tried: usize,
@@ -85,17 +90,17 @@ impl Summary {
     pub(super) fn new(config: &Config, dir: PathBuf) -> Summary {
         let (system, workload) = match &config.program {
             Program::Server(server) => (server.system.name(), server.options.workload_name(&server.settings)),
-            Program::Commands(commands) => ("commands".to_owned(), commands.run.clone()),
+            Program::Commands(commands) => (COMMANDS_SYSTEM.to_owned(), commands.run.clone()),
         };
         Summary {
             version: VERSION,
-            verdict: "unknown",
+            verdict: "unknown".to_owned(),
             exit: 0,
             system,
             workload,
             seed: config.seed,
             disk: config.program.disk_model(),
-            is_server: config.program.server().is_some(),
+            timeline: Vec::new(),
             calls: 0,
             acknowledged_writes: 0,
             states: States::default(),
@@ -148,42 +153,79 @@ impl Summary {
             (true, true, _) => "interrupted",
             (true, false, true) => "unknown",
             (true, false, false) => "valid",
-        };
+        }
+        .to_owned();
     }
 
-    fn write_counts(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+    /// Returns the verdict in one line.
+    #[must_use]
+    pub fn headline(&self) -> String {
+        let States { tried, failed, .. } = self.states;
+        match self.verdict.as_str() {
+            "invalid" if self.is_recheck => "invalid: the image fails again".to_owned(),
+            "valid" if self.is_recheck && self.states.refused > 0 => {
+                "valid, but weak: the server refuses the image".to_owned()
+            }
+            "valid" if self.is_recheck => "valid: the image passes".to_owned(),
+            "invalid" if tried == 0 => "invalid: the server failed without a crash".to_owned(),
+            "invalid" => format!("invalid: {failed} of {tried} states failed"),
+            "valid" if !self.weak.is_empty() => format!("valid, but weak: none of {tried} states failed"),
+            verdict => format!("{}: none of {tried} states failed", printable(verdict)),
+        }
+    }
+
+    /// Returns the time of the search.
+    #[must_use]
+    pub fn time(&self) -> Duration {
+        Duration::try_from_secs_f64(self.states.seconds).unwrap_or_default()
+    }
+
+    /// Points the paths of a stored result at the directory in which it is now.
+    pub(super) fn relocate(&mut self, dir: &Path) -> anyhow::Result<()> {
+        anyhow::ensure!(self.version <= VERSION, "version {} needs a later release", self.version);
+        dir.clone_into(&mut self.dir);
+        for finding in &mut self.findings {
+            if let Some(name) = finding.image.as_deref().and_then(Path::file_name) {
+                finding.set_image(dir.join(name));
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns what was tested, as labels and values.
+    pub(super) fn facts(&self) -> Vec<(&'static str, String)> {
         let States { tried, second_crash, refused, skipped, seconds, per_second, .. } = self.states;
+        let Summary { system, workload, seed, .. } = self;
         let disk = if self.disk == DiskModel::Ext4 { "ext4" } else { "strict" };
-        let (Summary { system, workload, seed, .. }, unit) =
-            (self, if self.is_server { "writes" } else { "lines" });
-        match self.is_server {
-            true => writeln!(f, "  system    {system}, {disk} disk, workload {workload}, seed {seed}")?,
-            false if self.is_recheck => {}
-            false => writeln!(
-                f,
-                "  command   {}\n  disk      {disk}, seed {seed}",
-                printable(&shortened(workload, COMMAND_CHARS_MAX))
-            )?,
-        }
+        let is_server = system != COMMANDS_SYSTEM;
+        let mut facts = match is_server {
+            true => vec![("system", format!("{system}, {disk} disk, workload {workload}, seed {seed}"))],
+            false if self.is_recheck => Vec::new(),
+            false => vec![
+                ("command", shortened(workload, COMMAND_CHARS_MAX)),
+                ("disk", format!("{disk}, seed {seed}")),
+            ],
+        };
         if self.is_recheck {
-            return Ok(());
+            return facts;
         }
-        writeln!(f, "  recorded  {} calls, {} acknowledged {unit}", self.calls, self.acknowledged_writes)?;
+        let unit = if is_server { "acknowledged write" } else { "acknowledged line" };
+        facts.push((
+            "recorded",
+            format!("{}, {}", counted(self.calls, "call"), counted(self.acknowledged_writes, unit)),
+        ));
         let mut states = format!("{tried} tried in {seconds:.1} s ({per_second:.1} a second)");
         for (count, description) in
             [(second_crash, "after a second crash"), (refused, "refused by the server")]
         {
             if count > 0 {
-                write!(states, ", {count} {description}")?;
+                states += &format!(", {count} {description}");
             }
         }
-        writeln!(f, "  states    {states}; {skipped} skipped as identical")?;
+        facts.push(("states", format!("{states}; {skipped} skipped as identical")));
         let rest = if self.exhausted { "; no state is left" } else { "" };
-        writeln!(f, "  classes   {} of {} tried{rest}", self.classes.tried, self.classes.seen)?;
-        if self.findings.is_empty() && !self.never_synced.is_empty() {
-            writeln!(f, "  unsynced  {}", listed(self.never_synced.iter()))?;
-        }
-        writeln!(f, "  files     {}", self.dir.display())
+        facts.push(("classes", format!("{} of {} tried{rest}", self.classes.tried, self.classes.seen)));
+        facts
     }
 }
 
@@ -196,17 +238,19 @@ pub(super) fn listed(names: impl ExactSizeIterator<Item = impl AsRef<str>>) -> S
 
 impl fmt::Display for Summary {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let States { tried, failed, .. } = self.states;
-        match self.verdict {
-            "invalid" if self.is_recheck => writeln!(f, "invalid: the image fails again")?,
-            "valid" if self.is_recheck => writeln!(f, "valid: the image passes")?,
-            "invalid" if tried == 0 => writeln!(f, "invalid: the server failed without a crash")?,
-            "invalid" => writeln!(f, "invalid: {failed} of {tried} states failed")?,
-            "valid" if self.weak.is_empty() => writeln!(f, "valid: none of {tried} states failed")?,
-            "valid" => writeln!(f, "valid, but weak: none of {tried} states failed")?,
-            verdict => writeln!(f, "{verdict}: none of {tried} states failed")?,
+        writeln!(f, "{}", self.headline())?;
+        let mut facts = self.facts();
+        if self.findings.is_empty() && !self.never_synced.is_empty() {
+            facts.push(("unsynced", listed(self.never_synced.iter())));
         }
-        self.write_counts(f)?;
+        if !self.is_recheck {
+            facts.push(("files", self.dir.display().to_string()));
+            let report = self.dir.join(REPORT);
+            facts.extend(report.exists().then(|| ("report", report.display().to_string())));
+        }
+        for (name, value) in facts {
+            writeln!(f, "  {name:<9} {}", one_line(&value))?;
+        }
         for Weakness { reason, hint, .. } in &self.weak {
             writeln!(f, "  weak      {reason}\n            hint: {hint}")?;
         }
@@ -229,22 +273,19 @@ impl fmt::Display for Summary {
 impl fmt::Display for Finding {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let repeats = if self.states > 1 { format!(" ({} states)", self.states) } else { String::new() };
-        writeln!(f, "{}, {}{repeats}\n  {}", self.problem.name, self.class, self.problem.text)?;
-        let milder = match self.needs {
-            Needs::Strict | Needs::StrictTorn if self.minimized => "; not reproduced on ext4",
-            Needs::Ext4 | Needs::Ext4Torn if self.minimized => "; a process kill is not enough",
-            Needs::Ext4 => "; a kill was not tried",
-            Needs::Ext4Torn | Needs::Strict | Needs::StrictTorn => "; less may be enough",
-            _ => "",
-        };
-        match &self.cause {
-            Some(cause) => {
-                writeln!(f, "  cause     {}\n  fix       {}", one_line(&cause.text), one_line(&cause.fix))?
+        writeln!(f, "{}{repeats}", one_line(&format!("{}, {}", self.problem.name, self.class)))?;
+        writeln!(f, "  {}", self.problem.text)?;
+        let cause = self.cause.as_ref().map(|cause| cause.text.as_str());
+        for (name, value) in [
+            ("cause", cause),
+            ("fix", self.fix()),
+            ("state", Some(&self.state)),
+            ("needs", Some(&self.conditions())),
+        ] {
+            if let Some(value) = value {
+                writeln!(f, "  {name:<9} {}", one_line(value))?;
             }
-            None if self.needs == Needs::Kill => writeln!(f, "  fix       {KILL_FIX}")?,
-            None => {}
         }
-        writeln!(f, "  state     {}\n  needs     {}{milder}", self.state, self.needs.words())?;
         let is_of_check = matches!(self.problem.kind, ProblemKind::FailedCheck | ProblemKind::CheckTimeout);
         if self.acknowledged_writes == 0 && !is_of_check {
             writeln!(f, "  at risk   nothing: no write had been acknowledged yet")?;

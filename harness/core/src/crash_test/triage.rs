@@ -3,6 +3,7 @@
 //! A new failure is tried without its optional fault and under milder conditions. A program may use something outside
 //! its disk, so the failure is then confirmed while the other workers wait. Last, its cause is sought.
 
+use std::collections::BTreeSet;
 use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
@@ -15,6 +16,7 @@ use super::record::Recording;
 use super::recover::Recovery;
 use super::runner::Runner;
 use super::tester::Tester;
+use super::timeline::{Excerpt, Step};
 use super::{Fault, milder, second};
 use crate::problem::{Problem, ProblemKind};
 use crate::restart::survivors::Survivors;
@@ -94,6 +96,7 @@ impl Tester<'_> {
             self.screen.say(&printable(&format!("found: {}, {}", problem.name, crash.class)));
             let evidence = (&crash.image, self.restart(recording, crash), recovery);
             let before = (&*crash.calls(recording), &*recording.log);
+            finding.timeline = self.timeline(runner, recording, crash, finding.cause.as_ref())?;
             finding.keep(&dir, (self.config, self.recording), evidence, before)?;
         }
         let summary = &mut self.ledger().summary;
@@ -101,6 +104,28 @@ impl Tester<'_> {
         summary.findings.push(finding);
         self.show_progress(summary);
         Ok(())
+    }
+
+    fn timeline(
+        &self,
+        runner: &Runner<'_>,
+        recording: &Recording,
+        crash: &Crash,
+        cause: Option<&RootCause>,
+    ) -> anyhow::Result<Vec<Step>> {
+        let lost = match &crash.origin {
+            Some((before, survivors)) => {
+                let disks = Disks { recording, runner, model: before.model() };
+                disks.calls_of(&survivors.all_lost(before), survivors.torn(), crash.point)?
+            }
+            None => BTreeSet::new(),
+        };
+        let mut focus = Vec::from_iter(recording.journal.failed_call().map(|at| at + 1));
+        focus
+            .extend(cause.into_iter().flat_map(|cause| cause.call.into_iter().chain([cause.due_after_call])));
+        let is_server = self.config.program.server().is_some();
+        Ok(Excerpt { recording, is_server, point: crash.point, time_ns: crash.time_ns, lost, focus }
+            .timeline())
     }
 
     /// Counts a failure if it shrinks to the cause of a finding.

@@ -36,8 +36,13 @@ impl Problem {
 
     /// Adds the last lines of the program's log. They explain any problem but an anomaly, so the last of them is then
     /// part of the signature.
-    pub(crate) fn with_log(mut self, log: &str) -> Problem {
-        self.output = last_lines(log);
+    pub(crate) fn with_log(self, log: &str) -> Problem {
+        self.with_output(last_lines(log))
+    }
+
+    /// Adds lines that [`last_lines`] has chosen.
+    pub(crate) fn with_output(mut self, output: Vec<String>) -> Problem {
+        self.output = output;
         let evidence = if self.kind == ProblemKind::Anomaly { &[][..] } else { &self.output };
         self.text = evidence.iter().fold(self.message.clone(), |text, line| format!("{text}\n  | {line}"));
         let last = evidence.last().map(|line| mask::template(line)).unwrap_or_default();
