@@ -59,6 +59,8 @@ pub(super) struct Finding {
     #[serde(skip)]
     pub(super) merged: BTreeSet<(String, String)>,
     #[serde(skip)]
+    pub(super) is_second_crash: bool,
+    #[serde(skip)]
     pub(super) timeline: Vec<Step>,
     pub(super) image: Option<PathBuf>,
     /// The command that checks the image again.
@@ -122,6 +124,7 @@ impl Finding {
             state: state.to_owned(),
             cause: None,
             merged: BTreeSet::new(),
+            is_second_crash: false,
             timeline: Vec::new(),
             image: None,
             recheck: None,
@@ -143,6 +146,20 @@ impl Finding {
     /// Whether the finding also stands for this failure. One with nothing to lose never hides another.
     pub(super) fn covers(&self, problem: &Problem, writes: usize) -> bool {
         self.problem.has_signature(&problem.signature) && self.is_as_grave(problem, writes)
+    }
+
+    /// Takes over the finding with the same cause, if there is one. Returns the directory of its image.
+    pub(super) fn absorb(&mut self, findings: &mut Vec<Finding>) -> Option<PathBuf> {
+        let key = &self.cause.as_ref()?.key;
+        let is_same = |other: &Finding| {
+            other.cause.as_ref().is_some_and(|cause| cause.key == *key)
+                && other.is_as_grave(&self.problem, self.acknowledged_writes)
+        };
+        let other = findings.remove(findings.iter().position(is_same)?);
+        self.states += other.states;
+        self.merged = other.merged;
+        self.merged.insert((other.class, other.problem.signature));
+        other.image
     }
 
     pub(super) fn fix(&self) -> Option<&str> {

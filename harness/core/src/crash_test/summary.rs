@@ -142,7 +142,14 @@ impl Summary {
             );
         }
         self.findings.sort_by_key(|it| {
-            (it.image.is_none(), it.acknowledged_writes == 0, it.needs, it.cause.is_none(), it.problem.cause)
+            (
+                it.image.is_none(),
+                it.acknowledged_writes == 0,
+                it.is_second_crash,
+                it.needs,
+                it.cause.is_none(),
+                it.problem.cause,
+            )
         });
         let mut causes = Vec::from_iter(self.findings.iter().map(|finding| finding.problem.cause));
         causes.extend(is_interrupted.then_some(Cause::Interrupted));

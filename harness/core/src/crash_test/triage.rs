@@ -12,7 +12,7 @@ use super::cause::{CauseKey, Investigation, RootCause};
 use super::crash::Crash;
 use super::findings::{Finding, Needs, WHILE_RECORDING};
 use super::losses::Disks;
-use super::record::Recording;
+use super::record::{EarlierCrash, Recording};
 use super::recover::Recovery;
 use super::runner::Runner;
 use super::tester::Tester;
@@ -70,6 +70,9 @@ impl Tester<'_> {
         if let Some(plain) = self.share_machine(|| self.without_failed_sync(runner, recording, &failure))? {
             return self.report(runner, self.recording, plain);
         }
+        if let Some(plain) = self.share_machine(|| self.without_second_crash(runner, recording, &failure))? {
+            return self.report(runner, self.recording, plain);
+        }
         if self.share_machine(|| self.has_known_cause(runner, recording, &failure))? {
             return Ok(());
         }
@@ -92,6 +95,7 @@ impl Tester<'_> {
             (finding(recording, &failure), &failure);
         finding.minimized = is_minimal;
         finding.cause = cause;
+        let dir = finding.absorb(&mut self.ledger().summary.findings).or(dir);
         if let Some(dir) = dir {
             self.screen.say(&printable(&format!("found: {}, {}", problem.name, crash.class)));
             let evidence = (&crash.image, self.restart(recording, crash), recovery);
@@ -201,7 +205,11 @@ impl Tester<'_> {
             finding.cause.as_ref().is_some_and(|cause| cause.key == *key)
                 && finding.is_as_grave(problem, writes)
         };
-        let Some(finding) = summary.findings.iter_mut().find(has_cause) else { return false };
+        // One crash shows a cause more plainly than two, so that failure replaces the finding instead.
+        let is_as_plain = |finding: &&mut Finding| !finding.is_second_crash || recording.earlier.is_some();
+        let Some(finding) = summary.findings.iter_mut().filter(is_as_plain).find(has_cause) else {
+            return false;
+        };
         finding.states += 1;
         finding.merged.insert((crash.class.clone(), problem.signature.clone()));
         summary.states.failed += 1;
@@ -273,6 +281,30 @@ impl Tester<'_> {
         for candidate in milder::without_failed_sync(self.recording, writes)? {
             let found = self.fail(runner, self.recording, candidate, ("milder", self.timeout))?;
             if let Some(found) = found.filter(|found| found.problem.has_signature(&problem.signature)) {
+                return Ok(Some(Failure { had_company: true, ..found }));
+            }
+        }
+        Ok(None)
+    }
+
+    /// Returns the same failure after one power loss, in place of a kill and a power loss in its recovery.
+    fn without_second_crash(
+        &self,
+        runner: &Runner<'_>,
+        recording: &Recording,
+        failure: &Failure,
+    ) -> anyhow::Result<Option<Failure>> {
+        let is_after_kill =
+            |earlier: &&EarlierCrash| earlier.needs == Needs::Kill && failure.crash.needs > Needs::Kill;
+        let Some(&EarlierCrash { point, .. }) = recording.earlier.as_ref().filter(is_after_kill) else {
+            return Ok(None);
+        };
+        let before = self.recording.journal.image(point)?;
+        for survivors in [Survivors::Nothing, Survivors::Metadata] {
+            let candidate = Crash::new(self.recording, point, &before, &survivors);
+            let found = self.fail(runner, self.recording, candidate, ("milder", self.timeout))?;
+            if let Some(found) = found.filter(|found| found.problem.has_signature(&failure.problem.signature))
+            {
                 return Ok(Some(Failure { had_company: true, ..found }));
             }
         }
@@ -357,5 +389,6 @@ impl Tester<'_> {
 
 fn finding(recording: &Recording, Failure { crash, problem, .. }: &Failure) -> Finding {
     let writes = recording.history.acknowledged(crash.time_ns);
-    Finding::new(problem.clone(), &crash.class, crash.needs, &crash.description, writes)
+    let finding = Finding::new(problem.clone(), &crash.class, crash.needs, &crash.description, writes);
+    Finding { is_second_crash: recording.earlier.is_some(), ..finding }
 }
