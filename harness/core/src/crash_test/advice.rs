@@ -17,10 +17,9 @@ pub(super) enum Deadline {
     /// The call at this position.
     Call(usize),
     /// The last acknowledgement before this time.
-    Acknowledgement {
-        time_ns: u64,
-    },
-    Restart,
+    Acknowledgement { time_ns: u64 },
+    /// Nothing earlier is known.
+    Crash,
 }
 
 pub(super) struct Wording<'a> {
@@ -39,7 +38,11 @@ impl Wording<'_> {
         };
         let names = [CallKind::Create, CallKind::Mkdir, CallKind::Link, CallKind::Remove, CallKind::Rename];
         let is_name = names.into_iter().any(|kind| self.recording.journal.entries()[last].event.is(kind));
-        let done = self.done(calls[0], last);
+        let mut done = self.done(calls[0], last);
+        let written = self.recording.journal.entries()[last].event.call().map(|call| call.path.raw.as_str());
+        if let Some(path) = piece.ino().map(|ino| namer.path(ino)).filter(|path| Some(*path) != written) {
+            done += &format!(", later named `{}`,", user_path(path, self.is_server));
+        }
         if is_name {
             format!("{done}, and its directory was never synced")
         } else {
@@ -50,7 +53,7 @@ impl Wording<'_> {
     pub(super) fn missing_sync(&self, unsynced: &[String], deadline: Deadline) -> String {
         let event = match deadline {
             Deadline::Call(at) => self.done(at, at),
-            Deadline::Restart => "the second crash".to_owned(),
+            Deadline::Crash => "the crash".to_owned(),
             Deadline::Acknowledgement { .. } if self.is_server => "a write was acknowledged".to_owned(),
             Deadline::Acknowledgement { time_ns } => {
                 let printed = String::from_utf8_lossy(self.recording.history.printed(time_ns));
@@ -85,7 +88,7 @@ impl Wording<'_> {
         let result = if is_confirmed {
             "confirmed: the crash then passes"
         } else {
-            "not confirmed: the crash still fails"
+            "not confirmed: more may be needed"
         };
         format!("sync {names} before that ({result})")
     }

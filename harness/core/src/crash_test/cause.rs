@@ -13,10 +13,13 @@ use super::crash::Crash;
 use super::losses::{Disks, first_that};
 use crate::lab::disk::image::Image;
 use crate::lab::disk::{Piece, Time, Torn};
+use crate::problem::ProblemKind;
 use crate::restart::survivors::Survivors;
 
 /// The most times that further syncs are added to a fix.
 const ROUNDS_MAX: usize = 4;
+/// The most points that are passed over because they fail without any loss.
+const SKIPPED_POINTS_MAX: usize = 8;
 
 /// Why a state has failed, and what would prevent that.
 #[derive(Debug, Clone, Serialize, Deserialize)]
@@ -33,6 +36,11 @@ pub(super) struct RootCause {
     #[serde(skip)]
     pub(super) key: CauseKey,
 }
+
+/// The error with which a check ends an investigation.
+#[derive(Debug, thiserror::Error)]
+#[error("the search for a cause took too long")]
+pub(super) struct OutOfTime;
 
 /// The classes of the calls that were lost. Failures with the same ones have the same cause.
 pub(super) type CauseKey = BTreeSet<String>;
@@ -51,23 +59,23 @@ struct LostChange {
     calls: BTreeSet<usize>,
 }
 
+/// Returns how a state fails, if it does.
+type Check<'a> = &'a dyn Fn(Crash) -> anyhow::Result<Option<ProblemKind>>;
+
 /// Checks the states of one recording, each only once.
 pub(super) struct Investigation<'a> {
     disks: Disks<'a>,
-    check: &'a dyn Fn(Crash) -> anyhow::Result<bool>,
-    /// Whether an image fails, by its digest and the number of acknowledgements.
-    known: HashMap<(u64, usize), bool>,
+    check: Check<'a>,
+    /// The kind of the failure that is investigated.
+    kind: ProblemKind,
+    /// The result of each image, by its digest and the number of acknowledgements.
+    known: HashMap<(u64, usize), Option<ProblemKind>>,
 }
 
 impl<'a> Investigation<'a> {
-    /// `check` returns whether a state fails as `failed` does.
-    pub(super) fn new(
-        disks: Disks<'a>,
-        failed: &Crash,
-        check: &'a dyn Fn(Crash) -> anyhow::Result<bool>,
-    ) -> Self {
-        let mut investigation = Investigation { disks, check, known: HashMap::new() };
-        investigation.known.insert(investigation.identity(failed), true);
+    pub(super) fn new(disks: Disks<'a>, failed: &Crash, kind: ProblemKind, check: Check<'a>) -> Self {
+        let mut investigation = Investigation { disks, check, kind, known: HashMap::new() };
+        investigation.known.insert(investigation.identity(failed), Some(kind));
         investigation
     }
 
@@ -95,9 +103,10 @@ impl<'a> Investigation<'a> {
         Ok(Some(Shrunk { crash: shrunk, key, changes }))
     }
 
-    /// Steps 2 and 3.
+    /// Steps 2 and 3. If the time ends, the result says less.
     pub(super) fn explain(&mut self, shrunk: &Shrunk, wording: &Wording<'_>) -> anyhow::Result<RootCause> {
-        let (crash, deadline) = self.earliest(shrunk)?;
+        let earliest = in_time(self.earliest(shrunk))?.flatten();
+        let (crash, deadline) = earliest.unwrap_or_else(|| (shrunk.crash.clone(), Deadline::Crash));
         let (disk, survivors) = crash.origin.as_ref().expect("a power loss has an origin");
         let mut lost = Vec::new();
         let mut calls = BTreeSet::new();
@@ -125,7 +134,7 @@ impl<'a> Investigation<'a> {
             cause.due_after_call = at;
         }
         let pieces = shrunk.changes.iter().filter_map(|change| change.pieces.first().copied());
-        self.add_syncs(&mut cause, &crash, pieces.collect())?;
+        in_time(self.add_syncs(&mut cause, &crash, pieces.collect()))?;
         cause.fix = wording.fix(&cause.syncs, cause.confirmed);
         Ok(cause)
     }
@@ -160,20 +169,29 @@ impl<'a> Investigation<'a> {
     }
 
     /// Returns the first crash at which the same loss fails, and what has just happened then.
-    fn earliest(&mut self, shrunk: &Shrunk) -> anyhow::Result<(Crash, Deadline)> {
+    fn earliest(&mut self, shrunk: &Shrunk) -> anyhow::Result<Option<(Crash, Deadline)>> {
         let disks = self.disks;
         let (_, survivors) = shrunk.crash.origin.as_ref().expect("a power loss has an origin");
         let crash_at = |point| anyhow::Ok(Crash::new(disks.recording, point, &disks.at(point)?, survivors));
         let made =
             shrunk.changes.iter().filter_map(|change| change.calls.first()).max().map_or(0, |at| at + 1);
-        let crash = crash_at(first_that(made, shrunk.crash.point, |point| self.fails(crash_at(point)?))?)?;
-        let Some(call) = crash.point.checked_sub(1) else { return Ok((crash, Deadline::Restart)) };
-        let early = Crash { time_ns: disks.recording.journal.entries()[call].time_ns, ..crash.clone() };
-        if self.fails(early.clone())? {
-            return Ok((early, Deadline::Call(call)));
+        let first = first_that(made, shrunk.crash.point, |point| self.fails(crash_at(point)?))?;
+        for point in (first..=shrunk.crash.point).take(SKIPPED_POINTS_MAX) {
+            let crash = crash_at(point)?;
+            // Another bug may make a point fail whatever survives.
+            let intact = Crash::new(disks.recording, point, &disks.at(point)?, &Survivors::WrittenBack);
+            if !self.fails(crash.clone())? || self.fails(intact)? {
+                continue;
+            }
+            let Some(call) = point.checked_sub(1) else { return Ok(None) };
+            let early = Crash { time_ns: disks.recording.journal.entries()[call].time_ns, ..crash.clone() };
+            if self.fails(early.clone())? {
+                return Ok(Some((early, Deadline::Call(call))));
+            }
+            let time_ns = crash.time_ns;
+            return Ok(Some((crash, Deadline::Acknowledgement { time_ns })));
         }
-        let time_ns = crash.time_ns;
-        Ok((crash, Deadline::Acknowledgement { time_ns }))
+        Ok(None)
     }
 
     /// Syncs the pieces where that is due, and then whatever else a crash at the same moment must not lose.
@@ -211,25 +229,38 @@ impl<'a> Investigation<'a> {
         for survivors in [Survivors::Nothing, Survivors::Metadata] {
             let crash = Crash::new(self.disks.recording, moment.point, disk, &survivors);
             let crash = Crash { time_ns: moment.time_ns, ..crash };
-            if self.fails(crash.clone())? {
+            if self.result(crash.clone())?.is_some() {
                 return Ok(Some(crash));
             }
         }
         Ok(None)
     }
 
+    /// Returns whether a state fails in the way that is investigated.
     fn fails(&mut self, crash: Crash) -> anyhow::Result<bool> {
+        Ok(self.result(crash)? == Some(self.kind))
+    }
+
+    fn result(&mut self, crash: Crash) -> anyhow::Result<Option<ProblemKind>> {
         let identity = self.identity(&crash);
-        if let Some(&fails) = self.known.get(&identity) {
-            return Ok(fails);
+        if let Some(&result) = self.known.get(&identity) {
+            return Ok(result);
         }
-        let fails = (self.check)(crash)?;
-        self.known.insert(identity, fails);
-        Ok(fails)
+        let result = (self.check)(crash)?;
+        self.known.insert(identity, result);
+        Ok(result)
     }
 
     fn identity(&self, crash: &Crash) -> (u64, usize) {
         (crash.image.digest(), self.disks.recording.history.acknowledged(crash.time_ns))
+    }
+}
+
+/// Turns the end of the time into `None`.
+pub(super) fn in_time<T>(result: anyhow::Result<T>) -> anyhow::Result<Option<T>> {
+    match result {
+        Err(error) if error.is::<OutOfTime>() => Ok(None),
+        result => result.map(Some),
     }
 }
 

@@ -6,7 +6,7 @@ use std::path::PathBuf;
 use ordeal_history::display::shell_word;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use super::cause::RootCause;
+use super::cause::{CauseKey, RootCause};
 use super::timeline::Step;
 use super::{Fault, Summary};
 use crate::lab::disk::{DiskModel, Torn};
@@ -136,6 +136,11 @@ impl Finding {
         let is_merged = || self.merged.contains(&(class.to_owned(), problem.signature.clone()));
         (self.class == class && self.covers(problem, writes))
             || (is_merged() && self.is_as_grave(problem, writes))
+    }
+
+    /// Whether a state that has lost calls of these classes can have its cause.
+    pub(super) fn can_explain(&self, lost: &CauseKey) -> bool {
+        self.cause.as_ref().is_none_or(|cause| cause.key.is_subset(lost))
     }
 
     /// Whether it has the exit code of a failure, and like that has or lacks something to lose.

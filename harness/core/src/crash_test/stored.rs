@@ -123,5 +123,6 @@ pub(super) fn save(summary: &mut Summary) -> anyhow::Result<()> {
 
 fn read<T: DeserializeOwned>(path: &Path) -> anyhow::Result<T> {
     let read = || anyhow::Ok(serde_json::from_slice(&fs::read(path)?)?);
-    read().with_context(|| path.display().to_string())
+    let hint = "hint: the test is damaged, or was written by another version of Ordeal";
+    read().map_err(|error| anyhow::anyhow!("{}: {error}\n{hint}", path.display()))
 }

@@ -8,7 +8,7 @@ use std::sync::PoisonError;
 use std::time::{Duration, Instant};
 
 use super::advice::Wording;
-use super::cause::{CauseKey, Investigation, RootCause};
+use super::cause::{CauseKey, Investigation, OutOfTime, RootCause, in_time};
 use super::crash::Crash;
 use super::findings::{Finding, Needs, WHILE_RECORDING};
 use super::losses::Disks;
@@ -35,19 +35,23 @@ pub(super) struct Failure {
     pub(super) had_company: bool,
 }
 
-#[derive(Debug, thiserror::Error)]
-#[error("the search for a cause took too long")]
-struct OutOfTime;
-
 impl Tester<'_> {
-    /// Counts a failure if a finding covers it already, or if no more are wanted.
-    fn is_known(&self, recording: &Recording, Failure { crash, problem, .. }: &Failure) -> bool {
+    /// Counts a failure if a finding covers it already, or if no more are wanted. `lost` has the classes of its lost calls.
+    fn is_known(
+        &self,
+        recording: &Recording,
+        Failure { crash, problem, .. }: &Failure,
+        lost: &CauseKey,
+    ) -> bool {
         let (writes, summary) = (recording.history.acknowledged(crash.time_ns), &mut self.ledger().summary);
         if self.config.fail_fast && !summary.findings.is_empty() {
             summary.states.tried -= 1;
             return true;
         }
-        let known = summary.findings.iter_mut().find(|it| it.has(&crash.class, problem, writes));
+        let known = summary
+            .findings
+            .iter_mut()
+            .find(|it| it.has(&crash.class, problem, writes) && it.can_explain(lost));
         summary.states.failed += u64::from(known.is_some());
         known.map(|finding| finding.states += 1).is_some()
     }
@@ -58,7 +62,12 @@ impl Tester<'_> {
         recording: &Recording,
         failure: Failure,
     ) -> anyhow::Result<()> {
-        if self.is_known(recording, &failure) {
+        let entries = recording.journal.entries();
+        let lost = lost_calls(runner, recording, &failure.crash)?
+            .iter()
+            .map(|at| entries[*at].event.class())
+            .collect();
+        if self.is_known(recording, &failure, &lost) {
             return Ok(());
         }
         if self.share_machine(|| self.is_flaw_of_check(runner, recording, &failure))? {
@@ -77,7 +86,7 @@ impl Tester<'_> {
             return Ok(());
         }
         let _alone = self.machine.write().unwrap_or_else(PoisonError::into_inner);
-        if self.is_known(recording, &failure) {
+        if self.is_known(recording, &failure, &lost) {
             return Ok(());
         }
         let dir = finding(recording, &failure).image_dir(self.ledger().summary);
@@ -117,13 +126,7 @@ impl Tester<'_> {
         crash: &Crash,
         cause: Option<&RootCause>,
     ) -> anyhow::Result<Vec<Step>> {
-        let lost = match &crash.origin {
-            Some((before, survivors)) => {
-                let disks = Disks { recording, runner, model: before.model() };
-                disks.calls_of(&survivors.all_lost(before), survivors.torn(), crash.point)?
-            }
-            None => BTreeSet::new(),
-        };
+        let lost = lost_calls(runner, recording, crash)?;
         let mut focus = Vec::from_iter(recording.journal.failed_call().map(|at| at + 1));
         focus
             .extend(cause.into_iter().flat_map(|cause| cause.call.into_iter().chain([cause.due_after_call])));
@@ -183,18 +186,17 @@ impl Tester<'_> {
         let Some((before, _)) = crash.origin.as_ref().filter(|_| is_power_loss) else { return Ok(None) };
         let is_first = self.ledger().summary.findings.iter().all(|finding| finding.cause.is_none());
         let since = Instant::now();
+        // Half of these states fail, and would each take the whole timeout. The shrunk one gets that afterwards.
+        let timeout = if is_timeout(problem) { self.short_timeout() } else { self.timeout };
         let check = |state: Crash| {
             let is_late = since.elapsed() >= CAUSE_TIME_MAX || (!is_first && self.is_past_explaining());
             anyhow::ensure!(!is_late && !self.interrupt.is_requested(), OutOfTime);
             self.screen.progress(|| "looking for the cause of a failure".to_owned());
-            let found = self.fail(runner, recording, state, ("cause", self.timeout))?;
-            Ok(found.is_some_and(|found| found.problem.kind == problem.kind))
+            let found = self.fail(runner, recording, state, ("cause", timeout))?;
+            Ok(found.map(|found| found.problem.kind))
         };
         let disks = Disks { recording, runner, model: before.model() };
-        match work(&mut Investigation::new(disks, crash, &check)) {
-            Err(error) if error.is::<OutOfTime>() => Ok(None),
-            result => result,
-        }
+        Ok(in_time(work(&mut Investigation::new(disks, crash, problem.kind, &check)))?.flatten())
     }
 
     /// Counts a failure in the finding with this cause, if there is one.
@@ -344,8 +346,7 @@ impl Tester<'_> {
         Failure { crash, problem, .. }: &Failure,
     ) -> anyhow::Result<(Option<Failure>, bool)> {
         let (candidates, has_kill) = milder::candidates(runner, recording, crash, self.config.seed)?;
-        let is_timeout = matches!(problem.kind, ProblemKind::NotRestarted | ProblemKind::CheckTimeout);
-        let timeout = if is_timeout { self.timeout } else { self.short_timeout() };
+        let timeout = if is_timeout(problem) { self.timeout } else { self.short_timeout() };
         for candidate in candidates {
             if self.is_past_explaining() {
                 return Ok((None, false));
@@ -385,6 +386,17 @@ impl Tester<'_> {
             _ => None,
         })
     }
+}
+
+/// Returns the positions of the calls that a crash has lost.
+fn lost_calls(runner: &Runner<'_>, recording: &Recording, crash: &Crash) -> anyhow::Result<BTreeSet<usize>> {
+    let Some((before, survivors)) = &crash.origin else { return Ok(BTreeSet::new()) };
+    let disks = Disks { recording, runner, model: before.model() };
+    disks.calls_of(&survivors.all_lost(before), survivors.torn(), crash.point)
+}
+
+fn is_timeout(problem: &Problem) -> bool {
+    matches!(problem.kind, ProblemKind::NotRestarted | ProblemKind::CheckTimeout)
 }
 
 fn finding(recording: &Recording, Failure { crash, problem, .. }: &Failure) -> Finding {

@@ -12,7 +12,7 @@ use crate::verdict::full_stop;
 
 const SENTENCE_CHARS_MAX: usize = 600;
 const OUTPUT_LINES_MAX: usize = 8;
-const ERROR_WORDS: [&str; 6] = ["error", "exception", "fatal", "panic", "assert", "fail"];
+const ERROR_WORDS: [&str; 6] = ["error", "exception", "fatal", "panic", "assert", "failed"];
 
 impl Problem {
     pub(super) fn violation(name: &str, description: &str) -> Problem {
@@ -64,7 +64,7 @@ pub(crate) fn last_lines(log: &str) -> Vec<String> {
     let (earlier, last) = all.split_at(all.len().saturating_sub(OUTPUT_LINES_MAX));
     let is_error = |line: &&&str| ERROR_WORDS.iter().any(|word| line.to_ascii_lowercase().contains(word));
     let mut lines = Vec::new();
-    if trace.is_none() && !earlier.is_empty() {
+    if trace.is_none() && !earlier.is_empty() && !last.iter().any(|line| is_error(&line)) {
         lines.push(*earlier.iter().rfind(is_error).unwrap_or(&earlier[0]));
         lines.extend((earlier.len() > 1).then_some("…"));
     }
