@@ -8,7 +8,7 @@ use serde_json::Value;
 use super::example::Example;
 use super::{CommandOutput, ORDEAL, execute, json, processes_of};
 
-const FAILURE: &str = "ordeal-runs/crash-tests/latest/failure-1";
+pub(super) const FAILURE: &str = "ordeal-runs/crash-tests/latest/failure-1";
 const SETUP: &str = "echo 0 > f; echo 0 > other";
 /// `f` holds the last version that was printed, or the next one.
 const CHECK: &str = r#"last=$(tail -n 1); grep -ax -e "${last:-0}" -e $((last + 1)) f"#;
@@ -22,11 +22,11 @@ def sync(path='.'):
     os.fsync(os.open(path, os.O_RDONLY))
 ";
 
-fn example() -> Option<Example> {
+pub(super) fn example() -> Option<Example> {
     Example::with_simulated_disk("test -x /usr/bin/python3")
 }
 
-fn crash_test(example: &Example, [setup, run, check]: [&str; 3], flags: &str) -> CommandOutput {
+pub(super) fn crash_test(example: &Example, [setup, run, check]: [&str; 3], flags: &str) -> CommandOutput {
     let mut command = example.command(format!("crash-test --seed 1 --states 2000 {flags}").trim_end());
     execute(command.args(["--setup", setup, "--run", run, "--check", check]))
 }
@@ -40,7 +40,7 @@ fn saving(example: &Example, statements: &str) -> String {
 }
 
 #[track_caller]
-fn result(output: CommandOutput, code: i32) -> Value {
+pub(super) fn result(output: CommandOutput, code: i32) -> Value {
     json(&output.exits(code).stdout)
 }
 
@@ -183,6 +183,40 @@ fn full_disks_and_failed_calls_show_a_program_that_ignores_errors() {
 }
 
 #[test]
+fn a_full_disk_shortens_writes_and_refuses_only_new_blocks() {
+    let Some(example) = example() else { return };
+    let check = "test $(tr -d '\\0' < f | wc -c) = 20000";
+    for (statements, code) in [
+        ("os.write(os.open('new', 66), b'b' * 20000)", 10),
+        ("fd = os.open('new', 66); os.ftruncate(fd, 20000); os.write(fd, b'b' * 20000)", 10),
+        ("assert os.write(os.open('new', 66), b'b' * 20000) == 20000", 0),
+    ] {
+        let run = format!("/usr/bin/python3 -Sc \"import os; {statements}; os.rename('new', 'f')\"");
+        crash_test(&example, ["yes | head -c 20000 > f", &run, check], "--faults full").exits(code);
+    }
+    let run = "echo growing > log; truncate -s 1M f; echo grown";
+    crash_test(&example, [SETUP, run, "! grep -q grown || test $(wc -c < f) = 1048576"], "--faults full")
+        .exits(0);
+}
+
+#[test]
+fn a_truncation_survives_whole_or_not_at_all() {
+    let Some(example) = example() else { return };
+    let commands = ["seq 5000 > log", "truncate -s 0 log", "! test -s log || seq 5000 | cmp - log"];
+    assert_eq!(result(crash_test(&example, commands, "--json --set disk=strict"), 0)["exhausted"], true);
+}
+
+#[test]
+fn a_short_budget_reaches_a_file_that_is_incomplete_under_its_final_name() {
+    let Some(example) = example() else { return };
+    let busy = "for name in a b c d e f g h i j k l; do mkdir $name; echo 1 > $name/new; mv $name/new $name/done; done";
+    let run =
+        format!("{busy}; seq 3 | while read n; do echo $n >> download; done; mkdir later; cd later; {busy}");
+    let mut command = example.command("crash-test --seed 1 --states 6 --faults kill");
+    execute(command.args(["--run", &run, "--check", "! test -s download || grep -q 3 download"])).exits(10);
+}
+
+#[test]
 fn a_failed_sync_is_not_blamed_for_what_a_power_loss_does_alone() {
     let Some(example) = example() else { return };
     let run = "echo 1 > other; sync other; echo 1 > f; echo 1";
@@ -247,15 +281,6 @@ fn a_check_that_hangs_fails_and_leaves_no_process() {
     let commands = [SETUP, &format!("echo 1 > f; {daemon}"), &format!("{daemon} test -s f || sleep 1000")];
     let result = result(crash_test(&example, commands, "--json --recovery-timeout 3s --fail-fast"), 12);
     assert_eq!(result["findings"][0]["kind"], "check timed out");
-    assert_eq!(processes_of(example.0.path()), []);
-}
-
-#[test]
-fn a_daemon_without_an_environment_is_ended_with_its_command() {
-    let Some(example) = example() else { return };
-    let script = format!("echo up; sleep 1000; : {}", example.0.path().display());
-    let daemon = format!("(setsid env -i /bin/sh -c '{script}' &) | head -1");
-    result(crash_test(&example, [SETUP, "echo 1 > g; sync", &daemon], "--json"), 0);
     assert_eq!(processes_of(example.0.path()), []);
 }
 

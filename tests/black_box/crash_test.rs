@@ -117,6 +117,32 @@ fn a_violation_from_before_a_failed_call_is_not_blamed_on_it() {
     }
 }
 
+/// The server notes a failed write in a file, and behaves as `after` says at the next start.
+#[test]
+#[ignore = "long"]
+fn a_server_that_serves_without_its_data_fails_and_one_that_exits_is_weak() {
+    for (after, code) in [("Store.read = unreadable", 12), ("sys.exit('damaged')", 0)] {
+        let Some(example) = example_if(SQLITE) else { return };
+        let fault = format!(
+            "def main() -> None:\n    import os\n    transaction = Store.transaction\n    \
+             def unreadable(self, key):\n        raise ordeal.Failed('invalid page')\n    \
+             @contextmanager\n    def noting(self):\n        try:\n            with transaction(self):\n                yield\n        \
+             except sqlite3.OperationalError:\n            os.makedirs('damaged', exist_ok=True)\n            raise\n    \
+             Store.transaction = noting\n    if os.path.exists('damaged'):\n        {after}\n"
+        );
+        example.edit("sqlite_server.py", "def main() -> None:\n", &fault);
+        let flags = "--system . --skip-first-start --faults write-error --states 1 --recovery-timeout 10s";
+        let result = example.json(&format!("crash-test --seed 1 --operations 200 {flags}"), code);
+        let is_weak =
+            result["weak"].as_array().unwrap().iter().any(|weakness| weakness["kind"] == "refused-states");
+        assert_eq!(is_weak, code == 0, "{result}");
+        if code != 0 {
+            assert_eq!(result["findings"][0]["needs"], "write-error", "{result}");
+            example.json("crash-test --recheck ordeal-runs/crash-tests/latest/failure-1", code);
+        }
+    }
+}
+
 #[test]
 fn a_server_that_does_not_restart_fails_with_its_escaped_output() {
     let Some(example) = example_if(SQLITE) else { return };

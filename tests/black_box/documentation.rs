@@ -111,7 +111,7 @@ fn the_job_queue_tutorial_quotes_its_example() {
 #[test]
 fn the_crash_test_tutorial_works_as_written() {
     if require(&[Need::SimulatedDisks]) {
-        assert_eq!(follow("docs/crash-test-tutorial.md", |line| line.contains("examples/git")), 3);
+        assert_eq!(follow("docs/crash-test-tutorial.md", |line| line.contains("examples/git")), 4);
     }
 }
 

@@ -14,6 +14,8 @@ mod compose_files;
 mod containers;
 mod coverage;
 mod crash_commands;
+mod crash_findings;
+mod crash_isolation;
 mod crash_test;
 mod damage;
 mod documentation;

@@ -62,6 +62,13 @@ impl Browser {
     /// Returns the DOM of a page, after asserting that its script ran and that, with everything unfolded, no
     /// label of a drawing overlaps another or is cut off.
     pub(super) fn inspect(&self, page: &Path) -> String {
+        let dom = self.inspect_static(page);
+        assert_eq!(attribute::<String>(&dom, "ready"), "yes");
+        dom
+    }
+
+    /// The same for a page that has no script.
+    pub(super) fn inspect_static(&self, page: &Path) -> String {
         let script = "document.querySelectorAll('details').forEach((each) => (each.open = true));
             const flaws = [];
             const margins = [...document.querySelectorAll('h1, #diagnosis')].map((it) => it.getBoundingClientRect().left);
@@ -81,7 +88,7 @@ impl Browser {
         let html = std::fs::read_to_string(page).expect("the report");
         std::fs::write(&copy, format!("{html}<script>{script}</script>")).expect("write a page");
         let dom = self.dom(&copy, "");
-        assert_eq!(["ready", "flaws"].map(|name| attribute::<String>(&dom, name)), ["yes", ""]);
+        assert_eq!(attribute::<String>(&dom, "flaws"), "");
         dom
     }
 
