@@ -11,6 +11,7 @@ use serde::{Deserialize, Serialize};
 use super::advice::{Deadline, Wording};
 use super::crash::Crash;
 use super::losses::{Disks, first_that};
+use crate::lab::disk::call::CallKind;
 use crate::lab::disk::image::Image;
 use crate::lab::disk::{Piece, Time, Torn};
 use crate::problem::ProblemKind;
@@ -103,14 +104,21 @@ impl<'a> Investigation<'a> {
         Ok(Some(Shrunk { crash: shrunk, key, changes }))
     }
 
-    /// Steps 2 and 3. If the time ends, the result says less.
-    pub(super) fn explain(&mut self, shrunk: &Shrunk, wording: &Wording<'_>) -> anyhow::Result<RootCause> {
+    /// Steps 2 and 3. If the time ends, the result says less. There is none if the loss only undoes the last call,
+    /// since no sync can prevent that state.
+    pub(super) fn explain(
+        &mut self,
+        shrunk: &Shrunk,
+        wording: &Wording<'_>,
+    ) -> anyhow::Result<Option<RootCause>> {
         let earliest = in_time(self.earliest(shrunk))?.flatten();
         let (crash, deadline) = earliest.unwrap_or_else(|| (shrunk.crash.clone(), Deadline::Crash));
         let (disk, survivors) = crash.origin.as_ref().expect("a power loss has an origin");
         let mut lost = Vec::new();
         let mut calls = BTreeSet::new();
-        for change in &shrunk.changes {
+        let is_made = |change: &&LostChange| change.calls.first().is_none_or(|at| *at < crash.point);
+        let changes = Vec::from_iter(shrunk.changes.iter().filter(is_made));
+        for change in &changes {
             let own = Vec::from_iter(change.calls.range(..crash.point).copied());
             let piece = *change.pieces.first().expect("a change has a piece");
             lost.push(wording.unsynced(&own, piece, &disk.namer(), survivors.torn()));
@@ -129,14 +137,15 @@ impl<'a> Investigation<'a> {
             // No sync can come between the parts of one call.
             if calls.contains(&at) {
                 (cause.text, cause.fix) = wording.torn(at);
-                return Ok(cause);
+                let is_write = self.disks.recording.journal.entries()[at].event.is(CallKind::Write);
+                return Ok(is_write.then_some(cause));
             }
             cause.due_after_call = at;
         }
-        let pieces = shrunk.changes.iter().filter_map(|change| change.pieces.first().copied());
+        let pieces = changes.iter().filter_map(|change| change.pieces.first().copied());
         in_time(self.add_syncs(&mut cause, &crash, pieces.collect()))?;
         cause.fix = wording.fix(&cause.syncs, cause.confirmed);
-        Ok(cause)
+        Ok(Some(cause))
     }
 
     /// Returns a smallest set of changes whose loss fails, or none.
@@ -174,7 +183,7 @@ impl<'a> Investigation<'a> {
         let (_, survivors) = shrunk.crash.origin.as_ref().expect("a power loss has an origin");
         let crash_at = |point| anyhow::Ok(Crash::new(disks.recording, point, &disks.at(point)?, survivors));
         let made =
-            shrunk.changes.iter().filter_map(|change| change.calls.first()).max().map_or(0, |at| at + 1);
+            shrunk.changes.iter().filter_map(|change| change.calls.first()).min().map_or(0, |at| at + 1);
         let first = first_that(made, shrunk.crash.point, |point| self.fails(crash_at(point)?))?;
         for point in (first..=shrunk.crash.point).take(SKIPPED_POINTS_MAX) {
             let crash = crash_at(point)?;

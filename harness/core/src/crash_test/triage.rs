@@ -165,7 +165,7 @@ impl Tester<'_> {
                 return Ok(None);
             }
             let wording = Wording { recording, is_server: self.config.program.server().is_some() };
-            Ok(Some((investigation.explain(&shrunk, &wording)?, shrunk.crash)))
+            Ok(investigation.explain(&shrunk, &wording)?.map(|cause| (cause, shrunk.crash)))
         })?;
         let Some((cause, shrunk)) = found else { return Ok((!is_merged).then_some((failure, None))) };
         Ok(Some(match self.fail(runner, recording, shrunk, ("shrunk", self.timeout))? {
