@@ -12,6 +12,7 @@ use crate::verdict::full_stop;
 
 const SENTENCE_CHARS_MAX: usize = 600;
 const OUTPUT_LINES_MAX: usize = 8;
+const ERROR_LEVELS: [&str; 3] = ["ERROR", "FATAL", "PANIC"];
 const ERROR_WORDS: [&str; 6] = ["error", "exception", "fatal", "panic", "assert", "failed"];
 
 impl Problem {
@@ -65,7 +66,9 @@ pub(crate) fn last_lines(log: &str) -> Vec<String> {
     let is_error = |line: &&&str| ERROR_WORDS.iter().any(|word| line.to_ascii_lowercase().contains(word));
     let mut lines = Vec::new();
     if trace.is_none() && !earlier.is_empty() && !last.iter().any(|line| is_error(&line)) {
-        lines.push(*earlier.iter().rfind(is_error).unwrap_or(&earlier[0]));
+        // Of the errors that a server logs as it gives up, the first has the reason.
+        let logged = earlier.iter().find(|line| ERROR_LEVELS.iter().any(|level| line.contains(level)));
+        lines.push(*logged.or_else(|| earlier.iter().rfind(is_error)).unwrap_or(&earlier[0]));
         lines.extend((earlier.len() > 1).then_some("…"));
     }
     lines.extend(last);
@@ -86,6 +89,10 @@ mod tests {
         let usage = "a line of advice\n".repeat(20);
         assert_eq!(last_lines(&format!("starting\nFatal: no index\n{usage}"))[..2], ["Fatal: no index", "…"]);
         assert_eq!(last_lines(&format!("the index is empty\n{usage}"))[0], "the index is empty");
+        assert_eq!(
+            last_lines(&format!("[ERROR] no pages\nassertion_failed()\n{usage}"))[0],
+            "[ERROR] no pages"
+        );
         assert_eq!(last_lines("one\n\n  two\n"), ["one", "  two"]);
     }
 }
