@@ -182,7 +182,7 @@ impl Options {
                 container::init(machine, own, &self.rest)
             }
             Mode::AsUser => user::main(&self.rest),
-            Mode::Reap => pids::init(self.first_pid.context("--first-pid is missing")?, &self.rest),
+            Mode::Reap => pids::init(self.first_pid.context("the first pid is missing")?, &self.rest),
             Mode::Exec => self.exec(),
         }
     }
