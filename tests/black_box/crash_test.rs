@@ -117,15 +117,16 @@ fn a_violation_from_before_a_failed_call_is_not_blamed_on_it() {
     }
 }
 
-/// The server notes a failed write in a file, and behaves as `after` says at the next start.
+/// The server notes a failed write in a file, and behaves as `after` says at the next start. Its first start is slow,
+/// so that a restart on a busy machine has time.
 #[test]
 #[ignore = "long"]
 fn a_server_that_serves_without_its_data_fails_and_one_that_exits_is_weak() {
     for (after, code) in [("Store.read = unreadable", 12), ("sys.exit('damaged')", 0)] {
         let Some(example) = example_if(SQLITE) else { return };
         let fault = format!(
-            "def main() -> None:\n    import os\n    transaction = Store.transaction\n    \
-             def unreadable(self, key):\n        raise ordeal.Failed('invalid page')\n    \
+            "def main() -> None:\n    import os, time\n    os.listdir() or time.sleep(2)\n    transaction = Store.transaction\n    \
+             def unreadable(self, key):\n        self.db.execute('ROLLBACK')\n        raise ordeal.Failed('invalid page')\n    \
              @contextmanager\n    def noting(self):\n        try:\n            with transaction(self):\n                yield\n        \
              except sqlite3.OperationalError:\n            os.makedirs('damaged', exist_ok=True)\n            raise\n    \
              Store.transaction = noting\n    if os.path.exists('damaged'):\n        {after}\n"
