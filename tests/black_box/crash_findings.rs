@@ -1,4 +1,4 @@
-//! What a crash test of commands says about a failure: its cause, its fix and its page.
+//! Findings of `ordeal crash-test --run`: root causes, suggested fixes, grouping and the HTML report.
 
 use std::path::Path;
 use std::process::Command;

@@ -6,7 +6,8 @@ set -eu
 scenario=$1 phase=$2
 export RCLONE_CONFIG="$PWD/rclone.conf"
 
-# bisync names its listings after the absolute paths, and a kept state is checked in another directory.
+# bisync names its listings after the absolute paths, which differed between a test and its export in
+# earlier releases of Ordeal.
 bisync() {
   rclone bisync /proc/self/cwd/a /proc/self/cwd/b --workdir state --recover --resilient --max-lock 2m --color never "$@"
 }
