@@ -97,6 +97,9 @@ fn the_error_of_a_check_is_shown_however_much_follows_it() {
         "test -s f || { echo Error: empty; seq 20 | sed 's/.*/    at read (check.js:&:1)/'; exit 1; }";
     let result = result(crash_test(&example, ["echo 0 > f", "echo 1 > f", check], "--json"), 10);
     assert_eq!(result["findings"][0]["output"], json!(["Error: empty, at read (check.js:1:1)"]));
+    let shown = example.run("show").exits(0).stdout;
+    let log = shown.lines().find_map(|line| line.strip_prefix("  output    ")).expect("the path of the log");
+    assert_eq!(std::fs::read_to_string(log).unwrap().lines().count(), 21);
 }
 
 #[test]

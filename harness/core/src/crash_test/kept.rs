@@ -23,6 +23,9 @@ use crate::workload::registry;
 
 /// The output of the program while it was recorded, which goes on after the point of the crash.
 pub const RECORDING_LOG: &str = "recording.log";
+/// The output of the check or of the server on the image.
+pub(super) const CHECK_LOG: &str = "check.log";
+pub(super) const SERVER_LOG: &str = "server.log";
 const DISK: &str = "disk";
 const STATE: &str = "state.json";
 /// The lines that a command had printed. Those of the whole run are in [`CONTROL`], with the disk that it left.
@@ -84,12 +87,12 @@ impl Finding {
             match &config.program {
                 Program::Server(server) => {
                     fs::copy(&recovery.history, dir.join(HISTORY))?;
-                    fs::write(dir.join("server.log"), &recovery.log)?;
+                    fs::write(dir.join(SERVER_LOG), &recovery.log)?;
                     fs::write(dir.join(SETTINGS), &server.settings_text)?;
                 }
                 Program::Commands(_) => {
                     fs::copy(&recovery.history, dir.join(PRINTED))?;
-                    fs::write(dir.join("check.log"), &recovery.log)?;
+                    fs::write(dir.join(CHECK_LOG), &recovery.log)?;
                     let ((image, time_ns), control) = (recording.without_crash()?, dir.join(CONTROL));
                     fs::create_dir(&control)?;
                     image.write(&control.join(DISK))?;

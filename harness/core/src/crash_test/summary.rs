@@ -9,6 +9,7 @@ use ordeal_history::display::{counted, shortened};
 use serde::{Deserialize, Serialize};
 
 use super::findings::Finding;
+use super::kept::{CHECK_LOG, SERVER_LOG};
 use super::stored::REPORT;
 use super::timeline::Step;
 use super::{Config, Program};
@@ -296,6 +297,10 @@ impl fmt::Display for Finding {
         let is_of_check = matches!(self.problem.kind, ProblemKind::FailedCheck | ProblemKind::CheckTimeout);
         if self.acknowledged_writes == 0 && !is_of_check {
             writeln!(f, "  at risk   nothing: no write had been acknowledged yet")?;
+        }
+        if let Some(dir) = &self.image {
+            let log = dir.join(if is_of_check { CHECK_LOG } else { SERVER_LOG });
+            writeln!(f, "  output    {}", one_line(&log.display().to_string()))?;
         }
         self.recheck.iter().try_for_each(|command| writeln!(f, "  recheck   {command}"))
     }
