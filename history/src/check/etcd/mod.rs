@@ -4,6 +4,7 @@
 //! the unacknowledged requests created the revisions that no reply accounts for; [`facts`] leaves it few
 //! choices.
 
+mod causes;
 mod facts;
 #[cfg(test)]
 mod tests;
@@ -49,16 +50,20 @@ pub(super) fn check(trace: &[Exchange], limits: &Limits<'_>, warnings: &mut Vec<
         let mut state = Etcd::at(base);
         stuck.order.iter().for_each(|&at| drop(state.apply(&entries[at].op)));
         let last_write = facts.claimed.get(&state.revision).copied();
+        let mut culprits = Vec::from_iter(stuck.culprit.map(|at| origins[at]).into_iter().chain(last_write));
         let replies = stuck.culprit.and_then(|at| {
             let (_, actual) = entries[at].returned.as_ref()?;
-            Some([actual.to_string(), state.apply(&entries[at].op).to_string()])
+            let expected = state.apply(&entries[at].op);
+            let causes = causes::of(base, &entries, &stuck.order, &entries[at], &expected);
+            culprits.extend(causes.into_iter().map(|cause| origins[cause]));
+            Some([actual.to_string(), expected.to_string()])
         });
         let reason = replies.map_or("no order explains all replies".to_owned(), |replies| {
             let excerpts = Excerpts::new(replies.iter().map(String::as_str), "", VALUE_CHARS);
             let [actual, expected] = replies.each_ref().map(|reply| excerpts.cut(reply));
             format!("no order explains the reply [{actual}], which after the longest linearizable prefix would be [{expected}]")
         });
-        invalid((reason, stuck.culprit.map(|at| origins[at]).into_iter().chain(last_write).collect()))
+        invalid((reason, culprits))
     })
 }
 

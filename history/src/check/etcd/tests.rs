@@ -126,3 +126,29 @@ fn decides_long_histories_with_timeouts() {
         assert!(!is_valid(&simulate(seed, 3_000, u32::MAX, 0.02, 0.01)), "seed {seed}");
     }
 }
+
+#[test]
+fn a_counterexample_has_the_requests_that_its_culprit_contradicts() {
+    let put = |key: &str, lease| Request::Txn {
+        guards: Vec::new(),
+        success: vec![Action::Put { key: key.into(), value: "v".into(), lease }],
+        failure: Vec::new(),
+    };
+    // The last request is answered as if the one at `forgotten` had not happened.
+    for (requests, forgotten) in [
+        (vec![put("a", 0), put("b", 0), Request::Compact(3), put("c", 0), Request::Compact(2)], 2),
+        (vec![Request::Grant(1), put("a", 0), Request::Revoke(1), put("b", 0), put("c", 1)], 2),
+    ] {
+        let mut state = Etcd::at(1);
+        let mut trace = Vec::new();
+        for (at, op) in (0..).zip(requests) {
+            let response = if at == forgotten { state.clone().apply(&op) } else { state.apply(&op) };
+            trace.push(Entry { op, called: 10 * at, returned: Some((10 * at + 1, response)) });
+        }
+        let Found::Invalid { culprits, .. } = check(&trace, &Budget::default().limits(), &mut Vec::new())
+        else {
+            panic!("{trace:?} is invalid");
+        };
+        assert!(culprits[0] == 4 && culprits.contains(&2), "{culprits:?}");
+    }
+}
