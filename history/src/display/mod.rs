@@ -1,9 +1,11 @@
 //! Formats times, values and operations for messages and tables.
 
+mod access;
 mod excerpts;
 mod timeline;
 pub mod txn;
 
+pub use access::{Access, AccessKind};
 pub use excerpts::Excerpts;
 pub use timeline::{Row, Status, Timeline};
 

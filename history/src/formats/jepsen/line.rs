@@ -73,7 +73,7 @@ pub(crate) enum Function {
 }
 
 impl Function {
-    pub(super) fn of(f: &Form) -> Function {
+    pub(crate) fn of(f: &Form) -> Function {
         match f.name().map_or("", |name| name.strip_prefix(':').unwrap_or(name)) {
             "read" | "get" | "r" | "final-read" => Function::Read,
             "write" | "put" | "w" => Function::Write,
@@ -115,6 +115,7 @@ pub(crate) struct Line {
     /// `None` if the field is missing, which is not the same as `nil`.
     pub(crate) value: Option<Form>,
     pub(crate) time_ns: Option<u64>,
+    pub(crate) index: Option<u64>,
     /// All other fields, such as `:key`, `:error` and `:node`.
     pub(crate) others: Vec<(String, Form)>,
 }
@@ -128,6 +129,7 @@ impl Default for Line {
             f: Form::Nil,
             value: None,
             time_ns: None,
+            index: None,
             others: Vec::new(),
         }
     }
@@ -140,9 +142,10 @@ impl Line {
         let invalid = |detail: String| Box::new(ParseError::invalid(place, detail));
         (self.place, self.value) = (place, None);
         self.others.clear();
-        let mut entry = Entry { line: self, process: None, kind: None, f: None, time: None };
+        let mut entry = Entry { line: self, process: None, kind: None, f: None, time: None, index: None };
         let is_map = parser.fields(&mut entry)?;
-        let Entry { process, kind, f, time, .. } = entry;
+        let Entry { process, kind, f, time, index, .. } = entry;
+        self.index = index.and_then(|index| u64::try_from(index.integer()?).ok());
         if !is_map {
             return Err(invalid("an operation is a map with :process, :type, :f and :value".to_owned()));
         }
@@ -220,6 +223,7 @@ struct Entry<'a> {
     kind: Option<Form>,
     f: Option<Form>,
     time: Option<Form>,
+    index: Option<Form>,
 }
 
 impl Fields for Entry<'_> {
@@ -231,7 +235,7 @@ impl Fields for Entry<'_> {
             b"f" => &mut self.f,
             b"value" => &mut self.line.value,
             b"time" => &mut self.time,
-            b"index" => return parser.form().map(drop),
+            b"index" => return parser.form().map(|form| self.index = Some(form)),
             _ => {
                 let form = if name == b"key" { parser.form() } else { parser.lenient_form() }?;
                 self.line.others.push((String::from_utf8_lossy(name).into_owned(), form));
@@ -251,7 +255,7 @@ impl Fields for Entry<'_> {
     fn take_plain<'a>(&mut self, mut text: &'a [u8]) -> &'a [u8] {
         loop {
             let length = text.len();
-            take_scalar(&mut text, b":index ", &mut None);
+            take_scalar(&mut text, b":index ", &mut self.index);
             take_scalar(&mut text, b":time ", &mut self.time);
             take_scalar(&mut text, b":type ", &mut self.kind);
             take_scalar(&mut text, b":process ", &mut self.process);

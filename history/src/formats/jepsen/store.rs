@@ -16,8 +16,13 @@ pub(crate) fn history_in(directory: &Path) -> Option<PathBuf> {
 
 /// Describes Jepsen's own verdict, for comparison only.
 pub(crate) fn recorded_verdict(directory: &Path) -> Option<String> {
+    Some(format!("results.edn: Jepsen's own checkers said :valid? {}", jepsen_verdict(directory)?))
+}
+
+/// Returns the `:valid?` of the `results.edn` in the directory of a Jepsen test: `true`, `false` or `:unknown`.
+#[must_use]
+pub fn jepsen_verdict(directory: &Path) -> Option<String> {
     let file = File::open(directory.join("results.edn")).ok()?;
     let (results, _) = Forms::new(file, Syntax::Edn).next_form().ok()??;
-    let verdict = Some(results.get("valid?")).filter(|verdict| !verdict.is_nil())?;
-    Some(format!("results.edn: Jepsen's own checkers said :valid? {verdict}"))
+    Some(results.get("valid?")).filter(|verdict| !verdict.is_nil()).map(ToString::to_string)
 }

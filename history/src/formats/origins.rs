@@ -1,0 +1,151 @@
+//! Leads from the id of an operation back to its entries in a file that another tool wrote.
+//!
+//! Checkers number the operations by their invocations, and keep no positions, which a valid history never needs. So
+//! the file is read again when somebody asks.
+
+use std::collections::{BTreeMap, HashSet};
+
+use serde::Serialize;
+
+use super::jepsen::line::Line;
+use super::jepsen::operations::Step;
+use super::{Form, Format, FormatError, Input, Place};
+use crate::check::Pipeline;
+
+/// Where the operations of a history are in its file. It is empty for Ordeal's formats, whose files have the ids.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[non_exhaustive]
+pub struct Origins {
+    /// Whether the numbers are those of Jepsen's `:index`. Otherwise they count lines.
+    pub has_indices: bool,
+    /// The entries, by the id of their operation.
+    pub by_id: BTreeMap<u64, Origin>,
+}
+
+/// The numbers of the entries of one operation.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize)]
+#[non_exhaustive]
+pub struct Origin {
+    /// That of the invocation.
+    pub invoked: Option<u64>,
+    /// That of the completion.
+    pub completed: Option<u64>,
+}
+
+impl Origins {
+    /// Finds the operations with ids up to `id_max`, as `pipeline` numbers them.
+    ///
+    /// # Errors
+    /// If the file is unreadable or damaged.
+    pub fn read(pipeline: &Pipeline, id_max: u64) -> Result<Origins, FormatError> {
+        let input = &pipeline.input;
+        // A directory has several files, each with its own lines.
+        if matches!(input.detected_format()?, Format::Ordeal | Format::Binary) || input.file().is_dir() {
+            return Ok(Origins::default());
+        }
+        let has_initial_writes = pipeline.model.is_key_value()
+            && pipeline.weaker_promise().is_none()
+            && !input.initial_form().is_nil();
+        input.retrying(|input| scan(input, pipeline.model.is_transactional(), has_initial_writes, id_max))
+    }
+
+    /// Returns what the numbers are: `:index` or `line`.
+    #[must_use]
+    pub fn unit(&self) -> &'static str {
+        if self.has_indices { ":index" } else { "line" }
+    }
+
+    /// Describes the entries of an operation, as in `:index 700→701`.
+    #[must_use]
+    pub fn describe(&self, id: u64) -> Option<String> {
+        let Origin { invoked, completed } = self.by_id.get(&id)?;
+        let mut numbers = Vec::from_iter(invoked.iter().chain(completed).map(u64::to_string));
+        numbers.dedup();
+        (!numbers.is_empty()).then(|| format!("{} {}", self.unit(), numbers.join("→")))
+    }
+}
+
+fn scan(
+    input: &Input,
+    is_transactional: bool,
+    has_initial_writes: bool,
+    id_max: u64,
+) -> Result<Origins, FormatError> {
+    let mut matcher = input.matcher(is_transactional)?;
+    let mut found: BTreeMap<u64, (Origin, Option<String>)> = BTreeMap::new();
+    let mut has_indices = None;
+    let mut completed = 0;
+    while completed <= id_max && matcher.advance().map_err(|error| error.in_file(&input.file()))? {
+        let number = number(&matcher.line, *has_indices.get_or_insert(matcher.line.index.is_some()));
+        let step = matcher.step().map_err(|error| error.in_file(&input.file()))?;
+        let (Step::Invoke(op) | Step::Complete(op, _)) = &step else { continue };
+        if op.id > id_max {
+            continue;
+        }
+        let (origin, key) = found.entry(op.id).or_default();
+        *key = op.key.as_ref().filter(|_| has_initial_writes).map(Form::to_value);
+        if let Step::Invoke(_) = step {
+            origin.invoked = number;
+        } else {
+            origin.completed = number;
+            completed += 1;
+        }
+    }
+    // The initial write of each key takes an id, just before the first operation on it.
+    let mut keys = HashSet::new();
+    let by_id = found.into_iter().map(|(id, (origin, key))| {
+        keys.extend(has_initial_writes.then_some(key));
+        (id + keys.len() as u64, origin)
+    });
+    Ok(Origins { has_indices: has_indices.unwrap_or_default(), by_id: by_id.collect() })
+}
+
+fn number(line: &Line, has_indices: bool) -> Option<u64> {
+    match line.place {
+        _ if has_indices => line.index,
+        Place::Text { line, .. } => Some(line as u64),
+        Place::Byte(_) => None,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::check::Checked;
+
+    fn pipeline(dir: &tempfile::TempDir, text: &str) -> Pipeline {
+        let path = dir.path().join("history.edn");
+        std::fs::write(&path, text).unwrap();
+        Pipeline::new(Input::new(&path, None), None).unwrap()
+    }
+
+    const HISTORY: &str = "\
+        {:index 10, :process :nemesis, :type :info, :f :start, :value nil}
+        {:index 11, :process 0, :type :invoke, :f :write, :value [1 5]}
+        {:index 12, :process 1, :type :invoke, :f :read, :value [2 nil]}
+        {:index 13, :process 1, :type :ok, :f :read, :value [2 7]}
+        {:index 14, :process 0, :type :ok, :f :write, :value [1 5]}
+        {:index 15, :process 0, :type :invoke, :f :write, :value [1 6]}";
+
+    #[test]
+    fn an_operation_has_its_indices_or_else_its_lines() {
+        let dir = tempfile::tempdir().unwrap();
+        let described = |text: &str, id_max| {
+            let origins = Origins::read(&pipeline(&dir, text), id_max).unwrap();
+            Vec::from_iter((0..3).filter_map(|id| origins.describe(id)))
+        };
+        assert_eq!(described(HISTORY, u64::MAX), [":index 11→14", ":index 12→13", ":index 15"]);
+        assert_eq!(described(HISTORY, 0), [":index 11→14"]);
+        assert_eq!(described(&HISTORY.replace(":index", ":x"), 9), ["line 2→5", "line 3→4", "line 6"]);
+    }
+
+    #[test]
+    fn initial_writes_do_not_displace_the_origins() {
+        let dir = tempfile::tempdir().unwrap();
+        let mut pipeline = pipeline(&dir, HISTORY);
+        pipeline.input.initial = Some("0".to_owned());
+        let Checked::Keys(imported, ..) = pipeline.run(&|_| {}).unwrap() else { panic!("it has keys") };
+        let read = imported.loaded.history.operations.iter().find(|op| op.client.0 == 1).unwrap();
+        assert_eq!(Origins::read(&pipeline, u64::MAX).unwrap().describe(read.id.0).unwrap(), ":index 12→13");
+    }
+}
