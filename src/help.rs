@@ -8,7 +8,7 @@ use clap::{Arg, Command};
 /// The commands under each heading.
 const GROUPS: [(&str, &str); 4] = [
     ("Testing", "run crash-test nightly maelstrom system catalog doctor mutants"),
-    ("Inspecting", "list show logs report replay shrink export check convert"),
+    ("Inspecting", "list show logs report serve compare replay shrink export check convert"),
     ("The built-in store", "cluster kv mr node"),
     ("Installing", "completions man"),
 ];
@@ -19,7 +19,7 @@ const COMMON_FLAGS: [(&str, &str); 12] = [
     ("crash-test", "system set setup run check faults seed recheck time states fail-fast store json"),
     ("nightly", "budget jobs config fail-fast resume dry-run system set store junit json"),
     ("maelstrom test", "bin workload node-count concurrency time-limit rate latency nemesis seed json"),
-    ("show", "failing around window limit json model key store"),
+    ("show", "failing where around window limit json model key store"),
     ("check", "model consistency-models format key timeout memory store verbose json"),
     ("convert", "to force json model format key"),
     ("report", "output open again around model format store"),

@@ -56,7 +56,6 @@ const EXAMPLES: &str = "\
 Examples:
   ordeal run                  # test the built-in store for 30 s
   ordeal run --system etcd    # test etcd
-  ordeal doctor               # show what this machine supports
   ordeal cluster up --detach  # start a local cluster";
 
 fn main() -> ExitCode {

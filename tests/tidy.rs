@@ -78,7 +78,7 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
     ("workload", &["op", "system", "lab", "plan", "observe", "rng", "latch", "mask", "waits"]),
     ("artifacts", &["plan", "cluster", "system", "lab", "mask", "exit"]),
     ("verdict", &["op", "system", "workload", "plan", "artifacts", "cluster", "lab", "exit", "mask"]),
-    ("report", &["system", "plan", "artifacts", "cluster", "lab", "verdict", "exit"]),
+    ("report", &["system", "plan", "artifacts", "cluster", "lab", "verdict", "exit", "mask"]),
     (
         "run",
         &[
@@ -144,6 +144,7 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
     ),
     ("shrink", &["plan", "rng"]),
     ("export", &["artifacts", "plan", "report", "run", "shrink", "system", "verdict", "exit"]),
+    ("serve", &["artifacts", "nightly", "report", "run", "verdict", "exit"]),
     ("doctor", &["lab", "system", "exit"]),
     ("local_cluster", &["cluster", "system", "lab", "run", "exit", "rng"]),
     (
@@ -162,6 +163,7 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
             "shrink",
             "export",
             "nightly",
+            "serve",
             "doctor",
             "local_cluster",
             "exit",

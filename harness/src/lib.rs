@@ -12,6 +12,7 @@
 //!   cli ─▶ nightly, shrink    unattended testing; schedule minimization
 //!   cli ─▶ export             a bug report with the files that reproduce it
 //!   cli ─▶ local_cluster      `ordeal cluster`
+//!   cli ─▶ serve              a web view of the results
 //!   cli ─▶ doctor             checks of this machine
 //! ```
 //!
@@ -28,6 +29,7 @@ mod export;
 pub mod local_cluster;
 mod nightly;
 pub mod run;
+mod serve;
 pub mod shrink;
 pub mod system;
 mod test;

@@ -28,7 +28,7 @@ fn example(start: &str) -> Option<Example> {
     Some(example)
 }
 
-fn unpack(archive: &str) -> tempfile::TempDir {
+pub(super) fn unpack(archive: &str) -> tempfile::TempDir {
     let (dir, archive) = (tempfile::tempdir().unwrap(), Path::new(env!("CARGO_MANIFEST_DIR")).join(archive));
     execute(Command::new("tar").arg("-xJf").arg(archive).current_dir(&dir)).exits(0);
     dir

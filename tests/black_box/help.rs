@@ -51,7 +51,7 @@ fn examples(help: &str, path: &[String]) -> Vec<String> {
 fn assert_accepted(example: &str, dir: &std::path::Path) {
     let mut words = shell_words(example);
     assert_eq!(words.remove(0), "ordeal", "{example}");
-    let stays = words.first().is_some_and(|word| word == "mutants" || word == "crash-test")
+    let stays = words.first().is_some_and(|word| ["mutants", "crash-test", "serve"].contains(&word.as_str()))
         || words.starts_with(&["cluster".to_owned(), "up".to_owned()])
         || words.starts_with(&["node".to_owned(), "start".to_owned()]);
     if stays {

@@ -35,9 +35,9 @@ impl Browser {
         self.dir.path().join(name)
     }
 
-    fn run(&self, flags: &[&str], page: &Path, hash: &str) -> String {
-        let mut command = Command::new("timeout");
-        command.arg("120").arg(&self.program);
+    /// Appends the browser and its flags to a command.
+    pub(super) fn add_to(&self, command: &mut Command) {
+        command.arg(&self.program).env("HOME", self.dir.path());
         command.args([
             "--headless",
             "--disable-gpu",
@@ -49,9 +49,12 @@ impl Browser {
         // Chromium refuses to start as root with its sandbox.
         command.args(nix::unistd::geteuid().is_root().then_some("--no-sandbox"));
         command.arg(format!("--user-data-dir={}", self.path("profile").display()));
-        command.args(flags).arg(format!("file://{}{hash}", page.display()));
-        let output = execute(command.env("HOME", self.dir.path()));
-        output.exits(0).stdout
+    }
+
+    fn run(&self, flags: &[&str], page: &Path, hash: &str) -> String {
+        let mut command = Command::new("timeout");
+        self.add_to(command.arg("120"));
+        execute(command.args(flags).arg(format!("file://{}{hash}", page.display()))).exits(0).stdout
     }
 
     /// Returns the DOM after the page's script has run.
@@ -210,7 +213,7 @@ fn headline_proof_and_highlights_of_a_run_agree() {
         if let Some((before, _)) = proof.split_once(" cannot come next") {
             assert!(before.ends_with(&format!("#{}", named[0])), "{proof}");
         }
-        for part in ["id=\"latency\"", "id=\"throughput\"", "<h2>Coverage</h2>"] {
+        for part in ["<th>median</th>", "id=\"operation-table\"", "<h2>Coverage</h2>"] {
             assert!(dom.contains(part), "{strategy}: no {part}");
         }
     }

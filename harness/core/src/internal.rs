@@ -1,6 +1,7 @@
 //! Plumbing for the other crates of the harness. It may change in any release.
 
 pub use crate::artifacts::fault_log::{FaultEntry, FaultLog};
+pub use crate::artifacts::logs::LogFollower;
 pub use crate::artifacts::result::RunResult;
 pub use crate::failure::Failure;
 pub use crate::lab::image::PULL_VARIABLE;
@@ -18,7 +19,14 @@ pub use crate::plan::node_names::NodeNames;
 pub use crate::plan::script::{check_written_for, repeated, rescale, round_ms};
 pub use crate::problem::signature::{LOST, panic_site};
 pub use crate::problem::{LOG_BYTES_MAX, Problem, ProblemKind};
-pub use crate::report::page::{STYLE, html_around, html_filtered};
+pub use crate::report::bands::Band;
+pub use crate::report::compare::Comparison;
+pub use crate::report::entry::Entry;
+pub use crate::report::errors::ErrorCount;
+pub use crate::report::filter::{Filter, Selection};
+pub use crate::report::listing::{FileListing, Listing};
+pub use crate::report::page::{PAGE_VERSION, STYLE, file_page, html_around, html_filtered, unchecked_page};
+pub use crate::report::table::Context as HistoryContext;
 pub use crate::run::amend::add_real_time_replay;
 pub use crate::run::commands::try_commands;
 pub use crate::run::jobs::try_jobs;
@@ -53,6 +61,7 @@ expose! {
     escape = report::escape;
     histories = verdict::histories;
     host = lab::sandbox::host;
+    live = report::live;
     maelstrom = plan::maelstrom;
     registry = workload::registry;
     repeat = report::repeat;

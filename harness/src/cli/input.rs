@@ -11,12 +11,12 @@ use std::time::Duration;
 use anyhow::{Context, anyhow};
 use clap::Args;
 use clap::builder::BoolishValueParser;
-use ordeal_harness_core::internal::FILE_NAME;
 use ordeal_harness_core::internal::histories::{self, RunHistory};
+use ordeal_harness_core::internal::{FILE_NAME, FileListing};
 use ordeal_history::check::isolation::ConsistencyModel;
 use ordeal_history::check::{Analysis, CheckError, Checked, Pipeline, Strictness};
-use ordeal_history::display::{Timeline, printable, shell_word};
-use ordeal_history::formats::{Format, Input, is_report};
+use ordeal_history::display::{printable, shell_word};
+use ordeal_history::formats::{Format, Input, Origins, is_report};
 use ordeal_history::models::ModelKind;
 use ordeal_history::{Budget, Verdict};
 
@@ -226,10 +226,15 @@ impl Subject {
         Ok(analysis)
     }
 
-    /// Reads all operations of a history of any model, as text.
-    pub(super) fn timeline(&self, cited: &[u64]) -> Result<Timeline, Failure> {
-        Timeline::read_citing(&self.pipeline.input, self.pipeline.model.is_transactional(), cited)
-            .map_err(input_error)
+    /// Reads the operations without checking them. The values of the `cited` ones stay whole.
+    pub(super) fn listing(&self, cited: &[u64]) -> Result<FileListing, Failure> {
+        FileListing::read(&self.pipeline, cited).map_err(|error| self.failure(error))
+    }
+
+    /// Finds the operations up to `id_max` in a file of another tool. Without them, a result is still right.
+    pub(super) fn origins(&self, id_max: Option<u64>) -> Origins {
+        let id_max = id_max.filter(|_| self.run.is_none());
+        id_max.and_then(|id_max| Origins::read(&self.pipeline, id_max).ok()).unwrap_or_default()
     }
 
     pub(super) fn failure(&self, error: CheckError) -> Failure {

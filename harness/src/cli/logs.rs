@@ -6,19 +6,20 @@ use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
 use clap::Args;
-use ordeal_harness_core::internal::{NodeNames, histories, recorded};
+use ordeal_harness_core::internal::{Listing, LogFollower, NodeNames, histories, recorded};
 use ordeal_history::display::printable;
 use ordeal_history::{Budget, OpId};
 use regex_lite::Regex;
 
 use super::output::ignore_closed_pipe;
 use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error, time, usage_error};
-use crate::artifacts::{LATEST, LogLine, RunDir, Store};
+use crate::artifacts::{LATEST, LogLine, RunDir, RunState, Store};
 use crate::report::{call_text, result_text};
 use crate::run::progress::say;
 
 /// The characters of an operation's argument or result that are shown.
 const VALUE_CHARS: usize = 60;
+const POLL_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Flags of `ordeal logs`.
 #[derive(Debug, Args)]
@@ -29,6 +30,8 @@ const VALUE_CHARS: usize = 60;
       print those of two nodes from 21.45 s to 21.95 s
   ordeal logs latest --around 6761 --grep \"(?i)trunc|snapshot\"
       print the matching lines from 1 s before operation #6761 until 1 s after it
+  ordeal logs --follow --node n1
+      print the lines of a run in progress as they come, until it ends
 
 Each line is `TIME  NODE  TEXT`, where TIME is when it arrived, on the clock of the history. Ordeal's own lines have \
 `--` as their node. Logs of earlier releases have `?` as their time, and come last.
@@ -50,6 +53,9 @@ pub struct LogsArgs {
     /// Print only the lines whose text matches this regular expression
     #[arg(long, value_name = "RE", allow_hyphen_values = true, value_parser = Regex::new)]
     grep: Option<Regex>,
+    /// Keep printing new lines until the run ends
+    #[arg(short, long, conflicts_with = "around")]
+    follow: bool,
     /// Print one line of JSON for each line
     #[arg(long)]
     json: bool,
@@ -81,6 +87,12 @@ pub(super) fn execute(args: &LogsArgs) -> CommandResult {
     let names = run.names();
     // JSON keeps the numbers.
     let shown = if args.json { NodeNames::default() } else { names.clone() };
+    let is_running = || matches!(run.state(), Ok(RunState::Running));
+    let follows = args.follow && is_running();
+    // A node has no log before it starts.
+    while follows && chosen_nodes(&run, &names, &args.node).is_err() && is_running() && is_starting(&run) {
+        std::thread::sleep(POLL_INTERVAL);
+    }
     let nodes = chosen_nodes(&run, &names, &args.node).map_err(usage_error)?;
     let nodes = Vec::from_iter(nodes.iter().map(|node| shown.label_of(node)));
     let (added, interval) = match args.around {
@@ -92,9 +104,9 @@ pub(super) fn execute(args: &LogsArgs) -> CommandResult {
             (lines, bounds)
         }
     };
-    if run.logged_nodes().is_empty() {
+    if run.logged_nodes().is_empty() && !follows {
         say("warning: the run has no logs of nodes");
-    } else if !run.has_log_times() {
+    } else if !run.has_log_times() && !follows {
         let effect =
             if interval.is_some() { "--around leaves them out" } else { "they come last, node by node" };
         say(&format!("warning: the logs of this run were recorded without times, so {effect}"));
@@ -108,7 +120,7 @@ pub(super) fn execute(args: &LogsArgs) -> CommandResult {
     let interval = interval.map(|(from, until)| from.saturating_sub(half_ns)..=until.saturating_add(half_ns));
     // The regular expression is far slower than a search for plain text.
     let plain = args.grep.as_ref().map(Regex::as_str).filter(|text| regex_lite::escape(text) == *text);
-    let mut lines = run.named_log_lines(added, &shown).filter(|line| {
+    let is_selected = |line: &LogLine| {
         line.node.as_ref().is_none_or(|node| nodes.is_empty() || nodes.iter().any(|it| **it == **node))
             && interval
                 .as_ref()
@@ -117,21 +129,44 @@ pub(super) fn execute(args: &LogsArgs) -> CommandResult {
                 (Some(text), _) => line.text.contains(text),
                 (None, pattern) => pattern.as_ref().is_none_or(|pattern| pattern.is_match(&line.text)),
             }
-    });
+    };
     let mut out = BufWriter::new(io::stdout().lock());
-    let written = lines.try_for_each(|line| match args.json {
-        true => {
-            let name = line.node.as_deref().filter(|_| !names.is_empty()).map(|node| names.label_of(node));
-            writeln!(
-                out,
-                "{}",
-                printable(&serde_json::to_string(&JsonLine { version: 1, line: &line, name })?)
-            )
+    let mut write = |lines: &mut dyn Iterator<Item = LogLine>| {
+        for line in lines.filter(is_selected) {
+            if args.json {
+                let name =
+                    line.node.as_deref().filter(|_| !names.is_empty()).map(|node| names.label_of(node));
+                let json = serde_json::to_string(&JsonLine { version: 1, line: &line, name })?;
+                writeln!(out, "{}", printable(&json))?;
+            } else {
+                writeln!(out, "{line}")?;
+            }
         }
-        false => writeln!(out, "{line}"),
-    });
-    ignore_closed_pipe(written.and_then(|()| out.flush())).context("write the logs").map_err(set_up_error)?;
+        out.flush()
+    };
+    let written = match follows {
+        true => follow(LogFollower::new(run.clone(), shown), is_running, write),
+        false => write(&mut run.named_log_lines(added, &shown)),
+    };
+    ignore_closed_pipe(written).context("write the logs").map_err(set_up_error)?;
     Ok(ExitCode::SUCCESS)
+}
+
+fn follow(
+    mut follower: LogFollower,
+    is_running: impl Fn() -> bool,
+    mut write: impl FnMut(&mut dyn Iterator<Item = LogLine>) -> io::Result<()>,
+) -> io::Result<()> {
+    while is_running() {
+        write(&mut follower.poll().into_iter())?;
+        std::thread::sleep(POLL_INTERVAL);
+    }
+    write(&mut follower.poll().into_iter())
+}
+
+/// Whether the run has yet to record an operation.
+fn is_starting(run: &RunDir) -> bool {
+    Listing::of_run(run).is_ok_and(|listing| listing.entries().is_empty())
 }
 
 fn parse_around(text: &str) -> Result<Around, String> {

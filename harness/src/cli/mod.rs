@@ -5,6 +5,7 @@
 
 mod catalog;
 mod check;
+mod compare;
 mod convert;
 mod crash_test;
 mod export;
@@ -20,6 +21,7 @@ mod replay;
 mod report;
 mod run;
 mod scenarios;
+mod serve;
 mod settings;
 mod show;
 mod shrink;
@@ -42,6 +44,7 @@ use crate::run::progress::{explain, say};
 
 pub use self::catalog::CatalogArgs;
 pub use self::check::CheckArgs;
+pub use self::compare::CompareArgs;
 pub use self::convert::ConvertArgs;
 pub use self::crash_test::CrashTestArgs;
 pub use self::export::ExportArgs;
@@ -52,6 +55,7 @@ pub use self::nightly::NightlyArgs;
 pub use self::replay::ReplayArgs;
 pub use self::report::ReportArgs;
 pub use self::run::RunArgs;
+pub use self::serve::ServeArgs;
 pub use self::show::ShowArgs;
 pub use self::shrink::ShrinkArgs;
 pub use self::system::SystemArgs;
@@ -125,6 +129,10 @@ pub enum ExtraCommand {
     Logs(logs::LogsArgs),
     /// Write a bug report that reproduces a failure on another machine
     Export(export::ExportArgs),
+    /// Browse the results in a web browser, and follow runs in progress
+    Serve(serve::ServeArgs),
+    /// Compare two runs: settings, verdicts, errors, latency and logs
+    Compare(compare::CompareArgs),
 }
 
 impl ExtraCommand {
@@ -135,6 +143,8 @@ impl ExtraCommand {
             ExtraCommand::CrashTest(args) => crash_test::execute(&args),
             ExtraCommand::Logs(args) => logs::execute(&args),
             ExtraCommand::Export(args) => export::execute(&args),
+            ExtraCommand::Serve(args) => serve::execute(&args),
+            ExtraCommand::Compare(args) => compare::execute(&args),
         })
     }
 }

@@ -185,7 +185,7 @@ pub(super) fn execute(args: &NightlyArgs) -> CommandResult {
     if let Some(State::Aborted(error)) = records.last().map(|record| &record.state) {
         say(&format!("error: {error}"));
     }
-    args.output.publish(&store, &Report::new(&store, &records, false))
+    args.output.publish(&store, &Report::new(&store.dir, &records, false))
 }
 
 fn merge(dirs: &[PathBuf], output: &Output) -> CommandResult {

@@ -7,9 +7,8 @@ use std::process::{Command, Stdio};
 
 use anyhow::{Context, bail};
 use clap::Args;
-use ordeal_harness_core::internal::{html_around, repeat};
+use ordeal_harness_core::internal::{file_page, html_around, repeat};
 use ordeal_history::Budget;
-use ordeal_history::check::Checked;
 
 use super::input::{HistoryArgs, is_history, stream};
 use super::outfile::{is_stdout, write_atomically};
@@ -17,7 +16,7 @@ use super::output::print;
 use super::{CommandResult, input_error, set_up_error, time, usage_error};
 use crate::artifacts::{LATEST, RunDir, RunState, Store};
 use crate::exit::Cause;
-use crate::report::{CheckedHistory, GENERATOR, analysis_page, html_of_file};
+use crate::report::GENERATOR;
 use crate::verdict::{Concluded, RunFacts, conclude, packets_around, reload};
 
 /// The [`GENERATOR`] tag occurs within this many bytes of the start of a report.
@@ -97,18 +96,7 @@ fn execute_file(args: &ReportArgs) -> CommandResult {
         )));
     }
     let subject = args.history.open(&args.run)?;
-    let page = match subject.check()? {
-        Checked::Keys(imported, _, report) => html_of_file(&CheckedHistory {
-            name: &subject.name,
-            history: &imported.loaded.history,
-            report: &report,
-            warnings: &imported.loaded.warnings,
-            notes: &imported.faults,
-        }),
-        Checked::Other(analysis) => {
-            analysis_page(&subject.name, &analysis, &subject.timeline(&analysis.counterexample)?)
-        }
-    };
+    let page = file_page(&subject.name, &subject.pipeline, &subject.check()?).map_err(input_error)?;
     if is_stdout(&output) {
         return print(&page, 0);
     }

@@ -66,7 +66,7 @@ pub(crate) fn merge(
         say("note: these directories have no results that were not merged before");
     }
 
-    let mut report = Report::new(store, &records, true);
+    let mut report = Report::new(&store.dir, &records, true);
     let mut idle = Vec::new();
     for source in &others {
         match idle_reason(source, &records) {

@@ -310,7 +310,7 @@ pub(super) fn group_id(signature: &str) -> String {
 }
 
 /// Whether an exit code says nothing about the system under test.
-pub(super) fn is_inconclusive(code: u8) -> bool {
+pub(crate) fn is_inconclusive(code: u8) -> bool {
     [Cause::SetUp, Cause::Undecided, Cause::OwnBug].map(Cause::code).contains(&code)
 }
 

@@ -136,6 +136,17 @@ impl Store {
     }
 }
 
+pub(crate) fn is_store(dir: &Path) -> bool {
+    dir.join(LOCK).is_file() && dir.join(NIGHTS).is_dir()
+}
+
+/// Whether a night is running in a store. Trying its lock could keep one from starting, so this looks for its runs.
+pub(crate) fn is_in_use(dir: &Path) -> bool {
+    let jobs = fs::read_dir(dir.join(WORK)).into_iter().flatten().flatten();
+    let mut runs = jobs.flat_map(|job| artifacts::Store::at(&job.path()).runs().unwrap_or_default());
+    runs.any(|run| matches!(run.state(), Ok(artifacts::RunState::Running)))
+}
+
 /// Notes that a shard could not start, so that a merge does not take the store's last night for its result.
 pub(crate) fn note_failed_start(dir: &Path, error: &str) {
     // Any other directory has no results to mistake, and a store that is in use has a shard that did start.

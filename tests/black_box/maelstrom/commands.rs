@@ -46,7 +46,7 @@ fn the_report_draws_the_messages_around_a_violation_and_links_the_logs() {
     let page = fixture.path("ordeal-runs/latest/report.html");
     let dom = browser.inspect(&page);
     let (_, diagram) = dom.split_once("id=\"messages\"").expect("a diagram");
-    let (diagram, _) = diagram.split_once("</details>").unwrap();
+    let (diagram, _) = diagram.split_once("</section>").unwrap();
     for expected in ["Messages around the violation", ">seq-kv<", "packet passed shows", "read"] {
         assert!(diagram.contains(expected), "no {expected} in {diagram}");
     }

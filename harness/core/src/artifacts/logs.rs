@@ -3,17 +3,19 @@
 //! Lines are streamed, so memory does not grow with the logs. Those of earlier releases have no times, and come
 //! last, node by node.
 
+use std::collections::{BTreeMap, HashSet};
 use std::fmt;
 use std::fs::{self, File};
-use std::io::{BufRead, BufReader, Read};
+use std::io::{BufRead, BufReader, Read, Seek, SeekFrom, Take};
 use std::iter::Peekable;
+use std::os::unix::fs::MetadataExt;
 use std::path::Path;
 use std::sync::Arc;
 
 use ordeal_history::display::{moment, printable};
 use serde::{Deserialize, Serialize};
 
-use super::{Incident, RunDir};
+use super::{Incident, IncidentKind, RunDir};
 use crate::cluster::{TIMES_HEADER, TIMES_SUFFIX};
 use crate::mask;
 use crate::plan::NodeNames;
@@ -35,12 +37,30 @@ pub struct LogLine {
     pub text: String,
 }
 
+/// Reads the logs of a run in progress, each line once.
+pub struct LogFollower {
+    dir: RunDir,
+    names: NodeNames,
+    cursors: BTreeMap<String, Cursor>,
+    incidents: HashSet<(u64, String)>,
+}
+
+/// How much of a node's log has been read.
+#[derive(Default)]
+struct Cursor {
+    /// Rotated files count too.
+    bytes: u64,
+    lines: u64,
+    /// The inode and the length of the current file.
+    file: Option<(u64, u64)>,
+}
+
 type Source = Peekable<Box<dyn Iterator<Item = LogLine>>>;
 
 /// The lines of one file.
 struct FileLines {
     node: Arc<str>,
-    reader: BufReader<File>,
+    reader: BufReader<Take<File>>,
     offset: u64,
     at_ns: Option<u64>,
     /// The offsets and times that are still ahead.
@@ -109,10 +129,9 @@ impl RunDir {
         let incidents = self.incidents().into_iter().map(|incident| names.incident(&incident).line());
         let mut own = Vec::from_iter(incidents.chain(added));
         own.sort_by_key(|line| line.at_ns);
-        let nodes = self
-            .logged_nodes()
-            .into_iter()
-            .map(|node| node_lines(&self.nodes(), &node, &names.label_of(&node).into()));
+        let nodes = self.logged_nodes().into_iter().map(|node| {
+            node_lines(&self.nodes(), &node, &names.label_of(&node).into(), &mut Cursor::default())
+        });
         let own: Box<dyn Iterator<Item = LogLine>> = Box::new(own.into_iter());
         let mut sources: Vec<Source> = std::iter::once(own).chain(nodes).map(Iterator::peekable).collect();
         std::iter::from_fn(move || {
@@ -122,24 +141,76 @@ impl RunDir {
     }
 }
 
-/// Returns the lines of the node `id` under the name `node`, after a note if rotation has dropped earlier ones.
-fn node_lines(nodes_dir: &Path, id: &str, node: &Arc<str>) -> Box<dyn Iterator<Item = LogLine>> {
+impl LogFollower {
+    /// Starts at the beginning of the logs.
+    #[must_use]
+    pub fn new(dir: RunDir, names: NodeNames) -> LogFollower {
+        LogFollower { dir, names, cursors: BTreeMap::new(), incidents: HashSet::new() }
+    }
+
+    /// Returns the lines and incidents that are new since the last call, in the order of their times.
+    pub fn poll(&mut self) -> Vec<LogLine> {
+        // Episodes are recorded only at the end of the run, when their lines would be out of place.
+        let incidents = self.dir.incidents().into_iter().filter(|it| it.kind != IncidentKind::Episode);
+        let new = incidents.filter(|it| self.incidents.insert((it.at_ns, it.text.clone())));
+        let mut lines = Vec::from_iter(new.map(|incident| self.names.incident(&incident).line()));
+        for node in self.dir.logged_nodes() {
+            let cursor = self.cursors.entry(node.clone()).or_default();
+            let current = fs::metadata(self.dir.nodes().join(&node).join("log")).ok();
+            if current.map(|file| (file.ino(), file.len())) != cursor.file {
+                let before = lines.len();
+                lines.extend(node_lines(
+                    &self.dir.nodes(),
+                    &node,
+                    &self.names.label_of(&node).into(),
+                    cursor,
+                ));
+                cursor.lines += lines[before..].iter().filter(|line| line.node.is_some()).count() as u64;
+            }
+        }
+        lines.sort_by_key(|line| line.at_ns);
+        lines
+    }
+}
+
+/// Returns the lines of the node `id` under the name `node`, after a note if rotation has dropped earlier ones. They begin
+/// at `cursor`, whose position moves to their end.
+fn node_lines(
+    nodes_dir: &Path,
+    id: &str,
+    node: &Arc<str>,
+    cursor: &mut Cursor,
+) -> Box<dyn Iterator<Item = LogLine>> {
     let dir = nodes_dir.join(id);
     let (mut files, mut note) = (Vec::new(), None);
+    let read_bytes = cursor.bytes;
     for name in ["log.old", "log"] {
         let path = dir.join(name);
-        let Some(file) = path.is_file().then(|| File::open(path).ok()).flatten() else { continue };
+        let Some(mut file) = path.is_file().then(|| File::open(&path).ok()).flatten() else { continue };
+        // A stamp is written before its line, so the stamps that are read now cover this length.
+        let Ok(opened) = file.metadata() else { continue };
         let (dropped, stamps) = read_times(&dir.join(format!("{name}{TIMES_SUFFIX}"))).unwrap_or_default();
-        if let Some(&(_, at_ns)) = stamps.first().filter(|_| files.is_empty() && dropped > 0) {
+        // If it was rotated meanwhile, the stamps are those of another file.
+        if !path.metadata().is_ok_and(|now| now.ino() == opened.ino()) {
+            break;
+        }
+        if let Some(&(_, at_ns)) = stamps.first().filter(|_| files.is_empty() && dropped > read_bytes) {
             let text =
                 format!("the first {} MiB of the log of {node} were not kept", dropped.div_ceil(1 << 20));
             note = Some(LogLine::new(at_ns, text));
         }
-        let (reader, stamps) = (BufReader::new(file), stamps.into_iter().peekable());
-        files.push(FileLines { node: Arc::clone(node), reader, offset: 0, at_ns: None, stamps });
+        let offset = read_bytes.saturating_sub(dropped).min(opened.len());
+        if file.seek(SeekFrom::Start(offset)).is_err() {
+            break;
+        }
+        cursor.bytes = cursor.bytes.max(dropped.saturating_add(opened.len()));
+        cursor.file = Some((opened.ino(), opened.len()));
+        let (reader, stamps) =
+            (BufReader::new(file.take(opened.len() - offset)), stamps.into_iter().peekable());
+        files.push(FileLines { node: Arc::clone(node), reader, offset, at_ns: None, stamps });
     }
     let (id, node) = (id.to_owned(), Arc::clone(node));
-    let lines = (1..).zip(files.into_iter().flatten()).map(move |(number, line)| {
+    let lines = (cursor.lines + 1..).zip(files.into_iter().flatten()).map(move |(number, line)| {
         let text = renamed_marker(&line.text, &id, &node).unwrap_or(line.text);
         LogLine { number, text, ..line }
     });
@@ -195,6 +266,26 @@ impl Incident {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_follower_reads_each_line_once_across_a_rotation() {
+        let dir = tempfile::tempdir().unwrap();
+        let node = dir.path().join("nodes/n1");
+        fs::create_dir_all(&node).unwrap();
+        let write = |name: &str, text: &str, times: &str| {
+            fs::write(node.join(name), text).unwrap();
+            fs::write(node.join(format!("{name}.times")), format!("ordeal-log-times 1 {times}")).unwrap();
+        };
+        let mut follower = LogFollower::new(RunDir::new(dir.path().to_owned()), NodeNames::default());
+        let mut poll = || Vec::from_iter(follower.poll().iter().map(|it| format!("{} {it}", it.number)));
+        write("log", "a\n", "0\n0 1000000\n");
+        assert_eq!(poll(), ["1 0.001 s  n1  a"]);
+        assert_eq!(poll(), [""; 0]);
+        fs::rename(node.join("log"), node.join("log.old")).unwrap();
+        write("log.old", "a\nb\n", "0\n0 1000000\n2 2000000\n");
+        write("log", "c\n", "4\n0 3000000\n");
+        assert_eq!(poll(), ["2 0.002 s  n1  b", "3 0.003 s  n1  c"]);
+    }
 
     #[test]
     fn logs_are_merged_by_time_and_those_without_times_come_last() {

@@ -12,7 +12,7 @@ pub(crate) mod fault_log;
 mod fault_table;
 mod incidents;
 pub(crate) mod jobs;
-mod logs;
+pub(crate) mod logs;
 mod maelstrom;
 mod measure;
 mod names;

@@ -42,6 +42,11 @@ impl StoredTest {
         tests
     }
 
+    #[must_use]
+    pub fn at(dir: &Path) -> StoredTest {
+        StoredTest { dir: dir.to_owned() }
+    }
+
     /// Finds a test by its name or path, or by the path of one of its findings.
     #[must_use]
     pub fn find(store: &Path, name: &str) -> Option<StoredTest> {
@@ -61,12 +66,17 @@ impl StoredTest {
         self.dir.file_name().unwrap_or_default().to_string_lossy().into_owned()
     }
 
+    #[must_use]
+    pub fn is_running(&self) -> bool {
+        !self.dir.join(RESULT).exists() && lock(&self.dir).is_none()
+    }
+
     /// Returns why it has no result, if it has none.
     #[must_use]
     pub fn unfinished(&self) -> Option<&'static str> {
         match self.dir.join(RESULT).exists() {
             true => None,
-            false if lock(&self.dir).is_none() => Some("running"),
+            false if self.is_running() => Some("running"),
             false => Some("ended without a verdict"),
         }
     }
@@ -88,18 +98,22 @@ impl StoredTest {
     pub fn report(&self, again: bool) -> anyhow::Result<PathBuf> {
         let path = self.dir.join(REPORT);
         if again || !path.exists() {
-            let file = self.dir.join(TIMELINES);
-            let timelines: Timelines = if file.exists() { read(&file)? } else { Timelines::default() };
-            ensure!(
-                timelines.version <= TIMELINES_VERSION,
-                "{}: version {} needs a later release",
-                file.display(),
-                timelines.version
-            );
-            fs::write(&path, page::html(&self.summary()?, &timelines))
-                .with_context(|| path.display().to_string())?;
+            fs::write(&path, self.page()?).with_context(|| path.display().to_string())?;
         }
         Ok(path)
+    }
+
+    /// Draws its page.
+    pub fn page(&self) -> anyhow::Result<String> {
+        let file = self.dir.join(TIMELINES);
+        let timelines: Timelines = if file.exists() { read(&file)? } else { Timelines::default() };
+        ensure!(
+            timelines.version <= TIMELINES_VERSION,
+            "{}: version {} needs a later release",
+            file.display(),
+            timelines.version
+        );
+        Ok(page::html(&self.summary()?, &timelines))
     }
 }
 

@@ -37,7 +37,7 @@ pub struct Summary {
     /// `valid`, `invalid`, `unknown` or `interrupted`.
     verdict: String,
     pub exit: u8,
-    system: String,
+    pub system: String,
     pub workload: String,
     seed: u64,
     disk: DiskModel,
@@ -180,6 +180,11 @@ impl Summary {
             "valid" if !self.weak.is_empty() => format!("valid, but weak: none of {tried} states failed"),
             verdict => format!("{}: none of {tried} states failed", printable(verdict)),
         }
+    }
+
+    #[must_use]
+    pub fn is_weak(&self) -> bool {
+        !self.weak.is_empty()
     }
 
     /// Returns the time of the search.

@@ -92,6 +92,13 @@ impl NodeNames {
         self.numbered(field).map_or_else(|| field.to_owned(), |node| self.label(node))
     }
 
+    /// Returns the host names and the role of the node whose number a field holds.
+    pub(crate) fn all_of(&self, field: &str) -> Vec<String> {
+        let Some(node) = self.numbered(field) else { return Vec::new() };
+        let roles = self.roles.iter().filter(|(_, nodes)| nodes.contains(&node)).map(|(role, _)| role);
+        self.hosts[&node].iter().chain(roles).cloned().collect()
+    }
+
     /// Replaces the numbers of nodes in text that Ordeal has written. Values in double quotes, paths, and the lines that
     /// quote a program's output are kept.
     pub fn in_own_text(&self, text: &str) -> String {

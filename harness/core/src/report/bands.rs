@@ -1,16 +1,17 @@
-//! Intervals that drawings show above the operations: faults, episodes and terms of leadership.
+//! Intervals that drawings show above the operations: faults and episodes.
 
 use ordeal_history::formats::FaultNote;
 
-use super::escape::{head, tail};
-use crate::artifacts::{Coverage, Event, FaultSpan};
+use super::escape::head;
+use crate::artifacts::{Coverage, FaultSpan};
 
 /// The number of bands that a drawing names individually.
 pub(super) const BANDS_MAX: usize = 2_000;
 const NAME_CHARS: usize = 96;
+const NOTE_CHARS: usize = 1_000;
 
 /// A fault, or an episode that groups several.
-pub(super) struct Band {
+pub struct Band {
     pub kind: String,
     pub name: String,
     pub from_ns: u64,
@@ -23,7 +24,7 @@ impl Band {
     pub fn of_span(span: &FaultSpan) -> Band {
         Band {
             kind: span.kind.to_string(),
-            name: head(&span.name, NAME_CHARS),
+            name: span.name.clone(),
             // As in the headline and the logs: a fault can take effect before it counts as applied.
             from_ns: span.asked_ns(),
             until_ns: span.undone_ns(),
@@ -31,10 +32,10 @@ impl Band {
         }
     }
 
-    pub fn of_episodes(coverage: &Coverage) -> impl Iterator<Item = Band> {
+    pub(super) fn of_episodes(coverage: &Coverage) -> impl Iterator<Item = Band> {
         coverage.episodes.iter().map(|episode| Band {
             kind: "episode".to_owned(),
-            name: head(&episode.name, NAME_CHARS),
+            name: episode.name.clone(),
             from_ns: episode.from_ns,
             until_ns: Some(episode.until_ns),
             is_fault: false,
@@ -49,7 +50,7 @@ impl Band {
             let description = note.what.trim_start_matches(':');
             let named = |rest: &str| match rest.trim_start_matches(['-', ' ']) {
                 "" => "fault".to_owned(),
-                kind => tail(kind, NAME_CHARS),
+                kind => head(kind, NAME_CHARS),
             };
             let was = |kind: &str| bands.iter().any(|band| band.kind == kind);
             let (kind, is_start, is_stop) =
@@ -62,11 +63,11 @@ impl Band {
                         ("pause".to_owned(), false, true)
                     }
                     (None, None) => {
-                        (tail(description, NAME_CHARS), ["kill", "pause"].contains(&description), false)
+                        (head(description, NAME_CHARS), ["kill", "pause"].contains(&description), false)
                     }
                 };
             let open = bands.iter_mut().rev().find(|band| band.kind == kind && band.until_ns.is_none());
-            let name = if note.value == "nil" { kind.clone() } else { tail(&note.value, NAME_CHARS) };
+            let name = name_of_note(&kind, &note.value);
             match open {
                 Some(open) if is_stop => open.until_ns = Some(note.time_ns),
                 Some(open) if note.value != "nil" => open.name = name,
@@ -81,8 +82,23 @@ impl Band {
         bands
     }
 
+    /// Whether it lasted into the time of an operation. One that never returned has no end.
+    pub fn overlaps(&self, invoked_ns: u64, returned_ns: Option<u64>) -> bool {
+        returned_ns.is_none_or(|ns| self.from_ns <= ns) && self.until_ns.is_none_or(|ns| ns >= invoked_ns)
+    }
+
+    /// Returns its name as a page has it.
+    pub(super) fn label(&self) -> String {
+        head(&self.name, NAME_CHARS)
+    }
+
+    /// Returns the text that a filter searches.
+    pub(super) fn searched(&self) -> String {
+        format!("{} {}", self.kind, self.label()).to_lowercase()
+    }
+
     /// Returns the name of the band's colour in `style.css`.
-    pub fn color(&self) -> &'static str {
+    pub(super) fn color(&self) -> &'static str {
         match self.kind.as_str() {
             "partition" | "packets" => "partition",
             "pause" | "clocks" | "resources" | "episode" => "pause",
@@ -93,26 +109,16 @@ impl Band {
     }
 }
 
-/// The time from seeing a leader of a group until seeing the next one.
-pub(super) struct Leadership {
-    pub group: u32,
-    pub node: String,
-    pub term: u64,
-    pub from_ns: u64,
-    pub until_ns: Option<u64>,
-}
-
-impl Leadership {
-    pub fn of_events(events: &[Event]) -> Vec<Leadership> {
-        let mut terms: Vec<Leadership> = Vec::new();
-        for event in events {
-            let &Event::Leader { at_ns, group, term, node } = event else { continue };
-            if let Some(previous) = terms.iter_mut().rfind(|previous| previous.group == group) {
-                previous.until_ns = Some(at_ns);
-            }
-            terms.push(Leadership { group, node: node.to_string(), term, from_ns: at_ns, until_ns: None });
+/// Puts the kind first, because the value of a partition goes on to list every link.
+fn name_of_note(kind: &str, value: &str) -> String {
+    let plain = value.replace(['"', '\\'], "");
+    match kind {
+        _ if value == "nil" => kind.to_owned(),
+        "fault" => {
+            let inner = plain.strip_prefix('[').and_then(|rest| rest.strip_suffix(']')).unwrap_or(&plain);
+            head(inner.trim_start_matches(':'), NOTE_CHARS)
         }
-        terms
+        _ => head(&format!("{kind} {plain}"), NOTE_CHARS),
     }
 }
 
@@ -130,6 +136,12 @@ mod tests {
         let bands = Band::of_notes(&Vec::from_iter(entries.iter().map(note)));
         let out = |band: &Band| (band.kind.clone(), band.until_ns);
         bands.iter().map(out).collect()
+    }
+
+    #[test]
+    fn a_name_begins_with_what_happened() {
+        assert_eq!(name_of_note("fault", r#"[:isolated {"n1" #{"n2"}}]"#), "isolated {n1 #{n2}}");
+        assert_eq!(name_of_note("partition", r#""split n1""#), "partition split n1");
     }
 
     #[test]

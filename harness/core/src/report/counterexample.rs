@@ -13,8 +13,8 @@ use super::entry::{Entry, class};
 use super::escape::{Escaped, head};
 use super::markup::{self, SENTENCE_CHARS, cell};
 use super::svg::{Axis, BandRows, WIDTH, open};
+use super::table::{Context, is_logical};
 use crate::artifacts::AnomalyRecord;
-use crate::plan::NodeNames;
 use crate::verdict::{Failing, full_stop};
 
 /// A long counterexample is shown by its culprit and its last operations, the same that the timeline pins.
@@ -61,7 +61,7 @@ impl Counterexample {
         Some(Self { open: open.clone(), ..Self::new(&title, sentence, counterexample.clone(), explanation) })
     }
 
-    pub fn section(&self, page: &mut String, entries: &[&dyn Entry], bands: &[Band], names: &NodeNames) {
+    pub fn section(&self, page: &mut String, entries: &[&dyn Entry], context: &Context) {
         let ids: HashSet<u64> = self.operations.iter().copied().collect();
         let mut rows: Vec<&dyn Entry> =
             entries.iter().copied().filter(|op| ids.contains(&op.facts().id)).collect();
@@ -74,10 +74,11 @@ impl Counterexample {
             "<section id=\"proof\"><h2>Counterexample: {}</h2>\n<noscript>{}</noscript><table><thead><tr><th>operation</th>\
              <th>client</th><th>invoked</th><th>completed</th><th>call and result</th><th>node</th></tr></thead><tbody>",
             cell(&self.title),
-            self.draw(&rows, bands),
+            self.draw(&rows, &context.bands),
         );
         let excerpts = self.excerpts(&rows, TABLE_CHARS);
-        rows.iter().for_each(|&op| self.row(page, op, &excerpts, names));
+        let is_logical = is_logical(entries);
+        rows.iter().for_each(|&op| self.row(page, op, &excerpts, context, is_logical));
         page.push_str("</tbody></table>\n");
         markup::omitted(page, ids.len(), rows.len());
         markup::items(page, &self.reasons, self.reasons.len());
@@ -107,20 +108,32 @@ impl Counterexample {
         Excerpts::new(rows.iter().flat_map(|&op| op.values()), &explanation, chars_max)
     }
 
-    fn row(&self, page: &mut String, op: &dyn Entry, excerpts: &Excerpts<'_>, names: &NodeNames) {
+    fn row(
+        &self,
+        page: &mut String,
+        op: &dyn Entry,
+        excerpts: &Excerpts<'_>,
+        context: &Context,
+        is_logical: bool,
+    ) {
         let facts = op.facts();
-        let time = |ns: u64| format!("{}.{:06} s", ns / 1_000_000_000, ns / 1_000 % 1_000_000);
+        let time = |ns: u64| match is_logical {
+            true => ns.to_string(),
+            false => format!("{}.{:06} s", ns / 1_000_000_000, ns / 1_000 % 1_000_000),
+        };
         let (class, marker) = self.marks(facts.id);
+        let origin = context.origins.describe(facts.id).map(|it| format!(" <span class=\"dim\">{it}</span>"));
         let _ = writeln!(
             page,
-            "<tr class=\"{class}\"><td>{marker}#{}</td><td>c{}</td><td>{}</td><td>{}</td><td class=\"what\">{}{}</td><td>{}</td></tr>",
+            "<tr class=\"{class}\"><td>{marker}#{}{}</td><td>c{}</td><td>{}</td><td>{}</td><td class=\"what\">{}{}</td><td>{}</td></tr>",
             facts.id,
+            origin.unwrap_or_default(),
             facts.client,
             time(facts.invoked_ns),
             facts.returned_ns.map_or("never".to_owned(), time),
             markup::sentence(&op.text(excerpts)),
             if self.open.contains(&facts.id) { " (whether or not it took effect)" } else { "" },
-            cell(&names.label_of(facts.node.unwrap_or_default())),
+            cell(&context.names.label_of(facts.node.unwrap_or_default())),
         );
     }
 

@@ -3,6 +3,7 @@
 use std::fmt::Write;
 
 use ordeal_history::check::isolation::{Anomaly, Dependency, Participant};
+use ordeal_history::formats::Origins;
 
 use super::escape::{Escaped, head};
 use super::markup::{self, SENTENCE_CHARS, cell};
@@ -20,28 +21,28 @@ const ARROW_X: f64 = 84.0;
 const REASON_X: f64 = 180.0;
 
 /// Writes the anomaly that the headline names.
-pub(super) fn section(page: &mut String, anomaly: &Anomaly) {
+pub(super) fn section(page: &mut String, anomaly: &Anomaly, origins: &Origins) {
     let _ = writeln!(page, "<section id=\"proof\"><h2>Counterexample: {}</h2>", cell(&anomaly.kind));
-    draw_cycle(page, anomaly);
+    draw_cycle(page, anomaly, origins);
     page.push_str("</section>\n");
 }
 
 /// Writes further anomalies, each folded.
-pub(super) fn others(page: &mut String, anomalies: &[Anomaly]) {
+pub(super) fn others(page: &mut String, anomalies: &[Anomaly], origins: &Origins) {
     if !anomalies.is_empty() {
         page.push_str("<h2>More anomalies</h2>\n");
     }
     for examples in anomalies.chunk_by(|one, other| one.kind == other.kind) {
         let _ = writeln!(page, "<details><summary>{}</summary>", cell(&examples[0].kind));
-        examples.iter().for_each(|anomaly| draw_cycle(page, anomaly));
+        examples.iter().for_each(|anomaly| draw_cycle(page, anomaly, origins));
         page.push_str("</details>\n");
     }
 }
 
-fn draw_cycle(page: &mut String, anomaly: &Anomaly) {
+fn draw_cycle(page: &mut String, anomaly: &Anomaly, origins: &Origins) {
     let mut column = Column { svg: String::new(), y: 2.0 };
     for (at, txn) in anomaly.transactions.iter().enumerate().take(TRANSACTIONS_MAX) {
-        column.transaction(txn, at == 0);
+        column.transaction(txn, origins.describe(txn.id), at == 0);
         match anomaly.cycle.get(at) {
             Some(edge) => column.edge(edge, at + 1 == anomaly.cycle.len()),
             None => column.y += 10.0,
@@ -49,7 +50,12 @@ fn draw_cycle(page: &mut String, anomaly: &Anomaly) {
     }
     let sentence = full_stop(&head(&anomaly.sentence, SENTENCE_CHARS));
     markup::note(page, &sentence);
-    let _ = writeln!(page, "{}<g class=\"cycle\">{}</g></svg>", open(column.y + 4.0, &sentence), column.svg);
+    let _ = writeln!(
+        page,
+        "<div class=\"wide\">{}<g class=\"cycle\">{}</g></svg></div>",
+        open(column.y + 4.0, &sentence),
+        column.svg
+    );
     markup::omitted(page, anomaly.transactions.len(), TRANSACTIONS_MAX);
 }
 
@@ -60,7 +66,7 @@ struct Column {
 }
 
 impl Column {
-    fn transaction(&mut self, txn: &Participant, is_first: bool) {
+    fn transaction(&mut self, txn: &Participant, origin: Option<String>, is_first: bool) {
         let lines = wrap(&txn.operations.join(" "));
         let _ = write!(
             self.svg,
@@ -70,7 +76,8 @@ impl Column {
             WIDTH - BOX_X - 2.0,
             (lines.len() + 1) as f64 * LINE_HEIGHT + 10.0,
         );
-        self.text(BOX_X + 12.0, "name", &[head(&txn.title(), LINE_CHARS)]);
+        let title = Vec::from_iter(std::iter::once(txn.title()).chain(origin)).join(", ");
+        self.text(BOX_X + 12.0, "name", &[head(&title, LINE_CHARS)]);
         self.text(BOX_X + 12.0, "", &lines);
         self.y += 10.0;
     }

@@ -1,8 +1,6 @@
 //! A common view of key-value operations and of the operations of any other model.
 
-use std::borrow::Cow;
-
-use ordeal_history::display::{self, Excerpts, Row, Status, txn};
+use ordeal_history::display::{self, Access, Excerpts, Row, Status, txn};
 use ordeal_history::{Answer, Call, History, OpId, Operation, Outcome, Value};
 
 use super::escape::head;
@@ -34,13 +32,14 @@ impl Failing {
 
 /// The fields of an operation that cost nothing to compute.
 #[derive(Clone, Copy)]
-pub(super) struct Facts<'a> {
+pub struct Facts<'a> {
     pub id: u64,
     pub client: u32,
     pub function: &'a str,
     pub status: Status,
     pub invoked_ns: u64,
     pub returned_ns: Option<u64>,
+    /// The node that replied, or else the one that its error names.
     pub node: Option<&'a str>,
 }
 
@@ -51,10 +50,13 @@ impl Facts<'_> {
 }
 
 /// An operation as reports show it.
-pub(super) trait Entry {
+pub trait Entry {
     fn facts(&self) -> Facts<'_>;
 
-    fn key(&self) -> Cow<'_, str>;
+    fn accesses(&self) -> Vec<Access>;
+
+    /// Returns the error of an operation that did not succeed. It may be empty.
+    fn error(&self) -> Option<&str>;
 
     /// Returns the texts that may need shortening.
     fn values(&self) -> Vec<&str>;
@@ -91,7 +93,13 @@ pub(super) fn class(status: Status) -> &'static str {
     }
 }
 
+/// Whether a text is the number of a node, such as `n2`.
+pub(super) fn is_node(text: &str) -> bool {
+    text.strip_prefix('n').is_some_and(|number| number.parse::<u32>().is_ok())
+}
+
 const FUNCTION_CHARS: usize = 48;
+const NEVER_RETURNED: &str = "never returned";
 
 impl Entry for Operation {
     fn facts(&self) -> Facts<'_> {
@@ -113,12 +121,20 @@ impl Entry for Operation {
             },
             invoked_ns: self.invoked_ns,
             returned_ns: self.returned.as_ref().map(|(ns, _)| *ns),
-            node: self.node.as_deref(),
+            node: self.node.as_deref().or_else(|| node_in(self.error()?)),
         }
     }
 
-    fn key(&self) -> Cow<'_, str> {
-        Cow::Borrowed(&self.key)
+    fn accesses(&self) -> Vec<Access> {
+        Access::of_operation(self)
+    }
+
+    fn error(&self) -> Option<&str> {
+        match &self.returned {
+            Some((_, Outcome::Ok(..))) => None,
+            Some((_, Outcome::Failed(error) | Outcome::Unknown(error))) => Some(error),
+            None => Some(NEVER_RETURNED),
+        }
     }
 
     fn values(&self) -> Vec<&str> {
@@ -143,7 +159,7 @@ impl Entry for Operation {
     fn result_with(&self, excerpts: &Excerpts<'_>) -> String {
         let unsuccessful = |sign, reason: &str| format!("{sign} ({})", head(reason, excerpts.chars_max()));
         let answer = match &self.returned {
-            None => return "? (never returned)".to_owned(),
+            None => return unsuccessful('?', NEVER_RETURNED),
             Some((_, Outcome::Unknown(reason))) => return unsuccessful('?', reason),
             Some((_, Outcome::Failed(reason))) => return unsuccessful('✗', reason),
             Some((_, Outcome::Ok(answer, _))) => answer,
@@ -175,12 +191,20 @@ impl Entry for Row {
             status,
             invoked_ns,
             returned_ns,
-            node: self.node.as_deref(),
+            node: self.node.as_deref().or_else(|| node_in(self.error()?)),
         }
     }
 
-    fn key(&self) -> Cow<'_, str> {
-        Cow::Owned(self.keys.join(", "))
+    fn accesses(&self) -> Vec<Access> {
+        Access::of_row(self)
+    }
+
+    fn error(&self) -> Option<&str> {
+        match self.status {
+            Status::Ok => None,
+            _ if self.returned_ns.is_none() => Some(NEVER_RETURNED),
+            Status::Failed | Status::Unknown => Some(&self.result),
+        }
     }
 
     fn values(&self) -> Vec<&str> {
@@ -204,6 +228,11 @@ impl Entry for Row {
         };
         format!("{sign} {}", excerpts.cut(&self.result))
     }
+}
+
+/// A history records the node only with a success. An error has it as a prefix, as in `n2: timed out`.
+fn node_in(error: &str) -> Option<&str> {
+    error.split(": ").find(|part| is_node(part))
 }
 
 fn optional(value: Option<&Value>, excerpts: &Excerpts<'_>) -> String {

@@ -40,6 +40,9 @@ pub fn markdown_block(lines: impl IntoIterator<Item = impl AsRef<str>>) -> Strin
 
 /// Keeps the last `chars_max` characters, where appended values differ.
 pub(crate) fn tail(text: &str, chars_max: usize) -> String {
+    if text.len() <= chars_max {
+        return text.to_owned();
+    }
     let surplus = text.chars().count().saturating_sub(chars_max);
     match surplus {
         0 => text.to_owned(),

@@ -6,8 +6,8 @@ use std::io::{BufRead, BufReader};
 
 use serde::{Deserialize, Serialize};
 
-use super::bands::Leadership;
 use super::escape::head;
+use super::leaders::Leadership;
 use crate::artifacts::{Event, FaultSpan, RunDir, spans};
 use crate::node_id::NodeId;
 use crate::plan::FaultKind;
@@ -50,8 +50,15 @@ struct Observed {
     text: String,
 }
 
-/// Returns the lanes of a run. Of too many calls, those nearest to `focus_ns` are kept.
-pub(super) fn of_run(dir: &RunDir, names: &NodeNames, events: &[Event], focus_ns: u64) -> Vec<NodeLane> {
+/// Returns the lanes of a run. Of too many calls, those nearest to `focus_ns` are kept. It also ends each
+/// of the `terms` when its node goes down.
+pub(super) fn of_run(
+    dir: &RunDir,
+    names: &NodeNames,
+    events: &[Event],
+    terms: &mut [Leadership],
+    focus_ns: u64,
+) -> Vec<NodeLane> {
     let faults = spans(events);
     let mut lanes =
         Vec::from_iter(dir.logged_nodes().into_iter().map(|name| NodeLane { name, ..NodeLane::default() }));
@@ -77,7 +84,6 @@ pub(super) fn of_run(dir: &RunDir, names: &NodeNames, events: &[Event], focus_ns
     }
     // Scenarios and earlier releases do not record exits.
     let has_exits = !downs.is_empty();
-    let terms = Leadership::of_events(events);
     for lane in &mut lanes {
         let hits = |fault: &&FaultSpan| {
             fault.name.split(|it: char| !it.is_alphanumeric()).any(|word| word == lane.name)
@@ -92,10 +98,12 @@ pub(super) fn of_run(dir: &RunDir, names: &NodeNames, events: &[Event], focus_ns
             Some(Span::new(state, label, fault.applied_ns(), fault.undone_ns()))
         }));
         others.extend(downs.remove(&lane.name).into_iter().flatten());
-        for term in terms.iter().filter(|term| term.node == lane.name && term.group > 0) {
+        for term in terms.iter_mut().filter(|term| term.node == lane.name) {
             let exits =
                 others.iter().filter(|it| it.state == "down" && it.from > term.from_ns).map(|it| it.from);
-            lane.spans.push(Span::new("leader", "leader", term.from_ns, exits.chain(term.until_ns).min()));
+            term.until_ns = exits.chain(term.until_ns).min();
+            lane.spans
+                .extend((term.group > 0).then(|| Span::new("leader", "leader", term.from_ns, term.until_ns)));
         }
         lane.spans.extend(others);
         if lane.spans.len() > SPANS_MAX {

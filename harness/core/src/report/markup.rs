@@ -81,12 +81,16 @@ pub(super) fn grid(page: &mut String, columns: &[String], rows: impl Iterator<It
 
 /// Writes our own `frame` and `script` as they are, and the `data` that the script reads from the element `id`.
 pub(super) fn interactive(page: &mut String, frame: &str, id: &str, data: &impl Serialize, script: &str) {
+    page.push_str(frame);
+    self::data(page, id, data);
+    let _ = writeln!(page, "<script>\n{script}</script>");
+}
+
+/// Writes data for a script, as the element `id`.
+pub(super) fn data(page: &mut String, id: &str, data: &impl Serialize) {
     // Without `<`, no value can end the script element.
     let json = serde_json::to_string(data).expect("strings and numbers serialize").replace('<', "\\u003c");
-    let _ = writeln!(
-        page,
-        "{frame}<script type=\"application/json\" id=\"{id}\">{json}</script>\n<script>\n{script}</script>"
-    );
+    let _ = writeln!(page, "<script type=\"application/json\" id=\"{id}\">{json}</script>");
 }
 
 /// Writes a row of large numbers, each with its label.

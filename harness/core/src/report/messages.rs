@@ -1,86 +1,112 @@
-//! The sections of a Maelstrom test: the messages around a violation, and links to the nodes' logs.
+//! Embeds the messages of a Maelstrom test, or the packets of any other run, for `script/messages.js`.
+//!
+//! A page has room for only part of a large log. It keeps the messages nearest to one time.
 
-use std::collections::{BTreeSet, VecDeque};
 use std::fmt::Write;
 
-use ordeal_history::{History, OpId, Operation};
+use serde::Serialize;
 
-use super::markup::{self, cell};
-use super::sequence::{Arrow, Diagram, moment};
-use crate::artifacts::{RunDir, Summary};
+use super::escape::head;
+use super::markup::cell;
+use super::table::Interner;
+use crate::artifacts::RunDir;
+use crate::lab::net::impairment::{JOURNAL, PacketOutcome, PacketRecord, Window};
 use crate::lab::router::journal::{self, DELIVERED, DUPLICATED, Record};
+use crate::plan::NodeNames;
 use crate::plan::maelstrom::Parameters;
 
-/// The operations of a counterexample whose messages are shown.
-const OPERATIONS_MAX: usize = 4;
-/// The messages of an operation's node that are shown before its request, and from then on.
-const BEFORE_MAX: usize = 3;
-const AFTER_MAX: usize = 10;
-/// The messages that are shown on each side of a time.
-const AROUND_MAX: usize = 30;
-/// How far from a time its messages may be.
-const REACH_NS: u64 = 2_000_000_000;
-const PARTICIPANTS_MAX: usize = 12;
-const LABEL_CHARS: usize = 72;
+const PACKETS_MAX: usize = 20_000;
+const MESSAGES_MAX: usize = 10_000;
+const LABEL_CHARS: usize = 160;
+const KIND_CHARS: usize = 32;
+/// Parts of the names of messages that only keep a connection or a lease alive.
+const HEARTBEATS: [&str; 3] = ["heartbeat", "keepalive", "keep_alive"];
 
-/// Collects the messages around one time.
-struct Focus<'a> {
-    at_ns: u64,
-    /// The operation that began then, and the name of its client.
-    operation: Option<(&'a Operation, String)>,
-    limits: (usize, usize),
-    own: Vec<Arrow>,
-    before: VecDeque<Arrow>,
-    after: Vec<Arrow>,
+/// The input of `messages.js`, with one entry for each message, in the order of sending.
+#[derive(Default, Serialize)]
+#[serde(rename_all = "camelCase")]
+pub(super) struct Messages {
+    /// `Messages` or `Packets`.
+    title: &'static str,
+    /// The file that has them all, and whether it has more than these.
+    file: &'static str,
+    is_partial: bool,
+    /// The time that was asked for with `--around`.
+    around: Option<u64>,
+    /// The nanoseconds since the one before, and until it arrived.
+    sent: Vec<u64>,
+    took: Vec<u64>,
+    /// These five are indices into `texts`.
+    from: Vec<usize>,
+    to: Vec<usize>,
+    kind: Vec<usize>,
+    label: Vec<usize>,
+    outcome: Vec<usize>,
+    delivery: Vec<u8>,
+    texts: Vec<String>,
+    /// The kinds that are hidden at first.
+    heartbeats: Vec<usize>,
 }
 
-/// Writes the messages around `around_ns`, or else around the first anomaly, or else around the first
-/// operation.
-pub(super) fn diagram(page: &mut String, summary: &Summary, history: &History, around_ns: Option<u64>) {
-    let blamed =
-        summary.anomalies.iter().take(1).filter(|_| around_ns.is_none()).flat_map(|it| &it.operations);
-    let blamed = blamed.filter_map(|&id| history.operation(OpId(id))).take(OPERATIONS_MAX);
-    let mut foci =
-        Vec::from_iter(blamed.map(|it| Focus::new(it.invoked_ns, Some(it), (BEFORE_MAX, AFTER_MAX))));
-    let is_open = !foci.is_empty() || around_ns.is_some() || history.operations.is_empty();
-    let title = if foci.is_empty() {
-        let at_ns = around_ns.or(history.operations.first().map(|first| first.invoked_ns)).unwrap_or(0);
-        foci.push(Focus::new(at_ns, None, (AROUND_MAX, AROUND_MAX)));
-        format!("Messages around {}", moment(at_ns))
-    } else {
-        "Messages around the violation".to_owned()
-    };
-    let (around_ns, until_ns) = (foci[0].at_ns, foci.iter().map(Focus::until_ns).max().unwrap_or(0));
-    journal::scan(summary.run_dir().path(), |record| {
-        foci.iter_mut().for_each(|focus| focus.offer(record));
-        record.ended_ns <= until_ns
-            && foci.iter().any(|it| it.operation.is_some() || it.after.len() < it.limits.1)
-    });
-    let (participants, arrows) = select(foci);
-    let _ = writeln!(
-        page,
-        "<details id=\"messages\"{}><summary>{title}</summary>",
-        if is_open { " open" } else { "" }
-    );
-    markup::note(
-        page,
-        match arrows.is_empty() {
-            true => "No messages are logged for that time. Only the last 64 to 128 MiB of the log are kept.",
-            false => {
-                "Time runs downwards, and rows are not evenly spaced in it. Bold: the requests and replies of the \
-                 counterexample, each with a few messages of its node. Dashed, with ✗: dropped. messages.log has them \
-                 all, and `ordeal report RUN --again --around 12.5s` shows another time."
-            }
-        },
-    );
-    if !arrows.is_empty() {
-        let diagram = Diagram { participants, arrows: &arrows, around_ns, label_chars: LABEL_CHARS };
-        *page += &diagram.draw("messages between clients, nodes and services, time downwards");
+struct Message {
+    sent_ns: u64,
+    arrived_ns: u64,
+    from: String,
+    to: String,
+    kind: String,
+    label: String,
+    outcome: String,
+    delivery: Delivery,
+}
+
+#[derive(Clone, Copy)]
+enum Delivery {
+    Normal,
+    /// Delayed, duplicated or corrupted.
+    Disturbed,
+    /// Dropped or held.
+    Undelivered,
+}
+
+impl Messages {
+    /// Reads those that are nearest to `focus_ns`. Returns `None` if the run recorded none.
+    pub fn of_run(dir: &RunDir, names: &NodeNames, focus_ns: u64, around: Option<u64>) -> Option<Messages> {
+        let focus_ns = around.unwrap_or(focus_ns);
+        let (title, file, count_max, mut all) = if dir.is_routed() {
+            ("Messages", journal::FILES[0], MESSAGES_MAX, routed(dir, focus_ns))
+        } else {
+            let window = Window::read(&dir.path().join(JOURNAL), focus_ns, u64::MAX, PACKETS_MAX)?;
+            let packets = window.packets.iter().map(|packet| Message::of_packet(packet, names));
+            ("Packets", JOURNAL, PACKETS_MAX, Vec::from_iter(packets))
+        };
+        all.sort_by_key(|message| message.sent_ns);
+        let empty =
+            Messages { title, file, is_partial: all.len() >= count_max, around, ..Messages::default() };
+        (!all.is_empty()).then(|| empty.with(&all))
     }
-    page.push_str("</details>\n");
+
+    fn with(mut self, all: &[Message]) -> Messages {
+        let mut texts = Interner::default();
+        let mut last_ns = 0;
+        for message in all {
+            self.sent.push(message.sent_ns - std::mem::replace(&mut last_ns, message.sent_ns));
+            self.took.push(message.arrived_ns.saturating_sub(message.sent_ns));
+            self.from.push(texts.index(&head(&message.from, KIND_CHARS)));
+            self.to.push(texts.index(&head(&message.to, KIND_CHARS)));
+            self.label.push(texts.index(&head(&message.label, LABEL_CHARS)));
+            self.outcome.push(texts.index(&head(&message.outcome, KIND_CHARS)));
+            self.delivery.push(message.delivery as u8);
+            let kind = texts.index(&head(&message.kind, KIND_CHARS));
+            self.kind.push(kind);
+            if !self.heartbeats.contains(&kind) && is_heartbeat(&message.kind) {
+                self.heartbeats.push(kind);
+            }
+        }
+        Messages { texts: texts.all, ..self }
+    }
 }
 
-/// Writes a link to the stderr of each node.
+/// Writes a link to the stderr of each node of a Maelstrom test.
 pub(super) fn logs(page: &mut String, dir: &RunDir, count: u32) {
     let nodes =
         dir.read_options().ok().and_then(|options| Parameters::read(&options.set).ok()?.nodes(count).ok());
@@ -93,94 +119,116 @@ pub(super) fn logs(page: &mut String, dir: &RunDir, count: u32) {
     );
 }
 
-impl<'a> Focus<'a> {
-    fn new(at_ns: u64, operation: Option<&'a Operation>, limits: (usize, usize)) -> Self {
-        let operation = operation.map(|it| (it, it.client.to_string()));
-        Focus { at_ns, operation, limits, own: Vec::new(), before: VecDeque::new(), after: Vec::new() }
-    }
-
-    fn returned_ns(&self) -> u64 {
-        self.operation.as_ref().and_then(|(it, _)| it.returned.as_ref()).map_or(self.at_ns, |(ns, _)| *ns)
-    }
-
-    fn until_ns(&self) -> u64 {
-        self.returned_ns().saturating_add(REACH_NS)
-    }
-
-    fn offer(&mut self, record: Record<'_>) {
-        if !(self.at_ns.saturating_sub(REACH_NS)..=self.until_ns()).contains(&record.sent_ns) {
-            return;
+impl Message {
+    fn of_packet(packet: &PacketRecord, names: &NodeNames) -> Message {
+        Message {
+            sent_ns: packet.at_ns,
+            arrived_ns: packet.at_ns.saturating_add(packet.wait_us.saturating_mul(1_000)),
+            from: names.label(packet.link.from),
+            to: names.label(packet.link.to),
+            kind: packet.carries.clone(),
+            label: format!("{}, {} bytes", packet.carries, packet.bytes),
+            outcome: packet.befell.to_string(),
+            delivery: match packet.befell {
+                PacketOutcome::Passed => Delivery::Normal,
+                PacketOutcome::Late | PacketOutcome::Copied | PacketOutcome::Changed => Delivery::Disturbed,
+                PacketOutcome::Lost | PacketOutcome::Full | PacketOutcome::Cut | PacketOutcome::Held => {
+                    Delivery::Undelivered
+                }
+            },
         }
-        let ends = [record.from, record.to];
-        if let Some((operation, client)) = &self.operation {
-            if ends.contains(&client.as_str()) && (self.at_ns..=self.returned_ns()).contains(&record.sent_ns)
-            {
-                let arrow = arrow(record);
-                let own = Arrow {
-                    class: "passed shows",
-                    label: format!("{} {}", operation.id, arrow.label),
-                    ..arrow
-                };
-                return self.own.extend((self.own.len() < AFTER_MAX).then_some(own));
-            }
-            if !operation.node.as_deref().is_some_and(|node| ends.contains(&node)) {
-                return;
-            }
-        }
-        if record.sent_ns < self.at_ns {
-            self.before.push_back(arrow(record));
-            self.before.drain(..self.before.len().saturating_sub(self.limits.0));
-        } else if self.after.len() < self.limits.1 {
-            self.after.push(arrow(record));
+    }
+
+    fn of_record(record: Record<'_>) -> Message {
+        let (kind, fields) = abbreviate(record.body);
+        // Raft's heartbeat is a request to append nothing.
+        let is_empty = fields.split(',').any(|field| field == "entries:[]");
+        Message {
+            sent_ns: record.sent_ns,
+            arrived_ns: record.ended_ns,
+            from: record.from.to_owned(),
+            to: record.to.to_owned(),
+            label: format!("{kind} {fields}").trim().to_owned(),
+            kind: if is_empty { "heartbeat".to_owned() } else { kind },
+            outcome: record.outcome.to_owned(),
+            delivery: match record.outcome {
+                DELIVERED => Delivery::Normal,
+                DUPLICATED => Delivery::Disturbed,
+                _ => Delivery::Undelivered,
+            },
         }
     }
 }
 
-/// Returns the columns, clients first, and the messages that fit into them, in the order of sending.
-fn select(mut foci: Vec<Focus<'_>>) -> (Vec<String>, Vec<Arrow>) {
-    let own = Vec::from_iter(foci.iter_mut().flat_map(|focus| std::mem::take(&mut focus.own)));
-    let others = foci.into_iter().flat_map(|focus| focus.after.into_iter().chain(focus.before));
-    let (mut names, mut seen, mut arrows) = (BTreeSet::new(), BTreeSet::new(), Vec::new());
-    for arrow in own.into_iter().chain(others) {
-        let new = [&arrow.from, &arrow.to].into_iter().filter(|name| !names.contains(*name)).count();
-        if names.len() + new <= PARTICIPANTS_MAX && seen.insert(arrow.tooltip.clone()) {
-            names.extend([arrow.from.clone(), arrow.to.clone()]);
-            arrows.push(arrow);
+/// Reads the router's log twice: for the times that fit, and then for their messages.
+fn routed(dir: &RunDir, focus_ns: u64) -> Vec<Message> {
+    let mut distances = Vec::new();
+    let mut later = 0;
+    journal::scan(dir.path(), |record| {
+        distances.push(record.sent_ns.abs_diff(focus_ns));
+        later += usize::from(record.sent_ns > focus_ns);
+        later < MESSAGES_MAX
+    });
+    let mut unread = distances.len();
+    let reach_ns =
+        if unread > MESSAGES_MAX { *distances.select_nth_unstable(MESSAGES_MAX).1 } else { u64::MAX };
+    let mut messages = Vec::new();
+    journal::scan(dir.path(), |record| {
+        if record.sent_ns.abs_diff(focus_ns) <= reach_ns {
+            messages.push(Message::of_record(record));
         }
-    }
-    arrows.sort_by_key(|arrow| arrow.sent_ns);
-    let mut names = Vec::from_iter(names);
-    names.sort_by_key(|name| (!name.starts_with('c'), name.contains('-'), name.len()));
-    (names, arrows)
+        unread = unread.saturating_sub(1);
+        unread > 0 && messages.len() < MESSAGES_MAX
+    });
+    messages
 }
 
-fn arrow(Record { sent_ns, ended_ns, from, to, outcome, body }: Record<'_>) -> Arrow {
-    let (class, progress) = match outcome {
-        DELIVERED => ("passed", 1.0),
-        DUPLICATED => ("odd", 1.0),
-        _ => ("gone", 0.7),
-    };
-    let label = if outcome == DELIVERED { label(body) } else { format!("({outcome}) {}", label(body)) };
-    let tooltip = format!("{:.6} s, {from} to {to}, {outcome}: {body}", sent_ns as f64 / 1e9);
-    Arrow {
-        from: from.to_owned(),
-        to: to.to_owned(),
-        sent_ns,
-        arrived_ns: ended_ns,
-        class,
-        progress,
-        label,
-        tooltip,
-    }
+/// `ack` is a TCP segment without data.
+fn is_heartbeat(kind: &str) -> bool {
+    let kind = kind.to_ascii_lowercase();
+    ["ack", "ping", "pong"].contains(&kind.trim_end_matches("_ok"))
+        || HEARTBEATS.iter().any(|part| kind.contains(part))
 }
 
-/// Abbreviates a body, which may be cut short: its type, and then its fields without message ids or quotes.
-fn label(body: &str) -> String {
+/// Splits a body, which may be cut short, into its type and its fields without message ids or quotes.
+fn abbreviate(body: &str) -> (String, String) {
     let text = body.replace("\": ", ":").replace(", ", ",").replace('"', "");
     let text = text.strip_prefix('{').unwrap_or(&text);
     let mut parts = Vec::from_iter(text.strip_suffix('}').unwrap_or(text).split(','));
     let kind =
         parts.iter().position(|part| part.starts_with("type:")).map(|at| &parts.remove(at)["type:".len()..]);
     parts.retain(|part| !part.starts_with("msg_id:") && !part.starts_with("in_reply_to:"));
-    format!("{} {}", kind.unwrap_or_default(), parts.join(",")).trim().to_owned()
+    (kind.unwrap_or_default().to_owned(), parts.join(","))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    fn read(file: &str, text: &str, focus_ns: u64) -> Messages {
+        let dir = tempfile::tempdir().unwrap();
+        std::fs::write(dir.path().join(file), text).unwrap();
+        Messages::of_run(&RunDir::new(dir.path().to_owned()), &NodeNames::default(), focus_ns, None).unwrap()
+    }
+
+    #[test]
+    fn packets_keep_their_outcomes_and_heartbeats_are_known() {
+        let log = "1000000 n1>n2 1 passed 0 60 AppendEntries\n1500000 n2>n1 1 lost 0 60 HeartbeatReply\n\
+                   2000000 n1>n3 1 late 900000 60 data\n2500000 n3>n1 9 cut 0 60 ack\n";
+        let packets = read(JOURNAL, log, 0);
+        assert_eq!((&packets.delivery[..], packets.took[2]), (&[0, 2, 1, 2][..], 900_000_000));
+        let heartbeats = packets.heartbeats.iter().map(|&kind| packets.texts[kind].as_str());
+        assert_eq!(Vec::from_iter(heartbeats), ["HeartbeatReply", "ack"]);
+    }
+
+    #[test]
+    fn of_too_many_messages_the_nearest_are_kept() {
+        let line = |ns| format!("{ns}\t{ns}\tn0\tn1\tdelivered\t{{\"type\":\"append\",\"entries\":[]}}\n");
+        let messages = read(journal::FILES[0], &String::from_iter((0..40_000).map(line)), 20_000);
+        assert_eq!(
+            (messages.sent.len(), messages.sent[0], messages.is_partial),
+            (MESSAGES_MAX, 15_000, true)
+        );
+        assert_eq!(messages.heartbeats, [messages.kind[0]]);
+    }
 }

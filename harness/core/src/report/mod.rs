@@ -1,31 +1,48 @@
 //! Reports: a summary for the terminal ([`text`]), and `report.html`, a single file that needs no network.
 //!
-//! `page` assembles the HTML from sections: `diagnosis`, `counterexample` and `cycle` explain a failure, `timeline`
-//! embeds the operations and the nodes' `lanes` for an interactive drawing, `logs` embeds their output, `plots` shows
-//! latency and throughput, and `run`, `availability`, `packets`, `messages` and `stopped` describe a run, with the command in
-//! `repeat`. Sections see operations as an `entry` and faults as `bands`, so they serve every model. All external text
-//! passes through `escape`, and every section is bounded in size.
+//! `page` assembles the HTML from sections. `diagnosis`, `counterexample` and `cycle` explain a failure, and `run`,
+//! `availability` and `stopped` describe a run, with the command in `repeat`. `explorer` adds the interactive views, which
+//! the modules in `script/` draw from the data that `timeline`, `lanes`, `leaders`, `logs` and `messages` embed. `live` has
+//! those views for a run in progress, and `compare` sets two runs side by side.
+//!
+//! Sections see operations as an `entry` and faults as `bands`, so they serve every model. `table` has them as a page
+//! does, for the `filter` that the terminal shares with it. All external text passes through `escape`, and every section
+//! is bounded in size.
 
 mod assertions;
 mod availability;
-mod bands;
+#[expect(missing_docs, reason = "exported only by `internal`")]
+pub(crate) mod bands;
+#[expect(missing_docs, reason = "exported only by `internal`")]
+pub(crate) mod compare;
 mod counterexample;
 mod cycle;
 pub(crate) mod diagnosis;
-mod entry;
+#[expect(missing_docs, reason = "exported only by `internal`")]
+pub(crate) mod entry;
+#[expect(missing_docs, reason = "exported only by `internal`")]
+pub(crate) mod errors;
 pub(crate) mod escape;
+mod explorer;
+#[expect(missing_docs, reason = "exported only by `internal`")]
+pub(crate) mod filter;
 mod lanes;
+mod leaders;
+#[expect(missing_docs, reason = "exported only by `internal`")]
+pub(crate) mod listing;
+pub(crate) mod live;
 mod logs;
 mod markup;
 mod messages;
-mod packets;
 pub(crate) mod page;
-mod plots;
 pub(crate) mod repeat;
 mod run;
-mod sequence;
+mod sample;
+mod script;
 mod stopped;
 mod svg;
+#[expect(missing_docs, reason = "exported only by `internal`")]
+pub(crate) mod table;
 pub mod text;
 mod timeline;
 

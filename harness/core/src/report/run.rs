@@ -36,7 +36,7 @@ pub(super) fn settings(page: &mut String, run: &RunResult) {
     };
     let _ = writeln!(
         page,
-        "<p class=\"dim\">{} · {network} · {}-node cluster, {} · seed {} · exit code {}<br>{}</p>",
+        "<p class=\"dim\">{} · {network} · {}-node cluster, {} · seed {} · exit code {} · <a href=\"./\">files</a><br>{}</p>",
         cell(&summary.system),
         settings.nodes,
         cell(&load),

@@ -9,10 +9,10 @@ use super::escape::{Escaped, head};
 /// The width of a drawing in its own units. The page scales it.
 pub(super) const WIDTH: f64 = 1100.0;
 /// The ends of the time axis. The margins hold labels.
-pub(super) const LEFT: f64 = 84.0;
-pub(super) const RIGHT: f64 = WIDTH - 24.0;
+const LEFT: f64 = 84.0;
+const RIGHT: f64 = WIDTH - 24.0;
 /// The width of one character.
-pub(super) const CHAR: f64 = 6.7;
+const CHAR: f64 = 6.7;
 const BAND_HEIGHT: f64 = 16.0;
 const BAND_ROWS_MAX: usize = 20;
 const KIND_CHARS: usize = 12;
@@ -26,7 +26,7 @@ pub(super) fn open(height: f64, description: &str) -> String {
 }
 
 /// Returns the smallest of 1, 2, 5, 10, 20, … that is large enough.
-pub(super) fn round_step(is_enough: impl Fn(u64) -> bool) -> u64 {
+fn round_step(is_enough: impl Fn(u64) -> bool) -> u64 {
     let mut steps = (0..=18).flat_map(|power| [1, 2, 5].map(|factor| factor * 10_u64.pow(power)));
     steps.find(|&step| is_enough(step)).unwrap_or(u64::MAX)
 }
@@ -47,19 +47,9 @@ impl Axis {
         Axis { from_ns, length_ns: (until_ns - from_ns).max(1) }
     }
 
-    pub fn seconds(self) -> f64 {
-        self.length_ns as f64 / 1e9
-    }
-
     /// Returns the position of a time, clamped to the axis.
     pub fn x(self, ns: u64) -> f64 {
         LEFT + (RIGHT - LEFT) * self.offset_ns(ns) as f64 / self.length_ns as f64
-    }
-
-    /// Returns which of `count` equal intervals contains a time.
-    pub fn bucket(self, ns: u64, count: usize) -> usize {
-        let at = u128::from(self.offset_ns(ns)) * count as u128 / u128::from(self.length_ns);
-        usize::try_from(at).unwrap_or(count).min(count - 1)
     }
 
     /// Draws vertical grid lines, labelled below `bottom`.
@@ -163,7 +153,7 @@ impl<'a> BandRows<'a> {
                 svg,
                 "<g><title>{}</title><rect class=\"named\" x=\"{left:.1}\" width=\"{:.1}\" height=\"14\"/>\
                  <text x=\"{:.1}\" y=\"11\">{}</text></g>",
-                Escaped(&band.name),
+                Escaped(&band.label()),
                 right - left,
                 left + 2.0,
                 Escaped(&label),

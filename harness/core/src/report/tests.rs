@@ -211,12 +211,7 @@ fn a_valid_run_shows_the_whole_run_and_every_fault() {
     assert!(html.contains("<td>kill n3</td><td>0.500 s</td>") && html.contains("<td>1.400 s</td>"));
     assert!(!html.contains("id=\"proof\""));
     assert!(html.contains("ordeal replay /runs/2026-11-22T07-00-12-seed42"));
-    assert_eq!(html.matches("<rect class=\"band\"").count(), 2, "both faults are shaded");
-    // One operation per millisecond, each taking 500 µs.
-    let (latency, throughput) =
-        html.split_once("id=\"latency\"").unwrap().1.split_once("id=\"throughput\"").unwrap();
-    assert!(latency.contains(">100 µs<") && latency.contains(">1 ms<") && !latency.contains(">10 ms<"));
-    assert!(throughput.contains(">1000/s<") && !throughput.contains(">2000/s<"));
+    assert_eq!(html.matches("\"isFault\":true").count(), 2, "both faults are embedded");
 }
 
 #[test]
@@ -332,7 +327,7 @@ fn availability_follows_the_verdict_and_links_to_the_timeline() {
         html.contains("<td><a href=\"#picture\" data-band=\"0\">kill n3</a></td><td>0.500 s</td>"),
         "a link"
     );
-    assert!(html.contains("<td>1.234 s (s3)</td>") && html.contains("querySelectorAll(\"[data-band]\")"));
+    assert!(html.contains("<td>1.234 s (s3)</td>") && html.contains("\"index\":0"));
 }
 
 #[test]

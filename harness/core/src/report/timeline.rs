@@ -1,54 +1,55 @@
-//! Embeds a history as JSON columns, with the script in `timeline/` that draws it.
+//! Encodes a history as the JSON columns that `script/history.js` reads.
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-use ordeal_history::display::Status;
+use ordeal_history::display::{AccessKind, Status};
 use ordeal_history::{Certificate, History, Report};
 use serde::Serialize;
 use serde_json::{Value, json};
 
-use super::bands::{BANDS_MAX, Band, Leadership};
+use super::bands::{BANDS_MAX, Band};
 use super::counterexample::Counterexample;
 use super::entry::Entry;
-use super::escape::{head, tail};
+use super::escape::head;
 use super::lanes::NodeLane;
-use super::markup;
+use super::leaders::Leadership;
+use super::sample::Sample;
+use super::table::{Context, Node, Table};
+use crate::artifacts::{IncidentKind, RunDir};
 use crate::plan::NodeNames;
 
-/// The files are wrapped in one function, so that they share a scope and define no globals.
-const SCRIPT: &str = concat!(
-    "(() => {\n'use strict';\n",
-    include_str!("timeline/data.js"),
-    include_str!("timeline/view.js"),
-    include_str!("timeline/draw.js"),
-    include_str!("timeline/control.js"),
-    include_str!("timeline/start.js"),
-    "})();\n"
-);
-const FRAME: &str = include_str!("timeline/frame.html");
-
-/// The number of operations embedded. A browser loads that many in about half a second.
-const OPERATIONS_MAX: usize = 200_000;
-/// Length limits: of a value in a counterexample, of any other value, and of a name.
+/// The length limit of a value in a counterexample.
 const HIGHLIGHTED_CHARS: usize = 96;
-const VALUE_CHARS: usize = 48;
-const NAME_CHARS: usize = 200;
+const MARKS_MAX: usize = 50;
+const MARK_CHARS: usize = 160;
 
-/// Everything that the timeline shows.
+/// Everything that the views of a history show.
 #[derive(Default)]
 pub(super) struct TimelineData<'a> {
     pub entries: Vec<&'a dyn Entry>,
+    pub context: Context,
     pub counterexamples: Vec<Counterexample>,
     /// Linearization points, by operation id.
     pub points: HashMap<u64, u64>,
-    pub bands: Vec<Band>,
     pub leaders: Vec<Leadership>,
     pub nodes: Vec<NodeLane>,
-    pub names: NodeNames,
-    /// The log pane, which follows the timeline on the page.
-    pub logs: String,
+    pub marks: Vec<Mark>,
     /// The number of workers, if known. Client `c` runs on worker `c % workers`.
     pub workers: Option<u32>,
+}
+
+/// A failure outside the history, such as a crash.
+pub(super) struct Mark {
+    at_ns: u64,
+    text: String,
+}
+
+impl Mark {
+    pub fn of_run(dir: &RunDir, names: &NodeNames) -> Vec<Mark> {
+        let failures = dir.incidents().into_iter().filter(|it| it.kind == IncidentKind::Failure);
+        let mark = |it| Mark { text: head(&names.incident(&it).text, MARK_CHARS), at_ns: it.at_ns };
+        failures.take(MARKS_MAX).map(mark).collect()
+    }
 }
 
 /// Returns the earliest time at which each operation can take effect in the linearization that was found.
@@ -66,73 +67,87 @@ pub(super) fn linearization_points(report: &Report, history: &History) -> HashMa
 }
 
 impl<'a> TimelineData<'a> {
-    pub fn section(&self, page: &mut String) {
-        if !self.entries.is_empty() {
-            markup::interactive(page, FRAME, "picture-data", &self.data(), SCRIPT);
-        }
-        page.push_str(&self.logs);
-    }
-
-    fn data(&self) -> Data<'_> {
+    pub fn json(&self) -> impl Serialize {
         let highlighted: HashSet<u64> =
             self.counterexamples.iter().flat_map(|each| &each.operations).copied().collect();
-        let chosen = self.sample(&highlighted);
-        let cited = self.cited_texts(&chosen, &highlighted);
-        let base = chosen[0].facts().invoked_ns;
-        let lane_of = assign_lanes(&chosen, self.workers);
+        let Sample { entries, weights } = Sample::of(&self.entries, &highlighted, self.focus_ns());
+        let Context { bands, names, origins } = &self.context;
+        let table = Table::new(&entries, &self.entries, names);
+        let base = table.rows.first().map_or(0, |first| first.invoked_ns);
+        let offset = |ns: u64| i128::from(ns) - i128::from(base);
+        let lane_of = assign_lanes(&entries, self.workers);
         let lanes = Vec::from_iter(BTreeSet::from_iter(lane_of.values().copied()));
-        let (mut keys, mut strings, mut ops) = (Interner::default(), Interner::default(), Columns::default());
-        let (mut last_id, mut last_ns) = (0, base);
-        for op in chosen {
-            let facts = op.facts();
-            let chars = if highlighted.contains(&facts.id) { HIGHLIGHTED_CHARS } else { VALUE_CHARS };
-            ops.id.push(i128::from(facts.id) - i128::from(last_id));
-            ops.at.push(facts.invoked_ns - last_ns);
-            (last_id, last_ns) = (facts.id, facts.invoked_ns);
-            ops.took.push(since(facts.invoked_ns, facts.returned_ns));
-            ops.point.push(since(facts.invoked_ns, self.points.get(&facts.id).copied()));
-            ops.lane.push(lanes.partition_point(|&lane| lane < lane_of[&facts.client]));
-            ops.client.push(facts.client);
-            ops.key.push(keys.index(&op.key()));
-            ops.call.push(strings.index(&head(facts.function, chars)));
-            // The text of a transaction holds several values.
-            let texts = cited.get(&facts.id).cloned().unwrap_or_else(|| op.texts(&op.excerpts(chars)));
-            let [argument, result] = texts.map(|text| strings.index(&head(&text, 3 * chars)));
-            ops.argument.push(argument);
-            ops.result.push(result);
-            ops.node
-                .push(strings.index(&tail(&self.names.label_of(facts.node.unwrap_or_default()), NAME_CHARS)));
-            ops.status.push(match facts.status {
+        let mut ops = Columns { weight: weights, ..self.columns(&table, base) };
+        ops.lane =
+            table.rows.iter().map(|row| lanes.partition_point(|&it| it < lane_of[&row.client])).collect();
+        let band = |(index, band): (usize, &Band)| {
+            json!({
+                "index": index, "kind": band.kind, "name": band.label(), "color": band.color(), "isFault": band.is_fault,
+                "from": offset(band.from_ns) as f64, "until": band.until_ns.map(|ns| offset(ns) as f64),
+            })
+        };
+        let leader = |(_, leader): (usize, &Leadership)| {
+            json!({
+                "group": leader.group, "node": leader.node, "name": names.label_of(&leader.node), "term": leader.term,
+                "from": offset(leader.from_ns) as f64, "until": leader.until_ns.map(|ns| offset(ns) as f64),
+            })
+        };
+        Data {
+            base: base.to_string(),
+            count: self.entries.len(),
+            is_logical: table.is_logical,
+            origin_unit: origins.unit(),
+            lanes: lanes.len(),
+            ops,
+            accesses: AccessColumns::of(&table),
+            functions: table.functions.all,
+            keys: table.keys.all,
+            texts: table.texts.all,
+            reasons: table.reasons.all,
+            nodes: table.nodes,
+            cited: self.cited_texts(&entries, &highlighted),
+            bands: self.nearest(bands, |band| band.from_ns).map(band).collect(),
+            leaders: self.nearest(&self.leaders, |each| each.from_ns).map(leader).collect(),
+            marks: self
+                .marks
+                .iter()
+                .map(|it| json!({ "at": offset(it.at_ns) as f64, "text": it.text }))
+                .collect(),
+            node_lanes: &self.nodes,
+            failing: &self.counterexamples,
+        }
+    }
+
+    fn columns(&self, table: &Table, base: u64) -> Columns {
+        let origins = &self.context.origins.by_id;
+        let mut ops = Columns::default();
+        let mut last_id = 0;
+        let mut last_ns = base;
+        for row in &table.rows {
+            ops.id.push(row.id.wrapping_sub(std::mem::replace(&mut last_id, row.id)).cast_signed());
+            ops.at.push(row.invoked_ns - std::mem::replace(&mut last_ns, row.invoked_ns));
+            ops.took.push(since(row.invoked_ns, row.returned_ns));
+            ops.point.push(since(row.invoked_ns, self.points.get(&row.id).copied()));
+            ops.client.push(row.client);
+            ops.call.push(row.function);
+            ops.argument.push(row.argument);
+            ops.result.push(row.result);
+            ops.error.push(row.error);
+            ops.reason.push(since(0, row.reason.map(|reason| reason as u64)));
+            ops.node.push(row.node);
+            ops.accesses.push(row.accesses.len());
+            ops.status.push(match row.status {
                 Status::Ok => 0,
                 Status::Failed => 1,
                 Status::Unknown => 2,
             });
+            if !origins.is_empty() {
+                let origin = origins.get(&row.id).copied().unwrap_or_default();
+                ops.invocation.push(since(0, origin.invoked));
+                ops.completion.push(since(0, origin.completed));
+            }
         }
-        let band = |band: &Band| {
-            let (from, until) = (band.from_ns.saturating_sub(base), since(base, band.until_ns));
-            let Band { kind, name, is_fault, .. } = band;
-            json!({ "kind": kind, "name": name, "color": band.color(), "isFault": is_fault, "from": from, "until": until })
-        };
-        let leader = |leader: &Leadership| {
-            let (from, until) = (leader.from_ns.saturating_sub(base), since(base, leader.until_ns));
-            let (Leadership { group, node, term, .. }, name) = (leader, self.names.label_of(&leader.node));
-            json!({ "group": group, "node": node, "name": name, "term": term, "from": from, "until": until })
-        };
-        Data {
-            base,
-            count: self.entries.len(),
-            lanes,
-            keys: keys.texts.iter().map(|key| tail(key, NAME_CHARS)).collect(),
-            strings: strings.texts,
-            ops,
-            bands: self
-                .nearest(&self.bands, |band| band.from_ns)
-                .map(|(at, each)| (at, band(each)))
-                .collect(),
-            leaders: self.nearest(&self.leaders, |each| each.from_ns).map(|(_, each)| leader(each)).collect(),
-            nodes: &self.nodes,
-            failing: &self.counterexamples,
-        }
+        ops
     }
 
     /// Returns the argument and the result of each highlighted operation, as its first counterexample shortens them.
@@ -149,7 +164,9 @@ impl<'a> TimelineData<'a> {
             let rows = Vec::from_iter(entries.iter().copied().filter(|op| ids.contains(&op.facts().id)));
             let excerpts = each.excerpts(&rows, HIGHLIGHTED_CHARS);
             for op in rows {
-                texts.entry(op.facts().id).or_insert_with(|| op.texts(&excerpts));
+                // The text of a transaction holds several values.
+                let shorten = |text: String| head(&text, 3 * HIGHLIGHTED_CHARS);
+                texts.entry(op.facts().id).or_insert_with(|| op.texts(&excerpts).map(shorten));
             }
         }
         texts
@@ -171,82 +188,82 @@ impl<'a> TimelineData<'a> {
         kept.sort_by_key(|(at, _)| *at);
         kept.into_iter()
     }
-
-    /// Returns the operations by invocation time. Of too many, it keeps the highlighted ones, those around
-    /// the first culprit, and an even sample of the rest.
-    fn sample(&self, highlighted: &HashSet<u64>) -> Vec<&'a dyn Entry> {
-        let mut all = self.entries.clone();
-        all.sort_by_key(|op| op.facts().invoked_ns);
-        if all.len() <= OPERATIONS_MAX {
-            return all;
-        }
-        let focus_ns = self.focus_ns();
-        let focus = all.partition_point(|op| op.facts().invoked_ns < focus_ns);
-        let radius = if highlighted.is_empty() { 0 } else { OPERATIONS_MAX / 4 };
-        let step = all.len().div_ceil(OPERATIONS_MAX - 2 * radius);
-        let is_kept = |(at, op): &(usize, &dyn Entry)| {
-            at.is_multiple_of(step) || at.abs_diff(focus) < radius || highlighted.contains(&op.facts().id)
-        };
-        all.into_iter().enumerate().filter(is_kept).map(|(_, op)| op).collect()
-    }
 }
 
-/// The input of `data.js`. Times are nanoseconds since `base`.
+/// `script/history.js` describes the fields.
 #[derive(Serialize)]
+#[serde(rename_all = "camelCase")]
 struct Data<'a> {
-    base: u64,
-    /// The number of operations before sampling.
+    base: String,
     count: usize,
-    lanes: Vec<u32>,
-    keys: Vec<String>,
-    strings: Vec<String>,
+    is_logical: bool,
+    origin_unit: &'static str,
+    lanes: usize,
     ops: Columns,
-    /// Each with its index in the scene, by which tables link to it.
-    bands: Vec<(usize, Value)>,
+    accesses: AccessColumns,
+    functions: Vec<String>,
+    keys: Vec<String>,
+    texts: Vec<String>,
+    reasons: Vec<String>,
+    nodes: Vec<Node>,
+    cited: HashMap<u64, [String; 2]>,
+    bands: Vec<Value>,
     leaders: Vec<Value>,
-    /// Their times count from the start of the run.
-    nodes: &'a [NodeLane],
+    marks: Vec<Value>,
+    node_lanes: &'a [NodeLane],
     failing: &'a [Counterexample],
 }
 
-/// One entry per operation. `id` and `at` are deltas, `took` and `point` count from the invocation, and texts
-/// are indices into `Data::strings`.
 #[derive(Default, Serialize)]
 struct Columns {
-    id: Vec<i128>,
+    id: Vec<i64>,
     at: Vec<u64>,
     took: Vec<i64>,
     point: Vec<i64>,
     lane: Vec<usize>,
     client: Vec<u32>,
-    key: Vec<usize>,
     call: Vec<usize>,
     argument: Vec<usize>,
     result: Vec<usize>,
+    error: Vec<usize>,
+    reason: Vec<i64>,
     node: Vec<usize>,
     status: Vec<u8>,
+    accesses: Vec<usize>,
+    weight: Vec<usize>,
+    invocation: Vec<i64>,
+    completion: Vec<i64>,
 }
 
-/// Returns the time from `origin_ns` to `ns`, or -1 for `None`.
-fn since(origin_ns: u64, ns: Option<u64>) -> i64 {
-    ns.map_or(-1, |ns| i64::try_from(ns.saturating_sub(origin_ns)).unwrap_or(i64::MAX))
+#[derive(Default, Serialize)]
+struct AccessColumns {
+    key: Vec<usize>,
+    kind: Vec<u8>,
+    value: Vec<usize>,
+    size: Vec<i64>,
 }
 
-#[derive(Default)]
-struct Interner {
-    texts: Vec<String>,
-    indices: HashMap<String, usize>,
-}
-
-impl Interner {
-    fn index(&mut self, text: &str) -> usize {
-        if let Some(&index) = self.indices.get(text) {
-            return index;
+impl AccessColumns {
+    fn of(table: &Table) -> AccessColumns {
+        let mut columns = AccessColumns::default();
+        for access in &table.accesses {
+            columns.key.push(access.key);
+            columns.value.push(access.value);
+            columns.size.push(since(0, access.size.map(|size| size as u64)));
+            columns.kind.push(match access.kind {
+                AccessKind::Read => 1,
+                AccessKind::Write => 2,
+                AccessKind::Update => 3,
+                _ => 0,
+            });
         }
-        self.indices.insert(text.to_owned(), self.texts.len());
-        self.texts.push(text.to_owned());
-        self.texts.len() - 1
+        columns
     }
+}
+
+/// Returns the distance from `origin` to a number, or -1 for `None`.
+fn since(origin: u64, number: Option<u64>) -> i64 {
+    number.map_or(-1, |number| i64::try_from(number.saturating_sub(origin)).unwrap_or(i64::MAX))
 }
 
 /// Maps clients to lanes. A client that replaces a crashed one takes over its lane.

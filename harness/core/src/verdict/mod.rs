@@ -18,7 +18,7 @@ pub(crate) mod jobs;
 pub(crate) mod kind_counts;
 mod merge;
 mod metrics;
-mod rare;
+pub(crate) mod rare;
 #[expect(clippy::missing_errors_doc, reason = "exported only by `internal`")]
 pub(crate) mod requests;
 mod require;

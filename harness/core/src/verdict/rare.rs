@@ -8,7 +8,7 @@ use crate::mask;
 /// The lines that are reported.
 const LINES_MAX: usize = 8;
 /// Further templates are ignored, which bounds the memory.
-const TEMPLATES_MAX: usize = 20_000;
+pub(crate) const TEMPLATES_MAX: usize = 20_000;
 /// The name of a thread and a logger can fill the first hundred characters of a line.
 const TEMPLATE_CHARS: usize = 240;
 const TEXT_CHARS_MAX: usize = 1_000;
@@ -65,12 +65,8 @@ pub(super) fn rare_lines(
 ) -> Vec<RareLine> {
     let mut templates = HashMap::<String, Template>::new();
     for mut line in lines {
-        // Indented lines continue a message, as a stack trace does.
-        if line.node.is_none() || line.text.starts_with([' ', '\t']) || line.text.starts_with("--- ") {
-            continue;
-        }
-        let template = mask::template_within(&line.text, TEMPLATE_CHARS);
-        if template.is_empty() || (templates.len() >= TEMPLATES_MAX && !templates.contains_key(&template)) {
+        let Some(template) = template(&line) else { continue };
+        if templates.len() >= TEMPLATES_MAX && !templates.contains_key(&template) {
             continue;
         }
         let template = templates.entry(template).or_default();
@@ -86,11 +82,8 @@ pub(super) fn rare_lines(
     }
     let rare = templates.into_iter().filter(|(_, template)| template.outside <= OUTSIDE_MAX);
     let mut ranked = Vec::from_iter(rare.filter_map(|(text, Template { inside, outside, first })| {
-        let (line, text) = (first?, text.to_lowercase());
-        let matched = WORDS.iter().find(|(words, _)| words.iter().any(|word| text.contains(word)));
-        let weight = matched.map_or(0.0, |(_, weight)| *weight);
-        let score = weight - (outside as f64).ln_1p() - (inside as f64).ln() / 2.0;
-        Some((score, RareLine { line, count: inside + outside }))
+        let score = weight(&text) - (outside as f64).ln_1p() - (inside as f64).ln() / 2.0;
+        Some((score, RareLine { line: first?, count: inside + outside }))
     }));
     let order = |rare: &RareLine| (rare.line.at_ns, rare.line.node.clone(), rare.line.number);
     ranked.sort_by(|one, other| other.0.total_cmp(&one.0).then_with(|| order(&other.1).cmp(&order(&one.1))));
@@ -103,6 +96,22 @@ pub(super) fn rare_lines(
     }
     chosen.sort_by_key(order);
     chosen
+}
+
+/// Returns the template of a line that begins a message of a node.
+pub(crate) fn template(line: &LogLine) -> Option<String> {
+    // Indented lines continue a message, as a stack trace does.
+    if line.node.is_none() || line.text.starts_with([' ', '\t']) || line.text.starts_with("--- ") {
+        return None;
+    }
+    Some(mask::template_within(&line.text, TEMPLATE_CHARS)).filter(|template| !template.is_empty())
+}
+
+/// Returns how alarming the words of a template are.
+pub(crate) fn weight(template: &str) -> f64 {
+    let text = template.to_lowercase();
+    let matched = WORDS.iter().find(|(words, _)| words.iter().any(|word| text.contains(word)));
+    matched.map_or(0.0, |(_, weight)| *weight)
 }
 
 #[cfg(test)]

@@ -1,5 +1,6 @@
 //! `ordeal check`.
 
+mod origins;
 mod spill;
 #[cfg(test)]
 mod tests;
@@ -22,6 +23,7 @@ use ordeal_history::display::printable;
 use ordeal_history::{Counts, Guarantees, Verdict};
 use serde::Serialize;
 
+use self::origins::CitedOrigins;
 use self::total::Total;
 use super::input::{HistoryArgs, Subject, warn};
 use super::output::{print, print_json};
@@ -134,6 +136,9 @@ struct Checked {
     /// The ids of the operations of the counterexample, the culprit first.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     counterexample: Vec<u64>,
+    /// Where a file of another tool has the operations of the first counterexamples.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    origins: Option<CitedOrigins>,
     /// The anomalies in a history of transactions.
     #[serde(skip_serializing_if = "Option::is_none")]
     isolation: Option<IsolationReport>,
@@ -313,6 +318,11 @@ fn check(args: &CheckArgs, what: &str, subject: &Subject) -> Result<Checked, Fai
         checked.isolation = None;
         checked.diagnosis = run.and_then(RunDir::read_diagnosis);
     }
+    let transactions =
+        checked.isolation.iter().flat_map(|report| &report.anomalies).flat_map(|it| &it.transactions);
+    let anomalies = checked.anomalies.iter().flat_map(|anomaly| &anomaly.operations);
+    let cited = checked.counterexample.iter().chain(anomalies).copied().chain(transactions.map(|txn| txn.id));
+    checked.origins = CitedOrigins::of(subject, cited);
     checked.exit = code_of(&checked.causes());
     Ok(checked)
 }
@@ -343,6 +353,7 @@ impl Checked {
             core: analysis.explanation,
             permitted: analysis.permitted,
             counterexample: analysis.counterexample,
+            origins: None,
             isolation: analysis.isolation,
             availability: None,
             late: Vec::new(),
@@ -436,6 +447,7 @@ impl Checked {
         }
         details.extend((!self.core.is_empty()).then(|| "counterexample:".to_owned()));
         details.extend(self.core.iter().map(|line| format!("  {line}")));
+        details.extend(self.origins.as_ref().map(|origins| origins.line(self.counterexample.len())));
         details.extend(permitted(&self.permitted));
         if self.verdict == RunVerdict::NotLinearizable {
             details.extend(self.promises.iter().flat_map(describe_guarantees));

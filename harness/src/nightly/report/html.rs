@@ -16,7 +16,7 @@ const STRIP_NIGHTS: usize = 14;
 const LINKS_MAX: usize = 6;
 
 impl Report {
-    pub(super) fn html(&self) -> String {
+    pub(crate) fn html(&self) -> String {
         let mut out = String::new();
         self.write_page(&mut out).expect("writing to a string cannot fail");
         out

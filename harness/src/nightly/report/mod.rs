@@ -8,7 +8,7 @@ mod weak;
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::fmt;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
 use ordeal_harness_core::internal::escape::head;
 use ordeal_history::display::{counted, shell_word};
@@ -150,14 +150,14 @@ struct Link {
 
 impl Report {
     /// `records` must not be empty. If `is_merged`, the newest night must have all of its shards.
-    pub(crate) fn new(store: &Store, records: &[Record], is_merged: bool) -> Report {
+    pub(crate) fn new(dir: &Path, records: &[Record], is_merged: bool) -> Report {
         let all = super::nights::split(records);
         let tonight = *all.last().expect("there is a record");
         let nights =
             Vec::from_iter(all.iter().rev().take(NIGHTS_MAX).map(|night| Night::new(night, is_merged)));
         let groups = record::by_signature(records);
         let mut groups = Vec::from_iter(
-            groups.iter().map(|(signature, seen)| Finding::new(store, signature, seen, tonight)),
+            groups.iter().map(|(signature, seen)| Finding::new(dir, signature, seen, tonight)),
         );
         groups.sort_by_key(|group| (!group.fails_night, group.status, group.code, Reverse(group.runs)));
         let canary_runs = tonight.iter().flat_map(|record| &record.canary.runs);
@@ -168,15 +168,47 @@ impl Report {
             chosen_speed: tonight.iter().filter_map(|record| record.chosen_speed).max(),
             night: nights[0].clone(),
             weak: weak::of_night(tonight),
-            canary_runs: canary_runs.filter_map(|run| Link::new(store, run)).collect(),
+            canary_runs: canary_runs.filter_map(|run| Link::new(dir, run)).collect(),
             groups,
             profiles: weak::profiles(tonight),
             coverage: total(tonight).situations,
             by_role: total(tonight).by_role,
             nights,
-            page: store.dir.join(PAGE),
+            page: dir.join(PAGE),
             is_outdated: false,
         }
+    }
+
+    /// Returns the report that each night had on its morning, the oldest first, with the id of its first record.
+    pub(crate) fn of_each_night<'a>(
+        dir: &'a Path,
+        records: &'a [Record],
+    ) -> impl DoubleEndedIterator<Item = (&'a str, Report)> {
+        let mut end = 0;
+        let nights = super::nights::split(records).into_iter().map(|night| {
+            end += night.len();
+            (&night[0], &records[..end])
+        });
+        let report = |(first, known): (&'a Record, _)| {
+            (first.id.as_str(), Report::new(dir, known, first.merged_ms.is_some()))
+        };
+        Vec::from_iter(nights).into_iter().map(report)
+    }
+
+    pub(crate) fn started(&self) -> jiff::Timestamp {
+        self.night.started.parse().unwrap_or_default()
+    }
+
+    pub(crate) fn system(&self) -> &str {
+        &self.system
+    }
+
+    pub(crate) fn runs(&self) -> String {
+        plural(self.night.counts.runs, "run")
+    }
+
+    pub(crate) fn is_weak(&self) -> bool {
+        self.night.is_weak
     }
 
     pub(crate) fn exit(&self) -> u8 {
@@ -213,7 +245,7 @@ impl Report {
         store::write(&store.dir.join(JSON), &(serde_json::to_string_pretty(self)? + "\n"))
     }
 
-    fn headline(&self) -> String {
+    pub(crate) fn headline(&self) -> String {
         if self.is_outdated {
             return format!(
                 "Inconclusive: no shard has run, so the results are those of {}",
@@ -370,7 +402,7 @@ impl Finding {
     }
 
     /// `seen` lists the group's occurrences, newest first.
-    fn new(store: &Store, signature: &str, seen: &[(&Record, &Group)], tonight: &[Record]) -> Finding {
+    fn new(dir: &Path, signature: &str, seen: &[(&Record, &Group)], tonight: &[Record]) -> Finding {
         let ((newest, group), id) = (seen[0], group_id(signature));
         let current = Vec::from_iter(tonight.iter().filter_map(|record| record.groups.get(signature)));
         let replays = tonight.iter().filter_map(|record| record.replays.get(signature));
@@ -379,7 +411,7 @@ impl Finding {
         let (example, triage) = (&group.examples[0], triage::best(seen).map(|(_, triage)| triage));
         let recipe = triage.map_or(&example.recipe, |triage| &triage.recipe);
         let examples = seen.iter().flat_map(|(_, group)| &group.examples).take(record::EXAMPLES_MAX);
-        let reports = examples.filter_map(|example| Link::new(store, example));
+        let reports = examples.filter_map(|example| Link::new(dir, example));
         Finding {
             signature: signature.to_owned(),
             code: group.code,
@@ -400,7 +432,7 @@ impl Finding {
             message: example.message.clone(),
             named_message: example.named_message.clone(),
             output: example.output.clone(),
-            command: command(store, &id, newest, recipe),
+            command: command(dir, &id, newest, recipe),
             reproduction: triage.map(|triage| triage.rate).unwrap_or_default(),
             schedule: recipe.schedule.clone(),
             faults: recipe.faults(),
@@ -445,9 +477,9 @@ impl Finding {
 
 impl Link {
     /// Returns `None` if the files of the run have been deleted.
-    fn new(store: &Store, run: &Example) -> Option<Link> {
+    fn new(dir: &Path, run: &Example) -> Option<Link> {
         let paths = ["report.html", STDERR].map(|name| format!("{FAILURES}/{}/{name}", run.id));
-        let path = paths.into_iter().find(|path| store.dir.join(path).exists())?;
+        let path = paths.into_iter().find(|path| dir.join(path).exists())?;
         Some(Link { profile: run.profile.clone(), time_ms: run.time_ms, path })
     }
 }
@@ -532,8 +564,8 @@ fn total(records: &[Record]) -> ProfileStats {
     ProfileStats::sum(records.iter().flat_map(|record| record.profiles.values()))
 }
 
-fn command(store: &Store, id: &str, record: &Record, recipe: &Recipe) -> String {
-    let path = store.dir.join(SCHEDULES).join(id);
+fn command(dir: &Path, id: &str, record: &Record, recipe: &Recipe) -> String {
+    let path = dir.join(SCHEDULES).join(id);
     let schedule = recipe.schedule.as_ref().map(|_| format!("--schedule={}", path.display()));
     let mut words = Vec::from_iter(
         record.settings.mutant.iter().map(|name| format!("ORDEAL_MUTANT={}", shell_word(name))),

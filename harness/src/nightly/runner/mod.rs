@@ -157,7 +157,7 @@ impl Runner<'_> {
             if now_ms >= report_due_ms {
                 report_due_ms = now_ms + REPORT_EVERY_MS;
                 self.store.save(self.tonight())?;
-                Report::new(self.store, self.records, false).write(self.store)?;
+                Report::new(&self.store.dir, self.records, false).write(self.store)?;
             }
             std::thread::sleep(TICK);
         }

@@ -37,11 +37,17 @@ function filter() {
   const top = lineOf(shown[Math.floor(view.scrollTop / ROW)] ?? 0);
   const wanted = box.value.toLowerCase();
   const isOnly = byId("log-only").checked && wanted !== "";
+  let pattern;
+  try {
+    pattern = new RegExp(box.value.replace(/^\(\?i\)/, ""), "i");
+  } catch {
+    // It is searched for as plain text alone.
+  }
   [shown, matches, isMatch] = [[], [], new Uint8Array(count)];
   for (let line = 0; line < count; line++) {
     if (log.gap[line] > 0 && !isOnly) shown.push(~line);
     if (hiddenSources.has(log.source[line])) continue;
-    isMatch[line] = wanted !== "" && log.text[line].toLowerCase().includes(wanted);
+    isMatch[line] = wanted !== "" && (log.text[line].toLowerCase().includes(wanted) || Boolean(pattern?.test(log.text[line])));
     if (isMatch[line]) matches.push(line);
     if (isMatch[line] || !isOnly) shown.push(line);
   }
@@ -60,7 +66,7 @@ function render() {
   rows.style.top = `${first * ROW}px`;
   rows.replaceChildren(...shown.slice(first, first + Math.ceil(view.clientHeight / ROW) + 10).map(row));
   const found = box.value === "" ? "" : `${matches.length} found, Enter for the next · `;
-  const note = isPartial ? "; `ordeal logs` has those that were left out" : "";
+  const note = isPartial ? "; ordeal logs prints all" : "";
   byId("log-status").textContent = `${found}${count} lines${hasTimes ? "" : ", recorded without times"}${note}`;
   pane.dataset.top = lineOf(shown[Math.floor(view.scrollTop / ROW)] ?? 0);
 }

@@ -1,25 +1,26 @@
-// Mouse and keyboard input, search, and the side panel.
+// Mouse and keyboard input, and the side panel.
 
 const panel = document.getElementById("panel");
 const helpBox = document.getElementById("picture-help");
-const box = document.getElementById("search");
-const foundLabel = document.getElementById("found");
-
-// Creates an element. The content is text, never markup.
-function element(name, className, content) {
-  const made = document.createElement(name);
-  if (className) made.className = className;
-  if (content !== undefined) made.textContent = content;
-  return made;
-}
+const keyButton = document.querySelector("[data-do=key]");
 
 function updatePanel() {
   panel.replaceChildren();
+  const op = view.hovered >= 0 ? view.hovered : state.chosen;
+  if (view.band) describeBand(view.band);
+  else if (op >= 0) describeOperation(op);
   if (view.part >= 0) describePart(failing[view.part]);
-  else panel.append(element("p", "dim", "Point at an operation, or click it, for details."));
-  if (total < source.count) panel.append(element("p", "dim", `A sample of ${total} of the ${source.count} operations is drawn.`));
-  const op = view.hovered >= 0 ? view.hovered : view.chosen;
-  if (op >= 0) describeOperation(op);
+  else if (!view.band && op < 0) panel.append(element("p", "dim", "Point at an operation or a fault for details. Click an operation to select it. After a click, the wheel zooms."));
+  const keys = subjectKeys();
+  keyButton.hidden = keys.length === 0;
+  keyButton.textContent = keys.length > 1 ? "only these keys" : "only this key";
+  keyButton.setAttribute("aria-pressed", String(hasTerm(`key:${keys.join()}`)));
+}
+const subjectKeys = () => (subject() < 0 ? [] : history.keysOf(subject()).map((key) => quoted(source.keys[key])));
+function describeBand(band) {
+  const name = band.term === undefined ? band.name : `leader: ${termName(band)}`;
+  const until = band.until === null ? "the end" : `${moment(band.until)}, for ${span(band.until - band.from)}`;
+  panel.append(element("div", "details", element("h4", "", name), element("p", "dim", `From ${moment(band.from)} to ${until}.`)));
 }
 function describePart(part) {
   const count = failing.length > 1 ? ` (${view.part + 1} of ${failing.length})` : "";
@@ -32,10 +33,10 @@ function describePart(part) {
     const item = element("li", op === part.shows ? "shows" : "");
     const mark = element("i", "tint");
     mark.style.background = tint.get(valueOf(op));
-    const isFree = part.open.includes(columns.id[op]) ? ", whether or not it took effect" : "";
+    const isFree = part.open.includes(id[op]) ? ", whether or not it took effect" : "";
     const when = isOpen(op) ? `${moment(at[op])}, outcome unknown` : `${moment(at[op])} to ${moment(end[op])}`;
-    item.append(mark, element("b", "", `#${columns.id[op]} c${columns.client[op]} ${callText(op)} ${resultText(op)}`),
-      element("div", "dim", [when + isFree, text(columns.node, op)].filter(Boolean).join(", ")));
+    item.append(mark, element("b", "", `#${id[op]} c${columns.client[op]} ${callText(op)} ${resultText(op)}`),
+      element("div", "dim", [when + isFree, history.node(op), history.origin(op)].filter(Boolean).join(", ")));
     item.addEventListener("click", () => choose(op));
     list.append(item);
   }
@@ -48,59 +49,68 @@ function describePart(part) {
 }
 function describeOperation(op) {
   const table = element("table", "operation");
-  const row = (name, value) => {
-    if (value === "") return;
-    const line = element("tr");
-    line.append(element("th", "", name), element("td", "", value));
-    table.append(line);
-  };
-  row("operation", `#${columns.id[op]} by c${columns.client[op]}`);
-  row("key", source.keys[columns.key[op]]);
+  const row = (name, ...content) => content.some(Boolean) && table.append(element("tr", "", element("th", "", name), element("td", "", ...content)));
+  const term = (field, value) => value && button(value, () => toggleTerm(field, quoted(value)), "link");
+  row("operation", `#${id[op]} by `, term("client", `c${columns.client[op]}`));
+  row("in the file", history.origin(op));
+  row("key", ...history.keysOf(op).flatMap((key) => [term("key", source.keys[key]), " "]));
   row("call", callText(op));
   row("result", resultText(op));
+  row("error", resultText(op).includes("…") && source.texts[columns.error[op]]);
   row("invoked", moment(at[op], 6));
   if (columns.took[op] >= 0) row("completed", `${moment(end[op], 6)}, after ${span(end[op] - at[op])}`);
   if (columns.point[op] >= 0) row("linearized at", moment(at[op] + columns.point[op], 6));
-  row("node", text(columns.node, op));
-  const faults = bands.filter((band) => band.isFault && band.from <= end[op] && bandUntil(band) >= at[op]).map((band) => band.name);
-  row("faults", faults.join(", "));
-  panel.append(element("h4", "", view.hovered >= 0 ? "Under the pointer" : "Selected"), table);
+  row("node", term("node", history.node(op)));
+  row("faults", history.faultsOf(op).join(", "));
+  panel.append(element("div", "details", element("h4", "", view.hovered >= 0 ? "Under the pointer" : "Selected"), table));
 }
 
 function choose(op) {
-  view.chosen = op;
+  setChosen(op);
   const middle = (at[op] + end[op]) / 2;
-  if (middle < view.from || middle > view.until) setRange(middle - (view.until - view.from) / 2, middle + (view.until - view.from) / 2);
+  // It must be wide enough to be seen.
+  const half = Math.min(view.until - view.from, Math.max(100 * (end[op] - at[op]), length / 100)) / 2;
+  if (middle < view.from || middle > view.until || 2 * half < view.until - view.from) setRange(middle - half, middle + half);
   const row = rowOf(op) * view.lane;
   if (row < view.scroll || row + view.lane > view.scroll + view.height - top()) scrollTo(row - (view.height - top()) / 2);
   announce(at[op]);
   updatePanel();
   redraw();
 }
+// Selects the next or the previous operation of the filter.
 function findNext(by) {
-  if (view.found.length === 0) return;
-  view.foundAt = (view.foundAt + by + view.found.length) % view.found.length;
-  choose(view.found[view.foundAt]);
-  updateMatches();
+  const { ops } = state.selection;
+  if (ops.length === 0) return;
+  const place = ops.indexOf(state.chosen);
+  choose(ops[((place < 0 ? firstAfter(ops, view.from - 1) : place + by) + ops.length) % ops.length]);
 }
-function updateMatches() {
-  const all = view.found.length;
-  foundLabel.textContent = box.value.trim() === "" ? "" : all === 0 ? "nothing found" : `${Math.max(view.foundAt, 0) + 1} of ${all}`;
-}
-box.addEventListener("input", () => {
-  view.found = search(box.value);
-  view.foundAt = -1;
-  updateMatches();
-  redraw();
-});
+const box = document.getElementById("filter");
 box.addEventListener("keydown", (event) => {
   if (event.key === "Enter") findNext(event.shiftKey ? -1 : 1);
   if (event.key === "Escape") box.blur();
-  event.stopPropagation();
+});
+// The view moves only if the filter asks for another time, or leaves nothing in it.
+let filteredTimes = String(state.selection.times);
+on(["filter"], () => {
+  const { ops, times } = state.selection;
+  clientLanes = filteredLanes();
+  pin(pinned);
+  if (filteredTimes !== String(times)) setRange(Math.max(times?.[0] ?? -Infinity, -marginNs()), Math.min(times?.[1] ?? Infinity, length + marginNs()));
+  else if (ops.length > 0 && !ops.some((op) => end[op] >= view.from && at[op] <= view.until)) zoomToOperations([ops[0], ops.at(-1)]);
+  filteredTimes = String(times);
+  updatePanel();
+  redraw();
+});
+on(["reveal"], () => choose(state.chosen));
+on(["cursor"], () => {
+  const half = Math.min(view.until - view.from, length / 20) / 2;
+  setRange(state.cursor - half, state.cursor + half, false);
+  announce((view.cursor = state.cursor));
 });
 
-// The wheel scrolls over the lane names, and zooms elsewhere.
+// The wheel scrolls over the lane names, and zooms elsewhere. Until the timeline is clicked, it scrolls the page.
 canvas.addEventListener("wheel", (event) => {
+  if (document.activeElement !== canvas && !event.ctrlKey && !event.shiftKey) return;
   event.preventDefault();
   const isOverNames = event.offsetX < LEFT;
   if (isOverNames || event.altKey) return scrollTo(view.scroll + event.deltaY);
@@ -115,8 +125,10 @@ canvas.addEventListener("pointerdown", (event) => {
 canvas.addEventListener("pointermove", (event) => {
   if (!drag) {
     const op = operationAt(event.offsetX, event.offsetY);
-    if (op !== view.hovered) {
+    const band = bandAt(event.offsetX, event.offsetY);
+    if (op !== view.hovered || band?.from !== view.band?.from || band?.name !== view.band?.name) {
       view.hovered = op;
+      view.band = band;
       canvas.style.cursor = op >= 0 ? "pointer" : "grab";
       updatePanel();
       redraw();
@@ -131,7 +143,7 @@ canvas.addEventListener("pointermove", (event) => {
 });
 canvas.addEventListener("pointerup", (event) => {
   if (drag && !drag.moved) {
-    view.chosen = operationAt(event.offsetX, event.offsetY);
+    setChosen(operationAt(event.offsetX, event.offsetY));
     if (event.offsetX >= LEFT) announce((view.cursor = timeAt(event.offsetX)));
     updatePanel();
     redraw();
@@ -140,8 +152,9 @@ canvas.addEventListener("pointerup", (event) => {
   pan(0); // updates the rows of faults
 });
 canvas.addEventListener("pointerleave", () => {
-  if (view.hovered >= 0) {
+  if (view.hovered >= 0 || view.band) {
     view.hovered = -1;
+    view.band = undefined;
     updatePanel();
     redraw();
   }
@@ -156,7 +169,7 @@ map.addEventListener("pointerdown", moveMap);
 map.addEventListener("pointermove", moveMap);
 
 addEventListener("log-cursor", ({ detail }) => {
-  view.cursor = detail - source.base;
+  view.cursor = detail - history.base;
   const half = Math.max(view.until - view.from, 5e8) / 2;
   if (view.cursor < view.from || view.cursor > view.until) setRange(view.cursor - half, view.cursor + half, false);
   figure.dataset.cursor = detail;
@@ -165,10 +178,14 @@ addEventListener("log-cursor", ({ detail }) => {
 
 function setTheme(theme) {
   document.documentElement.dataset.theme = theme;
+  emit("paint");
+}
+on(["paint"], () => {
   readColors();
+  fit();
   updatePanel();
   redraw();
-}
+});
 const isDark = () => document.documentElement.dataset.theme === "dark" ||
   (!document.documentElement.dataset.theme && matchMedia("(prefers-color-scheme: dark)").matches);
 const actions = {
@@ -178,25 +195,24 @@ const actions = {
   in: () => zoom(0.6),
   out: () => zoom(1 / 0.6),
   whole: () => whole(),
-  key: () => {
-    view.onlyKey = !view.onlyKey && (view.part >= 0 || view.chosen >= 0);
-    document.querySelector("[data-do=key]").setAttribute("aria-pressed", String(view.onlyKey));
-    redraw();
-  },
+  key: () => subjectKeys().length > 0 && toggleTerm("key", subjectKeys().join()),
   theme: () => setTheme(isDark() ? "light" : "dark"),
   help: () => (helpBox.hidden = !helpBox.hidden),
 };
-for (const button of document.querySelectorAll("[data-do]")) button.addEventListener("click", () => actions[button.dataset.do]());
+for (const each of document.querySelectorAll("[data-do]")) each.addEventListener("click", () => actions[each.dataset.do]());
 
 // Fault names in tables link to their bands.
 function zoomToBand(band) {
   const margin = Math.max((bandUntil(band) - band.from) / 2, 2e8);
   setRange(band.from - margin, bandUntil(band) + margin);
 }
-for (const link of document.querySelectorAll("[data-band]")) {
-  const band = bandAt.get(Number(link.dataset.band));
-  if (band) link.addEventListener("click", () => zoomToBand(band));
-}
+addEventListener("click", (event) => {
+  const band = bands.find(({ index }) => String(index) === event.target.dataset?.band);
+  if (!band) return;
+  event.preventDefault();
+  zoomToBand(band);
+  figure.scrollIntoView();
+});
 
 const keys = {
   ArrowLeft: () => pan(-0.15), ArrowRight: () => pan(0.15),
@@ -206,10 +222,10 @@ const keys = {
   End: () => setRange(length + marginNs() - (view.until - view.from), length + marginNs()),
   n: actions.next, p: actions.previous, g: actions.failing, k: actions.key, t: actions.theme, "?": actions.help,
   "/": () => box.focus(),
-  Escape: () => { helpBox.hidden = true; view.focus = false; view.chosen = -1; pin([]); updatePanel(); redraw(); },
+  Escape: () => { helpBox.hidden = true; view.focus = false; setChosen(-1); pin([]); updatePanel(); redraw(); },
 };
 addEventListener("keydown", (event) => {
-  if (event.ctrlKey || event.metaKey || event.altKey || !keys[event.key]) return;
+  if (event.ctrlKey || event.metaKey || event.altKey || !keys[event.key] || event.target.matches("input, select")) return;
   // If all lanes fit, these keys scroll the page.
   if ((event.key === "ArrowUp" || event.key === "ArrowDown") && scrollMax() === 0) return;
   event.preventDefault();

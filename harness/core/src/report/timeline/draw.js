@@ -33,12 +33,13 @@ function draw() {
   const first = Math.max(0, Math.floor(view.scroll / view.lane));
   const until = Math.min(lanes.length, Math.ceil((view.scroll + view.height - top()) / view.lane));
   for (let row = first; row < until; row++) drawLane(pen, row);
-  drawFound(pen);
   drawPart(pen);
   drawChosen(pen);
   pen.restore();
   drawHeads(pen);
-  source.nodes.forEach((node, row) => drawNode(pen, node, nodesTop() + row * BAND));
+  source.nodeLanes.forEach((node, row) => drawNode(pen, node, nodesTop() + row * BAND));
+  pen.fillStyle = colors.fail;
+  for (const mark of source.marks) pen.fillRect(x(mark.at) - 1, AXIS - 4, 2, view.height);
   pen.fillStyle = colors.found;
   if (view.cursor !== undefined) pen.fillRect(x(view.cursor) - 1, AXIS - 4, 2, view.height);
   pen.restore();
@@ -46,31 +47,23 @@ function draw() {
   drawScrollbar(pen);
   drawMap();
   Object.assign(figure.dataset, { drawn: counts.drawn, marks: counts.marks, pointsDrawn: counts.points });
+  figure.dataset.laneNames = lanes.slice(first, until).map(laneName).join(" ");
 }
 
-// Returns the tick interval: 1, 2 or 5 times a power of ten, for about eight ticks.
-function stepNs() {
-  const rough = (view.until - view.from) / Math.max(3, (view.width - LEFT) / 130);
-  const power = 10 ** Math.floor(Math.log10(rough));
-  return [1, 2, 5, 10].map((factor) => factor * power).find((step) => step >= rough);
-}
 function drawTicks(pen) {
-  const step = stepNs();
-  const digits = Math.min(9, Math.max(0, 9 - Math.floor(Math.log10(step))));
   pen.textAlign = "center";
-  // Ticks are counted, because adding a small step to a Unix time in nanoseconds loses precision.
-  const first = Math.ceil((view.from + source.base) / step) * step;
-  for (let tick = 0; first - source.base + tick * step <= view.until; tick++) {
-    const px = Math.round(x(first - source.base + tick * step)) + 0.5;
+  for (const tick of history.ticks(view.from, view.until, view.width - LEFT)) {
+    const px = Math.round(x(tick.at)) + 0.5;
     pen.fillStyle = colors.rule;
     pen.fillRect(px - 0.5, AXIS - 4, 1, view.height);
     pen.fillStyle = colors.dim;
-    pen.fillText(`${((first + tick * step) / 1e9).toFixed(digits)} s`, px, AXIS / 2);
+    const half = pen.measureText(tick.label).width / 2;
+    if (px - half >= LEFT && px + half <= view.width) pen.fillText(tick.label, px, AXIS / 2);
   }
   pen.textAlign = "left";
 }
 
-const bandUntil = (band) => (band.until < 0 ? length + marginNs() : band.until);
+const bandUntil = (band) => band.until ?? length + marginNs();
 function drawShades(pen) {
   for (const band of bands) {
     const [left, right] = [x(band.from), x(bandUntil(band))];
@@ -100,6 +93,7 @@ function head(pen, left, right, py, color, label) {
   pen.fillText(label, from + 5, py + BAND / 2);
   pen.restore();
 }
+const termName = ({ name, term }) => (term > 0 ? `${name} · term ${term}` : name);
 function drawHeads(pen) {
   pen.fillStyle = colors.card;
   pen.fillRect(LEFT, AXIS, view.width, top() - AXIS - 4);
@@ -110,13 +104,13 @@ function drawHeads(pen) {
   for (const lead of source.leaders) {
     const row = visibleKinds.length + groups.indexOf(lead.group);
     const color = colors[`v${(Number(lead.node.replace(/\D/g, "")) + 5) % 6}`];
-    head(pen, x(lead.from), x(bandUntil(lead)), AXIS + row * BAND, color, `${lead.name} · term ${lead.term}`);
+    head(pen, x(lead.from), x(bandUntil(lead)), AXIS + row * BAND, color, termName(lead));
   }
 }
 
 // A line means that the node is up, and a tick that it created, renamed, truncated or removed a file.
 function drawNode(pen, node, py) {
-  const place = (ns) => (ns === null ? view.width : x(ns - source.base));
+  const place = (ns) => (ns === null ? view.width : x(ns - history.base));
   pen.fillStyle = colors.dim;
   pen.fillRect(LEFT, py + BAND / 2 - 1, view.width, 1);
   const color = { leader: colors.ok, down: colors.fail, paused: colors.pause, disk: colors.fault };
@@ -142,7 +136,7 @@ function drawNames(pen, first, until) {
     const name = groups.length > 1 ? `leader g${group}` : "leader";
     pen.fillText(name, LEFT - 10, AXIS + (visibleKinds.length + row) * BAND + BAND / 2);
   });
-  source.nodes.forEach(({ name }, row) => {
+  source.nodeLanes.forEach(({ name }, row) => {
     // The replicas of a service differ at the end of their names.
     const label = name.length > 15 ? `${name.slice(0, 7)}…${name.slice(-7)}` : name;
     pen.fillText(label, LEFT - 10, nodesTop() + row * BAND + BAND / 2, LEFT - 12);
@@ -151,7 +145,7 @@ function drawNames(pen, first, until) {
     if (y(row) < top() - view.lane / 2) continue;
     pen.fillStyle = row < pinned.length ? colors.fg : colors.dim;
     pen.font = row < pinned.length ? `bold ${FONT}` : FONT;
-    pen.fillText(lanes[row].name, LEFT - 10, y(row) + view.lane / 2);
+    pen.fillText(laneName(lanes[row]), LEFT - 10, y(row) + view.lane / 2, LEFT - 18);
   }
   pen.font = FONT;
   pen.textAlign = "left";
@@ -176,7 +170,6 @@ function drawLane(pen, row) {
   }
   const { ops } = lanes[row];
   const pixel = (view.until - view.from) / (view.width - LEFT);
-  const key = view.focus ? partKey() : -1;
   const special = view.part < 0 || !view.focus ? [] : failing[view.part].ops;
   let painted = -1;
   // Start a little early: an operation invoked before the range may still be running.
@@ -192,8 +185,7 @@ function drawLane(pen, row) {
       continue;
     }
     place++;
-    if (isHidden(op)) continue;
-    const isFaint = key >= 0 && columns.key[op] !== key;
+    const isFaint = state.query === "" && !isRelated(op);
     drawOperation(pen, op, left, Math.max(right - left, 1.5), py, isFaint ? 0.25 : 1);
     painted = Math.max(left + 1.5, right);
   }
@@ -202,7 +194,7 @@ function drawOperation(pen, op, left, width, py, strength) {
   counts.drawn++;
   const state = columns.status[op];
   const color = state === OK ? colors.ok : state === FAILED ? colors.fail : colors.unknown;
-  const isWrite = text(columns.call, op) !== "read";
+  const isWrite = source.functions[columns.call[op]] !== "read";
   pen.fillStyle = color;
   pen.globalAlpha = strength * (state === FAILED ? 0.12 : isWrite ? 0.6 : 0.26);
   pen.fillRect(left, py + 5, width, view.lane - 11);
@@ -239,7 +231,7 @@ function drawOperation(pen, op, left, width, py, strength) {
     pen.clip();
     pen.globalAlpha = Math.min(1, strength + 0.15);
     pen.fillStyle = colors.fg;
-    const key = source.keys.length > 1 && partKey() !== columns.key[op] ? `${source.keys[columns.key[op]]} ` : "";
+    const key = source.keys.length > 1 && history.keysOf(op).length === 1 ? `${history.keyText(op)} ` : "";
     pen.fillText(`${key}${callText(op)} ${resultText(op)}`, from + 7, py + view.lane / 2);
     pen.restore();
   }
@@ -292,7 +284,7 @@ function drawLabel(pen, label, left, right, py, isShown, tint) {
 }
 // Draws real-time precedence as arrows.
 function drawOrder(pen, part) {
-  const isBefore = (one, other) => !isOpen(one) && !part.open.includes(columns.id[one]) && end[one] < at[other];
+  const isBefore = (one, other) => !isOpen(one) && !part.open.includes(id[one]) && end[one] < at[other];
   for (const one of part.ops) {
     for (const other of part.ops) {
       const isDirect = isBefore(one, other) && !part.ops.some((middle) => isBefore(one, middle) && isBefore(middle, other));
@@ -331,21 +323,9 @@ function drawGap(pen, label, fromX, untilX, py) {
   pen.fillStyle = colors.fg;
   pen.fillText(label, px + 5, py);
 }
-function drawFound(pen) {
-  if (view.found.length === 0) return;
-  pen.strokeStyle = colors.found;
-  pen.lineWidth = 2;
-  for (const op of view.found) {
-    if (end[op] < view.from || at[op] > view.until) continue;
-    const py = y(rowOf(op));
-    if (py < top() - view.lane || py > view.height) continue;
-    pen.strokeRect(x(at[op]) - 1, py + 2, Math.max(x(end[op]) - x(at[op]), 3) + 2, view.lane - 5);
-  }
-  pen.lineWidth = 1;
-}
 function drawChosen(pen) {
-  for (const [op, dash] of [[view.hovered, [2, 2]], [view.chosen, []]]) {
-    if (op < 0 || isHidden(op)) continue;
+  for (const [op, dash] of [[view.hovered, [2, 2]], [state.chosen, []]]) {
+    if (op < 0) continue;
     const py = y(rowOf(op));
     pen.strokeStyle = colors.fg;
     pen.setLineDash(dash);
@@ -360,7 +340,7 @@ function drawMap() {
   const wide = Math.ceil(view.width - LEFT);
   if (!density) {
     density = new Float64Array(wide);
-    for (let op = 0; op < total; op++) density[Math.min(wide - 1, Math.floor((at[op] / length) * wide))]++;
+    for (const op of state.selection.ops) density[Math.min(wide - 1, Math.floor((at[op] / length) * wide))]++;
   }
   // Scale to the 98th percentile, so that one burst does not flatten the rest.
   const most = Math.max(1, [...density].sort((one, other) => one - other)[Math.floor(wide * 0.98)] * 1.15);
@@ -383,6 +363,7 @@ function drawMap() {
   pen.globalAlpha = 1;
   pen.fillStyle = colors.fail;
   for (const part of failing) if (part.shows !== undefined) pen.fillRect(place(at[part.shows]) - 1, 0, 2.5, MAP);
+  for (const mark of source.marks) pen.fillRect(place(mark.at) - 1, 0, 2.5, MAP);
   const [left, right] = [Math.max(LEFT, place(view.from)), Math.min(view.width, place(view.until))];
   pen.fillStyle = colors.fg;
   pen.globalAlpha = 0.1;

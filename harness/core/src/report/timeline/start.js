@@ -1,44 +1,32 @@
 // Starts the timeline. Data attributes expose what was drawn to tests.
 
+// Shows what the address names, or else the first counterexample, or else the whole run.
+function start() {
+  const { zoom, chosen, selection } = state;
+  view.isStarting = true;
+  if (failing.length > 0) showPart(state.anomaly);
+  else whole();
+  const range = zoom ?? (selection.times && [Math.max(selection.times[0], 0), Math.min(selection.times[1], length)]);
+  if (range) setRange(...range);
+  else if (chosen >= 0) choose(chosen);
+  if (chosen >= 0 && rowOf(chosen) >= 0) scrollTo(rowOf(chosen) * view.lane - (view.height - top()) / 2);
+  if (range) announce(chosen >= 0 ? at[chosen] : view.from);
+  view.isStarting = false;
+  updatePanel();
+}
+
 figure.hidden = false;
 readColors();
 fit();
-if (failing.length > 0) {
-  showPart(0);
-} else {
-  document.querySelectorAll("[data-for=failing]").forEach((button) => (button.hidden = true));
-  whole();
-  updatePanel();
-}
+figure.querySelector("[data-for=failing]").hidden = failing.length === 0;
+start();
 draw();
-new ResizeObserver(() => {
-  fit();
-  redraw();
-}).observe(canvas.parentElement);
-matchMedia("(prefers-color-scheme: dark)").addEventListener("change", () => setTheme(document.documentElement.dataset.theme ?? ""));
+on(["address"], start);
+// A link to a moment leads to it.
+if (state.zoom || state.chosen >= 0) figure.scrollIntoView();
 
 Object.assign(figure.dataset, {
   lanes: clientLanes.length, operations: total, failing: failing.length, faults: bandKinds.length, leaders: groups.length,
-  points: columns.point.filter((point) => point >= 0).length, bands: bands.length, nodes: source.nodes.length,
+  points: columns.point.filter((point) => point >= 0).length, bands: bands.length, nodes: source.nodeLanes.length,
 });
-// With #measure in the URL, times the frames of a zoom out and back in.
-if (location.hash === "#measure") {
-  const took = [];
-  for (let frame = 0; frame < 120; frame++) {
-    const part = 10 ** (-4 * Math.abs(1 - frame / 60));
-    const middle = length * (0.1 + (0.8 * frame) / 120);
-    view.from = middle - (length * part) / 2;
-    view.until = middle + (length * part) / 2;
-    view.focus = false;
-    const begin = performance.now();
-    draw();
-    canvas.getContext("2d").getImageData(0, 0, 1, 1); // until it is painted
-    took.push(performance.now() - begin);
-  }
-  took.sort((one, other) => one - other);
-  Object.assign(figure.dataset, { frameMedianMs: took[60].toFixed(2), frameWorstMs: took[119].toFixed(2) });
-  if (failing.length > 0) showPart(0);
-  else whole();
-  draw();
-}
 figure.dataset.ready = "yes";

@@ -10,7 +10,7 @@ const LANE_MIN = 26;
 const LANE_MAX = 40;
 const HEIGHT_MAX = 620;
 const PINNED_MAX = 12;
-const SHORTEST = 200; // nanoseconds on the whole width
+const SHORTEST = Math.min(200, length / 10); // nanoseconds on the whole width
 
 const view = {
   from: 0,
@@ -21,23 +21,35 @@ const view = {
   height: 400,
   part: failing.length > 0 ? 0 : -1, // the current counterexample
   focus: failing.length > 0, // whether other keys are dimmed
-  onlyKey: false,
-  chosen: -1,
+  isStarting: true, // the range that it starts with is no news to the address or the logs
   hovered: -1,
-  found: [],
-  foundAt: -1,
+  band: undefined, // the fault, term or state of a node under the pointer
   cursor: undefined, // the time of the line that is chosen in the log pane
 };
 
 // Each operation of the current counterexample is pinned to a lane of its own, above the clients. That keeps
 // all of them in view, and their labels apart.
 let pinned = [];
+let clientLanes = filteredLanes();
 let lanes = clientLanes;
-const rowOf = (op) => (pinned.includes(op) ? pinned.indexOf(op) : pinned.length + columns.lane[op]);
+// An operation whose lane the filter hides has the row NaN, where nothing is drawn.
+function rowOf(op) {
+  if (pinned.includes(op)) return pinned.indexOf(op);
+  const place = clientLanes.findIndex(({ lane }) => lane === columns.lane[op]);
+  return place < 0 ? NaN : pinned.length + place;
+}
 function pin(ops) {
   pinned = ops;
-  lanes = [...ops.map((op) => ({ name: `#${columns.id[op]}`, ops: [op] })), ...clientLanes];
+  lanes = [...ops.map((op) => ({ name: `#${id[op]}`, ops: [op] })), ...clientLanes];
   fit();
+}
+// A client that replaces a crashed one takes over its lane, so a lane is named after those that are in view.
+function laneName({ name, ops }) {
+  if (name) return name;
+  const last = Math.max(0, firstAfter(ops, view.until) - 1);
+  const before = Math.max(0, firstAfter(ops, view.from) - 1);
+  const first = end[ops[before]] < view.from ? Math.min(before + 1, last) : before;
+  return [...new Set([first, last].map((place) => `c${columns.client[ops[place]]}`))].join("…");
 }
 
 // Only the kinds of fault that are in view get a row.
@@ -45,16 +57,16 @@ let visibleKinds = bandKinds;
 
 const marginNs = () => length * 0.02;
 const nodesTop = () => AXIS + (visibleKinds.length + groups.length) * BAND;
-const top = () => nodesTop() + source.nodes.length * BAND + 6;
+const top = () => nodesTop() + source.nodeLanes.length * BAND + 6;
 const scrollMax = () => Math.max(0, top() + lanes.length * view.lane + 8 - view.height);
 const x = (ns) => LEFT + ((ns - view.from) / (view.until - view.from)) * (view.width - LEFT);
 const timeAt = (px) => view.from + ((px - LEFT) / (view.width - LEFT)) * (view.until - view.from);
 const y = (lane) => top() + lane * view.lane - view.scroll;
 
-// Lets the log pane follow. It scrolls to `focus`, if that is given.
+// Lets the logs and the messages follow. They scroll to `focus`, if that is given.
 function announce(focus) {
-  const [from, until] = [view.from + source.base, view.until + source.base];
-  dispatchEvent(new CustomEvent("timeline-range", { detail: { from, until, focus: focus === undefined ? focus : focus + source.base } }));
+  const [from, until] = [view.from + history.base, view.until + history.base];
+  dispatchEvent(new CustomEvent("timeline-range", { detail: { from, until, focus: focus === undefined ? focus : focus + history.base } }));
 }
 
 function setRange(from, until, movesLogs = true) {
@@ -67,7 +79,9 @@ function setRange(from, until, movesLogs = true) {
   const visible = new Set(bands.filter((band) => band.from <= view.until && bandUntil(band) >= low).map((band) => band.kind));
   // While dragging, the lanes must not move under the pointer.
   if (!drag) visibleKinds = bandKinds.filter((kind) => visible.has(kind));
-  announce(movesLogs && Math.abs(low - before) >= 1 ? low : undefined);
+  announce(movesLogs && !view.isStarting && Math.abs(low - before) >= 1 ? low : undefined);
+  if (!view.isStarting) state.zoom = [view.from, view.until];
+  emit("view");
   redraw();
 }
 const whole = () => setRange(-marginNs(), length + marginNs());
@@ -89,20 +103,22 @@ function zoomToOperations(ops) {
   if (ops.length === 0) return;
   const from = Math.min(...ops.map((op) => at[op]));
   const until = Math.max(...ops.map((op) => end[op]));
-  const wide = Math.max(until - from, 1000);
+  const wide = Math.max(until - from, source.isLogical ? 1 : 1000);
   setRange(from - wide * 0.1, until + wide * 0.7);
 }
 function showPart(place) {
   if (failing.length === 0) return;
   view.part = (place + failing.length) % failing.length;
   view.focus = true;
-  view.chosen = -1;
+  state.anomaly = view.part;
+  if (!view.isStarting) setChosen(-1);
   const { ops, shows } = failing[view.part];
   pin(ops.filter((op, place) => op === shows || place >= ops.length - PINNED_MAX));
   zoomToOperations(pinned);
   scrollTo(0);
-  figure.dataset.highlighted = ops.map((op) => columns.id[op]).join(" ");
-  figure.dataset.culprit = columns.id[shows];
+  if (!view.isStarting && shows !== undefined) announce(at[shows]);
+  figure.dataset.highlighted = ops.map((op) => id[op]).join(" ");
+  figure.dataset.culprit = id[shows];
   updatePanel();
 }
 
@@ -121,8 +137,8 @@ function fit() {
   const ratio = window.devicePixelRatio || 1;
   view.width = Math.max(360, canvas.parentElement.clientWidth);
   const space = Math.min(Math.max(260, Math.round(window.innerHeight * 0.66)), HEIGHT_MAX);
-  const header = AXIS + (bandKinds.length + groups.length + source.nodes.length) * BAND + 14;
-  view.lane = Math.min(LANE_MAX, Math.max(LANE_MIN, Math.floor((space - header) / lanes.length)));
+  const header = AXIS + (bandKinds.length + groups.length + source.nodeLanes.length) * BAND + 14;
+  view.lane = Math.min(LANE_MAX, Math.max(LANE_MIN, Math.floor((space - header) / Math.max(1, lanes.length))));
   view.height = Math.min(header + lanes.length * view.lane, Math.max(space, header + 6 * view.lane));
   panel.style.maxHeight = `${Math.max(view.height, space) + MAP}px`;
   for (const [element, height] of [[canvas, view.height], [map, MAP]]) {
@@ -146,7 +162,7 @@ function operationAt(px, py) {
     const op = ops[place];
     if (x(at[op]) > px + nearest) break;
     const gap = Math.max(x(at[op]) - px, px - Math.max(x(end[op]), x(at[op]) + 3), 0);
-    if (gap <= nearest && !isHidden(op)) [best, nearest] = [op, gap];
+    if (gap <= nearest) [best, nearest] = [op, gap];
   }
   return best;
 }
@@ -161,5 +177,20 @@ function firstAfter(ops, ns) {
   }
   return low;
 }
-const partKey = () => (view.part < 0 ? -1 : failing[view.part].key);
-const isHidden = (op) => view.onlyKey && columns.key[op] !== (view.part >= 0 ? partKey() : columns.key[view.chosen]);
+// Whether an operation is on a key of the current counterexample. Without keys, all are.
+function isRelated(op) {
+  const keys = view.part >= 0 && view.focus ? failing[view.part].keys : new Set();
+  return keys.size === 0 || history.keysOf(op).some((key) => keys.has(key));
+}
+
+// Returns the band, the term or the state of a node at a point of the canvas.
+function bandAt(px, py) {
+  const row = Math.floor((py - AXIS) / BAND);
+  const lane = source.nodeLanes[row - visibleKinds.length - groups.length];
+  const spans = (lane?.spans ?? []).map(({ label, from, until }) => {
+    return { name: `${lane.name}: ${label}`, from: from - history.base, until: until === null ? null : until - history.base };
+  });
+  const terms = source.leaders.filter((lead) => lead.group === groups[row - visibleKinds.length]);
+  const all = [...bands.filter((band) => band.kind === visibleKinds[row]), ...terms, ...spans];
+  return px < LEFT ? undefined : all.findLast((band) => x(band.from) - 2 <= px && x(bandUntil(band)) + 2 >= px);
+}

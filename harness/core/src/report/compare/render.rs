@@ -1,0 +1,163 @@
+//! A comparison as tables, for the terminal and for a page.
+
+use std::cmp::Reverse;
+use std::fmt::Write;
+
+use ordeal_history::display::{moment, printable};
+
+use super::{Comparison, Latency, Template};
+use crate::report::escape::head;
+use crate::report::markup::{self, cell};
+use crate::report::page::{END, Heading};
+
+const SIDES: [&str; 2] = ["A", "B"];
+/// The rows of a table, in the terminal and on a page.
+const TEXT_ROWS_MAX: usize = 8;
+const PAGE_ROWS_MAX: usize = 100;
+/// The width of the last column in the terminal, and of the others.
+const TEXT_CHARS: usize = 140;
+const CELL_CHARS: usize = 40;
+
+struct Section {
+    title: String,
+    header: [&'static str; 3],
+    rows: Vec<[String; 3]>,
+    /// Whether it has every row in the terminal too.
+    is_whole: bool,
+}
+
+impl Comparison {
+    #[must_use]
+    pub fn text(&self) -> String {
+        let mut text = String::new();
+        for (side, (run, outcome)) in SIDES.iter().zip(self.runs.iter().zip(&self.outcomes)) {
+            let headline = outcome.to_string();
+            let headline = head(headline.lines().next().unwrap_or_default(), 2 * TEXT_CHARS);
+            let _ = writeln!(text, "{side}  {}\n   {}", printable(run), printable(&headline));
+        }
+        for Section { title, header, rows, is_whole } in self.sections() {
+            let count = if is_whole { rows.len() } else { rows.len().min(TEXT_ROWS_MAX) };
+            let shorten = |[one, other, last]: &[String; 3]| {
+                let cells = [head(one, CELL_CHARS), head(other, CELL_CHARS), head(last, TEXT_CHARS)];
+                cells.map(|cell| printable(&cell))
+            };
+            let table = std::iter::once(header.map(str::to_owned)).chain(rows[..count].iter().map(shorten));
+            let _ = writeln!(text, "\n{title}{}", if rows.is_empty() { ": none" } else { "" });
+            for line in ordeal_client::internal::align(&Vec::from_iter(table), 0..0).lines() {
+                let _ = writeln!(text, "  {line}");
+            }
+            if count < rows.len() {
+                let _ = writeln!(text, "  … and {} more", rows.len() - count);
+            }
+        }
+        for warning in &self.warnings {
+            let _ = writeln!(text, "\nwarning: {}", printable(warning));
+        }
+        text
+    }
+
+    /// Returns a page on which the runs have these names and addresses.
+    #[must_use]
+    pub fn html(&self, links: &[(String, String); 2]) -> String {
+        let sentence = format!("A: {}. B: {}.", self.outcomes[0].title, self.outcomes[1].title);
+        let mut page = Heading::plain("Two runs compared").begin("ordeal", &sentence);
+        for (side, ((name, address), outcome)) in SIDES.iter().zip(links.iter().zip(&self.outcomes)) {
+            let _ = writeln!(
+                page,
+                "<p><b>{side}</b> <a href=\"{}\">{}</a><br>{}</p>",
+                crate::report::escape::Escaped(address),
+                cell(name),
+                markup::sentence(&outcome.to_string())
+            );
+        }
+        markup::list(&mut page, "Warnings", &self.warnings);
+        page.push_str("<div class=\"pairs\">");
+        for Section { title, header, rows, .. } in self.sections() {
+            let _ = writeln!(page, "<h2>{}</h2>", cell(&title));
+            if rows.is_empty() {
+                markup::note(&mut page, "None.");
+                continue;
+            }
+            markup::table(&mut page, header, rows.iter().take(PAGE_ROWS_MAX).cloned());
+            markup::omitted(&mut page, rows.len(), PAGE_ROWS_MAX);
+        }
+        page + "</div>" + END
+    }
+
+    fn sections(&self) -> Vec<Section> {
+        let section = |title: &str, last, is_whole, rows: Vec<[String; 3]>| Section {
+            title: title.to_owned(),
+            header: [SIDES[0], SIDES[1], last],
+            rows,
+            is_whole,
+        };
+        let settings = self.settings.iter().map(|(name, values)| {
+            row(values.clone().map(|value| value.unwrap_or_else(|| "-".to_owned())), name)
+        });
+        let operations = [
+            ("completed operations", self.operations.map(|it| it.completed)),
+            ("failed operations", self.operations.map(|it| it.failed)),
+            ("unknown operations", self.operations.map(|it| it.unknown)),
+        ];
+        let operations = operations.map(|(name, counts)| row(counts.map(|count| count.to_string()), name));
+        let faults = self
+            .faults
+            .iter()
+            .map(|(kind, counts)| row(counts.map(|count| count.to_string()), &format!("{kind} faults")));
+        let mut sections = vec![
+            section("Settings that differ", "setting", true, settings.collect()),
+            section("Counts", "", true, operations.into_iter().chain(faults).collect()),
+        ];
+        if !self.latency.is_empty() || !self.errors.is_empty() {
+            let latency = self.latency.iter().map(|(function, sides)| row(sides.map(quantiles), function));
+            sections.push(section(
+                "Errors, as a share of all operations",
+                "reason",
+                false,
+                self.error_rows(),
+            ));
+            sections.push(section("Latency of successes, p50 and p99", "function", false, latency.collect()));
+        }
+        for (side, templates) in SIDES.iter().zip(&self.templates) {
+            sections.push(Section {
+                title: format!("Log lines that only {side} has"),
+                header: ["lines", "first", "template, with # for numbers"],
+                rows: templates.iter().map(template_row).collect(),
+                is_whole: false,
+            });
+        }
+        sections
+    }
+
+    /// Returns the reasons that only one run has, and then the most frequent.
+    fn error_rows(&self) -> Vec<[String; 3]> {
+        let mut errors = Vec::from_iter(&self.errors);
+        errors.sort_by_key(|(_, [one, other])| (one.min(other) > &0, Reverse(one + other)));
+        let share = |side: usize, count: usize| {
+            let all = self.operations[side];
+            let all = (all.completed + all.failed + all.unknown).max(count);
+            if count == 0 {
+                "0".to_owned()
+            } else {
+                format!("{count} ({:.1}%)", 100.0 * count as f64 / all as f64)
+            }
+        };
+        errors
+            .iter()
+            .map(|(reason, counts)| row([0, 1].map(|side| share(side, counts[side])), reason))
+            .collect()
+    }
+}
+
+fn row([one, other]: [String; 2], name: &str) -> [String; 3] {
+    [one, other, name.to_owned()]
+}
+
+fn quantiles(latency: Option<Latency>) -> String {
+    latency.map_or_else(|| "-".to_owned(), |it| format!("{:.1} ms, {:.1} ms", it.p50_ms, it.p99_ms))
+}
+
+fn template_row(Template { template, count, first }: &Template) -> [String; 3] {
+    let time = first.at_ns.map(|at_ns| format!(" at {}", moment(at_ns))).unwrap_or_default();
+    [count.to_string(), format!("{}{time}", first.node.as_deref().unwrap_or_default()), template.clone()]
+}

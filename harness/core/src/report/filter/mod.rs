@@ -1,0 +1,169 @@
+//! Selects operations, as in `f:cas outcome:fail node:n2` (docs/inspecting.md).
+//!
+//! An operation must match every term, and a term matches if one of its conditions does. `script/filter.js` does the same
+//! on the page, and a test compares the two on random filters.
+
+mod parse;
+#[cfg(test)]
+mod tests;
+
+use std::collections::HashSet;
+use std::ops::RangeInclusive;
+
+use ordeal_history::display::Status;
+
+use super::bands::Band;
+use super::entry::Entry;
+use super::table::{Context, Table, TableRow};
+
+/// A parsed filter. The default one matches every operation.
+#[derive(Debug, Clone, Default)]
+pub struct Filter {
+    terms: Vec<Term>,
+    /// Whether a time has no unit.
+    has_plain_times: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
+#[error("{0}")]
+pub struct FilterError(String);
+
+/// The result of a filter.
+pub struct Selection {
+    pub ids: HashSet<u64>,
+    /// If the filter searches values, the number of operations with one that was too long to be searched whole.
+    pub shortened: usize,
+    /// The functions and the nodes that occur, for a user whose filter matched nothing.
+    pub functions: Vec<String>,
+    pub nodes: Vec<String>,
+}
+
+#[derive(Debug, Clone)]
+struct Term {
+    is_negated: bool,
+    conditions: Vec<Condition>,
+}
+
+/// The texts of `Text`, `Error` and `Fault` are in lower case, and match any part.
+#[derive(Debug, Clone)]
+enum Condition {
+    /// A word without a field, whose meaning depends on the history.
+    Word(String),
+    Text(String),
+    Function(String),
+    Outcome(Status),
+    Node(String),
+    Key(String),
+    Error(String),
+    Reason(String),
+    Fault(String),
+    Client(RangeInclusive<i128>),
+    Id(RangeInclusive<i128>),
+    Index(RangeInclusive<i128>),
+    Time(RangeInclusive<i128>),
+    Latency(RangeInclusive<i128>),
+}
+
+type Test<'a> = Box<dyn Fn(&TableRow) -> bool + 'a>;
+
+impl Filter {
+    /// Applies the filter to a history.
+    pub fn select(&self, entries: &[&dyn Entry], context: &Context) -> Result<Selection, FilterError> {
+        let table = Table::new(entries, entries, &context.names);
+        if self.has_plain_times && !table.is_logical {
+            return Err(FilterError("a time needs its unit, as in 10s or 500ms".to_owned()));
+        }
+        let mut rows = Vec::from_iter(&table.rows);
+        let mut searches_values = false;
+        for term in &self.terms {
+            let conditions =
+                Vec::from_iter(term.conditions.iter().map(|condition| condition.resolve(&table)));
+            searches_values |= conditions.iter().any(|condition| matches!(condition, Condition::Text(_)));
+            let tests =
+                Vec::from_iter(conditions.into_iter().map(|condition| condition.test(&table, context)));
+            rows.retain(|row| tests.iter().any(|test| test(row)) != term.is_negated);
+        }
+        let is_shortened = |row: &&TableRow| {
+            searches_values
+                && [row.argument, row.result].iter().any(|&text| table.texts.all[text].contains('…'))
+        };
+        Ok(Selection {
+            ids: rows.iter().map(|row| row.id).collect(),
+            shortened: table.rows.iter().filter(is_shortened).count(),
+            functions: table.functions.all.clone(),
+            nodes: table.nodes.iter().map(|node| node.label.clone()).filter(|it| !it.is_empty()).collect(),
+        })
+    }
+}
+
+impl Condition {
+    /// Replaces a word by the first thing in the history that it names, or else by a search for it.
+    fn resolve(&self, table: &Table) -> Condition {
+        let Condition::Word(word) = self else { return self.clone() };
+        let number = |prefix| word.strip_prefix(prefix).and_then(parse::integer);
+        let is_client = |client: &i128| table.rows.iter().any(|row| i128::from(row.client) == *client);
+        if let Some(id) = number('#') {
+            Condition::Id(id..=id)
+        } else if let Some(status) = parse::outcome(word) {
+            Condition::Outcome(status)
+        } else if table.functions.find(word).is_some() {
+            Condition::Function(word.clone())
+        } else if table.nodes.iter().any(|node| node.names.contains(word)) {
+            Condition::Node(word.clone())
+        } else if table.keys.find(word).is_some() {
+            Condition::Key(word.clone())
+        } else if let Some(client) = number('c').filter(is_client) {
+            Condition::Client(client..=client)
+        } else {
+            Condition::Text(word.to_lowercase())
+        }
+    }
+
+    fn test<'a>(self, table: &'a Table, context: &'a Context) -> Test<'a> {
+        let containing = |part: &str| {
+            Vec::from_iter(table.texts.all.iter().map(|text| text.to_lowercase().contains(part)))
+        };
+        match self {
+            Condition::Word(part) | Condition::Text(part) => {
+                let found = containing(&part);
+                Box::new(move |row| found[row.argument] || found[row.result] || found[row.error])
+            }
+            Condition::Error(part) => {
+                let found = containing(&part);
+                Box::new(move |row| row.reason.is_some() && found[row.error])
+            }
+            Condition::Reason(text) => {
+                let reason = table.reasons.find(&text);
+                Box::new(move |row| reason.is_some() && row.reason == reason)
+            }
+            Condition::Function(name) => {
+                let function = table.functions.find(&name);
+                Box::new(move |row| Some(row.function) == function)
+            }
+            Condition::Outcome(status) => Box::new(move |row| row.status == status),
+            Condition::Node(name) => Box::new(move |row| table.nodes[row.node].names.contains(&name)),
+            Condition::Key(name) => {
+                let key = table.keys.find(&name);
+                Box::new(move |row| table.accesses[row.accesses.clone()].iter().any(|it| Some(it.key) == key))
+            }
+            Condition::Fault(part) => {
+                let is_named = |band: &&Band| band.is_fault && band.searched().contains(&part);
+                let faults = Vec::from_iter(context.bands.iter().filter(is_named));
+                Box::new(move |row| faults.iter().any(|band| band.overlaps(row.invoked_ns, row.returned_ns)))
+            }
+            Condition::Client(range) => Box::new(move |row| range.contains(&row.client.into())),
+            Condition::Id(range) => Box::new(move |row| range.contains(&row.id.into())),
+            Condition::Index(range) => Box::new(move |row| {
+                let origin = context.origins.by_id.get(&row.id).copied().unwrap_or_default();
+                origin.invoked.iter().chain(&origin.completed).any(|&number| range.contains(&number.into()))
+            }),
+            Condition::Time(range) => Box::new(move |row| {
+                i128::from(row.invoked_ns) <= *range.end()
+                    && row.returned_ns.is_none_or(|ns| i128::from(ns) >= *range.start())
+            }),
+            Condition::Latency(range) => Box::new(move |row| {
+                row.returned_ns.is_some_and(|ns| range.contains(&ns.saturating_sub(row.invoked_ns).into()))
+            }),
+        }
+    }
+}

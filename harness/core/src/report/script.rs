@@ -1,0 +1,55 @@
+//! Joins the JavaScript modules in `script/` into the one script of a page, so that no build step is needed.
+//!
+//! Each module becomes a function that returns its exports. That supports only the forms that the modules use:
+//! `import { a, b } from "./name.js";` on one line, and `export` before a declaration. A module must follow those that it
+//! imports.
+
+use std::fmt::Write;
+
+/// A module's file name and its text.
+pub(super) type Module = (&'static str, &'static str);
+
+macro_rules! modules {
+    ($($name:literal),*) => { &[$(($name, include_str!(concat!("script/", $name)))),*] };
+}
+
+/// What every view needs.
+const COMMON: &[Module] =
+    modules!["dom.js", "history.js", "filter-syntax.js", "filter.js", "state.js", "address.js"];
+/// The views of the operations that also work while a run is in progress.
+pub(super) const VIEWS: &[Module] =
+    modules!["filter-bar.js", "chart.js", "series.js", "plots.js", "errors.js", "values.js", "table.js"];
+pub(super) const MESSAGES: &[Module] = modules!["messages.js"];
+pub(super) const LIVE: &[Module] = modules!["live.js"];
+/// Its files share one scope.
+pub(super) const TIMELINE: &[Module] = &[(
+    "timeline",
+    concat!(
+        include_str!("timeline/data.js"),
+        include_str!("timeline/view.js"),
+        include_str!("timeline/draw.js"),
+        include_str!("timeline/control.js"),
+        include_str!("timeline/start.js"),
+    ),
+)];
+
+/// Returns a script that runs the modules in order, and defines no globals.
+pub(super) fn bundle(groups: &[&[Module]]) -> String {
+    let mut script = "(() => {\n'use strict';\nconst modules = {};\n".to_owned();
+    for (name, text) in COMMON.iter().chain(groups.iter().copied().flatten()) {
+        let _ = writeln!(script, "modules[\"./{name}\"] = (() => {{");
+        let mut exports = Vec::new();
+        for line in text.lines() {
+            if let Some((names, path)) = line.strip_prefix("import ").and_then(|it| it.split_once(" from ")) {
+                let _ = writeln!(script, "const {names} = modules[{}];", path.trim_end_matches(';'));
+            } else if let Some(declaration) = line.strip_prefix("export ") {
+                exports.extend(declaration.split([' ', '(']).nth(1));
+                let _ = writeln!(script, "{declaration}");
+            } else {
+                let _ = writeln!(script, "{line}");
+            }
+        }
+        let _ = writeln!(script, "return {{ {} }};\n}})();", exports.join(", "));
+    }
+    script + "})();\n"
+}

@@ -1,0 +1,68 @@
+// The box in which the filter is typed, with its count, its help, and buttons that lead to the views.
+
+import { button, byId, element, grouped, inputById, shortened } from "./dom.js";
+import { quoted } from "./filter-syntax.js";
+import { on, setFilter, state, toggleTerm } from "./state.js";
+
+const EXAMPLES_MAX = 6;
+
+const box = inputById("filter");
+const status = byId("filter-status");
+const help = byId("filter-help");
+
+function showStatus() {
+  const { history, selection, problem } = state;
+  const { texts, count } = history.data;
+  if (!problem && box.value !== state.query) box.value = state.query;
+  let text = selection.terms.length > 0 ? `${grouped(selection.ops.length)} of ` : "";
+  text += `${grouped(history.total)} operations${history.isSample ? `, a sample of ${grouped(count)}` : ""}`;
+  if (selection.searchesValues && texts.some((each) => each.includes("…"))) text += "; long values are searched as shown";
+  status.textContent = problem || text;
+  status.className = problem ? "problem" : "dim";
+  box.setAttribute("aria-invalid", String(problem !== ""));
+}
+
+/** Lists each field with values from this history. */
+function showExamples() {
+  const { data, ops, id, total, length } = state.history;
+  const middle = Math.floor(total / 2);
+  const slow = state.history.span(ops.took[state.history.byLatency()[Math.floor(total * 0.9)]] ?? 0);
+  /** @type {[string, string[]][]} */
+  const fields = [
+    ["f", data.functions.map(quoted)],
+    ["outcome", ["ok", "fail", "unknown"]],
+    ["node", data.nodes.filter((node) => node.label !== "").map((node) => quoted(node.label)).sort()],
+    ["key", data.keys.slice(0, 2).filter(Boolean).map(quoted)],
+    ["client", [`c${ops.client[0] ?? 0}`]],
+    ["time", [state.history.interval(length / 4, length / 2)]],
+    ["latency", [`>${slow.replace(/-| steps?| /g, "")}`]],
+    ["fault", ["any", ...new Set(state.history.faults.map((band) => quoted(band.kind)))]],
+    ["error", ["time"]],
+    ["reason", data.reasons.slice(0, 1).map(quoted)],
+    ["value", [quoted(data.texts[data.accesses.value[0]] || "text")]],
+    ["id", [`${id[middle] ?? 0}..${(id[middle] ?? 0) + 20}`]],
+    ["index", ops.invocation.slice(middle, middle + 1).filter((number) => number >= 0).map(String)],
+  ];
+  const buttons = fields.flatMap(([field, values]) =>
+    values.slice(0, EXAMPLES_MAX).map((value) => button(shortened(`${field}:${value}`, 40), () => toggleTerm(field, value))),
+  );
+  byId("filter-examples").replaceChildren(...buttons);
+}
+
+function showJumps() {
+  const sections = [...document.querySelectorAll("#explorer [data-jump]:not([hidden])")];
+  const jumps = sections.map((section) => button(section.getAttribute("data-jump") ?? "", () => section.scrollIntoView(), "link"));
+  byId("jumps").replaceChildren(element("span", "dim", "go to"), ...jumps);
+}
+
+box.addEventListener("input", () => setFilter(box.value));
+byId("filter-help-button").addEventListener("click", () => {
+  help.hidden = !help.hidden;
+  byId("filter-help-button").setAttribute("aria-expanded", String(!help.hidden));
+  showExamples();
+});
+on(["filter"], showStatus);
+// The other views show their sections later in this script.
+queueMicrotask(showJumps);
+byId("filter-bar").hidden = false;
+showStatus();

@@ -1,0 +1,224 @@
+// The history that the page embeds. An operation is an index into its columns, in the order of invocation.
+// Times are nanoseconds since the first invocation, which keeps them exact even if the file has Unix times.
+
+/**
+ * One entry for each operation. -1 means none.
+ * @typedef {object} Columns
+ * @property {number[]} id The difference to the one before.
+ * @property {number[]} at The same for the time of the invocation.
+ * @property {number[]} took
+ * @property {number[]} point The linearization point, counted from the invocation.
+ * @property {number[]} lane
+ * @property {number[]} client
+ * @property {number[]} call An index into `functions`.
+ * @property {number[]} argument This and the next two are indices into `texts`.
+ * @property {number[]} result
+ * @property {number[]} error
+ * @property {number[]} reason
+ * @property {number[]} node
+ * @property {number[]} status
+ * @property {number[]} accesses How many of the accesses are its own.
+ * @property {number[]} weight How many operations it stands for. Empty unless the page has only a sample.
+ * @property {number[]} invocation This and the next are its place in an imported file. Empty for other histories.
+ * @property {number[]} completion
+ */
+/** @typedef {{ key: number[], kind: number[], value: number[], size: number[] }} Accesses */
+/** @typedef {{ index: number, kind: string, name: string, color: string, isFault: boolean, from: number, until: number | null }} Band */
+/**
+ * @typedef {object} Data
+ * @property {string} base The time of the first invocation.
+ * @property {number} count The number of operations before sampling.
+ * @property {boolean} isLogical Whether times count steps.
+ * @property {string} originUnit
+ * @property {Columns} ops
+ * @property {Accesses} accesses
+ * @property {string[]} functions
+ * @property {string[]} keys
+ * @property {string[]} texts
+ * @property {string[]} reasons
+ * @property {{ label: string, names: string[] }[]} nodes
+ * @property {Record<number, [string, string]>} cited Longer texts for the operations of counterexamples, by id.
+ * @property {Band[]} bands
+ * @property {{ at: number, text: string }[]} marks Crashes, and other failures outside the history.
+ * @property {{ title: string, operations: number[] }[]} failing Each with the ids of its operations, the culprit first.
+ */
+
+/** The values of the column `status`. */
+export const OUTCOMES = ["ok", "failed", "unknown"];
+/** The names of their colours. */
+export const OUTCOME_COLORS = ["ok", "fail", "unknown"];
+
+export class History {
+  /** @param {Data} data */
+  constructor(data) {
+    const { ops } = data;
+    this.data = data;
+    this.ops = ops;
+    this.total = ops.at.length;
+    this.base = Number(data.base);
+    this.id = new Float64Array(this.total);
+    this.at = new Float64Array(this.total);
+    /** The time of the completion, or else of the invocation. */
+    this.end = new Float64Array(this.total);
+    this.firstAccess = new Uint32Array(this.total + 1);
+    this.length = 1;
+    for (let op = 0; op < this.total; op++) {
+      this.id[op] = (op > 0 ? this.id[op - 1] : 0) + ops.id[op];
+      this.at[op] = (op > 0 ? this.at[op - 1] : 0) + ops.at[op];
+      this.end[op] = this.at[op] + Math.max(0, ops.took[op]);
+      this.firstAccess[op + 1] = this.firstAccess[op] + ops.accesses[op];
+      this.length = Math.max(this.length, this.end[op]);
+    }
+    for (const band of data.bands) this.length = Math.max(this.length, band.until ?? band.from);
+    for (const mark of data.marks) this.length = Math.max(this.length, mark.at);
+    this.faults = data.bands.filter((band) => band.isFault);
+    this.isSample = ops.weight.length > 0;
+    /** The culprit of each counterexample. */
+    this.culprits = data.failing.map((part) => this.id.indexOf(part.operations[0]));
+    /** @type {Map<string, Int32Array>} */
+    this.orders = new Map();
+  }
+
+  /**
+   * Returns all operations sorted by a number. The result is kept under `name`.
+   * @param {string} name
+   * @param {(op: number) => number} number
+   */
+  sorted(name, number) {
+    let order = this.orders.get(name);
+    if (!order) {
+      const numbers = this.at.map((_, op) => number(op));
+      order = new Int32Array(this.total).map((_, op) => op);
+      order.sort((one, other) => numbers[one] - numbers[other] || one - other);
+      this.orders.set(name, order);
+    }
+    return order;
+  }
+
+  /** Those that never completed come last. */
+  byLatency() {
+    return this.sorted("latency", (op) => (this.ops.took[op] < 0 ? Number.MAX_VALUE : this.ops.took[op]));
+  }
+
+  /** @param {number} op */
+  weight(op) {
+    return this.isSample ? this.ops.weight[op] : 1;
+  }
+
+  /**
+   * Returns indices into `keys`.
+   * @param {number} op
+   */
+  keysOf(op) {
+    const keys = this.data.accesses.key.slice(this.firstAccess[op], this.firstAccess[op + 1]);
+    return [...new Set(keys)].filter((key) => this.data.keys[key] !== "");
+  }
+
+  /** @param {number} op */
+  keyText(op) {
+    return this.keysOf(op).map((key) => this.data.keys[key]).join(", ");
+  }
+
+  /** @param {number} op */
+  argument(op) {
+    return this.data.cited[this.id[op]]?.[0] ?? this.data.texts[this.ops.argument[op]];
+  }
+
+  /** @param {number} op */
+  call(op) {
+    return `${this.data.functions[this.ops.call[op]]} ${this.argument(op)}`.trim();
+  }
+
+  /** @param {number} op */
+  result(op) {
+    return this.data.cited[this.id[op]]?.[1] ?? this.data.texts[this.ops.result[op]];
+  }
+
+  /** @param {number} op */
+  node(op) {
+    return this.data.nodes[this.ops.node[op]].label;
+  }
+
+  /**
+   * Says where an imported file has it, as in `:index 700→701`.
+   * @param {number} op
+   */
+  origin(op) {
+    const numbers = [...new Set([this.ops.invocation[op], this.ops.completion[op]])].filter((number) => number >= 0);
+    return numbers.length > 0 ? `${this.data.originUnit} ${numbers.join("→")}` : "";
+  }
+
+  /** @param {number} op */
+  faultsOf(op) {
+    return this.faultsDuring(this.at[op], this.ops.took[op] < 0 ? Infinity : this.end[op]);
+  }
+
+  /**
+   * @param {number} from
+   * @param {number} until
+   */
+  faultsDuring(from, until) {
+    return this.faults.filter((band) => band.from <= until && (band.until ?? Infinity) >= from).map((band) => band.name);
+  }
+
+  /**
+   * Formats a duration. Like times, it is truncated and not rounded, to match the headline.
+   * @param {number} ns
+   */
+  span(ns) {
+    if (this.data.isLogical) return `${Math.floor(ns)} ${Math.floor(ns) === 1 ? "step" : "steps"}`;
+    if (ns < 1e3) return `${Math.floor(ns)} ns`;
+    if (ns < 1e6) return `${Math.floor(ns / 1e3)} µs`;
+    if (ns < 1e9) return `${Math.floor(ns / 1e5) / 10} ms`;
+    return `${Math.floor(ns / 1e6) / 1e3} s`;
+  }
+
+  /**
+   * Formats a time as the history has it.
+   * @param {number} ns
+   */
+  moment(ns, digits = 3) {
+    const exact = BigInt(this.data.base) + BigInt(Math.floor(ns));
+    if (exact < 0n) return "";
+    if (this.data.isLogical) return String(exact);
+    const fraction = String(exact % 1_000_000_000n).padStart(9, "0").slice(0, digits);
+    return `${exact / 1_000_000_000n}${digits > 0 ? "." : ""}${fraction} s`;
+  }
+
+  /**
+   * Formats an interval as a filter has it, with no more digits than it needs.
+   * @param {number} from
+   * @param {number} until
+   */
+  interval(from, until) {
+    const digits = Math.min(9, Math.max(0, 12 - Math.floor(Math.log10(until - from))));
+    const unit = this.data.isLogical ? 1 : 10 ** (9 - digits);
+    return `${this.moment(from, digits)}..${this.moment(until + unit - 1, digits)}`.replaceAll(" ", "");
+  }
+
+  /**
+   * Returns the round times of an axis, with their labels.
+   * @param {number} from
+   * @param {number} until
+   * @param {number} pixels
+   */
+  ticks(from, until, pixels) {
+    const step = Math.max(1, roundUp((until - from) / Math.max(2, pixels / (this.base > 1e15 ? 200 : 120))));
+    const digits = Math.min(9, Math.max(0, 9 - Math.floor(Math.log10(step))));
+    const offset = Number(BigInt(this.data.base) % BigInt(step));
+    const ticks = [];
+    for (let at = Math.ceil((from + offset) / step) * step - offset; at <= until; at += step) {
+      ticks.push({ at, label: this.moment(at, digits) });
+    }
+    return ticks;
+  }
+}
+
+/**
+ * Rounds up to 1, 2 or 5 times a power of ten.
+ * @param {number} number
+ */
+export function roundUp(number) {
+  const power = 10 ** Math.floor(Math.log10(number));
+  return ([1, 2, 5].find((factor) => factor * power >= number) ?? 10) * power;
+}

@@ -1,0 +1,49 @@
+// Follows a run in progress: asks the server for its latest state, and loads the report once it has ended.
+
+import { byId, element, embedded, grouped } from "./dom.js";
+import { setHistory, state } from "./state.js";
+
+/** @import { Data } from "./history.js" */
+/** @typedef {{ isRunning: boolean, phase: string, faults: string[], log: string[] }} Progress */
+
+const PAUSE_MIN_MS = 1_000;
+/** The server shares the machine with the run, so the pause is this many times longer than an update. */
+const PAUSE_FACTOR = 10;
+
+/** @param {Progress} progress */
+function show({ isRunning, phase, faults, log }) {
+  const { history } = state;
+  const counts = [0, 0, 0];
+  history.ops.status.forEach((status, op) => (counts[status] += history.weight(op)));
+  const numbers = [
+    [phase || "start", isRunning ? "phase" : "last phase"],
+    [history.total > 0 ? history.moment(history.length, 1) : "-", "recorded"],
+    ...["completed", "failed", "unknown or open"].map((label, status) => [grouped(counts[status]), label]),
+    [grouped(history.faults.length), "faults"],
+  ];
+  byId("live-numbers").replaceChildren(...numbers.map(([value, label]) => element("div", "", element("b", "", value), label)));
+  byId("live-faults").textContent = faults.length > 0 ? `Active: ${faults.join("; ")}` : "No fault is active.";
+  const pane = byId("live-log");
+  // A reader who has scrolled back keeps those lines.
+  if (pane.scrollTop + pane.clientHeight < pane.scrollHeight - 20) return;
+  pane.textContent = log.join("\n");
+  pane.scrollTop = pane.scrollHeight;
+}
+
+async function poll() {
+  const begin = performance.now();
+  try {
+    const response = await fetch("?update");
+    const { progress, history } = /** @type {{ progress: Progress, history: Data }} */ (await response.json());
+    if (!progress.isRunning) return location.reload();
+    setHistory(history);
+    show(progress);
+  } catch {
+    byId("live-faults").textContent = "No update could be read. Trying again.";
+  }
+  setTimeout(poll, Math.max(PAUSE_MIN_MS, PAUSE_FACTOR * (performance.now() - begin)));
+}
+
+const initial = /** @type {Progress} */ (embedded("live-data"));
+show(initial);
+if (initial.isRunning) setTimeout(poll, PAUSE_MIN_MS);

@@ -1,0 +1,165 @@
+// Draws messages as a sequence diagram that follows the timeline: a column for each participant, and time running
+// downwards. Messages come in bursts, so each gets a row of its own instead of a position proportional to its time.
+
+import { button, byId, embedded, firstWhere, grouped, inputById, shortened, toggle } from "./dom.js";
+import { on, state, subject } from "./state.js";
+
+/**
+ * `messages.rs` describes the fields. Times count from the start of the run.
+ * @typedef {{ title: string, file: string, isPartial: boolean, around: number | null, texts: string[], heartbeats: number[] }} Log
+ * @typedef {Record<"sent" | "took" | "from" | "to" | "kind" | "label" | "outcome" | "delivery", number[]>} Columns
+ */
+
+const [ROWS, ROWS_BEFORE, ROW_HEIGHT, TOP, LEFT, CHAR] = [26, 4, 15, 34, 84, 6.7];
+const KINDS_MAX = 10;
+/** The classes for the values of the column `delivery`. */
+const DELIVERIES = ["passed", "odd", "gone"];
+
+const log = /** @type {Log & Columns} */ (embedded("message-data"));
+const svg = byId("message-diagram");
+const [heartbeats, related] = ["hide-heartbeats", "only-related"].map(inputById);
+const sent = new Float64Array(log.sent);
+for (let message = 1; message < sent.length; message++) sent[message] += sent[message - 1];
+const kinds = [...Map.groupBy(log.kind, (kind) => kind)].sort((one, other) => other[1].length - one[1].length);
+const hidden = new Set(log.heartbeats);
+/** @type {number[]} */
+let shown = [];
+/** The time that is followed, and how many rows the reader has paged away from it. */
+let focus = log.around ?? (subject() >= 0 ? state.history.at[subject()] : 0) + state.history.base;
+let offset = 0;
+
+/** @param {number} ns */
+function moment(ns) {
+  return `${(Math.floor(ns / 1e5) / 1e4).toFixed(4)} s`;
+}
+
+/** Returns the client and the node of the operation of interest, if they take part. */
+function parties() {
+  const op = subject();
+  return op < 0 ? [] : [`c${state.history.ops.client[op]}`, state.history.node(op)].filter((name) => log.texts.includes(name));
+}
+
+/**
+ * Returns the cited or selected operation whose request or reply a message is, or `undefined`.
+ * @param {number} message
+ * @param {number[]} ops
+ */
+function operationOf(message, ops) {
+  const { at, end, base } = state.history;
+  const ends = [log.from[message], log.to[message]].map((name) => log.texts[name]);
+  return ops.find((op) => ends.includes(`c${state.history.ops.client[op]}`) && sent[message] >= at[op] + base && sent[message] <= end[op] + base);
+}
+
+/** @type {(name: string, attributes: Record<string, string | number>, ...content: (string | Node)[]) => Element} */
+function shape(name, attributes, ...content) {
+  const made = document.createElementNS(svg.namespaceURI, name);
+  for (const [attribute, value] of Object.entries(attributes)) made.setAttribute(attribute, String(value));
+  made.append(...content);
+  return made;
+}
+
+function filter() {
+  const names = parties();
+  const wanted = names.map((name) => log.texts.indexOf(name));
+  const isWanted = (/** @type {number} */ message) => wanted.includes(log.from[message]) || wanted.includes(log.to[message]);
+  shown = [...sent.keys()].filter((message) => !hidden.has(log.kind[message]) && (!related.checked || names.length === 0 || isWanted(message)));
+  byId("related-names").textContent = `only those of ${names.join(" and ")}`;
+  if (related.parentElement) related.parentElement.hidden = names.length === 0;
+  heartbeats.checked = log.heartbeats.every((kind) => hidden.has(kind));
+  const toggles = kinds.slice(0, KINDS_MAX).map(([kind, all]) =>
+    toggle(`${log.texts[kind] || "no type"} ${grouped(all.length)}`, !hidden.has(kind), () => {
+      if (!hidden.delete(kind)) hidden.add(kind);
+      filter();
+    }),
+  );
+  byId("message-kinds").replaceChildren(...toggles);
+  draw();
+}
+
+function draw() {
+  const { history, anomaly, chosen } = state;
+  const next = firstWhere(shown.length, (index) => sent[shown[index]] >= focus);
+  const first = Math.max(0, Math.min(next - ROWS_BEFORE + offset, shown.length - ROWS));
+  if (offset !== 0) offset = first - next + ROWS_BEFORE;
+  const rows = shown.slice(first, first + ROWS);
+  const names = [...new Set(rows.flatMap((message) => [log.from[message], log.to[message]]))];
+  // Clients come first, and services last.
+  const order = (/** @type {number} */ name) => `${/^c\d/.test(log.texts[name]) ? 0 : log.texts[name].includes("-") ? 2 : 1} ${log.texts[name]}`;
+  names.sort((one, other) => order(one).localeCompare(order(other), "en", { numeric: true }));
+  const width = Math.max(480, svg.clientWidth - 16);
+  const column = Math.min(140, (width * 0.55 - LEFT) / Math.max(1, names.length));
+  const labelX = LEFT + column * names.length + 12;
+  const x = (/** @type {number} */ name) => LEFT + column * (names.indexOf(name) + 0.5);
+  const y = (/** @type {number} */ ns) => TOP + (firstWhere(rows.length, (row) => sent[rows[row]] >= ns) - 0.5) * ROW_HEIGHT;
+  const bottom = TOP + rows.length * ROW_HEIGHT;
+  const cited = (history.data.failing[anomaly]?.operations ?? []).slice(0, 20).map((id) => history.id.indexOf(id));
+  const arrows = rows.map((message, row) => {
+    const [from, to, top] = [x(log.from[message]), x(log.to[message]), TOP + row * ROW_HEIGHT];
+    const isLost = log.delivery[message] === 2;
+    const [endX, endY] = [from + (to - from) * (isLost ? 0.7 : 1), Math.max(top, y(sent[message] + log.took[message]))];
+    const op = operationOf(message, [chosen, ...cited].filter((each) => each >= 0));
+    const outcome = log.delivery[message] > 0 ? `(${log.texts[log.outcome[message]]}) ` : "";
+    const label = `${op === undefined ? "" : `#${history.id[op]} `}${outcome}${log.texts[log.label[message]]}`;
+    return shape(
+      "g",
+      { class: `packet ${DELIVERIES[log.delivery[message]]}${op === undefined ? "" : " shows"}` },
+      shape("title", {}, `${log.texts[log.from[message]]} to ${log.texts[log.to[message]]}: ${label}`),
+      shape("line", { x1: from, y1: top, x2: endX, y2: endY }),
+      shape("text", { class: "time tip", x: endX, y: endY + 4 }, isLost ? "✗" : to > from ? "▸" : "◂"),
+      shape("text", { class: "lane", y: top + 4 }, moment(sent[message])),
+      shape("text", { x: labelX, y: top + 4 }, shortened(label, Math.floor((width - labelX) / CHAR) - 2)),
+    );
+  });
+  const lifelines = names.flatMap((name) => [
+    shape("text", { class: "time", x: x(name), y: 14 }, shortened(log.texts[name], Math.floor(column / CHAR))),
+    shape("line", { class: "rule", x1: x(name), x2: x(name), y1: 20, y2: bottom }),
+  ]);
+  // A fixed height keeps the page still while the timeline moves.
+  svg.setAttribute("viewBox", `0 0 ${width} ${TOP + Math.min(ROWS, sent.length) * ROW_HEIGHT + 6}`);
+  svg.replaceChildren(...lifelines, shape("line", { class: "around", x1: 0, x2: width, y1: y(focus), y2: y(focus) }), ...arrows);
+  describe(rows);
+}
+
+/** @param {number[]} rows */
+function describe(rows) {
+  const { history } = state;
+  const isViolation = history.culprits.some((op) => history.at[op] + history.base === focus);
+  byId("message-title").textContent = `${log.title} around ${isViolation ? "the violation" : moment(focus)}`;
+  const distance = Math.min(...rows.map((message) => Math.abs(sent[message] - focus)));
+  const notes = [
+    rows.length === 0 && "All of them are hidden.",
+    rows.length > 0 && distance > 5e8 && `The nearest of these is ${history.span(distance)} from that time.`,
+    "Time runs downwards, in uneven steps. Dashed, with ✗: dropped or held. Orange: delayed, duplicated or corrupted.",
+    log.title === "Packets" && "Unless the run had --pcap, only links with a fault were recorded.",
+    log.isPartial && `This page has ${moment(sent[0])} to ${moment(sent[sent.length - 1])} of ${log.file}.`,
+    log.isPartial && "For another time, use: ordeal report RUN --again --around 12.5s",
+  ];
+  byId("message-status").textContent = notes.filter(Boolean).join(" ");
+}
+
+/** @param {number} rows */
+function page(rows) {
+  offset += rows;
+  draw();
+}
+
+byId("message-pager").append(button("earlier", () => page(-ROWS)), button("later", () => page(ROWS)));
+heartbeats.addEventListener("change", () => {
+  for (const kind of log.heartbeats) {
+    if (heartbeats.checked) hidden.add(kind);
+    else hidden.delete(kind);
+  }
+  filter();
+});
+related.addEventListener("change", filter);
+addEventListener("timeline-range", (event) => {
+  const time = /** @type {CustomEvent<{ focus?: number }>} */ (event).detail.focus;
+  if (time === undefined) return;
+  [focus, offset] = [time, 0];
+  draw();
+});
+on(["choice", "paint", "address"], filter);
+if (heartbeats.parentElement) heartbeats.parentElement.hidden = log.heartbeats.length === 0;
+related.checked = log.title !== "Packets" && log.around === null;
+byId("messages").hidden = false;
+filter();

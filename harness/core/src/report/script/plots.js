@@ -1,0 +1,189 @@
+// Plots the latency and the throughput of the selected operations, below the faults, and tabulates each series.
+
+import { Chart, LEFT, bandKinds, bandsHeight, filteredTimes } from "./chart.js";
+import { button, byId, color, element, grouped, toggle } from "./dom.js";
+import { quoted } from "./filter-syntax.js";
+import { OUTCOMES, roundUp } from "./history.js";
+import { SPLITS, seriesOf } from "./series.js";
+import { emit, on, setOption, state, toggleTerm } from "./state.js";
+
+/** @import { Series } from "./series.js" */
+/** @typedef {ReturnType<typeof seriesOf>} Plotted */
+
+const TITLE = 40;
+const LATENCY_HEIGHT = 170;
+const RATE_HEIGHT = 120;
+/** Points are snapped to a grid of this many pixels, which bounds their number. */
+const GRID = 3;
+const HINT = "Point at a time for its faults and rates. Click to move the timeline and the logs there.";
+
+const canvas = byId("plot");
+const frame = byId("plot-window");
+/** @type {{ chart: Chart, plotted: Plotted, split: string }} */
+let drawn;
+/** @type {number | undefined} The position at which a drag began. */
+let dragFrom;
+
+function currentSplit() {
+  if (SPLITS.has(state.options.by)) return state.options.by;
+  return state.history.data.functions.length > 1 ? "f" : "outcome";
+}
+
+function draw() {
+  const { history, selection } = state;
+  const split = currentSplit();
+  const kinds = bandKinds();
+  const top = 6 + (history.culprits.length + history.data.marks.length > 0 ? 16 : 0);
+  const latencyTop = top + bandsHeight(kinds) + TITLE - 10;
+  const rateTop = latencyTop + LATENCY_HEIGHT + TITLE;
+  const bottom = rateTop + RATE_HEIGHT;
+  const chart = new Chart(canvas, bottom + 26, filteredTimes());
+  const plotted = seriesOf(history, selection, split, filteredTimes());
+  drawn = { chart, plotted, split };
+  chart.shadeFaults(latencyTop, latencyTop + LATENCY_HEIGHT);
+  chart.shadeFaults(rateTop, bottom);
+  chart.axis(latencyTop, bottom);
+  chart.bands(kinds, top);
+  drawLatency(chart, plotted, latencyTop);
+  drawRates(chart, plotted, rateTop);
+  chart.failures(top, bottom);
+  canvas.setAttribute("aria-description", history.data.marks.map((mark) => mark.text).join("; "));
+  /** @type {Record<string, boolean>} */
+  const hasSeveral = { f: history.data.functions.length > 1, node: history.data.nodes.length > 1 };
+  const splits = [...SPLITS].filter(([field]) => field === split || hasSeveral[field] !== false);
+  byId("splits").replaceChildren(...splits.map(([field, name]) => toggle(`by ${name}`, field === split, () => setOption("by", field))));
+  tabulate(plotted.series, split);
+  showZoom();
+}
+
+/** @type {(chart: Chart, top: number, title: string, legend: string) => void} */
+function heading(chart, top, title, legend) {
+  chart.box(LEFT, top - 24, chart.width, 18, color("card"));
+  chart.text(title, LEFT, top - 15, { fill: "fg", isBold: true });
+  chart.text(legend, chart.right, top - 15, { align: "right", room: chart.right - LEFT - 100 });
+}
+
+/** @type {(chart: Chart, plotted: Plotted, top: number) => void} */
+function drawLatency(chart, { series, latencyCount, seriesOfOp }, top) {
+  const { history, selection } = state;
+  const { took } = history.ops;
+  const { ops } = selection;
+  /** @param {number} op */
+  const isPlotted = (op) => selection.matches[op] === 1 && took[op] >= 0;
+  /** @param {number | undefined} op */
+  const decadeOf = (op) => Math.floor(Math.log10(op === undefined ? 1e6 : Math.max(1, took[op])));
+  const low = decadeOf(history.byLatency().find(isPlotted));
+  const high = decadeOf(history.byLatency().findLast(isPlotted)) + 1;
+  /** @param {number} ns */
+  const y = (ns) => top + LATENCY_HEIGHT * (1 - (Math.log10(Math.max(1, ns)) - low) / (high - low));
+  const which = drawn.split === "outcome" ? "" : " of successes";
+  heading(chart, top, "Latency", `dots: operations · solid: median${which} · dashed: 99th percentile`);
+  for (let decade = low; decade <= high; decade++) chart.rule(y(10 ** decade), history.span(10 ** decade));
+  const columns = Math.ceil(chart.width / GRID) + 1;
+  const cells = new Uint8Array(columns * (Math.ceil(LATENCY_HEIGHT / GRID) + 1));
+  for (let place = 0; place < ops.length; place++) {
+    const op = ops[place];
+    if (took[op] < 0) continue;
+    cells[Math.round((y(took[op]) - top) / GRID) * columns + Math.round(chart.x(history.at[op]) / GRID)] = seriesOfOp(op) + 1;
+  }
+  const fills = series.map((each) => color(each.color));
+  cells.forEach((cell, index) => {
+    if (cell > 0) chart.box((index % columns) * GRID - 1, top + Math.floor(index / columns) * GRID - 1, 2, 2, fills[cell - 1], 0.4);
+  });
+  series.forEach((each, index) => {
+    each.quantiles.forEach((line, place) => chart.line(centers(chart, latencyCount), line.map(y), fills[index], place > 0));
+  });
+}
+
+/** @type {(chart: Chart, plotted: Plotted, top: number) => void} */
+function drawRates(chart, { series, rateCount }, top) {
+  const scale = rateScale();
+  const peak = Math.max(1, ...series.flatMap((each) => each.completions.map((counts) => Math.max(...counts)))) * scale;
+  const step = roundUp(peak / 4);
+  const ceiling = Math.ceil(peak / step) * step;
+  const isByOutcome = drawn.split === "outcome";
+  heading(chart, top, "Throughput", `by time of completion${isByOutcome ? "" : " · solid: successes · dashed: errors"}`);
+  for (let tick = 0; tick * step <= ceiling; tick++) chart.rule(top + RATE_HEIGHT * (1 - (tick * step) / ceiling), rateText(tick * step));
+  for (const each of series) {
+    each.completions.forEach((counts, place) => {
+      if (!counts.some((count) => count > 0)) return;
+      const ys = [...counts].map((count) => top + RATE_HEIGHT * (1 - (count * scale) / ceiling));
+      chart.line(centers(chart, rateCount), ys, color(each.color), place > 0 && !isByOutcome);
+    });
+  }
+}
+
+/** Returns the factor that turns the count of an interval into a rate. */
+function rateScale() {
+  return ((state.history.data.isLogical ? 1 : 1e9) * drawn.plotted.rateCount) / (drawn.chart.until - drawn.chart.from);
+}
+
+/** @param {number} rate */
+function rateText(rate) {
+  return `${rate >= 100 ? grouped(rate) : Number(rate.toPrecision(2))}/${state.history.data.isLogical ? "step" : "s"}`;
+}
+
+/** @type {(chart: Chart, count: number) => number[]} */
+function centers(chart, count) {
+  return Array.from({ length: count }, (_, index) => LEFT + ((chart.right - LEFT) * (index + 0.5)) / count);
+}
+
+/** @type {(series: Series[], split: string) => void} */
+function tabulate(series, split) {
+  const header = [SPLITS.get(split) ?? "", ...OUTCOMES, "median", "p95", "p99", "slowest"];
+  const rows = series.map((each) => {
+    const swatch = element("i", "tint");
+    swatch.style.background = `var(--${each.color})`;
+    const name = each.value === "" ? each.name : button(each.name, () => toggleTerm(split, quoted(each.value)), "link");
+    const figures = [...each.counts.map(grouped), ...each.latencies.map((ns) => (Number.isNaN(ns) ? "-" : state.history.span(ns)))];
+    return element("tr", "", element("td", "", swatch, name), ...figures.map((text) => element("td", "", text)));
+  });
+  byId("series").replaceChildren(element("tr", "", ...header.map((text) => element("th", "", text))), ...rows);
+}
+
+/** @type {(left: number, right: number) => void} */
+function showFrame(left, right) {
+  frame.hidden = right - left > drawn.chart.right - LEFT - 2;
+  Object.assign(frame.style, { left: `${left}px`, width: `${Math.max(1, right - left)}px` });
+}
+
+/** Outlines the part that the timeline shows. */
+function showZoom() {
+  const [from, until] = state.zoom ?? [-Infinity, Infinity];
+  showFrame(drawn.chart.x(from), drawn.chart.x(until));
+}
+
+/** @param {number} x */
+function describe(x) {
+  const { chart, plotted } = drawn;
+  const ns = chart.timeAt(x);
+  const interval = Math.min(plotted.rateCount - 1, Math.floor(((ns - chart.from) / (chart.until - chart.from)) * plotted.rateCount));
+  const rates = plotted.series.map(({ name, completions }) => {
+    return `${name} ${rateText((completions[0][interval] + completions[1][interval]) * rateScale())}`;
+  });
+  const marks = state.history.data.marks.filter((mark) => Math.abs(chart.x(mark.at) - x) < 4).map((mark) => mark.text);
+  const faults = state.history.faultsDuring(chart.timeAt(x - 1), chart.timeAt(x + 1));
+  return [state.history.moment(ns), ...marks, rates.join(", "), faults.join("; ") || "no fault"].join(" · ");
+}
+
+canvas.addEventListener("pointerdown", (event) => {
+  canvas.setPointerCapture(event.pointerId);
+  dragFrom = event.offsetX;
+});
+canvas.addEventListener("pointermove", ({ offsetX }) => {
+  byId("plot-readout").textContent = describe(offsetX);
+  if (dragFrom !== undefined) showFrame(Math.min(dragFrom, offsetX), Math.max(dragFrom, offsetX));
+});
+canvas.addEventListener("pointerup", ({ offsetX }) => {
+  const [from, until] = [dragFrom ?? offsetX, offsetX].sort((one, other) => one - other).map((x) => drawn.chart.timeAt(x));
+  dragFrom = undefined;
+  if (drawn.chart.x(until) - drawn.chart.x(from) > 4) return toggleTerm("time", state.history.interval(from, until));
+  state.cursor = until;
+  emit("cursor");
+  showZoom();
+});
+on(["filter", "paint", "address"], draw);
+on(["view"], () => (drawn.split === currentSplit() ? showZoom() : draw()));
+byId("plots").hidden = false;
+byId("plot-readout").textContent = document.getElementById("picture") ? HINT : "";
+draw();

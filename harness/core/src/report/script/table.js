@@ -1,0 +1,123 @@
+// Lists the selected operations, a page at a time, sorted by any column.
+
+import { button, byId, element, grouped, shortened } from "./dom.js";
+import { OUTCOMES } from "./history.js";
+import { on, reveal, setOption, state } from "./state.js";
+
+/** @import { History } from "./history.js" */
+/**
+ * @typedef {object} Column
+ * @property {string} name
+ * @property {(op: number) => string} text
+ * @property {() => (op: number) => number} rank Returns the number by which an operation is sorted.
+ */
+
+const PAGE_ROWS = 20;
+const CELL_CHARS = 160;
+
+const table = /** @type {HTMLTableElement} */ (byId("operation-table"));
+/** The selected operations, in the order of the table. */
+let listed = state.selection.ops;
+let listedFor = "";
+let first = 0;
+
+/**
+ * Returns the columns that this history has something for.
+ * @param {History} history
+ * @returns {Column[]}
+ */
+function columnsOf(history) {
+  const { ops, data } = history;
+  /** @type {(names: string[], index: (op: number) => number) => (op: number) => number} */
+  const alphabetical = (names, index) => {
+    const { compare } = new Intl.Collator("en", { numeric: true });
+    const ranks = new Uint32Array(names.length);
+    [...names.keys()].sort((one, other) => compare(names[one], names[other])).forEach((name, rank) => (ranks[name] = rank));
+    return (op) => ranks[index(op)] ?? -1;
+  };
+  const nodes = data.nodes.map((node) => node.label);
+  /** @param {number} op */
+  const firstKey = (op) => (ops.accesses[op] > 0 ? data.accesses.key[history.firstAccess[op]] : -1);
+  /** @param {number} op */
+  const took = (op) => (ops.took[op] < 0 ? "never" : history.span(ops.took[op]));
+  /** @type {(Column | false)[]} */
+  const columns = [
+    { name: "id", text: (op) => `#${history.id[op]}`, rank: () => (op) => history.id[op] },
+    ops.invocation.length > 0 && { name: "in the file", text: (op) => history.origin(op), rank: () => (op) => ops.completion[op] },
+    { name: "invoked", text: (op) => history.moment(history.at[op], 6), rank: () => (op) => op },
+    { name: "latency", text: took, rank: () => (op) => (ops.took[op] < 0 ? Number.MAX_VALUE : ops.took[op]) },
+    { name: "client", text: (op) => `c${ops.client[op]}`, rank: () => (op) => ops.client[op] },
+    nodes.some(Boolean) && { name: "node", text: (op) => history.node(op), rank: () => alphabetical(nodes, (op) => ops.node[op]) },
+    data.keys.some(Boolean) && { name: "key", text: (op) => history.keyText(op), rank: () => alphabetical(data.keys, firstKey) },
+    { name: "call", text: (op) => history.call(op), rank: () => alphabetical(data.functions, (op) => ops.call[op]) },
+    { name: "result", text: (op) => history.result(op), rank: () => (op) => ops.status[op] * history.total + ops.reason[op] },
+    history.faults.length > 0 && {
+      name: "faults",
+      text: (op) => shortened(history.faultsOf(op).join("; "), 60),
+      rank: () => (op) => history.faultsOf(op).length,
+    },
+  ];
+  return columns.filter((column) => column !== false);
+}
+
+function sort() {
+  const { history, selection, options } = state;
+  const column = columnsOf(history).find(({ name }) => name === options.sort.replace(/^-/, ""));
+  listed = column ? history.sorted(column.name, column.rank()).filter((op) => selection.matches[op] === 1) : selection.ops;
+  if (column && options.sort.startsWith("-")) listed.reverse();
+  listedFor = `${options.sort} ${state.query}`;
+}
+
+/** @param {Column} column */
+function headerCell({ name }) {
+  const sorted = state.options.sort || "invoked";
+  const direction = sorted === name ? "ascending" : sorted === `-${name}` ? "descending" : "none";
+  // The slowest operations are the interesting ones.
+  const next = direction === "ascending" || (direction === "none" && name === "latency") ? `-${name}` : name;
+  const cell = element("th", "", button(name, () => setOption("sort", next), "link"));
+  cell.setAttribute("aria-sort", direction);
+  return cell;
+}
+
+function draw() {
+  const { history, chosen } = state;
+  const columns = columnsOf(history);
+  first = Math.max(0, Math.min(first, listed.length - 1));
+  const rows = [...listed.slice(first, first + PAGE_ROWS)].map((op) => {
+    const cells = columns.map(({ name, text }) => element("td", name.replaceAll(" ", "-"), shortened(text(op), CELL_CHARS)));
+    const showTimeline = () => document.getElementById("picture")?.scrollIntoView();
+    cells[0].replaceChildren(button(columns[0].text(op), showTimeline, "link"));
+    const row = element("tr", `${OUTCOMES[history.ops.status[op]]}${op === chosen ? " chosen" : ""}`, ...cells);
+    row.addEventListener("click", () => reveal(op));
+    return row;
+  });
+  table.tHead?.replaceChildren(element("tr", "", ...columns.map(headerCell)));
+  table.tBodies[0].replaceChildren(...rows);
+  const range = `${grouped(first + 1)} to ${grouped(first + rows.length)} of ${grouped(listed.length)}`;
+  byId("table-status").textContent = listed.length > 0 ? range : "No operation matches the filter.";
+}
+
+/** @param {number} row */
+function turnTo(row) {
+  first = Math.floor(Math.max(0, Math.min(row, listed.length - 1)) / PAGE_ROWS) * PAGE_ROWS;
+  draw();
+}
+
+function refresh() {
+  // A history that only grew keeps its page.
+  const isSame = listedFor === `${state.options.sort} ${state.query}`;
+  sort();
+  turnTo(isSame ? first : listed.indexOf(state.chosen));
+}
+
+byId("pager").append(
+  button("first", () => turnTo(0)),
+  button("previous", () => turnTo(first - PAGE_ROWS)),
+  button("next", () => turnTo(first + PAGE_ROWS)),
+  button("last", () => turnTo(Infinity)),
+);
+on(["filter"], refresh);
+on(["view", "address"], () => listedFor !== `${state.options.sort} ${state.query}` && refresh());
+on(["choice", "address"], () => turnTo(listed.includes(state.chosen) ? listed.indexOf(state.chosen) : first));
+byId("operations").hidden = false;
+refresh();

@@ -1,0 +1,45 @@
+//! Where the operations that a result cites are in a file of another tool.
+
+use std::collections::BTreeMap;
+
+use ordeal_history::formats::{Origin, Origins};
+use serde::Serialize;
+
+use crate::cli::input::Subject;
+
+/// The operations that are looked up, and those that the text names.
+const CITED_MAX: usize = 1_000;
+const NAMED_MAX: usize = 8;
+
+#[derive(Serialize)]
+pub(super) struct CitedOrigins {
+    /// `:index` or `line`.
+    unit: &'static str,
+    operations: BTreeMap<u64, Origin>,
+    /// In the order in which they are cited.
+    #[serde(skip)]
+    descriptions: Vec<String>,
+}
+
+impl CitedOrigins {
+    pub(super) fn of(subject: &Subject, cited: impl Iterator<Item = u64>) -> Option<CitedOrigins> {
+        let ids = Vec::from_iter(cited.take(CITED_MAX));
+        let origins: Origins = subject.origins(ids.iter().copied().max());
+        let mut found =
+            CitedOrigins { unit: origins.unit(), operations: BTreeMap::new(), descriptions: Vec::new() };
+        for id in ids {
+            if let Some((origin, text)) = origins.by_id.get(&id).zip(origins.describe(id))
+                && found.operations.insert(id, *origin).is_none()
+            {
+                found.descriptions.push(format!("#{id} is {text}"));
+            }
+        }
+        (!found.operations.is_empty()).then_some(found)
+    }
+
+    /// Names the first `count` operations.
+    pub(super) fn line(&self, count: usize) -> String {
+        let named = &self.descriptions[..self.descriptions.len().min(count.clamp(1, NAMED_MAX))];
+        format!("in the file, {}{}", named.join(", "), if count > NAMED_MAX { ", …" } else { "" })
+    }
+}

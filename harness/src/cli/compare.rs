@@ -1,0 +1,39 @@
+//! `ordeal compare`.
+
+use clap::Args;
+use ordeal_harness_core::internal::Comparison;
+
+use super::output::{print, print_json};
+use super::{CommandResult, StoreArgs, input_error};
+use crate::artifacts::{LATEST, Store};
+
+/// Flags of `ordeal compare`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  ordeal compare 2026-11-22T07-00-12-seed42
+      compare that run with the newest one
+  ordeal compare before/latest after/latest --json
+      compare two runs by their paths, with every row
+
+`ordeal serve` shows the same as a page.
+
+Exit codes: 0 compared, 3 a run is missing, damaged or unfinished.")]
+pub struct CompareArgs {
+    /// The name or path of a run
+    #[arg(value_name = "A")]
+    first: String,
+    /// The run to compare it with
+    #[arg(value_name = "B", default_value = LATEST)]
+    second: String,
+    /// Print one line of JSON
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    store: StoreArgs,
+}
+
+pub(super) fn execute(args: &CompareArgs) -> CommandResult {
+    let find = |name: &str| Store::at(&args.store.store).find(name).map_err(input_error);
+    let comparison = Comparison::of([&find(&args.first)?, &find(&args.second)?]).map_err(input_error)?;
+    if args.json { print_json(&comparison, 0) } else { print(&comparison.text(), 0) }
+}

@@ -1,0 +1,153 @@
+//! `ordeal show`: the result of a run, or the operations of a history of any model as a table.
+
+mod table;
+mod view;
+
+use std::time::Duration;
+
+use clap::Args;
+use ordeal_harness_core::internal::{ErrorCount, Filter, Listing, RunResult, recorded};
+use serde::Serialize;
+
+use self::view::View;
+use super::input::{HistoryArgs, is_history};
+use super::output::{print, print_json};
+use super::{CommandResult, input_error, time};
+use crate::artifacts::{Event, LATEST, Operations, RunDir, RunState, Store, spans};
+use crate::plan::Plan;
+use crate::report::text;
+use crate::verdict::{metrics, window};
+
+/// Flags of `ordeal show`.
+#[derive(Debug, Args)]
+#[command(after_help = "Examples:
+  ordeal show
+      show the result of the newest run
+  ordeal show latest --json
+      the same as one line of JSON
+  ordeal show latest --failing
+      show the counterexample, and why no order explains it
+  ordeal show history.edn --model queue --failing
+      the same for a file
+  ordeal show latest --where 'f:cas outcome:fail node:n2'
+      list the operations that match a filter, as the report does
+  ordeal show history.edn --where 'key:7 latency:>100ms' --limit 1000
+      list the slow operations on one key
+  ordeal show latest --around 12.55s --window 200ms
+      list all operations between 12.45 s and 12.65 s
+
+A filter has terms that must all match (docs/inspecting.md). A comma means or, and a leading - means not:
+  f:read,write   outcome:ok|fail|unknown   node:n2   key:k7   client:c3   id:57   index:700
+  time:10s..12.5s   latency:>100ms   error:timeout   fault:partition   fault:any   value:\"a b\"
+
+In a table, ▶ marks the operations that the headline names, and * those that the proof treats as never completed.
+
+Exit codes: 0 shown, 3 the file or run is missing or damaged, 2 a flag is wrong or a key does not occur, 11 the \
+verdict of --failing is unknown.")]
+pub struct ShowArgs {
+    /// The name or path of a run or a crash test, or a history file of any format
+    #[arg(value_name = "RUN|FILE", default_value = LATEST)]
+    what: String,
+    /// Check the history and show its counterexample
+    #[arg(long, conflicts_with_all = ["key", "around", "filter"])]
+    failing: bool,
+    /// List the operations that match a filter, e.g. 'f:cas outcome:fail'
+    #[arg(long = "where", value_name = "FILTER", allow_hyphen_values = true)]
+    filter: Option<Filter>,
+    /// List the operations in progress around this time, e.g. 12.55s
+    #[arg(long, value_name = "TIME", value_parser = time::moment)]
+    around: Option<u64>,
+    /// The length of the interval for --around
+    #[arg(long, value_name = "TIME", default_value = "1s", value_parser = time::parse, requires = "around")]
+    window: Duration,
+    /// List at most N operations [default: 200; all with --json]
+    #[arg(long, value_name = "N")]
+    limit: Option<usize>,
+    /// Print JSON: one line, or one for each operation
+    #[arg(long)]
+    json: bool,
+    #[command(flatten)]
+    history: HistoryArgs,
+}
+
+/// A run without a verdict, as JSON.
+#[derive(Serialize)]
+struct Unfinished<'a> {
+    version: u32,
+    run: String,
+    state: &'a str,
+    operations: Operations,
+    faults_verified: usize,
+    warnings: Vec<String>,
+}
+
+pub(super) fn execute(args: &ShowArgs) -> CommandResult {
+    let lists_operations = args.history.is_custom() || args.around.is_some() || args.filter.is_some();
+    if let Some(test) = super::crash_test::stored(&args.history.store.store, &args.what) {
+        if lists_operations {
+            let hint = "hint: leave out the flags, or name the history.jsonl of a server's test";
+            return Err(super::usage_error(anyhow::anyhow!(
+                "{} is a crash test, not a history\n{hint}",
+                args.what
+            )));
+        }
+        let summary = test.summary().map_err(input_error)?;
+        return if args.json { print_json(&summary, 0) } else { print(&summary.to_string(), 0) };
+    }
+    if args.failing || lists_operations || is_history(&args.what) {
+        let view = View::new(args, args.history.open(&args.what)?);
+        return if args.failing { view.counterexamples() } else { view.operations() };
+    }
+    let run = Store::at(&args.history.store.store).find(&args.what).map_err(input_error)?;
+    let plan = run.read_plan().map_err(input_error)?;
+    let state = run.state().map_err(input_error)?;
+    // A harness that was killed very early never created the file.
+    let events = if run.events().exists() { run.read_events().map_err(input_error)? } else { Vec::new() };
+    let state = match state {
+        RunState::Judged(summary) if args.json => return print_json(&RunResult::of(&summary).json(), 0),
+        RunState::Judged(summary) => {
+            let text = format!("{}\n{}{}", head(&run, &plan, &events), errors(&run), text::result(&summary));
+            return print(&text, 0);
+        }
+        RunState::Running => "running, no verdict yet",
+        RunState::Interrupted => "interrupted, no verdict",
+    };
+    // A run without a verdict shows what it has recorded so far.
+    let (history, warnings) = match run.history().exists() {
+        true => recorded(&run).map_err(input_error)?,
+        false => Default::default(),
+    };
+    let operations = metrics(&history, window(&events, &history)).operations;
+    if args.json {
+        let faults_verified = spans(&events).len();
+        return print_json(
+            &Unfinished { version: 1, run: run.name(), state, operations, faults_verified, warnings },
+            0,
+        );
+    }
+    let warnings: String = warnings.iter().map(|warning| format!("  warning      {warning}\n")).collect();
+    let text = format!(
+        "{}\n{}  operations   {} completed, {} failed, {} unknown or open\n{warnings}{state}; `ordeal check {}` checks what was recorded\n",
+        head(&run, &plan, &events),
+        errors(&run),
+        operations.completed,
+        operations.failed,
+        operations.unknown,
+        run.path().display(),
+    );
+    print(&text, 0)
+}
+
+fn head(run: &RunDir, plan: &Plan, events: &[Event]) -> String {
+    let first = plan.to_string().lines().next().unwrap_or_default().to_owned();
+    let names = run.names();
+    let faults = text::faults(&spans(&names.events(events)));
+    format!("{}\n{first}\n{faults}{}", run.name(), text::named_incidents(events, &names))
+}
+
+/// The result of a run does not depend on its history, which may be gone or damaged.
+fn errors(run: &RunDir) -> String {
+    Listing::of_run(run)
+        .map(|listing| ErrorCount::rows(&ErrorCount::all(&listing.entries())))
+        .unwrap_or_default()
+}

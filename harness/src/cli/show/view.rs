@@ -1,0 +1,291 @@
+//! Chooses the operations that `ordeal show` lists: those of a filter, or those of the counterexamples.
+
+use std::collections::{BTreeMap, BTreeSet, HashSet};
+
+use anyhow::anyhow;
+use ordeal_harness_core::internal::{
+    Band, Entry, ErrorCount, FileListing, Filter, HistoryContext, Listing, Selection, ranked,
+};
+use ordeal_history::check::{Analysis, Checked};
+use ordeal_history::display::{self, Excerpts, Status, counted, moment, printable, shortened};
+use ordeal_history::formats::FaultNote;
+use ordeal_history::{ClientId, Operation, Verdict};
+
+use super::ShowArgs;
+use super::table::{Row, aligned, generic_row, key_value_row};
+use crate::artifacts::{Operations, RunDir};
+use crate::cli::input::{Subject, warn};
+use crate::cli::output::{json_lines, print, print_json};
+use crate::cli::{CommandResult, Failure, usage_error};
+use crate::exit::Cause;
+use crate::report::{call_text, result_text};
+use crate::run::progress::say;
+use crate::verdict::{Failing, failing, full_stop};
+
+/// The most counterexamples that `--failing` shows.
+const FAILING_MAX: usize = 3;
+/// The default number of rows in a table.
+const ROWS_MAX: usize = 200;
+const HINT_CHARS: usize = 200;
+
+pub(super) struct View<'a> {
+    args: &'a ShowArgs,
+    subject: Subject,
+}
+
+impl<'a> View<'a> {
+    pub(super) fn new(args: &'a ShowArgs, subject: Subject) -> View<'a> {
+        View { args, subject }
+    }
+
+    pub(super) fn operations(&self) -> CommandResult {
+        let args = self.args;
+        let file = self.subject.listing(&[])?;
+        warn(&file.warnings);
+        let entries = file.operations.entries();
+        if args.history.key.is_empty()
+            && args.around.is_none()
+            && args.limit.is_none()
+            && args.filter.is_none()
+        {
+            return self.overview(self.rows(&file, |_| true), &ErrorCount::all(&entries));
+        }
+        let mut context = self.context(&file.faults, Some(u64::MAX), true);
+        let selected = args.filter.as_ref().map(|filter| select(filter, &entries, &context)).transpose()?;
+        if args.json {
+            context = HistoryContext { origins: context.origins, ..self.context(&file.faults, None, false) };
+        }
+        let half_ns = u64::try_from(args.window.as_nanos() / 2).unwrap_or(u64::MAX);
+        let (from_ns, until_ns) = args
+            .around
+            .map_or((0, u64::MAX), |at_ns| (at_ns.saturating_sub(half_ns), at_ns.saturating_add(half_ns)));
+        let rows =
+            self.rows(&file, |id| selected.as_ref().is_none_or(|ids| ids.contains(&id))).filter(|row| {
+                row.invoked_ns <= until_ns && row.returned_ns.is_none_or(|end_ns| end_ns >= from_ns)
+            });
+        let text = self.table(rows, &context, &[], &[])?;
+        if text.is_empty() && args.around.is_some() {
+            say("no operation was in progress at that time");
+        }
+        print(&text, 0)
+    }
+
+    pub(super) fn counterexamples(&self) -> CommandResult {
+        let prose = |text: String| if self.args.json { String::new() } else { printable(&text) + "\n" };
+        let mut text = String::new();
+        let verdict = match self.subject.check()? {
+            Checked::Keys(imported, caveats, report) => {
+                warn(&imported.loaded.warnings);
+                let history = &imported.loaded.history;
+                let (anomalies, _) =
+                    ranked(&report, history, &self.subject.spans, self.subject.pipeline.final_from_ns);
+                let all = failing(&anomalies, &report, history);
+                let id_max = all.iter().take(FAILING_MAX).flat_map(Failing::all).max();
+                let context = self.context(&imported.faults, id_max, !self.args.json);
+                for one in all.iter().take(FAILING_MAX) {
+                    let rows = one.table(history, self.value_chars()).into_iter();
+                    let rows = rows.map(|(op, call, result)| key_value_row(op, call, result, &caveats));
+                    text.extend([context.names.in_own_text(&one.sentence), String::new()].map(prose));
+                    text += &self.table(rows, &context, &one.operations, &one.open)?;
+                    text.extend(one.reasons(history).iter().map(|line| prose(format!("  {line}"))));
+                    text.push_str(&prose(String::new()));
+                }
+                match all.len() {
+                    0 => text += &prose(full_stop(&report.sentence())),
+                    1..=FAILING_MAX => {}
+                    count => {
+                        text += &prose(format!(
+                            "… and {} more: see `ordeal check --verbose`",
+                            count - FAILING_MAX
+                        ));
+                    }
+                }
+                report.verdict
+            }
+            Checked::Other(analysis) => {
+                warn(&analysis.warnings);
+                text += &prose(full_stop(&analysis.sentence));
+                if let Some(&culprit) = analysis.counterexample.first() {
+                    text += &prose(String::new());
+                    let ids = &analysis.counterexample[..analysis.counterexample.len().min(self.limit())];
+                    let file = self.subject.listing(ids)?;
+                    let context = self.context(&file.faults, ids.iter().copied().max(), !self.args.json);
+                    let rows = self.cited(&file, ids, &analysis);
+                    text += &self.table(rows.into_iter(), &context, &[culprit], &analysis.open)?;
+                    let hidden = analysis.counterexample.len().saturating_sub(self.limit());
+                    text.extend((hidden > 0).then(|| {
+                        prose(format!("… and {}: raise --limit", counted(hidden, "earlier operation")))
+                    }));
+                }
+                for violation in analysis.violations.iter().skip(1) {
+                    text += &prose(format!("{}: {}", violation.kind, violation.sentence));
+                }
+                text.extend(crate::cli::check::permitted(&analysis.permitted).map(prose));
+                let anomalies = analysis.isolation.map(|report| report.to_string()).unwrap_or_default();
+                text.extend(anomalies.lines().skip(1).map(str::to_owned).map(prose));
+                analysis.verdict
+            }
+        };
+        print(&text, if verdict == Verdict::Unknown { Cause::Undecided.code() } else { 0 })
+    }
+
+    /// Returns the finished rows of the operations whose ids are selected.
+    fn rows<'b>(
+        &self,
+        file: &'b FileListing,
+        is_selected: impl Fn(u64) -> bool + 'b,
+    ) -> Box<dyn Iterator<Item = display::Row> + 'b> {
+        let chars = self.value_chars();
+        match &file.operations {
+            Listing::Keys(history) => {
+                let row =
+                    move |op| key_value_row(op, call_text(op, chars), result_text(op, chars), &file.caveats);
+                Box::new(history.operations.iter().filter(move |op| is_selected(op.id.0)).map(row))
+            }
+            Listing::Rows(rows) => {
+                let finish = move |row| generic_row(row, |text| shortened(text, 2 * chars));
+                Box::new(rows.iter().filter(move |row| is_selected(row.id)).map(finish))
+            }
+        }
+    }
+
+    /// Returns the faults, and the origins of the ids up to `id_max`. JSON keeps the numbers of the nodes, and so is not
+    /// `with_names`.
+    fn context(&self, notes: &[FaultNote], id_max: Option<u64>, with_names: bool) -> HistoryContext {
+        let names = self.subject.run.as_ref().filter(|_| with_names).map(RunDir::names).unwrap_or_default();
+        let named = |band: Band| Band { name: names.in_own_text(&band.name), ..band };
+        let bands =
+            self.subject.spans.iter().map(Band::of_span).map(named).chain(Band::of_notes(notes)).collect();
+        HistoryContext { bands, names, origins: self.subject.origins(id_max) }
+    }
+
+    fn overview(&self, rows: impl Iterator<Item = display::Row>, errors: &[ErrorCount]) -> CommandResult {
+        let (mut operations, mut clients, mut keys) =
+            (Operations::default(), BTreeSet::new(), BTreeMap::new());
+        let (mut from_ns, mut until_ns) = (u64::MAX, 0);
+        for row in rows.filter(|row| ClientId(row.client) != ClientId::INITIAL) {
+            *match row.status {
+                Status::Ok => &mut operations.completed,
+                Status::Failed => &mut operations.failed,
+                Status::Unknown => &mut operations.unknown,
+            } += 1;
+            (from_ns, until_ns) =
+                (from_ns.min(row.invoked_ns), row.returned_ns.unwrap_or(row.invoked_ns).max(until_ns));
+            clients.insert(row.client);
+            row.keys.into_iter().for_each(|key| *keys.entry(key).or_insert(0_usize) += 1);
+        }
+        let (name, from_ns) = (&self.subject.name, from_ns.min(until_ns));
+        if self.args.json {
+            let line = serde_json::json!({
+                    "version": 1, "file": name, "operations": operations, "keys": keys.len(),
+                    "clients": clients.len(), "from_ns": from_ns, "until_ns": until_ns, "errors": errors,
+            });
+            return print_json(&line, 0);
+        }
+        let busiest: BTreeSet<_> = keys.iter().map(|(key, count)| (count, key)).collect();
+        let top = busiest.iter().rev().take(10);
+        let mut busiest = Vec::from_iter(top.map(|(count, key)| format!("{} ({count})", printable(key))));
+        busiest.extend((keys.len() > busiest.len()).then(|| "…".to_owned()));
+        let Operations { completed, failed, unknown } = operations;
+        let lines = [
+            format!(
+                "{name}\n  operations   {completed} completed, {failed} failed, {unknown} unknown or open\n"
+            ),
+            format!("  time         {} to {}\n", moment(from_ns), moment(until_ns)),
+            format!("  clients      {}\n", clients.len()),
+            if keys.is_empty() {
+                String::new()
+            } else {
+                format!("  keys         {}: {}\n", keys.len(), busiest.join(", "))
+            },
+            ErrorCount::rows(errors),
+            "--failing shows a counterexample; --where, --around and --limit list operations\n".to_owned(),
+        ];
+        print(&lines.concat(), 0)
+    }
+
+    /// Returns the rows of a counterexample, with long values shortened around the elements that it turns on.
+    fn cited(&self, file: &FileListing, ids: &[u64], analysis: &Analysis) -> Vec<display::Row> {
+        let ids = BTreeSet::from_iter(ids);
+        let rows = match &file.operations {
+            Listing::Rows(rows) => Vec::from_iter(rows.iter().filter(|row| ids.contains(&row.id))),
+            Listing::Keys(history) => {
+                let cited = Vec::from_iter(history.operations.iter().filter(|op| ids.contains(&op.id.0)));
+                let values = cited.iter().flat_map(|&op| op.values());
+                let excerpts = Excerpts::new(values, &analysis.sentence, 2 * self.value_chars());
+                let row = |op: &&Operation| {
+                    key_value_row(op, op.call_with(&excerpts), op.result_with(&excerpts), &file.caveats)
+                };
+                return cited.iter().map(row).collect();
+            }
+        };
+        let values = rows.iter().flat_map(|row| [row.argument.as_str(), row.result.as_str()]);
+        let chars_max = 2 * self.value_chars();
+        let excerpts = Excerpts::new(values, &analysis.sentence, chars_max);
+        let anomaly = analysis.isolation.as_ref().and_then(|report| report.anomalies.first());
+        let finished = |row: &display::Row| {
+            let mut finished = generic_row(row, |text| excerpts.cut(text));
+            // Only the isolation checker knows which parts of a transaction its anomaly involves.
+            let txn = anomaly.and_then(|anomaly| anomaly.transactions.iter().find(|txn| txn.id == row.id));
+            if let Some(txn) = txn.filter(|_| row.status == Status::Ok && row.result.len() > chars_max) {
+                finished.result = format!("= [{}]", txn.operations.join(" "));
+            }
+            finished
+        };
+        rows.into_iter().map(finished).collect()
+    }
+
+    fn limit(&self) -> usize {
+        self.args.limit.unwrap_or(if self.args.json { usize::MAX } else { ROWS_MAX })
+    }
+
+    /// The most characters that are shown of one value.
+    fn value_chars(&self) -> usize {
+        if self.args.json { 4_096 } else { 32 }
+    }
+
+    fn table(
+        &self,
+        mut rows: impl Iterator<Item = display::Row>,
+        context: &HistoryContext,
+        named: &[u64],
+        open: &[u64],
+    ) -> Result<String, Failure> {
+        let limit = if self.args.failing { usize::MAX } else { self.limit() };
+        let shown = rows.by_ref().take(limit).map(|row| Row::new(row, context, named, open));
+        if self.args.json {
+            return json_lines(shown);
+        }
+        let text = aligned(&shown.collect::<Vec<_>>());
+        Ok(match rows.count() {
+            0 => text,
+            more => format!("{text}… and {more} more: --limit {} shows all\n", limit + more),
+        })
+    }
+}
+
+/// Returns the ids that a filter selects, and says how many they are.
+fn select(
+    filter: &Filter,
+    entries: &[&dyn Entry],
+    context: &HistoryContext,
+) -> Result<HashSet<u64>, Failure> {
+    let Selection { ids, shortened: cut, functions, nodes } =
+        filter.select(entries, context).map_err(|error| {
+            usage_error(anyhow!("--where: {error}\nhint: `ordeal show --help` lists the fields"))
+        })?;
+    say(&format!("{} of {} match", ids.len(), counted(entries.len(), "operation")));
+    if cut > 0 {
+        say(&format!(
+            "note: long values of {} were searched only in part; --json has more",
+            counted(cut, "operation")
+        ));
+    }
+    if ids.is_empty() && !entries.is_empty() {
+        let list = |names: Vec<String>| printable(&shortened(&names.join(", "), HINT_CHARS));
+        let nodes =
+            if nodes.is_empty() { "names no nodes".to_owned() } else { format!("the nodes {}", list(nodes)) };
+        say(&format!("hint: the history has the functions {}, and {nodes}", list(functions)));
+    }
+    Ok(ids)
+}

@@ -1,0 +1,63 @@
+//! `ordeal serve`: a read-only web view of a directory of results.
+//!
+//! Addresses mirror the directory, so the relative links of a report work as they do on disk.
+//!
+//! ```text
+//!   /                     the list of results (`catalog`, `index`)
+//!   /?compare=A&compare=B two runs side by side
+//!   /DIR/                 the files of a directory (`files`); the top one is /?files
+//!   /RUN/report.html      the page of a run, a crash test or a Jepsen test (`pages`)
+//!   /NIGHTS/index.html    the page of a night
+//!   /FILE                 any other file, as plain text
+//! ```
+//!
+//! The directory is not trusted: the programs under test write to it, and it may come from another machine. So no link
+//! is followed out of it, and a page that is stored in it runs in a sandbox that can read nothing else.
+
+mod catalog;
+mod files;
+mod http;
+mod index;
+mod layout;
+mod pages;
+
+use std::net::TcpListener;
+use std::path::PathBuf;
+use std::sync::Mutex;
+
+use catalog::Catalog;
+use files::Root;
+use http::{Request, Response};
+
+struct Server {
+    root: Root,
+    catalog: Catalog,
+    /// Held while a history is in memory, so that several tabs cannot exhaust it.
+    drawing: Mutex<()>,
+}
+
+/// Serves `dir`, which must be canonical, until the process ends.
+pub(crate) fn run(listener: &TcpListener, dir: PathBuf) -> ! {
+    let server = Server { root: Root::new(dir), catalog: Catalog::default(), drawing: Mutex::new(()) };
+    http::serve(listener, &|request| {
+        server.respond(request).unwrap_or_else(|error| layout::error_page(&error))
+    })
+}
+
+impl Server {
+    fn respond(&self, request: &Request) -> Result<Response, http::Error> {
+        if request.path.as_os_str().is_empty() && request.parameter("files").is_none() {
+            return match request.parameter("compare") {
+                Some(_) => self.compare(request),
+                None => {
+                    let entries = self.catalog.entries(&self.root).map_err(http::Error::unreadable)?;
+                    Ok(index::page(&self.root, entries, request))
+                }
+            };
+        }
+        match self.page(request)? {
+            Some(page) => Ok(page),
+            None => files::respond(&self.root, request),
+        }
+    }
+}

@@ -1,0 +1,153 @@
+//! The pages of results. One that is missing or from an earlier release is drawn in memory, and never stored.
+
+use std::ffi::OsString;
+use std::fs;
+use std::os::unix::ffi::{OsStrExt, OsStringExt};
+use std::path::{Path, PathBuf};
+
+use ordeal_harness_core::internal::crash_test::StoredTest;
+use ordeal_harness_core::internal::escape::Escaped;
+use ordeal_harness_core::internal::{Comparison, Lock, PAGE_VERSION, file_page, live, unchecked_page};
+use ordeal_history::Budget;
+use ordeal_history::check::Pipeline;
+use ordeal_history::check::isolation::ConsistencyModel;
+use ordeal_history::formats::{Input, jepsen_verdict};
+use percent_encoding::percent_decode;
+
+use super::catalog::Kind;
+use super::http::{Body, Error, Request, Response, Trust};
+use super::{Server, layout};
+use crate::artifacts::{RunDir, RunState, Store};
+use crate::nightly::report::Report;
+use crate::nightly::store::read_records;
+use crate::report::html;
+use crate::verdict::reload;
+
+/// The size of the largest page that is read from the directory.
+const STORED_BYTES_MAX: u64 = 256 << 20;
+
+impl Server {
+    /// Returns the page of a result, or `None` if the request is for something else.
+    pub(super) fn page(&self, request: &Request) -> Result<Option<Response>, Error> {
+        let Some(parent) = request.path.parent() else { return Ok(None) };
+        let dir = self.root.resolve(parent)?;
+        let Some(kind) = Kind::of(&dir).filter(|kind| request.path.ends_with(kind.page())) else {
+            return Ok(None);
+        };
+        self.root.confine(&dir)?;
+        let _drawing = self.drawing.locked();
+        if kind == Kind::Run && request.parameter("update").is_some() {
+            let body = Body::Text(live::update(&run_at(&dir)?).map_err(Error::unreadable)?);
+            return Ok(Some(Response {
+                status: 200,
+                content_type: "application/json",
+                trust: Trust::Inert,
+                body,
+            }));
+        }
+        let mut links = layout::links(&self.root, &dir);
+        let (trust, page) = match kind {
+            Kind::Run => run_page(&run_at(&dir)?)?,
+            Kind::CrashTest => (Trust::Drawn, StoredTest::at(&dir).page().map_err(Error::unreadable)?),
+            Kind::Night => night_page(&dir, request.parameter("night").as_deref())?,
+            Kind::Jepsen => {
+                links += &check_form(&dir, request);
+                let name = self.root.relative(&dir).display().to_string();
+                (Trust::Drawn, jepsen_page(&dir, &name, request)?)
+            }
+        };
+        Ok(Some(Response::page(trust, layout::with_links(&page, &links))))
+    }
+
+    /// The values of `compare` are the addresses of two runs. The older one becomes the first.
+    pub(super) fn compare(&self, request: &Request) -> Result<Response, Error> {
+        let [newer, older] = Vec::from_iter(request.parameters("compare"))[..] else {
+            return Err(Error::new(400, "a comparison needs exactly two runs: go back, and check two"));
+        };
+        let open = |address: &OsString| {
+            let path = PathBuf::from(OsString::from_vec(percent_decode(address.as_bytes()).collect()));
+            let dir = self.root.resolve(path.strip_prefix("/").unwrap_or(&path))?;
+            self.root.confine(&dir)?;
+            run_at(&dir)
+        };
+        let runs = [open(older)?, open(newer)?];
+        let _drawing = self.drawing.locked();
+        let comparison = Comparison::of(runs.each_ref()).map_err(Error::unreadable)?;
+        let link = |run: RunDir| {
+            (self.root.relative(run.path()).display().to_string(), self.root.address(&run.report()))
+        };
+        Ok(Response::page(Trust::Drawn, layout::with_links(&comparison.html(&runs.map(link)), "")))
+    }
+}
+
+fn run_at(dir: &Path) -> Result<RunDir, Error> {
+    let is_run = Kind::of(dir) == Some(Kind::Run);
+    is_run.then(|| Store::at(dir).find(".").ok()).flatten().ok_or_else(Error::not_found)
+}
+
+fn run_page(run: &RunDir) -> Result<(Trust, String), Error> {
+    let page = stored(&run.report());
+    let drawn = match run.state().map_err(Error::unreadable)? {
+        RunState::Running => live::page(run),
+        _ if page.as_ref().is_some_and(|page| page.contains(PAGE_VERSION) || !run.history().exists()) => {
+            return Ok((Trust::Stored, page.unwrap_or_default()));
+        }
+        RunState::Interrupted => live::page(run),
+        RunState::Judged(summary) => reload(run, *summary).map(|concluded| html(&concluded)),
+    };
+    match (drawn, page) {
+        (Ok(drawn), _) => Ok((Trust::Drawn, drawn)),
+        (Err(_), Some(page)) => Ok((Trust::Stored, page)),
+        (Err(error), None) => Err(Error::unreadable(error)),
+    }
+}
+
+/// The stored page of the newest night also has what its merge found.
+fn night_page(dir: &Path, id: Option<&str>) -> Result<(Trust, String), Error> {
+    if let Some(page) = stored(&dir.join(Kind::Night.page())).filter(|_| id.is_none()) {
+        return Ok((Trust::Stored, page));
+    }
+    let records = read_records(dir).map_err(Error::unreadable)?;
+    let mut nights = Report::of_each_night(dir, &records).rev();
+    let (_, report) =
+        nights.find(|(found, _)| id.is_none_or(|id| id == *found)).ok_or_else(Error::not_found)?;
+    Ok((Trust::Drawn, report.html()))
+}
+
+/// Jepsen does not store its model. A history that does not fit the chosen one is drawn without a check.
+fn jepsen_page(dir: &Path, name: &str, request: &Request) -> Result<String, Error> {
+    let given = |name: &str| request.parameter(name).filter(|value| !value.is_empty());
+    let invalid = |error: String| Error::new(400, error);
+    let model = given("model").map(|model| model.parse()).transpose().map_err(invalid)?;
+    let level = given("level").map(|level| level.parse::<ConsistencyModel>()).transpose();
+    let mut input = Input::new(dir, None);
+    input.initial = given("initial");
+    if input.bytes_in_memory().map_err(Error::unreadable)? > Budget::default().memory_bytes {
+        return Err(Error::new(422, "the history is too large to draw\nhint: use `ordeal check`"));
+    }
+    let mut pipeline = Pipeline::new(input, model).map_err(Error::unreadable)?;
+    pipeline.consistency_models.extend(level.map_err(|error| invalid(format!("{error}")))?);
+    match pipeline.run(&|_| {}) {
+        Ok(checked) => file_page(name, &pipeline, &checked),
+        Err(error) => unchecked_page(name, &pipeline, &error.to_string()),
+    }
+    .map_err(Error::unreadable)
+}
+
+fn check_form(dir: &Path, request: &Request) -> String {
+    let fields = [("model", "key-value"), ("level", "the strongest"), ("initial", "absent")];
+    let inputs = String::from_iter(fields.map(|(name, default)| {
+        let value = request.parameter(name).unwrap_or_default();
+        format!(
+            "<label>{name} <input name={name} placeholder='{default}' value='{}'></label>",
+            Escaped(&value)
+        )
+    }));
+    let verdict = jepsen_verdict(dir).map(|it| format!("Jepsen said :valid? {}. ", Escaped(&it)));
+    format!("<form>{}Ordeal checks with {inputs}<button>check</button></form>", verdict.unwrap_or_default())
+}
+
+fn stored(page: &Path) -> Option<String> {
+    page.metadata().ok().filter(|found| found.len() <= STORED_BYTES_MAX)?;
+    fs::read_to_string(page).ok()
+}
