@@ -1,0 +1,150 @@
+//! Drives a page in Chromium as a user does, over the pipe of the DevTools protocol.
+
+use std::io::{BufRead, BufReader, Write};
+use std::process::{Child, ChildStdout, Command, Stdio};
+
+use serde_json::{Value, json};
+
+use super::report::Browser;
+use super::wait_until;
+
+/// Chromium reads the protocol from descriptor 3, and writes it to 4.
+const REDIRECT: &str = "exec \"$@\" 3<&0 4>&1 </dev/null >/dev/null 2>&1";
+
+pub(super) struct Tab {
+    child: Child,
+    replies: BufReader<ChildStdout>,
+    session: Option<String>,
+    next_id: u64,
+    /// The profile must outlive the process.
+    _browser: Browser,
+}
+
+impl Tab {
+    pub(super) fn new() -> Option<Tab> {
+        let browser = Browser::new()?;
+        let mut shell = Command::new("sh");
+        browser.add_to(shell.args(["-c", REDIRECT, "sh", "timeout", "600"]));
+        shell.arg("--remote-debugging-pipe").stdin(Stdio::piped()).stdout(Stdio::piped());
+        let mut child = shell.spawn().unwrap();
+        let replies = BufReader::new(child.stdout.take().unwrap());
+        let mut tab = Tab { child, replies, session: None, next_id: 0, _browser: browser };
+        let target = tab.call("Target.createTarget", &json!({"url": "about:blank"}))["targetId"].clone();
+        let attached = tab.call("Target.attachToTarget", &json!({"targetId": target, "flatten": true}));
+        tab.session = attached["sessionId"].as_str().map(str::to_owned);
+        tab.call("Runtime.enable", &json!({}));
+        Some(tab)
+    }
+
+    /// Loads a page afresh, even if only its fragment differs from the current one.
+    pub(super) fn open(&mut self, url: &str) {
+        for url in ["about:blank", url] {
+            self.eval("window.isOld = true");
+            self.call("Page.navigate", &json!({"url": url}));
+            self.wait("!window.isOld && document.readyState === 'complete'");
+        }
+    }
+
+    #[track_caller]
+    pub(super) fn eval(&mut self, expression: &str) -> Value {
+        let reply = self.evaluate(expression);
+        assert!(reply["result"].is_object() && reply["exceptionDetails"].is_null(), "{expression}: {reply}");
+        reply["result"]["value"].clone()
+    }
+
+    /// Waits until an expression is true. It may fail meanwhile, as it does while a page loads.
+    pub(super) fn wait(&mut self, expression: &str) {
+        wait_until(expression, || {
+            self.evaluate(&format!("Boolean({expression})"))["result"]["value"] == true
+        });
+    }
+
+    /// Returns the visible text of the first element that matches.
+    #[track_caller]
+    pub(super) fn text(&mut self, selector: &str) -> String {
+        self.eval(&format!("document.querySelector({selector:?}).innerText")).as_str().unwrap().to_owned()
+    }
+
+    /// Clicks the first element that matches and contains `text`.
+    #[track_caller]
+    pub(super) fn click(&mut self, selector: &str, text: &str) {
+        let point = self.point(selector, text, 0.5, 0.5);
+        self.drag_between(&point, &point);
+    }
+
+    /// Drags across an element, between two fractions of its width.
+    pub(super) fn drag(&mut self, selector: &str, from: f64, until: f64) {
+        let (from, until) = (self.point(selector, "", from, 0.5), self.point(selector, "", until, 0.5));
+        self.drag_between(&from, &until);
+    }
+
+    /// Moves the pointer to a fraction of the width of an element, `y` pixels below its top.
+    pub(super) fn hover(&mut self, selector: &str, fraction: f64, y: f64) {
+        let point = self.point(selector, "", fraction, 0.0);
+        let y = point[1].as_f64().unwrap() + y;
+        self.call("Input.dispatchMouseEvent", &json!({"type": "mouseMoved", "x": point[0], "y": y}));
+    }
+
+    /// Replaces the text of an input.
+    pub(super) fn fill(&mut self, selector: &str, text: &str) {
+        self.eval(&format!(
+            "{{ const box = document.querySelector({selector:?}); box.focus(); box.select(); }}"
+        ));
+        if text.is_empty() {
+            self.eval("document.execCommand('delete')");
+        } else {
+            self.call("Input.insertText", &json!({"text": text}));
+        }
+    }
+
+    #[track_caller]
+    fn point(&mut self, selector: &str, text: &str, x: f64, y: f64) -> Value {
+        self.eval(&format!(
+            "{{ const found = [...document.querySelectorAll({selector:?})].find((it) => it.textContent.includes({}));
+               found.scrollIntoView({{ block: 'center' }});
+               const box = found.getClientRects()[0];
+               [box.left + box.width * {x}, box.top + box.height * {y}] }}",
+            json!(text)
+        ))
+    }
+
+    fn drag_between(&mut self, from: &Value, until: &Value) {
+        for (kind, point) in [("mousePressed", from), ("mouseMoved", until), ("mouseReleased", until)] {
+            let event =
+                json!({"type": kind, "x": point[0], "y": point[1], "button": "left", "clickCount": 1});
+            self.call("Input.dispatchMouseEvent", &event);
+        }
+    }
+
+    fn evaluate(&mut self, expression: &str) -> Value {
+        self.call(
+            "Runtime.evaluate",
+            &json!({"expression": expression, "returnByValue": true, "awaitPromise": true}),
+        )
+    }
+
+    /// Returns the result of a command. Panics if the page has thrown an exception.
+    fn call(&mut self, method: &str, params: &Value) -> Value {
+        self.next_id += 1;
+        let mut command = json!({"id": self.next_id, "method": method, "params": params});
+        self.session.iter().for_each(|session| command["sessionId"] = json!(session));
+        self.child.stdin.as_ref().unwrap().write_all(format!("{command}\0").as_bytes()).unwrap();
+        loop {
+            let mut bytes = Vec::new();
+            self.replies.read_until(0, &mut bytes).unwrap();
+            assert_eq!(bytes.pop(), Some(0), "Chromium has exited");
+            let message: Value = serde_json::from_slice(&bytes).unwrap();
+            assert_ne!(message["method"], "Runtime.exceptionThrown", "{message}");
+            if message["id"] == self.next_id {
+                return message["result"].clone();
+            }
+        }
+    }
+}
+
+impl Drop for Tab {
+    fn drop(&mut self) {
+        // Chromium exits when its pipe closes, which `wait` does first. It may be gone already.
+        let _ = self.child.wait();
+    }
+}
