@@ -261,13 +261,7 @@ fn every_help_has_two_examples_that_parse() {
             after.lines().map(str::trim).filter(|line| line.starts_with("ordeal ")).collect();
         assert!(examples.len() >= 2, "{name} has {} examples", examples.len());
         for example in examples {
-            // Every second part is quoted, and so is one shell word.
-            let parts = example.split('"').enumerate();
-            let argv = parts.flat_map(|(number, part)| match number % 2 {
-                0 => part.split_whitespace().collect::<Vec<_>>(),
-                _ => vec![part],
-            });
-            let parsed = Top::try_parse_from(argv);
+            let parsed = Top::try_parse_from(shlex::split(example).expect("a shell command"));
             assert!(parsed.is_ok(), "`{example}`: {:?}", parsed.err().map(|error| error.to_string()));
         }
     }
