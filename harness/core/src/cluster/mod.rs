@@ -7,7 +7,8 @@
 //! `faults` performs each [`Action`]. `process` supervises one node, using
 //! `spawner`, `tree`, `log`, `log_files` and the `/proc` readers in `proof`.
 //! `restart` deals with a `crash`, and `failed_start` marks a node's own errors. `freeze` stops all nodes for
-//! inspection. `single` and `copy` run nodes on images. `stalls` has what function stalls need.
+//! inspection. `single` and `copy` run nodes on images. `stalls` has what function stalls need, and
+//! `manual` what a local cluster does.
 
 mod active_limit;
 mod boot;
@@ -20,6 +21,7 @@ mod freeze;
 pub(crate) mod lifecycle;
 mod log;
 mod log_files;
+mod manual;
 mod ports;
 mod process;
 mod proof;

@@ -83,6 +83,8 @@ const INTERRUPTED: &str = "interrupted: stopping the program; interrupt again to
 
 /// Each worker holds its own copy of a server in memory.
 const WORKERS_MAX: usize = 16;
+/// The number of jobs of a night, among which the cores are divided.
+pub const JOBS_VARIABLE: &str = "ORDEAL_NIGHT_JOBS";
 
 /// The settings of a crash test.
 pub struct Config {
@@ -252,7 +254,9 @@ fn record_and_search(context: (&Config, &Screen, &Interrupt), summary: &mut Summ
     }
     let search = Search::new(Tester::new(context, &recording, summary, first_start))?;
     // A worker also waits, for mounts and for a server's start.
-    let wanted = (std::thread::available_parallelism().map_or(1, usize::from) * 3 / 2).min(WORKERS_MAX);
+    let jobs = std::env::var(JOBS_VARIABLE).ok().and_then(|jobs| jobs.parse().ok()).unwrap_or(1_usize).max(1);
+    let wanted =
+        (std::thread::available_parallelism().map_or(1, usize::from) * 3 / 2 / jobs).clamp(1, WORKERS_MAX);
     let workers = config.states.and_then(|it| usize::try_from(it).ok()).map_or(wanted, |it| it.min(wanted));
     let work = |runner: &Runner<'_>, is_first| search.work(runner, &scratch, is_first);
     let exhausted = runner.in_parallel((config, &scratch, interrupt), workers - 1, work)?;

@@ -71,6 +71,11 @@ impl StoredTest {
         !self.dir.join(RESULT).exists() && lock(&self.dir).is_none()
     }
 
+    #[must_use]
+    pub fn has_result(&self) -> bool {
+        self.dir.join(RESULT).is_file()
+    }
+
     /// Returns why it has no result, if it has none.
     #[must_use]
     pub fn unfinished(&self) -> Option<&'static str> {

@@ -16,7 +16,7 @@ use super::{Config, Program};
 use crate::artifacts::Weakness;
 use crate::exit::{Cause, code_of};
 use crate::lab::disk::DiskModel;
-use crate::problem::ProblemKind;
+use crate::problem::{Problem, ProblemKind};
 use crate::system::printable;
 use crate::text::one_line;
 
@@ -185,6 +185,41 @@ impl Summary {
     #[must_use]
     pub fn is_weak(&self) -> bool {
         !self.weak.is_empty()
+    }
+
+    #[must_use]
+    pub fn weaknesses(&self) -> &[Weakness] {
+        &self.weak
+    }
+
+    #[must_use]
+    pub fn states_tried(&self) -> u64 {
+        self.states.tried
+    }
+
+    #[must_use]
+    pub fn dir(&self) -> &Path {
+        &self.dir
+    }
+
+    /// Returns the problem of each finding, whose message also has its conditions and its cause, and the name of its image.
+    #[must_use]
+    pub fn problems(&self) -> Vec<(Problem, Option<String>)> {
+        let describe = |finding: &Finding| {
+            let mut problem = finding.problem.clone();
+            problem.message += &format!(". It needs {}", finding.conditions());
+            problem.message.extend(finding.cause.as_ref().map(|cause| format!(". Cause: {}", cause.text)));
+            problem.message.extend(finding.fix().map(|fix| format!(". Fix: {fix}")));
+            (
+                problem,
+                finding
+                    .image
+                    .as_deref()
+                    .and_then(Path::file_name)
+                    .map(|it| it.to_string_lossy().into_owned()),
+            )
+        };
+        self.findings.iter().map(describe).collect()
     }
 
     /// Returns the time of the search.

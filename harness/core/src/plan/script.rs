@@ -42,6 +42,14 @@ pub struct ScriptError {
     hint: String,
 }
 
+impl ScriptError {
+    /// Returns the message without the number of the line or the word.
+    pub(crate) fn without_position(&self) -> &str {
+        let rest = self.message.strip_prefix("word ").and_then(|rest| rest.split_once(": "));
+        rest.map_or(&self.message, |(_, message)| message)
+    }
+}
+
 /// Returns the kinds of these faults, sorted and without duplicates.
 #[must_use]
 pub fn kinds(faults: &[PlannedFault]) -> Vec<FaultKind> {

@@ -1,4 +1,4 @@
-//! The command in a report that repeats its run.
+//! The parts of a report that depend on where it is: the command that repeats its run, and the link to its night.
 //!
 //! It names the run by its absolute path, so that it works in any directory and with any `--store`. When a run is
 //! moved or exported, only this line of its report is replaced, since the history may be gone by then.
@@ -13,6 +13,7 @@ use crate::artifacts::{RunDir, StoreError};
 /// Text from a run is escaped, so it never contains these.
 const OPEN: &str = "To repeat it: <code>";
 const CLOSE: &str = "</code>";
+const NIGHT_OPEN: &str = "<p id=night>";
 const REPLAY: &str = "ordeal replay ";
 
 /// Returns the command that replays the run in `dir`.
@@ -22,13 +23,24 @@ pub fn command(dir: &Path) -> String {
     format!("{REPLAY}{}", shell_word(&dir.display().to_string()))
 }
 
-/// Replaces the command in a page. That of a scenario names no directory, and stays.
+/// Replaces the link from a page to the night that kept it, or removes it.
+#[must_use]
+pub fn with_night(page: &str, address: Option<&str>) -> String {
+    let Some((header, rest)) = page.split_once("</header>") else { return page.to_owned() };
+    let old = rest.strip_prefix(NIGHT_OPEN).and_then(|rest| rest.split_once("</p>"));
+    let link = address
+        .map(|it| format!("{NIGHT_OPEN}<a href='{}'>← The night that found this</a></p>", Escaped(it)));
+    format!("{header}</header>{}{}", link.unwrap_or_default(), old.map_or(rest, |(_, rest)| rest))
+}
+
+/// Replaces the command in a page, for another place. That of a scenario names no directory, and stays.
 #[must_use]
 pub fn with_command(page: &str, command: &str) -> String {
+    let page = &with_night(page, None);
     let parts = page.split_once(&format!("{OPEN}{REPLAY}"));
     match parts.and_then(|(before, rest)| Some((before, rest.split_once(CLOSE)?.1))) {
         Some((before, after)) => format!("{before}{}{after}", line(command)),
-        None => page.to_owned(),
+        None => page.clone(),
     }
 }
 

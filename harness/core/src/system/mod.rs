@@ -3,6 +3,7 @@
 //! [`ExternalSystem`] is any system that a TOML file describes, and
 //! [`MaelstromSystem`] is a node that was written for Maelstrom.
 
+pub(crate) mod build;
 mod capabilities;
 pub(crate) mod client_pause;
 mod clients;

@@ -80,6 +80,8 @@ pub(super) struct Injector<'a> {
     spare: Option<NodeId>,
     /// The position of the role that an episode attacks.
     pub(super) role: Option<usize>,
+    /// Whether network faults also hit the links between roles that do not take them.
+    pub(super) cuts_any_link: bool,
     target: &'a dyn FaultTarget,
     pub(super) log: FaultLog<'a>,
     /// By fault number, each with the time at which it began.
@@ -94,6 +96,7 @@ impl<'a> Injector<'a> {
         Injector {
             spare,
             role: None,
+            cuts_any_link: false,
             target,
             log,
             active: BTreeMap::new(),
@@ -110,6 +113,31 @@ impl<'a> Injector<'a> {
     /// Returns the description of a fault, if it is active.
     pub(super) fn name(&self, fault: usize) -> Option<&str> {
         self.active.get(&fault).map(|(injection, _)| injection.name.as_str())
+    }
+
+    /// Describes the first step that undoes an active fault, if it has steps.
+    pub(super) fn undo_name(&self, fault: usize) -> Option<String> {
+        Some(self.active.get(&fault)?.0.steps.first()?.1.to_string())
+    }
+
+    /// Returns whether restarts have cleared all effects of an active fault.
+    pub(super) fn has_ended(&self, fault: usize) -> bool {
+        self.active.get(&fault).is_some_and(|(Injection { steps, .. }, began_ns)| {
+            !steps.is_empty()
+                && steps.iter().all(|(action, _)| self.ended_by_restart(action, *began_ns).is_some())
+        })
+    }
+
+    /// Drops a fault that has nothing left to undo.
+    pub(super) fn forget(&mut self, fault: usize) {
+        self.active.remove(&fault);
+        self.added.remove(&fault);
+    }
+
+    /// Undoes a network fault that could not be verified, which leaves the active ones.
+    pub(super) fn reapply(&mut self, undo: &Action) {
+        // The first error is the one that is reported.
+        let _ = self.act(undo);
     }
 
     /// Injects a fault whose victims are resolved. `done` is its line in the stored schedule.
@@ -134,7 +162,7 @@ impl<'a> Injector<'a> {
         Injection { name, mut steps }: Injection,
         done: Option<PlannedFault>,
     ) -> Result<(), ScheduleError> {
-        for (action, undo) in &mut steps {
+        for (action, undo) in steps.iter_mut().filter(|_| !self.cuts_any_link) {
             for action in [action, undo] {
                 if let Action::Cut { links } | Action::Treat { links, .. } = action {
                     links.retain(|link| self.allows(link.from, kind) || self.allows(link.to, kind));

@@ -2,7 +2,7 @@
 //!
 //! An aimed plan is a list of `episodes`. Any other plan has timed faults: [`schedule`] runs most of them,
 //! and [`admin`] runs each kind that needs the cluster's admin API on a thread of its own. `background` runs the
-//! system's maintenance actions beside either.
+//! system's maintenance actions beside either. `manual` takes the faults of a local cluster, which has no plan.
 
 pub(crate) mod action_error;
 pub mod active;
@@ -10,6 +10,7 @@ pub mod admin;
 mod background;
 pub(crate) mod episodes;
 mod injector;
+pub(crate) mod manual;
 pub(super) mod roles;
 pub mod schedule;
 mod stalls;

@@ -108,6 +108,8 @@ pub(super) struct SystemFile {
     #[serde(default)]
     pub(super) ports: BTreeMap<String, std::num::NonZeroU16>,
     #[serde(default)]
+    pub(super) publish: Vec<super::publish::Published>,
+    #[serde(default)]
     pub(super) files: BTreeMap<String, String>,
     #[serde(default)]
     pub(super) init: Vec<Program>,

@@ -22,6 +22,7 @@ use crate::lab::machine::{Container, Entry, Machine, OUTPUT_DIR_VARIABLE, Stdin}
 use crate::lab::sandbox::command::Launch;
 use crate::node_id::NodeId;
 use crate::system::Place;
+use crate::system::build::hash_files;
 use crate::system::sdk::{Collector, Outlet};
 
 /// SIGRTMIN to SIGRTMAX, as Docker numbers them.
@@ -45,7 +46,7 @@ impl NodeProcess {
         self.launch().wrap(&self.command)
     }
 
-    pub(super) fn set_variable(&mut self, name: &str, value: &str) {
+    pub(crate) fn set_variable(&mut self, name: &str, value: &str) {
         match self.machine.as_mut().and_then(|machine| machine.container.as_mut()) {
             Some(container) => _ = container.env.insert(name.to_owned(), value.to_owned()),
             None => _ = self.command.env(name, value),
@@ -107,6 +108,27 @@ impl ExternalSystem {
     pub(super) fn digests(&self) -> BTreeMap<String, String> {
         let images = self.images.get().into_iter().flatten();
         images.map(|(reference, image)| (reference.clone(), image.id.clone())).collect()
+    }
+
+    /// Describes the build: the version, the ids of the images, and a hash of the files that the nodes' commands name.
+    #[doc(hidden)]
+    pub fn build(&self) -> anyhow::Result<String> {
+        let mut parts = vec![self.check_installed()?.to_owned()];
+        parts.extend(self.file.version.is_some().then(|| self.image_ids()));
+        let mut files = Vec::new();
+        for (node, _) in self.layout.samples().filter(|(_, node)| node.image.is_none()) {
+            for NodeProcess { command, .. } in self.node_processes(&sample_place(node), true)? {
+                files.extend(command.get_args().chain([command.get_program()]).map(PathBuf::from));
+            }
+        }
+        parts.extend(hash_files(files.into_iter().filter(|path| path.is_absolute())));
+        parts.retain(|part| !part.is_empty());
+        Ok(parts.join(", "))
+    }
+
+    pub(super) fn image_ids(&self) -> String {
+        Vec::from_iter(self.digests().into_values().map(|id| id[.."sha256:".len() + 12].to_owned()))
+            .join(", ")
     }
 
     /// Returns the data directory of a node or a job. `cluster` is the directory of the nodes.
@@ -176,7 +198,7 @@ impl ExternalSystem {
     }
 
     /// Returns a process that runs in the main container of a node.
-    pub(super) fn exec_process(&self, node: NodeId, words: &[String]) -> anyhow::Result<NodeProcess> {
+    pub(crate) fn exec_process(&self, node: NodeId, words: &[String]) -> anyhow::Result<NodeProcess> {
         let place = self.place_of(node)?;
         let main = self.version_of(node).node_processes(&place, false)?.swap_remove(0);
         let mut machine = main.machine.context("the node runs no image")?;

@@ -19,6 +19,7 @@ mod launch;
 mod names;
 mod probe;
 mod probe_spec;
+mod publish;
 mod roles;
 mod setup_report;
 mod socket;
@@ -286,9 +287,7 @@ impl ExternalSystem {
             bail!("{}", error.root_cause());
         }
         let Some(argv) = &self.file.version else {
-            let ids =
-                Vec::from_iter(self.digests().into_values().map(|id| id[.."sha256:".len() + 12].to_owned()));
-            return Ok(self.version.get_or_init(|| ids.join(", ")));
+            return Ok(self.version.get_or_init(|| self.image_ids()));
         };
         let output = child::run(self.scope().command(argv, &BTreeMap::new())?, START_TIMEOUT);
         let output = output.with_context(|| {

@@ -18,6 +18,7 @@ use super::file::{Program, Scalar, SystemFile, Timeout};
 use super::inline_files::InlineFile;
 use super::names::{is_alias, is_hostname};
 use super::probe_spec::Probe;
+use super::publish::Published;
 use super::template::{Hosts, Scope};
 use super::volumes::Volume;
 use crate::lab::net::kernel::{HARNESS, NODE_MAX};
@@ -55,7 +56,7 @@ macro_rules! role_table {
 }
 
 role_table! {
-    inline_files: BTreeMap<String, InlineFile>,
+    inline_files: BTreeMap<String, InlineFile>, publish: Vec<Published>,
     ports: BTreeMap<String, NonZeroU16>, files: BTreeMap<String, String>, init: Vec<Program>, process: Vec<Program>,
     lock_files: Vec<String>, log_files: Vec<String>, non_root: bool, start_in_order: bool, aliases: Vec<String>,
     volumes: Vec<String>, tmpfs: Vec<String>, sysctls: BTreeMap<String, Scalar>, retries_start: bool, may_exit: bool;

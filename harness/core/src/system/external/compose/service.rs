@@ -102,6 +102,8 @@ pub(super) struct Service {
     aliases: Vec<String>,
     names: Names,
     ports: Object,
+    /// The entries of the key `publish`.
+    published: Vec<String>,
     /// Other services, each with its condition and whether it must exist.
     after: Vec<(String, &'static str, bool)>,
     extension: Object,
@@ -203,6 +205,9 @@ impl Service {
             ("once", jobs.contains(self.name.as_str()).into()),
         ];
         table.extend(keys.map(|(key, value)| (key.to_owned(), value)));
+        if !self.published.is_empty() {
+            table.insert("publish".to_owned(), self.published[..self.published.len().min(PORTS_MAX)].into());
+        }
         if !self.mounts.inline_files.is_empty() {
             table.insert("inline_files".to_owned(), self.mounts.inline_files.clone().into());
         }
@@ -271,9 +276,13 @@ impl Service {
                 }
             }
             "networks" => self.read_networks(value)?,
-            "ports" | "expose" => self
-                .ports
-                .extend(list(value).iter().filter_map(tcp_port).map(|it| (format!("tcp{it}"), it.into()))),
+            "ports" | "expose" => {
+                let entries = list(value);
+                self.ports
+                    .extend(entries.iter().filter_map(tcp_port).map(|it| (format!("tcp{it}"), it.into())));
+                self.published
+                    .extend(entries.iter().filter(|_| key == "ports").filter_map(published).flatten());
+            }
             "volumes" | "tmpfs" | "configs" | "secrets" => self.mounts.read_key(project, key, value)?,
             "cap_add" => {
                 for name in strings(Some(value))? {
@@ -417,4 +426,18 @@ fn tcp_port(value: &Value) -> Option<u16> {
     let entry = text(value.get("target").unwrap_or(value)).ok()?;
     let port = entry.rsplit(':').next()?.trim_end_matches("/tcp").split('-').next()?.parse().ok();
     port.filter(|port| *port > 0 && value["protocol"] != "udp" && !entry.ends_with("/udp"))
+}
+
+/// Converts such an entry to `HOST:PORT`, once for each port of its range. The host's address is always loopback.
+fn published(value: &Value) -> Option<Vec<String>> {
+    let (first, entry) = (tcp_port(value)?, text(value.get("target").unwrap_or(value)).ok()?);
+    let mut parts = entry.trim_end_matches("/tcp").rsplit(':');
+    let last = parts.next()?.rsplit('-').next()?.parse().ok()?;
+    let host = value.get("published").and_then(|it| text(it).ok()).or(parts.next().map(str::to_owned));
+    let host = host.and_then(|ports| ports.split('-').next()?.parse::<u16>().ok());
+    let one = |port: u16| match host.and_then(|host| host.checked_add(port - first)) {
+        Some(host) => format!("{host}:{port}"),
+        None => port.to_string(),
+    };
+    Some((first..=last).take(PORTS_MAX).map(one).collect())
 }
