@@ -120,7 +120,19 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
     ),
     (
         "nightly",
-        &["workload", "run", "scenario", "plan", "system", "lab", "artifacts", "report", "exit", "rng"],
+        &[
+            "workload",
+            "run",
+            "scenario",
+            "plan",
+            "system",
+            "lab",
+            "artifacts",
+            "report",
+            "shrink",
+            "exit",
+            "rng",
+        ],
     ),
     (
         "crash_test",
@@ -146,7 +158,7 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
     ("export", &["artifacts", "plan", "report", "run", "shrink", "system", "verdict", "exit"]),
     ("serve", &["artifacts", "nightly", "report", "run", "verdict", "exit"]),
     ("doctor", &["lab", "system", "exit"]),
-    ("local_cluster", &["cluster", "system", "lab", "run", "exit", "rng"]),
+    ("local_cluster", &["artifacts", "plan", "cluster", "system", "lab", "run", "exit", "rng"]),
     (
         "cli",
         &[

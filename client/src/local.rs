@@ -21,6 +21,9 @@ pub struct LocalCluster {
     pub endpoints: Vec<String>,
     /// The URL of the HTTP API, if it is enabled.
     pub http: Option<String>,
+    /// The name of the system that its nodes run, unless that is the built-in store.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub system: Option<String>,
     /// The client's certificate files, if the cluster requires TLS.
     #[serde(flatten)]
     pub tls: ClientTlsArgs,

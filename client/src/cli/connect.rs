@@ -37,12 +37,25 @@ impl ConnectArgs {
                 tls = local.tls;
             }
         }
+        check_system(&endpoints)?;
         tls.install().map_err(|error| (error.to_string(), error.hint().to_owned()))?;
         if saved.is_some() {
             check_against_directory(&endpoints)?;
         }
         Ok(endpoints)
     }
+}
+
+/// Fails if the endpoints are those of a local cluster that runs another system.
+fn check_system(endpoints: &[String]) -> Result<(), (String, String)> {
+    let dir = LocalCluster::default_dir();
+    let local = LocalCluster::find(&dir).ok().flatten();
+    let local = local.filter(|local| endpoints.iter().any(|endpoint| local.endpoints.contains(endpoint)));
+    let Some(system) = local.and_then(|local| local.system) else { return Ok(()) };
+    Err((
+        format!("the cluster in {dir:?} runs {}, and this command needs the built-in store", system.escape_debug()),
+        "use that system's own client, at an address from `ordeal cluster status` or with `ordeal cluster exec`".to_owned(),
+    ))
 }
 
 /// Fails if the two variables lead to different running clusters, since either may be left over.

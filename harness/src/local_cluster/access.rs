@@ -16,7 +16,7 @@ use ordeal_client::{ClientConfig, http};
 use ordeal_harness_core::internal::FILE_NAME;
 use ordeal_harness_store::internal::Certificates;
 
-use super::{control, forward, is_default_dir, print, quote};
+use super::{control, dir_flag, forward, is_default_dir, ports, print, quote, status};
 use crate::run::progress::say;
 
 /// Holds the last default address of the gateway, which the next start tries first.
@@ -41,11 +41,12 @@ pub(super) struct HttpArgs {
 pub(super) fn publish(
     dir: &Path,
     members: &BTreeMap<NodeId, String>,
-    args: &HttpArgs,
+    (args, system): (&HttpArgs, Option<String>),
     certificates: Option<&Certificates>,
 ) -> anyhow::Result<File> {
     let mut cluster = LocalCluster::default();
     cluster.endpoints = members.values().cloned().collect();
+    cluster.system = system;
     cluster.tls = certificates.map(Certificates::of_client).unwrap_or_default();
     cluster.tls.install()?;
     if !args.no_http {
@@ -72,7 +73,11 @@ pub(super) fn find(dir: &Path) -> anyhow::Result<LocalCluster> {
 pub(super) fn announce(dir: &Path, cluster: &LocalCluster) -> anyhow::Result<()> {
     print(&format!("up: {} nodes in {}\n{}", cluster.endpoints.len(), dir.display(), exports(dir, cluster)))?;
     if dir.join(FILE_NAME).exists() {
-        say("hint: these are the nodes' client ports");
+        ports::read(dir).iter().for_each(|it| say(&status::published(&it.name, it.port, &it.address)));
+        say(&format!(
+            "hint: the endpoints are the nodes' client ports; see: ordeal cluster status{}",
+            dir_flag(dir)
+        ));
     } else {
         say(&format!("hint: try: {}ordeal kv put greeting hello", prefix(dir)));
     }

@@ -3,6 +3,7 @@
 //! The socket is in the cluster's directory, whose permissions protect it. It is opened through
 //! `/proc/self/fd`, because socket paths are limited to 107 bytes.
 
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::io::{self, BufRead, BufReader, ErrorKind, Read, Write};
 use std::os::unix::net::{UnixListener, UnixStream};
@@ -20,8 +21,9 @@ use super::{dir_flag, pids, socket_path};
 use crate::lab::Impairment;
 
 const LINE_BYTES_MAX: u64 = 1 << 20;
-/// Long enough for a node to start or a partition to be verified.
-const RESPONSE_TIMEOUT: Duration = Duration::from_secs(60);
+/// Long enough for all nodes to stop and to start, one after another.
+const RESPONSE_TIMEOUT: Duration = Duration::from_secs(600);
+const STOP_TIMEOUT: Duration = Duration::from_secs(60);
 const SOCKET: &str = "control.sock";
 
 /// A request to the cluster.
@@ -30,19 +32,25 @@ const SOCKET: &str = "control.sock";
 pub enum Request {
     /// Report the state of the nodes.
     Status,
-    /// SIGKILL.
-    Kill(NodeId),
-    /// Start a node that is down.
-    Start(NodeId),
-    /// SIGSTOP.
-    Pause(NodeId),
+    /// Inject a fault, in the words of a schedule.
+    Fault(String),
+    /// Start the nodes that these words name.
+    Start(String),
+    /// Stop them gracefully, and start them.
+    Restart(String),
     /// SIGCONT.
-    Resume(NodeId),
+    Resume(String),
+    /// Report which nodes they are.
+    Nodes(String),
+    /// Report whether these nodes are ready.
+    Ready(Vec<NodeId>),
+    /// Bring the file with the schedule up to date.
+    SaveSchedule,
     /// Cut links, as [`super::split::parse_links`] reads them.
     Partition(String),
     /// Impair `all` links, or those that [`super::split::parse_links`] parses.
     Packets(String, Impairment),
-    /// Remove all partitions and impairments.
+    /// End the faults that stop no node.
     Heal,
     /// Stop everything.
     Down,
@@ -54,6 +62,14 @@ pub enum Request {
 pub enum Response {
     /// Success, with a description.
     Done(String),
+    /// Faults have begun or ended, and these nodes were started meanwhile.
+    Changed { evidence: Vec<String>, started: Vec<NodeId> },
+    /// The nodes that some words name.
+    Nodes(Vec<NodeId>),
+    /// Why a node is not ready, and how long it is worth waiting for.
+    NotReady { reason: String, timeout_ms: u64 },
+    /// The request has words that mean nothing.
+    Invalid(String),
     /// Failure, with the reason.
     Refused(String),
     /// The state of the nodes.
@@ -73,8 +89,16 @@ pub struct NodeStatus {
     pub address: String,
     /// Groups that it leads, by number.
     pub leads: Vec<u32>,
-    /// The active network faults.
+    /// The active faults.
     pub in_force: Vec<String>,
+    /// Its role and its host name, if the system has roles.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub role: Option<String>,
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub hostname: Option<String>,
+    /// The loopback address of each published port.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub published: BTreeMap<u16, String>,
 }
 
 /// Sends a request to the cluster that runs in `dir`.
@@ -117,7 +141,7 @@ pub fn not_running(dir: &Path) -> anyhow::Error {
 /// If no cluster runs there, or it does not stop in time.
 pub fn down(dir: &Path) -> anyhow::Result<()> {
     send(dir, &Request::Down)?;
-    let deadline = Instant::now() + RESPONSE_TIMEOUT;
+    let deadline = Instant::now() + STOP_TIMEOUT;
     // The socket goes when the nodes have stopped, and the endpoints when their ports are free.
     while dir.join(SOCKET).exists() || LocalCluster::find(dir)?.is_some() {
         if Instant::now() >= deadline {
@@ -212,13 +236,13 @@ impl Drop for Control {
     }
 }
 
-fn write_line<T: Serialize>(mut stream: &UnixStream, value: &T) -> anyhow::Result<()> {
+pub(super) fn write_line<T: Serialize>(mut stream: &UnixStream, value: &T) -> anyhow::Result<()> {
     let mut line = serde_json::to_vec(value)?;
     line.push(b'\n');
     Ok(stream.write_all(&line)?)
 }
 
-fn read_line<T: for<'de> Deserialize<'de>>(stream: &UnixStream) -> anyhow::Result<T> {
+pub(super) fn read_line<T: for<'de> Deserialize<'de>>(stream: &UnixStream) -> anyhow::Result<T> {
     let mut line = String::new();
     BufReader::new(stream.take(LINE_BYTES_MAX)).read_line(&mut line)?;
     serde_json::from_str(&line).context("not a line of the control protocol")
@@ -242,8 +266,8 @@ mod tests {
         let (shutdown, ended) = mpsc::channel();
         control.serve(handler, shutdown).expect("serve");
         assert_eq!(
-            send(&dir, &Request::Kill(NodeId(2))).expect("answer"),
-            Response::Refused("Kill(n2)".to_owned())
+            send(&dir, &Request::Ready(vec![NodeId(2)])).expect("answer"),
+            Response::Refused("Ready([n2])".to_owned())
         );
         assert!(Control::listen(&dir).is_err(), "one cluster per directory");
         assert_eq!(send(&dir, &Request::Down).expect("answer"), Response::Done("down".to_owned()));

@@ -49,15 +49,21 @@ pub fn listen(
             None => TcpListener::bind("127.0.0.1:0").context("bind a loopback port")?,
         };
         addresses.insert(node, listener.local_addr()?.to_string());
-        let (dir, open) = (dir.to_owned(), Arc::default());
-        thread::Builder::new().name(format!("forward-{node}")).spawn(move || {
-            for stream in listener.incoming().flatten() {
-                let dir = dir.clone();
-                spawn_limited(&open, move || forward_to_sandbox(&stream, node, &dir));
-            }
-        })?;
+        relay(listener, dir, node.to_string())?;
     }
     Ok(addresses)
+}
+
+/// Passes the connections of a listener to the inner side, in the background.
+pub fn relay(listener: TcpListener, dir: &Path, channel: String) -> io::Result<()> {
+    let (dir, open) = (dir.to_owned(), Arc::default());
+    let relay = thread::Builder::new().name(format!("forward-{channel}")).spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let (dir, channel) = (dir.clone(), channel.clone());
+            spawn_limited(&open, move || forward_to_sandbox(&stream, &channel, &dir));
+        }
+    });
+    relay.map(drop)
 }
 
 /// Binds an address that a stopping cluster may still hold.
@@ -73,20 +79,21 @@ pub fn rebind(address: &str) -> io::Result<TcpListener> {
     }
 }
 
-/// The inner side: accepts connections from the outer side and dials the nodes at `targets`, in the
+/// The inner side: accepts connections from the outer side and dials the target of their channel, in the
 /// background.
 ///
 /// # Errors
 /// When a socket cannot be made.
-pub fn accept(dir: &Path, targets: BTreeMap<NodeId, String>) -> anyhow::Result<()> {
+pub fn accept(dir: &Path, targets: impl IntoIterator<Item = (impl ToString, String)>) -> anyhow::Result<()> {
     let dir_handle = File::open(dir)?;
-    for (node, target) in targets {
-        let path = dir.join(socket(node));
+    for (channel, target) in targets {
+        let channel = channel.to_string();
+        let path = dir.join(socket(&channel));
         let _removed = std::fs::remove_file(&path);
-        let listener = UnixListener::bind(socket_path(&dir_handle, &socket(node)))
+        let listener = UnixListener::bind(socket_path(&dir_handle, &socket(&channel)))
             .with_context(|| format!("listen on {}", path.display()))?;
         let open = Arc::default();
-        thread::Builder::new().name(format!("forward-{node}")).spawn(move || {
+        thread::Builder::new().name(format!("forward-{channel}")).spawn(move || {
             for stream in listener.incoming().flatten() {
                 let target = target.clone();
                 spawn_limited(&open, move || forward_to_node(&stream, &target));
@@ -113,8 +120,8 @@ fn spawn_limited(open: &Arc<AtomicUsize>, work: impl FnOnce() -> io::Result<()> 
     }
 }
 
-fn forward_to_sandbox(client: &TcpStream, node: NodeId, dir: &Path) -> io::Result<()> {
-    let inner = UnixStream::connect(socket_path(&File::open(dir)?, &socket(node)))?;
+fn forward_to_sandbox(client: &TcpStream, channel: &str, dir: &Path) -> io::Result<()> {
+    let inner = UnixStream::connect(socket_path(&File::open(dir)?, &socket(channel)))?;
     client.set_nodelay(true)?;
     join(client, &inner)
 }
@@ -155,8 +162,8 @@ fn join(tcp: &TcpStream, unix: &UnixStream) -> io::Result<()> {
     })
 }
 
-fn socket(node: NodeId) -> String {
-    format!("forward-{node}.sock")
+fn socket(channel: &str) -> String {
+    format!("forward-{channel}.sock")
 }
 
 #[cfg(test)]

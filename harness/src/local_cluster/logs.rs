@@ -11,16 +11,18 @@ use anyhow::{Context, ensure};
 use clap::Args;
 use ordeal_client::local::LocalCluster;
 use ordeal_client::wire::NodeId;
+use ordeal_harness_core::internal::{FILE_NAME, NodeNames};
 use ordeal_history::display::printable;
 
 use super::{ClusterDir, control, detach, split};
+use crate::system::{ExternalSystem, System};
 
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 #[derive(Debug, Args)]
 pub(super) struct LogsArgs {
-    /// The nodes, like n1 [default: all, and the supervisor of a detached cluster]
-    nodes: Vec<NodeId>,
+    /// Nodes like n1, host names or roles [default: all, and the supervisor of a detached cluster]
+    nodes: Vec<String>,
     /// Print only the last N lines of each log.
     #[arg(long, short = 'n', value_name = "N")]
     tail: Option<usize>,
@@ -42,8 +44,14 @@ pub(super) fn logs(args: &LogsArgs) -> anyhow::Result<()> {
         paths.push(("cluster".to_owned(), dir.join(detach::LOG)));
     }
     ensure!(!all.is_empty() || !paths.is_empty(), control::not_running(dir));
-    for &node in if args.nodes.is_empty() { &all } else { &args.nodes } {
-        paths.push((split::member(node, &all)?.to_string(), dir.join(node.to_string()).join("log")));
+    let file = dir.join(FILE_NAME);
+    let system =
+        file.exists().then(|| ExternalSystem::load(&file.to_string_lossy(), &[])).and_then(Result::ok);
+    let names = system.map(|system| NodeNames::of(&system.capabilities())).unwrap_or_default();
+    let named = args.nodes.iter().map(|name| split::named(name, &all, &names));
+    let named = named.collect::<anyhow::Result<Vec<_>>>()?.concat();
+    for &node in if args.nodes.is_empty() { &all } else { &named } {
+        paths.push((names.label(node), dir.join(node.to_string()).join("log")));
     }
     let open = |(name, path): &(String, PathBuf)| {
         let prefix = if paths.len() > 1 { format!("{name} | ") } else { String::new() };

@@ -4,12 +4,17 @@
 mod access;
 mod control;
 mod detach;
+mod exec;
 mod forward;
 mod logs;
+mod operator;
 mod pids;
+mod ports;
 mod quarantine;
 mod restore;
+mod schedule;
 mod split;
+mod status;
 mod up;
 
 use std::ffi::OsStr;
@@ -17,22 +22,32 @@ use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::AsRawFd;
 use std::path::{Path, PathBuf};
+use std::time::{Duration, Instant};
 
 use anyhow::bail;
 use clap::{Args, Subcommand};
 use ordeal_client::local::LocalCluster;
 use ordeal_client::wire::NodeId;
 
+use ordeal_harness_core::internal::FILE_NAME;
+
+use crate::exit::Cause;
 use crate::lab::Impairment;
-use control::{NodeStatus, Request, Response};
+use crate::plan::Role;
+use crate::run::progress::say;
+use control::{Request, Response};
 pub use up::UpArgs;
+
+const READY_INTERVAL: Duration = Duration::from_millis(100);
+/// A longer wait for a node is announced.
+const QUIET_WAIT: Duration = Duration::from_secs(2);
 
 /// Run a local cluster and inject faults into it.
 #[derive(Debug, Args)]
 #[command(after_help = "\
 Examples:
   ordeal cluster up --nodes 3
-  ordeal cluster partition \"n1 | n2 n3\"")]
+  ordeal cluster fault 'kill leader for 5'")]
 pub struct ClusterArgs {
     #[command(subcommand)]
     command: ClusterCommand,
@@ -54,7 +69,7 @@ Examples:
     Down(ClusterDir),
     /// Create a new cluster's directory from a backup; `ordeal cluster up` then starts it.
     Restore(restore::RestoreArgs),
-    /// Show the state and address of each node.
+    /// Show each node's role, address and state, the leader, and the active faults.
     #[command(after_help = "\
 Examples:
   ordeal cluster status
@@ -72,28 +87,53 @@ Examples:
   ordeal cluster logs --tail 20
   ordeal cluster logs n1 --follow")]
     Logs(logs::LogsArgs),
-    /// Kill a node with SIGKILL.
+    /// Run a command inside a node: in its network, with its files and its environment.
     #[command(after_help = "\
 Examples:
-  ordeal cluster kill n1
-  ordeal cluster kill n2 --dir /tmp/five")]
+  ordeal cluster exec leader -- ls -l
+  ordeal cluster exec db1 -- sh -c 'psql -h $NODE_IP -U postgres'
+
+The exit code is that of the command.")]
+    Exec(ExecArgs),
+    /// Inject any fault, in the words of a schedule (docs/faults.md).
+    ///
+    /// With `for SECONDS` the fault ends by itself. Otherwise `start` or `resume` ends it if it has stopped a node, and
+    /// `heal` if it has not. Power and disk faults need `cluster up --simulated-disk`.
+    #[command(after_help = "\
+Examples:
+  ordeal cluster fault 'partition isolate leader for 10'
+  ordeal cluster fault 'clocks n1 jump=5000ms'
+  ordeal cluster fault 'power db1'
+  ordeal cluster fault 'disk n2 full for 10'")]
+    Fault(FaultArgs),
+    /// Kill nodes with SIGKILL.
+    #[command(after_help = "\
+Examples:
+  ordeal cluster kill leader
+  ordeal cluster kill n1 n2 --dir /tmp/five")]
     Kill(NodeArgs),
-    /// Start a node that is down.
+    /// Start nodes that are down, and wait until they are ready.
     #[command(after_help = "\
 Examples:
-  ordeal cluster start n1
+  ordeal cluster start all
   ordeal cluster start n2 --dir /tmp/five")]
     Start(NodeArgs),
-    /// Pause a node with SIGSTOP.
+    /// Stop nodes gracefully, start them, and wait until they are ready.
+    #[command(after_help = "\
+Examples:
+  ordeal cluster restart leader
+  ordeal cluster restart n1 n2 --dir /tmp/five")]
+    Restart(NodeArgs),
+    /// Pause nodes with SIGSTOP.
     #[command(after_help = "\
 Examples:
   ordeal cluster pause n1
-  ordeal cluster pause n2 --dir /tmp/five")]
+  ordeal cluster pause follower --dir /tmp/five")]
     Pause(NodeArgs),
-    /// Resume a paused node.
+    /// Resume paused nodes.
     #[command(after_help = "\
 Examples:
-  ordeal cluster resume n1
+  ordeal cluster resume all
   ordeal cluster resume n2 --dir /tmp/five")]
     Resume(NodeArgs),
     /// Cut links between nodes; replaces an earlier partition.
@@ -112,12 +152,18 @@ Examples:
   ordeal cluster packets \"n1>n2\" hold     # waits until the next command
   ordeal cluster packets all none         # leaves them alone")]
     Packets(PacketsArgs),
-    /// Remove all partitions and impairments.
+    /// End all faults, except that nodes stay down or paused.
     #[command(after_help = "\
 Examples:
   ordeal cluster heal
   ordeal cluster heal --dir /tmp/five")]
     Heal(ClusterDir),
+    /// Print the faults that were given by hand, as a schedule for `ordeal run --schedule`.
+    #[command(after_help = "\
+Examples:
+  ordeal cluster schedule
+  ordeal cluster schedule --dir /tmp/five")]
+    Schedule(ClusterDir),
 }
 
 /// Which cluster.
@@ -130,8 +176,29 @@ struct ClusterDir {
 
 #[derive(Debug, Args)]
 struct NodeArgs {
-    /// The node, like n1.
-    node: NodeId,
+    /// Nodes like n1, host names, roles, or one of leader, follower, minority, majority and all.
+    #[arg(value_name = "NODE", required = true)]
+    nodes: Vec<String>,
+    #[command(flatten)]
+    cluster: ClusterDir,
+}
+
+#[derive(Debug, Args)]
+struct FaultArgs {
+    /// A line of a schedule without its time, like 'kill leader for 5'.
+    #[arg(value_name = "FAULT", required = true)]
+    words: Vec<String>,
+    #[command(flatten)]
+    cluster: ClusterDir,
+}
+
+#[derive(Debug, Args)]
+struct ExecArgs {
+    /// A node like n1, a host name, or leader.
+    node: String,
+    /// The command and its arguments.
+    #[arg(last = true, required = true)]
+    command: Vec<String>,
     #[command(flatten)]
     cluster: ClusterDir,
 }
@@ -181,54 +248,94 @@ pub fn run(args: ClusterArgs) -> anyhow::Result<u8> {
         }
         ClusterCommand::Logs(args) => return logs::logs(&args).map(|()| 0),
         ClusterCommand::Restore(args) => return restore::restore(&args),
+        ClusterCommand::Schedule(cluster) => return print(&schedule::read(&cluster.dir)?).map(|()| 0),
+        ClusterCommand::Exec(args) => return args.run(),
         ClusterCommand::Status(args) => (args.cluster, Request::Status, args.json),
-        ClusterCommand::Kill(args) => (args.cluster, Request::Kill(args.node), false),
-        ClusterCommand::Start(args) => (args.cluster, Request::Start(args.node), false),
-        ClusterCommand::Pause(args) => (args.cluster, Request::Pause(args.node), false),
-        ClusterCommand::Resume(args) => (args.cluster, Request::Resume(args.node), false),
+        ClusterCommand::Fault(args) => (args.cluster, Request::Fault(args.words.join(" ")), false),
+        ClusterCommand::Kill(args) => return args.send(|nodes| Request::Fault(format!("kill {nodes}"))),
+        ClusterCommand::Pause(args) => return args.send(|nodes| Request::Fault(format!("pause {nodes}"))),
+        ClusterCommand::Start(args) => return args.send(Request::Start),
+        ClusterCommand::Restart(args) => return args.send(Request::Restart),
+        ClusterCommand::Resume(args) => return args.send(Request::Resume),
         ClusterCommand::Partition(args) => (args.cluster, Request::Partition(args.split), false),
         ClusterCommand::Packets(args) => (args.cluster, Request::Packets(args.links, args.impairment), false),
         ClusterCommand::Heal(cluster) => (cluster, Request::Heal, false),
     };
-    match control::send(&cluster.dir, &request)? {
-        Response::Done(message) => print(&format!("{message}\n"))?,
-        Response::Status(nodes) if json => print(&as_json(&nodes)?)?,
-        Response::Status(nodes) => {
-            print(&as_table(&nodes))?;
-            quarantine::among(&nodes).for_each(|node| quarantine::warn(node, &cluster.dir));
+    show(&cluster.dir, control::send(&cluster.dir, &request)?, json)
+}
+
+impl NodeArgs {
+    fn send(self, request: impl FnOnce(String) -> Request) -> anyhow::Result<u8> {
+        let (dir, nodes) = (&self.cluster.dir, self.nodes.join(" "));
+        let is_known =
+            |word: &str| word.parse::<NodeId>().is_ok() || Role::ALL.iter().any(|it| it.to_string() == word);
+        // Only a system file has names.
+        match nodes.split(' ').find(|word| !is_known(word) && !dir.join(FILE_NAME).exists()) {
+            Some(word) => Ok(usage(&format!("{word:?} is not a node\nhint: name one like n1, or leader"))),
+            None => show(dir, control::send(dir, &request(nodes))?, false),
         }
+    }
+}
+
+impl ExecArgs {
+    fn run(self) -> anyhow::Result<u8> {
+        let dir = &self.cluster.dir;
+        match control::send(dir, &Request::Nodes(self.node.clone()))? {
+            Response::Nodes(nodes) if nodes.len() == 1 => exec::run(dir, nodes[0], &self.command),
+            Response::Nodes(nodes) => Ok(usage(&format!(
+                "{:?} stands for {} nodes\nhint: name one of those in `ordeal cluster status`",
+                self.node,
+                nodes.len()
+            ))),
+            refusal => show(dir, refusal, false),
+        }
+    }
+}
+
+/// Prints a response, and returns the exit code.
+fn show(dir: &Path, response: Response, json: bool) -> anyhow::Result<u8> {
+    match response {
+        Response::Changed { evidence, started } => {
+            print(&String::from_iter(evidence.iter().map(|line| format!("{line}\n"))))?;
+            return await_ready(dir, started);
+        }
+        Response::Status(nodes) if json => print(&status::as_json(&nodes)?)?,
+        Response::Status(nodes) => {
+            print(&status::as_table(&nodes, !dir.join(FILE_NAME).exists()))?;
+            quarantine::among(&nodes).for_each(|node| quarantine::warn(node, dir));
+        }
+        Response::Invalid(reason) => return Ok(usage(&reason)),
         Response::Refused(reason) => bail!("{reason}"),
+        Response::Done(_) | Response::Nodes(_) | Response::NotReady { .. } => {}
     }
     Ok(0)
 }
 
-fn as_json(nodes: &[NodeStatus]) -> anyhow::Result<String> {
-    let mut text = String::new();
-    for node in nodes {
-        text += &serde_json::to_string(node)?;
-        text.push('\n');
+/// Asks again and again, so that the cluster stays free for other commands.
+fn await_ready(dir: &Path, nodes: Vec<NodeId>) -> anyhow::Result<u8> {
+    let (request, since, mut is_announced) = (Request::Ready(nodes), Instant::now(), false);
+    loop {
+        match control::send(dir, &request)? {
+            Response::NotReady { reason, timeout_ms }
+                if since.elapsed() >= Duration::from_millis(timeout_ms) =>
+            {
+                say(&format!("warning: {reason}\nhint: it keeps running, and may need other nodes"));
+                return Ok(0);
+            }
+            Response::NotReady { reason, .. } => {
+                if since.elapsed() >= QUIET_WAIT && !std::mem::replace(&mut is_announced, true) {
+                    say(&format!("waiting: {reason}"));
+                }
+                std::thread::sleep(READY_INTERVAL);
+            }
+            other => return show(dir, other, false),
+        }
     }
-    Ok(text)
 }
 
-fn as_table(nodes: &[NodeStatus]) -> String {
-    let mut text = format!("{:<5} {:<8} {:<22} {:<10} {}\n", "NODE", "PID", "ADDRESS", "LEADS", "STATE");
-    for line in nodes {
-        let pid = line.pid.map_or("-".to_owned(), |pid| pid.to_string());
-        let leads = line.leads.iter().map(|group| format!("g{group}")).collect::<Vec<_>>().join(" ");
-        let leads = if leads.is_empty() { "-" } else { &leads };
-        text += &format!(
-            "{:<5} {pid:<8} {:<22} {leads:<10} {}\n",
-            line.node.to_string(),
-            line.address,
-            line.state
-        );
-    }
-    // Every node reports the same faults.
-    text.extend(
-        nodes.first().iter().flat_map(|line| &line.in_force).map(|message| format!("in force: {message}\n")),
-    );
-    text
+fn usage(message: &str) -> u8 {
+    say(&format!("error: {message}"));
+    Cause::Usage.code()
 }
 
 /// The flag that a suggested command needs to find the cluster in `dir`, with a leading space.

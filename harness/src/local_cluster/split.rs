@@ -1,18 +1,20 @@
 //! Parses partitions: `n1 | n2 n3` cuts all links between the sides, and `n1>n2` cuts one direction.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use anyhow::{Context, bail};
 use ordeal_client::wire::NodeId;
+use ordeal_harness_core::internal::NodeNames;
 
-use crate::lab::Link;
+use crate::lab::{Link, all_links};
 
 /// Returns the links that `text` cuts. Nodes that it does not name keep their links.
 ///
 /// # Errors
 /// If a node is unknown or on two sides, or nothing would be cut.
-pub fn parse_links(text: &str, nodes: &[NodeId]) -> anyhow::Result<BTreeSet<Link>> {
-    let links = if text.contains('>') { one_way(text, nodes)? } else { between(text, nodes)? };
+pub fn parse_links(text: &str, nodes: &[NodeId], names: &NodeNames) -> anyhow::Result<BTreeSet<Link>> {
+    let find = |name: &str| named(name, nodes, names);
+    let links = if text.contains('>') { one_way(text, find)? } else { between(text, find)? };
     if links.is_empty() {
         bail!(
             "`{text}` cuts nothing\nhint: write the parts as \"n1 | n2 n3\", or one direction as \"n1>n2\""
@@ -21,26 +23,42 @@ pub fn parse_links(text: &str, nodes: &[NodeId]) -> anyhow::Result<BTreeSet<Link
     Ok(links)
 }
 
-fn one_way(text: &str, nodes: &[NodeId]) -> anyhow::Result<BTreeSet<Link>> {
+/// Describes links as few pairs of senders and receivers, each a list of nodes.
+pub fn directions(links: &BTreeSet<Link>) -> Vec<(String, String)> {
+    let nodes = Vec::from_iter(BTreeSet::from_iter(links.iter().map(|link| link.from)));
+    if nodes.len() > 2 && *links == all_links(&nodes) {
+        return vec![(listed(&nodes), listed(&nodes))];
+    }
+    let mut senders: BTreeMap<Vec<NodeId>, Vec<NodeId>> = BTreeMap::new();
+    for from in BTreeSet::from_iter(links.iter().map(|link| link.from)) {
+        let receivers = links.iter().filter(|link| link.from == from).map(|link| link.to);
+        senders.entry(receivers.collect()).or_default().push(from);
+    }
+    senders.iter().map(|(to, from)| (listed(from), listed(to))).collect()
+}
+
+fn one_way(text: &str, find: impl Fn(&str) -> anyhow::Result<Vec<NodeId>>) -> anyhow::Result<BTreeSet<Link>> {
     let mut links = BTreeSet::new();
     for part in text.split([',', ' ']).filter(|part| !part.is_empty()) {
         let (from, to) =
             part.split_once('>').with_context(|| format!("`{part}` is not a direction like n1>n2"))?;
-        let link = Link { from: node(from, nodes)?, to: node(to, nodes)? };
-        if link.from == link.to {
+        let (senders, receivers) = (find(from)?, find(to)?);
+        if senders.len() == 1 && senders == receivers {
             bail!("`{part}`: a node has no link to itself");
         }
-        links.insert(link);
+        for from in senders {
+            links.extend(receivers.iter().filter(|&&to| to != from).map(|&to| Link { from, to }));
+        }
     }
     Ok(links)
 }
 
-fn between(text: &str, nodes: &[NodeId]) -> anyhow::Result<BTreeSet<Link>> {
+fn between(text: &str, find: impl Fn(&str) -> anyhow::Result<Vec<NodeId>>) -> anyhow::Result<BTreeSet<Link>> {
     let mut links = BTreeSet::new();
     let mut earlier_sides = Vec::new();
     for part in text.split('|') {
         let names = part.split([',', ' ']).filter(|name| !name.is_empty());
-        let side = names.map(|name| node(name, nodes)).collect::<anyhow::Result<Vec<_>>>()?;
+        let side = names.map(&find).collect::<anyhow::Result<Vec<_>>>()?.concat();
         if let Some(twice) = side.iter().find(|node| earlier_sides.contains(*node)) {
             bail!("{twice} is on two sides of `{text}`");
         }
@@ -55,20 +73,26 @@ fn between(text: &str, nodes: &[NodeId]) -> anyhow::Result<BTreeSet<Link>> {
     Ok(links)
 }
 
-fn node(name: &str, nodes: &[NodeId]) -> anyhow::Result<NodeId> {
-    member(name.trim().parse()?, nodes)
-}
-
-/// Checks that `node` is in the cluster.
+/// Returns the nodes that a number, a host name or a role stands for.
 ///
 /// # Errors
-/// If it is not. The error lists the nodes.
-pub fn member(node: NodeId, nodes: &[NodeId]) -> anyhow::Result<NodeId> {
-    if !nodes.contains(&node) {
-        let members = nodes.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ");
-        bail!("{node} is not in this cluster\nhint: its nodes are {members}");
+/// If there are none. The error lists the choices.
+pub fn named(name: &str, nodes: &[NodeId], names: &NodeNames) -> anyhow::Result<Vec<NodeId>> {
+    let mut found = match name.parse::<NodeId>() {
+        Ok(node) => vec![node],
+        Err(error) if names.is_empty() => bail!(error),
+        Err(_) => names.find(name).unwrap_or_default(),
+    };
+    found.retain(|node| nodes.contains(node));
+    if found.is_empty() {
+        let choices = if names.is_empty() { listed(nodes) } else { names.listing() };
+        bail!("{} is not in this cluster\nhint: its nodes are {choices}", name.escape_debug());
     }
-    Ok(node)
+    Ok(found)
+}
+
+fn listed(nodes: &[NodeId]) -> String {
+    Vec::from_iter(nodes.iter().map(NodeId::to_string)).join(" ")
 }
 
 #[cfg(test)]
@@ -77,7 +101,7 @@ mod tests {
 
     fn check(text: &str, expected: Result<&str, &str>) {
         let nodes = [NodeId(1), NodeId(2), NodeId(3)];
-        let found = parse_links(text, &nodes);
+        let found = parse_links(text, &nodes, &NodeNames::default());
         let found = found.map(|links| links.iter().map(Link::to_string).collect::<Vec<_>>().join(" "));
         match (found, expected) {
             (Ok(found), Ok(expected)) => assert_eq!(found, expected, "{text}"),

@@ -13,19 +13,22 @@ use anyhow::{Context, bail, ensure};
 use clap::Args;
 use nix::sys::signal::Signal;
 use ordeal_client::wire::{ClusterId, NodeId};
-use ordeal_harness_core::internal::{FILE_NAME, has_signal, nanos};
+use ordeal_harness_core::internal::{FILE_NAME, NodeNames, has_signal, nanos};
 use ordeal_harness_store::internal::Certificates;
 use serde::{Deserialize, Serialize};
 
 use super::access::{self, HttpArgs};
-use super::control::{Control, NodeStatus, Request, Response};
-use super::{detach, dir_flag, forward, quarantine, split};
-use crate::cluster::{Action, Cluster, ClusterConfig, NodeState};
-use crate::lab::disk::Disks;
+use super::control::{Control, Response};
+use super::operator::{Message, Running};
+use super::schedule::ScheduleFile;
+use super::{detach, dir_flag, exec, forward, ports, quarantine};
+use crate::cluster::{Cluster, ClusterConfig};
+use crate::lab::disk::{self, Disks};
 use crate::lab::{
-    Impairment, Keep, Lab, LabKind, Link, NetChoice, all_links, choose, is_inside, reexec_inside,
+    Impairment, Impairments, Keep, Lab, LabKind, Link, NetChoice, choose, is_inside, reexec_inside,
 };
-use crate::rng::{fresh_cluster_id, fresh_seed};
+use crate::plan::Overrides;
+use crate::rng::fresh_cluster_id;
 use crate::run::progress::say;
 use crate::system::{ExternalSystem, OrdealOptions, OrdealSystem, System};
 
@@ -33,10 +36,16 @@ use crate::system::{ExternalSystem, OrdealOptions, OrdealSystem, System};
 const NODES_MAX: u32 = 15;
 /// Includes the replay of a node's log.
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
+/// A declared port may never open.
+const PORT_TIMEOUT: Duration = Duration::from_secs(20);
 /// Loopback addresses of the forwarded ports by node: the outer process writes them, the inner reads them.
 const FORWARDED: &str = "forwarded.json";
 /// The directory of the certificates. A cluster that has it always uses TLS.
 const TLS: &str = "tls";
+/// Exists while simulated disks hold changes that are only in memory.
+const UNSAVED: &str = "unsaved";
+/// Exists once simulated disks have been written to the data directories.
+const SAVED: &str = "saved";
 const WRITABLE: &str = "hint: name a directory where you may write with --dir";
 
 /// Arguments of `ordeal cluster up`.
@@ -63,6 +72,9 @@ pub struct UpArgs {
     /// Require mutual TLS, with certificates generated in DIR/tls; the directory remembers it.
     #[arg(long, conflicts_with = "system")]
     tls: bool,
+    /// Give a new cluster simulated disks, for power and disk faults. They are in memory until the cluster stops.
+    #[arg(long)]
+    simulated_disk: bool,
     #[command(flatten)]
     http: HttpArgs,
     /// The network between the nodes.
@@ -94,6 +106,8 @@ struct ClusterManifest {
     shards: u32,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     node_args: Vec<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    simulated_disk: bool,
 }
 
 impl ClusterManifest {
@@ -117,6 +131,7 @@ impl ClusterManifest {
                     replicas: args.replicas,
                     shards: args.shards.unwrap_or(64),
                     node_args: Vec::new(),
+                    simulated_disk: args.simulated_disk,
                 };
                 // Do not store settings with which no node can start.
                 if let Some(replicas) = manifest.replicas.filter(|&replicas| replicas > manifest.nodes) {
@@ -158,6 +173,11 @@ impl ClusterManifest {
     }
 
     fn check_flags(&self, args: &UpArgs) -> anyhow::Result<()> {
+        ensure!(
+            self.simulated_disk || !args.simulated_disk,
+            "the cluster in {} has real disks\nhint: leave --simulated-disk out, or name another --dir",
+            args.dir.display()
+        );
         let flags = [
             ("nodes", args.nodes, self.nodes),
             ("groups", args.groups, self.groups),
@@ -173,6 +193,20 @@ impl ClusterManifest {
             }
         }
         Ok(())
+    }
+
+    /// Returns the settings with which a run has such a cluster.
+    fn overrides(&self, node_bin: Option<&Path>, is_store: bool) -> Overrides {
+        let of_store = |value: u32| Some(value).filter(|_| is_store);
+        Overrides {
+            nodes: Some(self.nodes),
+            groups: of_store(self.groups),
+            replicas: self.replicas,
+            shards: of_store(self.shards),
+            node_bin: node_bin.and_then(|path| std::path::absolute(path).ok()),
+            node_args: self.node_args.clone(),
+            ..Overrides::default()
+        }
     }
 
     fn node_ids(&self) -> Vec<NodeId> {
@@ -197,12 +231,22 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     if let Some(path) = args.node_bin.as_ref().filter(|path| !path.is_file()) {
         bail!("--node-bin {}: no such file\nhint: name an executable file", path.display());
     }
+    // Before the manifest is written, which would tie the directory to such disks.
+    let check_disks = |is_wanted: bool| match (is_wanted && !is_inside()).then(|| disk::refused(choice.kind))
+    {
+        Some(Some(reason)) => bail!("there is no simulated disk: {reason}\nhint: see `ordeal doctor`"),
+        _ => Ok(()),
+    };
+    check_disks(args.simulated_disk)?;
     let manifest = ClusterManifest::open(&args)?;
+    check_disks(manifest.simulated_disk && !args.simulated_disk)?;
     // Fails if a cluster is running here, before its files are changed.
     let control = Control::listen(&args.dir)?;
     if !is_inside() {
         access::forget_addresses_of_original(&args.dir, FORWARDED)?;
+        check_saved(&args.dir)?;
     }
+    let name = external.as_ref().map(|system| system.summary().name);
     let tls = args.dir.join(TLS);
     let certificates = (args.tls || tls.exists()).then(|| Certificates::open(&tls, &manifest.node_ids()));
     let certificates = certificates.transpose()?;
@@ -215,7 +259,8 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
         let forwarded = forward::listen(&args.dir, &manifest.node_ids(), &previous.unwrap_or_default())?;
         std::fs::write(&path, serde_json::to_string(&forwarded)?)
             .with_context(|| format!("write {}", path.display()))?;
-        let _published = access::publish(&args.dir, &forwarded, &args.http, certificates.as_ref())?;
+        external.iter().try_for_each(|system| ports::listen(&args.dir, system, &manifest.node_ids()))?;
+        let _published = access::publish(&args.dir, &forwarded, (&args.http, name), certificates.as_ref())?;
         return reexec_inside(&choice);
     }
     say(&format!("network backend: {}: {}", choice.kind, choice.why));
@@ -224,47 +269,99 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
         LabKind::Kernel => Arc::new(Forwarded::new(inner, &args.dir, external.as_ref())?),
         LabKind::Proxy => inner,
     };
-    let publish = || access::publish(&args.dir, &lab.members(), &args.http, certificates.as_ref());
+    let publish = || access::publish(&args.dir, &lab.members(), (&args.http, name), certificates.as_ref());
     let _published = (!is_inside()).then(publish).transpose()?;
     let current = manifest.with_node_args(&args.node_arg);
+    let overrides = current.overrides(args.node_bin.as_deref(), external.is_none());
+    let schedule = ScheduleFile::new(&args.dir, overrides, external.as_ref())?;
     let store = OrdealSystem::new(options(args.node_bin, &current)?);
     let system: Arc<dyn System> = match (external, certificates) {
         (Some(system), _) => Arc::new(system),
         (None, Some(certificates)) => Arc::new(certificates.secure(store)?),
         (None, None) => Arc::new(store),
     };
+    let disks = if manifest.simulated_disk { Disks::Forgetting } else { Disks::Plain };
     let config = ClusterConfig {
         nodes: manifest.node_ids(),
         spares: vec![],
         dir: args.dir.clone(),
         ready_timeout: READY_TIMEOUT,
-        disks: Disks::Plain,
-        clocks: false,
+        disks,
+        clocks: Cluster::can_replace_clocks(),
     };
     let origin = Instant::now();
-    let clock = Arc::new(move || nanos(origin.elapsed()));
-    let cluster = Arc::new(Cluster::start(config, Arc::clone(&lab), system, clock)?);
+    let now_ns = move || nanos(origin.elapsed());
+    let has_run = args.dir.join(NodeId(1).to_string()).exists();
+    let mut cluster = Cluster::start(config, lab, system, Arc::new(now_ns))?;
+    cluster.allow_untolerated_faults();
+    // Only a first start has waited for the ports that no probe covers.
+    let is_starting = || cluster.nodes().iter().any(|&node| cluster.unready_reason(node).is_some());
+    while has_run && cluster.system().external().is_some() && origin.elapsed() < PORT_TIMEOUT && is_starting()
+    {
+        thread::sleep(Duration::from_millis(50));
+    }
+    let cluster = Arc::new(cluster);
+    if manifest.simulated_disk {
+        std::fs::write(args.dir.join(UNSAVED), "")
+            .with_context(|| format!("write in {}", args.dir.display()))?;
+    }
     // Only now, so that arguments with which no node starts are not remembered.
     if current != manifest {
         current.write(&args.dir)?;
     }
     let (shutdown, ended) = mpsc::channel();
     stop_on_signals(shutdown.clone())?;
+    exec::serve(&args.dir, &cluster)?;
     quarantine::warn_at_start(&cluster, &args.dir);
     access::announce(&args.dir, &access::find(&args.dir)?)?;
     if !args.detach {
         say("hint: Ctrl-C stops the cluster and keeps its data");
     }
     watch_crashes(&cluster, dir_flag(&args.dir));
-    let served = Arc::clone(&cluster);
-    let mut active_faults = ActiveFaults::default();
-    control
-        .serve(move |request| handle_request(&served, lab.as_ref(), &mut active_faults, request), shutdown)?;
-    let ended = ended.recv().context("the control and signal threads have exited")?;
+    let messages = receive_messages(&control, shutdown, ended)?;
+    let ended =
+        Running { cluster: &cluster, dir: &args.dir, disks, now_ns: &now_ns, schedule }.serve(&messages);
     cluster.stop();
+    if manifest.simulated_disk {
+        cluster.close_disks()?;
+        std::fs::rename(args.dir.join(UNSAVED), args.dir.join(SAVED))?;
+    }
     ended?;
     say(&format!("down; the data is kept in {}", args.dir.display()));
     Ok(0)
+}
+
+/// Warns that the simulated disks of a cluster that was killed are back at their last stop.
+fn check_saved(dir: &Path) -> anyhow::Result<()> {
+    if dir.join(UNSAVED).exists() {
+        ensure!(
+            dir.join(SAVED).exists(),
+            "the cluster in {} was killed before it ever saved its simulated disks\nhint: remove the directory, or name another --dir",
+            dir.display()
+        );
+        say("warning: the cluster was killed, so its simulated disks are as its last `down` left them");
+    }
+    Ok(())
+}
+
+/// Returns the requests of the control socket, and then the first reason to stop.
+fn receive_messages(
+    control: &Control,
+    shutdown: mpsc::Sender<anyhow::Result<()>>,
+    ended: mpsc::Receiver<anyhow::Result<()>>,
+) -> anyhow::Result<mpsc::Receiver<Message>> {
+    let (requests, messages) = mpsc::channel();
+    let stops = requests.clone();
+    let stop = move || ended.recv().map(|result| drop(stops.send(Message::Stop(result))));
+    thread::Builder::new().name("stop".to_owned()).spawn(stop)?;
+    let pass_on = move |request| {
+        let (reply, response) = mpsc::channel();
+        let response =
+            requests.send(Message::Request(request, reply)).ok().and_then(|()| response.recv().ok());
+        response.unwrap_or_else(|| Response::Refused("the cluster is stopping".to_owned()))
+    };
+    control.serve(pass_on, shutdown)?;
+    Ok(messages)
 }
 
 /// Loads the system that the flags name or the directory remembers, and applies its default size to `args`.
@@ -318,11 +415,12 @@ fn stop_on_signals(shutdown: mpsc::Sender<anyhow::Result<()>>) -> anyhow::Result
 
 /// Reports unexpected exits as they happen.
 fn watch_crashes(cluster: &Arc<Cluster>, dir_flag: String) {
-    let cluster = Arc::downgrade(cluster);
+    let (names, cluster) = (NodeNames::of(&cluster.system().capabilities()), Arc::downgrade(cluster));
     let watch = move || {
         let mut reported = BTreeMap::new();
         while let Some(cluster) = cluster.upgrade() {
             for (node, reason) in unreported(cluster.crashed(), &mut reported) {
+                let node = names.label(node);
                 say(&format!(
                     "{node} exited unexpectedly: {reason}\nhint: ordeal cluster start {node}{dir_flag}"
                 ));
@@ -351,134 +449,6 @@ fn unreported(
     new
 }
 
-/// The active network faults, as the user wrote them.
-#[derive(Debug, Default)]
-struct ActiveFaults {
-    partition: Option<String>,
-    packets: Option<String>,
-}
-
-impl ActiveFaults {
-    /// Records a request. An impairment that fails verification also clears the previous one.
-    fn record(&mut self, request: &Request, succeeded: bool) {
-        match request {
-            Request::Packets(links, impairment) => {
-                let is_active = succeeded && !impairment.is_none();
-                self.packets = is_active.then(|| format!("packets {links}: {impairment}"));
-            }
-            Request::Partition(text) if succeeded => self.partition = Some(format!("partition {text}")),
-            Request::Heal if succeeded => *self = ActiveFaults::default(),
-            Request::Partition(_)
-            | Request::Heal
-            | Request::Status
-            | Request::Kill(_)
-            | Request::Start(_)
-            | Request::Pause(_)
-            | Request::Resume(_)
-            | Request::Down => {}
-        }
-    }
-
-    fn descriptions(&self) -> Vec<String> {
-        self.partition.iter().chain(&self.packets).cloned().collect()
-    }
-}
-
-fn handle_request(
-    cluster: &Cluster,
-    lab: &dyn Lab,
-    active_faults: &mut ActiveFaults,
-    request: Request,
-) -> Response {
-    match request {
-        Request::Status => Response::Status(status(cluster, lab, &active_faults.descriptions())),
-        Request::Down => Response::Done("stopping".to_owned()),
-        request => match execute(cluster, lab, active_faults, &request) {
-            Ok(evidence) => Response::Done(evidence),
-            Err(error) => Response::Refused(format!("{error:#}")),
-        },
-    }
-}
-
-/// Performs a request and records its lasting effect.
-fn execute(
-    cluster: &Cluster,
-    lab: &dyn Lab,
-    active_faults: &mut ActiveFaults,
-    request: &Request,
-) -> anyhow::Result<String> {
-    // Unknown nodes and links are refused before anything changes.
-    let action = to_action(request.clone(), cluster.nodes())?;
-    let act = |action: &Action| -> anyhow::Result<String> {
-        let evidence = cluster.act(action)?;
-        Ok(format!("{action}: {}", rewrite_evidence(lab, action, &evidence.proof)))
-    };
-    let clear_impairments = || Action::impair(all_links(cluster.nodes()), Impairment::default(), 0);
-    let is_impaired = *request == Request::Heal && active_faults.packets.is_some();
-    if is_impaired {
-        // Held packets would block the verification of the heal, and cut links may block this one.
-        let _verified_below = act(&clear_impairments());
-    }
-    let result = act(&action).and_then(|result| match is_impaired {
-        true => Ok(format!("{result}\n{}", act(&clear_impairments())?)),
-        false => Ok(result),
-    });
-    active_faults.record(request, result.is_ok());
-    result
-}
-
-/// Rewrites evidence for the caller, to whom the sandbox's pids and addresses mean nothing.
-fn rewrite_evidence(lab: &dyn Lab, action: &Action, proof: &str) -> String {
-    if let Action::Start { node } = action
-        && let Some(address) = lab.members().get(node)
-    {
-        return format!("it listens on {address}");
-    }
-    let Some(rest) = proof.strip_prefix("pid ") else { return proof.to_owned() };
-    let rest = rest.trim_start_matches(|character: char| character.is_ascii_digit());
-    rest.strip_prefix(": ").map_or_else(|| format!("it{rest}"), str::to_owned)
-}
-
-fn to_action(request: Request, nodes: &[NodeId]) -> anyhow::Result<Action> {
-    let member = |node| split::member(node, nodes);
-    Ok(match request {
-        Request::Kill(node) => Action::Kill { node: member(node)? },
-        Request::Start(node) => Action::Start { node: member(node)? },
-        Request::Pause(node) => Action::Pause { node: member(node)? },
-        Request::Resume(node) => Action::Resume { node: member(node)? },
-        Request::Heal => Action::Heal,
-        Request::Partition(text) => Action::Cut { links: split::parse_links(&text, nodes)? },
-        Request::Packets(links, impairment) => {
-            let links = if links == "all" { all_links(nodes) } else { split::parse_links(&links, nodes)? };
-            Action::impair(links, impairment, fresh_seed())
-        }
-        Request::Status | Request::Down => bail!("{request:?} is not an action on a node"),
-    })
-}
-
-fn status(cluster: &Cluster, lab: &dyn Lab, active_faults: &[String]) -> Vec<NodeStatus> {
-    let views = cluster.views();
-    let line = |(node, address): (NodeId, String)| {
-        let leads = |view: &crate::system::NodeView| {
-            view.groups.iter().filter(|group| group.leads).map(|group| group.group).collect()
-        };
-        let (state, pid) = match cluster.state(node) {
-            NodeState::Down => ("down".to_owned(), None),
-            NodeState::Up { pid }
-                if !views.contains_key(&node) && quarantine::is_quarantined(cluster, node) =>
-            {
-                (quarantine::STATE.to_owned(), Some(pid))
-            }
-            NodeState::Up { pid } => ("up".to_owned(), Some(pid)),
-            NodeState::Paused { pid } => ("paused".to_owned(), Some(pid)),
-            NodeState::Crashed { how: reason, .. } => (format!("crashed: {reason}"), None),
-        };
-        let leads = views.get(&node).map(leads).unwrap_or_default();
-        NodeStatus { node, state, pid, address, leads, in_force: active_faults.to_vec() }
-    };
-    lab.members().into_iter().map(line).collect()
-}
-
 /// The kernel backend with port forwarding: nodes advertise the loopback ports and dial each other directly.
 struct Forwarded {
     inner: Arc<dyn Lab>,
@@ -498,6 +468,7 @@ impl Forwarded {
             }
         }
         forward::accept(dir, targets)?;
+        forward::accept(dir, ports::targets(dir, &inner.members()))?;
         Ok(Forwarded { inner, members })
     }
 }
@@ -549,6 +520,22 @@ impl Lab for Forwarded {
 
     fn prove_treated(&self, links: &BTreeSet<Link>, impairment: &Impairment) -> anyhow::Result<String> {
         self.inner.prove_treated(links, impairment)
+    }
+
+    fn impair(&self, links: &Impairments) -> anyhow::Result<()> {
+        self.inner.impair(links)
+    }
+
+    fn prove_hold(&self, links: &BTreeSet<Link>, held: bool) -> anyhow::Result<String> {
+        self.inner.prove_hold(links, held)
+    }
+
+    fn reset(&self, links: &BTreeSet<Link>) -> anyhow::Result<usize> {
+        self.inner.reset(links)
+    }
+
+    fn cut_clients(&self, nodes: &BTreeSet<NodeId>, keeps_requests: bool) -> anyhow::Result<()> {
+        self.inner.cut_clients(nodes, keeps_requests)
     }
 
     fn keep(&self, keep: &Keep) -> anyhow::Result<()> {

@@ -1,6 +1,8 @@
-//! Tests of a local cluster's crash reports and active faults.
+//! Tests of a local cluster's crash reports, network and directory.
 
 use super::*;
+use crate::cluster::Action;
+use crate::lab::all_links;
 
 #[test]
 fn every_crash_is_reported_once() {
@@ -24,6 +26,7 @@ fn empty(dir: &Path) -> (Arc<dyn Lab>, Cluster) {
         replicas: None,
         shards: 1,
         node_args: Vec::new(),
+        simulated_disk: false,
     };
     let system = OrdealSystem::new(options(None, &manifest).expect("options"));
     let config = ClusterConfig {
@@ -36,23 +39,6 @@ fn empty(dir: &Path) -> (Arc<dyn Lab>, Cluster) {
     };
     let cluster = Cluster::start(config, Arc::clone(&lab), Arc::new(system), Arc::new(|| 0_u64));
     (lab, cluster.expect("no node has to start"))
-}
-
-#[test]
-fn a_refused_request_keeps_the_active_faults() {
-    let dir = tempfile::tempdir().expect("a directory");
-    let (lab, cluster) = empty(dir.path());
-    let packets = "packets all: delay=20ms".to_owned();
-    let mut active_faults = ActiveFaults { packets: Some(packets.clone()), ..ActiveFaults::default() };
-    let hold = Request::Packets("n1>n9".to_owned(), "hold".parse().expect("an impairment"));
-    let reported = handle_request(&cluster, lab.as_ref(), &mut active_faults, hold);
-    assert!(matches!(&reported, Response::Refused(reason) if reason.contains("is not in")), "{reported:?}");
-    let Response::Status(lines) = handle_request(&cluster, lab.as_ref(), &mut active_faults, Request::Status)
-    else {
-        panic!("expected a status")
-    };
-    assert_eq!(lines.len(), 2);
-    assert!(lines.iter().all(|line| line.in_force == [packets.clone()]), "{lines:?}");
 }
 
 /// Later status reports assume that no packets are impaired.
@@ -71,20 +57,6 @@ fn a_refused_impairment_clears_the_previous_one() {
 }
 
 #[test]
-fn responses_omit_the_pids_and_addresses_of_the_sandbox() {
-    let lab = crate::lab::open(LabKind::Proxy, &[NodeId(1)]).expect("a network");
-    let (node, address) = (NodeId(1), lab.members()[&NodeId(1)].clone());
-    let check = |action: Action, proof: &str, expected: &str| {
-        assert_eq!(rewrite_evidence(lab.as_ref(), &action, proof), expected);
-    };
-    let listens = format!("it listens on {address}");
-    check(Action::Start { node }, "pid 103 listens on 10.77.0.1:7000", &listens);
-    check(Action::Kill { node }, "pid 103 is gone (signal 9)", "it is gone (signal 9)");
-    check(Action::Pause { node }, "pid 103: 9 of 9 threads are in state T", "9 of 9 threads are in state T");
-    check(Action::Heal, "all 6 links answer", "all 6 links answer");
-}
-
-#[test]
 fn an_unwritable_directory_gives_a_hint() {
     let args = UpArgs {
         nodes: None,
@@ -94,6 +66,7 @@ fn an_unwritable_directory_gives_a_hint() {
         dir: "/dev/null/cluster".into(),
         detach: false,
         tls: false,
+        simulated_disk: false,
         http: HttpArgs::default(),
         net: NetChoice::Proxy,
         node_bin: None,

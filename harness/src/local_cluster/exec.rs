@@ -1,0 +1,92 @@
+//! `ordeal cluster exec`: the cluster starts the command, and the caller lends it its standard streams.
+
+use std::io::{self, IoSlice, IoSliceMut, Read};
+use std::mem::MaybeUninit;
+use std::os::fd::{AsFd, OwnedFd};
+use std::os::unix::net::{UnixListener, UnixStream};
+use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::path::Path;
+use std::sync::{Arc, Weak};
+use std::thread;
+use std::time::Duration;
+
+use anyhow::{Context, anyhow, bail};
+use nix::sys::signal::{Signal, killpg};
+use nix::unistd::Pid;
+use ordeal_client::wire::NodeId;
+use ordeal_harness_core::internal::NodeNames;
+use rustix::net::{
+    RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, SendAncillaryBuffer, SendAncillaryMessage,
+    SendFlags, recvmsg, sendmsg,
+};
+
+use super::control::{self, read_line, write_line};
+use super::{dir_flag, socket_path};
+use crate::cluster::Cluster;
+
+const SOCKET: &str = "exec.sock";
+const POLL_INTERVAL: Duration = Duration::from_millis(10);
+
+/// Runs a command in a node, and returns its exit code.
+pub(super) fn run(dir: &Path, node: NodeId, words: &[String]) -> anyhow::Result<u8> {
+    let connected = std::fs::File::open(dir).and_then(|dir| UnixStream::connect(socket_path(&dir, SOCKET)));
+    let stream = connected.map_err(|error| control::unreachable(dir, &error))?;
+    let (stdin, stdout, stderr) = (io::stdin(), io::stdout(), io::stderr());
+    let streams = [stdin.as_fd(), stdout.as_fd(), stderr.as_fd()];
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
+    let mut rights = SendAncillaryBuffer::new(&mut space);
+    rights.push(SendAncillaryMessage::ScmRights(&streams));
+    sendmsg(&stream, &[IoSlice::new(b"\0")], &mut rights, SendFlags::empty())
+        .context("pass the standard streams")?;
+    write_line(&stream, &(node, words))?;
+    let result: Result<u8, String> = read_line(&stream).ok().context("the cluster has stopped")?;
+    result.map_err(|error| anyhow!("{error}\nhint: see: ordeal cluster status{}", dir_flag(dir)))
+}
+
+/// Serves such requests in the background, each on a thread of its own.
+pub(super) fn serve(dir: &Path, cluster: &Arc<Cluster>) -> anyhow::Result<()> {
+    let _stale = std::fs::remove_file(dir.join(SOCKET));
+    let listener = UnixListener::bind(socket_path(&std::fs::File::open(dir)?, SOCKET))
+        .with_context(|| format!("listen on {}", dir.join(SOCKET).display()))?;
+    let (names, cluster) = (NodeNames::of(&cluster.system().capabilities()), Arc::downgrade(cluster));
+    thread::Builder::new().name("exec".to_owned()).spawn(move || {
+        for stream in listener.incoming().flatten() {
+            let (names, cluster) = (names.clone(), Weak::clone(&cluster));
+            // Without a thread the connection closes, which the caller reports.
+            let _spawned = thread::Builder::new().name("exec-one".to_owned()).spawn(move || {
+                let result =
+                    execute(&stream, &cluster).map_err(|error| names.in_own_text(&format!("{error:#}")));
+                write_line(&stream, &result)
+            });
+        }
+    })?;
+    Ok(())
+}
+
+/// The command ends with its caller.
+fn execute(mut stream: &UnixStream, cluster: &Weak<Cluster>) -> anyhow::Result<u8> {
+    let [stdin, stdout, stderr] = receive_streams(stream)?;
+    let (node, words): (NodeId, Vec<String>) = read_line(stream)?;
+    let mut command = cluster.upgrade().context("the cluster has stopped")?.command_in(node, &words)?;
+    let mut child = command.stdin(stdin).stdout(stdout).stderr(stderr).process_group(0).spawn()?;
+    stream.set_read_timeout(Some(POLL_INTERVAL))?;
+    loop {
+        if let Some(status) = child.try_wait()? {
+            return Ok(u8::try_from(status.code().unwrap_or(128 + status.signal().unwrap_or(0)))?);
+        }
+        if stream.read(&mut [0]).is_ok() {
+            killpg(Pid::from_raw(child.id().cast_signed()), Signal::SIGKILL)?;
+            child.wait()?;
+        }
+    }
+}
+
+fn receive_streams(stream: &UnixStream) -> anyhow::Result<[OwnedFd; 3]> {
+    let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
+    let mut rights = RecvAncillaryBuffer::new(&mut space);
+    recvmsg(stream, &mut [IoSliceMut::new(&mut [0])], &mut rights, RecvFlags::CMSG_CLOEXEC)?;
+    let Some(RecvAncillaryMessage::ScmRights(streams)) = rights.drain().next() else {
+        bail!("the request has no standard streams")
+    };
+    Vec::from_iter(streams).try_into().ok().context("the request has too few standard streams")
+}

@@ -1,0 +1,270 @@
+//! Answers the requests of a running cluster, and ends its timed faults.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::path::Path;
+use std::sync::mpsc::{Receiver, RecvTimeoutError, Sender};
+use std::time::Duration;
+
+use anyhow::{anyhow, bail};
+use ordeal_client::wire::NodeId;
+use ordeal_harness_core::internal::{FaultLog, InvalidWords, ManualFaults, millis};
+use regex_lite::Regex;
+
+use super::control::{NodeStatus, Request, Response};
+use super::schedule::ScheduleFile;
+use super::{dir_flag, ports, quarantine, split};
+use crate::artifacts::EventLog;
+use crate::cluster::{Action, Cluster, NodeState};
+use crate::lab::disk::Disks;
+use crate::lab::{Impairment, Link, all_links};
+use crate::plan::Fault;
+use crate::rng::fresh_seed;
+use crate::run::progress::{explain, say};
+
+/// The injector's log, which exists while the cluster runs.
+const EVENTS: &str = "events.jsonl";
+
+pub(super) enum Message {
+    Request(Request, Sender<Response>),
+    Stop(anyhow::Result<()>),
+}
+
+/// A cluster that has started.
+pub(super) struct Running<'a> {
+    pub(super) cluster: &'a Cluster,
+    pub(super) dir: &'a Path,
+    pub(super) disks: Disks,
+    pub(super) now_ns: &'a (dyn Fn() -> u64 + Sync),
+    pub(super) schedule: ScheduleFile,
+}
+
+struct Operator<'a> {
+    running: &'a Running<'a>,
+    faults: ManualFaults<'a>,
+}
+
+impl Running<'_> {
+    /// Returns at the first [`Message::Stop`], with its result.
+    pub(super) fn serve(&self, messages: &Receiver<Message>) -> anyhow::Result<()> {
+        let path = self.dir.join(EVENTS);
+        let _stale = std::fs::remove_file(&path);
+        let events = EventLog::create(&path)?;
+        let log = FaultLog { events: &events, now_ns: self.now_ns };
+        let mut operator = Operator { running: self, faults: ManualFaults::new(self.cluster, log, &path) };
+        let ended = loop {
+            match messages.recv_timeout(operator.faults.next_end().unwrap_or(Duration::MAX)) {
+                // The caller may have disconnected.
+                Ok(Message::Request(request, reply)) => _ = reply.send(operator.answer(&request)),
+                Ok(Message::Stop(result)) => break result,
+                Err(RecvTimeoutError::Timeout) => operator.end_due(),
+                Err(RecvTimeoutError::Disconnected) => break Err(anyhow!("the control thread has exited")),
+            }
+        };
+        operator.save_schedule();
+        let _gone = std::fs::remove_file(&path);
+        ended
+    }
+}
+
+impl Operator<'_> {
+    fn answer(&mut self, request: &Request) -> Response {
+        self.try_answer(request).unwrap_or_else(|error| {
+            let mut message = self.for_caller(&explain(&error));
+            if error.is::<InvalidWords>() {
+                return Response::Invalid(message);
+            }
+            if !message.contains("\nhint: ") {
+                message += &format!("\nhint: see: ordeal cluster status{}", dir_flag(self.running.dir));
+            }
+            Response::Refused(
+                message + &String::from_iter(self.evidence().iter().map(|line| format!("\ndone: {line}"))),
+            )
+        })
+    }
+
+    fn try_answer(&mut self, request: &Request) -> anyhow::Result<Response> {
+        let (cluster, before_ns) = (self.running.cluster, (self.running.now_ns)());
+        let changed = match request {
+            Request::Status => return Ok(Response::Status(self.status())),
+            Request::Down => return Ok(Response::Done("stopping".to_owned())),
+            Request::Nodes(words) => return Ok(Response::Nodes(self.faults.nodes(words)?)),
+            Request::Ready(nodes) => return self.readiness(nodes),
+            Request::SaveSchedule => Ok(()),
+            Request::Fault(line) => self.inject(line),
+            Request::Start(words) => self.faults.nodes(words).and_then(|nodes| self.faults.start(&nodes)),
+            Request::Resume(words) => self.faults.nodes(words).and_then(|nodes| self.faults.resume(&nodes)),
+            Request::Restart(words) => self.faults.nodes(words).and_then(|nodes| self.faults.restart(&nodes)),
+            Request::Partition(text) => self.partition(text),
+            Request::Packets(links, impairment) => self.impair(links, *impairment),
+            Request::Heal => self.faults.heal(),
+        };
+        self.save_schedule();
+        changed?;
+        let mut started = cluster.nodes().to_vec();
+        started.retain(|&node| cluster.born_since(node, before_ns).is_some());
+        Ok(Response::Changed { evidence: self.evidence(), started })
+    }
+
+    fn inject(&mut self, line: &str) -> anyhow::Result<()> {
+        let (fault, for_ms) = self.faults.parse(line)?;
+        if fault.kind().is_of_disks() && self.running.disks == Disks::Plain {
+            bail!(
+                "{} faults need the simulated disk\nhint: start a new cluster with: ordeal cluster up --simulated-disk --dir NEW",
+                fault.kind()
+            );
+        }
+        self.faults.inject(&fault, for_ms)
+    }
+
+    fn partition(&mut self, text: &str) -> anyhow::Result<()> {
+        let links = split::parse_links(text, self.running.cluster.nodes(), self.faults.names())?;
+        let sides = split::directions(&links);
+        let lines = sides.iter().filter_map(|(from, to)| match sides.contains(&(to.clone(), from.clone())) {
+            true => (from <= to).then(|| format!("cut {from} <> {to}")),
+            false => Some(format!("cut {from} > {to}")),
+        });
+        let faults = self.parse_all(lines)?;
+        self.faults.replace(&format!("partition {text}"), Action::Cut { links }, faults)
+    }
+
+    fn impair(&mut self, text: &str, impairment: Impairment) -> anyhow::Result<()> {
+        let (nodes, seed) = (self.running.cluster.nodes(), fresh_seed());
+        let links: BTreeSet<Link> = if text == "all" {
+            all_links(nodes)
+        } else {
+            split::parse_links(text, nodes, self.faults.names())?
+        };
+        let sides = split::directions(&links).into_iter().filter(|_| !impairment.is_none());
+        let faults = self.parse_all(
+            sides.map(|(from, to)| format!("packets along {from} > {to} {impairment} seed {seed}")),
+        )?;
+        self.faults.replace(
+            &format!("packets {text}: {impairment}"),
+            Action::impair(links, impairment, seed),
+            faults,
+        )
+    }
+
+    fn parse_all(&self, lines: impl Iterator<Item = String>) -> anyhow::Result<Vec<Fault>> {
+        lines.map(|line| Ok(self.faults.parse(&line)?.0)).collect()
+    }
+
+    fn end_due(&mut self) {
+        let ended = self.faults.end_due();
+        self.evidence().iter().for_each(|line| say(line));
+        if let Err(error) = ended {
+            say(&format!("warning: {}", self.for_caller(&explain(&error))));
+        }
+        self.save_schedule();
+    }
+
+    fn readiness(&self, nodes: &[NodeId]) -> anyhow::Result<Response> {
+        let cluster = self.running.cluster;
+        for &node in nodes {
+            let reason = match cluster.state(node) {
+                NodeState::Up { .. } => cluster.unready_reason(node),
+                NodeState::Crashed { how, .. } => {
+                    bail!(
+                        "{node} has exited: {how}\nhint: see: ordeal cluster logs {node}{}",
+                        dir_flag(self.running.dir)
+                    )
+                }
+                // Another command has hit it since.
+                NodeState::Down | NodeState::Paused { .. } => None,
+            };
+            if let Some(reason) = reason {
+                let has_faults = !self.faults.descriptions().is_empty()
+                    || cluster.states().values().any(|state| !matches!(state, NodeState::Up { .. }));
+                let reason = self.for_caller(&format!("{node} is not ready: {reason}"));
+                return Ok(Response::NotReady {
+                    reason,
+                    timeout_ms: millis(cluster.ready_timeout(has_faults)),
+                });
+            }
+        }
+        Ok(Response::Done(String::new()))
+    }
+
+    fn status(&self) -> Vec<NodeStatus> {
+        let Running { cluster, dir, .. } = self.running;
+        let (views, roles) = (cluster.views(), cluster.system().capabilities().roles);
+        let published = ports::read(dir);
+        let line = |(node, address): (NodeId, String)| {
+            let leads = |view: &crate::system::NodeView| {
+                view.groups.iter().filter(|group| group.leads).map(|group| group.group).collect()
+            };
+            let (state, pid) = match cluster.state(node) {
+                NodeState::Down => ("down".to_owned(), None),
+                NodeState::Up { pid }
+                    if !views.contains_key(&node) && quarantine::is_quarantined(cluster, node) =>
+                {
+                    (quarantine::STATE.to_owned(), Some(pid))
+                }
+                NodeState::Up { pid } => ("up".to_owned(), Some(pid)),
+                NodeState::Paused { pid } => ("paused".to_owned(), Some(pid)),
+                NodeState::Crashed { how: reason, .. } => (format!("crashed: {reason}"), None),
+            };
+            let role = roles.iter().find(|role| !role.name.is_empty() && role.nodes.contains(&node));
+            let hostname =
+                role.and_then(|role| role.hostnames.get(role.nodes.iter().position(|it| *it == node)?));
+            let ports = published.iter().filter(|port| port.node == node);
+            NodeStatus {
+                node,
+                state,
+                pid,
+                address,
+                leads: views.get(&node).map(leads).unwrap_or_default(),
+                in_force: self.faults.descriptions(),
+                role: role.map(|role| role.name.clone()),
+                hostname: hostname.cloned(),
+                published: BTreeMap::from_iter(ports.map(|it| (it.port, it.address.clone()))),
+            }
+        };
+        cluster.lab().members().into_iter().map(line).collect()
+    }
+
+    fn save_schedule(&self) {
+        if let Err(error) = self.running.schedule.save(self.faults.schedule()) {
+            say(&format!("warning: {error:#}"));
+        }
+    }
+
+    fn evidence(&mut self) -> Vec<String> {
+        self.faults.take_evidence().iter().map(|line| self.for_caller(line)).collect()
+    }
+
+    /// The sandbox's pids and addresses mean nothing to the caller.
+    fn for_caller(&self, text: &str) -> String {
+        let (cluster, mut text) = (self.running.cluster, without_pids(text));
+        for (node, address) in cluster.lab().members() {
+            if let Some(inner) = cluster.address(node) {
+                text = text.replace(&format!("listens on {inner}"), &format!("listens on {address}"));
+            }
+        }
+        self.faults.names().in_own_text(&text)
+    }
+}
+
+fn without_pids(text: &str) -> String {
+    let rules = [(r",? as pid \d+", ""), (r"\bpid \d+: ", ""), (r"\bpid \d+", "it")];
+    rules.into_iter().fold(text.to_owned(), |text, (pattern, replacement)| {
+        Regex::new(pattern).expect("a valid pattern").replace_all(&text, replacement).into_owned()
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn responses_omit_the_pids_of_the_sandbox() {
+        for (proof, expected) in [
+            ("kill n1: pid 103 is gone (signal 9)", "kill n1: it is gone (signal 9)"),
+            ("pid 103: 9 of 9 threads are in state T", "9 of 9 threads are in state T"),
+            ("it runs already, as pid 43", "it runs already"),
+            ("all 6 links answer", "all 6 links answer"),
+        ] {
+            assert_eq!(without_pids(proof), expected);
+        }
+    }
+}

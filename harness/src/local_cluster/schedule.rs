@@ -1,0 +1,62 @@
+//! The file with the faults that were given by hand, as a schedule for `ordeal run`.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use anyhow::{Context, anyhow};
+use ordeal_harness_core::internal::{CALM_MS, FILE_NAME, NodeNames};
+
+use super::control::{self, Request};
+use super::dir_flag;
+use crate::plan::{Options, Overrides, PlannedFault, Script};
+use crate::system::{ExternalSystem, System};
+
+const FILE: &str = "faults.schedule";
+
+pub(super) struct ScheduleFile {
+    path: PathBuf,
+    overrides: Overrides,
+    options: Options,
+    names: NodeNames,
+}
+
+impl ScheduleFile {
+    /// `overrides` describe the cluster.
+    pub(super) fn new(
+        dir: &Path,
+        overrides: Overrides,
+        system: Option<&ExternalSystem>,
+    ) -> anyhow::Result<Self> {
+        let (mut options, mut names) = (Options::default(), NodeNames::default());
+        if let Some(system) = system {
+            options.system = Some(std::path::absolute(dir.join(FILE_NAME))?.display().to_string());
+            names = NodeNames::of(&system.capabilities());
+        }
+        Ok(ScheduleFile { path: dir.join(FILE), overrides, options, names })
+    }
+
+    /// The schedule of the last start stays until this one has a fault.
+    pub(super) fn save(&self, faults: Vec<PlannedFault>) -> anyhow::Result<()> {
+        let Some(end_ms) = faults.iter().map(PlannedFault::until_ms).max() else { return Ok(()) };
+        let time = Some(Duration::from_secs((end_ms + CALM_MS).div_ceil(1_000)));
+        let script = Script { asked: Overrides { time, ..self.overrides.clone() }, faults };
+        let temporary = self.path.with_added_extension("new");
+        std::fs::write(&temporary, self.names.annotate(&self.options.schedule(&script)))
+            .and_then(|()| std::fs::rename(&temporary, &self.path))
+            .with_context(|| format!("write {}", self.path.display()))
+    }
+}
+
+/// Returns the schedule of the cluster in `dir`, which need not run.
+pub(super) fn read(dir: &Path) -> anyhow::Result<String> {
+    // A fault that is still active has grown longer since the file was written.
+    let _not_running = control::send(dir, &Request::SaveSchedule);
+    std::fs::read_to_string(dir.join(FILE)).map_err(|error| match error.kind() {
+        std::io::ErrorKind::NotFound => anyhow!(
+            "no cluster in {} has had a fault\nhint: give it one, as with: ordeal cluster fault 'kill leader for 5'{}",
+            dir.display(),
+            dir_flag(dir)
+        ),
+        _ => control::unreachable(dir, &error),
+    })
+}
