@@ -7,6 +7,10 @@
 set -eu
 
 shards=ordeal-shards/${1:?give the job id of the array}
-# The shards stay for inspection if the night failed.
-ordeal nightly merge "$shards"/* --junit ordeal-nightly/junit.xml
-rm -r "$shards"
+junit=ordeal-nightly/junit.xml
+rm -f "$junit"
+code=0
+ordeal nightly merge "$shards"/* --junit "$junit" || code=$?
+# A merge that has written its report has copied the failures too. Only after one that has not do the shards stay.
+[ ! -f "$junit" ] || rm -r "$shards"
+exit "$code"

@@ -2,7 +2,7 @@
 # Each task of this array tests one shard of a night. Submit it, and the merge after it, from a directory that all
 # machines share. Arguments go to `ordeal nightly`.
 #
-#   job=$(sbatch --parsable slurm-test.sbatch --budget 5h --system etcd)
+#   job=$(sbatch --parsable slurm-test.sbatch --system etcd)
 #   sbatch --dependency="afterany:$job" slurm-merge.sbatch "$job"
 #
 #SBATCH --job-name=ordeal-test
@@ -14,6 +14,12 @@
 #SBATCH --signal=B:TERM@120
 #SBATCH --no-requeue
 set -eu
+
+# The budget must fit into the time limit above. To change one, change both.
+case " $* " in
+*" --budget"[" ="]*) ;;
+*) set -- --budget 5h "$@" ;;
+esac
 
 shards=ordeal-shards/$SLURM_ARRAY_JOB_ID
 mkdir -p "$shards"

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
-use clap::{Args, ValueEnum};
-use ordeal_harness_core::internal::FILE_NAME;
+use clap::{Args, FromArgMatches, ValueEnum};
 use ordeal_harness_core::internal::crash_test::{
     self, COMMANDS, Commands, Config, Fault, KeptImage, Program, SETTINGS, Server, StoredTest,
 };
 use ordeal_harness_core::internal::spec::{Adapter, Checks, Environment, Layer, Request, TestSpec};
+use ordeal_harness_core::internal::{FILE_NAME, one_line};
 use ordeal_history::check::isolation::ConsistencyModel;
 
 use super::output::{print, print_json};
@@ -147,6 +147,20 @@ pub(super) fn execute(args: &CrashTestArgs) -> CommandResult {
     };
     let summary = summary.map_err(set_up_error)?;
     if args.json { print_json(&summary, summary.exit) } else { print(&summary.to_string(), summary.exit) }
+}
+
+/// Checks the arguments of a crash test, and starts nothing.
+pub(super) fn check_args(args: Vec<String>) -> anyhow::Result<()> {
+    let command = CrashTestArgs::augment_args(clap::Command::new("crash-test").no_binary_name(true));
+    let parsed =
+        command.try_get_matches_from(args).and_then(|matches| CrashTestArgs::from_arg_matches(&matches));
+    let args = parsed.map_err(|error| {
+        let text = error.to_string();
+        anyhow!(one_line(text.split("\n\n").next().unwrap_or_default().trim_start_matches("error: ")))
+    })?;
+    let checked =
+        args.nodes.map_or_else(|| args.config().map(drop), |nodes| args.cluster_request(nodes).map(drop));
+    checked.map_err(|failure| failure.error)
 }
 
 /// Finds a stored crash test, unless `name` is that of a run.

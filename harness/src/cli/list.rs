@@ -1,5 +1,7 @@
 //! `ordeal list`.
 
+use std::path::Path;
+
 use clap::Args;
 use ordeal_harness_core::internal::crash_test::{CRASH_TESTS, StoredTest};
 use ordeal_harness_core::internal::{RunResult, millis, one_line};
@@ -9,6 +11,7 @@ use serde::Serialize;
 use super::output::{json_lines, print};
 use super::{CommandResult, StoreArgs, input_error};
 use crate::artifacts::{RunDir, RunState, Store};
+use crate::nightly::store::{self as nightly, FAILURES};
 use crate::plan::seconds;
 use crate::run::progress::say;
 
@@ -46,11 +49,14 @@ struct Row {
 pub(super) fn execute(args: &ListArgs) -> CommandResult {
     let runs = Store::at(&args.store.store).runs().map_err(input_error)?;
     let tests = StoredTest::all(&args.store.store);
-    if runs.is_empty() && tests.is_empty() {
+    let tests = tests.iter().map(|test| crash_test_row(test, CRASH_TESTS));
+    let mut rows = Vec::from_iter(runs.iter().map(|run| row(run, args.json)).chain(tests));
+    if nightly::is_store(&args.store.store) {
+        rows.extend(kept_rows(&args.store.store.join(FAILURES), args.json));
+    }
+    if rows.is_empty() {
         say(&format!("no runs in {}\nhint: `ordeal run` makes one", args.store.store.display()));
     }
-    let mut rows =
-        Vec::from_iter(runs.iter().map(|run| row(run, args.json)).chain(tests.iter().map(crash_test_row)));
     // A name begins with its time.
     rows.sort_by_cached_key(|row| row.run.rsplit('/').next().map(str::to_owned));
     if args.json {
@@ -66,13 +72,22 @@ pub(super) fn execute(args: &ListArgs) -> CommandResult {
     print(&ordeal_client::internal::align(&table, 2..5), 0)
 }
 
-fn crash_test_row(test: &StoredTest) -> Row {
+/// Lists the runs and crash tests that nights have kept in `dir`.
+fn kept_rows(dir: &Path, is_json: bool) -> Vec<Row> {
+    let runs = Store::at(dir).runs().unwrap_or_default();
+    let runs = runs.iter().map(|run| Row { run: format!("{FAILURES}/{}", run.name()), ..row(run, is_json) });
+    let tests =
+        std::fs::read_dir(dir).into_iter().flatten().flatten().map(|entry| StoredTest::at(&entry.path()));
+    runs.chain(tests.filter(StoredTest::has_result).map(|test| crash_test_row(&test, FAILURES))).collect()
+}
+
+fn crash_test_row(test: &StoredTest, parent: &str) -> Row {
     let summary = test.summary().ok();
     let workload = summary.as_ref().map_or("-", |summary| &summary.workload);
     Row {
         version: 1,
         kind: "crash-test",
-        run: format!("{CRASH_TESTS}/{}", test.name()),
+        run: format!("{parent}/{}", test.name()),
         workload: one_line(&shortened(workload, WORKLOAD_CHARS_MAX)),
         time: summary
             .as_ref()

@@ -18,6 +18,7 @@ mod outfile;
 mod output;
 mod real_time;
 mod replay;
+mod replay_confidence;
 mod report;
 mod run;
 mod scenarios;

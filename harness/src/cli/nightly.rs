@@ -13,7 +13,8 @@ use super::output::{print, print_json};
 use super::{CommandResult, Failure, input_error, set_up_error, usage_error};
 use crate::exit::Cause;
 use crate::lab::clocks::Speed;
-use crate::nightly::config::{Config, Settings, Time, parse_size};
+use crate::nightly::build::Build;
+use crate::nightly::config::{Config, Settings, Time, crash_test_args, parse_size};
 use crate::nightly::merge::{self, Source};
 use crate::nightly::record::{Record, State};
 use crate::nightly::report::{Report, duration};
@@ -26,6 +27,9 @@ use crate::system::System;
 
 const BUDGET_MS: u64 = 8 * 3_600_000;
 const MAX_DISK_BYTES: u64 = 5 << 30;
+const LABEL_CHARS_MAX: usize = 200;
+/// The system of a night whose profiles all crash commands.
+const COMMANDS: &str = "commands";
 const CONFIG_HINT: &str = "hint: `ordeal nightly --dry-run` prints a valid configuration to start from";
 
 /// Flags of `ordeal nightly`.
@@ -71,6 +75,9 @@ pub struct NightlyArgs {
     /// Number from which the seeds of the runs are counted [default: random]
     #[arg(long, value_name = "S")]
     seed: Option<u32>,
+    /// A name for the build under test, such as its commit. A failure shows the last one without it
+    #[arg(long, value_name = "TEXT", value_parser = parse_label)]
+    label: Option<String>,
     /// Stop at the first failure, without shrinking it
     #[arg(long)]
     fail_fast: bool,
@@ -165,14 +172,15 @@ pub(super) fn execute(args: &NightlyArgs) -> CommandResult {
         return merge(dirs, output);
     }
     let start = Instant::now();
-    let settings = args.settings().inspect_err(|failure| args.note_failed_start(failure))?;
+    let (settings, file) = args.settings().inspect_err(|failure| args.note_failed_start(failure))?;
     if args.dry_run && args.output.json {
         return print_json(&settings.config, 0);
     } else if args.dry_run {
         return print(&toml::to_string(&settings.config).map_err(set_up_error)?, 0);
     }
     let (store, mut records) = args.output.open().inspect_err(|failure| args.note_failed_start(failure))?;
-    if let Err(error) = args.begin(settings, &mut records) {
+    let build = Build::of(&settings, file.as_ref().map(|file| &*file.system), args.label.clone());
+    if let Err(error) = args.begin(settings, build, &mut records) {
         let failure = usage_error(error);
         // A night that has finished needs no resuming, and its results stand.
         if !args.resume {
@@ -185,6 +193,8 @@ pub(super) fn execute(args: &NightlyArgs) -> CommandResult {
     if let Some(State::Aborted(error)) = records.last().map(|record| &record.state) {
         say(&format!("error: {error}"));
     }
+    // Some of the runs to which they link have been deleted. The newest page matters more than an error here.
+    let _ = Report::write_earlier_pages(&store, &records);
     args.output.publish(&store, &Report::new(&store.dir, &records, false))
 }
 
@@ -200,8 +210,8 @@ fn merge(dirs: &[PathBuf], output: &Output) -> CommandResult {
 
 impl NightlyArgs {
     /// Resolves and checks the flags and the configuration file, without touching the store.
-    fn settings(&self) -> Result<Settings, Failure> {
-        let (system, defaults, file) = self.target.defaults()?;
+    fn settings(&self) -> Result<(Settings, Option<FileAdapter>), Failure> {
+        let (system, mut defaults, file) = self.target.defaults()?;
         let budget_ms = self.budget.map_or(BUDGET_MS, |time| time.0);
         let max_disk_bytes = self.output.max_disk.unwrap_or(MAX_DISK_BYTES);
         let cores = std::thread::available_parallelism().map_or(1, |cores| cores.get() as u64);
@@ -249,9 +259,16 @@ impl NightlyArgs {
         // The built-in store fails over quickly, and a Rust test has its own settings.
         settings.chooses_speed = settings.config.speed.is_none()
             && self.target.test.is_none()
-            && file.is_some_and(|file| file.defaults.options.speed.is_none());
+            && file.as_ref().is_some_and(|file| file.defaults.options.speed.is_none());
+        let profiles = &settings.config.profiles;
+        if settings.target.is_empty()
+            && !profiles.is_empty()
+            && profiles.iter().all(|it| it.command().is_some())
+        {
+            (settings.system, defaults.canary) = (COMMANDS.to_owned(), Some(Vec::new()));
+        }
         self.select_profiles(&mut settings, defaults).map_err(usage_error)?;
-        Ok(settings)
+        Ok((settings, file))
     }
 
     fn note_failed_start(&self, failure: &Failure) {
@@ -288,9 +305,14 @@ impl NightlyArgs {
     }
 
     /// Makes tonight's record the last of `records`.
-    fn begin(&self, settings: Settings, records: &mut Vec<Record>) -> anyhow::Result<()> {
+    fn begin(&self, settings: Settings, build: Build, records: &mut Vec<Record>) -> anyhow::Result<()> {
         let unfinished = records.last_mut().filter(|record| self.resume && record.state != State::Finished);
-        let verb = if let Some(Record { settings: stored, .. }) = unfinished {
+        let verb = if let Some(Record { settings: stored, build: first, .. }) = unfinished {
+            let is_named =
+                !settings.target.is_empty() || stored.target.is_empty() && settings.system == stored.system;
+            if let Some(first) = first.as_ref().filter(|first| is_named && first.system != build.system) {
+                say(&format!("warning: the build has changed, but this night counts as one of {first}"));
+            }
             ensure!(
                 (settings.target.is_empty() || settings.target == stored.target)
                     && ((self.config.is_none() && self.profile.is_empty())
@@ -320,7 +342,7 @@ impl NightlyArgs {
                 "{} has no unfinished night\nhint: add --budget to start a new one",
                 self.output.store.display()
             );
-            records.push(Record::new(settings, records.last()));
+            records.push(Record::new(settings, build, records.last()));
             "starting"
         };
         check_one_system(records.iter())?;
@@ -446,6 +468,11 @@ fn read_config(path: &Path, target: &[String], speed: Option<Speed>) -> anyhow::
         dry_run(&config.with_speed(target.to_vec())).context("speed")?;
     }
     for profile in config.profiles.iter().filter(|profile| !profile.optional && profile.weight > 0.0) {
+        if profile.is_crash_test {
+            let checked = super::crash_test::check_args(crash_test_args(target, &profile.args));
+            checked.with_context(|| format!("profile {:?}", profile.name))?;
+            continue;
+        }
         let mut args = [target, &profile.args].concat();
         args.extend(profile.scenarios.iter().map(|name| format!("--scenario={name}")));
         args.extend(profile.time.map(|time| format!("--time={time}")));
@@ -465,6 +492,13 @@ fn check_one_system<'a>(records: impl Iterator<Item = &'a Record>) -> anyhow::Re
         "one directory cannot hold the systems {systems:?}\nhint: use a --store for each"
     );
     Ok(())
+}
+
+fn parse_label(text: &str) -> Result<String, String> {
+    let is_valid = (1..=LABEL_CHARS_MAX).contains(&text.chars().count()) && !text.contains(char::is_control);
+    is_valid
+        .then(|| text.to_owned())
+        .ok_or_else(|| format!("expected 1 to {LABEL_CHARS_MAX} printable characters"))
 }
 
 fn resolve(executable: &Path) -> Result<String, Failure> {

@@ -5,6 +5,7 @@ use ordeal_harness_core::internal::{millis, printable, router};
 use serde::Serialize;
 
 use super::output::{print, print_json};
+use super::replay_confidence::{ABORT, Conclusion, Trial, UNTESTABLE, parse_percent};
 use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error};
 use crate::artifacts::{LATEST, Reproduction, RunDir, Store, Summary};
 use crate::exit::Cause;
@@ -12,10 +13,12 @@ use crate::lab::clocks::Speed;
 use crate::lab::{self, NetChoice};
 use crate::run::child::most_severe;
 use crate::run::pool::Pool;
-use crate::run::progress::say;
+use crate::run::progress::{explain, say};
 use crate::run::replay::{Replay, has};
 use crate::shrink::Rate;
 use ordeal_harness_core::internal::RunResult;
+
+const TIMES_DEFAULT: u32 = 10;
 
 /// Flags of `ordeal replay`.
 #[derive(Debug, Args)]
@@ -23,19 +26,25 @@ use ordeal_harness_core::internal::RunResult;
     ordeal replay latest\n      \
         run its schedule ten times and report how often the result reproduces\n  \
     ordeal replay 2026-11-22T07-00-12-seed42 --times 50 --json\n      \
-        run it 50 times and print the rate as one line of JSON\n\n\
+        run it 50 times and print the rate as one line of JSON\n  \
+    ordeal replay latest --confidence 99\n      \
+        replay until it fails, or until the failure is gone with 99% confidence\n\n\
     A replay counts if it has the same exit code among its findings and, for a violation or a crash, the same kind: \
     a stale read does not reproduce a lost write. Replays in which a fault could not be injected are left out. Each \
     replay is stored as a run, and the rate is stored for `ordeal export`.\n\n\
     Exit codes: the most severe one of all replays (see `ordeal run --help`); 3 the run is missing or has no \
-    schedule.")]
+    schedule. With --confidence they suit `git bisect run`: 0 the failure is gone, 1 it is present, 125 unknown, \
+    128 the run is missing.")]
 pub struct ReplayArgs {
     /// The name or path of a run
     #[arg(value_name = "RUN", default_value = LATEST)]
     run: String,
-    /// Number of replays
-    #[arg(long, value_name = "N", default_value_t = 10, value_parser = clap::value_parser!(u32).range(1..))]
-    times: u32,
+    /// Number of replays [default: 10; with --confidence, as many as that needs]
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..))]
+    times: Option<u32>,
+    /// Stop at the first reproduction, or when the failure is gone with this confidence, given its stored rate
+    #[arg(long, value_name = "PERCENT", value_parser = parse_percent, conflicts_with = "speed")]
+    confidence: Option<f64>,
     /// Replays to run at once [default: one for each idle core, up to 8]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u16).range(1..=256))]
     jobs: Option<u16>,
@@ -76,9 +85,22 @@ struct Replays {
     codes: Vec<u8>,
     /// The name of each replay.
     runs: Vec<String>,
+    #[serde(flatten)]
+    conclusion: Option<Conclusion>,
 }
 
 pub(super) fn execute(args: &ReplayArgs) -> CommandResult {
+    match replay(args) {
+        // Git would take the usual codes for a commit that has the bug.
+        Err(Failure { cause, error }) if args.confidence.is_some() => {
+            say(&format!("error: {}", explain(&error)));
+            Ok(if cause == Cause::SetUp { UNTESTABLE } else { ABORT }.into())
+        }
+        result => result,
+    }
+}
+
+fn replay(args: &ReplayArgs) -> CommandResult {
     let store = Store::at(&args.store.store);
     let (run, mut original) = load(&store, &args.run, args.net)?;
     original.other_speed = args.speed.filter(|speed| *speed != original.options.speed());
@@ -89,23 +111,31 @@ pub(super) fn execute(args: &ReplayArgs) -> CommandResult {
     let mut pool =
         Pool::new(&original, args.net, args.store.store.clone(), args.jobs).map_err(set_up_error)?;
     let (mut measured, mut summaries, mut fatal_error) = (Reproduction::default(), Vec::new(), None);
-    for number in 1..=args.times {
-        let upcoming = vec![original.script.clone(); ((args.times - number) as usize).min(pool.jobs)];
+    let earlier = run.read_reproduction(&run.schedule()).unwrap_or_default();
+    let mut trial =
+        args.confidence.map(|it| Trial::new(Rate { failed: earlier.failed, plays: earlier.replays }, it));
+    let planned = args.times.or(trial.as_ref().map(Trial::needed)).unwrap_or(TIMES_DEFAULT);
+    // A trial makes up for replays that say nothing.
+    for number in 1..=args.times.unwrap_or(if trial.is_some() { u32::MAX } else { planned }) {
+        let times = planned.max(number);
+        let upcoming = vec![original.script.clone(); ((times - number) as usize).min(pool.jobs)];
         let (summary, took) = match pool.run_replay(&original.script, &upcoming) {
             Ok(result) => result,
             Err(error) => {
-                fatal_error = Some(error.context(format!("replay {number} of {}", args.times)));
+                fatal_error = Some(error.context(format!("replay {number} of {times}")));
                 break;
             }
         };
         let (is_finished, is_same) = (has(&summary, Cause::Interrupted.code()), original.is_same(&summary));
         let other = if !is_same && summary.exit == original.code { " (another kind of failure)" } else { "" };
-        say(&format!("replay {number} of {}{other}: {}", args.times, describe(&summary)));
-        if is_same || !(is_finished || original.is_inconclusive(&summary)) {
+        say(&format!("replay {number} of {times}{other}: {}", describe(&summary)));
+        let is_counted = is_same || !(is_finished || original.is_inconclusive(&summary));
+        if is_counted {
             measured.note(is_same, millis(took));
         }
+        trial.iter_mut().for_each(|trial| trial.note(&summary, is_same, is_counted));
         summaries.push(summary);
-        if is_finished || pool.is_interrupted() {
+        if is_finished || pool.is_interrupted() || trial.as_ref().is_some_and(Trial::is_over) {
             break;
         }
     }
@@ -113,8 +143,9 @@ pub(super) fn execute(args: &ReplayArgs) -> CommandResult {
     drop(pool);
     // Keep `latest` pointing at the original run, which the user may shrink or show next.
     let linked = latest.iter().try_for_each(|run| store.point_latest(run));
-    // The stored rate is that of the schedule as it is written.
-    let stored = if original.other_speed.is_some() { Reproduction::default() } else { measured };
+    // The stored rate is that of the schedule as it is written, on a build that has the failure.
+    let stored =
+        if original.other_speed.is_some() || trial.is_some() { Reproduction::default() } else { measured };
     if let Err(error) = linked.and_then(|()| run.add_reproduction(&run.schedule(), stored)) {
         say(&format!("warning: {error}"));
     }
@@ -129,7 +160,14 @@ pub(super) fn execute(args: &ReplayArgs) -> CommandResult {
     let rate = Rate { failed: measured.failed, plays: measured.replays };
     let mut codes = Vec::from_iter(summaries.iter().map(|summary| summary.exit));
     codes.extend(stopped_by.map(Cause::code).filter(|code| !is_interrupted || !codes.contains(code)));
-    let exit = most_severe(&codes);
+    let (exit, conclusion) = match trial.as_ref().map(Trial::conclude).filter(|_| !is_interrupted) {
+        Some((exit, _, sentence)) if !args.json => {
+            return print(&format!("{}: {} is {sentence}\n", run.name(), original.failure()), exit);
+        }
+        Some((exit, conclusion, _)) => (exit, Some(conclusion)),
+        None if trial.is_some() => (Cause::Interrupted.code(), None),
+        None => (most_severe(&codes), None),
+    };
     if !args.json {
         let (failure, per_minute) = (original.failure(), measured.per_minute());
         let speed = original.other_speed.map(|speed| format!(" at speed {speed}")).unwrap_or_default();
@@ -151,6 +189,7 @@ pub(super) fn execute(args: &ReplayArgs) -> CommandResult {
         high,
         codes,
         runs: summaries.into_iter().map(|summary| summary.run).collect(),
+        conclusion,
     };
     print_json(&outcome, exit)
 }

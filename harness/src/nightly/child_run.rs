@@ -1,14 +1,15 @@
-//! The result of one child run.
+//! The result of one child: a run or a crash test.
 
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
 
+use ordeal_harness_core::internal::crash_test::{self, StoredTest};
 use ordeal_harness_core::internal::histories::phase_ns;
-use ordeal_harness_core::internal::{Problem, ProblemKind, RunResult, panic_site};
+use ordeal_harness_core::internal::{Problem, ProblemKind, RunResult, millis, panic_site};
 
 use super::record::{Counts, ProfileStats, is_inconclusive};
-use crate::artifacts::{Coverage, Event, RealTimeReplay, Recurrence, SpeedRecord, Store, spans};
+use crate::artifacts::{Coverage, Event, RealTimeReplay, Recurrence, SpeedRecord, Store, Weakness, spans};
 use crate::exit::Cause;
 use crate::run::child::{error_line, read_stderr, read_summary};
 
@@ -25,13 +26,20 @@ pub(super) struct ChildRun {
     /// The same with the user's names for the nodes.
     pub(super) named_problems: Vec<Problem>,
     pub(super) result: Option<RunResult>,
+    /// In place of that, the result of a crash test, with the image of each problem.
+    crash_test: Option<(crash_test::Summary, Vec<Option<String>>)>,
     /// The run directory, if the run got far enough to create one.
     pub(super) dir: Option<PathBuf>,
 }
 
 impl ChildRun {
-    /// Reads the result of a run whose store was `dir`.
-    pub(super) fn read(dir: &Path, status: ExitStatus) -> ChildRun {
+    /// Reads the result of a child whose store was `dir`. `crash_test` is the profile of a crash test.
+    pub(super) fn read(dir: &Path, status: ExitStatus, crash_test: Option<&str>) -> ChildRun {
+        if let Some((profile, summary)) =
+            crash_test.and_then(|it| Some((it, StoredTest::all(dir).pop()?.summary().ok()?)))
+        {
+            return ChildRun::of_crash_test(profile, summary);
+        }
         let Some(summary) = read_summary(dir) else {
             let stderr = read_stderr(dir);
             let refusals = [Cause::SetUp, Cause::Usage, Cause::BadInput];
@@ -52,7 +60,42 @@ impl ChildRun {
             named_problems,
             dir: Some(summary.dir.into()),
             result: Some(result),
+            crash_test: None,
         }
+    }
+
+    /// The signatures name the profile, since the same symptom under other faults or commands is another bug.
+    fn of_crash_test(profile: &str, summary: crash_test::Summary) -> ChildRun {
+        let mut found = summary.problems();
+        if summary.exit == Cause::Undecided.code() {
+            let reason = summary.weaknesses().first().map_or(summary.headline(), describe_weakness);
+            found.push((Problem::of(Cause::Undecided, reason), None));
+        }
+        let mut seen = std::collections::BTreeSet::new();
+        found.retain(|(problem, _)| seen.insert(problem.signature.clone()));
+        for (problem, _) in &mut found {
+            problem.signature =
+                format!("crash test {profile}: {}", problem.signature.trim_end_matches([':', ' ']));
+        }
+        let (problems, images) = found.into_iter().unzip();
+        let (code, dir) = (summary.exit, Some(summary.dir().to_owned()));
+        ChildRun {
+            code,
+            problems,
+            named_problems: Vec::new(),
+            result: None,
+            crash_test: Some((summary, images)),
+            dir,
+        }
+    }
+
+    pub(super) fn has_verdict(&self) -> bool {
+        self.result.is_some() || self.crash_test.is_some()
+    }
+
+    /// Returns the directory of the image on which a problem of a crash test has shown.
+    pub(super) fn image(&self, problem: usize) -> Option<String> {
+        self.crash_test.as_ref()?.1.get(problem)?.clone()
     }
 
     /// A run without a verdict.
@@ -65,6 +108,7 @@ impl ChildRun {
             problems: vec![problem],
             named_problems: Vec::new(),
             result: None,
+            crash_test: None,
             dir,
         }
     }
@@ -75,7 +119,13 @@ impl ChildRun {
     }
 
     pub(super) fn reproduces(&self, group: &str, code: u8) -> bool {
-        self.result.as_ref().is_some_and(|result| result.has_failure_of_group(code, group))
+        match &self.result {
+            Some(result) => result.has_failure_of_group(code, group),
+            // Which symptom a search meets first is chance.
+            None => {
+                self.crash_test.is_some() && self.problems.iter().any(|problem| problem.cause.code() == code)
+            }
+        }
     }
 
     pub(super) fn at_speed_1(&self) -> Option<RealTimeReplay> {
@@ -142,7 +192,8 @@ impl ChildRun {
     }
 
     pub(super) fn load_ms(&self) -> u64 {
-        self.result.as_ref().map_or(0, |result| result.summary.clients_ms)
+        let search_ms = self.crash_test.as_ref().map_or(0, |(summary, _)| millis(summary.time()).max(1));
+        self.result.as_ref().map_or(search_ms, |result| result.summary.clients_ms)
     }
 
     /// Returns the length of each episode.
@@ -157,6 +208,15 @@ impl ChildRun {
             counts: Counts { runs: 1, time_ms, ..Counts::default() },
             ..ProfileStats::default()
         };
+        if let Some((summary, _)) = self.crash_test.as_ref().filter(|_| !is_inconclusive(self.code)) {
+            (stats.counts.passed, stats.counts.failed) = ((self.code == 0).into(), (self.code != 0).into());
+            stats.counts.crash_states = summary.states_tried();
+            stats.weak_runs = u64::from(self.code == 0 && summary.is_weak());
+            stats
+                .weaknesses
+                .extend(summary.weaknesses().iter().map(|it| (it.kind.clone(), describe_weakness(it))));
+            return stats;
+        }
         let Some(RunResult { summary, coverage, .. }) =
             self.result.as_ref().filter(|_| !is_inconclusive(self.code))
         else {
@@ -197,6 +257,10 @@ impl ChildRun {
             .and_then(|result| result.summary.run_dir().read_events().ok())
             .unwrap_or_default()
     }
+}
+
+fn describe_weakness(weakness: &Weakness) -> String {
+    format!("{}; {}", weakness.reason, weakness.hint)
 }
 
 /// The name under which coverage counts a scenario.

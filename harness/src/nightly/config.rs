@@ -16,8 +16,9 @@ use crate::scenario;
 
 const FILE_BYTES_MAX: u64 = 1 << 20;
 const TIME_MS_MAX: u64 = 30 * 24 * 3_600_000;
-/// Flags of `ordeal run` that a profile must not set.
-const RESERVED: [&str; 10] = [
+/// Flags of `ordeal run` and `ordeal crash-test` that a profile must not set.
+const RESERVED: [&str; 11] = [
+    "--recheck",
     "--seed",
     "--store",
     "--json",
@@ -57,6 +58,9 @@ pub(crate) struct Config {
 #[serde(deny_unknown_fields)]
 pub(crate) struct Profile {
     pub(crate) name: String,
+    /// Whether `args` are those of `ordeal crash-test`.
+    #[serde(default, rename = "crash-test", skip_serializing_if = "std::ops::Not::not")]
+    pub(crate) is_crash_test: bool,
     #[serde(default = "default_weight")]
     pub(crate) weight: f64,
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
@@ -176,7 +180,13 @@ impl Profile {
         self.args.iter().any(|arg| flag_name(arg) == flag)
     }
 
+    /// Returns the shell command that it crashes, if it tests commands in place of the system.
+    pub(crate) fn command(&self) -> Option<&str> {
+        crashed_command(&self.args).filter(|_| self.is_crash_test)
+    }
+
     fn check(&self) -> anyhow::Result<()> {
+        ensure!(self.scenarios.is_empty() || !self.is_crash_test, "a crash test has no scenarios");
         ensure!(
             (1..=64).contains(&self.name.chars().count()) && !self.name.contains(char::is_control),
             "a name has 1 to 64 printable characters"
@@ -260,6 +270,17 @@ pub(super) fn is_plain_name(name: &str) -> bool {
 /// Whether a run with these arguments does not get the night's speed.
 pub(super) fn has_own_speed(args: &[String]) -> bool {
     args.iter().any(|arg| OWN_SPEED.contains(&flag_name(arg)))
+}
+
+/// Returns the arguments of a crash test: those of `target` that apply to it, and its own.
+pub(crate) fn crash_test_args(target: &[String], own: &[String]) -> Vec<String> {
+    let applies = |arg: &&String| crashed_command(own).is_none() && flag_name(arg) != "--strategy";
+    target.iter().filter(applies).chain(own).cloned().collect()
+}
+
+fn crashed_command(args: &[String]) -> Option<&str> {
+    let at = args.iter().position(|arg| flag_name(arg) == "--run")?;
+    args[at].strip_prefix("--run=").or(args.get(at + 1).map(String::as_str))
 }
 
 pub(super) fn flag_name(arg: &str) -> &str {

@@ -66,6 +66,7 @@ pub(crate) fn merge(
         say("note: these directories have no results that were not merged before");
     }
 
+    Report::write_earlier_pages(store, &records)?;
     let mut report = Report::new(&store.dir, &records, true);
     let mut idle = Vec::new();
     for source in &others {

@@ -6,14 +6,16 @@
 //!                         ├─ load, speed choose the number of jobs and the speed
 //!                         ├─ usage       measures where the time goes
 //!                         ├─ triage      replays and shrinks failures
-//!                         ├─ run::child  `ordeal run` and `ordeal shrink` as children
+//!                         ├─ run::child  `ordeal run`, `crash-test` and `shrink` as children
 //!                         ├─ child_run   reads the result of one
 //!                         └─ retention   keeps the store under its cap
 //! ```
 //!
 //! Every run is a child process, so a hang, crash or leak in one cannot end the night. Reports are computed
-//! from the records alone, so a `merge` is a union of files. `nights` groups the records of several machines.
+//! from the records alone, so a `merge` is a union of files. `nights` groups the records of several machines,
+//! `trend` follows a failure through them, and `build` says what each has tested.
 
+pub(crate) mod build;
 mod child_run;
 pub(crate) mod config;
 mod load;
@@ -28,5 +30,6 @@ mod scheduler;
 pub(crate) mod shard;
 mod speed;
 pub(crate) mod store;
+mod trend;
 mod triage;
 mod usage;

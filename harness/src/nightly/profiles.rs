@@ -24,6 +24,7 @@ pub(super) const STALLS: &str = "--faults=all,stalls";
 const OUTAGES: &str = "--nemesis=long-outage";
 /// The second episode measures the failover time, which sets the length of the stalls.
 const SNAPSHOTS: &str = "--nemesis=lagging-follower,depose-leader";
+const CRASH_STATES: &str = "--faults=kill,power --audit-time=15s";
 const NETWORK: &str = "network";
 const FAULT_MIXES: [(&str, &[&str]); 2] =
     [(NETWORK, &["partition", "packets", "pause"]), ("storage", &["kill", "power", "disk"])];
@@ -37,6 +38,7 @@ pub(crate) fn for_store(node_args: &[String]) -> Config {
         profiles.push(optional("lease-reads", 1.0, "--node-arg=--reads=lease"));
     }
     profiles.extend(registry::general().skip(1).map(|builtin| workload(builtin.name, 0.5)));
+    profiles.extend(crash_tests(&["power", "disk"], 1.0));
     profiles.push(Profile { scenarios: vec!["all".to_owned()], ..optional("scenarios", 2.0, "") });
     let canary = words("--read-level=stale --faults=partition --nodes=3 --stop-at-violation");
     Config { canary: Some(canary), profiles, ..Config::default() }
@@ -83,6 +85,14 @@ pub(crate) fn for_system(system: &SystemSummary, fails_over: bool) -> Config {
         let stalls = if has("pause") { STALLS } else { "" };
         profiles.push(optional("snapshots", 4.0, &format!("{SNAPSHOTS} {stalls}")));
     }
+    let kinds = Vec::from_iter(system.faults.iter().map(String::as_str));
+    match system.min_nodes {
+        // A run restarts all nodes on each of its crash states.
+        Some(2..) if has("power") => profiles.push(optional("crash-states", 1.0, CRASH_STATES)),
+        Some(2..) => {}
+        // Without a replica to repair it, everything depends on the one disk.
+        _ => profiles.extend(crash_tests(&kinds, if system.max_nodes == Some(1) { 4.0 } else { 2.0 })),
+    }
     // Faults keep the rate low, and at a low rate few operations overlap.
     profiles.push(optional("contention", 2.0, "--faults=none --rate=5000"));
     Config { canary: Some(system.canary.clone()), profiles, ..Config::default() }
@@ -117,8 +127,27 @@ pub(crate) fn upgrades(old: &str, is_store: bool) -> Vec<Profile> {
     [required("upgrade", 2.0, vec![from])].into_iter().chain(migration).collect()
 }
 
+/// The crash tests of one node, for a system that takes these kinds of faults.
+fn crash_tests(kinds: &[&str], weight: f64) -> Vec<Profile> {
+    let tests = [
+        ("crash-power", weight, "--faults=power", kinds.contains(&"power")),
+        // A failed sync is followed by a power loss.
+        (
+            "crash-disk-errors",
+            weight / 2.0,
+            "--faults=full,sync-error",
+            kinds.contains(&"power") && kinds.contains(&"disk"),
+        ),
+    ];
+    let allowed = tests.into_iter().filter(|(.., is_allowed)| *is_allowed);
+    allowed
+        .map(|(name, weight, args, _)| Profile { is_crash_test: true, ..optional(name, weight, args) })
+        .collect()
+}
+
 pub(super) fn required(name: &str, weight: f64, args: Vec<String>) -> Profile {
-    Profile { name: name.to_owned(), weight, args, scenarios: Vec::new(), time: None, optional: false }
+    let (name, scenarios) = (name.to_owned(), Vec::new());
+    Profile { name, is_crash_test: false, weight, args, scenarios, time: None, optional: false }
 }
 
 fn optional(name: &str, weight: f64, args: &str) -> Profile {

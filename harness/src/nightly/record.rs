@@ -6,7 +6,8 @@ use ordeal_harness_core::internal::escape::head;
 use ordeal_harness_core::internal::{LOST, Problem};
 use serde::{Deserialize, Serialize};
 
-use super::config::Settings;
+use super::build::Build;
+use super::config::{Settings, crash_test_args};
 use super::usage::Usage;
 use crate::artifacts::{FaultTable, RealTimeReplay, Recurrence};
 use crate::exit::Cause;
@@ -30,6 +31,9 @@ pub(crate) struct Record {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub(super) merged_ms: Option<i64>,
     pub(crate) settings: Settings,
+    /// Earlier releases did not record it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(crate) build: Option<Build>,
     pub(crate) state: State,
     pub(super) elapsed_ms: u64,
     /// Elapsed time summed over all jobs, and the parts of it with clients running and spent on triage.
@@ -83,6 +87,9 @@ pub(super) struct Counts {
     /// Completed operations and verified faults, in runs that passed or failed.
     pub(super) operations: u64,
     pub(super) faults: u64,
+    /// The states that crash tests have checked.
+    #[serde(default)]
+    pub(super) crash_states: u64,
     pub(super) time_ms: u64,
 }
 
@@ -137,6 +144,9 @@ pub(super) struct Example {
     /// Whether the run had a more serious problem too.
     #[serde(default)]
     pub(super) is_secondary: bool,
+    /// For a crash test, the subdirectory with the image that failed.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) image: Option<String>,
     pub(super) recipe: Recipe,
 }
 
@@ -145,6 +155,9 @@ pub(super) struct Example {
 pub(super) struct Recipe {
     pub(super) args: Vec<String>,
     pub(super) schedule: Option<String>,
+    /// The name of its profile, if it is a crash test.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub(super) crash_test: Option<String>,
 }
 
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
@@ -162,7 +175,7 @@ pub(super) struct Rate {
 }
 
 impl Record {
-    pub(crate) fn new(settings: Settings, previous: Option<&Record>) -> Record {
+    pub(crate) fn new(settings: Settings, build: Build, previous: Option<&Record>) -> Record {
         let now = jiff::Timestamp::now();
         Record {
             version: VERSION,
@@ -171,6 +184,7 @@ impl Record {
             // Records are ordered by this time, even if the clock was set back.
             started_ms: now.as_millisecond().max(previous.map_or(0, |record| record.started_ms + 1)),
             settings,
+            build: Some(build),
             ..Record::default()
         }
     }
@@ -237,6 +251,26 @@ impl Group {
     }
 }
 
+impl Recipe {
+    pub(super) fn of_run(args: Vec<String>) -> Recipe {
+        Recipe { args, ..Recipe::default() }
+    }
+
+    /// Returns the subcommand, and all its arguments but the schedule.
+    pub(super) fn command(&self, target: &[String]) -> (&'static str, Vec<String>) {
+        match self.crash_test {
+            Some(_) => ("crash-test", crash_test_args(target, &self.args)),
+            None => ("run", [target, &self.args].concat()),
+        }
+    }
+}
+
+impl Counts {
+    pub(super) fn has_tested(self) -> bool {
+        self.operations + self.crash_states > 0
+    }
+}
+
 impl std::iter::Sum for Counts {
     fn sum<I: Iterator<Item = Counts>>(all: I) -> Counts {
         all.fold(Counts::default(), |a, b| Counts {
@@ -246,6 +280,7 @@ impl std::iter::Sum for Counts {
             inconclusive: a.inconclusive + b.inconclusive,
             operations: a.operations + b.operations,
             faults: a.faults + b.faults,
+            crash_states: a.crash_states + b.crash_states,
             time_ms: a.time_ms + b.time_ms,
         })
     }

@@ -9,15 +9,19 @@ use std::io;
 use std::os::unix::fs::MetadataExt;
 use std::path::{Path, PathBuf};
 
+use ordeal_harness_core::internal::crash_test::StoredTest;
 use ordeal_harness_core::internal::repeat;
 
 use super::nights;
 use super::record::{EXAMPLES_MAX, Record, by_signature};
+use super::report::page_of;
 
 /// The first line names the directory, which tells a user's copy from the original.
 const MANIFEST: &str = "nightly-files.txt";
 
-/// Moves a run directory into the store.
+const REPORT: &str = "report.html";
+
+/// Moves the directory of a run or a crash test into the store, and links its page to its night.
 pub(super) fn adopt(from: &Path, to: &Path) -> io::Result<()> {
     repeat::relocate(from, to).map_err(io::Error::other)?;
     let mut manifest = format!("{}\n{MANIFEST}\n", to.file_name().unwrap_or_default().display());
@@ -25,15 +29,26 @@ pub(super) fn adopt(from: &Path, to: &Path) -> io::Result<()> {
         manifest += &format!("{}\n", path.display());
     }
     fs::write(from.join(MANIFEST), manifest)?;
-    fs::rename(from, to)
+    fs::rename(from, to)?;
+    // The page of a crash test names its images by their paths.
+    let test = Some(StoredTest::at(to)).filter(StoredTest::has_result);
+    let page = test.and_then(|test| test.page().ok()).or_else(|| fs::read_to_string(to.join(REPORT)).ok());
+    let name = to.file_name().unwrap_or_default().to_string_lossy();
+    let Some((page, (record_id, _))) = page.zip(name.rsplit_once('-')) else { return Ok(()) };
+    fs::write(to.join(REPORT), repeat::with_night(&page, Some(&format!("../../{}", page_of(record_id)))))
 }
 
 /// Copies the selected files of a kept run.
 pub(super) fn copy(from: &Path, to: &Path, select: impl Fn(&Path) -> bool) -> io::Result<()> {
-    for (path, _) in owned(from).iter().filter(|(path, metadata)| metadata.is_file() && select(path)) {
-        let target = to.join(path);
-        fs::create_dir_all(target.parent().unwrap_or(to))?;
-        fs::copy(from.join(path), target)?;
+    for (path, metadata) in owned(from).iter().filter(|(path, _)| select(path)) {
+        let (source, target) = (from.join(path), to.join(path));
+        fs::create_dir_all(if metadata.is_dir() { &target } else { target.parent().unwrap_or(to) })?;
+        // The image of a crash test has any kind of entry.
+        if metadata.is_symlink() && is_in_image(path) {
+            std::os::unix::fs::symlink(fs::read_link(source)?, target)?;
+        } else if metadata.is_file() {
+            fs::copy(source, target)?;
+        }
     }
     Ok(())
 }
@@ -91,9 +106,12 @@ pub(super) fn prune(failures: &Path, report_bytes: u64, records: &[Record], max_
 /// Whether a file of a run is needed neither to read its report nor to replay it.
 pub(super) fn is_bulky(path: &Path) -> bool {
     let name = path.to_string_lossy();
-    ["nodes", "stopped", "speed-1", "history.", "packets.", "messages."]
-        .iter()
-        .any(|prefix| name.starts_with(prefix))
+    let prefixes = ["nodes", "stopped", "speed-1", "history.", "packets.", "messages.", "calls.journal"];
+    is_in_image(path) || prefixes.iter().any(|prefix| name.starts_with(prefix))
+}
+
+fn is_in_image(path: &Path) -> bool {
+    path.to_string_lossy().starts_with("failure-")
 }
 
 /// The disk space of a file or a tree.

@@ -126,7 +126,12 @@ impl Scheduler {
         let (_, time_ms, entry) = candidates.min_by(|a, b| a.0.total_cmp(&b.0))?;
         let mut args = entry.profile.args.clone();
         args.push(format!("--seed={}", settings.shard.seed(u64::from(settings.seed) + tonight.launched)));
-        if let Some(scenario) = entry.scenarios.front() {
+        let profile = entry.profile.name.clone();
+        if entry.profile.is_crash_test {
+            args.push(format!("--time={}", Time(time_ms)));
+            let recipe = Recipe { args, schedule: None, crash_test: Some(profile.clone()) };
+            return Some(Draw { profile, recipe, time_ms });
+        } else if let Some(scenario) = entry.scenarios.front() {
             args.push(format!("--scenario={}", scenario.name));
             entry.scenarios.rotate_left(1);
         } else if entry.profile.time.is_some() || !entry.profile.has_flag("--schedule") {
@@ -140,8 +145,7 @@ impl Scheduler {
             let first = entry.neglected(&tonight.profiles[&entry.profile.name], &covered, tonight.launched);
             args.extend((!first.is_empty()).then(|| format!("--first={}", first.join(","))));
         }
-        let args = settings.config.with_speed(args);
-        Some(Draw { profile: entry.profile.name.clone(), recipe: Recipe { args, schedule: None }, time_ms })
+        Some(Draw { profile, recipe: Recipe::of_run(settings.config.with_speed(args)), time_ms })
     }
 
     /// Halves the speed of an optional profile that has its own, because a run found it too high.

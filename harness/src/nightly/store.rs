@@ -4,6 +4,7 @@
 //!   nightly.lock        marks the directory as a store; locked while a command uses it
 //!   nights/ID.json      one record per night and shard
 //!   failures/ID-N/      run directories of the best failures, and of the canary
+//!   pages/ID.html       the report of each night
 //!   schedules/GROUP     the schedule that reproduces a group
 //!   memory.json         the crash points and events that runs have seen and struck
 //!   failed-start.txt    why the last shard that was to use the store could not start
@@ -19,6 +20,7 @@ use std::path::{Path, PathBuf};
 
 use anyhow::{Context, bail, ensure};
 use ordeal_harness_core::internal::Memories;
+use ordeal_harness_core::internal::crash_test::StoredTest;
 
 use super::config::is_plain_name;
 use super::record::{Record, VERSION};
@@ -30,14 +32,15 @@ const NIGHTS: &str = "nights";
 const FAILED_START: &str = "failed-start.txt";
 /// The part of that file which a report quotes.
 const FAILED_START_BYTES_MAX: u64 = 1_000;
-pub(super) const FAILURES: &str = "failures";
+pub(crate) const FAILURES: &str = "failures";
+pub(crate) const PAGES: &str = "pages";
 pub(super) const SCHEDULES: &str = "schedules";
 pub(super) const WORK: &str = "work";
 pub(super) const MEMORY: &str = "memory.json";
 pub(super) const PAGE: &str = "index.html";
 pub(super) const JSON: &str = "report.json";
 pub(super) const MARKDOWN: &str = "summary.md";
-const DIRECTORIES: [&str; 4] = [NIGHTS, FAILURES, SCHEDULES, WORK];
+const DIRECTORIES: [&str; 5] = [NIGHTS, PAGES, FAILURES, SCHEDULES, WORK];
 
 /// A store, locked for this process.
 pub(crate) struct Store {
@@ -91,7 +94,7 @@ impl Store {
     /// Deletes failures until the store fits. Returns the remaining size, without runs in progress. It exceeds
     /// `max_bytes` if only reports and schedules are left.
     pub(super) fn prune(&self, records: &[Record], max_bytes: u64) -> u64 {
-        let records_and_reports = [NIGHTS, SCHEDULES, MEMORY, PAGE, JSON, MARKDOWN];
+        let records_and_reports = [NIGHTS, PAGES, SCHEDULES, MEMORY, PAGE, JSON, MARKDOWN];
         let report_bytes = records_and_reports.iter().map(|name| retention::size(&self.dir.join(name))).sum();
         retention::prune(&self.dir.join(FAILURES), report_bytes, records, max_bytes)
     }
@@ -143,8 +146,11 @@ pub(crate) fn is_store(dir: &Path) -> bool {
 /// Whether a night is running in a store. Trying its lock could keep one from starting, so this looks for its runs.
 pub(crate) fn is_in_use(dir: &Path) -> bool {
     let jobs = fs::read_dir(dir.join(WORK)).into_iter().flatten().flatten();
-    let mut runs = jobs.flat_map(|job| artifacts::Store::at(&job.path()).runs().unwrap_or_default());
-    runs.any(|run| matches!(run.state(), Ok(artifacts::RunState::Running)))
+    jobs.map(|job| job.path()).any(|job| {
+        let runs = artifacts::Store::at(&job).runs().unwrap_or_default();
+        runs.iter().any(|run| matches!(run.state(), Ok(artifacts::RunState::Running)))
+            || StoredTest::all(&job).iter().any(StoredTest::is_running)
+    })
 }
 
 /// Notes that a shard could not start, so that a merge does not take the store's last night for its result.
@@ -201,10 +207,12 @@ fn read_record(path: &Path) -> anyhow::Result<Record> {
     ensure!(value["version"] == VERSION, "its format version is {}, expected {VERSION}", value["version"]);
     let record: Record = serde_json::from_value(value)?;
     ensure!(path.file_stem() == Some(record.id.as_ref()), "the file name differs from the id in the file");
+    ensure!(is_plain_name(&record.id), "the id is not a plain name");
     jiff::Timestamp::from_millisecond(record.started_ms)?;
     for group in record.groups.values() {
         // The ids become paths.
-        let has_valid_ids = group.examples.iter().all(|example| is_plain_name(&example.id));
+        let has_valid_ids =
+            group.examples.iter().all(|it| it.image.iter().chain([&it.id]).all(|name| is_plain_name(name)));
         ensure!(has_valid_ids && !group.examples.is_empty(), "a failure group has invalid examples");
     }
     ensure!(record.canary.runs.iter().all(|run| is_plain_name(&run.id)), "the canary has invalid runs");

@@ -5,14 +5,15 @@ use std::collections::VecDeque;
 
 use super::config::{Settings, flag_name};
 use super::record::{Group, Recipe, Record, Triage, by_signature, is_bug, is_inconclusive};
+use super::trend::{LUCK_MAX, Trend};
 use crate::plan::Script;
 use ordeal_harness_core::internal::millis;
 use ordeal_harness_core::internal::spec::Checks;
 
 /// Flags that can be repeated.
 const LISTS: [&str; 2] = ["--node-arg", "--set"];
-/// Replays of a stored failure per night, unless it fails sooner.
-const STORED_REPLAYS: u64 = 3;
+/// The fewest and the most replays of a stored failure per night, unless it fails sooner.
+const STORED_REPLAYS: (u32, u32) = (3, 300);
 /// Replays that measure a reproduction rate.
 pub(super) const RATE_REPLAYS: u64 = 10;
 /// A shrunk schedule that passes this often and never fails is discarded.
@@ -51,7 +52,7 @@ impl Recipe {
             let value = if arg.contains('=') { None } else { given.next() };
             args.push(value.map_or_else(|| arg.clone(), |value| format!("{arg}={value}")));
         }
-        Recipe { args, schedule: Some(lines.join("\n") + "\n") }
+        Recipe { args, schedule: Some(lines.join("\n") + "\n"), crash_test: None }
     }
 
     /// The number of faults or episodes in the schedule.
@@ -68,9 +69,15 @@ impl Recipe {
         Some(Script::with_options(self.schedule.as_ref()?).ok()?.0)
     }
 
-    /// Points an upgrade at tonight's older binary. Returns `None` if it needs one and tonight has none.
+    /// Points an upgrade at tonight's older binary. Returns `None` if it needs one and tonight has none. A crash
+    /// test gets tonight's arguments of its profile, since a fix may have changed its commands.
     fn retarget(&self, original: &Settings, tonight: &Settings) -> Option<Recipe> {
         let mut recipe = self.clone();
+        let mut profiles = tonight.config.profiles.iter().filter(|it| it.is_crash_test);
+        if let Some(profile) = profiles.find(|it| Some(&it.name) == self.crash_test.as_ref()) {
+            recipe.args.retain(|arg| ["--seed", "--time"].contains(&flag_name(arg)));
+            recipe.args.splice(..0, profile.args.clone());
+        }
         let mut flags = self.schedule.iter().flat_map(|text| text.lines()).filter_map(as_flag);
         if original.upgrade_from.is_some() && flags.any(|flag| flag_name(&flag) == "--upgrade-from") {
             recipe.args.push(format!("--upgrade-from={}", tonight.upgrade_from.as_ref()?));
@@ -97,8 +104,8 @@ impl Group {
     }
 }
 
-/// Lists the replays of earlier failures in rounds, most recent failure first. Shrunk and full schedules
-/// alternate.
+/// Lists the replays of earlier failures in rounds, most recent failure first. Each gets enough that passing them
+/// all would hardly be luck. Shrunk and full schedules alternate.
 pub(super) fn stored(past: &[Record], tonight: &Record) -> VecDeque<Stored> {
     let mut groups = Vec::from_iter(by_signature(past));
     groups.retain(|(_, seen)| {
@@ -108,9 +115,15 @@ pub(super) fn stored(past: &[Record], tonight: &Record) -> VecDeque<Stored> {
         is_own && !is_inconclusive(group.code) && group.runs > group.transient
     });
     groups.sort_by_key(|(_, seen)| Reverse(seen[0].0.started_ms));
+    let nights = super::nights::split(past);
+    let rounds = Vec::from_iter(groups.iter().map(|(signature, _)| {
+        let trend = Trend::of(signature, &nights);
+        let needed = trend.rate().passes_for(LUCK_MAX, STORED_REPLAYS.1);
+        u64::from(needed.saturating_sub(trend.passes()).max(STORED_REPLAYS.0))
+    }));
     let mut replays = VecDeque::new();
-    for round in 0..STORED_REPLAYS {
-        for (signature, seen) in &groups {
+    for round in 0..rounds.iter().copied().max().unwrap_or(0) {
+        for ((signature, seen), _) in groups.iter().zip(&rounds).filter(|(_, rounds)| round < **rounds) {
             let (code, example) = (seen[0].1.code, &seen[0].1.examples[0]);
             let (record, recipe) = match best(seen).filter(|_| round % 2 == 0) {
                 Some((record, triage)) => (record, &triage.recipe),
@@ -174,7 +187,7 @@ mod tests {
         let schedule =
             "# x\nset node-bin /old\nset node-arg --a=1\nset node-arg \"--b=x y\"\n1 kill n1 for 1\n";
         let target = ["--node-bin=/link", "--node-arg=--b=x y"].map(String::from);
-        let recipe = Recipe { args, schedule: None }.with_schedule(schedule, &target);
+        let recipe = Recipe::of_run(args).with_schedule(schedule, &target);
         assert_eq!(recipe.args, ["--require=recover<5s", "--net=proxy"]);
         assert_eq!(recipe.schedule.unwrap(), "set node-arg --a=1\n1 kill n1 for 1\n");
     }

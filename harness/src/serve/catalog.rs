@@ -258,8 +258,8 @@ impl Entry {
         let records = store::read_records(&self.dir).ok()?;
         let is_running = store::is_in_use(&self.dir);
         let nights = Report::of_each_night(&self.dir, &records).rev().enumerate();
-        let entry = |(age, (id, report)): (usize, (&str, Report))| Entry {
-            night: (age > 0).then(|| id.to_owned()),
+        let entry = |(age, report): (usize, Report)| Entry {
+            night: (age > 0).then(|| report.id().to_owned()),
             started: local(report.started()),
             system: without_version(report.system()),
             workload: report.runs(),

@@ -19,7 +19,7 @@ use super::http::{Body, Error, Request, Response, Trust};
 use super::{Server, layout};
 use crate::artifacts::{RunDir, RunState, Store};
 use crate::nightly::report::Report;
-use crate::nightly::store::read_records;
+use crate::nightly::store::{PAGES, read_records};
 use crate::report::html;
 use crate::verdict::reload;
 
@@ -30,6 +30,9 @@ impl Server {
     /// Returns the page of a result, or `None` if the request is for something else.
     pub(super) fn page(&self, request: &Request) -> Result<Option<Response>, Error> {
         let Some(parent) = request.path.parent() else { return Ok(None) };
+        if let Some(page) = self.page_of_night(&request.path)? {
+            return Ok(Some(page));
+        }
         let dir = self.root.resolve(parent)?;
         let Some(kind) = Kind::of(&dir).filter(|kind| request.path.ends_with(kind.page())) else {
             return Ok(None);
@@ -57,6 +60,20 @@ impl Server {
             }
         };
         Ok(Some(Response::page(trust, layout::with_links(&page, &links))))
+    }
+
+    /// Draws the page that a store has for each night. One of an earlier release lacks the file.
+    fn page_of_night(&self, path: &Path) -> Result<Option<Response>, Error> {
+        let store = path.parent().filter(|dir| dir.ends_with(PAGES)).and_then(Path::parent);
+        let id = path.file_name().and_then(|name| name.to_str()?.strip_suffix(".html"));
+        let Some((store, id)) = store.zip(id) else { return Ok(None) };
+        let dir = self.root.resolve(store)?;
+        if Kind::of(&dir) != Some(Kind::Night) {
+            return Ok(None);
+        }
+        self.root.confine(&dir)?;
+        let page = night_report(&dir, Some(id))?.html_in_pages();
+        Ok(Some(Response::page(Trust::Drawn, layout::with_links(&page, &layout::links(&self.root, &dir)))))
     }
 
     /// The values of `compare` are the addresses of two runs. The older one becomes the first.
@@ -107,11 +124,13 @@ fn night_page(dir: &Path, id: Option<&str>) -> Result<(Trust, String), Error> {
     if let Some(page) = stored(&dir.join(Kind::Night.page())).filter(|_| id.is_none()) {
         return Ok((Trust::Stored, page));
     }
+    Ok((Trust::Drawn, night_report(dir, id)?.html()))
+}
+
+fn night_report(dir: &Path, id: Option<&str>) -> Result<Report, Error> {
     let records = read_records(dir).map_err(Error::unreadable)?;
     let mut nights = Report::of_each_night(dir, &records).rev();
-    let (_, report) =
-        nights.find(|(found, _)| id.is_none_or(|id| id == *found)).ok_or_else(Error::not_found)?;
-    Ok((Trust::Drawn, report.html()))
+    nights.find(|report| id.is_none_or(|id| report.has_record(id))).ok_or_else(Error::not_found)
 }
 
 /// Jepsen does not store its model. A history that does not fit the chosen one is drawn without a check.

@@ -16,6 +16,7 @@ use ordeal_harness_core::internal::has_episodes;
 use crate::plan::{Overrides, PlannedFault, Script, kinds};
 
 pub(crate) use episodes::suspected_schedules;
+pub(crate) use odds::percent;
 pub use odds::{Odds, Rate};
 
 #[doc(hidden)]

@@ -35,6 +35,26 @@ impl Rate {
     }
 }
 
+impl Rate {
+    /// Returns the chance that so many further replays all pass. Before those that were counted, every rate is taken to be
+    /// equally likely (Laplace's rule of succession), so few of them promise little.
+    pub(crate) fn chance_of_passes(self, passes: u32) -> f64 {
+        let (passed, plays) = (f64::from(self.plays.saturating_sub(self.failed)), f64::from(self.plays));
+        (0..passes).map(f64::from).map(|more| (passed + more + 1.0) / (plays + more + 2.0)).product()
+    }
+
+    /// Returns the fewest passes whose chance is at most `chance`, but no more than `most`.
+    pub(crate) fn passes_for(self, chance: f64, most: u32) -> u32 {
+        (1..most).find(|&passes| self.chance_of_passes(passes) <= chance).unwrap_or(most)
+    }
+}
+
+/// Formats a chance, rounded up.
+pub(crate) fn percent(chance: f64) -> String {
+    let scale = if chance < 0.1 { 10.0 } else { 1.0 };
+    format!("{}%", (chance * 100.0 * scale - 1e-9).ceil().max(1.0) / scale)
+}
+
 impl fmt::Display for Rate {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (low, high) = self.interval();
@@ -110,6 +130,13 @@ mod tests {
         check(5, 20, 0.1119, 0.4687);
         let text = Rate { failed: 9, plays: 10 }.to_string();
         assert_eq!(text, "9 of 10 (90 %, 95 % confidence interval 60 % to 98 %)");
+    }
+
+    #[test]
+    fn a_rare_or_unmeasured_failure_needs_more_passes() {
+        let needed = |failed, plays| Rate { failed, plays }.passes_for(0.051, 100);
+        assert_eq!([needed(10, 10), needed(5, 10), needed(0, 0), needed(0, 10)], [2, 6, 19, 100]);
+        assert_eq!([0.5, 0.0501, 0.05, 1e-9].map(percent), ["50%", "5.1%", "5%", "0.1%"]);
     }
 
     /// Counts the misclassifications of 1,000 schedules that rarely fail and 1,000 that often do.

@@ -1,7 +1,9 @@
 //! The report on the newest night, in the context of earlier ones. [`Report`] is also the JSON output.
 
+mod changes;
 mod html;
 mod junit;
+mod pages;
 mod text;
 mod weak;
 
@@ -14,9 +16,13 @@ use ordeal_harness_core::internal::escape::head;
 use ordeal_history::display::{counted, shell_word};
 use serde::Serialize;
 
+use self::changes::{Absence, Builds, NightBuild};
+pub(super) use self::pages::page_of;
 use self::weak::WeakProfile;
+use super::build::Build;
 use super::record::{self, Counts, Example, Group, ProfileStats, Rate, Recipe, Record, State, group_id};
 use super::store::{self, FAILURES, JSON, MARKDOWN, PAGE, SCHEDULES, Store};
+use super::trend::{Trend, has_tested};
 use super::triage;
 use crate::artifacts::{FaultTable, RealTimeReplay};
 use crate::exit::Cause;
@@ -53,6 +59,9 @@ pub(crate) struct Report {
     by_role: FaultTable,
     /// Newest first, starting with this night.
     nights: Vec<Night>,
+    /// The last night before this one that tested anything.
+    #[serde(skip)]
+    previous: Option<NightBuild>,
     #[serde(skip)]
     page: PathBuf,
     #[serde(skip)]
@@ -62,6 +71,12 @@ pub(crate) struct Report {
 #[derive(Debug, Clone, Serialize)]
 struct Night {
     started: String,
+    /// The ids of its records, one for each shard.
+    #[serde(skip)]
+    records: Vec<String>,
+    /// The path of its page, relative to the store.
+    page: String,
+    build: Option<Build>,
     exit: u8,
     /// Reasons to fail other than failing runs.
     problems: Vec<NightProblem>,
@@ -105,6 +120,15 @@ struct Finding {
     signature: String,
     code: u8,
     status: Status,
+    /// Whether the night before did not have it, but an earlier one had.
+    returned: bool,
+    /// Whether either this night or the one before had it.
+    #[serde(skip)]
+    has_changed: bool,
+    builds: Builds,
+    /// Present if it is no longer seen.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    absence: Option<Absence>,
     inconclusive: bool,
     fails_night: bool,
     /// The reason that the configuration gives for accepting it.
@@ -119,6 +143,9 @@ struct Finding {
     named_message: Option<String>,
     output: String,
     command: String,
+    /// For a crash test, the command that checks the kept image again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    recheck: Option<String>,
     /// How often `command` failed again.
     reproduction: Rate,
     schedule: Option<String>,
@@ -136,12 +163,18 @@ struct Finding {
 #[serde(rename_all = "snake_case")]
 enum Status {
     New,
+    /// Released programs know only the other three.
+    #[serde(rename = "known")]
+    Returned,
     Known,
     NoLongerSeen,
 }
 
 #[derive(Debug, Serialize)]
 struct Link {
+    /// Tells it from the other runs of its profile.
+    #[serde(skip)]
+    name: String,
     profile: String,
     time_ms: u64,
     /// Relative to the store.
@@ -156,9 +189,8 @@ impl Report {
         let nights =
             Vec::from_iter(all.iter().rev().take(NIGHTS_MAX).map(|night| Night::new(night, is_merged)));
         let groups = record::by_signature(records);
-        let mut groups = Vec::from_iter(
-            groups.iter().map(|(signature, seen)| Finding::new(dir, signature, seen, tonight)),
-        );
+        let mut groups =
+            Vec::from_iter(groups.iter().map(|(signature, seen)| Finding::new(dir, signature, seen, &all)));
         groups.sort_by_key(|group| (!group.fails_night, group.status, group.code, Reverse(group.runs)));
         let canary_runs = tonight.iter().flat_map(|record| &record.canary.runs);
         Report {
@@ -174,25 +206,34 @@ impl Report {
             coverage: total(tonight).situations,
             by_role: total(tonight).by_role,
             nights,
+            previous: all
+                .iter()
+                .rev()
+                .skip(1)
+                .find(|night| has_tested(night))
+                .map(|night| NightBuild::of(night)),
             page: dir.join(PAGE),
             is_outdated: false,
         }
     }
 
-    /// Returns the report that each night had on its morning, the oldest first, with the id of its first record.
-    pub(crate) fn of_each_night<'a>(
-        dir: &'a Path,
-        records: &'a [Record],
-    ) -> impl DoubleEndedIterator<Item = (&'a str, Report)> {
+    /// Returns the report that each night had on its morning, the oldest first.
+    pub(crate) fn of_each_night(dir: &Path, records: &[Record]) -> impl DoubleEndedIterator<Item = Report> {
         let mut end = 0;
         let nights = super::nights::split(records).into_iter().map(|night| {
             end += night.len();
-            (&night[0], &records[..end])
+            (&records[..end], night[0].merged_ms.is_some())
         });
-        let report = |(first, known): (&'a Record, _)| {
-            (first.id.as_str(), Report::new(dir, known, first.merged_ms.is_some()))
-        };
-        Vec::from_iter(nights).into_iter().map(report)
+        Vec::from_iter(nights).into_iter().map(|(known, is_merged)| Report::new(dir, known, is_merged))
+    }
+
+    /// The id of the night's first record.
+    pub(crate) fn id(&self) -> &str {
+        &self.night.records[0]
+    }
+
+    pub(crate) fn has_record(&self, id: &str) -> bool {
+        self.night.records.iter().any(|own| own == id)
     }
 
     pub(crate) fn started(&self) -> jiff::Timestamp {
@@ -240,6 +281,9 @@ impl Report {
                 store::write(&path, schedule)?;
             }
         }
+        if !self.is_outdated {
+            self.write_own_page(store)?;
+        }
         store::write(&self.page, &self.html())?;
         store::write(&store.dir.join(MARKDOWN), &self.markdown())?;
         store::write(&store.dir.join(JSON), &(serde_json::to_string_pretty(self)? + "\n"))
@@ -254,9 +298,13 @@ impl Report {
         }
         let count =
             |status| self.groups.iter().filter(|group| group.status == status && group.is_finding()).count();
-        let findings = match (count(Status::New), count(Status::Known)) {
+        let returned = count(Status::Returned);
+        let findings = match (count(Status::New) + returned, count(Status::Known)) {
             (0, 0) if self.weak.is_empty() => "no findings".to_owned(),
             (0, 0) => format!("no findings, {}", counted(self.weak.len(), "weak profile")),
+            (new, known) if returned > 0 => {
+                format!("{} ({returned} returned), {known} known", counted(new, "new finding"))
+            }
             (new, known) => format!("{}, {known} known", counted(new, "new finding")),
         };
         format!("{}: {findings}", self.night.result())
@@ -289,17 +337,15 @@ impl Report {
             ("system", self.system.clone()),
             ("time", format!("{elapsed} of {budget}{shards}, {load_percent}% under load")),
             ("runs", counts.to_string()),
-            (
-                "checked",
-                format!(
-                    "{} under {}",
-                    plural(counts.operations, "operation"),
-                    plural(counts.faults, "fault")
-                ),
-            ),
-            ("coverage", format!("{} of {} situations", night.situations_reached, night.situations)),
-            ("canary", night.canary.to_owned()),
+            ("checked", counts.checked()),
         ];
+        facts.splice(
+            1..1,
+            night.build.iter().flat_map(|it| [("build", it.to_string()), ("ordeal", it.ordeal.clone())]),
+        );
+        let coverage = format!("{} of {} situations", night.situations_reached, night.situations);
+        facts.extend((night.situations > 0 || counts.crash_states == 0).then_some(("coverage", coverage)));
+        facts.push(("canary", night.canary.to_owned()));
         facts.extend(night.effort().map(|effort| ("effort", effort)));
         let chosen =
             |speed| format!("times are real; the night ran the nodes' clocks up to {speed} times faster");
@@ -352,6 +398,9 @@ impl Night {
         let canaries = records.iter().filter(|record| !record.settings.config.canary().is_empty());
         Night {
             started: date(&records[0]),
+            records: records.iter().map(|record| record.id.clone()).collect(),
+            page: page_of(&records[0].id),
+            build: records[0].build.clone(),
             exit: most_severe(&codes),
             problems,
             canary: match canaries.clone().map(|record| record.canary.caught).min() {
@@ -402,7 +451,15 @@ impl Finding {
     }
 
     /// `seen` lists the group's occurrences, newest first.
-    fn new(dir: &Path, signature: &str, seen: &[(&Record, &Group)], tonight: &[Record]) -> Finding {
+    fn new(dir: &Path, signature: &str, seen: &[(&Record, &Group)], nights: &[&[Record]]) -> Finding {
+        let (tonight, trend) = (nights[nights.len() - 1], Trend::of(signature, nights));
+        let ((is_present, was_present), streak) = (trend.last_two(), trend.streak());
+        let status = match (is_present, was_present) {
+            (false, _) => Status::NoLongerSeen,
+            (true, true) => Status::Known,
+            (true, false) if streak.as_ref().is_some_and(|streak| streak.is_return) => Status::Returned,
+            (true, false) => Status::New,
+        };
         let ((newest, group), id) = (seen[0], group_id(signature));
         let current = Vec::from_iter(tonight.iter().filter_map(|record| record.groups.get(signature)));
         let replays = tonight.iter().filter_map(|record| record.replays.get(signature));
@@ -411,16 +468,18 @@ impl Finding {
         let (example, triage) = (&group.examples[0], triage::best(seen).map(|(_, triage)| triage));
         let recipe = triage.map_or(&example.recipe, |triage| &triage.recipe);
         let examples = seen.iter().flat_map(|(_, group)| &group.examples).take(record::EXAMPLES_MAX);
+        let mut images =
+            examples.clone().filter_map(|it| Some(dir.join(FAILURES).join(&it.id).join(it.image.as_ref()?)));
+        let image = images.find(|image| image.exists());
         let reports = examples.filter_map(|example| Link::new(dir, example));
         Finding {
             signature: signature.to_owned(),
             code: group.code,
-            status: match current.len() {
-                // A stored schedule may fail again with another symptom of the same bug.
-                0 if replays.failed == 0 => Status::NoLongerSeen,
-                count if count == seen.len() => Status::New,
-                _ => Status::Known,
-            },
+            status,
+            returned: status == Status::Returned,
+            has_changed: is_present != was_present,
+            builds: streak.as_ref().map(Builds::of).unwrap_or_default(),
+            absence: (!is_present).then(|| Absence::of(&trend)),
             inconclusive: record::is_inconclusive(group.code)
                 || seen.iter().all(|(_, group)| group.runs == group.transient),
             fails_night: tonight.iter().any(|record| record.is_failed_by(signature)),
@@ -433,6 +492,8 @@ impl Finding {
             named_message: example.named_message.clone(),
             output: example.output.clone(),
             command: command(dir, &id, newest, recipe),
+            recheck: image
+                .map(|it| format!("ordeal crash-test --recheck {}", shell_word(&it.display().to_string()))),
             reproduction: triage.map(|triage| triage.rate).unwrap_or_default(),
             schedule: recipe.schedule.clone(),
             faults: recipe.faults(),
@@ -456,10 +517,12 @@ impl Finding {
         let parts = [
             (self.runs > 0).then(|| plural(self.runs, "run")),
             (self.transient > 0).then(|| format!("{} passed on retry", self.transient)),
-            (self.status == Status::Known).then(|| format!("first seen {}", self.first_seen)),
+            matches!(self.status, Status::Known | Status::Returned)
+                .then(|| format!("first seen {}", self.first_seen)),
             is_gone.then(|| format!("last seen {}", self.last_seen)),
-            (self.replays.runs > 0).then(|| format!("stored schedule failed {}", rate(self.replays))),
-            (is_gone && self.replays.runs == 0).then(|| "not replayed this night".to_owned()),
+            (self.replays.runs > 0 && !is_gone)
+                .then(|| format!("the stored run failed {}", rate(self.replays))),
+            self.absence.as_ref().map(Absence::sentence),
             shrunk.map(|(before, after)| format!("shrunk from {} to {after}", counted(before, "fault"))),
             (!is_gone && self.is_finding()).then(|| match self.reproduction.runs {
                 0 => "reproduction rate not measured".to_owned(),
@@ -480,7 +543,13 @@ impl Link {
     fn new(dir: &Path, run: &Example) -> Option<Link> {
         let paths = ["report.html", STDERR].map(|name| format!("{FAILURES}/{}/{name}", run.id));
         let path = paths.into_iter().find(|path| dir.join(path).exists())?;
-        Some(Link { profile: run.profile.clone(), time_ms: run.time_ms, path })
+        // An id is the time of its night, a random number, and the number of the run.
+        let (day, number) =
+            (run.id.get(..8).unwrap_or_default(), run.id.rsplit('-').next().unwrap_or_default());
+        let time = jiff::civil::DateTime::strptime("%Y%m%dT%H%M%S", run.id.get(..15).unwrap_or_default());
+        let night = time.map_or(day.to_owned(), |time| time.to_string().replace('T', " "));
+        let name = format!("{}, run {number} of {night} ({})", run.profile, duration(run.time_ms));
+        Some(Link { name, profile: run.profile.clone(), time_ms: run.time_ms, path })
     }
 }
 
@@ -488,9 +557,21 @@ impl fmt::Display for Status {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
             Status::New => "new",
+            Status::Returned => "returned",
             Status::Known => "known",
             Status::NoLongerSeen => "no longer seen",
         })
+    }
+}
+
+impl Counts {
+    fn checked(self) -> String {
+        let runs = format!("{} under {}", plural(self.operations, "operation"), plural(self.faults, "fault"));
+        match (self.operations, self.crash_states) {
+            (_, 0) => runs,
+            (0, states) => plural(states, "crash state"),
+            (_, states) => format!("{runs}, and {}", plural(states, "crash state")),
+        }
     }
 }
 
@@ -542,14 +623,13 @@ fn problems(record: &Record) -> Vec<NightProblem> {
             }
         });
     }
-    let is_tested = |counts: Counts| counts.operations > 0;
     let mut upgrades =
         settings.config.profiles.iter().filter(|profile| profile.has_flag("--upgrade-from")).peekable();
-    if !is_tested(record.counts()) {
+    if !record.counts().has_tested() {
         problems.push(problem(Cause::Requirement, "nothing was tested: no run checked any operation"));
     } else if upgrades.peek().is_some()
         && !upgrades
-            .any(|profile| record.profiles.get(&profile.name).is_some_and(|stats| is_tested(stats.counts)))
+            .any(|profile| record.profiles.get(&profile.name).is_some_and(|stats| stats.counts.has_tested()))
     {
         problems.push(problem(Cause::Requirement, "no upgrade run finished"));
     }
@@ -570,10 +650,9 @@ fn command(dir: &Path, id: &str, record: &Record, recipe: &Recipe) -> String {
     let mut words = Vec::from_iter(
         record.settings.mutant.iter().map(|name| format!("ORDEAL_MUTANT={}", shell_word(name))),
     );
-    words.push("ordeal run".to_owned());
-    words.extend(
-        record.settings.target.iter().chain(&recipe.args).chain(&schedule).map(|arg| shell_word(arg)),
-    );
+    let (subcommand, args) = recipe.command(&record.settings.target);
+    words.push(format!("ordeal {subcommand}"));
+    words.extend(args.iter().chain(&schedule).map(|arg| shell_word(arg)));
     words.join(" ")
 }
 

@@ -5,6 +5,7 @@ use ordeal_harness_core::internal::escape::{head, markdown as escape, markdown_b
 use super::{Report, Status};
 use ordeal_harness_core::internal::one_line;
 
+const CHANGES: &str = "Since the last night";
 /// Groups per section. The page has all of them.
 const TERMINAL_GROUPS_MAX: usize = 5;
 const MARKDOWN_GROUPS_MAX: usize = 30;
@@ -17,11 +18,19 @@ impl Report {
     pub(crate) fn text(&self) -> String {
         let mut lines = vec![self.headline()];
         lines.extend(self.notices().iter().map(|notice| format!("  {notice}")));
+        let changes = self.changes();
+        if !changes.is_empty() {
+            lines.extend([String::new(), CHANGES.to_owned()]);
+            lines.extend(changes.iter().map(|it| format!("  {}: {}", it.title, it.text)));
+        }
         for (title, groups) in self.sections() {
             lines.extend([String::new(), title.to_owned()]);
             for group in groups.iter().take(TERMINAL_GROUPS_MAX) {
                 lines.push(format!("  {} [{}] {}", group.id, group.status, group.signature));
                 lines.push(format!("    {}", group.details()));
+                // Without a night before it, there is nothing to compare.
+                let builds = Some(group.builds.lines()).filter(|lines| lines.len() > 1).into_iter().flatten();
+                lines.extend(builds.map(|(title, build)| format!("    {title}: {build}")));
                 let output =
                     last_lines(&group.output, if group.fails_night { TERMINAL_OUTPUT_LINES } else { 0 });
                 lines.extend(output.iter().map(|line| format!("    | {line}")));
@@ -46,11 +55,18 @@ impl Report {
     pub(super) fn markdown(&self) -> String {
         let mut blocks = vec![format!("## Ordeal nightly. {}", self.headline())];
         blocks.extend(self.notices().iter().map(|notice| format!("> {}", escape(notice))));
+        let changes = String::from_iter(
+            self.changes().iter().map(|it| format!("- **{}:** {}\n", it.title, escape(&it.text))),
+        );
+        blocks.extend((!changes.is_empty()).then(|| format!("### {CHANGES}\n\n{}", changes.trim_end())));
         for (title, groups) in self.sections() {
             blocks.push(format!("### {title}"));
             for group in groups.iter().take(MARKDOWN_GROUPS_MAX) {
                 let (signature, details) = (escape(&group.signature), escape(&group.details()));
                 blocks.push(format!("**{}** `{}` {signature} ({details})", group.status, group.id));
+                let builds =
+                    group.builds.lines().into_iter().map(|(title, it)| format!("- {title}: {}", escape(&it)));
+                blocks.push(Vec::from_iter(builds).join("\n"));
                 if group.status != Status::NoLongerSeen {
                     blocks.push(format!("> {}", escape(group.printed_message())));
                     blocks.push(markdown_block([&group.command]));

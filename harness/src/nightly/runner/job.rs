@@ -55,6 +55,10 @@ impl Task {
         matches!(self.purpose, Purpose::Shrink { .. } | Purpose::Replay { .. })
     }
 
+    pub(super) fn is_crash_test(&self) -> bool {
+        self.recipe.crash_test.is_some()
+    }
+
     pub(super) fn chosen_speed(&self) -> Option<u32> {
         match self.purpose {
             Purpose::Explore { speed, .. } => speed,

@@ -6,6 +6,8 @@
 use std::collections::BTreeMap;
 use std::fs;
 
+use ordeal_harness_core::internal::crash_test::JOBS_VARIABLE;
+
 use super::job::{Job, Purpose, Task};
 use super::{Runner, STORED};
 use crate::exit::Cause;
@@ -34,6 +36,13 @@ impl Runner<'_> {
             let left_ms = self.left_ms();
             let Draw { profile, mut recipe, time_ms } =
                 self.scheduler.draw(self.records.last()?, left_ms, running_ms)?;
+            if recipe.crash_test.is_some() {
+                return Some(Task {
+                    purpose: Purpose::Explore { profile, speed: None, retry_of: None },
+                    recipe,
+                    time_ms,
+                });
+            }
             let Record { usage, job_ms, triage_ms, .. } = self.tonight();
             let has_own_audit = recipe.args.iter().any(|arg| OWN_AUDIT.contains(&flag_name(arg)));
             if usage.has_overspent_on_audits(job_ms.saturating_sub(*triage_ms)) && !has_own_audit {
@@ -55,7 +64,7 @@ impl Runner<'_> {
             if args.iter().all(|arg| flag_name(arg) != "--time") {
                 args.push(format!("--time={}", Time(time_ms)));
             }
-            let recipe = Recipe { args: self.settings.config.with_speed(args), schedule: None };
+            let recipe = Recipe::of_run(self.settings.config.with_speed(args));
             self.follow_ups.push_front(Task { purpose: Purpose::Canary, recipe, time_ms });
         } else if self.settings.fail_fast {
             self.final_state.get_or_insert(State::Finished);
@@ -134,8 +143,9 @@ impl Runner<'_> {
                 command.arg(format!("--signature={signature}"));
             }
         } else {
-            command = child::command("run");
-            command.arg("--json").args(&self.settings.target).args(&task.recipe_as_run().args);
+            let (subcommand, args) = task.recipe_as_run().command(&self.settings.target);
+            command = child::command(subcommand);
+            command.arg("--json").args(args).env(JOBS_VARIABLE, self.settings.jobs.to_string());
             if matches!(task.purpose, Purpose::Explore { .. } | Purpose::Stored { .. }) {
                 command.env(SKIP_REPLAY_VARIABLE, self.tonight().replayed_at_speed_1().join("\n"));
             }
@@ -144,6 +154,7 @@ impl Runner<'_> {
                 fs::write(&path, schedule).map_err(at(&path))?;
                 command.arg("--schedule").arg(path);
             } else if matches!(task.purpose, Purpose::Explore { .. })
+                && !task.is_crash_test()
                 && !task
                     .recipe
                     .args

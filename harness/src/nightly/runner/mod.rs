@@ -128,6 +128,7 @@ impl Runner<'_> {
         }
         self.queue_canary();
         self.prune(0);
+        Report::write_earlier_pages(self.store, self.records)?;
         let resumed_ms = self.now_ms();
         let (mut disk_due_ms, mut report_due_ms) = (0, 0);
         loop {

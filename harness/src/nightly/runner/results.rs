@@ -44,6 +44,9 @@ impl Runner<'_> {
 
     /// Adapts the speed and the jobs to a run of a profile or of the canary.
     fn adapt_to(&mut self, job: &Job, outcome: &ChildRun) {
+        if job.task.is_crash_test() {
+            return;
+        }
         if outcome.looks_starved() {
             let jobs = self.load.back_off(self.now_ms(), self.settings.jobs);
             self.set_jobs(jobs);
@@ -80,8 +83,8 @@ impl Runner<'_> {
             return Ok(());
         }
         let (dir, time_ms) = (&job.process.dir, self.now_ms() - job.started_ms);
-        let mut outcome = ChildRun::read(dir, status);
-        if let Some(reason) = job.killed.as_ref().filter(|_| outcome.result.is_none()) {
+        let mut outcome = ChildRun::read(dir, status, job.task.recipe.crash_test.as_deref());
+        if let Some(reason) = job.killed.as_ref().filter(|_| !outcome.has_verdict()) {
             outcome = ChildRun::error(dir, Cause::SetUp, reason);
         }
         match job.task.purpose {
@@ -91,7 +94,7 @@ impl Runner<'_> {
         if matches!(job.task.purpose, Purpose::Explore { .. } | Purpose::Stored { .. }) {
             self.count_real_time(job, &outcome);
         }
-        let is_cut_off = job.terminated_ms.is_some() && job.killed.is_none() && outcome.result.is_none();
+        let is_cut_off = job.terminated_ms.is_some() && job.killed.is_none() && !outcome.has_verdict();
         if is_cut_off || outcome.code == Cause::Interrupted.code() {
             return Ok(());
         }
@@ -111,6 +114,11 @@ impl Runner<'_> {
                 let optional = profiles.iter().find(|other| other.name == *profile && other.optional);
                 // Only a start shows whether the programs can run at another speed.
                 let has_not_started = outcome.has_not_started();
+                // And only a recording whether the program has calls that a crash test can hit.
+                let is_untestable = job.task.is_crash_test()
+                    && job.terminated_ms.is_none()
+                    && [Cause::SetUp, Cause::Undecided].map(Cause::code).contains(&outcome.code)
+                    && !self.tonight().profiles.get(profile).is_some_and(|stats| stats.counts.has_tested());
                 if let Some(speed) = speed.filter(|_| has_not_started && job.killed.is_none()) {
                     self.log(&job.task, &format!("did not start at speed {speed}: {}", outcome.message()));
                     // An optional profile may be refused at any speed.
@@ -119,8 +127,9 @@ impl Runner<'_> {
                     }
                     let purpose = Purpose::Explore { profile: profile.clone(), speed: None, retry_of: None };
                     self.follow_ups.push_back(Task { purpose, ..job.task.clone() });
-                } else if optional.is_some_and(|it| is_refused || (has_not_started && it.has_flag("--speed")))
-                {
+                } else if optional.is_some_and(|it| {
+                    is_refused || is_untestable || (has_not_started && it.has_flag("--speed"))
+                }) {
                     self.skip(job, profile, outcome.message());
                 } else if let Some(reason) = outcome.stall_obstacle().filter(|_| optional.is_some()) {
                     // Each further run with stalls would be weak too.
@@ -229,12 +238,14 @@ impl Runner<'_> {
         if outcome.was_too_fast() {
             self.scheduler.slow_down(profile);
         }
-        if outcome.code == 0 {
+        let weak = if stats.weak_runs > 0 { " but weak" } else { "" };
+        if outcome.code == 0 && outcome.result.is_none() {
+            self.log(&job.task, &format!("passed{weak}, {} crash states", stats.counts.crash_states));
+        } else if outcome.code == 0 {
             let overhead_ms = time_ms.saturating_sub(job.task.time_ms);
             self.overhead_ms = Some(self.overhead_ms.map_or(overhead_ms, |ms| ms.midpoint(overhead_ms)));
             self.scheduler.note_episodes(profile, &outcome.episodes_ms());
             let (operations, faults) = (stats.counts.operations, stats.counts.faults);
-            let weak = if stats.weak_runs > 0 { " but weak" } else { "" };
             self.log(&job.task, &format!("passed{weak}, {operations} operations, {faults} faults"));
         }
         let unaccepted = self.record_problems(job, profile, outcome, &Vec::from_iter(&outcome.problems))?;
@@ -276,7 +287,8 @@ impl Runner<'_> {
             }
             let named = outcome.named_problems.get(at).filter(|named| named.message != problem.message);
             let named_message = named.map(record::message);
-            let example = Example { is_secondary: at > 0, named_message, ..run.clone() };
+            let example =
+                Example { is_secondary: at > 0, named_message, image: outcome.image(at), ..run.clone() };
             let signature = self.tonight_mut().add_problem(problem, example);
             // The replays looked for the most serious problem.
             if let Some(replay) = outcome.at_speed_1().filter(|_| at == 0) {
