@@ -22,30 +22,30 @@ const FAULTS: &str = "set nodes 1\nset clients 2\nset rate 100\nset time 1s\n\
 const NIGHT: &str = "nightly --budget 1h --jobs 1 --run-time 1s --config config.toml";
 
 /// A working directory with a configuration whose runs take a second.
-struct Fixture(tempfile::TempDir);
+pub(super) struct Fixture(tempfile::TempDir);
 
 impl Fixture {
-    fn new(config: &str) -> Fixture {
+    pub(super) fn new(config: &str) -> Fixture {
         let fixture = Fixture(tempfile::tempdir().unwrap());
         fixture.write("faults", FAULTS);
         fixture.write("config.toml", &format!("{config}\n{PROFILE}"));
         fixture
     }
 
-    fn path(&self, name: &str) -> PathBuf {
+    pub(super) fn path(&self, name: &str) -> PathBuf {
         self.0.path().join(name)
     }
 
-    fn write(&self, name: &str, text: &str) {
+    pub(super) fn write(&self, name: &str, text: &str) {
         fs::write(self.path(name), text).unwrap();
     }
 
-    fn read(&self, name: &str) -> String {
+    pub(super) fn read(&self, name: &str) -> String {
         fs::read_to_string(self.path(name)).unwrap()
     }
 
     /// Writes a node executable that runs `script` first, with the data directory in `$dir`.
-    fn node(&self, name: &str, script: &str) {
+    pub(super) fn node(&self, name: &str, script: &str) {
         let find_dir = r#"for arg; do [ "$last" = --dir ] && dir=$arg; last=$arg; done"#;
         self.write(name, &format!("#!/bin/sh\n{find_dir}\n{script}\nexec '{ORDEAL}' \"$@\"\n"));
         fs::set_permissions(self.path(name), std::os::unix::fs::PermissionsExt::from_mode(0o755)).unwrap();
@@ -67,12 +67,12 @@ impl Fixture {
         command
     }
 
-    fn run(&self, line: &str) -> CommandOutput {
+    pub(super) fn run(&self, line: &str) -> CommandOutput {
         execute(&mut self.command(line))
     }
 
     /// Starts a command, and waits until `is_ready` accepts its log.
-    fn start(&self, line: &str, is_ready: impl Fn(&str) -> bool) -> ChildGuard {
+    pub(super) fn start(&self, line: &str, is_ready: impl Fn(&str) -> bool) -> ChildGuard {
         let log = File::create(self.path("log")).unwrap();
         let mut child = ChildGuard(self.command(line).stdout(Stdio::null()).stderr(log).spawn().unwrap());
         let deadline = Instant::now() + Duration::from_secs(300);
@@ -88,13 +88,13 @@ impl Fixture {
     }
 
     /// Runs a night until its log contains `text`, completes it, and returns its report.
-    fn night(&self, store: &str, args: &str, text: &str) -> Value {
+    pub(super) fn night(&self, store: &str, args: &str, text: &str) -> Value {
         terminate(self.start(&format!("{NIGHT} --store {store} {args}"), |log| log.contains(text)));
         self.report(&format!("nightly --store {store} --resume --budget 1s"))
     }
 
     /// Runs a command, and checks that its exit code, JSON and JUnit file agree.
-    fn report(&self, line: &str) -> Value {
+    pub(super) fn report(&self, line: &str) -> Value {
         let result = self.run(&format!("{line} --json --junit junit.xml"));
         assert!(!result.stdout.is_empty(), "{}", result.stderr);
         let (report, xml) = (json(&result.stdout), self.read("junit.xml"));
@@ -117,18 +117,18 @@ impl Fixture {
         fs::write(path, record.to_string()).unwrap();
     }
 
-    fn list(&self, dir: &str) -> Vec<PathBuf> {
+    pub(super) fn list(&self, dir: &str) -> Vec<PathBuf> {
         fs::read_dir(self.path(dir)).into_iter().flatten().flatten().map(|entry| entry.path()).collect()
     }
 }
 
-fn terminate(mut child: ChildGuard) -> Option<i32> {
+pub(super) fn terminate(mut child: ChildGuard) -> Option<i32> {
     kill(Pid::from_raw(child.0.id().cast_signed()), Signal::SIGTERM).unwrap();
     child.0.wait().unwrap().code()
 }
 
 #[track_caller]
-fn assert_fields(value: &Value, expected: &Value) {
+pub(super) fn assert_fields(value: &Value, expected: &Value) {
     for (name, field) in expected.as_object().unwrap() {
         assert_eq!(&value[name], field, "{name} of {value:#}");
     }
