@@ -6,6 +6,7 @@ mod control;
 mod detach;
 mod exec;
 mod forward;
+mod forwarded;
 mod logs;
 mod operator;
 mod pids;

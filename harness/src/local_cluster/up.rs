@@ -1,8 +1,7 @@
 //! `ordeal cluster up`: runs a cluster and serves its control socket until Ctrl-C, SIGTERM
 //! or `ordeal cluster down`. The next `up` in the same directory reuses the data.
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::net::SocketAddr;
+use std::collections::BTreeMap;
 use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, mpsc};
@@ -19,14 +18,13 @@ use serde::{Deserialize, Serialize};
 
 use super::access::{self, HttpArgs};
 use super::control::{Control, Response};
+use super::forwarded::{FORWARDED, Forwarded};
 use super::operator::{Message, Running};
 use super::schedule::ScheduleFile;
 use super::{detach, dir_flag, exec, forward, ports, quarantine};
 use crate::cluster::{Cluster, ClusterConfig};
 use crate::lab::disk::{self, Disks};
-use crate::lab::{
-    Impairment, Impairments, Keep, Lab, LabKind, Link, NetChoice, choose, is_inside, reexec_inside,
-};
+use crate::lab::{Lab, LabKind, NetChoice, choose, is_inside, reexec_inside};
 use crate::plan::Overrides;
 use crate::rng::fresh_cluster_id;
 use crate::run::progress::say;
@@ -38,8 +36,6 @@ const NODES_MAX: u32 = 15;
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// A declared port may never open.
 const PORT_TIMEOUT: Duration = Duration::from_secs(20);
-/// Loopback addresses of the forwarded ports by node: the outer process writes them, the inner reads them.
-const FORWARDED: &str = "forwarded.json";
 /// The directory of the certificates. A cluster that has it always uses TLS.
 const TLS: &str = "tls";
 /// Exists while simulated disks hold changes that are only in memory.
@@ -447,104 +443,6 @@ fn unreported(
     let new = crashed.into_iter().filter(|(node, _)| is_new(*node)).collect();
     *reported = seen;
     new
-}
-
-/// The kernel backend with port forwarding: nodes advertise the loopback ports and dial each other directly.
-struct Forwarded {
-    inner: Arc<dyn Lab>,
-    members: BTreeMap<NodeId, String>,
-}
-
-impl Forwarded {
-    fn new(inner: Arc<dyn Lab>, dir: &Path, external: Option<&ExternalSystem>) -> anyhow::Result<Forwarded> {
-        let path = dir.join(FORWARDED);
-        let list = std::fs::read_to_string(&path).with_context(|| format!("read {}", path.display()))?;
-        let members =
-            serde_json::from_str(&list).with_context(|| format!("{} is damaged", path.display()))?;
-        let mut targets = inner.members();
-        if let Some(system) = external {
-            for target in targets.values_mut() {
-                *target = system.client_address(target.parse()?).to_string();
-            }
-        }
-        forward::accept(dir, targets)?;
-        forward::accept(dir, ports::targets(dir, &inner.members()))?;
-        Ok(Forwarded { inner, members })
-    }
-}
-
-impl Lab for Forwarded {
-    fn kind(&self) -> LabKind {
-        self.inner.kind()
-    }
-
-    fn listen(&self, node: NodeId) -> String {
-        self.inner.listen(node)
-    }
-
-    fn members(&self) -> BTreeMap<NodeId, String> {
-        self.members.clone()
-    }
-
-    fn reached(&self) -> BTreeMap<NodeId, String> {
-        self.inner.members()
-    }
-
-    fn dial(&self, node: NodeId) -> BTreeMap<NodeId, String> {
-        self.inner.members().into_iter().filter(|(other, _)| *other != node).collect()
-    }
-
-    fn namespace(&self, node: NodeId) -> Option<PathBuf> {
-        self.inner.namespace(node)
-    }
-
-    fn listening(&self, node: NodeId, address: SocketAddr) {
-        self.inner.listening(node, address);
-    }
-
-    fn cut(&self, links: &BTreeSet<Link>) -> anyhow::Result<()> {
-        self.inner.cut(links)
-    }
-
-    fn probe(&self, link: Link, timeout: Duration) -> anyhow::Result<bool> {
-        self.inner.probe(link, timeout)
-    }
-
-    fn survey(&self, silent: &BTreeSet<Link>, timeout: Duration) -> anyhow::Result<BTreeSet<Link>> {
-        self.inner.survey(silent, timeout)
-    }
-
-    fn treat(&self, links: &BTreeSet<Link>, impairment: &Impairment, seed: u64) -> anyhow::Result<()> {
-        self.inner.treat(links, impairment, seed)
-    }
-
-    fn prove_treated(&self, links: &BTreeSet<Link>, impairment: &Impairment) -> anyhow::Result<String> {
-        self.inner.prove_treated(links, impairment)
-    }
-
-    fn impair(&self, links: &Impairments) -> anyhow::Result<()> {
-        self.inner.impair(links)
-    }
-
-    fn prove_hold(&self, links: &BTreeSet<Link>, held: bool) -> anyhow::Result<String> {
-        self.inner.prove_hold(links, held)
-    }
-
-    fn reset(&self, links: &BTreeSet<Link>) -> anyhow::Result<usize> {
-        self.inner.reset(links)
-    }
-
-    fn cut_clients(&self, nodes: &BTreeSet<NodeId>, keeps_requests: bool) -> anyhow::Result<()> {
-        self.inner.cut_clients(nodes, keeps_requests)
-    }
-
-    fn keep(&self, keep: &Keep) -> anyhow::Result<()> {
-        self.inner.keep(keep)
-    }
-
-    fn ended(&self, node: NodeId) {
-        self.inner.ended(node);
-    }
 }
 
 #[cfg(test)]

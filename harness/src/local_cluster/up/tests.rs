@@ -2,7 +2,7 @@
 
 use super::*;
 use crate::cluster::Action;
-use crate::lab::all_links;
+use crate::lab::{Impairment, all_links};
 
 #[test]
 fn every_crash_is_reported_once() {

@@ -1,6 +1,7 @@
 //! The report on the newest night, in the context of earlier ones. [`Report`] is also the JSON output.
 
 mod changes;
+mod finding;
 mod html;
 mod junit;
 mod pages;
@@ -13,20 +14,20 @@ use std::fmt;
 use std::path::{Path, PathBuf};
 
 use ordeal_harness_core::internal::escape::head;
-use ordeal_history::display::{counted, shell_word};
+use ordeal_history::display::counted;
 use serde::Serialize;
 
-use self::changes::{Absence, Builds, NightBuild};
+use self::changes::NightBuild;
+use self::finding::{Finding, Link, Status};
 pub(super) use self::pages::page_of;
 use self::weak::WeakProfile;
 use super::build::Build;
-use super::record::{self, Counts, Example, Group, ProfileStats, Rate, Recipe, Record, State, group_id};
-use super::store::{self, FAILURES, JSON, MARKDOWN, PAGE, SCHEDULES, Store};
-use super::trend::{Trend, has_tested};
-use super::triage;
-use crate::artifacts::{FaultTable, RealTimeReplay};
+use super::record::{self, Counts, ProfileStats, Record, State, group_id};
+use super::store::{self, JSON, MARKDOWN, PAGE, SCHEDULES, Store};
+use super::trend::has_tested;
+use crate::artifacts::FaultTable;
 use crate::exit::Cause;
-use crate::run::child::{STDERR, most_severe};
+use crate::run::child::most_severe;
 use crate::system::Assertion;
 
 /// The page lists all assertions that never held.
@@ -111,74 +112,6 @@ struct Night {
 pub(super) struct NightProblem {
     pub(super) code: u8,
     pub(super) what: String,
-}
-
-/// A group of failures over all nights.
-#[derive(Debug, Serialize)]
-struct Finding {
-    id: String,
-    signature: String,
-    code: u8,
-    status: Status,
-    /// Whether the night before did not have it, but an earlier one had.
-    returned: bool,
-    /// Whether either this night or the one before had it.
-    #[serde(skip)]
-    has_changed: bool,
-    builds: Builds,
-    /// Present if it is no longer seen.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    absence: Option<Absence>,
-    inconclusive: bool,
-    fails_night: bool,
-    /// The reason that the configuration gives for accepting it.
-    accepted: Option<String>,
-    /// Runs of this night, and how many of them passed when retried.
-    runs: u64,
-    transient: u64,
-    first_seen: String,
-    last_seen: String,
-    message: String,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    named_message: Option<String>,
-    output: String,
-    command: String,
-    /// For a crash test, the command that checks the kept image again.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    recheck: Option<String>,
-    /// How often `command` failed again.
-    reproduction: Rate,
-    schedule: Option<String>,
-    faults: Option<usize>,
-    shrunk_from: Option<usize>,
-    /// This night's replays of the stored schedules.
-    replays: Rate,
-    /// Whether a failure that was found at a higher speed recurred at speed 1.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    at_speed_1: Option<RealTimeReplay>,
-    reports: Vec<Link>,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
-enum Status {
-    New,
-    /// Released programs know only the other three.
-    #[serde(rename = "known")]
-    Returned,
-    Known,
-    NoLongerSeen,
-}
-
-#[derive(Debug, Serialize)]
-struct Link {
-    /// Tells it from the other runs of its profile.
-    #[serde(skip)]
-    name: String,
-    profile: String,
-    time_ms: u64,
-    /// Relative to the store.
-    path: String,
 }
 
 impl Report {
@@ -444,126 +377,6 @@ impl Night {
     }
 }
 
-impl Finding {
-    /// Returns the message as it is printed.
-    fn printed_message(&self) -> &str {
-        self.named_message.as_ref().unwrap_or(&self.message)
-    }
-
-    /// `seen` lists the group's occurrences, newest first.
-    fn new(dir: &Path, signature: &str, seen: &[(&Record, &Group)], nights: &[&[Record]]) -> Finding {
-        let (tonight, trend) = (nights[nights.len() - 1], Trend::of(signature, nights));
-        let ((is_present, was_present), streak) = (trend.last_two(), trend.streak());
-        let status = match (is_present, was_present) {
-            (false, _) => Status::NoLongerSeen,
-            (true, true) => Status::Known,
-            (true, false) if streak.as_ref().is_some_and(|streak| streak.is_return) => Status::Returned,
-            (true, false) => Status::New,
-        };
-        let ((newest, group), id) = (seen[0], group_id(signature));
-        let current = Vec::from_iter(tonight.iter().filter_map(|record| record.groups.get(signature)));
-        let replays = tonight.iter().filter_map(|record| record.replays.get(signature));
-        let replays =
-            replays.fold(Rate::default(), |a, b| Rate { failed: a.failed + b.failed, runs: a.runs + b.runs });
-        let (example, triage) = (&group.examples[0], triage::best(seen).map(|(_, triage)| triage));
-        let recipe = triage.map_or(&example.recipe, |triage| &triage.recipe);
-        let examples = seen.iter().flat_map(|(_, group)| &group.examples).take(record::EXAMPLES_MAX);
-        let mut images =
-            examples.clone().filter_map(|it| Some(dir.join(FAILURES).join(&it.id).join(it.image.as_ref()?)));
-        let image = images.find(|image| image.exists());
-        let reports = examples.filter_map(|example| Link::new(dir, example));
-        Finding {
-            signature: signature.to_owned(),
-            code: group.code,
-            status,
-            returned: status == Status::Returned,
-            has_changed: is_present != was_present,
-            builds: streak.as_ref().map(Builds::of).unwrap_or_default(),
-            absence: (!is_present).then(|| Absence::of(&trend)),
-            inconclusive: record::is_inconclusive(group.code)
-                || seen.iter().all(|(_, group)| group.runs == group.transient),
-            fails_night: tonight.iter().any(|record| record.is_failed_by(signature)),
-            accepted: tonight.iter().find_map(|record| record.accepts(signature)).map(str::to_owned),
-            runs: current.iter().map(|group| group.runs).sum(),
-            transient: current.iter().map(|group| group.transient).sum(),
-            first_seen: date(seen[seen.len() - 1].0),
-            last_seen: date(newest),
-            message: example.message.clone(),
-            named_message: example.named_message.clone(),
-            output: example.output.clone(),
-            command: command(dir, &id, newest, recipe),
-            recheck: image
-                .map(|it| format!("ordeal crash-test --recheck {}", shell_word(&it.display().to_string()))),
-            reproduction: triage.map(|triage| triage.rate).unwrap_or_default(),
-            schedule: recipe.schedule.clone(),
-            faults: recipe.faults(),
-            shrunk_from: triage.and_then(|triage| triage.shrunk_from),
-            replays,
-            at_speed_1: seen.iter().filter_map(|(_, group)| group.at_speed_1).max_by_key(|it| it.result),
-            reports: reports.collect(),
-            id,
-        }
-    }
-
-    fn is_finding(&self) -> bool {
-        !self.inconclusive
-    }
-
-    /// The counts and the triage result in one line.
-    fn details(&self) -> String {
-        let rate = |Rate { failed, runs }| format!("{failed} of {}", plural(runs, "replay"));
-        let is_gone = self.status == Status::NoLongerSeen;
-        let shrunk = self.shrunk_from.zip(self.faults);
-        let parts = [
-            (self.runs > 0).then(|| plural(self.runs, "run")),
-            (self.transient > 0).then(|| format!("{} passed on retry", self.transient)),
-            matches!(self.status, Status::Known | Status::Returned)
-                .then(|| format!("first seen {}", self.first_seen)),
-            is_gone.then(|| format!("last seen {}", self.last_seen)),
-            (self.replays.runs > 0 && !is_gone)
-                .then(|| format!("the stored run failed {}", rate(self.replays))),
-            self.absence.as_ref().map(Absence::sentence),
-            shrunk.map(|(before, after)| format!("shrunk from {} to {after}", counted(before, "fault"))),
-            (!is_gone && self.is_finding()).then(|| match self.reproduction.runs {
-                0 => "reproduction rate not measured".to_owned(),
-                _ => format!("reproduced in {}", rate(self.reproduction)),
-            }),
-            self.at_speed_1.map(|replay| format!("at speed 1, {replay}")),
-            self.at_speed_1
-                .filter(RealTimeReplay::is_partial)
-                .map(|_| "add --speed 1 to its command to replay the whole schedule".to_owned()),
-            self.accepted.as_ref().map(|reason| format!("accepted: {reason}")),
-        ];
-        Vec::from_iter(parts.into_iter().flatten()).join("; ")
-    }
-}
-
-impl Link {
-    /// Returns `None` if the files of the run have been deleted.
-    fn new(dir: &Path, run: &Example) -> Option<Link> {
-        let paths = ["report.html", STDERR].map(|name| format!("{FAILURES}/{}/{name}", run.id));
-        let path = paths.into_iter().find(|path| dir.join(path).exists())?;
-        // An id is the time of its night, a random number, and the number of the run.
-        let (day, number) =
-            (run.id.get(..8).unwrap_or_default(), run.id.rsplit('-').next().unwrap_or_default());
-        let time = jiff::civil::DateTime::strptime("%Y%m%dT%H%M%S", run.id.get(..15).unwrap_or_default());
-        let night = time.map_or(day.to_owned(), |time| time.to_string().replace('T', " "));
-        let name = format!("{}, run {number} of {night} ({})", run.profile, duration(run.time_ms));
-        Some(Link { name, profile: run.profile.clone(), time_ms: run.time_ms, path })
-    }
-}
-
-impl fmt::Display for Status {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(match self {
-            Status::New => "new",
-            Status::Returned => "returned",
-            Status::Known => "known",
-            Status::NoLongerSeen => "no longer seen",
-        })
-    }
-}
-
 impl Counts {
     fn checked(self) -> String {
         let runs = format!("{} under {}", plural(self.operations, "operation"), plural(self.faults, "fault"));
@@ -642,18 +455,6 @@ fn problems(record: &Record) -> Vec<NightProblem> {
 
 fn total(records: &[Record]) -> ProfileStats {
     ProfileStats::sum(records.iter().flat_map(|record| record.profiles.values()))
-}
-
-fn command(dir: &Path, id: &str, record: &Record, recipe: &Recipe) -> String {
-    let path = dir.join(SCHEDULES).join(id);
-    let schedule = recipe.schedule.as_ref().map(|_| format!("--schedule={}", path.display()));
-    let mut words = Vec::from_iter(
-        record.settings.mutant.iter().map(|name| format!("ORDEAL_MUTANT={}", shell_word(name))),
-    );
-    let (subcommand, args) = recipe.command(&record.settings.target);
-    words.push(format!("ordeal {subcommand}"));
-    words.extend(args.iter().chain(&schedule).map(|arg| shell_word(arg)));
-    words.join(" ")
 }
 
 pub(super) fn date(record: &Record) -> String {

@@ -1,0 +1,221 @@
+//! A group of failures as a report shows it.
+
+use std::fmt;
+use std::path::Path;
+
+use ordeal_history::display::{counted, shell_word};
+use serde::Serialize;
+
+use super::changes::{Absence, Builds};
+use super::{date, duration, plural};
+use crate::artifacts::RealTimeReplay;
+use crate::nightly::record::{self, Example, Group, Rate, Recipe, Record, group_id};
+use crate::nightly::store::{FAILURES, SCHEDULES};
+use crate::nightly::trend::Trend;
+use crate::nightly::triage;
+use crate::run::child::STDERR;
+
+/// A group of failures over all nights.
+#[derive(Debug, Serialize)]
+pub(super) struct Finding {
+    pub(super) id: String,
+    pub(super) signature: String,
+    pub(super) code: u8,
+    pub(super) status: Status,
+    /// Whether the night before did not have it, but an earlier one had.
+    pub(super) returned: bool,
+    /// Whether either this night or the one before had it.
+    #[serde(skip)]
+    pub(super) has_changed: bool,
+    pub(super) builds: Builds,
+    /// Present if it is no longer seen.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) absence: Option<Absence>,
+    pub(super) inconclusive: bool,
+    pub(super) fails_night: bool,
+    /// The reason that the configuration gives for accepting it.
+    pub(super) accepted: Option<String>,
+    /// Runs of this night, and how many of them passed when retried.
+    pub(super) runs: u64,
+    pub(super) transient: u64,
+    pub(super) first_seen: String,
+    pub(super) last_seen: String,
+    pub(super) message: String,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) named_message: Option<String>,
+    pub(super) output: String,
+    pub(super) command: String,
+    /// For a crash test, the command that checks the kept image again.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) recheck: Option<String>,
+    /// How often `command` failed again.
+    pub(super) reproduction: Rate,
+    pub(super) schedule: Option<String>,
+    pub(super) faults: Option<usize>,
+    pub(super) shrunk_from: Option<usize>,
+    /// This night's replays of the stored schedules.
+    pub(super) replays: Rate,
+    /// Whether a failure that was found at a higher speed recurred at speed 1.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub(super) at_speed_1: Option<RealTimeReplay>,
+    pub(super) reports: Vec<Link>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub(super) enum Status {
+    New,
+    /// Released programs know only the other three.
+    #[serde(rename = "known")]
+    Returned,
+    Known,
+    NoLongerSeen,
+}
+
+#[derive(Debug, Serialize)]
+pub(super) struct Link {
+    /// Tells it from the other runs of its profile.
+    #[serde(skip)]
+    pub(super) name: String,
+    pub(super) profile: String,
+    pub(super) time_ms: u64,
+    /// Relative to the store.
+    pub(super) path: String,
+}
+
+impl Finding {
+    /// Returns the message as it is printed.
+    pub(super) fn printed_message(&self) -> &str {
+        self.named_message.as_ref().unwrap_or(&self.message)
+    }
+
+    /// `seen` lists the group's occurrences, newest first.
+    pub(super) fn new(
+        dir: &Path,
+        signature: &str,
+        seen: &[(&Record, &Group)],
+        nights: &[&[Record]],
+    ) -> Finding {
+        let (tonight, trend) = (nights[nights.len() - 1], Trend::of(signature, nights));
+        let ((is_present, was_present), streak) = (trend.last_two(), trend.streak());
+        let status = match (is_present, was_present) {
+            (false, _) => Status::NoLongerSeen,
+            (true, true) => Status::Known,
+            (true, false) if streak.as_ref().is_some_and(|streak| streak.is_return) => Status::Returned,
+            (true, false) => Status::New,
+        };
+        let ((newest, group), id) = (seen[0], group_id(signature));
+        let current = Vec::from_iter(tonight.iter().filter_map(|record| record.groups.get(signature)));
+        let replays = tonight.iter().filter_map(|record| record.replays.get(signature));
+        let replays =
+            replays.fold(Rate::default(), |a, b| Rate { failed: a.failed + b.failed, runs: a.runs + b.runs });
+        let (example, triage) = (&group.examples[0], triage::best(seen).map(|(_, triage)| triage));
+        let recipe = triage.map_or(&example.recipe, |triage| &triage.recipe);
+        let examples = seen.iter().flat_map(|(_, group)| &group.examples).take(record::EXAMPLES_MAX);
+        let mut images =
+            examples.clone().filter_map(|it| Some(dir.join(FAILURES).join(&it.id).join(it.image.as_ref()?)));
+        let image = images.find(|image| image.exists());
+        let reports = examples.filter_map(|example| Link::new(dir, example));
+        Finding {
+            signature: signature.to_owned(),
+            code: group.code,
+            status,
+            returned: status == Status::Returned,
+            has_changed: is_present != was_present,
+            builds: streak.as_ref().map(Builds::of).unwrap_or_default(),
+            absence: (!is_present).then(|| Absence::of(&trend)),
+            inconclusive: record::is_inconclusive(group.code)
+                || seen.iter().all(|(_, group)| group.runs == group.transient),
+            fails_night: tonight.iter().any(|record| record.is_failed_by(signature)),
+            accepted: tonight.iter().find_map(|record| record.accepts(signature)).map(str::to_owned),
+            runs: current.iter().map(|group| group.runs).sum(),
+            transient: current.iter().map(|group| group.transient).sum(),
+            first_seen: date(seen[seen.len() - 1].0),
+            last_seen: date(newest),
+            message: example.message.clone(),
+            named_message: example.named_message.clone(),
+            output: example.output.clone(),
+            command: command(dir, &id, newest, recipe),
+            recheck: image
+                .map(|it| format!("ordeal crash-test --recheck {}", shell_word(&it.display().to_string()))),
+            reproduction: triage.map(|triage| triage.rate).unwrap_or_default(),
+            schedule: recipe.schedule.clone(),
+            faults: recipe.faults(),
+            shrunk_from: triage.and_then(|triage| triage.shrunk_from),
+            replays,
+            at_speed_1: seen.iter().filter_map(|(_, group)| group.at_speed_1).max_by_key(|it| it.result),
+            reports: reports.collect(),
+            id,
+        }
+    }
+
+    pub(super) fn is_finding(&self) -> bool {
+        !self.inconclusive
+    }
+
+    /// The counts and the triage result in one line.
+    pub(super) fn details(&self) -> String {
+        let rate = |Rate { failed, runs }| format!("{failed} of {}", plural(runs, "replay"));
+        let is_gone = self.status == Status::NoLongerSeen;
+        let shrunk = self.shrunk_from.zip(self.faults);
+        let parts = [
+            (self.runs > 0).then(|| plural(self.runs, "run")),
+            (self.transient > 0).then(|| format!("{} passed on retry", self.transient)),
+            matches!(self.status, Status::Known | Status::Returned)
+                .then(|| format!("first seen {}", self.first_seen)),
+            is_gone.then(|| format!("last seen {}", self.last_seen)),
+            (self.replays.runs > 0 && !is_gone)
+                .then(|| format!("the stored run failed {}", rate(self.replays))),
+            self.absence.as_ref().map(Absence::sentence),
+            shrunk.map(|(before, after)| format!("shrunk from {} to {after}", counted(before, "fault"))),
+            (!is_gone && self.is_finding()).then(|| match self.reproduction.runs {
+                0 => "reproduction rate not measured".to_owned(),
+                _ => format!("reproduced in {}", rate(self.reproduction)),
+            }),
+            self.at_speed_1.map(|replay| format!("at speed 1, {replay}")),
+            self.at_speed_1
+                .filter(RealTimeReplay::is_partial)
+                .map(|_| "add --speed 1 to its command to replay the whole schedule".to_owned()),
+            self.accepted.as_ref().map(|reason| format!("accepted: {reason}")),
+        ];
+        Vec::from_iter(parts.into_iter().flatten()).join("; ")
+    }
+}
+
+impl Link {
+    /// Returns `None` if the files of the run have been deleted.
+    pub(super) fn new(dir: &Path, run: &Example) -> Option<Link> {
+        let paths = ["report.html", STDERR].map(|name| format!("{FAILURES}/{}/{name}", run.id));
+        let path = paths.into_iter().find(|path| dir.join(path).exists())?;
+        // An id is the time of its night, a random number, and the number of the run.
+        let (day, number) =
+            (run.id.get(..8).unwrap_or_default(), run.id.rsplit('-').next().unwrap_or_default());
+        let time = jiff::civil::DateTime::strptime("%Y%m%dT%H%M%S", run.id.get(..15).unwrap_or_default());
+        let night = time.map_or(day.to_owned(), |time| time.to_string().replace('T', " "));
+        let name = format!("{}, run {number} of {night} ({})", run.profile, duration(run.time_ms));
+        Some(Link { name, profile: run.profile.clone(), time_ms: run.time_ms, path })
+    }
+}
+
+impl fmt::Display for Status {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Status::New => "new",
+            Status::Returned => "returned",
+            Status::Known => "known",
+            Status::NoLongerSeen => "no longer seen",
+        })
+    }
+}
+
+fn command(dir: &Path, id: &str, record: &Record, recipe: &Recipe) -> String {
+    let path = dir.join(SCHEDULES).join(id);
+    let schedule = recipe.schedule.as_ref().map(|_| format!("--schedule={}", path.display()));
+    let mut words = Vec::from_iter(
+        record.settings.mutant.iter().map(|name| format!("ORDEAL_MUTANT={}", shell_word(name))),
+    );
+    let (subcommand, args) = recipe.command(&record.settings.target);
+    words.push(format!("ordeal {subcommand}"));
+    words.extend(args.iter().chain(&schedule).map(|arg| shell_word(arg)));
+    words.join(" ")
+}
