@@ -233,9 +233,10 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
         Some(Some(reason)) => bail!("there is no simulated disk: {reason}\nhint: see `ordeal doctor`"),
         _ => Ok(()),
     };
-    check_disks(args.simulated_disk)?;
+    let is_new = !args.dir.join(ClusterManifest::FILE).exists();
+    check_disks(is_new && args.simulated_disk)?;
     let manifest = ClusterManifest::open(&args)?;
-    check_disks(manifest.simulated_disk && !args.simulated_disk)?;
+    check_disks(!is_new && manifest.simulated_disk)?;
     // Fails if a cluster is running here, before its files are changed.
     let control = Control::listen(&args.dir)?;
     if !is_inside() {

@@ -207,7 +207,8 @@ impl Summary {
     pub fn problems(&self) -> Vec<(Problem, Option<String>)> {
         let describe = |finding: &Finding| {
             let mut problem = finding.problem.clone();
-            problem.message += &format!(". It needs {}", finding.conditions());
+            problem.message =
+                format!("{}. It needs {}", problem.message.trim_end_matches('.'), finding.conditions());
             problem.message.extend(finding.cause.as_ref().map(|cause| format!(". Cause: {}", cause.text)));
             problem.message.extend(finding.fix().map(|fix| format!(". Fix: {fix}")));
             (

@@ -276,10 +276,12 @@ impl Report {
             1..1,
             night.build.iter().flat_map(|it| [("build", it.to_string()), ("ordeal", it.ordeal.clone())]),
         );
+        // Crash tests have neither situations nor times under faults.
+        let has_runs = counts.operations > 0 || counts.crash_states == 0;
         let coverage = format!("{} of {} situations", night.situations_reached, night.situations);
-        facts.extend((night.situations > 0 || counts.crash_states == 0).then_some(("coverage", coverage)));
+        facts.extend(has_runs.then_some(("coverage", coverage)));
         facts.push(("canary", night.canary.to_owned()));
-        facts.extend(night.effort().map(|effort| ("effort", effort)));
+        facts.extend(night.effort().filter(|_| has_runs).map(|effort| ("effort", effort)));
         let chosen =
             |speed| format!("times are real; the night ran the nodes' clocks up to {speed} times faster");
         facts.extend(self.chosen_speed.map(|speed| ("speed", chosen(speed))));
