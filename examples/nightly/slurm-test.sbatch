@@ -17,7 +17,7 @@ set -eu
 
 # The budget must fit into the time limit above. To change one, change both.
 case " $* " in
-*" --budget"[" ="]*) ;;
+*" --budget "* | *" --budget="*) ;;
 *) set -- --budget 5h "$@" ;;
 esac
 
