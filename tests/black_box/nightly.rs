@@ -272,7 +272,7 @@ fn shards_merge_to_their_sum_and_node_output_stays_text() {
           images: document.images.length,
           markupIsText: all('.group b')[0].innerText.includes('<img src=x>'),
           commandIsVisible: all('.command')[0].checkVisibility(),
-          trendLinksToGroup: all(all('#trend a')[0].hash).length,
+          trendLinksToGroup: all(all('#trend td:last-child a')[0].hash).length,
           report: all('.group a')[0].getAttribute('href'),
         }) + '@';";
     fixture.write("probe.html", &format!("{}<script>{script}</script>", fixture.read("all/index.html")));
