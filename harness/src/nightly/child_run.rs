@@ -16,6 +16,8 @@ use crate::run::child::{error_line, read_stderr, read_summary};
 const NS_PER_MS: u64 = 1_000_000;
 /// The kind of anomaly in which the final reads of two nodes disagree.
 const DIVERGENCE: &str = "divergent replicas";
+/// The weakness of a crash test whose time ended first.
+const UNTRIED_CLASSES: &str = "untried-classes";
 
 #[derive(Debug)]
 pub(super) struct ChildRun {
@@ -211,10 +213,13 @@ impl ChildRun {
         if let Some((summary, _)) = self.crash_test.as_ref().filter(|_| !is_inconclusive(self.code)) {
             (stats.counts.passed, stats.counts.failed) = ((self.code == 0).into(), (self.code != 0).into());
             stats.counts.crash_states = summary.states_tried();
-            stats.weak_runs = u64::from(self.code == 0 && summary.is_weak());
-            stats
-                .weaknesses
-                .extend(summary.weaknesses().iter().map(|it| (it.kind.clone(), describe_weakness(it))));
+            // Other seeds reach other classes, and a lenient disk is the choice of the system file.
+            let weak = summary.weaknesses().iter().filter(|it| match it.kind.as_str() {
+                UNTRIED_CLASSES => !summary.has_tried_most_classes(),
+                kind => kind != "lenient-syncs",
+            });
+            stats.weaknesses.extend(weak.map(|it| (it.kind.clone(), describe_weakness(it))));
+            stats.weak_runs = u64::from(self.code == 0 && !stats.weaknesses.is_empty());
             return stats;
         }
         let Some(RunResult { summary, coverage, .. }) =
@@ -260,7 +265,8 @@ impl ChildRun {
 }
 
 fn describe_weakness(weakness: &Weakness) -> String {
-    format!("{}; {}", weakness.reason, weakness.hint)
+    let hint = if weakness.kind == UNTRIED_CLASSES { "try a longer --time" } else { &weakness.hint };
+    format!("{}; {hint}", weakness.reason)
 }
 
 /// The name under which coverage counts a scenario.

@@ -30,6 +30,8 @@ const FIRST_MAX: usize = 3;
 const OWN_RUNS_MIN: u64 = 4;
 /// Of so many runs of a profile, the first has all episodes.
 const FOCUS_CYCLE: u64 = 3;
+/// A crash test restarts the program for each state, so it gets the time of this many runs.
+const CRASH_TEST_RUNS: u64 = 4;
 const BOOST_MAX: f64 = 3.0;
 
 pub(super) struct Scheduler {
@@ -183,6 +185,7 @@ impl Entry {
         let is_fixed = scenario_ms.is_some()
             || ["--schedule", "--require", "--require-ops"].iter().any(|flag| self.profile.has_flag(flag));
         let needed_ms = (Options::EPISODES_MIN as u64 * self.episodes_ms).checked_div(self.episodes);
+        let needed_ms = needed_ms.or(self.profile.is_crash_test.then_some(CRASH_TEST_RUNS * settings.run_ms));
         let grown_ms =
             needed_ms.filter(|_| !is_fixed).unwrap_or(0).next_multiple_of(1_000).min(settings.run_ms_max);
         let full_ms =
@@ -338,6 +341,20 @@ mod tests {
             let mut scheduler = Scheduler::new(&[], &mut record);
             scheduler.note_episodes("a", lengths_ms);
             assert_eq!(scheduler.draw(&record, u64::MAX, |_| 0).unwrap().time_ms, expected);
+        }
+    }
+
+    #[test]
+    fn a_crash_test_gets_the_time_of_four_runs_unless_their_length_was_chosen() {
+        for (run_ms_max, expected) in [(60_000, "--time=40s"), (0, "--time=10s")] {
+            let mut record = night([1.0, 0.000_001]);
+            (record.settings.run_ms_max, record.settings.config.profiles[0].is_crash_test) =
+                (run_ms_max, true);
+            let draw = Scheduler::new(&[], &mut record).draw(&record, u64::MAX, |_| 0).unwrap();
+            assert_eq!(
+                (draw.recipe.crash_test.as_deref(), draw.recipe.args[1].as_str()),
+                (Some("a"), expected)
+            );
         }
     }
 

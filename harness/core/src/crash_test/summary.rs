@@ -193,6 +193,11 @@ impl Summary {
     }
 
     #[must_use]
+    pub fn has_tried_most_classes(&self) -> bool {
+        2 * self.classes.tried > self.classes.seen
+    }
+
+    #[must_use]
     pub fn states_tried(&self) -> u64 {
         self.states.tried
     }
