@@ -265,7 +265,8 @@ impl ChildRun {
 }
 
 fn describe_weakness(weakness: &Weakness) -> String {
-    let hint = if weakness.kind == UNTRIED_CLASSES { "try a longer --time" } else { &weakness.hint };
+    let hint =
+        if weakness.kind == UNTRIED_CLASSES { "give the profile a longer `time`" } else { &weakness.hint };
     format!("{}; {hint}", weakness.reason)
 }
 
