@@ -1,4 +1,4 @@
-//! What nights say over time: builds, returns and fixes. Also their crash tests, and `replay` under `git bisect`.
+//! Tests of consecutive nights: builds, returns and fixes. Also their crash tests, and `replay` under `git bisect`.
 
 use std::process::Command;
 

@@ -30,7 +30,7 @@ impl Build {
         Build { label, system, ordeal }
     }
 
-    /// Whether the system is the same, as far as can be told.
+    /// Whether the label and the version of the system are equal.
     pub(super) fn has_same_system(&self, other: &Build) -> bool {
         (&self.label, &self.system) == (&other.label, &other.system)
     }

@@ -46,7 +46,7 @@ pub(super) enum Body {
     File(File, u64),
 }
 
-/// What a browser lets a response do.
+/// The permissions of a response in the browser.
 #[derive(Clone, Copy)]
 pub(super) enum Trust {
     /// A page that this process has drawn. It may ask the server for more.

@@ -1,4 +1,4 @@
-//! What an operation did to each of its keys, whatever its model. Drawings use it to follow the value of a key.
+//! An operation's accesses to its keys, in any model. Drawings use it to follow the value of a key.
 
 use super::{Row, Status, observed, value_after};
 use crate::formats::Form;
@@ -17,7 +17,7 @@ const NOTHING: &str = "nothing";
 pub struct Access {
     /// The key, which is empty in a history of a single object.
     pub key: String,
-    /// What was done.
+    /// The kind of access.
     pub kind: AccessKind,
     /// The value that was read, written or added. It comes from the file, and must be escaped.
     pub value: String,

@@ -1,4 +1,4 @@
-//! What a cluster that is operated by hand needs beyond a run's.
+//! Operations for a local cluster: readiness, commands inside nodes, and faults that a run would refuse.
 
 use std::process::Command;
 use std::time::Duration;

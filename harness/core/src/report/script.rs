@@ -13,7 +13,7 @@ macro_rules! modules {
     ($($name:literal),*) => { &[$(($name, include_str!(concat!("script/", $name)))),*] };
 }
 
-/// What every view needs.
+/// The modules that all views share.
 const COMMON: &[Module] =
     modules!["dom.js", "history.js", "filter-syntax.js", "filter.js", "state.js", "address.js"];
 /// The views of the operations that also work while a run is in progress.

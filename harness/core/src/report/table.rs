@@ -21,7 +21,7 @@ const NAME_CHARS: usize = 200;
 /// No clock measures operations that follow each other as closely as this, on average.
 const LOGICAL_GAP_MAX_NS: u64 = 100;
 
-/// What is known of a history besides its operations.
+/// The metadata of a history.
 #[derive(Default)]
 pub struct Context {
     pub bands: Vec<Band>,

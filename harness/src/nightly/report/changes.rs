@@ -1,4 +1,4 @@
-//! What has changed since the last night, and with which build.
+//! The changes since the last night, and the builds that brought them.
 
 use serde::Serialize;
 

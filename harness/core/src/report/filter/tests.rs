@@ -1,4 +1,4 @@
-//! What each field selects, and which filters are refused.
+//! Tests of the filter's fields and of invalid filters.
 
 use ordeal_history::display::Row;
 
