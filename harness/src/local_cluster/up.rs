@@ -293,8 +293,7 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     cluster.allow_untolerated_faults();
     // Only a first start has waited for the ports that no probe covers.
     let is_starting = || cluster.nodes().iter().any(|&node| cluster.unready_reason(node).is_some());
-    while has_run && cluster.system().external().is_some() && origin.elapsed() < PORT_TIMEOUT && is_starting()
-    {
+    while has_run && origin.elapsed() < PORT_TIMEOUT && is_starting() {
         thread::sleep(Duration::from_millis(50));
     }
     let cluster = Arc::new(cluster);

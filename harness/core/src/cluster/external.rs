@@ -14,6 +14,7 @@
 use std::fs;
 use std::net::SocketAddr;
 use std::path::Path;
+use std::process::Command;
 use std::sync::{Arc, mpsc};
 use std::time::{Duration, Instant};
 
@@ -164,6 +165,19 @@ impl Lifecycle for ExternalSystem {
         bootstrap: bool,
     ) -> anyhow::Result<Vec<NodeProcess>> {
         self.version_of(node).starting_processes(&cluster.place(node), bootstrap)
+    }
+
+    fn process_in(&self, cluster: &Cluster, node: NodeId, words: &[String]) -> anyhow::Result<NodeProcess> {
+        if self.image_of(node).is_some() {
+            return self.exec_process(node, words);
+        }
+        let main = self.node_processes(&cluster.place(node), false)?.swap_remove(0);
+        let mut command = Command::new(&words[0]);
+        command
+            .args(&words[1..])
+            .envs(main.command.get_envs().filter_map(|(name, value)| Some((name, value?))));
+        main.command.get_current_dir().map(|dir| command.current_dir(dir));
+        Ok(NodeProcess { command, ..main })
     }
 
     fn before_start(&self, cluster: &Cluster, node: NodeId) -> anyhow::Result<()> {

@@ -3,6 +3,7 @@
 
 use std::net::SocketAddr;
 use std::path::Path;
+use std::process::Command;
 use std::sync::{Arc, mpsc};
 use std::time::Instant;
 
@@ -104,6 +105,14 @@ pub(crate) trait Lifecycle {
     /// Returns whether a running node accepts connections. By default its start has waited for that.
     fn is_listening(&self, _cluster: &Cluster, _node: NodeId) -> bool {
         true
+    }
+
+    /// Returns a process that runs a user's command beside a node. `words` is not empty.
+    fn process_in(&self, cluster: &Cluster, node: NodeId, words: &[String]) -> anyhow::Result<NodeProcess> {
+        let mut command = Command::new(&words[0]);
+        // It outlives the node, so in the data directory it would keep the disk from being unmounted.
+        command.args(&words[1..]).current_dir(cluster.config.dir.join(node.to_string()));
+        Ok(NodeProcess { command, machine: None, non_root: false })
     }
 
     /// Starts one node again, and returns the evidence that it runs.

@@ -3,13 +3,12 @@
 use std::process::Command;
 use std::time::Duration;
 
-use anyhow::{Context, ensure};
+use anyhow::ensure;
 
 use super::{Cluster, NodeState, describe_state};
 use crate::lab::disk::Disk;
 use crate::lab::sandbox::command::Launch;
 use crate::node_id::NodeId;
-use crate::system::external::NodeProcess;
 
 /// Most servers listen only on the address of their node.
 const IP_VARIABLE: &str = "NODE_IP";
@@ -54,23 +53,8 @@ impl Cluster {
     pub fn command_in(&self, node: NodeId, words: &[String]) -> anyhow::Result<Command> {
         let state = self.state(node);
         ensure!(matches!(state, NodeState::Up { .. }), "{node} cannot run it: {}", describe_state(&state));
-        let (program, arguments) = words.split_first().context("there is no command")?;
-        let mut command = Command::new(program);
-        command.args(arguments);
-        let mut process = match self.system.external() {
-            Some(system) if system.image_of(node).is_some() => system.exec_process(node, words)?,
-            Some(system) => {
-                let main = system.node_processes(&self.place(node), false)?.swap_remove(0);
-                command.envs(main.command.get_envs().filter_map(|(name, value)| Some((name, value?))));
-                main.command.get_current_dir().map(|dir| command.current_dir(dir));
-                NodeProcess { command, ..main }
-            }
-            None => {
-                // Such a command outlives the node, and would keep its disk from being unmounted.
-                command.current_dir(self.config.dir.join(node.to_string()));
-                NodeProcess { command, machine: None, non_root: false }
-            }
-        };
+        ensure!(!words.is_empty(), "there is no command");
+        let mut process = self.lifecycle().process_in(self, node, words)?;
         self.address(node)
             .iter()
             .for_each(|address| process.set_variable(IP_VARIABLE, &address.ip().to_string()));
