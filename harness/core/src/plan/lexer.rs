@@ -29,6 +29,13 @@ pub struct SyntaxError {
     expected: String,
 }
 
+impl SyntaxError {
+    /// Returns the message without the position.
+    pub(super) fn reason(&self) -> String {
+        format!("{}, expected {}", self.found, self.expected)
+    }
+}
+
 impl<'a> Words<'a> {
     /// Splits a line into words. A JSON string is one word, and outside of one a `#` starts a comment.
     #[must_use]

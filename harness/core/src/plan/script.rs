@@ -16,6 +16,7 @@ use crate::lab::clocks::Speed;
 use crate::node_id::NodeId;
 use crate::plan::NodeNames;
 use crate::system::Capabilities;
+use crate::text::one_line;
 use crate::units::millis;
 
 /// The pause between the rounds of timed faults, the shortest round, and the most faults that repetition makes.
@@ -39,14 +40,15 @@ pub struct ScriptError {
     /// The line number, from 1.
     line: usize,
     message: String,
+    /// The message of a syntax error without the position of its word.
+    reason: Option<String>,
     hint: String,
 }
 
 impl ScriptError {
     /// Returns the message without the number of the line or the word.
     pub(crate) fn without_position(&self) -> &str {
-        let rest = self.message.strip_prefix("word ").and_then(|rest| rest.split_once(": "));
-        rest.map_or(&self.message, |(_, message)| message)
+        self.reason.as_ref().unwrap_or(&self.message)
     }
 }
 
@@ -206,7 +208,7 @@ impl Script {
                 // The message quotes the file, which must not control the terminal.
                 let message =
                     message.replace(|letter: char| letter.is_control() && letter != '\n', "\u{fffd}");
-                ScriptError { line: at + 1, message, hint: hint.to_owned() }
+                ScriptError { line: at + 1, message, reason: None, hint: hint.to_owned() }
             };
             if words.peek().is_none() {
                 continue;
@@ -225,7 +227,11 @@ impl Script {
                 }
                 continue;
             }
-            script.faults.extend(read_fault(line).map_err(|error| line_error(error.message, &error.hint))?);
+            let invalid = |error: LineError| ScriptError {
+                reason: error.reason.map(|reason| one_line(&reason)),
+                ..line_error(error.message, &error.hint)
+            };
+            script.faults.extend(read_fault(line).map_err(invalid)?);
         }
         script.faults.sort_by_key(|planned| planned.at_ms);
         Ok((script, options))
@@ -235,6 +241,7 @@ impl Script {
 /// The reason why a fault's line is invalid.
 struct LineError {
     message: String,
+    reason: Option<String>,
     hint: String,
 }
 
@@ -243,16 +250,22 @@ fn read_fault(line: &str, names: &NodeNames, system: &Capabilities) -> Result<Pl
         Ok(planned) => return Ok(planned),
         Err(error) if names.is_empty() => {
             let hint = "a fault is like `1.5 kill leader for 2.0`; `ordeal run --dry-run` prints many";
-            return Err(LineError { message: error.to_string(), hint: hint.to_owned() });
+            return Err(LineError {
+                message: error.to_string(),
+                reason: Some(error.reason()),
+                hint: hint.to_owned(),
+            });
         }
         Err(_) => {}
     }
     let planned = PlannedFault::read_named(line, names).map_err(|error| LineError {
         message: error.to_string(),
+        reason: Some(error.reason()),
         hint: format!("a fault is like `1.5 kill NAME for 2.0`; the names are {}", names.listing()),
     })?;
     check_allowed(&planned.fault, names, &system.roles).map_err(|message| LineError {
         message,
+        reason: None,
         hint: "see `faults` and `volumes` of its role".to_owned(),
     })?;
     Ok(planned)
