@@ -30,6 +30,7 @@ class Bug:
     cause: str = ""
     profile: list[str] = field(default_factory=list)
     held_out: bool = False
+    found_before: bool = False
     suite: str = "bugs"
 
 

@@ -25,7 +25,10 @@ class Benchmark:
     seeds: list[int]
 
     def searches(self, bug: Bug) -> list[Trial]:
-        return [replace(self.trial(bug, f"seed-{seed}", bug.buggy), seed=seed) for seed in self.seeds]
+        """Returns a trial for each seed. A bug that an earlier build found needs the others only if the first misses."""
+        trials = [replace(self.trial(bug, f"seed-{seed}", bug.buggy), seed=seed) for seed in self.seeds]
+        has_missed = self.results.get(trials[0]) is not None and self.hit_time(trials[0]) is None
+        return trials[:1] if bug.found_before and not has_missed else trials
 
     def control(self, bug: Bug) -> Trial | None:
         """Returns the control once all searches have ended. Without a hit it has nothing to confirm."""
@@ -64,7 +67,8 @@ class Benchmark:
 
     def is_shown(self, bug: Bug) -> bool:
         """Whether most seeds hit."""
-        return 2 * sum(self.hit_time(trial) is not None for trial in self.searches(bug)) > len(self.seeds)
+        searches = self.searches(bug)
+        return 2 * sum(self.hit_time(trial) is not None for trial in searches) > len(searches)
 
     def is_found(self, bug: Bug) -> bool:
         return self.is_shown(bug) and self.control_passes(bug)

@@ -137,7 +137,8 @@ class Trial:
                     result.hit = f"{failure.signature}\n{detail}"
                 else:
                     result.failures.setdefault(failure.label(), detail)
-            if not result.hit and len(result.failures) + len(result.errors) == known:
+            # A night's report shows why it missed. A crash test has many attempts, and keeps only failures.
+            if not (result.hit or self.is_night()) and len(result.failures) + len(result.errors) == known:
                 shutil.rmtree(store, ignore_errors=True)
             if result.hit or self.seconds - result.seconds < (NIGHT_SECONDS_MIN if self.is_night() else 1):
                 break

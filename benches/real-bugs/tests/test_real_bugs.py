@@ -93,6 +93,16 @@ def test_a_bug_is_found_by_most_seeds_and_a_control_without_it(tmp_path, times, 
     assert benchmark.is_found(BUG) == is_found
 
 
+@pytest.mark.parametrize(("first", "seeds"), [(None, [1]), (Result(10, hit="lost"), [1]), (Result(600), [1, 2, 3])])
+def test_a_bug_that_was_found_before_gets_further_seeds_only_after_a_miss(tmp_path, first, seeds):
+    benchmark = Benchmark(Results(tmp_path / "results.json"), 600, [1, 2, 3])
+    bug = replace(BUG, found_before=True)
+    if first:
+        benchmark.results.put(benchmark.searches(bug)[0], first, "build", 1)
+    assert [trial.seed for trial in benchmark.searches(bug)] == seeds
+    assert benchmark.is_shown(bug) == bool(first and first.hit)
+
+
 def test_the_baseline_keeps_only_the_target(tmp_path):
     baseline = Benchmark(Results(tmp_path / "results.json"), 600, [1]).baseline(BUG)
     assert baseline.test == "ordeal nightly --system x --set a=1 --strategy uniform --speed 1"
