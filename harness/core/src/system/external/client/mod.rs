@@ -105,7 +105,7 @@ impl Builtin {
             Builtin::Redis => Box::new(redis::Redis::new(connection, connect("sentinel"))),
             Builtin::Zookeeper => {
                 let sync = choose("reads", &["sync", "local"])? == "sync";
-                Box::new(zookeeper::ZooKeeper { connection, sync, zxid: Arc::clone(seen) })
+                Box::new(zookeeper::ZooKeeper::new(connection, sync, Arc::clone(seen)))
             }
             Builtin::Postgres => {
                 let level = choose("isolation", &["serializable", "repeatable-read", "read-committed"])?;

@@ -87,11 +87,7 @@ fn a_truncated_reply_is_never_an_answer() {
     check(b"{\"id\":1,\"type\":\"ok\",\"value\":\"123\"}\n", |connection| {
         json::JsonLines::new(connection, None)
     });
-    check(&zookeeper_replies(1), |connection| zookeeper::ZooKeeper {
-        connection,
-        sync: false,
-        zxid: Arc::default(),
-    });
+    check(&zookeeper_replies(1), |connection| zookeeper::ZooKeeper::new(connection, false, Arc::default()));
     let (ready, row) = (&b"Z\0\0\0\x05I"[..], b"D\0\0\0\x0d\0\x01\0\0\0\x03123");
     check(&[ready, ready, row, ready, ready].concat(), |connection| postgres::Postgres {
         connection,
@@ -150,12 +146,48 @@ fn an_etcd_listing_begins_again_after_a_compaction() {
 fn zookeeper_tells_each_server_the_highest_zxid_that_it_has_seen() {
     let seen = LastSeen::default();
     let sent = [7, -1, 9].map(|zxid| {
-        let client = |connection| zookeeper::ZooKeeper { connection, sync: false, zxid: Arc::clone(&seen) };
+        let client = |connection| zookeeper::ZooKeeper::new(connection, false, Arc::clone(&seen));
         let (_, received) =
             against(&zookeeper_replies(zxid), |it| client(it).call("k", &Call::Read, soon()).unwrap());
         i64::from_be_bytes(received[8..16].try_into().unwrap())
     });
     assert_eq!(sent, [0, 7, 7]);
+}
+
+/// A deposed leader goes on answering the sessions that it has.
+#[test]
+fn zookeeper_leaves_a_session_once_it_has_seen_a_later_zxid_elsewhere() {
+    use std::sync::atomic::Ordering::Relaxed;
+
+    let (listener, seen) = (TcpListener::bind("127.0.0.1:0").unwrap(), LastSeen::default());
+    let connection = Connection::to(listener.local_addr().unwrap());
+    let mut client = zookeeper::ZooKeeper::new(connection, false, Arc::clone(&seen));
+    let receive = |stream: &mut std::net::TcpStream| {
+        let mut length = [0; 4];
+        stream.read_exact(&mut length).ok()?;
+        let mut request = vec![0; u32::from_be_bytes(length) as usize];
+        stream.read_exact(&mut request).ok().map(|()| request)
+    };
+    std::thread::scope(|scope| {
+        let server = scope.spawn(|| {
+            let (mut stream, replies) = (listener.accept().unwrap().0, zookeeper_replies(7));
+            let (mut reply, data) = replies.split_at(4 + 37);
+            while receive(&mut stream).is_some() {
+                stream.write_all(std::mem::replace(&mut reply, data)).unwrap();
+            }
+            receive(&mut listener.accept().unwrap().0).unwrap()
+        });
+        assert!((0..2).all(|_| client.call("k", &Call::Read, soon()).is_ok()));
+        seen.store(9, Relaxed);
+        let result = client.call("k", &Call::Read, soon());
+        drop(client);
+        if result.is_ok() {
+            // Ends the server's wait for a second session.
+            drop(std::net::TcpStream::connect(listener.local_addr().unwrap()));
+        }
+        assert!(result.unwrap_err().is::<Rejected>());
+        assert_eq!(server.join().unwrap()[4..12], 9_i64.to_be_bytes());
+    });
 }
 
 #[test]

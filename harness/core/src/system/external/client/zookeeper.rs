@@ -1,5 +1,6 @@
 //! ZooKeeper's client protocol. Each key is a znode below the root, and each connection is a new session.
 //! It names the last zxid that the client has seen at any node, so a server that is further behind refuses it.
+//! Only a new session is checked, so a client that has seen a later zxid elsewhere does not return to its old one.
 //!
 //! A conditional write names the version that it read, but a znode that is deleted and created again starts
 //! over at version 0. Every delete therefore also raises the version of the root, which such a write checks.
@@ -34,10 +35,12 @@ const SESSION_TIMEOUT_MS: i32 = 30_000;
 const XID: i32 = 1;
 
 pub(super) struct ZooKeeper {
-    pub(super) connection: Connection,
+    connection: Connection,
     /// Whether each read is preceded by `sync`.
-    pub(super) sync: bool,
-    pub(super) zxid: LastSeen,
+    sync: bool,
+    zxid: LastSeen,
+    /// The value of `zxid` after the last call to this node.
+    own_zxid: i64,
 }
 
 /// An open connection.
@@ -56,6 +59,12 @@ struct Versions {
 /// A record in ZooKeeper's Jute encoding.
 #[derive(Default)]
 struct Record(Vec<u8>);
+
+impl ZooKeeper {
+    pub(super) fn new(connection: Connection, sync: bool, zxid: LastSeen) -> ZooKeeper {
+        ZooKeeper { connection, sync, zxid, own_zxid: 0 }
+    }
+}
 
 impl NodeClient for ZooKeeper {
     fn call(&mut self, key: &str, call: &Call, deadline: Instant) -> anyhow::Result<Answer> {
@@ -91,11 +100,16 @@ impl NodeClient for ZooKeeper {
             Call::Txn(_) => unsupported(),
         };
         let zxid = &self.zxid;
-        self.connection.with(
+        if zxid.load(Relaxed) > self.own_zxid {
+            self.connection.socket = None;
+        }
+        let result = self.connection.with(
             deadline,
             |socket| open_session(&mut Session { socket, zxid }),
             |socket| perform(&mut Session { socket, zxid }),
-        )
+        );
+        self.own_zxid = zxid.load(Relaxed);
+        result
     }
 }
 
