@@ -14,6 +14,7 @@ use crate::exit::Cause;
 use crate::lab::clocks::Speed;
 use crate::lab::{self, LabKind, NetChoice};
 use crate::latch::Latch;
+use crate::nightly::skipped_replays;
 use crate::plan::{Script, kinds};
 use crate::run::child::{ALL_FAILURES, SKIP_REPLAY_VARIABLE};
 use crate::run::interrupt::Interrupt;
@@ -127,7 +128,7 @@ fn candidate_faults(original: &Script, window_ms: Option<(u64, u64)>) -> usize {
 /// Returns whether the command that started this run has no use for a replay of its failure.
 fn is_skipped(result: &RunResult) -> bool {
     let Ok(skipped) = std::env::var(SKIP_REPLAY_VARIABLE) else { return false };
-    skipped == ALL_FAILURES || skipped.lines().any(|signature| result.problems[0].has_signature(signature))
+    skipped == ALL_FAILURES || skipped_replays::contains(&skipped, &result.problems)
 }
 
 #[cfg(test)]

@@ -170,9 +170,16 @@ impl Config {
 
     /// Returns the reason why failures with this signature are accepted, if they are.
     pub(super) fn accepts(&self, id: &str, signature: &str) -> Option<&str> {
-        let matches = |known: &&KnownFailure| known.signature == id || signature.contains(&known.signature);
-        self.known.iter().find(matches).map(|known| known.reason.as_str())
+        self.known
+            .iter()
+            .find(|known| is_known_as(&known.signature, id, signature))
+            .map(|known| known.reason.as_str())
     }
+}
+
+/// Returns whether the text of a `[[known]]` entry names the group with this id and signature.
+pub(super) fn is_known_as(text: &str, id: &str, signature: &str) -> bool {
+    text == id || signature.contains(text)
 }
 
 impl Profile {

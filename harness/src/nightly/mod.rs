@@ -28,6 +28,7 @@ mod retention;
 pub(crate) mod runner;
 mod scheduler;
 pub(crate) mod shard;
+pub(crate) mod skipped_replays;
 mod speed;
 pub(crate) mod store;
 mod trend;

@@ -9,7 +9,7 @@ use serde::{Deserialize, Serialize};
 use super::build::Build;
 use super::config::{Settings, crash_test_args};
 use super::usage::Usage;
-use crate::artifacts::{FaultTable, RealTimeReplay, Recurrence};
+use crate::artifacts::{FaultTable, RealTimeReplay};
 use crate::exit::Cause;
 
 pub(super) const VERSION: u32 = 1;
@@ -213,12 +213,6 @@ impl Record {
         group.examples.sort_by_key(|example| example.time_ms);
         group.examples.truncate(EXAMPLES_MAX);
         signature
-    }
-
-    /// Returns the signatures of the groups that need no further replay at speed 1. One answer a night is enough.
-    pub(super) fn replayed_at_speed_1(&self) -> Vec<&str> {
-        let is_answered = |group: &Group| group.at_speed_1.is_some_and(|it| it.result != Recurrence::Unknown);
-        self.groups.iter().filter(|(_, group)| is_answered(group)).map(|(name, _)| name.as_str()).collect()
     }
 
     pub(super) fn counts(&self) -> Counts {

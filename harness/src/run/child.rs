@@ -19,7 +19,7 @@ use crate::lab::sandbox::exec::SELF;
 
 const STDOUT: &str = "stdout.txt";
 pub(crate) const STDERR: &str = "stderr.txt";
-/// Names the failures that a run does not replay at speed 1: [`ALL_FAILURES`], or one nightly signature per line.
+/// Names the failures that a run does not replay at speed 1: [`ALL_FAILURES`], or a night's list.
 /// Unlike a flag, it is harmless to a test executable of an earlier release.
 pub(crate) const SKIP_REPLAY_VARIABLE: &str = "ORDEAL_SKIP_REPLAY";
 pub(crate) const ALL_FAILURES: &str = "all";

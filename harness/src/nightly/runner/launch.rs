@@ -16,6 +16,7 @@ use crate::nightly::record::{Example, Recipe, Record, State};
 use crate::nightly::report::duration;
 use crate::nightly::retention;
 use crate::nightly::scheduler::Draw;
+use crate::nightly::skipped_replays;
 use crate::nightly::store::{MEMORY, WORK, at};
 use crate::nightly::triage::{self, RATE_REPLAYS, Stored};
 use crate::plan::TIME_MS_MIN;
@@ -147,7 +148,7 @@ impl Runner<'_> {
             command = child::command(subcommand);
             command.arg("--json").args(args).env(JOBS_VARIABLE, self.settings.jobs.to_string());
             if matches!(task.purpose, Purpose::Explore { .. } | Purpose::Stored { .. }) {
-                command.env(SKIP_REPLAY_VARIABLE, self.tonight().replayed_at_speed_1().join("\n"));
+                command.env(SKIP_REPLAY_VARIABLE, skipped_replays::list(self.tonight()));
             }
             if let Some(schedule) = &task.recipe.schedule {
                 let path = dir.join("schedule");

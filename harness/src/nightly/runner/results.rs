@@ -89,7 +89,10 @@ impl Runner<'_> {
         }
         match job.task.purpose {
             Purpose::Replay { .. } => self.tonight_mut().triage_ms += time_ms,
-            _ => self.tonight_mut().load_ms += outcome.load_ms(),
+            _ => {
+                self.tonight_mut().load_ms += outcome.load_ms();
+                self.tonight_mut().triage_ms += outcome.at_speed_1().map_or(0, |replay| replay.time_ms);
+            }
         }
         if matches!(job.task.purpose, Purpose::Explore { .. } | Purpose::Stored { .. }) {
             self.count_real_time(job, &outcome);

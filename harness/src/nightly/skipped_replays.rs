@@ -1,0 +1,71 @@
+//! The failures of a faster run that are not replayed at speed 1. A replay takes minutes, which a night can spend better.
+//!
+//! The night lists them in [`SKIP_REPLAY_VARIABLE`](crate::run::child::SKIP_REPLAY_VARIABLE), one rule per line, and
+//! its runs read that list.
+
+use ordeal_harness_core::internal::{Problem, ProblemKind};
+
+use super::config::is_known_as;
+use super::record::{Record, group_id};
+use super::triage::allowance_ms;
+
+/// Precedes the `signature` of a `[[known]]` entry.
+const ACCEPTED: &str = "accepted ";
+/// Skips every replay that cannot change the verdict. That of a missed deadline can.
+const ALL_BUT_DEADLINES: &str = "all but deadlines";
+
+/// Lists the groups that have had their replay tonight and the accepted ones, and all others once triage has no time left.
+pub(super) fn list(tonight: &Record) -> String {
+    let replayed = tonight.groups.iter().filter(|(_, group)| group.at_speed_1.is_some());
+    let mut lines = Vec::from_iter(replayed.map(|(signature, _)| signature.clone()));
+    // No signature has a control character.
+    let known = tonight.settings.config.known.iter().filter(|it| !it.signature.contains(char::is_control));
+    lines.extend(known.map(|it| format!("{ACCEPTED}{}", it.signature)));
+    lines.extend((allowance_ms(tonight, 0) == 0).then(|| ALL_BUT_DEADLINES.to_owned()));
+    lines.join("\n")
+}
+
+/// Returns whether a list has the failure of a run with these problems, the most serious first.
+pub(crate) fn contains(list: &str, problems: &[Problem]) -> bool {
+    let Some(first) = problems.first() else { return false };
+    let names = || [&first.signature].into_iter().chain(&first.aliases);
+    list.lines().any(|line| match line.strip_prefix(ACCEPTED) {
+        Some(known) => names().any(|name| is_known_as(known, &group_id(name), name)),
+        None if line == ALL_BUT_DEADLINES => problems.iter().all(|it| it.kind != ProblemKind::NotRecovered),
+        None => first.has_signature(line),
+    })
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::artifacts::RealTimeReplay;
+    use crate::nightly::config::KnownFailure;
+    use crate::nightly::record::Group;
+
+    #[test]
+    fn a_failure_is_replayed_once_unless_it_is_accepted_or_triage_has_no_time() {
+        let problems = [ProblemKind::Crash, ProblemKind::NotRecovered]
+            .map(|kind| Problem::new(kind, format!("{kind:?}")));
+        let skipped = |change: &dyn Fn(&mut Record)| {
+            let mut tonight = Record::default();
+            (tonight.settings.budget_ms, tonight.settings.jobs) = (60_000, 1);
+            change(&mut tonight);
+            problems.each_ref().map(|problem| contains(&list(&tonight), std::slice::from_ref(problem)))
+        };
+        let stuck = &problems[1].signature;
+        assert_eq!(skipped(&|_| {}), [false, false]);
+        assert_eq!(skipped(&|it| it.triage_ms = 60_000), [true, false]);
+        assert_eq!(skipped(&|it| it.settings.config.triage_percent = Some(0)), [true, false]);
+        for (at_speed_1, expected) in [(None, false), (Some(RealTimeReplay::default()), true)] {
+            let add = |it: &mut Record| {
+                it.groups.insert(stuck.clone(), Group { at_speed_1, ..Group::default() });
+            };
+            assert_eq!(skipped(&add), [false, expected]);
+        }
+        for (text, expected) in [(&*group_id(stuck), true), ("Recovered", true), ("Recovered\nall", false)] {
+            let known = || KnownFailure { signature: text.to_owned(), reason: String::new() };
+            assert_eq!(skipped(&|it| it.settings.config.known.push(known())), [false, expected], "{text}");
+        }
+    }
+}
