@@ -183,6 +183,18 @@ fn full_disks_and_failed_calls_show_a_program_that_ignores_errors() {
 }
 
 #[test]
+fn one_large_write_among_many_small_ones_fails_within_a_few_states() {
+    let Some(example) = example() else { return };
+    let program = "import os\nfd = os.open('log', 66)\nfor _ in range(500):\n    os.write(fd, b'a')\n\
+        try:\n    os.write(fd, b'b' * 9000)\nexcept OSError:\n    pass\nprint('done')\n";
+    example.write("append.py", program);
+    let (run, check) = ("/usr/bin/python3 -S $ORDEAL_HERE/append.py", "! grep -q done || grep -q b log");
+    let mut command = example.command("crash-test --seed 1 --states 4 --faults write-error --json");
+    let result = result(execute(command.args(["--run", run, "--check", check])), 10);
+    assert_eq!(result["findings"][0]["needs"], "write-error", "{result}");
+}
+
+#[test]
 fn a_full_disk_shortens_writes_and_refuses_only_new_blocks() {
     let Some(example) = example() else { return };
     let check = "test $(tr -d '\\0' < f | wc -c) = 20000";

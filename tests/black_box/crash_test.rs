@@ -117,6 +117,42 @@ fn a_violation_from_before_a_failed_call_is_not_blamed_on_it() {
     }
 }
 
+/// The server writes all its values again when it has logged ten more, and at its end.
+#[test]
+#[ignore = "long"]
+fn an_ignored_write_error_shows_although_a_checkpoint_repairs_it() {
+    const SERVER: &str = r#"
+import json, os, sys, ordeal
+class Store(ordeal.Store):
+    def __init__(self):
+        self.fd, self.count = os.open('log', os.O_RDWR | os.O_CREAT | os.O_APPEND), 0
+        self.values = dict(map(json.loads, open('log')))
+    def read(self, key):
+        return self.values.get(key)
+    def write(self, key, value):
+        self.count += 1
+        if self.count % 10 == 0:
+            self.close()
+        try:
+            os.write(self.fd, (json.dumps([key, value]) + '\n').encode())
+        except OSError:
+            ON_ERROR
+        self.values[key] = value
+    def close(self):
+        with open('new', 'w') as file:
+            file.writelines(json.dumps(item) + '\n' for item in self.values.items())
+        os.rename('new', 'log')
+        self.fd = os.open('log', os.O_WRONLY | os.O_APPEND)
+ordeal.serve_store(Store, sys.argv[1], int(sys.argv[2]))
+"#;
+    for (on_error, code) in [("pass", 10), ("raise", 0)] {
+        let Some(example) = example_if(SQLITE) else { return };
+        example.write("sqlite_server.py", &SERVER.replace("ON_ERROR", on_error));
+        let flags = "--system . --workload append --clients 1 --faults write-error --states 25";
+        example.json(&format!("{SMALL} {flags}"), code);
+    }
+}
+
 /// The server notes a failed write in a file, and behaves as `after` says at the next start. Its first start is slow,
 /// so that a restart on a busy machine has time.
 #[test]

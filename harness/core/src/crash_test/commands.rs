@@ -11,8 +11,9 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, anyhow, ensure};
 use serde::{Deserialize, Serialize};
 
+use super::failing::FailingCall;
 use super::journal::JournalWriter;
-use super::record::{FailingCall, JOURNAL, Recording, with_write_back};
+use super::record::{JOURNAL, Recording, with_write_back};
 use super::recover::Recovery;
 use super::shell::{self, DIRS, Exit, Shell, Stage};
 use crate::lab::disk::image::Image;

@@ -5,7 +5,7 @@
 //!   record ─▶ journal, history ─▶ search ─▶ crash ─▶ tester ─▶ runner ─▶ recover ─▶ restart
 //!                                   │                   │         └────▶ commands ─▶ shell
 //!                                   │                   └─▶ triage ─▶ milder, cause, findings ─▶ kept
-//!                                   └─▶ points, names, damage
+//!                                   └─▶ points, names, damage, failing
 //!
 //!   summary, timeline ─▶ stored ─▶ page ─▶ lanes
 //! ```
@@ -20,6 +20,7 @@ mod cause;
 mod commands;
 mod crash;
 mod damage;
+mod failing;
 mod findings;
 mod journal;
 mod kept;

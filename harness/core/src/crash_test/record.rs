@@ -9,17 +9,17 @@ use anyhow::Context;
 use ordeal_history::Recorder;
 
 use super::crash::Crash;
+use super::failing::FailingCall;
 use super::findings::Needs;
 use super::journal::{Journal, JournalWriter};
+use super::limit;
 use super::names::Names;
 use super::node::{Life, Node};
 use super::recover::Recovery;
 use super::runner::Runner;
-use super::{Fault, limit};
 use crate::cluster::single::NODE;
-use crate::lab::disk::call::Change;
 use crate::lab::disk::image::Image;
-use crate::lab::disk::{Disk, DiskFault, DiskModel, Failure};
+use crate::lab::disk::{Disk, DiskFault, DiskModel};
 use crate::latch::Latch;
 use crate::problem::Problem;
 use crate::restart::Nodes;
@@ -68,15 +68,6 @@ pub(super) struct EarlierCrash {
     pub(super) needs: Needs,
     pub(super) journal: Arc<Journal>,
     pub(super) point: usize,
-}
-
-/// The call that fails: the one of this class after `skipped` others.
-pub(super) struct FailingCall {
-    pub(super) fault: Fault,
-    pub(super) class: String,
-    pub(super) skipped: usize,
-    pub(super) failure: Failure,
-    pub(super) names: Arc<Names>,
 }
 
 /// Records the workload into `dir`. Also returns the server's crash, if it had one.
@@ -248,22 +239,5 @@ impl Recording {
             Some(_) => return Ok(None),
         };
         self.journal.replay(initial, 0, point).map(Some)
-    }
-}
-
-impl FailingCall {
-    pub(super) fn arm(mut self, disk: &Disk, journal: &JournalWriter) {
-        let journal = journal.clone();
-        disk.fail_once(Box::new(move |change, call| {
-            let is_of_class = self.fault.can_hit(call.kind)
-                && !matches!(change, Change::Write { is_mapped: true, .. })
-                && format!("{} {}", call.kind, self.names.mask(&call.path.raw)) == self.class;
-            if is_of_class && self.skipped == 0 {
-                journal.append_failure(change, call, self.failure);
-                return Some(self.failure);
-            }
-            self.skipped -= usize::from(is_of_class);
-            None
-        }));
     }
 }

@@ -5,8 +5,9 @@ use std::path::Path;
 use std::sync::mpsc;
 
 use super::commands::CommandRunner;
+use super::failing::FailingCall;
 use super::node::Node;
-use super::record::{self, FailingCall, Recording};
+use super::record::{self, Recording};
 use super::recover::Recovery;
 use super::{Config, Program};
 use crate::lab::disk::DiskModel;

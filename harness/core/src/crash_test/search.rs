@@ -5,21 +5,21 @@ use std::path::Path;
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
-use rand::seq::{IndexedRandom, SliceRandom};
+use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
 use super::crash::Crash;
+use super::failing::{self, FailingCall, FailingClass};
 use super::findings::Needs;
 use super::journal::{Event, Journal};
 use super::points::{self, Class, Point, SyncPoint, SyncPoints};
-use super::record::{FailingCall, Recording, SHUTDOWN};
+use super::record::{Recording, SHUTDOWN};
 use super::recover::Recovery;
 use super::runner::Runner;
 use super::second::{CheckCrash, CheckCrashes};
 use super::tester::Tester;
 use super::{Fault, Program, damage};
-use crate::lab::disk::Failure;
 use crate::lab::disk::call::CallKind;
 use crate::lab::disk::image::Image;
 use crate::latch::Latch;
@@ -33,8 +33,6 @@ const SECOND_CRASH_ONE_IN: u64 = 4;
 const TEAR_ONE_IN: u64 = 3;
 /// After a failed call, the crash comes at this many of the next acknowledgements, and at the end.
 const CRASHES_AFTER_FAILURE: usize = 3;
-/// The most calls of one class that are made to fail.
-const FAILURES_MAX: usize = 64;
 const START_POLL: Duration = Duration::from_millis(5);
 
 /// The state of the search.
@@ -64,13 +62,6 @@ struct Queues {
     first_crashes: u64,
     /// How often each class of points in a recovery has been tried.
     recovery_classes: HashMap<String, u64>,
-}
-
-/// A class of calls that a fault can hit.
-struct FailingClass {
-    name: String,
-    /// The position of a call in the class and its failure, the next one last.
-    pending: Vec<(usize, Failure)>,
 }
 
 /// One thread of the search.
@@ -156,7 +147,12 @@ impl<'a> Search<'a> {
                     }
                 }
                 (Fault::Damage, Program::Commands(_)) => {}
-                _ => _ = queues.failures.insert(fault, self.failing_classes(fault, &mut rng)),
+                _ => {
+                    let (is_allowed, is_server) =
+                        (|point| self.is_allowed(point), config.program.server().is_some());
+                    let classes = failing::classes(journal.entries(), fault, is_allowed, is_server, &mut rng);
+                    queues.failures.insert(fault, classes);
+                }
             }
         }
         let summary = &mut self.tester.ledger().summary;
@@ -178,39 +174,6 @@ impl<'a> Search<'a> {
             summary.note_weakness("shared-mapping", reason, hint);
         }
         Ok(queues)
-    }
-
-    /// Lists the classes of the calls that a fault can hit. The commonest come first, since acknowledgements wait for
-    /// them.
-    fn failing_classes(&self, fault: Fault, rng: &mut Pcg64Mcg) -> VecDeque<FailingClass> {
-        let entries = self.tester.recording.journal.entries();
-        let mut points = BTreeMap::<String, Vec<usize>>::new();
-        for (point, entry) in entries.iter().enumerate() {
-            if matches!(&entry.event, Event::Call(call, _) if fault.can_hit(call.kind)) && !entry.is_mapped()
-            {
-                points.entry(entry.event.class()).or_default().push(point);
-            }
-        }
-        let mut classes = Vec::from_iter(points);
-        classes.sort_by_key(|(_, points)| std::cmp::Reverse(points.len()));
-        let draw = |(name, points): (String, Vec<usize>)| {
-            let mut allowed = Vec::from_iter((0..points.len()).filter(|at| self.is_allowed(points[*at])));
-            // Another life of a server may make fewer calls.
-            if self.tester.config.program.server().is_some() {
-                allowed.truncate(allowed.len().div_ceil(2));
-            }
-            allowed.shuffle(rng);
-            allowed.truncate(FAILURES_MAX);
-            let mut pending = Vec::new();
-            for at in allowed {
-                pending.push((at, if fault == Fault::Full { Failure::Full } else { Failure::Io }));
-                if fault == Fault::Full && entries[points[at]].event.spans_blocks() {
-                    pending.push((at, Failure::NearlyFull));
-                }
-            }
-            (!pending.is_empty()).then_some(FailingClass { name, pending })
-        };
-        classes.into_iter().filter_map(draw).collect()
     }
 
     fn is_allowed(&self, point: usize) -> bool {
@@ -427,12 +390,12 @@ impl Worker<'_, '_> {
         let (first, mut queues) = (self.tester.recording, self.search.queues.locked());
         let classes = queues.failures.entry(fault).or_default();
         let Some(mut next) = classes.pop_front() else { return Ok(false) };
-        let (skipped, failure) = next.pending.pop().expect("a class has a position");
+        let (position, failure) = next.pending.pop_front().expect("a class has a position");
         let class = next.name.clone();
         classes.extend((!next.pending.is_empty()).then_some(next));
         drop(queues);
         let names = Arc::clone(&first.names);
-        let failing = FailingCall { fault, class: class.clone(), skipped, failure, names };
+        let failing = FailingCall { fault, class: class.clone(), position, failure, names };
         let (initial, screen) = (first.journal.image(0)?, self.tester.screen);
         let (recording, _) = self
             .tester
@@ -442,11 +405,14 @@ impl Worker<'_, '_> {
         let Some(failed) = journal.failed_call() else { return Ok(true) };
         let (acknowledged, end) =
             (|point: usize| history.acknowledged(journal.time_ns(point)), journal.entries().len());
-        // Only a failed sync needs a power loss to show. The others show in how the program ends.
-        let later = (failed + 1..end)
-            .filter(|point| fault == Fault::SyncError && acknowledged(*point) > acknowledged(point - 1));
+        // A failed sync needs a power loss to show. The others show in how the program ends, unless a server has by then
+        // written the same data again, as in a checkpoint.
+        let crashes_soon = fault == Fault::SyncError || self.tester.config.program.server().is_some();
+        let later =
+            (failed + 1..end).filter(|point| crashes_soon && acknowledged(*point) > acknowledged(point - 1));
         let stop = shutdown(journal).filter(|point| fault != Fault::SyncError && *point > failed);
-        for point in later.take(CRASHES_AFTER_FAILURE).chain(stop).chain([end]) {
+        let later = later.take(CRASHES_AFTER_FAILURE).filter(|point| Some(*point) != stop);
+        for point in stop.into_iter().chain(later).chain([end]) {
             let before = journal.image(point)?;
             let survivors = match fault == Fault::SyncError && self.search.loses_power {
                 true => Survivors::Nothing,
