@@ -8,22 +8,32 @@ import os
 import signal
 import subprocess
 import threading
-from collections.abc import Iterator, Mapping
+from collections.abc import Callable, Iterator, Mapping
 from contextlib import contextmanager, suppress
 from pathlib import Path
 from typing import IO
 
+POLL_SECONDS = 1
 RUNNING: set[int] = set()
 LOCK, STOPPED = threading.Lock(), threading.Event()
 
 
-def run(command: list[str], cwd: Path, env: Mapping[str, str], log: IO[str]) -> tuple[int, bytes]:
-    """Returns the exit code and the standard output, which is empty if the tests have been stopped."""
+def run(
+    command: list[str], cwd: Path, env: Mapping[str, str], log: IO[str], is_done: Callable[[], bool] = lambda: False
+) -> tuple[int, bytes]:
+    """Returns the exit code and the standard output, which is empty if the tests have been stopped.
+
+    The command gets SIGTERM once `is_done` holds.
+    """
     with LOCK:
         if STOPPED.is_set():
             return 0, b""
         child = subprocess.Popen(command, cwd=cwd, env=env, stdout=subprocess.PIPE, stderr=log, start_new_session=True)
         RUNNING.add(child.pid)
+    while child.returncode is None and not is_done():
+        with suppress(subprocess.TimeoutExpired):
+            child.communicate(timeout=POLL_SECONDS)
+    child.terminate()
     output, _ = child.communicate()
     with LOCK:
         RUNNING.remove(child.pid)

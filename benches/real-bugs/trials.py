@@ -8,6 +8,8 @@ import shlex
 import shutil
 import sys
 import time
+from collections.abc import Callable
+from contextlib import suppress
 from dataclasses import dataclass, field
 from pathlib import Path
 from typing import Any
@@ -18,12 +20,8 @@ from packages import ROOT, Release
 VIOLATION, CRASH, INTERRUPTED = 10, 12, 130
 # More than the runs of a night, and than the attempts of a trial, so that no two runs share a seed.
 SEEDS_PER_ATTEMPT, ATTEMPTS_PER_SEED = 1000, 1000
-# A shorter night would end before its first run.
-NIGHT_SECONDS_MIN = 45
 # A night ends early if no further run fits, and a hunt must not fall short.
 NIGHT_MARGIN_SECONDS = 60
-# Below this budget, `nightly` shortens its runs.
-SHORT_NIGHT_SECONDS = 240
 # A crash test has a single recording, so it starts again after its default time. That doubles while it leaves
 # classes of crash points untried, as its hint advises.
 CRASH_TEST_SECONDS = 30
@@ -58,6 +56,12 @@ class Failure:
     def logs(self) -> str:
         files = [file for path in self.dirs for name in LOGS for file in path.rglob(name)]
         return "\n".join(file.read_text(errors="replace") for file in files if file.is_file())
+
+
+def failures_of_run(file: Path) -> list[Failure]:
+    """Reads a run's `problems.json`."""
+    bugs = [it for it in json.loads(file.read_text())["problems"] if it["code"] in (VIOLATION, CRASH)]
+    return [Failure(it["signature"], "\n".join([it["message"], *it["output"]]), [file.parent]) for it in bugs]
 
 
 @dataclass
@@ -120,32 +124,62 @@ class Trial:
         return hashlib.sha256(repr([self, self.release.prefix(Path()), sources]).encode()).hexdigest()[:16]
 
     def run(self, work: Path) -> Result:
-        """Old releases have other bugs too, so a test that ends with another failure starts again."""
         directory = work / "trials" / self.name
         shutil.rmtree(directory, ignore_errors=True)
         directory.mkdir(parents=True)
-        result, start, slice_seconds = Result(), time.monotonic(), CRASH_TEST_SECONDS
-        for number in itertools.count():
-            store, known = directory / f"attempt-{number + 1}", len(result.failures) + len(result.errors)
-            report = self.attempt(work, store, number, result, slice_seconds)
-            failures = result.add(report, store)
-            slice_seconds *= 2 if any(it.get("kind") == "untried-classes" for it in report["weak"]) else 1
-            result.seconds = round(time.monotonic() - start)
-            for failure in failures:
-                detail = without_local_paths(failure.detail, work)[:DETAIL_CHARS_MAX]
-                if self.is_hit(failure):
-                    result.hit = f"{failure.signature}\n{detail}"
-                else:
-                    result.failures.setdefault(failure.label(), detail)
-            # A night's report shows why it missed. A crash test has many attempts, and keeps only failures.
-            if not (result.hit or self.is_night()) and len(result.failures) + len(result.errors) == known:
-                shutil.rmtree(store, ignore_errors=True)
-            if result.hit or self.seconds - result.seconds < (NIGHT_SECONDS_MIN if self.is_night() else 1):
-                break
-        return result
+        return self.run_night(work, directory) if self.is_night() else self.run_crash_tests(work, directory)
 
     def is_night(self) -> bool:
         return self.test.startswith("ordeal nightly ")
+
+    def run_night(self, work: Path, directory: Path) -> Result:
+        """Old releases have other bugs too, so the night goes on until a run that it has kept is a hit."""
+        store, config = directory / "night", directory / "config.toml"
+        config.write_text(self.night_config())
+        result, start, seen = Result(), time.monotonic(), set[Path]()
+
+        def has_hit() -> bool:
+            if not result.hit:
+                result.seconds = round(time.monotonic() - start)
+            # A hunt has no hit, and its canary's runs are kept too.
+            for file in set(store.glob("failures/*/problems.json")) - seen if self.anomaly else []:
+                seen.add(file)
+                # The night keeps only the quickest runs of a group.
+                with suppress(FileNotFoundError):
+                    self.record(result, failures_of_run(file), work)
+            return result.hit is not None
+
+        budget = self.seconds + (0 if self.anomaly else NIGHT_MARGIN_SECONDS)
+        report = self.attempt(work, store, 0, [f"--budget={budget}s", "--jobs=1", f"--config={config}"], has_hit)
+        has_hit()
+        self.record(result, result.add(report, store), work)
+        return result
+
+    def run_crash_tests(self, work: Path, directory: Path) -> Result:
+        """Each attempt has a new seed, and so a new recording."""
+        result, start, slice_seconds = Result(), time.monotonic(), CRASH_TEST_SECONDS
+        for number in itertools.count():
+            store, known = directory / f"attempt-{number + 1}", len(result.failures) + len(result.errors)
+            flags = [f"--time={min(self.seconds - result.seconds, slice_seconds)}s"]
+            # After another failure, the test would stop at the same one again.
+            flags += ["--fail-fast"] if self.anomaly and not result.failures else []
+            report = self.attempt(work, store, number, flags)
+            slice_seconds *= 2 if any(it.get("kind") == "untried-classes" for it in report["weak"]) else 1
+            result.seconds = round(time.monotonic() - start)
+            self.record(result, result.add(report, store), work)
+            if not result.hit and len(result.failures) + len(result.errors) == known:
+                shutil.rmtree(store, ignore_errors=True)
+            if result.hit or result.seconds >= self.seconds:
+                break
+        return result
+
+    def record(self, result: Result, failures: list[Failure], work: Path) -> None:
+        for failure in failures:
+            detail = without_local_paths(failure.detail, work)[:DETAIL_CHARS_MAX]
+            if self.is_hit(failure):
+                result.hit = result.hit or f"{failure.signature}\n{detail}"
+            else:
+                result.failures.setdefault(failure.label(), detail)
 
     def is_hit(self, failure: Failure) -> bool:
         text = f"{failure.signature}\n{failure.detail}"
@@ -153,39 +187,25 @@ class Trial:
             return False
         return not self.cause or bool(re.search(self.cause, f"{text}\n{failure.logs()}"))
 
-    def attempt(self, work: Path, store: Path, number: int, earlier: Result, slice_seconds: int) -> Any:
-        """Returns Ordeal's JSON. Each attempt has a new store, because a night replays what its store holds."""
-        left, seed = self.seconds - earlier.seconds, (self.seed * ATTEMPTS_PER_SEED + number) * SEEDS_PER_ATTEMPT
+    def attempt(
+        self, work: Path, store: Path, number: int, flags: list[str], has_hit: Callable[[], bool] = lambda: False
+    ) -> Any:
+        """Runs the test until it ends or has a hit, and returns Ordeal's JSON."""
+        seed = (self.seed * ATTEMPTS_PER_SEED + number) * SEEDS_PER_ATTEMPT
         command = [*shlex.split(self.test), *self.release.flags(work), "--json", f"--seed={seed}", f"--store={store}"]
-        if self.is_night():
-            config = store.parent / "config.toml"
-            config.write_text(self.night_config(earlier))
-            left += 0 if self.anomaly else NIGHT_MARGIN_SECONDS
-            command += [f"--budget={left}s", "--jobs=1", f"--config={config}"]
-            if number and left < SHORT_NIGHT_SECONDS and "--run-time" not in self.test:
-                # Otherwise a run's length would shrink with the remaining budget.
-                command.append("--run-time=30s")
-        else:
-            command.append(f"--time={min(left, slice_seconds)}s")
-        # A night can accept a failure. A crash test cannot, and would stop at the same one again.
-        if self.anomaly and (self.is_night() or not earlier.failures):
-            command.append("--fail-fast")
-        env = self.release.environment(work)
         with (store.parent / "stderr").open("a") as log:
-            print(f"$ {shlex.join(command)}", file=log, flush=True)
-            code, output = sessions.run(command, ROOT, env, log)
+            print(f"$ {shlex.join(command + flags)}", file=log, flush=True)
+            code, output = sessions.run(command + flags, ROOT, self.release.environment(work), log, has_hit)
         report = json.loads(output or "{}")
-        if code == INTERRUPTED or not ("states" in report or "groups" in report):
+        if not ("states" in report or "groups" in report) or (code == INTERRUPTED and not has_hit()):
             raise TrialError(f"{self.name} gave no result; see {store.parent / 'stderr'}")
         return report
 
-    def night_config(self, earlier: Result) -> str:
+    def night_config(self) -> str:
         lines = ["triage-percent = 0"]
         # The baseline has no canary. Only a hunt needs one, to show that a pass means something.
         if self.anomaly:
             lines.append("canary = []")
         if self.profile:
             lines += ["[[profile]]", "name = 'only'", f"args = {json.dumps(self.profile)}"]
-        for signature in [*earlier.failures, *earlier.errors]:
-            lines += ["[[known]]", f"signature = {json.dumps(signature, ensure_ascii=False)}", "reason = 'other'"]
         return "\n".join([*lines, ""])

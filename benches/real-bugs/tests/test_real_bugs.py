@@ -40,6 +40,13 @@ def test_another_failure_is_no_hit_and_does_not_end_the_trial(work, patterns):
     assert not result.hit and result.failures and result.seconds >= 2
 
 
+def test_a_night_is_stopped_at_its_hit(work):
+    profile = ["--read-level=stale", "--faults=partition", "--nodes=3", "--stop-at-violation"]
+    test = "ordeal nightly --run-time 10s"
+    result = Trial("stale", test, NOTHING, 600, profile=profile, anomaly="^violation").run(work)
+    assert result.hit and result.runs > 0 and result.seconds < 500
+
+
 def test_a_test_that_cannot_start_has_no_result(work):
     with pytest.raises(TrialError):
         saves("sync --no-such-flag", seconds=1).run(work)
