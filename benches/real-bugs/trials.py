@@ -151,7 +151,9 @@ class Trial:
 
         budget = self.seconds + (0 if self.anomaly else NIGHT_MARGIN_SECONDS)
         report = self.attempt(work, store, 0, [f"--budget={budget}s", "--jobs=1", f"--config={config}"], has_hit)
-        has_hit()
+        if has_hit():
+            # The night says that it was interrupted.
+            report["problems"] = []
         self.record(result, result.add(report, store), work)
         return result
 

@@ -45,6 +45,7 @@ def test_a_night_is_stopped_at_its_hit(work):
     test = "ordeal nightly --run-time 10s"
     result = Trial("stale", test, NOTHING, 600, profile=profile, anomaly="^violation").run(work)
     assert result.hit and result.runs > 0 and result.seconds < 500
+    assert not any("interrupted" in error for error in result.errors)
 
 
 def test_a_test_that_cannot_start_has_no_result(work):
