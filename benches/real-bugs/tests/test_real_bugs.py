@@ -13,7 +13,7 @@ from manifest import Bug
 from packages import HERE, ROOT, Release, install_ordeal
 from results import Results
 from scoring import Benchmark
-from trials import Result, Trial, TrialError
+from trials import Failure, Result, Trial, TrialError
 
 NOTHING = Release("nothing")
 BUG = Bug("bug", "A bug", "", "ordeal crash-test --system x --set a=1 --operations 9", "lost", NOTHING, NOTHING)
@@ -38,6 +38,18 @@ def test_a_trial_stops_at_its_hit(work):
 def test_another_failure_is_no_hit_and_does_not_end_the_trial(work, patterns):
     result = saves("overwrite", seconds=2, **patterns).run(work)
     assert not result.hit and result.failures and result.seconds >= 2
+
+
+@pytest.mark.parametrize(
+    ("other_log", "is_hit"),
+    [("", True), ("IOException: No space left on device", False), ("IOException: Input/output error", False)],
+)
+def test_a_loss_after_a_disk_error_is_not_the_gap_in_zookeepers_log(tmp_path, other_log, is_hit):
+    (tmp_path / "n1.log").write_text("started\nERROR First digest mismatch on txn\n")
+    (tmp_path / "n2.log").write_text(f"started\n{other_log}\n")
+    [bug] = [bug for bug in manifest.bugs() if bug.name == "zookeeper-4925"]
+    trial = Benchmark(Results(tmp_path / "results.json"), 600, [1]).searches(bug)[0]
+    assert trial.is_hit(Failure("violation: lost write", "", [tmp_path])) == is_hit
 
 
 def test_a_night_is_stopped_at_its_hit(work):
