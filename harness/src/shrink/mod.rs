@@ -253,12 +253,14 @@ impl fmt::Display for Shrunk {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let (remaining, all) = (self.script.faults.len(), self.faults_before);
         match remaining {
-            0 => write!(f, "none of {all} faults is needed")?,
+            0 => write!(f, "no fault is needed")?,
             1 => write!(f, "1 of {all} faults is needed")?,
             _ => write!(f, "{remaining} of {all} faults are needed")?,
         }
-        if self.cut_short {
+        if self.cut_short && remaining > 0 {
             write!(f, " at most: the budget ran out before all were tested")?;
+        } else if self.cut_short {
+            write!(f, "; the budget ran out before the run was fully reduced")?;
         }
         for (fault, rate) in self.without.iter().filter(|(_, rate)| rate.plays > 0) {
             write!(f, "\n  without `{}`, {} of {} replays fail", fault.fault, rate.failed, rate.plays)?;

@@ -99,3 +99,18 @@ fn an_unreproducible_failure_is_not_shrunk() {
     assert_eq!(shrink(&script, &mut oracle), None);
     assert_eq!(oracle.replays_left, 10_000 - FIRST_REPLAYS_MAX);
 }
+
+#[test]
+fn a_failure_without_faults_says_so_whatever_the_budget() {
+    let first_line = |budget| {
+        let (mut script, mut oracle) = case(1, 0, 1.0, 0.0);
+        script.faults.clear();
+        oracle.replays_left = budget;
+        shrink(&script, &mut oracle).expect("it fails").to_string().lines().next().map(str::to_owned)
+    };
+    assert_eq!(first_line(10_000).unwrap(), "no fault is needed");
+    assert_eq!(
+        first_line(FIRST_REPLAYS).unwrap(),
+        "no fault is needed; the budget ran out before the run was fully reduced"
+    );
+}
