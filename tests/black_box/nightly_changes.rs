@@ -9,7 +9,9 @@ use super::nightly::{Fixture, assert_fields, terminate};
 use super::tab::Tab;
 use super::{ORDEAL, execute, json};
 
-const SERVICE: &str = "canary = []\n[[profile]]\nname = 'calm'\nargs = ['--nodes=1', '--faults=none']\n";
+/// With one client and one key, `shrink` has nothing to reduce. Each step would cost it about ten more replays.
+const SERVICE: &str = "canary = []\n[[profile]]\nname = 'calm'\n\
+                       args = ['--nodes=1', '--faults=none', '--clients=1', '--keys=1']\n";
 const READ: &str = "            return old\n";
 /// Every second start has the bug. The count is kept beside the server, so no test needs luck.
 const COUNT_STARTS: &str = "with open(os.path.dirname(__file__) + '/starts', 'a') as starts:\n    \
