@@ -65,10 +65,6 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
     ("waits", &["latch"]),
     ("terminal", &["exit", "latch", "waits"]),
     ("restart", &["cluster", "lab", "op", "system", "verdict", "workload", "exit", "mask"]),
-    (
-        "spec",
-        &["plan", "system", "lab", "workload", "artifacts", "run", "terminal", "failure", "exit", "rng"],
-    ),
     ("lab", &["rng", "mask"]),
     ("observe", &["lab", "mask"]),
     ("system", &["lab", "op"]),
@@ -82,7 +78,7 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
     (
         "run",
         &[
-            "spec",
+            "failure",
             "restart",
             "terminal",
             "plan",

@@ -68,5 +68,5 @@ expose! {
     registry = workload::registry;
     repeat = report::repeat;
     router = lab::router;
-    spec = spec;
+    spec = run::spec;
 }

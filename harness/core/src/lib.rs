@@ -1,8 +1,7 @@
 //! The part of the harness that serves every system under test. Use it through `ordeal-harness`.
 //!
 //! ```text
-//!   run ─▶ spec        the resolved test, and the adapter of its kind of system
-//!    │  ─▶ plan        settings and faults, drawn from the seed
+//!   run ─▶ plan        settings and faults, drawn from the seed
 //!    │  ─▶ workload    operations, and the client threads that send them
 //!    │  ─▶ cluster ─▶ lab       node processes; fault injection
 //!    │        ├─────▶ system    how to start and query the system under test
@@ -37,8 +36,6 @@ pub mod report;
 mod restart;
 pub mod rng;
 pub mod run;
-#[expect(missing_docs, reason = "exported only by `internal`")]
-mod spec;
 pub mod system;
 mod terminal;
 mod text;

@@ -15,7 +15,7 @@ use crate::artifacts::{CommandCounts, Coverage};
 use crate::cluster::{Cluster, NodeState};
 use crate::lab::{Choice, Lab};
 use crate::plan::{Options, Settings, has_episodes};
-use crate::spec::TestSpec;
+use crate::run::spec::TestSpec;
 use crate::system::external::commands::WORKLOAD;
 use crate::system::{ExternalSystem, System, printable};
 use crate::workload::commands::{CommandClients, Surroundings, Template};

@@ -1,6 +1,7 @@
 //! A run, from its settings to its verdict.
 //!
-//! `session` is the lifecycle that plans and scenarios share. [`perform`] drives it from a plan.
+//! `spec` resolves the settings into one test. `session` is the lifecycle that plans and scenarios share, and
+//! [`perform`] drives it from a plan.
 //! Alongside the workload, [`nemesis`] injects faults and `monitor`
 //! checks what the nodes report. `recovery` checks that they work again after the faults, and `audit` that their
 //! data is durable. `assertions` collects their own checks, and `commands` stands in for clients. `observation` stores what
@@ -22,6 +23,8 @@ mod record;
 mod recovery;
 #[expect(missing_docs, reason = "exported only by `internal`")]
 pub(crate) mod session;
+#[expect(missing_docs, reason = "exported only by `internal`")]
+pub(crate) mod spec;
 mod states;
 pub(crate) mod transport;
 
@@ -41,7 +44,7 @@ use crate::latch::Latch;
 use crate::plan::fault_set::STALLS;
 use crate::plan::faults::added::stop;
 use crate::plan::{FaultKind, LeftOut, Options, PLAN_VERSION, Plan, PlannedFault, Settings, draw};
-use crate::spec::{Checks, Target, TestSpec};
+use crate::run::spec::{Checks, Target, TestSpec};
 use crate::system::sdk::Collector;
 use crate::system::{NodeRole, System};
 use crate::threads::Lock;

@@ -12,7 +12,7 @@ use crate::lab::router::Router;
 use crate::lab::{self, Choice, Keep, Lab, LabKind};
 use crate::node_id::NodeId;
 use crate::plan::{FaultKind, Settings};
-use crate::spec::TestSpec;
+use crate::run::spec::TestSpec;
 use crate::system::printable;
 use crate::workload::maelstrom::MaelstromClients;
 use crate::workload::{Clients, Part, Workers};

@@ -20,7 +20,7 @@ use crate::lab::disk::image::Image;
 use crate::lab::disk::{self, Disk, DiskView, Disks};
 use crate::node_id::NodeId;
 use crate::plan::{FaultKind, has_episodes};
-use crate::spec::TestSpec;
+use crate::run::spec::TestSpec;
 use crate::system::{Capabilities, Copies};
 use crate::threads::Lock;
 use crate::units::nanos;
