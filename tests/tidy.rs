@@ -11,11 +11,12 @@ struct Source {
 }
 
 /// Which of our crates each crate may depend on.
-const CRATE_EDGES: [(&str, &[&str]); 8] = [
+const CRATE_EDGES: [(&str, &[&str]); 9] = [
     (".", &["client", "harness", "mapreduce", "node"]),
     ("harness", &["client", "history", "harness-core", "harness-store"]),
     ("harness/store", &["client", "history", "harness-core"]),
-    ("harness/core", &["client", "history"]),
+    ("harness/core", &["client", "history", "harness-lab"]),
+    ("harness/lab", &["client", "history"]),
     ("node", &["client", "wal"]),
     ("client", &[]),
     ("wal", &[]),
@@ -42,7 +43,7 @@ const NODE_MODULES: &[(&str, &[&str])] = &[
 ];
 
 /// The only files that may make unchecked system calls.
-const UNSAFE_FILES: [&str; 2] = ["wal/src/mmap.rs", "harness/core/src/lab/seccomp/listener.rs"];
+const UNSAFE_FILES: [&str; 2] = ["wal/src/mmap.rs", "harness/lab/src/seccomp/listener.rs"];
 
 /// Modules that every module may import.
 const SHARED_MODULES: [&str; 5] = ["node_id", "problem", "text", "threads", "units"];

@@ -2,8 +2,6 @@
 //!
 //! It also has constructors with ordinary names for the released variants that Rust cannot rename.
 
-pub use crate::lab::limits::ResourceLimit as Strain;
-pub use crate::lab::net::partition::ParseShapeError as NoShape;
 pub use crate::report::text::incidents as troubles;
 pub use crate::run::nemesis::active::ActiveFaults as Trouble;
 pub use crate::run::nemesis::admin::CHANGE_TIMEOUT as CALM_TIME_MAX;
@@ -13,17 +11,15 @@ pub use crate::workload::bank::read_all as look;
 pub use crate::workload::key_workload::KeyState as Known;
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use nix::time::ClockId;
 use ordeal_history::Value;
 
 use crate::cluster::{Action, Cluster};
-use crate::lab::clocks::{ClockFault, ClockFunction, ClockReading, Page};
+use crate::lab::clocks::ClockFault;
 use crate::lab::corruption::Corruption;
-use crate::lab::disk::{Disk, DiskFault};
+use crate::lab::disk::DiskFault;
 use crate::lab::limits::ResourceLimit;
-use crate::lab::{CutMode, FaultProfile, Impairment, Link, ProxyLab};
+use crate::lab::{Impairment, Link};
 use crate::node_id::NodeId;
 use crate::plan::{Fault, ImpairedLinks, Moment, PlannedFault, Reach, SyntaxError, Victims, Words};
 use crate::run::interrupt::Interrupt;
@@ -38,39 +34,7 @@ pub mod artifacts {
 }
 
 pub mod lab {
-    pub use crate::lab::net::{impairment as packets, kernel, partition as shape, proxy};
-    pub use crate::lab::sandbox::{enter, exec, probe as trial};
-    pub use crate::lab::{
-        CutMode as Manner, Direction as Way, FaultProfile as Weather, Impairment as Treatment,
-        PROBE_TIMEOUT as PATIENCE, corruption as damage, limits as strain,
-    };
-}
-
-pub mod clocks {
-    pub use crate::lab::clocks::{
-        ClockFault as Wrong, ClockFunction as Course, ClockReading as Told, install as graft,
-    };
-}
-
-pub mod corruption {
-    pub use crate::lab::corruption::{
-        Corruption as Harm, backup_and_corrupt as harm, delete_backup as forget, restore as mend,
-    };
-}
-
-pub mod disk {
-    pub use crate::lab::disk::{DiskFault as Trouble, self_test as reference};
-}
-
-pub mod impairment {
-    pub use crate::lab::net::impairment::{
-        ConnectionFault as Broken, Impairment as Treatment, PacketOutcome as Befell,
-        PacketRecord as Sighting, ParseImpairmentError as TreatmentError,
-    };
-}
-
-pub mod proxy {
-    pub use crate::lab::net::proxy::{CutMode as Manner, Direction as Way, FaultProfile as Weather};
+    pub use ordeal_harness_lab::compat::root::*;
 }
 
 pub mod plan {
@@ -122,26 +86,12 @@ macro_rules! renamed {
 
 renamed! {
     Cluster: mend_disks() = clear_disk_faults;
-    ClockFunction: back(now: i64) -> ClockFunction = corrected;
-    Page: is_wrong() -> bool = is_faulty;
-    Page: ask(clock: ClockId, timeout: Duration) -> anyhow::Result<ClockReading> = read_clock;
-    Disk: spoil(fault: DiskFault) = inject;
-    Disk: mend() = clear_faults;
-    ProxyLab: set_weather(profile: FaultProfile) -> anyhow::Result<()> = set_profile;
-    ProxyLab: set_manner(cut_mode: CutMode) -> anyhow::Result<()> = set_cut_mode;
     Fault: treated(cluster: &[NodeId]) -> Option<ImpairedLinks> = impaired_links;
     Words<'_>: wrong(expected: &str) -> SyntaxError = error;
     PlannedFault: as_it_came(at_ms: u64, answered: u64) -> PlannedFault = as_executed;
     Interrupt: asked() -> bool = is_requested;
     KeyPool: saw(drawn: &Drawn, value: Value) = observe_value;
     KeyPool: saw_accounts(drawn: &Drawn, accounts: Accounts) = observe_accounts;
-}
-
-impl ClockFunction {
-    #[doc(hidden)]
-    pub fn apart(from: i64, ahead: i64) -> ClockFunction {
-        ClockFunction::with_offset(from, ahead)
-    }
 }
 
 impl Moment {

@@ -24,9 +24,6 @@ mod failure;
 #[doc(hidden)]
 pub mod internal;
 pub mod lab;
-pub mod latch;
-mod mask;
-mod node_id;
 mod observe;
 pub mod op;
 pub mod plan;
@@ -34,15 +31,13 @@ pub mod plan;
 mod problem;
 pub mod report;
 mod restart;
-pub mod rng;
 pub mod run;
 pub mod system;
 mod terminal;
-mod text;
-#[expect(missing_docs, reason = "exported only by `internal`")]
-mod threads;
-#[expect(missing_docs, reason = "exported only by `internal`")]
-mod units;
 pub mod verdict;
 mod waits;
 pub mod workload;
+
+pub use ordeal_harness_lab::{latch, rng};
+
+use ordeal_harness_lab::{mask, node_id, text, threads, units};

@@ -354,7 +354,7 @@ impl Coverage {
     pub(crate) fn disk_model_row(&self) -> Option<(&'static str, String)> {
         let text = match self.disk_model? {
             DiskModel::Ext4 => "ext4: the power losses dropped only what ext4 may drop",
-            DiskModel::Strict => "strict (POSIX): ext4 may lose less; try --disk-model ext4",
+            _ => "strict (POSIX): ext4 may lose less; try --disk-model ext4",
         };
         Some(("disk model", text.to_owned()))
     }

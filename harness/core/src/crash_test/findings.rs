@@ -72,8 +72,8 @@ impl Needs {
         match (model, torn) {
             (DiskModel::Ext4, Torn::Block) => Needs::Ext4,
             (DiskModel::Ext4, Torn::Sector) => Needs::Ext4Torn,
-            (DiskModel::Strict, Torn::Block) => Needs::Strict,
-            (DiskModel::Strict, Torn::Sector) => Needs::StrictTorn,
+            (_, Torn::Block) => Needs::Strict,
+            (_, Torn::Sector) => Needs::StrictTorn,
         }
     }
 

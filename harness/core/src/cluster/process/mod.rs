@@ -272,7 +272,7 @@ impl Process {
         let _ = self.log.locked().begin(&format!("{} starts as pid {}", self.node, child.id()));
         life.begin(vec![child.id().cast_signed()], false);
         self.hub.started(self.node);
-        router.attach(self.node, child, Box::new(Arc::clone(self)));
+        router.attach(self.node, child, Arc::<Process>::clone(self));
         Ok(())
     }
 
@@ -718,14 +718,14 @@ impl Process {
     }
 }
 
-impl Supervisor for Arc<Process> {
+impl Supervisor for Process {
     fn stderr(&self, lines: &[u8]) {
         // A log that cannot be written must not block the node.
         let _ = self.log.locked().add(lines);
         String::from_utf8_lossy(lines).lines().for_each(|line| self.hub.log(self.node, line));
     }
 
-    fn exited(&self, child: Child) {
+    fn exited(self: Arc<Self>, child: Child) {
         self.reap(Some(child), 0);
     }
 }

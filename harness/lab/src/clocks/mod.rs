@@ -1,0 +1,50 @@
+//! Replaces the clocks of unmodified programs, to inject clock faults and to make time run faster. It needs neither
+//! root nor a permanent tracer, but it needs x86-64.
+//!
+//! Programs read the time through the vDSO, a library that the kernel maps into every process and whose address it
+//! passes in `AT_SYSINFO_EHDR`. A seccomp filter reports each `execve` in a process tree. The harness then attaches for
+//! a moment, and points that entry at a patched copy:
+//!
+//! ```text
+//!   AT_SYSINFO_EHDR ──▶ vDSO copy ──▶ replacement code ──▶ real vDSO
+//!                                           └──▶ page shared with the harness
+//! ```
+//!
+//! The replacement code multiplies the time since the `epoch` by the [`Speed`], and applies the fault whose parameters
+//! ([`ClockFunction`]) the harness has written to the [`Page`].
+//!
+//! At a higher speed, the filter also reports each call with a timeout. The harness redirects the calling code to a hook
+//! that shortens the timeout, so that later calls from there need no harness. At speed 1, direct system calls and kernel
+//! timers are unaffected: a wait for an absolute monotonic deadline then changes by the clock's offset, which is why
+//! monotonic faults are small and are corrected afterwards.
+//!
+//! Where the kernel refuses the filter, [`spawn`] and [`install`](fn@install) replace the clocks of the first program
+//! only, at speed 1.
+
+mod epoch;
+mod fault;
+mod function;
+mod page;
+mod speed;
+mod start;
+pub(crate) mod trial;
+
+#[cfg_attr(target_arch = "x86_64", path = "x86/mod.rs")]
+#[cfg_attr(not(target_arch = "x86_64"), path = "unsupported.rs")]
+mod arch;
+
+pub use arch::install;
+pub use fault::ClockFault;
+pub use function::ClockFunction;
+pub use page::{ClockReading, Page};
+pub use speed::Speed;
+pub(crate) use start::attach;
+pub use start::spawn;
+#[doc(hidden)]
+pub use start::{Clocks, Installation};
+#[doc(hidden)]
+pub use trial::follows_exec;
+pub use trial::{prove_speed, refused};
+
+#[doc(hidden)]
+pub use crate::compat::clocks::*;

@@ -1,0 +1,292 @@
+//! Mounts a node's simulated disk, remounts it after a power loss, and finally saves it as plain files.
+
+use std::collections::BTreeSet;
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::Ordering;
+use std::sync::{Arc, Mutex, OnceLock};
+use std::time::{Duration, Instant};
+
+use anyhow::{Context, bail};
+use fuser::{BackgroundSession, Config, MountOption, Session};
+use nix::errno::Errno;
+use nix::mount::umount;
+
+use super::call::Watcher;
+use super::device::Device;
+use super::marks::{Marks, Tracker};
+use super::serve::FuseDisk;
+use super::state::{Selector, Sink, State};
+use super::tree::Tree;
+use super::{DiskFault, DiskModel, DiskView, Loss, Lost};
+use crate::sandbox::command::{sandbox_command, stdout_of};
+use crate::seccomp::{Handler, Server};
+use crate::threads::Lock;
+use crate::{Choice, LabKind, is_inside};
+
+/// The name under which the disks appear among the mounts.
+pub(crate) const SOURCE: &str = "ordeal";
+const DEVICE: &str = "/dev/fuse";
+/// Some threads answer while others wait in slow or held calls.
+pub(super) const THREADS: usize = 4;
+/// A dying process lets go of its files only after it has vanished from view.
+const BUSY_TIME_MAX: Duration = Duration::from_secs(5);
+const BUSY_POLL: Duration = Duration::from_millis(2);
+
+/// Returns why simulated disks are unavailable, if they are. Tries to mount one.
+#[must_use]
+pub fn refused(lab: LabKind) -> Option<String> {
+    if lab == LabKind::Proxy {
+        return Some("the proxy backend has no mount namespace".to_owned());
+    }
+    if let Err(error) = fs::OpenOptions::new().read(true).write(true).open(DEVICE) {
+        return Some(format!("{DEVICE} cannot be opened: {error}"));
+    }
+    // A security module or a container may allow opening the device and still forbid the mount.
+    static REFUSED: OnceLock<Option<String>> = OnceLock::new();
+    REFUSED
+        .get_or_init(|| try_mount().err().map(|error| format!("FUSE cannot be mounted: {error:#}")))
+        .clone()
+}
+
+/// Mounts and unmounts a disk in a throwaway namespace.
+fn try_mount() -> anyhow::Result<()> {
+    let dir = tempfile::tempdir().context("create a mount point")?;
+    let choice = Choice { kind: LabKind::Kernel, why: String::new(), pids: false, untreated: None };
+    let words = ["lab-exec".into(), "disk".into(), "mount".into(), dir.path().into()];
+    stdout_of(&mut sandbox_command(&choice, &words)?).map(drop)
+}
+
+/// The disk of one node.
+#[derive(Debug)]
+pub struct Disk {
+    device: Arc<Device>,
+    interceptor: Server,
+    threads: usize,
+    /// `None` while the disk is unmounted.
+    session: Mutex<Option<BackgroundSession>>,
+}
+
+impl Disk {
+    /// Mounts a disk with the contents of `dir` over `dir`.
+    ///
+    /// # Errors
+    /// If the mount fails, or outside the sandbox, where a mount could outlive the harness.
+    pub fn open(dir: &Path) -> anyhow::Result<Disk> {
+        Disk::with_model(dir, DiskModel::Strict)
+    }
+
+    #[doc(hidden)]
+    pub fn with_model(dir: &Path, model: DiskModel) -> anyhow::Result<Disk> {
+        let tree = Tree::load(dir, model).with_context(|| format!("read {}", dir.display()))?;
+        Disk::of_tree(dir, tree, THREADS)
+    }
+
+    pub(super) fn of_tree(dir: &Path, tree: Tree, threads: usize) -> anyhow::Result<Disk> {
+        if !is_inside() {
+            bail!("a simulated disk can only be mounted inside the harness's sandbox");
+        }
+        Disk::mount_tree(dir, tree, threads)
+    }
+
+    pub(super) fn mount_tree(dir: &Path, tree: Tree, threads: usize) -> anyhow::Result<Disk> {
+        let device = Arc::new(Device::new(dir.to_owned(), State::new(tree)));
+        let interceptor = Server::start(device.clone()).context("listen for syncs")?;
+        let disk = Disk { device, interceptor, threads, session: Mutex::new(None) };
+        disk.mount()?;
+        Ok(disk)
+    }
+
+    fn mount(&self) -> anyhow::Result<()> {
+        let mut config = Config::default();
+        config.mount_options =
+            vec![MountOption::FSName(SOURCE.to_owned()), MountOption::NoAtime, MountOption::NoDev];
+        config.n_threads = Some(self.threads);
+        config.clone_fd = true;
+        self.device.is_served.store(true, Ordering::Relaxed);
+        let filesystem = FuseDisk(Arc::clone(&self.device));
+        let session = Session::new(filesystem, &self.device.dir, &config).and_then(Session::spawn);
+        let session = session.with_context(|| format!("mount a disk over {}", self.device.dir.display()))?;
+        *self.session.locked() = Some(session);
+        Ok(())
+    }
+
+    #[doc(hidden)]
+    pub fn view(&self) -> DiskView {
+        let dir = std::path::absolute(&self.device.dir).unwrap_or_else(|_| self.device.dir.clone());
+        DiskView { dir, device: Arc::clone(&self.device) }
+    }
+
+    /// The kernel writes back its dirty pages first.
+    #[doc(hidden)]
+    pub fn unmount(&self) -> anyhow::Result<()> {
+        let Some(session) = self.session.locked().take() else { return Ok(()) };
+        self.device.stop_write_back();
+        let since = Instant::now();
+        while umount(&self.device.dir) == Err(Errno::EBUSY) && since.elapsed() < BUSY_TIME_MAX {
+            std::thread::sleep(BUSY_POLL);
+        }
+        // A process that has entered a container keeps its mounts until it has seen the container end.
+        while self.device.is_served.load(Ordering::Relaxed) && since.elapsed() < BUSY_TIME_MAX {
+            std::thread::sleep(BUSY_POLL);
+        }
+        let ended = session.umount_and_join();
+        ended.with_context(|| format!("unmount {}: a file may still be open", self.device.dir.display()))
+    }
+
+    /// Simulates a power loss. The node must have exited.
+    ///
+    /// # Errors
+    /// If the disk is in use or cannot be remounted.
+    pub fn lose_power(&self, loss: &Loss) -> anyhow::Result<Lost> {
+        self.unmount()?;
+        let lost = self.device.state.locked().lose_power(loss);
+        self.mount()?;
+        Ok(lost)
+    }
+
+    /// Unmounts the disk and writes its contents to the mount point.
+    ///
+    /// # Errors
+    /// If the disk is in use or the files cannot be written.
+    pub fn close(&self) -> anyhow::Result<()> {
+        if self.session.locked().is_none() {
+            return Ok(());
+        }
+        self.unmount()?;
+        self.replace().with_context(|| format!("write {}", self.device.dir.display()))
+    }
+
+    /// Writes to a sibling directory first, so that a complete copy always exists.
+    fn replace(&self) -> io::Result<()> {
+        let new = self.device.dir.with_extension("new");
+        if new.exists() {
+            fs::remove_dir_all(&new)?;
+        }
+        fs::create_dir(&new)?;
+        self.device.state.locked().tree.save(&new)?;
+        fs::remove_dir_all(&self.device.dir)?;
+        fs::rename(&new, &self.device.dir)
+    }
+
+    /// Passes each later change to `sink`, in order and before its caller continues.
+    #[doc(hidden)]
+    pub fn record(&self, sink: Sink) {
+        self.device.state.locked().sink = Some(sink);
+    }
+
+    pub(super) fn tree(&self) -> Tree {
+        self.device.state.locked().tree.clone()
+    }
+
+    #[doc(hidden)]
+    pub fn watch(&self, watcher: Watcher) {
+        self.device.state.locked().watcher = Some(Arc::new(watcher));
+    }
+
+    /// Reports when marks that are written from now on become durable.
+    #[doc(hidden)]
+    pub fn track(&self, marks: Box<dyn Marks>) {
+        self.device.state.locked().tracker = Some(Tracker::new(marks));
+    }
+
+    #[doc(hidden)]
+    pub fn set_latency(&self, latency: Duration) {
+        self.device.state.locked().latency = latency;
+    }
+
+    #[doc(hidden)]
+    pub fn set_model(&self, model: DiskModel) {
+        self.device.state.locked().tree.model = model;
+    }
+
+    /// Returns whether a power loss has lost something that ext4 might have kept.
+    #[doc(hidden)]
+    pub fn has_lost_beyond_ext4(&self) -> bool {
+        self.device.state.locked().beyond_ext4
+    }
+
+    /// Returns the name by which a process that is being launched sends its syncs here.
+    #[doc(hidden)]
+    pub fn socket(&self) -> &str {
+        &self.interceptor.name
+    }
+
+    /// Returns the handler of those calls, for a process whose listener another server has.
+    #[doc(hidden)]
+    pub fn handler(&self) -> Arc<dyn Handler> {
+        self.device.clone()
+    }
+
+    /// Makes the kernel write back all that has been written to mappings so far. Returns whether that succeeded.
+    #[doc(hidden)]
+    pub fn write_back(&self) -> bool {
+        self.device.write_back()
+    }
+
+    /// Returns the calls that were refused although ext4 supports them.
+    #[doc(hidden)]
+    pub fn unsupported(&self) -> BTreeSet<&'static str> {
+        self.device.state.locked().unsupported.clone()
+    }
+
+    /// Returns whether `sync` and `syncfs` have no effect here, because the kernel refused to intercept them.
+    #[doc(hidden)]
+    pub fn misses_syncs(&self) -> bool {
+        self.device.state.locked().misses_syncs
+    }
+
+    /// Returns the files elsewhere that have been written by a program which was launched to report its writes.
+    #[doc(hidden)]
+    pub fn files_written_outside(&self) -> Vec<PathBuf> {
+        self.device.outside.locked().written_files()
+    }
+
+    /// Fails the first call that `selects` accepts. It sees the changes of a disk that is being recorded.
+    #[doc(hidden)]
+    pub fn fail_once(&self, selects: Selector) {
+        self.device.state.locked().fails_once = Some(selects);
+    }
+
+    /// Makes everything on the disk durable.
+    #[doc(hidden)]
+    pub fn sync_all(&self) {
+        let State { tree, tracker, .. } = &mut *self.device.state.locked();
+        tree.sync_all();
+        tracker.iter_mut().for_each(|tracker| tracker.settle_all(tree));
+    }
+
+    /// Injects a fault, which lasts until [`clear_faults`](Self::clear_faults).
+    pub fn inject(&self, fault: DiskFault) {
+        self.device.state.locked().inject(fault);
+    }
+
+    /// Clears all faults and releases held syncs.
+    pub fn clear_faults(&self) {
+        self.device.state.locked().clear_faults();
+    }
+
+    /// Blocks syncs from the `count`th next one on, or releases them with `None`.
+    pub fn hold(&self, count: Option<u64>) {
+        self.device.state.locked().hold(count);
+    }
+
+    /// Returns whether a caller is blocked on a held sync.
+    #[must_use]
+    pub fn holds(&self) -> bool {
+        self.device.state.locked().holding
+    }
+
+    /// Returns the number of failed syncs.
+    #[must_use]
+    pub fn failed(&self) -> u64 {
+        self.device.state.locked().failed
+    }
+
+    /// Returns the number of completed syncs of files and directories.
+    #[must_use]
+    pub fn syncs(&self) -> u64 {
+        self.device.state.locked().syncs
+    }
+}

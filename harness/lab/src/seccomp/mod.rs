@@ -1,0 +1,14 @@
+//! Passes chosen system calls of a process tree to the harness, through seccomp's user notifications (see
+//! `seccomp_unotify(2)`).
+//!
+//! Before `lab-exec` starts a program, it installs a [`filter`] and sends its [`Listener`] to a [`Server`]. Children
+//! inherit the filter. A process can have only one listener, so its disk and its clocks share that.
+
+mod filter;
+mod listener;
+mod server;
+
+pub(crate) use filter::{Condition, Rule};
+pub(crate) use listener::{Answer, Listener, Notification};
+pub(crate) use server::Handler;
+pub(crate) use server::{Server, connect};

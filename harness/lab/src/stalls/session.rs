@@ -1,0 +1,323 @@
+//! One turn of a node's tracer, in which it holds the threads that hit a breakpoint.
+//!
+//! All signals are passed on, and exits are left to the real parent. Whatever else needs care ends the session, since
+//! the kernel then does the right thing by itself: a pause, a real-time signal, or the exit of a child of the harness.
+
+use std::collections::BTreeMap;
+use std::ops::ControlFlow::{self, Break, Continue};
+use std::sync::{Arc, Mutex};
+use std::time::{Duration, Instant};
+
+use anyhow::ensure;
+use nix::errno::Errno;
+use nix::libc;
+use nix::sys::ptrace::{self, Options};
+use nix::sys::signal::Signal;
+use nix::sys::wait::{Id, WaitPidFlag, WaitStatus};
+use nix::unistd::{Pid, getpid};
+
+use super::Held;
+use super::policy::Policy;
+use super::program::{Module, Program};
+use super::threads::{self, Activity};
+use crate::threads::Lock;
+use crate::tracer::tracee::{self, Memory, POLL_INTERVAL};
+
+/// The longest wait between two looks for stopped threads, and the interval at which functions are armed again.
+const TICK: Duration = Duration::from_millis(1);
+/// The interval at which new processes are attached.
+const ATTACH_INTERVAL: Duration = Duration::from_millis(20);
+/// How long a running thread may take to stop. It only needs a processor.
+const RELEASE_TIME_MAX: Duration = Duration::from_secs(30);
+const OPTIONS: Options = Options::PTRACE_O_TRACECLONE
+    .union(Options::PTRACE_O_TRACEFORK)
+    .union(Options::PTRACE_O_TRACEVFORK)
+    .union(Options::PTRACE_O_TRACEVFORKDONE)
+    .union(Options::PTRACE_O_TRACEEXEC);
+
+pub(super) struct Session<'a, 'b> {
+    policy: &'a mut Policy<'b>,
+    log: &'a Mutex<Vec<Held>>,
+    processes: BTreeMap<Pid, Process>,
+    threads: BTreeMap<Pid, Thread>,
+    holds: BTreeMap<Pid, Held>,
+    /// Whether the breakpoints are gone, and threads that stop are detached.
+    is_ending: bool,
+    failure: Option<anyhow::Error>,
+}
+
+struct Process {
+    /// Its modules are all those that may have breakpoints.
+    program: Program,
+    /// The modules that have been given their breakpoints. A child of a fork only has copies at first.
+    planted: Vec<Module>,
+}
+
+struct Thread {
+    process: Pid,
+    /// Whether all its future children will be traced. A `clone` that began before it was attached escapes.
+    is_settled: bool,
+    /// Whether it waits for a child of `vfork` that is already known.
+    is_in_vfork: bool,
+}
+
+impl<'a, 'b> Session<'a, 'b> {
+    pub(super) fn new(policy: &'a mut Policy<'b>, log: &'a Mutex<Vec<Held>>) -> Self {
+        let (processes, threads, holds) = Default::default();
+        Session { policy, log, processes, threads, holds, is_ending: false, failure: None }
+    }
+
+    /// Stalls the threads of `programs` until `must_end` holds, or something else ends the session.
+    pub(super) fn run(&mut self, programs: &Mutex<Vec<Program>>, must_end: &dyn Fn() -> bool) {
+        let mut next_attach = Instant::now();
+        let mut next_rearm = next_attach;
+        let mut pause = POLL_INTERVAL;
+        while !must_end() && self.failure.is_none() {
+            let now = Instant::now();
+            if now >= next_attach {
+                let programs = programs.locked().clone();
+                programs.iter().for_each(|program| self.attach(program));
+                next_attach = Instant::now() + ATTACH_INTERVAL;
+            }
+            if now >= next_rearm {
+                self.rearm(now);
+                next_rearm = now + TICK;
+            }
+            self.end_holds(now);
+            match tracee::status(Id::All, WaitPidFlag::WNOHANG).map(|status| (status, self.handle(status))) {
+                Ok((WaitStatus::StillAlive, _)) => {
+                    std::thread::sleep(pause);
+                    pause = TICK.min(2 * pause);
+                }
+                Ok((_, Continue(()))) => pause = POLL_INTERVAL,
+                // Nothing is traced, or a thread has received a signal that nix cannot name.
+                Ok((_, Break(()))) | Err(_) => return,
+            }
+        }
+    }
+
+    /// Removes all breakpoints, and waits until no thread can still report one. The calling thread must then exit.
+    pub(super) fn end(mut self) -> anyhow::Result<()> {
+        self.is_ending = true;
+        self.processes.values().for_each(|process| disarm(&process.program));
+        self.end_holds(Instant::now());
+        let deadline = Instant::now() + RELEASE_TIME_MAX;
+        loop {
+            for thread in Vec::from_iter(self.threads.keys().copied()) {
+                self.release(thread);
+            }
+            let Some(&thread) = self.threads.keys().next() else { return self.failure.map_or(Ok(()), Err) };
+            ensure!(Instant::now() < deadline, "a thread of {} has not stopped", tracee::name(thread));
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    /// Takes one step towards tracing all threads of a program. Once it does, it writes the breakpoints.
+    fn attach(&mut self, program: &Program) {
+        let pid = program.pid;
+        let planted = self.processes.get(&pid).map_or(&[][..], |process| &process.planted);
+        let new =
+            Vec::from_iter(program.modules.iter().filter(|it| !planted.iter().any(|old| old.is_same(it))));
+        // While the program is current, its id is not that of another process.
+        if new.is_empty() || !program.is_current() || threads::is_paused(pid) || !self.seize_all(pid) {
+            return;
+        }
+        let Some(process) = self.processes.get_mut(&pid).filter(|_| program.is_current()) else { return };
+        process.program.memory = Arc::clone(&program.memory);
+        for module in new {
+            if !process.program.modules.iter().any(|old| old.is_same(module)) {
+                process.program.modules.push(module.clone());
+            }
+            let armed = self.policy.armed(&module.table, Instant::now());
+            process.program.set_all(module, &|index| armed[index].is_some());
+            process.planted.push(module.clone());
+        }
+    }
+
+    /// Returns whether all threads of a process are traced, and all future ones will be.
+    fn seize_all(&mut self, pid: Pid) -> bool {
+        let mut is_complete = true;
+        for (&id, thread) in self.threads.iter_mut().filter(|(_, it)| it.process == pid && !it.is_settled) {
+            thread.is_settled = threads::activity(id) == Activity::Blocked;
+            if !thread.is_settled {
+                is_complete = false;
+                let _ = ptrace::interrupt(id);
+            }
+        }
+        for id in threads::of(pid) {
+            if self.threads.contains_key(&id) || tracee::is_ending(id) {
+                continue;
+            }
+            is_complete = false;
+            // A new thread is traced already, and will report itself.
+            if !threads::is_traced(id) && tracee::seize_with(id, OPTIONS).is_ok() {
+                self.add(id, false);
+            }
+        }
+        is_complete
+    }
+
+    /// Records a thread that is traced. A new process may have copies of its parent's breakpoints.
+    fn add(&mut self, id: Pid, is_born_traced: bool) {
+        if self.threads.contains_key(&id) || !threads::is_traced(id) {
+            return;
+        }
+        let Some(pid) = threads::process(id) else { return };
+        self.threads.insert(id, Thread { process: pid, is_settled: is_born_traced, is_in_vfork: false });
+        if self.processes.contains_key(&pid) {
+            return;
+        }
+        let parent = threads::parent(id).and_then(|parent| self.processes.get(&parent));
+        let modules = match parent {
+            _ if !is_born_traced => Vec::new(),
+            Some(parent) => parent.program.modules.clone(),
+            None => self.processes.values().flat_map(|process| process.program.modules.clone()).collect(),
+        };
+        match Memory::open(id) {
+            Ok(memory) => {
+                let program = Program { pid, memory: Arc::new(memory), modules };
+                if self.is_ending {
+                    disarm(&program);
+                }
+                self.processes.insert(pid, Process { program, planted: Vec::new() });
+            }
+            // A process that was killed loses its memory before it becomes a zombie.
+            Err(_) if modules.is_empty() || std::fs::read_link(format!("/proc/{id}/exe")).is_err() => {}
+            Err(error) => self.failure = Some(error.context(tracee::name(id))),
+        }
+    }
+
+    fn handle(&mut self, status: WaitStatus) -> ControlFlow<()> {
+        match status {
+            WaitStatus::PtraceEvent(id, signal, event) => {
+                self.add(id, true);
+                self.handle_stop(id, signal, event)
+            }
+            WaitStatus::Exited(id, _) | WaitStatus::Signaled(id, ..) => {
+                self.forget(id);
+                // Collecting the exit of the harness's own child would take it from the node's supervisor.
+                if threads::process(id) == Some(id) && threads::parent(id) == Some(getpid()) {
+                    return Break(());
+                }
+                tracee::collect(id, WaitPidFlag::WEXITED);
+                Continue(())
+            }
+            _ => Continue(()),
+        }
+    }
+
+    fn handle_stop(&mut self, id: Pid, signal: Signal, event: i32) -> ControlFlow<()> {
+        if let Some(thread) = self.threads.get_mut(&id) {
+            thread.is_settled = true;
+            thread.is_in_vfork = event == libc::PTRACE_EVENT_VFORK;
+        }
+        match event {
+            0 if signal == Signal::SIGTRAP && self.handle_breakpoint(id) => {}
+            0 => {
+                // Even a signal that the program ignores wakes a thread that is traced.
+                tracee::hide_interruption(id);
+                self.resume(id, Some(signal));
+            }
+            libc::PTRACE_EVENT_STOP if signal != Signal::SIGTRAP && !self.is_ending => return Break(()),
+            libc::PTRACE_EVENT_STOP => {
+                tracee::hide_interruption(id);
+                self.resume(id, None);
+            }
+            libc::PTRACE_EVENT_EXEC => {
+                tracee::collect(id, WaitPidFlag::WSTOPPED);
+                let _ = ptrace::detach(id, None);
+                self.threads.retain(|_, thread| thread.process != id);
+                self.forget(id);
+            }
+            libc::PTRACE_EVENT_VFORK_DONE => self.resume(id, None),
+            _ => {
+                if let Some(child) = ptrace::getevent(id).ok().and_then(|child| child.try_into().ok()) {
+                    self.add(Pid::from_raw(child), true);
+                }
+                self.resume(id, None);
+            }
+        }
+        Continue(())
+    }
+
+    /// Holds or resumes a thread that has hit one of our breakpoints. Returns `false` if the trap is the program's own.
+    fn handle_breakpoint(&mut self, id: Pid) -> bool {
+        let process = self.threads.get(&id).and_then(|thread| self.processes.get(&thread.process));
+        let Some((process, address)) = process.zip(tracee::breakpoint_address(id)) else { return false };
+        let Some((Module { table, .. }, index)) = process.program.function_at(address) else { return false };
+        // Other processes must be able to overtake this one, and a parent must not pass the breakpoint on to each child.
+        self.processes.values().for_each(|other| other.program.set_one(&table, index, false));
+        tracee::jump(id, address);
+        let since = Instant::now();
+        let length = if self.is_ending { None } else { self.policy.hit(&table, index, since) };
+        let Some(length) = length else {
+            self.resume(id, None);
+            return true;
+        };
+        tracee::collect(id, WaitPidFlag::WSTOPPED);
+        let function = table.functions[index].name.clone();
+        self.holds.insert(id, Held { thread: id.as_raw(), function, since, length });
+        true
+    }
+
+    fn rearm(&mut self, now: Instant) {
+        let Some((table, index)) = self.policy.rearm(now) else { return };
+        for process in self.processes.values().filter(|process| !process.planted.is_empty()) {
+            process.program.set_one(&table, index, true);
+        }
+    }
+
+    fn end_holds(&mut self, now: Instant) {
+        let due = self.holds.iter().filter(|(_, held)| self.is_ending || now >= held.since + held.length);
+        for id in Vec::from_iter(due.map(|(id, _)| *id)) {
+            self.log_hold(id);
+            self.resume(id, None);
+        }
+    }
+
+    fn log_hold(&mut self, id: Pid) {
+        let Some(held) = self.holds.remove(&id) else { return };
+        let length = held.since.elapsed();
+        self.policy.refund(held.length.saturating_sub(length));
+        self.log.locked().push(Held { length, ..held });
+    }
+
+    /// Lets a stopped thread go on. That fails only if it has been killed, which it then reports.
+    fn resume(&mut self, id: Pid, signal: Option<Signal>) {
+        if self.is_ending && !threads::has_pending_trap(id) {
+            let _ = ptrace::detach(id, signal);
+            self.threads.remove(&id);
+        } else {
+            let _ = ptrace::cont(id, signal);
+        }
+    }
+
+    /// Forgets a thread once it is certain to report neither a breakpoint nor a child that has some. One that waits is
+    /// not stopped for this, since it may be waiting for the next job of the tracer.
+    fn release(&mut self, id: Pid) {
+        let Some(thread) = self.threads.get(&id) else { return };
+        let is_harmless = match threads::activity(id) {
+            // Its process has no breakpoints yet. It may wait in `vfork` for a child that is paused.
+            _ if !thread.is_settled => true,
+            Activity::Blocked => !threads::has_pending_trap(id),
+            Activity::Forking => thread.is_in_vfork,
+            Activity::Running => false,
+        };
+        match tracee::status(Id::Pid(id), WaitPidFlag::WNOHANG) {
+            Ok(WaitStatus::StillAlive) if !is_harmless => _ = ptrace::interrupt(id),
+            Ok(WaitStatus::PtraceEvent(_, signal, event)) => _ = self.handle_stop(id, signal, event),
+            Err(Errno::EINTR) => {}
+            Ok(_) | Err(_) => _ = self.threads.remove(&id),
+        }
+    }
+
+    fn forget(&mut self, id: Pid) {
+        self.log_hold(id);
+        self.threads.remove(&id);
+        self.processes.remove(&id);
+    }
+}
+
+fn disarm(program: &Program) {
+    program.modules.iter().for_each(|module| program.set_all(module, &|_| false));
+}
