@@ -2,8 +2,8 @@
 //! explores every order of deliveries, losses, writes, timeouts and crashes against Figure 3.
 //!
 //! ```sh
-//! cargo test -p ordeal-node --test model -- --include-ignored --nocapture  # small bounds
-//! ORDEAL_MODEL=large cargo test -p ordeal-node --test model --release -- --include-ignored --nocapture  # larger bounds
+//! cargo test --test model -- --include-ignored --nocapture  # small bounds
+//! ORDEAL_MODEL=large cargo test --test model --release -- --include-ignored --nocapture  # larger bounds
 //! ```
 //!
 //! Not modelled: snapshots (except a corrupt one), membership changes, torn writes, and duplicates of a

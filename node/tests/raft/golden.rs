@@ -2,7 +2,7 @@
 //! after an intended change:
 //!
 //! ```sh
-//! UPDATE_GOLDENFILES=1 cargo test -p ordeal-node --test raft golden && git diff node/tests/raft/golden
+//! UPDATE_GOLDENFILES=1 cargo test --test raft golden && git diff node/tests/raft/golden
 //! ```
 //!
 //! [`runner`] lists the commands.
@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use runner::ScriptRunner;
 
 fn directory() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/raft/golden")
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("raft/golden")
 }
 
 fn run(name: &str) {

@@ -83,7 +83,7 @@ fn check_mutant() -> Result<(), String> {
     if !cfg!(feature = "mutants") {
         return Err("ORDEAL_MUTANT is set, but this build lacks `--features mutants`".to_owned());
     }
-    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../src/mutants/catalog.txt");
+    let path = concat!(env!("CARGO_MANIFEST_DIR"), "/../../src/mutants/catalog.txt");
     let catalog = std::fs::read_to_string(path).map_err(|error| format!("{path}: {error}"))?;
     let known = catalog.lines().filter_map(|line| line.split_once(" | ")).any(|(known, _)| name == known);
     if known { Ok(()) } else { Err(format!("ORDEAL_MUTANT: unknown mutant {name:?}")) }

@@ -96,8 +96,7 @@ pub fn simulate(plan: &Plan, script: &Script, print: bool) -> SimResult {
         let (location, message) = PANIC.take().unwrap_or_default();
         // The simulator's own assertions start with the name of the check. Other panics are identified by
         // location.
-        let named =
-            message.split_once(": ").map(|(name, _)| name).filter(|_| location.contains("tests/sim/"));
+        let named = message.split_once(": ").map(|(name, _)| name).filter(|_| location.contains("node/sim/"));
         Failure { check: named.map_or(location, str::to_owned), message, at_us: world.now_us }
     });
     SIMULATING.set(false);
