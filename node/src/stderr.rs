@@ -4,23 +4,32 @@ use std::io::{self, IsTerminal, Write};
 use std::os::fd::AsFd;
 
 use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
-use tracing_subscriber::EnvFilter;
+use tracing::Level;
+use tracing_subscriber::filter::Targets;
+use tracing_subscriber::prelude::*;
 
 /// Bytes that a writable pipe accepts without blocking.
 const WRITE_BYTES_MAX: usize = 4096;
 
 /// Starts logging at the level in `ORDEAL_LOG`.
 pub(crate) fn log() {
-    let filter = EnvFilter::try_from_env("ORDEAL_LOG").unwrap_or_else(|_| EnvFilter::new("info"));
+    let filter = filter(&std::env::var("ORDEAL_LOG").unwrap_or_default());
     let colour = io::stderr().is_terminal() && std::env::var_os("NO_COLOR").is_none();
-    let log = tracing_subscriber::fmt()
-        .with_env_filter(filter)
+    let log = tracing_subscriber::fmt::layer()
         .with_writer(|| NonBlocking(io::stderr().lock()))
         .with_ansi(colour)
         // Reporting a failed write to stderr on stderr would panic, as on a full disk.
         .log_internal_errors(false);
     // An embedding program may already have installed a subscriber.
-    let _set_up_already = log.try_init();
+    let _set_up_already = tracing_subscriber::registry().with(log).with(filter).try_init();
+}
+
+/// Parses a level, or a list such as `warn,ordeal_node::server=debug`. Anything else means `info`.
+fn filter(setting: &str) -> Targets {
+    match setting.parse() {
+        Ok(targets) if !setting.is_empty() => targets,
+        _ => Targets::new().with_default(Level::INFO),
+    }
 }
 
 /// A writer that drops data instead of blocking.
@@ -45,6 +54,23 @@ mod tests {
     use std::io::Read;
 
     use super::*;
+
+    #[test]
+    fn the_setting_chooses_a_level_for_all_modules_or_for_some() {
+        for (setting, most_detailed) in [
+            ("", Level::INFO),
+            ("node=loud", Level::INFO),
+            ("error", Level::ERROR),
+            ("DEBUG", Level::DEBUG),
+            ("warn,ordeal_node::server=debug", Level::DEBUG),
+            ("warn,ordeal_node::raft=debug", Level::WARN),
+        ] {
+            for level in [Level::ERROR, Level::WARN, Level::INFO, Level::DEBUG, Level::TRACE] {
+                let is_logged = filter(setting).would_enable("ordeal_node::server::net", &level);
+                assert_eq!(is_logged, level <= most_detailed, "{level} with `{setting}`");
+            }
+        }
+    }
 
     #[test]
     fn logging_does_not_block_on_an_unread_pipe() {
