@@ -63,9 +63,7 @@ fn chosen_sets_are_cut_and_the_stored_schedule_cuts_them_again() {
     assert_eq!(example.json(line, 0)["coverage"]["faults"], json!({"partition": 2}));
     assert_eq!(faults(&example), expected);
 
-    // A stored fault also waits for a number of operations, which a slower run may never reach.
-    let stored = example.read("ordeal-runs/latest/schedule");
-    example.write("faults", &regex_lite::Regex::new("on answer [0-9]+: ").unwrap().replace_all(&stored, ""));
+    example.write("faults", &example.read("ordeal-runs/latest/schedule"));
     example.run(line).exits(0);
     assert_eq!(faults(&example), expected);
 }

@@ -2,7 +2,6 @@
 
 use std::collections::BTreeSet;
 
-use regex_lite::Regex;
 use serde_json::{Value, json};
 
 use super::example::{Example, timed_episodes};
@@ -87,22 +86,15 @@ fn added_fault_kinds_run_from_a_schedule_and_keep_their_names() {
     let schedule = "set time 3s\n0.2 kill-process n1 number 2 for 0.2\n0.8 pause-process n2 number 1 for 0.2\n\
                     1.4 cut-clients n1 replies for 0.2\n2 pause-clients even for 0.2\n2.6 pause n2 for 0.1\n";
     example.write("faults", schedule);
-    let check = || {
-        let summary = example.json("run --system system.toml --schedule faults", 0);
+    for path in ["faults", "ordeal-runs/latest/schedule"] {
+        let summary = example.json(&format!("run --system system.toml --schedule {path}"), 0);
         let by_name =
             json!({"kill-process": 1, "pause-process": 1, "cut-clients": 1, "pause-clients": 1, "pause": 1});
         assert_eq!(summary["coverage"]["faults"], by_name, "{summary}");
         let counts =
             summary["faults"].as_array().unwrap().iter().map(|count| json!([count["kind"], count["undone"]]));
         assert_eq!(Value::from_iter(counts), json!([["kill", 1], ["pause", 3], ["partition", 1]]));
-    };
-    check();
-    // A stored fault also waits for a number of operations, which a slower run may never reach.
-    let stored = example.read("ordeal-runs/latest/schedule");
-    let trigger = Regex::new("on answer [0-9]+: ").unwrap();
-    assert_eq!(trigger.find_iter(&stored).count(), 5, "{stored}");
-    example.write("faults", &trigger.replace_all(&stored, ""));
-    check();
+    }
     let events = example.read("ordeal-runs/latest/events.jsonl");
     let first = events.lines().map(super::json).find(|event| event["event"] == "fault_began").unwrap();
     assert_eq!([&first["kind"], &first["true_kind"]], ["kill", "kill-process"]);

@@ -35,8 +35,10 @@ impl Run<'_> {
         faults.sort_by_key(|planned| planned.at_ms);
         // From here on, the run is one of the length that it turned out to have.
         let end_ms = faults.iter().map(PlannedFault::until_ms).fold(TIME_MS_MIN, u64::max);
-        let is_extended = self.spec.may_extend
-            && faults.last().is_some_and(|last| last.at_ms >= self.spec.settings().time_ms);
+        // Timed faults extend a run when they wait for a count of operations.
+        let may_extend = self.spec.may_extend || !has_episodes(planned);
+        let is_extended =
+            may_extend && faults.last().is_some_and(|last| last.at_ms >= self.spec.settings().time_ms);
         let time_ms = (self.spec.options.auto_time || is_extended).then_some(end_ms);
         if let Some(time_ms) = time_ms {
             let mut plan = self.session.plan.clone();

@@ -14,7 +14,7 @@ use super::active::ActiveFaults;
 use super::injector::ScheduleError;
 use super::roles;
 use super::target::FaultTarget;
-use super::trigger::{POLL_INTERVAL, TRIGGER_NOT_FIRED, Watch};
+use super::trigger::{POLL_INTERVAL, TRIGGER_NOT_FIRED, Watch, has_expired};
 use crate::artifacts::EventLog;
 use crate::artifacts::fault_log::{FaultEntry, FaultLog};
 use crate::cluster::{Action, Evidence, NodeState, NotVerified};
@@ -155,13 +155,14 @@ impl Changes<'_> {
     /// Waits for the fault's start time and trigger, and returns that time, or `None` if the run ends first.
     fn wait_for(&self, planned: &PlannedFault) -> Option<Instant> {
         let due = self.start + Duration::from_millis(planned.at_ms);
-        let end = self.end();
+        let time = Duration::from_millis(self.plan.settings.time_ms);
         if self.stop.wait_until(due) {
             return None;
         }
         let (mut watch, trigger) = (Watch::default(), planned.anchor.as_ref());
         while !watch.has_fired(trigger, self.stage) {
-            if self.stop.wait(POLL_INTERVAL) || Instant::now() >= end {
+            let is_stopped = self.stop.wait(POLL_INTERVAL);
+            if is_stopped || has_expired(trigger, self.stage.answered(), self.start.elapsed(), time) {
                 watch.release(trigger, self.stage);
                 return None;
             }
@@ -275,7 +276,9 @@ impl Changes<'_> {
         until: Instant,
         attempt: impl Fn(&mut Change) -> Result<Evidence, NotVerified>,
     ) -> Result<Attempt, ScheduleError> {
-        let (mut since, end) = (Instant::now(), self.end());
+        let mut since = Instant::now();
+        // A change that has extended the run begins after its planned end.
+        let end = self.end().max(until);
         loop {
             let reason = match attempt(change) {
                 Ok(proof) => {

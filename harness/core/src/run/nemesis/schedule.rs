@@ -9,14 +9,14 @@ use super::active::ActiveFaults;
 use super::injector::Injector;
 pub use super::injector::ScheduleError;
 use super::target::FaultTarget;
-use super::trigger::{POLL_INTERVAL, TRIGGER_NOT_FIRED, Watch, note_strike};
+use super::trigger::{POLL_INTERVAL, TRIGGER_NOT_FIRED, Watch, has_expired, note_strike};
 use crate::artifacts::fault_log::FaultLog;
 use crate::artifacts::{EventLog, StoreError};
 use crate::cluster::{Action, NodeState, NotVerified};
 use crate::lab::{Impairment, all_links};
 use crate::latch::Latch;
 use crate::node_id::NodeId;
-use crate::plan::{Fault, FaultKind, Plan, PlannedFault, Trigger, Victims};
+use crate::plan::{Fault, Plan, PlannedFault, Trigger, Victims};
 use crate::units::millis;
 
 /// A schedule in progress.
@@ -62,6 +62,7 @@ impl<'a> Schedule<'a> {
     /// At the first fault that could not be verified. Active faults are then left to [`heal_all`].
     pub fn run(mut self, start: Instant, stop: &Latch) -> Result<(), ScheduleError> {
         let now_ms = || millis(start.elapsed());
+        let time = Duration::from_millis(self.plan.settings.time_ms);
         let mut steps = beginnings(self.plan);
         while let Some((at_ms, step, fault)) = steps.pop_first() {
             let stopped = stop.wait_until(start + Duration::from_millis(at_ms));
@@ -69,11 +70,11 @@ impl<'a> Schedule<'a> {
             match step {
                 Step::Begin if stopped => self.release(fault),
                 Step::Begin if !self.has_fired(fault) => {
-                    if now_ms() < self.plan.settings.time_ms {
-                        steps.insert((now_ms() + millis(POLL_INTERVAL), Step::Begin, fault));
-                    } else {
+                    if has_expired(planned.anchor.as_ref(), self.target.answered(), start.elapsed(), time) {
                         self.release(fault);
                         self.injector.log.skipped(fault, &planned.fault, TRIGGER_NOT_FIRED)?;
+                    } else {
+                        steps.insert((now_ms() + millis(POLL_INTERVAL), Step::Begin, fault));
                     }
                 }
                 Step::Begin => {
@@ -101,16 +102,28 @@ impl<'a> Schedule<'a> {
     /// Returns whether a fault's trigger has fired.
     fn has_fired(&mut self, fault: usize) -> bool {
         let trigger = self.plan.faults[fault].anchor.as_ref();
-        // Packet faults that did not overlap in the recorded run do not overlap in a replay that runs late.
-        let is_packet_fault = |number: usize| self.plan.faults[number].fault.kind() == FaultKind::Packets;
-        let precedes = |other: usize| {
-            is_packet_fault(other) && self.plan.faults[other].until_ms() <= self.plan.faults[fault].at_ms
-        };
-        let is_answered = matches!(trigger, Some(Trigger::Answered(_)));
-        if is_answered && is_packet_fault(fault) && self.injector.active().into_iter().any(precedes) {
-            return false;
+        let has_fired = self.watches.entry(fault).or_default().has_fired(trigger, self.target);
+        has_fired && !self.awaits_predecessor(fault)
+    }
+
+    /// Returns whether a fault that waits for a count of operations must also wait for an earlier fault. Faults that did
+    /// not overlap in the recorded run keep their order, and do not overlap, in a replay that runs late.
+    fn awaits_predecessor(&self, fault: usize) -> bool {
+        let planned = &self.plan.faults[fault];
+        let Some(Trigger::Answered(count)) = planned.anchor else { return false };
+        let active = self.injector.active();
+        for (number, earlier) in self.plan.faults.iter().enumerate() {
+            if earlier.at_ms >= planned.at_ms || earlier.until_ms() > planned.at_ms {
+                continue;
+            }
+            // A predecessor with another trigger, or a higher count, might never begin.
+            let is_about_to_begin = self.watches.contains_key(&number)
+                && matches!(earlier.anchor, Some(Trigger::Answered(own)) if own <= count);
+            if is_about_to_begin || active.contains(&number) {
+                return true;
+            }
         }
-        self.watches.entry(fault).or_default().has_fired(trigger, self.target)
+        false
     }
 
     /// Releases anything held for a fault that has been injected or missed.

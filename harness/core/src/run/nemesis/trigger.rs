@@ -17,6 +17,10 @@ pub(crate) const TRIGGER_NOT_FIRED: &str = "its trigger never fired";
 pub(crate) const POLL_INTERVAL: Duration = Duration::from_millis(2);
 /// The interval at which the nodes are probed for a trigger that depends on their roles.
 const PROBE_INTERVAL: Duration = Duration::from_millis(20);
+/// How far a run may be extended for a count of operations: this many times its length, or by [`OVERTIME_MIN`].
+const OVERTIME_FACTOR: u32 = 2;
+/// A busy machine can delay a short run by many times its length.
+const OVERTIME_MIN: Duration = Duration::from_secs(30);
 
 /// The state of a trigger, from its fault's start time on.
 #[derive(Debug, Default)]
@@ -87,6 +91,29 @@ impl Watch {
     }
 }
 
+/// Returns whether it is too late for a trigger that has not fired, `elapsed` into a run of length `time`.
+///
+/// A trigger expires when the run's time is over. The exception is a count of operations, which is how a stored schedule
+/// places its faults: a replay that is slower than the original is extended while it can still reach the count.
+pub(crate) fn has_expired(
+    trigger: Option<&Trigger>,
+    answered: u64,
+    elapsed: Duration,
+    time: Duration,
+) -> bool {
+    if elapsed < time {
+        return false;
+    }
+    let Some(Trigger::Answered(wanted)) = trigger else { return true };
+    let limit = time + OVERTIME_MIN.max(time * OVERTIME_FACTOR);
+    if elapsed >= limit {
+        return true;
+    }
+    // At the rate so far, would the clients get there within the limit?
+    let expected = u128::from(answered) * limit.as_millis() / elapsed.as_millis().max(1);
+    expected < u128::from(*wanted)
+}
+
 /// Counts a fault that an event has triggered.
 pub(crate) fn note_strike(target: &dyn FaultTarget, hit: &Hit, fault: &Fault) {
     if let Some(cluster) = target.cluster() {
@@ -123,4 +150,33 @@ pub fn check_triggers(
         bail!("the trigger `{}` can never fire: {reason}", trigger.to_string().trim_end_matches(':'));
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::node_id::NodeId;
+
+    #[test]
+    fn only_a_count_within_reach_outlasts_the_run() {
+        let count = Trigger::Answered(1_000);
+        let leader = Trigger::Leads { node: NodeId(1), group: 1 };
+        for (trigger, answered, elapsed_seconds, time_seconds, expected) in [
+            (&leader, 900, 2, 3, false),
+            (&leader, 900, 3, 3, true),
+            (&count, 0, 2, 3, false),
+            (&count, 0, 3, 3, true),
+            // The limit of a short run is 30 s after its end.
+            (&count, 100, 3, 3, false),
+            (&count, 90, 3, 3, true),
+            (&count, 999, 33, 3, true),
+            // A long run may take three times as long.
+            (&count, 900, 150, 60, false),
+            (&count, 999, 180, 60, true),
+        ] {
+            let [elapsed, time] = [elapsed_seconds, time_seconds].map(Duration::from_secs);
+            let is_expired = has_expired(Some(trigger), answered, elapsed, time);
+            assert_eq!(is_expired, expected, "{trigger} {answered} after {elapsed:?} of {time:?}");
+        }
+    }
 }
