@@ -48,9 +48,8 @@ fn run(project: &Project, flags: &str) -> (serde_json::Value, String) {
 
 /// Builds programs that wait in `count` ways, and runs them at speeds 1 and 10.
 fn check_waits(needs: &[Need<'_>], build: &str, programs: &[&str], count: usize) {
-    // One thread of the harness patches each new process. If all programs started at once, their waits would measure
-    // that thread's queue.
-    let Some(project) = project(needs, &programs.join("\n"), "true") else { return };
+    let script = format!("{} & wait", programs.join(" & "));
+    let Some(project) = project(needs, &script, "true") else { return };
     project.shell(build);
     for speed in [1.0, 10.0] {
         let (_, log) = run(&project, &format!("--faults none --time 1s --speed {speed}"));

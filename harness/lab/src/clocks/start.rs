@@ -1,9 +1,10 @@
 //! Starts programs with replacement clocks.
 
+use std::collections::{BTreeMap, VecDeque};
 use std::ffi::{OsStr, OsString};
 use std::path::PathBuf;
 use std::process::{Child, Command};
-use std::sync::{Arc, OnceLock, mpsc};
+use std::sync::{Arc, Mutex, OnceLock};
 
 use anyhow::{Context, anyhow};
 use nix::errno::Errno;
@@ -12,8 +13,10 @@ use nix::unistd::Pid;
 
 use super::arch::{self, Patcher};
 use super::{Page, Speed, follows_exec, install};
+use crate::procfs::status_field;
 use crate::sandbox::command::Launch;
 use crate::seccomp::{self, Answer, Handler, Listener, Notification, Rule, Server};
+use crate::threads::Lock;
 use crate::tracer::Tracer;
 
 /// The clocks of a group of programs and of all their descendants. It must outlive them.
@@ -40,12 +43,21 @@ struct Supervisor {
     tracer: Arc<Tracer>,
     /// Why the first program that has kept the real clocks did so.
     failure: OnceLock<String>,
+    /// The calls that wait, by process. A process has an entry for as long as a thread serves it.
+    ///
+    /// The calls of one process are served in turn, since a thread can have only one tracer. Processes do not wait for
+    /// each other: serving a call is mostly waiting for its thread to get a processor, and the nodes' clocks run on.
+    queues: Mutex<BTreeMap<u32, VecDeque<WaitingCall>>>,
+}
+
+struct WaitingCall {
+    listener: Arc<Listener>,
+    call: Notification,
 }
 
 /// Passes each call on without waiting, because a signal can make a call fail with `EINTR` until it has been received.
 struct Dispatcher {
-    /// The calls about clocks. They are served in turn, since a thread can have only one tracer.
-    queue: mpsc::Sender<(Arc<Listener>, Notification)>,
+    supervisor: Arc<Supervisor>,
     other: Option<Arc<dyn Handler>>,
 }
 
@@ -60,11 +72,19 @@ impl Clocks {
         other: Option<Arc<dyn Handler>>,
         is_supervised: bool,
     ) -> anyhow::Result<Clocks> {
-        let (page, patcher) = (Page::with_speed(speed)?, Patcher::default());
-        let supervisor =
-            Arc::new(Supervisor { page, patcher, tracer: Arc::default(), failure: OnceLock::new() });
-        let server = is_supervised.then(|| Dispatcher::start(Arc::clone(&supervisor), other));
-        Ok(Clocks { supervisor, server: server.transpose().context("listen for system calls")? })
+        let supervisor = Arc::new(Supervisor {
+            page: Page::with_speed(speed)?,
+            patcher: Patcher::default(),
+            tracer: Arc::default(),
+            failure: OnceLock::new(),
+            queues: Mutex::default(),
+        });
+        let mut server = None;
+        if is_supervised {
+            let dispatcher = Dispatcher { supervisor: Arc::clone(&supervisor), other };
+            server = Some(Server::start(Arc::new(dispatcher)).context("listen for system calls")?);
+        }
+        Ok(Clocks { supervisor, server })
     }
 
     pub fn page(&self) -> &Page {
@@ -119,6 +139,37 @@ impl Installation {
 }
 
 impl Supervisor {
+    /// Queues a call behind those of its process. Returns `false` if nothing will answer it.
+    fn enqueue(self: &Arc<Self>, listener: Arc<Listener>, call: Notification) -> bool {
+        // A thread without a status is gone, and so is its call.
+        let Some(process) = status_field(call.thread, "Tgid").and_then(|id| id.parse().ok()) else {
+            return false;
+        };
+        let mut queues = self.queues.locked();
+        if !queues.contains_key(&process) {
+            let supervisor = Arc::clone(self);
+            if let Err(error) = thread().spawn(move || supervisor.serve_process(process)) {
+                self.failure.get_or_init(|| format!("start a thread for the clocks: {error}"));
+                return false;
+            }
+        }
+        queues.entry(process).or_default().push_back(WaitingCall { listener, call });
+        true
+    }
+
+    /// Serves the calls of a process until none waits.
+    fn serve_process(&self, process: u32) {
+        loop {
+            let mut queues = self.queues.locked();
+            let Some(waiting) = queues.get_mut(&process).and_then(VecDeque::pop_front) else {
+                queues.remove(&process);
+                return;
+            };
+            drop(queues);
+            self.serve(&waiting.listener, &waiting.call);
+        }
+    }
+
     fn serve(&self, listener: &Listener, call: &Notification) {
         if let Err(error) = self.tracer.run(|| self.patcher.serve(listener, call, &self.page)) {
             self.failure.get_or_init(|| format!("{error:#}"));
@@ -127,20 +178,11 @@ impl Supervisor {
     }
 }
 
-impl Dispatcher {
-    fn start(supervisor: Arc<Supervisor>, other: Option<Arc<dyn Handler>>) -> std::io::Result<Server> {
-        let (queue, calls) = mpsc::channel::<(Arc<Listener>, Notification)>();
-        thread()
-            .spawn(move || calls.iter().for_each(|(listener, call)| supervisor.serve(&listener, &call)))?;
-        Server::start(Arc::new(Dispatcher { queue, other }))
-    }
-}
-
 impl Handler for Dispatcher {
     fn handle(&self, listener: &Arc<Listener>, call: Notification) {
         let own = Arc::clone(listener);
         let is_passed_on = match self.other.clone() {
-            _ if Patcher::serves(&call) => self.queue.send((own, call)).is_ok(),
+            _ if Patcher::serves(&call) => self.supervisor.enqueue(own, call),
             // A disk may hold a sync for seconds.
             Some(other) => thread().spawn(move || other.handle(&own, call)).is_ok(),
             None => false,

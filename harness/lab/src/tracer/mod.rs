@@ -1,8 +1,11 @@
 //! The one tracer of a node's processes, which the clocks and the stalls share.
 //!
-//! The kernel allows a thread one tracer, so jobs run in turn. Each gets a new thread, because a tracer can detach only
-//! from a thread that has stopped, whereas its exit releases all of them. The jobs of the clocks are short and urgent.
-//! That of the stalls fills the time between them, and ends when the tracer is wanted.
+//! The kernel allows a thread one tracer. The jobs of the clocks are short and urgent, and each traces one process, so
+//! those of different processes run together. The job of the stalls traces all of them. It fills the time between the
+//! urgent jobs, and ends when the tracer is wanted.
+//!
+//! Each job gets a new thread, because a tracer can detach only from a thread that has stopped, whereas its exit
+//! releases all of them.
 
 #[cfg_attr(target_arch = "x86_64", path = "x86.rs")]
 #[cfg_attr(not(target_arch = "x86_64"), path = "unsupported.rs")]
@@ -10,18 +13,17 @@ mod registers;
 #[cfg_attr(not(target_arch = "x86_64"), expect(dead_code, reason = "the clocks need x86-64"))]
 pub(crate) mod tracee;
 
-use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
+use std::sync::{PoisonError, RwLock};
 
 use anyhow::anyhow;
 use rustix::process::{Pid, WaitId, WaitIdOptions, waitid};
 
-use crate::threads::Lock;
-
 /// Runs the jobs that trace one group of processes.
 #[derive(Debug, Default)]
 pub struct Tracer {
-    turn: Mutex<()>,
+    /// Urgent jobs share it, and the background job holds it alone.
+    turn: RwLock<()>,
     /// The urgent jobs that wait or run.
     urgent: AtomicUsize,
     is_interrupted: AtomicBool,
@@ -53,10 +55,13 @@ impl Tracer {
         }
     }
 
-    /// Runs an urgent job, as soon as the background job has released its threads.
+    /// Runs an urgent job, as soon as the background job has released its threads. The caller must not run two jobs
+    /// for one process at once.
     pub(crate) fn run(&self, job: impl FnOnce() -> anyhow::Result<()> + Send) -> anyhow::Result<()> {
         self.urgent.fetch_add(1, Ordering::SeqCst);
-        let result = self.take_turn(job);
+        let turn = self.turn.read().unwrap_or_else(PoisonError::into_inner);
+        let result = run_on_new_thread(job);
+        drop(turn);
         self.urgent.fetch_sub(1, Ordering::SeqCst);
         result
     }
@@ -71,7 +76,9 @@ impl Tracer {
             return Ok(());
         }
         self.has_background_job.store(true, Ordering::SeqCst);
-        let result = self.take_turn(job);
+        let turn = self.turn.write().unwrap_or_else(PoisonError::into_inner);
+        let result = run_on_new_thread(job);
+        drop(turn);
         self.has_background_job.store(false, Ordering::SeqCst);
         result
     }
@@ -79,12 +86,11 @@ impl Tracer {
     pub(crate) fn is_wanted(&self) -> bool {
         self.urgent.load(Ordering::SeqCst) > 0 || self.is_interrupted.load(Ordering::SeqCst)
     }
+}
 
-    fn take_turn(&self, job: impl FnOnce() -> anyhow::Result<()> + Send) -> anyhow::Result<()> {
-        let _turn = self.turn.locked();
-        std::thread::scope(|scope| {
-            let thread = std::thread::Builder::new().name("tracer".to_owned()).spawn_scoped(scope, job)?;
-            thread.join().map_err(|_| anyhow!("the tracer has panicked"))?
-        })
-    }
+fn run_on_new_thread(job: impl FnOnce() -> anyhow::Result<()> + Send) -> anyhow::Result<()> {
+    std::thread::scope(|scope| {
+        let thread = std::thread::Builder::new().name("tracer".to_owned()).spawn_scoped(scope, job)?;
+        thread.join().map_err(|_| anyhow!("the tracer has panicked"))?
+    })
 }

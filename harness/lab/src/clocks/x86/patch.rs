@@ -28,9 +28,14 @@ const STOP_TIME_MAX: Duration = Duration::from_millis(200);
 /// The bytes before a call by which it is recognized, since processes may have different code at one address.
 const FINGERPRINT_BYTES: u64 = 16;
 
-/// The calls that cannot be patched, so that each is decoded only once.
+/// What the jobs of different processes share.
 #[derive(Debug, Default)]
-pub(super) struct Sites(Mutex<BTreeSet<(u64, Option<Vec<u8>>)>>);
+pub(super) struct Sites {
+    /// The calls that cannot be patched, so that each is decoded only once.
+    unpatchable: Mutex<BTreeSet<(u64, Option<Vec<u8>>)>>,
+    /// Held while code is written, because two processes can share their memory, as after `vfork`.
+    writing: Mutex<()>,
+}
 
 impl Sites {
     /// Makes a call go through the hook, if its process has one.
@@ -56,10 +61,10 @@ impl Sites {
         };
         if let Some(registers) = ptrace::getregs(thread).ok().filter(is_at_call) {
             let key = (after, memory.read(after - FINGERPRINT_BYTES, FINGERPRINT_BYTES).ok());
-            if !self.0.locked().contains(&key) {
+            if !self.unpatchable.locked().contains(&key) {
                 match plan(thread, &memory, &header, after) {
-                    Some(writes) => _ = write_while_stopped(thread, &memory, &writes),
-                    None => _ = self.0.locked().insert(key),
+                    Some(writes) => _ = self.write_while_stopped(thread, &memory, &writes),
+                    None => _ = self.unpatchable.locked().insert(key),
                 }
             }
             let rax = registers.orig_rax;
@@ -68,6 +73,35 @@ impl Sites {
             let _ = ptrace::setregs(thread, entry);
         }
         tracee::release(thread, stop);
+        Ok(())
+    }
+
+    /// Changes the code of a process while none of its threads runs. `caller` is stopped already.
+    fn write_while_stopped(
+        &self,
+        caller: Pid,
+        memory: &Memory,
+        writes: &[(u64, Vec<u8>)],
+    ) -> anyhow::Result<()> {
+        let mut others = BTreeMap::new();
+        let written = stop_others(caller, &mut others).and_then(|()| self.write(memory, writes));
+        for (thread, stop) in others {
+            let Some(stop) = stop.or_else(|| tracee::try_wait(thread).ok()?) else { continue };
+            tracee::hide_interruption(thread);
+            tracee::release(thread, stop);
+        }
+        written
+    }
+
+    /// Writes a patch, whose first part is its trampoline, unless another patch has taken that slot since it was planned.
+    fn write(&self, memory: &Memory, writes: &[(u64, Vec<u8>)]) -> anyhow::Result<()> {
+        let _writing = self.writing.locked();
+        let (trampoline, _) = writes[0];
+        let slot = memory.read(trampoline, TRAMPOLINE_BYTES as u64)?;
+        ensure!(slot.iter().all(|&byte| byte == 0), "the trampoline's slot is taken");
+        for (at, bytes) in writes {
+            memory.write(*at, bytes)?;
+        }
         Ok(())
     }
 }
@@ -84,19 +118,6 @@ fn plan(thread: Pid, memory: &Memory, header: &Header, after: u64) -> Option<Vec
         let free = slots.chunks(TRAMPOLINE_BYTES).position(|slot| slot.iter().all(|&byte| byte == 0))?;
         site.writes(area + (free * TRAMPOLINE_BYTES) as u64, HOOK)
     })
-}
-
-/// Changes the code of a process while none of its threads runs. `caller` is stopped already.
-fn write_while_stopped(caller: Pid, memory: &Memory, writes: &[(u64, Vec<u8>)]) -> anyhow::Result<()> {
-    let mut others = BTreeMap::new();
-    let written = stop_others(caller, &mut others)
-        .and_then(|()| writes.iter().try_for_each(|(at, bytes)| memory.write(*at, bytes)));
-    for (thread, stop) in others {
-        let Some(stop) = stop.or_else(|| tracee::try_wait(thread).ok()?) else { continue };
-        tracee::hide_interruption(thread);
-        tracee::release(thread, stop);
-    }
-    written
 }
 
 /// Interrupts all other threads, and notes how each has stopped.
