@@ -216,7 +216,6 @@ fn a_filter_narrows_every_view_and_a_link_restores_it() {
     tab.click("#operation-table td.call", "");
     tab.click("[data-do=in]", "");
     let views = |tab: &mut Tab| {
-        tab.eval("new Promise((drawn) => setTimeout(() => requestAnimationFrame(drawn), 400))");
         let texts =
             ["#filter-status", "#series", "#panel", "#operation-table", ".chosen"].map(|it| tab.text(it));
         (texts, tab.eval("({ ...document.getElementById('picture').dataset })"), tab.eval("location.href"))

@@ -1,4 +1,7 @@
 //! Drives a page in Chromium as a user does, over the pipe of the DevTools protocol.
+//!
+//! Every method first waits until the page is idle: no navigation is under way, the document has loaded and run its
+//! scripts, and no frame or short timer is pending. A test therefore cannot race the page.
 
 use std::io::{BufRead, BufReader, Write};
 use std::process::{Child, ChildStdout, Command, Stdio};
@@ -10,12 +13,30 @@ use super::wait_until;
 
 /// Chromium reads the protocol from descriptor 3, and writes it to 4.
 const REDIRECT: &str = "exec \"$@\" 3<&0 4>&1 </dev/null >/dev/null 2>&1";
+/// Runs before the scripts of each page, and counts their pending work. Timers of a second or more poll the server.
+const COUNT_PENDING: &str = "{
+    const pending = (window.pendingCallbacks = new Set());
+    const track = (kind, schedule, cancel) => {
+      const [start, stop] = [window[schedule], window[cancel]];
+      window[schedule] = (callback, delay) => {
+        const id = start((...args) => { pending.delete(kind + id); callback(...args); }, delay);
+        if (!(delay >= 1000)) pending.add(kind + id);
+        return id;
+      };
+      window[cancel] = (id) => { pending.delete(kind + id); stop(id); };
+    };
+    track('frame', 'requestAnimationFrame', 'cancelAnimationFrame');
+    track('timer', 'setTimeout', 'clearTimeout');
+}";
+const IS_IDLE: &str = "document.readyState === 'complete' && !window.pendingCallbacks?.size";
 
 pub(super) struct Tab {
     child: Child,
     replies: BufReader<ChildStdout>,
     session: Option<String>,
     next_id: u64,
+    /// Whether the current document is about to be replaced, or its successor still loads.
+    is_navigating: bool,
     /// The profile must outlive the process.
     _browser: Browser,
 }
@@ -28,11 +49,14 @@ impl Tab {
         shell.arg("--remote-debugging-pipe").stdin(Stdio::piped()).stdout(Stdio::piped());
         let mut child = shell.spawn().unwrap();
         let replies = BufReader::new(child.stdout.take().unwrap());
-        let mut tab = Tab { child, replies, session: None, next_id: 0, _browser: browser };
+        let mut tab =
+            Tab { child, replies, session: None, next_id: 0, is_navigating: false, _browser: browser };
         let target = tab.call("Target.createTarget", &json!({"url": "about:blank"}))["targetId"].clone();
         let attached = tab.call("Target.attachToTarget", &json!({"targetId": target, "flatten": true}));
         tab.session = attached["sessionId"].as_str().map(str::to_owned);
         tab.call("Runtime.enable", &json!({}));
+        tab.call("Page.enable", &json!({}));
+        tab.call("Page.addScriptToEvaluateOnNewDocument", &json!({"source": COUNT_PENDING}));
         Some(tab)
     }
 
@@ -41,21 +65,23 @@ impl Tab {
         for url in ["about:blank", url] {
             self.eval("window.isOld = true");
             self.call("Page.navigate", &json!({"url": url}));
-            self.wait("!window.isOld && document.readyState === 'complete'");
+            self.wait("!window.isOld");
         }
     }
 
     #[track_caller]
     pub(super) fn eval(&mut self, expression: &str) -> Value {
+        self.wait("true");
         let reply = self.evaluate(expression);
         assert!(reply["result"].is_object() && reply["exceptionDetails"].is_null(), "{expression}: {reply}");
         reply["result"]["value"].clone()
     }
 
-    /// Waits until an expression is true. It may fail meanwhile, as it does while a page loads.
+    /// Waits until the page is idle and an expression is true. It may fail meanwhile, as it does while a page loads.
     pub(super) fn wait(&mut self, expression: &str) {
         wait_until(expression, || {
-            self.evaluate(&format!("Boolean({expression})"))["result"]["value"] == true
+            let reply = self.evaluate(&format!("{IS_IDLE} && Boolean({expression})"));
+            reply["result"]["value"] == true && !self.is_navigating
         });
     }
 
@@ -135,6 +161,13 @@ impl Tab {
             assert_eq!(bytes.pop(), Some(0), "Chromium has exited");
             let message: Value = serde_json::from_slice(&bytes).unwrap();
             assert_ne!(message["method"], "Runtime.exceptionThrown", "{message}");
+            match message["method"].as_str() {
+                Some("Page.frameRequestedNavigation" | "Page.frameStartedLoading") => {
+                    self.is_navigating = true;
+                }
+                Some("Page.frameStoppedLoading") => self.is_navigating = false,
+                _ => {}
+            }
             if message["id"] == self.next_id {
                 return message["result"].clone();
             }
