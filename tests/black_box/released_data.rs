@@ -57,11 +57,19 @@ fn the_runs_backup_and_nightly_store_of_c10d5e2_open() {
 #[test]
 #[ignore = "long"]
 fn the_cluster_runs_night_export_and_crash_test_of_5e7d84f_open() {
-    if require(&[Need::SimulatedDisks, Need::Program("python3")]) {
-        test_support::cluster_slots(1);
-        let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/releases/5e7d84f/compat-5e7d84f.sh");
-        assert_eq!(execute(Command::new("bash").arg(script).arg(ORDEAL)).exits(0).stdout, "compatible\n");
-    }
+    check_release("5e7d84f");
+}
+
+#[test]
+#[ignore = "long"]
+fn the_cluster_runs_and_crash_test_of_d392dd6_open() {
+    check_release("d392dd6");
+}
+
+#[test]
+#[ignore = "long"]
+fn the_clusters_runs_night_and_crash_test_of_f8eb0fd_open() {
+    check_release("f8eb0fd");
 }
 
 /// The signatures are those that the nights of earlier releases gave these runs.
@@ -84,5 +92,15 @@ fn runs_with_and_without_version_1_of_the_problems_file_have_their_signatures() 
         execute(Command::new("tar").arg("-xJf").arg(archive).current_dir(&dir)).exits(0);
         let shown = json(&execute(ordeal(["show", "--json"]).arg(dir.path().join(run))).exits(0).stdout);
         assert_eq!([&shown["problems"][0]["kind"], &shown["problems"][0]["signature"]], expected);
+    }
+}
+
+/// Runs the script of a release whose archive has a crash test.
+fn check_release(commit: &str) {
+    if require(&[Need::SimulatedDisks, Need::Program("python3")]) {
+        test_support::cluster_slots(1);
+        let script =
+            Path::new(env!("CARGO_MANIFEST_DIR")).join(format!("tests/releases/{commit}/compat-{commit}.sh"));
+        assert_eq!(execute(Command::new("bash").arg(script).arg(ORDEAL)).exits(0).stdout, "compatible\n");
     }
 }
