@@ -1,8 +1,15 @@
 //! Source rules: dependencies between crates and modules, module headers, and forbidden constructs.
 //! Each rule is also run on a deliberate violation.
 
+#[path = "tidy/builds.rs"]
+mod builds;
+#[path = "tidy/imports.rs"]
+mod imports;
+
 use std::fs;
 use std::path::{Path, PathBuf};
+
+use imports::{Import, Internal, imports};
 
 /// A file of the workspace: its path from the root, with `/`, and its text.
 struct Source {
@@ -11,7 +18,7 @@ struct Source {
 }
 
 /// Which of our crates each crate may depend on.
-const CRATE_EDGES: [(&str, &[&str]); 9] = [
+const CRATE_EDGES: [(&str, &[&str]); 10] = [
     (".", &["client", "harness", "mapreduce", "node"]),
     ("harness", &["client", "history", "harness-core", "harness-store"]),
     ("harness/store", &["client", "history", "harness-core"]),
@@ -21,10 +28,12 @@ const CRATE_EDGES: [(&str, &[&str]); 9] = [
     ("client", &[]),
     ("wal", &[]),
     ("history", &[]),
+    // An edit of the harness must not rebuild the store's tests.
+    ("node/tests", &["client", "node", "wal"]),
 ];
 
-/// The simulator checks histories and reads schedules. The compatibility test imports every crate.
-const DEV_EDGES: [(&str, &[&str]); 2] = [("node", &["history", "harness-core"]), (".", &["history", "wal"])];
+/// The compatibility test imports every crate.
+const DEV_EDGES: [(&str, &[&str]); 1] = [(".", &["history", "wal"])];
 
 /// Which modules of `node` each module may import.
 const NODE_MODULES: &[(&str, &[&str])] = &[
@@ -47,6 +56,8 @@ const UNSAFE_FILES: [&str; 2] = ["wal/src/mmap.rs", "harness/lab/src/seccomp/lis
 
 /// Modules that every module may import.
 const SHARED_MODULES: [&str; 5] = ["node_id", "problem", "text", "threads", "units"];
+/// The modules of `harness` that may name the adapter of the built-in store. Those of `harness/core` cannot.
+const ADAPTER_USERS: [&str; 3] = ["run", "system", "local_cluster"];
 /// Modules that only re-export, and so may name every module.
 const FACADES: [&str; 4] = ["lib", "main", "compat", "internal"];
 
@@ -118,6 +129,9 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
     (
         "nightly",
         &[
+            "crash_test",
+            "observe",
+            "verdict",
             "workload",
             "run",
             "scenario",
@@ -151,14 +165,32 @@ const HARNESS_MODULES: &[(&str, &[&str])] = &[
             "latch",
         ],
     ),
+    ("adapter", &["op", "plan", "rng", "run", "system", "workload"]),
     ("shrink", &["plan", "rng"]),
-    ("export", &["artifacts", "plan", "report", "run", "shrink", "system", "verdict", "exit"]),
-    ("serve", &["artifacts", "nightly", "report", "run", "verdict", "exit"]),
+    (
+        "export",
+        &[
+            "artifacts",
+            "crash_test",
+            "observe",
+            "plan",
+            "report",
+            "run",
+            "shrink",
+            "system",
+            "verdict",
+            "exit",
+        ],
+    ),
+    ("serve", &["artifacts", "crash_test", "nightly", "report", "run", "verdict", "exit"]),
     ("doctor", &["lab", "system", "exit"]),
     ("local_cluster", &["artifacts", "plan", "cluster", "system", "lab", "run", "exit", "rng"]),
     (
         "cli",
         &[
+            "crash_test",
+            "failure",
+            "observe",
             "workload",
             "test",
             "plan",
@@ -218,6 +250,7 @@ fn node_takes_only_the_wire_of_client_and_modules_keep_their_edges() {
         module_violations(&sources, "node/src/", NODE_MODULES),
         module_violations(&sources, "harness/src/", HARNESS_MODULES),
         module_violations(&sources, "harness/core/src/", HARNESS_MODULES),
+        module_violations(&sources, "harness/store/src/", HARNESS_MODULES),
         wire_violations(&sources),
     ];
     assert!(violations.iter().all(Vec::is_empty), "{violations:#?}");
@@ -225,6 +258,25 @@ fn node_takes_only_the_wire_of_client_and_modules_keep_their_edges() {
         [source("node/src/raft/x.rs", "use crate::storage::Storage;\nuse ordeal_client::Client;\n")];
     assert_eq!(module_violations(&violation, "node/src/", NODE_MODULES).len(), 1);
     assert_eq!(wire_violations(&violation).len(), 1);
+}
+
+#[test]
+fn imports_are_seen_in_groups_and_through_internal() {
+    for (text, count) in [
+        ("use crate::{plan::Plan, run::{self, Ended as End}};", 2),
+        ("use ordeal_harness_core::run::RunConfig;", 1),
+        ("use ordeal_harness_core::internal::{\n    Lock,\n    Session,\n};", 1),
+        ("use ordeal_harness_core::internal::spec::TestSpec;", 1),
+        ("use ordeal_harness_core::internal::*;", 1),
+        ("use ordeal_harness_core::internal::{Lock, millis};", 0),
+    ] {
+        let violations = module_violations(
+            &[source("harness/core/src/op/x.rs", text)],
+            "harness/core/src/",
+            HARNESS_MODULES,
+        );
+        assert_eq!(violations.len(), count, "{text}: {violations:?}");
+    }
 }
 
 #[test]
@@ -284,7 +336,7 @@ fn nothing_is_silenced_unfinished_or_unsafe() {
 #[test]
 fn the_readme_names_the_two_commands() {
     let readme = fs::read_to_string(root().join("README.md")).expect("README.md");
-    for command in ["cargo run --release -- run", "cargo test"] {
+    for command in ["cargo run -- run", "cargo test"] {
         assert!(readme.contains(command), "README.md does not name `{command}`");
     }
 }
@@ -318,6 +370,9 @@ fn edges_of_manifests(manifests: &[(String, String)]) -> Vec<String> {
 }
 
 fn module_violations(sources: &[Source], base: &str, modules: &[(&str, &[&str])]) -> Vec<String> {
+    let mut internal = Internal::default();
+    internal.read(include_str!("../harness/core/src/internal.rs"));
+    internal.read(include_str!("../harness/store/src/internal.rs"));
     let mut violations = Vec::new();
     for source in sources {
         let Some(inside) = source.path.strip_prefix(base) else { continue };
@@ -329,14 +384,15 @@ fn module_violations(sources: &[Source], base: &str, modules: &[(&str, &[&str])]
             violations.push(format!("{}: module {module} is not in the plan of tests/tidy.rs", source.path));
             continue;
         };
-        for (number, line) in code_lines(source) {
-            for (_, rest) in line.match_indices("crate::").map(|(at, word)| (at, &line[at + word.len()..])) {
-                let target: String = rest.chars().take_while(|c| c.is_alphanumeric() || *c == '_').collect();
-                let is_listed = modules.iter().any(|(name, _)| *name == target);
-                let is_allowed = allowed.iter().chain(&SHARED_MODULES).any(|name| *name == target);
-                if is_listed && target != module && !is_allowed {
-                    violations.push(format!("{}:{number}: {module} must not import {target}", source.path));
-                }
+        for Import { line, module: target } in imports(&source.text, &internal) {
+            let is_listed = modules.iter().any(|(name, _)| *name == target);
+            let is_allowed = allowed.iter().chain(&SHARED_MODULES).any(|name| *name == target)
+                || (target == "adapter" && ADAPTER_USERS.contains(&module));
+            if target == "internal" {
+                violations
+                    .push(format!("{}:{line}: cannot tell which module this import is from", source.path));
+            } else if is_listed && target != module && !is_allowed {
+                violations.push(format!("{}:{line}: {module} must not import {target}", source.path));
             }
         }
     }
@@ -443,7 +499,8 @@ fn word_violations(sources: &[Source]) -> Vec<String> {
             if line.contains(codec) && source.path != "client/src/wire/codec.rs" {
                 report("only client/src/wire/codec.rs names the codec");
             }
-            if line.contains(wait) && source.path.contains("tests/") {
+            if line.contains(wait) && (source.path.contains("tests/") || source.path.starts_with("node/sim/"))
+            {
                 report("a test waits for a condition, not for time");
             }
         }
