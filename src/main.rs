@@ -1,6 +1,7 @@
 //! `ordeal`: parses the command line and dispatches to the crate that implements the command.
 
 mod completions;
+mod development_build;
 mod help;
 #[cfg(feature = "mutants")]
 mod mutants;
@@ -70,6 +71,7 @@ fn main() -> ExitCode {
         eprintln!("error: {error}");
         return ExitCode::from(2);
     }
+    development_build::print_note(&matches);
     match command {
         #[cfg(feature = "mutants")]
         Command::Mutants(args) => mutants::run(&args),

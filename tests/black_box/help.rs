@@ -92,3 +92,19 @@ fn shell_words(line: &str) -> Vec<String> {
     words.retain(|word| !word.is_empty());
     words
 }
+
+#[test]
+fn only_benchmarks_and_nights_say_that_the_build_is_not_optimized() {
+    let dir = tempfile::tempdir().unwrap();
+    for (line, depends_on_speed) in [
+        ("kv bench --endpoints not-an-address", true),
+        ("nightly --config missing.toml", true),
+        ("nightly --config missing.toml --dry-run", false),
+        ("nightly merge missing", false),
+        ("kv get key --endpoints not-an-address", false),
+    ] {
+        let stderr = execute(ordeal(line.split(' ')).current_dir(&dir)).stderr;
+        let has_note = stderr.contains("development build");
+        assert_eq!(has_note, depends_on_speed && cfg!(debug_assertions), "{line}: {stderr}");
+    }
+}
