@@ -38,6 +38,21 @@ fn a_schedule_is_run_and_stored_with_its_resolved_targets() {
     run_here(&["run", "--schedule", "wrong"]).exits(2).reports_error("cannot target n9");
 }
 
+/// At this rate, the counts are reached after the run's one second. Both faults become due together, and the second would
+/// find its victim paused if it did not wait for the first.
+#[test]
+fn a_replay_that_is_slower_than_its_original_injects_every_fault_in_turn() {
+    let dir = tempfile::tempdir().expect("a directory");
+    let schedule = "set nodes 1\nset clients 2\nset rate 20\nset time 1s\n\
+                    0.2 on answer 30: pause n1 for 0.2\n0.6 on answer 30: pause n1 for 0.2\n";
+    std::fs::write(dir.path().join("faults"), schedule).expect("a file");
+    for file in ["faults", "ordeal-runs/latest/schedule"] {
+        let args = ["run", "--net", "proxy", "--node-arg=--sync=never", "--schedule", file, "--json"];
+        let summary = json(&execute(ordeal(args).current_dir(dir.path())).exits(0));
+        assert_eq!(summary["faults"][0]["verified"], 2, "{file}: {summary}");
+    }
+}
+
 /// A node that cannot open files waits, as on a full disk. If it exited instead, the exit code would be 12.
 #[test]
 #[ignore = "long"]
