@@ -13,14 +13,16 @@ use super::wait_until;
 
 /// Chromium reads the protocol from descriptor 3, and writes it to 4.
 const REDIRECT: &str = "exec \"$@\" 3<&0 4>&1 </dev/null >/dev/null 2>&1";
-/// Runs before the scripts of each page, and counts their pending work. Timers of a second or more poll the server.
+/// Runs before the scripts of each page, and counts their pending work. Timers of a second or more poll the server, and
+/// do not count. Shorter ones only batch updates, and fire at once, since a test would wait for each.
 const COUNT_PENDING: &str = "{
     const pending = (window.pendingCallbacks = new Set());
     const track = (kind, schedule, cancel) => {
       const [start, stop] = [window[schedule], window[cancel]];
       window[schedule] = (callback, delay) => {
-        const id = start((...args) => { pending.delete(kind + id); callback(...args); }, delay);
-        if (!(delay >= 1000)) pending.add(kind + id);
+        if (delay >= 1000) return start(callback, delay);
+        const id = start((...args) => { pending.delete(kind + id); callback(...args); });
+        pending.add(kind + id);
         return id;
       };
       window[cancel] = (id) => { pending.delete(kind + id); stop(id); };

@@ -18,8 +18,8 @@ pub const SKIPPED: i32 = 77;
 /// The longest case takes 15 s on an idle machine; a busy one is ten times slower.
 const CASE_TIME_MAX: Duration = Duration::from_secs(150);
 
-/// The cases spend most of their time waiting.
-const CASES_AT_ONCE: usize = 4;
+/// The cases spend four fifths of their time waiting.
+const CASES_PER_CORE: usize = 3;
 
 /// Runs the cases that `args` select, each as `<this program> case <name>`.
 pub fn run(names: &[&str], args: &[&str]) -> ExitCode {
@@ -32,11 +32,13 @@ pub fn run(names: &[&str], args: &[&str]) -> ExitCode {
         return ExitCode::SUCCESS;
     }
     let show = args.contains(&"--nocapture");
+    let cores = std::thread::available_parallelism().map_or(1, usize::from);
+    let at_once = if show { 1 } else { CASES_PER_CORE * cores };
     let queue = Mutex::new(wanted.into_iter());
     let next = || queue.lock().expect("taking a name does not panic").next();
     let work = || Vec::from_iter(std::iter::from_fn(next).filter(|name| !passes(name, show)));
     let failed = std::thread::scope(|scope| {
-        let threads = Vec::from_iter((0..if show { 1 } else { CASES_AT_ONCE }).map(|_| scope.spawn(work)));
+        let threads = Vec::from_iter((0..at_once).map(|_| scope.spawn(work)));
         Vec::from_iter(
             threads.into_iter().flat_map(|thread| thread.join().expect("the runner does not panic")),
         )
