@@ -17,7 +17,7 @@ use std::path::PathBuf;
 use runner::ScriptRunner;
 
 fn directory() -> PathBuf {
-    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("raft/golden")
+    PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/raft/golden")
 }
 
 fn run(name: &str) {

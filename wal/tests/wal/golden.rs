@@ -73,7 +73,7 @@ fn the_current_version_writes_its_golden_images() {
     fill_next(&mut wal);
     let written = [1, 2].map(|number| disk.read_all(&segment(number)).unwrap());
     if std::env::var_os("ORDEAL_WAL_GOLDEN").is_some() {
-        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("wal/golden");
+        let dir = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/wal/golden");
         for (name, bytes) in ["version-2.wal", "version-2-next.wal"].iter().zip(&written) {
             std::fs::write(dir.join(name), bytes).unwrap();
         }
