@@ -8,7 +8,7 @@ use test_support::{Need, require};
 
 use super::access::kill_all;
 use super::containers::IMAGES;
-use super::example::Example;
+use super::example::{Example, timed_episodes};
 use super::local_cluster::can_delay;
 use super::{ChildGuard, ORDEAL, execute, ordeal};
 
@@ -63,6 +63,30 @@ fn follow(page: &str, skips: impl Fn(&str) -> bool) -> usize {
 #[ignore = "long"]
 fn the_readme_works_as_written() {
     assert!(follow("README.md", |line| line.starts_with("cargo ") || line.contains("etcd-single.toml")) >= 2);
+}
+
+/// About every second episode loses a write, and a busy machine gets through few in ten seconds. This test therefore
+/// replaces the example's time with a number of episodes.
+#[test]
+#[ignore = "long"]
+fn the_first_example_of_the_readme_finds_the_bug_of_etcd() {
+    let Some(example) = Example::with_simulated_disk("test -x \"$ORDEAL_CONTROL_ETCD\"") else { return };
+    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    std::os::unix::fs::symlink(root.join("examples"), example.0.path().join("examples")).unwrap();
+    let etcd = std::env::var("ORDEAL_CONTROL_ETCD").unwrap();
+    std::os::unix::fs::symlink(etcd, example.0.path().join("etcd")).unwrap();
+    let path = format!("{}:{}", example.0.path().display(), std::env::var("PATH").unwrap());
+
+    let first =
+        include_str!("../../README.md").lines().find_map(|line| line.strip_prefix("ordeal ")).unwrap();
+    let (written, _) = first.split_once("    # exits with 10").expect("the example finds a violation");
+    execute(example.command(&format!("{written} --dry-run")).env("PATH", &path)).exits(0);
+
+    let (line, rest) = written.split_once(" --nemesis ").expect("the example names an episode");
+    let (episode, _) = rest.split_once(" --time ").expect("the example ends with its time");
+    example.write("episodes", &timed_episodes("", &[episode; 24]));
+    let output = execute(example.command(&format!("{line} --schedule episodes --json")).env("PATH", &path));
+    assert_eq!(super::json(&output.exits(10).stdout)["problems"][0]["kind"], "anomaly");
 }
 
 /// A busy machine gets through too few episodes in the ten seconds of the first example.
