@@ -1,7 +1,7 @@
 //! Passes chosen system calls of a process tree to the harness, through seccomp's user notifications (see
 //! `seccomp_unotify(2)`).
 //!
-//! Before `lab-exec` starts a program, it installs a [`filter`] and sends its [`Listener`] to a [`Server`]. Children
+//! Before `lab-exec` starts a program, it installs a `filter` and sends its `Listener` to a `Server`. Children
 //! inherit the filter. A process can have only one listener, so its disk and its clocks share that.
 
 mod filter;
