@@ -11,6 +11,7 @@ use test_support::{Need, require};
 
 use super::containers::IMAGES;
 use super::example::Example;
+use super::nightly::{Fixture, terminate};
 use super::{ChildGuard, execute, processes_of, wait_until};
 
 const ROOT: &str = env!("CARGO_MANIFEST_DIR");
@@ -35,6 +36,7 @@ ports = { api = 7000 }
 process = [{ command = ["sh", "-c", "sleep 0; exec python3 {{ here }}/listen.py"] }]
 "#;
 const CONNECT: &str = "exec 3<>/dev/tcp/api1/7000";
+const KILL: &str = "set nodes 1\nset time 1s\n0.2 kill n1 for 0.1\n";
 const RUN: &str = "run --system system.toml --faults none --time 1s";
 
 /// Names and contents.
@@ -403,7 +405,8 @@ fn the_rust_sdk_reports_across_restarts_and_over_a_night() {
     .exits(0);
     fs::copy(format!("{target}/debug/sdk-node"), example.0.path().join("node")).unwrap();
 
-    let summary = example.json("run --system system.toml --faults kill --time 2s --set strict=true", 10);
+    example.write("kill", KILL);
+    let summary = example.json("run --system system.toml --schedule kill --set strict=true", 10);
     let failed = assertion(&summary, "<b>one</b> start");
     assert_eq!(
         (&failed["location"], &failed["failure"]["details"]),
@@ -411,11 +414,16 @@ fn the_rust_sdk_reports_across_restarts_and_over_a_night() {
     );
     assert!(example.read("ordeal-runs/latest/report.html").contains("&lt;b&gt;one&lt;/b&gt; start"));
 
-    let profiles = "[[profile]]\nname = 'calm'\nargs = ['--faults=none']\n[[profile]]\nname = 'kills'\nargs = ['--faults=kill']\n";
-    example.write("nightly.toml", profiles);
-    // Both profiles start at once, so neither depends on the time that the other leaves.
-    let line = "nightly --system system.toml --config nightly.toml --budget 20s --run-time 2s --jobs 2";
-    let night = example.run(line).exits(0);
+    // Only the runs with a kill satisfy "the node restarts". The night goes on until each profile has had a run.
+    let fixture = Fixture::new("");
+    let profiles = "[[profile]]\nname = 'calm'\nargs = ['--faults=none']\n\
+                    [[profile]]\nname = 'kills'\nargs = ['--schedule=kill']\n";
+    fixture.write("config.toml", profiles);
+    fixture.write("kill", KILL);
+    let nightly = format!("nightly --system {}/system.toml", example.0.path().display());
+    let line = format!("{nightly} --config config.toml --budget 1h --run-time 1s --jobs 1");
+    terminate(fixture.start(&line, |log| log.contains("calm: passed") && log.contains("kills: passed")));
+    let night = fixture.run(&format!("{nightly} --resume --budget 1s")).exits(0);
     assert!(
         night.stdout.contains("1 assertion never held: reachable: the node restarts very often"),
         "{}",

@@ -384,9 +384,8 @@ fn a_night_reports_its_weak_profiles_first() {
     let fixture = Fixture::new("canary = []");
     // The trigger never fires, so no pause is injected.
     fixture.write("faults", &FAULTS.replace("0.1 pause", "0.1 on answer 1000000: pause"));
-    let night = fixture
-        .run("nightly --budget 8s --jobs 1 --run-time 1s --config config.toml --require-coverage")
-        .exits(14);
+    terminate(fixture.start(&format!("{NIGHT} --require-coverage"), |log| log.contains("quick: passed")));
+    let night = fixture.run("nightly --resume --budget 1s --require-coverage").exits(14);
     let lines = Vec::from_iter(night.stdout.lines().take(3));
     assert!(lines[0].contains("1 weak profile") && lines[2].contains("never injected: pause"), "{lines:?}");
     assert_eq!(json(&fixture.read("ordeal-nightly/report.json"))["weak"][0]["profile"], "quick");
