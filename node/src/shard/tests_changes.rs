@@ -148,6 +148,7 @@ fn a_restart_from_a_snapshot_loses_no_change() {
 
 /// Migrates the shard in small chunks.
 fn migrate(from: &mut Machine, to: &mut Machine, id: u64) {
+    let mut chunks = 0_u32;
     while let Stage::Arriving { cursor, .. } = to.stage(SHARD) {
         let chunk = from.chunk(SHARD, &cursor, CHUNK_BYTES).expect("the shard is leaving");
         let (bytes, is_last) = (&chunk.bytes, from.left_to_send(SHARD, &chunk.to, 1) == Some(0));
@@ -156,8 +157,11 @@ fn migrate(from: &mut Machine, to: &mut Machine, id: u64) {
             None if chunk.to == cursor => steps(from, id, &[Step::Freeze]),
             None => steps(to, id, &[Step::chunk(bytes)]),
         }
-        // Either side may restart from a snapshot at any time.
-        *to = Machine::restore(&to.snapshot()).expect("a valid snapshot");
+        // Either side may restart from a snapshot at any time. After each of thousands of chunks, that is quadratic.
+        chunks += 1;
+        if chunks < 100 || chunks.is_multiple_of(100) || !matches!(to.stage(SHARD), Stage::Arriving { .. }) {
+            *to = Machine::restore(&to.snapshot()).expect("a valid snapshot");
+        }
     }
 }
 
