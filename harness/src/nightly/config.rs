@@ -136,7 +136,9 @@ impl Config {
     }
 
     fn parse(text: &str) -> anyhow::Result<Config> {
-        let config: Config = toml::from_str(text).map_err(|error| {
+        // TOML keeps the line ends of a string that spans lines, such as the script of a crash test.
+        let text = text.replace("\r\n", "\n");
+        let config: Config = toml::from_str(&text).map_err(|error| {
             let before = text.bytes().take(error.span().map_or(0, |span| span.start));
             let line = before.filter(|byte| *byte == b'\n').count() + 1;
             anyhow::anyhow!("line {line}: {}", ordeal_harness_core::internal::one_line(error.message()))
@@ -335,7 +337,7 @@ mod tests {
 
     #[test]
     fn a_file_saved_on_windows_reads_the_same() {
-        let text = "[[profile]]\nname = 'réseau'\nweight = 2\nargs = ['--node-arg', '--seed=1']\n";
+        let text = "[[profile]]\nname = 'réseau'\nweight = 2\nargs = ['--node-arg', '''--seed=1\n''']\n";
         let windows = format!("\u{feff}{}", text.replace('\n', "\r\n"));
         assert_eq!(Config::parse(&windows).unwrap(), Config::parse(text).unwrap());
     }

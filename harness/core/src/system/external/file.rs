@@ -286,8 +286,10 @@ pub struct SetError {
 impl SystemFile {
     /// Parses a file and checks the rules that span several keys. `text` was translated from `source`, if that differs.
     pub(super) fn parse(text: &str, source: &str) -> anyhow::Result<SystemFile> {
-        let mut file: SystemFile = toml::from_str(text).map_err(|error| {
-            let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
+        // TOML keeps the line ends of a string that spans lines, and a shell takes a carriage return for part of a word.
+        let unix_text = text.replace("\r\n", "\n");
+        let mut file: SystemFile = toml::from_str(&unix_text).map_err(|error| {
+            let before = error.span().and_then(|span| unix_text.get(..span.start)).unwrap_or_default();
             let message = super::printable(error.message().trim());
             match text == source {
                 true => anyhow::anyhow!("line {}: {message}", before.matches('\n').count() + 1),
