@@ -27,7 +27,11 @@ pub(super) enum Line {
         details: Option<String>,
     },
     /// An SDK has started.
-    Sdk(Language),
+    Sdk {
+        language: Language,
+        /// Whether it writes this line only when it is about to write its first assertion.
+        announces_assertion: bool,
+    },
     SetupComplete,
     StopFaults(f64),
     /// The start of a line that may have been a failure.
@@ -91,12 +95,15 @@ impl Line {
         Ok(match serde_json::from_str(text)? {
             Envelope { antithesis_assert: Some(report), .. } => report.into_line(text),
             Envelope { antithesis_sdk: Some(sdk), .. } => {
-                Some(Line::Sdk(match sdk["language"]["name"].as_str() {
+                let language = match sdk["language"]["name"].as_str() {
                     Some("Go") => Language::Go,
                     Some("C++") => Language::Cpp,
                     Some("Java") => Language::Java,
                     _ => Language::Other,
-                }))
+                };
+                let version = sdk["sdk_version"].as_str().unwrap_or_default();
+                let announces_assertion = language == Language::Go && is_before_0_8(version);
+                Some(Line::Sdk { language, announces_assertion })
             }
             Envelope { antithesis_setup: Some(setup), .. } if setup.status == "complete" => {
                 Some(Line::SetupComplete)
@@ -114,6 +121,12 @@ impl Line {
             Line::Other
         }
     }
+}
+
+/// From version 0.8 on, the Go SDK introduces itself when its program starts, as the others do.
+fn is_before_0_8(version: &str) -> bool {
+    let mut numbers = version.trim_start_matches('v').split('.').map(str::parse::<u32>);
+    matches!((numbers.next(), numbers.next()), (Some(Ok(0)), Some(Ok(0..8))))
 }
 
 /// Returns whether a short line lacks nothing but its newline. A long one would be parsed again after each of its parts.

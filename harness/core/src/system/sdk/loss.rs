@@ -14,19 +14,19 @@ const BUFFER_BYTES: u64 = 4_096;
 pub(super) struct Losses {
     /// By the group of the outlets, and their sign.
     found: BTreeMap<(String, Sign), Tally>,
-    /// The groups in which the Go SDK has written to a plain file. It leaves that empty if it has nothing to report.
+    /// The groups in which a Go SDK before 0.8 has written to a plain file. It leaves that empty if it has nothing to report.
     go_groups: BTreeSet<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Sign {
-    /// Every SDK but Go's introduces itself at once, so that line was still in a buffer.
+    /// Every other SDK introduces itself at once, so that line was still in a buffer.
     Empty,
     /// The C++ SDK has written full buffers, and not the last one.
     Unflushed,
     /// A second program has truncated a plain file.
     Shared,
-    /// The Go SDK introduces itself just before its first assertion, and has then failed to encode that.
+    /// A Go SDK before 0.8 introduces itself just before its first assertion, and has then failed to encode that.
     Dropped,
 }
 
@@ -39,7 +39,7 @@ struct Tally {
 impl Losses {
     /// Looks at an outlet that has been read to its end. `writers` counts the opens of a plain file.
     pub(super) fn examine(&mut self, source: &Source, is_append_only: bool, writers: u64) {
-        if source.go_greetings > 0 && !is_append_only {
+        if source.announced_assertions > 0 && !is_append_only {
             self.go_groups.insert(source.group.clone());
         }
         let length = source.sdk_file().length();
@@ -48,7 +48,7 @@ impl Losses {
         let truncates = source.language.map_or(length == Some(0), |language| language != Language::Java);
         let sign = match length {
             _ if source.sdk_file().was_rewritten() || (truncates && writers > 1) => Sign::Shared,
-            _ if source.go_greetings > source.assertion_lines => Sign::Dropped,
+            _ if source.announced_assertions > source.assertion_lines => Sign::Dropped,
             Some(0) => Sign::Empty,
             Some(length) if has_buffer && length.is_multiple_of(BUFFER_BYTES) => Sign::Unflushed,
             _ => return,

@@ -153,7 +153,8 @@ struct Source {
     is_node: bool,
     /// That of the last SDK that has introduced itself.
     language: Option<Language>,
-    go_greetings: u64,
+    /// The greetings that an assertion must follow.
+    announced_assertions: u64,
     assertion_lines: u64,
     watch: Option<Watch>,
     dir: PathBuf,
@@ -297,7 +298,8 @@ impl Collector {
     }
 
     fn read(&self, state: &mut State, source: &mut Source, is_last: bool) {
-        let Source { name, is_node, language, go_greetings, assertion_lines, dir, files, .. } = source;
+        let Source { name, is_node, language, announced_assertions, assertion_lines, dir, files, .. } =
+            source;
         // A container could point the directory at files of the host.
         for file in files.iter_mut().filter(|_| !dir.is_symlink()) {
             file.read(is_last, &mut |bytes| match Line::parse(bytes) {
@@ -312,9 +314,9 @@ impl Collector {
                     let first = &mut state.counts.first_unreadable;
                     first.get_or_insert_with(|| printable(&format!("{name}: {text}")));
                 }
-                Line::Sdk(own) => {
+                Line::Sdk { language: own, announces_assertion } => {
                     *language = Some(own);
-                    *go_greetings += u64::from(own == Language::Go);
+                    *announced_assertions += u64::from(announces_assertion);
                     state.setup.has_sdk |= *is_node;
                 }
                 Line::SetupComplete => state.setup.is_complete |= *is_node,

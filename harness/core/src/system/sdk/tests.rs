@@ -121,12 +121,15 @@ fn a_placeholder_is_no_location() {
 /// Each start of a node writes its texts over each other, into a plain file.
 #[test]
 fn the_signs_of_lost_lines_are_counted() {
-    let greeting = |name: &str| format!("{}\n", json!({"antithesis_sdk": {"language": {"name": name}}}));
+    let greeting_of = |name: &str, version: &str| {
+        format!("{}\n", json!({"antithesis_sdk": {"language": {"name": name}, "sdk_version": version}}))
+    };
+    let greeting = |name: &str| greeting_of(name, "0.7.0");
     let go = greeting("Go") + &report("always", "m", [true; 3], &Value::Null);
     let java = greeting("Java");
     let cpp = greeting("C++");
     let full_buffer = format!("{cpp:\n<4096}");
-    let cases: [(&[&[&str]], u64); 10] = [
+    let cases: [(&[&[&str]], u64); 13] = [
         (&[&[]], 0),
         (&[&[""], &[""]], 2),
         (&[&[""], &[&cpp]], 1),
@@ -135,6 +138,9 @@ fn the_signs_of_lost_lines_are_counted() {
         (&[&[&go, &go]], 1),
         (&[&[&java, &java]], 0),
         (&[&[&greeting("Go")]], 1),
+        (&[&[&greeting_of("Go", "0.8.0")]], 0),
+        (&[&[&greeting_of("Go", "0.10.1")]], 0),
+        (&[&[&greeting_of("Go", "1.0.0")]], 0),
         (&[&["{}\n", "[]\n"]], 1),
         (&[&[&go, "", &go]], 1),
     ];
