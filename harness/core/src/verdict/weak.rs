@@ -219,8 +219,9 @@ fn closed_client_port(coverage: &Coverage) -> Option<Weakness> {
 fn no_victim(coverage: &Coverage, summary: &Summary) -> Option<Weakness> {
     let kinds = &summary.settings.faults;
     let is_spared = |role: &NodeRole| !kinds.iter().any(|kind| role.allows(kind));
-    let has_no_victim =
-        coverage.roles.iter().all(is_spared) && summary.faults.iter().all(|it| it.verified == 0);
+    // A system without named roles has none that could be spared.
+    let are_all_spared = !coverage.roles.is_empty() && coverage.roles.iter().all(is_spared);
+    let has_no_victim = are_all_spared && summary.faults.iter().all(|count| count.verified == 0);
     (coverage.commands.is_some() && !kinds.is_empty() && has_no_victim).then(|| {
         let hint = "`faults = [\"kill\"]` for a service that has commands, which is otherwise spared";
         weakness(NO_FAULTS, "no fault was injected", hint)
