@@ -147,6 +147,14 @@ fn named_processes_are_clients() {
 }
 
 #[test]
+fn a_counter_that_is_read_as_nil_is_zero() {
+    for model in ["counter", "counter-bounds"] {
+        check(model, "read nil > nil; add 3; read nil > @", "3", "nil");
+    }
+    check("counter", "add [1 2]; read [@ nil] > [@ nil]", "7", "1");
+}
+
+#[test]
 fn every_model_takes_an_initial_value() {
     check("kv =0", "write [1 5]; read [2 nil] > [2 @]", "0", "nil");
     check("kv =0", "cas [0 nil]; read nil > @", "nil", "0");

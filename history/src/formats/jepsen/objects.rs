@@ -33,7 +33,7 @@ pub(crate) fn set(op: &Op) -> Result<Typed<Set<Value>>, String> {
 pub(crate) fn counter(op: &Op) -> Result<Typed<Counter>, String> {
     Ok(match op.function {
         Function::Add => (CounterOp::Add(integer(&op.argument)?), op.ok().map(|_| CounterRet::Done)),
-        Function::Read => (CounterOp::Read, op.ok().map(integer).transpose()?.map(CounterRet::Sum)),
+        Function::Read => (CounterOp::Read, op.ok().map(sum).transpose()?.map(CounterRet::Sum)),
         _ => return Err(unknown(op, ":add or :read")),
     })
 }
@@ -175,6 +175,11 @@ pub(crate) fn elements(form: &Form) -> Result<Vec<Value>, String> {
 
 pub(crate) fn integer(form: &Form) -> Result<i64, String> {
     form.integer().ok_or_else(|| format!("expected an integer, found {form}"))
+}
+
+/// A counter in a key-value store has no key until the first add, and a client then records `nil`.
+fn sum(form: &Form) -> Result<i64, String> {
+    if form.is_nil() { Ok(0) } else { integer(form) }
 }
 
 fn unknown(op: &Op, expected: &str) -> String {
