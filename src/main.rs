@@ -59,17 +59,27 @@ Examples:
   ordeal run --system etcd    # test etcd
   ordeal cluster up --detach  # start a local cluster";
 
+/// The exit code with which `git bisect run` gives up. It would take the 2 of a usage error for a bad commit.
+const BISECT_ABORT: u8 = 128;
+
 fn main() -> ExitCode {
     // Every process that the harness starts passes through here, and building the parser takes milliseconds.
     if std::env::args_os().nth(1).is_some_and(|word| word == "lab-exec") {
         return exec::execute(std::env::args_os().skip(2)).into();
     }
     let cli = || help::arranged(Ordeal::command());
-    let matches = cli().get_matches();
+    let matches = match cli().try_get_matches() {
+        Ok(matches) => matches,
+        Err(error) if error.use_stderr() && is_bisection() => {
+            let _ = error.print();
+            return ExitCode::from(BISECT_ABORT);
+        }
+        Err(error) => error.exit(),
+    };
     let command = Ordeal::from_arg_matches(&matches).unwrap_or_else(|error| error.exit()).command;
     if let Err(error) = check_mutant() {
         eprintln!("error: {error}");
-        return ExitCode::from(2);
+        return ExitCode::from(if is_bisection() { BISECT_ABORT } else { 2 });
     }
     development_build::print_note(&matches);
     match command {
@@ -83,6 +93,13 @@ fn main() -> ExitCode {
         Command::Completions(args) => completions::completions(&args, cli()),
         Command::Man(args) => completions::man(&args, cli()),
     }
+}
+
+/// Returns whether the command line is that of `replay --confidence`, even if it cannot be parsed.
+fn is_bisection() -> bool {
+    let mut words = std::env::args_os().skip(1);
+    let is_replay = words.next().is_some_and(|word| word == "replay");
+    is_replay && words.any(|word| word.as_encoded_bytes().starts_with(b"--confidence"))
 }
 
 /// Rejects an `ORDEAL_MUTANT` that would have no effect, because the run would then pass for a missed bug.

@@ -7,7 +7,7 @@ use test_support::{Need, require};
 
 use super::nightly::{Fixture, assert_fields, terminate};
 use super::tab::Tab;
-use super::{ORDEAL, execute, json};
+use super::{ORDEAL, execute, json, ordeal};
 
 /// With one client and one key, `shrink` has nothing to reduce. Each step would cost it about ten more replays.
 const SERVICE: &str = "canary = []\n[[profile]]\nname = 'calm'\n\
@@ -148,7 +148,6 @@ fn git_bisect_finds_the_commit_of_a_bug_that_shows_in_half_of_its_runs() {
     let broken = json(&fixture.run("replay latest --confidence 95 --jobs 1 --json").exits(125).stdout);
     assert_fields(&broken, &json!({"verdict": "unknown", "replays": 0}));
     fixture.run("replay missing --confidence 95").exits(128).reports_error("missing");
-    fixture.run("replay latest --confidence 100").exits(2);
 }
 
 #[test]
@@ -250,4 +249,16 @@ fn the_slurm_scripts_fit_their_time_limit_and_remove_merged_shards() {
     std::fs::remove_dir(fixture.path("ordeal-shards/1/damaged")).expect("the shards stay if the merge fails");
     script("merge", &["1"]).exits(14);
     assert!(fixture.list("ordeal-shards").is_empty() && fixture.path("ordeal-nightly/index.html").exists());
+}
+
+#[test]
+fn a_wrong_command_line_ends_a_bisection() {
+    for flags in
+        ["--confidence 100", "--confidence=x", "--confidence 95 --times 0", "--colour --confidence 95"]
+    {
+        let output = execute(ordeal(["replay", "latest"]).args(flags.split(' '))).exits(128);
+        assert!(output.stderr.starts_with("error: "), "{flags}: {}", output.stderr);
+    }
+    execute(&mut ordeal(["replay", "--confidence", "95", "--help"])).exits(0);
+    execute(&mut ordeal(["replay", "--times", "0"])).exits(2);
 }

@@ -34,7 +34,7 @@ const TIMES_DEFAULT: u32 = 10;
     replay is stored as a run, and the rate is stored for `ordeal export`.\n\n\
     Exit codes: the most severe one of all replays (see `ordeal run --help`); 3 the run is missing or has no \
     schedule. With --confidence they suit `git bisect run`: 0 the failure is gone, 1 it is present, 125 unknown, \
-    128 the run is missing.")]
+    128 the run is missing or the command line is wrong.")]
 pub struct ReplayArgs {
     /// The name or path of a run
     #[arg(value_name = "RUN", default_value = LATEST)]
