@@ -15,6 +15,8 @@ use crate::exit::Cause;
 pub(super) const VERSION: u32 = 1;
 /// Failing runs that are kept for each group.
 pub(super) const EXAMPLES_MAX: usize = 3;
+/// The profile under which the replays of earlier nights' failures are counted.
+pub(super) const STORED: &str = "stored failures";
 const MESSAGE_CHARS_MAX: usize = 800;
 /// Further signatures share one group per exit code.
 const GROUPS_MAX: usize = 100;

@@ -1,6 +1,8 @@
 //! The course of one failure group over the nights: when it came and went, and whether its absence may be luck.
 
-use super::record::Record;
+use std::collections::BTreeSet;
+
+use super::record::{Record, STORED};
 use crate::shrink::Rate;
 
 /// Replays go on until the chance that they all passed by luck is at most this.
@@ -8,8 +10,10 @@ pub(super) const LUCK_MAX: f64 = 0.05;
 
 pub(super) struct Trend<'a> {
     signature: &'a str,
-    /// Oldest first, each with whether it had the failure. An earlier night that tested nothing is left out.
+    /// Oldest first, each with whether it had the failure. A night that could not have shown it is left out.
     nights: Vec<(&'a [Record], bool)>,
+    /// Whether the newest night is among them.
+    pub(super) is_current: bool,
 }
 
 /// The newest sequence of nights that had a failure, and the nights around it.
@@ -23,20 +27,22 @@ pub(super) struct Streak<'a> {
 }
 
 impl<'a> Trend<'a> {
+    /// A night without the failure is evidence only if it ran what could show it: a replay of that failure, or a
+    /// profile that has found it on any night.
     pub(super) fn of(signature: &'a str, nights: &[&'a [Record]]) -> Trend<'a> {
-        let has_failure = |record: &Record| {
-            // A stored schedule may fail again with another symptom of the same bug.
-            record.groups.contains_key(signature)
-                || record.replays.get(signature).is_some_and(|it| it.failed > 0)
-        };
-        let marked = nights.iter().enumerate().filter_map(|(at, night)| {
-            let has_it = night.iter().any(has_failure);
-            (has_it || has_tested(night) || at + 1 == nights.len()).then_some((*night, has_it))
-        });
-        Trend { signature, nights: marked.collect() }
+        let profiles = profiles_that_found(signature, nights);
+        let mut trend = Trend { signature, nights: Vec::new(), is_current: false };
+        for &night in nights {
+            let has_it = night.iter().any(|record| has_failure(record, signature));
+            trend.is_current = has_it || night.iter().any(|record| could_show(record, signature, &profiles));
+            if trend.is_current {
+                trend.nights.push((night, has_it));
+            }
+        }
+        trend
     }
 
-    /// Whether the newest night had the failure, and whether the one before it had.
+    /// Whether the newest night that could show the failure had it, and whether the one before it had.
     pub(super) fn last_two(&self) -> (bool, bool) {
         let has_it = |age: usize| self.nights.iter().rev().nth(age).is_some_and(|(_, has_it)| *has_it);
         (has_it(0), has_it(1))
@@ -83,6 +89,30 @@ pub(super) fn has_tested(night: &[Record]) -> bool {
     night.iter().any(|record| record.counts().has_tested())
 }
 
+fn has_failure(record: &Record, signature: &str) -> bool {
+    // A stored schedule may fail again with another symptom of the same bug.
+    record.groups.contains_key(signature) || record.replays.get(signature).is_some_and(|rate| rate.failed > 0)
+}
+
+fn could_show(record: &Record, signature: &str, profiles: &BTreeSet<&str>) -> bool {
+    if record.replays.get(signature).is_some_and(|rate| rate.runs > 0) {
+        return true;
+    }
+    profiles.iter().any(|&name| record.profiles.get(name).is_some_and(|stats| stats.counts.has_tested()))
+}
+
+fn profiles_that_found<'a>(signature: &str, nights: &[&'a [Record]]) -> BTreeSet<&'a str> {
+    let mut profiles = BTreeSet::new();
+    for record in nights.iter().copied().flatten() {
+        if let Some(group) = record.groups.get(signature) {
+            profiles.extend(group.examples.iter().map(|example| example.profile.as_str()));
+        }
+    }
+    // This one stands for the replays of all failures.
+    profiles.remove(STORED);
+    profiles
+}
+
 fn narrow(count: u64) -> u32 {
     count.try_into().unwrap_or(u32::MAX)
 }
@@ -92,32 +122,47 @@ mod tests {
     use super::*;
     use crate::nightly::record::{self, Example};
 
-    /// A letter for each night: it had the failure, it passed two replays, or it tested nothing.
+    /// A letter for each night: it had the failure (`F`), it passed two replays (`p`), it tested nothing (`-`), or it
+    /// ran only the failure's profile (`s`) or only other things (`o`).
     fn records(nights: &str) -> Vec<Record> {
         let night = |(at, letter): (usize, char)| {
             let mut record = Record { id: at.to_string(), ..Record::default() };
-            record.profiles.entry(String::new()).or_default().counts.operations = u64::from(letter != '-');
+            let tested: &[&str] = match letter {
+                '-' => &[],
+                'o' => &["other", STORED],
+                _ => &[""],
+            };
+            for &profile in tested {
+                record.profiles.entry(profile.to_owned()).or_default().counts.operations = 1;
+            }
             if letter == 'F' {
                 record.add_failure("x".to_owned(), 10, Example::default());
             }
             let replays = record::Rate { failed: u64::from(letter == 'F'), runs: 2 };
-            record.replays.extend((letter != '-').then(|| ("x".to_owned(), replays)));
+            if matches!(letter, 'F' | 'p') {
+                record.replays.insert("x".to_owned(), replays);
+            }
             record
         };
         nights.chars().enumerate().map(night).collect()
     }
 
     #[test]
-    fn a_streak_has_the_nights_around_it_and_skips_those_that_tested_nothing() {
+    fn a_streak_has_the_nights_around_it_and_skips_those_that_could_not_show_it() {
         for (nights, expected, is_return, passes) in [
             ("F", "-00-", false, 0),
             ("pFF", "012-", false, 0),
             ("pFp-p", "0112", false, 4),
             ("F-F", "-02-", false, 0),
             ("pFpF", "233-", true, 0),
+            ("F-", "-00-", false, 0),
+            ("oFo", "-11-", false, 0),
+            ("FoF", "-02-", false, 0),
+            ("sFos", "0113", false, 0),
         ] {
             let records = records(nights);
             let trend = Trend::of("x", &Vec::from_iter(records.chunks(1)));
+            assert_eq!(trend.is_current, !nights.ends_with(['-', 'o']), "{nights}");
             let it = trend.streak().unwrap();
             let around = [it.last_without, Some(it.first_with), Some(it.last_with), it.first_without];
             let ids = String::from_iter(around.map(|night| night.map_or("-", |night| &night[0].id)));

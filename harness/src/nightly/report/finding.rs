@@ -24,6 +24,8 @@ pub(super) struct Finding {
     pub(super) status: Status,
     /// Whether the night before did not have it, but an earlier one had.
     pub(super) returned: bool,
+    /// Whether this night had it, replayed it, or ran a profile that has found it.
+    pub(super) tested: bool,
     /// Whether either this night or the one before had it.
     #[serde(skip)]
     pub(super) has_changed: bool,
@@ -69,6 +71,9 @@ pub(super) enum Status {
     #[serde(rename = "known")]
     Returned,
     Known,
+    /// The last night that could show it had it, and this one could not.
+    #[serde(rename = "known")]
+    NotTested,
     NoLongerSeen,
 }
 
@@ -100,6 +105,7 @@ impl Finding {
         let ((is_present, was_present), streak) = (trend.last_two(), trend.streak());
         let status = match (is_present, was_present) {
             (false, _) => Status::NoLongerSeen,
+            (true, _) if !trend.is_current => Status::NotTested,
             (true, true) => Status::Known,
             (true, false) if streak.as_ref().is_some_and(|streak| streak.is_return) => Status::Returned,
             (true, false) => Status::New,
@@ -121,7 +127,8 @@ impl Finding {
             code: group.code,
             status,
             returned: status == Status::Returned,
-            has_changed: is_present != was_present,
+            tested: trend.is_current,
+            has_changed: trend.is_current && is_present != was_present,
             builds: streak.as_ref().map(Builds::of).unwrap_or_default(),
             absence: (!is_present).then(|| Absence::of(&trend)),
             inconclusive: record::is_inconclusive(group.code)
@@ -163,7 +170,7 @@ impl Finding {
             (self.transient > 0).then(|| format!("{} passed on retry", self.transient)),
             matches!(self.status, Status::Known | Status::Returned)
                 .then(|| format!("first seen {}", self.first_seen)),
-            is_gone.then(|| format!("last seen {}", self.last_seen)),
+            (is_gone || !self.tested).then(|| format!("last seen {}", self.last_seen)),
             (self.replays.runs > 0 && !is_gone)
                 .then(|| format!("the stored run failed {}", rate(self.replays))),
             self.absence.as_ref().map(Absence::sentence),
@@ -203,6 +210,7 @@ impl fmt::Display for Status {
             Status::New => "new",
             Status::Returned => "returned",
             Status::Known => "known",
+            Status::NotTested => "not tested",
             Status::NoLongerSeen => "no longer seen",
         })
     }

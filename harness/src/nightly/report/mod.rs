@@ -251,12 +251,26 @@ impl Report {
 
     /// The sections of a report that have any groups.
     fn sections(&self) -> Vec<(&'static str, Vec<&Finding>)> {
-        let (gone, seen): (Vec<_>, Vec<_>) =
-            self.groups.iter().partition(|group| group.status == Status::NoLongerSeen);
-        let (findings, inconclusive) = seen.into_iter().partition(|group| group.is_finding());
-        let gone = Vec::from_iter(gone.into_iter().filter(|group| group.is_finding()));
-        let mut sections =
-            vec![("Findings", findings), ("Inconclusive runs", inconclusive), ("No longer seen", gone)];
+        let mut findings = Vec::new();
+        let mut inconclusive = Vec::new();
+        let mut untested = Vec::new();
+        let mut gone = Vec::new();
+        for group in &self.groups {
+            match (group.status, group.is_finding()) {
+                (Status::NoLongerSeen, true) => gone.push(group),
+                (Status::NotTested, true) => untested.push(group),
+                // An inconclusive run of an earlier night is of no further interest.
+                (Status::NoLongerSeen | Status::NotTested, false) => {}
+                (_, true) => findings.push(group),
+                (_, false) => inconclusive.push(group),
+            }
+        }
+        let mut sections = vec![
+            ("Findings", findings),
+            ("Inconclusive runs", inconclusive),
+            ("Earlier findings that this night could not show", untested),
+            ("No longer seen", gone),
+        ];
         sections.retain(|(_, groups)| !groups.is_empty());
         sections
     }

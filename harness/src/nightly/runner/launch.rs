@@ -8,10 +8,11 @@ use std::fs;
 
 use ordeal_harness_core::internal::crash_test::JOBS_VARIABLE;
 
+use super::Runner;
 use super::job::{Job, Purpose, Task};
-use super::{Runner, STORED};
 use crate::exit::Cause;
 use crate::nightly::config::{Time, flag_name, has_own_speed};
+use crate::nightly::record::STORED;
 use crate::nightly::record::{Example, Recipe, Record, State};
 use crate::nightly::report::duration;
 use crate::nightly::retention;

@@ -34,8 +34,6 @@ use job::{Job, Purpose, Task};
 
 /// The disk space that is set aside for each job until a run has needed more.
 pub(crate) const JOB_BYTES: u64 = 64 << 20;
-/// The profile under which replays of earlier failures are counted.
-const STORED: &str = "stored failures";
 const TICK: Duration = Duration::from_millis(25);
 const DISK_EVERY_MS: u64 = 500;
 const REPORT_EVERY_MS: u64 = 60_000;

@@ -8,11 +8,11 @@ use std::time::Duration;
 use nix::sys::resource::UsageWho;
 use ordeal_harness_core::internal::Problem;
 
+use super::Runner;
 use super::job::{Job, Purpose, Task};
-use super::{Runner, STORED};
 use crate::exit::Cause;
 use crate::nightly::child_run::ChildRun;
-use crate::nightly::record::{self, Example, Recipe, State, group_id, is_bug, is_inconclusive};
+use crate::nightly::record::{self, Example, Recipe, STORED, State, group_id, is_bug, is_inconclusive};
 use crate::nightly::retention;
 use crate::nightly::store::at;
 use crate::run::child::{self, STDERR, cpu_time};
