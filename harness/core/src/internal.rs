@@ -45,7 +45,7 @@ pub use crate::verdict::diagnosis::diagnose;
 pub use crate::verdict::impact::Impact;
 pub use crate::verdict::kind_counts::{KindCounts, counts_of_report};
 pub use crate::verdict::requests::requests;
-pub use crate::verdict::workload::{examine_analysis, ranked, recorded};
+pub use crate::verdict::workload::{anomalies_of, examine_analysis, outline, ranked, recorded};
 pub use crate::workload::load::trial;
 
 macro_rules! expose {

@@ -89,6 +89,12 @@ pub fn examine_analysis(dir: &RunDir, path: &Path, analysis: &Analysis) -> Optio
     Some((impact, counts))
 }
 
+/// Returns the anomalies of an analysis as a run stores them. `history` supplies their keys and times.
+pub fn anomalies_of(analysis: &Analysis, history: &History, spans: &[FaultSpan]) -> Vec<AnomalyRecord> {
+    let (anomalies, ..) = examine(analysis, history, spans, None);
+    anomalies
+}
+
 /// Checks the transactions of a run again, for the cycles that a report draws.
 pub(crate) fn isolation(history: &RunHistory, operations: &History) -> Option<IsolationReport> {
     history.model.as_ref().filter(|model| model.is_transactional())?;
@@ -366,7 +372,7 @@ fn unread_nodes(dir: &RunDir, history: &History) -> anyhow::Result<Option<String
 }
 
 /// Returns a history with only the times, outcomes and nodes of these operations, for computing metrics.
-fn outline(rows: &[Row]) -> History {
+pub fn outline(rows: &[Row]) -> History {
     let operation = |row: &Row| Operation {
         id: OpId(row.id),
         client: ClientId(row.client),

@@ -1,5 +1,6 @@
 //! `ordeal check`.
 
+mod anomalies;
 mod origins;
 mod spill;
 #[cfg(test)]
@@ -298,7 +299,9 @@ fn check(args: &CheckArgs, what: &str, subject: &Subject) -> Result<Checked, Fai
                 let examined =
                     failed.and_then(|run| examine_analysis(run, &subject.pipeline.input.path, &analysis));
                 let diagnosis = examined.map(|(impact, counts)| diagnose(&impact, counts, failed));
-                (Checked { diagnosis, ..Checked::of(subject, *analysis) }, requests)
+                // The text has the counterexample in words instead.
+                let anomalies = if args.json { anomalies::list(subject, &analysis) } else { Vec::new() };
+                (Checked { anomalies, diagnosis, ..Checked::of(subject, *analysis) }, requests)
             }
         }
     };
@@ -373,6 +376,13 @@ impl Checked {
                     .warnings
                     .push(format!("{}: the result is incomplete: {reason}", printable(&subject.name)));
                 (checked.has_violations, checked.anomalies_count) = (true, 1);
+                checked.anomalies.push(AnomalyRecord {
+                    kind: "violation".to_owned(),
+                    key: String::new(),
+                    sentence: violation.clone(),
+                    operations: Vec::new(),
+                    at_ns: 0,
+                });
                 (RunVerdict::NotLinearizable, violation)
             }
             None => (RunVerdict::Unknown, format!("unknown: {reason}")),
