@@ -72,7 +72,10 @@ fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> S
     let blamed = workload.as_ref().and_then(|it| it.result.as_ref()).map_or(0, |it| it.history);
     let drawn = histories::of_run(dir, &Budget::default()).ok().and_then(|all| all.into_iter().nth(blamed));
     let isolation = drawn.as_ref().and_then(|drawn| verdict::workload::isolation(drawn, history));
-    let mut page = run_heading(&result, isolation.is_some());
+    let mut page = match missing_operations(of) {
+        Some(warning) => cut_off_heading(&result, &warning),
+        None => run_heading(&result, isolation.is_some()),
+    };
     run::settings(&mut page, &result);
     coverage.iter().for_each(|coverage| super::assertions::failures(&mut page, coverage));
     let (mut diagnosed, mut pane) = (result.diagnosis.clone(), String::new());
@@ -133,6 +136,26 @@ fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> S
     availability::table(&mut page, summary.availability.as_ref(), &spans, speed);
     run::faults(&mut page, &spans, events);
     page + END
+}
+
+/// Returns a warning if the history's file has fewer operations than the run had when it was checked.
+fn missing_operations(run: &Concluded) -> Option<String> {
+    let found = run.figures.operations.completed;
+    let checked = run.summary.operations.completed;
+    if found >= checked {
+        return None;
+    }
+    Some(format!(
+        "The history is cut off: its file has only {found} of the run's {checked} completed operations."
+    ))
+}
+
+/// Starts the page of a run whose stored outcome is about more operations than the page can draw.
+fn cut_off_heading(result: &RunResult, warning: &str) -> String {
+    let outcome = result.outcome();
+    let mut page = Heading::open("incomplete history").begin(&result.summary.run, warning);
+    markup::note(&mut page, &format!("When it ended, the run was {}: {}", outcome.title, outcome.headline));
+    page
 }
 
 /// Starts the page of a run with its outcome.
