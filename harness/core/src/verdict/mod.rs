@@ -29,6 +29,7 @@ mod stalls;
 mod stop;
 mod trace;
 mod untested;
+mod untested_loss;
 pub(crate) mod weak;
 pub(crate) mod workload;
 

@@ -137,6 +137,9 @@ pub(super) fn check_run(
             description.map(|description| Problem::new(ProblemKind::Undecided, printable(&description))),
         );
     }
+    if check.checked.report.verdict == Verdict::Valid && !spans.is_empty() {
+        check.checked.warnings.extend(super::untested_loss::warning(&all[0]));
+    }
     if rules.reads_every_node {
         check.checked.warnings.extend(unread_nodes(dir, &check.checked.history)?);
     }

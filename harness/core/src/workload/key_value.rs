@@ -1,7 +1,7 @@
 //! The workloads whose operations are key-value calls on the keys of a [`KeyPool`].
 //!
 //! `mixed` also uses the features that the system declares: it deletes, writes keys once, and gives one key
-//! large values.
+//! large values. The workloads that overwrite their keys also write some that they leave `untouched`.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -15,6 +15,7 @@ use super::builtin::{Builtin, ConsistencyOptions};
 use super::key_workload::Draw;
 use super::keys::Drawn;
 use super::mix::Mix;
+use super::untouched::UntouchedKeys;
 use super::{Context, Generator, KeyPool, Setup, padding};
 use crate::op::{Completion, Op};
 use crate::plan::WorkloadKind;
@@ -64,7 +65,9 @@ fn generator(setup: &Setup) -> Box<dyn Generator> {
         KeyPool::new(clients, keys, mix.keys)
     };
     let features = if kind == WorkloadKind::Mixed { setup.features.clone() } else { Vec::new() };
-    Box::new(KeyValue { mix, ..KeyValue::new(Arc::new(pool), features) })
+    let overwrites = matches!(mix.keys, WorkloadKind::Register | WorkloadKind::Cas | WorkloadKind::Mixed);
+    let untouched = overwrites.then(UntouchedKeys::default);
+    Box::new(KeyValue { mix, untouched, ..KeyValue::new(Arc::new(pool), features) })
 }
 
 pub(super) struct KeyValue {
@@ -75,6 +78,7 @@ pub(super) struct KeyValue {
     open: HashMap<usize, Drawn>,
     written_once: Vec<String>,
     large_operations: u64,
+    untouched: Option<UntouchedKeys>,
 }
 
 impl KeyValue {
@@ -86,6 +90,7 @@ impl KeyValue {
             open: HashMap::new(),
             written_once: Vec::new(),
             large_operations: 0,
+            untouched: None,
         }
     }
 
@@ -124,6 +129,13 @@ impl KeyValue {
 impl Generator for KeyValue {
     fn next(&mut self, context: &mut Context<'_>) -> anyhow::Result<Op> {
         let (client, number) = (ClientId(u32::try_from(context.process)?), context.count);
+        if !context.read_only
+            && let Some(untouched) = &mut self.untouched
+            && let Some(now) = context.now
+            && let Some(key) = untouched.next(now)
+        {
+            return Ok(Op::of_call(&key, Call::Write(format!("{client}-{number}").into())));
+        }
         if self.draws(Feature::WriteOnce, self.mix.write_once_percent, context) {
             return Ok(self.write_once(context, format!("{client}-{number}")));
         }
@@ -155,7 +167,14 @@ impl Generator for KeyValue {
 
     fn final_reads(&mut self) -> anyhow::Result<Vec<Op>> {
         let large = (0..self.large_operations.div_ceil(LARGE_OPERATIONS_MAX)).map(padding::key);
-        let others = self.written_once.iter().cloned().chain(large).map(|key| Op::of_call(&key, Call::Read));
+        let untouched = self.untouched.iter().flat_map(UntouchedKeys::all);
+        let others = self
+            .written_once
+            .iter()
+            .cloned()
+            .chain(large)
+            .chain(untouched)
+            .map(|key| Op::of_call(&key, Call::Read));
         let pooled = self.pool.final_reads().into_iter().map(|(key, read)| Op::of_call(&key, read));
         Ok(pooled.chain(others).collect())
     }

@@ -3,6 +3,7 @@
 //! Clients also write with tokens that were granted earlier, as a holder would after a long pause.
 
 use std::collections::{HashMap, VecDeque};
+use std::time::Duration;
 
 use ordeal_history::models::ModelKind;
 use serde::{Deserialize, Serialize};
@@ -25,13 +26,16 @@ pub(super) const WORKLOAD: Builtin = Builtin {
         || ModelKind::FencedLock,
         |setup| {
             let objects = Objects::new('m', setup, u32::MAX);
-            Box::new(Locks { objects, grants: VecDeque::new(), holders: HashMap::new() })
+            let final_acquires = objects.on_all(&acquire());
+            Box::new(Locks { objects, final_acquires, grants: VecDeque::new(), holders: HashMap::new() })
         },
     )
 };
 
 struct Locks {
     objects: Objects,
+    /// Each lock is acquired once more after healing, which shows whether the last fault has set its token back.
+    final_acquires: Vec<Op>,
     /// Recent keys and tokens, oldest first.
     grants: VecDeque<(Value, Value)>,
     /// The token of each client that has yet to release it.
@@ -52,9 +56,7 @@ impl Generator for Locks {
         let at = usize::try_from(context.below(4 * GRANTS_MAX as u64))?;
         Ok(match self.grants.get(at) {
             Some((key, token)) => write(key, token),
-            None => {
-                Op::new("acquire", LEASE_MS).returning(Shape::INTEGER_OR_NULL).on(self.objects.any(context))
-            }
+            None => acquire().on(self.objects.any(context)),
         })
     }
 
@@ -72,6 +74,15 @@ impl Generator for Locks {
             self.holders.remove(&client).filter(|token| token.as_i64().is_some_and(|it| it % 23 != 0))?;
         Some(Op::write("release", token).on(op.key.clone()))
     }
+
+    /// The pause lets the last lease expire.
+    fn final_op(&mut self, _client: usize) -> Option<(Op, Duration)> {
+        Some((self.final_acquires.pop()?, Duration::from_millis(LEASE_MS.unsigned_abs())))
+    }
+}
+
+fn acquire() -> Op {
+    Op::new("acquire", LEASE_MS).returning(Shape::INTEGER_OR_NULL)
 }
 
 fn write(key: &Value, token: &Value) -> Op {

@@ -44,6 +44,7 @@ mod set;
 mod throttle;
 mod traffic;
 mod transfers;
+mod untouched;
 mod watch;
 pub mod workers;
 
@@ -51,7 +52,7 @@ use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
@@ -151,13 +152,15 @@ pub struct Context<'a> {
     pub(crate) process: u64,
     /// The number of operations that all clients have drawn before.
     pub(crate) count: u64,
+    /// The time, if the clients go on after a fault. Those of a crash test do not.
+    pub(crate) now: Option<Instant>,
     pub(crate) rng: &'a mut Pcg64Mcg,
 }
 
 impl<'a> Context<'a> {
     /// Returns the context of a client that may both read and write.
     fn new(client: usize, process: u64, rng: &'a mut Pcg64Mcg) -> Context<'a> {
-        Context { client, read_only: false, write_only: false, process, count: 0, rng }
+        Context { client, read_only: false, write_only: false, process, count: 0, now: None, rng }
     }
 
     /// Returns a number below `bound`, which must not be 0. It is drawn from the run's seed.

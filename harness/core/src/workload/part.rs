@@ -32,6 +32,8 @@ pub(crate) struct Part {
     name: Arc<str>,
     generator: Mutex<Box<dyn Generator>>,
     drawn: AtomicU64,
+    /// Whether the clients go on after a fault, and could so overwrite the evidence of a loss.
+    pub(super) outlasts_faults: bool,
 }
 
 impl Part {
@@ -64,6 +66,7 @@ impl Part {
             name: entry.workload().name().into(),
             generator: Mutex::new(generator),
             drawn: AtomicU64::new(0),
+            outlasts_faults: true,
             setup,
             system,
             members,

@@ -66,7 +66,8 @@ impl Driver {
         mut is_done: impl FnMut(u64) -> bool,
     ) -> anyhow::Result<Script> {
         let (config, files) = ((&self.settings, &self.options), (Arc::new(recorder), &*self.dir));
-        let part = Part::new(self.entry.clone(), config, &self.system, self.members.clone(), files)?;
+        let mut part = Part::new(self.entry.clone(), config, &self.system, self.members.clone(), files)?;
+        part.outlasts_faults = false;
         let workers = Workers::start_part(part, false)?;
         loop {
             let (ok, failed, unknown) = workers.tally().counts();

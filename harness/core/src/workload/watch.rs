@@ -7,7 +7,8 @@
 //! Most clients never leave their stream, so that it lives through faults and snapshots. The others are *restless*:
 //! they often begin again at a recent revision, which their node may have compacted or may not have reached.
 
-use std::collections::{HashMap, VecDeque};
+use std::collections::{HashMap, HashSet, VecDeque};
+use std::time::Duration;
 
 use ordeal_history::models::ModelKind;
 
@@ -44,6 +45,10 @@ struct Watches {
     /// The last acknowledged revisions of each key, in ascending order.
     recent: HashMap<usize, VecDeque<i64>>,
     watchers: HashMap<usize, Watcher>,
+    /// The highest value that has been put.
+    last_value: u64,
+    /// The keys that have had their final put.
+    finished: HashSet<usize>,
 }
 
 #[derive(Default)]
@@ -65,9 +70,12 @@ impl Generator for Watches {
             None if context.below(4) == 0 => {
                 Op::new("delete", ()).returning(Shape::INTEGER_OR_NULL.stored_as("revision"))
             }
-            None => Op::new("put", context.unique()).returning(Shape::INTEGER.stored_as("revision")),
+            None => {
+                self.last_value = self.last_value.max(context.unique());
+                put(context.unique())
+            }
         };
-        Ok(op.on(format!("w{}", context.client / CLIENTS_PER_KEY)))
+        Ok(op.on(key_name(context.client / CLIENTS_PER_KEY)))
     }
 
     fn complete(&mut self, client: usize, op: &Op, completion: &Completion) -> Option<Op> {
@@ -94,6 +102,14 @@ impl Generator for Watches {
         }
         None
     }
+
+    /// One more put of each key after healing shows whether the last fault has set its revision back.
+    fn final_op(&mut self, _client: usize) -> Option<(Op, Duration)> {
+        let key = *self.recent.keys().find(|key| !self.finished.contains(key))?;
+        self.finished.insert(key);
+        self.last_value += 1;
+        Some((put(self.last_value).on(key_name(key)), Duration::ZERO))
+    }
 }
 
 impl Watches {
@@ -119,6 +135,14 @@ impl Watches {
             watcher.position
         })
     }
+}
+
+fn put(value: u64) -> Op {
+    Op::new("put", value).returning(Shape::INTEGER.stored_as("revision"))
+}
+
+fn key_name(number: usize) -> String {
+    format!("w{number}")
 }
 
 #[cfg(test)]

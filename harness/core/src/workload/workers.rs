@@ -292,7 +292,8 @@ impl Worker {
         let read_only =
             matches!(self.role, Role::Reader(_)) || matches!(load, LoadLevel::Reads | LoadLevel::Silence);
         let write_only = load == LoadLevel::Writes;
-        self.part.next(Context { client, read_only, write_only, process, count: 0, rng: &mut self.rng })
+        let now = self.part.outlasts_faults.then(Instant::now);
+        self.part.next(Context { client, read_only, write_only, process, count: 0, now, rng: &mut self.rng })
     }
 
     /// Replaces the client, which closes its connections.

@@ -35,6 +35,13 @@ impl ConsistencyModel {
         self.object
     }
 
+    /// Returns whether a transaction must see the writes that were acknowledged before it began. Otherwise a write that
+    /// is lost can pass for one that a later transaction has not seen yet.
+    #[must_use]
+    pub fn detects_lost_writes(self) -> bool {
+        self.prohibits(Kind::Cycle(Class::GSingle, Order::Realtime))
+    }
+
     /// Returns every isolation level and every promise about single objects.
     pub(super) fn known() -> impl Iterator<Item = Self> {
         Self::all().chain(Consistency::ALL.map(Self::from))

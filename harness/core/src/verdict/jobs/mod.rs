@@ -156,6 +156,9 @@ fn decide(record: &JobsRecord, jobs: &[Job<'_>], spans: &[FaultSpan]) -> JobsChe
         if end == Some(WaitEnd::Limit) {
             analysis.warnings.push(format!("{at_limit}, so one may yet have run again; {advice}"));
         }
+        if promise.allows_loss() && !spans.is_empty() {
+            analysis.warnings.push(format!("loss was not tested: the promise {promise} allows it"));
+        }
         JobsCheck { analysis, window: None }
     } else if end == Some(WaitEnd::Limit) {
         undecided(&format!("{at_limit}, and {unfinished}; {advice}"))
