@@ -102,3 +102,73 @@ fn stalls_must_be_named_and_exclude_limits_on_availability() {
     dry_run("--faults kill,stalls --require recover<5s").exits(2);
     dry_run("--stall-at=").exits(2);
 }
+
+fn stall_count(summary: &Value) -> u64 {
+    summary["coverage"]["stalls"]["count"].as_u64().unwrap()
+}
+
+/// It is static, so that a child of `posix_spawn` runs code with breakpoints.
+fn undisturbed(forks: bool) -> Option<Project> {
+    let flags = format!("-O1 -Wall -Wextra -Werror -pthread -static -DFORKS={}", u8::from(forks));
+    let build = format!("gcc {flags} '{PROGRAMS}/undisturbed.c' -o program");
+    project(Need::Program("gcc"), &build)
+}
+
+#[test]
+fn ignored_signals_and_children_that_share_memory_do_not_show_the_tracer() {
+    let Some(project) = undisturbed(false) else { return };
+    let summary = run(&project, "--faults none --stall-at * --time 4s", 0);
+    assert!(stall_count(&summary) > 0, "{summary}");
+    // The program sends 33 signals in a second at most, however busy the machine is, and ends its waits twice.
+    let log = project.read(&format!("{}/nodes/n1/log", summary["dir"].as_str().unwrap()));
+    let signals_max = log.split("waited").map(|part| part.matches("signalled").count()).max().unwrap();
+    assert!(signals_max < 80, "a wait has outlasted {signals_max} signals");
+}
+
+/// Signals for a whole process with several threads are hidden only if those threads get a processor in time.
+#[test]
+#[ignore = "long"]
+fn slow_twenty_runs_with_stalls_give_no_false_alarm() {
+    let Some(project) = undisturbed(true) else { return };
+    for seed in 1..=20 {
+        let summary = run(&project, &format!("--faults stalls --time 5s --seed {seed}"), 0);
+        assert!(stall_count(&summary) > 0, "{summary}");
+        assert_eq!(summary["weak"], serde_json::json!([]));
+    }
+}
+
+/// The program is also static and stripped, which leaves only `.eh_frame` to list its functions.
+#[test]
+fn a_process_whose_first_thread_has_left_is_stalled() {
+    for delay_ms in [0, 1_500] {
+        let flags = format!("-O1 -Wall -Wextra -Werror -pthread -static -s -DLEAVE_AFTER_MS={delay_ms}");
+        let build = format!("gcc {flags} '{PROGRAMS}/first_thread_leaves.c' -o program");
+        let Some(project) = project(Need::Program("gcc"), &build) else { return };
+        let summary = run(&project, "--faults none --stall-at program+ --time 2s", 0);
+        assert!(stall_count(&summary) > 0, "{summary}");
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn a_stripped_go_program_with_cgo_is_stalled() {
+    let cache = concat!(env!("CARGO_TARGET_TMPDIR"), "/go-cache");
+    let build = format!(
+        "GOCACHE='{cache}' CGO_ENABLED=1 CC=gcc go build -ldflags='-s -w' -o program '{PROGRAMS}/with_cgo.go'"
+    );
+    let Some(project) = project(Need::Command("go version && gcc --version"), &build) else { return };
+    let summary = run(&project, "--faults none --stall-at main.deposit --time 2s", 0);
+    assert!(stall_count(&summary) > 0, "{summary}");
+}
+
+#[test]
+#[ignore = "long"]
+fn free_threaded_python_is_stalled_like_any_program() {
+    let script =
+        "import time\\nprint(\"ready\", flush=True)\\nwhile True: time.sleep(0.002); sum(range(100))";
+    let build = format!("printf \"#!$(command -v python3.14t)\\n\" >program; printf '{script}\\n' >>program");
+    let Some(project) = project(Need::Program("python3.14t"), &build) else { return };
+    let summary = run(&project, "--faults stalls --time 5s", 0);
+    assert!(stall_count(&summary) > 0, "{summary}");
+    assert_eq!(summary["coverage"]["stalls"]["python_processes"], 0, "{summary}");
+}

@@ -22,8 +22,12 @@ pub fn status_field(pid: impl Display, name: &str) -> Option<String> {
 
 /// Returns whether a set of signals in the status of a process, such as `SigIgn`, has `signal`.
 pub fn has_signal(pid: impl Display, set: &str, signal: nix::sys::signal::Signal) -> bool {
-    let bits = status_field(pid, set).and_then(|hex| u64::from_str_radix(&hex, 16).ok());
-    bits.is_some_and(|bits| bits & 1 << (signal as i32 - 1) != 0)
+    signal_set(pid, set) & 1 << (signal as i32 - 1) != 0
+}
+
+/// Returns the bits of such a set, or none if the process is gone.
+pub(crate) fn signal_set(pid: impl Display, set: &str) -> u64 {
+    status_field(pid, set).and_then(|hex| u64::from_str_radix(&hex, 16).ok()).unwrap_or(0)
 }
 
 #[cfg(test)]

@@ -1,5 +1,11 @@
 //! Reads the table of functions that Go's linker writes to `.gopclntab`, and that survives stripping.
 
+use super::table::BREAKPOINT;
+
+/// Go's code begins at a multiple of this within `.text`.
+const ALIGNMENT_BYTES: usize = 16;
+/// The functions with which a start is tried before all are.
+const SAMPLES: usize = 16;
 /// The top-level packages of the runtime and the standard library, and the prefixes of generated code.
 const STANDARD: &str = "archive bufio bytes cmp compress container context crypto database debug embed encoding errors \
     expvar flag fmt go hash html image index internal io iter log maps math mime net os path plugin reflect regexp \
@@ -32,6 +38,26 @@ pub(super) fn functions(table: &[u8], text: u64) -> Option<Vec<(u64, &str)>> {
         Some((address, name.to_str().ok()?))
     };
     (0..header(0)?).map(function).collect()
+}
+
+/// Returns by how much the `offsets` of the functions must be moved to fit `code`, if any amount makes them fit.
+///
+/// With cgo, C code comes first in `.text`. Since Go 1.26 the table no longer says where Go's begins, and a stripped
+/// program has no symbol for that. But Go pads its functions with `int3`, so at the right place most follow one.
+pub(super) fn find_shift(code: &[u8], offsets: &[u64]) -> Option<u64> {
+    let sample = Vec::from_iter(offsets.iter().copied().step_by((offsets.len() / SAMPLES).max(1)));
+    let fits = |offsets: &[u64], shift: u64| {
+        let follows_padding = |offset: &&u64| {
+            let before = usize::try_from(offset.wrapping_add(shift).wrapping_sub(1));
+            before.is_ok_and(|before| code.get(before) == Some(&BREAKPOINT))
+        };
+        3 * offsets.iter().filter(follows_padding).count() > 2 * offsets.len()
+    };
+    if fits(offsets, 0) {
+        return Some(0);
+    }
+    let room = (code.len() as u64).checked_sub(*offsets.last()?)?;
+    (0..room).step_by(ALIGNMENT_BYTES).find(|&shift| fits(&sample, shift) && fits(offsets, shift))
 }
 
 /// Returns whether a function belongs to the runtime or the standard library.
@@ -75,5 +101,19 @@ mod tests {
         for length in 0..table.len() {
             assert_eq!(functions(&table[..length], 0x1000), None);
         }
+    }
+
+    #[test]
+    fn the_start_of_the_code_is_found_behind_that_of_c() {
+        let mut code = vec![0x90; 4_000];
+        let mut offsets = Vec::new();
+        for number in 0..200 {
+            offsets.push(code.len() as u64 - 4_000);
+            code.resize(code.len() + 32 * (1 + number * number % 11) - 3, 0x90);
+            code.extend([BREAKPOINT; 3]);
+        }
+        assert_eq!(find_shift(&code, &offsets), Some(4_000));
+        assert_eq!(find_shift(&code[4_000..], &offsets), Some(0));
+        assert_eq!(find_shift(&vec![0x90; code.len()], &offsets), None);
     }
 }

@@ -1,9 +1,10 @@
 //! Stalls one thread of an unmodified program at the entry of a function, to widen the windows of races.
 //!
-//! `table` lists the functions of an executable or a library, with `golang` for Go, and `names` matches them against
-//! patterns. `program` finds them in a process, and writes breakpoints. A `session` of the node's tracer holds the
-//! threads that hit one. `policy` chooses the functions and the lengths. In CPython a held thread would keep the global
-//! interpreter lock, so `python` makes its threads switch more often instead. A [`Staller`] does all this for one node.
+//! `table` lists the functions of an executable or a library, with `golang` for Go and `unwind` for the rest, and
+//! `names` matches them against patterns. `program` finds them in a process, and writes breakpoints. A `session` of the
+//! node's tracer holds the threads that hit one, and `waits` keeps it from prolonging their timeouts. `policy` chooses the
+//! functions and the lengths. In CPython a held thread would keep the global interpreter lock, so `python` makes its
+//! threads switch more often instead. A [`Staller`] does all this for one node.
 //!
 //! A breakpoint kills a thread that is not traced. So none is written until every thread of its process is traced, and
 //! all are removed before the session ends.
@@ -17,6 +18,8 @@ mod session;
 mod staller;
 mod table;
 mod threads;
+mod unwind;
+mod waits;
 
 use std::process::Stdio;
 use std::time::{Duration, Instant};

@@ -11,12 +11,17 @@ use nix::sys::signal::Signal;
 use nix::unistd::Pid;
 
 use super::table::{BREAKPOINT, FINGERPRINT_BYTES, Function, Table, Tables};
+use super::threads;
 use crate::procfs::has_signal;
 use crate::tracer::tracee::Memory;
 
 /// Libraries whose races are not the system's, or that check their own code.
-const SYSTEM_LIBRARIES: &str = "ld libc libm libdl librt libpthread libresolv libnss libgcc libstdc++ libc++ libcrypto \
+const SYSTEM_LIBRARIES: &str = "ld libc libm libdl librt libpthread libresolv libgcc_s libstdc++ libc++ libcrypto \
     libssl libicudata libicui18n libicuuc libz fips";
+/// The same for families of names.
+const SYSTEM_PREFIXES: [&str; 3] = ["ld-linux", "ld-musl", "libnss_"];
+/// The digits of the hash that a Python wheel adds to the name of a library.
+const WHEEL_HASH_DIGITS: usize = 8;
 /// Programs that only start a server, or keep a container alive.
 const WRAPPERS: &str = "sh dash bash busybox tini dumb-init env timeout sleep tail tee cat";
 /// The most code that is read or written at once.
@@ -51,10 +56,11 @@ pub(super) enum Inspection {
 
 impl Program {
     pub(super) fn inspect(pid: Pid, tables: &Tables) -> Inspection {
+        let thread = threads::living(pid);
         // Opened first, so that it is not the memory of a later program than the rest describes.
-        let memory = Memory::open(pid);
-        let read = |name: &str| fs::read(format!("/proc/{pid}/{name}")).unwrap_or_default();
-        let Ok(executable) = fs::read_link(format!("/proc/{pid}/exe")) else { return Inspection::Ignored };
+        let memory = Memory::open(thread);
+        let read = |name: &str| fs::read(format!("/proc/{thread}/{name}")).unwrap_or_default();
+        let Ok(executable) = fs::read_link(format!("/proc/{thread}/exe")) else { return Inspection::Ignored };
         let executable = executable.to_string_lossy();
         let name = file_name(&executable);
         let is_launcher = read("cmdline").split(|byte| *byte == 0).nth(1) == Some(b"lab-exec");
@@ -76,7 +82,7 @@ impl Program {
             let path = if is_main { "exe".to_owned() } else { format!("root{}", mapping.path) };
             let open = || match is_on_fuse(&String::from_utf8_lossy(&read("mountinfo")), mapping.device) {
                 true => None,
-                false => File::open(format!("/proc/{pid}/{path}")).ok().filter(|_| mapping.is_in(&memory)),
+                false => File::open(format!("/proc/{thread}/{path}")).ok().filter(|_| mapping.is_in(&memory)),
             };
             match tables.get(&format!("{} {}", mapping.device, mapping.inode), file_name(mapping.path), open)
             {
@@ -91,6 +97,16 @@ impl Program {
                 Some(Err(reason)) if is_main => return refuse(&reason),
                 Some(Err(_)) | None => {}
             }
+        }
+        // A process that has exited or begun another program has no code either.
+        let is_unchanged = || {
+            fs::read_link(format!("/proc/{thread}/exe"))
+                .is_ok_and(|link| link.to_string_lossy() == executable)
+        };
+        if modules.is_empty() && !maps.is_empty() && is_unchanged() {
+            return refuse(
+                "its code is packed, as by UPX, or its file is unreadable or on a FUSE file system",
+            );
         }
         // The kernel resets the handler if a thread that blocks the signal hits a breakpoint. Go's own code never does.
         let has_own_traps = ["SigCgt", "SigIgn"].iter().any(|set| has_signal(pid, set, Signal::SIGTRAP));
@@ -198,8 +214,20 @@ fn file_name(path: &str) -> &str {
 }
 
 fn is_system_library(name: &str) -> bool {
-    let stem = name.split(['.', '-', '_']).next();
-    SYSTEM_LIBRARIES.split(' ').any(|library| Some(library) == stem)
+    if SYSTEM_PREFIXES.iter().any(|prefix| name.starts_with(prefix)) {
+        return true;
+    }
+    let mut stem = name.split('.').next().unwrap_or(name);
+    // `libc-2.31.so` and `libssl-3e69114b.so.1.1` are system libraries, and `libc-client.so` is not.
+    if let Some((library, suffix)) = stem.split_once('-') {
+        let is_version = suffix.bytes().all(|byte| byte.is_ascii_digit());
+        let is_hash =
+            suffix.len() == WHEEL_HASH_DIGITS && suffix.bytes().all(|byte| byte.is_ascii_hexdigit());
+        if is_version || is_hash {
+            stem = library;
+        }
+    }
+    SYSTEM_LIBRARIES.split(' ').any(|library| library == stem)
 }
 
 /// The harness must never wait for its own simulated disks. `device` is in hexadecimal, as in `maps`.
@@ -207,4 +235,21 @@ fn is_on_fuse(mountinfo: &str, device: &str) -> bool {
     let numbers = device.split(':').filter_map(|number| u32::from_str_radix(number, 16).ok());
     let device = Vec::from_iter(numbers.map(|number| number.to_string())).join(":");
     mountinfo.lines().any(|line| line.split(' ').nth(2) == Some(&device) && line.contains(" - fuse"))
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_library_is_not_the_systems_just_because_its_name_begins_alike() {
+        let system = "libc.so.6 libc-2.31.so librt.so.1 ld-linux-x86-64.so.2 ld-musl-x86_64.so.1 ld-2.31.so \
+                      libgcc_s.so.1 libgcc_s-12.so libnss_files.so.2 libssl-3e69114b.so.1.1 libstdc++.so.6.0.30";
+        for name in system.split(' ') {
+            assert!(is_system_library(name), "{name}");
+        }
+        for name in ["librt_x.so", "libc-client.so.2007e", "libm_store.so", "libz-index.so", "ld_plugin.so"] {
+            assert!(!is_system_library(name), "{name}");
+        }
+    }
 }

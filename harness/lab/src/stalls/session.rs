@@ -3,7 +3,7 @@
 //! All signals are passed on, and exits are left to the real parent. Whatever else needs care ends the session, since
 //! the kernel then does the right thing by itself: a pause, a real-time signal, or the exit of a child of the harness.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::ControlFlow::{self, Break, Continue};
 use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
@@ -20,6 +20,8 @@ use super::Held;
 use super::policy::Policy;
 use super::program::{Module, Program};
 use super::threads::{self, Activity};
+use super::waits::Waits;
+use crate::procfs::has_signal;
 use crate::threads::Lock;
 use crate::tracer::tracee::{self, Memory, POLL_INTERVAL};
 
@@ -29,14 +31,18 @@ const TICK: Duration = Duration::from_millis(1);
 const ATTACH_INTERVAL: Duration = Duration::from_millis(20);
 /// How long a running thread may take to stop. It only needs a processor.
 const RELEASE_TIME_MAX: Duration = Duration::from_secs(30);
+/// How long a thread that a signal has woken may take to report that.
+const SIGNAL_TIME_MAX: Duration = Duration::from_millis(100);
 const OPTIONS: Options = Options::PTRACE_O_TRACECLONE
     .union(Options::PTRACE_O_TRACEFORK)
     .union(Options::PTRACE_O_TRACEVFORK)
     .union(Options::PTRACE_O_TRACEVFORKDONE)
-    .union(Options::PTRACE_O_TRACEEXEC);
+    .union(Options::PTRACE_O_TRACEEXEC)
+    .union(Options::PTRACE_O_TRACESYSGOOD);
 
 pub(super) struct Session<'a, 'b> {
     policy: &'a mut Policy<'b>,
+    waits: &'a mut Waits,
     log: &'a Mutex<Vec<Held>>,
     processes: BTreeMap<Pid, Process>,
     threads: BTreeMap<Pid, Thread>,
@@ -51,6 +57,8 @@ struct Process {
     program: Program,
     /// The modules that have been given their breakpoints. A child of a fork only has copies at first.
     planted: Vec<Module>,
+    /// The process that created it under this session, and whose memory it may share.
+    parent: Option<Pid>,
 }
 
 struct Thread {
@@ -62,9 +70,10 @@ struct Thread {
 }
 
 impl<'a, 'b> Session<'a, 'b> {
-    pub(super) fn new(policy: &'a mut Policy<'b>, log: &'a Mutex<Vec<Held>>) -> Self {
+    pub(super) fn new(policy: &'a mut Policy<'b>, waits: &'a mut Waits, log: &'a Mutex<Vec<Held>>) -> Self {
+        waits.forget_all();
         let (processes, threads, holds) = Default::default();
-        Session { policy, log, processes, threads, holds, is_ending: false, failure: None }
+        Session { policy, waits, log, processes, threads, holds, is_ending: false, failure: None }
     }
 
     /// Stalls the threads of `programs` until `must_end` holds, or something else ends the session.
@@ -84,6 +93,10 @@ impl<'a, 'b> Session<'a, 'b> {
                 next_rearm = now + TICK;
             }
             self.end_holds(now);
+            self.waits.sample(self.threads.keys().copied(), now);
+            for id in self.waits.take_overdue(now) {
+                let _ = ptrace::interrupt(id);
+            }
             match tracee::status(Id::All, WaitPidFlag::WNOHANG).map(|status| (status, self.handle(status))) {
                 Ok((WaitStatus::StillAlive, _)) => {
                     std::thread::sleep(pause);
@@ -106,6 +119,13 @@ impl<'a, 'b> Session<'a, 'b> {
             for thread in Vec::from_iter(self.threads.keys().copied()) {
                 self.release(thread);
             }
+            // A signal may have woken a thread that was already forgotten.
+            while let Ok(status @ (WaitStatus::PtraceEvent(..) | WaitStatus::PtraceSyscall(_))) =
+                tracee::status(Id::All, WaitPidFlag::WNOHANG)
+                && Instant::now() < deadline
+            {
+                let _ = self.handle(status);
+            }
             let Some(&thread) = self.threads.keys().next() else { return self.failure.map_or(Ok(()), Err) };
             ensure!(Instant::now() < deadline, "a thread of {} has not stopped", tracee::name(thread));
             std::thread::sleep(POLL_INTERVAL);
@@ -119,18 +139,41 @@ impl<'a, 'b> Session<'a, 'b> {
         let new =
             Vec::from_iter(program.modules.iter().filter(|it| !planted.iter().any(|old| old.is_same(it))));
         // While the program is current, its id is not that of another process.
-        if new.is_empty() || !program.is_current() || threads::is_paused(pid) || !self.seize_all(pid) {
+        if new.is_empty()
+            || !program.is_current()
+            || threads::is_paused(threads::living(pid))
+            || !self.seize_all(pid)
+        {
             return;
         }
-        let Some(process) = self.processes.get_mut(&pid).filter(|_| program.is_current()) else { return };
+        if !program.is_current() {
+            return;
+        }
+        for module in &new {
+            self.expect_breakpoints(pid, module);
+        }
+        let Some(process) = self.processes.get_mut(&pid) else { return };
         process.program.memory = Arc::clone(&program.memory);
         for module in new {
-            if !process.program.modules.iter().any(|old| old.is_same(module)) {
-                process.program.modules.push(module.clone());
-            }
             let armed = self.policy.armed(&module.table, Instant::now());
             process.program.set_all(module, &|index| armed[index].is_some());
             process.planted.push(module.clone());
+        }
+    }
+
+    /// Notes that a module of a process gets breakpoints. A child of `vfork` runs in the same memory, and meets them too.
+    fn expect_breakpoints(&mut self, pid: Pid, module: &Module) {
+        let mut family = BTreeSet::from([pid]);
+        let mut pending = vec![pid];
+        while let Some(member) = pending.pop() {
+            for (&id, process) in &mut self.processes {
+                if id == member && !process.program.modules.iter().any(|old| old.is_same(module)) {
+                    process.program.modules.push(module.clone());
+                }
+                if process.parent == Some(member) && family.insert(id) {
+                    pending.push(id);
+                }
+            }
         }
     }
 
@@ -167,8 +210,8 @@ impl<'a, 'b> Session<'a, 'b> {
         if self.processes.contains_key(&pid) {
             return;
         }
-        let parent = threads::parent(id).and_then(|parent| self.processes.get(&parent));
-        let modules = match parent {
+        let parent = if is_born_traced { threads::parent(id) } else { None };
+        let modules = match parent.and_then(|parent| self.processes.get(&parent)) {
             _ if !is_born_traced => Vec::new(),
             Some(parent) => parent.program.modules.clone(),
             None => self.processes.values().flat_map(|process| process.program.modules.clone()).collect(),
@@ -179,7 +222,7 @@ impl<'a, 'b> Session<'a, 'b> {
                 if self.is_ending {
                     disarm(&program);
                 }
-                self.processes.insert(pid, Process { program, planted: Vec::new() });
+                self.processes.insert(pid, Process { program, planted: Vec::new(), parent });
             }
             // A process that was killed loses its memory before it becomes a zombie.
             Err(_) if modules.is_empty() || std::fs::read_link(format!("/proc/{id}/exe")).is_err() => {}
@@ -192,6 +235,11 @@ impl<'a, 'b> Session<'a, 'b> {
             WaitStatus::PtraceEvent(id, signal, event) => {
                 self.add(id, true);
                 self.handle_stop(id, signal, event)
+            }
+            WaitStatus::PtraceSyscall(id) => {
+                self.add(id, true);
+                self.handle_call(id);
+                Continue(())
             }
             WaitStatus::Exited(id, _) | WaitStatus::Signaled(id, ..) => {
                 self.forget(id);
@@ -214,13 +262,17 @@ impl<'a, 'b> Session<'a, 'b> {
         match event {
             0 if signal == Signal::SIGTRAP && self.handle_breakpoint(id) => {}
             0 => {
-                // Even a signal that the program ignores wakes a thread that is traced.
-                tracee::hide_interruption(id);
+                if has_signal(id, "SigCgt", signal) {
+                    self.waits.forget(id);
+                } else {
+                    // Even a signal that the program ignores wakes a thread that is traced.
+                    self.waits.hide_interruption(id);
+                }
                 self.resume(id, Some(signal));
             }
             libc::PTRACE_EVENT_STOP if signal != Signal::SIGTRAP && !self.is_ending => return Break(()),
             libc::PTRACE_EVENT_STOP => {
-                tracee::hide_interruption(id);
+                self.waits.hide_interruption(id);
                 self.resume(id, None);
             }
             libc::PTRACE_EVENT_EXEC => {
@@ -238,6 +290,20 @@ impl<'a, 'b> Session<'a, 'b> {
             }
         }
         Continue(())
+    }
+
+    /// Follows a restarted wait into its system call and out of it.
+    fn handle_call(&mut self, id: Pid) {
+        if tracee::has_result(id) {
+            self.waits.forget(id);
+            self.resume(id, None);
+        } else if self.is_ending || self.waits.is_woken(id) || tracee::interrupted_timeout(id).is_some() {
+            // This stop may have taken the place of an interrupt, and a call can be restarted or ended only at one.
+            let _ = ptrace::interrupt(id);
+            let _ = ptrace::cont(id, None);
+        } else {
+            let _ = ptrace::syscall(id, None);
+        }
     }
 
     /// Holds or resumes a thread that has hit one of our breakpoints. Returns `false` if the trap is the program's own.
@@ -284,9 +350,17 @@ impl<'a, 'b> Session<'a, 'b> {
 
     /// Lets a stopped thread go on. That fails only if it has been killed, which it then reports.
     fn resume(&mut self, id: Pid, signal: Option<Signal>) {
+        // A signal for the whole process wakes one thread, but any may take it. If this one did, the other would return
+        // from its call early without a stop, so that nothing could hide that.
+        let deadline = Instant::now() + SIGNAL_TIME_MAX;
+        while threads::is_signal_under_way(id) && Instant::now() < deadline {
+            std::thread::sleep(POLL_INTERVAL);
+        }
         if self.is_ending && !threads::has_pending_trap(id) {
             let _ = ptrace::detach(id, signal);
             self.threads.remove(&id);
+        } else if self.waits.is_restarted(id) {
+            let _ = ptrace::syscall(id, signal);
         } else {
             let _ = ptrace::cont(id, signal);
         }
@@ -299,6 +373,8 @@ impl<'a, 'b> Session<'a, 'b> {
         let is_harmless = match threads::activity(id) {
             // Its process has no breakpoints yet. It may wait in `vfork` for a child that is paused.
             _ if !thread.is_settled => true,
+            // A first thread that has exited is reported only with the last one.
+            _ if tracee::is_ending(id) => true,
             Activity::Blocked => !threads::has_pending_trap(id),
             Activity::Forking => thread.is_in_vfork,
             Activity::Running => false,
@@ -306,6 +382,7 @@ impl<'a, 'b> Session<'a, 'b> {
         match tracee::status(Id::Pid(id), WaitPidFlag::WNOHANG) {
             Ok(WaitStatus::StillAlive) if !is_harmless => _ = ptrace::interrupt(id),
             Ok(WaitStatus::PtraceEvent(_, signal, event)) => _ = self.handle_stop(id, signal, event),
+            Ok(WaitStatus::PtraceSyscall(_)) => self.handle_call(id),
             Err(Errno::EINTR) => {}
             Ok(_) | Err(_) => _ = self.threads.remove(&id),
         }
@@ -313,8 +390,15 @@ impl<'a, 'b> Session<'a, 'b> {
 
     fn forget(&mut self, id: Pid) {
         self.log_hold(id);
-        self.threads.remove(&id);
+        self.waits.forget(id);
         self.processes.remove(&id);
+        // If the first thread had exited before the session, it is not traced and reports no exit.
+        if let Some(Thread { process, .. }) = self.threads.remove(&id)
+            && !self.threads.values().any(|thread| thread.process == process)
+            && tracee::is_ending(threads::living(process))
+        {
+            self.processes.remove(&process);
+        }
     }
 }
 

@@ -13,6 +13,7 @@ use super::policy::{Budget, Policy};
 use super::program::{Inspection, Program};
 use super::session::Session;
 use super::threads::{self, Activity};
+use super::waits::Waits;
 use super::{Held, Tables, python};
 use crate::threads::Lock;
 use crate::tracer::Tracer;
@@ -53,6 +54,7 @@ impl<'a> Staller<'a> {
     /// Traces the programs that [`update`](Self::update) finds, until [`stop`](Self::stop) is called.
     pub fn trace(&self, rng: Pcg64Mcg) -> anyhow::Result<()> {
         let mut policy = Policy::new(self.budget, self.tables.is_aimed(), rng);
+        let mut waits = Waits::default();
         let is_stopped = || self.is_stopped.load(Ordering::SeqCst);
         // Even breakpoints without stalls slow a node down, so a calm cluster is not traced at all.
         let must_end = || is_stopped() || self.budget.is_calm() || self.tracer.is_wanted();
@@ -60,7 +62,7 @@ impl<'a> Staller<'a> {
             let mut ending = Duration::ZERO;
             if !self.budget.is_calm() && !self.programs.locked().is_empty() {
                 self.tracer.run_in_background(|| {
-                    let mut session = Session::new(&mut policy, &self.log);
+                    let mut session = Session::new(&mut policy, &mut waits, &self.log);
                     session.run(&self.programs, &must_end);
                     let since = Instant::now();
                     session.end().map(|()| ending = since.elapsed())

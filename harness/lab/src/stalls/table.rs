@@ -12,15 +12,13 @@ use anyhow::{Context, ensure};
 use object::read::{ReadCache, ReadCacheOps};
 use object::{Architecture, Object, ObjectSection, ObjectSymbol, SymbolKind};
 
-use super::{golang, names};
+use super::{golang, names, unwind};
 use crate::threads::Lock;
 
 /// The instruction `int3`.
 pub(super) const BREAKPOINT: u8 = 0xcc;
 /// The bytes at the entry of a function by which it is recognized in memory.
 pub(super) const FINGERPRINT_BYTES: usize = 16;
-/// The version and the encodings with which linkers begin `.eh_frame_hdr`.
-const UNWIND_INDEX_FORMAT: [u8; 4] = [1, 0x1b, 3, 0x3b];
 
 /// The tables of a run, each of which is read once.
 pub struct Tables {
@@ -102,11 +100,13 @@ impl Tables {
         let mut table = Table::default();
         let mut symbols = BTreeMap::new();
         let mut go_text = text.address();
+        let mut is_free_threaded = false;
         for symbol in elf.symbols().chain(elf.dynamic_symbols()) {
             match symbol.name().unwrap_or_default() {
                 "__asan_init" | "__lsan_init" => table.has_leak_check = true,
                 _ if !symbol.is_definition() => {}
                 "_PyRuntime" => table.python_state = Some((offset_of(symbol.address()), symbol.size())),
+                "_Py_DecRefShared" => is_free_threaded = true,
                 "runtime.text" => go_text = symbol.address(),
                 name if symbol.kind() == SymbolKind::Text && !name.is_empty() => {
                     symbols.insert(symbol.address(), name);
@@ -114,27 +114,28 @@ impl Tables {
                 _ => {}
             }
         }
+        // Without the global interpreter lock, a held thread stops no other, so CPython is a program like any other.
+        if is_free_threaded {
+            table.python_state = None;
+        }
         let mut entries = BTreeMap::new();
         if let Some(section) =
             [".gopclntab", ".data.rel.ro.gopclntab"].iter().find_map(|it| elf.section_by_name(it))
         {
             let functions = section.data().ok().and_then(|data| golang::functions(data, go_text));
             let functions = functions.context("its table of Go functions has an unknown format")?;
-            // Go pads its functions with `int3`. A breakpoint at a wrong address would corrupt an instruction.
-            let follows_padding = |address: u64| code_at(address.wrapping_sub(1))?.first().copied();
-            let padded =
-                functions.iter().filter(|(address, _)| follows_padding(*address) == Some(BREAKPOINT));
-            ensure!(
-                3 * padded.count() > 2 * functions.len(),
-                "its table of Go functions does not fit its code"
-            );
+            // A breakpoint at a wrong address would corrupt an instruction.
+            let offsets =
+                Vec::from_iter(functions.iter().map(|(address, _)| address.wrapping_sub(text.address())));
+            let shift = golang::find_shift(code, &offsets)
+                .context("its table of Go functions does not fit its code")?;
             table.is_go = true;
             // The runtime also runs in signal handlers, so not even a pattern selects it.
             let own = functions.into_iter().filter(|(_, name)| !golang::is_standard(name));
-            entries.extend(own.map(|(address, name)| (address, name.to_owned())));
+            entries.extend(own.map(|(address, name)| (address.wrapping_add(shift), name.to_owned())));
         } else {
             let addresses = unwind_entries(&elf).unwrap_or_else(|| symbols.keys().copied().collect());
-            ensure!(!addresses.is_empty(), "it has no table of functions: neither .eh_frame_hdr nor symbols");
+            ensure!(!addresses.is_empty(), "it has no table of functions: neither .eh_frame nor symbols");
             for address in addresses {
                 let name = symbols.get(&address).map(|symbol| names::demangle(symbol));
                 entries.insert(address, name.unwrap_or_else(|| format!("{file_name}+{address:#x}")));
@@ -159,17 +160,13 @@ impl Tables {
     }
 }
 
-/// Returns the addresses in `.eh_frame_hdr`. After a header, it has two offsets from its own start for each function.
+/// Returns the functions that the unwinder knows. A static program may lack its index.
 fn unwind_entries(elf: &Elf<'_>) -> Option<Vec<u64>> {
-    let section = elf.section_by_name(".eh_frame_hdr")?;
-    let (words, _) = section.data().ok()?.strip_prefix(&UNWIND_INDEX_FORMAT)?.as_chunks();
-    let [_frames, count, pairs @ ..] = words else { return None };
-    let offsets = pairs.iter().step_by(2).take(u32::from_le_bytes(*count) as usize);
-    Some(
-        offsets
-            .map(|offset| section.address().wrapping_add_signed(i32::from_le_bytes(*offset).into()))
-            .collect(),
-    )
+    if let Some(index) = elf.section_by_name(".eh_frame_hdr") {
+        return unwind::from_index(index.data().ok()?, index.address());
+    }
+    let frames = elf.section_by_name(".eh_frame")?;
+    unwind::from_frames(frames.data().ok()?, frames.address())
 }
 
 impl ReadCacheOps for Source {

@@ -5,7 +5,8 @@ use std::fs;
 use nix::sys::signal::Signal;
 use nix::unistd::{Pid, gettid};
 
-use crate::procfs::{FORK_CALLS, has_signal, status_field};
+use crate::procfs::{FORK_CALLS, has_signal, signal_set, status_field};
+use crate::tracer::tracee;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Activity {
@@ -20,6 +21,14 @@ pub(super) enum Activity {
 pub(super) fn of(process: Pid) -> Vec<Pid> {
     let entries = fs::read_dir(format!("/proc/{process}/task")).into_iter().flatten().flatten();
     entries.filter_map(|entry| entry.file_name().to_str()?.parse().ok().map(Pid::from_raw)).collect()
+}
+
+/// Returns a thread that has not exited. Once the first has, `/proc` describes a process only under the others.
+pub(super) fn living(process: Pid) -> Pid {
+    if !tracee::is_ending(process) {
+        return process;
+    }
+    of(process).into_iter().find(|thread| !tracee::is_ending(*thread)).unwrap_or(process)
 }
 
 pub(super) fn activity(thread: Pid) -> Activity {
@@ -51,6 +60,28 @@ pub(super) fn is_paused(thread: Pid) -> bool {
 /// Returns whether it has hit a breakpoint, and has not reported that yet.
 pub(super) fn has_pending_trap(thread: Pid) -> bool {
     has_signal(thread, "SigPnd", Signal::SIGTRAP)
+}
+
+/// Returns whether another thread of the process may be on its way to take a signal that has no handler.
+pub(super) fn is_signal_under_way(thread: Pid) -> bool {
+    let pending = signal_set(thread, "ShdPnd");
+    if pending == 0 {
+        return false;
+    }
+    let unhandled = pending & !signal_set(thread, "SigCgt");
+    let is_running = |other: Pid| status_field(other, "State").is_some_and(|state| state.starts_with('R'));
+    of(thread).into_iter().any(|other| is_running(other) && unhandled & !signal_set(other, "SigBlk") != 0)
+}
+
+/// Returns how often a thread has gone to sleep or stopped.
+pub(super) fn sleeps(thread: Pid) -> Option<u64> {
+    status_field(thread, "voluntary_ctxt_switches")?.parse().ok()
+}
+
+/// Like [`sleeps`], but only for a thread that waits.
+pub(super) fn sleeps_if_waiting(thread: Pid) -> Option<u64> {
+    let count = sleeps(thread)?;
+    status_field(thread, "State")?.starts_with('S').then_some(count)
 }
 
 fn id(thread: Pid, field: &str) -> Option<Pid> {

@@ -16,7 +16,9 @@ use nix::sys::signal::Signal;
 use nix::sys::wait::{Id, WaitPidFlag, WaitStatus, waitid};
 use nix::unistd::Pid;
 
-pub(crate) use super::registers::{breakpoint_address, hide_interruption, jump};
+pub(crate) use super::registers::{
+    breakpoint_address, has_result, hide_interruption, interrupted_timeout, jump, time_out,
+};
 use crate::procfs::status_field;
 use crate::seccomp::{Listener, Notification};
 

@@ -28,7 +28,7 @@ const STOP_TIME_MAX: Duration = Duration::from_millis(200);
 /// The bytes before a call by which it is recognized, since processes may have different code at one address.
 const FINGERPRINT_BYTES: u64 = 16;
 
-/// What the jobs of different processes share.
+/// The state that the jobs of different processes share.
 #[derive(Debug, Default)]
 pub(super) struct Sites {
     /// The calls that cannot be patched, so that each is decoded only once.
