@@ -30,6 +30,14 @@ install_servers() {
   micromamba create --quiet --yes --override-channels --channel=conda-forge --prefix "$work/go" go-nocgo=1.26.3
   export PATH=$PATH:$work/go/bin GOTOOLCHAIN=local
   go telemetry off
+  # Some tests run these programs as an ordinary user.
+  mkdir "$work/bin"
+  chmod a+x "$work"
+  PATH=$work/bin:$PATH
+  micromamba create --quiet --yes --override-channels --channel=conda-forge --prefix "$work/free" python-freethreading=3.14
+  ln -s "$work/free/bin/python3.14t" "$work/bin"
+  # The tests start Python thousands of times. Debian's starts four times as fast as one behind a version manager's script.
+  [ ! -x /usr/bin/python3 ] || { ln -s /usr/bin/python3 "$work/bin" && hash -r; }
   python3 -m venv "$work/python"
   "$work/python/bin/pip" install --quiet --no-deps --target "$work/sdk" antithesis==0.4.0
   # The library of examples/job-queue.
