@@ -34,6 +34,8 @@ fn a_script_saved_on_windows_runs_unchanged_and_an_unfired_trigger_spares_no_ser
 
     let summary = example.json("run --system system.toml --schedule schedule", 0);
     assert!(example.0.path().join("state").is_dir());
+    let for_replays = example.read("ordeal-runs/latest/system.toml");
+    assert!(!for_replays.contains('\r') && !for_replays.contains("\\r"), "{for_replays}");
     let weak = summary["weak"].as_array().unwrap();
     assert!(!weak.is_empty() && weak.iter().all(|reason| reason["kind"] != "no-faults"), "{summary}");
 }

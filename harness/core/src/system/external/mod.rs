@@ -377,7 +377,8 @@ impl ExternalSystem {
     }
 
     fn save_as(&self, path: &Path) -> anyhow::Result<()> {
-        let (name, mut table): (_, toml::Table) = (self.name(), self.file.stored.parse()?);
+        let (name, mut table): (_, toml::Table) =
+            (self.name(), self.file.stored.replace("\r\n", "\n").parse()?);
         table.insert("here".to_owned(), self.here.display().to_string().into());
         table.insert("disk".to_owned(), toml::Value::try_from(self.file.disk)?);
         table.insert("parameters".to_owned(), self.summary().parameters.into());
