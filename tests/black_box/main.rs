@@ -88,7 +88,7 @@ const ORDEAL: &str = env!("CARGO_BIN_EXE_ordeal");
 fn ordeal<S: AsRef<OsStr>>(args: impl IntoIterator<Item = S>) -> Command {
     test_support::cluster_slots(1);
     let mut command = Command::new(ORDEAL);
-    command.args(args);
+    command.args(args).env("PATH", test_support::path_without_python_shim());
     for name in ["ENDPOINTS", "STORE", "CLUSTER", "LOG", "CACERT", "CERT", "KEY"] {
         command.env_remove(format!("ORDEAL_{name}"));
     }

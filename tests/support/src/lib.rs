@@ -5,6 +5,7 @@
 //! is printed at once and again by the last test target. With `ORDEAL_REQUIRE_ALL=1`, a skip is a failure.
 
 mod needs;
+mod python;
 mod slots;
 
 use std::fs::{self, OpenOptions};
@@ -12,6 +13,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 pub use needs::Need;
+pub use python::path_without_python_shim;
 pub use slots::cluster_slots;
 
 /// Returns whether the machine meets all `needs`. If it does not, the calling test counts as skipped.
