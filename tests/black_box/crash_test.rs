@@ -82,9 +82,10 @@ fn fail_fast_ends_at_the_first_finding() {
 #[test]
 fn redis_without_syncs_fails() {
     let Some(example) = example_if("redis-server --version") else { return };
-    let finding =
-        first_finding(&example, "--system redis --set appendfsync=no --set rewrite_bytes=99999999", 10);
-    assert_eq!(finding["needs"], "ext4", "{finding}");
+    // The admin actions sync the log at times of their own, so any one state may have nothing to lose.
+    let flags = "--states 12 --system redis --set appendfsync=no --set rewrite_bytes=99999999";
+    let result = example.json(&format!("{SMALL} {flags}"), 10);
+    assert_eq!(result["findings"][0]["needs"], "ext4", "{result}");
 }
 
 /// Serializability alone would allow the final reads to come first.
