@@ -46,18 +46,22 @@ pub(super) fn functions(table: &[u8], text: u64) -> Option<Vec<(u64, &str)>> {
 /// program has no symbol for that. But Go pads its functions with `int3`, so at the right place most follow one.
 pub(super) fn find_shift(code: &[u8], offsets: &[u64]) -> Option<u64> {
     let sample = Vec::from_iter(offsets.iter().copied().step_by((offsets.len() / SAMPLES).max(1)));
-    let fits = |offsets: &[u64], shift: u64| {
+    let count_padded = |offsets: &[u64], shift: u64| {
         let follows_padding = |offset: &&u64| {
             let before = usize::try_from(offset.wrapping_add(shift).wrapping_sub(1));
             before.is_ok_and(|before| code.get(before) == Some(&BREAKPOINT))
         };
-        3 * offsets.iter().filter(follows_padding).count() > 2 * offsets.len()
+        offsets.iter().filter(follows_padding).count()
     };
+    let fits = |offsets: &[u64], shift: u64| 3 * count_padded(offsets, shift) > 2 * offsets.len();
     if fits(offsets, 0) {
         return Some(0);
     }
+    // Generated code can repeat itself, so that a wrong place fits nearly as well as the right one.
     let room = (code.len() as u64).checked_sub(*offsets.last()?)?;
-    (0..room).step_by(ALIGNMENT_BYTES).find(|&shift| fits(&sample, shift) && fits(offsets, shift))
+    let candidates = (0..room).step_by(ALIGNMENT_BYTES).filter(|&shift| fits(&sample, shift));
+    let best = candidates.max_by_key(|&shift| count_padded(offsets, shift))?;
+    fits(offsets, best).then_some(best)
 }
 
 /// Returns whether a function belongs to the runtime or the standard library.
