@@ -113,7 +113,7 @@ fn concluded(summary: Summary, operations: Vec<Operation>, events: Vec<Event>) -
     let run_metrics = metrics(&history, window(&events, &history));
     let report = check(&history, &Budget::default(), &|_| {});
     Concluded {
-        summary,
+        summary: Summary { operations: run_metrics.operations, ..summary },
         plan: plan(),
         history,
         events,
