@@ -8,18 +8,16 @@ use super::histories::RunHistory;
 pub(super) fn warning(history: &RunHistory) -> Option<String> {
     let levels = &history.recording.consistency_models;
     let reason = match history.model.as_ref()? {
-        ModelKind::BankTotal { .. } => {
-            "a lost transfer leaves the total as it is; the workload `set` finds lost writes".to_owned()
-        }
+        ModelKind::BankTotal { .. } => "a lost transfer keeps the total".to_owned(),
         // Without a level, transactions must be strictly serializable.
         ModelKind::ListAppend | ModelKind::RwRegister if !levels.is_empty() => {
             if levels.iter().any(|level| level.detects_lost_writes()) {
                 return None;
             }
             let names = Vec::from_iter(levels.iter().map(ToString::to_string)).join(" and ");
-            format!("under {names}, a read may miss a committed write; the workload `set` finds lost writes")
+            format!("it is allowed under {names}")
         }
         _ => return None,
     };
-    Some(format!("loss was not tested: {reason}"))
+    Some(format!("loss was not tested: {reason}; try the workload `set`"))
 }
