@@ -4,19 +4,26 @@
 pub(crate) mod added;
 mod between;
 mod clocks;
+pub(crate) mod cut_clients;
 mod damage;
 mod disk;
 pub(crate) mod episode;
 mod join_leave;
 mod kill;
 pub(super) mod kill_mover;
+pub(crate) mod kill_process;
 mod members;
 mod move_shards;
 pub(super) mod packets;
 pub(super) mod partition;
 mod pause;
+pub(crate) mod pause_clients;
+pub(crate) mod pause_process;
 mod power;
 mod resources;
+pub(crate) mod rollback;
+pub(crate) mod stop;
+pub(crate) mod sync_stall;
 mod transfer;
 
 use std::fmt;

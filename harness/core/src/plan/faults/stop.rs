@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Instant;
 
-use super::{AddedFault, AddedKind, Episode, Injectable, Injected};
+use super::added::{AddedFault, AddedKind, Episode, Injectable, Injected};
 use crate::cluster::{Action, Cluster, NodeState};
 use crate::node_id::NodeId;
 use crate::plan::{Fault, FaultKind, Victims};

@@ -5,7 +5,7 @@ use std::fmt;
 
 use rand::RngExt;
 
-use super::{AddedKind, Episode, Injectable, Injected};
+use super::added::{AddedKind, Episode, Injectable, Injected};
 use crate::cluster::Cluster;
 use crate::node_id::NodeId;
 use crate::plan::FaultKind;

@@ -15,23 +15,18 @@ use crate::node_id::NodeId;
 use crate::plan::{Fault, FaultKind, SyntaxError, Victims, Words};
 use crate::system::NodeRole;
 
-macro_rules! kinds {
-    ($($module:ident,)*) => {
-        $(pub(crate) mod $module;)*
-        pub(crate) const KINDS: &[&AddedKind] = &[$(&$module::KIND),*];
-    };
-}
+pub(crate) use super::{rollback, stop, sync_stall};
 
-// The order is part of what a seed means, so a new kind goes last.
-kinds! {
-    kill_process,
-    pause_process,
-    cut_clients,
-    pause_clients,
-    sync_stall,
-    rollback,
-    stop,
-}
+/// The order is part of what a seed means, so a new kind goes last.
+pub(crate) const KINDS: &[&AddedKind] = &[
+    &super::kill_process::KIND,
+    &super::pause_process::KIND,
+    &super::cut_clients::KIND,
+    &super::pause_clients::KIND,
+    &super::sync_stall::KIND,
+    &super::rollback::KIND,
+    &super::stop::KIND,
+];
 
 /// [`Fault`] cannot get another variant, so an added fault travels as an episode whose name is this and its text. No
 /// schedule can name such an episode.
@@ -46,7 +41,7 @@ pub struct AddedKind {
     /// Whether it hits nodes, which then follow its keyword.
     pub(crate) has_victims: bool,
     /// Parses the words after those. Without it, only a script can inject the fault.
-    read: Option<Parser>,
+    pub(super) read: Option<Parser>,
     /// The episode that injects one such fault, and heals it after a few failover times.
     pub(crate) episode: Option<Episode>,
 }
@@ -54,7 +49,7 @@ pub struct AddedKind {
 type Parser = fn(&mut Words<'_>) -> Result<Box<dyn Injectable>, SyntaxError>;
 
 /// The victims and the parameters of a fault.
-type Drawn = (Vec<NodeId>, Box<dyn Injectable>);
+pub(super) type Drawn = (Vec<NodeId>, Box<dyn Injectable>);
 
 pub(crate) struct Episode {
     /// Its turns in a round of a plan.
@@ -64,7 +59,7 @@ pub(crate) struct Episode {
     pub(crate) is_general: bool,
     /// Returns whether it can attack a role.
     pub(crate) suits: fn(&NodeRole) -> bool,
-    draw: fn(&mut Draw<'_>) -> Drawn,
+    pub(super) draw: fn(&mut Draw<'_>) -> Drawn,
 }
 
 /// The choices of an episode.
@@ -120,7 +115,7 @@ impl AddedKind {
 
 impl Draw<'_> {
     /// Returns the leader half of the time, and otherwise any node.
-    fn node(&mut self) -> NodeId {
+    pub(super) fn node(&mut self) -> NodeId {
         if self.rng.random() { self.leader } else { self.nodes[0] }
     }
 }

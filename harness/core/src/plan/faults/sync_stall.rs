@@ -3,7 +3,7 @@
 use std::fmt;
 use std::time::Duration;
 
-use super::{AddedKind, Injectable, Injected};
+use super::added::{AddedKind, Injectable, Injected};
 use crate::cluster::{Cluster, until};
 use crate::node_id::NodeId;
 use crate::plan::FaultKind;

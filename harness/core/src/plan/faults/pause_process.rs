@@ -2,8 +2,8 @@
 
 use nix::sys::signal::Signal;
 
+use super::added::{AddedKind, Episode};
 use super::kill_process::{EPISODE, draw, read};
-use super::{AddedKind, Episode};
 use crate::plan::FaultKind;
 
 pub(super) const KIND: AddedKind = AddedKind {

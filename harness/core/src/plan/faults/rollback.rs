@@ -1,6 +1,6 @@
 //! Puts a node's older files back. It needs an earlier backup, so only the episode `rollback` injects it.
 
-use super::AddedKind;
+use super::added::AddedKind;
 use crate::plan::FaultKind;
 
 pub(crate) const KIND: AddedKind = AddedKind {

@@ -6,7 +6,7 @@ use std::num::NonZeroUsize;
 use nix::sys::signal::Signal;
 use rand::RngExt;
 
-use super::{AddedKind, Draw, Drawn, Episode, Injectable, Injected};
+use super::added::{AddedKind, Draw, Drawn, Episode, Injectable, Injected};
 use crate::cluster::Cluster;
 use crate::node_id::NodeId;
 use crate::plan::{FaultKind, SyntaxError, Words};
