@@ -1,8 +1,15 @@
-//! Checks key-value histories against the promises below linearizability, which docs/checking.md defines.
+//! Checks key-value histories against consistency models that are weaker than linearizability.
 //!
-//! [`key`] extracts the updates and observations of each key, and [`durable`] applies its rules to them without
-//! a search. Where the rules can miss a loss, [`write_order`] decides. [`sequential`] then looks for one order of
-//! all operations. Every violation is proven, and a history that can be neither proven nor refuted is unknown.
+//! A system that serves stale reads still makes a *promise*: that it loses no acknowledged write
+//! (`acknowledged`), nor any write that was read (`durable`), or also that all clients see one order of the
+//! operations (`sequential`). docs/checking.md has the definitions. An ordinary read that misses a write may just
+//! be stale, so the check relies on *final reads*, which show the state after the system has healed.
+//!
+//! [`key`] extracts the changes of each key (*updates*) and the values that were found in it (*observations*).
+//! [`durable`] applies rules to them that need no search. Where the rules can miss a loss, [`write_order`]
+//! searches for an order of the key's writes. [`sequential`] searches for one order of all operations.
+//!
+//! Every violation is proven, and a history that can be neither proven nor refuted is unknown.
 
 mod durable;
 mod exhaustive;
@@ -25,6 +32,7 @@ use crate::models::tagged::TxnModel;
 use crate::operation::{Call, ClientId, Operation};
 pub(super) use durable::FinalReads;
 use findings::Findings;
+use key::Key;
 
 /// Checks that a key-value history is [`Consistency::Durable`], without a search. It can miss a loss that
 /// only a search proves, which [`super::Pipeline`] finds.
@@ -38,10 +46,17 @@ use findings::Findings;
 /// `failed write visible`, `duplicate append` and `read from the future`.
 #[must_use]
 pub fn check_durability(history: &History, final_from_ns: Option<u64>) -> Analysis {
-    check(history, Consistency::Durable, final_from_ns.map_or(FinalReads::Last, FinalReads::From), None)
+    let final_reads = match final_from_ns {
+        Some(from_ns) => FinalReads::From(from_ns),
+        None => FinalReads::Last,
+    };
+    check(history, Consistency::Durable, final_reads, None)
 }
 
 /// Checks a promise. Without a budget there is no search.
+///
+/// The stages run from the cheapest to the most expensive, and share the budget. The first stage that finds a
+/// violation is the last to run. Without a violation, the history is valid unless a stage has left it undecided.
 pub(super) fn check(
     history: &History,
     promise: Consistency,
@@ -50,84 +65,224 @@ pub(super) fn check(
 ) -> Analysis {
     let started = Instant::now();
     let keys = key::keys(history, promise);
-    let mut checked: Vec<_> = keys.par_iter().map(|key| durable::check(key, final_reads)).collect();
-    let (mut findings, mut unread, mut unknown_reason) = (Findings::default(), Vec::new(), None);
-    if !checked.iter().any(|checked| checked.has_final_read) {
-        unknown_reason =
-            Some("no key has a final read after its writes, so lost writes would go unnoticed".to_owned());
+    let mut checker = Checker {
+        history,
+        keys: &keys,
+        promise,
+        budget,
+        started,
+        findings: Findings::default(),
+        unread_keys: Vec::new(),
+        unknown_reason: None,
+    };
+
+    // Apply the rules to each key.
+    let checked_keys = checker.apply_rules(final_reads);
+
+    // Search each key for the losses that the rules can miss.
+    if !checker.findings.has_violations()
+        && let Some(budget) = checker.remaining_budget()
+    {
+        checker.search_write_orders(&checked_keys, &budget);
     }
-    for (key, checked) in keys.iter().zip(&mut checked) {
-        findings.merge(std::mem::take(&mut checked.findings));
-        unread.extend((!checked.has_final_read && key.updates.len() > 1).then_some(&key.name));
-        if checked.is_ambiguous && unknown_reason.is_none() {
-            unknown_reason =
-                Some(format!("the values of {} split into appends in too many ways", printable(&key.name)));
+
+    // Check what spans several keys. A history without observations has no final read, and is already unknown.
+    let has_observations = keys.iter().any(|key| !key.observations.is_empty());
+    if !checker.findings.has_violations() && has_observations {
+        match checker.remaining_budget() {
+            Some(budget) if promise == Consistency::Sequential => checker.search_sequential_order(&budget),
+            budget => checker.check_transactions(budget.as_ref()),
         }
     }
-    let rest =
-        || budget.map(|budget| Budget { time: budget.time.saturating_sub(started.elapsed()), ..*budget });
-    if let Some(budget) = rest().filter(|_| !findings.has_violations()) {
-        let mut limits = budget.limits();
-        limits.memory_bytes /= rayon::current_num_threads().min(keys.len()).max(1);
-        let parsed = keys.par_iter().zip(&checked).filter(|(_, checked)| !checked.is_ambiguous);
-        let results: Vec<_> =
-            parsed.map(|(key, checked)| write_order::check(key, &checked.final_reads, &limits)).collect();
-        for result in results {
-            unknown_reason = unknown_reason.or(result.map(|found| findings.merge(found)).err());
+    checker.conclude()
+}
+
+/// The input of a check, and what its stages have found so far.
+struct Checker<'a> {
+    history: &'a History,
+    keys: &'a [Key<'a>],
+    promise: Consistency,
+    /// The budget of the whole check, counted from `started`.
+    budget: Option<&'a Budget>,
+    started: Instant,
+    findings: Findings,
+    /// The keys that may have been written, but have no final read.
+    unread_keys: Vec<&'a str>,
+    /// Why the history cannot be called valid. The first reason is kept, except by the sequential stage.
+    unknown_reason: Option<String>,
+}
+
+impl<'a> Checker<'a> {
+    /// Applies the rules of [`durable`]. Returns the result of each key, whose findings have moved to `self`.
+    fn apply_rules(&mut self, final_reads: FinalReads<'_>) -> Vec<durable::Checked<'a>> {
+        let mut checked_keys: Vec<_> =
+            self.keys.par_iter().map(|key| durable::check(key, final_reads)).collect();
+        if !checked_keys.iter().any(|checked| checked.has_final_read) {
+            self.unknown_reason = Some(
+                "no key has a final read after its writes, so lost writes would go unnoticed".to_owned(),
+            );
         }
-    }
-    let is_observed = keys.iter().any(|key| !key.observations.is_empty());
-    match &rest() {
-        _ if findings.has_violations() || !is_observed => {}
-        Some(budget) if promise == Consistency::Sequential => {
-            let half = Budget { time: budget.time / 2, ..*budget };
-            if !findings.has_permitted() && super::verdict(history, &half) == Verdict::Valid {
-                unknown_reason = None;
-            } else {
-                let rest = rest().unwrap_or(half);
-                unknown_reason =
-                    sequential::check(history, &keys, &rest, &mut findings).err().or(unknown_reason);
+        for (key, checked) in self.keys.iter().zip(&mut checked_keys) {
+            self.findings.merge(std::mem::take(&mut checked.findings));
+
+            // The first update stands for the initial state.
+            let has_writes = key.updates.len() > 1;
+            if has_writes && !checked.has_final_read {
+                self.unread_keys.push(&key.name);
+            }
+            if checked.is_ambiguous && self.unknown_reason.is_none() {
+                let name = printable(&key.name);
+                self.unknown_reason =
+                    Some(format!("the values of {name} split into appends in too many ways"));
             }
         }
-        budget => {
-            unknown_reason = unknown_reason.or_else(|| transactions_unknown_reason(history, budget.as_ref()));
+        checked_keys
+    }
+
+    /// Searches for an order of the writes of each key, unless its values are too ambiguous to be checked.
+    fn search_write_orders(&mut self, checked_keys: &[durable::Checked<'a>], budget: &Budget) {
+        // The searches that run at the same time share the memory.
+        let concurrent_searches = rayon::current_num_threads().min(self.keys.len()).max(1);
+        let mut limits = budget.limits();
+        limits.memory_bytes /= concurrent_searches;
+
+        let results: Vec<_> = self
+            .keys
+            .par_iter()
+            .zip(checked_keys)
+            .filter(|(_, checked)| !checked.is_ambiguous)
+            .map(|(key, checked)| write_order::check(key, &checked.final_reads, &limits))
+            .collect();
+        for result in results {
+            match result {
+                Ok(findings) => self.findings.merge(findings),
+                Err(reason) if self.unknown_reason.is_none() => self.unknown_reason = Some(reason),
+                Err(_) => {}
+            }
         }
     }
-    let counts = counts(history);
-    let adjective =
-        if promise == Consistency::Sequential { "sequentially consistent" } else { &promise.adjective() };
-    let subject = format!("{} on {}", counted(counts.operations, "operation"), counted(keys.len(), "key"));
-    let claim = format!("{subject} {} {adjective}", is_or_are(counts.operations));
-    let warning = unread.first().map(|first| {
-        let (count, first) = (counted(unread.len(), "key"), printable(first));
-        format!("no final read of {count}, such as {first}, so lost writes may go unnoticed there")
-    });
-    Analysis {
-        counts,
-        keys: keys.len(),
-        warnings: Vec::from_iter(warning),
-        elapsed_ms: u64::try_from(started.elapsed().as_millis()).unwrap_or(u64::MAX),
-        ..findings.conclude(unknown_reason.map_or(Ok(claim), Err))
+
+    /// Decides sequential consistency.
+    ///
+    /// Linearizability implies every weaker promise, so a proof of it also settles what the earlier stages left
+    /// undecided. A sequential order does not, since it cannot rule out a lost write.
+    fn search_sequential_order(&mut self, budget: &Budget) {
+        // Try linearizability for half of the time, unless a stale observation has already refuted it.
+        let half = half_the_time(budget);
+        if !self.findings.has_permitted() && is_proven_linearizable(self.history, &half) {
+            self.unknown_reason = None;
+            return;
+        }
+
+        // Search for a sequential order in the time that is left.
+        let remaining = self.remaining_budget().unwrap_or(half);
+        if let Err(reason) = sequential::check(self.history, self.keys, &remaining, &mut self.findings) {
+            self.unknown_reason = Some(reason);
+        }
+    }
+
+    /// Leaves the history undecided if its transactions cannot be shown to be durable.
+    fn check_transactions(&mut self, budget: Option<&Budget>) {
+        // This stage never proves a violation, so it cannot change a verdict that is already unknown.
+        if self.unknown_reason.is_none() {
+            self.unknown_reason = transactions_unknown_reason(self.history, budget);
+        }
+    }
+
+    /// Returns the budget less the time spent so far, or `None` if the check may not search.
+    fn remaining_budget(&self) -> Option<Budget> {
+        let budget = self.budget?;
+        Some(Budget { time: budget.time.saturating_sub(self.started.elapsed()), ..*budget })
+    }
+
+    /// Returns the result. A violation takes precedence over `unknown_reason`.
+    fn conclude(self) -> Analysis {
+        let counts = counts(self.history);
+        let without_violations = match self.unknown_reason {
+            Some(reason) => Err(reason),
+            None => Ok(describe_valid(self.promise, counts.operations, self.keys.len())),
+        };
+
+        let mut warnings = Vec::new();
+        if let Some(first) = self.unread_keys.first() {
+            let count = counted(self.unread_keys.len(), "key");
+            let first = printable(first);
+            warnings.push(format!(
+                "no final read of {count}, such as {first}, so lost writes may go unnoticed there"
+            ));
+        }
+        Analysis {
+            counts,
+            keys: self.keys.len(),
+            warnings,
+            elapsed_ms: u64::try_from(self.started.elapsed().as_millis()).unwrap_or(u64::MAX),
+            ..self.findings.conclude(without_violations)
+        }
     }
 }
 
-/// The rules treat the keys of a transaction separately and ignore most guards. So transactions are durable
-/// only if those that write are also linearizable. Returns the reason if that cannot be shown.
+/// Returns why the transactions of a history cannot be shown to be durable, if there are any and they cannot.
+///
+/// The rules treat the keys of a transaction separately and ignore most guards. So transactions count as durable
+/// only if those that write are also linearizable.
 fn transactions_unknown_reason(history: &History, budget: Option<&Budget>) -> Option<String> {
-    let txns = || history.operations.iter().filter(|operation| matches!(operation.call, Call::Txn(_)));
-    txns().next()?;
+    if !history.operations.iter().any(is_transaction) {
+        return None;
+    }
     let Some(budget) = budget else {
         return Some("transactions cannot be decided without a search".to_owned());
     };
-    let half = Budget { time: budget.time / 2, ..*budget };
-    let is_valid =
-        |operations: Vec<Operation>| super::verdict(&History { operations }, &half) == Verdict::Valid;
-    let writes = txns().filter(|operation| !TxnModel::is_pure(&operation.call, operation.answer()));
-    // A guard on a version needs the read that returned it.
-    (!is_valid(txns().cloned().collect()) && !is_valid(writes.cloned().collect())).then(|| {
-        "no write is provably lost, but the transactions that write could not be shown to be linearizable"
-            .to_owned()
-    })
+    let half = half_the_time(budget);
+
+    // Try all transactions first, since a guard on a version needs the read that returned it.
+    if is_proven_linearizable(&subhistory(history, is_transaction), &half) {
+        return None;
+    }
+
+    // Try again without those that only read, since they may be stale.
+    if is_proven_linearizable(&subhistory(history, is_writing_transaction), &half) {
+        return None;
+    }
+    let reason =
+        "no write is provably lost, but the transactions that write could not be shown to be linearizable";
+    Some(reason.to_owned())
+}
+
+fn is_transaction(operation: &Operation) -> bool {
+    matches!(operation.call, Call::Txn(_))
+}
+
+fn is_writing_transaction(operation: &Operation) -> bool {
+    is_transaction(operation) && !TxnModel::is_pure(&operation.call, operation.answer())
+}
+
+/// Copies the selected operations into a history of their own.
+fn subhistory(history: &History, is_selected: impl Fn(&Operation) -> bool) -> History {
+    let mut operations = Vec::new();
+    for operation in &history.operations {
+        if is_selected(operation) {
+            operations.push(operation.clone());
+        }
+    }
+    History { operations }
+}
+
+/// Returns whether a linearization is found within the budget.
+fn is_proven_linearizable(history: &History, budget: &Budget) -> bool {
+    super::verdict(history, budget) == Verdict::Valid
+}
+
+/// Returns the budget for one of two consecutive searches. Each may use all of the memory.
+fn half_the_time(budget: &Budget) -> Budget {
+    Budget { time: budget.time / 2, ..*budget }
+}
+
+/// Describes a valid history: `90 operations on 3 keys are durable`.
+fn describe_valid(promise: Consistency, operations: usize, keys: usize) -> String {
+    let adjective =
+        if promise == Consistency::Sequential { "sequentially consistent" } else { &promise.adjective() };
+    let subject = format!("{} on {}", counted(operations, "operation"), counted(keys, "key"));
+    format!("{subject} {} {adjective}", is_or_are(operations))
 }
 
 /// Counts the operations without the writes of initial values.
