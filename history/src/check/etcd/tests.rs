@@ -5,7 +5,7 @@ use rand_pcg::Pcg64;
 
 use super::*;
 use crate::check::Budget;
-use crate::linear::all_orders;
+use crate::linear::{Model, all_orders};
 use crate::models::etcd::{Action, Guard, Range};
 use crate::operation::Value;
 
