@@ -99,12 +99,10 @@ impl FromStr for ClockFault {
     type Err = &'static str;
 
     fn from_str(text: &str) -> Result<Self, Self::Err> {
-        let ms =
-            |number: &str| number.strip_suffix("ms")?.parse::<i64>().ok().filter(|ms| ms.abs() <= MS_MAX);
         let read = |(name, value): (&str, &str)| match name {
-            "jump" => Some(ClockFault::Jump { ms: ms(value)? }),
-            "strobe" => Some(ClockFault::Strobe { ms: ms(value)? }),
-            "leap" => Some(ClockFault::Leap { ms: u32::try_from(ms(value)?).ok()? }),
+            "jump" => Some(ClockFault::Jump { ms: signed_ms(value)? }),
+            "strobe" => Some(ClockFault::Strobe { ms: signed_ms(value)? }),
+            "leap" => Some(ClockFault::Leap { ms: u32::try_from(signed_ms(value)?).ok()? }),
             "pace" => {
                 let percent = value.strip_suffix('%')?.parse().ok()?;
                 (percent <= PERCENT_MAX).then_some(ClockFault::Pace { percent })
@@ -113,6 +111,16 @@ impl FromStr for ClockFault {
         };
         text.split_once('=').and_then(read).ok_or(Self::EXPECTED)
     }
+}
+
+/// Parses a time with its unit and an optional sign, such as `-1h`.
+fn signed_ms(text: &str) -> Option<i64> {
+    let (sign, length) = match text.strip_prefix('-') {
+        Some(length) => (-1, length),
+        None => (1, text),
+    };
+    let ms = i64::try_from(ordeal_client::duration::parse(length).ok()?.as_millis()).ok()?;
+    (ms <= MS_MAX).then_some(sign * ms)
 }
 
 #[cfg(test)]
