@@ -58,6 +58,19 @@ const UNSAFE_FILES: [&str; 2] = ["wal/src/mmap.rs", "harness/lab/src/seccomp/lis
 const SHARED_MODULES: [&str; 5] = ["node_id", "problem", "text", "threads", "units"];
 /// The modules of `harness` that may name the adapter of the built-in store. Those of `harness/core` cannot.
 const ADAPTER_USERS: [&str; 3] = ["run", "system", "local_cluster"];
+/// The one file below `plan` that may import it. The table of fault kinds defines what a system file's `faults` means.
+const FAULT_LIST: &str = "harness/core/src/system/fault_list.rs";
+/// Words that only some files under `harness/core/src/` may have, outside of tests.
+const CONFINED_WORDS: [(&str, &[&str]); 5] = [
+    // Released types hold later faults and triggers as text, which one file converts.
+    ("Fault::Episode", &["plan/released.rs"]),
+    ("Trigger::Passed", &["plan/released.rs"]),
+    // A kind is known only to its own file, the table and its episodes.
+    ("stop::KIND", &["plan/faults/mod.rs", "run/nemesis/episodes/scripts/services.rs"]),
+    ("stop::of", &["run/nemesis/episodes/scripts/services.rs"]),
+    // A released field, which becomes a set of kinds where it is read.
+    ("only_stops", &["plan/options.rs", "system/capabilities.rs", "system/fault_list.rs"]),
+];
 /// Modules that only re-export, and so may name every module.
 const FACADES: [&str; 4] = ["lib", "main", "compat", "internal"];
 
@@ -301,6 +314,14 @@ fn no_import_cycle_crosses_the_folders_of_the_episodes() {
 }
 
 #[test]
+fn released_encodings_and_single_kinds_stay_in_their_files() {
+    let violations = confinement_violations(&sources());
+    assert!(violations.is_empty(), "{violations:#?}");
+    let violation = [source("harness/core/src/run/x.rs", "Fault::Episode { name, .. } => stop::KIND.name")];
+    assert_eq!(confinement_violations(&violation).len(), 2);
+}
+
+#[test]
 fn sans_io_modules_do_no_io() {
     let violations = impure_violations(&sources());
     assert!(violations.is_empty(), "{violations:#?}");
@@ -387,7 +408,8 @@ fn module_violations(sources: &[Source], base: &str, modules: &[(&str, &[&str])]
         for Import { line, module: target } in imports(&source.text, &internal) {
             let is_listed = modules.iter().any(|(name, _)| *name == target);
             let is_allowed = allowed.iter().chain(&SHARED_MODULES).any(|name| *name == target)
-                || (target == "adapter" && ADAPTER_USERS.contains(&module));
+                || (target == "adapter" && ADAPTER_USERS.contains(&module))
+                || (target == "plan" && source.path == FAULT_LIST);
             if target == "internal" {
                 violations
                     .push(format!("{}:{line}: cannot tell which module this import is from", source.path));
@@ -426,6 +448,24 @@ fn episode_violations(sources: &[Source]) -> Vec<String> {
             for path in [parent, "episodes::"].iter().flat_map(|prefix| line.split(prefix).skip(1)) {
                 if !EPISODE_FOLDERS[..=rank].iter().any(|allowed| path.starts_with(allowed)) {
                     violations.push(format!("{}:{number}: {folder} must not import {path}", source.path));
+                }
+            }
+        }
+    }
+    violations
+}
+
+fn confinement_violations(sources: &[Source]) -> Vec<String> {
+    let mut violations = Vec::new();
+    for source in sources {
+        if source.path.starts_with("tests/") || source.path.ends_with("tests.rs") {
+            continue;
+        }
+        let inside = source.path.trim_start_matches("harness/core/src/");
+        for (number, line) in code_lines(source).take_while(|(_, line)| *line != "mod tests {") {
+            for (word, files) in CONFINED_WORDS {
+                if line.contains(word) && !files.contains(&inside) {
+                    violations.push(format!("{}:{number}: only {files:?} may have {word}", source.path));
                 }
             }
         }

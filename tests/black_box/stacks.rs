@@ -205,7 +205,7 @@ fn a_stop_sends_the_stop_signal_and_kills_after_the_grace_period() {
         .map(super::json)
         .filter_map(|event| Some(event["event"].as_str()?.strip_prefix("fault_")?.to_owned()));
     assert_eq!(Vec::from_iter(steps), ["began", "undone"].repeat(3));
-    assert!(example.read("ordeal-runs/latest/schedule").contains("set only-stops true"));
+    assert!(example.read("ordeal-runs/latest/schedule").contains("set faults stop\n"));
 }
 
 #[test]

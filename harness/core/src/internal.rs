@@ -1,7 +1,9 @@
 //! Plumbing for the other crates of the harness. It may change in any release.
 
+pub use crate::artifacts::fault_log::LoggedKinds;
 pub use crate::artifacts::fault_log::{FaultEntry, FaultLog};
 pub use crate::artifacts::logs::LogFollower;
+pub use crate::artifacts::require::Limit;
 pub use crate::artifacts::result::RunResult;
 pub use crate::failure::Failure;
 pub use crate::lab::image::PULL_VARIABLE;
@@ -13,10 +15,13 @@ pub use crate::observe::is_glob_match;
 pub use crate::observe::memory::Memories;
 pub use crate::op::emulation::{Emulation, Keys};
 pub use crate::op::reject::{reject, unsupported};
-pub use crate::plan::fault_set::FaultList;
-pub use crate::plan::faults::episode::{has_episodes, without_steps};
+pub use crate::plan::kind::Kind;
+pub use crate::plan::kind_set::KindSet;
 pub use crate::plan::node_names::NodeNames;
-pub use crate::plan::script::{check_written_for, repeated, rescale, round_ms};
+pub use crate::plan::released::{
+    check_written_for, has_episodes, repeated, rescale, round_ms, without_steps,
+};
+pub use crate::plan::typed_fault::TypedFault;
 pub use crate::problem::signature::{LOST, panic_site};
 pub use crate::problem::{LOG_BYTES_MAX, Problem, ProblemKind};
 pub use crate::report::bands::Band;
@@ -32,7 +37,7 @@ pub use crate::run::commands::try_commands;
 pub use crate::run::jobs::try_jobs;
 pub use crate::run::monitor::invariants::InvariantMonitor;
 pub use crate::run::nemesis::action_error::ActionError;
-pub use crate::run::nemesis::manual::{CALM_MS, InvalidWords, ManualFaults};
+pub use crate::run::nemesis::manual::{CALM_MS, InvalidWords, ManualFault, ManualFaults};
 pub use crate::run::session::Session;
 pub use crate::system::build::hash_files;
 pub use crate::system::external::commands::COMMAND_PREFIXES;
@@ -45,6 +50,7 @@ pub use crate::verdict::diagnosis::diagnose;
 pub use crate::verdict::impact::Impact;
 pub use crate::verdict::kind_counts::{KindCounts, counts_of_report};
 pub use crate::verdict::requests::requests;
+pub use crate::verdict::require::check_limits;
 pub use crate::verdict::workload::{anomalies_of, examine_analysis, outline, ranked, recorded};
 pub use crate::workload::load::trial;
 

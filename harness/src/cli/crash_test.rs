@@ -190,7 +190,7 @@ impl CrashTestArgs {
         Ok(Request {
             flags,
             schedule: None,
-            faults: FaultSet::Named(vec![FaultKind::Kill, FaultKind::Power]),
+            faults: FaultSet::Named(vec![FaultKind::Kill, FaultKind::Power]).into(),
             checks: Checks::default(),
             environment: Environment::at(self.store.store.clone()),
         })
@@ -288,13 +288,12 @@ impl CrashTestArgs {
         let (adapter, layer) = self.resolve()?;
         let (settings, mut overrides) = (layer.settings(), layer.overrides.clone());
         settings.check().map_err(usage_error)?;
-        let spec =
-            TestSpec::new(adapter, layer, (settings, Vec::new()), Environment::at(self.store.store.clone()))?;
+        let spec = TestSpec::new(adapter, layer, settings, &[], Environment::at(self.store.store.clone()))?;
         overrides.node_bin = overrides.node_bin.map(|_| spec.node_bin.clone());
         Ok(Server {
             system: spec.adapter.open(&spec).map_err(set_up_error)?.system,
             settings_text: spec.options.schedule(&overrides),
-            settings: spec.plan.settings,
+            settings: spec.settings,
             options: spec.options,
             operations: self.operations,
             skip_first_start: self.skip_first_start,

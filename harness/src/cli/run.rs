@@ -4,16 +4,16 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 use std::time::Duration;
 
+use crate::plan::FaultSelection;
 use clap::{Args, Command, Id};
 use ordeal_harness_core::internal::spec::{self, Checks, Environment, Request, ScheduleFile, TestSpec};
-use ordeal_harness_core::internal::{FaultList, Memories, NodeNames};
+use ordeal_harness_core::internal::{KindSet, Limit, Memories, NodeNames};
 use ordeal_history::Budget;
 
 use super::output::{print, print_json};
 use super::scenarios::{self, ScenarioOptions};
 use super::settings::Flags;
 use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error, time};
-use crate::artifacts::Requirement;
 use crate::lab::NetChoice;
 use crate::plan::Overrides;
 use crate::report::text;
@@ -52,12 +52,8 @@ const SCENARIO_CONFLICTS: [&str; 7] =
 pub struct RunArgs {
     #[command(flatten, next_help_heading = "Cluster and workload")]
     settings: Flags,
-    /// Fault kinds: all, none, or a list such as kill,partition. swarm lets the seed choose. The kinds are kill, stop,
-    /// pause, partition, packets, power, disk, damage, clocks, resources, members, transfer, move-shards, join-leave
-    /// and kill-mover. kill includes stop. The last three need --groups 2 or more; `ordeal doctor` shows what this machine
-    /// supports. stalls holds single threads to provoke races, and must be named, as in all,stalls
-    #[arg(long, value_name = "FAULTS", default_value = "all")]
-    faults: FaultList,
+    #[arg(long, value_name = "FAULTS", default_value = "all", allow_hyphen_values = true, help = faults_help())]
+    faults: FaultSelection,
     /// Run the faults in this file. Flags override its settings. --dry-run prints a schedule, and every run
     /// stores one
     #[arg(long, value_name = "FILE", conflicts_with = "faults")]
@@ -82,7 +78,7 @@ pub struct RunArgs {
     /// time without a success on a shard), lost (share of throughput), recover (from its end to a success on
     /// every shard), normal (from its end to normal throughput)
     #[arg(long, value_name = "ASSERTION", value_delimiter = ',', help_heading = "Checking")]
-    require: Vec<Requirement>,
+    require: Vec<Limit>,
     /// Check online, freeze all nodes within 100 ms of the first violation, save their state in the run's
     /// `stopped` directory and end the run. Uses the register workload
     #[arg(long, help_heading = "Checking")]
@@ -143,8 +139,9 @@ pub(super) fn execute_request(
         checked.map_err(input_error)?;
     }
     if output.dry_run {
-        let (TestSpec { plan, options, .. }, Overrides { node_bin, node_args, .. }) =
-            (&spec, spec.overrides());
+        let plan = spec.plan();
+        let options = &spec.options;
+        let Overrides { node_bin, node_args, .. } = spec.overrides();
         let node = Overrides { node_bin, node_args, ..Overrides::default() };
         let mut json = serde_json::json!(plan);
         options.workload.iter().for_each(|name| json["settings"]["workload"] = name.as_str().into());
@@ -178,17 +175,10 @@ pub(super) fn resolve(request: Request) -> Result<TestSpec, Failure> {
 
 impl RunArgs {
     pub(super) fn request(&self) -> Result<Request, Failure> {
-        let mut flags = self.settings.0.clone();
-        if self.faults.only_stops {
-            flags.options.only_stops = Some(true);
-        }
-        if self.faults.has_stalls {
-            flags.options.stalls = Some(true);
-        }
         Ok(Request {
-            flags,
+            flags: self.settings.0.clone(),
             schedule: self.schedule.as_deref().map(ScheduleFile::read).transpose()?,
-            faults: self.faults.set.clone(),
+            faults: self.faults,
             checks: Checks {
                 budget: self.budget(),
                 require_ops: self.require_ops,
@@ -202,6 +192,15 @@ impl RunArgs {
     fn budget(&self) -> Budget {
         Budget { time: self.check_time, memory_bytes: self.check_memory.saturating_mul(1 << 20) }
     }
+}
+
+fn faults_help() -> String {
+    format!(
+        "Fault kinds: all, none, or a list such as kill,partition. A minus sign leaves a kind out, as in all,-power. \
+         swarm lets the seed choose. The kinds are {}. Some include others, and `all` lacks stalls and rollback: \
+         docs/faults.md has the table. `ordeal doctor` shows what this machine supports",
+        KindSet::all()
+    )
 }
 
 /// Returns the flags that a scenario would ignore. A new setting is one of them without being listed.

@@ -5,12 +5,12 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use clap::Args;
-use ordeal_harness_core::internal::{RunResult, has_episodes, millis, printable, repeated};
+use ordeal_harness_core::internal::{Limit, RunResult, has_episodes, millis, printable, repeated};
 use ordeal_history::display::{counted, shell_word};
 
 use super::output::print;
 use super::{CommandResult, StoreArgs, input_error, set_up_error, time};
-use crate::artifacts::{LATEST, Reproduction, Requirement, RunDir, RunState, Store, Summary};
+use crate::artifacts::{LATEST, Reproduction, RunDir, RunState, Store, Summary};
 use crate::exit::Cause;
 use crate::lab::NetChoice;
 use crate::plan::{Options, Script, kinds, seconds};
@@ -146,7 +146,7 @@ pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
 }
 
 /// Returns the command that runs the schedule in `file` with these requirements.
-pub(super) fn command<'a>(file: &str, required: impl Iterator<Item = &'a Requirement>) -> String {
+pub(super) fn command<'a>(file: &str, required: impl Iterator<Item = &'a Limit>) -> String {
     required.fold(format!("ordeal run --schedule {}", shell_word(file)), |command, required| {
         format!("{command} --require {}", shell_word(&required.to_string()))
     })
@@ -277,7 +277,7 @@ mod tests {
 
     #[test]
     fn the_command_is_quoted() {
-        let required: Requirement = "kill.lost<30%".parse().expect("a requirement");
+        let required: Limit = "kill.lost<30%".parse().expect("a requirement");
         let command = command("/my runs/shrunk", [&required].into_iter());
         assert_eq!(command, "ordeal run --schedule '/my runs/shrunk' --require 'kill.lost<30%'");
     }

@@ -210,7 +210,7 @@ fn the_time_flag_truncates_a_schedule() {
         let Top { command: HarnessCommand::Run(args) } = Top::try_parse_from(argv).unwrap() else {
             panic!("a run")
         };
-        let written = resolved(&args).expect("a schedule").plan.faults;
+        let written = resolved(&args).expect("a schedule").plan().faults;
         Vec::from_iter(written.iter().map(|planned| (planned.at_ms, planned.for_ms)))
     };
     assert_eq!(faults(&["--time", "3s"]), [(1_000, 2_000)]);
@@ -304,7 +304,7 @@ fn membership_faults_need_every_node_in_every_group() {
         let Ok(Top { command: HarnessCommand::Run(args) }) = Top::try_parse_from(argv) else {
             panic!("it parses")
         };
-        resolved(&args).map(|spec| spec.plan.count(FaultKind::Members))
+        resolved(&args).map(|spec| spec.plan().count(FaultKind::Members))
     };
     assert_eq!(config("3", "all").expect("the others are left"), 0);
     assert!(config("5", "all").expect("each node is in both groups") > 0);
@@ -322,7 +322,7 @@ fn plan() -> Plan {
     else {
         panic!("the default run parses")
     };
-    resolved(&args).expect("valid defaults").plan
+    resolved(&args).expect("valid defaults").plan()
 }
 
 /// Creates the files that a killed harness leaves behind.

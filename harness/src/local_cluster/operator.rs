@@ -14,10 +14,9 @@ use super::control::{NodeStatus, Request, Response};
 use super::schedule::ScheduleFile;
 use super::{dir_flag, ports, quarantine, split};
 use crate::artifacts::EventLog;
-use crate::cluster::{Action, Cluster, NodeState};
+use crate::cluster::{Cluster, NodeState};
 use crate::lab::disk::Disks;
 use crate::lab::{Impairment, Link, all_links};
-use crate::plan::Fault;
 use crate::rng::fresh_seed;
 use crate::run::progress::{explain, say};
 
@@ -50,7 +49,7 @@ impl Running<'_> {
         let _stale = std::fs::remove_file(&path);
         let events = EventLog::create(&path)?;
         let log = FaultLog { events: &events, now_ns: self.now_ns };
-        let mut operator = Operator { running: self, faults: ManualFaults::new(self.cluster, log, &path) };
+        let mut operator = Operator { running: self, faults: ManualFaults::new(self.cluster, log) };
         let ended = loop {
             match messages.recv_timeout(operator.faults.next_end().unwrap_or(Duration::MAX)) {
                 // The caller may have disconnected.
@@ -106,47 +105,29 @@ impl Operator<'_> {
     }
 
     fn inject(&mut self, line: &str) -> anyhow::Result<()> {
-        let (fault, for_ms) = self.faults.parse(line)?;
-        if fault.kind().is_of_disks() && self.running.disks == Disks::Plain {
+        let given = self.faults.parse(line)?;
+        if given.fault.kind.family.is_of_disks() && self.running.disks == Disks::Plain {
             bail!(
                 "{} faults need the simulated disk\nhint: start a new cluster with: ordeal cluster up --simulated-disk --dir NEW",
-                fault.kind()
+                given.fault.kind
             );
         }
-        self.faults.inject(&fault, for_ms)
+        self.faults.inject(&given)
     }
 
     fn partition(&mut self, text: &str) -> anyhow::Result<()> {
         let links = split::parse_links(text, self.running.cluster.nodes(), self.faults.names())?;
-        let sides = split::directions(&links);
-        let lines = sides.iter().filter_map(|(from, to)| match sides.contains(&(to.clone(), from.clone())) {
-            true => (from <= to).then(|| format!("cut {from} <> {to}")),
-            false => Some(format!("cut {from} > {to}")),
-        });
-        let faults = self.parse_all(lines)?;
-        self.faults.replace(&format!("partition {text}"), Action::Cut { links }, faults)
+        self.faults.partition(&format!("partition {text}"), links)
     }
 
     fn impair(&mut self, text: &str, impairment: Impairment) -> anyhow::Result<()> {
-        let (nodes, seed) = (self.running.cluster.nodes(), fresh_seed());
+        let nodes = self.running.cluster.nodes();
         let links: BTreeSet<Link> = if text == "all" {
             all_links(nodes)
         } else {
             split::parse_links(text, nodes, self.faults.names())?
         };
-        let sides = split::directions(&links).into_iter().filter(|_| !impairment.is_none());
-        let faults = self.parse_all(
-            sides.map(|(from, to)| format!("packets along {from} > {to} {impairment} seed {seed}")),
-        )?;
-        self.faults.replace(
-            &format!("packets {text}: {impairment}"),
-            Action::impair(links, impairment, seed),
-            faults,
-        )
-    }
-
-    fn parse_all(&self, lines: impl Iterator<Item = String>) -> anyhow::Result<Vec<Fault>> {
-        lines.map(|line| Ok(self.faults.parse(&line)?.0)).collect()
+        self.faults.impair(&format!("packets {text}: {impairment}"), links, impairment, fresh_seed())
     }
 
     fn end_due(&mut self) {

@@ -1,12 +1,12 @@
 //! Parses partitions: `n1 | n2 n3` cuts all links between the sides, and `n1>n2` cuts one direction.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use anyhow::{Context, bail};
 use ordeal_client::wire::NodeId;
 use ordeal_harness_core::internal::NodeNames;
 
-use crate::lab::{Link, all_links};
+use crate::lab::Link;
 
 /// Returns the links that `text` cuts. Nodes that it does not name keep their links.
 ///
@@ -21,20 +21,6 @@ pub fn parse_links(text: &str, nodes: &[NodeId], names: &NodeNames) -> anyhow::R
         );
     }
     Ok(links)
-}
-
-/// Describes links as few pairs of senders and receivers, each a list of nodes.
-pub fn directions(links: &BTreeSet<Link>) -> Vec<(String, String)> {
-    let nodes = Vec::from_iter(BTreeSet::from_iter(links.iter().map(|link| link.from)));
-    if nodes.len() > 2 && *links == all_links(&nodes) {
-        return vec![(listed(&nodes), listed(&nodes))];
-    }
-    let mut senders: BTreeMap<Vec<NodeId>, Vec<NodeId>> = BTreeMap::new();
-    for from in BTreeSet::from_iter(links.iter().map(|link| link.from)) {
-        let receivers = links.iter().filter(|link| link.from == from).map(|link| link.to);
-        senders.entry(receivers.collect()).or_default().push(from);
-    }
-    senders.iter().map(|(to, from)| (listed(from), listed(to))).collect()
 }
 
 fn one_way(text: &str, find: impl Fn(&str) -> anyhow::Result<Vec<NodeId>>) -> anyhow::Result<BTreeSet<Link>> {

@@ -6,12 +6,12 @@ use anyhow::{Context, bail};
 use ordeal_harness_core::internal::histories::phase_ns;
 use ordeal_harness_core::internal::spec::{Checks, Environment, Layer, TestSpec};
 use ordeal_harness_core::internal::{
-    FILE_NAME, RunResult, UPGRADE_FILE_NAME, check_written_for, has_episodes, host,
+    FILE_NAME, Limit, RunResult, UPGRADE_FILE_NAME, check_written_for, has_episodes, host,
 };
 
 use super::adapter;
 use super::progress::Screen;
-use crate::artifacts::{Diagnosis, Event, FaultCount, Requirement, RunDir, RunState, Stall, Store, Summary};
+use crate::artifacts::{Diagnosis, Event, FaultCount, RunDir, RunState, Stall, Store, Summary};
 use crate::exit::Cause;
 use crate::lab::clocks::Speed;
 use crate::lab::{self, Choice, LabKind, NetChoice};
@@ -64,7 +64,7 @@ pub struct Replay {
     /// The speed of replays in child processes, if it is not that of the schedule.
     pub(crate) other_speed: Option<Speed>,
     require_ops: Option<usize>,
-    require: Vec<Requirement>,
+    require: Vec<Limit>,
 }
 
 impl Replay {
@@ -122,8 +122,7 @@ impl Replay {
         if options.stall_at.is_empty() {
             options.stall_at = diagnosis.iter().flat_map(|it| &it.stalls).map(Stall::pattern).collect();
         }
-        let (kind, require) =
-            (diagnosis.and_then(|it| it.kinds.into_iter().next()), dir.read_requirements()?);
+        let (kind, require) = (diagnosis.and_then(|it| it.kinds.into_iter().next()), dir.read_limits()?);
         Ok(Replay {
             code,
             script,
@@ -148,8 +147,9 @@ impl Replay {
         let mut layer = Layer { overrides: script.asked.clone(), options: self.options.clone() };
         let adapter = adapter(&mut layer.options, None).map_err(|failure| failure.error)?;
         check_written_for(&script.faults, &settings, &adapter.nodes(&settings)?)?;
-        let spec = TestSpec::new(adapter, layer, (settings, script.faults.clone()), Environment::at(store));
-        let spec = TestSpec { checks: self.checks(script), ..spec.map_err(|failure| failure.error)? };
+        let spec = TestSpec::new(adapter, layer, settings, &script.faults, Environment::at(store));
+        let mut spec = spec.map_err(|failure| failure.error)?;
+        spec.checks = self.checks(script);
         lab::apart(self.choice.kind, || spec.run(self.choice.clone(), &Screen::silent()))
     }
 
@@ -168,7 +168,7 @@ impl Replay {
     }
 
     /// Returns the availability requirements that apply to the faults of a schedule.
-    pub(crate) fn requirements(&self, script: &Script) -> impl Iterator<Item = &Requirement> {
+    pub(crate) fn requirements(&self, script: &Script) -> impl Iterator<Item = &Limit> {
         applicable(&self.require, script, &self.options)
     }
 
@@ -205,12 +205,13 @@ impl Replay {
 
 /// Returns those availability requirements that apply to the faults of a schedule.
 pub(crate) fn applicable<'a>(
-    required: &'a [Requirement],
+    required: &'a [Limit],
     script: &Script,
     options: &Options,
-) -> impl Iterator<Item = &'a Requirement> + use<'a> {
-    let kinds = fault_kinds(script, options);
-    required.iter().filter(move |required| kinds.iter().any(|kind| required.is_about(*kind)))
+) -> impl Iterator<Item = &'a Limit> + use<'a> {
+    let settings = script.asked.settings(0, fault_kinds(script, options));
+    let kinds = options.kinds_of_plan(&settings, &script.faults);
+    required.iter().filter(move |limit| limit.applies_to_any(kinds))
 }
 
 fn fault_kinds(script: &Script, options: &Options) -> Vec<FaultKind> {

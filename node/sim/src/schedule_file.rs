@@ -50,8 +50,7 @@ pub fn convert(schedule: &plan::Script) -> Result<(Plan, Script), String> {
 
 /// Converts a fault to one line, or to two if its end is a separate action.
 fn lines_of(planned: &PlannedFault, plan: &Plan) -> Result<Vec<Line>, String> {
-    if let Some(Trigger::Leads { .. } | Trigger::Passed { .. } | Trigger::BeforeSync { .. }) = planned.anchor
-    {
+    if !matches!(planned.anchor, None | Some(Trigger::Answered(_))) {
         return Err("supports only timed triggers".to_owned());
     }
     let (at_us, lasts_us) = (planned.at_ms * 1_000, planned.for_ms * 1_000);
@@ -132,15 +131,7 @@ fn lines_of(planned: &PlannedFault, plan: &Plan) -> Result<Vec<Line>, String> {
                 ScriptAction::ShardCommand(ShardCommand::Join(group)),
             )
         }
-        plan::Fault::Members { change: MembersChange::Joins(_) }
-        | plan::Fault::MoveShards { .. }
-        | plan::Fault::Packets { .. }
-        | plan::Fault::Disk { trouble: DiskFault::Slow { .. }, .. }
-        | plan::Fault::Damage { .. }
-        | plan::Fault::Clocks { .. }
-        | plan::Fault::Resources { .. }
-        | plan::Fault::Episode { .. }
-        | plan::Fault::KillMover { .. } => return Err("does not support this fault".to_owned()),
+        _ => return Err("does not support this fault".to_owned()),
     })
 }
 

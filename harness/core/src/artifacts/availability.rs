@@ -1,10 +1,10 @@
 //! Availability metrics as stored in `verdict.json`. docs/verdicts.md defines them.
 
+use super::fault_log::LoggedKinds;
+use crate::plan::{FaultKind, Kind, seconds};
 use std::fmt;
 
 use serde::{Deserialize, Serialize};
-
-use crate::plan::{FaultKind, seconds};
 
 /// The availability of the system around the faults of a run.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -27,6 +27,13 @@ pub struct KindUnavailability {
     /// The worst value of each metric.
     #[serde(flatten)]
     pub absence: Unavailability,
+}
+
+/// Like [`KindUnavailability`], for any kind.
+pub(crate) struct WorstOfKind {
+    pub(crate) kind: &'static Kind,
+    pub(crate) faults: usize,
+    pub(crate) metrics: Unavailability,
 }
 
 /// The metrics of one fault.
@@ -109,6 +116,35 @@ impl Availability {
         let (worst, faults_count) = (kinds.collect(), faults.len());
         faults.truncate(Availability::FAULTS_MAX);
         Availability { worst, faults, faults_count }
+    }
+
+    /// Splits `worst` by the faults' true kinds. If not all faults are listed, the released kinds remain.
+    pub(crate) fn worst_by_kind(&self, logged: &LoggedKinds) -> Vec<WorstOfKind> {
+        let mut rows = Vec::new();
+        for released in &self.worst {
+            let kinds = logged.counted_as(released.kind);
+            if self.faults.len() < self.faults_count || kinds.iter().all(Kind::is_base) {
+                rows.push(WorstOfKind {
+                    kind: released.kind.base(),
+                    faults: released.faults,
+                    metrics: released.absence,
+                });
+                continue;
+            }
+            for kind in kinds.iter() {
+                let mut row = WorstOfKind { kind, faults: 0, metrics: Unavailability::default() };
+                for fault in &self.faults {
+                    if logged.of(fault.fault, fault.kind) == kind {
+                        row.faults += 1;
+                        row.metrics = row.metrics.or_worse(fault.absence);
+                    }
+                }
+                if row.faults > 0 {
+                    rows.push(row);
+                }
+            }
+        }
+        rows
     }
 }
 

@@ -8,6 +8,7 @@ use super::rundir::{read_json, write_json};
 use super::{FaultTable, RunDir, SpeedRecord, StallCounts, StoreError};
 use crate::lab::disk::DiskModel;
 use crate::plan::seconds;
+use crate::plan::{Kind, KindSet};
 use crate::system::{Assertion, Assertions, NodeRole};
 
 const COVERAGE: &str = "coverage.json";
@@ -77,6 +78,9 @@ pub struct Coverage {
     pub damaged_files: BTreeMap<String, u64>,
     /// The triggers of the schedule that never fired.
     pub unfired_triggers: Vec<String>,
+    /// The faults of a written schedule that were skipped for any other reason, each with that reason.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub skipped_faults: Vec<String>,
     /// The most lenient disk model that allows everything that the run's power losses did, if it had any.
     pub disk_model: Option<DiskModel>,
     /// The work of the durability audit, if the run had one.
@@ -216,15 +220,6 @@ pub struct Weakness {
     pub hint: String,
 }
 
-impl EpisodeSpan {
-    /// Returns the words between `episode` and `seed` in a schedule.
-    pub(crate) fn text(&self) -> String {
-        let with = if self.conditions.is_empty() { "" } else { "with" };
-        let words = [&*self.name, with, &self.conditions, &self.steps];
-        Vec::from_iter(words.into_iter().filter(|word| !word.is_empty())).join(" ")
-    }
-}
-
 impl AuditCounts {
     fn describe(&self) -> String {
         let AuditCounts { values, suspected, refuted, crash_states, crash_states_restarted, .. } = self;
@@ -241,6 +236,11 @@ impl AuditCounts {
 }
 
 impl Coverage {
+    /// Returns the kinds of the faults that were verified.
+    pub(crate) fn verified_kinds(&self) -> KindSet {
+        self.faults.keys().filter_map(|name| Kind::find(name)).collect()
+    }
+
     /// Labels and values for display.
     #[must_use]
     pub fn rows(&self) -> Vec<(&'static str, String)> {

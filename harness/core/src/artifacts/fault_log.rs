@@ -1,13 +1,15 @@
-//! Writes the events of faults. Schedules, admin faults, episodes and scenarios all log through it.
+//! Writes the events of faults, and reads their kinds back.
+//!
+//! Schedules, admin faults, episodes and scenarios all log through it.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::Ordering;
 
-use super::{Event, EventLog, StoreError};
+use super::{Event, EventLog, RunDir, StoreError};
 use crate::cluster::{Evidence, NotVerified};
 use crate::lab::Link;
 use crate::node_id::NodeId;
-use crate::plan::{Kind, PlannedFault};
+use crate::plan::{FaultKind, Kind, KindSet, PlannedFault, TypedFault};
 use crate::threads::Lock;
 
 type Logged = Result<(), StoreError>;
@@ -15,7 +17,7 @@ type Logged = Result<(), StoreError>;
 /// Identifies a fault in the log.
 pub struct FaultEntry {
     pub number: usize,
-    pub kind: Kind,
+    pub kind: &'static Kind,
     pub name: String,
 }
 
@@ -23,13 +25,13 @@ pub struct FaultEntry {
 #[derive(Debug)]
 pub(crate) struct VerifiedFault {
     pub(crate) number: usize,
-    pub(crate) kind: Kind,
+    pub(crate) kind: &'static Kind,
     /// The nodes and the links that it has hit, if it named them.
     pub(crate) nodes: Vec<NodeId>,
     pub(crate) links: BTreeSet<Link>,
 }
 
-/// The released [`Event`] has only the nearest kind.
+/// The released [`Event`] has only the released kind.
 #[derive(serde::Serialize)]
 struct FaultEvent<'a> {
     #[serde(flatten)]
@@ -67,7 +69,7 @@ impl FaultLog<'_> {
     ) -> Logged {
         let verified = VerifiedFault { number: fault, kind, nodes: Vec::new(), links: BTreeSet::new() };
         self.events.verified.locked().push(verified);
-        self.write(&Event::FaultBegan { fault, kind: kind.nearest(), name, links, evidence, done }, kind)
+        self.write(&Event::FaultBegan { fault, kind: kind.released, name, links, evidence, done }, kind)
     }
 
     /// Records what a fault that has begun has hit.
@@ -83,16 +85,16 @@ impl FaultLog<'_> {
 
     pub(crate) fn missed(self, FaultEntry { number: fault, kind, name }: FaultEntry, reason: &str) -> Logged {
         let (at_ns, reason) = ((self.now_ns)(), reason.to_owned());
-        self.write(&Event::FaultMissed { at_ns, fault, kind: kind.nearest(), name, reason }, kind)
+        self.write(&Event::FaultMissed { at_ns, fault, kind: kind.released, name, reason }, kind)
     }
 
     /// Logs a fault of the plan that was not injected.
-    pub(crate) fn skipped(self, number: usize, fault: &crate::plan::Fault, reason: &str) -> Logged {
-        self.missed(FaultEntry { number, kind: fault.true_kind(), name: fault.to_string() }, reason)
+    pub(crate) fn skipped(self, number: usize, fault: &TypedFault, reason: &str) -> Logged {
+        self.missed(FaultEntry { number, kind: fault.kind, name: fault.to_string() }, reason)
     }
 
-    fn write(self, event: &Event, kind: Kind) -> Logged {
-        self.events.append(&FaultEvent { event, true_kind: kind.name() })
+    fn write(self, event: &Event, kind: &'static Kind) -> Logged {
+        self.events.append(&FaultEvent { event, true_kind: kind.name })
     }
 }
 
@@ -100,5 +102,46 @@ impl EventLog {
     pub(crate) fn not_verified(&self, at_ns: u64, fault: Option<usize>, failed: &NotVerified) -> Logged {
         let NotVerified { action, reason, .. } = failed.clone();
         self.write(&Event::NotVerified { at_ns, fault, action, reason })
+    }
+}
+
+/// The kinds of the faults in an event log, by their numbers.
+#[derive(Debug, Default)]
+pub struct LoggedKinds(BTreeMap<usize, &'static Kind>);
+
+impl LoggedKinds {
+    /// Reads them. A log that is missing or damaged is reported by the code that reads its events.
+    pub fn read(dir: &RunDir) -> LoggedKinds {
+        #[derive(serde::Deserialize)]
+        struct Line {
+            fault: usize,
+            true_kind: String,
+        }
+        let mut kinds = BTreeMap::new();
+        let log = std::fs::read(dir.events()).unwrap_or_default();
+        for line in String::from_utf8_lossy(&log).lines() {
+            if let Ok(Line { fault, true_kind }) = serde_json::from_str(line)
+                && let Some(kind) = Kind::find(&true_kind)
+            {
+                kinds.insert(fault, kind);
+            }
+        }
+        LoggedKinds(kinds)
+    }
+
+    /// Returns the kind of a fault. The logs of the first releases have only its `released` kind.
+    pub(crate) fn of(&self, number: usize, released: FaultKind) -> &'static Kind {
+        self.0.get(&number).copied().unwrap_or(released.base())
+    }
+
+    /// Returns the kinds of all faults, skipped or not.
+    pub fn all(&self) -> KindSet {
+        self.0.values().copied().collect()
+    }
+
+    /// Returns the kinds behind a count of the summary.
+    pub(crate) fn counted_as(&self, released: FaultKind) -> KindSet {
+        let logged = self.all().filter(|kind| kind.released == released);
+        if logged.is_empty() { KindSet::bases_of(&[released]) } else { logged }
     }
 }

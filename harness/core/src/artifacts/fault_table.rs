@@ -4,14 +4,15 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::plan::FaultKind;
-use crate::plan::faults::added::KINDS;
+use crate::plan::KindSet;
+use crate::plan::faults::stalls;
 use crate::system::NodeRole;
 
 /// The row of a system without roles.
 const ALL_NODES: &str = "nodes";
-/// Episodes slow links down to time their other faults, so this kind alone does not show that a role was attacked.
-const INCIDENTAL: &str = "packets";
+/// Kinds that alone do not show that a role was attacked. Episodes slow links down to time their other faults, and a pause
+/// of the clients hits no node.
+const INCIDENTAL: [&str; 2] = ["packets", "pause-clients"];
 
 /// The faults that each role has had, by kind. A cell is absent if that kind cannot hit that role.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -66,13 +67,19 @@ impl FaultTable {
     pub fn grid(&self) -> Vec<Vec<String>> {
         let mut rows =
             vec![Vec::from_iter(["fault".to_owned()].into_iter().chain(self.roles.keys().cloned()))];
-        for kind in kinds().filter(|kind| self.roles.values().any(|cells| cells.contains_key(kind))) {
-            let cells = self.roles.values().map(|cells| match cells.get(&kind) {
-                None => "-".to_owned(),
-                Some(FaultCell { faults: 0, .. }) => "never".to_owned(),
-                Some(FaultCell { faults, operations, .. }) => format!("{faults} ({operations})"),
-            });
-            rows.push([kind.clone()].into_iter().chain(cells).collect());
+        for kind in KindSet::all().iter() {
+            if !self.roles.values().any(|cells| cells.contains_key(kind.name)) {
+                continue;
+            }
+            let mut row = vec![kind.to_string()];
+            for cells in self.roles.values() {
+                row.push(match cells.get(kind.name) {
+                    None => "-".to_owned(),
+                    Some(FaultCell { faults: 0, .. }) => "never".to_owned(),
+                    Some(FaultCell { faults, operations, .. }) => format!("{faults} ({operations})"),
+                });
+            }
+            rows.push(row);
         }
         rows
     }
@@ -107,29 +114,33 @@ impl FaultTable {
 
     /// Returns whether a role may have faults, and has had none.
     pub(crate) fn has_spared(&self, role: &NodeRole) -> bool {
-        self.roles.get(row_name(role)).is_some_and(|cells| {
-            cells.iter().all(|(kind, cell)| cell.faults == 0 || (kind == INCIDENTAL && cells.len() > 1))
-        })
+        let mut cells = self.attacks_on(role);
+        if cells.keys().any(|kind| !INCIDENTAL.contains(kind)) {
+            cells.retain(|kind, _| !INCIDENTAL.contains(kind));
+        }
+        !cells.is_empty() && cells.values().all(|cell| cell.faults == 0)
     }
 
     /// Returns whether a role has had faults, and no operation ran during any of them.
     pub(crate) fn was_idle(&self, role: &NodeRole) -> bool {
-        self.roles.get(row_name(role)).is_some_and(|cells| {
-            cells.values().any(|cell| cell.faults > 0) && cells.values().all(|cell| cell.operations == 0)
-        })
+        let cells = self.attacks_on(role);
+        cells.values().any(|cell| cell.faults > 0) && cells.values().all(|cell| cell.operations == 0)
+    }
+
+    /// Returns the cells of a role, without that of the stalls that go on beside all other faults.
+    fn attacks_on(&self, role: &NodeRole) -> BTreeMap<&str, &FaultCell> {
+        let mut attacks = BTreeMap::new();
+        for (kind, cell) in self.roles.get(row_name(role)).into_iter().flatten() {
+            if kind != stalls::KIND.name {
+                attacks.insert(kind.as_str(), cell);
+            }
+        }
+        attacks
     }
 }
 
 fn row_name(role: &NodeRole) -> &str {
     if role.name.is_empty() { ALL_NODES } else { &role.name }
-}
-
-/// Returns the names of all kinds, each added one after the kind that it belongs to.
-fn kinds() -> impl Iterator<Item = String> {
-    FaultKind::ALL.into_iter().flat_map(|released| {
-        let added = KINDS.iter().filter(move |kind| kind.nearest == released);
-        [released.to_string()].into_iter().chain(added.map(|kind| kind.name.to_owned()))
-    })
 }
 
 #[cfg(test)]

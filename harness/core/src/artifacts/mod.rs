@@ -18,7 +18,7 @@ mod measure;
 mod names;
 mod problems;
 mod reproduction;
-mod require;
+pub(crate) mod require;
 #[expect(missing_docs, reason = "exported only by `internal`")]
 pub(crate) mod result;
 mod rundir;

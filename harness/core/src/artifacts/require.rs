@@ -7,7 +7,7 @@ use std::str::FromStr;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::availability::{Metric, percent};
-use crate::plan::FaultKind;
+use crate::plan::{FaultKind, Kind, KindSet};
 
 /// The syntax of a requirement, for errors and help.
 pub const REQUIREMENT_SYNTAX: &str = "write METRIC<LIMIT, with a time for first, gap, recover or normal and a percentage for lost: \
@@ -22,6 +22,16 @@ pub struct Requirement {
     pub figure: Metric,
     /// The exclusive upper limit: nanoseconds, or thousandths of the throughput.
     pub limit: u64,
+}
+
+/// A [`Requirement`] on any fault kind.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Limit {
+    /// `None` for all kinds.
+    pub(crate) kind: Option<&'static Kind>,
+    pub(crate) metric: Metric,
+    /// The exclusive upper bound, in the unit of [`Requirement::limit`].
+    pub(crate) bound: u64,
 }
 
 /// An invalid requirement.
@@ -44,7 +54,50 @@ impl Requirement {
     }
 }
 
+impl Limit {
+    /// Returns whether it applies to the faults of a kind. A limit on a base kind covers all that are counted as that.
+    pub(crate) fn applies_to(&self, kind: &Kind) -> bool {
+        self.kind.is_none_or(|own| own == kind || own == kind.released.base())
+    }
+
+    /// Returns whether it applies to any of these kinds.
+    pub fn applies_to_any(&self, kinds: KindSet) -> bool {
+        kinds.iter().any(|kind| self.applies_to(kind))
+    }
+
+    /// Returns it in the released form, which can name only a base kind.
+    pub(super) fn to_requirement(self) -> Option<Requirement> {
+        let kind = match self.kind {
+            None => None,
+            Some(kind) if kind.is_base() => Some(kind.family),
+            Some(_) => return None,
+        };
+        Some(Requirement { kind, figure: self.metric, limit: self.bound })
+    }
+}
+
+impl From<Requirement> for Limit {
+    fn from(requirement: Requirement) -> Limit {
+        Limit {
+            kind: requirement.kind.map(FaultKind::base),
+            metric: requirement.figure,
+            bound: requirement.limit,
+        }
+    }
+}
+
 impl FromStr for Requirement {
+    type Err = RequirementError;
+
+    /// Parses `METRIC<LIMIT` or `KIND.METRIC<LIMIT`, where the kind is a [`FaultKind`].
+    fn from_str(text: &str) -> Result<Self, RequirementError> {
+        let message =
+            format!("`{text}`: a `Requirement` cannot name this kind; pass it as the flag --require");
+        text.parse::<Limit>()?.to_requirement().ok_or(RequirementError { message })
+    }
+}
+
+impl FromStr for Limit {
     type Err = RequirementError;
 
     /// Parses `METRIC<LIMIT` or `KIND.METRIC<LIMIT`. Spaces around each part are ignored.
@@ -57,11 +110,10 @@ impl FromStr for Requirement {
             Some((kind, metric)) => (Some(kind.trim()), metric.trim()),
             None => (None, subject.trim()),
         };
-        let named = |name: &str| {
-            let kind = FaultKind::ALL.into_iter().find(|kind| kind.to_string().eq_ignore_ascii_case(name));
-            kind.ok_or_else(|| invalid(format!("`{text}`: unknown fault `{name}`")))
+        let kind = match kind {
+            Some(name) => Some(find_kind(name).map_err(|reason| invalid(format!("`{text}`: {reason}")))?),
+            None => None,
         };
-        let kind = kind.map(named).transpose()?;
         let Some(metric) = Metric::ALL.into_iter().find(|candidate| candidate.to_string() == metric) else {
             return Err(invalid(format!("`{text}`: no metric is named `{metric}`")));
         };
@@ -72,7 +124,17 @@ impl FromStr for Requirement {
         };
         let limit =
             read.ok_or_else(|| invalid(format!("`{text}`: `{limit}` is not a valid limit for {metric}")))?;
-        Ok(Requirement { kind, figure: metric, limit })
+        Ok(Limit { kind, metric, bound: limit })
+    }
+}
+
+fn find_kind(name: &str) -> Result<&'static Kind, String> {
+    match Kind::find(&name.to_ascii_lowercase()) {
+        Some(kind) if kind.is_background() => {
+            Err(format!("`{kind}` lasts for the whole run, so it has no start or end to measure from"))
+        }
+        Some(kind) => Ok(kind),
+        None => Err(format!("unknown fault `{name}`; the kinds are {}", KindSet::all())),
     }
 }
 
@@ -99,20 +161,26 @@ fn read_thousandths(number: &str) -> Option<u64> {
     whole.parse::<u64>().ok()?.checked_mul(1_000)?.checked_add(part)
 }
 
-impl fmt::Display for Requirement {
+impl fmt::Display for Limit {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         if let Some(kind) = self.kind {
             write!(f, "{kind}.")?;
         }
-        match self.figure {
-            Metric::Lost if self.limit.is_multiple_of(10) => write!(f, "lost<{}%", self.limit / 10),
-            Metric::Lost => write!(f, "lost<{}", percent(self.limit).replace(' ', "")),
+        match self.metric {
+            Metric::Lost if self.bound.is_multiple_of(10) => write!(f, "lost<{}%", self.bound / 10),
+            Metric::Lost => write!(f, "lost<{}", percent(self.bound).replace(' ', "")),
             metric @ (Metric::First | Metric::Gap | Metric::Recover | Metric::Normal) => {
-                let ms = self.limit / 1_000_000;
+                let ms = self.bound / 1_000_000;
                 let (number, unit) = if ms.is_multiple_of(1_000) { (ms / 1_000, "s") } else { (ms, "ms") };
                 write!(f, "{metric}<{number}{unit}")
             }
         }
+    }
+}
+
+impl fmt::Display for Requirement {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        Limit::from(*self).fmt(f)
     }
 }
 

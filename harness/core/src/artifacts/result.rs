@@ -11,6 +11,7 @@ use serde::Serialize;
 use super::workload::WorkloadRecord;
 use super::{Coverage, Diagnosis, Effect, Finding, Results, RunDir, RunVerdict, Summary, Weakness};
 use crate::exit::Cause;
+use crate::plan::{Kind, KindSet};
 use crate::problem::signature::{LOST, signature};
 use crate::problem::{Problem, ProblemKind};
 
@@ -66,7 +67,35 @@ struct Json<'a> {
     diagnosis: &'a Option<Diagnosis>,
 }
 
+/// The number of verified faults of one kind.
+pub(crate) struct KindCount {
+    pub(crate) kind: &'static Kind,
+    pub(crate) verified: usize,
+}
+
 impl RunResult {
+    /// Returns a count for each kind that was verified.
+    pub(crate) fn verified_faults(&self) -> Vec<KindCount> {
+        let mut counts = Vec::new();
+        for released in &self.summary.faults {
+            // The summary counts other kinds with their base kind. Scenarios and older runs have only that number.
+            let base = counts.len();
+            counts.push(KindCount { kind: released.kind.base(), verified: released.verified });
+            let Some(coverage) = &self.coverage else { continue };
+            for kind in KindSet::all().iter() {
+                if kind.released == released.kind
+                    && !kind.is_base()
+                    && let Some(&verified) = coverage.faults.get(kind.name)
+                {
+                    counts[base].verified = counts[base].verified.saturating_sub(verified);
+                    counts.push(KindCount { kind, verified });
+                }
+            }
+        }
+        counts.retain(|count| count.verified > 0);
+        counts
+    }
+
     /// Completes a summary from the directory that it names.
     pub fn of(summary: &Summary) -> RunResult {
         RunResult::read(summary.run_dir(), summary)

@@ -7,6 +7,7 @@ use std::path::{Path, PathBuf};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
+use super::require::Limit;
 use super::workload::{WORKLOAD_VERSION, WorkloadRecord};
 use super::{Event, Requirement, Results, RunResult, StoreError, Summary, read_events};
 use crate::lab::router;
@@ -233,13 +234,28 @@ impl RunDir {
         write_atomically(&self.shrunk(), format!("# {remark}\n{text}").as_bytes())
     }
 
-    /// Reads the availability requirements. A missing file means that there are none.
+    /// Reads the availability requirements that a [`Requirement`] can hold. A missing file means that there are none.
     ///
     /// # Errors
     /// If the file is damaged.
     pub fn read_requirements(&self) -> Result<Vec<Requirement>, StoreError> {
+        Ok(self.read_limits()?.into_iter().filter_map(Limit::to_requirement).collect())
+    }
+
+    /// Like [`RunDir::read_requirements`], with those on any fault kind.
+    #[doc(hidden)]
+    pub fn read_limits(&self) -> Result<Vec<Limit>, StoreError> {
         let path = self.path.join(REQUIRE);
-        if path.exists() { read_json(&path) } else { Ok(Vec::new()) }
+        let mut limits = Vec::new();
+        if path.exists() {
+            for text in read_json::<Vec<String>>(&path)? {
+                match text.parse::<Limit>() {
+                    Ok(limit) => limits.push(limit),
+                    Err(error) => return Err(StoreError::Damaged { path, reason: error.to_string() }),
+                }
+            }
+        }
+        Ok(limits)
     }
 
     /// Writes the availability requirements, if there are any.
@@ -247,10 +263,14 @@ impl RunDir {
     /// # Errors
     /// If the file cannot be written.
     pub fn write_requirements(&self, requirements: &[Requirement]) -> Result<(), StoreError> {
-        if requirements.is_empty() {
+        self.write_limits(&Vec::from_iter(requirements.iter().copied().map(Limit::from)))
+    }
+
+    pub(crate) fn write_limits(&self, limits: &[Limit]) -> Result<(), StoreError> {
+        if limits.is_empty() {
             return Ok(());
         }
-        write_json(&self.path.join(REQUIRE), &requirements)
+        write_json(&self.path.join(REQUIRE), &Vec::from_iter(limits.iter().map(Limit::to_string)))
     }
 
     /// Reads the event log, ignoring a torn last line.

@@ -8,11 +8,20 @@ use crate::system::{Capabilities, NodeRole};
 pub(crate) fn roles_of(capabilities: &Capabilities, nodes: &[NodeId]) -> Vec<NodeRole> {
     let mut roles = capabilities.roles.clone();
     if roles.is_empty() {
-        let (fails_over, reports_leader) = (capabilities.fails_over, capabilities.reports_leader);
-        let (serves_clients, has_disk) = (true, true);
-        roles.push(NodeRole { serves_clients, fails_over, reports_leader, has_disk, ..NodeRole::default() });
+        roles.push(NodeRole {
+            serves_clients: true,
+            fails_over: capabilities.fails_over,
+            reports_leader: capabilities.reports_leader,
+            has_disk: true,
+            processes: capabilities.process_count(NodeId(1)),
+            ..NodeRole::default()
+        });
     }
-    roles.iter_mut().filter(|role| role.name.is_empty()).for_each(|role| role.nodes = nodes.to_vec());
+    for role in &mut roles {
+        if role.name.is_empty() {
+            role.nodes = nodes.to_vec();
+        }
+    }
     roles
 }
 

@@ -10,6 +10,7 @@ use std::str::FromStr;
 use clap::ValueEnum;
 
 use super::NODES_MAX;
+use super::lexer::{time_or_milliseconds, with_unit};
 
 const WAITS_PERCENT_MAX: u32 = 1_600;
 const MS_MAX: u32 = 60_000;
@@ -93,18 +94,23 @@ impl Conditions {
     }
 
     fn set(&mut self, name: &str, value: &str) -> Option<()> {
-        let number = |text: &str, max: u32| text.parse().ok().filter(|number| *number <= max);
         match (name, value) {
             ("role", _) if !value.is_empty() => self.role = Some(value.to_owned()),
             ("load", _) => self.load = LoadLevel::NAMED.iter().find(|(name, _)| *name == value)?.1,
-            ("waits", _) => self.waits_percent = Some(number(value.strip_suffix('%')?, WAITS_PERCENT_MAX)?),
+            ("waits", _) => {
+                self.waits_percent =
+                    Some(at_most(value.strip_suffix('%')?.parse().ok()?, WAITS_PERCENT_MAX)?);
+            }
             ("syncs", _) if value.split('/').count() <= NODES_MAX as usize => {
-                self.syncs_ms = value.split('/').map(|ms| number(ms, MS_MAX)).collect::<Option<_>>()?;
+                self.syncs_ms = value
+                    .split('/')
+                    .map(|ms| at_most(time_or_milliseconds(ms)?, MS_MAX))
+                    .collect::<Option<_>>()?;
             }
             ("clock", "stopped") => self.stops_clock = true,
             ("heal", "gradual") => self.heals_gradually = true,
-            ("after", _) => self.after_ms = Some(number(value.strip_suffix("ms")?, MS_MAX)?),
-            ("outage", _) => self.outage_ms = Some(number(value.strip_suffix("ms")?, OUTAGE_MS_MAX)?),
+            ("after", _) => self.after_ms = Some(at_most(with_unit(value)?, MS_MAX)?),
+            ("outage", _) => self.outage_ms = Some(at_most(with_unit(value)?, OUTAGE_MS_MAX)?),
             _ => return None,
         }
         Some(())
@@ -142,4 +148,8 @@ impl fmt::Display for Conditions {
         ];
         f.write_str(&Vec::from_iter(parts.into_iter().flatten()).join(","))
     }
+}
+
+fn at_most(number: u64, max: u32) -> Option<u32> {
+    u32::try_from(number).ok().filter(|number| *number <= max)
 }

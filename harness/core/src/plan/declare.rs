@@ -6,10 +6,12 @@ use std::time::Duration;
 use clap::ValueEnum;
 
 /// Declares a struct of settings with its `or` and `Display`. After a field's type come the function that merges it
-/// and, if a schedule stores it, the name of its `set` lines and the function that returns their values.
+/// and, if a schedule stores it, the name of its `set` lines and the function that returns their values. If those
+/// depend on other fields too, a comma takes the place of the arrow, and the function gets the whole struct.
 macro_rules! settings {
     ($(#[$meta:meta])* pub struct $name:ident {
-        $($(#[$flag:meta])* $field:ident: $type:ty = $merge:expr $(=> $line:literal $values:expr)?;)*
+        $($(#[$flag:meta])* $field:ident: $type:ty = $merge:expr $(=> $line:literal $values:expr)?
+            $(, $shared_line:literal $shared_values:expr)?;)*
     }) => {
         $(#[$meta])*
         #[derive(Debug, Clone, Default, PartialEq, Eq, clap::Args)]
@@ -30,6 +32,9 @@ macro_rules! settings {
             fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 $($(for value in Vec::from_iter($values(&self.$field)) {
                     writeln!(f, "set {} {}", $line, super::lexer::quoted(&value))?;
+                })?
+                $(for value in Vec::from_iter($shared_values(self)) {
+                    writeln!(f, "set {} {}", $shared_line, super::lexer::quoted(&value))?;
                 })?)*
                 Ok(())
             }

@@ -9,7 +9,7 @@
 use std::fmt;
 use std::num::NonZeroU64;
 
-use super::{Conditions, Fault, Role, SyntaxError, Victims, Words};
+use super::{Conditions, Fault, Role, SyntaxError, TypedFault, Victims, Words};
 use crate::lab::disk::DiskFault;
 use crate::lab::disk::call::{CallKind, Side};
 use crate::node_id::NodeId;
@@ -41,14 +41,21 @@ pub(crate) enum Source {
 
 /// The explicit part of an episode, which follows its name. An episode that has none makes its own choices, and the
 /// stored schedule has those that it made.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Default)]
 pub(crate) struct Sequence {
     pub(crate) conditions: Conditions,
     /// The phase in which it waits for its first event.
     pub(crate) during: Option<String>,
     /// The class of files that it corrupts.
     pub(crate) file: Option<String>,
-    pub(crate) steps: Vec<(EventTrigger, Fault)>,
+    pub(crate) steps: Vec<Strike>,
+}
+
+/// A step of a sequence: a fault at an event.
+#[derive(Debug, Clone)]
+pub(crate) struct Strike {
+    pub(crate) trigger: EventTrigger,
+    pub(crate) fault: TypedFault,
 }
 
 impl Source {
@@ -165,26 +172,29 @@ impl fmt::Display for EventTrigger {
         if let Source::Nodes(nodes) = &self.source {
             write!(f, " on {}", Victims::Nodes(nodes.clone()))?;
         }
-        let mut named = Source::NAMED.into_iter().filter(|(_, source)| *source == self.source);
-        named.try_for_each(|(name, _)| write!(f, " on {name}"))?;
+        for (name, source) in Source::NAMED {
+            if source == self.source {
+                write!(f, " on {name}")?;
+            }
+        }
         f.write_str(":")
     }
 }
 
-impl Fault {
+impl TypedFault {
     /// Returns the name under which strikes are counted: its kind, except that a failed call and a full disk differ.
     pub(crate) fn label(&self) -> String {
-        match self {
-            Fault::Disk { trouble: DiskFault::Errors { .. }, .. } => "error".to_owned(),
-            Fault::Disk { trouble: DiskFault::Full, .. } => "full".to_owned(),
-            fault => fault.true_kind().name().to_owned(),
+        match self.variant() {
+            Some(Fault::Disk { trouble: DiskFault::Errors { .. }, .. }) => "error".to_owned(),
+            Some(Fault::Disk { trouble: DiskFault::Full, .. }) => "full".to_owned(),
+            _ => self.kind.name.to_owned(),
         }
     }
 
     /// Aims a fault at the nodes on which its event happened: `it` is the first, and a set of nodes starts with them.
-    pub(crate) fn aimed_at(&self, hits: &[Hit]) -> Fault {
+    pub(crate) fn aimed_at(&self, hits: &[Hit]) -> TypedFault {
         let nodes = hits.iter().map(|hit| hit.node);
-        match self.victims() {
+        match self.victims.clone() {
             Some(victims) if victims == Victims::IT => {
                 self.with_victims(Victims::Nodes(nodes.take(1).collect()))
             }
@@ -205,17 +215,17 @@ impl Sequence {
     }
 
     pub(super) fn read(words: &mut Words<'_>) -> Result<Sequence, SyntaxError> {
-        let conditions =
-            words.take("with").then(|| words.read(Conditions::SYNTAX)).transpose()?.unwrap_or_default();
-        let during = words.take("during").then(|| words.next("a phase like restart")).transpose()?;
-        let file =
-            words.take("file").then(|| words.string().ok_or_else(|| words.error("a class in double quotes")));
-        let mut sequence = Sequence {
-            conditions,
-            during: during.map(str::to_owned),
-            file: file.transpose()?,
-            steps: Vec::new(),
-        };
+        let mut sequence = Sequence::default();
+        if words.take("with") {
+            sequence.conditions = words.read(Conditions::SYNTAX)?;
+        }
+        if words.take("during") {
+            sequence.during = Some(words.next("a phase like restart")?.to_owned());
+        }
+        if words.take("file") {
+            let Some(class) = words.string() else { return Err(words.error("a class in double quotes")) };
+            sequence.file = Some(class);
+        }
         let mut is_required = matches!(words.peek(), Some("before" | "after" | "on"));
         while is_required {
             if sequence.steps.len() == STEPS_MAX {
@@ -223,10 +233,7 @@ impl Sequence {
             }
             let trigger =
                 EventTrigger::read(words)?.ok_or_else(|| words.error("a trigger like `on elected:`"))?;
-            if words.peek() == Some("episode") {
-                return Err(words.error("a fault"));
-            }
-            sequence.steps.push((trigger, Fault::read(words)?));
+            sequence.steps.push(Strike { trigger, fault: TypedFault::read(words)? });
             is_required = words.take("then");
         }
         Ok(sequence)
@@ -239,11 +246,16 @@ impl fmt::Display for Sequence {
         if self.conditions != Conditions::default() {
             write!(f, " with {}", self.conditions)?;
         }
-        self.during.iter().try_for_each(|name| write!(f, " during {name}"))?;
-        self.file.iter().try_for_each(|class| write!(f, " file {}", serde_json::Value::from(&**class)))?;
-        self.steps.iter().enumerate().try_for_each(|(at, (trigger, fault))| {
-            write!(f, "{} {trigger} {fault}", if at == 0 { "" } else { " then" })
-        })
+        if let Some(phase) = &self.during {
+            write!(f, " during {phase}")?;
+        }
+        if let Some(class) = &self.file {
+            write!(f, " file {}", serde_json::Value::from(class.as_str()))?;
+        }
+        for (position, Strike { trigger, fault }) in self.steps.iter().enumerate() {
+            write!(f, "{} {trigger} {fault}", if position == 0 { "" } else { " then" })?;
+        }
+        Ok(())
     }
 }
 

@@ -1,6 +1,14 @@
-//! The kinds of fault. `faults` has the syntax, generator and actions of each.
+//! The released kinds of fault. Each stands for one family of the table in `faults`.
+
+use std::fmt;
 
 use serde::{Deserialize, Serialize};
+
+use super::faults::KINDS;
+use super::kind::{Driver, Generator, Kind, Needs};
+
+/// Describes [`FaultKind::Episode`], which is no fault and has no row in the table.
+static EPISODE: Kind = Kind { plural: "episodes", ..Kind::new("episode", FaultKind::Episode) };
 
 /// A kind of fault.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
@@ -39,7 +47,7 @@ pub enum FaultKind {
 }
 
 impl FaultKind {
-    /// The kinds that `--faults` accepts.
+    /// All kinds except `Episode`.
     pub const ALL: [FaultKind; 14] = [
         FaultKind::Kill,
         FaultKind::Pause,
@@ -61,5 +69,56 @@ impl FaultKind {
     #[must_use]
     pub fn is_of_disks(self) -> bool {
         matches!(self, FaultKind::Power | FaultKind::Disk)
+    }
+
+    /// Whether it needs several data groups.
+    #[must_use]
+    pub fn is_of_groups(self) -> bool {
+        matches!(self.base().needs, Needs::Groups)
+    }
+
+    /// Whether uniform plans draw it from the shared random stream.
+    #[must_use]
+    pub fn has_track(self) -> bool {
+        matches!(self.base().generator, Some(Generator::Shared(_)))
+    }
+
+    /// Whether the cluster itself carries it out. That needs a quorum, so other faults can prevent it.
+    #[must_use]
+    pub fn is_change(self) -> bool {
+        self.base().driver == Driver::Admin
+    }
+
+    /// Formats a count: `1 kill`, `6 membership changes`.
+    #[must_use]
+    pub fn counted(self, count: usize) -> String {
+        self.base().counted(count)
+    }
+
+    /// Returns the reason if a uniform plan cannot use this kind on the given topology.
+    #[must_use]
+    pub fn unsupported(self, nodes: u32, groups: u32) -> Option<&'static str> {
+        match self.base().needs {
+            Needs::Nodes(least, reason) | Needs::Bystanders(least, reason) if nodes < least => Some(reason),
+            Needs::Groups if groups < 2 => Some("a migration needs two groups"),
+            _ => None,
+        }
+    }
+
+    /// Returns the first kind of its family, which has its name.
+    pub(crate) fn base(self) -> &'static Kind {
+        KINDS.iter().copied().find(|kind| kind.family == self).unwrap_or(&EPISODE)
+    }
+}
+
+impl From<FaultKind> for &'static Kind {
+    fn from(family: FaultKind) -> &'static Kind {
+        family.base()
+    }
+}
+
+impl fmt::Display for FaultKind {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(self.base().name)
     }
 }

@@ -11,7 +11,8 @@
 
 use rand::seq::SliceRandom;
 
-use super::faults::{Generator, kill_mover};
+use super::faults::kill_mover;
+use super::kind::Generator;
 use super::slot::{GAP_MS, Slot, shuffled_nodes, times, victim_choices};
 use super::{FaultKind, PLAN_VERSION, Plan, PlannedFault, Settings, Victims};
 use crate::lab::Shape;
@@ -53,7 +54,7 @@ pub fn draw(settings: &Settings) -> Plan {
         let times = times(settings.time_ms, track.len(), &mut rng);
         for (at, (kind, (at_ms, for_ms))) in track.into_iter().zip(times).enumerate() {
             let order = shuffled_nodes(settings, &mut rng);
-            let Generator::Shared(generate) = kind.descriptor().generator else {
+            let Some(Generator::Shared(generate)) = kind.base().generator else {
                 unreachable!("{kind} has no track")
             };
             let fault = generate(Slot {
@@ -69,11 +70,11 @@ pub fn draw(settings: &Settings) -> Plan {
         }
     }
     for kind in &settings.faults {
-        if let Generator::Own(generate) = kind.descriptor().generator {
+        if let Some(Generator::Own(generate)) = kind.base().generator {
             faults.extend(generate(settings, count));
         }
     }
-    faults.sort_by_key(|planned| (planned.at_ms, planned.fault.kind()));
+    faults.sort_by_cached_key(|planned| (planned.at_ms, planned.fault.kind()));
     spare(&mut faults, nodes.len());
     Plan { version: PLAN_VERSION, scenario: None, settings: settings.clone(), faults }
 }
@@ -118,6 +119,6 @@ impl PlannedFault {
 
     /// Returns the nodes that this fault stops, as far as the plan determines them.
     pub(super) fn victims(&self) -> Option<Victims> {
-        self.fault.victims().filter(|_| self.fault.stops_nodes())
+        if self.fault.stops_nodes() { self.fault.victims() } else { None }
     }
 }

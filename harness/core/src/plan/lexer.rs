@@ -3,13 +3,14 @@
 use std::str::FromStr;
 
 use crate::plan::NodeNames;
+use crate::units::millis;
 
 /// A cursor over the words of a line.
 #[derive(Debug, Clone)]
 pub struct Words<'a> {
     words: Vec<&'a str>,
     at: usize,
-    /// Whether an event trigger has been read, whose node a fault may call `it`.
+    /// Whether a trigger has been read whose node a fault may call `it`.
     pub(super) has_event: bool,
     /// The names that may stand for nodes.
     pub(super) names: Option<&'a NodeNames>,
@@ -31,7 +32,7 @@ pub struct SyntaxError {
 
 impl SyntaxError {
     /// Returns the message without the position.
-    pub(super) fn reason(&self) -> String {
+    pub(crate) fn reason(&self) -> String {
         format!("{}, expected {}", self.found, self.expected)
     }
 }
@@ -135,12 +136,17 @@ impl<'a> Words<'a> {
         self.parse(&expected, |word| choices.iter().copied().find(|one| one.to_string() == word))
     }
 
-    /// Parses seconds such as `12.401` or `3`, and returns milliseconds.
+    /// Parses a time such as `500ms`, or a number of seconds such as `12.401`, and returns milliseconds.
     ///
     /// # Errors
     /// If the word is not a time.
     pub fn seconds(&mut self) -> Result<u64, SyntaxError> {
-        self.parse("seconds like 12.401", milliseconds)
+        self.parse("seconds like 12.401, or a time like 500ms", |word| with_unit(word).or(milliseconds(word)))
+    }
+
+    /// Parses a time such as `1.5s`, or a number of milliseconds.
+    pub(super) fn milliseconds(&mut self) -> Result<u64, SyntaxError> {
+        self.parse("a time like 120ms", time_or_milliseconds)
     }
 
     /// Checks that the line has ended.
@@ -197,6 +203,16 @@ fn leading_string(text: &str) -> Option<(String, usize)> {
     let mut values =
         text.starts_with('"').then(|| serde_json::Deserializer::from_str(text).into_iter::<String>())?;
     Some((values.next()?.ok()?, values.byte_offset()))
+}
+
+/// Parses a time with its unit, and returns milliseconds.
+pub(super) fn with_unit(text: &str) -> Option<u64> {
+    super::span(text).ok().map(millis)
+}
+
+/// Like [`with_unit`], and a bare number is in milliseconds.
+pub(super) fn time_or_milliseconds(text: &str) -> Option<u64> {
+    with_unit(text).or(text.parse().ok())
 }
 
 /// Accepts six decimals, as the simulator prints them, and truncates to milliseconds.

@@ -1,14 +1,20 @@
 //! The plan of a run: its settings and faults, drawn from the seed before anything starts.
 //!
 //! A plan is the same on every machine. Roles such as "leader" are resolved when a fault is injected.
+//!
+//! The types in this file are the stored form of a plan, and cannot grow. Inside the harness, a plan is a list of entries
+//! (`entry`), each with a fault (`typed_fault`) of one of the kinds in `faults`. `released` converts between the two.
 
 mod conditions;
 mod declare;
+pub(crate) mod entry;
 mod event_trigger;
 mod fault_kind;
-pub(crate) mod fault_set;
+mod fault_set;
 pub(crate) mod faults;
 mod generate;
+pub(crate) mod kind;
+pub(crate) mod kind_set;
 mod lexer;
 #[expect(missing_docs, reason = "exported only by `internal`")]
 pub(crate) mod maelstrom;
@@ -16,12 +22,18 @@ mod names;
 pub(crate) mod node_names;
 mod options;
 mod overrides;
+pub(crate) mod released;
 pub(crate) mod script;
+mod selection;
 mod settings;
+pub(crate) mod shared_slots;
 mod slot;
 mod swarm;
 mod text;
+pub(crate) mod timing;
 mod trigger;
+pub(crate) mod typed_fault;
+pub(crate) mod validate;
 mod victims;
 
 use serde::{Deserialize, Serialize};
@@ -35,20 +47,24 @@ use crate::node_id::NodeId;
 
 pub use conditions::Variation;
 pub(crate) use conditions::{Conditions, LoadLevel};
-pub(crate) use event_trigger::{EventTrigger, Sequence, Source};
+pub(crate) use entry::{Entry, Item, KILL_POINT, PlannedEpisode, has_episodes};
+pub(crate) use event_trigger::{EventTrigger, Sequence, Source, Strike};
 pub use fault_kind::FaultKind;
 pub use fault_set::{Capabilities, FaultSet, LeftOut};
-pub(crate) use faults::episode::{PlannedEpisode, has_episodes};
 pub use faults::packets::{ImpairedLinks, Reach};
 pub use faults::partition::{Cut, Ways};
-pub(crate) use faults::{Injection, Kind};
 pub use generate::draw;
+pub(crate) use kind::Kind;
+pub(crate) use kind_set::KindSet;
 pub use lexer::{SyntaxError, Words};
 pub(crate) use names::shadowed_names;
 pub(crate) use node_names::NodeNames;
 pub use options::{Options, Strategy};
 pub use overrides::{Overrides, span};
-pub use script::{Script, ScriptError, check_written, kinds};
+pub use released::{check_written, kinds};
+pub use script::{Script, ScriptError};
+pub use selection::FaultSelection;
+pub(crate) use selection::Start;
 pub use settings::{
     CLIENTS_MAX, CLIENTS_PER_KEY_MAX, KEYS_MAX, NODES_MAX, RATE_MAX, ReadLevel, Settings, SettingsError,
     TIME_MS_MAX, TIME_MS_MIN, VOTERS_MIN, WorkloadKind,
@@ -56,6 +72,8 @@ pub use settings::{
 pub use swarm::swarm;
 pub use text::seconds;
 pub use trigger::Trigger;
+pub(crate) use trigger::TypedTrigger;
+pub(crate) use typed_fault::{Injection, TypedFault};
 pub use victims::{Role, Victims};
 
 #[doc(hidden)]
@@ -96,7 +114,7 @@ pub struct PlannedFault {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub anchor: Option<Trigger>,
     /// The fault.
-    #[serde(with = "faults::added")]
+    #[serde(with = "released::json")]
     pub fault: Fault,
 }
 
@@ -263,25 +281,7 @@ impl PlannedFault {
     /// one ended on time, so its duration is shortened.
     #[must_use]
     pub fn as_executed(&self, at_ms: u64, answered: u64) -> PlannedFault {
-        match self.anchor {
-            None => {
-                // A non-zero duration stays non-zero.
-                let for_ms = self.until_ms().saturating_sub(at_ms).clamp(self.for_ms.min(1), self.for_ms);
-                PlannedFault { at_ms, for_ms, anchor: Some(Trigger::Answered(answered)), ..self.clone() }
-            }
-            Some(Trigger::Answered(_)) => {
-                PlannedFault { at_ms, anchor: Some(Trigger::Answered(answered)), ..self.clone() }
-            }
-            Some(Trigger::Leads { .. } | Trigger::Passed { .. } | Trigger::BeforeSync { .. }) => self.clone(),
-        }
-    }
-
-    /// Returns the event triggers of the fault, or of the steps of an episode.
-    pub(crate) fn event_triggers(&self) -> Vec<EventTrigger> {
-        match self.episode() {
-            Some(episode) => episode.sequence.steps.into_iter().map(|(trigger, _)| trigger).collect(),
-            None => Vec::from_iter(self.anchor.as_ref().and_then(Trigger::event)),
-        }
+        Entry::from(self).as_executed(at_ms, answered).into()
     }
 
     /// Returns the time at which the fault is undone.
@@ -294,8 +294,7 @@ impl PlannedFault {
     #[doc(hidden)]
     #[must_use]
     pub fn moved_to(&self, at_ms: u64) -> PlannedFault {
-        let trigger = self.anchor.clone().filter(|trigger| !matches!(trigger, Trigger::Answered(_)));
-        PlannedFault { at_ms, anchor: trigger, ..self.clone() }
+        Entry::from(self).moved_to(at_ms).into()
     }
 }
 
@@ -303,30 +302,10 @@ impl Fault {
     /// Returns the fault's kind, or the nearest one if [`FaultKind`] lacks it.
     #[must_use]
     pub fn kind(&self) -> FaultKind {
-        match self {
-            Fault::Kill { .. } => FaultKind::Kill,
-            Fault::Pause { .. } => FaultKind::Pause,
-            Fault::Power { .. } => FaultKind::Power,
-            Fault::Disk { .. } => FaultKind::Disk,
-            Fault::Damage { .. } => FaultKind::Damage,
-            Fault::Clocks { .. } => FaultKind::Clocks,
-            Fault::Resources { .. } => FaultKind::Resources,
-            Fault::Partition { .. } | Fault::Cut { .. } => FaultKind::Partition,
-            Fault::Packets { .. } => FaultKind::Packets,
-            Fault::Members { .. } => FaultKind::Members,
-            Fault::Transfer { .. } => FaultKind::Transfer,
-            Fault::MoveShards { .. } => FaultKind::MoveShards,
-            Fault::JoinLeave { .. } => FaultKind::JoinLeave,
-            Fault::KillMover { .. } => FaultKind::KillMover,
-            Fault::Episode { .. } => match self.between() {
-                Some(between) => between.kind(),
-                None => self.added().map_or(FaultKind::Episode, |added| added.kind.nearest),
-            },
+        match Item::from(self) {
+            Item::Fault(fault) => fault.kind.released,
+            Item::Episode(_) => FaultKind::Episode,
         }
-    }
-
-    pub(crate) fn true_kind(&self) -> Kind {
-        self.added().map_or_else(|| self.kind().into(), |added| Kind::Added(added.kind))
     }
 
     /// Returns whether the fault is undone as soon as it is verified.
@@ -343,28 +322,18 @@ impl Fault {
     /// Returns the victims, if the fault names nodes or a role.
     #[must_use]
     pub fn victims(&self) -> Option<Victims> {
-        if let Some(between) = self.between() {
-            return Some(between.victims);
+        match Item::from(self) {
+            Item::Fault(fault) => fault.victims,
+            Item::Episode(_) => None,
         }
-        // Uses a copy, so that the faults with victims are listed only once.
-        self.added().map_or_else(|| self.clone().victims_mut().cloned(), |added| added.victims)
     }
 
-    /// Returns the fault with other victims, if it has any.
-    pub(crate) fn with_victims(&self, victims: Victims) -> Fault {
-        if let Some(mut added) = self.added() {
-            added.victims = added.victims.and(Some(victims));
-            return added.into();
-        }
-        if let Some(mut between) = self.between() {
-            between.victims = victims;
-            return between.into();
-        }
-        let mut fault = self.clone();
-        if let Some(own) = fault.victims_mut() {
+    /// Returns the variant with other victims, if it has any.
+    pub(crate) fn with_victims(mut self, victims: Victims) -> Fault {
+        if let Some(own) = self.victims_mut() {
             *own = victims;
         }
-        fault
+        self
     }
 
     /// Like [`Fault::victims`], but mutable. A fault of a kind that [`FaultKind`] lacks has none.
@@ -381,12 +350,7 @@ impl Fault {
             | Fault::Disk { victims, .. }
             | Fault::Damage { victims, .. }
             | Fault::Members { change: MembersChange::Leaves(victims) } => Some(victims),
-            Fault::Members { change: MembersChange::Joins(_) }
-            | Fault::Transfer { .. }
-            | Fault::MoveShards { .. }
-            | Fault::JoinLeave { .. }
-            | Fault::KillMover { .. }
-            | Fault::Episode { .. } => None,
+            _ => None,
         }
     }
 
@@ -402,26 +366,17 @@ impl Fault {
     }
 }
 
-/// The episode that needs the simulated disk although it injects only kills.
-pub(crate) const KILL_POINT: &str = "kill-point";
-
 impl Plan {
     /// Returns the file system that the nodes' data directories need.
     #[must_use]
     pub fn disks(&self) -> Disks {
-        let holds = |planned: &PlannedFault| {
-            matches!(planned.anchor, Some(Trigger::BeforeSync { .. }))
-                || planned.event_triggers().iter().any(EventTrigger::is_of_disks)
-                || planned.episode().is_some_and(|episode| episode.name == KILL_POINT)
-        };
-        if self.faults.iter().any(holds) { Disks::Forgetting } else { self.settings.disks() }
+        self.settings.disks_for(&self.entries())
     }
 
     /// Returns whether any trigger needs messages to be counted.
     #[must_use]
     pub fn counts_messages(&self) -> bool {
-        let mut triggers = self.faults.iter().filter_map(|planned| planned.anchor.as_ref());
-        triggers.any(|trigger| matches!(trigger, Trigger::Passed { .. }) && trigger.event().is_none())
+        self.entries().iter().any(Entry::counts_messages)
     }
 
     /// Returns the number of faults of a kind.

@@ -5,7 +5,8 @@
 
 use std::collections::BTreeSet;
 
-use super::{Fault, PlannedFault, Role, SyntaxError, Victims, Words};
+use super::typed_fault::Aim;
+use super::{Entry, Role, SyntaxError, TypedFault, Victims, Words};
 use crate::node_id::NodeId;
 use crate::plan::NodeNames;
 use crate::system::NodeRole;
@@ -66,29 +67,50 @@ impl Words<'_> {
     }
 }
 
-impl PlannedFault {
+impl Entry {
     /// Parses a line that is not valid without names.
-    pub(super) fn read_named(line: &str, names: &NodeNames) -> Result<PlannedFault, SyntaxError> {
-        let read = |keyword_at| {
-            let mut words = Words::of(line);
-            (words.names, words.keyword_at) = (Some(names), keyword_at);
-            PlannedFault::read(&mut words)
-        };
-        // The word that ends a list of nodes may also be a name, as `slow` in `disk db slow 20`.
-        let positions = 0..Words::of(line).count();
-        read(None).or_else(|error| positions.rev().find_map(|at| read(Some(at)).ok()).ok_or(error))
+    pub(super) fn read_named(line: &str, names: &NodeNames) -> Result<Entry, SyntaxError> {
+        let mut words = Words::of(line);
+        words.names = Some(names);
+        let parsed = Entry::read(&mut words.clone());
+        if parsed.is_err() {
+            // The word that ends a list of nodes may also be a name, as `slow` in `disk db slow 20`.
+            for position in (0..words.count()).rev() {
+                words.keyword_at = Some(position);
+                if let Ok(entry) = Entry::read(&mut words.clone()) {
+                    return Ok(entry);
+                }
+            }
+        }
+        parsed
+    }
+}
+
+impl Victims {
+    /// Parses a text that has only victims.
+    pub(crate) fn read_named(text: &str, names: &NodeNames) -> Result<Victims, SyntaxError> {
+        let mut words = Words::of(text);
+        if !names.is_empty() {
+            words.names = Some(names);
+        }
+        let victims = Victims::read(&mut words)?;
+        words.end()?;
+        Ok(victims)
     }
 }
 
 /// Refuses a fault on a named node whose role does not take it, since another node would be hit in its place.
-pub(super) fn check_allowed(fault: &Fault, names: &NodeNames, roles: &[NodeRole]) -> Result<(), String> {
-    let (Some(Victims::Nodes(mut nodes)), kind) = (fault.victims(), fault.kind()) else { return Ok(()) };
-    let refuses = |node: &NodeId| roles.iter().any(|role| role.nodes.contains(node) && !role.allows(kind));
+pub(super) fn check_allowed(fault: &TypedFault, names: &NodeNames, roles: &[NodeRole]) -> Result<(), String> {
+    let Some(Victims::Nodes(mut nodes)) = fault.victims.clone() else { return Ok(()) };
+    let kind = fault.kind;
+    let refuses =
+        |node: &NodeId| roles.iter().any(|role| role.nodes.contains(node) && !role.kinds().can_inject(kind));
     // One end of a link is enough.
-    if fault.between().is_some_and(|between| !between.others.iter().all(refuses)) {
+    if !fault.parameters.other_nodes().iter().all(refuses) {
         return Ok(());
     }
-    if let Fault::Partition { .. } = fault {
+    // The other nodes of a shape only fill its positions.
+    if fault.parameters.aim() == Aim::Shape {
         nodes.truncate(1);
     }
     match nodes.into_iter().find(refuses) {
@@ -121,8 +143,8 @@ fn is_reserved(word: &str) -> bool {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::plan::Script;
     use crate::plan::node_names::tests::roles;
+    use crate::plan::script::read_entry;
     use crate::system::Capabilities;
 
     fn system() -> Capabilities {
@@ -138,8 +160,8 @@ mod tests {
     }
 
     fn parse(fault: &str) -> Result<String, String> {
-        let script = Script::for_system(&format!("1 {fault} for 1"), &system());
-        script.map(|(script, _)| script.faults[0].to_string()).map_err(|error| error.to_string())
+        let entry = read_entry(1, &format!("1 {fault} for 1"), &system());
+        entry.map(|entry| entry.to_string()).map_err(|error| error.to_string())
     }
 
     #[test]

@@ -9,9 +9,13 @@ use clap::{Parser, ValueEnum};
 use ordeal_history::check::isolation::ConsistencyModel;
 
 use super::declare::{millis, name, path, settings, text};
-use super::fault_set::FaultList;
+use super::entry::kinds_of;
+use super::faults::{kill, stalls};
 use super::overrides::parse_flag;
-use super::{FaultSet, Settings, Variation, WorkloadKind};
+use super::{
+    Entry, FaultSelection, FaultSet, KindSet, PlannedFault, Settings, Variation, WorkloadKind, has_episodes,
+    released,
+};
 use crate::lab::clocks::Speed;
 use crate::lab::disk::DiskModel;
 
@@ -76,8 +80,11 @@ settings! {
         strategy: Option<Strategy> = Option::or => "strategy" if_aimed;
         /// The fault kinds that the episodes of a schedule may use (`set faults`).
         #[arg(skip)]
-        episode_faults: Option<FaultSet> = Option::or => "faults" kinds;
-        /// Stop nodes gracefully wherever an episode would kill them, as `--faults stop` asks
+        episode_faults: Option<FaultSet> = Option::or, "faults" Options::faults_line;
+        /// The same list in full, with the kinds that a [`FaultSet`] cannot name or leave out.
+        #[arg(skip)]
+        fault_selection: Option<FaultSelection> = Option::or;
+        /// Leave out kills, but not the kinds that `kill` includes. Older schedules have this setting
         #[arg(long, value_name = "BOOL", hide = true)]
         #[arg(num_args = 0..=1, require_equals = true, default_missing_value = "true")]
         only_stops: Option<bool> = Option::or => "only-stops" if_true;
@@ -158,6 +165,74 @@ impl Options {
         self.stalls.unwrap_or(!self.stall_at.is_empty())
     }
 
+    /// Switches stalls on or off, if a list of kinds names them.
+    pub(crate) fn select_stalls(&mut self, selection: FaultSelection) {
+        if selection.named.contains(&stalls::KIND) {
+            self.stalls = Some(true);
+        } else if selection.excluded.contains(&stalls::KIND) {
+            self.stalls = Some(false);
+        }
+    }
+
+    /// Returns the list of `set faults`. If a program has changed the released field since it was read, that wins.
+    pub(crate) fn episode_selection(&self) -> Option<FaultSelection> {
+        let released = self.episode_faults.clone()?;
+        match self.fault_selection {
+            Some(selection) if selection.to_released() == released => Some(selection),
+            _ => Some(released.into()),
+        }
+    }
+
+    /// Sets the list of `set faults`, which replaces the older setting that left out kills.
+    pub(crate) fn set_episode_faults(&mut self, selection: Option<FaultSelection>) {
+        self.episode_faults = selection.map(FaultSelection::to_released);
+        self.fault_selection = selection;
+        self.only_stops = None;
+    }
+
+    /// Applies the settings that switch a single kind on or off.
+    pub(crate) fn adjust_kinds(&self, mut kinds: KindSet) -> KindSet {
+        if self.only_stops == Some(true) {
+            kinds.remove(&kill::KIND);
+        }
+        if self.has_stalls() {
+            kinds.insert(&stalls::KIND);
+        } else {
+            kinds.remove(&stalls::KIND);
+        }
+        kinds
+    }
+
+    /// Returns the kinds that a stored plan with these options may inject.
+    #[doc(hidden)]
+    pub fn kinds_of_plan(&self, settings: &Settings, faults: &[PlannedFault]) -> KindSet {
+        self.kinds_of_entries(settings, &released::to_entries(faults))
+    }
+
+    /// Returns the kinds that a plan may inject: those of its timed faults, or those that its episodes may use.
+    pub(crate) fn kinds_of_entries(&self, settings: &Settings, entries: &[Entry]) -> KindSet {
+        let bases = KindSet::bases_of(&settings.faults);
+        if !has_episodes(entries) {
+            // A plan may be too short to have a fault of each family in its settings.
+            let timed = kinds_of(entries);
+            let without_faults = bases.difference(KindSet::bases_of(&timed.families()));
+            return self.adjust_kinds(without_faults).union(timed);
+        }
+        self.adjust_kinds(match self.episode_selection() {
+            Some(selection) => selection.kinds().within(&settings.faults),
+            None => bases.with_included(),
+        })
+    }
+
+    /// Returns the value of `set faults`. A schedule without that line allows all kinds.
+    fn faults_line(&self) -> Option<String> {
+        let selection = self.episode_selection()?;
+        if selection.named.is_empty() && selection.excluded.is_empty() {
+            return None;
+        }
+        Some(selection.to_string())
+    }
+
     /// Returns the operation timeout in real time.
     pub(crate) fn real_op_timeout(&self, settings: &Settings) -> Duration {
         self.speed().shorten(Duration::from_millis(settings.op_timeout_ms), OP_TIMEOUT_FLOOR)
@@ -202,13 +277,14 @@ impl Options {
     /// Parses `set NAME VALUE`. Returns `None` if `name` is not one of these options.
     pub(crate) fn read(name: &str, value: &str) -> Option<Result<Options, String>> {
         if name == "faults" {
-            let options = |FaultList { set, only_stops, has_stalls }| Options {
-                episode_faults: Some(set),
-                only_stops: only_stops.then_some(true),
-                stalls: has_stalls.then_some(true),
-                ..Options::default()
+            let selection = match value.parse::<FaultSelection>() {
+                Ok(selection) => selection,
+                Err(error) => return Some(Err(error.to_string())),
             };
-            return Some(value.parse().map(options).map_err(|error| error.to_string()));
+            let mut options = Options::default();
+            options.select_stalls(selection);
+            options.set_episode_faults(Some(selection));
+            return Some(Ok(options));
         }
         // The flags that need each other are checked once the whole schedule is known.
         match name {
@@ -259,10 +335,6 @@ fn if_true(value: &Option<bool>) -> Option<String> {
 /// A schedule without the line is uniform.
 fn if_aimed(strategy: &Option<Strategy>) -> Option<String> {
     name(&strategy.filter(|strategy| *strategy == Strategy::Aimed))
-}
-
-fn kinds(faults: &Option<FaultSet>) -> Option<String> {
-    if let Some(FaultSet::Named(kinds)) = faults { list(kinds) } else { None }
 }
 
 fn list<T: ToString>(values: &[T]) -> Option<String> {

@@ -6,7 +6,7 @@ use clap::ValueEnum;
 use ordeal_client::wire::{GROUPS_MAX, SHARDS_MAX};
 use serde::{Deserialize, Serialize};
 
-use super::FaultKind;
+use super::{Entry, FaultKind};
 use crate::lab::disk::Disks;
 use crate::text::write_name;
 
@@ -203,6 +203,11 @@ impl Settings {
     #[must_use]
     pub fn disks(&self) -> Disks {
         if self.faults.iter().any(|kind| kind.is_of_disks()) { Disks::Forgetting } else { Disks::Plain }
+    }
+
+    /// Like [`Settings::disks`], for a plan whose triggers may need the simulated disk too.
+    pub(crate) fn disks_for(&self, entries: &[Entry]) -> Disks {
+        if entries.iter().any(Entry::watches_disks) { Disks::Forgetting } else { self.disks() }
     }
 
     /// Returns the spare node, which joins and leaves during the run, if one is needed and the limit allows

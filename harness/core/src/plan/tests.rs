@@ -422,7 +422,7 @@ fn a_rescaled_schedule_means_the_same_to_the_nodes() {
     ] {
         let mut script: Script = before.parse().unwrap();
         let [from, to] = [from, to].map(|factor| crate::lab::clocks::Speed::new(factor).unwrap());
-        script::rescale(&mut script.faults, script.asked.time.as_mut(), from, to);
+        released::rescale(&mut script.faults, script.asked.time.as_mut(), from, to);
         assert_eq!(script, after.parse().unwrap(), "{before}");
     }
 }

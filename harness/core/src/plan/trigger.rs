@@ -13,10 +13,6 @@ use super::event_trigger::{EventTrigger, names_after};
 use super::lexer::{SyntaxError, Words};
 use crate::lab::Link;
 
-/// [`Trigger`] cannot get another variant, so an event trigger is stored as the text of a [`Trigger::Passed`] on this
-/// link, which no cluster has.
-const NO_LINK: Link = Link { from: NodeId(0), to: NodeId(0) };
-
 /// A condition that a fault waits for.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -52,35 +48,47 @@ pub enum Trigger {
     },
 }
 
-impl Trigger {
+/// A trigger of any form. The released [`Trigger`] describes the first four.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum TypedTrigger {
+    Answered(u64),
+    Leads { node: NodeId, group: u32 },
+    Messages { count: u64, message: String, link: Link },
+    BeforeSync { count: u64, node: NodeId },
+    Event(EventTrigger),
+}
+
+impl TypedTrigger {
     /// Parses a trigger, if there is one. It starts with `on`, `when`, `after` or `before`, and ends with a
     /// colon.
-    pub(super) fn read(words: &mut Words<'_>) -> Result<Option<Trigger>, SyntaxError> {
+    pub(super) fn read(words: &mut Words<'_>) -> Result<Option<TypedTrigger>, SyntaxError> {
         let parsed = if let Some(trigger) = EventTrigger::read(words)? {
-            trigger.into()
+            TypedTrigger::Event(trigger)
         } else if words.take("on") {
             words
                 .must("answer")
                 .map_err(|_| words.error(&format!("one of answer, {}", names_after("on"))))?;
-            Trigger::Answered(words.before_colon("the number of an answer, like 987:")?)
+            TypedTrigger::Answered(words.before_colon("the number of an answer, like 987:")?)
         } else if words.take("when") {
             let node = words.node("", "a node like n3")?;
             words.must("leads")?;
             let GroupId(group) = words.before_colon("a group like g1:")?;
-            Trigger::Leads { node, group }
+            TypedTrigger::Leads { node, group }
         } else if words.take("after") {
             let expected = format!("a message count, like 5, or one of {}", names_after("after"));
             let count = words.read::<NonZeroU64>(&expected)?.get();
             let kinds = Kind::ALL.map(|kind| format!("{kind:?}"));
             let message = kinds.into_iter().find(|kind| words.take(kind));
             let message = message.ok_or_else(|| words.error("a message like AppendEntries"))?;
-            let (from, to) = (words.node("", "a node like n1")?, words.node(":", "a node like n2:")?);
-            Trigger::Passed { count, message, link: Link { from, to } }
+            let from = words.node("", "a node like n1")?;
+            let to = words.node(":", "a node like n2:")?;
+            TypedTrigger::Messages { count, message, link: Link { from, to } }
         } else if words.take("before") {
             words.must("sync").map_err(|_| words.error(&format!("one of {}", names_after("before"))))?;
             let count = words.read::<NonZeroU64>("a sync number, like 3")?.get();
             words.must("of")?;
-            Trigger::BeforeSync { count, node: words.node(":", "a node like n1:")? }
+            words.has_event = true;
+            TypedTrigger::BeforeSync { count, node: words.node(":", "a node like n1:")? }
         } else {
             return Ok(None);
         };
@@ -88,31 +96,17 @@ impl Trigger {
     }
 }
 
-impl fmt::Display for Trigger {
+impl fmt::Display for TypedTrigger {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
-            Trigger::Answered(operations) => write!(f, "on answer {operations}:"),
-            Trigger::Leads { node, group } => write!(f, "when {node} leads g{group}:"),
-            Trigger::Passed { message, .. } if self.event().is_some() => f.write_str(message),
-            Trigger::Passed { count, message, link: Link { from, to } } => {
+            TypedTrigger::Answered(operations) => write!(f, "on answer {operations}:"),
+            TypedTrigger::Leads { node, group } => write!(f, "when {node} leads g{group}:"),
+            TypedTrigger::Event(trigger) => trigger.fmt(f),
+            TypedTrigger::Messages { count, message, link: Link { from, to } } => {
                 write!(f, "after {count} {message} {from} {to}:")
             }
-            Trigger::BeforeSync { count, node } => write!(f, "before sync {count} of {node}:"),
+            TypedTrigger::BeforeSync { count, node } => write!(f, "before sync {count} of {node}:"),
         }
-    }
-}
-
-impl From<EventTrigger> for Trigger {
-    fn from(trigger: EventTrigger) -> Trigger {
-        Trigger::Passed { count: trigger.count, message: trigger.to_string(), link: NO_LINK }
-    }
-}
-
-impl Trigger {
-    /// Returns the event trigger that this one stores, if it does.
-    pub(crate) fn event(&self) -> Option<EventTrigger> {
-        let Trigger::Passed { message, link: NO_LINK, .. } = self else { return None };
-        EventTrigger::read(&mut Words::of(message)).ok()?
     }
 }
 
@@ -125,10 +119,11 @@ mod tests {
         for text in
             ["on answer 987:", "when n3 leads g1:", "after 5 AppendEntries n1 n2:", "before sync 3 of n1:"]
         {
-            let read = Trigger::read(&mut Words::of(text)).unwrap_or_else(|error| panic!("{text}: {error}"));
+            let read =
+                TypedTrigger::read(&mut Words::of(text)).unwrap_or_else(|error| panic!("{text}: {error}"));
             assert_eq!(read.expect("a trigger").to_string(), text);
         }
-        let error = |text| Trigger::read(&mut Words::of(text)).unwrap_err().to_string();
+        let error = |text| TypedTrigger::read(&mut Words::of(text)).unwrap_err().to_string();
         assert_eq!(error("after 5 Apples n1 n2:"), "word 3: `Apples`, expected a message like AppendEntries");
         assert_eq!(error("before sync 0 of n1:"), "word 3: `0`, expected a sync number, like 3");
     }

@@ -4,8 +4,9 @@ use std::fmt::Write;
 
 use super::escape::{Escaped, head};
 use super::markup;
+use crate::artifacts::fault_log::LoggedKinds;
 use crate::artifacts::{Availability, FaultSpan, FaultUnavailability, Metric, Unavailability};
-use crate::plan::{FaultKind, seconds};
+use crate::plan::{Kind, seconds};
 
 const FAULTS_MAX: usize = 300;
 const NAME_CHARS: usize = 120;
@@ -15,6 +16,7 @@ pub(super) fn table(
     page: &mut String,
     availability: Option<&Availability>,
     spans: &[FaultSpan],
+    kinds: &LoggedKinds,
     speed: Option<u32>,
 ) {
     let Some(availability) = availability.filter(|availability| !availability.faults.is_empty()) else {
@@ -29,19 +31,25 @@ pub(super) fn table(
         markup::note(page, &format!("These times are real. The nodes' clocks ran {speed} times faster."));
     }
     header(page, "", "");
-    for worst in &availability.worst {
-        row(page, &format!("worst of {}", worst.kind.counted(worst.faults)), "", &worst.absence, "");
+    for worst in availability.worst_by_kind(kinds) {
+        row(page, &format!("worst of {}", worst.kind.counted(worst.faults)), "", &worst.metrics, "");
     }
     page.push_str("</tbody></table>\n");
     markup::foldable(page, "By fault", availability.faults_count, |page| {
         header(page, "began", "concurrent faults");
         for fault in availability.faults.iter().take(FAULTS_MAX) {
-            let name = Escaped(&shown(&fault.name, fault.kind)).to_string();
+            let name = Escaped(&shown(&fault.name, kinds.of(fault.fault, fault.kind))).to_string();
             let name = match spans.iter().position(|span| span.fault == fault.fault) {
                 Some(band) => format!("<a href=\"#picture\" data-band=\"{band}\">{name}</a>"),
                 None => name,
             };
-            row(page, &name, &seconds(fault.began_ns / 1_000_000), &fault.absence, &beside(fault, spans));
+            row(
+                page,
+                &name,
+                &seconds(fault.began_ns / 1_000_000),
+                &fault.absence,
+                &beside(fault, spans, kinds),
+            );
         }
         page.push_str("</tbody></table>\n");
         markup::omitted(page, availability.faults_count, availability.faults.len().min(FAULTS_MAX));
@@ -65,16 +73,20 @@ fn row(page: &mut String, name: &str, began: &str, unavailability: &Unavailabili
 }
 
 /// Names the concurrent faults, which may have affected the measurement.
-fn beside(fault: &FaultUnavailability, spans: &[FaultSpan]) -> String {
+fn beside(fault: &FaultUnavailability, spans: &[FaultSpan], kinds: &LoggedKinds) -> String {
     let named = |number: &usize| spans.iter().find(|span| span.fault == *number);
-    let names: Vec<String> =
-        fault.beside.iter().filter_map(named).map(|span| shown(&span.name, span.kind)).collect();
+    let names: Vec<String> = fault
+        .beside
+        .iter()
+        .filter_map(named)
+        .map(|span| shown(&span.name, kinds.of(span.fault, span.kind)))
+        .collect();
     head(&names.join(", "), NAME_CHARS)
 }
 
 /// Returns a fault's name with its kind and without its details.
-fn shown(name: &str, kind: FaultKind) -> String {
+fn shown(name: &str, kind: &Kind) -> String {
     let short = name.split(" (").next().unwrap_or(name);
-    let whole = if short.contains(&kind.to_string()) { short.to_owned() } else { format!("{kind} {short}") };
+    let whole = if short.contains(kind.name) { short.to_owned() } else { format!("{kind} {short}") };
     head(&whole, NAME_CHARS)
 }

@@ -38,8 +38,8 @@ struct Episodes {
 
 impl Episodes {
     fn of(run: &RunResult, coverage: &Coverage) -> Episodes {
-        let faults = run.dir.read_plan().map(|plan| plan.faults).unwrap_or_default();
-        let planned = faults.iter().filter_map(|planned| Some(planned.episode()?.name));
+        let entries = run.dir.read_plan().map(|plan| plan.entries()).unwrap_or_default();
+        let planned = entries.iter().filter_map(|entry| Some(entry.episode()?.name.clone()));
         let all = planned.chain(coverage.episodes.iter().map(|episode| episode.name.clone()));
         let has_reached =
             |name: &String| coverage.episodes.iter().any(|turn| turn.reached && turn.name == *name);
@@ -129,8 +129,8 @@ fn missing_kinds(run: &RunResult) -> Vec<FaultKind> {
         Partition | Packets | Damage => summary.settings.nodes > 1,
         _ => summary.settings.faults.contains(kind),
     };
-    let was_injected =
-        |kind: &FaultKind| summary.faults.iter().any(|count| count.kind == *kind && count.verified > 0);
+    let verified = run.verified_faults();
+    let was_injected = |kind: &FaultKind| verified.iter().any(|count| count.kind == kind.base());
     FaultKind::ALL.into_iter().filter(|kind| applies(kind) && !was_injected(kind)).collect()
 }
 

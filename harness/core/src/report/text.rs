@@ -4,15 +4,13 @@ use std::fmt::Write;
 
 use super::repeat;
 use super::scope::{self, NEXT, Row};
+use crate::artifacts::fault_log::LoggedKinds;
 use crate::artifacts::{
-    Availability, Coverage, Diagnosis, Event, FaultSpan, KindUnavailability, Metric, Operations, Recurrence,
-    RunResult, Summary,
+    Availability, Coverage, Diagnosis, Event, FaultSpan, Metric, Operations, Recurrence, RunResult, Summary,
 };
 use crate::exit::Cause;
 use crate::node_id::NodeId;
-use crate::plan::NodeNames;
-use crate::plan::faults::added::KINDS;
-use crate::plan::{Kind, seconds};
+use crate::plan::{NodeNames, seconds};
 use crate::problem::Problem;
 use crate::verdict::full_stop;
 
@@ -36,7 +34,7 @@ pub fn brief(summary: &Summary) -> String {
     }
     let row = |label: &str, value: &str| wrap(&format!("  {label:<12} {value}"), 1).concat();
     let verified: usize = summary.faults.iter().map(|count| count.verified).sum();
-    let kinds = Vec::from_iter(verified_faults(&run).into_iter().map(|(kind, _)| kind.name()));
+    let kinds = Vec::from_iter(run.verified_faults().iter().map(|count| count.kind.name));
     let mut kinds_text = format!("{verified} verified: {}", kinds.join(", "));
     if kinds.is_empty() {
         "none".clone_into(&mut kinds_text);
@@ -266,8 +264,10 @@ fn numbers(run: &RunResult) -> String {
     }
     row("longest gap", format!("{} without a completed operation", seconds(summary.gap_longest_ms)));
     let clock = if run.speed_rows().is_empty() { "" } else { " (real time)" };
-    for line in summary.availability.iter().flat_map(availability) {
-        row("availability", line + clock);
+    if let Some(availability) = &summary.availability {
+        for line in availability_by_kind(availability, &LoggedKinds::read(&run.dir)) {
+            row("availability", line + clock);
+        }
     }
     if let Some(stop) = &summary.stopped {
         row("stopped", format!("at the first violation: {stop}"));
@@ -287,11 +287,19 @@ fn numbers(run: &RunResult) -> String {
 /// Formats the worst metrics of each fault kind, one kind per line.
 #[must_use]
 pub fn availability(availability: &Availability) -> Vec<String> {
-    let line = |worst: &KindUnavailability| {
-        let metrics = Metric::ALL.map(|metric| format!("{metric} {}", worst.absence.words(metric)));
-        format!("worst of {}: {}", worst.kind.counted(worst.faults), metrics.join(", "))
-    };
-    availability.worst.iter().map(line).collect()
+    availability_by_kind(availability, &LoggedKinds::default())
+}
+
+/// Like [`availability`], with the true kinds of the faults.
+#[doc(hidden)]
+#[must_use]
+pub fn availability_by_kind(availability: &Availability, kinds: &LoggedKinds) -> Vec<String> {
+    let mut lines = Vec::new();
+    for worst in availability.worst_by_kind(kinds) {
+        let metrics = Metric::ALL.map(|metric| format!("{metric} {}", worst.metrics.words(metric)));
+        lines.push(format!("worst of {}: {}", worst.kind.counted(worst.faults), metrics.join(", ")));
+    }
+    lines
 }
 
 /// Formats the outcome of a run.
@@ -300,26 +308,8 @@ pub fn verdict_line(summary: &Summary) -> String {
     summary.outcome().to_string()
 }
 
-/// Returns the number of verified faults of each kind that has any. The summary counts an added kind as its nearest.
-fn verified_faults(run: &RunResult) -> Vec<(Kind, usize)> {
-    let verified = |kind: Kind| {
-        run.coverage.as_ref().and_then(|it| it.faults.get(kind.name())).map_or(0, |count| *count)
-    };
-    let mut all = Vec::new();
-    for count in &run.summary.faults {
-        let added = Vec::from_iter(
-            KINDS.iter().map(|kind| Kind::Added(kind)).filter(|kind| kind.nearest() == count.kind),
-        );
-        let others: usize = added.iter().copied().map(verified).sum();
-        all.push((Kind::Released(count.kind), count.verified.saturating_sub(others)));
-        all.extend(added.into_iter().map(|kind| (kind, verified(kind))));
-    }
-    all.retain(|(_, count)| *count > 0);
-    all
-}
-
 fn describe_faults(run: &RunResult) -> String {
-    let verified = verified_faults(run);
+    let verified = run.verified_faults();
     let mut parts = Vec::new();
     for count in &run.summary.faults {
         let missing = match count.planned - count.verified.min(count.planned) {
@@ -327,9 +317,18 @@ fn describe_faults(run: &RunResult) -> String {
             missing if missing == count.missed => format!(" ({missing} more skipped)"),
             missing => format!(" ({missing} more were planned)"),
         };
-        let own = verified.iter().filter(|(kind, _)| kind.nearest() == count.kind);
-        let own = Vec::from_iter(own.map(|(kind, count)| kind.counted(*count))).join(" and ");
-        parts.push(format!("{} verified{missing}", if own.is_empty() { count.kind.counted(0) } else { own }));
+        let mut amounts = Vec::new();
+        for own in &verified {
+            if own.kind.released == count.kind {
+                amounts.push(own.kind.counted(own.verified));
+            }
+        }
+        if amounts.is_empty() {
+            for kind in LoggedKinds::read(&run.dir).counted_as(count.kind).iter() {
+                amounts.push(kind.counted(0));
+            }
+        }
+        parts.push(format!("{} verified{missing}", amounts.join(" and ")));
     }
     if parts.is_empty() { "none".to_owned() } else { parts.join(", ") }
 }

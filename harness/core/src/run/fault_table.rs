@@ -7,9 +7,7 @@ use super::Run;
 use crate::artifacts::FaultTable;
 use crate::artifacts::fault_log::VerifiedFault;
 use crate::cluster::Cluster;
-use crate::lab::Link;
-use crate::plan::FaultKind;
-use crate::plan::faults::added::stop;
+use crate::plan::{FaultKind, Kind, KindSet};
 use crate::system::NodeRole;
 use crate::threads::Lock;
 
@@ -17,24 +15,32 @@ impl Run<'_> {
     /// Returns the table so far, without its operations.
     pub(super) fn fault_table(&self, cluster: &Cluster) -> FaultTable {
         let mut table = FaultTable::default();
+        // 1. Each kind that the run tries to inject has a cell wherever it can hit.
         for role in cluster.roles() {
-            for &kind in self.spec.settings().faults.iter().filter(|&&kind| can_hit(cluster, role, kind)) {
-                if kind == FaultKind::Kill {
-                    table.cell_mut(role, stop::NAME);
-                }
-                if kind != FaultKind::Kill || !self.only_stops(role) {
-                    table.cell_mut(role, &kind.to_string());
+            for kind in self.intended_kinds(role).iter() {
+                if can_hit(cluster, role, kind) {
+                    table.cell_mut(role, kind.name);
                 }
             }
         }
+        // 2. Each verified fault counts for the roles that it has hit.
         let traffic = cluster.traffic();
-        let is_used = |link: &&Link| !traffic.is_known() || traffic.connects(&[link.from], &[link.to]);
-        for VerifiedFault { number, kind, nodes, links } in &*self.session.events.verified.locked() {
-            let ends = links.iter().filter(is_used).flat_map(|link| [link.from, link.to]);
-            let hit = Vec::from_iter(nodes.iter().copied().chain(ends).map(|node| cluster.role_index(node)));
-            for (index, role) in cluster.roles().iter().enumerate() {
-                if (hit.contains(&index) || cluster.roles().len() == 1) && role.allows(kind.nearest()) {
-                    let cell = table.cell_mut(role, kind.name());
+        let permitted: Vec<KindSet> = cluster.roles().iter().map(NodeRole::kinds).collect();
+        for VerifiedFault { number, kind, nodes, links } in self.session.events.verified.locked().iter() {
+            let mut hit = nodes.clone();
+            for link in links {
+                if !traffic.is_known() || traffic.connects(&[link.from], &[link.to]) {
+                    hit.extend([link.from, link.to]);
+                }
+            }
+            // A fault of the clients hits no node, and counts for the first role, which serves them.
+            let is_of_clients = nodes.is_empty() && links.is_empty();
+            for (position, role) in cluster.roles().iter().enumerate() {
+                let is_hit = cluster.roles().len() == 1
+                    || (is_of_clients && position == 0)
+                    || hit.iter().any(|&node| cluster.role_index(node) == position);
+                if is_hit && permitted[position].contains(kind) {
+                    let cell = table.cell_mut(role, kind.name);
                     cell.faults += 1;
                     cell.numbers.push(*number);
                 }
@@ -43,26 +49,42 @@ impl Run<'_> {
         table
     }
 
-    /// Returns whether a role gets a graceful stop in place of each kill.
-    pub(super) fn only_stops(&self, role: &NodeRole) -> bool {
-        role.only_stops || self.spec.options.only_stops == Some(true)
+    /// Returns the kinds that both the run and a role allow.
+    pub(super) fn kinds_on(&self, role: &NodeRole) -> KindSet {
+        self.spec.kinds.intersection(role.kinds())
+    }
+
+    /// Returns the kinds that the run tries to inject into a role: the standard ones, and those that were named.
+    fn intended_kinds(&self, role: &NodeRole) -> KindSet {
+        let mut intended = KindSet::default();
+        let permitted = role.kinds();
+        for kind in self.spec.kinds.filter(Kind::is_standard).union(self.spec.requested).iter() {
+            match kind.graceful_form() {
+                Some(graceful) if permitted.needs_graceful(kind) => intended.insert(graceful),
+                _ => intended.insert(kind),
+            }
+        }
+        intended.difference(self.spec.excluded)
     }
 }
 
-/// Returns whether a kind is allowed on a role, and has anything to hit there.
-pub(super) fn can_hit(cluster: &Cluster, role: &NodeRole, kind: FaultKind) -> bool {
-    let has_target = match kind {
-        FaultKind::Partition | FaultKind::Packets => {
+/// Returns whether a kind or its graceful form is allowed on a role, and has anything to hit there.
+pub(super) fn can_hit(cluster: &Cluster, role: &NodeRole, kind: &Kind) -> bool {
+    if !kind.can_attack(role) && !role.kinds().needs_graceful(kind) {
+        return false;
+    }
+    match kind.family {
+        FaultKind::Partition | FaultKind::Packets if kind.is_base() => {
             let traffic = cluster.traffic();
             !traffic.is_known() || traffic.connects(&role.nodes, cluster.nodes())
         }
         FaultKind::Power | FaultKind::Disk | FaultKind::Damage => {
             let writers = cluster.hub.writers();
-            let writes =
-                |role: &NodeRole| role.allows(kind) && role.nodes.iter().any(|node| writers.contains(node));
+            let writes = |role: &NodeRole| {
+                kind.can_attack(role) && role.nodes.iter().any(|node| writers.contains(node))
+            };
             writes(role) || !cluster.roles().iter().any(writes)
         }
         _ => true,
-    };
-    has_target && role.allows(kind)
+    }
 }

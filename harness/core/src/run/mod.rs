@@ -41,9 +41,11 @@ use ordeal_history::Budget;
 use crate::artifacts::{Coverage, Requirement, SpeedRecord, Summary};
 use crate::lab::{Choice, NetChoice};
 use crate::latch::Latch;
-use crate::plan::fault_set::STALLS;
-use crate::plan::faults::added::stop;
-use crate::plan::{FaultKind, LeftOut, Options, PLAN_VERSION, Plan, PlannedFault, Settings, draw};
+use crate::plan::entry::kinds_of;
+use crate::plan::{
+    FaultKind, FaultSelection, Kind, KindSet, LeftOut, Options, PLAN_VERSION, Plan, PlannedEpisode,
+    PlannedFault, Settings, draw, has_episodes,
+};
 use crate::run::spec::{Checks, Target, TestSpec};
 use crate::system::sdk::Collector;
 use crate::system::{NodeRole, System};
@@ -117,6 +119,8 @@ struct Run<'a> {
     /// Set before the nodes start, if they can report assertions.
     collector: OnceLock<Arc<Collector>>,
     coverage: Mutex<Coverage>,
+    /// The episodes that have run, each with the choices that it made. The coverage has their times, in the same order.
+    executed_episodes: Mutex<Vec<PlannedEpisode>>,
     recovery: Mutex<recovery::Recovery>,
     /// The progress line during a long wait for recovery.
     waiting_for: Mutex<Option<String>>,
@@ -133,29 +137,23 @@ pub fn execute_in(config: &RunConfig, choice: Choice, system: Arc<dyn System>) -
 }
 
 pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> anyhow::Result<Summary> {
-    let (TestSpec { plan, options, environment, .. }, settings) = (spec, spec.settings());
+    let TestSpec { settings, options, environment, .. } = spec;
     let Checks { budget, require_ops, require, .. } = &spec.checks;
     let Target { system, transport } = spec.adapter.open(spec)?;
     check_changes(settings, system.as_ref())?;
     let capabilities = system.capabilities();
-    nemesis::episodes::validate(&plan.faults, settings, &capabilities)?;
+    nemesis::episodes::validate(&spec.entries, settings, spec.kinds, &capabilities)?;
     let workload = registry::find(&options.workload_name(settings), &capabilities)?;
     let workloads = [vec![workload.clone()], workload.companions(&capabilities.features)].concat();
     let stop = Arc::new(Latch::new());
     let interrupt = Interrupt::watch(Arc::clone(&stop)).context("watch for signals")?;
     let mut session =
-        Session::create(&environment.store, plan.clone(), &workloads, system, screen, &interrupt, &stop)?;
+        Session::create(&environment.store, spec.plan(), &workloads, system, screen, &interrupt, &stop)?;
     session.has_stalls = options.has_stalls();
-    session.dir.write_requirements(require)?;
+    session.dir.write_limits(require)?;
     let (seed, path) = (settings.seed, session.dir.path().display());
-    let name = |kind: &FaultKind| match (kind, options.only_stops) {
-        (FaultKind::Kill, Some(true)) => stop::NAME.to_owned(),
-        _ => kind.to_string(),
-    };
-    let stalls = options.has_stalls().then(|| STALLS.to_owned());
-    let kinds = Vec::from_iter(settings.faults.iter().map(name).chain(stalls)).join(", ");
     let run = format!("seed {seed} (--seed {seed} repeats the plan), run {path}");
-    let lines = transport.introduce(spec, &choice, if kinds.is_empty() { "none" } else { &kinds }, run);
+    let lines = transport.introduce(spec, &choice, &describe_kinds(spec), run);
     let warning = memory::free_bytes().and_then(|free| memory::low_memory_warning(settings, free));
     for line in lines.iter().chain(&warning).chain(&describe_roles(&capabilities.roles)) {
         screen.say(line);
@@ -181,6 +179,7 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
         monitor: Monitor::default(),
         collector: OnceLock::new(),
         coverage: Mutex::new(Coverage { roles, speed, ..Coverage::default() }),
+        executed_episodes: Mutex::default(),
         recovery: Mutex::default(),
         waiting_for: Mutex::default(),
         suspends_actions: AtomicBool::new(false),
@@ -195,15 +194,8 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
     run.session.report_error(run.perform(&mut facts.course));
     run.session.report_error(run.write_executed().map_err(Into::into));
     run.session.report_error(run.count_states());
-    let (faults, roles) = (&run.session.plan.faults, &capabilities.roles);
     let expected = Expected {
-        kinds: faults
-            .iter()
-            .map(|planned| planned.fault.kind())
-            .chain(nemesis::episodes::kinds(faults))
-            // Only a loaded image shows whether its nodes have a disk.
-            .filter(|kind| roles.is_empty() || roles.iter().any(|role| role.allows(kind)))
-            .collect(),
+        kinds: expected_kinds(spec, &capabilities.roles),
         fails_over: capabilities.fails_over && settings.nodes >= 3,
         own_episodes: nemesis::episodes::registered(),
         states: run.expected_states(),
@@ -211,11 +203,42 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
         is_required: options.require_coverage == Some(true),
     };
     for fault in &*run.session.events.verified.locked() {
-        *run.coverage.locked().faults.entry(fault.kind.name().to_owned()).or_default() += 1;
+        *run.coverage.locked().faults.entry(fault.kind.name.to_owned()).or_default() += 1;
     }
     let summary = run.session.conclude(facts, Some((run.coverage.locked().clone(), expected)), budget)?;
     screen.clear();
     Ok(summary)
+}
+
+/// Lists the kinds of a run. Of those that another includes, episodes list only the ones that were named or left out.
+fn describe_kinds(spec: &TestSpec) -> String {
+    if !has_episodes(&spec.entries) {
+        return spec.kinds.to_string();
+    }
+    let FaultSelection { named, excluded, .. } = FaultSelection::exactly(spec.kinds);
+    let listed = named.union(spec.requested);
+    if excluded.is_empty() { listed.to_string() } else { format!("{listed}, but no {excluded}") }
+}
+
+/// Returns the kinds that a run is weak without: the base kinds and the named kinds that its plan has.
+fn expected_kinds(spec: &TestSpec, roles: &[NodeRole]) -> KindSet {
+    let planned = if has_episodes(&spec.entries) {
+        nemesis::episodes::kinds(&spec.entries)
+    } else {
+        kinds_of(&spec.entries)
+    };
+    let mut expected = planned.filter(Kind::is_base);
+    // A written fault that does not happen is reported with its own reason.
+    if !spec.is_written {
+        expected = expected.union(planned.intersection(spec.requested));
+    }
+    // Only a loaded image shows whether its nodes have a disk.
+    for kind in expected.iter() {
+        if !roles.is_empty() && !roles.iter().any(|role| role.kinds().can_inject(kind)) {
+            expected.remove(kind);
+        }
+    }
+    expected
 }
 
 /// Returns the lines that name the roles, and those that disk faults cannot reach.

@@ -5,7 +5,7 @@ use std::sync::Arc;
 
 use super::Run;
 use super::nemesis::trigger::TRIGGER_NOT_FIRED;
-use crate::artifacts::{Event, EventCount};
+use crate::artifacts::{Coverage, Event, EventCount};
 use crate::cluster::Cluster;
 use crate::lab::LabKind;
 use crate::lab::disk::{Disk, DiskModel};
@@ -49,10 +49,7 @@ impl Run<'_> {
     }
 
     fn watch_connections(&self, cluster: &Cluster) -> anyhow::Result<Option<ConnectionWatch>> {
-        if self.choice.kind != LabKind::Kernel
-            || cluster.nodes().len() < 2
-            || self.session.plan.faults.is_empty()
-        {
+        if self.choice.kind != LabKind::Kernel || cluster.nodes().len() < 2 || self.spec.entries.is_empty() {
             return Ok(None);
         }
         let hub = Arc::clone(&cluster.hub);
@@ -63,7 +60,7 @@ impl Run<'_> {
     }
 
     fn cover(&self, cluster: &Cluster, own: &Memory) -> anyhow::Result<()> {
-        let (events, plan) = (self.session.dir.read_events()?, &self.session.plan);
+        let events = self.session.dir.read_events()?;
         let mut coverage = self.coverage.locked();
         coverage.by_role = self.fault_table(cluster);
         for (name, class) in own.events.iter().chain(&own.templates) {
@@ -81,15 +78,7 @@ impl Run<'_> {
                 coverage.damaged_files.insert(files.to_owned(), class.times_struck(""));
             }
         }
-        let unfired = events.iter().filter_map(|event| match event {
-            Event::FaultMissed { fault, reason, .. } if reason == TRIGGER_NOT_FIRED => {
-                plan.faults.get(*fault)?.anchor.as_ref()
-            }
-            _ => None,
-        });
-        coverage
-            .unfired_triggers
-            .extend(unfired.map(|trigger| trigger.to_string().trim_end_matches(':').to_owned()));
+        self.note_missed_faults(&events, &mut coverage);
         for node in cluster.nodes().iter().filter(|&&node| cluster.has_outlasted_grace(node)) {
             self.session.screen.say(&format!(
                 "note: {node} did not exit within its grace period, and was killed; \
@@ -111,5 +100,24 @@ impl Run<'_> {
             });
         }
         Ok(())
+    }
+
+    /// Lists the timed faults that did not happen. A drawn one may be skipped, but a written one is the point of its test.
+    fn note_missed_faults(&self, events: &[Event], coverage: &mut Coverage) {
+        for event in events {
+            let Event::FaultMissed { fault: number, reason, .. } = event else { continue };
+            let Some(entry) = self.spec.entries.get(*number) else { continue };
+            let Some(fault) = entry.fault() else { continue };
+            if let Some(trigger) = &entry.trigger
+                && reason == TRIGGER_NOT_FIRED
+            {
+                coverage.unfired_triggers.push(trigger.to_string().trim_end_matches(':').to_owned());
+            } else if self.spec.is_written {
+                coverage.skipped_faults.push(format!("{fault} ({reason})"));
+            }
+        }
+        for fault in &self.spec.late_faults {
+            coverage.skipped_faults.push(format!("{fault} (it starts after --time)"));
+        }
     }
 }

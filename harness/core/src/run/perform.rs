@@ -49,8 +49,7 @@ impl Run<'_> {
         let lab = self.session.screen.waits.during("the network", open)?;
         let nodes = self.spec.adapter.nodes(self.spec.settings())?;
         let is_audited = self.audit.as_ref().is_some_and(Audit::needs_disks);
-        let (disks, mut remains) =
-            (if is_audited { Disks::Forgetting } else { self.session.plan.disks() }, None);
+        let (disks, mut remains) = (if is_audited { Disks::Forgetting } else { self.spec.disks() }, None);
         let result = self.with_assertions(|hub| {
             self.session.with_cluster((nodes, disks, self.spec.options.speed()), lab, |cluster| {
                 hub.get_or_init(|| Arc::clone(&cluster.hub));
@@ -84,7 +83,7 @@ impl Run<'_> {
         if is_starved(completed, sent, self.spec.options.is_aimed()) {
             let text = format!("only {completed} of {sent} operations completed; try a longer --op-timeout");
             session.report(Problem::new(ProblemKind::Undecided, text));
-        } else if crate::plan::has_episodes(&session.plan.faults)
+        } else if crate::plan::has_episodes(&self.spec.entries)
             && !session.dir.read_events()?.iter().any(is_effect)
         {
             let text = "no episode could inject a fault; check the leader probe, or try a longer --time";

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::Run;
 use crate::artifacts::{Event, StoreError};
-use crate::plan::{Fault, PlannedFault, Script, TIME_MS_MIN, has_episodes};
+use crate::plan::{Entry, Item, PlannedFault, Script, TIME_MS_MIN, has_episodes};
 use crate::threads::Lock;
 
 impl Run<'_> {
@@ -14,29 +14,13 @@ impl Run<'_> {
 
     /// Missed faults are kept as planned. Faults whose time never came are left out.
     pub(super) fn write_executed(&self) -> Result<(), StoreError> {
-        let (events, planned) = (self.session.dir.read_events()?, &self.session.plan.faults);
-        let mut faults: Vec<PlannedFault> = if has_episodes(planned) {
-            let spans = &self.coverage.locked().episodes;
-            let timed = spans.iter().map(|span| PlannedFault {
-                at_ms: planned[0].at_ms + (span.from_ns - spans[0].from_ns) / 1_000_000,
-                for_ms: (span.until_ns - span.from_ns).div_ceil(1_000_000),
-                anchor: None,
-                fault: Fault::Episode { name: span.text(), seed: span.seed },
-            });
-            timed.collect()
-        } else {
-            let executed = events.into_iter().filter_map(|event| match event {
-                Event::FaultBegan { done, .. } => done,
-                Event::FaultMissed { fault, .. } => planned.get(fault).cloned(),
-                _ => None,
-            });
-            executed.collect()
-        };
+        let has_episodes = has_episodes(&self.spec.entries);
+        let mut faults = if has_episodes { self.episodes_as_executed() } else { self.faults_as_executed()? };
         faults.sort_by_key(|planned| planned.at_ms);
         // From here on, the run is one of the length that it turned out to have.
         let end_ms = faults.iter().map(PlannedFault::until_ms).fold(TIME_MS_MIN, u64::max);
         // Timed faults extend a run when they wait for a count of operations.
-        let may_extend = self.spec.may_extend || !has_episodes(planned);
+        let may_extend = self.spec.may_extend || !has_episodes;
         let is_extended =
             may_extend && faults.last().is_some_and(|last| last.at_ms >= self.spec.settings().time_ms);
         let time_ms = (self.spec.options.auto_time || is_extended).then_some(end_ms);
@@ -46,6 +30,34 @@ impl Run<'_> {
             self.session.dir.write_plan(&plan)?;
         }
         self.write_schedule(faults, time_ms, "as executed; `ordeal run --schedule` runs it again")
+    }
+
+    fn episodes_as_executed(&self) -> Vec<PlannedFault> {
+        let spans = &self.coverage.locked().episodes;
+        let mut executed = Vec::new();
+        for (span, episode) in spans.iter().zip(self.executed_episodes.locked().iter()) {
+            executed.push(PlannedFault::from(Entry {
+                at_ms: self.spec.entries[0].at_ms + (span.from_ns - spans[0].from_ns) / 1_000_000,
+                for_ms: (span.until_ns - span.from_ns).div_ceil(1_000_000),
+                trigger: None,
+                item: Item::Episode(episode.clone()),
+            }));
+        }
+        executed
+    }
+
+    fn faults_as_executed(&self) -> Result<Vec<PlannedFault>, StoreError> {
+        let mut executed = Vec::new();
+        for event in self.session.dir.read_events()? {
+            match event {
+                Event::FaultBegan { done: Some(done), .. } => executed.push(done),
+                Event::FaultMissed { fault, .. } => {
+                    executed.extend(self.session.plan.faults.get(fault).cloned());
+                }
+                _ => {}
+            }
+        }
+        Ok(executed)
     }
 
     fn write_schedule(

@@ -5,7 +5,7 @@ use std::ops::RangeInclusive;
 use super::Run;
 use crate::artifacts::{StateCount, spans};
 use crate::cluster::lifecycle::lifecycle_of;
-use crate::plan::{FaultKind, PlannedFault, Variation};
+use crate::plan::{Entry, FaultKind, Variation};
 use crate::threads::Lock;
 use crate::verdict::weak::ExpectedStates;
 
@@ -43,7 +43,7 @@ impl Run<'_> {
     /// Returns the states that the run should reach. One that has only some of the episodes promises none.
     pub(super) fn expected_states(&self) -> ExpectedStates {
         let (system, options) = (&self.session.system, &self.spec.options);
-        let has_all_episodes = self.session.plan.faults.iter().any(PlannedFault::is_untimed_episode)
+        let has_all_episodes = self.spec.entries.iter().any(Entry::is_untimed_episode)
             && options.nemesis.is_empty()
             && !options.varies(Variation::Episodes);
         if !has_all_episodes {
@@ -56,7 +56,7 @@ impl Run<'_> {
             installation: system.snapshot_marker().is_some()
                 && (1..=super::nemesis::episodes::SHORT_LAG_MAX).contains(&capabilities.snapshot_lag)
                 && settings.nodes >= 3
-                && settings.faults.contains(&FaultKind::Kill),
+                && self.spec.kinds.can_inject(FaultKind::Kill.base()),
         }
     }
 

@@ -78,7 +78,7 @@ impl Transport for Sockets {
         let nodes: Vec<NodeId> = spec.settings().node_ids().into_iter().chain(session.spare()).collect();
         let lab = lab::open(choice.kind, &nodes).context("set up the network")?;
         lab.seed_heals(spec.settings().seed);
-        let pcap = spec.environment.pcap || spec.plan.counts_messages();
+        let pcap = spec.environment.pcap || spec.entries.iter().any(crate::plan::Entry::counts_messages);
         if pcap || spec.settings().faults.contains(&FaultKind::Packets) {
             lab.keep(&Keep { dir: session.dir.path().to_owned(), origin: session.origin, pcap })?;
         }

@@ -58,6 +58,9 @@ pub struct NodeRole {
     pub hostnames: Vec<String>,
     /// The names of the fault kinds that may hit it, if not all may.
     pub faults: Option<Vec<String>>,
+    /// The kinds that may not hit it, although one of those includes them.
+    #[serde(skip_serializing_if = "Vec::is_empty")]
+    pub excluded_faults: Vec<String>,
     /// Whether clients connect to it.
     pub serves_clients: bool,
     /// Whether commands on the host may connect to it.
@@ -164,10 +167,19 @@ pub struct Capabilities {
     pub roles: Vec<NodeRole>,
     /// All names of each node and job, the host name first, if it has roles.
     pub(crate) host_names: BTreeMap<NodeId, Vec<String>>,
+    /// The number of processes of each node that has several.
+    pub(crate) process_counts: BTreeMap<NodeId, usize>,
     /// Why its nodes cannot start on copies of their disks, which the audit needs.
     pub copy_obstacle: Option<String>,
     /// Whether its workload is the user's own commands, which may outlast the faults and make their own checks.
     pub runs_commands: bool,
+}
+
+impl Capabilities {
+    /// Returns the number of processes that the harness starts on a node.
+    pub(crate) fn process_count(&self, node: NodeId) -> usize {
+        self.process_counts.get(&node).copied().unwrap_or(1)
+    }
 }
 
 impl Default for Capabilities {
@@ -204,6 +216,7 @@ impl Default for Capabilities {
             actions: Vec::new(),
             roles: Vec::new(),
             host_names: BTreeMap::new(),
+            process_counts: BTreeMap::new(),
             copy_obstacle: None,
             runs_commands: false,
         }

@@ -9,6 +9,7 @@ pub(crate) mod client_pause;
 mod clients;
 #[expect(missing_docs, reason = "exported only by `internal`")]
 pub(crate) mod external;
+mod fault_list;
 pub(crate) mod maelstrom;
 pub(crate) mod sdk;
 mod signals;

@@ -8,10 +8,11 @@ use super::diagnosis;
 use super::history_check::HistoryCheck;
 use super::metrics::{Metrics, metrics, window};
 use super::requests::requests;
-use super::require::{Required, required};
+use super::require::{Required, check_limits};
 use super::stop::{self, SavedFile};
 use super::untested::no_effect_warning;
 use super::workload::{RunCheck, check_run};
+use crate::artifacts::fault_log::LoggedKinds;
 use crate::artifacts::{
     Availability, Event, FaultCount, FaultSpan, FaultUnavailability, Measure, RunDir, RunResult, RunVerdict,
     SUMMARY_VERSION, StoreError, Summary, WireCounts, spans,
@@ -19,6 +20,7 @@ use crate::artifacts::{
 use crate::exit::Cause;
 use crate::lab::LabKind;
 use crate::lab::net::impairment::{JOURNAL, Window};
+use crate::plan::released::has_episodes;
 use crate::plan::{FaultKind, Plan};
 use crate::problem::signature::{normalize, signature};
 use crate::problem::{Problem, ProblemKind};
@@ -137,7 +139,8 @@ pub(crate) fn conclude_run(
     let checked = &check.checked;
     let run_metrics = metrics(&checked.history, window(&events, &checked.history));
     let unavailability = unavailability(&plan, &events, &*requests(dir, &checked.history)?);
-    let required = required(&dir.read_requirements()?, unavailability.as_deref().unwrap_or_default());
+    let kinds = LoggedKinds::read(dir);
+    let required = check_limits(&dir.read_limits()?, unavailability.as_deref().unwrap_or_default(), &kinds);
     let verdict = verdict(&facts, &check, &problems);
     add_problems_of_history(&mut problems, &check, &events);
     problems.extend(missed_limits(&facts, &run_metrics, &required));
@@ -152,7 +155,7 @@ pub(crate) fn conclude_run(
     summary.sentence = sentence(verdict, &check, problems.first());
     // If set-up failed, warnings about faults that never happened would only be noise.
     if !checked.history.operations.is_empty() || !has(&problems, Cause::SetUp) {
-        summary.warnings = run_warnings(checked, &required, &events, &summary.faults);
+        summary.warnings = run_warnings(checked, &required, &events, &summary.faults, &kinds);
     }
     // Without the file, the problems are rebuilt from the findings.
     let _ = summary.set_problems(problems);
@@ -287,9 +290,10 @@ fn run_warnings(
     required: &Required,
     events: &[Event],
     faults: &[FaultCount],
+    kinds: &LoggedKinds,
 ) -> Vec<String> {
     let mut run_warnings = [&checked.warnings[..], &required.untested, &stop::warnings(events)].concat();
-    run_warnings.extend(faults.iter().filter_map(no_effect_warning));
+    run_warnings.extend(faults.iter().filter_map(|count| no_effect_warning(count, kinds)));
     run_warnings
 }
 
@@ -325,6 +329,8 @@ fn missed_limits(facts: &RunFacts, metrics: &Metrics, required: &Required) -> Ve
 
 /// Counts the planned and verified faults of each kind.
 fn fault_counts(plan: &Plan, events: &[Event], spans: &[FaultSpan]) -> Vec<FaultCount> {
+    // Scripts and episodes choose their faults as they run.
+    let is_reactive = plan.scenario.is_some() || has_episodes(&plan.faults);
     let counts = FaultKind::ALL.into_iter().map(|kind| {
         let of_kind = || spans.iter().filter(move |span| span.kind == kind);
         let verified = of_kind().count();
@@ -332,8 +338,6 @@ fn fault_counts(plan: &Plan, events: &[Event], spans: &[FaultSpan]) -> Vec<Fault
         let undone = of_kind().filter(|span| !span.undone.is_empty()).count();
         let missed = |event: &&Event| matches!(event, Event::FaultMissed { kind: of, .. } if *of == kind);
         let missed = events.iter().filter(missed).count();
-        // Scripts and episodes choose their faults as they run.
-        let is_reactive = plan.scenario.is_some() || plan.count(FaultKind::Episode) > 0;
         let planned = if is_reactive { verified + missed } else { plan.count(kind) };
         FaultCount { kind, planned, verified, undone, missed }
     });

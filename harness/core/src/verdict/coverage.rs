@@ -25,6 +25,7 @@ pub(crate) fn complete(coverage: &mut Coverage, run: &Concluded) {
 
     let spans = spans(&run.events);
     super::roles::count_operations(&mut coverage.by_role, &spans, &run.history);
+    super::roles::count_stalls(coverage, run);
     let mut starts: Vec<u64> = spans.iter().map(|span| span.applied_ns()).collect();
     let mut ends: Vec<u64> = spans.iter().filter_map(|span| span.undone_ns()).collect();
     starts.sort_unstable();

@@ -21,7 +21,7 @@ mod metrics;
 pub(crate) mod rare;
 #[expect(clippy::missing_errors_doc, reason = "exported only by `internal`")]
 pub(crate) mod requests;
-mod require;
+pub(crate) mod require;
 mod roles;
 mod rules;
 pub(crate) mod speed;

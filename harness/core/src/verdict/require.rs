@@ -3,7 +3,11 @@
 use std::cmp::Reverse;
 
 use super::weak::weakness;
-use crate::artifacts::{Coverage, FaultUnavailability, Metric, Requirement, Summary, Weakness, percent};
+use crate::artifacts::fault_log::LoggedKinds;
+use crate::artifacts::require::Limit;
+use crate::artifacts::{
+    Availability, Coverage, FaultUnavailability, Metric, Requirement, Summary, Weakness, percent,
+};
 use crate::plan::seconds;
 
 /// The result of checking availability requirements.
@@ -18,20 +22,25 @@ pub struct Required {
 /// Checks the requirements against the metrics of all faults.
 #[must_use]
 pub fn required(requirements: &[Requirement], faults: &[FaultUnavailability]) -> Required {
+    let limits: Vec<Limit> = requirements.iter().copied().map(Limit::from).collect();
+    check_limits(&limits, faults, &LoggedKinds::default())
+}
+
+/// Like [`required`], for limits on any kind.
+#[must_use]
+pub fn check_limits(limits: &[Limit], faults: &[FaultUnavailability], kinds: &LoggedKinds) -> Required {
     let mut required = Required::default();
-    for requirement in requirements {
-        let about = faults.iter().filter(|fault| requirement.is_about(fault.kind));
-        let mut measured: Vec<(u64, &FaultUnavailability)> =
-            about.filter_map(|fault| Some((fault.absence.number(requirement.figure)?, fault))).collect();
+    for requirement in limits {
+        let mut measured = measurements(requirement, faults, kinds);
         if measured.is_empty() {
             required.untested.push(untested(requirement));
             continue;
         }
         // The worst comes first, and ties go to the earliest.
-        measured.sort_by_key(|(number, _)| Reverse(*number));
-        measured.retain(|(number, _)| *number >= requirement.limit);
-        if let Some((_, worst)) = measured.first() {
-            required.broken.push(sentence(requirement, worst, measured.len() - 1, faults));
+        measured.sort_by_key(|measurement| Reverse(measurement.value));
+        measured.retain(|measurement| measurement.value >= requirement.bound);
+        if let Some(worst) = measured.first() {
+            required.broken.push(sentence(requirement, worst.fault, measured.len() - 1, faults));
         }
     }
     required
@@ -40,7 +49,7 @@ pub fn required(requirements: &[Requirement], faults: &[FaultUnavailability]) ->
 /// Returns the weakness of a run that has met its requirements without measuring them.
 pub(super) fn unmeasured(coverage: &Coverage, summary: &Summary) -> Option<Weakness> {
     const KIND: &str = "unmeasured-availability";
-    let requirements = summary.run_dir().read_requirements().ok().filter(|all| !all.is_empty())?;
+    let requirements = summary.run_dir().read_limits().ok().filter(|all| !all.is_empty())?;
     if coverage.commands.as_ref().is_some_and(|commands| commands.harmless_exit_code.is_none()) {
         let reason = "--require measured nothing, because the commands cannot report a failed request";
         return Some(weakness(
@@ -49,29 +58,57 @@ pub(super) fn unmeasured(coverage: &Coverage, summary: &Summary) -> Option<Weakn
             "`harmless_exit_code = 75` in [commands], and exit with 75 after one",
         ));
     }
-    let is_measured = |requirement: &Requirement| {
-        let mut kinds = summary.availability.iter().flat_map(|availability| &availability.worst);
-        kinds.any(|worst| {
-            requirement.is_about(worst.kind) && worst.absence.number(requirement.figure).is_some()
-        })
-    };
-    let first = requirements.iter().find(|requirement| !is_measured(requirement))?;
+    let kinds = LoggedKinds::read(&summary.run_dir());
+    let availability = summary.availability.clone().unwrap_or_default();
+    let first = requirements.iter().find(|limit| !is_measured(limit, &availability, &kinds))?;
     Some(weakness(KIND, untested(first), "a longer --time, or more operations before each fault"))
 }
 
-fn untested(requirement: &Requirement) -> String {
+/// The value of a limit's metric for one fault.
+struct Measurement<'a> {
+    value: u64,
+    fault: &'a FaultUnavailability,
+}
+
+fn measurements<'a>(
+    limit: &Limit,
+    faults: &'a [FaultUnavailability],
+    kinds: &LoggedKinds,
+) -> Vec<Measurement<'a>> {
+    let mut measurements = Vec::new();
+    for fault in faults {
+        if limit.applies_to(kinds.of(fault.fault, fault.kind))
+            && let Some(value) = fault.absence.number(limit.metric)
+        {
+            measurements.push(Measurement { value, fault });
+        }
+    }
+    measurements
+}
+
+fn is_measured(limit: &Limit, availability: &Availability, kinds: &LoggedKinds) -> bool {
+    // Only the worst values cover all faults of a long run, and only the listed faults have their true kinds.
+    for worst in &availability.worst {
+        if limit.applies_to(worst.kind.base()) && worst.absence.number(limit.metric).is_some() {
+            return true;
+        }
+    }
+    !measurements(limit, &availability.faults, kinds).is_empty()
+}
+
+fn untested(requirement: &Limit) -> String {
     format!("--require {requirement} was not tested: no fault has this metric")
 }
 
 /// Describes a violated requirement by its worst fault.
 fn sentence(
-    requirement: &Requirement,
+    requirement: &Limit,
     worst: &FaultUnavailability,
     others: usize,
     all: &[FaultUnavailability],
 ) -> String {
     let name = &worst.name;
-    let wait = worst.absence.wait(requirement.figure);
+    let wait = worst.absence.wait(requirement.metric);
     let time = wait.map_or(String::new(), |wait| {
         let least = if wait.at_least { "at least " } else { "" };
         format!("{least}{}", seconds(wait.ns / 1_000_000))
@@ -80,7 +117,7 @@ fn sentence(
         wait.and_then(|wait| wait.shard).map_or("a shard".to_owned(), |shard| format!("shard s{shard}"));
     let at = |ns: u64| seconds(ns / 1_000_000);
     let (began, ended) = (at(worst.began_ns), worst.ended_ns.map_or("the end of the run".to_owned(), at));
-    let description = match requirement.figure {
+    let description = match requirement.metric {
         Metric::First => {
             format!("it took {time} from the start of {name} at {began} to the first success")
         }

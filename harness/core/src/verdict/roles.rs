@@ -7,6 +7,7 @@ use ordeal_history::History;
 use super::Concluded;
 use super::weak::weakness;
 use crate::artifacts::{Coverage, FaultSpan, FaultTable, Weakness, spans};
+use crate::plan::faults::stalls;
 use crate::system::external::commands::Kind;
 use crate::system::{NodeRole, printable};
 
@@ -26,6 +27,22 @@ pub(super) fn count_operations(table: &mut FaultTable, spans: &[FaultSpan], hist
         let numbers = BTreeSet::from_iter(std::mem::take(&mut cell.numbers));
         let own = spans.iter().filter(|span| numbers.contains(&span.fault));
         cell.operations = own.map(|span| times.in_progress(interval(span))).sum();
+    }
+}
+
+/// Adds the function stalls to the table. They have a log of their own.
+pub(super) fn count_stalls(coverage: &mut Coverage, run: &Concluded) {
+    if coverage.stalls.is_none() {
+        return;
+    }
+    let times = Times::of(&run.history);
+    let only_role = NodeRole::default();
+    for stall in run.summary.run_dir().read_stalls() {
+        let Ok(node) = stall.node.parse() else { continue };
+        let role = coverage.roles.iter().find(|role| role.nodes.contains(&node)).unwrap_or(&only_role);
+        let cell = coverage.by_role.cell_mut(role, stalls::KIND.name);
+        cell.faults += 1;
+        cell.operations += times.in_progress((stall.at_ns, stall.until_ns));
     }
 }
 

@@ -5,6 +5,7 @@ use ordeal_history::models::OpResult;
 use ordeal_history::{Answer, Call, Claim, History, Operation};
 
 use crate::artifacts::FaultCount;
+use crate::artifacts::fault_log::LoggedKinds;
 
 /// Tracks whether any result could have exposed a violation. A history may be added in parts.
 #[derive(Debug, Clone, Copy, Default)]
@@ -48,12 +49,15 @@ fn reveals_state(operation: &Operation) -> bool {
 }
 
 /// Returns a warning if faults of this kind were planned and none took effect.
-#[must_use]
-pub fn no_effect_warning(count: &FaultCount) -> Option<String> {
-    let FaultCount { kind, planned, verified, .. } = count;
-    let is_missing = *planned > 0 && *verified == 0;
-    is_missing
-        .then(|| format!("{kind}: none of {planned} planned faults took effect, so this kind was not tested"))
+pub(super) fn no_effect_warning(count: &FaultCount, kinds: &LoggedKinds) -> Option<String> {
+    if count.planned == 0 || count.verified > 0 {
+        return None;
+    }
+    let kinds = kinds.counted_as(count.kind);
+    Some(format!(
+        "{kinds}: none of {} planned faults took effect, so this kind was not tested",
+        count.planned
+    ))
 }
 
 #[cfg(test)]
@@ -97,7 +101,7 @@ mod tests {
     fn a_fault_kind_without_effect_gives_a_warning() {
         let count = FaultCount { kind: FaultKind::Kill, planned: 3, verified: 0, undone: 0, missed: 3 };
         let expected = "kill: none of 3 planned faults took effect, so this kind was not tested";
-        assert_eq!(no_effect_warning(&count).as_deref(), Some(expected));
-        assert_eq!(no_effect_warning(&FaultCount { verified: 1, ..count }), None);
+        assert_eq!(no_effect_warning(&count, &LoggedKinds::default()).as_deref(), Some(expected));
+        assert_eq!(no_effect_warning(&FaultCount { verified: 1, ..count }, &LoggedKinds::default()), None);
     }
 }

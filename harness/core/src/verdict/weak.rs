@@ -3,8 +3,9 @@
 use std::collections::BTreeSet;
 
 use super::Concluded;
+use crate::artifacts::fault_log::LoggedKinds;
 use crate::artifacts::{Coverage, Event, Operations, Summary, Weakness};
-use crate::plan::{FaultKind, Options, PlannedFault, Role, Settings, TIME_MS_MAX, Victims, seconds};
+use crate::plan::{Entry, FaultKind, KindSet, Options, Role, Settings, TIME_MS_MAX, Victims, seconds};
 use crate::system::NodeRole;
 use crate::system::external::commands::Kind;
 
@@ -12,12 +13,14 @@ use crate::system::external::commands::Kind;
 const COMPLETED_PERCENT_MIN: usize = 15;
 /// Fewer completed operations are too few, unless the rate and the time ask for no more.
 const COMPLETED_MIN: usize = 100;
+/// The skipped faults that a weakness names, so that it fits a few lines. The coverage has all.
+const SKIPPED_NAMED_MAX: usize = 3;
 const NO_FAULTS: &str = "no-faults";
 
 /// The coverage that a run was meant to have.
 pub struct Expected {
     /// The kinds that its plan injects, given enough time.
-    pub(crate) kinds: Vec<FaultKind>,
+    pub(crate) kinds: KindSet,
     /// Whether another node can take over from a leader.
     pub(crate) fails_over: bool,
     /// The names of the user's own episodes.
@@ -48,6 +51,7 @@ pub(crate) fn weaknesses(coverage: &Coverage, expected: &Expected, run: &Conclud
     [
         coverage.speed.as_ref().and_then(|speed| speed.too_high.clone()),
         failover,
+        skipped_faults(coverage),
         missing_faults(coverage, expected, &run.summary, time),
         super::roles::spared_roles(coverage, time),
         super::roles::idle_faults(coverage, run, time),
@@ -92,12 +96,13 @@ fn has_tested_little(coverage: &Coverage, run: &Concluded) -> bool {
 }
 
 fn has_drawn_episodes(run: &Concluded) -> bool {
-    run.plan.faults.iter().any(PlannedFault::is_untimed_episode)
+    run.plan.entries().iter().any(Entry::is_untimed_episode)
 }
 
 fn missing_episodes(coverage: &Coverage, run: &Concluded, time: &str) -> Option<Weakness> {
-    let mut names =
-        BTreeSet::from_iter(run.plan.faults.iter().filter_map(|planned| Some(planned.episode()?.name)));
+    let mut names = BTreeSet::from_iter(
+        run.plan.entries().iter().filter_map(|entry| Some(entry.episode()?.name.clone())),
+    );
     names.retain(|name| coverage.episodes.iter().all(|episode| episode.name != *name));
     let names = Vec::from_iter(names).join(", ");
     (!names.is_empty()).then(|| weakness("missing-episodes", format!("no time for {names}"), time))
@@ -137,19 +142,31 @@ fn missing_faults(
     summary: &Summary,
     time: &str,
 ) -> Option<Weakness> {
-    let count = |kind| summary.faults.iter().find(|count| count.kind == kind);
-    let mut kinds = summary.settings.faults.clone();
-    kinds
-        .retain(|kind| expected.kinds.contains(kind) && count(*kind).is_none_or(|count| count.verified == 0));
-    let names = Vec::from_iter(kinds.iter().map(ToString::to_string));
-    let were_skipped = kinds.iter().all(|kind| count(*kind).is_some());
+    let kinds = expected.kinds.filter(|kind| !coverage.verified_kinds().can_inject(kind));
+    if kinds.is_empty() {
+        return None;
+    }
+    let names = kinds.names();
+    let were_skipped = kinds.difference(LoggedKinds::read(&summary.run_dir()).all()).is_empty();
     let hint = if were_skipped || coverage.episodes.is_empty() {
         "`ordeal show`, which says why they were skipped, and a longer --time".to_owned()
     } else {
         format!("{time}, or --first {}", names.join(","))
     };
-    (!kinds.is_empty())
-        .then(|| weakness("missing-faults", format!("never injected: {}", names.join(", ")), hint))
+    Some(weakness("missing-faults", format!("never injected: {kinds}"), hint))
+}
+
+fn skipped_faults(coverage: &Coverage) -> Option<Weakness> {
+    let skipped = &coverage.skipped_faults;
+    if skipped.is_empty() {
+        return None;
+    }
+    let (named, others) = skipped.split_at(skipped.len().min(SKIPPED_NAMED_MAX));
+    let mut reason = format!("skipped: {}", named.join("; "));
+    if !others.is_empty() {
+        reason += &format!("; and {} more", others.len());
+    }
+    Some(weakness("skipped-faults", reason, "other times or nodes for those lines of the schedule"))
 }
 
 /// A built-in episode tries a goal that a correct system may refuse, but the user's own is the point of the test.
@@ -218,7 +235,7 @@ fn closed_client_port(coverage: &Coverage) -> Option<Weakness> {
 
 fn no_victim(coverage: &Coverage, summary: &Summary) -> Option<Weakness> {
     let kinds = &summary.settings.faults;
-    let is_spared = |role: &NodeRole| !kinds.iter().any(|kind| role.allows(kind));
+    let is_spared = |role: &NodeRole| role.kinds().within(kinds).is_empty();
     // A system without named roles has none that could be spared.
     let are_all_spared = !coverage.roles.is_empty() && coverage.roles.iter().all(is_spared);
     let has_no_victim = are_all_spared && summary.faults.iter().all(|count| count.verified == 0);

@@ -12,8 +12,10 @@ use std::os::unix::process::CommandExt;
 use std::process::Command;
 use std::time::Instant;
 
+use crate::plan::Options;
 use clap::Args;
 use ordeal_harness_core::internal::spec::check_measurable;
+use ordeal_harness_core::internal::{KindSet, Limit, LoggedKinds, check_limits};
 use ordeal_harness_core::internal::{
     RunResult, counts_of_report, diagnose, diagnosis, examine_analysis, millis, recorded,
     requests as requests_of,
@@ -30,15 +32,13 @@ use super::input::{HistoryArgs, Subject, warn};
 use super::output::{print, print_json};
 use super::{CommandResult, Failure, input_error, set_up_error, usage_error};
 use crate::artifacts::{
-    AnomalyRecord, Availability, Diagnosis, Event, Requirement, RunDir, RunState, RunVerdict, Store,
-    StoreError,
+    AnomalyRecord, Availability, Diagnosis, Event, RunDir, RunState, RunVerdict, Store, StoreError,
 };
 use crate::exit::{Cause, code_of};
-use crate::plan::{FaultKind, Options, Settings};
-use crate::report::text::availability;
+use crate::report::text::availability_by_kind;
 use crate::run::progress::{explain, say};
 use crate::verdict::{
-    Failing, MergedCheck, PartialCheck, RequestLog, describe_guarantees, full_stop, required, run_verdict,
+    Failing, MergedCheck, PartialCheck, RequestLog, describe_guarantees, full_stop, run_verdict,
 };
 
 /// Holds the [`Total`] so far, for a process that continues after a file has exceeded a limit.
@@ -98,7 +98,7 @@ pub struct CheckArgs {
     history: HistoryArgs,
     /// Add an availability requirement to those of the run, as for `ordeal run --require`; may be repeated
     #[arg(long, value_name = "ASSERTION", value_delimiter = ',', conflicts_with = "key")]
-    require: Vec<Requirement>,
+    require: Vec<Limit>,
     /// Print every anomaly, and not one of each kind
     #[arg(short, long)]
     verbose: bool,
@@ -146,6 +146,8 @@ struct Checked {
     /// Availability around each fault. Only runs have it.
     #[serde(skip_serializing_if = "Option::is_none")]
     availability: Option<Availability>,
+    #[serde(skip)]
+    fault_kinds: LoggedKinds,
     /// The availability requirements that were not met.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     late: Vec<String>,
@@ -307,7 +309,8 @@ fn check(args: &CheckArgs, what: &str, subject: &Subject) -> Result<Checked, Fai
     };
     if let Some(stored) = stored {
         let faults = requests.of_run(&stored.events);
-        let required = required(&stored.requirements, &faults);
+        let required = check_limits(&stored.requirements, &faults, &stored.logged);
+        checked.fault_kinds = stored.logged;
         (checked.late, checked.availability) = (required.broken, Some(Availability::of(faults)));
         checked.warnings.extend(required.untested);
     }
@@ -359,6 +362,7 @@ impl Checked {
             origins: None,
             isolation: analysis.isolation,
             availability: None,
+            fault_kinds: LoggedKinds::default(),
             late: Vec::new(),
             warnings: analysis.warnings,
             check_ms: analysis.elapsed_ms,
@@ -464,8 +468,12 @@ impl Checked {
         }
         let clock =
             self.run.as_ref().and_then(fast_speed).map(|speed| format!(" (real time, at speed {speed})"));
-        let (lines, clock) = (self.availability.iter().flat_map(availability), clock.unwrap_or_default());
-        details.extend(lines.map(|line| format!("availability: {line}{clock}")));
+        let clock = clock.unwrap_or_default();
+        if let Some(availability) = &self.availability {
+            for line in availability_by_kind(availability, &self.fault_kinds) {
+                details.push(format!("availability: {line}{clock}"));
+            }
+        }
         let names = self.run.as_ref().map(RunDir::names).unwrap_or_default();
         let diagnosed =
             self.diagnosis.iter().flat_map(|it| diagnosis::rows(&names.diagnosis(it), self.run.as_ref()));
@@ -488,14 +496,14 @@ fn fast_speed(run: &RunDir) -> Option<u32> {
 }
 
 /// Adds requirements to those stored with the run.
-fn require(stored: &mut Option<Stored>, requirements: &[Requirement], what: &str) -> Result<(), Failure> {
+fn require(stored: &mut Option<Stored>, requirements: &[Limit], what: &str) -> Result<(), Failure> {
     let Some(first) = requirements.first() else { return Ok(()) };
     let Some(stored) = stored else {
         return Err(usage_error(anyhow::anyhow!(
             "--require {first}: no faults are known for `{what}`\nhint: name a run (`ordeal list`) that is not a scenario"
         )));
     };
-    check_measurable(requirements, &stored.kinds).map_err(usage_error)?;
+    check_measurable(requirements, stored.kinds).map_err(usage_error)?;
     stored.requirements.extend(requirements);
     Ok(())
 }
@@ -503,20 +511,23 @@ fn require(stored: &mut Option<Stored>, requirements: &[Requirement], what: &str
 /// The stored data from which the availability of a run is computed.
 struct Stored {
     shards: u32,
-    /// The fault kinds that the run planned.
-    kinds: Vec<FaultKind>,
+    /// The fault kinds that the run planned or injected.
+    kinds: KindSet,
+    logged: LoggedKinds,
     events: Vec<Event>,
-    requirements: Vec<Requirement>,
+    requirements: Vec<Limit>,
 }
 
 impl Stored {
     /// Returns `None` for a scenario, whose availability is not measured.
     fn of(run: &RunDir) -> Result<Option<Stored>, StoreError> {
         let plan = run.read_plan()?;
-        let requirements = run.read_requirements()?;
+        let requirements = run.read_limits()?;
         // A harness that was killed very early never created the file.
         let events = if run.events().exists() { run.read_events()? } else { Vec::new() };
-        let Settings { shards, faults: kinds, .. } = plan.settings;
-        Ok(plan.scenario.is_none().then_some(Stored { shards, kinds, events, requirements }))
+        let shards = plan.settings.shards;
+        let logged = LoggedKinds::read(run);
+        let kinds = Options::default().kinds_of_plan(&plan.settings, &plan.faults).union(logged.all());
+        Ok(plan.scenario.is_none().then_some(Stored { shards, kinds, logged, events, requirements }))
     }
 }

@@ -3,31 +3,46 @@
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
-use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
 use crate::lab::clocks::ClockFault;
-use crate::node_id::NodeId;
+use crate::plan::kind::{Generator, Kind, Needs, Overlap, Syntax};
 use crate::plan::slot::draw_variants;
-use crate::plan::{Fault, PlannedFault, Settings, SyntaxError, Victims, Words};
+use crate::plan::typed_fault::{Injectable, Injected, Injection, Reversible, Site, TypedFault};
+use crate::plan::{Fault, FaultKind, PlannedFault, Settings, SyntaxError, Victims, Words};
 use crate::rng::{Stream, generator};
 
-pub(super) const DESCRIPTOR: Descriptor = Descriptor {
-    name: "clocks",
-    noun: ("clock fault", "clock faults"),
+pub(super) static KIND: Kind = Kind {
+    singular: "clock fault",
+    plural: "clock faults",
+    syntax: &[Syntax { keyword: "clocks", read }],
     needs: Needs::Bystanders(3, "other faults may have stopped every node"),
-    is_admin: false,
-    generator: Generator::Own(generate),
-    syntax: &[("clocks", read)],
+    overlap: Overlap::Free,
+    generator: Some(Generator::Own(generate)),
+    ..Kind::new("clocks", FaultKind::Clocks)
 };
 
-pub(super) fn inject(nodes: &[NodeId], fault: ClockFault) -> Injection {
-    Injection::per_node("clocks", nodes, &format!(" {fault}"), |node| {
-        (Action::set_clocks(node, fault), Action::reset_clocks(node))
-    })
+pub(in crate::plan) fn of(victims: Victims, fault: ClockFault) -> TypedFault {
+    TypedFault::new(&KIND, victims, fault)
 }
 
-fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
-    Ok(Fault::clocks(Victims::read(words)?, words.read(ClockFault::EXPECTED)?))
+impl Injectable for ClockFault {
+    fn text(&self, victims: &Victims) -> String {
+        format!("clocks {victims} {self}")
+    }
+
+    fn inject(&self, site: &Site<'_>) -> anyhow::Result<Injected> {
+        let step =
+            |node| Reversible { action: Action::set_clocks(node, *self), undo: Action::reset_clocks(node) };
+        Ok(Injected::Actions(Injection::per_node("clocks", site.nodes(), &format!(" {self}"), step)))
+    }
+
+    fn variant(&self, victims: Victims) -> Option<Fault> {
+        Some(Fault::clocks(victims, *self))
+    }
+}
+
+fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
+    Ok(of(Victims::read(words)?, words.read(ClockFault::EXPECTED)?))
 }
 
 fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {

@@ -1,31 +1,29 @@
 //! `cut-clients n1 n2`: cuts the clients off from some nodes. With `replies`, their requests still arrive.
 
 use std::collections::BTreeSet;
-use std::fmt;
 
 use rand::RngExt;
 
-use super::added::{AddedKind, Episode, Injectable, Injected};
-use crate::cluster::Cluster;
-use crate::node_id::NodeId;
-use crate::plan::FaultKind;
+use crate::plan::kind::{Draw, Effect, Kind, KindEpisode, Overlap, Planned, Syntax};
+use crate::plan::typed_fault::{Injectable, Injected, Site, TypedFault};
+use crate::plan::{FaultKind, SyntaxError, Victims, Words};
 
-pub(super) const KIND: AddedKind = AddedKind {
-    name: "cut-clients",
-    noun: ("client partition", "client partitions"),
-    nearest: FaultKind::Partition,
-    has_victims: true,
-    read: Some(|words| Ok(Box::new(Cut { keeps_requests: words.take("replies") }))),
-    episode: Some(Episode {
-        weight: 1,
+pub(super) static KIND: Kind = Kind {
+    singular: "client partition",
+    plural: "client partitions",
+    syntax: &[Syntax { keyword: "cut-clients", read }],
+    needs_kernel_network: true,
+    effect: Effect::Links,
+    // The firewall has one set of rules for the clients.
+    overlap: Overlap::Never,
+    episode: Some(KindEpisode {
+        planned: Planned::WithRoles,
         nodes_min: 2,
-        is_general: false,
         suits: |role| role.serves_clients || role.serves_commands,
-        draw: |draw| {
-            let nodes = if draw.rng.random_ratio(1, 3) { draw.nodes.to_vec() } else { vec![draw.node()] };
-            (nodes, Box::new(Cut { keeps_requests: draw.rng.random() }))
-        },
+        suitable_role: "a node that serves clients",
+        ..KindEpisode::new(draw)
     }),
+    ..Kind::new("cut-clients", FaultKind::Partition)
 };
 
 struct Cut {
@@ -33,20 +31,33 @@ struct Cut {
 }
 
 impl Injectable for Cut {
-    fn inject(&self, cluster: &Cluster, nodes: &[NodeId]) -> anyhow::Result<Injected> {
-        cluster.cut_clients(&nodes.iter().copied().collect(), self.keeps_requests)?;
+    fn text(&self, victims: &Victims) -> String {
+        format!("cut-clients {victims}{}", if self.keeps_requests { " replies" } else { "" })
+    }
+
+    fn inject(&self, site: &Site<'_>) -> anyhow::Result<Injected> {
+        site.cluster()?.cut_clients(&site.nodes().iter().copied().collect(), self.keeps_requests)?;
         Ok(Injected::Verified("connections time out there, and nowhere else".to_owned()))
     }
 
-    fn heal(&self, cluster: &Cluster, _nodes: &[NodeId]) -> anyhow::Result<String> {
+    fn heal(&self, site: &Site<'_>) -> anyhow::Result<String> {
+        let cluster = site.cluster()?;
         cluster.cut_clients(&BTreeSet::new(), false)?;
-        let heal = cluster.lab().heal_evidence().map(|heal| format!("; {heal}")).unwrap_or_default();
-        Ok(format!("every node answers{heal}"))
+        Ok(match cluster.lab().heal_evidence() {
+            Some(evidence) => format!("every node answers; {evidence}"),
+            None => "every node answers".to_owned(),
+        })
     }
 }
 
-impl fmt::Display for Cut {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.keeps_requests { "replies" } else { "" })
-    }
+fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
+    let victims = Victims::read(words)?;
+    Ok(TypedFault::new(&KIND, victims, Cut { keeps_requests: words.take("replies") }))
+}
+
+/// One cut in three hits the whole role.
+fn draw(choices: &mut Draw<'_>) -> TypedFault {
+    let is_whole_role = choices.rng.random_ratio(1, 3);
+    let victims = if is_whole_role { Victims::Nodes(choices.nodes.to_vec()) } else { choices.one_node() };
+    TypedFault::new(&KIND, victims, Cut { keeps_requests: choices.rng.random() })
 }

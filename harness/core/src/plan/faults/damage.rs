@@ -3,36 +3,65 @@
 use rand::RngExt;
 use rand::seq::SliceRandom;
 
-use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
 use crate::lab::corruption::Corruption;
 use crate::node_id::NodeId;
+use crate::plan::kind::{Effect, Generator, Kind, Needs, Overlap, Syntax};
 use crate::plan::slot::{leader_or_one, times};
-use crate::plan::{Fault, PlannedFault, Settings, SyntaxError, Victims, Words};
+use crate::plan::typed_fault::{Injectable, Injected, Injection, Reversible, Site, TypedFault};
+use crate::plan::{Fault, FaultKind, PlannedFault, Settings, SyntaxError, Victims, Words};
 use crate::rng::{Stream, generator};
 
-pub(super) const DESCRIPTOR: Descriptor = Descriptor {
-    name: "damage",
-    noun: ("corrupted file", "corrupted files"),
+pub(super) static KIND: Kind = Kind {
+    singular: "corrupted file",
+    plural: "corrupted files",
+    syntax: &[Syntax { keyword: "damage", read }],
     needs: Needs::Nodes(3, "repair needs two intact replicas"),
-    is_admin: false,
-    generator: Generator::Own(generate),
-    syntax: &[("damage", read)],
+    effect: Effect::Down,
+    overlap: Overlap::Free,
+    generator: Some(Generator::Own(generate)),
+    ..Kind::new("damage", FaultKind::Damage)
 };
 
-pub(super) fn inject(nodes: &[NodeId], corruption: Corruption, seed: u64) -> Injection {
-    Injection::per_node("damage to files of", nodes, &format!(" ({corruption})"), |node| {
-        // Each node loses different data.
-        let seed = seed.wrapping_add(u64::from(node.0));
-        (Action::damage(node, corruption, seed), Action::StartDamaged { node })
-    })
+pub(in crate::plan) fn of(victims: Victims, corruption: Corruption, seed: u64) -> TypedFault {
+    TypedFault::new(&KIND, victims, Damage { corruption, seed })
 }
 
-fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
+struct Damage {
+    corruption: Corruption,
+    /// Selects the file and the offset.
+    seed: u64,
+}
+
+impl Injectable for Damage {
+    fn text(&self, victims: &Victims) -> String {
+        format!("damage {victims} {} draw {}", self.corruption, self.seed)
+    }
+
+    fn inject(&self, site: &Site<'_>) -> anyhow::Result<Injected> {
+        let step = |node: NodeId| {
+            // Each node loses different data.
+            let seed = self.seed.wrapping_add(u64::from(node.0));
+            Reversible {
+                action: Action::damage(node, self.corruption, seed),
+                undo: Action::StartDamaged { node },
+            }
+        };
+        let suffix = format!(" ({})", self.corruption);
+        Ok(Injected::Actions(Injection::per_node("damage to files of", site.nodes(), &suffix, step)))
+    }
+
+    fn variant(&self, victims: Victims) -> Option<Fault> {
+        Some(Fault::damage(victims, self.corruption, self.seed))
+    }
+}
+
+fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
     let expected = format!("one of {}", Corruption::ALL.map(|kind| kind.to_string()).join(", "));
-    let (victims, corruption) = (Victims::read(words)?, words.read(&expected)?);
+    let victims = Victims::read(words)?;
+    let corruption = words.read(&expected)?;
     let seed = if words.take("draw") { words.read("a number like 17")? } else { 0 };
-    Ok(Fault::damage(victims, corruption, seed))
+    Ok(of(victims, corruption, seed))
 }
 
 /// One node at a time, so that the others have the data.
@@ -41,13 +70,13 @@ fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
     let mut corruptions = Corruption::ALL.to_vec();
     corruptions.retain(|corruption| corruption.spares_the_last());
     corruptions.shuffle(&mut rng);
-    let times = times(settings.time_ms, count, &mut rng).into_iter().zip(corruptions.into_iter().cycle());
-    times
-        .map(|((at_ms, _), corruption)| {
-            let victims = leader_or_one(settings, &mut rng);
-            let seed = u64::from(rng.random::<u32>());
-            let fault = Fault::damage(victims, corruption, seed);
-            PlannedFault { at_ms, for_ms: 0, anchor: None, fault }
-        })
-        .collect()
+    let times = times(settings.time_ms, count, &mut rng);
+    let mut faults = Vec::new();
+    for ((at_ms, _), corruption) in times.into_iter().zip(corruptions.into_iter().cycle()) {
+        let victims = leader_or_one(settings, &mut rng);
+        let seed = u64::from(rng.random::<u32>());
+        let fault = Fault::damage(victims, corruption, seed);
+        faults.push(PlannedFault { at_ms, for_ms: 0, anchor: None, fault });
+    }
+    faults
 }

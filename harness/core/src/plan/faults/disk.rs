@@ -1,25 +1,25 @@
-//! Disk faults: `disk n3 full`, `disk leader slow 120` (milliseconds), `disk n3 fails 7` (from the 7th sync).
+//! Disk faults: `disk n3 full`, `disk leader slow 120ms`, `disk n3 fails 7` (from the 7th sync).
 
-use std::fmt;
 use std::num::NonZeroU64;
 
 use rand::RngExt;
 
-use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
 use crate::lab::disk::DiskFault;
-use crate::node_id::NodeId;
+use crate::plan::kind::{Generator, Kind, Needs, Overlap, Syntax};
 use crate::plan::slot::{leader_or_one, times};
-use crate::plan::{Fault, PlannedFault, Settings, SyntaxError, Victims, Words};
+use crate::plan::typed_fault::{Injectable, Injected, Injection, Reversible, Site, TypedFault};
+use crate::plan::{Fault, FaultKind, PlannedFault, Settings, SyntaxError, Victims, Words};
 use crate::rng::{Stream, generator};
 
-pub(super) const DESCRIPTOR: Descriptor = Descriptor {
-    name: "disk",
-    noun: ("disk fault", "disk faults"),
+pub(super) static KIND: Kind = Kind {
+    singular: "disk fault",
+    plural: "disk faults",
+    syntax: &[Syntax { keyword: "disk", read }],
     needs: Needs::Bystanders(2, "other faults may have stopped the only node"),
-    is_admin: false,
-    generator: Generator::Own(generate),
-    syntax: &[("disk", read)],
+    overlap: Overlap::Free,
+    generator: Some(Generator::Own(generate)),
+    ..Kind::new("disk", FaultKind::Disk)
 };
 
 /// The failing sync is one of the next `SYNCS_MAX`.
@@ -27,32 +27,44 @@ const SYNCS_MAX: u64 = 20;
 /// Sync latency of a slow disk: from noticeable to long enough that a leader steps down.
 const SLOW_MS: std::ops::RangeInclusive<u64> = 20..=300;
 
-pub(super) fn inject(nodes: &[NodeId], fault: DiskFault) -> Injection {
-    Injection::per_node("disk fault on", nodes, &format!(" ({fault})"), |node| {
-        (Action::disk_fault(node, fault), Action::clear_disk_fault(node))
-    })
+pub(in crate::plan) fn of(victims: Victims, fault: DiskFault) -> TypedFault {
+    TypedFault::new(&KIND, victims, fault)
 }
 
-pub(super) fn write(f: &mut fmt::Formatter<'_>, victims: &Victims, fault: DiskFault) -> fmt::Result {
-    match fault {
-        DiskFault::Errors { from } => write!(f, "disk {victims} fails {from}"),
-        DiskFault::Full => write!(f, "disk {victims} full"),
-        DiskFault::Slow { ms } => write!(f, "disk {victims} slow {ms}"),
+impl Injectable for DiskFault {
+    fn text(&self, victims: &Victims) -> String {
+        match self {
+            DiskFault::Errors { from } => format!("disk {victims} fails {from}"),
+            DiskFault::Full => format!("disk {victims} full"),
+            DiskFault::Slow { ms } => format!("disk {victims} slow {ms}"),
+        }
+    }
+
+    fn inject(&self, site: &Site<'_>) -> anyhow::Result<Injected> {
+        let step = |node| Reversible {
+            action: Action::disk_fault(node, *self),
+            undo: Action::clear_disk_fault(node),
+        };
+        Ok(Injected::Actions(Injection::per_node("disk fault on", site.nodes(), &format!(" ({self})"), step)))
+    }
+
+    fn variant(&self, victims: Victims) -> Option<Fault> {
+        Some(Fault::disk(victims, *self))
     }
 }
 
-fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
+fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
     let victims = Victims::read(words)?;
     let fault = if words.take("full") {
         DiskFault::Full
     } else if words.take("slow") {
-        DiskFault::Slow { ms: words.read("milliseconds like 120")? }
+        DiskFault::Slow { ms: words.milliseconds()? }
     } else if words.take("fails") {
         DiskFault::Errors { from: words.read::<NonZeroU64>("a sync number, like 1")?.get() }
     } else {
         return Err(words.error("`full`, `slow` or `fails`"));
     };
-    Ok(Fault::disk(victims, fault))
+    Ok(of(victims, fault))
 }
 
 fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {

@@ -3,18 +3,24 @@
 use ordeal_client::wire::GroupId;
 use rand::RngExt;
 
-use super::{Descriptor, Generator, Needs};
-use crate::plan::Fault;
+use crate::plan::kind::{Driver, Generator, Kind, Needs, Overlap, Syntax};
+use crate::plan::typed_fault::TypedFault;
+use crate::plan::{Fault, FaultKind, SyntaxError, Words};
 
-pub(super) const DESCRIPTOR: Descriptor = Descriptor {
-    name: "join-leave",
-    noun: ("group departure", "group departures"),
+pub(super) static KIND: Kind = Kind {
+    singular: "group departure",
+    plural: "group departures",
+    syntax: &[Syntax { keyword: "leave", read }],
     needs: Needs::Groups,
-    is_admin: true,
-    generator: Generator::Shared(|slot| Fault::JoinLeave {
+    driver: Driver::Admin,
+    overlap: Overlap::Free,
+    generator: Some(Generator::Shared(|slot| Fault::JoinLeave {
         group: slot.rng.random_range(1..=slot.settings.groups),
-    }),
-    syntax: &[("leave", |words| {
-        words.read("a group like g1").map(|GroupId(group)| Fault::JoinLeave { group })
-    })],
+    })),
+    ..Kind::new("join-leave", FaultKind::JoinLeave)
 };
+
+fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
+    let GroupId(group) = words.read("a group like g1")?;
+    Ok(Fault::JoinLeave { group }.into())
+}

@@ -1,20 +1,42 @@
 //! `kill leader`: SIGKILL, undone by a restart.
 
-use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
-use crate::node_id::NodeId;
+use crate::plan::kind::{Effect, Generator, Kind, Overlap, Syntax};
 use crate::plan::slot::choose;
-use crate::plan::{Fault, Victims};
+use crate::plan::typed_fault::{Injectable, Injected, Injection, Reversible, Site, TypedFault};
+use crate::plan::{Fault, FaultKind, SyntaxError, Victims, Words};
 
-pub(super) const DESCRIPTOR: Descriptor = Descriptor {
-    name: "kill",
-    noun: ("kill", "kills"),
-    needs: Needs::Nothing,
-    is_admin: false,
-    generator: Generator::Shared(|slot| Fault::Kill { victims: choose(slot.choice, slot.order) }),
-    syntax: &[("kill", |words| Ok(Fault::Kill { victims: Victims::read(words)? }))],
+pub(crate) static KIND: Kind = Kind {
+    singular: "kill",
+    plural: "kills",
+    syntax: &[Syntax { keyword: "kill", read }],
+    effect: Effect::Down,
+    overlap: Overlap::Free,
+    generator: Some(Generator::Shared(|slot| Fault::Kill { victims: choose(slot.choice, slot.order) })),
+    ..Kind::new("kill", FaultKind::Kill)
 };
 
-pub(super) fn inject(nodes: &[NodeId]) -> Injection {
-    Injection::per_node("kill", nodes, "", |node| (Action::Kill { node }, Action::Start { node }))
+pub(crate) fn of(victims: Victims) -> TypedFault {
+    TypedFault::new(&KIND, victims, Kill)
+}
+
+struct Kill;
+
+impl Injectable for Kill {
+    fn text(&self, victims: &Victims) -> String {
+        format!("kill {victims}")
+    }
+
+    fn inject(&self, site: &Site<'_>) -> anyhow::Result<Injected> {
+        let step = |node| Reversible { action: Action::Kill { node }, undo: Action::Start { node } };
+        Ok(Injected::Actions(Injection::per_node("kill", site.nodes(), "", step)))
+    }
+
+    fn variant(&self, victims: Victims) -> Option<Fault> {
+        Some(Fault::Kill { victims })
+    }
+}
+
+fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
+    Ok(of(Victims::read(words)?))
 }

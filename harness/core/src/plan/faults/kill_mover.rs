@@ -2,18 +2,21 @@
 
 use std::fmt;
 
-use super::{Descriptor, Generator, Needs};
+use crate::plan::kind::{Driver, Generator, Kind, Needs, Overlap, Syntax};
 use crate::plan::slot::Slot;
-use crate::plan::{Fault, Moment, Part, SyntaxError, Words};
+use crate::plan::typed_fault::TypedFault;
+use crate::plan::{Fault, FaultKind, Moment, Part, SyntaxError, Words};
 use crate::text::write_name;
 
-pub(super) const DESCRIPTOR: Descriptor = Descriptor {
-    name: "kill-mover",
-    noun: ("kill during a migration", "kills during a migration"),
+pub(super) static KIND: Kind = Kind {
+    singular: "kill during a migration",
+    plural: "kills during a migration",
+    syntax: &[Syntax { keyword: "kill-mover", read }],
     needs: Needs::Groups,
-    is_admin: true,
-    generator: Generator::Shared(generate),
-    syntax: &[("kill-mover", read)],
+    driver: Driver::Admin,
+    overlap: Overlap::Free,
+    generator: Some(Generator::Shared(generate)),
+    ..Kind::new("kill-mover", FaultKind::KillMover)
 };
 
 const PARTS: [Part; 3] = [Part::Source, Part::Recipient, Part::Controller];
@@ -49,10 +52,10 @@ pub(crate) fn targets() -> Vec<(Part, Moment)> {
     PARTS.into_iter().flat_map(|part| MOMENTS.map(|moment| (part, moment))).collect()
 }
 
-fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
+fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
     let part = words.one_of(&PARTS)?;
     let (shard, steps) = super::move_shards::read_route(words)?;
-    Ok(Fault::KillMover { shard, steps, part, moment: words.one_of(&MOMENTS)? })
+    Ok(Fault::KillMover { shard, steps, part, moment: words.one_of(&MOMENTS)? }.into())
 }
 
 fn generate(mut slot: Slot<'_>) -> Fault {

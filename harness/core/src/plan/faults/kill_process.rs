@@ -1,70 +1,113 @@
 //! `kill-process n1 number 2`: kills the second `[[process]]` of a node, while the others carry on.
 
-use std::fmt;
 use std::num::NonZeroUsize;
 
 use nix::sys::signal::Signal;
 use rand::RngExt;
 
-use super::added::{AddedKind, Draw, Drawn, Episode, Injectable, Injected};
-use crate::cluster::Cluster;
 use crate::node_id::NodeId;
-use crate::plan::{FaultKind, SyntaxError, Words};
+use crate::plan::kind::{Draw, Kind, KindEpisode, Planned, Syntax};
+use crate::plan::typed_fault::{Injectable, Injected, Site, Topology, TypedFault};
+use crate::plan::{FaultKind, SyntaxError, Victims, Words};
 
-pub(super) const KIND: AddedKind = AddedKind {
-    name: "kill-process",
-    noun: ("process kill", "process kills"),
-    nearest: FaultKind::Kill,
-    has_victims: true,
-    read: Some(|words| read(words, Signal::SIGKILL)),
-    episode: Some(EPISODE),
+pub(super) static KIND: Kind = Kind {
+    singular: "process kill",
+    plural: "process kills",
+    syntax: &[Syntax { keyword: "kill-process", read: |words| read(words, &KIND, Signal::SIGKILL) }],
+    episode: Some(episode(|choices| draw(choices, &KIND, Signal::SIGKILL))),
+    ..Kind::new("kill-process", FaultKind::Kill)
 };
 
-pub(super) const EPISODE: Episode = Episode {
-    weight: 2,
-    nodes_min: 1,
-    is_general: false,
-    suits: |role| role.processes > 1,
-    draw: |choices| draw(choices, Signal::SIGKILL),
-};
+/// Returns the episode of a kind that hits one process.
+pub(super) const fn episode(draw: fn(&mut Draw<'_>) -> TypedFault) -> KindEpisode {
+    KindEpisode {
+        planned: Planned::WithRoles,
+        weight: 2,
+        suits: |role| role.processes > 1,
+        suitable_role: "a node with several processes",
+        ..KindEpisode::new(draw)
+    }
+}
 
+pub(super) fn read(
+    words: &mut Words<'_>,
+    kind: &'static Kind,
+    signal: Signal,
+) -> Result<TypedFault, SyntaxError> {
+    let victims = Victims::read(words)?;
+    words.must("number")?;
+    let index = words.read::<NonZeroUsize>("a number like 2")?.get() - 1;
+    Ok(TypedFault::new(kind, victims, Halt { kind, index, signal }))
+}
+
+pub(super) fn draw(choices: &mut Draw<'_>, kind: &'static Kind, signal: Signal) -> TypedFault {
+    let victims = choices.one_node();
+    let index = choices.rng.random_range(0..choices.role.processes.max(1));
+    TypedFault::new(kind, victims, Halt { kind, index, signal })
+}
+
+/// A signal to one process and its descendants.
 struct Halt {
+    kind: &'static Kind,
+    /// The position of the process, from 0.
     index: usize,
     signal: Signal,
 }
 
-pub(super) fn read(words: &mut Words<'_>, signal: Signal) -> Result<Box<dyn Injectable>, SyntaxError> {
-    words.must("number")?;
-    Ok(Box::new(Halt { index: words.read::<NonZeroUsize>("a number like 2")?.get() - 1, signal }))
-}
-
-pub(super) fn draw(choices: &mut Draw<'_>, signal: Signal) -> Drawn {
-    let node = choices.node();
-    let index = choices.rng.random_range(0..choices.cluster.process_count(node).max(1));
-    (vec![node], Box::new(Halt { index, signal }))
+impl Halt {
+    /// Checks that a node with `count` processes has this one, and another that carries on.
+    fn check_count(&self, node: NodeId, count: usize) -> Result<(), String> {
+        if count < 2 {
+            return Err(format!("{node} has only one process"));
+        }
+        if self.index >= count {
+            return Err(format!("{node} has only {count} processes"));
+        }
+        Ok(())
+    }
 }
 
 impl Injectable for Halt {
-    fn inject(&self, cluster: &Cluster, nodes: &[NodeId]) -> anyhow::Result<Injected> {
-        if let Some(node) = nodes.iter().find(|node| cluster.process_count(**node) < 2) {
-            return Ok(Injected::Skipped(format!("{node} has only one process")));
-        }
-        let proofs = nodes.iter().map(|&node| cluster.halt_process(node, self.index, self.signal));
-        // The node may have just exited.
-        Ok(match proofs.collect::<anyhow::Result<Vec<_>>>() {
-            Ok(proofs) => Injected::Verified(proofs.join("; ")),
-            Err(error) => Injected::Skipped(format!("{error:#}")),
-        })
+    fn text(&self, victims: &Victims) -> String {
+        format!("{} {victims} number {}", self.kind, self.index + 1)
     }
 
-    fn heal(&self, cluster: &Cluster, nodes: &[NodeId]) -> anyhow::Result<String> {
-        nodes.iter().try_for_each(|&node| cluster.restore_process(node))?;
+    fn inject(&self, site: &Site<'_>) -> anyhow::Result<Injected> {
+        let cluster = site.cluster()?;
+        for &node in site.nodes() {
+            if let Err(reason) = self.check_count(node, cluster.process_count(node)) {
+                return Ok(Injected::Skipped(reason));
+            }
+        }
+        let mut proofs = Vec::new();
+        for &node in site.nodes() {
+            match cluster.halt_process(node, self.index, self.signal) {
+                Ok(proof) => proofs.push(proof),
+                // The node may have just exited.
+                Err(error) => return Ok(Injected::Skipped(format!("{error:#}"))),
+            }
+        }
+        Ok(Injected::Verified(proofs.join("; ")))
+    }
+
+    fn heal(&self, site: &Site<'_>) -> anyhow::Result<String> {
+        for &node in site.nodes() {
+            site.cluster()?.restore_process(node)?;
+        }
         Ok("the process was started or continued".to_owned())
     }
-}
 
-impl fmt::Display for Halt {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "number {}", self.index + 1)
+    /// Each named victim must have the process. If the victim is chosen during the run, some node must.
+    fn check(&self, victims: &Victims, topology: &Topology<'_>) -> Result<(), String> {
+        let system = topology.system;
+        let largest = topology.nodes.iter().copied().rev().max_by_key(|&node| system.process_count(node));
+        let nodes = match victims {
+            Victims::Nodes(named) if !named.is_empty() => named.as_slice(),
+            _ => largest.as_slice(),
+        };
+        for &node in nodes {
+            self.check_count(node, system.process_count(node))?;
+        }
+        Ok(())
     }
 }

@@ -1,31 +1,34 @@
 //! Membership changes: `add n6` or `remove leader`, undone by the opposite change.
 
-use super::{Descriptor, Generator, Needs};
 use crate::node_id::NodeId;
+use crate::plan::kind::{Driver, Generator, Kind, Needs, Overlap, Syntax};
 use crate::plan::slot::Extent;
-use crate::plan::{Fault, MembersChange, Settings, SyntaxError, VOTERS_MIN, Victims, Words};
+use crate::plan::typed_fault::TypedFault;
+use crate::plan::{Fault, FaultKind, MembersChange, Settings, SyntaxError, VOTERS_MIN, Victims, Words};
 
-pub(super) const DESCRIPTOR: Descriptor = Descriptor {
-    name: "members",
-    noun: ("membership change", "membership changes"),
+pub(super) static KIND: Kind = Kind {
+    singular: "membership change",
+    plural: "membership changes",
+    syntax: &[Syntax { keyword: "add", read: read_add }, Syntax { keyword: "remove", read: read_remove }],
     needs: Needs::Nodes(VOTERS_MIN, "three voters always stay"),
-    is_admin: true,
-    generator: Generator::Shared(|slot| Fault::Members {
+    driver: Driver::Admin,
+    overlap: Overlap::Free,
+    generator: Some(Generator::Shared(|slot| Fault::Members {
         change: change(slot.settings, slot.index, slot.choice, &slot.order),
-    }),
-    syntax: &[("add", read_add), ("remove", read_remove)],
+    })),
+    ..Kind::new("members", FaultKind::Members)
 };
 
-fn read_add(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
-    Ok(Fault::Members { change: MembersChange::Joins(words.node("", "a node like n6")?) })
+fn read_add(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
+    Ok(Fault::Members { change: MembersChange::Joins(words.node("", "a node like n6")?) }.into())
 }
 
-fn read_remove(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
+fn read_remove(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
     let victims = match words.peek_name() {
         Some(_) => Victims::Nodes(vec![words.node("", "a node like n3")?]),
         None => Victims::read(words)?,
     };
-    Ok(Fault::Members { change: MembersChange::Leaves(victims) })
+    Ok(Fault::Members { change: MembersChange::Leaves(victims) }.into())
 }
 
 /// Alternates between adding and removing, as far as the cluster size allows.

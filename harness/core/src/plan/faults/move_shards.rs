@@ -3,17 +3,20 @@
 use ordeal_client::wire::ShardId;
 use rand::RngExt;
 
-use super::{Descriptor, Generator, Needs};
+use crate::plan::kind::{Driver, Generator, Kind, Needs, Overlap, Syntax};
 use crate::plan::slot::Slot;
-use crate::plan::{Fault, SyntaxError, Words};
+use crate::plan::typed_fault::TypedFault;
+use crate::plan::{Fault, FaultKind, SyntaxError, Words};
 
-pub(super) const DESCRIPTOR: Descriptor = Descriptor {
-    name: "move-shards",
-    noun: ("shard migration", "shard migrations"),
+pub(super) static KIND: Kind = Kind {
+    singular: "shard migration",
+    plural: "shard migrations",
+    syntax: &[Syntax { keyword: "move", read }],
     needs: Needs::Groups,
-    is_admin: true,
-    generator: Generator::Shared(generate),
-    syntax: &[("move", |words| read_route(words).map(|(shard, steps)| Fault::MoveShards { shard, steps }))],
+    driver: Driver::Admin,
+    overlap: Overlap::Free,
+    generator: Some(Generator::Shared(generate)),
+    ..Kind::new("move-shards", FaultKind::MoveShards)
 };
 
 /// Parses a shard and the distance to its new group: `s3 +1`.
@@ -25,6 +28,11 @@ pub(super) fn read_route(words: &mut Words<'_>) -> Result<(u32, u32), SyntaxErro
 
 pub(super) fn draw_route(slot: &mut Slot<'_>) -> (u32, u32) {
     (slot.rng.random_range(0..slot.settings.shards), slot.rng.random_range(1..slot.settings.groups.max(2)))
+}
+
+fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
+    let (shard, steps) = read_route(words)?;
+    Ok(Fault::MoveShards { shard, steps }.into())
 }
 
 fn generate(mut slot: Slot<'_>) -> Fault {

@@ -5,7 +5,7 @@
 //! packets from n1 n2 loss=10%                              everything that n1 and n2 send
 //! packets to follower hold                                 everything sent to one follower
 //! packets along n1 n2 corrupt=1%                           from n1 to n2 only
-//! packets along n1 n2 > n3 hold                            see `between`
+//! packets along n1 n2 > n3 hold                            from each node on the left to each on the right
 //! ```
 
 use std::collections::BTreeSet;
@@ -16,23 +16,26 @@ use rand::seq::SliceRandom;
 use rand_pcg::Pcg64Mcg;
 use serde::{Deserialize, Serialize};
 
-use super::between::{Between, Effect};
-use super::{Descriptor, Generator, Injection, Needs};
+use super::partition::{Ways, links_between, read_others};
 use crate::cluster::Action;
 use crate::lab::{Impairment, Link, all_links};
 use crate::node_id::NodeId;
+use crate::plan::kind::{Effect, Generator, Kind, Needs, Overlap, Syntax};
 use crate::plan::slot::{shuffled_nodes, times};
-use crate::plan::{Fault, PlannedFault, Role, Settings, SyntaxError, Victims, Words};
+use crate::plan::typed_fault::{Aim, Injectable, Injected, Injection, Site, TypedFault};
+use crate::plan::{Fault, FaultKind, PlannedFault, Role, Settings, SyntaxError, Victims, Words};
 use crate::rng::{Stream, generator};
 use crate::text::write_name;
 
-pub(super) const DESCRIPTOR: Descriptor = Descriptor {
-    name: "packets",
-    noun: ("packet fault", "packet faults"),
+pub(crate) static KIND: Kind = Kind {
+    singular: "packet fault",
+    plural: "packet faults",
+    syntax: &[Syntax { keyword: "packets", read }],
     needs: Needs::Nodes(2, "one node has no links"),
-    is_admin: false,
-    generator: Generator::Own(generate),
-    syntax: &[("packets", read)],
+    effect: Effect::Links,
+    overlap: Overlap::Free,
+    generator: Some(Generator::Own(generate)),
+    ..Kind::new("packets", FaultKind::Packets)
 };
 
 /// Selects links relative to a fault's victims.
@@ -79,44 +82,128 @@ impl Fault {
     #[must_use]
     pub fn impaired_links(&self, cluster: &[NodeId]) -> Option<ImpairedLinks> {
         let Fault::Packets { reach, victims, treatment: impairment, .. } = self else { return None };
-        let place = match (reach, victims) {
-            (Reach::Around, Victims::Role { role: Role::All, .. }) => "on all links".to_owned(),
-            (Reach::Around, victims) => format!("to and from {victims}"),
-            (Reach::From | Reach::To | Reach::Along, victims) => format!("{reach} {victims}"),
+        Some(links_in_reach(*reach, victims, impairment, cluster))
+    }
+}
+
+pub(in crate::plan) fn of(victims: Victims, reach: Reach, impairment: Impairment, seed: u64) -> TypedFault {
+    TypedFault::new(&KIND, victims, Packets { reach, others: Vec::new(), impairment, seed })
+}
+
+/// Returns a fault of the packets that the victims send to `others`.
+pub(crate) fn between(
+    victims: Victims,
+    others: Vec<NodeId>,
+    impairment: Impairment,
+    seed: u64,
+) -> TypedFault {
+    TypedFault::new(&KIND, victims, Packets { reach: Reach::Along, others, impairment, seed })
+}
+
+/// Returns the actions that impair links.
+pub(crate) fn injection(impaired: ImpairedLinks, impairment: Impairment, seed: u64) -> Injection {
+    let action = Action::impair(impaired.links.clone(), impairment, seed);
+    let undo = Action::impair(impaired.links, Impairment::default(), seed);
+    Injection::single(impaired.name, action, undo)
+}
+
+struct Packets {
+    reach: Reach,
+    /// The receivers, if the fault is between two sets of nodes.
+    others: Vec<NodeId>,
+    impairment: Impairment,
+    /// Seeds the decisions about individual packets.
+    seed: u64,
+}
+
+impl Injectable for Packets {
+    fn text(&self, victims: &Victims) -> String {
+        let Packets { reach, others, impairment, seed } = self;
+        if others.is_empty() {
+            return format!("packets {reach} {victims} {impairment} seed {seed}");
+        }
+        format!("packets {reach} {victims} > {} {impairment} seed {seed}", Victims::Nodes(others.clone()))
+    }
+
+    fn inject(&self, site: &Site<'_>) -> anyhow::Result<Injected> {
+        let impaired = if self.others.is_empty() {
+            // The spare node may vote and lead.
+            let mut nodes = site.members.clone();
+            nodes.extend(site.spare);
+            links_in_reach(self.reach, site.victims, &self.impairment, &nodes)
+        } else {
+            let receivers = Victims::Nodes(self.others.clone());
+            ImpairedLinks {
+                name: format!("packets from {} to {receivers}: {}", site.victims, self.impairment),
+                links: links_between(site.nodes(), Ways::Out, &self.others),
+            }
         };
-        let links = reach.links(cluster, victims.named());
-        Some(ImpairedLinks { name: format!("packets {place}: {impairment}"), links })
+        Ok(Injected::Actions(injection(impaired, self.impairment, self.seed)))
+    }
+
+    fn aim(&self) -> Aim {
+        if self.others.is_empty() { Aim::LinkEnds } else { Aim::NamedLinks }
+    }
+
+    fn other_nodes(&self) -> &[NodeId] {
+        &self.others
+    }
+
+    fn variant(&self, victims: Victims) -> Option<Fault> {
+        if !self.others.is_empty() {
+            return None;
+        }
+        Some(Fault::packets(self.reach, victims, self.impairment, self.seed))
+    }
+}
+
+fn links_in_reach(
+    reach: Reach,
+    victims: &Victims,
+    impairment: &Impairment,
+    cluster: &[NodeId],
+) -> ImpairedLinks {
+    let place = match (reach, victims) {
+        (Reach::Around, Victims::Role { role: Role::All, .. }) => "on all links".to_owned(),
+        (Reach::Around, victims) => format!("to and from {victims}"),
+        (Reach::From | Reach::To | Reach::Along, victims) => format!("{reach} {victims}"),
+    };
+    ImpairedLinks {
+        name: format!("packets {place}: {impairment}"),
+        links: reach.links(cluster, victims.named()),
     }
 }
 
 /// Parses the words after `packets`.
-fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
+fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
     let reach = words.one_of(&Reach::ALL)?;
-    let (start, mut victims) = (words.clone(), Victims::read(words)?);
-    let mut others = None;
+    let sets = node_sets(words.clone());
+    let mut victims = Victims::read(words)?;
+    let mut others = Vec::new();
     if reach == Reach::Along {
-        let mut again = start;
-        let sets = Vec::from_iter(std::iter::from_fn(|| again.node_set()));
         if words.take(">") {
-            others = Some(Between::read_others(words, &victims, "the nodes that receive the packets")?);
+            others = read_others(words, &victims, "the nodes that receive the packets")?;
         } else if sets.iter().any(|nodes| nodes.len() > 1) {
-            let [senders, receivers] = <[Vec<NodeId>; 2]>::try_from(sets)
-                .map_err(|_| words.error("`>` between the nodes that send and those that receive"))?;
-            (victims, others) = (Victims::Nodes(senders), Some(receivers));
+            // A name stands for several nodes. Without `>`, only two names make clear which nodes send.
+            let Ok([senders, receivers]) = <[Vec<NodeId>; 2]>::try_from(sets) else {
+                return Err(words.error("`>` between the nodes that send and those that receive"));
+            };
+            victims = Victims::Nodes(senders);
+            others = receivers;
         }
     }
-    let (impairment, seed) = read_impairment(words)?;
-    Ok(match others {
-        Some(others) => Between { victims, others, effect: Effect::Packets(impairment, seed) }.into(),
-        None => Fault::packets(reach, victims, impairment, seed),
-    })
-}
-
-/// Parses an impairment and its seed.
-pub(super) fn read_impairment(words: &mut Words<'_>) -> Result<(Impairment, u64), SyntaxError> {
     let impairment = words.read("what becomes of packets, like delay=20ms,loss=1%")?;
     let seed = if words.take("seed") { words.read("a number like 7")? } else { 0 };
-    Ok((impairment, seed))
+    Ok(TypedFault::new(&KIND, victims, Packets { reach, others, impairment, seed }))
+}
+
+/// Returns the nodes that each of the next words stands for.
+fn node_sets(mut words: Words<'_>) -> Vec<Vec<NodeId>> {
+    let mut sets = Vec::new();
+    while let Some(nodes) = words.node_set() {
+        sets.push(nodes);
+    }
+    sets
 }
 
 impl fmt::Display for Reach {
@@ -170,20 +257,15 @@ fn impairments(rng: &mut Pcg64Mcg) -> Vec<(Impairment, Scope)> {
     all
 }
 
-pub(crate) fn inject(impaired: ImpairedLinks, impairment: Impairment, seed: u64) -> Injection {
-    let impair = |impairment| Action::impair(impaired.links.clone(), impairment, seed);
-    Injection { steps: vec![(impair(impairment), impair(Impairment::default()))], name: impaired.name }
-}
-
 fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
     let rng = &mut generator(settings.seed, Stream::Packets);
     let times = times(settings.time_ms, count, rng);
     let mut impairments = impairments(rng).into_iter().cycle();
-    let mut draw = |(at_ms, for_ms): (u64, u64)| {
+    let mut faults = Vec::new();
+    for (at_ms, for_ms) in times {
         let (impairment, scope) = impairments.next().expect("the cycle is infinite");
         let order = shuffled_nodes(settings, rng);
-        let (first, leads) = (order[0], rng.random());
-        let one = if leads { Victims::leader(first) } else { Victims::Nodes(vec![first]) };
+        let one = if rng.random() { Victims::leader(order[0]) } else { Victims::Nodes(vec![order[0]]) };
         let all = Victims::Role { role: Role::All, otherwise: Vec::new() };
         let (reach, victims) = match (rng.random_range(0..5), scope) {
             (0, Scope::Any) => (Reach::Around, all),
@@ -193,9 +275,10 @@ fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {
             _ => (Reach::Along, Victims::Nodes(order[..2].to_vec())),
         };
         let seed = rng.random_range(0..1 << 32);
-        PlannedFault { at_ms, for_ms, anchor: None, fault: Fault::packets(reach, victims, impairment, seed) }
-    };
-    times.into_iter().map(&mut draw).collect()
+        let fault = Fault::packets(reach, victims, impairment, seed);
+        faults.push(PlannedFault { at_ms, for_ms, anchor: None, fault });
+    }
+    faults
 }
 
 #[cfg(test)]

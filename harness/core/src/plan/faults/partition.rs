@@ -3,7 +3,7 @@
 //! ```text
 //! partition isolate leader n2 n1 n3     the leader takes the first position of the shape
 //! cut n1 n2 > rest                      drops what n1 and n2 send to the others; also `<` and `<>`
-//! cut n1 > n3                           see `between`
+//! cut n1 > n3                           drops only what n1 sends to n3
 //! ```
 
 use std::collections::BTreeSet;
@@ -11,21 +11,23 @@ use std::fmt;
 
 use serde::{Deserialize, Serialize};
 
-use super::between::{Between, Effect};
-use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
-use crate::lab::{Link, Shape, all_links};
+use crate::lab::{Link, Shape};
 use crate::node_id::NodeId;
+use crate::plan::kind::{Effect, Generator, Kind, Needs, Overlap, Syntax};
 use crate::plan::slot::Slot;
-use crate::plan::{Fault, Role, SyntaxError, Victims, Words};
+use crate::plan::typed_fault::{Aim, Injectable, Injected, Injection, Site, Topology, TypedFault};
+use crate::plan::{Fault, FaultKind, Role, SyntaxError, Victims, Words};
 
-pub(super) const DESCRIPTOR: Descriptor = Descriptor {
-    name: "partition",
-    noun: ("partition", "partitions"),
+pub(crate) static KIND: Kind = Kind {
+    singular: "partition",
+    plural: "partitions",
+    syntax: &[Syntax { keyword: "partition", read: read_shape }, Syntax { keyword: "cut", read: read_cut }],
     needs: Needs::Nodes(2, "one node has no links"),
-    is_admin: false,
-    generator: Generator::Shared(generate),
-    syntax: &[("partition", read_shape), ("cut", read_cut)],
+    effect: Effect::Links,
+    overlap: Overlap::Free,
+    generator: Some(Generator::Shared(generate)),
+    ..Kind::new("partition", FaultKind::Partition)
 };
 
 /// A partition whose victims are resolved.
@@ -70,34 +72,150 @@ impl Fault {
     #[must_use]
     pub fn cut(&self, cluster: &[NodeId], spare: Option<NodeId>) -> Option<Cut> {
         match self {
-            Fault::Partition { shape, around } => {
-                let mut order = around.named().to_vec();
-                order.extend(cluster.iter().filter(|node| !around.named().contains(node)));
-                let role = match around {
-                    Victims::Role { role, .. } => Some(role.to_string()),
-                    Victims::Nodes(_) => None,
-                };
-                let mut links = shape.links(&order);
-                if let Some(spare) = spare.filter(|spare| !order.contains(spare)) {
-                    links = with_spare_beside_last(links, &order, spare);
-                    order.push(spare);
-                }
-                Some(Cut { name: name(*shape, &order, &links, role.as_deref()), links })
-            }
-            Fault::Cut { victims, ways: directions } => {
-                let is_victim = |node: &NodeId| victims.named().contains(node);
-                let is_cut = |link: &Link| match directions {
-                    Ways::Out => is_victim(&link.from) && !is_victim(&link.to),
-                    Ways::In => !is_victim(&link.from) && is_victim(&link.to),
-                    Ways::Both => is_victim(&link.from) != is_victim(&link.to),
-                };
-                let all_nodes: Vec<NodeId> = cluster.iter().copied().chain(spare).collect();
-                let links = all_links(&all_nodes).into_iter().filter(is_cut).collect();
-                Some(Cut { name: self.to_string(), links })
+            Fault::Partition { shape, around } => Some(cut_in_shape(*shape, around, cluster, spare)),
+            Fault::Cut { victims, ways } => {
+                Some(Sides { ways: *ways, others: Vec::new() }.cut(victims, cluster, spare))
             }
             _ => None,
         }
     }
+}
+
+pub(in crate::plan) fn in_shape(around: Victims, shape: Shape) -> TypedFault {
+    TypedFault::new(&KIND, around, shape)
+}
+
+/// Returns a cut between the victims and `others`, or all other nodes if that is empty.
+pub(crate) fn between(victims: Victims, ways: Ways, others: Vec<NodeId>) -> TypedFault {
+    TypedFault::new(&KIND, victims, Sides { ways, others })
+}
+
+/// Returns the actions that cut links.
+pub(crate) fn injection(cut: Cut) -> Injection {
+    Injection::single(cut.name, Action::Cut { links: cut.links }, Action::Heal)
+}
+
+/// Returns the links between two sets of nodes.
+pub(super) fn links_between(victims: &[NodeId], ways: Ways, others: &[NodeId]) -> BTreeSet<Link> {
+    let mut links = BTreeSet::new();
+    for &victim in victims {
+        for &other in others {
+            if other == victim {
+                continue;
+            }
+            if ways != Ways::In {
+                links.insert(Link { from: victim, to: other });
+            }
+            if ways != Ways::Out {
+                links.insert(Link { from: other, to: victim });
+            }
+        }
+    }
+    links
+}
+
+/// Parses the second set of nodes of a network fault.
+pub(super) fn read_others(
+    words: &mut Words<'_>,
+    victims: &Victims,
+    expected: &str,
+) -> Result<Vec<NodeId>, SyntaxError> {
+    let start = words.clone();
+    let others = words.nodes();
+    if others.is_empty() {
+        return Err(start.error(expected));
+    }
+    if others.len() == 1 && *victims == Victims::Nodes(others.clone()) {
+        return Err(start.error("another node than on the left"));
+    }
+    Ok(others)
+}
+
+/// The parameters of `cut`.
+struct Sides {
+    ways: Ways,
+    /// The far side. If it is empty, that is every node but the victims.
+    others: Vec<NodeId>,
+}
+
+impl Sides {
+    fn cut(&self, victims: &Victims, cluster: &[NodeId], spare: Option<NodeId>) -> Cut {
+        let mut others = self.others.clone();
+        if others.is_empty() {
+            others.extend(cluster);
+            others.extend(spare);
+            others.retain(|node| !victims.named().contains(node));
+        }
+        Cut { name: self.text(victims), links: links_between(victims.named(), self.ways, &others) }
+    }
+}
+
+impl Injectable for Sides {
+    fn text(&self, victims: &Victims) -> String {
+        if self.others.is_empty() {
+            return format!("cut {victims} {} rest", self.ways);
+        }
+        format!("cut {victims} {} {}", self.ways, Victims::Nodes(self.others.clone()))
+    }
+
+    fn inject(&self, site: &Site<'_>) -> anyhow::Result<Injected> {
+        Ok(Injected::Actions(injection(self.cut(site.victims, &site.members, site.spare))))
+    }
+
+    fn aim(&self) -> Aim {
+        if self.others.is_empty() { Aim::LinkEnds } else { Aim::NamedLinks }
+    }
+
+    fn other_nodes(&self) -> &[NodeId] {
+        &self.others
+    }
+
+    fn variant(&self, victims: Victims) -> Option<Fault> {
+        if self.others.is_empty() { Some(Fault::Cut { victims, ways: self.ways }) } else { None }
+    }
+}
+
+impl Injectable for Shape {
+    fn text(&self, victims: &Victims) -> String {
+        format!("partition {self} {victims}")
+    }
+
+    fn inject(&self, site: &Site<'_>) -> anyhow::Result<Injected> {
+        Ok(Injected::Actions(injection(cut_in_shape(*self, site.victims, &site.members, site.spare))))
+    }
+
+    fn check(&self, _victims: &Victims, topology: &Topology<'_>) -> Result<(), String> {
+        let count = topology.nodes.len();
+        if !self.fits(count) {
+            return Err(format!("the shape `{self}` needs more nodes than {count}"));
+        }
+        Ok(())
+    }
+
+    fn aim(&self) -> Aim {
+        Aim::Shape
+    }
+
+    fn variant(&self, victims: Victims) -> Option<Fault> {
+        Some(Fault::Partition { shape: *self, around: victims })
+    }
+}
+
+fn cut_in_shape(shape: Shape, around: &Victims, cluster: &[NodeId], spare: Option<NodeId>) -> Cut {
+    let mut order = around.named().to_vec();
+    order.extend(cluster.iter().filter(|node| !around.named().contains(node)));
+    let role = match around {
+        Victims::Role { role, .. } => Some(role.to_string()),
+        Victims::Nodes(_) => None,
+    };
+    let mut links = shape.links(&order);
+    if let Some(spare) = spare
+        && !order.contains(&spare)
+    {
+        links = with_spare_beside_last(links, &order, spare);
+        order.push(spare);
+    }
+    Cut { name: name(shape, &order, &links, role.as_deref()), links }
 }
 
 /// Adds the spare's counterpart of each link of the last node.
@@ -144,11 +262,7 @@ fn words(nodes: &[NodeId]) -> String {
     sorted.iter().map(NodeId::to_string).collect::<Vec<_>>().join(" ")
 }
 
-pub(super) fn inject(cut: Cut) -> Injection {
-    Injection { name: cut.name, steps: vec![(Action::Cut { links: cut.links }, Action::Heal)] }
-}
-
-fn read_shape(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
+fn read_shape(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
     let shape = words.one_of(&Shape::ALL)?;
     let group = words.peek_name().filter(|nodes| nodes.len() > 1);
     let around = Victims::read(words)?;
@@ -157,22 +271,22 @@ fn read_shape(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
         (Some(nodes), Shape::Isolate) => (nodes, Ways::Both),
         (Some(nodes), Shape::Mute) => (nodes, Ways::Out),
         (Some(nodes), Shape::Deaf) => (nodes, Ways::In),
-        _ => return Ok(Fault::Partition { shape, around }),
+        _ => return Ok(in_shape(around, shape)),
     };
-    Ok(Fault::Cut { victims: Victims::Nodes(nodes), ways })
+    Ok(between(Victims::Nodes(nodes), ways, Vec::new()))
 }
 
-fn read_cut(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
+fn read_cut(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
     let victims = Victims::read(words)?;
     if words.peek().is_none_or(|word| ["for", "then", "seed"].contains(&word)) {
-        return Ok(Fault::Cut { victims, ways: Ways::Both });
+        return Ok(between(victims, Ways::Both, Vec::new()));
     }
     let directions = words.one_of(&Ways::ALL)?;
     if words.take("rest") {
-        return Ok(Fault::Cut { victims, ways: directions });
+        return Ok(between(victims, directions, Vec::new()));
     }
-    let others = Between::read_others(words, &victims, "`rest`, or the nodes on the other side")?;
-    Ok(Between { victims, others, effect: Effect::Cut(directions) }.into())
+    let others = read_others(words, &victims, "`rest`, or the nodes on the other side")?;
+    Ok(between(victims, directions, others))
 }
 
 fn generate(slot: Slot<'_>) -> Fault {

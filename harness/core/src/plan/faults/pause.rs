@@ -1,20 +1,42 @@
 //! `pause leader`: SIGSTOP, undone by SIGCONT.
 
-use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
-use crate::node_id::NodeId;
+use crate::plan::kind::{Effect, Generator, Kind, Overlap, Syntax};
 use crate::plan::slot::choose;
-use crate::plan::{Fault, Victims};
+use crate::plan::typed_fault::{Injectable, Injected, Injection, Reversible, Site, TypedFault};
+use crate::plan::{Fault, FaultKind, SyntaxError, Victims, Words};
 
-pub(super) const DESCRIPTOR: Descriptor = Descriptor {
-    name: "pause",
-    noun: ("pause", "pauses"),
-    needs: Needs::Nothing,
-    is_admin: false,
-    generator: Generator::Shared(|slot| Fault::Pause { victims: choose(slot.choice, slot.order) }),
-    syntax: &[("pause", |words| Ok(Fault::Pause { victims: Victims::read(words)? }))],
+pub(super) static KIND: Kind = Kind {
+    singular: "pause",
+    plural: "pauses",
+    syntax: &[Syntax { keyword: "pause", read }],
+    effect: Effect::Paused,
+    overlap: Overlap::Free,
+    generator: Some(Generator::Shared(|slot| Fault::Pause { victims: choose(slot.choice, slot.order) })),
+    ..Kind::new("pause", FaultKind::Pause)
 };
 
-pub(super) fn inject(nodes: &[NodeId]) -> Injection {
-    Injection::per_node("pause", nodes, "", |node| (Action::Pause { node }, Action::Resume { node }))
+pub(in crate::plan) fn of(victims: Victims) -> TypedFault {
+    TypedFault::new(&KIND, victims, Pause)
+}
+
+struct Pause;
+
+impl Injectable for Pause {
+    fn text(&self, victims: &Victims) -> String {
+        format!("pause {victims}")
+    }
+
+    fn inject(&self, site: &Site<'_>) -> anyhow::Result<Injected> {
+        let step = |node| Reversible { action: Action::Pause { node }, undo: Action::Resume { node } };
+        Ok(Injected::Actions(Injection::per_node("pause", site.nodes(), "", step)))
+    }
+
+    fn variant(&self, victims: Victims) -> Option<Fault> {
+        Some(Fault::Pause { victims })
+    }
+}
+
+fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
+    Ok(of(Victims::read(words)?))
 }

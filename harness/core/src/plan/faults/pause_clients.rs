@@ -1,28 +1,27 @@
 //! `pause-clients odd`: pauses half of the clients between two operations, while the others carry on.
 
-use std::fmt;
 use std::time::Duration;
 
 use rand::RngExt;
 
-use super::added::{AddedKind, Episode, Injectable, Injected};
-use crate::cluster::{Cluster, until};
-use crate::node_id::NodeId;
-use crate::plan::FaultKind;
+use crate::cluster::until;
+use crate::plan::kind::{Draw, Kind, KindEpisode, Overlap, Planned, Syntax};
+use crate::plan::typed_fault::{Injectable, Injected, Site, Topology, TypedFault};
+use crate::plan::{FaultKind, SyntaxError, Victims, Words};
 
-pub(super) const KIND: AddedKind = AddedKind {
-    name: "pause-clients",
-    noun: ("client pause", "client pauses"),
-    nearest: FaultKind::Pause,
-    has_victims: false,
-    read: Some(|words| Ok(Box::new(Half { is_odd: words.one_of(&["even", "odd"])? == "odd" }))),
-    episode: Some(Episode {
-        weight: 1,
-        nodes_min: 1,
-        is_general: false,
+pub(super) static KIND: Kind = Kind {
+    singular: "client pause",
+    plural: "client pauses",
+    syntax: &[Syntax { keyword: "pause-clients", read }],
+    overlap: Overlap::Never,
+    episode: Some(KindEpisode {
+        planned: Planned::WithRoles,
+        has_victims: false,
         suits: |role| role.serves_clients,
-        draw: |draw| (Vec::new(), Box::new(Half { is_odd: draw.rng.random() && draw.clients > 1 })),
+        suitable_role: "a node that serves the workload's clients",
+        ..KindEpisode::new(draw)
     }),
+    ..Kind::new("pause-clients", FaultKind::Pause)
 };
 
 /// A client finishes its operation before it pauses.
@@ -33,8 +32,12 @@ struct Half {
 }
 
 impl Injectable for Half {
-    fn inject(&self, cluster: &Cluster, _nodes: &[NodeId]) -> anyhow::Result<Injected> {
-        let Some(pause) = cluster.client_pause.get() else {
+    fn text(&self, _victims: &Victims) -> String {
+        format!("pause-clients {}", if self.is_odd { "odd" } else { "even" })
+    }
+
+    fn inject(&self, site: &Site<'_>) -> anyhow::Result<Injected> {
+        let Some(pause) = site.cluster()?.client_pause.get() else {
             return Ok(Injected::Skipped("no clients run".to_owned()));
         };
         pause.begin(self.is_odd);
@@ -44,16 +47,28 @@ impl Injectable for Half {
         })
     }
 
-    fn heal(&self, cluster: &Cluster, _nodes: &[NodeId]) -> anyhow::Result<String> {
-        Ok(format!(
-            "clients that were waiting: {}",
-            cluster.client_pause.get().map_or(0, |pause| pause.end())
-        ))
+    fn heal(&self, site: &Site<'_>) -> anyhow::Result<String> {
+        let waiting = match site.cluster()?.client_pause.get() {
+            Some(pause) => pause.end(),
+            None => 0,
+        };
+        Ok(format!("clients that were waiting: {waiting}"))
+    }
+
+    fn check(&self, _victims: &Victims, topology: &Topology<'_>) -> Result<(), String> {
+        if self.is_odd && topology.clients == Some(1) {
+            return Err("the only client has the even number 0".to_owned());
+        }
+        Ok(())
     }
 }
 
-impl fmt::Display for Half {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        f.write_str(if self.is_odd { "odd" } else { "even" })
-    }
+fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
+    let is_odd = words.one_of(&["even", "odd"])? == "odd";
+    Ok(TypedFault::without_victims(&KIND, Half { is_odd }))
+}
+
+fn draw(choices: &mut Draw<'_>) -> TypedFault {
+    let is_odd = choices.rng.random() && choices.clients > 1;
+    TypedFault::without_victims(&KIND, Half { is_odd })
 }

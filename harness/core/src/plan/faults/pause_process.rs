@@ -2,15 +2,14 @@
 
 use nix::sys::signal::Signal;
 
-use super::added::{AddedKind, Episode};
-use super::kill_process::{EPISODE, draw, read};
+use super::kill_process::{draw, episode, read};
 use crate::plan::FaultKind;
+use crate::plan::kind::{Kind, Syntax};
 
-pub(super) const KIND: AddedKind = AddedKind {
-    name: "pause-process",
-    noun: ("process pause", "process pauses"),
-    nearest: FaultKind::Pause,
-    has_victims: true,
-    read: Some(|words| read(words, Signal::SIGSTOP)),
-    episode: Some(Episode { draw: |choices| draw(choices, Signal::SIGSTOP), ..EPISODE }),
+pub(super) static KIND: Kind = Kind {
+    singular: "process pause",
+    plural: "process pauses",
+    syntax: &[Syntax { keyword: "pause-process", read: |words| read(words, &KIND, Signal::SIGSTOP) }],
+    episode: Some(episode(|choices| draw(choices, &KIND, Signal::SIGSTOP))),
+    ..Kind::new("pause-process", FaultKind::Pause)
 };

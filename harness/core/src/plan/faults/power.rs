@@ -5,45 +5,59 @@
 //! power leader n2 keep 40 torn 512 draw 17     40% of the 512-byte sectors survive, chosen by seed 17
 //! ```
 
-use std::fmt;
-
 use rand::RngExt;
 use rand::seq::SliceRandom;
 
-use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
 use crate::lab::disk::{Loss, Torn};
-use crate::node_id::NodeId;
+use crate::plan::kind::{Effect, Generator, Kind, Needs, Overlap, Syntax};
 use crate::plan::slot::{Extent, shuffled_nodes, times};
-use crate::plan::{Fault, PlannedFault, Settings, SyntaxError, Victims, Words};
+use crate::plan::typed_fault::{Aim, Injectable, Injected, Injection, Site, TypedFault};
+use crate::plan::{Fault, FaultKind, PlannedFault, Settings, SyntaxError, Victims, Words};
 use crate::rng::{Stream, generator};
 
-pub(super) const DESCRIPTOR: Descriptor = Descriptor {
-    name: "power",
-    noun: ("power failure", "power failures"),
+pub(super) static KIND: Kind = Kind {
+    singular: "power failure",
+    plural: "power failures",
+    syntax: &[Syntax { keyword: "power", read }],
     needs: Needs::Bystanders(2, "other faults may have stopped the only node"),
-    is_admin: false,
-    generator: Generator::Own(generate),
-    syntax: &[("power", read)],
+    effect: Effect::Down,
+    overlap: Overlap::Free,
+    generator: Some(Generator::Own(generate)),
+    ..Kind::new("power", FaultKind::Power)
 };
 
-/// Only nodes that were `running` are restarted: the others belong to another fault.
-pub(super) fn inject(nodes: &[NodeId], loss: Loss, running: &[NodeId]) -> Injection {
-    let lose = Action::LosePower { nodes: nodes.iter().copied().collect(), loss };
-    let undo =
-        Action::StartAll { nodes: nodes.iter().copied().filter(|node| running.contains(node)).collect() };
-    Injection { name: super::name("power failure of", nodes), steps: vec![(lose, undo)] }
+pub(in crate::plan) fn of(victims: Victims, loss: Loss) -> TypedFault {
+    TypedFault::new(&KIND, victims, loss)
 }
 
-pub(super) fn write(f: &mut fmt::Formatter<'_>, victims: &Victims, loss: &Loss) -> fmt::Result {
-    write!(f, "power {victims}")?;
-    if *loss == Loss::ALL {
-        return Ok(());
+impl Injectable for Loss {
+    fn text(&self, victims: &Victims) -> String {
+        if *self == Loss::ALL {
+            return format!("power {victims}");
+        }
+        format!("power {victims} keep {} torn {} draw {}", self.keep_percent, self.torn.bytes(), self.seed)
     }
-    write!(f, " keep {} torn {} draw {}", loss.keep_percent, loss.torn.bytes(), loss.seed)
+
+    fn inject(&self, site: &Site<'_>) -> anyhow::Result<Injected> {
+        let nodes = site.nodes().iter().copied();
+        let action = Action::LosePower { nodes: nodes.clone().collect(), loss: *self };
+        // Only nodes that were running are restarted: the others belong to another fault.
+        let undo = Action::StartAll { nodes: nodes.filter(|node| site.running.contains(node)).collect() };
+        let name = format!("power failure of {}", Victims::Nodes(site.nodes().to_vec()));
+        Ok(Injected::Actions(Injection::single(name, action, undo)))
+    }
+
+    fn aim(&self) -> Aim {
+        Aim::Machines
+    }
+
+    fn variant(&self, victims: Victims) -> Option<Fault> {
+        Some(Fault::Power { victims, loss: *self })
+    }
 }
 
-fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
+fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
     let victims = Victims::read(words)?;
     let mut loss = Loss::ALL;
     if words.take("keep") {
@@ -55,7 +69,7 @@ fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
         words.must("draw")?;
         loss.seed = words.read("a number like 17")?;
     }
-    Ok(Fault::Power { victims, loss })
+    Ok(of(victims, loss))
 }
 
 /// Power returns at once, so that other faults find running nodes.

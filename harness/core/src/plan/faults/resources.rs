@@ -3,34 +3,48 @@
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
-use super::{Descriptor, Generator, Injection, Needs};
 use crate::cluster::Action;
 use crate::lab::limits::ResourceLimit;
-use crate::node_id::NodeId;
+use crate::plan::kind::{Generator, Kind, Needs, Overlap, Syntax};
 use crate::plan::slot::draw_variants;
-use crate::plan::{Fault, PlannedFault, Settings, SyntaxError, VOTERS_MIN, Victims, Words};
+use crate::plan::typed_fault::{Injectable, Injected, Injection, Reversible, Site, TypedFault};
+use crate::plan::{Fault, FaultKind, PlannedFault, Settings, SyntaxError, VOTERS_MIN, Victims, Words};
 use crate::rng::{Stream, generator};
 
-pub(super) const DESCRIPTOR: Descriptor = Descriptor {
-    name: "resources",
-    noun: ("resource limit", "resource limits"),
+pub(super) static KIND: Kind = Kind {
+    singular: "resource limit",
+    plural: "resource limits",
+    syntax: &[Syntax { keyword: "limit", read }],
     needs: Needs::Bystanders(3, "other faults may have stopped every node"),
-    is_admin: false,
-    generator: Generator::Own(generate),
-    syntax: &[("limit", read)],
+    overlap: Overlap::Free,
+    generator: Some(Generator::Own(generate)),
+    ..Kind::new("resources", FaultKind::Resources)
 };
 
 /// The keyword of the first release. It is still read, but never printed.
-pub(super) const OLD_KEYWORD: &str = "strain";
+pub(in crate::plan) const OLD_KEYWORD: &str = "strain";
 
-pub(super) fn inject(nodes: &[NodeId], limit: ResourceLimit) -> Injection {
-    Injection::per_node("limit", nodes, &format!(" {limit}"), |node| {
-        (Action::limit(node, limit), Action::clear_limit(node))
-    })
+pub(in crate::plan) fn of(victims: Victims, limit: ResourceLimit) -> TypedFault {
+    TypedFault::new(&KIND, victims, limit)
 }
 
-pub(super) fn read(words: &mut Words<'_>) -> Result<Fault, SyntaxError> {
-    Ok(Fault::Resources { victims: Victims::read(words)?, strain: words.read(ResourceLimit::EXPECTED)? })
+impl Injectable for ResourceLimit {
+    fn text(&self, victims: &Victims) -> String {
+        format!("limit {victims} {self}")
+    }
+
+    fn inject(&self, site: &Site<'_>) -> anyhow::Result<Injected> {
+        let step = |node| Reversible { action: Action::limit(node, *self), undo: Action::clear_limit(node) };
+        Ok(Injected::Actions(Injection::per_node("limit", site.nodes(), &format!(" {self}"), step)))
+    }
+
+    fn variant(&self, victims: Victims) -> Option<Fault> {
+        Some(Fault::Resources { victims, strain: *self })
+    }
+}
+
+pub(in crate::plan) fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
+    Ok(of(Victims::read(words)?, words.read(ResourceLimit::EXPECTED)?))
 }
 
 fn generate(settings: &Settings, count: usize) -> Vec<PlannedFault> {

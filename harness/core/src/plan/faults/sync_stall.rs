@@ -1,44 +1,62 @@
-//! `sync-stall n2`: makes a node's syncs hang. Episodes do that to time a power loss.
+//! `sync-stall n2`: makes a node's syncs hang.
 
-use std::fmt;
 use std::time::Duration;
 
-use super::added::{AddedKind, Injectable, Injected};
-use crate::cluster::{Cluster, until};
-use crate::node_id::NodeId;
-use crate::plan::FaultKind;
+use crate::cluster::until;
+use crate::observe::Release;
+use crate::plan::kind::{Draw, Effect, Kind, KindEpisode, Syntax};
+use crate::plan::typed_fault::{Injectable, Injected, Site, TypedFault};
+use crate::plan::{FaultKind, SyntaxError, Victims, Words};
 
-pub(crate) const KIND: AddedKind = AddedKind {
-    name: "sync-stall",
-    noun: ("sync stall", "sync stalls"),
-    nearest: FaultKind::Disk,
-    has_victims: true,
-    read: Some(|_| Ok(Box::new(Stall))),
-    episode: None,
+pub(crate) static KIND: Kind = Kind {
+    singular: "sync stall",
+    plural: "sync stalls",
+    syntax: &[Syntax { keyword: "sync-stall", read }],
+    effect: Effect::HeldSyncs,
+    episode: Some(KindEpisode::new(draw)),
+    ..Kind::new("sync-stall", FaultKind::Disk)
 };
 
+/// A node under load syncs within this time, even if it does so only once a second.
 const NEXT_SYNC_TIME_MAX: Duration = Duration::from_secs(2);
 
 struct Stall;
 
 impl Injectable for Stall {
-    fn inject(&self, cluster: &Cluster, nodes: &[NodeId]) -> anyhow::Result<Injected> {
-        nodes.iter().for_each(|&node| cluster.hold_sync(node, Some(1)));
-        let waiting = || nodes.iter().find(|node| cluster.holds_sync(**node));
-        Ok(match until(NEXT_SYNC_TIME_MAX, waiting, Option::is_some).0 {
-            Some(node) => Injected::Verified(format!("{node} waits for a sync")),
-            None => Injected::Skipped("no node made a sync".to_owned()),
+    fn text(&self, victims: &Victims) -> String {
+        format!("sync-stall {victims}")
+    }
+
+    fn inject(&self, site: &Site<'_>) -> anyhow::Result<Injected> {
+        let cluster = site.cluster()?;
+        for &node in site.nodes() {
+            cluster.hold_sync(node, Some(1));
+            // A trigger may hold the node at a call until the fault is in place. That call now runs into the stall.
+            cluster.hub.release(node, Release::Proceed);
+        }
+        // A local cluster has no workload, so its next sync comes only with the user's next write.
+        if cluster.completed.get().is_none() {
+            return Ok(Injected::Verified("the next sync will hang".to_owned()));
+        }
+        let waiting = || site.nodes().iter().find(|node| cluster.holds_sync(**node));
+        Ok(match until(NEXT_SYNC_TIME_MAX, waiting, Option::is_some) {
+            (Some(node), _) => Injected::Verified(format!("{node} waits for a sync")),
+            (None, _) => Injected::Skipped("no node made a sync".to_owned()),
         })
     }
 
-    fn heal(&self, cluster: &Cluster, nodes: &[NodeId]) -> anyhow::Result<String> {
-        nodes.iter().for_each(|&node| cluster.hold_sync(node, None));
+    fn heal(&self, site: &Site<'_>) -> anyhow::Result<String> {
+        for &node in site.nodes() {
+            site.cluster()?.hold_sync(node, None);
+        }
         Ok("the syncs are released".to_owned())
     }
 }
 
-impl fmt::Display for Stall {
-    fn fmt(&self, _: &mut fmt::Formatter<'_>) -> fmt::Result {
-        Ok(())
-    }
+fn read(words: &mut Words<'_>) -> Result<TypedFault, SyntaxError> {
+    Ok(TypedFault::new(&KIND, Victims::read(words)?, Stall))
+}
+
+fn draw(choices: &mut Draw<'_>) -> TypedFault {
+    TypedFault::new(&KIND, choices.one_node(), Stall)
 }

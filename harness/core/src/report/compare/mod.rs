@@ -74,7 +74,7 @@ impl Comparison {
             for (name, value) in settings(result) {
                 comparison.settings.entry(name).or_default()[side] = Some(value);
             }
-            for count in result.summary.faults.iter().filter(|count| count.verified > 0) {
+            for count in result.verified_faults() {
                 comparison.faults.entry(count.kind.to_string()).or_default()[side] = count.verified;
             }
         }

@@ -8,6 +8,7 @@ use ordeal_history::models::ModelKind;
 
 use super::sections::{drawings, guarantees, key_value_timeline};
 use super::{END, Heading, HeadingStyle};
+use crate::artifacts::fault_log::LoggedKinds;
 use crate::artifacts::{AnomalyRecord, Coverage, Diagnosis, FaultSpan, RunResult, RunVerdict, spans};
 use crate::exit::Cause;
 use crate::report::bands::Band;
@@ -100,7 +101,8 @@ fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> S
         guarantees(&mut page, &of.history, &of.report, &summary.anomalies, summary.anomalies_count);
     }
     stopped::section(&mut page, summary.stopped.as_ref(), &of.kept);
-    availability::table(&mut page, summary.availability.as_ref(), &spans, speed_factor(&result));
+    let kinds = LoggedKinds::read(&summary.run_dir());
+    availability::table(&mut page, summary.availability.as_ref(), &spans, &kinds, speed_factor(&result));
     run::faults(&mut page, &spans, &named_events);
     page + END
 }

@@ -64,14 +64,14 @@ impl Audit {
         lab: LabKind,
         origin: Instant,
     ) -> Option<Audit> {
-        let (settings, is_aimed) = (spec.settings(), has_episodes(&spec.plan.faults));
+        let (settings, is_aimed) = (spec.settings(), has_episodes(&spec.entries));
         if spec.options.audit != Some(true) {
             return None;
         }
         let camera =
             Arc::new(Camera { origin, disks: Mutex::default(), has_refused: AtomicBool::new(false) });
         let workload = spec.options.workload_name(settings);
-        let obstacle = || match spec.plan.disks() {
+        let obstacle = || match spec.disks() {
             _ if capabilities.copy_obstacle.is_some() => capabilities.copy_obstacle.clone(),
             _ if !WORKLOADS.contains(&workload.as_str()) => {
                 Some(format!("{workload} writes no unique strings"))

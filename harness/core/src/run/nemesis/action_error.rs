@@ -1,7 +1,62 @@
-//! Decides whether a step that failed is a failure of the system under test, or of the harness.
+//! The errors of the nemesis. Each says whether the system under test has failed, or the harness.
 
+use crate::artifacts::StoreError;
+use crate::artifacts::fault_log::FaultLog;
 use crate::cluster::{Action, FailedStart, NotVerified};
 use crate::exit::Cause;
+
+/// A schedule that could not be carried out.
+#[derive(Debug, thiserror::Error)]
+pub enum ScheduleError {
+    /// A fault had no effect, or could not be undone.
+    #[error("{name}: {reason}")]
+    NotVerified {
+        /// A description of the fault.
+        name: String,
+        /// The failure.
+        reason: NotVerified,
+    },
+    /// A node did not start.
+    #[error("{name}: {reason}")]
+    NotStarted {
+        /// The fault that needed the start.
+        name: String,
+        /// The failure.
+        reason: NotVerified,
+    },
+    /// The event log could not be written.
+    #[error(transparent)]
+    Store(#[from] StoreError),
+}
+
+impl ScheduleError {
+    /// Like [`ScheduleError::new`], for a step that is not an [`Action`].
+    pub(super) fn of(cause: Cause, name: String, reason: &str) -> Self {
+        ScheduleError::new(cause, name, NotVerified::new("it failed", reason))
+    }
+
+    /// Like [`ScheduleError::of`], for the error of a step on the cluster.
+    pub(super) fn of_step(name: String, error: &anyhow::Error) -> Self {
+        ScheduleError::of(cause_of(error), name, &format!("{error:#}"))
+    }
+
+    pub(super) fn new(cause: Cause, name: String, reason: NotVerified) -> Self {
+        match cause {
+            Cause::Cluster => ScheduleError::NotStarted { name, reason },
+            _ => ScheduleError::NotVerified { name, reason },
+        }
+    }
+}
+
+impl FaultLog<'_> {
+    /// Logs a failed action, and returns the error that ends the schedule.
+    pub(super) fn fail(self, fault: Option<usize>, name: String, error: ActionError) -> ScheduleError {
+        match self.events.not_verified((self.now_ns)(), fault, &error.reason) {
+            Ok(()) => ScheduleError::new(error.cause, name, error.reason),
+            Err(error) => error.into(),
+        }
+    }
+}
 
 /// An action that failed.
 #[derive(Debug)]

@@ -10,8 +10,8 @@ use std::collections::BTreeSet;
 use std::time::{Duration, Instant};
 
 use super::action_error::ActionError;
+use super::action_error::ScheduleError;
 use super::active::ActiveFaults;
-use super::injector::ScheduleError;
 use super::roles;
 use super::target::FaultTarget;
 use super::trigger::{POLL_INTERVAL, TRIGGER_NOT_FIRED, Watch, has_expired};
@@ -20,7 +20,7 @@ use crate::artifacts::fault_log::{FaultEntry, FaultLog};
 use crate::cluster::{Action, Evidence, NodeState, NotVerified};
 use crate::latch::Latch;
 use crate::node_id::NodeId;
-use crate::plan::{Fault, FaultKind, MembersChange, Plan, PlannedFault, Victims};
+use crate::plan::{Fault, FaultKind, MembersChange, Plan, PlannedFault, TypedTrigger, Victims};
 use crate::system::leaders;
 use crate::units::millis;
 use migration::MigrationKill;
@@ -111,7 +111,7 @@ impl Changes<'_> {
         for (fault, planned) in of_kind {
             let Some(due) = self.wait_for(planned) else {
                 if !self.stop.is_set() {
-                    self.log().skipped(fault, &planned.fault, TRIGGER_NOT_FIRED)?;
+                    self.log().skipped(fault, &planned.fault.clone().into(), TRIGGER_NOT_FIRED)?;
                 }
                 return Ok(None);
             };
@@ -159,7 +159,9 @@ impl Changes<'_> {
         if self.stop.wait_until(due) {
             return None;
         }
-        let (mut watch, trigger) = (Watch::default(), planned.anchor.as_ref());
+        let typed_trigger = planned.anchor.as_ref().map(TypedTrigger::from);
+        let trigger = typed_trigger.as_ref();
+        let mut watch = Watch::default();
         while !watch.has_fired(trigger, self.stage) {
             let is_stopped = self.stop.wait(POLL_INTERVAL);
             if is_stopped || has_expired(trigger, self.stage.answered(), self.start.elapsed(), time) {

@@ -17,6 +17,7 @@ mod stalls;
 pub mod target;
 mod tolerated;
 pub(super) mod trigger;
+mod victims;
 
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -63,12 +64,11 @@ impl Run<'_> {
         let _ = cluster.completed.set(Box::new(move || tally.counts().0));
         std::thread::scope(|scope| {
             let faults = scope.spawn(|| {
-                let ended =
-                    if has_episodes(&self.session.plan.faults) || self.spec.options.upgrade_from.is_some() {
-                        vec![Some(episodes::run(self, cluster, clients, start).map(|()| None))]
-                    } else {
-                        self.all_faults(cluster, start)
-                    };
+                let ended = if has_episodes(&self.spec.entries) || self.spec.options.upgrade_from.is_some() {
+                    vec![Some(episodes::run(self, cluster, clients, start).map(|()| None))]
+                } else {
+                    self.all_faults(cluster, start)
+                };
                 over.set();
                 ended
             });
@@ -131,8 +131,11 @@ impl Run<'_> {
             let kinds = FaultKind::ALL.into_iter().filter(|kind| kind.is_change());
             let mut threads: Vec<_> = kinds.map(|kind| scope.spawn(move || ended(change(kind)))).collect();
             threads.push(scope.spawn(|| {
+                let log = FaultLog { events: &self.session.events, now_ns: &now_ns };
+                let entries = self.spec.entries.clone();
                 let schedule =
-                    Schedule::new(&self.session.plan, target, &self.session.events, &now_ns, &active_faults);
+                    Schedule::of_entries(self.spec.settings(), entries, target, log, &active_faults)
+                        .without(self.spec.excluded);
                 ended(schedule.run(start, self.session.stop).map(|()| None))
             }));
             threads.into_iter().map(|thread| thread.join().ok()).collect()
@@ -152,7 +155,7 @@ impl Run<'_> {
             return Ok(true);
         }
         if !cluster.lost().is_empty() {
-            return Ok(has_episodes(&self.session.plan.faults));
+            return Ok(has_episodes(&self.spec.entries));
         }
         let asked_ns = self.session.now_ns();
         if let Some(failed) = restore(cluster, &self.session.plan, RESTORE_TIME_MAX) {

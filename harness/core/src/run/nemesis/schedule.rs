@@ -5,9 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use super::action_error::ActionError;
+pub use super::action_error::ScheduleError;
 use super::active::ActiveFaults;
-use super::injector::Injector;
-pub use super::injector::ScheduleError;
+use super::injector::{Injector, Outcome};
 use super::target::FaultTarget;
 use super::trigger::{POLL_INTERVAL, TRIGGER_NOT_FIRED, Watch, has_expired, note_strike};
 use crate::artifacts::fault_log::FaultLog;
@@ -16,18 +16,29 @@ use crate::cluster::{Action, NodeState, NotVerified};
 use crate::lab::{Impairment, all_links};
 use crate::latch::Latch;
 use crate::node_id::NodeId;
-use crate::plan::{Fault, Plan, PlannedFault, Trigger, Victims};
+use crate::plan::kind::{Driver, Effect};
+use crate::plan::{Entry, Item, KindSet, Plan, Settings, TypedFault, TypedTrigger, Victims};
 use crate::units::millis;
 
 /// A schedule in progress.
 pub struct Schedule<'a> {
-    plan: &'a Plan,
+    settings: &'a Settings,
+    /// A fault's number is its position here.
+    entries: Vec<Entry>,
     target: &'a dyn FaultTarget,
     /// The active faults, shared with the admin threads.
     active_faults: &'a ActiveFaults,
     injector: Injector<'a>,
     /// The triggers of faults whose start time has passed.
     watches: BTreeMap<usize, Watch>,
+}
+
+/// A step that is due. They are ordered by time.
+#[derive(PartialEq, Eq, PartialOrd, Ord)]
+struct Due {
+    at_ms: u64,
+    step: Step,
+    number: usize,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -46,13 +57,30 @@ impl<'a> Schedule<'a> {
         now_ns: &'a (dyn Fn() -> u64 + Sync),
         active_faults: &'a ActiveFaults,
     ) -> Self {
-        Schedule {
-            plan,
+        Schedule::of_entries(
+            &plan.settings,
+            plan.entries(),
             target,
+            FaultLog { events, now_ns },
             active_faults,
-            injector: Injector::new(plan.settings.spare(), target, FaultLog { events, now_ns }),
-            watches: BTreeMap::new(),
-        }
+        )
+    }
+
+    pub(super) fn of_entries(
+        settings: &'a Settings,
+        entries: Vec<Entry>,
+        target: &'a dyn FaultTarget,
+        log: FaultLog<'a>,
+        active_faults: &'a ActiveFaults,
+    ) -> Self {
+        let injector = Injector::new(settings.spare(), target, log);
+        Schedule { settings, entries, target, active_faults, injector, watches: BTreeMap::new() }
+    }
+
+    /// Keeps a fault from taking the form of one of these kinds.
+    pub(super) fn without(mut self, excluded: KindSet) -> Self {
+        self.injector.victims.excluded = excluded;
+        self
     }
 
     /// Injects and undoes all faults, with times relative to `start`. Once `stop` is set, injects no more and
@@ -61,36 +89,36 @@ impl<'a> Schedule<'a> {
     /// # Errors
     /// At the first fault that could not be verified. Active faults are then left to [`heal_all`].
     pub fn run(mut self, start: Instant, stop: &Latch) -> Result<(), ScheduleError> {
-        let now_ms = || millis(start.elapsed());
-        let time = Duration::from_millis(self.plan.settings.time_ms);
-        let mut steps = beginnings(self.plan);
-        while let Some((at_ms, step, fault)) = steps.pop_first() {
-            let stopped = stop.wait_until(start + Duration::from_millis(at_ms));
-            let planned = &self.plan.faults[fault];
+        let time = Duration::from_millis(self.settings.time_ms);
+        let mut agenda = beginnings(&self.entries);
+        while let Some(Due { at_ms, step, number }) = agenda.pop_first() {
+            let is_stopped = stop.wait_until(start + Duration::from_millis(at_ms));
+            let entry = self.entries[number].clone();
+            let fault = entry.fault().expect("only faults are on the agenda");
             match step {
-                Step::Begin if stopped => self.release(fault),
-                Step::Begin if !self.has_fired(fault) => {
-                    if has_expired(planned.anchor.as_ref(), self.target.answered(), start.elapsed(), time) {
-                        self.release(fault);
-                        self.injector.log.skipped(fault, &planned.fault, TRIGGER_NOT_FIRED)?;
+                Step::Begin if is_stopped => self.release(number),
+                Step::Begin if !self.has_fired(number) => {
+                    if has_expired(entry.trigger.as_ref(), self.target.answered(), start.elapsed(), time) {
+                        self.release(number);
+                        self.injector.log.skipped(number, fault, TRIGGER_NOT_FIRED)?;
                     } else {
-                        steps.insert((now_ms() + millis(POLL_INTERVAL), Step::Begin, fault));
+                        agenda.insert(Due { at_ms: millis(start.elapsed() + POLL_INTERVAL), step, number });
                     }
                 }
                 Step::Begin => {
                     self.active_faults.begins();
                     // A triggered fault keeps its full duration. A late one ends on time, before the next of
                     // its kind.
-                    let from_ms = if planned.anchor.is_some() { at_ms } else { planned.at_ms };
-                    steps.insert((from_ms + planned.for_ms, Step::Undo, fault));
-                    self.begin(fault, now_ms())?;
-                    self.release(fault);
-                    if !self.injector.active().contains(&fault) {
+                    let from_ms = if entry.trigger.is_some() { at_ms } else { entry.at_ms };
+                    agenda.insert(Due { at_ms: from_ms + entry.for_ms, step: Step::Undo, number });
+                    self.begin(number, fault, millis(start.elapsed()))?;
+                    self.release(number);
+                    if !self.injector.active().contains(&number) {
                         self.active_faults.ends();
                     }
                 }
                 Step::Undo => {
-                    if self.injector.undo(fault)? {
+                    if self.injector.undo(number)?.is_some() {
                         self.active_faults.ends();
                     }
                 }
@@ -101,7 +129,7 @@ impl<'a> Schedule<'a> {
 
     /// Returns whether a fault's trigger has fired.
     fn has_fired(&mut self, fault: usize) -> bool {
-        let trigger = self.plan.faults[fault].anchor.as_ref();
+        let trigger = self.entries[fault].trigger.as_ref();
         let has_fired = self.watches.entry(fault).or_default().has_fired(trigger, self.target);
         has_fired && !self.awaits_predecessor(fault)
     }
@@ -109,16 +137,16 @@ impl<'a> Schedule<'a> {
     /// Returns whether a fault that waits for a count of operations must also wait for an earlier fault. Faults that did
     /// not overlap in the recorded run keep their order, and do not overlap, in a replay that runs late.
     fn awaits_predecessor(&self, fault: usize) -> bool {
-        let planned = &self.plan.faults[fault];
-        let Some(Trigger::Answered(count)) = planned.anchor else { return false };
+        let planned = &self.entries[fault];
+        let Some(TypedTrigger::Answered(count)) = planned.trigger else { return false };
         let active = self.injector.active();
-        for (number, earlier) in self.plan.faults.iter().enumerate() {
+        for (number, earlier) in self.entries.iter().enumerate() {
             if earlier.at_ms >= planned.at_ms || earlier.until_ms() > planned.at_ms {
                 continue;
             }
             // A predecessor with another trigger, or a higher count, might never begin.
             let is_about_to_begin = self.watches.contains_key(&number)
-                && matches!(earlier.anchor, Some(Trigger::Answered(own)) if own <= count);
+                && matches!(earlier.trigger, Some(TypedTrigger::Answered(own)) if own <= count);
             if is_about_to_begin || active.contains(&number) {
                 return true;
             }
@@ -127,26 +155,33 @@ impl<'a> Schedule<'a> {
     }
 
     /// Releases anything held for a fault that has been injected or missed.
-    fn release(&mut self, fault: usize) {
-        let trigger = self.plan.faults[fault].anchor.as_ref();
-        self.watches.remove(&fault).unwrap_or_default().release(trigger, self.target);
+    fn release(&mut self, number: usize) {
+        let Some(mut watch) = self.watches.remove(&number) else { return };
+        let trigger = self.entries[number].trigger.as_ref();
+        // A fault that stalls the node's syncs has taken over the held one, and releases it when it ends.
+        if let Some(TypedTrigger::BeforeSync { node, .. }) = trigger
+            && self.injector.has_effect(*node, Effect::HeldSyncs)
+        {
+            return;
+        }
+        watch.release(trigger, self.target);
     }
 
-    fn begin(&mut self, number: usize, at_ms: u64) -> Result<(), ScheduleError> {
-        let planned = &self.plan.faults[number];
-        let answered = self.target.answered();
+    fn begin(&mut self, number: usize, planned: &TypedFault, at_ms: u64) -> Result<(), ScheduleError> {
+        let mut executed = self.entries[number].as_executed(at_ms, self.target.answered());
         let _guard = self.active_faults.turn();
         let hits = self.watches.get(&number).map(Watch::hits).unwrap_or_default();
-        let fault = match self.injector.resolve(&planned.fault.aimed_at(&hits)) {
+        let fault = match self.injector.victims.resolve(&planned.aimed_at(&hits)) {
             Ok(fault) => fault,
-            Err(reason) => return Ok(self.injector.log.skipped(number, &planned.fault, &reason)?),
+            Err(reason) => return Ok(self.injector.log.skipped(number, planned, &reason)?),
         };
-        // In a replay the event may happen on another node.
-        let stored = if hits.is_empty() { self.without_spare(fault.clone()) } else { planned.fault.clone() };
-        let done = PlannedFault { fault: stored, ..planned.as_executed(at_ms, answered) };
-        let is_instant = done.for_ms == 0;
-        self.injector.inject(number, &fault, Some(done))?;
-        if let Some(hit) = hits.first().filter(|_| self.injector.name(number).is_some()) {
+        // A replay hits the same nodes, unless the fault follows an event, which may then happen on another node.
+        if hits.is_empty() {
+            executed.item = Item::Fault(self.without_spare(fault.clone()));
+        }
+        let is_instant = executed.for_ms == 0;
+        let outcome = self.injector.inject(number, &fault, Some(executed))?;
+        if let (Outcome::Began(_), Some(hit)) = (outcome, hits.first()) {
             note_strike(self.target, hit, &fault);
         }
         // The trap must be gone before a node restarts.
@@ -159,18 +194,25 @@ impl<'a> Schedule<'a> {
     }
 
     /// Removes the spare from the victims. It may have had the role, but a schedule cannot name it.
-    fn without_spare(&self, fault: Fault) -> Fault {
-        let Some(Victims::Role { role, mut otherwise }) = fault.victims() else { return fault };
-        otherwise.retain(|node| Some(*node) != self.plan.settings.spare());
-        fault.with_victims(Victims::Role { role, otherwise })
+    fn without_spare(&self, mut fault: TypedFault) -> TypedFault {
+        if let Some(Victims::Role { otherwise, .. }) = &mut fault.victims {
+            otherwise.retain(|node| Some(*node) != self.settings.spare());
+        }
+        fault
     }
 }
 
-/// Returns the start of each fault in time order, without admin faults.
-fn beginnings(plan: &Plan) -> BTreeSet<(u64, Step, usize)> {
-    let faults = plan.faults.iter().enumerate();
-    let steps = faults.filter(|(_, planned)| !planned.fault.kind().is_change());
-    steps.map(|(number, planned)| (planned.at_ms, Step::Begin, number)).collect()
+/// Returns the start of each fault that the injector carries out.
+fn beginnings(entries: &[Entry]) -> BTreeSet<Due> {
+    let mut agenda = BTreeSet::new();
+    for (number, entry) in entries.iter().enumerate() {
+        if let Some(fault) = entry.fault()
+            && fault.kind.driver == Driver::Injector
+        {
+            agenda.insert(Due { at_ms: entry.at_ms, step: Step::Begin, number });
+        }
+    }
+    agenda
 }
 
 /// Heals the cluster: clears remaining faults, restores links, and resumes and starts nodes. Continues after
@@ -204,11 +246,13 @@ pub(crate) fn heal(
         }
     };
     // Some of these actions start a node.
-    target.remedies().into_iter().try_for_each(&mut act)?;
+    for remedy in target.remedies() {
+        act(remedy)?;
+    }
     let states = target.states();
     let nodes: Vec<NodeId> = states.keys().copied().collect();
-    let clear_impairments = Action::impair(all_links(&nodes), Impairment::default(), 0);
-    [Action::Heal, clear_impairments].into_iter().try_for_each(&mut act)?;
+    act(Action::Heal)?;
+    act(Action::impair(all_links(&nodes), Impairment::default(), 0))?;
     for (node, state) in states {
         match state {
             NodeState::Paused { .. } => act(Action::Resume { node })?,

@@ -13,7 +13,7 @@ use crate::cluster::Cluster;
 use crate::lab::stalls::{Budget, Findings, Staller, Tables};
 use crate::latch::Latch;
 use crate::node_id::NodeId;
-use crate::plan::FaultKind;
+use crate::plan::faults::stalls;
 use crate::rng::{Stream, derive, generator};
 use crate::run::Run;
 use crate::system::printable;
@@ -63,9 +63,10 @@ impl Run<'_> {
         let (counts, total_ns, functions, findings) = Default::default();
         let mut log = Log { file, counts, total_ns, functions, findings };
         let tables = Tables::new(&self.spec.options.stall_at);
-        // A stall is a pause of one thread.
-        let nodes =
-            cluster.all_nodes().into_iter().filter(|node| cluster.role_of(*node).allows(FaultKind::Pause));
+        let nodes = cluster
+            .all_nodes()
+            .into_iter()
+            .filter(|node| cluster.role_of(*node).kinds().contains(&stalls::KIND));
         let stallers =
             Vec::from_iter(nodes.map(|node| (node, Staller::new(cluster.tracer(node), &tables, budget))));
         let seed = derive(self.spec.settings().seed, Stream::Faults);

@@ -7,7 +7,7 @@ use anyhow::bail;
 use super::target::FaultTarget;
 use crate::lab::{LabKind, NetChoice, choose, disk};
 use crate::observe::{Hit, Kind, Trap};
-use crate::plan::{EventTrigger, Fault, PlannedFault, Trigger};
+use crate::plan::{Entry, EventTrigger, TypedFault, TypedTrigger};
 use crate::system::leaders;
 
 /// The reason recorded for a fault whose trigger never fired.
@@ -29,45 +29,51 @@ pub(crate) struct Watch {
     passed: Option<u64>,
     /// Whether the trigger holds a sync.
     holds: bool,
-    /// An event trigger, with its trap.
-    armed: Option<(EventTrigger, Trap)>,
+    /// The trap of an event trigger.
+    trap: Option<Trap>,
     probed: Option<Instant>,
 }
 
 impl Watch {
     /// Returns whether the trigger has fired.
-    pub(crate) fn has_fired(&mut self, start_trigger: Option<&Trigger>, target: &dyn FaultTarget) -> bool {
-        if self.armed.is_none()
-            && let Some((trigger, cluster)) = start_trigger.and_then(Trigger::event).zip(target.cluster())
-        {
-            // Roles must be known before the first event is matched.
-            self.probe(&trigger, target);
-            self.armed = Some((trigger.clone(), cluster.hub.arm(trigger.filter())));
-        }
-        if let Some((trigger, trap)) = &self.armed {
-            let has_fired = !trap.hits().is_empty();
-            if !has_fired {
-                self.probe(&trigger.clone(), target);
-            }
-            return has_fired;
-        }
+    pub(crate) fn has_fired(
+        &mut self,
+        start_trigger: Option<&TypedTrigger>,
+        target: &dyn FaultTarget,
+    ) -> bool {
         match start_trigger {
             None => true,
-            Some(Trigger::Answered(operations)) => target.answered() >= *operations,
-            Some(Trigger::Leads { node, group }) => {
+            Some(TypedTrigger::Event(event)) => self.has_seen(event, target),
+            Some(TypedTrigger::Answered(operations)) => target.answered() >= *operations,
+            Some(TypedTrigger::Leads { node, group }) => {
                 leaders(&target.views()).get(group).is_some_and(|(_, leader)| leader == node)
             }
-            Some(Trigger::Passed { count, message, link }) => {
+            Some(TypedTrigger::Messages { count, message, link }) => {
                 let now = target.passed(*link, message);
                 now >= *self.passed.get_or_insert(now) + count
             }
-            Some(Trigger::BeforeSync { count, node }) => {
+            Some(TypedTrigger::BeforeSync { count, node }) => {
                 if !std::mem::replace(&mut self.holds, true) {
                     target.hold_sync(*node, Some(*count));
                 }
                 target.holds_sync(*node)
             }
         }
+    }
+
+    /// Returns whether an event has come. The first call arms its trap.
+    fn has_seen(&mut self, event: &EventTrigger, target: &dyn FaultTarget) -> bool {
+        if !self.hits().is_empty() {
+            return true;
+        }
+        // Roles must be known before the first event is matched.
+        self.probe(event, target);
+        if self.trap.is_none()
+            && let Some(cluster) = target.cluster()
+        {
+            self.trap = Some(cluster.hub.arm(event.filter()));
+        }
+        false
     }
 
     fn probe(&mut self, trigger: &EventTrigger, target: &dyn FaultTarget) {
@@ -79,13 +85,13 @@ impl Watch {
 
     /// Returns the event that fired the trigger, if it waited for one.
     pub(crate) fn hits(&self) -> Vec<Hit> {
-        self.armed.as_ref().map(|(_, trap)| trap.hits()).unwrap_or_default()
+        self.trap.as_ref().map(Trap::hits).unwrap_or_default()
     }
 
     /// Releases a held call once the fault has been injected or missed.
-    pub(crate) fn release(&mut self, trigger: Option<&Trigger>, target: &dyn FaultTarget) {
-        self.armed = None;
-        if let Some(Trigger::BeforeSync { node, .. }) = trigger {
+    pub(crate) fn release(&mut self, trigger: Option<&TypedTrigger>, target: &dyn FaultTarget) {
+        self.trap = None;
+        if let Some(TypedTrigger::BeforeSync { node, .. }) = trigger {
             target.hold_sync(*node, None);
         }
     }
@@ -96,7 +102,7 @@ impl Watch {
 /// A trigger expires when the run's time is over. The exception is a count of operations, which is how a stored schedule
 /// places its faults: a replay that is slower than the original is extended while it can still reach the count.
 pub(crate) fn has_expired(
-    trigger: Option<&Trigger>,
+    trigger: Option<&TypedTrigger>,
     answered: u64,
     elapsed: Duration,
     time: Duration,
@@ -104,7 +110,7 @@ pub(crate) fn has_expired(
     if elapsed < time {
         return false;
     }
-    let Some(Trigger::Answered(wanted)) = trigger else { return true };
+    let Some(TypedTrigger::Answered(wanted)) = trigger else { return true };
     let limit = time + OVERTIME_MIN.max(time * OVERTIME_FACTOR);
     if elapsed >= limit {
         return true;
@@ -115,7 +121,7 @@ pub(crate) fn has_expired(
 }
 
 /// Counts a fault that an event has triggered.
-pub(crate) fn note_strike(target: &dyn FaultTarget, hit: &Hit, fault: &Fault) {
+pub(crate) fn note_strike(target: &dyn FaultTarget, hit: &Hit, fault: &TypedFault) {
     if let Some(cluster) = target.cluster() {
         let moment = Hit::moment(hit.pattern.kind, hit.is_starting);
         cluster.hub.struck(&hit.pattern.class(), format!("{moment} {}", fault.label()));
@@ -123,13 +129,14 @@ pub(crate) fn note_strike(target: &dyn FaultTarget, hit: &Hit, fault: &Fault) {
 }
 
 /// Refuses an event trigger that a system can never fire on a network backend. Only Maelstrom nodes are routed.
-pub fn check_triggers(
-    faults: &[PlannedFault],
+pub(crate) fn check_triggers(
+    entries: &[Entry],
     nodes: u32,
-    (has_leader_probe, is_routed): (bool, bool),
+    has_leader_probe: bool,
+    is_routed: bool,
     net: NetChoice,
 ) -> anyhow::Result<()> {
-    for trigger in faults.iter().flat_map(PlannedFault::event_triggers) {
+    for trigger in entries.iter().flat_map(Entry::event_triggers) {
         // If the backend is unavailable, the run itself reports why.
         let lab = || choose(net).map_or(LabKind::Kernel, |choice| choice.kind);
         let is_of_connections = matches!(trigger.pattern.kind, Kind::Connect | Kind::Disconnect);
@@ -142,7 +149,9 @@ pub fn check_triggers(
             "one node has no peer\nhint: use --nodes 3".to_owned()
         } else if is_of_connections && lab() != LabKind::Kernel {
             "the proxy backend does not report connections\nhint: use --net kernel".to_owned()
-        } else if let Some(cause) = trigger.is_of_disks().then(|| disk::refused(lab())).flatten() {
+        } else if trigger.is_of_disks()
+            && let Some(cause) = disk::refused(lab())
+        {
             format!("it needs the simulated disk, and {cause}\nhint: see `ordeal doctor`")
         } else {
             continue;
@@ -159,8 +168,8 @@ mod tests {
 
     #[test]
     fn only_a_count_within_reach_outlasts_the_run() {
-        let count = Trigger::Answered(1_000);
-        let leader = Trigger::Leads { node: NodeId(1), group: 1 };
+        let count = TypedTrigger::Answered(1_000);
+        let leader = TypedTrigger::Leads { node: NodeId(1), group: 1 };
         for (trigger, answered, elapsed_seconds, time_seconds, expected) in [
             (&leader, 900, 2, 3, false),
             (&leader, 900, 3, 3, true),

@@ -5,7 +5,7 @@ use std::sync::Arc;
 use super::{Layer, TestSpec};
 use crate::lab::{Choice, NetChoice};
 use crate::node_id::NodeId;
-use crate::plan::{self, FaultSet, Options, PlannedFault, Settings};
+use crate::plan::{self, FaultSelection, Options, PlannedFault, Settings};
 use crate::run::transport::{Sockets, Transport};
 use crate::system::{Capabilities, System};
 
@@ -35,7 +35,8 @@ pub trait Adapter: Send + Sync {
         &self,
         settings: &Settings,
         net: NetChoice,
-        _: (&FaultSet, &Options),
+        _wanted: FaultSelection,
+        _options: &Options,
     ) -> plan::Capabilities {
         machine_faults(settings, net)
     }

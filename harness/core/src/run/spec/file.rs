@@ -14,7 +14,7 @@ use crate::failure::Failure;
 use crate::lab::NetChoice;
 use crate::lab::clocks::Speed;
 use crate::node_id::NodeId;
-use crate::plan::{self, FaultKind, FaultSet, Options, Settings, WorkloadKind};
+use crate::plan::{self, FaultKind, FaultSelection, Kind, KindSet, Options, Settings, WorkloadKind};
 use crate::rng::{Stream, derive, generator};
 use crate::run::commands::CommandTransport;
 use crate::system::external::{InvalidFile, PRESETS, SetError, SystemSummary, jobs};
@@ -100,22 +100,23 @@ impl FileAdapter {
     }
 
     /// Returns why the system does not get faults of a kind.
-    fn refusal(&self, kind: FaultKind, wanted: &FaultSet, options: &Options) -> Option<String> {
-        let is_declared = self.summary.faults.contains(&kind.to_string());
+    fn refusal(&self, kind: FaultKind, wanted: FaultSelection, options: &Options) -> Option<String> {
+        let declared: KindSet = self.summary.faults.iter().filter_map(|name| Kind::find(name)).collect();
+        let is_declared = declared.families().contains(&kind);
         let reason = match kind {
             _ if kind.is_of_groups() => "built-in store only",
             _ if kind.is_change() && !is_declared => "not in the system file's [admin] or `faults`",
             FaultKind::Members if !options.runs_episodes() => {
                 "only the episode `reconfigure` changes these members"
             }
-            FaultKind::Transfer if !options.runs_episodes() && !wanted.names(kind) => {
+            FaultKind::Transfer if !options.runs_episodes() && !wanted.names_family(kind) => {
                 "only if named in --faults"
             }
             FaultKind::Damage if self.system.damaged_endings().is_empty() => {
                 "the system file has no `data_files`"
             }
             // Few systems claim to survive corruption.
-            FaultKind::Damage if !wanted.names(kind) => "only if named in --faults",
+            FaultKind::Damage if !wanted.names_family(kind) => "only if named in --faults",
             FaultKind::Damage => return None,
             _ if !is_declared => "not in the system file's `faults`",
             FaultKind::Clocks if self.system.capabilities().roles.iter().any(|role| role.allows(kind)) => {
@@ -195,7 +196,8 @@ impl Adapter for FileAdapter {
         &self,
         settings: &Settings,
         net: NetChoice,
-        (wanted, options): (&FaultSet, &Options),
+        wanted: FaultSelection,
+        options: &Options,
     ) -> plan::Capabilities {
         let mut allowed = machine_faults(settings, net);
         let refused = |kind| Some((kind, self.refusal(kind, wanted, options)?));

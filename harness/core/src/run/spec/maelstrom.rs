@@ -11,7 +11,7 @@ use crate::lab::{Choice, NetChoice};
 use crate::node_id::NodeId;
 use crate::plan::maelstrom::Parameters;
 use crate::plan::{
-    self, FaultKind, FaultSet, Options, Overrides, PlannedFault, Settings, Strategy, WorkloadKind,
+    self, FaultKind, FaultSelection, Options, Overrides, PlannedFault, Settings, Strategy, WorkloadKind,
 };
 use crate::system::{Capabilities, MaelstromSystem};
 use crate::workload::{maelstrom, registry};
@@ -90,12 +90,13 @@ impl Adapter for MaelstromAdapter {
         &self,
         settings: &Settings,
         _: NetChoice,
-        (wanted, _): (&FaultSet, &Options),
+        wanted: FaultSelection,
+        _: &Options,
     ) -> plan::Capabilities {
         let refused = FaultKind::ALL.into_iter().filter_map(|kind| match kind {
             FaultKind::Partition => None,
             FaultKind::Kill | FaultKind::Pause | FaultKind::Packets => {
-                (!wanted.names(kind)).then(|| (kind, "only if named in --faults".to_owned()))
+                (!wanted.names_family(kind)).then(|| (kind, "only if named in --faults".to_owned()))
             }
             _ => Some((kind, "Maelstrom nodes take only kill, pause, partition and packets".to_owned())),
         });

@@ -9,6 +9,7 @@
 
 mod adapter;
 mod file;
+mod kinds;
 mod layer;
 mod maelstrom;
 mod resolve;
@@ -21,17 +22,22 @@ use ordeal_history::Budget;
 
 pub use adapter::{Adapter, Target};
 pub use file::FileAdapter;
+pub use kinds::check_measurable;
 pub use layer::Layer;
 pub use maelstrom::MaelstromAdapter;
-pub use resolve::{Request, check_measurable, resolve};
+pub use resolve::{Request, resolve};
 pub use schedule_file::ScheduleFile;
 
-use crate::artifacts::{Requirement, Summary};
+use crate::artifacts::Summary;
+use crate::artifacts::require::Limit;
 use crate::exit::Cause;
 use crate::failure::Failure;
+use crate::lab::disk::Disks;
 use crate::lab::sandbox::host;
 use crate::lab::{Choice, NetChoice};
-use crate::plan::{LeftOut, Options, Overrides, PLAN_VERSION, Plan, PlannedFault, Settings};
+use crate::plan::entry::kinds_of;
+use crate::plan::released::to_entries;
+use crate::plan::{Entry, KindSet, LeftOut, Options, Overrides, Plan, PlannedFault, Settings, TypedFault};
 use crate::run::RunConfig;
 use crate::terminal::progress::Screen;
 
@@ -39,8 +45,19 @@ use crate::terminal::progress::Screen;
 #[derive(Clone)]
 pub struct TestSpec {
     pub adapter: Arc<dyn Adapter>,
-    /// The settings and the faults, in their stored form.
-    pub plan: Plan,
+    pub settings: Settings,
+    /// The timed faults, or the episodes.
+    pub(crate) entries: Vec<Entry>,
+    /// Whether they come from a schedule, and not from the seed.
+    pub(crate) is_written: bool,
+    /// The faults of the schedule that `--time` has cut off.
+    pub(crate) late_faults: Vec<TypedFault>,
+    /// The kinds that the run may inject. The settings have only their families.
+    pub(crate) kinds: KindSet,
+    /// Those that it must inject although they are no base kinds, because a flag, a role or a written fault names them.
+    pub(crate) requested: KindSet,
+    /// The kinds that its list leaves out by name. They do not even replace another kind, as a role may ask.
+    pub(crate) excluded: KindSet,
     /// The settings that are stored only as `set` lines of the schedule.
     pub options: Options,
     /// Whether the run may exceed its time, to try the fault kinds and roles that it has not reached.
@@ -58,7 +75,7 @@ pub struct TestSpec {
 pub struct Checks {
     pub budget: Budget,
     pub require_ops: Option<usize>,
-    pub require: Vec<Requirement>,
+    pub require: Vec<Limit>,
     pub stop_at_violation: bool,
 }
 
@@ -94,41 +111,40 @@ impl Environment {
 }
 
 impl TestSpec {
-    /// Creates a test from complete settings, with the default checks.
+    /// Creates a test from complete settings and stored faults, with the default checks.
     pub fn new(
         adapter: Arc<dyn Adapter>,
         layer: Layer,
-        (settings, faults): (Settings, Vec<PlannedFault>),
+        settings: Settings,
+        faults: &[PlannedFault],
         environment: Environment,
     ) -> Result<TestSpec, Failure> {
         Ok(TestSpec {
-            adapter,
-            plan: Plan { version: PLAN_VERSION, scenario: None, settings, faults },
-            options: layer.options,
-            may_extend: false,
-            left_out: Vec::new(),
             node_bin: node_bin(&layer.overrides)?,
             node_args: layer.overrides.node_args,
-            checks: Checks::default(),
-            environment,
+            ..TestSpec::of_entries(adapter, settings, to_entries(faults), layer.options, environment)
         })
     }
 
     /// Translates the configuration of the public API.
     pub fn of(adapter: Arc<dyn Adapter>, config: &RunConfig, options: &Options) -> TestSpec {
-        let RunConfig { left_out, store, net, node_bin, node_args, pcap, .. } = config.clone();
+        let RunConfig { settings, left_out, store, net, node_bin, node_args, pcap, .. } = config.clone();
         let RunConfig { budget, require_ops, require, stop_at_violation, .. } = config.clone();
+        let require = require.into_iter().map(Limit::from).collect();
+        let environment = Environment { store, net, pcap };
         TestSpec {
-            adapter,
-            plan: config.plan(),
-            options: options.clone(),
-            may_extend: false,
+            is_written: config.written.is_some(),
             left_out,
             node_bin,
             node_args,
             checks: Checks { budget, require_ops, require, stop_at_violation },
-            environment: Environment { store, net, pcap },
+            ..TestSpec::of_entries(adapter, settings, config.plan().entries(), options.clone(), environment)
         }
+    }
+
+    /// Returns the settings and the entries in their stored form.
+    pub fn plan(&self) -> Plan {
+        Plan::of(&self.settings, &self.entries)
     }
 
     /// Runs the test in this process.
@@ -137,7 +153,7 @@ impl TestSpec {
     }
 
     pub fn settings(&self) -> &Settings {
-        &self.plan.settings
+        &self.settings
     }
 
     /// Returns the overrides that reproduce the settings, with the nodes' executable unless it is our own.
@@ -145,6 +161,38 @@ impl TestSpec {
         let own = host::ordeal_executable().ok();
         let node_bin = Some(self.node_bin.clone()).filter(|node_bin| own.as_ref() != Some(node_bin));
         Overrides { node_bin, node_args: self.node_args.clone(), ..Overrides::of(self.settings()) }
+    }
+
+    /// Returns the file system that the faults and triggers need.
+    pub(crate) fn disks(&self) -> Disks {
+        self.settings.disks_for(&self.entries)
+    }
+
+    /// Returns a test of written entries that still lacks the nodes' executable.
+    fn of_entries(
+        adapter: Arc<dyn Adapter>,
+        settings: Settings,
+        entries: Vec<Entry>,
+        options: Options,
+        environment: Environment,
+    ) -> TestSpec {
+        TestSpec {
+            adapter,
+            kinds: options.kinds_of_entries(&settings, &entries),
+            requested: kinds_of(&entries).filter(|kind| !kind.is_base()),
+            excluded: options.episode_selection().map(|selection| selection.excluded).unwrap_or_default(),
+            settings,
+            entries,
+            is_written: true,
+            late_faults: Vec::new(),
+            options,
+            may_extend: false,
+            left_out: Vec::new(),
+            node_bin: PathBuf::new(),
+            node_args: Vec::new(),
+            checks: Checks::default(),
+            environment,
+        }
     }
 }
 

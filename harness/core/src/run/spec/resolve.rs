@@ -8,18 +8,23 @@ use anyhow::{Context, bail, ensure};
 use ordeal_history::check::Consistency;
 use ordeal_history::check::isolation::ConsistencyModel;
 
+use super::kinds::{KindRules, check_measurable};
 use super::{Adapter, Checks, Environment, Layer, ScheduleFile, TestSpec};
-use crate::artifacts::Requirement;
+use crate::cluster::roles_of;
 use crate::exit::Cause;
 use crate::failure::Failure;
 use crate::lab::NetChoice;
 use crate::lab::clocks::{Speed, prove_speed};
 use crate::node_id::NodeId;
-use crate::plan::faults::added::stop;
-use crate::plan::script::{check_written_for, repeated, rescale};
+use crate::plan::entry::kinds_of;
+use crate::plan::released;
+use crate::plan::shared_slots::share_slots;
+use crate::plan::timing::{repeated, rescale};
+use crate::plan::typed_fault::Topology;
+use crate::plan::validate::{check_nodes, check_parameters};
 use crate::plan::{
-    FaultKind, FaultSet, LeftOut, Options, PlannedFault, Settings, Strategy, Variation, WorkloadKind, draw,
-    has_episodes, kinds, swarm,
+    Entry, FaultKind, FaultSelection, FaultSet, KindSet, LeftOut, Options, Settings, Start, Strategy,
+    TypedFault, Variation, WorkloadKind, draw, has_episodes, swarm,
 };
 use crate::run::nemesis::{check_triggers, episodes, make_tolerated};
 use crate::terminal::progress::say;
@@ -32,15 +37,25 @@ pub struct Request {
     /// The settings and the faults of a schedule.
     pub schedule: Option<ScheduleFile>,
     /// The kinds to draw faults from, if there is no schedule.
-    pub faults: FaultSet,
+    pub faults: FaultSelection,
     pub checks: Checks,
     pub environment: Environment,
+}
+
+/// The settings and the entries of a test. [`TestSpec`] describes the fields.
+struct Planned {
+    settings: Settings,
+    entries: Vec<Entry>,
+    requested: KindSet,
+    left_out: Vec<LeftOut>,
 }
 
 impl Request {
     /// Returns the flags over the settings of the schedule.
     pub fn layer(&self) -> Layer {
-        self.flags.clone().over(self.schedule.as_ref().map(|file| file.layer.clone()).unwrap_or_default())
+        let mut flags = self.flags.clone();
+        flags.options.select_stalls(self.faults);
+        flags.over(self.schedule.as_ref().map(|file| file.layer.clone()).unwrap_or_default())
     }
 
     /// Completes the settings and repeats the faults of a schedule. Also returns whether episodes get the default time.
@@ -48,7 +63,7 @@ impl Request {
         &self,
         adapter: &dyn Adapter,
         mut layer: Layer,
-        written: &mut Option<Vec<PlannedFault>>,
+        written: &mut Option<Vec<Entry>>,
     ) -> anyhow::Result<(Layer, bool)> {
         if self.checks.stop_at_violation {
             layer.overrides.workload.get_or_insert(WorkloadKind::Register);
@@ -70,7 +85,7 @@ impl Request {
         let is_uniform = match written {
             Some(faults) => !has_episodes(faults),
             // Availability and throughput limits assume quiet time between faults.
-            None => self.faults == FaultSet::Swarm || !require.is_empty() || require_ops.is_some(),
+            None => self.faults.start == Start::Swarm || !require.is_empty() || require_ops.is_some(),
         };
         layer.options.strategy.get_or_insert(if is_uniform { Strategy::Uniform } else { Strategy::Aimed });
         let faults = written.as_deref().unwrap_or_default();
@@ -78,18 +93,18 @@ impl Request {
             warn_if_longer(faults, layer.overrides.time);
         }
         resolve_upgrade(&mut layer.options, faults)?;
+        let families = self.faults.kinds().families();
+        let is_calm = families.is_empty();
         // A schedule says what it wants, and older ones want neither.
         if layer.options.is_aimed() && written.is_none() && adapter.own_network().is_none() {
             if layer.options.vary.is_empty() {
                 layer.options.vary = Variation::DEFAULT.into();
             }
             // Whoever leaves out power losses is not asking about them.
-            let spares_power = matches!(&self.faults, FaultSet::Named(kinds) if !kinds.is_empty() && !kinds.contains(&FaultKind::Power));
-            layer.options.audit.get_or_insert(!spares_power);
+            layer.options.audit.get_or_insert(is_calm || families.contains(&FaultKind::Power));
         }
         // Limits of availability and throughput say nothing about maintenance.
         let has_limits = !require.is_empty() || require_ops.is_some();
-        let is_calm = self.faults == FaultSet::Named(Vec::new());
         if written.is_none() && !has_limits && !is_calm {
             layer.draw_action_interval(&adapter.capabilities(&layer.settings()));
         }
@@ -105,29 +120,58 @@ impl Request {
         Ok((layer, has_default_time))
     }
 
-    /// Returns the final settings, the faults and the kinds that are left out.
+    /// Chooses the fault kinds, draws the entries unless they are written, and refuses what cannot work.
     fn plan(
         &self,
         adapter: &dyn Adapter,
         layer: &mut Layer,
-        written: Option<Vec<PlannedFault>>,
-    ) -> anyhow::Result<(Settings, Vec<PlannedFault>, Vec<LeftOut>)> {
-        let (mut settings, options, net) = (layer.settings(), &mut layer.options, self.environment.net);
+        written: Option<Vec<Entry>>,
+    ) -> anyhow::Result<Planned> {
+        let mut settings = layer.settings();
         settings.check()?;
+        let options = &mut layer.options;
+        let net = self.environment.net;
+
+        // 1. Find the kinds that are wanted and available.
         let wanted = match &written {
-            Some(faults) if has_episodes(faults) => options.episode_faults.clone().unwrap_or(FaultSet::All),
-            Some(faults) => FaultSet::Named(kinds(faults)),
-            None => self.faults.clone(),
+            Some(entries) if has_episodes(entries) => {
+                options.episode_selection().unwrap_or(FaultSet::All.into())
+            }
+            Some(entries) => FaultSelection::exactly(kinds_of(entries)),
+            None => self.faults,
         };
-        let allowed = adapter.allowed_faults(&settings, net, (&wanted, options));
-        let left_out;
-        (settings.faults, left_out) =
-            wanted.resolve_for(&allowed, written.is_none() && !options.runs_episodes())?;
-        let (nodes, declared) = (adapter.nodes(&settings)?, adapter.capabilities(&settings));
+        let is_uniform = written.is_none() && !options.runs_episodes();
+        let available =
+            wanted.resolve(&adapter.allowed_faults(&settings, net, wanted, options), is_uniform)?;
+        settings.faults = available.kinds.families();
+        let nodes = adapter.nodes(&settings)?;
+        let system = adapter.capabilities(&settings);
+        let rules = KindRules {
+            allowed: options.adjust_kinds(available.kinds),
+            roles: &roles_of(&system, &nodes),
+            net,
+            is_routed: adapter.own_network().is_some(),
+            runs_episodes: options.runs_episodes(),
+        };
+
+        // 2. Draw the entries. A swarm narrows the families in the settings.
         options.auto_time &= options.upgrade_from.is_none();
-        let faults = written.unwrap_or_else(|| self.draw(adapter, &mut settings, options, &nodes));
-        // As a file's default, `auto` applies only to episodes.
-        options.auto_time &= has_episodes(&faults);
+        let mut requested = KindSet::default();
+        let entries = if let Some(entries) = written {
+            entries
+        } else {
+            requested = rules.requested(wanted.named, &self.checks.require, &options.first)?;
+            if is_uniform {
+                let mut entries = self.draw_timed(adapter, &mut settings, &nodes);
+                share_slots(&mut entries, rules.of_uniform_plan(requested), &settings, rules.roles);
+                entries
+            } else {
+                self.draw_episodes(adapter, &mut settings, options, rules.allowed, requested)
+            }
+        };
+
+        // 3. Complete the settings that only episodes have. As a file's default, `auto` applies only to them.
+        options.auto_time &= has_episodes(&entries);
         ensure!(
             options.auto_time || !self.flags.options.auto_time,
             "--time auto needs episodes, and no --upgrade-from\nhint: give a duration, such as --time 2m"
@@ -135,57 +179,82 @@ impl Request {
         if options.auto_time {
             settings.time_ms = 1_000 * Options::AUTO_TIME_MAX.as_secs();
         }
-        options.episode_faults = has_episodes(&faults).then(|| FaultSet::Named(settings.faults.clone()));
-        episodes::validate(&faults, &settings, &declared)?;
-        check_measurable(&self.checks.require, &settings.faults)?;
-        let is_routed = adapter.own_network().is_some();
-        self.check_flags(options, &settings, &faults, is_routed)?;
-        check_speed(options.speed(), is_routed)?;
+        let of_episodes = FaultSelection::exactly(rules.allowed.within(&settings.faults));
+        options.set_episode_faults(has_episodes(&entries).then_some(of_episodes));
+
+        // 4. Check the whole.
+        let kinds = options.kinds_of_entries(&settings, &entries);
+        episodes::validate(&entries, &settings, kinds, &system)?;
+        check_measurable(&self.checks.require, kinds)?;
+        self.check_flags(options, &settings, &entries, rules.is_routed)?;
+        check_speed(options.speed(), rules.is_routed)?;
         check_stalls(options, &self.checks)?;
-        check_written_for(&faults, &settings, &nodes)?;
-        check_triggers(&faults, settings.nodes, (declared.reports_leader, is_routed), net)?;
-        Ok((settings, faults, left_out))
+        check_nodes(&entries, &settings, &nodes)?;
+        if self.schedule.is_some() {
+            check_parameters(&entries, &Topology::of_run(&system, &nodes, &settings))?;
+            rules.check_network(kinds_of(&entries))?;
+        }
+        check_triggers(&entries, settings.nodes, system.reports_leader, rules.is_routed, net)?;
+        Ok(Planned {
+            settings,
+            entries,
+            requested: requested.intersection(kinds),
+            left_out: available.left_out,
+        })
     }
 
-    /// Draws the faults from the seed. A swarm also narrows the kinds in `settings`.
-    fn draw(
+    /// Draws the faults of the base kinds for the uniform strategy.
+    fn draw_timed(&self, adapter: &dyn Adapter, settings: &mut Settings, nodes: &[NodeId]) -> Vec<Entry> {
+        if let Some(faults) = adapter.draw_faults(settings, nodes) {
+            return released::to_entries(&faults);
+        }
+        let mut faults;
+        if self.faults.start == Start::Swarm {
+            faults = swarm(settings);
+            settings.faults = released::kinds(&faults);
+        } else {
+            faults = draw(settings).faults;
+        }
+        let system = adapter.capabilities(settings);
+        for planned in &mut faults {
+            make_tolerated(&mut planned.fault, &system);
+        }
+        released::to_entries(&faults)
+    }
+
+    fn draw_episodes(
         &self,
         adapter: &dyn Adapter,
         settings: &mut Settings,
         options: &Options,
-        nodes: &[NodeId],
-    ) -> Vec<PlannedFault> {
-        if let Some(faults) = adapter.draw_faults(settings, nodes).filter(|_| !options.runs_episodes()) {
-            return faults;
+        allowed: KindSet,
+        requested: KindSet,
+    ) -> Vec<Entry> {
+        let mut system = adapter.capabilities(settings);
+        match self.faults.start {
+            Start::All => {}
+            Start::Swarm => settings.faults = released::kinds(&swarm(settings)),
+            // An action is not a fault kind, so a list of kinds does not include it.
+            Start::Nothing => system.actions.clear(),
         }
-        let mut declared = adapter.capabilities(settings);
-        let swarmed = (self.faults == FaultSet::Swarm).then(|| swarm(settings));
-        swarmed.iter().for_each(|faults| settings.faults = kinds(faults));
-        if !options.runs_episodes() {
-            let mut faults = swarmed.unwrap_or_else(|| draw(settings).faults);
-            faults.iter_mut().for_each(|planned| make_tolerated(&mut planned.fault, &declared));
-            for planned in faults.iter_mut().filter(|_| options.only_stops == Some(true)) {
-                planned.fault = stop::in_place_of_kill(planned.fault.clone());
-            }
-            return faults;
-        }
-        // An action is not a fault kind, so a list of kinds does not include it.
-        declared.actions.retain(|_| !matches!(self.faults, FaultSet::Named(_)));
         // Without power losses there is no `crash-point`, although the machine may be able to watch the files.
-        let kill_points = !(declared.tolerates_power_loss && settings.faults.contains(&FaultKind::Power))
-            && options.only_stops != Some(true)
+        let has_crash_points = system.tolerates_power_loss && settings.faults.contains(&FaultKind::Power);
+        let has_kill_points = !has_crash_points
             && !crate::run::capabilities(1, 1, self.environment.net).refused.contains_key(&FaultKind::Power);
-        episodes::draw(settings, options, &declared, kill_points)
+        let kinds = allowed.within(&settings.faults);
+        let requested = requested.intersection(kinds);
+        episodes::Planner { settings, options, system: &system, kinds, requested, has_kill_points }.draw()
     }
 
     fn check_flags(
         &self,
         options: &Options,
         settings: &Settings,
-        faults: &[PlannedFault],
+        faults: &[Entry],
         is_routed: bool,
     ) -> anyhow::Result<()> {
-        let (Environment { net, pcap, .. }, is_online) = (&self.environment, self.checks.stop_at_violation);
+        let Environment { net, pcap, .. } = &self.environment;
+        let is_online = self.checks.stop_at_violation;
         ensure!(
             self.flags.options.nemesis.is_empty()
                 || (self.schedule.is_none() && (options.has_uniform_nemesis() || has_episodes(faults))),
@@ -220,38 +289,44 @@ impl Request {
 
 /// Resolves a request. `layer` is [`Request::layer`], with a seed and the parameters that the adapter has drawn.
 pub fn resolve(request: Request, adapter: Arc<dyn Adapter>, mut layer: Layer) -> Result<TestSpec, Failure> {
-    let (usage, time) = (Failure::of(Cause::Usage), request.flags.overrides.time);
+    let usage = Failure::of(Cause::Usage);
+    let time = request.flags.overrides.time;
+    let mut late_faults = Vec::new();
     let mut written = None;
     if let Some(schedule) = &request.schedule {
         let mut faults = schedule.faults(&adapter.capabilities(&layer.settings()))?;
         if let Some((from, to)) = schedule.layer.options.speed.zip(request.flags.options.speed) {
             // `--time` is already meant for the new speed.
-            rescale(&mut faults, layer.overrides.time.as_mut().filter(|_| time.is_none()), from, to);
+            let stored_time = if time.is_none() { layer.overrides.time.as_mut() } else { None };
+            rescale(&mut faults, stored_time, from, to);
         }
-        written = Some(truncated(faults, time));
+        if let Some(time) = time {
+            late_faults = truncate(&mut faults, millis(time));
+        }
+        written = Some(faults);
     }
     let (mut layer, has_default_time) = request.complete(&*adapter, layer, &mut written).map_err(&usage)?;
     if let Some(schedule) = &request.schedule {
         // Which faults a role takes depends on the workload, which is known only now.
         schedule.parse(&adapter.capabilities(&layer.settings()))?;
     }
-    let (settings, faults, left_out) = request.plan(&*adapter, &mut layer, written).map_err(usage)?;
-    let spec = TestSpec::new(adapter, layer, (settings, faults), request.environment)?;
+    let Planned { settings, entries, requested, left_out } =
+        request.plan(&*adapter, &mut layer, written).map_err(usage)?;
+    let spec = TestSpec::of_entries(adapter, settings, entries, layer.options, request.environment);
     // An upgrade divides the time into its phases.
     let may_extend = has_default_time && !spec.options.auto_time && spec.options.upgrade_from.is_none();
-    Ok(TestSpec { left_out, may_extend, checks: request.checks, ..spec })
-}
-
-/// Rejects a requirement that applies to none of the run's faults, because it would hold vacuously.
-pub fn check_measurable(requirements: &[Requirement], faults: &[FaultKind]) -> anyhow::Result<()> {
-    let vacuous =
-        requirements.iter().find(|requirement| !faults.iter().any(|kind| requirement.is_about(*kind)));
-    let Some(vacuous) = vacuous else { return Ok(()) };
-    let names: Vec<String> = faults.iter().map(FaultKind::to_string).collect();
-    let available = if names.is_empty() { "none".to_owned() } else { names.join(", ") };
-    bail!(
-        "--require {vacuous}: the run has no such fault\nhint: its faults are {available}; --faults adds others"
-    )
+    Ok(TestSpec {
+        is_written: request.schedule.is_some(),
+        late_faults,
+        requested: requested.union(spec.requested),
+        excluded: request.faults.excluded.union(spec.excluded),
+        node_bin: super::node_bin(&layer.overrides)?,
+        node_args: layer.overrides.node_args,
+        left_out,
+        may_extend,
+        checks: request.checks,
+        ..spec
+    })
 }
 
 /// Refuses a speed that cannot work.
@@ -282,30 +357,29 @@ fn check_stalls(options: &Options, checks: &Checks) -> anyhow::Result<()> {
         .map_err(|error| anyhow::anyhow!("fault `stalls` is unavailable on this machine: {error:#}\n{hint}"))
 }
 
-/// Drops the faults that start after `--time`, and shortens those that end after it.
-fn truncated(mut faults: Vec<PlannedFault>, time: Option<Duration>) -> Vec<PlannedFault> {
-    let Some(time) = time else { return faults };
-    let (time_ms, all) = (millis(time), faults.len());
-    faults.retain(|planned| planned.at_ms < time_ms);
-    for planned in &mut faults {
-        planned.for_ms = planned.for_ms.min(time_ms - planned.at_ms);
+/// Drops the entries that start after `--time`, and shortens those that end after it. Returns the dropped faults.
+fn truncate(entries: &mut Vec<Entry>, time_ms: u64) -> Vec<TypedFault> {
+    let all = entries.len();
+    let late = entries.split_off(entries.partition_point(|entry| entry.at_ms < time_ms));
+    for entry in entries {
+        entry.for_ms = entry.for_ms.min(time_ms - entry.at_ms);
     }
-    if let late @ 1.. = all - faults.len() {
-        say(&format!("{late} of {all} faults of the schedule start after --time and are skipped"));
+    if !late.is_empty() {
+        say(&format!("{} of {all} faults of the schedule start after --time and are skipped", late.len()));
     }
-    faults
+    late.iter().flat_map(Entry::faults).cloned().collect()
 }
 
 /// Warns if the faults outlast the run. A recorded schedule may do so slightly; one with a typo, by hours.
-fn warn_if_longer(faults: &[PlannedFault], time: Option<Duration>) {
-    let last = Duration::from_millis(faults.iter().map(PlannedFault::until_ms).max().unwrap_or(0));
+fn warn_if_longer(faults: &[Entry], time: Option<Duration>) {
+    let last = Duration::from_millis(faults.iter().map(Entry::until_ms).max().unwrap_or(0));
     if let Some(time) = time.filter(|time| last > *time) {
         say(&format!("the faults of the schedule last for {last:.1?}, longer than the run's {time:.1?}"));
     }
 }
 
 /// Checks `--upgrade-from`, and makes its path absolute for the stored schedule.
-fn resolve_upgrade(options: &mut Options, faults: &[PlannedFault]) -> anyhow::Result<()> {
+fn resolve_upgrade(options: &mut Options, faults: &[Entry]) -> anyhow::Result<()> {
     let Some(old) = &options.upgrade_from else { return Ok(()) };
     ensure!(
         options.runs_episodes() && (faults.is_empty() || has_episodes(faults)),

@@ -7,8 +7,8 @@ use anyhow::anyhow;
 use super::Layer;
 use crate::exit::Cause;
 use crate::failure::Failure;
-use crate::plan::NodeNames;
-use crate::plan::{PlannedFault, Script, shadowed_names};
+use crate::plan::script::ParsedSchedule;
+use crate::plan::{Entry, NodeNames, shadowed_names};
 use crate::system::Capabilities;
 use crate::terminal::progress::say;
 
@@ -34,27 +34,27 @@ impl ScheduleFile {
             ));
         }
         let text = std::fs::read_to_string(path).map_err(read_error)?;
-        let (mut script, mut options) =
-            Script::without_faults(&text).map_err(|error| invalid(path, &error.to_string()))?;
+        let ParsedSchedule { mut overrides, mut options, .. } =
+            ParsedSchedule::read(&text, None).map_err(|error| invalid(path, &error.to_string()))?;
         // A file that is not in the working directory may be beside the schedule, as in an export.
         let next_to_schedule =
             |name: &Path| Some(path.with_file_name(name)).filter(|it| !name.exists() && it.exists());
-        script.asked.node_bin = script.asked.node_bin.map(|name| next_to_schedule(&name).unwrap_or(name));
+        overrides.node_bin = overrides.node_bin.map(|name| next_to_schedule(&name).unwrap_or(name));
         if let Some(name) = options.system.as_mut().filter(|name| name.contains(['/', '.']))
             && let Some(found) = next_to_schedule(Path::new(name))
         {
             *name = found.display().to_string();
         }
-        Ok(ScheduleFile { layer: Layer { overrides: script.asked, options }, path: path.to_owned(), text })
+        Ok(ScheduleFile { layer: Layer { overrides, options }, path: path.to_owned(), text })
     }
 
     /// Parses the faults.
-    pub(super) fn faults(&self, system: &Capabilities) -> Result<Vec<PlannedFault>, Failure> {
-        let script = self.parse(system)?;
+    pub(super) fn faults(&self, system: &Capabilities) -> Result<Vec<Entry>, Failure> {
+        let entries = self.parse(system)?;
         // Warn once: inside the namespaces, the file is being read for the second time.
         if !crate::lab::is_inside() {
             let path = self.path.display();
-            if script.faults.is_empty() {
+            if entries.is_empty() {
                 say(&format!("warning: schedule {path} has no faults, so none will be injected"));
             }
             for word in shadowed_names(&self.text, &NodeNames::of(system)) {
@@ -64,13 +64,15 @@ impl ScheduleFile {
                 ));
             }
         }
-        Ok(script.faults)
+        Ok(entries)
     }
 
     /// Like [`ScheduleFile::faults`], without warnings.
-    pub(super) fn parse(&self, system: &Capabilities) -> Result<Script, Failure> {
-        let parsed = Script::for_system(&self.text, system);
-        parsed.map(|(script, _)| script).map_err(|error| invalid(&self.path, &error.to_string()))
+    pub(super) fn parse(&self, system: &Capabilities) -> Result<Vec<Entry>, Failure> {
+        match ParsedSchedule::read(&self.text, Some(system)) {
+            Ok(parsed) => Ok(parsed.entries),
+            Err(error) => Err(invalid(&self.path, &error.to_string())),
+        }
     }
 }
 

@@ -17,14 +17,11 @@ use super::probe_spec::{AdminSpec, Probe, Steps};
 use super::roles::RoleTable;
 use super::states::StateSpec;
 use crate::lab::disk::DiskModel;
+use crate::system::fault_list::AllowedFaults;
 use crate::system::{FatalSignal, Feature};
 
 /// Parameters cannot have the names of these variables. A parameter hides any other variable.
 const VARIABLES: [&str; 9] = ["name", "id", "ip", "first", "nodes", "ports", "dir", "here", "timeout_ms"];
-
-/// The faults that need no cooperation from the system under test.
-pub(crate) const GENERAL_FAULTS: [&str; 8] =
-    ["kill", "pause", "partition", "packets", "power", "disk", "clocks", "resources"];
 
 /// A parsed system file. Its templates are not rendered yet.
 #[derive(Debug, Clone, Deserialize)]
@@ -332,23 +329,13 @@ impl SystemFile {
         Ok(())
     }
 
-    /// Returns the fault kinds that the file allows. `stop` is given as `kill`, to which it belongs.
-    pub(super) fn faults(&self) -> Vec<String> {
-        let possible = || self.possible_faults().into_iter().map(str::to_owned).collect();
-        let mut faults = self.faults.clone().unwrap_or_else(possible);
-        faults.extend(self.only_stops().then(|| "kill".to_owned()));
-        faults.retain(|kind| kind != "stop");
-        faults
+    /// Returns the faults that the file allows. `validate` reports a list that is invalid.
+    pub(super) fn faults(&self) -> AllowedFaults {
+        self.parse_faults().unwrap_or_default()
     }
 
-    /// Returns whether the file allows graceful stops, but no kills.
-    pub(super) fn only_stops(&self) -> bool {
-        let has = |wanted: &str| self.faults.iter().flatten().any(|kind| kind == wanted);
-        has("stop") && !has("kill")
-    }
-
-    fn possible_faults(&self) -> Vec<&'static str> {
-        GENERAL_FAULTS.into_iter().chain(self.admin.faults()).collect()
+    fn parse_faults(&self) -> anyhow::Result<AllowedFaults> {
+        AllowedFaults::parse(self.faults.as_deref(), &Vec::from_iter(self.admin.faults()))
     }
 
     /// Makes a parameter of each name in `[vary]` and `[vary_fast]`. Unless it is declared, its default is the first value.
@@ -453,15 +440,7 @@ impl SystemFile {
         if let Some(name) = self.sysctls.keys().find(|name| !name.starts_with("net.")) {
             bail!("`sysctls`: {name:?} would change the host; only those of `net.` belong to a node");
         }
-        let mut possible = self.possible_faults();
-        possible.insert(1, "stop");
-        for fault in self.faults.iter().flatten() {
-            ensure!(
-                possible.contains(&fault.as_str()),
-                "`faults`: unknown fault {fault:?}, expected some of {}; members and transfer need [admin]",
-                possible.join(", ")
-            );
-        }
+        self.parse_faults().context("`faults`")?;
         let lock_files = self.lock_files.iter().map(|name| ("`lock_files`", name));
         for (key, name) in self.files.keys().map(|name| ("[files]", name)).chain(lock_files) {
             let stays_inside = name.split('/').all(|part| !part.is_empty() && part != "..");

@@ -247,7 +247,7 @@ impl ExternalSystem {
     /// Returns the fault kinds that any role allows.
     fn faults(&self) -> Vec<String> {
         let tables = self.layout.tables.iter().filter(|table| !table.is_job);
-        let mut kinds = Vec::from_iter(tables.flat_map(|table| table.file.faults()));
+        let mut kinds = Vec::from_iter(tables.flat_map(|table| table.file.faults().names()));
         let mut seen = BTreeSet::new();
         kinds.retain(|kind| seen.insert(kind.clone()));
         kinds
@@ -551,6 +551,7 @@ impl System for ExternalSystem {
             runs_commands: self.runs_commands(),
             actions: file.actions.keys().cloned().collect(),
             host_names: self.layout.host_names(),
+            process_counts: self.layout.process_counts(),
             copy_obstacle: self.copy_obstacle(&roles).map(str::to_owned),
             roles,
         }

@@ -24,6 +24,7 @@ use super::volumes::Volume;
 use crate::lab::net::kernel::{HARNESS, NODE_MAX};
 use crate::node_id::NodeId;
 use crate::system::NodeRole;
+use crate::system::fault_list::{AllowedFaults, Equipment};
 
 const NODES_MAX: usize = 15;
 const JOBS_MAX: usize = 32;
@@ -148,6 +149,18 @@ impl Layout {
     pub(super) fn host_names(&self) -> BTreeMap<NodeId, Vec<String>> {
         let nodes = self.nodes.iter().filter(|(id, _)| !self.table(**id).role.is_empty());
         nodes.map(|(id, node)| (*id, node.names.clone())).collect()
+    }
+
+    /// Returns the number of processes of each node that has several.
+    pub(super) fn process_counts(&self) -> BTreeMap<NodeId, usize> {
+        let mut counts = BTreeMap::new();
+        for &node in self.nodes.keys() {
+            let count = self.table(node).file.process.len();
+            if count > 1 {
+                counts.insert(node, count);
+            }
+        }
+        counts
     }
 
     /// Returns the size of the cluster, if the file fixes it with roles.
@@ -341,25 +354,19 @@ impl ExternalSystem {
             let (table, mut faults) = (self.layout.table(samples[0]), self.file_of(samples[0]).faults());
             if has_commands && !table.has_own_faults && samples.iter().any(|&node| self.has_commands_in(node))
             {
-                faults.clear();
+                faults = AllowedFaults::default();
             }
             // Ordeal does not know to which node a command talks.
             let serves_clients = table.serves() && !has_commands;
             let has_disk = samples.iter().any(|&node| self.has_disk(node));
             let has_clocks = samples.iter().all(|&node| self.clock_obstacle(node).is_none());
-            faults.extend((!faults.is_empty()).then(|| "damage".to_owned()));
-            faults.retain(|kind| match kind.as_str() {
-                "power" | "disk" | "damage" => has_disk,
-                "clocks" => has_clocks,
-                "members" | "transfer" => samples[0] == NodeId(1),
-                _ => true,
-            });
+            let equipment = Equipment { has_disk, has_clocks, has_admin_api: samples[0] == NodeId(1) };
             let reports_leader = table.file.leader.is_some();
             NodeRole {
                 name: name.to_owned(),
                 hostnames: nodes.iter().map(|node| self.layout.nodes[node].names[0].clone()).collect(),
                 nodes,
-                faults: Some(faults),
+
                 serves_clients,
                 serves_commands: has_commands && self.has_host_commands(),
                 // Nothing would show the failover of any other role.
@@ -371,13 +378,13 @@ impl ExternalSystem {
                     .min()
                     .unwrap_or(1),
                 has_disk,
-                only_stops: table.file.only_stops(),
+                ..faults.to_role(&equipment)
             }
         };
         let is_plain = self.layout.size().is_none()
             && self.file.image.is_none()
             && !has_commands
-            && !self.file.only_stops();
+            && self.file.faults().has_only_whole_families();
         self.layout.roles().into_iter().filter(|_| !is_plain).map(role).collect()
     }
 

@@ -49,8 +49,9 @@ impl ExternalSystem {
 
     /// Returns the version that a node runs from its next start. One that may not be killed starts on the newer.
     pub(crate) fn version_of(&self, node: NodeId) -> &ExternalSystem {
-        let is_replaceable =
-            || self.layout.table(node).is_job || self.file_of(node).faults().contains(&"kill".to_owned());
+        let is_replaceable = || {
+            self.layout.table(node).is_job || self.file_of(node).faults().names().contains(&"kill".to_owned())
+        };
         let upgrade =
             self.upgrade.as_ref().filter(|it| !it.replaced.locked().contains(&node) && is_replaceable());
         upgrade.map_or(self, |upgrade| &upgrade.from)

@@ -1,18 +1,19 @@
-//! Chooses the role that an episode attacks: one whose cell in the table of roles against fault kinds is still empty, and
-//! that has links or files for the fault to hit.
+//! Chooses the role that an episode attacks.
+//!
+//! A run keeps a table of roles against fault kinds, and wants a fault in every cell. An episode usually could attack
+//! several roles, so it takes the one for which it adds most to that table. That amount is its *gain*.
 
 use rand::seq::IndexedRandom;
 
-use super::catalogue::{cell_kind, main_kind, needs_failover, replaces_failover};
+use super::catalogue::{cell_kind, main_kind, needs_failover};
 use super::context::Context;
-use super::context::names::{ACTION_PREFIX, CUT_ROLES, FLAKY_LINKS, LONG_OUTAGE};
-use super::context::roles::{settings_of, timed_role};
+use super::context::names::LONG_OUTAGE;
+use super::context::roles::timed_role;
 use super::scheduler::Gain;
-use super::scripts::{Nemesis, fits};
+use super::scope::Scope;
+use super::scripts::Nemesis;
 use crate::artifacts::FaultTable;
-use crate::plan::PlannedEpisode;
-use crate::plan::faults::added::{AddedKind, stop};
-use crate::plan::{FaultKind, Settings};
+use crate::plan::{FaultKind, Kind, PlannedEpisode};
 use crate::rng::{Stream, generator};
 use crate::run::fault_table::can_hit;
 use crate::system::NodeRole;
@@ -20,119 +21,155 @@ use crate::system::NodeRole;
 /// A role that serves clients or other roles gets this many turns for each one of another role.
 const SERVING_WEIGHT: usize = 3;
 
-/// Returns the positions of the roles that an episode can attack.
-pub(super) fn candidates(
-    name: &str,
-    episode: &dyn Nemesis,
-    roles: &[NodeRole],
-    settings: &Settings,
-) -> Vec<usize> {
-    let added = AddedKind::find(name).and_then(|kind| Some((kind.episode.as_ref()?, kind.has_victims)));
-    let can_attack = |&at: &usize| {
-        let (role, mut own) = (&roles[at], settings_of(&roles[at], settings));
-        let has_failover = if role.nodes.len() >= 3 { role.fails_over } else { role.serves_clients };
-        // A node that is alone in its role still has links.
-        own.nodes = if [CUT_ROLES, FLAKY_LINKS].contains(&name) || added.is_some() {
-            settings.nodes
-        } else {
-            own.nodes
-        };
-        let is_apt = match (name, added) {
-            _ if role.name.is_empty() && role.serves_clients => true,
-            // A fault without victims needs only one role's turns.
-            (_, Some((episode, has_victims))) => (episode.suits)(role) && (has_victims || at == 0),
-            (CUT_ROLES, _) => roles.len() > 1,
-            _ if name.starts_with(ACTION_PREFIX) => at == 0,
-            _ if needs_failover(name) => has_failover,
-            _ => !replaces_failover(name) || !has_failover,
-        };
-        is_apt && fits(episode, if matches!(added, Some((_, false))) { settings } else { &own })
-    };
-    (0..roles.len()).filter(can_attack).collect()
+/// A role that an episode can attack.
+#[derive(Clone, Copy)]
+pub(super) struct Attack<'a> {
+    /// The position of the role among the cluster's.
+    pub(super) position: usize,
+    role: &'a NodeRole,
+    pub(super) gain: Gain,
 }
 
-/// Returns whether an episode is fair to a cluster that has lost some of its nodes.
-fn can_run_without(episode: &dyn Nemesis, lost: usize, nodes: usize) -> bool {
-    let needs_all = |kind: &FaultKind| kind.is_change() || *kind == FaultKind::Damage;
-    lost == 0
-        || (nodes >= lost + episode.nodes_min() as usize
-            && !episode.needs().iter().copied().flatten().any(needs_all))
-}
-
-impl Context<'_> {
-    /// Returns the role that a schedule gives an episode, or else draws one. `None` if it cannot run now.
-    pub(super) fn role_for(&self, planned: &PlannedEpisode, episode: &dyn Nemesis) -> Option<(usize, Gain)> {
-        let PlannedEpisode { name, sequence, seed, .. } = planned;
-        let roles = self.cluster.roles();
+impl<'a> Context<'a> {
+    /// Returns the role that an episode attacks, or `None` if it cannot run now.
+    ///
+    /// The schedule's role wins, and then the role whose failover time is still to be measured. Otherwise the seed draws
+    /// among the roles with the highest gain, after those have been dropped on which the fault would be wasted.
+    pub(super) fn role_for(
+        &self,
+        planned: &PlannedEpisode,
+        episode: &dyn Nemesis,
+        is_timed: bool,
+    ) -> Option<Attack<'a>> {
         if !can_run_without(episode, self.cluster.lost().len(), self.cluster.nodes().len()) {
             return None;
         }
+        let roles = self.cluster.roles();
         let table = self.run.fault_table(self.cluster);
-        let gain = |at: usize| self.gain(&table, &roles[at], episode);
-        if let Some(given) =
-            roles.iter().position(|role| Some(&role.name) == sequence.conditions.role.as_ref())
+
+        // 1. The schedule may name the role.
+        if let Some(given) = &planned.sequence.conditions.role
+            && let Some(position) = roles.iter().position(|role| role.name == *given)
         {
-            return Some((given, gain(given)));
+            return Some(self.attack(position, episode, &table));
         }
-        let (mut found, timed) =
-            (candidates(name, episode, roles, self.run.spec.settings()), timed_role(roles));
-        let lost =
-            |at: usize| roles[at].nodes.iter().filter(|node| self.cluster.lost().contains(node)).count();
-        found.retain(|&at| can_run_without(episode, lost(at), roles[at].nodes.len()));
-        if found.contains(&timed) && self.failover.needs_measurement() && needs_failover(name) {
-            return Some((timed, gain(timed)));
-        }
-        // Each further stop would take a whole grace period, and end as a kill.
-        if cell_kind(episode) == Some(stop::NAME) && planned.start.is_none() {
-            found.retain(|&at| !self.has_outlasted_grace(&roles[at]));
-        }
-        let has_target =
-            |&at: &usize| main_kind(episode).is_none_or(|kind| can_hit(self.cluster, &roles[at], kind));
-        if found.iter().any(has_target) {
-            found.retain(has_target);
-        }
-        let best = found.iter().map(|&at| gain(at)).max()?;
-        found.retain(|&at| gain(at) == best);
-        let traffic = self.cluster.traffic();
-        // Just after a kill of its server, a worker is still reconnecting, and its own kill would interrupt nothing.
-        let is_no_server = |&at: &usize| !traffic.serves_others(&roles[at].nodes);
-        if best == Gain::Essential
-            && main_kind(episode) == Some(FaultKind::Kill)
-            && found.iter().any(is_no_server)
-        {
-            found.retain(is_no_server);
-        }
-        let weight = |&at: &usize| {
-            let role = &roles[at];
-            // A long outage tests the retries of other nodes. Those of the workload's clients are not under test.
-            let serves_clients = role.serves_clients && name != LONG_OUTAGE;
-            if serves_clients || role.fails_over || traffic.serves_others(&role.nodes) {
-                SERVING_WEIGHT
-            } else {
-                1
+
+        // 2. Collect the roles that can take the episode now.
+        let scope = Scope { settings: self.run.spec.settings(), kinds: self.run.spec.kinds, roles };
+        let is_measuring = self.failover.needs_measurement() && needs_failover(&planned.name);
+        let is_graceful = cell_kind(episode).is_some_and(Kind::is_graceful);
+        let mut attacks = Vec::new();
+        for position in scope.candidates(&planned.name, episode) {
+            let attack = self.attack(position, episode, &table);
+            if !can_run_without(episode, self.lost_nodes(attack.role), attack.role.nodes.len()) {
+                continue;
             }
-        };
-        let role = found.choose_weighted(&mut generator(*seed, Stream::Faults), weight).ok()?;
-        Some((*role, best))
+            // All waits depend on the failover time, so its measurement comes first.
+            if is_measuring && position == timed_role(roles) {
+                return Some(attack);
+            }
+            // Each further graceful shutdown would take a whole grace period, and end as a kill.
+            if is_graceful && !is_timed && self.has_outlasted_grace(attack.role) {
+                continue;
+            }
+            attacks.push(attack);
+        }
+
+        // 3. Prefer roles that have links or files for the fault to hit.
+        if let Some(kind) = cell_kind(episode) {
+            prefer(&mut attacks, |role| can_hit(self.cluster, role, kind));
+        }
+
+        // 4. Keep those with the highest gain.
+        let best = attacks.iter().map(|attack| attack.gain).max()?;
+        attacks.retain(|attack| attack.gain == best);
+
+        // 5. Kill workers before their servers. Just after a kill of its server, a worker is still reconnecting, and its
+        // own kill would interrupt nothing.
+        if best == Gain::Essential && main_kind(episode) == Some(FaultKind::Kill) {
+            let traffic = self.cluster.traffic();
+            prefer(&mut attacks, |role| !traffic.serves_others(&role.nodes));
+        }
+
+        // 6. Draw one.
+        let mut rng = generator(planned.seed, Stream::Faults);
+        attacks.choose_weighted(&mut rng, |attack| self.weight(attack.role, &planned.name)).ok().copied()
     }
 
     /// Returns the number of roles that still wait for their first fault, if there are several roles.
     pub(super) fn spared_roles(&self) -> usize {
-        let (roles, table) = (self.cluster.roles(), self.run.fault_table(self.cluster));
-        roles.iter().filter(|role| roles.len() > 1 && table.has_spared(role)).count()
+        let roles = self.cluster.roles();
+        if roles.len() < 2 {
+            return 0;
+        }
+        let table = self.run.fault_table(self.cluster);
+        roles.iter().filter(|role| table.has_spared(role)).count()
     }
 
-    /// Returns the gain of an episode on a role for the table of roles against fault kinds.
-    fn gain(&self, table: &FaultTable, role: &NodeRole, episode: &dyn Nemesis) -> Gain {
-        let is_kill = main_kind(episode) == Some(FaultKind::Kill);
-        let kind = if is_kill && self.run.only_stops(role) { Some(stop::NAME) } else { cell_kind(episode) };
-        let is_one_of_several = self.cluster.roles().len() > 1;
-        match kind.filter(|kind| table.lacks(role, kind)) {
-            Some(_) if is_kill && is_one_of_several => Gain::Essential,
-            Some(stop::NAME) if !table.has(stop::NAME) => Gain::Essential,
-            _ if is_one_of_several && table.has_spared(role) => Gain::Essential,
-            Some(_) => Gain::Cell,
-            None => Gain::Nothing,
+    fn attack(&self, position: usize, episode: &dyn Nemesis, table: &FaultTable) -> Attack<'a> {
+        let role = &self.cluster.roles()[position];
+        Attack { position, role, gain: self.gain(role, episode, table) }
+    }
+
+    /// Returns what an episode on a role adds to the table. Three things are essential, and any other empty cell counts.
+    fn gain(&self, role: &NodeRole, episode: &dyn Nemesis, table: &FaultTable) -> Gain {
+        let has_several_roles = self.cluster.roles().len() > 1;
+        // Essential: a role's first fault.
+        if has_several_roles && table.has_spared(role) {
+            return Gain::Essential;
+        }
+        let Some(mut kind) = cell_kind(episode) else { return Gain::Nothing };
+        if self.run.kinds_on(role).needs_graceful(kind) {
+            kind = kind.graceful_form().unwrap_or(kind);
+        }
+        if !table.lacks(role, kind.name) {
+            return Gain::Nothing;
+        }
+        // Essential: a role's first kill.
+        if has_several_roles && main_kind(episode) == Some(FaultKind::Kill) {
+            return Gain::Essential;
+        }
+        // Essential: the run's first fault of a kind. The scheduler itself sees to that for the base kinds.
+        if !kind.is_base() && !table.has(kind.name) {
+            return Gain::Essential;
+        }
+        Gain::Cell
+    }
+
+    fn weight(&self, role: &NodeRole, episode: &str) -> usize {
+        // A long outage tests the retries of other nodes. Those of the workload's clients are not under test.
+        let serves_clients = role.serves_clients && episode != LONG_OUTAGE;
+        if serves_clients || role.fails_over || self.cluster.traffic().serves_others(&role.nodes) {
+            SERVING_WEIGHT
+        } else {
+            1
         }
     }
+
+    fn lost_nodes(&self, role: &NodeRole) -> usize {
+        self.cluster.lost().iter().filter(|node| role.nodes.contains(node)).count()
+    }
+}
+
+/// Drops the roles that are not preferred, unless none is.
+fn prefer(attacks: &mut Vec<Attack<'_>>, is_preferred: impl Fn(&NodeRole) -> bool) {
+    let preferred: Vec<Attack<'_>> =
+        attacks.iter().copied().filter(|attack| is_preferred(attack.role)).collect();
+    if !preferred.is_empty() {
+        *attacks = preferred;
+    }
+}
+
+/// Returns whether an episode is fair to a cluster that has lost some of its nodes for good.
+fn can_run_without(episode: &dyn Nemesis, lost: usize, nodes: usize) -> bool {
+    if lost == 0 {
+        return true;
+    }
+    // A change may need every node, and so may the repair of a damaged one.
+    for kind in episode.needs().iter().copied().flatten() {
+        if kind.is_change() || *kind == FaultKind::Damage {
+            return false;
+        }
+    }
+    nodes >= lost + episode.nodes_min() as usize
 }

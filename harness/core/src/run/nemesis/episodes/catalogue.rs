@@ -4,13 +4,15 @@ use std::sync::{LazyLock, Mutex};
 
 use anyhow::ensure;
 
-use super::context::names::{ACTION_PREFIX, COMPOSE, CRASH_POINT, CUT_ROLES, INTERRUPT, ROLLING_RESTART};
+use super::context::names::{ACTION_PREFIX, COMPOSE, CRASH_POINT, CUT_ROLES, INTERRUPT};
+use super::scripts::services::DEPLOYS;
 use super::scripts::{Episode, LINKS, Nemesis, SCRIPTS, episode};
 use super::scripts::{admin, general, services, storage};
 use super::search::{compose, crash_points, interrupt};
 use crate::plan::FaultKind::{self, Kill, Packets, Partition, Pause, Power};
-use crate::plan::faults::added::{AddedKind, KINDS, stop};
-use crate::plan::{KILL_POINT, Kind};
+use crate::plan::faults::{KINDS, rollback};
+use crate::plan::kind::Planned;
+use crate::plan::{KILL_POINT, Kind, KindSet};
 use crate::threads::Lock;
 
 static REGISTERED: Mutex<Vec<&'static dyn Nemesis>> = Mutex::new(Vec::new());
@@ -25,7 +27,7 @@ const SEARCHES: &[Episode] = &[
 /// Episodes that a plan has only on request. Few systems promise to survive a rollback, and `kill-point` stands in
 /// for `crash-point` in a run without power losses.
 const OPTIONAL: &[Episode] = &[
-    episode("rollback", 1, 3, &[&[Kill], LINKS], storage::rollback),
+    episode("rollback", 1, 3, &[&[Kill], LINKS], storage::rollback).injecting(&rollback::KIND),
     episode(KILL_POINT, 8, 1, &[&[Kill]], crash_points::crash_point),
 ];
 
@@ -55,17 +57,18 @@ const WITHOUT_FAILOVER: &[Episode] = &[
 /// The episodes that a default plan has if the system has roles. Any other system gets them on request.
 const WITH_ROLES: &[Episode] = &[episode(CUT_ROLES, 6, 2, &[LINKS], services::cut_roles)];
 
-/// The episodes of a default plan that stop nodes gracefully, besides that of the kind `stop`.
-const DEPLOYS: &[Episode] = &[episode(ROLLING_RESTART, 1, 2, &[&[Kill]], services::rolling_restart)];
-
-/// The episodes of the added fault kinds.
-static ADDED: LazyLock<Vec<Episode>> = LazyLock::new(|| {
-    let episode_of = |kind: &&'static AddedKind| {
-        let own = kind.episode.as_ref()?;
-        let needs = vec![std::slice::from_ref(&kind.nearest)].leak();
-        Some(episode(kind.name, own.weight, own.nodes_min, needs, general::added_fault))
-    };
-    KINDS.iter().filter_map(episode_of).collect()
+/// The episodes that the table of fault kinds declares. Each injects one fault of the kind that it is named after.
+static OF_KINDS: LazyLock<Vec<Episode>> = LazyLock::new(|| {
+    let mut episodes = Vec::new();
+    for kind in KINDS {
+        if let Some(declared) = &kind.episode {
+            episodes.push(
+                episode(kind.name, declared.weight, declared.nodes_min, &[], general::single_fault)
+                    .injecting(kind),
+            );
+        }
+    }
+    episodes
 });
 
 /// Stands for the episode of each action of a system.
@@ -89,18 +92,24 @@ pub(in crate::run) fn registered() -> Vec<&'static str> {
 }
 
 /// Returns the episodes of a default plan. Their order is part of what a seed means.
-pub(super) fn defaults(fails_over: bool) -> impl Iterator<Item = &'static Episode> {
-    let scripts = SCRIPTS.iter().filter(move |episode| fails_over || !NEED_FAILOVER.contains(&episode.name));
-    let is_general = |episode: &&Episode| {
-        AddedKind::find(episode.name).and_then(|kind| kind.episode.as_ref()).is_some_and(|own| own.is_general)
-    };
-    let without_failover = WITHOUT_FAILOVER.iter().filter(move |_| !fails_over);
-    scripts.chain(SEARCHES).chain(without_failover).chain(ADDED.iter().filter(is_general)).chain(DEPLOYS)
+pub(super) fn defaults(fails_over: bool) -> Vec<&'static Episode> {
+    let mut episodes: Vec<&Episode> = SCRIPTS.iter().chain(SEARCHES).collect();
+    if !fails_over {
+        episodes.retain(|episode| !needs_failover(episode.name));
+        episodes.extend(WITHOUT_FAILOVER);
+    }
+    episodes.extend(of_kinds(&[Planned::Always]));
+    episodes.extend(DEPLOYS);
+    episodes
 }
 
 /// Returns the episodes of a default plan for a system with roles, some of which may suit none of them.
-pub(super) fn defaults_with_roles() -> impl Iterator<Item = &'static Episode> {
-    [SCRIPTS, SEARCHES, WITHOUT_FAILOVER, WITH_ROLES, &ADDED, DEPLOYS].into_iter().flatten()
+pub(super) fn defaults_with_roles() -> Vec<&'static Episode> {
+    let mut episodes: Vec<&Episode> =
+        [SCRIPTS, SEARCHES, WITHOUT_FAILOVER, WITH_ROLES].into_iter().flatten().collect();
+    episodes.extend(of_kinds(&[Planned::Always, Planned::WithRoles]));
+    episodes.extend(DEPLOYS);
+    episodes
 }
 
 pub(super) fn needs_failover(name: &str) -> bool {
@@ -111,34 +120,60 @@ pub(super) fn replaces_failover(name: &str) -> bool {
     WITHOUT_FAILOVER.iter().any(|episode| episode.name == name)
 }
 
-/// Returns the names of the built-in episodes.
+/// Returns the names of the built-in episodes, without those that only stand for a kind of `--faults`.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
-    built_in().map(|episode| episode.name)
+    defaults_with_roles().into_iter().chain(OPTIONAL).map(|episode| episode.name)
 }
 
-/// Returns the fault kind that an episode needs and certainly injects, if it needs only that one.
+/// Returns the base kind that an episode needs and certainly injects, if it needs only that one.
 pub(super) fn main_kind(episode: &dyn Nemesis) -> Option<FaultKind> {
-    // A stop, or a fault of a process or a client, does not stand for the kind that it belongs to.
-    let is_partial = DEPLOYS.iter().chain(&*ADDED).any(|it| it.name == episode.name());
     match episode.needs() {
         _ if episode.name() == CUT_ROLES => Some(Partition),
-        [[kind]] if !is_partial => Some(*kind),
+        [[kind]] => Some(*kind),
         _ => None,
     }
 }
 
 /// Returns the kind whose cell an episode fills in the table of roles against fault kinds.
-pub(super) fn cell_kind(episode: &dyn Nemesis) -> Option<&'static str> {
-    let stops = [stop::NAME, ROLLING_RESTART].contains(&episode.name());
-    if stops { Some(stop::NAME) } else { main_kind(episode).map(|kind| Kind::from(kind).name()) }
+pub(super) fn cell_kind(episode: &dyn Nemesis) -> Option<&'static Kind> {
+    match main_kind(episode) {
+        Some(family) => Some(family.base()),
+        None => find_built_in(episode.name())?.own_kind,
+    }
+}
+
+/// Returns the kinds that an episode needs besides those of [`Nemesis::needs`].
+pub(super) fn further_needs(episode: &dyn Nemesis) -> KindSet {
+    match find_built_in(episode.name()) {
+        Some(episode) => episode.own_kind.into_iter().chain(episode.helper_kind).collect(),
+        None => KindSet::default(),
+    }
 }
 
 pub(super) fn find(name: &str) -> Option<&'static dyn Nemesis> {
-    let registered = REGISTERED.locked();
-    let mut all = built_in().map(|episode| episode as &dyn Nemesis).chain(registered.iter().copied());
-    all.find(|episode| episode.name() == name).or(name.starts_with(ACTION_PREFIX).then_some(&ACTION))
+    if let Some(episode) = find_built_in(name) {
+        return Some(episode);
+    }
+    if let Some(&episode) = REGISTERED.locked().iter().find(|episode| episode.name() == name) {
+        return Some(episode);
+    }
+    if name.starts_with(ACTION_PREFIX) { Some(&ACTION) } else { None }
 }
 
-fn built_in() -> impl Iterator<Item = &'static Episode> {
-    [SCRIPTS, SEARCHES, WITHOUT_FAILOVER, WITH_ROLES, &ADDED, DEPLOYS, OPTIONAL].into_iter().flatten()
+fn find_built_in(name: &str) -> Option<&'static Episode> {
+    let lists = [SCRIPTS, SEARCHES, WITHOUT_FAILOVER, WITH_ROLES, &OF_KINDS, DEPLOYS, OPTIONAL];
+    lists.into_iter().flatten().find(|episode| episode.name == name)
+}
+
+/// Returns the episodes of the kinds that are planned in one of these ways.
+fn of_kinds(ways: &[Planned]) -> Vec<&'static Episode> {
+    let mut episodes = Vec::new();
+    for episode in OF_KINDS.iter() {
+        if let Some(Kind { episode: Some(declared), .. }) = episode.own_kind
+            && ways.contains(&declared.planned)
+        {
+            episodes.push(episode);
+        }
+    }
+    episodes
 }

@@ -16,16 +16,17 @@ mod catalogue;
 mod context;
 mod order;
 mod scheduler;
+mod scope;
 mod scripts;
 mod search;
 mod upgrade;
 
-use std::time::Instant;
+use std::time::{Duration, Instant};
 
-use super::injector::ScheduleError;
+use super::action_error::ScheduleError;
 use crate::artifacts::EpisodeSpan;
 use crate::cluster::Cluster;
-use crate::plan::{FaultKind, PlannedEpisode, PlannedFault};
+use crate::plan::{Entry, KindSet, PlannedEpisode, Sequence};
 use crate::run::Run;
 use crate::run::monitor::snapshots_installed;
 use crate::threads::Lock;
@@ -36,13 +37,22 @@ pub(in crate::run) use context::filler::SHORT_LAG_MAX;
 pub(super) use context::names::STEADY;
 use context::names::{COMPOSE, LAGGING_FOLLOWER};
 pub use context::{Context, FaultId, Halt, Step};
-pub use order::{can_come_first, draw, time_for_roles, validate};
-use scheduler::{Entry, Gain, Progress, Scheduler, Turn};
+pub(crate) use order::Planner;
+pub use order::{can_come_first, time_for_roles};
+use scheduler::{Gain, Progress, Scheduler, Turn};
+pub(crate) use scope::validate;
 pub use scripts::Nemesis;
 
+/// An episode of the plan, with its script from the catalogue.
+struct Found<'a> {
+    entry: &'a Entry,
+    planned: &'a PlannedEpisode,
+    script: &'static dyn Nemesis,
+}
+
 /// Returns the fault kinds that the episodes of a plan inject, given enough time.
-pub(in crate::run) fn kinds(faults: &[PlannedFault]) -> impl Iterator<Item = FaultKind> {
-    episodes(faults).filter_map(|(_, episode)| catalogue::main_kind(episode))
+pub(in crate::run) fn kinds(entries: &[Entry]) -> KindSet {
+    episodes(entries).iter().filter_map(|found| catalogue::cell_kind(found.script)).collect()
 }
 
 /// Runs the plan's episodes in order. An error or a violated invariant stops the run.
@@ -54,16 +64,17 @@ pub(super) fn run(
 ) -> Result<(), ScheduleError> {
     let session = &run.session;
     let now_ns = || session.now_ns();
-    let (mut cx, clients) = (Context::new(run, cluster, load, &now_ns, start), load.observers());
-    let plan = Vec::from_iter(episodes(&session.plan.faults));
+    let mut cx = Context::new(run, cluster, load, &now_ns, start);
+    let clients = load.observers();
+    let plan = episodes(&run.spec.entries);
     let mut entries = Vec::new();
-    for (PlannedEpisode { name, start, recorded, .. }, episode) in &plan {
-        run.coverage.locked().count(name, 0);
-        entries.push(Entry {
-            name,
-            kind: catalogue::main_kind(*episode),
-            start: *start,
-            recorded: *recorded,
+    for Found { entry, planned, script } in &plan {
+        run.coverage.locked().count(&planned.name, 0);
+        entries.push(scheduler::Entry {
+            name: &planned.name,
+            kind: catalogue::main_kind(*script),
+            start: if entry.is_untimed_episode() { None } else { Some(Duration::from_millis(entry.at_ms)) },
+            recorded: Duration::from_millis(entry.for_ms),
         });
     }
     let mut scheduler = Scheduler::new(entries, run.time(), run.time_limit(), run.spec.options.auto_time);
@@ -82,11 +93,14 @@ pub(super) fn run(
             needs_failover: cx.failover.needs_measurement(),
             failover_attempts: cx.failover.attempts(),
         };
-        let role_for = |index: usize| cx.role_for(&plan[index].0, plan[index].1);
+        let role_for = |index: usize| {
+            let Found { entry, planned, script } = plan[index];
+            cx.role_for(planned, script, !entry.is_untimed_episode())
+        };
         let gain_of = |index: usize| {
-            let gain = role_for(index)?.1;
+            let gain = role_for(index)?.gain;
             let lacks_installation = expects_installation
-                && plan[index].0.name == LAGGING_FOLLOWER
+                && plan[index].planned.name == LAGGING_FOLLOWER
                 && snapshots_installed(cluster, cluster.nodes()) == Some(0);
             Some(if lacks_installation { Gain::Essential } else { gain })
         };
@@ -95,10 +109,10 @@ pub(super) fn run(
         if is_quiet_to_the_end || session.stop.wait_until(start + turn.start) {
             break;
         }
-        let Some((role, _)) = role_for(turn.index) else { continue };
-        let (planned, episode) = &plan[turn.index];
+        let Some(attack) = role_for(turn.index) else { continue };
+        let Found { planned, script, .. } = plan[turn.index];
         let began = Instant::now();
-        cx.with_role(role, |cx| run_one(cx, planned, *episode, turn))?;
+        cx.with_role(attack.position, |cx| run_one(cx, planned, script, turn))?;
         scheduler.finish(turn, began.elapsed());
     }
     upgrade::finish(&mut cx)?;
@@ -118,7 +132,8 @@ fn run_one(
     episode: &dyn Nemesis,
     turn: Turn,
 ) -> Result<(), ScheduleError> {
-    let (run, from_ns) = (cx.run, cx.run.session.now_ns());
+    let run = cx.run;
+    let from_ns = run.session.now_ns();
     let name = planned.name.as_str();
     let seed = planned.seed.wrapping_add(turn.repetition);
     let novelty = cx.cluster.hub.novelty();
@@ -137,14 +152,17 @@ fn run_one(
     let result = cx.perform(&body, seed, turn.allowance);
     drop(calm);
     // An episode that the end of the run has cut short may have left something undone.
-    run.audit.iter().filter(|_| !run.session.stop.is_set()).for_each(|audit| audit.resume(cx.cluster));
-    // A replay of this replay waits for the same events, even those that did not come.
-    let mut done = std::mem::take(&mut cx.done);
-    done.conditions.role = (cx.cluster.roles().len() > 1).then(|| cx.role().name.clone());
-    let conditions = std::mem::take(&mut done.conditions).to_string();
-    cx.given.conditions = Default::default();
-    let steps = if cx.given.steps.is_empty() { done } else { cx.given.clone() };
-    let (has_steps, steps) = (!steps.steps.is_empty(), steps.to_string().trim_start().to_owned());
+    if let Some(audit) = &run.audit
+        && !run.session.stop.is_set()
+    {
+        audit.resume(cx.cluster);
+    }
+    let sequence = executed_sequence(cx);
+    let conditions = sequence.conditions.to_string();
+    let has_steps = !sequence.steps.is_empty();
+    let steps =
+        Sequence { conditions: Default::default(), ..sequence.clone() }.to_string().trim_start().to_owned();
+    run.executed_episodes.locked().push(PlannedEpisode { name: name.to_owned(), sequence, seed });
     let novelty = cx.cluster.hub.novelty() - novelty;
     if name == COMPOSE && has_steps && novelty > 0 {
         cx.cluster.hub.with_own(|own| own.sequences.insert(steps.clone(), novelty));
@@ -173,8 +191,28 @@ fn run_one(
     result.map(drop)
 }
 
-/// Returns each episode of a plan with its entry in the catalogue.
-fn episodes(faults: &[PlannedFault]) -> impl Iterator<Item = (PlannedEpisode, &'static dyn Nemesis)> {
-    let planned = faults.iter().filter_map(PlannedFault::episode);
-    planned.filter_map(|planned| catalogue::find(&planned.name).map(|episode| (planned, episode)))
+/// Returns the conditions and the steps with which a replay repeats the episode that has just run.
+fn executed_sequence(cx: &mut Context<'_>) -> Sequence {
+    let mut done = std::mem::take(&mut cx.done);
+    if cx.cluster.roles().len() > 1 {
+        done.conditions.role = Some(cx.role().name.clone());
+    }
+    cx.given.conditions = Default::default();
+    if cx.given.steps.is_empty() {
+        return done;
+    }
+    // A replay of this replay waits for the same events, even those that did not come.
+    Sequence { conditions: done.conditions, ..cx.given.clone() }
+}
+
+fn episodes(entries: &[Entry]) -> Vec<Found<'_>> {
+    let mut found = Vec::new();
+    for entry in entries {
+        if let Some(planned) = entry.episode()
+            && let Some(script) = catalogue::find(&planned.name)
+        {
+            found.push(Found { entry, planned, script });
+        }
+    }
+    found
 }

@@ -1,30 +1,26 @@
-//! Draws the episodes of an aimed plan, and checks those of a schedule.
+//! Draws the episodes of an aimed plan.
 //!
 //! A plan is a series of shuffled rounds. A slow system gets through only the start of the first, so that start
 //! measures the failover time and then has one episode for each fault kind. In a system with several roles, it has
 //! one for each role and kind: a kill of each role, then each other kind once, then each a second time, and so on.
 
-use std::cell::Cell;
 use std::ops::Range;
 use std::time::Duration;
 
-use anyhow::{bail, ensure};
 use rand::RngExt;
 use rand::seq::SliceRandom;
 use rand_pcg::Pcg64Mcg;
 
-use super::attacked_roles::candidates;
 use super::catalogue::{self, cell_kind, find, main_kind};
-use super::context::names::{ACTION_PREFIX, LONG_OUTAGE, strikes_calls};
-use super::scripts::fits;
-use super::search::sequence::check_sequence;
+use super::context::names::{LONG_OUTAGE, strikes_calls};
+use super::scope::{Scope, action_episodes};
 use crate::cluster::roles_of;
-use crate::plan::faults::added::stop;
+use crate::plan::faults::{kill, partition};
 use crate::plan::{
-    Fault, FaultKind, KILL_POINT, Options, PlannedEpisode, PlannedFault, Settings, Variation, has_episodes,
+    Entry, FaultKind, Item, KILL_POINT, Kind, KindSet, Options, PlannedEpisode, Sequence, Settings, Variation,
 };
 use crate::rng::{Stream, generator};
-use crate::system::{Capabilities, NodeRole};
+use crate::system::Capabilities;
 
 /// A plan has one episode for each such interval, which is more than can run.
 const EPISODE_MS_MIN: u64 = 250;
@@ -36,241 +32,314 @@ const FOCUS: usize = 3;
 const FIRST_ROLE_TIME: Duration = Duration::from_secs(30);
 const FURTHER_ROLE_TIME: Duration = Duration::from_secs(10);
 
-/// Draws rounds of the episodes that `--nemesis` names, or else of all that the settings allow and of the actions.
-/// `kill_points` adds the episode `kill-point`, if kills are allowed.
-pub fn draw(
-    settings: &Settings,
-    options: &Options,
-    capabilities: &Capabilities,
-    kill_points: bool,
-) -> Vec<PlannedFault> {
-    let mut rng = generator(settings.seed, Stream::Episodes);
-    let roles = roles_of(capabilities, &settings.node_ids());
-    let defaults = match roles[0].name.is_empty() && roles[0].serves_clients {
-        // On fewer nodes, the episodes that fit only stop the one that serves.
-        true => Vec::from_iter(catalogue::defaults(capabilities.fails_over || settings.nodes < 3)),
-        false => catalogue::defaults_with_roles().collect(),
-    };
-    let allowed = defaults.into_iter().filter(|it| !candidates(it.name, *it, &roles, settings).is_empty());
-    let allowed = allowed.map(|episode| episode.name.to_owned());
-    let all = allowed.chain(capabilities.actions.iter().map(|name| format!("{ACTION_PREFIX}{name}")));
-    let all =
-        all.chain((kill_points && settings.faults.contains(&FaultKind::Kill)).then(|| KILL_POINT.to_owned()));
-    let names = if options.nemesis.is_empty() { all.collect() } else { options.nemesis.clone() };
-    // `validate` reports a name that is unknown.
-    let mut round = Vec::from_iter(
-        names.iter().flat_map(|name| [name.as_str()].repeat(find(name).map_or(1, |it| it.weight().max(1)))),
-    );
-    let mut length = settings.time_ms / EPISODE_MS_MIN;
-    if options.auto_time {
-        round.dedup();
-        length = Options::EPISODES_MIN as u64;
-    }
-    // Without a failover to measure, the kills of the roles come first.
-    let measures = capabilities.fails_over || roles.len() == 1;
-    let mut plan = Vec::new();
-    if options.varies(Variation::Episodes) && !options.auto_time {
-        let kills = column(&round, "kill", &roles, settings);
-        let measuring;
-        (measuring, round) = focus(round, &options.first, &mut rng);
-        let opening =
-            measuring.filter(|_| measures).into_iter().chain(kills.into_iter().filter(|_| roles.len() > 1));
-        let episode =
-            |name: &str| Fault::Episode { name: name.to_owned(), seed: rng.random_range(0..1_000_000) };
-        plan.extend(opening.map(episode).map(PlannedFault::untimed));
-    }
-    while !round.is_empty() && (plan.len() as u64) < length {
-        round.shuffle(&mut rng);
-        let mut entries = round.clone();
-        if plan.is_empty() {
-            let kinds = open(&mut round, &options.first, measures, &mut rng);
-            if roles.len() > 1 {
-                entries = with_cells(&round, kinds, &roles, settings);
-            } else {
-                entries.clone_from(&round);
-            }
-        }
-        let faults = entries
-            .iter()
-            .map(|&name| Fault::Episode { name: name.to_owned(), seed: rng.random_range(0..1_000_000) });
-        plan.extend(faults.map(PlannedFault::untimed));
-    }
-    plan
+/// Everything that a plan of episodes depends on.
+pub(crate) struct Planner<'a> {
+    pub(crate) settings: &'a Settings,
+    pub(crate) options: &'a Options,
+    pub(crate) system: &'a Capabilities,
+    /// The kinds that the run allows.
+    pub(crate) kinds: KindSet,
+    /// The kinds whose own episodes it must have, because they were named.
+    pub(crate) requested: KindSet,
+    /// Whether `kill-point` stands in for `crash-point`.
+    pub(crate) has_kill_points: bool,
+}
+
+/// A round whose start is being put in order.
+struct Opening<'r, 'a> {
+    round: &'r mut [&'a str],
+    /// The number of episodes that have their place.
+    placed: usize,
 }
 
 /// Returns the default length of a run of episodes, if the system has several roles. Each needs faults of its own.
 pub fn time_for_roles(capabilities: &Capabilities) -> Option<Duration> {
-    let roles =
-        capabilities.roles.iter().filter(|role| role.faults.as_ref().is_none_or(|kinds| !kinds.is_empty()));
-    let further = u32::try_from(roles.count()).ok()?.checked_sub(1).filter(|count| *count > 0)?;
-    Some(FIRST_ROLE_TIME + further * FURTHER_ROLE_TIME)
+    let attacked = capabilities.roles.iter().filter(|role| !role.kinds().is_empty()).count();
+    if attacked < 2 {
+        return None;
+    }
+    Some(FIRST_ROLE_TIME + u32::try_from(attacked - 1).ok()? * FURTHER_ROLE_TIME)
 }
 
 /// Returns whether `--first` accepts a name.
 pub fn can_come_first(name: &str) -> bool {
-    find(name).is_some() || FaultKind::ALL.iter().any(|kind| kind.to_string() == name)
+    find(name).is_some() || Kind::find(name).is_some()
 }
 
-/// Narrows a round to a few episodes, of which one is from `first`. Also returns the one that measures the failover time.
-fn focus<'a>(
-    mut round: Vec<&'a str>,
-    first: &[String],
-    rng: &mut Pcg64Mcg,
-) -> (Option<&'a str>, Vec<&'a str>) {
-    round.shuffle(rng);
-    let find_any = |names: &[&str]| round.iter().copied().find(|name| names.contains(name));
-    let opening = find_any(&MEASURING).or_else(|| find_any(&[CRASH]));
-    let is_wanted = |name: &&str| first.iter().any(|wanted| is_named(name, wanted));
-    let mut chosen = Vec::from_iter(round.iter().copied().find(is_wanted));
-    // An episode with more weight is more likely to be chosen.
-    for &name in &round {
-        if chosen.len() < FOCUS && !chosen.contains(&name) {
-            chosen.push(name);
+impl Planner<'_> {
+    /// Draws the plan. The order of the draws is part of what a seed means.
+    pub(crate) fn draw(&self) -> Vec<Entry> {
+        let Planner { settings, options, system, kinds, .. } = *self;
+        let mut rng = generator(settings.seed, Stream::Episodes);
+        let roles = roles_of(system, &settings.node_ids());
+        let scope = Scope { settings, kinds, roles: &roles };
+        let first = self.first_names();
+        // Without a failover to measure, the kills of the roles come first.
+        let measures = system.fails_over || roles.len() == 1;
+
+        // 1. A round has each episode as often as its weight says, or once with `--time auto`.
+        let names = self.names(&scope);
+        let mut round = Vec::new();
+        for name in &names {
+            // `validate` reports a name that is unknown.
+            let weight = find(name).map_or(1, |episode| episode.weight().max(1));
+            round.extend(std::iter::repeat_n(name.as_str(), weight));
         }
-    }
-    (opening, chosen)
-}
-
-/// Returns whether `wanted` is the name of an episode, or that of its fault kind.
-fn is_named(episode: &str, wanted: &str) -> bool {
-    episode == wanted || find(episode).and_then(main_kind).is_some_and(|kind| kind.to_string() == wanted)
-}
-
-/// Returns, for each role that can have a kind, the first episode of a round that injects it there.
-fn column<'a>(round: &[&'a str], kind: &str, roles: &[NodeRole], settings: &Settings) -> Vec<&'a str> {
-    let fills = |name: &str, role: usize| {
-        let episode = find(name).filter(|episode| cell_kind(*episode) == Some(kind) && name != KILL_POINT);
-        episode.is_some_and(|episode| candidates(name, episode, roles, settings).contains(&role))
-    };
-    (0..roles.len()).filter_map(|role| round.iter().copied().find(|name| fills(name, role))).collect()
-}
-
-/// Replaces the episodes in the range `kinds` of a round, one for each kind, by one for each role and kind.
-fn with_cells<'a>(
-    round: &[&'a str],
-    kinds: Range<usize>,
-    roles: &[NodeRole],
-    settings: &Settings,
-) -> Vec<&'a str> {
-    let mut names = vec!["kill", stop::NAME, "partition"];
-    for kind in round.iter().filter_map(|name| cell_kind(find(name)?)) {
-        if !names.contains(&kind) {
-            names.push(kind);
+        let mut length = settings.time_ms / EPISODE_MS_MIN;
+        if options.auto_time {
+            round.dedup();
+            length = Options::EPISODES_MIN as u64;
         }
+
+        // 2. A focused plan measures the failover time and kills each role once. Its rounds have only a few episodes.
+        let mut plan = Vec::new();
+        if options.varies(Variation::Episodes) && !options.auto_time {
+            let kills = column(&round, &kill::KIND, &scope);
+            round.shuffle(&mut rng);
+            if measures && let Some(name) = first_among(&round, &MEASURING).or(first_among(&round, &[CRASH]))
+            {
+                append(&mut plan, &[name], &mut rng);
+            }
+            if roles.len() > 1 {
+                append(&mut plan, &kills, &mut rng);
+            }
+            round = focus(&round, &first);
+        }
+
+        // 3. Shuffled rounds fill the plan. The one that opens it has the most important episodes at its start.
+        while !round.is_empty() && (plan.len() as u64) < length {
+            round.shuffle(&mut rng);
+            if plan.is_empty() {
+                let one_of_each = open(&mut round, &first, measures, &mut rng);
+                if roles.len() > 1 {
+                    append(&mut plan, &with_cells(&round, one_of_each, &scope), &mut rng);
+                    continue;
+                }
+            }
+            append(&mut plan, &round, &mut rng);
+        }
+        plan
     }
-    let mut columns = Vec::from_iter(names.iter().map(|kind| column(round, kind, roles, settings)));
-    let kills = columns.remove(0);
-    let turn = |turn: usize| columns.iter().filter_map(move |column| column.get(turn).copied());
-    let cells = kills.into_iter().chain((0..roles.len()).flat_map(turn));
-    let cells = Vec::from_iter(cells);
-    // An episode that only this range had must keep its turn.
-    let rest = round[kinds.clone()].iter().filter(|name| !cells.contains(name)).chain(&round[kinds.end..]);
-    round[..kinds.start].iter().chain(&cells).chain(rest).copied().collect()
+
+    /// Returns the episodes that `--nemesis` names, or else all that can run.
+    fn names(&self, scope: &Scope<'_>) -> Vec<String> {
+        if !self.options.nemesis.is_empty() {
+            return self.options.nemesis.clone();
+        }
+        let defaults = if scope.roles[0].name.is_empty() && scope.roles[0].serves_clients {
+            // On fewer nodes, the episodes that fit only take away the one that serves.
+            catalogue::defaults(self.system.fails_over || self.settings.nodes < 3)
+        } else {
+            catalogue::defaults_with_roles()
+        };
+        let mut names = Vec::new();
+        for episode in defaults {
+            if !scope.candidates(episode.name, episode).is_empty() {
+                names.push(episode.name.to_owned());
+            }
+        }
+        names.extend(action_episodes(self.system));
+        if self.has_kill_points && self.kinds.contains(&kill::KIND) {
+            names.push(KILL_POINT.to_owned());
+        }
+        for kind in self.requested.iter() {
+            if !names.contains(&kind.to_string()) {
+                names.push(kind.to_string());
+            }
+        }
+        names
+    }
+
+    /// Returns the names of `--first`, and then those of the requested kinds that have no early turn anyway.
+    fn first_names(&self) -> Vec<&str> {
+        let mut names: Vec<&str> = self.options.first.iter().map(String::as_str).collect();
+        names.extend(self.requested.filter(|kind| !kind.is_standard()).names());
+        names
+    }
+}
+
+impl Opening<'_, '_> {
+    /// Gives the first wanted episode the next place, unless it has one. Returns whether the round has such an episode.
+    fn place(&mut self, is_wanted: impl Fn(&str) -> bool) -> bool {
+        let Some(position) = self.round.iter().position(|name| is_wanted(name)) else { return false };
+        if position >= self.placed {
+            self.round[self.placed..=position].rotate_right(1);
+            self.placed += 1;
+        }
+        true
+    }
+
+    fn place_any(&mut self, names: &[&str]) -> bool {
+        self.place(|name| names.contains(&name))
+    }
 }
 
 /// Moves the episodes that must come early to the start of a shuffled round. Returns the range that has one for each kind.
-fn open(round: &mut [&str], first: &[String], measures: bool, rng: &mut Pcg64Mcg) -> Range<usize> {
-    let kind = |name: &str| find(name).and_then(main_kind);
-    let mut kinds = Vec::from_iter(FaultKind::ALL);
-    kinds.shuffle(rng);
-    let placed = Cell::new(0);
-    let mut place = |is_wanted: &dyn Fn(&str) -> bool| {
-        let at = round.iter().position(|name| is_wanted(name));
-        if let Some(at) = at.filter(|at| *at >= placed.get()) {
-            round[placed.get()..=at].rotate_right(1);
-            placed.set(placed.get() + 1);
-        }
-        at.is_some()
-    };
-    // A crash needs no timing, so it can precede the measurement.
+fn open(round: &mut [&str], first: &[&str], measures: bool, rng: &mut Pcg64Mcg) -> Range<usize> {
+    let mut opening = Opening { round, placed: 0 };
+    let mut families = FaultKind::ALL.to_vec();
+    families.shuffle(rng);
+
+    // 1. The measurement of the failover time. A crash needs no timing, so it sometimes comes before that.
     if rng.random_ratio(1, 3) && measures {
-        place(&|name| name == CRASH);
+        opening.place_any(&[CRASH]);
     }
-    if measures && !place(&|name| MEASURING.contains(&name)) {
-        place(&|name| name == CRASH);
+    if measures && !opening.place_any(&MEASURING) {
+        opening.place_any(&[CRASH]);
     }
+
+    // 2. The user's choices.
     for wanted in first {
-        place(&|name| is_named(name, wanted));
+        opening.place(|name| is_named(name, wanted));
     }
-    let start = placed.get();
-    for wanted in kinds {
-        if !(wanted == FaultKind::Power && place(&strikes_calls)) {
-            place(&|name| kind(name) == Some(wanted));
-        }
-        if wanted == FaultKind::Kill {
-            place(&|name| find(name).and_then(cell_kind) == Some(stop::NAME));
+
+    // 3. One episode for each standard kind. For power losses, crash points find most.
+    let start = opening.placed;
+    for family in families {
+        for kind in KindSet::all().iter() {
+            if kind.family != family || !kind.is_standard() {
+                continue;
+            }
+            if kind == FaultKind::Power.base() && opening.place(strikes_calls) {
+                continue;
+            }
+            opening.place(|name| find(name).and_then(cell_kind) == Some(kind));
         }
     }
-    let end = placed.get();
+    let end = opening.placed;
+
+    // 4. In half of the plans, a long outage while there is still time for it.
     if rng.random() {
-        place(&|name| name == LONG_OUTAGE);
+        opening.place_any(&[LONG_OUTAGE]);
     }
     start..end
 }
 
-/// Checks that the episodes of a schedule exist and can run.
-pub fn validate(
-    faults: &[PlannedFault],
-    settings: &Settings,
-    capabilities: &Capabilities,
-) -> anyhow::Result<()> {
-    if !has_episodes(faults) {
-        return Ok(());
-    }
-    let actions = Vec::from_iter(capabilities.actions.iter().map(|name| format!("{ACTION_PREFIX}{name}")));
-    for planned in faults {
-        let (Some(PlannedEpisode { name, sequence, .. }), None) = (&planned.episode(), &planned.anchor)
-        else {
-            bail!(
-                "`{planned}` cannot run in a schedule of episodes\nhint: use either episodes, or timed faults and triggers"
-            );
-        };
-        let Some(episode) = find(name).filter(|it| it.name() == name || actions.iter().any(|it| it == name))
-        else {
-            let names = Vec::from_iter(catalogue::names().map(str::to_owned).chain(actions));
-            bail!("unknown episode `{}`\nhint: the episodes are {}", name.escape_debug(), names.join(", "));
-        };
-        let either =
-            |kinds: &&[FaultKind]| Vec::from_iter(kinds.iter().map(ToString::to_string)).join(" or ");
-        ensure!(
-            fits(episode, settings),
-            "episode {name} needs {} or more nodes and these faults: {}\n\
-             hint: check `set nodes` and `set faults`; `ordeal doctor` shows what this machine supports",
-            episode.nodes_min(),
-            Vec::from_iter(episode.needs().iter().map(either)).join(", ")
-        );
-        if let Some(role) = &sequence.conditions.role {
-            let roles = roles_of(capabilities, &settings.node_ids());
-            let names = Vec::from_iter(
-                candidates(name, episode, &roles, settings).into_iter().map(|at| &*roles[at].name),
-            );
-            ensure!(
-                names.contains(&&**role),
-                "episode {name} cannot attack a role {role:?}\nhint: {}",
-                if names.concat().is_empty() {
-                    "leave out `role=`".to_owned()
-                } else {
-                    format!("it can attack {}", names.join(", "))
-                }
-            );
+/// Replaces a range of a round, which has one episode for each kind, by one episode for each role and kind.
+fn with_cells<'a>(round: &[&'a str], one_of_each: Range<usize>, scope: &Scope<'_>) -> Vec<&'a str> {
+    // 1. Each role is killed.
+    let mut cells = column(round, &kill::KIND, scope);
+
+    // 2. Order the other kinds: graceful shutdowns, partitions, and the rest as in the round.
+    let mut kinds = Vec::from_iter(kill::KIND.graceful_form());
+    kinds.push(&partition::KIND);
+    for name in round {
+        if let Some(kind) = find(name).and_then(cell_kind)
+            && kind.is_standard()
+            && kind != &kill::KIND
+            && !kinds.contains(&kind)
+        {
+            kinds.push(kind);
         }
-        check_sequence(name, sequence, settings)?;
     }
-    Ok(())
+
+    // 3. Each of them comes once, then each a second time, and so on.
+    let columns: Vec<Vec<&str>> = kinds.iter().map(|kind| column(round, kind, scope)).collect();
+    for turn in 0..scope.roles.len() {
+        for column in &columns {
+            if let Some(name) = column.get(turn) {
+                cells.push(name);
+            }
+        }
+    }
+
+    // 4. An episode that only the replaced range had keeps its turn.
+    let mut names = [&round[..one_of_each.start], &cells].concat();
+    for name in &round[one_of_each.clone()] {
+        if !cells.contains(name) {
+            names.push(name);
+        }
+    }
+    names.extend(&round[one_of_each.end..]);
+    names
+}
+
+/// Returns, for each role that can have a kind, the first episode of a round that injects it there.
+fn column<'a>(round: &[&'a str], kind: &Kind, scope: &Scope<'_>) -> Vec<&'a str> {
+    let mut column = Vec::new();
+    for role in 0..scope.roles.len() {
+        for &name in round {
+            if let Some(episode) = find(name)
+                && name != KILL_POINT
+                && cell_kind(episode) == Some(kind)
+                && scope.candidates(name, episode).contains(&role)
+            {
+                column.push(name);
+                break;
+            }
+        }
+    }
+    column
+}
+
+/// Narrows a shuffled round to a few episodes, of which one is from `first`. One with more weight is more likely to stay.
+fn focus<'a>(round: &[&'a str], first: &[&str]) -> Vec<&'a str> {
+    let mut chosen = Vec::new();
+    for &name in round {
+        if first.iter().any(|wanted| is_named(name, wanted)) {
+            chosen.push(name);
+            break;
+        }
+    }
+    for &name in round {
+        if chosen.len() < FOCUS && !chosen.contains(&name) {
+            chosen.push(name);
+        }
+    }
+    chosen
+}
+
+fn first_among<'a>(round: &[&'a str], names: &[&str]) -> Option<&'a str> {
+    round.iter().copied().find(|name| names.contains(name))
+}
+
+/// Returns whether `wanted` is the name of an episode, or that of its base kind. Any other kind's episode has its name.
+fn is_named(episode: &str, wanted: &str) -> bool {
+    episode == wanted || find(episode).and_then(main_kind).is_some_and(|family| family.base().name == wanted)
+}
+
+/// Adds a turn of each episode to a plan, with a seed of its own.
+fn append(plan: &mut Vec<Entry>, names: &[&str], rng: &mut Pcg64Mcg) {
+    for &name in names {
+        let seed = rng.random_range(0..1_000_000);
+        let episode = PlannedEpisode { name: name.to_owned(), sequence: Sequence::default(), seed };
+        plan.push(Entry::untimed(Item::Episode(episode)));
+    }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
     use crate::node_id::NodeId;
-    use crate::plan::{Overrides, Script};
+    use crate::plan::released::{to_entries, to_planned};
+    use crate::plan::{Overrides, PlannedFault, Script};
+    use crate::system::NodeRole;
+
+    fn draw(
+        settings: &Settings,
+        options: &Options,
+        system: &Capabilities,
+        has_kill_points: bool,
+    ) -> Vec<Entry> {
+        let kinds = KindSet::bases_of(&settings.faults).with_included();
+        Planner { settings, options, system, kinds, requested: KindSet::default(), has_kill_points }.draw()
+    }
+
+    fn validate(faults: &[PlannedFault], settings: &Settings, system: &Capabilities) -> anyhow::Result<()> {
+        let kinds = KindSet::bases_of(&settings.faults).with_included();
+        super::super::validate(&to_entries(faults), settings, kinds, system)
+    }
+
+    fn cell_kind(episode: &dyn super::super::Nemesis) -> Option<&'static str> {
+        Some(super::cell_kind(episode)?.name)
+    }
 
     #[test]
     fn every_fault_kind_alone_has_a_plan_that_survives_printing() {
         for kind in FaultKind::ALL {
             let settings = Overrides::default().settings(1, vec![kind]);
             let script = Script {
-                faults: draw(&settings, &Options::default(), &Capabilities::default(), true),
+                faults: to_planned(&draw(&settings, &Options::default(), &Capabilities::default(), true)),
                 ..Script::default()
             };
             assert!(!script.faults.is_empty(), "{kind}");
@@ -286,20 +355,15 @@ mod tests {
         for seed in 0..50 {
             let mut settings = Overrides::default().settings(seed, FaultKind::ALL.to_vec());
             settings.seed = seed;
-            let names =
-                Vec::from_iter(draw(&settings, &options, &Capabilities::default(), false).into_iter().map(
-                    |planned| match planned.fault {
-                        Fault::Episode { name, .. } => name,
-                        fault => panic!("{fault} is not an episode"),
-                    },
-                ));
+            let names = Vec::from_iter(
+                draw(&settings, &options, &Capabilities::default(), false)
+                    .into_iter()
+                    .map(|entry| entry.episode().unwrap().name.clone()),
+            );
             assert!(names[..2].iter().any(|name| MEASURING.contains(&name.as_str())), "{names:?}");
             assert!(names[..3].contains(&options.first[0]), "{names:?}");
             let opening = &names[..FaultKind::ALL.len() + 3];
-            assert!(
-                opening.iter().any(|name| cell_kind(find(name).unwrap()) == Some(stop::NAME)),
-                "{names:?}"
-            );
+            assert!(opening.iter().any(|name| cell_kind(find(name).unwrap()) == Some("stop")), "{names:?}");
             let kinds = Vec::from_iter(opening.iter().filter_map(|it| main_kind(find(it)?)));
             assert!(FaultKind::ALL.iter().all(|kind| kinds.contains(kind)), "{names:?}");
             firsts.push(names[0].clone());
@@ -342,7 +406,7 @@ mod tests {
         for seed in 0..20 {
             let settings = Overrides::default().settings(seed, FaultKind::ALL.to_vec());
             let plan = draw(&settings, &options, &Capabilities::default(), false);
-            let names = Vec::from_iter(plan.iter().map(|planned| planned.episode().unwrap().name));
+            let names = Vec::from_iter(plan.iter().map(|planned| planned.episode().unwrap().name.clone()));
             let set = std::collections::BTreeSet::from_iter(names[1..].iter().cloned());
             assert!(
                 MEASURING.contains(&&*names[0]) && set.len() == FOCUS && set.contains("figure-8"),

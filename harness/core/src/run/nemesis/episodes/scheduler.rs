@@ -34,7 +34,8 @@ pub(super) struct Entry<'a> {
 pub(super) enum Gain {
     Nothing,
     Cell,
-    /// The first fault or the first kill of a role, the first stop of the run, or its first installation of a snapshot.
+    /// The first fault or the first kill of a role, the run's first fault of a kind that is no base kind, or its first
+    /// installation of a snapshot.
     Essential,
 }
 

@@ -10,7 +10,7 @@ use super::context::{Context, Step};
 use crate::node_id::NodeId;
 use crate::plan::{Fault, FaultKind, Victims};
 use crate::rng::{Stream, generator};
-use crate::run::nemesis::injector::ScheduleError;
+use crate::run::nemesis::action_error::ScheduleError;
 use crate::threads::Lock;
 
 /// Replaces the nodes whose turn has come.

@@ -1,90 +1,65 @@
-//! Faults that are given by hand, one at a time, and the schedule that repeats them.
+//! Faults that are given by hand, one at a time, in a local cluster.
 //!
-//! They go through a run's injector, with two differences. A fault hits the nodes that it names or fails, where a run would
-//! choose others. And without `for`, it lasts until it is ended by hand.
+//! They go through a run's injector, with three differences:
+//!
+//! * A fault hits the nodes that it names or fails, where a run would choose others.
+//! * Without `for`, it lasts until it is ended by hand.
+//! * Commands come in any order, so one may end another's fault, as a kill ends a pause. Each command therefore finishes by
+//!   closing the records of faults that are over.
 
-use std::collections::BTreeMap;
-use std::path::Path;
+mod links;
+mod record;
+mod words;
+
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
-use anyhow::{Context, bail, ensure};
+use anyhow::{Context, anyhow, bail, ensure};
 
-use super::injector::Injector;
+use super::action_error::ScheduleError;
+use super::injector::{Injector, Outcome};
 use super::target::FaultTarget;
 use crate::artifacts::fault_log::FaultLog;
-use crate::artifacts::{Event, read_events};
 use crate::cluster::{Action, Cluster, Evidence, NodeState};
-use crate::lab::{Impairment, all_links};
+use crate::lab::{Impairment, Link, all_links};
 use crate::node_id::NodeId;
-use crate::plan::faults::added::stop;
+use crate::plan::faults::{kill, packets, partition};
+use crate::plan::kind::{Driver, Effect, Overlap};
+use crate::plan::released::to_planned;
+use crate::plan::typed_fault::{Aim, Topology};
 use crate::plan::{
-    Fault, FaultKind, Injection, MembersChange, NodeNames, PlannedFault, Role, Script, Victims, Words,
+    Cut, Fault, ImpairedLinks, Injection, Kind, MembersChange, NodeNames, PlannedFault, Role, TypedFault,
+    Victims,
 };
 use crate::system::leaders;
+pub use record::CALM_MS;
+use record::Record;
+use words::RUN_HINT;
+pub use words::{InvalidWords, ManualFault};
 
 const NS_PER_MS: u64 = 1_000_000;
 /// How long a fault on the leader waits for one.
 const ELECTION_TIME_MAX: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(100);
-const RUN_HINT: &str = "write it into a file, for `ordeal run --schedule`";
-/// In the schedule, the time before the first fault, and the longest time without a fault.
-pub const CALM_MS: u64 = 3_000;
-
-/// Text that is not a fault, or names no node.
-#[derive(Debug, thiserror::Error)]
-#[error("{0}")]
-pub struct InvalidWords(String);
 
 /// The faults of a cluster that have been given so far.
 pub struct ManualFaults<'a> {
     cluster: &'a Cluster,
     injector: Injector<'a>,
     names: NodeNames,
-    /// The injector's log, and the number of its events that have been reported.
-    events: (&'a Path, usize),
     /// By fault number.
-    entries: BTreeMap<usize, Entry>,
+    records: BTreeMap<usize, Record>,
+    /// The lines that have not been shown yet.
     evidence: Vec<String>,
 }
 
-#[derive(Clone)]
-struct Entry {
-    label: String,
-    /// Its lines in the schedule, which are all of one kind.
-    faults: Vec<Fault>,
-    at_ms: u64,
-    /// When it has ended, or is to end.
-    until_ms: Option<u64>,
-    is_active: bool,
-}
-
-impl Entry {
-    fn kind(&self) -> FaultKind {
-        self.faults[0].kind()
-    }
-
-    fn nodes(&self) -> Vec<NodeId> {
-        self.faults[0].victims().map(|victims| victims.named().to_vec()).unwrap_or_default()
-    }
-
-    fn takes_nodes_down(&self) -> bool {
-        let fault = &self.faults[0];
-        matches!(fault, Fault::Kill { .. } | Fault::Power { .. } | Fault::Damage { .. }) || is_stop(fault)
-    }
-
-    fn is_pause(&self) -> bool {
-        matches!(self.faults[0], Fault::Pause { .. })
-    }
-}
-
 impl<'a> ManualFaults<'a> {
-    /// `log` writes to the file `events`, and has the cluster's clock.
-    pub fn new(cluster: &'a Cluster, log: FaultLog<'a>, events: &'a Path) -> Self {
+    /// `log` has the cluster's clock.
+    pub fn new(cluster: &'a Cluster, log: FaultLog<'a>) -> Self {
         let mut injector = Injector::new(None, cluster, log);
         injector.cuts_any_link = true;
         let names = NodeNames::of(&cluster.system().capabilities());
-        let (entries, evidence) = Default::default();
-        ManualFaults { cluster, injector, names, events: (events, 0), entries, evidence }
+        ManualFaults { cluster, injector, names, records: BTreeMap::new(), evidence: Vec::new() }
     }
 
     /// Returns the names that may stand for nodes.
@@ -97,133 +72,120 @@ impl<'a> ManualFaults<'a> {
         std::mem::take(&mut self.evidence)
     }
 
-    /// Parses a line of a schedule without its time. Returns the fault, and its duration if it has one.
-    pub fn parse(&self, line: &str) -> Result<(Fault, Option<u64>), InvalidWords> {
-        let mut words = Words::of(line);
-        let words = Vec::from_iter(std::iter::from_fn(|| words.next("").ok()));
-        let (line, is_timed) = (words.join(" "), words.iter().rev().nth(1) == Some(&"for"));
-        let capabilities = self.cluster.system().capabilities();
-        let read = |end: &str| Script::for_system(&format!("0 {line}{end}"), &capabilities);
-        let parsed = if is_timed { read("") } else { read(" for 0").or_else(|_| read("")) };
-        let planned = parsed.map(|(mut script, _)| script.faults.remove(0)).map_err(|error| {
-            let hint = match self.names.is_empty() {
-                true => "a fault is like `kill leader` or `disk n2 full for 10`".to_owned(),
-                false => format!("the names are {}", self.names.listing()),
-            };
-            InvalidWords(format!("{}\nhint: {hint}", error.without_position()))
-        })?;
-        if planned.anchor.is_some() || !planned.event_triggers().is_empty() {
-            return Err(InvalidWords(format!("a trigger needs a run\nhint: {RUN_HINT}")));
-        }
-        Ok((planned.fault, is_timed.then_some(planned.for_ms)))
+    /// Parses a line of a schedule without its time.
+    pub fn parse(&self, line: &str) -> anyhow::Result<ManualFault> {
+        words::read_fault(line, &self.cluster.system().capabilities())
     }
 
-    /// Returns the nodes that these words stand for, as the target of a fault. `all` includes those that are down.
-    pub fn nodes(&mut self, words: &str) -> anyhow::Result<Vec<NodeId>> {
-        let is_reserved =
-            |word: &str| word.parse::<NodeId>().is_ok() || Role::ALL.iter().any(|it| it.to_string() == word);
-        // The parser would refuse the name of a role that takes no kills.
-        let numbered =
-            words.split_whitespace().map(|word| match self.names.find(word).filter(|_| !is_reserved(word)) {
-                Some(nodes) => String::from_iter(nodes.iter().map(|node| format!("{node} "))),
-                None => format!("{word} "),
-            });
-        match self.parse(&format!("kill {}", String::from_iter(numbered)))?.0 {
-            Fault::Kill { victims: Victims::Role { role: Role::All, .. } } => {
-                Ok(self.cluster.nodes().to_vec())
+    /// Returns the nodes that these words stand for, as the target of a kill. `all` includes those that are down.
+    pub fn nodes(&mut self, text: &str) -> anyhow::Result<Vec<NodeId>> {
+        match words::read_victims(text, &self.names)? {
+            Victims::Role { role: Role::All, .. } => Ok(self.cluster.nodes().to_vec()),
+            victims => Ok(self.resolve(&kill::of(victims))?.nodes().to_vec()),
+        }
+    }
+
+    /// Injects a fault.
+    pub fn inject(&mut self, given: &ManualFault) -> anyhow::Result<()> {
+        let fault = self.resolve(&given.fault)?;
+        self.check(&fault)?;
+        if fault.kind.driver == Driver::Admin {
+            self.change(&fault, given.for_ms)?;
+        } else {
+            for part in split_by_node(fault) {
+                let number = self.injector.log.next_number();
+                let record = self.new_record(part.to_string(), vec![part.clone()], given.for_ms);
+                let outcome = self.injector.inject(number, &part, None);
+                self.begin(number, record, outcome)?;
             }
-            fault => Ok(self.resolve(&fault)?.victims().map(|it| it.named().to_vec()).unwrap_or_default()),
         }
-    }
-
-    /// Injects a fault, which ends after `for_ms` if that is given.
-    pub fn inject(&mut self, fault: &Fault, for_ms: Option<u64>) -> anyhow::Result<()> {
-        let fault = self.resolve(fault)?;
-        let nodes = fault.victims().map(|victims| victims.named().to_vec()).unwrap_or_default();
-        let is_of_links = matches!(fault.kind(), FaultKind::Partition | FaultKind::Packets);
-        let needs_running_nodes =
-            !is_of_links && !matches!(fault, Fault::Power { .. } | Fault::Members { .. });
-        if let Some(node) = nodes.iter().find(|&&node| needs_running_nodes && self.is_down(node)) {
-            bail!("{node} is down");
-        }
-        // Each node then has a fault of its own, which can end before the others.
-        let is_split = needs_running_nodes && nodes.len() > 1 && (fault.added().is_none() || is_stop(&fault));
-        let parts = match is_split {
-            true => nodes.iter().map(|&node| fault.with_victims(Victims::Nodes(vec![node]))).collect(),
-            false => vec![fault],
-        };
-        parts.iter().try_for_each(|fault| self.inject_one(fault, for_ms))?;
         self.end_due()
     }
 
-    /// Injects a network fault in one step, and ends the earlier ones of its kind. `faults` describe it in a schedule.
-    pub fn replace(&mut self, label: &str, action: Action, faults: Vec<Fault>) -> anyhow::Result<()> {
-        let (kind, undo) = match &action {
-            Action::Treat { links, seed, .. } => {
-                (FaultKind::Packets, Action::impair(links.clone(), Impairment::default(), *seed))
-            }
-            _ => (FaultKind::Partition, Action::Heal),
-        };
-        // An earlier hold would win. Links, however, must not heal between two partitions.
-        self.end_where(|entry| entry.kind() == kind && kind == FaultKind::Packets)?;
-        if action == undo {
-            return self.act(&action);
+    /// Cuts exactly these links. The earlier partitions end afterwards, so that no link heals between the two.
+    pub fn partition(&mut self, label: &str, links: BTreeSet<Link>) -> anyhow::Result<()> {
+        ensure!(!links.is_empty(), "{label}: there is no such link");
+        let earlier = self.active_of_kind(&partition::KIND);
+        let faults = links::as_cuts(&links);
+        self.apply(faults, partition::injection(Cut { name: label.to_owned(), links }), None)?;
+        for number in earlier {
+            self.end_as(number, label)?;
         }
-        ensure!(!faults.is_empty(), "{label}: there is no such link");
-        let earlier =
-            Vec::from_iter(self.active().filter(|(_, it)| it.kind() == kind).map(|(number, _)| number));
-        let injection = Injection { name: label.to_owned(), steps: vec![(action, undo)] };
-        self.begin(label.to_owned(), faults, None, |injector, number| {
-            injector.apply(number, kind, injection, None)
-        })?;
-        earlier.into_iter().try_for_each(|number| self.end_as(number, label))?;
-        // The last step has verified all links.
-        self.evidence = Vec::from_iter(self.evidence.pop());
+        self.keep_last_evidence();
+        Ok(())
+    }
+
+    /// Impairs exactly these links. The earlier packet faults end first, because a hold among them would win.
+    pub fn impair(
+        &mut self,
+        label: &str,
+        links: BTreeSet<Link>,
+        impairment: Impairment,
+        seed: u64,
+    ) -> anyhow::Result<()> {
+        self.end_all(self.active_of_kind(&packets::KIND))?;
+        if impairment.is_none() {
+            return self.act(&Action::impair(links, impairment, seed));
+        }
+        ensure!(!links.is_empty(), "{label}: there is no such link");
+        let faults = links::as_packet_faults(&links, impairment, seed);
+        let impaired = ImpairedLinks { name: label.to_owned(), links };
+        self.apply(faults, packets::injection(impaired, impairment, seed), None)?;
+        self.keep_last_evidence();
         Ok(())
     }
 
     /// Ends all faults, except that nodes stay down or paused.
     pub fn heal(&mut self) -> anyhow::Result<()> {
-        let has_partition = self.active().any(|(_, entry)| entry.kind() == FaultKind::Partition);
-        // Held packets would block the verification of the links, and cut links may block that of the packets.
-        let released = self.end_where(|entry| entry.kind() == FaultKind::Packets);
-        self.end_where(|entry| !entry.takes_nodes_down() && !entry.is_pause())?;
-        match has_partition {
-            true if released.is_err() => self.act(&self.no_impairment()),
-            true => Ok(()),
-            false => released.and_then(|()| self.act(&Action::Heal)),
+        let had_partition = !self.active_of_kind(&partition::KIND).is_empty();
+        // 1. Packet faults end first, because held packets would block the verification of the links.
+        let released = self.end_all(self.active_of_kind(&packets::KIND));
+        // 2. The other faults end.
+        self.end_all(
+            self.active_where(|record| !matches!(record.kind().effect, Effect::Down | Effect::Paused)),
+        )?;
+        // 3. Verify what is not yet verified. The end of a partition has verified the links, but until then it may have
+        // blocked the verification of step 1.
+        if !had_partition {
+            released?;
+            self.act(&Action::Heal)?;
+        } else if released.is_err() {
+            self.act(&self.no_impairment())?;
         }
+        Ok(())
     }
 
     /// Starts nodes that are down. Others are left alone, unless none is down.
     pub fn start(&mut self, nodes: &[NodeId]) -> anyhow::Result<()> {
-        let down = Vec::from_iter(nodes.iter().copied().filter(|&node| self.is_down(node)));
+        let down: Vec<NodeId> = nodes.iter().copied().filter(|&node| self.is_down(node)).collect();
         ensure!(!down.is_empty(), "{} already running", subject(nodes));
-        self.end_where(|entry| {
-            entry.takes_nodes_down() && entry.nodes().iter().all(|node| down.contains(node))
-        })?;
+        // 1. End the faults that keep only these nodes down.
+        self.end_all(self.active_within(Effect::Down, &down))?;
+        // 2. A node that is still down has crashed, or has lost power together with one that stays down.
         for node in down {
             if self.is_down(node) {
                 self.release_from_power_loss(node);
                 self.act(&Action::Start { node })?;
             }
         }
-        self.sweep()
+        self.close_finished()
     }
 
     /// Resumes the paused ones of these nodes.
     pub fn resume(&mut self, nodes: &[NodeId]) -> anyhow::Result<()> {
-        let is_wanted = |entry: &Entry| entry.is_pause() && nodes.contains(&entry.nodes()[0]);
-        ensure!(self.active().any(|(_, entry)| is_wanted(entry)), "{} not paused", subject(nodes));
-        self.end_where(is_wanted)
+        let pauses = self.active_within(Effect::Paused, nodes);
+        ensure!(!pauses.is_empty(), "{} not paused", subject(nodes));
+        self.end_all(pauses)
     }
 
-    /// Stops the running ones of these nodes gracefully, and starts them all.
+    /// Shuts the running ones of these nodes down gracefully, and starts them all.
     pub fn restart(&mut self, nodes: &[NodeId]) -> anyhow::Result<()> {
-        self.end_where(|entry| entry.is_pause() && nodes.contains(&entry.nodes()[0]))?;
+        // A paused node could not react to its signal.
+        self.end_all(self.active_within(Effect::Paused, nodes))?;
         for &node in nodes {
             if !self.is_down(node) {
-                self.inject(&self.parse(&format!("{} {node}", stop::NAME))?.0, None)?;
+                let fault = kill::of(Victims::Nodes(vec![node])).graceful();
+                self.inject(&ManualFault { fault, for_ms: None })?;
             }
         }
         self.start(nodes)
@@ -231,218 +193,241 @@ impl<'a> ManualFaults<'a> {
 
     /// Returns the time until the next fault is to end.
     pub fn next_end(&self) -> Option<Duration> {
-        let until_ms = self.active().filter_map(|(_, entry)| entry.until_ms).min()?;
+        let until_ms = self.active().filter_map(|record| record.until_ms).min()?;
         Some(Duration::from_millis(until_ms.saturating_sub(self.now_ms())))
     }
 
     /// Ends the faults whose time is over.
     pub fn end_due(&mut self) -> anyhow::Result<()> {
         let now_ms = self.now_ms();
-        self.end_where(|entry| entry.until_ms.is_some_and(|until_ms| until_ms <= now_ms))
+        self.end_all(self.active_where(|record| record.until_ms.unwrap_or(u64::MAX) <= now_ms))
     }
 
     /// Describes the active faults.
     pub fn descriptions(&self) -> Vec<String> {
-        let describe = |(_, entry): (_, &Entry)| {
-            let left = entry.until_ms.map(|until_ms| until_ms.saturating_sub(self.now_ms()).div_ceil(1_000));
-            let left = left.map(|seconds| format!(", for {seconds} s more")).unwrap_or_default();
-            self.names.in_own_text(&format!("{}{left}", entry.label))
-        };
-        self.active().map(describe).collect()
-    }
-
-    /// Returns all faults so far, with long calm times shortened. Those without an end last until now.
-    pub fn schedule(&self) -> Vec<PlannedFault> {
-        let mut entries = Vec::from_iter(self.entries.values());
-        entries.sort_by_key(|entry| entry.at_ms);
-        let (mut planned, mut busy_until_ms) = (Vec::new(), None);
-        let (mut last_at_ms, mut at_ms) = (0, CALM_MS);
-        for entry in entries {
-            if let Some(busy_until_ms) = busy_until_ms {
-                at_ms += entry.at_ms.min(busy_until_ms + CALM_MS) - last_at_ms;
+        let mut descriptions = Vec::new();
+        for record in self.active() {
+            let mut text = record.label.clone();
+            if let Some(until_ms) = record.until_ms {
+                text += &format!(", for {} s more", until_ms.saturating_sub(self.now_ms()).div_ceil(1_000));
             }
-            let until_ms = entry.until_ms.unwrap_or(self.now_ms());
-            (last_at_ms, busy_until_ms) = (entry.at_ms, busy_until_ms.max(Some(until_ms)));
-            let line = |fault| PlannedFault { at_ms, for_ms: until_ms - entry.at_ms, anchor: None, fault };
-            planned.extend(entry.faults.iter().cloned().map(line));
+            descriptions.push(self.names.in_own_text(&text));
         }
-        planned
+        descriptions
     }
 
-    /// Replaces a role by its nodes, and checks that the nodes exist.
-    fn resolve(&mut self, fault: &Fault) -> anyhow::Result<Fault> {
-        let (victims, all) = (fault.victims(), self.cluster.nodes());
-        let mut named = victims.as_ref().map(|victims| victims.named().to_vec()).unwrap_or_default();
-        named.extend(fault.between().into_iter().flat_map(|between| between.others));
-        if let Some(node) = named.iter().find(|node| !all.contains(node)) {
-            let members = Vec::from_iter(all.iter().map(NodeId::to_string)).join(" ");
-            bail!("{node} is not in this cluster\nhint: its nodes are {members}");
+    /// Returns all faults so far, as a schedule.
+    pub fn schedule(&self) -> Vec<PlannedFault> {
+        to_planned(&record::schedule(self.records.values().collect(), self.now_ms()))
+    }
+
+    /// Checks that the named nodes exist, and replaces a word such as `leader` by its nodes.
+    fn resolve(&mut self, fault: &TypedFault) -> anyhow::Result<TypedFault> {
+        let members = self.cluster.nodes();
+        for node in fault.mentioned_nodes() {
+            ensure!(
+                members.contains(&node),
+                "{node} is not in this cluster\nhint: its nodes are {}",
+                Victims::Nodes(members.to_vec())
+            );
         }
-        let Some(Victims::Role { role, otherwise }) = victims else { return Ok(fault.clone()) };
-        let is_of_leader = matches!(role, Role::Leader | Role::Follower) && otherwise.is_empty();
-        self.injector.role = self.cluster.roles().iter().position(|it| it.reports_leader && is_of_leader);
-        let since = Instant::now();
-        while self.injector.role.is_some()
-            && FaultTarget::leader(self.cluster).is_none()
-            && since.elapsed() < ELECTION_TIME_MAX
+        let Some(Victims::Role { role, otherwise: fallbacks }) = &fault.victims else {
+            return Ok(fault.clone());
+        };
+
+        // Without further words, the leader is that of the first role that reports one.
+        self.injector.victims.role = None;
+        if matches!(role, Role::Leader | Role::Follower)
+            && fallbacks.is_empty()
+            && let Some(position) = self.cluster.roles().iter().position(|role| role.reports_leader)
         {
-            std::thread::sleep(POLL_INTERVAL);
+            self.injector.victims.role = Some(position);
+            self.await_leader();
         }
-        let resolved = self.injector.resolve(fault).map_err(anyhow::Error::msg)?;
-        ensure!(
-            matches!(resolved.victims(), Some(Victims::Role { .. })) || !otherwise.is_empty(),
-            "no node is {role} now\nhint: name a node"
-        );
+
+        // If no node has the role, the injector takes any other. That will do only if the user has named fallbacks.
+        let resolved = self.injector.victims.resolve(fault).map_err(anyhow::Error::msg)?;
+        let has_role = matches!(resolved.victims, Some(Victims::Role { .. }));
+        ensure!(has_role || !fallbacks.is_empty(), "no node is {role} now\nhint: name a node");
         Ok(resolved)
     }
 
-    fn inject_one(&mut self, fault: &Fault, for_ms: Option<u64>) -> anyhow::Result<()> {
-        let (label, faults) = (fault.to_string(), vec![fault.clone()]);
-        let (action, undo) = match fault {
-            Fault::Members { change: MembersChange::Leaves(victims) }
-                if self.cluster.system().capabilities().admits_spares =>
-            {
+    fn await_leader(&self) {
+        let since = Instant::now();
+        while FaultTarget::leader(self.cluster).is_none() && since.elapsed() < ELECTION_TIME_MAX {
+            std::thread::sleep(POLL_INTERVAL);
+        }
+    }
+
+    /// Refuses a fault that cannot work on all of its nodes, before it hits the first.
+    fn check(&self, fault: &TypedFault) -> anyhow::Result<()> {
+        if needs_running_nodes(fault) {
+            for &node in fault.nodes() {
+                ensure!(!self.is_down(node), "{node} is down");
+            }
+        }
+        let system = self.cluster.system().capabilities();
+        let topology = Topology {
+            system: &system,
+            nodes: self.cluster.nodes(),
+            clients: None,
+            groups: None,
+            shards: None,
+        };
+        fault.check(&topology).map_err(|reason| anyhow!("{fault}: {reason}"))
+    }
+
+    /// Makes a change through the admin API. Unlike in a run, it is tried only once.
+    fn change(&mut self, fault: &TypedFault, for_ms: Option<u64>) -> anyhow::Result<()> {
+        let can_rejoin = self.cluster.system().capabilities().admits_spares;
+        let (action, undo) = match fault.variant() {
+            Some(Fault::Members { change: MembersChange::Leaves(victims) }) if can_rejoin => {
                 let node = victims.named()[0];
                 (Action::Remove { node }, Some(Action::Add { node }))
             }
-            &Fault::JoinLeave { group } => (Action::Leave { group }, Some(Action::Join { group })),
-            &Fault::MoveShards { shard, steps } => (Action::MoveShard { shard, steps }, None),
-            Fault::Transfer { order } => {
-                let (group, (_, leader)) =
-                    leaders(&self.cluster.views()).pop_last().context("no node leads")?;
-                let to = order.iter().find(|node| **node != leader);
-                (
-                    Action::Transfer { group, to: *to.with_context(|| format!("{leader} leads already"))? },
-                    None,
-                )
-            }
-            _ if fault.kind().is_change() || fault.kind() == FaultKind::Episode => {
-                bail!("`{fault}` needs a run\nhint: {RUN_HINT}")
-            }
-            _ => {
-                return self
-                    .begin(label, faults, for_ms, |injector, number| injector.inject(number, fault, None));
-            }
+            Some(Fault::JoinLeave { group }) => (Action::Leave { group }, Some(Action::Join { group })),
+            Some(Fault::MoveShards { shard, steps }) => (Action::MoveShard { shard, steps }, None),
+            Some(Fault::Transfer { order }) => (self.transfer(&order)?, None),
+            _ => bail!("`{fault}` needs a run\nhint: {RUN_HINT}"),
         };
-        let Some(undo) = undo else {
-            let at_ms = self.now_ms();
-            self.act(&action)?;
-            let entry = Entry { label, faults, at_ms, until_ms: Some(self.now_ms()), is_active: false };
-            self.entries.insert(self.injector.log.next_number(), entry);
-            return Ok(());
-        };
-        let injection = Injection { name: label.clone(), steps: vec![(action, undo)] };
-        self.begin(label, faults, for_ms, |injector, number| {
-            injector.apply(number, fault.kind(), injection, None)
-        })
+        if let Some(undo) = undo {
+            return self.apply(
+                vec![fault.clone()],
+                Injection::single(fault.to_string(), action, undo),
+                for_ms,
+            );
+        }
+        // There is nothing to undo, so the fault is over once it is verified.
+        let mut record = self.new_record(fault.to_string(), vec![fault.clone()], None);
+        self.act(&action)?;
+        record.end(self.now_ms());
+        self.records.insert(self.injector.log.next_number(), record);
+        Ok(())
     }
 
+    /// Returns the transfer of the last group to the first candidate that does not lead it.
+    fn transfer(&self, candidates: &[NodeId]) -> anyhow::Result<Action> {
+        let (group, (_, leader)) = leaders(&self.cluster.views()).pop_last().context("no node leads")?;
+        match candidates.iter().find(|node| **node != leader) {
+            Some(&to) => Ok(Action::Transfer { group, to }),
+            None => bail!("{leader} leads already"),
+        }
+    }
+
+    /// Carries out actions as one fault, which `faults` describe in the schedule.
+    fn apply(
+        &mut self,
+        faults: Vec<TypedFault>,
+        injection: Injection,
+        for_ms: Option<u64>,
+    ) -> anyhow::Result<()> {
+        let number = self.injector.log.next_number();
+        let record = self.new_record(injection.name.clone(), faults, for_ms);
+        let outcome = self.injector.apply(number, record.kind(), injection, None);
+        self.begin(number, record, outcome)
+    }
+
+    fn new_record(&self, label: String, faults: Vec<TypedFault>, for_ms: Option<u64>) -> Record {
+        let at_ms = self.now_ms();
+        Record { label, faults, at_ms, until_ms: for_ms.map(|for_ms| at_ms + for_ms), is_active: true }
+    }
+
+    /// Keeps the record of a fault that has begun. Any other outcome is an error.
     fn begin(
         &mut self,
-        label: String,
-        faults: Vec<Fault>,
-        for_ms: Option<u64>,
-        inject: impl FnOnce(&mut Injector<'a>, usize) -> Result<(), super::ScheduleError>,
+        number: usize,
+        record: Record,
+        outcome: Result<Outcome, ScheduleError>,
     ) -> anyhow::Result<()> {
-        let (number, at_ms) = (self.injector.log.next_number(), self.now_ms());
-        let injected = inject(&mut self.injector, number);
-        let reported = self.report(&label);
-        if injected.is_err() || reported.is_err() {
-            // A run would end here. The cluster goes on, so the network must be as the active faults say.
-            match faults[0].kind() {
-                FaultKind::Packets => self.injector.reapply(&self.no_impairment()),
-                FaultKind::Partition => self.injector.reapply(&Action::Heal),
-                _ => {}
+        let error = match outcome {
+            Ok(Outcome::Began(evidence)) => {
+                self.note(&record.label, &evidence);
+                self.records.insert(number, record);
+                return self.close_finished();
             }
-            return reported.and(injected.map_err(Into::into));
+            Ok(Outcome::Skipped { reason }) => anyhow!("{}: {reason}", record.label),
+            Err(error) => failure(&record.label, error),
+        };
+        // A run would end here. The cluster goes on, so the network must be as the active faults say.
+        if record.kind() == &packets::KIND {
+            self.injector.reapply(&self.no_impairment());
+        } else if record.kind() == &partition::KIND {
+            self.injector.reapply(&Action::Heal);
         }
-        let until_ms = for_ms.map(|for_ms| at_ms + for_ms);
-        self.entries.insert(number, Entry { label, faults, at_ms, until_ms, is_active: true });
-        self.sweep()
+        Err(error)
     }
 
-    /// Undoes the selected faults. The first error is returned after the others have been tried.
-    fn end_where(&mut self, is_selected: impl Fn(&Entry) -> bool) -> anyhow::Result<()> {
-        let numbers =
-            Vec::from_iter(self.active().filter(|(_, it)| is_selected(it)).map(|(number, _)| number));
+    /// Undoes faults. The first error is returned after the others have been tried.
+    fn end_all(&mut self, numbers: Vec<usize>) -> anyhow::Result<()> {
         let mut result = Ok(());
         for number in numbers {
             result = result.and(self.end(number));
         }
-        result.and(self.sweep())
+        result.and(self.close_finished())
     }
 
     fn end(&mut self, number: usize) -> anyhow::Result<()> {
-        let entry = &self.entries[&number];
-        let name = self.injector.undo_name(number).unwrap_or_else(|| match entry.takes_nodes_down() {
-            true => Action::StartAll { nodes: entry.nodes().into_iter().collect() }.to_string(),
-            false => format!("undo {}", entry.label),
-        });
-        self.end_as(number, &name)
+        let record = &self.records[&number];
+        let label = match self.injector.first_undo(number) {
+            Some(action) => action.to_string(),
+            None if record.kind().effect == Effect::Down => {
+                Action::StartAll { nodes: record.nodes().iter().copied().collect() }.to_string()
+            }
+            None => format!("undo {}", record.label),
+        };
+        self.end_as(number, &label)
     }
 
-    fn end_as(&mut self, number: usize, name: &str) -> anyhow::Result<()> {
-        // Two faults may hold one node down, and the end of the first has started it.
-        if self.is_overtaken(&self.entries[&number]) {
+    /// Undoes a fault, and notes the evidence under a label.
+    fn end_as(&mut self, number: usize, label: &str) -> anyhow::Result<()> {
+        if self.has_lost_effect(&self.records[&number]) {
             self.injector.forget(number);
         }
-        self.mark_ended(number);
-        let undone = self.injector.undo(number);
-        self.report(name).and(undone.map(drop).map_err(Into::into))
+        let now_ms = self.now_ms();
+        if let Some(record) = self.records.get_mut(&number) {
+            record.end(now_ms);
+        }
+        match self.injector.undo(number) {
+            Ok(Some(evidence)) => self.note(label, &evidence),
+            Ok(None) => {}
+            Err(error) => return Err(failure(label, error)),
+        }
+        Ok(())
     }
 
     /// Ends the faults that others have ended already, as a kill ends a pause, and a restart a clock fault.
-    fn sweep(&mut self) -> anyhow::Result<()> {
-        let is_over =
-            |(number, entry): &(usize, &Entry)| self.is_overtaken(entry) || self.injector.has_ended(*number);
-        let numbers = Vec::from_iter(self.active().filter(is_over).map(|(number, _)| number));
-        numbers.into_iter().try_for_each(|number| self.end(number))
+    fn close_finished(&mut self) -> anyhow::Result<()> {
+        for number in self.injector.active() {
+            let Some(record) = self.records.get(&number) else { continue };
+            if self.has_lost_effect(record) || self.injector.has_ended(number) {
+                self.end(number)?;
+            }
+        }
+        Ok(())
     }
 
-    fn is_overtaken(&self, entry: &Entry) -> bool {
-        let is_paused = |node: &NodeId| matches!(self.cluster.state(*node), NodeState::Paused { .. });
-        (entry.is_pause() && !entry.nodes().iter().any(is_paused))
-            || (entry.takes_nodes_down() && !entry.nodes().iter().any(|&node| self.is_down(node)))
+    /// Returns whether none of a fault's nodes is still in the state into which it has put them.
+    fn has_lost_effect(&self, record: &Record) -> bool {
+        let mut nodes = record.nodes().iter().copied();
+        match record.kind().effect {
+            Effect::Down => !nodes.any(|node| self.is_down(node)),
+            Effect::Paused => !nodes.any(|node| matches!(self.cluster.state(node), NodeState::Paused { .. })),
+            Effect::Degraded | Effect::Links | Effect::HeldSyncs => false,
+        }
     }
 
     /// Gives a node that starts before the others of a power loss its own line in the schedule.
     fn release_from_power_loss(&mut self, node: NodeId) {
-        let shared =
-            self.active().find(|(_, entry)| entry.takes_nodes_down() && entry.nodes().contains(&node));
-        let Some((number, entry)) = shared.map(|(number, entry)| (number, entry.clone())) else { return };
-        let own = self.injector.log.next_number();
-        let (alone, others): (Vec<_>, Vec<_>) = entry.nodes().into_iter().partition(|it| *it == node);
-        for (number, nodes) in [(own, alone), (number, others)] {
-            let fault = entry.faults[0].with_victims(Victims::Nodes(nodes));
-            self.entries
-                .insert(number, Entry { label: fault.to_string(), faults: vec![fault], ..entry.clone() });
-        }
-        self.mark_ended(own);
-    }
-
-    fn mark_ended(&mut self, number: usize) {
-        let now_ms = self.now_ms();
-        self.entries.entry(number).and_modify(|entry| {
-            (entry.until_ms, entry.is_active) = (Some(entry.until_ms.unwrap_or(now_ms).min(now_ms)), false);
-        });
-    }
-
-    /// Collects the evidence that the injector has logged, and fails if it has logged a failure.
-    fn report(&mut self, name: &str) -> anyhow::Result<()> {
-        let events = read_events(self.events.0)?;
-        let seen = std::mem::replace(&mut self.events.1, events.len());
-        for event in events.into_iter().skip(seen) {
-            match event {
-                Event::FaultBegan { evidence, .. } | Event::FaultUndone { evidence, .. } => {
-                    self.note(name, &evidence);
-                }
-                Event::FaultMissed { reason, .. } | Event::NotVerified { reason, .. } => {
-                    bail!("{name}: {reason}")
-                }
-                _ => {}
-            }
-        }
-        Ok(())
+        let shared = self
+            .active_where(|record| record.kind().effect == Effect::Down && record.nodes().contains(&node));
+        let Some(&number) = shared.first() else { return };
+        let record = &self.records[&number];
+        let mut own = record.narrowed_to(vec![node]);
+        own.end(self.now_ms());
+        let others =
+            record.narrowed_to(record.nodes().iter().copied().filter(|other| *other != node).collect());
+        self.records.insert(self.injector.log.next_number(), own);
+        self.records.insert(number, others);
     }
 
     fn act(&mut self, action: &Action) -> anyhow::Result<()> {
@@ -451,17 +436,43 @@ impl<'a> ManualFaults<'a> {
         Ok(())
     }
 
-    fn note(&mut self, name: &str, evidence: &[Evidence]) {
-        self.evidence
-            .push(format!("{name}: {}", Vec::from_iter(evidence.iter().map(|it| &*it.proof)).join("; ")));
+    fn note(&mut self, label: &str, evidence: &[Evidence]) {
+        let proofs: Vec<&str> = evidence.iter().map(|step| step.proof.as_str()).collect();
+        self.evidence.push(format!("{label}: {}", proofs.join("; ")));
+    }
+
+    /// The last step of a network fault verifies all links, which makes the earlier evidence outdated.
+    fn keep_last_evidence(&mut self) {
+        self.evidence = Vec::from_iter(self.evidence.pop());
     }
 
     fn no_impairment(&self) -> Action {
         Action::impair(all_links(self.cluster.nodes()), Impairment::default(), 0)
     }
 
-    fn active(&self) -> impl Iterator<Item = (usize, &Entry)> {
-        self.entries.iter().filter(|(_, entry)| entry.is_active).map(|(number, entry)| (*number, entry))
+    fn active(&self) -> impl Iterator<Item = &Record> {
+        self.records.values().filter(|record| record.is_active)
+    }
+
+    fn active_of_kind(&self, kind: &Kind) -> Vec<usize> {
+        self.active_where(|record| record.kind() == kind)
+    }
+
+    /// Returns the numbers of the active faults that have an effect, and hit none but these nodes.
+    fn active_within(&self, effect: Effect, nodes: &[NodeId]) -> Vec<usize> {
+        self.active_where(|record| {
+            record.kind().effect == effect && record.nodes().iter().all(|node| nodes.contains(node))
+        })
+    }
+
+    fn active_where(&self, is_selected: impl Fn(&Record) -> bool) -> Vec<usize> {
+        let mut numbers = Vec::new();
+        for (&number, record) in &self.records {
+            if record.is_active && is_selected(record) {
+                numbers.push(number);
+            }
+        }
+        numbers
     }
 
     fn is_down(&self, node: NodeId) -> bool {
@@ -473,11 +484,30 @@ impl<'a> ManualFaults<'a> {
     }
 }
 
-fn is_stop(fault: &Fault) -> bool {
-    fault.added().is_some_and(|added| added.kind.name == stop::NAME)
+fn needs_running_nodes(fault: &TypedFault) -> bool {
+    fault.kind.driver == Driver::Injector
+        && fault.kind.effect != Effect::Links
+        && fault.parameters.aim() == Aim::RunningNodes
+}
+
+/// Gives each node a fault of its own if the kind allows that, so that one can end before the others.
+fn split_by_node(fault: TypedFault) -> Vec<TypedFault> {
+    if fault.nodes().len() < 2 || !needs_running_nodes(&fault) || fault.kind.overlap == Overlap::Never {
+        return vec![fault];
+    }
+    fault.nodes().iter().map(|&node| fault.with_victims(Victims::Nodes(vec![node]))).collect()
+}
+
+/// Words the injector's error with the user's own name for the fault.
+fn failure(label: &str, error: ScheduleError) -> anyhow::Error {
+    match error {
+        ScheduleError::NotVerified { reason, .. } | ScheduleError::NotStarted { reason, .. } => {
+            anyhow!("{label}: {}", reason.reason)
+        }
+        ScheduleError::Store(error) => error.into(),
+    }
 }
 
 fn subject(nodes: &[NodeId]) -> String {
-    let names = Vec::from_iter(nodes.iter().map(NodeId::to_string)).join(" ");
-    format!("{names} {}", if nodes.len() == 1 { "is" } else { "are" })
+    format!("{} {}", Victims::Nodes(nodes.to_vec()), if nodes.len() == 1 { "is" } else { "are" })
 }

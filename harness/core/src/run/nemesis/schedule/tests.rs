@@ -8,7 +8,7 @@ use crate::artifacts::{Event, read_events, spans};
 use crate::cluster::Evidence;
 use crate::lab::Link;
 use crate::lab::disk::DiskFault;
-use crate::plan::{FaultKind, ReadLevel, Script, Settings, WorkloadKind, draw};
+use crate::plan::{Fault, FaultKind, ReadLevel, Script, Settings, WorkloadKind, draw};
 use crate::run::nemesis::injector::{NO_LINK, SAME_KIND_ACTIVE};
 use crate::system::{Moving, NodeView};
 

@@ -7,17 +7,23 @@
 use super::{Context, Halt, Step};
 use crate::exit::Cause;
 use crate::node_id::NodeId;
-use crate::plan::{Fault, FaultKind, Victims};
-use crate::run::nemesis::injector::ScheduleError;
+use crate::plan::kind::Driver;
+use crate::plan::{Fault, Item, TypedFault, Victims};
+use crate::run::nemesis::action_error::ScheduleError;
 
 impl Context<'_> {
-    /// Refuses a fault that an episode cannot inject.
-    pub(crate) fn check_fault(&self, fault: &Fault) -> Step {
-        if self.is_custom && (fault.kind().is_change() || fault.kind() == FaultKind::Episode) {
-            let hint = "use a built-in episode or a schedule for it";
-            return Err(self.refuse(&format!("`{fault}` is not a fault that an episode can inject"), hint));
+    /// Converts a script's fault, and refuses one that an episode cannot inject.
+    pub(crate) fn check_fault(&self, fault: &Fault) -> Step<TypedFault> {
+        match Item::from(fault) {
+            Item::Fault(typed) if typed.kind.driver == Driver::Injector => {
+                self.check_nodes(&typed.mentioned_nodes())?;
+                Ok(typed)
+            }
+            _ => {
+                let hint = "use a built-in episode or a schedule for it";
+                Err(self.refuse(&format!("`{fault}` is not a fault that an episode can inject"), hint))
+            }
         }
-        self.check_nodes(fault.victims().as_ref().map_or(&[], Victims::named))
     }
 
     /// Refuses nodes that the cluster does not have.
@@ -32,16 +38,14 @@ impl Context<'_> {
     }
 
     /// Returns the reason to skip a fault if other nodes have replaced the victims that it names.
-    pub(crate) fn check_victims(&self, asked: &Fault, resolved: &Fault) -> Result<(), String> {
-        let (true, Some(Victims::Nodes(named)), Some(found)) =
-            (self.is_custom, asked.victims(), resolved.victims())
-        else {
-            return Ok(());
-        };
-        match named.iter().find(|node| !found.named().contains(node)) {
-            Some(node) => Err(format!("{node} is not running, or takes no {} faults", asked.kind())),
-            None => Ok(()),
+    pub(crate) fn check_victims(&self, asked: &TypedFault, resolved: &TypedFault) -> Result<(), String> {
+        if self.is_custom
+            && let Some(Victims::Nodes(named)) = &asked.victims
+            && let Some(node) = named.iter().find(|node| !resolved.nodes().contains(node))
+        {
+            return Err(format!("{node} is not running, or takes no {} faults", asked.kind));
         }
+        Ok(())
     }
 
     /// Handles a restart in a run that allows no crashes.

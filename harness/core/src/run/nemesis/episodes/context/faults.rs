@@ -9,12 +9,14 @@ use rand_pcg::Pcg64Mcg;
 
 use super::{Context, FaultId, HOP, Step};
 use crate::artifacts::fault_log::FaultEntry;
-use crate::cluster::{Action, Evidence, NodeState};
+use crate::cluster::{Evidence, NodeState};
 use crate::lab::disk::{Loss, Torn};
 use crate::lab::{Impairment, LabKind, Link, all_links};
 use crate::node_id::NodeId;
-use crate::plan::faults::added::{stop, sync_stall};
-use crate::plan::{self, Fault, FaultKind, Injection, Kind, Reach, Role, Settings, Victims};
+use crate::plan::faults::{packets, partition, sync_stall};
+use crate::plan::{
+    self, Cut, Fault, FaultKind, ImpairedLinks, Kind, Reach, Role, Settings, TypedFault, Victims,
+};
 use crate::run::nemesis::make_tolerated;
 use crate::threads::Lock;
 
@@ -27,7 +29,12 @@ impl Context<'_> {
     /// Injects a fault and verifies it. If the nodes do not encounter it, the episode continues but does not count
     /// as reached. It ends if a node that the fault names is not running.
     pub fn inject(&mut self, fault: &Fault) -> Step<FaultId> {
-        self.check_fault(fault)?;
+        let typed = self.check_fault(fault)?;
+        self.inject_typed(&typed)
+    }
+
+    /// Like [`Context::inject`], for a fault of any kind.
+    pub(crate) fn inject_typed(&mut self, fault: &TypedFault) -> Step<FaultId> {
         let id = self.try_inject(fault)?;
         if !self.is_active(id) {
             self.not_reached(format!("`{fault}` was skipped"));
@@ -36,31 +43,32 @@ impl Context<'_> {
     }
 
     /// Injects a fault that the episode can do without.
-    pub(crate) fn try_inject(&mut self, fault: &Fault) -> Step<FaultId> {
+    pub(crate) fn try_inject(&mut self, fault: &TypedFault) -> Step<FaultId> {
         let id = self.next_id();
-        match (&self.run.audit, fault.kind()) {
+        match (&self.run.audit, fault.kind.family) {
             (Some(audit), FaultKind::Damage) => audit.suspend(),
             (Some(audit), FaultKind::Disk) => audit.suspend_states(),
             _ => {}
         }
-        let only_stops = self.run.spec.options.only_stops == Some(true);
-        let fault = &if only_stops { stop::in_place_of_kill(fault.clone()) } else { fault.clone() };
+        let fault =
+            &if self.run.spec.kinds.needs_graceful(fault.kind) { fault.graceful() } else { fault.clone() };
         match self.resolve(fault) {
             Ok(resolved) => self.injector.inject(id.0, &resolved, None)?,
             Err(reason) => {
                 self.injector.log.skipped(id.0, fault, &reason)?;
                 return Err(self.not_reached(format!("`{fault}` was skipped: {reason}")));
             }
-        }
-        self.note_fault(id, fault.true_kind());
+        };
+        self.note_fault(id, fault.kind);
         Ok(id)
     }
 
     /// Resolves a fault's victims. Damage to named nodes hits no substitute, since an episode prepares its victim.
-    fn resolve(&self, fault: &Fault) -> Result<Fault, String> {
-        let Fault::Damage { victims: Victims::Nodes(nodes), .. } = fault else {
-            let resolved = self.injector.resolve(fault)?;
-            return self.check_victims(fault, &resolved).map(|()| resolved);
+    fn resolve(&self, fault: &TypedFault) -> Result<TypedFault, String> {
+        let (FaultKind::Damage, Some(Victims::Nodes(nodes))) = (fault.kind.family, &fault.victims) else {
+            let resolved = self.injector.victims.resolve(fault)?;
+            self.check_victims(fault, &resolved)?;
+            return Ok(resolved);
         };
         // Undoing the damage starts the node, which would end the fault that has stopped it.
         let is_stopped = |node: NodeId| match self.cluster.state(node) {
@@ -88,16 +96,18 @@ impl Context<'_> {
         Ok(())
     }
 
-    fn note_fault(&mut self, id: FaultId, kind: Kind) {
+    fn note_fault(&mut self, id: FaultId, kind: &'static Kind) {
         if let Some(name) = self.injector.name(id.0) {
             self.note_verified(kind, name.to_owned());
             self.changed = Instant::now();
         }
     }
 
-    pub(crate) fn note_verified(&mut self, kind: Kind, evidence: String) {
+    pub(crate) fn note_verified(&mut self, kind: &'static Kind, evidence: String) {
         self.note(evidence);
-        self.injected.insert(kind.nearest());
+        if kind.is_base() || kind.is_graceful() {
+            self.injected.insert(kind.family);
+        }
     }
 
     pub(crate) fn next_id(&self) -> FaultId {
@@ -165,31 +175,50 @@ impl Context<'_> {
 
     pub(crate) fn release_syncs(&mut self) -> Step {
         self.log_stalls()?;
-        self.cluster.nodes().iter().for_each(|&node| self.cluster.hold_sync(node, None));
+        for &node in self.cluster.nodes() {
+            self.cluster.hold_sync(node, None);
+        }
         Ok(())
     }
 
     /// Logs the stalls that a node ran into.
     fn log_stalls(&mut self) -> Step {
         for (node, since_ns) in std::mem::take(&mut self.stalled) {
-            let (name, proof) = (format!("sync stall of {node}"), "the node waited for a sync");
-            match (self.cluster.holds_sync(node), self.allows(FaultKind::Disk)) {
-                (true, true) => self.log_at(node, Kind::Added(&sync_stall::KIND), name, since_ns, proof)?,
-                // It only times a power loss, and the user asked for no disk fault.
-                (true, false) => self.note(format!("{name}: {proof}")),
-                (false, _) => {}
+            if !self.cluster.holds_sync(node) {
+                continue;
+            }
+            let name = format!("sync stall of {node}");
+            let proof = "the node waited for a sync";
+            if self.kinds().contains(&sync_stall::KIND) {
+                self.log_at(node, &sync_stall::KIND, name, since_ns, proof)?;
+            } else {
+                // It only times a power loss, and the user asked for no such fault.
+                self.note(format!("{name}: {proof}"));
             }
         }
         Ok(())
     }
 
     /// Logs a fault of the role under attack that began at `since_ns`, is verified, and ends now.
-    pub(crate) fn log(&mut self, kind: impl Into<Kind>, name: String, since_ns: u64, proof: &str) -> Step {
+    pub(crate) fn log(
+        &mut self,
+        kind: impl Into<&'static Kind>,
+        name: String,
+        since_ns: u64,
+        proof: &str,
+    ) -> Step {
         self.log_at(self.role().nodes[0], kind.into(), name, since_ns, proof)
     }
 
     /// Like [`Context::log`], for the role of `node`.
-    fn log_at(&mut self, node: NodeId, kind: Kind, name: String, since_ns: u64, proof: &str) -> Step {
+    fn log_at(
+        &mut self,
+        node: NodeId,
+        kind: &'static Kind,
+        name: String,
+        since_ns: u64,
+        proof: &str,
+    ) -> Step {
         let (fault, log) = (self.next_id().0, self.injector.log);
         let end = log.evidence((log.now_ns)(), proof);
         let start = Evidence { asked_ns: since_ns, applied_ns: since_ns, ..end.clone() };
@@ -270,14 +299,21 @@ impl Context<'_> {
         }
         let id = (!links.is_empty()).then(|| self.next_id());
         if let Some(id) = id {
-            let hold = |hold| Action::impair(links.clone(), Impairment { hold, ..Impairment::default() }, 0);
-            let (kind, verb, step) = match self.drops {
-                true => (FaultKind::Partition, "cut", (Action::Cut { links: links.clone() }, Action::Heal)),
-                false => (FaultKind::Packets, "packets held:", (hold(true), hold(false))),
+            let sides = describe(&self.linked_nodes(), &links);
+            let (kind, injection) = if self.drops {
+                (
+                    &partition::KIND,
+                    partition::injection(Cut { name: format!("cut {sides}"), links: links.clone() }),
+                )
+            } else {
+                let held = ImpairedLinks { name: format!("packets held: {sides}"), links: links.clone() };
+                (
+                    &packets::KIND,
+                    packets::injection(held, Impairment { hold: true, ..Impairment::default() }, 0),
+                )
             };
-            let name = format!("{verb} {}", describe(&self.linked_nodes(), &links));
-            self.injector.apply(id.0, kind, Injection { name, steps: vec![step] }, None)?;
-            self.note_fault(id, kind.into());
+            self.injector.apply(id.0, kind, injection, None)?;
+            self.note_fault(id, kind);
         }
         self.count_deposed_reads();
         let (_, previous) = std::mem::replace(&mut self.blocked, (links, id));

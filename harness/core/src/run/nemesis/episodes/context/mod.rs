@@ -35,7 +35,8 @@ use crate::observe::Trap;
 use crate::plan::{Conditions, FaultKind, Sequence, Settings};
 use crate::rng::{Stream, generator};
 use crate::run::Run;
-use crate::run::nemesis::injector::{Injector, ScheduleError};
+use crate::run::nemesis::action_error::ScheduleError;
+use crate::run::nemesis::injector::Injector;
 use crate::system::Capabilities;
 use crate::threads::Lock;
 use crate::workload::{Baseline, Clients, Observers};
@@ -137,7 +138,7 @@ pub struct Context<'a> {
     pub(super) blocked: (BTreeSet<Link>, Option<FaultId>),
     /// Nodes whose syncs are held, and since when.
     pub(super) stalled: BTreeMap<NodeId, u64>,
-    /// The kinds of the faults that were verified so far.
+    /// The families whose base kind, or its graceful form, has been verified so far.
     pub(super) injected: BTreeSet<FaultKind>,
     /// When the faults last changed, and the delay of the links.
     pub(super) changed: Instant,
@@ -177,7 +178,7 @@ impl<'a> Context<'a> {
         let fails_over = role.nodes.len() >= 3 && role.fails_over;
         let mut injector =
             Injector::new(run.session.spare(), cluster, FaultLog { events: &run.session.events, now_ns });
-        injector.role = Some(role_index);
+        injector.victims.role = Some(role_index);
         run.coverage.locked().deposed_leader_reads = fails_over.then_some(0);
         Context {
             run,
@@ -200,7 +201,7 @@ impl<'a> Context<'a> {
             long_fill_time: Duration::ZERO,
             trap: None,
             role_index,
-            settings: settings_of(role, run.spec.settings()),
+            settings: settings_of(role, run.spec.settings(), run.spec.kinds),
             group: 1,
             nodes: role.nodes.clone(),
             leader: role.nodes[0],

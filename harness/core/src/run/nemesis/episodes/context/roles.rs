@@ -9,13 +9,20 @@ use super::Context;
 use super::failover::Failover;
 use crate::lab::{Link, all_links};
 use crate::node_id::NodeId;
-use crate::plan::Settings;
+use crate::plan::{KindSet, Settings};
 use crate::system::NodeRole;
 
-/// Returns the settings as an episode that attacks `role` sees them.
-pub(crate) fn settings_of(role: &NodeRole, settings: &Settings) -> Settings {
-    let faults = settings.faults.iter().copied().filter(|kind| role.allows(kind)).collect();
-    Settings { nodes: role.nodes.len().try_into().unwrap_or(settings.nodes), faults, ..settings.clone() }
+/// Returns the settings as a script sees them. They have only the families whose base kind it may inject.
+pub(crate) fn script_settings(settings: &Settings, kinds: KindSet) -> Settings {
+    let mut narrowed = settings.clone();
+    narrowed.faults.retain(|family| kinds.can_inject(family.base()));
+    narrowed
+}
+
+/// Like [`script_settings`], for a script that attacks one role.
+pub(crate) fn settings_of(role: &NodeRole, settings: &Settings, kinds: KindSet) -> Settings {
+    let nodes = role.nodes.len().try_into().unwrap_or(settings.nodes);
+    Settings { nodes, ..script_settings(settings, kinds.intersection(role.kinds())) }
 }
 
 /// Returns the position of the role whose failover time is the unit of all waits.
@@ -31,6 +38,11 @@ impl<'a> Context<'a> {
     /// Returns the role under attack.
     pub(crate) fn role(&self) -> &'a NodeRole {
         &self.cluster.roles()[self.role_index]
+    }
+
+    /// Returns the kinds that may hit the role under attack.
+    pub(crate) fn kinds(&self) -> KindSet {
+        self.run.kinds_on(self.role())
     }
 
     /// Returns whether other roles connect to the role, and have no replica to turn to.
@@ -92,8 +104,9 @@ impl<'a> Context<'a> {
     fn switch_role(&mut self, index: usize) {
         std::mem::swap(&mut self.leaders, &mut self.leaders_by_role[self.role_index]);
         std::mem::swap(&mut self.leaders, &mut self.leaders_by_role[index]);
-        (self.role_index, self.injector.role) = (index, Some(index));
-        self.settings = settings_of(self.role(), self.run.spec.settings());
+        self.role_index = index;
+        self.injector.victims.role = Some(index);
+        self.settings = settings_of(self.role(), self.run.spec.settings(), self.run.spec.kinds);
         (self.nodes, self.leader) = (self.role().nodes.clone(), self.role().nodes[0]);
     }
 }

@@ -14,9 +14,9 @@ use crate::exit::Cause;
 use crate::node_id::NodeId;
 use crate::plan::{FaultKind, PLAN_VERSION, Plan, PlannedFault};
 use crate::problem::{Problem, ProblemKind};
+use crate::run::nemesis::action_error::ScheduleError;
 use crate::run::nemesis::active::ActiveFaults;
 use crate::run::nemesis::admin::{CHANGE_TIMEOUT, Changes, restore};
-use crate::run::nemesis::injector::ScheduleError;
 use crate::run::nemesis::target::FaultTarget;
 use crate::system::{Contact, Moving};
 
@@ -309,7 +309,7 @@ pub(crate) fn settle(cx: &mut Context<'_>, moves: Vec<Moving>, since_ns: u64) ->
 /// Runs one admin fault of the uniform strategy.
 pub(crate) fn random(cx: &mut Context<'_>, kind: FaultKind) -> Step {
     let for_ms = cx.failover().as_millis().try_into().expect("the failover time is bounded");
-    let faults = vec![PlannedFault { for_ms, ..PlannedFault::untimed(cx.sample(kind)) }];
+    let faults = vec![PlannedFault { at_ms: 0, for_ms, anchor: None, fault: cx.sample(kind) }];
     let session = &cx.run.session;
     let plan =
         Plan { version: PLAN_VERSION, scenario: None, settings: session.plan.settings.clone(), faults };

@@ -4,18 +4,18 @@ use rand::RngExt;
 
 use super::super::context::{Context, Step};
 use crate::node_id::NodeId;
-use crate::plan::faults::added::{AddedKind, Draw};
+use crate::plan::kind::{Draw, Kind};
 use crate::plan::{Fault, FaultKind, Victims};
 
-/// The failover times for which a fault of an added kind lasts.
-const ADDED: std::ops::Range<f64> = 0.5..3.0;
+/// The failover times for which the fault of a kind's own episode lasts.
+const FAULT_FAILOVERS: std::ops::Range<f64> = 0.5..3.0;
 
 /// Leaves the cluster degraded by one fault of the uniform strategy.
 pub(crate) fn degrade(cx: &mut Context<'_>, kind: FaultKind) -> Step {
     // A node may not encounter some variants.
     for _ in 0..3 {
         let fault = cx.sample(kind);
-        let id = cx.try_inject(&fault)?;
+        let id = cx.try_inject(&fault.into())?;
         if cx.is_active(id) {
             return cx.linger(2.0 * cx.conditions.stretch().min(1.0));
         }
@@ -58,20 +58,22 @@ pub(crate) fn isolate_minorities(cx: &mut Context<'_>) -> Step {
     Ok(())
 }
 
-/// Injects one fault of the added kind that the episode is named after.
-pub(crate) fn added_fault(cx: &mut Context<'_>) -> Step {
+/// Injects one fault of the kind that the episode is named after.
+pub(crate) fn single_fault(cx: &mut Context<'_>) -> Step {
     let mut draw = Draw {
-        cluster: cx.cluster,
+        role: cx.role(),
         leader: cx.leader,
         nodes: &cx.nodes,
         clients: cx.settings.clients,
         rng: &mut cx.rng,
     };
-    let fault =
-        AddedKind::find(&cx.name).and_then(|kind| kind.draw(&mut draw)).expect("the catalogue has this kind");
+    let Some(Kind { episode: Some(episode), .. }) = Kind::find(&cx.name) else {
+        unreachable!("the catalogue names this episode after its kind")
+    };
+    let fault = (episode.draw)(&mut draw);
     cx.serve(10)?;
-    cx.inject(&fault)?;
-    let time = cx.rng.random_range(ADDED) * cx.conditions.stretch();
+    cx.inject_typed(&fault)?;
+    let time = cx.rng.random_range(FAULT_FAILOVERS) * cx.conditions.stretch();
     cx.linger(time)
 }
 

@@ -8,11 +8,17 @@ use rand::RngExt;
 use rand::seq::IndexedRandom;
 
 use super::super::context::conditions::whole;
+use super::super::context::names::ROLLING_RESTART;
 use super::super::context::{Context, Step};
 use super::general::{any_node, degrade};
+use super::{Episode, episode};
 use crate::lab::all_links;
-use crate::plan::faults::added::stop;
+use crate::plan::faults::stop;
 use crate::plan::{Fault, FaultKind, Victims};
+
+/// The episodes of a default plan that stop nodes gracefully, besides that of the kind itself.
+pub(crate) const DEPLOYS: &[Episode] =
+    &[episode(ROLLING_RESTART, 1, 2, &[], rolling_restart).injecting(&stop::KIND)];
 
 /// The range of a long outage on the nodes' clocks. Client libraries give up after seconds to minutes.
 const OUTAGE: std::ops::Range<Duration> = Duration::from_secs(2)..Duration::from_secs(300);
@@ -45,7 +51,7 @@ pub(crate) fn long_outage(cx: &mut Context<'_>) -> Step {
     cx.prefer_drops();
     match outage_kinds(cx).choose(&mut cx.rng) {
         Some(OutageKind::Kill) => cx.inject(&Fault::Kill { victims }).map(drop)?,
-        Some(OutageKind::Stop) => cx.inject(&stop::of(victims)).map(drop)?,
+        Some(OutageKind::Stop) => cx.inject_typed(&stop::of(victims)).map(drop)?,
         Some(OutageKind::Pause) => cx.inject(&Fault::Pause { victims }).map(drop)?,
         Some(OutageKind::Partition) | None => cx.isolate(&[node])?,
     }
@@ -104,10 +110,10 @@ pub(crate) fn partition(cx: &mut Context<'_>) -> Step {
 }
 
 /// Stops and starts each node of the role in turn, as a deploy does. The next waits until the last works again.
-pub(crate) fn rolling_restart(cx: &mut Context<'_>) -> Step {
+fn rolling_restart(cx: &mut Context<'_>) -> Step {
     for node in cx.nodes.clone() {
         cx.serve(5)?;
-        let fault = cx.inject(&stop::of(Victims::Nodes(vec![node])))?;
+        let fault = cx.inject_typed(&stop::of(Victims::Nodes(vec![node])))?;
         cx.undo(fault)?;
         // A deploy that is in a hurry goes on anyway.
         if cx.has_recovered(node) {
@@ -123,7 +129,7 @@ pub(crate) fn rolling_restart(cx: &mut Context<'_>) -> Step {
 /// Returns the ways in which the role may be taken away, the likelier ones twice. A restart cures a client that an earlier outage has left
 /// stuck, and its length changes nothing for the client, so only a server is killed or stopped for long.
 fn outage_kinds(cx: &Context<'_>) -> Vec<OutageKind> {
-    let can_stop = cx.allows(FaultKind::Kill) && !cx.has_outlasted_grace(cx.role());
+    let can_stop = cx.kinds().contains(&stop::KIND) && !cx.has_outlasted_grace(cx.role());
     let all = [
         (OutageKind::Kill, cx.allows(FaultKind::Kill)),
         (OutageKind::Stop, can_stop),

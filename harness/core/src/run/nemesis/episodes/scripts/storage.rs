@@ -10,9 +10,9 @@ use crate::cluster::Action;
 use crate::exit::Cause;
 use crate::lab::disk::DiskFault;
 use crate::node_id::NodeId;
-use crate::plan::faults::added;
-use crate::plan::{Fault, FaultKind, Kind, Victims};
-use crate::run::nemesis::injector::ScheduleError;
+use crate::plan::faults::rollback;
+use crate::plan::{Fault, FaultKind, Victims};
+use crate::run::nemesis::action_error::ScheduleError;
 
 /// Cuts the power while syncs hang. A write that was acknowledged meanwhile is lost.
 pub(crate) fn power_after_ack(cx: &mut Context<'_>) -> Step {
@@ -26,7 +26,9 @@ pub(crate) fn power_after_ack(cx: &mut Context<'_>) -> Step {
 /// Restarts the whole cluster twice, the second time soon after recovery, while clients retry old writes.
 pub(crate) fn restart_all(cx: &mut Context<'_>) -> Step {
     // Another role takes part if it allows the same crashes.
-    let allows = |&node: &NodeId, kind| !cx.allows(kind) || cx.cluster.role_of(node).allows(kind);
+    let allows = |&node: &NodeId, kind: FaultKind| {
+        !cx.allows(kind) || cx.run.kinds_on(cx.cluster.role_of(node)).can_inject(kind.base())
+    };
     let nodes = cx.cluster.nodes().iter().copied();
     let nodes =
         Vec::from_iter(nodes.filter(|node| allows(node, FaultKind::Kill) && allows(node, FaultKind::Power)));
@@ -62,7 +64,7 @@ pub(crate) fn disk_error(cx: &mut Context<'_>) -> Step {
             fill(cx)?;
         }
         if fails && cx.is_up(victim) {
-            let id = cx.try_inject(&fault(DiskFault::Errors { from: 1 }))?;
+            let id = cx.try_inject(&fault(DiskFault::Errors { from: 1 }).into())?;
             match cx.is_active(id) {
                 true => end_disk_fault(cx, victim, id)?,
                 // A system that rarely syncs does not notice that syncs fail.
@@ -141,7 +143,7 @@ pub(crate) fn rollback(cx: &mut Context<'_>) -> Step {
         .map_err(|reason| ScheduleError::new(Cause::SetUp, kill.to_string(), reason))?;
     let proof = cx.cluster.roll_back(victim).map_err(|error| failed(victim, &error))?;
     let name = format!("put older files of {victim} back");
-    cx.log(Kind::Added(&added::rollback::KIND), name, since_ns, &proof)?;
+    cx.log(&rollback::KIND, name, since_ns, &proof)?;
     let mut has_taken_part = false;
     let outcome = rely_on(cx, victim, &[rest, pivot].concat(), &mut has_taken_part);
     if !(has_taken_part && cx.is_up(victim)) {

@@ -19,7 +19,7 @@ use crate::lab::Impairment;
 use crate::lab::clocks::ClockFault;
 use crate::observe::memory::Memory;
 use crate::observe::{Hit, Kind, Pattern};
-use crate::plan::{Fault, FaultKind, Reach, Role, Sequence, Source, Victims, Ways};
+use crate::plan::{Fault, FaultKind, Reach, Role, Sequence, Source, Strike, TypedFault, Victims, Ways};
 
 const STEPS_MAX: usize = 5;
 /// The failover times for which a fault lasts while no event comes.
@@ -76,7 +76,7 @@ fn follow(
         let hit = event.hit.clone();
         let (last, fault) =
             strikes.strike(cx, event, |cx, rng| choose_fault(cx, &hit.pattern, hit.is_starting, rng))?;
-        cx.cluster.hub.set_situation(if is_crash(fault.kind()) { RESTART } else { COMPOSE });
+        cx.cluster.hub.set_situation(if is_crash(fault.kind.family) { RESTART } else { COMPOSE });
         // The next event comes either while the fault lasts, or during the recovery from it.
         let is_brief = fault.is_moment() || cx.rng.random_ratio(1, 4);
         let is_last = strikes.is_done();
@@ -138,13 +138,13 @@ fn mutate(cx: &mut Context<'_>, memory: &Memory, rng: &mut Pcg64Mcg) -> Option<(
     let text = memory.sequences.keys().choose(rng).filter(|_| rng.random())?;
     let mut sequence = Sequence::of(text);
     // Another run may have had other faults, or another size.
-    check_sequence(COMPOSE, &sequence, &cx.settings).ok()?;
+    check_sequence(COMPOSE, &sequence, &cx.settings, cx.kinds()).ok()?;
     // Whether damage or a clock fault is fair depends on the run and on the other steps.
-    let is_bound = |fault: &Fault| {
-        matches!(fault.kind(), FaultKind::Damage | FaultKind::Clocks)
-            || fault.victims().is_some_and(|victims| !victims.named().is_empty())
+    let is_bound = |fault: &TypedFault| {
+        matches!(fault.kind.family, FaultKind::Damage | FaultKind::Clocks)
+            || !fault.mentioned_nodes().is_empty()
     };
-    if sequence.steps.is_empty() || sequence.steps.iter().any(|(_, fault)| is_bound(fault)) {
+    if sequence.steps.is_empty() || sequence.steps.iter().any(|step| is_bound(&step.fault)) {
         return None;
     }
     let at = rng.random_range(0..sequence.steps.len());
@@ -152,20 +152,20 @@ fn mutate(cx: &mut Context<'_>, memory: &Memory, rng: &mut Pcg64Mcg) -> Option<(
         sequence.steps.truncate((at + 1).min(STEPS_MAX - 1));
         return Some((sequence, 1));
     }
-    let (trigger, fault) = &mut sequence.steps[at];
+    let Strike { trigger, fault } = &mut sequence.steps[at];
     *fault = choose_fault(cx, &trigger.pattern, trigger.source == Source::Starting, rng);
     Some((sequence, 0))
 }
 
 /// Chooses among the kinds that have followed this event least.
-fn choose_fault(cx: &mut Context<'_>, event: &Pattern, is_starting: bool, rng: &mut Pcg64Mcg) -> Fault {
+fn choose_fault(cx: &mut Context<'_>, event: &Pattern, is_starting: bool, rng: &mut Pcg64Mcg) -> TypedFault {
     use FaultKind::{Clocks, Damage, Kill, Packets, Partition, Pause, Power};
     // Crashes and network faults change the course of a protocol most often.
     let mut kinds = [KINDS, &[Kill, Pause, Partition, Packets, Packets, Power]].concat();
     // A second damaged node could exceed what replication can hide.
     let can_damage = cx.capabilities.detects_corruption
         && cx.cluster.lost().is_empty()
-        && cx.done.steps.iter().all(|(_, fault)| fault.kind() != Damage);
+        && cx.done.steps.iter().all(|step| step.fault.kind.family != Damage);
     kinds.retain(|&kind| {
         cx.allows(kind)
             && kind.unsupported(cx.settings.nodes, 1).is_none_or(|_| is_crash(kind))
@@ -202,7 +202,7 @@ fn choose_fault(cx: &mut Context<'_>, event: &Pattern, is_starting: bool, rng: &
     if let Fault::Packets { reach: reach @ Reach::Along, .. } = &mut fault {
         *reach = Reach::Around;
     }
-    fault.with_victims(victims)
+    fault.with_victims(victims).into()
 }
 
 fn is_crash(kind: FaultKind) -> bool {

@@ -17,7 +17,8 @@ use super::super::scripts::storage::{self, BareQuorum};
 use super::strikes::{FiredTrap, Strikes, hold_time, situation_of};
 use super::targets::{self, Aim, Crashes, Point};
 use crate::node_id::NodeId;
-use crate::plan::{Fault, FaultKind, Source, Victims};
+use crate::plan::faults::kill;
+use crate::plan::{FaultKind, Source, Victims};
 use crate::threads::Lock;
 
 const STRIKES_MAX: usize = 7;
@@ -150,7 +151,7 @@ impl CrashSearch {
             let Some(fired) = self.await_point(cx, &quorum)? else { return Ok(()) };
             let victim = fired.hit.node;
             cx.run.session.stop.wait(hold_time(cx));
-            let (strike, _) = self.strikes.strike(cx, fired, |_, _| Fault::Kill { victims: Victims::IT })?;
+            let (strike, _) = self.strikes.strike(cx, fired, |_, _| kill::of(Victims::IT))?;
             absent =
                 quorum.into_iter().filter(|node| *node != victim && cx.is_up(*node)).take(minority).collect();
             if absent.is_empty() {
@@ -213,9 +214,7 @@ impl CrashSearch {
         }?;
         storage::disconnect(cx)?;
         let fault = match fired {
-            Some(fired) if before_data => {
-                self.strikes.strike(cx, fired, |_, _| Fault::Kill { victims: Victims::IT })?.0
-            }
+            Some(fired) if before_data => self.strikes.strike(cx, fired, |_, _| kill::of(Victims::IT))?.0,
             Some(fired) => self.strike(cx, fired)?.0,
             None => cx.crash(&rest)?,
         };
@@ -304,8 +303,7 @@ impl CrashSearch {
                 storage::disconnect(cx)?;
                 is_connected = false;
             }
-            let starts =
-                cx.done.steps.iter().filter(|(trigger, _)| trigger.source == Source::Starting).count();
+            let starts = cx.done.steps.iter().filter(|step| step.trigger.source == Source::Starting).count();
             let regular = self.strikes.rng.random_bool(RESTART_PROBABILITY).into();
             let aim = Aim { regular: 0, starting: (starts < STARTS_MAX).then_some(regular) };
             let fired = self.watch(cx, &[victim], aim, |cx| {
@@ -328,7 +326,7 @@ impl CrashSearch {
         let hit = fired.hit.clone();
         self.target.take_if(|point| point.pattern == hit.pattern);
         let (id, fault) = self.strikes.strike(cx, fired, |cx, rng| targets::fault(cx, &hit, rng))?;
-        Ok((id, fault.kind() == FaultKind::Power))
+        Ok((id, fault.kind.family == FaultKind::Power))
     }
 
     fn is_done(&self, cx: &Context<'_>) -> bool {

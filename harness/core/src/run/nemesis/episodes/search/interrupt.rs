@@ -12,7 +12,7 @@ use super::super::context::conditions::whole;
 use super::super::context::{Context, HOP, Halt, Step, TIMEOUT_FAILOVERS};
 use super::super::scripts::admin;
 use crate::node_id::NodeId;
-use crate::plan::{Fault, FaultKind, PlannedFault, Settings, Victims};
+use crate::plan::{Entry, Fault, FaultKind, Settings, Victims};
 
 /// The failover times for which a fault lasts: from a moment to longer than a failover.
 const FAULT_DOUBLINGS: std::ops::Range<f64> = -6.0..1.5;
@@ -127,14 +127,7 @@ fn actions(cx: &Context<'_>) -> Vec<String> {
     let is_planned = |action: &&String| {
         let episode = format!("{}{action}", super::super::context::names::ACTION_PREFIX);
         is_named
-            || cx
-                .run
-                .session
-                .plan
-                .faults
-                .iter()
-                .filter_map(PlannedFault::episode)
-                .any(|planned| planned.name == episode)
+            || cx.run.spec.entries.iter().filter_map(Entry::episode).any(|planned| planned.name == episode)
     };
     cx.capabilities.actions.iter().filter(is_planned).cloned().collect()
 }

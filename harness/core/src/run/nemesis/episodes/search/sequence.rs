@@ -7,9 +7,9 @@ use super::super::context::names::{
     STEADY, TAKEOVER, strikes_calls,
 };
 use super::super::scripts::{SCRIPTS, situation};
-use crate::plan::{FaultKind, KILL_POINT, Sequence, Settings};
+use crate::plan::{FaultKind, KILL_POINT, KindSet, Sequence, Settings};
 
-/// The kinds that a step can inject. The others need a healthy cluster, and come from the episode that a sequence
+/// The families that a step can inject. The others need a healthy cluster, and come from the episode that a sequence
 /// runs `during`.
 pub(crate) const KINDS: &[FaultKind] = &[
     FaultKind::Kill,
@@ -24,7 +24,12 @@ pub(crate) const KINDS: &[FaultKind] = &[
 ];
 
 /// Checks the explicit part of an episode.
-pub(crate) fn check_sequence(name: &str, sequence: &Sequence, settings: &Settings) -> anyhow::Result<()> {
+pub(crate) fn check_sequence(
+    name: &str,
+    sequence: &Sequence,
+    settings: &Settings,
+    kinds: KindSet,
+) -> anyhow::Result<()> {
     ensure!(
         (sequence.file.is_none() || name == CORRUPT_REPLICA)
             && (((sequence.during.is_none() || name == INTERRUPT) && sequence.steps.is_empty())
@@ -50,9 +55,10 @@ pub(crate) fn check_sequence(name: &str, sequence: &Sequence, settings: &Setting
             valid_names.join(", ")
         );
     }
-    for kind in sequence.steps.iter().map(|(_, fault)| fault.kind()) {
+    for step in &sequence.steps {
+        let kind = step.fault.kind;
         ensure!(
-            KINDS.contains(&kind) && settings.faults.contains(&kind),
+            KINDS.contains(&kind.family) && kinds.can_inject(kind),
             "a step of episode {name} cannot inject `{kind}`\n\
              hint: check `set faults`; a fault that needs the admin API needs a timed schedule"
         );

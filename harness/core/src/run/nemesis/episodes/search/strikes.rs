@@ -16,7 +16,7 @@ use crate::lab::disk::call::{CallKind, Side};
 use crate::node_id::NodeId;
 use crate::observe::memory::Class;
 use crate::observe::{Hit, Hub, Kind, Seen, Trap};
-use crate::plan::{EventTrigger, Fault, FaultKind, Victims};
+use crate::plan::{EventTrigger, FaultKind, Strike, TypedFault, Victims};
 use crate::run::nemesis::trigger::note_strike;
 use crate::threads::Lock;
 
@@ -30,7 +30,7 @@ pub(crate) type Filter = Box<dyn FnMut(&Seen<'_>) -> bool + Send>;
 /// The steps of one episode.
 pub(crate) struct Strikes {
     /// The explicit steps that are left.
-    given: VecDeque<(EventTrigger, Fault)>,
+    given: VecDeque<Strike>,
     /// The steps that the episode may choose after those.
     free: usize,
     has_struck: bool,
@@ -53,7 +53,7 @@ impl Strikes {
     }
 
     /// Starts with the steps of an earlier episode.
-    pub(crate) fn prepend(&mut self, steps: Vec<(EventTrigger, Fault)>, free: usize) {
+    pub(crate) fn prepend(&mut self, steps: Vec<Strike>, free: usize) {
         (self.given, self.free) = (steps.into(), free);
     }
 
@@ -75,7 +75,7 @@ impl Strikes {
         body: impl FnOnce(&mut Context<'_>) -> Step,
     ) -> Step<Option<FiredTrap>> {
         let mut filter: Filter = match self.given.front() {
-            Some((trigger, _)) => Box::new(trigger.filter()),
+            Some(Strike { trigger, .. }) => Box::new(trigger.filter()),
             None if self.free > 0 => choose(&mut self.rng),
             None => return body(cx).map(|()| None),
         };
@@ -98,13 +98,13 @@ impl Strikes {
         &mut self,
         cx: &mut Context<'_>,
         FiredTrap { trap, hit }: FiredTrap,
-        choose: impl FnOnce(&mut Context<'_>, &mut Pcg64Mcg) -> Fault,
-    ) -> Step<(FaultId, Fault)> {
-        let (trigger, fault) = self.given.pop_front().unwrap_or_else(|| {
+        choose: impl FnOnce(&mut Context<'_>, &mut Pcg64Mcg) -> TypedFault,
+    ) -> Step<(FaultId, TypedFault)> {
+        let Strike { trigger, fault } = self.given.pop_front().unwrap_or_else(|| {
             self.free -= 1;
-            (EventTrigger::of_hit(&hit), choose(cx, &mut self.rng))
+            Strike { trigger: EventTrigger::of_hit(&hit), fault: choose(cx, &mut self.rng) }
         });
-        let victims = fault.victims().filter(|victims| *victims != Victims::IT);
+        let victims = fault.victims.clone().filter(|victims| *victims != Victims::IT);
         let count = victims.map_or(1, |victims| victims.count(cx.nodes.len()));
         if count > 1 && trigger.is_of_disks() {
             trap.gather(hit.pattern.clone());
@@ -117,8 +117,13 @@ impl Strikes {
         let is_late = trigger.is_of_disks() && cx.cluster.hub.held(hit.node).is_none();
         let during = if hit.is_starting { " during its start" } else { "" };
         cx.note(format!("{} on {}{during} at {:.3} s", hit.pattern, hit.node, hit.at_ns as f64 / 1e9));
-        cx.done.steps.push((trigger, fault.clone()));
-        let id = cx.try_inject(&fault.aimed_at(&trap.hits()))?;
+        cx.done.steps.push(Strike { trigger, fault: fault.clone() });
+        let injected = cx.try_inject(&fault.aimed_at(&trap.hits()));
+        let is_written = !cx.given.steps.is_empty();
+        if is_written && !matches!(injected, Ok(id) if cx.is_active(id)) {
+            cx.run.coverage.locked().skipped_faults.push(format!("{fault} (in episode {})", cx.name));
+        }
+        let id = injected?;
         if cx.is_active(id) && !is_late {
             note_strike(cx.cluster, &hit, &fault);
             self.has_struck = true;
@@ -132,7 +137,7 @@ impl Strikes {
         if let Err(Halt::Failed(_)) = outcome {
             return outcome;
         }
-        if let Some((trigger, _)) = self.given.front().filter(|_| !cx.given.steps.is_empty()) {
+        if let Some(Strike { trigger, .. }) = self.given.front().filter(|_| !cx.given.steps.is_empty()) {
             let trigger = trigger.to_string().trim_end_matches(':').to_owned();
             let halt = cx.not_reached(format!("`{trigger}` never fired"));
             cx.run.coverage.locked().unfired_triggers.push(trigger);

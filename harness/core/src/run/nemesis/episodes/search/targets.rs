@@ -13,7 +13,7 @@ use crate::lab::disk::DiskFault;
 use crate::lab::disk::call::{CallKind, Side};
 use crate::observe::memory::{Class, Memory};
 use crate::observe::{Hit, Hub, Kind, Pattern};
-use crate::plan::{Fault, FaultKind, Role, Victims};
+use crate::plan::{Fault, FaultKind, Role, TypedFault, Victims};
 
 /// The share of the rare points of the lowest promise at which a trap aims.
 const RARE_SHARE: f64 = 0.1;
@@ -133,7 +133,7 @@ pub(crate) fn commonest_write(memory: &Memory) -> Filter {
 }
 
 /// Chooses a fault for a point, and whether it hits one node, a majority or all.
-pub(crate) fn fault(cx: &mut Context<'_>, hit: &Hit, rng: &mut Pcg64Mcg) -> Fault {
+pub(crate) fn fault(cx: &mut Context<'_>, hit: &Hit, rng: &mut Pcg64Mcg) -> TypedFault {
     let mut extents = vec![Victims::IT; 3];
     if cx.nodes.len() > 1 && !hit.is_starting {
         extents.extend([Role::Majority, Role::All].map(|role| Victims::Role { role, otherwise: Vec::new() }));
@@ -148,17 +148,22 @@ pub(crate) fn fault(cx: &mut Context<'_>, hit: &Hit, rng: &mut Pcg64Mcg) -> Faul
     ];
     if let Kind::Call(Side::Before, call) = hit.pattern.kind {
         faults.push((disk(DiskFault::Errors { from: 1 }), if call == CallKind::Sync { 1.5 } else { 8.0 }));
-        faults.extend(call.needs_space().then(|| (disk(DiskFault::Full), 4.0)));
+        if call.needs_space() {
+            faults.push((disk(DiskFault::Full), 4.0));
+        }
     }
     faults.retain(|(fault, _)| cx.allows(fault.kind()));
     let (memory, moment) = (cx.cluster.hub.memory(), Hit::moment(hit.pattern.kind, hit.is_starting));
     let class = memory.class(&hit.pattern.class());
-    let tries =
-        |fault: &Fault| class.map_or(0, |class| class.times_struck(&format!("{moment} {}", fault.label())));
-    let ranked = faults
-        .into_iter()
-        .map(|(fault, weight)| ((tries(&fault) as f64 + rng.random::<f64>()) / weight, fault));
-    ranked.min_by(|a, b| a.0.total_cmp(&b.0)).expect("the episode needs kills or power losses").1
+    let tries = |fault: &TypedFault| {
+        class.map_or(0, |class| class.times_struck(&format!("{moment} {}", fault.label())))
+    };
+    let mut ranked = Vec::new();
+    for (fault, weight) in faults {
+        let fault = TypedFault::from(fault);
+        ranked.push(((tries(&fault) as f64 + rng.random::<f64>()) / weight, fault));
+    }
+    ranked.into_iter().min_by(|a, b| a.0.total_cmp(&b.0)).expect("the episode needs kills or power losses").1
 }
 
 #[cfg(test)]
