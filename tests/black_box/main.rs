@@ -23,6 +23,7 @@ mod dry_runs;
 mod example;
 mod explorer;
 mod exports;
+mod fault_kinds;
 mod help;
 mod hints;
 mod histories;
@@ -86,8 +87,13 @@ const ORDEAL: &str = env!("CARGO_BIN_EXE_ordeal");
 
 /// Returns an `ordeal` command that ignores the caller's `ORDEAL_*` settings. The test first waits for a slot.
 fn ordeal<S: AsRef<OsStr>>(args: impl IntoIterator<Item = S>) -> Command {
+    build_of_ordeal(ORDEAL.as_ref(), args)
+}
+
+/// Like [`ordeal`], for any build.
+fn build_of_ordeal<S: AsRef<OsStr>>(binary: &OsStr, args: impl IntoIterator<Item = S>) -> Command {
     test_support::cluster_slots(1);
-    let mut command = Command::new(ORDEAL);
+    let mut command = Command::new(binary);
     command.args(args).env("PATH", test_support::path_without_python_shim());
     for name in ["ENDPOINTS", "STORE", "CLUSTER", "LOG", "CACERT", "CERT", "KEY"] {
         command.env_remove(format!("ORDEAL_{name}"));
