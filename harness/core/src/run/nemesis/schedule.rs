@@ -91,6 +91,7 @@ impl<'a> Schedule<'a> {
     pub fn run(mut self, start: Instant, stop: &Latch) -> Result<(), ScheduleError> {
         let time = Duration::from_millis(self.settings.time_ms);
         let mut agenda = beginnings(&self.entries);
+        let mut began_ms = 0;
         while let Some(Due { at_ms, step, number }) = agenda.pop_first() {
             let is_stopped = stop.wait_until(start + Duration::from_millis(at_ms));
             let entry = self.entries[number].clone();
@@ -107,11 +108,14 @@ impl<'a> Schedule<'a> {
                 }
                 Step::Begin => {
                     self.active_faults.begins();
-                    // A triggered fault keeps its full duration. A late one ends on time, before the next of
-                    // its kind.
-                    let from_ms = if entry.trigger.is_some() { at_ms } else { entry.at_ms };
+                    // A replay tells from the recorded times which faults overlapped. A fault is recorded as lasting a
+                    // millisecond at least, so no two may begin in the same one.
+                    began_ms = millis(start.elapsed()).max(began_ms + 1);
+                    // A triggered fault keeps its full duration, counted from the recorded time. A late one ends on
+                    // time, before the next of its kind.
+                    let from_ms = if entry.trigger.is_some() { began_ms } else { entry.at_ms };
                     agenda.insert(Due { at_ms: from_ms + entry.for_ms, step: Step::Undo, number });
-                    self.begin(number, fault, millis(start.elapsed()))?;
+                    self.begin(number, fault, began_ms)?;
                     self.release(number);
                     if !self.injector.active().contains(&number) {
                         self.active_faults.ends();

@@ -278,6 +278,29 @@ fn a_leading_spare_has_its_links_cut_and_impaired() {
     assert_eq!(fault, "packets from leader delay=5ms seed 0", "a schedule cannot name n6");
 }
 
+/// A replay lets faults overlap if their recorded times do. Here, every fault begins a minute late.
+#[test]
+fn late_faults_that_ran_in_turn_are_recorded_in_turn() {
+    for trigger in ["on answer 0:", ""] {
+        let mut lines = Vec::new();
+        for second in 1..=10 {
+            lines.push(format!("{second} {trigger} pause n1 for 20ms\n"));
+        }
+        let (events, missed) = run_written(&lines.concat(), &FakeTarget::new(5, None, None));
+        assert_eq!(missed, Vec::<String>::new());
+        let mut recorded = Vec::new();
+        for event in events {
+            if let Event::FaultBegan { done, .. } = event {
+                recorded.extend(done);
+            }
+        }
+        assert_eq!(recorded.len(), 10);
+        for pair in recorded.windows(2) {
+            assert!(pair[0].until_ms() <= pair[1].at_ms, "`{}` overlaps `{}`", pair[0], pair[1]);
+        }
+    }
+}
+
 #[test]
 fn a_fault_without_links_is_missed() {
     let target = FakeTarget::new(5, Some(1), None);
