@@ -122,7 +122,8 @@ impl Replay {
         if options.stall_at.is_empty() {
             options.stall_at = diagnosis.iter().flat_map(|it| &it.stalls).map(Stall::pattern).collect();
         }
-        let (kind, require) = (diagnosis.and_then(|it| it.kinds.into_iter().next()), dir.read_limits()?);
+        let kind = diagnosis.and_then(|diagnosis| diagnosis.kinds.into_iter().next());
+        let require = dir.read_limits()?;
         Ok(Replay {
             code,
             script,

@@ -49,7 +49,8 @@ impl Run<'_> {
         let lab = self.session.screen.waits.during("the network", open)?;
         let nodes = self.spec.adapter.nodes(self.spec.settings())?;
         let is_audited = self.audit.as_ref().is_some_and(Audit::needs_disks);
-        let (disks, mut remains) = (if is_audited { Disks::Forgetting } else { self.spec.disks() }, None);
+        let disks = if is_audited { Disks::Forgetting } else { self.spec.disks() };
+        let mut remains = None;
         let result = self.with_assertions(|hub| {
             self.session.with_cluster((nodes, disks, self.spec.options.speed()), lab, |cluster| {
                 hub.get_or_init(|| Arc::clone(&cluster.hub));

@@ -107,7 +107,7 @@ fn run_page(of: &Concluded, around_ns: Option<u64>, filter: &dyn Fn(String) -> S
     page + END
 }
 
-/// What the page needs to draw a history, beyond what [`Concluded`] has.
+/// The data that the page needs to draw a history, besides [`Concluded`].
 #[derive(Default)]
 struct DrawnHistory {
     /// The operations as they were recorded, or `None` if [`Concluded::history`] is drawn.

@@ -64,7 +64,8 @@ impl Audit {
         lab: LabKind,
         origin: Instant,
     ) -> Option<Audit> {
-        let (settings, is_aimed) = (spec.settings(), has_episodes(&spec.entries));
+        let settings = spec.settings();
+        let is_aimed = has_episodes(&spec.entries);
         if spec.options.audit != Some(true) {
             return None;
         }

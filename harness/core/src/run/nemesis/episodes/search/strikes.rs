@@ -137,7 +137,9 @@ impl Strikes {
         if let Err(Halt::Failed(_)) = outcome {
             return outcome;
         }
-        if let Some(Strike { trigger, .. }) = self.given.front().filter(|_| !cx.given.steps.is_empty()) {
+        if !cx.given.steps.is_empty()
+            && let Some(Strike { trigger, .. }) = self.given.front()
+        {
             let trigger = trigger.to_string().trim_end_matches(':').to_owned();
             let halt = cx.not_reached(format!("`{trigger}` never fired"));
             cx.run.coverage.locked().unfired_triggers.push(trigger);
