@@ -185,6 +185,22 @@ fn a_written_fault_that_is_skipped_makes_the_run_weak() {
 }
 
 #[test]
+fn released_schedules_kill_one_process_of_a_role_that_is_only_stopped() {
+    let Some(bench) = Bench::new() else { return };
+    let system = SYSTEM.replace("nodes = 1, ", "") + "[[role]]\nname = 'web'\n";
+    let flags = "--system . --schedule schedule";
+    for (schedule, refusal) in
+        [("episode kill-process with role=web\n", 2), ("1 kill-process web1 number 2 for 1\n", 3)]
+    {
+        bench.dir.write("schedule", schedule);
+        bench.dir.write("system.toml", &format!("{system}faults = ['stop']\n"));
+        assert!(bench.distinct(flags).starts_with("kill-process"), "{schedule}");
+        bench.dir.write("system.toml", &format!("{system}faults = ['stop', '-kill-process']\n"));
+        bench.refuses(flags, refusal, "kill-process");
+    }
+}
+
+#[test]
 #[ignore = "long"]
 fn a_kind_that_the_run_leaves_out_does_not_replace_another_for_a_role() {
     let Some(bench) = Bench::new() else { return };

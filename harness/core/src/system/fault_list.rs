@@ -5,7 +5,7 @@
 use anyhow::ensure;
 
 use super::NodeRole;
-use crate::plan::faults::kill;
+use crate::plan::faults::{kill, kill_process};
 use crate::plan::{FaultKind, FaultSelection, FaultSet, Kind, KindSet, Start};
 
 /// The value of `faults` in a system file.
@@ -47,6 +47,11 @@ impl AllowedFaults {
             );
         }
         let mut permitted = selection.permitted(possible);
+        // Released schedules kill single processes of nodes that are otherwise only stopped.
+        let only_stops = permitted.needs_graceful(&kill::KIND) && !selection.excluded.contains(&kill::KIND);
+        if only_stops && !selection.excluded.contains(&kill_process::KIND) {
+            permitted.insert(&kill_process::KIND);
+        }
         // A run has damage only if it names it, so a list that allows any fault need not name it too.
         let damage = FaultKind::Damage.base();
         if !permitted.is_empty() && !selection.excluded.contains(damage) {

@@ -10,7 +10,7 @@ use crate::plan::kind::{Draw, Kind, KindEpisode, Planned, Syntax};
 use crate::plan::typed_fault::{Injectable, Injected, Site, Topology, TypedFault};
 use crate::plan::{FaultKind, SyntaxError, Victims, Words};
 
-pub(super) static KIND: Kind = Kind {
+pub(crate) static KIND: Kind = Kind {
     singular: "process kill",
     plural: "process kills",
     syntax: &[Syntax { keyword: "kill-process", read: |words| read(words, &KIND, Signal::SIGKILL) }],

@@ -11,7 +11,7 @@ pub(super) mod disk;
 mod join_leave;
 pub(crate) mod kill;
 pub(super) mod kill_mover;
-mod kill_process;
+pub(crate) mod kill_process;
 mod members;
 mod move_shards;
 pub(crate) mod packets;
