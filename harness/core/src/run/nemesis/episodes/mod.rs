@@ -89,6 +89,7 @@ pub(super) fn run(
         let progress = Progress {
             now: cx.elapsed(),
             injected: &cx.injected,
+            has_fault: cx.has_fault,
             spared_roles: cx.spared_roles(),
             needs_failover: cx.failover.needs_measurement(),
             failover_attempts: cx.failover.attempts(),

@@ -10,6 +10,7 @@
 //!    does not apply to one that fills an empty cell of the table of roles against kinds, and neither to an essential one.
 //! 5. Nothing is skipped while the failover time is still sought, and nothing is divided or skipped with `--time auto`.
 //! 6. If the run has a limit beyond its time, episodes that bring a new kind and essential ones may begin until then.
+//! 7. A run without a fault decides nothing. While it has none, its first few episodes begin even if the time is over.
 //!
 //! Episodes differ in length by a factor of ten. Without rule 4, the long ones would take most of the time.
 
@@ -18,6 +19,9 @@ use std::time::Duration;
 
 use super::context::time::Allowance;
 use crate::plan::FaultKind;
+
+/// The episodes of rule 7. On a busy machine, one may spend all of its time waiting for the first writes.
+const FIRST_FAULT_ATTEMPTS: u32 = 3;
 
 /// An episode of the plan.
 pub(super) struct Entry<'a> {
@@ -44,6 +48,8 @@ pub(super) struct Progress<'a> {
     /// The time since the faults began.
     pub(super) now: Duration,
     pub(super) injected: &'a BTreeSet<FaultKind>,
+    /// Whether there has been any fault, including one that does not count for its family.
+    pub(super) has_fault: bool,
     /// The roles that have had no fault.
     pub(super) spared_roles: usize,
     pub(super) needs_failover: bool,
@@ -92,7 +98,9 @@ impl<'a> Scheduler<'a> {
         gain_of: impl Fn(usize) -> Option<Gain>,
     ) -> Option<Turn> {
         let earlier_attempts = progress.failover_attempts;
-        let (is_extension, is_over) = (progress.now >= self.time, progress.now >= self.limit);
+        let is_extension = progress.now >= self.time;
+        let seeks_first_fault = !progress.has_fault && self.turns < FIRST_FAULT_ATTEMPTS;
+        let is_over = progress.now >= self.limit && !seeks_first_fault;
         if let Some(last) = self.finished.take().filter(|last| !is_over && last.is_repeated(progress)) {
             let (repetition, allowance) = (last.repetition + 1, Allowance { is_extension, ..last.allowance });
             return Some(Turn { repetition, allowance, new_kind: None, earlier_attempts, ..last });
@@ -111,10 +119,10 @@ impl<'a> Scheduler<'a> {
             let allowance = Allowance { must_fit: start.is_none(), is_extension, waiting_kinds, recorded };
             let new_kind = kind.filter(|kind| self.waiting.remove(kind).is_some());
             let is_optional = is_divided && new_kind.is_none() && gain != Gain::Essential;
-            if is_optional && is_extension {
+            if is_optional && is_extension && !seeks_first_fault {
                 continue;
             }
-            let may_skip = is_optional && !progress.needs_failover;
+            let may_skip = is_optional && !is_extension && !progress.needs_failover;
             if !(may_skip && self.lacks_time(index, gain, allowance, self.time.saturating_sub(progress.now)))
             {
                 let start = start.unwrap_or_default();
@@ -188,6 +196,7 @@ mod tests {
             let progress = Progress {
                 now,
                 injected: &injected,
+                has_fault: !injected.is_empty(),
                 spared_roles: 0,
                 needs_failover,
                 failover_attempts: attempts.min(2),
@@ -216,7 +225,15 @@ mod tests {
 
     #[test]
     fn episodes_run_in_order_until_the_time_is_over_but_timed_ones_always() {
-        assert_eq!(names("a2 impossible1 b2 c2 timed9 d1 timed9", 4, false), "a b timed timed");
+        assert_eq!(names("kill2 impossible1 b2 c2 timed9 d1 timed9", 4, false), "kill b timed timed");
+    }
+
+    #[test]
+    fn a_run_without_a_fault_gets_three_attempts_although_its_time_is_over() {
+        assert_eq!(names("kill1 pause1", 0, false), "kill");
+        assert_eq!(names("a8 kill1 pause1", 1, false), "a kill");
+        assert_eq!(names("disk8 kill1 pause1", 1, false), "disk disk kill");
+        assert_eq!(names("a8 b8 c8 kill1", 1, false), "a b c");
     }
 
     #[test]
@@ -231,7 +248,7 @@ mod tests {
     #[test]
     fn a_search_for_a_failover_is_repeated_and_a_missed_kind_once() {
         assert_eq!(names("depose1 a1", 60, false), "depose depose depose a");
-        assert_eq!(names("depose1 a1", 2, false), "depose depose");
+        assert_eq!(names("kill0 depose1 a1", 2, false), "kill depose depose");
         assert_eq!(names("disk1 kill1 disk1", 60, false), "disk disk kill disk");
     }
 

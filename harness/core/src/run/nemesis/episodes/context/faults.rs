@@ -105,6 +105,7 @@ impl Context<'_> {
 
     pub(crate) fn note_verified(&mut self, kind: &'static Kind, evidence: String) {
         self.note(evidence);
+        self.has_fault = true;
         if kind.is_base() || kind.is_graceful() {
             self.injected.insert(kind.family);
         }

@@ -140,6 +140,8 @@ pub struct Context<'a> {
     pub(super) stalled: BTreeMap<NodeId, u64>,
     /// The families whose base kind, or its graceful form, has been verified so far.
     pub(super) injected: BTreeSet<FaultKind>,
+    /// Whether the run has had any fault, including one that does not count for its family.
+    pub(super) has_fault: bool,
     /// When the faults last changed, and the delay of the links.
     pub(super) changed: Instant,
     pub(super) link_delay: Duration,
@@ -210,6 +212,7 @@ impl<'a> Context<'a> {
             blocked: Default::default(),
             stalled: BTreeMap::new(),
             injected: BTreeSet::new(),
+            has_fault: false,
             changed: Instant::now(),
             link_delay: Duration::ZERO,
             deposed: None,
