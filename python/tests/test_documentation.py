@@ -17,7 +17,8 @@ def test_an_embedded_store_takes_at_most_25_lines():
 @pytest.mark.parametrize("block", BLOCKS, ids=["store", "server", "workload"])
 def test_the_block_passes(block, python):
     subprocess.run([ordeal.find_binary(), "system", "init", "kv"], check=True)
-    budget = "states=2, operations=100" if "crash_test" in block else "time=1"
+    # Each client is a Python process, and a busy machine takes seconds to start the default 36.
+    budget = "states=2, operations=100" if "crash_test" in block else "time=1, clients=6"
     Path("test_block.py").write_text(block.replace(").assert_valid()", f", {budget}).assert_valid(allow_weak=True)"))
     process = python("-m", "pytest", "test_block.py")
     output = process.communicate()[0]
