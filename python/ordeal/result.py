@@ -138,8 +138,10 @@ class Result:
             outcome = summary.get("named_outcome") or summary.get("outcome", {})
             headline = outcome.get("headline", self.error)
             yield f"{self.outcome.value}: {_without_protocol(headline)}"
-            problems = outcome.get("problems", [])
-            yield from (f"also: {it['what']}" for it in problems if it["what"] not in headline)
+            for problem in outcome.get("problems", []):
+                # The headline may be this problem, with a capital letter.
+                if problem["what"].lower() not in headline.lower():
+                    yield f"also: {problem['what']}"
         yield from (f"warning: {warning}" for warning in summary.get("warnings", []))
         if self.outcome in (Outcome.WEAK, Outcome.UNKNOWN, Outcome.REQUIREMENT_MISSED):
             yield from (f"weak: {it.reason}" + (f" (hint: {it.hint})" if it.hint else "") for it in self.weak)

@@ -140,3 +140,9 @@ def wait_until(condition):
     while not condition():
         assert time.monotonic() < deadline
         time.sleep(0.05)
+
+
+def test_an_explanation_does_not_repeat_its_headline():
+    outcome = {"headline": "No node started.", "problems": [{"what": "no node started"}, {"what": "the disk is full"}]}
+    result = ordeal.Result(exit_code=10, summary={"outcome": outcome})
+    assert result.explanation.splitlines() == ["invalid: No node started.", "also: the disk is full"]
