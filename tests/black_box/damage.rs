@@ -2,14 +2,15 @@
 //! may have lost a vote or an acknowledged entry refuses to start, and prints the commands that replace it.
 
 use std::fs;
+use std::os::fd::AsFd;
 use std::path::{Path, PathBuf};
 use std::process::Stdio;
 
 use super::members::{Cluster, ports, start};
 use super::shards::json;
 use super::{CommandOutput, ORDEAL, have_converged, ordeal, processes_of, wait_until};
-use nix::sys::signal::{Signal, kill};
-use nix::unistd::Pid;
+use nix::poll::{PollFd, PollFlags, PollTimeout, poll};
+use rustix::process::{Pid, PidfdFlags, Signal, pidfd_open, pidfd_send_signal};
 use serde_json::Value;
 
 /// The alignment of entries and frame headers.
@@ -167,7 +168,14 @@ impl Drop for ProcessGuard<'_> {
     fn drop(&mut self) {
         for (pid, _) in processes_of(self.0) {
             // It may be gone already.
-            let _killed = kill(Pid::from_raw(pid), Signal::SIGKILL);
+            let Ok(process) = pidfd_open(Pid::from_raw(pid).expect("a pid"), PidfdFlags::empty()) else {
+                continue;
+            };
+            let _killed = pidfd_send_signal(&process, Signal::KILL);
+            // A dying process loses its command line before it releases its ports and locks.
+            wait_until("all of its threads have exited", || {
+                poll(&mut [PollFd::new(process.as_fd(), PollFlags::POLLIN)], PollTimeout::ZERO) == Ok(1)
+            });
         }
         wait_until("all of its processes are gone", || processes_of(self.0).is_empty());
     }
