@@ -124,8 +124,7 @@ fn a_full_disk_is_reported_before_anything_starts() {
 #[test]
 fn kv_without_a_cluster() {
     execute(&mut ordeal(["kv", "get", "k"])).exits(2).reports_error("endpoint");
-    let unused_address =
-        TcpListener::bind("127.0.0.1:0").expect("a port").local_addr().expect("its address").to_string();
+    let unused_address = test_support::reserved_listener().local_addr().expect("its address").to_string();
     let result =
         execute(&mut ordeal(["kv", "get", "k", "--timeout", "300ms", "--endpoints", &unused_address]))
             .exits(5);

@@ -79,7 +79,7 @@ impl Project {
 
     /// Pushes `archive` to a new registry on loopback. Returns that, and the image's reference.
     fn push(&self, archive: &str) -> (ChildGuard, String) {
-        let address = TcpListener::bind("127.0.0.1:0").unwrap().local_addr().unwrap();
+        let address = test_support::reserved_listener().local_addr().unwrap();
         let storage = "storage: {filesystem: {rootdirectory: registry}}";
         self.write("registry.yml", &format!("version: 0.1\n{storage}\nhttp: {{addr: '{address}'}}\n"));
         let mut command = Command::new("docker-registry");

@@ -64,7 +64,7 @@ struct Shared {
 /// Binds addresses for nodes 1 to `COUNT`.
 pub fn slots<const COUNT: usize>() -> [NodeSlot; COUNT] {
     std::array::from_fn(|at| {
-        let listener = TcpListener::bind("127.0.0.1:0").expect("a free port");
+        let listener = test_support::reserved_listener();
         let address = listener.local_addr().expect("bound").to_string();
         NodeSlot { node: NodeId(u32::try_from(at).expect("few") + 1), address, listener }
     })

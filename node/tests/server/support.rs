@@ -56,8 +56,7 @@ impl Drop for Running {
 
 /// Configurations of `count` nodes under `dir`, and their listeners.
 pub fn cluster(dir: &Path, count: u32) -> Vec<(NodeConfig, TcpListener)> {
-    let listeners: Vec<TcpListener> =
-        (0..count).map(|_| TcpListener::bind("127.0.0.1:0").expect("a free port")).collect();
+    let listeners: Vec<TcpListener> = (0..count).map(|_| test_support::reserved_listener()).collect();
     let members: BTreeMap<NodeId, SocketAddr> = (1..=count)
         .zip(&listeners)
         .map(|(id, listener)| (NodeId(id), listener.local_addr().unwrap()))

@@ -5,6 +5,7 @@
 //! is printed at once and again by the last test target. With `ORDEAL_REQUIRE_ALL=1`, a skip is a failure.
 
 mod needs;
+mod ports;
 mod python;
 mod slots;
 
@@ -13,6 +14,7 @@ use std::io::{self, Write};
 use std::path::PathBuf;
 
 pub use needs::Need;
+pub use ports::reserved_listener;
 pub use python::path_without_python_shim;
 pub use slots::cluster_slots;
 
