@@ -1,7 +1,7 @@
 //! Images and compose files, without root's privileges. The images are built from installed Debian packages.
 
 use std::fs::{self, Permissions};
-use std::net::{TcpListener, TcpStream};
+use std::net::TcpStream;
 use std::os::unix::fs::PermissionsExt;
 use std::process::{Command, Stdio};
 

@@ -42,7 +42,7 @@ const EPISODES: [(&str, &str); 34] = [
     ("stop", "stop n"),
     ("rolling-restart", "stop n"),
     ("crash-point", " on n"),
-    ("compose", " on n"),
+    ("walk", " n"),
     ("interrupt", " ms earlier"),
 ];
 

@@ -200,19 +200,15 @@ fn a_trigger_that_cannot_fire_is_refused_and_one_that_did_not_is_reported() {
 
 #[test]
 #[ignore = "long"]
-fn composed_episodes_are_stored_as_steps_and_remembered() {
+fn walks_and_crash_points_are_stored_as_steps_and_remembered() {
     let Some(example) = example() else { return };
     example.write(
         "schedule",
-        "set nodes 3\nset time 1s\n0 episode compose seed 1 for 1\n0 episode compose seed 2 for 1\n",
+        "set nodes 3\nset time 1s\n0 episode walk seed 1 for 1\n0 episode compose on ack: kill it seed 2 for 1\n",
     );
     let strikes = || {
         let memory = json(&example.read("memory.json"));
         let system = memory["systems"].as_object().unwrap().values().next().unwrap().clone();
-        assert!(
-            !system["sequences"].as_object().unwrap().is_empty(),
-            "the first fault of a run leads to something new"
-        );
         let classes = ["events", "templates"].map(|list| system[list].as_object().unwrap().clone());
         let counts =
             classes.iter().flatten().flat_map(|(_, class)| class["struck"].as_object().unwrap().values());
@@ -221,7 +217,7 @@ fn composed_episodes_are_stored_as_steps_and_remembered() {
     let summary = example.json("run --schedule schedule --memory memory.json", 0);
     let (first, steps) = (strikes(), summary["coverage"]["episodes"][0]["steps"].as_str().unwrap());
     let stored = example.read("ordeal-runs/latest/schedule");
-    assert!(first > 0 && stored.contains(&format!("episode compose {steps} seed 1")), "{stored}");
+    assert!(first > 0 && stored.contains(&format!("episode walk {steps} seed 1")), "{stored}");
     assert!(!stored.contains("memory"), "{stored}");
     example.write("stored", &stored);
     let summary = example.json("run --schedule stored --memory memory.json", 0);

@@ -19,7 +19,7 @@ pub use crate::plan::kind::Kind;
 pub use crate::plan::kind_set::KindSet;
 pub use crate::plan::node_names::NodeNames;
 pub use crate::plan::released::{
-    check_written_for, has_episodes, repeated, rescale, round_ms, without_steps,
+    check_written_for, has_episodes, repeated, rescale, round_ms, shorter_walks, walk_length, without_steps,
 };
 pub use crate::plan::typed_fault::TypedFault;
 pub use crate::problem::signature::{LOST, panic_site};
@@ -38,6 +38,7 @@ pub use crate::run::jobs::try_jobs;
 pub use crate::run::monitor::invariants::InvariantMonitor;
 pub use crate::run::nemesis::action_error::ActionError;
 pub use crate::run::nemesis::manual::{CALM_MS, InvalidWords, ManualFault, ManualFaults};
+pub use crate::run::recovery::known::KNOWN_FAILURES_VARIABLE;
 pub use crate::run::session::Session;
 pub use crate::system::build::hash_files;
 pub use crate::system::external::commands::COMMAND_PREFIXES;

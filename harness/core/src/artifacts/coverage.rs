@@ -62,6 +62,15 @@ pub struct Coverage {
     /// The roles that inherit the port named `client`, and did not listen on it before the first fault.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub roles_without_client_port: Vec<String>,
+    /// The size, the fault kinds and the load in one line, if the run drew them.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub conditions: Option<String>,
+    /// The rare states that the run's settings allow, each with the times that it was seen under a fault.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub possible_states: BTreeMap<String, u64>,
+    /// The signature of a failure that its night already knew, if the run stopped waiting for a recovery because of that.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub known_failure: Option<String>,
     /// Advice for a run that passed with few episodes.
     pub hint: Option<String>,
     /// How often each goal was reached.
@@ -194,6 +203,9 @@ pub struct EpisodeSpan {
     /// The events that it waited for with their faults, as they follow its name in a schedule.
     #[serde(skip_serializing_if = "String::is_empty")]
     pub steps: String,
+    /// The number of steps, if it was a walk.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub walk_length: Option<usize>,
     /// Its start, in nanoseconds of the run.
     pub from_ns: u64,
     /// The time at which the cluster was serving again.

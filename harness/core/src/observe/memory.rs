@@ -14,7 +14,7 @@ const FILE_BYTES_MAX: u64 = 32 << 20;
 /// The limits for each system. Log templates count apart, so that a noisy log cannot displace the calls.
 const CLASSES_MAX: usize = 512;
 const CALL_PAIRS_MAX: usize = 16_384;
-const SEQUENCES_MAX: usize = 256;
+const FAILOVERS_MAX: usize = 1_024;
 const ASSERTIONS_MAX: usize = 4_096;
 
 /// The memory of one system.
@@ -26,8 +26,11 @@ pub(crate) struct Memory {
     pub(crate) templates: BTreeMap<String, Class>,
     /// A hash of each pair of classes that a node has called one after the other.
     pub(crate) call_pairs: BTreeSet<u32>,
-    /// Composed episodes that led to something new, each with the number of new classes and pairs.
-    pub(crate) sequences: BTreeMap<String, u64>,
+    /// Chains of faults that earlier releases varied. They are kept for those, and not used.
+    sequences: BTreeMap<String, u64>,
+    /// The latest failover time under each hash of the settings.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    pub(crate) failovers_ms: BTreeMap<String, u64>,
     /// The system's own assertions that have held.
     #[serde(skip_serializing_if = "BTreeSet::is_empty")]
     pub(crate) assertions: BTreeSet<String>,
@@ -43,6 +46,8 @@ pub(crate) struct Class {
     pub(crate) struck: BTreeMap<String, u64>,
     /// The episodes that waited for it in vain.
     pub(crate) missed: u64,
+    /// The strikes after which the node never recovered.
+    pub(crate) fatal: u64,
 }
 
 /// A memory file.
@@ -55,6 +60,11 @@ pub struct Memories {
 impl Class {
     pub(crate) fn times_seen(&self) -> u64 {
         self.seen.values().fold(0, |sum, count| sum.saturating_add(*count))
+    }
+
+    /// Returns the factor on its chance of a strike. Each fatal one halves it, but a fix must still get tested.
+    pub(crate) fn discount(&self) -> f64 {
+        1.0 / f64::from(1 << self.fatal.min(4))
     }
 
     /// Counts the strikes whose label starts with `prefix`.
@@ -100,15 +110,17 @@ impl Memory {
             join_all(&mut own.seen, &class.seen);
             join_all(&mut own.struck, &class.struck);
             own.missed = join(own.missed, class.missed);
+            own.fatal = join(own.fatal, class.fatal);
         }
         other.call_pairs.iter().for_each(|&pair| _ = self.add_call_pair(pair));
         let room = ASSERTIONS_MAX.saturating_sub(self.assertions.len());
         self.assertions
             .extend(Vec::from_iter(other.assertions.difference(&self.assertions).take(room).cloned()));
         join_all(&mut self.sequences, &other.sequences);
-        let mut best = Vec::from_iter(std::mem::take(&mut self.sequences));
-        best.sort_by_key(|(_, novelty)| std::cmp::Reverse(*novelty));
-        self.sequences.extend(best.into_iter().take(SEQUENCES_MAX));
+        self.failovers_ms.extend(other.failovers_ms.clone());
+        while self.failovers_ms.len() > FAILOVERS_MAX {
+            self.failovers_ms.pop_first();
+        }
     }
 }
 

@@ -32,12 +32,20 @@ pub enum Variation {
     Clocks,
     /// Per episode: links that are restored one by one
     Healing,
-    /// Per run: the mix of operations, the amount of data and slow watchers
+    /// Per run: the mix of operations, their sizes, and bursts
     Workload,
-    /// Per run: a few episodes, which get many turns each
+    /// Per run: walks and a few other episodes, which get many turns each
     Episodes,
     /// Everything
     All,
+    /// Per run: a few of the fault kinds
+    Faults,
+    /// Per run: a rate from a thirtieth to ten times the usual one
+    Rate,
+    /// Per run: which of the system's actions run, and how often
+    Actions,
+    /// Per run: the size of the cluster, and which of the system's workloads runs
+    Setup,
 }
 
 /// The operations that the clients send.
@@ -72,6 +80,9 @@ impl Variation {
     /// Those of a run without `--vary` and without a schedule. The others pay off only over many runs.
     pub(crate) const DEFAULT: [Variation; 5] =
         [Self::Load, Self::Waits, Self::Syncs, Self::Clocks, Self::Healing];
+    /// Those that draw settings of the whole run.
+    pub(crate) const OF_RUNS: [Variation; 5] =
+        [Self::Workload, Self::Faults, Self::Rate, Self::Actions, Self::Setup];
 }
 
 impl fmt::Display for Variation {

@@ -105,14 +105,14 @@ impl Entry {
     pub(crate) fn faults(&self) -> Vec<&TypedFault> {
         match &self.item {
             Item::Fault(fault) => vec![fault],
-            Item::Episode(episode) => episode.sequence.steps.iter().map(|step| &step.fault).collect(),
+            Item::Episode(episode) => episode.sequence.strikes().map(|step| &step.fault).collect(),
         }
     }
 
     /// Returns its event trigger, or those of its episode's steps.
     pub(crate) fn event_triggers(&self) -> Vec<&EventTrigger> {
         match (&self.item, &self.trigger) {
-            (Item::Episode(episode), _) => episode.sequence.steps.iter().map(|step| &step.trigger).collect(),
+            (Item::Episode(episode), _) => episode.sequence.strikes().map(|step| &step.trigger).collect(),
             (Item::Fault(_), Some(TypedTrigger::Event(trigger))) => vec![trigger],
             (Item::Fault(_), _) => Vec::new(),
         }

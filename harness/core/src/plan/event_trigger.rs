@@ -9,7 +9,7 @@
 use std::fmt;
 use std::num::NonZeroU64;
 
-use super::{Conditions, Fault, Role, SyntaxError, TypedFault, Victims, Words};
+use super::{Conditions, Fault, Role, SyntaxError, TypedFault, Victims, WalkStep, Words};
 use crate::lab::disk::DiskFault;
 use crate::lab::disk::call::{CallKind, Side};
 use crate::node_id::NodeId;
@@ -49,6 +49,8 @@ pub(crate) struct Sequence {
     /// The class of files that it corrupts.
     pub(crate) file: Option<String>,
     pub(crate) steps: Vec<Strike>,
+    /// The steps of a walk, which has none of the above.
+    pub(crate) walk: Vec<WalkStep>,
 }
 
 /// A step of a sequence: a fault at an event.
@@ -214,10 +216,19 @@ impl Sequence {
         Sequence::read(&mut Words::of(text)).unwrap_or_default()
     }
 
+    /// Returns its faults at events, including those of a walk.
+    pub(crate) fn strikes(&self) -> impl Iterator<Item = &Strike> {
+        self.steps.iter().chain(self.walk.iter().filter_map(|step| step.strike.as_ref()))
+    }
+
     pub(super) fn read(words: &mut Words<'_>) -> Result<Sequence, SyntaxError> {
         let mut sequence = Sequence::default();
         if words.take("with") {
             sequence.conditions = words.read(Conditions::SYNTAX)?;
+        }
+        if words.take("steps") {
+            sequence.walk = WalkStep::read_all(words)?;
+            return Ok(sequence);
         }
         if words.take("during") {
             sequence.during = Some(words.next("a phase like restart")?.to_owned());
@@ -251,6 +262,9 @@ impl fmt::Display for Sequence {
         }
         if let Some(class) = &self.file {
             write!(f, " file {}", serde_json::Value::from(class.as_str()))?;
+        }
+        for (position, step) in self.walk.iter().enumerate() {
+            write!(f, " {} {step}", if position == 0 { "steps" } else { "then" })?;
         }
         for (position, Strike { trigger, fault }) in self.steps.iter().enumerate() {
             write!(f, "{} {trigger} {fault}", if position == 0 { "" } else { " then" })?;

@@ -5,6 +5,7 @@
 //! The types in this file are the stored form of a plan, and cannot grow. Inside the harness, a plan is a list of entries
 //! (`entry`), each with a fault (`typed_fault`) of one of the kinds in `faults`. `released` converts between the two.
 
+mod action_interval;
 mod conditions;
 mod declare;
 pub(crate) mod entry;
@@ -18,6 +19,7 @@ pub(crate) mod kind_set;
 mod lexer;
 #[expect(missing_docs, reason = "exported only by `internal`")]
 pub(crate) mod maelstrom;
+mod mix;
 mod names;
 pub(crate) mod node_names;
 mod options;
@@ -35,6 +37,7 @@ mod trigger;
 pub(crate) mod typed_fault;
 pub(crate) mod validate;
 mod victims;
+mod walk;
 
 use serde::{Deserialize, Serialize};
 
@@ -45,6 +48,7 @@ use crate::lab::limits::ResourceLimit;
 use crate::lab::{Impairment, Shape};
 use crate::node_id::NodeId;
 
+pub use action_interval::ActionInterval;
 pub use conditions::Variation;
 pub(crate) use conditions::{Conditions, LoadLevel};
 pub(crate) use entry::{Entry, Item, KILL_POINT, PlannedEpisode, has_episodes};
@@ -57,6 +61,8 @@ pub use generate::draw;
 pub(crate) use kind::Kind;
 pub(crate) use kind_set::KindSet;
 pub use lexer::{SyntaxError, Words};
+pub use mix::Mix;
+pub(crate) use mix::SIZE_KB_MAX;
 pub(crate) use names::shadowed_names;
 pub(crate) use node_names::NodeNames;
 pub use options::{Options, Strategy};
@@ -75,6 +81,7 @@ pub use trigger::Trigger;
 pub(crate) use trigger::TypedTrigger;
 pub(crate) use typed_fault::{Injection, TypedFault};
 pub use victims::{Role, Victims};
+pub(crate) use walk::{Absence, HOLD_MS_MAX, Verb, WalkStep};
 
 #[doc(hidden)]
 pub use crate::compat::plan::*;

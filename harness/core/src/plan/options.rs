@@ -13,8 +13,8 @@ use super::entry::kinds_of;
 use super::faults::{kill, stalls};
 use super::overrides::parse_flag;
 use super::{
-    Entry, FaultSelection, FaultSet, KindSet, PlannedFault, Settings, Variation, WorkloadKind, has_episodes,
-    released,
+    ActionInterval, Entry, FaultSelection, FaultSet, KindSet, Mix, PlannedFault, Settings, Variation,
+    WorkloadKind, has_episodes, released,
 };
 use crate::lab::clocks::Speed;
 use crate::lab::disk::DiskModel;
@@ -113,7 +113,7 @@ settings! {
         /// Run these episodes, or episodes with these fault kinds, right after the failover time is measured
         #[arg(long, value_name = "NAMES", value_delimiter = ',')]
         first: Vec<String> = prepend;
-        /// The things that the seed varies, separated by commas [default: all but workload and episodes; with a
+        /// The things that the seed varies, separated by commas [default: those per episode; with a
         /// schedule, none]
         #[arg(long, value_enum, value_name = "WHAT", value_delimiter = ',')]
         vary: Vec<Variation> = replace => "vary" list;
@@ -121,6 +121,13 @@ settings! {
         /// [default: the seed chooses 250ms to 2s; never with a schedule, --faults none or --require]
         #[arg(long, value_name = "TIME", value_parser = super::span)]
         action_interval: Option<Duration> = Option::or => "action-interval" millis;
+        /// The same for one action, as in compact=500ms; can be repeated
+        #[arg(long, value_name = "NAME=TIME")]
+        action: Vec<ActionInterval> = append => "action" each;
+        /// Shares of the operations, their sizes and bursts, as in writes=80%,large=10%,size=64kb,bursts=1s; see
+        /// docs/search.md [default: even]
+        #[arg(long, value_name = "PARTS", help_heading = "Cluster and workload")]
+        mix: Option<Mix> = Option::or => "mix" text;
         /// Check that each value is durable before a client sees it, and restart copies of the disks after the run
         /// [default: true, unless --faults names kinds without power; false with a schedule or the uniform strategy]
         #[arg(long, value_name = "BOOL", help_heading = "Checking")]
@@ -252,6 +259,23 @@ impl Options {
         self.vary.contains(&variation) || self.vary.contains(&Variation::All)
     }
 
+    /// Returns the mix of operations in effect.
+    pub(crate) fn mix(&self, settings: &Settings) -> Mix {
+        match self.mix {
+            Some(mix) => mix,
+            None if self.varies(Variation::Workload) => Mix::of_seed(settings.seed),
+            None => Mix::default(),
+        }
+    }
+
+    /// Returns how often an action runs in the background. Zero means never.
+    pub(crate) fn interval_of(&self, action: &str) -> Duration {
+        match self.action.iter().rfind(|own| own.name == action) {
+            Some(own) => own.interval,
+            None => self.action_interval.unwrap_or_default(),
+        }
+    }
+
     pub(crate) fn has_uniform_nemesis(&self) -> bool {
         self.nemesis == ["uniform"]
     }
@@ -316,7 +340,7 @@ fn replace<T>(above: Vec<T>, below: Vec<T>) -> Vec<T> {
     if above.is_empty() { below } else { above }
 }
 
-fn append(above: Vec<String>, below: Vec<String>) -> Vec<String> {
+fn append<T: Clone>(above: Vec<T>, below: Vec<T>) -> Vec<T> {
     [below, above].concat()
 }
 
@@ -335,6 +359,10 @@ fn if_true(value: &Option<bool>) -> Option<String> {
 /// A schedule without the line is uniform.
 fn if_aimed(strategy: &Option<Strategy>) -> Option<String> {
     name(&strategy.filter(|strategy| *strategy == Strategy::Aimed))
+}
+
+fn each<T: ToString>(values: &[T]) -> Vec<String> {
+    values.iter().map(T::to_string).collect()
 }
 
 fn list<T: ToString>(values: &[T]) -> Option<String> {

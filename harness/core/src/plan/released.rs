@@ -56,11 +56,40 @@ pub fn has_episodes(faults: &[PlannedFault]) -> bool {
 /// Returns an episode that keeps its conditions, but chooses its own events and faults.
 pub fn without_steps(planned: &PlannedFault) -> PlannedFault {
     let mut entry = Entry::from(planned);
-    if let Item::Episode(episode) = &mut entry.item {
+    // A walk is nothing but its steps.
+    if let Item::Episode(episode) = &mut entry.item
+        && episode.sequence.walk.is_empty()
+    {
         episode.sequence =
             Sequence { conditions: episode.sequence.conditions.clone(), ..Sequence::default() };
     }
     entry.into()
+}
+
+/// Returns the number of a walk's written steps, and zero for any other entry.
+pub fn walk_length(planned: &PlannedFault) -> usize {
+    Entry::from(planned).episode().map_or(0, |episode| episode.sequence.walk.len())
+}
+
+/// Returns the walks that lack a half, a quarter or an eighth of this one's steps. Any other entry has none.
+pub fn shorter_walks(planned: &PlannedFault) -> Vec<PlannedFault> {
+    let entry = Entry::from(planned);
+    let Some(episode) = entry.episode() else { return Vec::new() };
+    let count = episode.sequence.walk.len();
+    let mut walks = Vec::new();
+    if count < 2 {
+        return walks;
+    }
+    for parts in [2, 4, 8] {
+        let size = count.div_ceil(parts);
+        for start in (0..count).step_by(size) {
+            let mut shorter = episode.clone();
+            shorter.sequence.walk.drain(start..count.min(start + size));
+            let for_ms = (entry.for_ms * shorter.sequence.walk.len() as u64).div_ceil(count as u64);
+            walks.push(Entry { for_ms, item: Item::Episode(shorter), ..entry.clone() }.into());
+        }
+    }
+    walks
 }
 
 /// Returns the length of one round of faults that are repeated.

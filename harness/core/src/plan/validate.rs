@@ -13,6 +13,10 @@ pub(crate) fn check_nodes(
 ) -> Result<(), SettingsError> {
     for entry in entries {
         check_trigger(entry, settings, cluster)?;
+        if let Some(episode) = entry.episode() {
+            let walked: Vec<NodeId> = episode.sequence.walk.iter().map(|step| step.node).collect();
+            check_targets(entry, &walked, cluster, settings)?;
+        }
         for fault in entry.faults() {
             // Only the spare can join, and no other fault can name it.
             if let Some(Fault::Members { change: MembersChange::Joins(node) }) = fault.variant() {

@@ -20,7 +20,7 @@ pub mod nemesis;
 mod observation;
 pub mod perform;
 mod record;
-mod recovery;
+pub(crate) mod recovery;
 #[expect(missing_docs, reason = "exported only by `internal`")]
 pub(crate) mod session;
 #[expect(missing_docs, reason = "exported only by `internal`")]
@@ -44,7 +44,7 @@ use crate::latch::Latch;
 use crate::plan::entry::kinds_of;
 use crate::plan::{
     FaultKind, FaultSelection, Kind, KindSet, LeftOut, Options, PLAN_VERSION, Plan, PlannedEpisode,
-    PlannedFault, Settings, draw, has_episodes,
+    PlannedFault, Settings, Variation, draw, has_episodes,
 };
 use crate::run::spec::{Checks, Target, TestSpec};
 use crate::system::sdk::Collector;
@@ -153,7 +153,12 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
     session.dir.write_limits(require)?;
     let (seed, path) = (settings.seed, session.dir.path().display());
     let run = format!("seed {seed} (--seed {seed} repeats the plan), run {path}");
-    let lines = transport.introduce(spec, &choice, &describe_kinds(spec), run);
+    let kinds = describe_kinds(spec);
+    let mut lines = transport.introduce(spec, &choice, &kinds, run);
+    let conditions = spec.describe_conditions(&kinds);
+    if let Some(conditions) = &conditions {
+        lines.push(crate::system::printable(&format!("conditions: {conditions}")));
+    }
     let warning = memory::free_bytes().and_then(|free| memory::low_memory_warning(settings, free));
     for line in lines.iter().chain(&warning).chain(&describe_roles(&capabilities.roles)) {
         screen.say(line);
@@ -178,7 +183,7 @@ pub(crate) fn execute_here(spec: &TestSpec, choice: Choice, screen: &Screen) -> 
         workloads,
         monitor: Monitor::default(),
         collector: OnceLock::new(),
-        coverage: Mutex::new(Coverage { roles, speed, ..Coverage::default() }),
+        coverage: Mutex::new(Coverage { roles, speed, conditions, ..Coverage::default() }),
         executed_episodes: Mutex::default(),
         recovery: Mutex::default(),
         waiting_for: Mutex::default(),
@@ -228,6 +233,10 @@ fn expected_kinds(spec: &TestSpec, roles: &[NodeRole]) -> KindSet {
         kinds_of(&spec.entries)
     };
     let mut expected = planned.filter(Kind::is_base);
+    // A focused run is one of many, which cover the kinds between them.
+    if has_episodes(&spec.entries) && spec.options.varies(Variation::Episodes) {
+        expected = expected.filter(|kind| spec.options.first.iter().any(|name| name == kind.name));
+    }
     // A written fault that does not happen is reported with its own reason.
     if !spec.is_written {
         expected = expected.union(planned.intersection(spec.requested));

@@ -15,6 +15,23 @@ const RECOVERY_NS: u64 = 1_000_000_000;
 impl Run<'_> {
     /// Adds the counts to the coverage. The nodes must have stopped.
     pub(super) fn count_states(&self) -> anyhow::Result<()> {
+        self.count_logged_states()?;
+        // One run of a night need not reach each possible state, but some run must.
+        let possible = self.possible_states();
+        let mut coverage = self.coverage.locked();
+        for name in possible.names {
+            let count = coverage.states.get(&name).map_or(0, |count| count.under_faults);
+            coverage.possible_states.insert(name, count);
+        }
+        if possible.installation
+            && let Some(count) = coverage.snapshots_installed
+        {
+            coverage.possible_states.insert("snapshot installation".to_owned(), count);
+        }
+        Ok(())
+    }
+
+    fn count_logged_states(&self) -> anyhow::Result<()> {
         let states = lifecycle_of(&*self.session.system).rare_states();
         if states.is_empty() {
             return Ok(());
@@ -42,13 +59,18 @@ impl Run<'_> {
 
     /// Returns the states that the run should reach. One that has only some of the episodes promises none.
     pub(super) fn expected_states(&self) -> ExpectedStates {
-        let (system, options) = (&self.session.system, &self.spec.options);
-        let has_all_episodes = self.spec.entries.iter().any(Entry::is_untimed_episode)
-            && options.nemesis.is_empty()
-            && !options.varies(Variation::Episodes);
-        if !has_all_episodes {
+        if self.spec.options.varies(Variation::Episodes) {
             return ExpectedStates::default();
         }
+        self.possible_states()
+    }
+
+    /// Returns the states that the settings allow, if the run is free to choose its episodes.
+    fn possible_states(&self) -> ExpectedStates {
+        if !self.spec.entries.iter().any(Entry::is_untimed_episode) || !self.spec.options.nemesis.is_empty() {
+            return ExpectedStates::default();
+        }
+        let system = &self.session.system;
         let states = lifecycle_of(&**system).rare_states();
         let (capabilities, settings) = (system.capabilities(), self.spec.settings());
         ExpectedStates {

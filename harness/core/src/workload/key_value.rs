@@ -1,10 +1,10 @@
 //! The workloads whose operations are key-value calls on the keys of a [`KeyPool`].
 //!
 //! `mixed` also uses the features that the system declares: it deletes, writes keys once, and gives one key
-//! large values. The workloads that overwrite their keys also write some that they leave `untouched`.
+//! large values. The workloads that overwrite their keys also write `markers`.
 
 use std::collections::HashMap;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 
 use clap::ValueEnum;
 use ordeal_history::models::ModelKind;
@@ -14,12 +14,12 @@ use rand::seq::IndexedRandom;
 use super::builtin::{Builtin, ConsistencyOptions};
 use super::key_workload::Draw;
 use super::keys::Drawn;
-use super::mix::Mix;
-use super::untouched::UntouchedKeys;
+use super::markers::Markers;
 use super::{Context, Generator, KeyPool, Setup, padding};
 use crate::op::{Completion, Op};
-use crate::plan::WorkloadKind;
+use crate::plan::{Mix, WorkloadKind};
 use crate::system::Feature;
+use crate::threads::Lock;
 
 pub(super) const MIXED: &str = "mixed";
 
@@ -58,16 +58,20 @@ fn generator(setup: &Setup) -> Box<dyn Generator> {
     let (clients, keys) = (setup.settings.clients, setup.settings.keys);
     let name = setup.options.workload_name(&setup.settings);
     let kind = WorkloadKind::from_str(&name, false).expect("key-value workloads have a kind");
-    let mix = if kind == WorkloadKind::Mixed { Mix::of(setup) } else { Mix { keys: kind, ..Mix::default() } };
+    let mix = if kind == WorkloadKind::Mixed {
+        setup.options.mix(&setup.settings)
+    } else {
+        Mix { keys: kind, ..Mix::default() }
+    };
     let pool = if setup.options.is_aimed() {
         KeyPool::shared(keys, mix.keys)
     } else {
         KeyPool::new(clients, keys, mix.keys)
     };
     let features = if kind == WorkloadKind::Mixed { setup.features.clone() } else { Vec::new() };
-    let overwrites = matches!(mix.keys, WorkloadKind::Register | WorkloadKind::Cas | WorkloadKind::Mixed);
-    let untouched = overwrites.then(UntouchedKeys::default);
-    Box::new(KeyValue { mix, untouched, ..KeyValue::new(Arc::new(pool), features) })
+    let overwrites = matches!(kind, WorkloadKind::Register | WorkloadKind::Cas | WorkloadKind::Mixed);
+    let markers = overwrites.then(|| Arc::clone(&setup.markers));
+    Box::new(KeyValue { mix, markers, ..KeyValue::new(Arc::new(pool), features) })
 }
 
 pub(super) struct KeyValue {
@@ -78,7 +82,7 @@ pub(super) struct KeyValue {
     open: HashMap<usize, Drawn>,
     written_once: Vec<String>,
     large_operations: u64,
-    untouched: Option<UntouchedKeys>,
+    markers: Option<Arc<Mutex<Markers>>>,
 }
 
 impl KeyValue {
@@ -90,7 +94,7 @@ impl KeyValue {
             open: HashMap::new(),
             written_once: Vec::new(),
             large_operations: 0,
-            untouched: None,
+            markers: None,
         }
     }
 
@@ -120,7 +124,7 @@ impl KeyValue {
             // A retired key gets a small value, so that the state does not grow with the run.
             _ if turn + 1 == LARGE_OPERATIONS_MAX => Call::Write(value.into()),
             true => Call::Read,
-            false => Call::Write(padding::token(value, context).into()),
+            false => Call::Write(padding::token(value, self.mix.size_kb, context).into()),
         };
         Op::of_call(&padding::key(number), call)
     }
@@ -129,18 +133,18 @@ impl KeyValue {
 impl Generator for KeyValue {
     fn next(&mut self, context: &mut Context<'_>) -> anyhow::Result<Op> {
         let (client, number) = (ClientId(u32::try_from(context.process)?), context.count);
+        let value = format!("{client}-{number}");
         if !context.read_only
-            && let Some(untouched) = &mut self.untouched
-            && let Some(now) = context.now
-            && let Some(key) = untouched.next(now)
+            && let Some(markers) = &self.markers
+            && let Some(op) = markers.locked().next(context, &value, self.features.contains(&Feature::Delete))
         {
-            return Ok(Op::of_call(&key, Call::Write(format!("{client}-{number}").into())));
+            return Ok(op);
         }
         if self.draws(Feature::WriteOnce, self.mix.write_once_percent, context) {
-            return Ok(self.write_once(context, format!("{client}-{number}")));
+            return Ok(self.write_once(context, value));
         }
         if self.draws(Feature::LargeValues, self.mix.large_percent, context) {
-            return Ok(self.large(context, &format!("{client}-{number}")));
+            return Ok(self.large(context, &value));
         }
         let drawn = self.pool.draw(u32::try_from(context.client)?, context.rng);
         let workload = self.pool.workload(&drawn);
@@ -161,19 +165,22 @@ impl Generator for KeyValue {
     }
 
     fn complete(&mut self, client: usize, op: &Op, completion: &Completion) -> Option<Op> {
+        if let Some(markers) = &self.markers {
+            markers.locked().complete(op, completion);
+        }
         self.pool.record(&self.open.remove(&client)?, op.call()?, &completion.outcome());
         None
     }
 
     fn final_reads(&mut self) -> anyhow::Result<Vec<Op>> {
         let large = (0..self.large_operations.div_ceil(LARGE_OPERATIONS_MAX)).map(padding::key);
-        let untouched = self.untouched.iter().flat_map(UntouchedKeys::all);
+        let markers = self.markers.iter().flat_map(|markers| markers.locked().keys());
         let others = self
             .written_once
             .iter()
             .cloned()
             .chain(large)
-            .chain(untouched)
+            .chain(markers)
             .map(|key| Op::of_call(&key, Call::Read));
         let pooled = self.pool.final_reads().into_iter().map(|(key, read)| Op::of_call(&key, read));
         Ok(pooled.chain(others).collect())

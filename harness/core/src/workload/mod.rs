@@ -25,7 +25,7 @@ pub(crate) mod load;
 mod lock;
 mod log;
 pub(crate) mod maelstrom;
-mod mix;
+mod markers;
 mod objects;
 mod observers;
 mod pacer;
@@ -44,14 +44,13 @@ mod set;
 mod throttle;
 mod traffic;
 mod transfers;
-mod untouched;
 mod watch;
 pub mod workers;
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
 use std::path::PathBuf;
-use std::sync::Arc;
+use std::sync::{Arc, Mutex};
 use std::time::{Duration, Instant};
 
 use rand::RngExt;
@@ -138,6 +137,8 @@ pub struct Setup {
     pub(crate) options: Options,
     /// The directory for logs.
     pub(crate) dir: PathBuf,
+    /// They stay empty unless the generator writes some.
+    pub(crate) markers: Arc<Mutex<markers::Markers>>,
 }
 
 /// The inputs of [`Generator::next`].

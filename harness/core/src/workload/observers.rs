@@ -6,6 +6,7 @@ use std::sync::{Arc, Mutex, MutexGuard, OnceLock};
 use std::time::{Duration, Instant};
 
 use super::level::{Demand, Level};
+use super::markers::Markers;
 use super::pacer::{Pacer, Rationing};
 use super::relay::{Relay, ReplyLoss};
 use super::service::Service;
@@ -56,6 +57,7 @@ pub(crate) struct Observers {
     pub(crate) traffic: Traffic,
     pub(crate) service: Service,
     pub(crate) pause: Arc<Pause>,
+    pub(crate) markers: Arc<Mutex<Markers>>,
     /// Receives the acknowledgements.
     pub(crate) hub: OnceLock<Arc<Hub>>,
     pub(crate) witness: OnceLock<Arc<dyn Witness>>,
@@ -228,7 +230,8 @@ impl Observers {
                 Role::Roaming => (Rationing::Reserve { size, timeout }, CATCH_UP_MAX),
                 Role::Alone(_) | Role::Lossy => (Rationing::None, CATCH_UP_MAX),
             };
-            (role, Pacer::new(interval, catch_up, rationing))
+            let period = part.mix.burst_period_ms.map(Duration::from_millis);
+            (role, Pacer::new(interval, catch_up, rationing).with_period(period))
         };
         let (loss, mut relays) = (Arc::default(), BTreeMap::new());
         if roles.contains(&Role::Lossy) {
@@ -247,6 +250,7 @@ impl Observers {
             traffic: Traffic::default(),
             service: Service::default(),
             pause: Arc::default(),
+            markers: Arc::clone(&part.setup.markers),
             hub: OnceLock::new(),
             witness: OnceLock::new(),
             level: Mutex::default(),

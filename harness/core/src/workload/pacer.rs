@@ -17,6 +17,8 @@ use crate::threads::Lock;
 const REFUSAL_BACKOFF: Duration = Duration::from_millis(25);
 /// Requests per burst.
 const BURST: u32 = 2;
+/// A periodic load is this many times as high for one such part of each period, and absent for the rest.
+const PEAK_FACTOR: f64 = 4.0;
 
 /// How a pool of `size` workers spreads its requests over one `timeout` while they hang.
 #[derive(Clone, Copy)]
@@ -40,6 +42,9 @@ pub(super) struct Pacer {
     /// How far the pool may fall behind its rate and still catch up.
     catch_up: Duration,
     rationing: Rationing,
+    /// The period of a load that comes in bursts, and the start of the first.
+    period: Option<Duration>,
+    origin: Instant,
     /// Held by the next worker in line, so that one thread wakes per request.
     line: Mutex<()>,
     state: Mutex<State>,
@@ -74,7 +79,20 @@ impl Pacer {
             is_paused: false,
             stopped: false,
         });
-        Pacer { interval, catch_up, rationing, line: Mutex::new(()), state, changed: Condvar::new() }
+        Pacer {
+            interval,
+            catch_up,
+            rationing,
+            period: None,
+            origin: now,
+            line: Mutex::new(()),
+            state,
+            changed: Condvar::new(),
+        }
+    }
+
+    pub(super) fn with_period(self, period: Option<Duration>) -> Pacer {
+        Pacer { period, ..self }
     }
 
     /// Waits until the caller should send a request. Returns `false` once the pacer is stopped.
@@ -91,7 +109,8 @@ impl Pacer {
                 state = self.changed.wait(state).unwrap_or_else(PoisonError::into_inner);
                 continue;
             } else if now >= due {
-                let next = state.due + self.interval.mul_f64(state.slowdown * rng.random_range(0.0..2.0));
+                let next = self
+                    .advance(state.due, self.interval.mul_f64(state.slowdown * rng.random_range(0.0..2.0)));
                 state.due = next.max(now.checked_sub(self.catch_up).unwrap_or(next));
             } else {
                 state = self.changed.wait_timeout(state, due - now).unwrap_or_else(PoisonError::into_inner).0;
@@ -169,6 +188,16 @@ impl Pacer {
         self.changed.notify_one();
     }
 
+    /// Returns the time of the request that follows one at `due`, if a steady load would leave `gap` between them.
+    fn advance(&self, due: Instant, gap: Duration) -> Instant {
+        let Some(period) = self.period else { return due + gap };
+        // Stretch the busy part of each period to all of it, add the gap, and compress again.
+        let periods = due.saturating_duration_since(self.origin).div_duration_f64(period);
+        let steady =
+            periods.floor() + (periods.fract() * PEAK_FACTOR).min(1.0) + gap.div_duration_f64(period);
+        self.origin + period.mul_f64(steady.floor() + steady.fract() / PEAK_FACTOR)
+    }
+
     /// The gaps add up to about one timeout, when the first worker is free again.
     fn spacing(&self, in_flight: u32, sent_since_success: u32) -> Duration {
         match self.rationing {
@@ -201,6 +230,19 @@ mod tests {
         assert!((0..BURST).all(|_| pacer.acquire(&mut rng)));
         pacer.stop();
         assert!(!pacer.acquire(&mut rng));
+    }
+
+    #[test]
+    fn a_periodic_load_keeps_its_rate_and_is_idle_for_most_of_each_period() {
+        let gap = Duration::from_millis(33);
+        let pacer =
+            Pacer::new(gap, Duration::ZERO, Rationing::None).with_period(Some(Duration::from_secs(1)));
+        let mut due = pacer.origin;
+        for _ in 0..500 {
+            due = pacer.advance(due, gap);
+            assert!((due - pacer.origin).subsec_millis() <= 250);
+        }
+        assert_eq!((due - pacer.origin).as_secs(), 16);
     }
 
     #[test]

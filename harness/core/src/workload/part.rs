@@ -13,7 +13,7 @@ use super::journal::Journal;
 use super::registry::Entry;
 use super::{Context, Generator, Members, Setup};
 use crate::op::{Client, Completion, DEPTH_MAX, Op, is_storable};
-use crate::plan::{Options, Settings};
+use crate::plan::{Mix, Options, Settings};
 use crate::system::{ClientSetup, RoundRobin, Routing, System};
 use crate::threads::Lock;
 
@@ -28,6 +28,7 @@ pub(crate) struct Part {
     pub(super) members: Members,
     pub(super) read_level: ordeal_client::wire::ReadLevel,
     pub(super) journal: Journal,
+    pub(super) mix: Mix,
     entry: Entry,
     name: Arc<str>,
     generator: Mutex<Box<dyn Generator>>,
@@ -47,7 +48,7 @@ impl Part {
     ) -> anyhow::Result<Part> {
         let (settings, options, features) =
             (settings.clone(), options.clone(), system.capabilities().features);
-        let setup = Setup { settings, features, options, dir: dir.to_owned() };
+        let setup = Setup { settings, features, options, dir: dir.to_owned(), markers: Arc::default() };
         let generator = entry.workload().generator(&setup)?;
         Ok(Part::of(entry, setup, generator, Arc::clone(system), members, recorder))
     }
@@ -63,6 +64,7 @@ impl Part {
         Part {
             read_level: setup.settings.read_level.into(),
             journal: Journal::new(recorder),
+            mix: setup.options.mix(&setup.settings),
             name: entry.workload().name().into(),
             generator: Mutex::new(generator),
             drawn: AtomicU64::new(0),

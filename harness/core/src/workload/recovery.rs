@@ -91,8 +91,13 @@ impl Driver {
         let timeout_ms = millis(timeout);
         let settings =
             Settings { op_timeout_ms: self.settings.op_timeout_ms.min(timeout_ms), ..self.settings.clone() };
-        let setup =
-            Setup { settings, features: Vec::new(), options: self.options.clone(), dir: self.dir.clone() };
+        let setup = Setup {
+            markers: Arc::default(),
+            settings,
+            features: Vec::new(),
+            options: self.options.clone(),
+            dir: self.dir.clone(),
+        };
         let (system, members) = (Arc::clone(&self.system), self.members.clone());
         let part = Part::of(self.entry.clone(), setup, Box::new(NoGenerator), system, members, recorder);
         Worker::alone(part, process, replica).map(RecoveryClient)

@@ -13,7 +13,6 @@ use std::time::Duration;
 use ordeal_history::models::ModelKind;
 
 use super::builtin::Builtin;
-use super::mix::Mix;
 use super::{Context, Generator};
 use crate::op::{Completion, Op, Shape, watch};
 use crate::system::Feature;
@@ -34,7 +33,12 @@ pub(super) const WORKLOAD: Builtin = Builtin {
         "watch",
         "Changes a key, and follows its changes from a revision",
         || ModelKind::Watch,
-        |setup| Box::new(Watches { has_slow_watcher: Mix::of(setup).has_slow_watcher, ..Watches::default() }),
+        |setup| {
+            Box::new(Watches {
+                has_slow_watcher: setup.options.mix(&setup.settings).has_slow_watcher,
+                ..Watches::default()
+            })
+        },
     )
 };
 

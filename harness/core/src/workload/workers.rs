@@ -16,6 +16,7 @@ use std::time::{Duration, Instant};
 use anyhow::anyhow;
 use ordeal_client::wire::{NodeId, ReadLevel};
 use ordeal_history::Recorder;
+use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
 pub use super::final_reads::final_reads;
@@ -29,7 +30,7 @@ use crate::op::{Client, Completion, Op};
 use crate::plan::{LoadLevel, Options, Settings};
 use crate::rng::{Stream, generator};
 use crate::system::{Routing, System, printable};
-use crate::threads::{all_joined, concurrently};
+use crate::threads::{Lock, all_joined, concurrently};
 
 #[doc(hidden)]
 pub use crate::compat::workers::*;
@@ -119,8 +120,13 @@ impl Workers {
     /// If a client or a thread cannot be created.
     pub fn start(config: &WorkersConfig) -> anyhow::Result<Workers> {
         let WorkersConfig { settings, members, read_level, system, recorder, keys } = config.clone();
-        let setup =
-            Setup { settings, features: Vec::new(), options: Options::default(), dir: PathBuf::new() };
+        let setup = Setup {
+            settings,
+            features: Vec::new(),
+            options: Options::default(),
+            dir: PathBuf::new(),
+            markers: Arc::default(),
+        };
         let (entry, generator) = (Entry::Builtin(key_value::WORKLOADS[0]), KeyValue::new(keys, Vec::new()));
         let mut part = Part::of(entry, setup, Box::new(generator), system, members, recorder);
         part.read_level = read_level;
@@ -267,6 +273,7 @@ impl Worker {
     fn run(mut self, pacer: &Pacer) -> anyhow::Result<Worker> {
         let mut failures = 0;
         while pacer.acquire(&mut self.rng) {
+            self.read_markers()?;
             let watch = self.observers.service.watch_of(self.first_node).filter(|_| failures == 0);
             if watch.is_some() && self.client.return_to_first_node() {
                 // Guarantees of a session do not hold across nodes.
@@ -286,12 +293,24 @@ impl Worker {
         Ok(self)
     }
 
+    /// Reads the markers that the nemesis wants checked at the worker's node.
+    fn read_markers(&mut self) -> anyhow::Result<()> {
+        let Some(node) = self.role.node() else { return Ok(()) };
+        loop {
+            let Some(op) = self.observers.markers.locked().next_read(node) else { return Ok(()) };
+            let completion = self.invoke_once(&op)?;
+            self.observers.markers.locked().complete_read(node, &op, &completion);
+        }
+    }
+
     fn draw(&mut self) -> anyhow::Result<Op> {
         let (client, process, load) = (self.number, self.process, self.observers.level_of(self.role));
         // A burst may break a silence, but a write would wake an idle node before any read reaches it.
         let read_only =
             matches!(self.role, Role::Reader(_)) || matches!(load, LoadLevel::Reads | LoadLevel::Silence);
-        let write_only = load == LoadLevel::Writes;
+        let write_percent = self.part.mix.write_percent;
+        let write_only =
+            load == LoadLevel::Writes || (write_percent > 0 && self.rng.random_range(0..100) < write_percent);
         let now = self.part.outlasts_faults.then(Instant::now);
         self.part.next(Context { client, read_only, write_only, process, count: 0, now, rng: &mut self.rng })
     }

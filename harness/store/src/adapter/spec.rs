@@ -7,7 +7,10 @@ use ordeal_client::wire::ClusterId;
 use ordeal_harness_core::internal::Lock;
 use ordeal_harness_core::internal::registry::{self, ConsistencyOptions};
 use ordeal_harness_core::internal::spec::{Adapter, Layer, Target, TestSpec};
+use ordeal_harness_core::plan::ReadLevel;
 use ordeal_history::check::Consistency;
+use rand::RngExt;
+use rand_pcg::Pcg64Mcg;
 
 use super::certificates::Certificates;
 use super::{OrdealOptions, OrdealSystem, tuning};
@@ -41,6 +44,32 @@ impl Adapter for StoreAdapter {
 
     fn capabilities(&self, _settings: &Settings) -> Capabilities {
         super::capabilities()
+    }
+
+    fn draw_setup(&self, layer: &mut Layer, rng: &mut Pcg64Mcg) {
+        let overrides = &mut layer.overrides;
+        // 1. The layout. Without a size, the strategy draws three or five nodes.
+        match rng.random_range(0..16) {
+            0 => _ = overrides.nodes.get_or_insert(1),
+            1 => _ = overrides.nodes.get_or_insert(4),
+            2..=4 => _ = overrides.groups.get_or_insert(3),
+            5 => {
+                overrides.groups.get_or_insert(2);
+                overrides.replicas.get_or_insert(3);
+            }
+            _ => {}
+        }
+
+        // 2. The way in which reads are served. A node refuses a repeated flag.
+        let has_read_flag = overrides.node_args.iter().any(|arg| arg.starts_with("--reads"));
+        match rng.random_range(0..8) {
+            0 => _ = overrides.read_level.get_or_insert(ReadLevel::Follower),
+            1 if !has_read_flag => overrides.node_args.push("--reads=lease".to_owned()),
+            _ => {}
+        }
+
+        // 3. The workload.
+        layer.draw_workload(&Vec::from_iter(registry::general().skip(1).map(|builtin| builtin.name)), rng);
     }
 
     fn complete(&self, mut layer: Layer) -> anyhow::Result<Layer> {

@@ -24,25 +24,25 @@ const LOG: &str = "actions";
 const REST_FACTOR: u32 = 3;
 
 impl Run<'_> {
-    /// Runs `faults`, and meanwhile each action once per `--action-interval` on average.
+    /// Runs `faults`, and meanwhile each action at its own mean interval.
     pub(super) fn with_background_actions<T>(
         &self,
         cluster: &Cluster,
         faults: impl FnOnce() -> anyhow::Result<T>,
     ) -> anyhow::Result<T> {
-        let names = cluster.system().capabilities().actions;
-        let interval = self.spec.options.action_interval.unwrap_or_default();
-        if interval.is_zero() || names.is_empty() {
+        let mut names = cluster.system().capabilities().actions;
+        names.retain(|name| !self.spec.options.interval_of(name).is_zero());
+        if names.is_empty() {
             return faults();
         }
         let (log, _) = cluster.side_log(LOG)?;
         let nodes = &cluster.roles()[0].nodes;
-        let mean = interval.saturating_mul(nodes.len().try_into()?);
         let pairs = names.iter().flat_map(|name| nodes.iter().map(move |node| (name, *node)));
         let completed = || cluster.completed.get().map_or(0, |count| count());
         let repeat = |(number, (name, node)): (u32, (&String, NodeId)), ended: &Latch| {
             // The actions take the streams of the clients' retries from the far end.
             let mut rng = generator(self.spec.settings().seed, Stream::Retries(u32::MAX - number));
+            let mean = self.spec.options.interval_of(name).saturating_mul(nodes.len().try_into()?);
             let mut rest = Duration::ZERO;
             let mut completed_before = None;
             while !ended.wait(rest.max(exponential(mean, rng.random()))) && !self.session.stop.is_set() {

@@ -3,9 +3,11 @@
 //!
 //! The check injects nothing, because an election or a restart cures most stuck nodes. It waits for as long as anything
 //! gets better. `probes` observes the nodes, `baseline` notes what they do at first, and `abilities` compares the two.
+//! `known` ends the wait early for a failure that a night has already confirmed.
 
 mod abilities;
 mod baseline;
+pub(crate) mod known;
 mod probes;
 mod stall;
 
@@ -162,6 +164,9 @@ impl Check<'_> {
                 let cores = std::thread::available_parallelism().map_or(1, usize::from);
                 return self.report(&missing, limit, clock.was_crowded_out(cores.try_into().unwrap_or(1)));
             }
+            if self.abandon_if_known(&missing, stall, limit) {
+                return false;
+            }
             if began.elapsed() >= STALLS_MAX * limit.max(STALL_MIN) {
                 let description = "the cluster was still recovering when the wait for it ended";
                 self.run.session.report(Problem::new(ProblemKind::Undecided, description));
@@ -276,7 +281,7 @@ impl Check<'_> {
         limit: Duration,
         was_crowded_out: bool,
     ) -> bool {
-        let (session, limit) = (&self.run.session, limit.as_secs());
+        let session = &self.run.session;
         // The diagnosis looks at the time before this event.
         let at_ns = nanos(self.since.duration_since(session.origin));
         let report = |action: String, reason: String| {
@@ -292,29 +297,33 @@ impl Check<'_> {
         };
         if !self.survey.takes_writes {
             self.state.is_down = true;
-            let silent = missing.iter().filter(|(_, ability)| **ability <= Ability::ReportsStatus);
-            let silent =
-                String::from_iter(silent.map(|(node, ability)| format!("\n({node} {})", ability.lack())));
             if self.run.must_serve(self.cluster) {
-                report(
-                    "recovery".to_owned(),
-                    format!("the cluster did not serve again within {limit} s{silent}"),
-                );
+                report("recovery".to_owned(), describe_outage(missing, limit));
             }
             return false;
         }
         for (&node, &ability) in missing {
-            let lag = self.survey.lag(node).filter(|_| ability == Ability::Applies);
-            let lag = lag.map(|(group, index, target)| format!(" (g{group}: index {index} of {target})"));
-            let (lack, lag) = (ability.lack(), lag.unwrap_or_default());
-            let reason = format!("{node} did not recover within {limit} s without faults: it {lack}{lag}");
-            report(format!("recovery of {node}"), reason);
+            report(format!("recovery of {node}"), self.describe_stuck_node(node, ability, limit));
             self.cluster.mark_lost(node);
         }
         if !self.cluster.has_quorum() {
             session.stop.set();
         }
         true
+    }
+
+    fn describe_stuck_node(&self, node: NodeId, ability: Ability, limit: Duration) -> String {
+        let mut reason = format!(
+            "{node} did not recover within {} s without faults: it {}",
+            limit.as_secs(),
+            ability.lack()
+        );
+        if ability == Ability::Applies
+            && let Some((group, index, target)) = self.survey.lag(node)
+        {
+            reason += &format!(" (g{group}: index {index} of {target})");
+        }
+        reason
     }
 
     fn announce(&self, missing: &BTreeMap<NodeId, Ability>, stall: Duration, limit: Duration) {
@@ -350,6 +359,16 @@ impl Check<'_> {
     fn pause(&self) {
         std::thread::sleep((self.since.elapsed() / 10).clamp(PAUSE_BOUNDS.0, PAUSE_BOUNDS.1));
     }
+}
+
+fn describe_outage(missing: &BTreeMap<NodeId, Ability>, limit: Duration) -> String {
+    let mut reason = format!("the cluster did not serve again within {} s", limit.as_secs());
+    for (node, ability) in missing {
+        if *ability <= Ability::ReportsStatus {
+            reason += &format!("\n({node} {})", ability.lack());
+        }
+    }
+    reason
 }
 
 impl Drop for Check<'_> {

@@ -2,6 +2,8 @@
 
 use std::sync::Arc;
 
+use rand_pcg::Pcg64Mcg;
+
 use super::{Layer, TestSpec};
 use crate::lab::{Choice, NetChoice};
 use crate::node_id::NodeId;
@@ -21,6 +23,10 @@ pub trait Adapter: Send + Sync {
 
     /// Returns what the system declares about itself.
     fn capabilities(&self, settings: &Settings) -> Capabilities;
+
+    /// Draws a size, a workload and the like, where the layer has none. If they turn out to conflict with its other
+    /// settings, the run draws again.
+    fn draw_setup(&self, _layer: &mut Layer, _rng: &mut Pcg64Mcg) {}
 
     /// Fills in the system's defaults, and refuses settings that do not apply to it.
     fn complete(&self, layer: Layer) -> anyhow::Result<Layer> {

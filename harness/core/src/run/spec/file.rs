@@ -5,7 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
+use rand::RngExt;
 use rand::seq::IndexedRandom;
+use rand_pcg::Pcg64Mcg;
 
 use super::adapter::machine_faults;
 use super::{Adapter, Layer, Target, TestSpec};
@@ -36,6 +38,10 @@ const DEFAULT_FLAGS: [&str; 12] = [
     "speed",
     "action-interval",
 ];
+
+/// The smallest cluster in which two nodes can lag while the others serve, and its share of the drawn runs.
+const LARGE_CLUSTER: u32 = 5;
+const LARGE_CLUSTER_PROBABILITY: f64 = 0.45;
 
 const COMMANDS_AT_ONCE: u32 = 6;
 const COMMANDS_PER_SECOND: u32 = 100;
@@ -147,6 +153,17 @@ impl Adapter for FileAdapter {
 
     fn capabilities(&self, _settings: &Settings) -> Capabilities {
         self.system.capabilities()
+    }
+
+    fn draw_setup(&self, layer: &mut Layer, rng: &mut Pcg64Mcg) {
+        let can_grow = self.summary.roles.is_empty() && self.system.check_size(LARGE_CLUSTER).is_ok();
+        if rng.random_bool(LARGE_CLUSTER_PROBABILITY) && can_grow {
+            layer.overrides.nodes.get_or_insert(LARGE_CLUSTER);
+        }
+        let usual = self.defaults.workload_name();
+        let others: Vec<&str> =
+            self.summary.workloads.iter().map(String::as_str).filter(|name| *name != usual).collect();
+        layer.draw_workload(&others, rng);
     }
 
     fn complete(&self, mut layer: Layer) -> anyhow::Result<Layer> {

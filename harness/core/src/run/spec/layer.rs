@@ -6,6 +6,9 @@ use std::time::Duration;
 use anyhow::{bail, ensure};
 use ordeal_history::check::Consistency;
 use ordeal_history::check::isolation::ConsistencyModel;
+use rand::RngExt;
+use rand::seq::IndexedRandom;
+use rand_pcg::Pcg64Mcg;
 
 use crate::plan::{
     CLIENTS_MAX, CLIENTS_PER_KEY_MAX, Options, Overrides, ReadLevel, Settings, Variation, WorkloadKind,
@@ -15,6 +18,8 @@ use crate::system::Capabilities;
 use crate::workload::registry::{self, ConsistencyOptions, Entry};
 
 const ACTION_INTERVAL_MIN: Duration = Duration::from_millis(250);
+/// Many workloads are emulated on the same few calls, so together they get fewer runs than the default one.
+const OTHER_WORKLOAD_PROBABILITY: f64 = 0.25;
 
 /// The settings from one source. They are in two types only because [`Overrides`] cannot gain fields.
 #[derive(Debug, Clone, Default)]
@@ -140,6 +145,18 @@ impl Layer {
             bail!("{flag} applies only to the built-in store\nhint: use --set; see `ordeal system list`");
         }
         Ok(())
+    }
+
+    /// In some runs, selects one of these workloads in place of the default, unless one is named or implied.
+    pub fn draw_workload(&mut self, names: &[&str], rng: &mut Pcg64Mcg) {
+        self.infer_workload();
+        if rng.random_bool(OTHER_WORKLOAD_PROBABILITY)
+            && !self.has_workload()
+            && let Some(name) = names.choose(rng)
+            && let Ok(drawn) = Layer::read("workload", name)
+        {
+            *self = std::mem::take(self).over(drawn);
+        }
     }
 
     fn has_workload(&self) -> bool {

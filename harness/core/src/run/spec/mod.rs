@@ -8,6 +8,7 @@
 //! of system is behind [`Adapter`]: `file` implements it for system files, and `maelstrom` for Maelstrom nodes.
 
 mod adapter;
+mod draw;
 mod file;
 mod kinds;
 mod layer;

@@ -9,7 +9,7 @@ use ordeal_history::check::Consistency;
 use ordeal_history::check::isolation::ConsistencyModel;
 
 use super::kinds::{KindRules, check_measurable};
-use super::{Adapter, Checks, Environment, Layer, ScheduleFile, TestSpec};
+use super::{Adapter, Checks, Environment, Layer, ScheduleFile, TestSpec, draw};
 use crate::cluster::roles_of;
 use crate::exit::Cause;
 use crate::failure::Failure;
@@ -23,12 +23,15 @@ use crate::plan::timing::{repeated, rescale};
 use crate::plan::typed_fault::Topology;
 use crate::plan::validate::{check_nodes, check_parameters};
 use crate::plan::{
-    Entry, FaultKind, FaultSelection, FaultSet, KindSet, LeftOut, Options, Settings, Start, Strategy,
-    TypedFault, Variation, WorkloadKind, draw, has_episodes, swarm,
+    Entry, FaultKind, FaultSelection, FaultSet, Kind, KindSet, LeftOut, Options, Settings, Start, Strategy,
+    TypedFault, Variation, Verb, WorkloadKind, has_episodes, swarm,
 };
 use crate::run::nemesis::{check_triggers, episodes, make_tolerated};
 use crate::terminal::progress::say;
 use crate::units::millis;
+
+/// After this many set-ups that conflict with the flags, a run takes the default one.
+const SETUP_DRAWS_MAX: u32 = 8;
 
 /// A test as it was asked for.
 pub struct Request {
@@ -68,6 +71,7 @@ impl Request {
         if self.checks.stop_at_violation {
             layer.overrides.workload.get_or_insert(WorkloadKind::Register);
         }
+        let has_given_rate = layer.overrides.rate.is_some();
         let mut layer = adapter.complete(layer)?;
         // The run stores the rounds that it executed.
         if layer.options.repeat.take() == Some(true) {
@@ -106,7 +110,15 @@ impl Request {
         // Limits of availability and throughput say nothing about maintenance.
         let has_limits = !require.is_empty() || require_ops.is_some();
         if written.is_none() && !has_limits && !is_calm {
-            layer.draw_action_interval(&adapter.capabilities(&layer.settings()));
+            let system = adapter.capabilities(&layer.settings());
+            match draw::generator_of(&layer, Variation::Actions) {
+                Some(mut rng) if layer.options.action_interval.is_none() && layer.options.is_aimed() => {
+                    let mut drawn = draw::action_intervals(&system, &mut rng);
+                    drawn.retain(|action| layer.options.action.iter().all(|given| given.name != action.name));
+                    layer.options.action.extend(drawn);
+                }
+                _ => layer.draw_action_interval(&system),
+            }
         }
         let has_default_time =
             layer.options.runs_episodes() && written.is_none() && layer.overrides.time.is_none();
@@ -117,7 +129,45 @@ impl Request {
             layer.fill_aimed_defaults();
             adapter.tune(&mut layer);
         }
+        if layer.options.is_aimed() && written.is_none() && !has_limits {
+            draw_load(adapter, &mut layer, has_given_rate);
+        }
         Ok((layer, has_default_time))
+    }
+
+    /// Returns the layer with a drawn set-up that suits its other settings, or else as it is.
+    fn with_setup(&self, adapter: &dyn Adapter, layer: Layer) -> Layer {
+        // A schedule and a Rust test have their own, and only one workload can be checked online.
+        if self.schedule.is_some() || layer.options.test.is_some() || self.checks.stop_at_violation {
+            return layer;
+        }
+        let Some(mut rng) = draw::generator_of(&layer, Variation::Setup) else { return layer };
+        for _ in 0..SETUP_DRAWS_MAX {
+            let mut drawn = layer.clone();
+            adapter.draw_setup(&mut drawn, &mut rng);
+            // The trial must not print the warnings of `--first`.
+            let mut trial = drawn.clone();
+            trial.options.first.clear();
+            if let Ok((mut completed, _)) = self.complete(adapter, trial, &mut None)
+                && self.plan(adapter, &mut completed, None).is_ok()
+            {
+                return drawn;
+            }
+        }
+        layer
+    }
+
+    /// Returns the families that a draw of fault kinds must keep, because a flag names them or needs them.
+    fn required_families(&self, options: &Options) -> Vec<FaultKind> {
+        let mut families = self.faults.named.families();
+        families.extend(self.checks.require.iter().filter_map(|limit| Some(limit.kind?.family)));
+        for name in options.first.iter().chain(&options.nemesis) {
+            families.extend(episodes::needed_families(name));
+            if let Some(kind) = Kind::find(name) {
+                families.push(kind.family);
+            }
+        }
+        families
     }
 
     /// Chooses the fault kinds, draws the entries unless they are written, and refuses what cannot work.
@@ -129,6 +179,7 @@ impl Request {
     ) -> anyhow::Result<Planned> {
         let mut settings = layer.settings();
         settings.check()?;
+        let kinds_rng = draw::generator_of(layer, Variation::Faults);
         let options = &mut layer.options;
         let net = self.environment.net;
 
@@ -141,11 +192,26 @@ impl Request {
             None => self.faults,
         };
         let is_uniform = written.is_none() && !options.runs_episodes();
-        let available =
+        let mut available =
             wanted.resolve(&adapter.allowed_faults(&settings, net, wanted, options), is_uniform)?;
-        settings.faults = available.kinds.families();
         let nodes = adapter.nodes(&settings)?;
         let system = adapter.capabilities(&settings);
+        if let Some(mut rng) = kinds_rng
+            && written.is_none()
+            && !is_uniform
+            && wanted.start == Start::All
+        {
+            // A kind that no role takes would leave the run without faults.
+            let roles = roles_of(&system, &nodes);
+            let usable = available.kinds.filter(|kind| {
+                wanted.named.contains(kind) || roles.iter().any(|role| role.kinds().can_inject(kind))
+            });
+            available.kinds = draw::fault_kinds(usable, &self.required_families(options), &mut rng);
+            if !available.kinds.families().contains(&FaultKind::Power) {
+                options.audit = self.flags.options.audit;
+            }
+        }
+        settings.faults = available.kinds.families();
         let rules = KindRules {
             allowed: options.adjust_kinds(available.kinds),
             roles: &roles_of(&system, &nodes),
@@ -185,6 +251,7 @@ impl Request {
         // 4. Check the whole.
         let kinds = options.kinds_of_entries(&settings, &entries);
         episodes::validate(&entries, &settings, kinds, &system)?;
+        check_actions(options, &entries, &system.actions)?;
         check_measurable(&self.checks.require, kinds)?;
         self.check_flags(options, &settings, &entries, rules.is_routed)?;
         check_speed(options.speed(), rules.is_routed)?;
@@ -213,7 +280,7 @@ impl Request {
             faults = swarm(settings);
             settings.faults = released::kinds(&faults);
         } else {
-            faults = draw(settings).faults;
+            faults = crate::plan::draw(settings).faults;
         }
         let system = adapter.capabilities(settings);
         for planned in &mut faults {
@@ -305,6 +372,7 @@ pub fn resolve(request: Request, adapter: Arc<dyn Adapter>, mut layer: Layer) ->
         }
         written = Some(faults);
     }
+    let layer = request.with_setup(&*adapter, layer);
     let (mut layer, has_default_time) = request.complete(&*adapter, layer, &mut written).map_err(&usage)?;
     if let Some(schedule) = &request.schedule {
         // Which faults a role takes depends on the workload, which is known only now.
@@ -327,6 +395,39 @@ pub fn resolve(request: Request, adapter: Arc<dyn Adapter>, mut layer: Layer) ->
         checks: request.checks,
         ..spec
     })
+}
+
+/// Draws the rate and then the mix, whose amount of data depends on it.
+fn draw_load(adapter: &dyn Adapter, layer: &mut Layer, has_given_rate: bool) {
+    if adapter.own_network().is_some() {
+        return;
+    }
+    let system = adapter.capabilities(&layer.settings());
+    if !has_given_rate && let Some(mut rng) = draw::generator_of(layer, Variation::Rate) {
+        let may_rise =
+            !system.runs_commands && layer.workload_name() != crate::system::external::jobs::WORKLOAD;
+        layer.overrides.rate = Some(draw::rate(layer.settings().rate, may_rise, &mut rng));
+    }
+    if layer.options.mix.is_none()
+        && let Some(mut rng) = draw::generator_of(layer, Variation::Workload)
+    {
+        layer.options.mix = Some(draw::mix(layer, &system, &mut rng));
+    }
+}
+
+/// Refuses an action that the system does not have.
+fn check_actions(options: &Options, entries: &[Entry], actions: &[String]) -> anyhow::Result<()> {
+    let mut names: Vec<&String> = options.action.iter().map(|action| &action.name).collect();
+    for step in entries.iter().filter_map(Entry::episode).flat_map(|episode| &episode.sequence.walk) {
+        if let Verb::Action(name) = &step.verb {
+            names.push(name);
+        }
+    }
+    let Some(name) = names.into_iter().find(|name| !actions.contains(name)) else { return Ok(()) };
+    if actions.is_empty() {
+        bail!("the system has no action {name:?}\nhint: a system file declares them under [actions]");
+    }
+    bail!("the system has no action {name:?}\nhint: its actions are {}", actions.join(", "))
 }
 
 /// Refuses a speed that cannot work.

@@ -4,11 +4,11 @@ use std::sync::{LazyLock, Mutex};
 
 use anyhow::ensure;
 
-use super::context::names::{ACTION_PREFIX, COMPOSE, CRASH_POINT, CUT_ROLES, INTERRUPT};
+use super::context::names::{ACTION_PREFIX, COMPOSE, CRASH_POINT, CUT_ROLES, INTERRUPT, WALK};
 use super::scripts::services::DEPLOYS;
 use super::scripts::{Episode, LINKS, Nemesis, SCRIPTS, episode};
 use super::scripts::{admin, general, services, storage};
-use super::search::{compose, crash_points, interrupt};
+use super::search::{compose, crash_points, interrupt, walk};
 use crate::plan::FaultKind::{self, Kill, Packets, Partition, Pause, Power};
 use crate::plan::faults::{KINDS, rollback};
 use crate::plan::kind::Planned;
@@ -17,18 +17,22 @@ use crate::threads::Lock;
 
 static REGISTERED: Mutex<Vec<&'static dyn Nemesis>> = Mutex::new(Vec::new());
 
+/// The kinds that take a node away.
+const ABSENCES: &[FaultKind] = &[Kill, Pause, Partition, Packets, Power];
+
 /// The episodes of a default plan that choose their own steps.
 const SEARCHES: &[Episode] = &[
     episode(CRASH_POINT, 8, 1, &[&[Power]], crash_points::crash_point),
-    episode(COMPOSE, 3, 1, &[&[Kill, Pause, Partition, Packets, Power]], compose::compose),
+    episode(WALK, 3, 1, &[ABSENCES], walk::walk),
     episode(INTERRUPT, 10, 1, &[&[Kill, Power]], interrupt::interrupt),
 ];
 
 /// Episodes that a plan has only on request. Few systems promise to survive a rollback, and `kill-point` stands in
-/// for `crash-point` in a run without power losses.
+/// for `crash-point` in a run without power losses. `compose` is for written chains.
 const OPTIONAL: &[Episode] = &[
     episode("rollback", 1, 3, &[&[Kill], LINKS], storage::rollback).injecting(&rollback::KIND),
     episode(KILL_POINT, 8, 1, &[&[Kill]], crash_points::crash_point),
+    episode(COMPOSE, 3, 1, &[ABSENCES], compose::compose),
 ];
 
 /// The episodes whose goal includes a failover, and those that replace them in a system that has none.
@@ -123,6 +127,17 @@ pub(super) fn replaces_failover(name: &str) -> bool {
 /// Returns the names of the built-in episodes, without those that only stand for a kind of `--faults`.
 pub(super) fn names() -> impl Iterator<Item = &'static str> {
     defaults_with_roles().into_iter().chain(OPTIONAL).map(|episode| episode.name)
+}
+
+/// Returns families with which the episode of this name can run, if there is one.
+pub(in crate::run) fn needed_families(name: &str) -> Vec<FaultKind> {
+    let Some(episode) = find(name) else { return Vec::new() };
+    let mut families = further_needs(episode).families();
+    // Every run has one of the kinds that a walk takes.
+    if name != WALK {
+        families.extend(episode.needs().concat());
+    }
+    families
 }
 
 /// Returns the base kind that an episode needs and certainly injects, if it needs only that one.

@@ -26,16 +26,16 @@ use std::time::{Duration, Instant};
 use super::action_error::ScheduleError;
 use crate::artifacts::EpisodeSpan;
 use crate::cluster::Cluster;
-use crate::plan::{Entry, KindSet, PlannedEpisode, Sequence};
+use crate::plan::{Entry, KindSet, PlannedEpisode, Sequence, Variation};
 use crate::run::Run;
 use crate::run::monitor::snapshots_installed;
 use crate::threads::Lock;
 use crate::workload::Clients;
 pub use catalogue::register;
-pub(in crate::run) use catalogue::registered;
+pub(in crate::run) use catalogue::{needed_families, registered};
 pub(in crate::run) use context::filler::SHORT_LAG_MAX;
+use context::names::LAGGING_FOLLOWER;
 pub(super) use context::names::STEADY;
-use context::names::{COMPOSE, LAGGING_FOLLOWER};
 pub use context::{Context, FaultId, Halt, Step};
 pub(crate) use order::Planner;
 pub use order::{can_come_first, time_for_roles};
@@ -65,14 +65,22 @@ pub(super) fn run(
     let session = &run.session;
     let now_ns = || session.now_ns();
     let mut cx = Context::new(run, cluster, load, &now_ns, start);
+    cx.recall_failover();
     let clients = load.observers();
     let plan = episodes(&run.spec.entries);
     let mut entries = Vec::new();
+    // The runs of a night cover the fault kinds between them, so a focused one saves no time for each.
+    let is_focused = run.spec.options.varies(Variation::Episodes);
+    let mut priorities = order::priorities(&run.spec.options, cluster.roles().len());
     for Found { entry, planned, script } in &plan {
+        // Only the first turn that a name stands for has priority.
+        let has_priority =
+            priorities.extract_if(.., |wanted| order::is_named(&planned.name, wanted)).count() > 0;
         run.coverage.locked().count(&planned.name, 0);
         entries.push(scheduler::Entry {
             name: &planned.name,
-            kind: catalogue::main_kind(*script),
+            has_priority,
+            kind: if is_focused && !has_priority { None } else { catalogue::main_kind(*script) },
             start: if entry.is_untimed_episode() { None } else { Some(Duration::from_millis(entry.at_ms)) },
             recorded: Duration::from_millis(entry.for_ms),
         });
@@ -116,6 +124,7 @@ pub(super) fn run(
         cx.with_role(attack.position, |cx| run_one(cx, planned, script, turn))?;
         scheduler.finish(turn, began.elapsed());
     }
+    cx.remember_failover();
     upgrade::finish(&mut cx)?;
     let mut coverage = run.coverage.locked();
     coverage.leaderless_ms =
@@ -137,7 +146,6 @@ fn run_one(
     let from_ns = run.session.now_ns();
     let name = planned.name.as_str();
     let seed = planned.seed.wrapping_add(turn.repetition);
-    let novelty = cx.cluster.hub.novelty();
     cx.name = name.to_owned();
     cx.given = planned.sequence.clone();
     cx.given.conditions.role = None;
@@ -160,14 +168,10 @@ fn run_one(
     }
     let sequence = executed_sequence(cx);
     let conditions = sequence.conditions.to_string();
-    let has_steps = !sequence.steps.is_empty();
+    let walk_length = Some(sequence.walk.len()).filter(|length| *length > 0);
     let steps =
         Sequence { conditions: Default::default(), ..sequence.clone() }.to_string().trim_start().to_owned();
     run.executed_episodes.locked().push(PlannedEpisode { name: name.to_owned(), sequence, seed });
-    let novelty = cx.cluster.hub.novelty() - novelty;
-    if name == COMPOSE && has_steps && novelty > 0 {
-        cx.cluster.hub.with_own(|own| own.sequences.insert(steps.clone(), novelty));
-    }
     if result.is_err() || !run.monitor.violations().is_empty() {
         run.session.stop.set();
     }
@@ -175,6 +179,7 @@ fn run_one(
         name: name.to_owned(),
         conditions,
         steps,
+        walk_length,
         seed,
         from_ns,
         until_ns: run.session.now_ns(),
@@ -199,7 +204,7 @@ fn executed_sequence(cx: &mut Context<'_>) -> Sequence {
         done.conditions.role = Some(cx.role().name.clone());
     }
     cx.given.conditions = Default::default();
-    if cx.given.steps.is_empty() {
+    if cx.given.steps.is_empty() && cx.given.walk.is_empty() {
         return done;
     }
     // A replay of this replay waits for the same events, even those that did not come.

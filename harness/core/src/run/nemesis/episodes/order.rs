@@ -1,8 +1,10 @@
 //! Draws the episodes of an aimed plan.
 //!
 //! A plan is a series of shuffled rounds. A slow system gets through only the start of the first, so that start
-//! measures the failover time and then has one episode for each fault kind. In a system with several roles, it has
-//! one for each role and kind: a kill of each role, then each other kind once, then each a second time, and so on.
+//! measures the failover time, has the basic episodes, and then one for each fault kind. In a system with several roles,
+//! it has one for each role and kind: a kill of each role, then each other kind once, then each a second time, and so on.
+//!
+//! A run with `--vary episodes` is one of many, which cover the kinds between them. Its rounds have only a few episodes.
 
 use std::ops::Range;
 use std::time::Duration;
@@ -12,7 +14,7 @@ use rand::seq::SliceRandom;
 use rand_pcg::Pcg64Mcg;
 
 use super::catalogue::{self, cell_kind, find, main_kind};
-use super::context::names::{LONG_OUTAGE, strikes_calls};
+use super::context::names::{LONG_OUTAGE, WALK, strikes_calls};
 use super::scope::{Scope, action_episodes};
 use crate::cluster::roles_of;
 use crate::plan::faults::{kill, partition};
@@ -27,8 +29,12 @@ const EPISODE_MS_MIN: u64 = 250;
 /// The episodes that measure the failover time, and the one that does so if they cannot run.
 const MEASURING: [&str; 2] = ["depose-leader", "paused-leader"];
 const CRASH: &str = "crash-leader";
-/// The number of episodes on which a run with `--vary episodes` spends its time.
+/// The episodes that find most in a new system: the loss of the leader, a partition, and a crash of all nodes.
+const BASICS: [&str; 4] = [CRASH, "crash-node", "partition", "restart-all"];
+/// The number of episodes besides the walk in a round of a run with `--vary episodes`.
 const FOCUS: usize = 3;
+/// Such a run draws the number of walks in a round from these. A walk takes as long as several other episodes.
+const FOCUS_WALKS: [usize; 4] = [0, 3, 12, 12];
 const FIRST_ROLE_TIME: Duration = Duration::from_secs(30);
 const FURTHER_ROLE_TIME: Duration = Duration::from_secs(10);
 
@@ -66,6 +72,15 @@ pub fn can_come_first(name: &str) -> bool {
     find(name).is_some() || Kind::find(name).is_some()
 }
 
+/// Returns the names of the episodes and kinds whose first turn a run must not skip.
+pub(super) fn priorities(options: &Options, roles: usize) -> Vec<&str> {
+    let mut names: Vec<&str> = options.first.iter().map(String::as_str).collect();
+    if roles == 1 && !options.varies(Variation::Episodes) {
+        names.extend(BASICS);
+    }
+    names
+}
+
 impl Planner<'_> {
     /// Draws the plan. The order of the draws is part of what a seed means.
     pub(crate) fn draw(&self) -> Vec<Entry> {
@@ -91,26 +106,39 @@ impl Planner<'_> {
             length = Options::EPISODES_MIN as u64;
         }
 
-        // 2. A focused plan measures the failover time and kills each role once. Its rounds have only a few episodes.
+        // 2. A focused plan measures the failover time, and has the user's choices and a kill of each role once.
         let mut plan = Vec::new();
-        if options.varies(Variation::Episodes) && !options.auto_time {
+        let is_focused = options.varies(Variation::Episodes) && !options.auto_time;
+        if is_focused {
             let kills = column(&round, &kill::KIND, &scope);
             round.shuffle(&mut rng);
-            if measures && let Some(name) = first_among(&round, &MEASURING).or(first_among(&round, &[CRASH]))
-            {
-                append(&mut plan, &[name], &mut rng);
+            let focused = focus(&round, &mut rng);
+            let mut opening = Vec::new();
+            for wanted in &first {
+                if let Some(&name) = round.iter().find(|name| is_named(name, wanted)) {
+                    opening.push(name);
+                }
             }
             if roles.len() > 1 {
-                append(&mut plan, &kills, &mut rng);
+                opening.extend(kills);
             }
-            round = focus(&round, &first);
+            // A walk measures with its first step.
+            if opening.is_empty() && focused.contains(&WALK) {
+                opening.push(WALK);
+            } else if measures
+                && let Some(name) = first_among(&round, &MEASURING).or(first_among(&round, &[CRASH]))
+            {
+                opening.insert(0, name);
+            }
+            append(&mut plan, &opening, &mut rng);
+            round = focused;
         }
 
         // 3. Shuffled rounds fill the plan. The one that opens it has the most important episodes at its start.
         while !round.is_empty() && (plan.len() as u64) < length {
             round.shuffle(&mut rng);
-            if plan.is_empty() {
-                let one_of_each = open(&mut round, &first, measures, &mut rng);
+            if plan.is_empty() && !is_focused {
+                let one_of_each = open(&mut round, &first, measures, roles.len() == 1, &mut rng);
                 if roles.len() > 1 {
                     append(&mut plan, &with_cells(&round, one_of_each, &scope), &mut rng);
                     continue;
@@ -147,6 +175,17 @@ impl Planner<'_> {
                 names.push(kind.to_string());
             }
         }
+        // `--first` may name an episode that a plan has only on request. Actions and kinds have been added above.
+        for name in &self.options.first {
+            if let Some(episode) = find(name)
+                && episode.name() == name
+                && Kind::find(name).is_none()
+                && !names.contains(name)
+                && !scope.candidates(name, episode).is_empty()
+            {
+                names.push(name.clone());
+            }
+        }
         names
     }
 
@@ -175,7 +214,13 @@ impl Opening<'_, '_> {
 }
 
 /// Moves the episodes that must come early to the start of a shuffled round. Returns the range that has one for each kind.
-fn open(round: &mut [&str], first: &[&str], measures: bool, rng: &mut Pcg64Mcg) -> Range<usize> {
+fn open(
+    round: &mut [&str],
+    first: &[&str],
+    measures: bool,
+    has_one_role: bool,
+    rng: &mut Pcg64Mcg,
+) -> Range<usize> {
     let mut opening = Opening { round, placed: 0 };
     let mut families = FaultKind::ALL.to_vec();
     families.shuffle(rng);
@@ -188,9 +233,14 @@ fn open(round: &mut [&str], first: &[&str], measures: bool, rng: &mut Pcg64Mcg) 
         opening.place_any(&[CRASH]);
     }
 
-    // 2. The user's choices.
+    // 2. The user's choices, and the basic episodes. Several roles get an order of their own.
     for wanted in first {
         opening.place(|name| is_named(name, wanted));
+    }
+    if has_one_role {
+        for name in BASICS {
+            opening.place_any(&[name]);
+        }
     }
 
     // 3. One episode for each standard kind. For power losses, crash points find most.
@@ -272,19 +322,22 @@ fn column<'a>(round: &[&'a str], kind: &Kind, scope: &Scope<'_>) -> Vec<&'a str>
     column
 }
 
-/// Narrows a shuffled round to a few episodes, of which one is from `first`. One with more weight is more likely to stay.
-fn focus<'a>(round: &[&'a str], first: &[&str]) -> Vec<&'a str> {
+/// Narrows a shuffled round to walks and a few other episodes. One with more weight is more likely to stay.
+fn focus<'a>(round: &[&'a str], rng: &mut Pcg64Mcg) -> Vec<&'a str> {
+    let walks = FOCUS_WALKS[rng.random_range(0..FOCUS_WALKS.len())];
     let mut chosen = Vec::new();
-    for &name in round {
-        if first.iter().any(|wanted| is_named(name, wanted)) {
-            chosen.push(name);
-            break;
-        }
+    // In a run without power losses, this episode brings the simulated disk, on which a walk finds its crash points.
+    if walks > 0 && round.contains(&KILL_POINT) {
+        chosen.push(KILL_POINT);
     }
     for &name in round {
-        if chosen.len() < FOCUS && !chosen.contains(&name) {
+        if chosen.len() < FOCUS && name != WALK && !chosen.contains(&name) {
             chosen.push(name);
         }
+    }
+    if round.contains(&WALK) {
+        let walks = if chosen.is_empty() { 1 } else { walks };
+        chosen.extend(std::iter::repeat_n(WALK, walks));
     }
     chosen
 }
@@ -294,7 +347,7 @@ fn first_among<'a>(round: &[&'a str], names: &[&str]) -> Option<&'a str> {
 }
 
 /// Returns whether `wanted` is the name of an episode, or that of its base kind. Any other kind's episode has its name.
-fn is_named(episode: &str, wanted: &str) -> bool {
+pub(super) fn is_named(episode: &str, wanted: &str) -> bool {
     episode == wanted || find(episode).and_then(main_kind).is_some_and(|family| family.base().name == wanted)
 }
 
@@ -362,7 +415,10 @@ mod tests {
             );
             assert!(names[..2].iter().any(|name| MEASURING.contains(&name.as_str())), "{names:?}");
             assert!(names[..3].contains(&options.first[0]), "{names:?}");
-            let opening = &names[..FaultKind::ALL.len() + 3];
+            for basic in [CRASH, "partition", "restart-all"] {
+                assert!(names[..5].iter().any(|name| name == basic), "{names:?}");
+            }
+            let opening = &names[..FaultKind::ALL.len() + 4];
             assert!(opening.iter().any(|name| cell_kind(find(name).unwrap()) == Some("stop")), "{names:?}");
             let kinds = Vec::from_iter(opening.iter().filter_map(|it| main_kind(find(it)?)));
             assert!(FaultKind::ALL.iter().all(|kind| kinds.contains(kind)), "{names:?}");
@@ -399,7 +455,7 @@ mod tests {
     }
 
     #[test]
-    fn a_focused_plan_measures_once_and_then_repeats_three_episodes() {
+    fn a_focused_plan_measures_once_and_then_repeats_walks_and_three_episodes() {
         let options =
             Options { vary: vec![Variation::All], first: vec!["figure-8".to_owned()], ..Options::default() };
         let mut sets = std::collections::BTreeSet::new();
@@ -407,14 +463,12 @@ mod tests {
             let settings = Overrides::default().settings(seed, FaultKind::ALL.to_vec());
             let plan = draw(&settings, &options, &Capabilities::default(), false);
             let names = Vec::from_iter(plan.iter().map(|planned| planned.episode().unwrap().name.clone()));
-            let set = std::collections::BTreeSet::from_iter(names[1..].iter().cloned());
-            assert!(
-                MEASURING.contains(&&*names[0]) && set.len() == FOCUS && set.contains("figure-8"),
-                "{set:?}"
-            );
+            assert!(MEASURING.contains(&&*names[0]) && names[1] == "figure-8", "{names:?}");
+            let set = std::collections::BTreeSet::from_iter(names[2..].iter().cloned());
+            assert_eq!(set.iter().filter(|name| *name != WALK).count(), FOCUS, "{set:?}");
             sets.insert(set);
         }
-        assert!(sets.len() > 10, "{sets:?}");
+        assert!(sets.iter().filter(|set| set.contains(WALK)).count() > 10, "{sets:?}");
     }
 
     #[test]
@@ -427,6 +481,8 @@ mod tests {
             ("episode compose during figure-8", "steady, restart"),
             ("episode interrupt during transfer", "catch-up, snapshot"),
             ("episode compose on ack: pause it", "cannot inject `pause`"),
+            ("episode walk steps pause n1", "no fault for the step"),
+            ("episode restart-all steps kill n1", "only walk"),
             ("episode restart-all\n1 kill n1 for 1", "kill n1"),
         ] {
             let faults = text.parse::<Script>().unwrap().faults;

@@ -11,6 +11,7 @@
 //! 5. Nothing is skipped while the failover time is still sought, and nothing is divided or skipped with `--time auto`.
 //! 6. If the run has a limit beyond its time, episodes that bring a new kind and essential ones may begin until then.
 //! 7. A run without a fault decides nothing. While it has none, its first few episodes begin even if the time is over.
+//! 8. An episode with priority counts as essential, and its share is at least a third of the time left.
 //!
 //! Episodes differ in length by a factor of ten. Without rule 4, the long ones would take most of the time.
 
@@ -22,10 +23,14 @@ use crate::plan::FaultKind;
 
 /// The episodes of rule 7. On a busy machine, one may spend all of its time waiting for the first writes.
 const FIRST_FAULT_ATTEMPTS: u32 = 3;
+/// The divisor of rule 8.
+const PRIORITY_SHARES: u32 = 3;
 
 /// An episode of the plan.
 pub(super) struct Entry<'a> {
     pub(super) name: &'a str,
+    /// Whether it is one of the basic episodes, or `--first` names it.
+    pub(super) has_priority: bool,
     /// The fault kind that it certainly injects.
     pub(super) kind: Option<FaultKind>,
     pub(super) start: Option<Duration>,
@@ -105,7 +110,7 @@ impl<'a> Scheduler<'a> {
             let (repetition, allowance) = (last.repetition + 1, Allowance { is_extension, ..last.allowance });
             return Some(Turn { repetition, allowance, new_kind: None, earlier_attempts, ..last });
         }
-        while let Some(&Entry { kind, start, recorded, .. }) = self.entries.get(self.position) {
+        while let Some(&Entry { kind, start, recorded, has_priority, .. }) = self.entries.get(self.position) {
             let index = self.position;
             self.position += 1;
             if start.is_none() && is_over {
@@ -114,11 +119,14 @@ impl<'a> Scheduler<'a> {
             let Some(gain) = gain_of(index) else { continue };
             self.waiting.retain(|kind, last| *last >= index && !progress.injected.contains(kind));
             let is_divided = start.is_none() && !self.is_auto;
-            let waiting_kinds =
+            let mut waiting_kinds =
                 if is_divided { count(self.waiting.len() + progress.spared_roles) } else { 0 };
+            if has_priority {
+                waiting_kinds = waiting_kinds.min(PRIORITY_SHARES);
+            }
             let allowance = Allowance { must_fit: start.is_none(), is_extension, waiting_kinds, recorded };
             let new_kind = kind.filter(|kind| self.waiting.remove(kind).is_some());
-            let is_optional = is_divided && new_kind.is_none() && gain != Gain::Essential;
+            let is_optional = is_divided && new_kind.is_none() && gain != Gain::Essential && !has_priority;
             if is_optional && is_extension && !seeks_first_fault {
                 continue;
             }
@@ -184,6 +192,7 @@ mod tests {
         let kind = |name: &str| FaultKind::ALL.into_iter().find(|kind| kind.to_string() == name);
         let entries = words.iter().map(|&(name, _)| Entry {
             name,
+            has_priority: name == "first",
             kind: kind(name),
             start: (name == "timed").then_some(Duration::ZERO),
             recorded: Duration::ZERO,
@@ -267,6 +276,12 @@ mod tests {
         let plan = "kill4 a4 kill4 pause2 power2";
         assert_eq!(names(plan, 10, false), "kill pause power");
         assert_eq!(names(plan, 60, false), "kill a kill pause power");
+    }
+
+    #[test]
+    fn an_episode_with_priority_is_never_skipped_for_new_kinds() {
+        let turns = turns("kill4 a4 first4 pause2 power2 clocks2 packets2", 10, false);
+        assert_eq!(turns, [("kill", 5), ("first", 3), ("pause", 4)]);
     }
 
     #[test]

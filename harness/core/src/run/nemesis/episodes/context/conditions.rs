@@ -8,7 +8,7 @@ use std::time::Duration;
 use rand::RngExt;
 use rand::seq::{IndexedRandom, SliceRandom};
 
-use super::names::{COMPOSE, LONG_OUTAGE, SLOW_CLOCK, strikes_calls};
+use super::names::{COMPOSE, LONG_OUTAGE, SLOW_CLOCK, WALK, strikes_calls};
 use super::{Context, Step};
 use crate::node_id::NodeId;
 use crate::plan::LoadLevel::{self, Full, Reads, Silence, Writes};
@@ -77,6 +77,14 @@ impl Context<'_> {
         if self.is_outage_of_dependency() && self.run.spec.options.varies(Variation::Load) && rng.random() {
             conditions.load = Silence;
         }
+        // Clients then write only when a step asks them to, so that nodes lag by just the drawn amounts at any rate.
+        if self.name == WALK
+            && self.leaders.has_probe
+            && self.run.spec.options.varies(Variation::Load)
+            && rng.random()
+        {
+            conditions.load = Reads;
+        }
         conditions.stops_clock = clocks && self.name == SLOW_CLOCK;
         conditions.heals_gradually = healing && has_time;
         conditions
@@ -89,6 +97,7 @@ impl Context<'_> {
         }
         self.load.set_level(self.conditions.load);
         match self.conditions.load {
+            Reads if self.name == WALK => Ok(()),
             Reads => self.wait(LEAD_IN),
             Silence => {
                 // Faster clocks do not work off a backlog sooner.

@@ -10,6 +10,8 @@ mod failover;
 pub(super) mod faults;
 pub(super) mod filler;
 mod leaders;
+mod markers;
+mod memory;
 pub(super) mod names;
 pub(super) mod roles;
 pub(super) mod time;
@@ -32,7 +34,7 @@ use crate::cluster::{Cluster, NodeState};
 use crate::lab::Link;
 use crate::node_id::NodeId;
 use crate::observe::Trap;
-use crate::plan::{Conditions, FaultKind, Sequence, Settings};
+use crate::plan::{Conditions, FaultKind, Sequence, Settings, Variation};
 use crate::rng::{Stream, generator};
 use crate::run::Run;
 use crate::run::nemesis::action_error::ScheduleError;
@@ -125,6 +127,8 @@ pub struct Context<'a> {
     pub(super) long_fill_time: Duration,
     /// Once this has fired, every wait ends early.
     pub(super) trap: Option<Trap>,
+    /// The class of the event at which each node was last struck in this episode.
+    pub(super) last_strikes: BTreeMap<NodeId, String>,
     /// The position of the role under attack, and the settings with its size and its faults.
     pub(super) role_index: usize,
     pub(super) settings: Settings,
@@ -202,6 +206,7 @@ impl<'a> Context<'a> {
             done: Sequence::default(),
             long_fill_time: Duration::ZERO,
             trap: None,
+            last_strikes: BTreeMap::new(),
             role_index,
             settings: settings_of(role, run.spec.settings(), run.spec.kinds),
             group: 1,
@@ -269,7 +274,11 @@ impl<'a> Context<'a> {
         }
         let findings = self.findings.take();
         ended(self.wind_down())?;
-        ended(self.recover())?;
+        let has_recovered = ended(self.recover())?;
+        self.remember_fatal_strikes();
+        if has_recovered {
+            self.compare_markers();
+        }
         Ok(findings)
     }
 
@@ -395,6 +404,16 @@ impl<'a> Context<'a> {
 
     pub(super) fn allows(&self, kind: FaultKind) -> bool {
         self.settings.faults.contains(&kind)
+    }
+
+    /// Returns the actions that an episode may run of its own accord. Only the first role has any.
+    pub(super) fn allowed_actions(&self) -> Vec<String> {
+        let options = &self.run.spec.options;
+        let mut actions = self.capabilities.actions.clone();
+        // An action that the draw has taken out of the background runs only here, at moments that nothing else disturbs.
+        let is_drawn = options.varies(Variation::Actions) && options.action_interval.is_none();
+        actions.retain(|name| self.role_index == 0 && (is_drawn || !options.interval_of(name).is_zero()));
+        actions
     }
 
     /// Whether links can be blocked so that a quorum remains.

@@ -5,6 +5,7 @@ use crate::plan::KILL_POINT;
 /// The episode of an action is named by this and the action's name.
 pub(crate) const ACTION_PREFIX: &str = "action-";
 pub(crate) const INTERRUPT: &str = "interrupt";
+pub(crate) const WALK: &str = "walk";
 pub(crate) const SLOW_CLOCK: &str = "slow-clock";
 pub(crate) const LAGGING_FOLLOWER: &str = "lagging-follower";
 pub(crate) const LONG_OUTAGE: &str = "long-outage";

@@ -409,7 +409,7 @@ impl Context<'_> {
     }
 
     /// Returns those of `nodes` that claim to lead, with their terms.
-    fn claims(&self, nodes: &[NodeId]) -> Vec<(NodeId, u64)> {
+    pub(crate) fn claims(&self, nodes: &[NodeId]) -> Vec<(NodeId, u64)> {
         let claim = |&node: &NodeId| self.view(node).filter(|view| view.leads).map(|view| (node, view.term));
         nodes.iter().filter_map(claim).collect()
     }

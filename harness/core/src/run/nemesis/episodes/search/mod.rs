@@ -6,3 +6,4 @@ pub(super) mod interrupt;
 pub(super) mod sequence;
 mod strikes;
 mod targets;
+pub(super) mod walk;

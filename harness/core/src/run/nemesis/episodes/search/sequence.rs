@@ -4,14 +4,14 @@ use anyhow::ensure;
 
 use super::super::context::names::{
     BARE_QUORUM, CATCH_UP, COMPOSE, CORRUPT_REPLICA, CRASH_POINT, INTERRUPT, RESTART, ROTATING_QUORUM,
-    STEADY, TAKEOVER, strikes_calls,
+    STEADY, TAKEOVER, WALK, strikes_calls,
 };
 use super::super::scripts::{SCRIPTS, situation};
 use crate::plan::{FaultKind, KILL_POINT, KindSet, Sequence, Settings};
 
 /// The families that a step can inject. The others need a healthy cluster, and come from the episode that a sequence
 /// runs `during`.
-pub(crate) const KINDS: &[FaultKind] = &[
+const KINDS: &[FaultKind] = &[
     FaultKind::Kill,
     FaultKind::Pause,
     FaultKind::Partition,
@@ -55,7 +55,17 @@ pub(crate) fn check_sequence(
             valid_names.join(", ")
         );
     }
-    for step in &sequence.steps {
+    for step in &sequence.walk {
+        ensure!(
+            name == WALK || name == COMPOSE,
+            "episode {name} cannot be followed by `steps`\nhint: only {WALK} takes them"
+        );
+        ensure!(
+            step.verb.is_allowed(&settings.faults),
+            "the run has no fault for the step `{step}`\nhint: check `set faults`"
+        );
+    }
+    for step in sequence.strikes() {
         let kind = step.fault.kind;
         ensure!(
             KINDS.contains(&kind.family) && kinds.can_inject(kind),

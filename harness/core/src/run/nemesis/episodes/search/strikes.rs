@@ -1,4 +1,4 @@
-//! The part that crash points and composed episodes share: wait for an event, inject a fault at it, and record both.
+//! The part that crash points, walks and written chains share: wait for an event, inject a fault at it, and record both.
 //!
 //! An episode that has explicit steps follows them. Otherwise it arms a trap for a whole set of events and strikes
 //! whichever comes first, so that it rarely waits in vain.
@@ -52,9 +52,10 @@ impl Strikes {
         Strikes { given, free, has_struck: false, rng: Pcg64Mcg::seed_from_u64(cx.rng.random()) }
     }
 
-    /// Starts with the steps of an earlier episode.
-    pub(crate) fn prepend(&mut self, steps: Vec<Strike>, free: usize) {
-        (self.given, self.free) = (steps.into(), free);
+    /// Has at most one step: the given one, or else a free one if that is allowed.
+    pub(crate) fn single(cx: &mut Context<'_>, given: Option<Strike>, is_free: bool) -> Strikes {
+        let free = usize::from(is_free && given.is_none());
+        Strikes { given: given.into_iter().collect(), free, ..Strikes::new(cx, 0) }
     }
 
     pub(crate) fn is_free(&self) -> bool {
@@ -126,6 +127,7 @@ impl Strikes {
         let id = injected?;
         if cx.is_active(id) && !is_late {
             note_strike(cx.cluster, &hit, &fault);
+            cx.last_strikes.insert(hit.node, hit.pattern.class());
             self.has_struck = true;
         }
         Ok((id, fault))

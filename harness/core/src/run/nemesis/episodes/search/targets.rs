@@ -8,6 +8,7 @@ use rand_pcg::Pcg64Mcg;
 
 use super::super::context::Context;
 use super::super::context::faults::draw_loss;
+use super::super::context::names::STEADY;
 use super::strikes::{Filter, class_fraction};
 use crate::lab::disk::DiskFault;
 use crate::lab::disk::call::{CallKind, Side};
@@ -17,6 +18,10 @@ use crate::plan::{Fault, FaultKind, Role, TypedFault, Victims};
 
 /// The share of the rare points of the lowest promise at which a trap aims.
 const RARE_SHARE: f64 = 0.1;
+/// A class is common if it has at least one in this many of the events of the most frequent one.
+const COMMON_DIVISOR: u64 = 8;
+/// The share of the other events at which a walk aims, so that the first does not always win.
+const UNUSUAL_SHARE: f64 = 0.2;
 
 /// One side of a class of calls, either while a node starts or afterwards.
 #[derive(Debug, Clone)]
@@ -65,7 +70,8 @@ pub(crate) fn ranked(memory: &Memory, crashes: Crashes, rng: &mut Pcg64Mcg) -> V
             for (is_starting, is_regular) in at_start.into_iter().chain(later) {
                 let tries = class.times_struck(&Hit::moment(pattern.kind, is_starting)) + class.missed;
                 // Rarity and weight only tilt the order, so that runs without a memory differ.
-                let weight = point_weight(side, call, crashes) / (class.times_seen() as f64 + 1.0).powf(0.15);
+                let weight = class.discount() * point_weight(side, call, crashes)
+                    / (class.times_seen() as f64 + 1.0).powf(0.15);
                 let rank = (tries as f64 + rng.random::<f64>()) / weight;
                 points.push((rank, Point { pattern: pattern.clone(), is_starting, is_regular }));
             }
@@ -117,7 +123,54 @@ pub(crate) fn filter(
         aimed.contains(&point)
             || (is_rare
                 && class_fraction(salt, seen)
-                    < RARE_SHARE * point_weight(side, call, crashes) / (1.0 + tries() as f64))
+                    < RARE_SHARE
+                        * memory.class(seen.class).map_or(1.0, Class::discount)
+                        * point_weight(side, call, crashes)
+                        / (1.0 + tries() as f64))
+    })
+}
+
+/// Returns a filter for some of the calls that a node makes only now and then, and for a few others if `takes_common`.
+/// A point that was struck before still counts, because a walk reaches it with another past.
+pub(crate) fn uncommon_calls(
+    memory: Memory,
+    crashes: Crashes,
+    takes_common: bool,
+    rng: &mut Pcg64Mcg,
+) -> Filter {
+    let salt = rng.random();
+    let calls = memory.events.iter().filter(|(name, _)| {
+        Pattern::of_class(name).iter().any(|pattern| matches!(pattern.kind, Kind::Call(..)))
+    });
+    let most = calls.map(|(_, class)| class.times_seen()).max().unwrap_or(0);
+    Box::new(move |seen| {
+        let Kind::Call(side, call) = seen.kind else { return false };
+        let mut share = RARE_SHARE * point_weight(side, call, crashes).sqrt();
+        if let Some(class) = memory.class(seen.class) {
+            share *= class.discount();
+            if class.times_seen() > most / COMMON_DIVISOR {
+                share *= if takes_common { 0.3 } else { 0.0 };
+            }
+        }
+        // A start has many calls, which would leave none of the strikes for the catch-up after it.
+        if seen.is_starting {
+            share /= 4.0;
+        }
+        class_fraction(salt, seen) < share
+    })
+}
+
+/// Returns a filter for some of the log lines and other events that a cluster without faults does not have.
+pub(crate) fn unusual_events(memory: Memory, rng: &mut Pcg64Mcg) -> Filter {
+    let salt = rng.random();
+    Box::new(move |seen| {
+        let share = match memory.class(seen.class) {
+            _ if matches!(seen.kind, Kind::Call(..)) || seen.is_starting => return false,
+            Some(class) if class.seen.contains_key(STEADY) => UNUSUAL_SHARE / 6.0,
+            Some(class) => UNUSUAL_SHARE * class.discount() / (1.0 + (class.times_struck("") as f64).ln_1p()),
+            None => UNUSUAL_SHARE,
+        };
+        class_fraction(salt, seen) < share
     })
 }
 

@@ -1,0 +1,215 @@
+//! The steps of the episode `walk`, as a schedule stores them.
+//!
+//! ```text
+//! episode walk steps pause leader n3 writes 20 then action "compact" n1 after rename "db": kill it then return n3 wait 150%
+//! ```
+
+use std::fmt;
+
+use super::{EventTrigger, FaultKind, Strike, SyntaxError, TypedFault, Victims, Words};
+use crate::node_id::NodeId;
+
+/// Several times as many as a walk draws.
+const STEPS_MAX: usize = 200;
+const WAIT_PERCENT_MAX: u32 = 10_000;
+/// The simulated disk releases a held call after four seconds.
+pub(crate) const HOLD_MS_MAX: u64 = 3_000;
+
+/// One change to the cluster, and the wait that follows it.
+#[derive(Debug, Clone)]
+pub(crate) struct WalkStep {
+    pub(crate) verb: Verb,
+    pub(crate) node: NodeId,
+    /// Whether the node led. A replay then takes the node that leads, and gives it this name for the rest of the walk.
+    pub(crate) is_leader: bool,
+    /// A fault at an event on the node during this step. It lasts until the node's next `return`.
+    pub(crate) strike: Option<Strike>,
+    /// The time between that event and its fault. A file-system call hangs meanwhile.
+    pub(crate) hold_ms: u64,
+    /// The shortest length of the wait, in percent of the failover time.
+    pub(crate) wait_percent: u32,
+    /// The writes that it waits for.
+    pub(crate) writes: u32,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub(crate) enum Verb {
+    /// Takes the node away until its next `return`.
+    Leave(Absence),
+    Return,
+    /// Crashes the node, and starts it again at once.
+    Restart,
+    /// Tries to make the node the leader.
+    Lead,
+    /// Runs one of the system's actions on the node.
+    Action(String),
+    /// Changes nothing, but may strike.
+    Watch,
+}
+
+/// A way to take a node away.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Absence {
+    Kill,
+    Power,
+    Pause,
+    Cut,
+    /// It cannot send.
+    Mute,
+    /// It cannot receive.
+    Deaf,
+}
+
+impl Verb {
+    const NAMED: [(&str, Verb); 10] = [
+        ("kill", Verb::Leave(Absence::Kill)),
+        ("power", Verb::Leave(Absence::Power)),
+        ("pause", Verb::Leave(Absence::Pause)),
+        ("cut", Verb::Leave(Absence::Cut)),
+        ("mute", Verb::Leave(Absence::Mute)),
+        ("deaf", Verb::Leave(Absence::Deaf)),
+        ("return", Verb::Return),
+        ("restart", Verb::Restart),
+        ("lead", Verb::Lead),
+        ("watch", Verb::Watch),
+    ];
+
+    /// Returns whether a run with these kinds of faults can take such a step.
+    pub(crate) fn is_allowed(&self, faults: &[FaultKind]) -> bool {
+        let alternatives: &[FaultKind] = match self {
+            Verb::Leave(Absence::Kill) => &[FaultKind::Kill],
+            Verb::Leave(Absence::Power) => &[FaultKind::Power],
+            Verb::Leave(Absence::Pause) => &[FaultKind::Pause],
+            Verb::Leave(Absence::Cut | Absence::Mute | Absence::Deaf) => {
+                &[FaultKind::Partition, FaultKind::Packets]
+            }
+            Verb::Restart => &[FaultKind::Kill, FaultKind::Power],
+            Verb::Return | Verb::Lead | Verb::Action(_) | Verb::Watch => return true,
+        };
+        alternatives.iter().any(|kind| faults.contains(kind))
+    }
+
+    fn read(words: &mut Words<'_>) -> Result<Verb, SyntaxError> {
+        if words.take("action") {
+            let name = words.string().ok_or_else(|| words.error("the action's name in double quotes"))?;
+            return Ok(Verb::Action(name));
+        }
+        for (name, verb) in Verb::NAMED {
+            if words.take(name) {
+                return Ok(verb);
+            }
+        }
+        Err(words.error(&format!("one of {}, action", Verb::NAMED.map(|(name, _)| name).join(", "))))
+    }
+}
+
+impl WalkStep {
+    pub(crate) fn new(verb: Verb, node: NodeId) -> WalkStep {
+        WalkStep { verb, node, is_leader: false, strike: None, hold_ms: 0, wait_percent: 0, writes: 0 }
+    }
+
+    /// Parses steps that `then` separates.
+    pub(super) fn read_all(words: &mut Words<'_>) -> Result<Vec<WalkStep>, SyntaxError> {
+        let mut steps = vec![WalkStep::read(words)?];
+        while words.take("then") {
+            if steps.len() == STEPS_MAX {
+                return Err(words.error(&format!("at most {STEPS_MAX} steps")));
+            }
+            steps.push(WalkStep::read(words)?);
+        }
+        Ok(steps)
+    }
+
+    fn read(words: &mut Words<'_>) -> Result<WalkStep, SyntaxError> {
+        let verb = Verb::read(words)?;
+        let is_leader = words.take("leader");
+        let not_one_node = words.error("one node, like n1 or `leader n1`");
+        let [node] = words.nodes()[..] else { return Err(not_one_node) };
+        let mut step = WalkStep { is_leader, ..WalkStep::new(verb, node) };
+        if let Some(trigger) = EventTrigger::read(words)? {
+            let other_victim = words.error("a fault on the step's node, like `kill it`");
+            let fault = TypedFault::read(words)?;
+            if fault.victims != Some(Victims::IT) {
+                return Err(other_victim);
+            }
+            step.strike = Some(Strike { trigger, fault });
+            if words.take("held") {
+                let too_long = words.error(&format!("at most {HOLD_MS_MAX}ms"));
+                step.hold_ms = words.milliseconds()?;
+                if step.hold_ms > HOLD_MS_MAX {
+                    return Err(too_long);
+                }
+            }
+        }
+        if words.take("wait") {
+            step.wait_percent = words
+                .parse(&format!("a share of the failover time, from 0% to {WAIT_PERCENT_MAX}%"), |word| {
+                    word.strip_suffix('%')?.parse().ok().filter(|percent| *percent <= WAIT_PERCENT_MAX)
+                })?;
+        }
+        if words.take("writes") {
+            step.writes = words.read("a number of writes")?;
+        }
+        Ok(step)
+    }
+}
+
+impl fmt::Display for Verb {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        if let Verb::Action(name) = self {
+            return write!(f, "action {}", serde_json::Value::from(name.as_str()));
+        }
+        let (name, _) = Verb::NAMED.into_iter().find(|(_, verb)| verb == self).ok_or(fmt::Error)?;
+        f.write_str(name)
+    }
+}
+
+impl fmt::Display for WalkStep {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{}{} {}", self.verb, if self.is_leader { " leader" } else { "" }, self.node)?;
+        if let Some(Strike { trigger, fault }) = &self.strike {
+            write!(f, " {trigger} {fault}")?;
+            if self.hold_ms > 0 {
+                write!(f, " held {}ms", self.hold_ms)?;
+            }
+        }
+        if self.wait_percent > 0 {
+            write!(f, " wait {}%", self.wait_percent)?;
+        }
+        if self.writes > 0 {
+            write!(f, " writes {}", self.writes)?;
+        }
+        Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::plan::Script;
+
+    #[test]
+    fn a_walk_survives_printing() {
+        let text = "episode walk with load=reads steps pause leader n3 wait 150% writes 20 \
+                    then action \"a: b\" n1 after rename \"db\" on ready: power it held 30ms writes 1 \
+                    then return n3 on log \"x\": kill it then lead n2 seed 7\n";
+        assert_eq!(text.parse::<Script>().unwrap().to_string(), text);
+    }
+
+    #[test]
+    fn mistakes_are_named() {
+        for (steps, expected) in [
+            ("", "one of kill"),
+            ("kill n1 then", "one of kill"),
+            ("kill n1 n2", "one node"),
+            ("kill leader", "one node"),
+            ("action compact n1", "double quotes"),
+            ("watch n1 on ack: kill all", "`kill it`"),
+            ("watch n1 on ack: kill it held 9s", "at most 3000ms"),
+            ("kill n1 wait 2", "0% to"),
+            (&["kill n1"; 201].join(" then "), "at most 200"),
+        ] {
+            let error = format!("episode walk steps {steps}").parse::<Script>().unwrap_err().to_string();
+            assert!(error.contains(expected), "{steps}: {error}");
+        }
+    }
+}

@@ -1,0 +1,131 @@
+//! The episode `walk`: many small steps, without healing between them.
+//!
+//! Other episodes begin with a healthy cluster, so their faults never build on each other. A walk takes nodes away and
+//! brings them back in overlapping order, moves the leader, runs actions and strikes at crash points. It knows nothing
+//! about the protocol. `choice` draws each step from the state of the cluster, and `walker` performs it. The stored
+//! schedule has the steps, so a replay repeats them and `shrink` can drop some.
+
+mod choice;
+mod walker;
+
+use std::collections::{BTreeMap, BTreeSet};
+
+use self::choice::Chooser;
+use self::walker::Walker;
+use super::super::context::names::WALK;
+use super::super::context::{Context, Halt, Step};
+use crate::node_id::NodeId;
+use crate::plan::{Entry, WalkStep};
+
+/// The failover times that a step may need.
+const STEP_FAILOVERS: f64 = 2.0;
+/// A walk ends after this many steps in a row in which a majority took no write. The recovery check then says why.
+const STALLED_STEPS_MAX: u32 = 3;
+
+/// The nodes that play the parts of those in written steps. Which node leads differs from run to run.
+#[derive(Default)]
+struct NodeMapping {
+    /// A node that is absent here plays its own part.
+    actual: BTreeMap<NodeId, NodeId>,
+    /// The actual nodes of the steps so far.
+    used: BTreeSet<NodeId>,
+}
+
+pub(crate) fn walk(cx: &mut Context<'_>) -> Step {
+    cx.cluster.hub.set_situation(WALK);
+    let mut walker = Walker::begin(cx)?;
+    let outcome = if cx.given.walk.is_empty() { explore(cx, &mut walker) } else { replay(cx, &mut walker) };
+    match outcome {
+        Err(Halt::Failed(_)) => outcome,
+        // A walk has no goal but its faults, so an election that did not come is no miss.
+        _ if walker.has_injected => {
+            cx.findings.borrow_mut().missing = None;
+            Ok(())
+        }
+        _ => Err(cx.not_reached("no step injected a fault")),
+    }
+}
+
+fn explore(cx: &mut Context<'_>, walker: &mut Walker) -> Step {
+    let mut chooser = Chooser::new(cx);
+    let is_main_episode = is_main_episode(cx);
+    for _ in 0..chooser.length {
+        // Among many other episodes, a walk gets no more time than one of them.
+        if is_main_episode && cx.share().is_none() {
+            cx.renew();
+        }
+        if walker.stalled_steps >= STALLED_STEPS_MAX
+            || (walker.has_injected && !cx.has_time_for(STEP_FAILOVERS))
+        {
+            break;
+        }
+        walker.find_leader(cx);
+        let Some(choice) = chooser.next(cx, walker) else { break };
+        walker.perform(cx, choice.step, choice.is_armed)?;
+    }
+    Ok(())
+}
+
+fn replay(cx: &mut Context<'_>, walker: &mut Walker) -> Step {
+    let mut mapping = NodeMapping::default();
+    // Without the word `leader`, the steps mean the very nodes that they name.
+    let follows_leader = cx.given.walk.iter().any(|step| step.is_leader);
+    for mut step in cx.given.walk.clone() {
+        cx.renew();
+        walker.find_leader(cx);
+        if follows_leader {
+            step.node = mapping.resolve(&step, cx.leader, &walker.present(cx));
+        }
+        walker.perform(cx, step, false)?;
+    }
+    Ok(())
+}
+
+/// Returns whether walks are at least a quarter of the plan.
+fn is_main_episode(cx: &Context<'_>) -> bool {
+    let entries = &cx.run.spec.entries;
+    let walks = entries.iter().filter_map(Entry::episode).filter(|episode| episode.name == cx.name).count();
+    4 * walks >= entries.len()
+}
+
+impl NodeMapping {
+    /// Returns the node that takes a step. Nodes that are away keep their parts.
+    fn resolve(&mut self, step: &WalkStep, leader: NodeId, present: &[NodeId]) -> NodeId {
+        let node = *self.actual.entry(step.node).or_insert(step.node);
+        let mut chosen = node;
+        if present.contains(&node) && present.contains(&leader) {
+            if step.is_leader {
+                chosen = leader;
+            } else if node == leader && !self.used.contains(&node) {
+                // The step was a follower's, and nodes without a past are interchangeable.
+                let is_unused_follower = |other: &NodeId| *other != leader && !self.used.contains(other);
+                chosen = present.iter().copied().find(is_unused_follower).unwrap_or(node);
+            }
+        }
+        // The two nodes exchange their parts.
+        let other_part =
+            self.actual.iter().find(|(_, actual)| **actual == chosen).map_or(chosen, |(part, _)| *part);
+        self.actual.insert(other_part, node);
+        self.actual.insert(step.node, chosen);
+        self.used.insert(chosen);
+        chosen
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::plan::Verb;
+
+    #[test]
+    fn a_replay_follows_the_leader_and_keeps_each_node_in_its_part() {
+        let mut mapping = NodeMapping::default();
+        let mut resolve = |node: u32, is_leader: bool, leader: u32, present: &[u32]| {
+            let step = WalkStep { is_leader, ..WalkStep::new(Verb::Watch, NodeId(node)) };
+            mapping.resolve(&step, NodeId(leader), &Vec::from_iter(present.iter().copied().map(NodeId))).0
+        };
+        assert_eq!(resolve(1, false, 1, &[1, 2, 3]), 2, "n1 was a follower, but leads now");
+        assert_eq!(resolve(3, true, 1, &[1, 3]), 1);
+        assert_eq!([1, 2, 3].map(|node| resolve(node, false, 3, &[3])), [2, 3, 1]);
+    }
+}

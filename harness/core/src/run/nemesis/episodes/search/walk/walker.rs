@@ -1,0 +1,303 @@
+//! Performs the steps of a walk, and keeps track of the nodes that are away.
+//!
+//! A step that does not fit the state of the cluster, such as the return of a node that is there, only waits. Any part of
+//! a walk is therefore a walk too.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::time::{Duration, Instant};
+
+use rand::RngExt;
+use rand_pcg::Pcg64Mcg;
+
+use super::super::super::context::{Context, FaultId, HOP, Halt, Step};
+use super::super::super::scripts::admin;
+use super::super::strikes::{Filter, FiredTrap, Strikes};
+use super::super::targets;
+use crate::node_id::NodeId;
+use crate::observe::Hit;
+use crate::plan::{Absence, Fault, FaultKind, TypedFault, Verb, Victims, WalkStep};
+
+/// The probability that cut links drop packets. Otherwise they deliver them late.
+const DROPS: f64 = 0.75;
+/// The probability that all links are slow throughout a walk.
+const SLOW_LINKS: f64 = 0.2;
+/// Once writes succeed, a step waits for more of them for this many failover times, or for the time below if that is longer.
+const WRITES_FAILOVERS: f64 = 1.0;
+const WRITES_TIME: Duration = Duration::from_secs(1);
+/// The failover times for which a step waits for its event, and for which only the intended leader gets new writes.
+const WATCH_FAILOVERS: f64 = 1.5;
+const HEAD_START_FAILOVERS: f64 = 0.2;
+
+#[derive(Default)]
+pub(super) struct Walker {
+    /// The faults that keep nodes away, and the nodes whose links do.
+    faults: BTreeMap<NodeId, FaultId>,
+    cuts: BTreeMap<NodeId, Absence>,
+    /// The nodes that have returned, and whose data has not been checked since.
+    unchecked: BTreeSet<NodeId>,
+    /// The steps in a row in which a majority took no write.
+    pub(super) stalled_steps: u32,
+    pub(super) has_injected: bool,
+}
+
+impl Walker {
+    pub(super) fn begin(cx: &mut Context<'_>) -> Step<Walker> {
+        if cx.rng.random_bool(DROPS) {
+            cx.prefer_drops();
+        }
+        if cx.rng.random_bool(SLOW_LINKS) && cx.nodes.len() > 1 && !cx.failover.needs_measurement() {
+            cx.delay_links(HOP / 4.0)?;
+        }
+        Ok(Walker::default())
+    }
+
+    /// Returns whether the run has a fault that can stop a node at an event.
+    pub(super) fn can_strike(cx: &Context<'_>) -> bool {
+        can_crash(cx) || cx.allows(FaultKind::Pause)
+    }
+
+    /// Returns an allowed absence, if possible one that closes no connections and so shows the true failover time.
+    pub(super) fn silent_absence(cx: &Context<'_>) -> Absence {
+        let is_allowed = |absence: &Absence| Verb::Leave(*absence).is_allowed(&cx.settings.faults);
+        [Absence::Cut, Absence::Pause, Absence::Kill].into_iter().find(is_allowed).unwrap_or(Absence::Power)
+    }
+
+    pub(super) fn away(&self) -> Vec<NodeId> {
+        self.faults.keys().chain(self.cuts.keys()).copied().collect()
+    }
+
+    pub(super) fn present(&self, cx: &Context<'_>) -> Vec<NodeId> {
+        let lost = cx.cluster.lost();
+        let mut nodes = cx.others(&self.away());
+        nodes.retain(|node| cx.is_up(*node) && !lost.contains(node));
+        nodes
+    }
+
+    /// Updates the episode's leader, if a node that is present claims to be one.
+    pub(super) fn find_leader(&self, cx: &mut Context<'_>) {
+        let claims = cx.claims(&self.present(cx));
+        if let Some((node, _)) = claims.into_iter().max_by_key(|&(node, term)| (term, node == cx.leader)) {
+            cx.leader = node;
+        }
+    }
+
+    /// Performs a step and records it. One that `is_armed` chooses its own strike.
+    pub(super) fn perform(&mut self, cx: &mut Context<'_>, step: WalkStep, is_armed: bool) -> Step {
+        cx.wait(0.0)?;
+        cx.done.walk.push(step.clone());
+        let candidates = if step.verb == Verb::Return { self.away() } else { self.present(cx) };
+        if candidates.contains(&step.node) {
+            unless_missed(self.change_and_strike(cx, &step, is_armed))?;
+        }
+        self.wait(cx, &step)
+    }
+
+    fn change_and_strike(&mut self, cx: &mut Context<'_>, step: &WalkStep, is_armed: bool) -> Step {
+        let node = step.node;
+        let mut strikes = Strikes::single(cx, step.strike.clone(), is_armed);
+        let has_trap = !strikes.is_done();
+        let filter: Filter =
+            if is_armed { choose_events(cx, &step.verb, &mut strikes.rng) } else { Box::new(|_| false) };
+        // The trap is for the start, and not for the crash before it.
+        if step.verb == Verb::Restart {
+            self.faults.insert(node, cx.crash(&[node])?);
+            self.has_injected = true;
+        }
+        let system = cx.cluster.system();
+        std::thread::scope(|scope| {
+            let change = |cx: &mut Context<'_>| {
+                match &step.verb {
+                    Verb::Leave(absence) => self.leave(cx, node, *absence)?,
+                    Verb::Return | Verb::Restart => self.bring_back(cx, node)?,
+                    Verb::Lead => self.lead(cx, node)?,
+                    Verb::Action(name) => {
+                        // The faults may make it fail.
+                        let request = scope.spawn(move || system.action(name, node));
+                        cx.note(format!("{name} on {node}"));
+                        return cx.wait_at_most(cx.timeout_failovers(), || request.is_finished());
+                    }
+                    Verb::Watch => {}
+                }
+                if has_trap { cx.with_writes(|| cx.linger(WATCH_FAILOVERS)) } else { Ok(()) }
+            };
+            match strikes.during(cx, &[node], |_| filter, change)? {
+                Some(fired) => self.strike(cx, &mut strikes, fired, step),
+                None => Ok(()),
+            }
+        })
+    }
+
+    fn strike(
+        &mut self,
+        cx: &mut Context<'_>,
+        strikes: &mut Strikes,
+        fired: FiredTrap,
+        step: &WalkStep,
+    ) -> Step {
+        cx.run.session.stop.wait(Duration::from_millis(step.hold_ms));
+        // A fault on a node that has exited meanwhile would hit another.
+        if !cx.is_up(step.node) {
+            return Ok(());
+        }
+        let hit = fired.hit.clone();
+        let struck = strikes.strike(cx, fired, |cx, rng| choose_fault(cx, &hit, rng));
+        let strike = cx.done.steps.pop();
+        if let Some(recorded) = cx.done.walk.last_mut() {
+            recorded.strike = strike;
+        }
+        let (fault, _) = struck?;
+        self.faults.insert(step.node, fault);
+        self.has_injected |= cx.is_active(fault);
+        Ok(())
+    }
+
+    fn leave(&mut self, cx: &mut Context<'_>, node: NodeId, absence: Absence) -> Step {
+        let is_measurement = node == cx.leader && self.away().is_empty() && cx.failover.needs_measurement();
+        let since = Instant::now();
+        let victims = Victims::Nodes(vec![node]);
+        match absence {
+            Absence::Kill => _ = self.faults.insert(node, cx.inject(&Fault::Kill { victims })?),
+            Absence::Power => _ = self.faults.insert(node, cx.cut_power(&[node])?),
+            Absence::Pause => _ = self.faults.insert(node, cx.inject(&Fault::Pause { victims })?),
+            Absence::Cut | Absence::Mute | Absence::Deaf => {
+                self.cuts.insert(node, absence);
+                cx.block(|from, to| self.is_cut(from, to))?;
+            }
+        }
+        self.has_injected = true;
+        // A leader then has writes that it cannot replicate.
+        cx.clients.burst(node);
+        if is_measurement && absence == Walker::silent_absence(cx) {
+            cx.leader = cx.measure_failover(since, &self.present(cx), false)?;
+        }
+        Ok(())
+    }
+
+    fn bring_back(&mut self, cx: &mut Context<'_>, node: NodeId) -> Step {
+        self.unchecked.insert(node);
+        // Requests reach it before it has heard what it missed.
+        cx.clients.burst(node);
+        if self.cuts.remove(&node).is_some() {
+            cx.block(|from, to| self.is_cut(from, to))?;
+        }
+        match self.faults.remove(&node) {
+            Some(fault) => cx.undo(fault),
+            None => Ok(()),
+        }
+    }
+
+    /// Tries to make a node lead. Another may win the election.
+    fn lead(&mut self, cx: &mut Context<'_>, node: NodeId) -> Step {
+        let old = cx.leader;
+        if node == old || !self.present(cx).contains(&old) {
+            return Ok(());
+        }
+        // 1. Ask for it, if the system has such a request.
+        if cx.allows(FaultKind::Transfer)
+            && cx.trap.is_none()
+            && let Some(api) = cx.cluster.system().steward()
+        {
+            let since_ns = cx.run.session.now_ns();
+            if api.transfer(&admin::contact(cx, 2.0), cx.group, node).is_ok()
+                && !cx.claims(&[node]).is_empty()
+            {
+                let name = format!("transfer g{} from {old} to {node}", cx.group);
+                self.has_injected = true;
+                return cx.log(FaultKind::Transfer, name, since_ns, "the new leader reports it");
+            }
+        }
+
+        // 2. Most protocols elect the node with the longest log, so only this one gets the leader's last writes.
+        if cx.can_split() {
+            cx.block(|from, to| self.is_cut(from, to) || (from == old && to != node))?;
+            cx.clients.burst(old);
+            unless_missed(cx.with_writes_at(old, || cx.linger(HEAD_START_FAILOVERS)))?;
+        }
+
+        // 3. Take the leader away until it is replaced or, if the others need its vote, until they have given up on it.
+        self.leave(cx, old, Walker::silent_absence(cx))?;
+        if self.has_majority(cx) {
+            cx.leader = cx.elected(&self.present(cx))?;
+        } else {
+            cx.linger(WATCH_FAILOVERS)?;
+        }
+        self.bring_back(cx, old)
+    }
+
+    /// Lets the cluster react to a step.
+    fn wait(&mut self, cx: &mut Context<'_>, step: &WalkStep) -> Step {
+        // 1. The time comes first. Writes that are sent before the peers have given up on a node may still reach it.
+        let time = cx.failover() * step.wait_percent / 100;
+        cx.extend(time);
+        cx.sleep(time)?;
+        let lacks_primary = !cx.role().fails_over && self.away().contains(&cx.leader);
+        if step.writes == 0 || !self.has_majority(cx) || lacks_primary {
+            return Ok(());
+        }
+
+        // 2. The first write may need an election.
+        let before = cx.clients.writes();
+        let written = || cx.clients.writes() - before;
+        cx.with_writes(|| cx.wait_at_most(cx.timeout_failovers(), || written() > 0))?;
+        if written() == 0 {
+            self.stalled_steps += 1;
+            return Ok(());
+        }
+        self.stalled_steps = 0;
+        let limit = WRITES_TIME.div_duration_f64(cx.failover()).max(WRITES_FAILOVERS);
+        cx.with_writes(|| cx.wait_at_most(limit, || written() >= step.writes.into()))?;
+
+        // 3. Check the nodes that have returned, before another fault or a snapshot repairs them.
+        let mut returned = self.present(cx);
+        returned.retain(|node| self.unchecked.contains(node));
+        if returned.is_empty() {
+            return Ok(());
+        }
+        self.unchecked.retain(|node| !returned.contains(node));
+        if cx.has_wrong_markers(&returned) || !cx.run.monitor.violations().is_empty() {
+            return Err(Halt::NotReached);
+        }
+        Ok(())
+    }
+
+    fn has_majority(&self, cx: &Context<'_>) -> bool {
+        2 * self.present(cx).len() > cx.nodes.len()
+    }
+
+    fn is_cut(&self, from: NodeId, to: NodeId) -> bool {
+        matches!(self.cuts.get(&from), Some(Absence::Cut | Absence::Mute))
+            || matches!(self.cuts.get(&to), Some(Absence::Cut | Absence::Deaf))
+    }
+}
+
+fn can_crash(cx: &Context<'_>) -> bool {
+    Verb::Restart.is_allowed(&cx.settings.faults)
+}
+
+/// Chooses the events at which a step strikes: mostly file-system calls, and otherwise log lines and connections.
+fn choose_events(cx: &Context<'_>, verb: &Verb, rng: &mut Pcg64Mcg) -> Filter {
+    let memory = cx.cluster.hub.memory();
+    let has_calls = cx.cluster.disks().next().is_some() && can_crash(cx);
+    if has_calls && rng.random_ratio(3, 4) {
+        return targets::uncommon_calls(memory, targets::Crashes::of(cx), *verb == Verb::Watch, rng);
+    }
+    targets::unusual_events(memory, rng)
+}
+
+fn choose_fault(cx: &mut Context<'_>, hit: &Hit, rng: &mut Pcg64Mcg) -> TypedFault {
+    // The request of an action would wait for a paused node until its timeout.
+    let is_in_action = cx.done.walk.last().is_some_and(|step| matches!(step.verb, Verb::Action(_)));
+    let prefers_pause = cx.allows(FaultKind::Pause) && !is_in_action && rng.random_ratio(1, 5);
+    if prefers_pause || !can_crash(cx) {
+        return Fault::Pause { victims: Victims::IT }.into();
+    }
+    targets::fault(cx, hit, rng).with_victims(Victims::IT)
+}
+
+/// Goes on after a step whose goal the cluster refused. If the time is up, the next wait ends the walk.
+fn unless_missed(step: Step) -> Step {
+    match step {
+        Err(Halt::NotReached) => Ok(()),
+        other => other,
+    }
+}
