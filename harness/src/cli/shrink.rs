@@ -17,7 +17,7 @@ use crate::plan::{Options, Script, kinds, seconds};
 use crate::run::pool::Pool;
 use crate::run::progress::{explain, say};
 use crate::run::replay::{Replay, has, shown_ms, window_ms};
-use crate::shrink::{Oracle, Trial, shrink};
+use crate::shrink::{Oracle, Shrunk, Trial, conditions, shrink};
 
 /// Flags of `ordeal shrink`.
 #[derive(Debug, Args)]
@@ -53,6 +53,8 @@ pub struct ShrinkArgs {
 
 /// The attempts to inject all faults of a schedule. After the last one, the schedule counts as passing.
 const TRIES: u32 = 3;
+/// The conditions that a run has drawn get one part in this many of the budget.
+const CONDITIONS_DIVISOR: u32 = 4;
 /// The lines of the best schedule that the progress shows.
 const LINES_SHOWN: usize = 5;
 
@@ -71,6 +73,8 @@ struct Replayer<'a> {
     /// The replays of each schedule, by its text.
     measured: BTreeMap<String, Reproduction>,
     until: Instant,
+    /// The time before that which is kept for the conditions, once a replay has failed.
+    reserved: Duration,
     replay_count: u32,
     /// The error that ended the search.
     fatal_error: Option<anyhow::Error>,
@@ -118,10 +122,18 @@ pub(super) fn execute(args: &ShrinkArgs) -> CommandResult {
         upcoming,
         measured,
         until,
+        reserved: if conditions::simpler(&original.options).is_empty() {
+            Duration::ZERO
+        } else {
+            args.budget / CONDITIONS_DIVISOR
+        },
         replay_count: 0,
         fatal_error,
     };
-    let shrunk = shrink(&original.script, &mut replayer);
+    let mut shrunk = shrink(&original.script, &mut replayer);
+    if let Some(shrunk) = &mut shrunk {
+        replayer.reduce_conditions(shrunk);
+    }
     let Replayer { pool, options, last_failed, measured, replay_count, fatal_error, .. } = replayer;
     let interrupted = pool.is_interrupted().then_some(Cause::Interrupted.code());
     drop(pool);
@@ -161,6 +173,33 @@ fn remove_others(replays: &Path, kept: Option<&str>) {
 }
 
 impl Replayer<'_> {
+    /// Drops the parts of the mix and the background actions that the reduced schedule does not need.
+    fn reduce_conditions(&mut self, shrunk: &mut Shrunk) {
+        self.reserved = Duration::ZERO;
+        let original = self.original;
+        // The measurements of one schedule under different options must stay apart.
+        let mut by_options =
+            BTreeMap::from([(original.options.to_string(), std::mem::take(&mut self.measured))]);
+        let reduced = conditions::reduce(&original.options, shrunk.rate, |options| {
+            if !by_options.contains_key(&options.to_string()) {
+                let actions =
+                    String::from_iter(options.action.iter().map(|action| format!(" --action {action}")));
+                say(&printable(&format!("trying --mix {}{actions}", options.mix.unwrap_or_default())));
+            }
+            self.pool.set_options(options);
+            self.measured = by_options.remove(&options.to_string()).unwrap_or_default();
+            let trial = self.play(&shrunk.script);
+            by_options.insert(options.to_string(), std::mem::take(&mut self.measured));
+            Some(trial?.failed)
+        });
+        let (options, rate) = reduced.unwrap_or((original.options.clone(), shrunk.rate));
+        self.measured = by_options.remove(&options.to_string()).unwrap_or_default();
+        self.options.mix = options.mix;
+        self.options.action = options.action;
+        shrunk.rate = rate;
+        shrunk.plays = self.replay_count;
+    }
+
     /// Runs a schedule, retrying if its faults could not be injected: such a replay is inconclusive.
     fn run_with_retries(&mut self, script: &Script) -> anyhow::Result<(Summary, Duration)> {
         // A sequential test usually needs the same schedule again.
@@ -241,7 +280,8 @@ impl Oracle for Replayer<'_> {
     fn play(&mut self, script: &Script) -> Option<Trial> {
         // The first replay runs whatever the budget, and no other starts that would end after it.
         let needed = script.asked.time.filter(|_| self.replay_count > 0).unwrap_or_default();
-        if Instant::now() + needed >= self.until || self.pool.is_interrupted() {
+        let reserved = if self.last_failed.is_some() { self.reserved } else { Duration::ZERO };
+        if Instant::now() + needed + reserved >= self.until || self.pool.is_interrupted() {
             return None;
         }
         self.run_one(script).unwrap_or_else(|error| {

@@ -18,7 +18,7 @@ use super::child::{self, Process, error_line, read_stderr, read_summary};
 use super::replay::Replay;
 use crate::artifacts::Summary;
 use crate::lab::NetChoice;
-use crate::plan::Script;
+use crate::plan::{Options, Script};
 
 const TICK: Duration = Duration::from_millis(20);
 /// How long the idle time of the cores is measured.
@@ -29,6 +29,7 @@ const JOBS_MAX: usize = 8;
 /// The replays that are running, or have ended and were not asked for yet.
 pub(crate) struct Pool<'a> {
     replay: &'a Replay,
+    options: Options,
     net: NetChoice,
     store: PathBuf,
     pub(crate) jobs: usize,
@@ -58,7 +59,24 @@ impl<'a> Pool<'a> {
             signal_hook::flag::register(signal, Arc::clone(&interrupted))?;
         }
         let jobs = jobs.map_or_else(|| idle_cores().clamp(1, JOBS_MAX), usize::from);
-        Ok(Pool { replay, net, store, jobs, abandon_at: None, started: Vec::new(), interrupted })
+        Ok(Pool {
+            replay,
+            options: replay.options.clone(),
+            net,
+            store,
+            jobs,
+            abandon_at: None,
+            started: Vec::new(),
+            interrupted,
+        })
+    }
+
+    /// Changes the options of later replays, and abandons those that have started with others.
+    pub(crate) fn set_options(&mut self, options: &Options) {
+        if self.options != *options {
+            self.started.clear();
+            self.options = options.clone();
+        }
     }
 
     pub(crate) fn is_interrupted(&self) -> bool {
@@ -110,7 +128,7 @@ impl<'a> Pool<'a> {
     fn start(&self, script: &Script) -> anyhow::Result<Job> {
         let dir = tempfile::tempdir()?;
         let (schedule, mut command) = (dir.path().join("schedule"), child::command("run"));
-        fs::write(&schedule, self.replay.options.schedule(script))?;
+        fs::write(&schedule, self.options.schedule(script))?;
         command.arg("--json").arg("--schedule").arg(schedule).args(self.replay.flags(script));
         command.args(self.net.to_possible_value().map(|net| format!("--net={}", net.get_name())));
         let process = Process::spawn(command, dir.path(), &self.store)?;

@@ -6,7 +6,7 @@
 
 use std::time::Duration;
 
-use ordeal_harness_core::internal::{round_ms, without_steps};
+use ordeal_harness_core::internal::{round_ms, shorter_walks, walk_length, without_steps};
 
 use super::steps::close_gaps;
 use super::{FIRST_REPLAYS_MAX, Rate, Search};
@@ -27,6 +27,8 @@ const OTHERS_MAX: usize = 8;
 /// The failure rate that is assumed for a candidate before its first replay.
 const LOW_PRIOR: f64 = 0.3;
 const HIGH_PRIOR: f64 = 0.8;
+/// This many steps of a walk are as much to read as another episode.
+const STEPS_PER_EPISODE: f64 = 2.0;
 
 impl Search<'_> {
     /// Returns the failure rate without each remaining episode, or `None` if nothing failed.
@@ -44,6 +46,14 @@ impl Search<'_> {
             self.accept(script);
             found = self.first_to_fail(&smaller, SMALLER_ROUNDS);
             tried.extend(smaller);
+        }
+        // A walk has many steps, of which few matter.
+        while let Some(script) = self.first_to_fail(
+            &unique(with_shorter_walk(&self.best.faults).iter().map(|episodes| build(episodes))),
+            1,
+        ) {
+            tried.push(script.clone());
+            self.accept(script);
         }
         tried.retain(|script| !script.faults.is_empty() || *script == self.best);
         tried.push(build(&Vec::from_iter(self.best.faults.iter().map(without_steps))));
@@ -141,7 +151,7 @@ impl Search<'_> {
         let time = script.asked.time.unwrap_or_default() + Duration::from_millis(OVERHEAD_MS);
         let probability = (f64::from(failed) + prior) / (f64::from(plays) + 1.0);
         // If the failure needs no fault, that is worth knowing at a lower rate.
-        let length = (script.faults.len() as f64).max(0.1);
+        let length = script.faults.iter().map(length_of).sum::<f64>().max(0.1);
         probability / time.as_secs_f64() / length
     }
 }
@@ -200,6 +210,24 @@ fn subsets(episodes: &[PlannedFault], failed_ms: Option<u64>) -> Vec<Vec<Planned
     subsets
 }
 
+/// Returns the episodes once for each way to shorten one walk among them.
+fn with_shorter_walk(episodes: &[PlannedFault]) -> Vec<Vec<PlannedFault>> {
+    let mut candidates = Vec::new();
+    for (position, episode) in episodes.iter().enumerate() {
+        for shorter in shorter_walks(episode) {
+            let mut candidate = episodes.to_vec();
+            candidate[position] = shorter;
+            candidates.push(candidate);
+        }
+    }
+    candidates
+}
+
+/// Returns how much an episode adds to the length of a schedule.
+fn length_of(episode: &PlannedFault) -> f64 {
+    (walk_length(episode) as f64 / STEPS_PER_EPISODE).max(1.0)
+}
+
 fn running_at(episodes: &[PlannedFault], at_ms: u64) -> usize {
     episodes.iter().rposition(|planned| planned.at_ms <= at_ms).unwrap_or(0)
 }
@@ -249,6 +277,35 @@ mod tests {
         fn window_ms(&self) -> Option<(u64, u64)> {
             Some((self.last * 2_000 + 500, self.last * 2_000 + 1_500))
         }
+    }
+
+    /// Fails if n2 is restarted after n1 was paused.
+    struct TwoSteps;
+
+    impl Oracle for TwoSteps {
+        fn play(&mut self, script: &Script) -> Option<Trial> {
+            let failed = script
+                .to_string()
+                .split_once("pause n1")
+                .is_some_and(|(_, rest)| rest.contains("restart n2"));
+            Some(Trial { failed, at_ms: None })
+        }
+
+        fn keep(&mut self, _best: &Script) {}
+
+        fn window_ms(&self) -> Option<(u64, u64)> {
+            Some((0, 1))
+        }
+    }
+
+    #[test]
+    fn a_walk_shrinks_to_the_steps_that_it_needs() {
+        let filler = ["lead n3"; 6].join(" then ");
+        let text = format!(
+            "set time 20s\n0 episode walk steps {filler} then pause n1 then {filler} then restart n2 then {filler} for 20"
+        );
+        let shrunk = shrink(&text.parse().unwrap(), &mut TwoSteps).unwrap().script.to_string();
+        assert!(shrunk.contains("episode walk steps pause n1 then restart n2 seed"), "{shrunk}");
     }
 
     #[test]

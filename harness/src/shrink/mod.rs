@@ -4,6 +4,7 @@
 //! each candidate until [`Odds`] can decide whether it fails often or rarely. Episodes take too long for that, so
 //! `episodes` starts from those around the failure.
 
+pub(crate) mod conditions;
 mod episodes;
 mod odds;
 mod steps;
