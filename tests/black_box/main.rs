@@ -56,6 +56,7 @@ mod runs;
 mod rust_api;
 mod scenarios;
 mod schedules;
+mod search;
 mod serve;
 mod services;
 mod shards;

@@ -387,7 +387,10 @@ fn a_night_reports_its_weak_profiles_first() {
     terminate(fixture.start(&format!("{NIGHT} --require-coverage"), |log| log.contains("quick: passed")));
     let night = fixture.run("nightly --resume --budget 1s --require-coverage").exits(14);
     let lines = Vec::from_iter(night.stdout.lines().take(3));
-    assert!(lines[0].contains("1 weak profile") && lines[2].contains("never injected: pause"), "{lines:?}");
+    assert!(
+        lines[2].starts_with("  quick is weak") && lines[2].contains("never injected: pause"),
+        "{lines:?}"
+    );
     assert_eq!(json(&fixture.read("ordeal-nightly/report.json"))["weak"][0]["profile"], "quick");
     super::hints::assert_accepted(&night.stdout, "nightly");
 }
@@ -553,7 +556,8 @@ fn the_example_and_the_printed_defaults_are_valid_configurations() {
     fixture.write("example.toml", include_str!("../../examples/nightly/nightly.toml"));
     fixture.run("nightly --dry-run --config example.toml").exits(0);
     let sqlite = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/sqlite");
-    let one_node = fixture.run(&format!("nightly --dry-run --system {sqlite}")).exits(0).stdout;
+    let one_node =
+        fixture.run(&format!("nightly --dry-run --strategy uniform --system {sqlite}")).exits(0).stdout;
     assert!(one_node.contains("\"storage\"") && !one_node.contains("\"network\""), "{one_node}");
     let defaults = fixture.run("nightly --dry-run").exits(0).stdout;
     fixture.write("defaults.toml", &defaults);

@@ -81,7 +81,7 @@ pub struct NightlyArgs {
     /// Stop at the first failure, without shrinking it
     #[arg(long)]
     fail_fast: bool,
-    /// Exit with code 14 if a profile is weak: half of its runs tested little, or it is not optional and never ran
+    /// Exit with code 14 if the night is weak: all of its runs missed a fault kind, a role or a declared state
     #[arg(long)]
     require_coverage: bool,
     /// Continue an unfinished night with its settings. If there is none and --budget is given, start a new
@@ -280,8 +280,12 @@ impl NightlyArgs {
     fn select_profiles(&self, settings: &mut Settings, defaults: Config) -> anyhow::Result<()> {
         let Config { canary, profiles, .. } = &mut settings.config;
         *canary = canary.take().or(defaults.canary);
+        let mut replaced = Vec::new();
         if profiles.is_empty() {
             *profiles = defaults.profiles;
+            if self.target.draws_conditions() {
+                replaced = profiles::draw_conditions(profiles, &self.profile);
+            }
         }
         for upgrade in
             settings.upgrade_from.iter().flat_map(|old| profiles::upgrades(old, self.target.system.is_none()))
@@ -289,7 +293,7 @@ impl NightlyArgs {
             profiles.retain(|profile| profile.name != upgrade.name);
             profiles.push(upgrade);
         }
-        let names = Vec::from_iter(profiles.iter().map(|profile| profile.name.clone()));
+        let names = Vec::from_iter(profiles.iter().map(|profile| profile.name.clone()).chain(replaced));
         for name in &self.profile {
             ensure!(
                 names.contains(name),
@@ -386,6 +390,13 @@ impl Target {
             config.canary = Some(Vec::new());
         }
         Ok((name, config, file))
+    }
+
+    /// Returns whether the default profile draws its conditions. A Rust test and a Maelstrom node have their own.
+    fn draws_conditions(&self) -> bool {
+        self.strategy.as_deref() != Some("uniform")
+            && self.test.is_none()
+            && self.system.as_deref() != Some(maelstrom::SYSTEM)
     }
 
     /// Returns `--upgrade-from`, with an absolute path if it is a file.

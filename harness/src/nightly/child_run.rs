@@ -1,5 +1,6 @@
 //! The result of one child: a run or a crash test.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::path::{Path, PathBuf};
 use std::process::ExitStatus;
@@ -18,6 +19,8 @@ const NS_PER_MS: u64 = 1_000_000;
 const DIVERGENCE: &str = "divergent replicas";
 /// The weakness of a crash test whose time ended first.
 const UNTRIED_CLASSES: &str = "untried-classes";
+/// A walk counts as one episode for this many of its steps.
+const STEPS_PER_EPISODE: usize = 3;
 
 #[derive(Debug)]
 pub(super) struct ChildRun {
@@ -73,7 +76,7 @@ impl ChildRun {
             let reason = summary.weaknesses().first().map_or(summary.headline(), describe_weakness);
             found.push((Problem::of(Cause::Undecided, reason), None));
         }
-        let mut seen = std::collections::BTreeSet::new();
+        let mut seen = BTreeSet::new();
         found.retain(|(problem, _)| seen.insert(problem.signature.clone()));
         for (problem, _) in &mut found {
             problem.signature =
@@ -149,7 +152,8 @@ impl ChildRun {
     /// Returns whether the run went as it does on a machine that is too slow for it.
     pub(super) fn looks_starved(&self) -> bool {
         let mut weak = self.coverage().into_iter().flat_map(|coverage| &coverage.weak);
-        self.was_too_fast() || is_inconclusive(self.code) || weak.any(|weak| weak.kind == "few-operations")
+        let is_undecided = is_inconclusive(self.code) && self.known_failure().is_none();
+        self.was_too_fast() || is_undecided || weak.any(|weak| weak.kind == "few-operations")
     }
 
     /// Returns whether a fast run only missed deadlines, and its replays at speed 1 did not fail.
@@ -200,8 +204,28 @@ impl ChildRun {
 
     /// Returns the length of each episode.
     pub(super) fn episodes_ms(&self) -> Vec<u64> {
-        let episodes = self.coverage().into_iter().flat_map(|coverage| &coverage.episodes);
-        episodes.map(|span| span.until_ns.saturating_sub(span.from_ns) / NS_PER_MS).collect()
+        let mut lengths_ms = Vec::new();
+        for span in self.coverage().into_iter().flat_map(|coverage| &coverage.episodes) {
+            let parts = span.walk_length.unwrap_or(1).div_ceil(STEPS_PER_EPISODE).max(1);
+            let length_ms = span.until_ns.saturating_sub(span.from_ns) / NS_PER_MS;
+            lengths_ms.extend(std::iter::repeat_n(length_ms / parts as u64, parts));
+        }
+        lengths_ms
+    }
+
+    /// Returns the line that describes the conditions, if they were drawn.
+    pub(super) fn conditions(&self) -> Option<&str> {
+        self.coverage()?.conditions.as_deref()
+    }
+
+    /// Returns the signature of the failure for which the run did not wait in full.
+    pub(super) fn known_failure(&self) -> Option<&str> {
+        self.coverage()?.known_failure.as_deref()
+    }
+
+    /// Returns the kinds of the faults that were injected.
+    pub(super) fn fault_kinds(&self) -> BTreeSet<String> {
+        self.coverage().map(|coverage| coverage.faults.keys().cloned().collect()).unwrap_or_default()
     }
 
     /// This run's contribution to its profile.
@@ -235,6 +259,8 @@ impl ChildRun {
         let coverage = coverage.clone().unwrap_or_default();
         stats.weak_runs = u64::from(self.code == 0 && !coverage.weak.is_empty());
         stats.by_role = coverage.by_role;
+        stats.states = coverage.possible_states;
+        stats.failovers = coverage.failovers.max(coverage.leader_changes);
         let faster =
             coverage.suggested_speed.map(|speed| format!("--speed {speed}, or ")).unwrap_or_default();
         let weak = coverage.weak.into_iter();

@@ -23,6 +23,7 @@ pub(crate) mod merge;
 mod nights;
 pub(crate) mod profiles;
 pub(crate) mod record;
+mod repeats;
 pub(crate) mod report;
 mod retention;
 pub(crate) mod runner;

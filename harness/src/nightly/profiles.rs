@@ -1,4 +1,6 @@
 //! The profiles and the canary of a night without a configuration file.
+//!
+//! Most runs belong to the profile `default`, which draws its conditions. The others are different kinds of test.
 
 use ordeal_harness_core::internal::{SystemSummary, registry};
 
@@ -6,6 +8,13 @@ use super::config::{Config, Profile, flag_name};
 
 /// The profile that runs before all others.
 pub(super) const DEFAULT: &str = "default";
+/// With this argument it draws everything that it can.
+pub(super) const VARY_ALL: &str = "--vary=all";
+/// Its weight when it does.
+const DRAWING_WEIGHT: f64 = 24.0;
+/// The flags of the conditions that it draws.
+const DRAWN_FLAGS: [&str; 7] =
+    ["--nodes", "--groups", "--replicas", "--workload", "--read-level", "--node-arg", "--faults"];
 /// Name, weight and arguments.
 const STORE: &[(&str, f64, &str)] = &[
     ("five-nodes", 2.0, "--nodes=5"),
@@ -96,6 +105,27 @@ pub(crate) fn for_system(system: &SystemSummary, fails_over: bool) -> Config {
     // Faults keep the rate low, and at a low rate few operations overlap.
     profiles.push(optional("contention", 2.0, "--faults=none --rate=5000"));
     Config { canary: Some(system.canary.clone()), profiles, ..Config::default() }
+}
+
+/// Lets the default profile draw its conditions, in place of the profiles that only fix some of them. Those that are
+/// `named` stay, as constraints on the draw. Returns the names of the others.
+pub(crate) fn draw_conditions(profiles: &mut Vec<Profile>, named: &[String]) -> Vec<String> {
+    let mut replaced = Vec::new();
+    for profile in profiles.iter_mut() {
+        // A machine or a program may not allow stalls, so a draw has none.
+        let is_drawn = |arg: &String| DRAWN_FLAGS.contains(&flag_name(arg)) && arg != STALLS;
+        if profile.is_crash_test || !profile.scenarios.is_empty() || !profile.args.iter().all(is_drawn) {
+            continue;
+        }
+        if profile.name == DEFAULT {
+            profile.weight = DRAWING_WEIGHT;
+            profile.args.push(VARY_ALL.to_owned());
+        } else if !named.contains(&profile.name) {
+            replaced.push(profile.name.clone());
+        }
+    }
+    profiles.retain(|profile| !replaced.contains(&profile.name));
+    replaced
 }
 
 /// The defaults for a Maelstrom node, which use no fault that Maelstrom does not have.

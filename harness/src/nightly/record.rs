@@ -104,6 +104,11 @@ pub(super) struct ProfileStats {
     /// The faults of each role, by kind.
     #[serde(default, skip_serializing_if = "FaultTable::is_empty")]
     pub(super) by_role: FaultTable,
+    /// The times that each possible rare state was seen under a fault.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub(super) states: BTreeMap<String, u64>,
+    #[serde(default)]
+    pub(super) failovers: u64,
     /// The runs that passed but were weak, and the latest reason of each kind, with its hint.
     #[serde(default)]
     pub(super) weak_runs: u64,
@@ -296,15 +301,14 @@ impl ProfileStats {
         for (name, runs) in &other.situations {
             *self.situations.entry(name.clone()).or_default() += runs;
         }
+        for (name, count) in &other.states {
+            *self.states.entry(name.clone()).or_default() += count;
+        }
+        self.failovers += other.failovers;
         self.by_role.add(&other.by_role);
         self.weak_runs += other.weak_runs;
         self.weaknesses.extend(other.weaknesses.clone());
         self.skipped = self.skipped.take().or_else(|| other.skipped.clone());
-    }
-
-    /// Whether at least half of the runs that passed were weak.
-    pub(super) fn is_weak(&self) -> bool {
-        self.weak_runs > 0 && 2 * self.weak_runs >= self.counts.passed
     }
 }
 

@@ -1,38 +1,40 @@
 //! Shares the time among profiles: the next run goes to the profile with the least time per unit of weight.
 //! The default profile always gets the first run.
 //!
-//! A profile's weight grows up to threefold while it is likely to reach goals that are rare tonight. The
-//! likelihood is its hit rate over all nights, so a goal that it never reaches stops attracting time.
-//! Within a profile, each run starts with episodes and fault kinds that the earlier ones have rarely reached.
-//! Most runs repeat only a few episodes, because a deep bug needs many turns of one.
+//! A profile's first run has the usual conditions and all episodes. The later ones draw their conditions and repeat a
+//! few episodes, because a deep bug needs many turns of one. Each starts with something that the night has not reached.
 //!
 //! Every run pays for a start, and opens with the same kinds of episodes. If episodes are slow, a short run has little
 //! else, so the profile's runs grow.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeSet, VecDeque};
 
 use ordeal_harness_core::internal::episodes::can_come_first;
 use rand::RngExt;
-use rand::seq::SliceRandom;
+use rand::seq::{IteratorRandom, SliceRandom};
 
 use super::child_run::scenario_situation;
 use super::config::{Profile, Settings, Time};
-use super::profiles::{DEFAULT, STALLS};
+use super::profiles::{DEFAULT, STALLS, VARY_ALL};
 use super::record::{ProfileStats, Recipe, Record};
 use crate::plan::Options;
 use crate::rng::{Stream, generator};
 use crate::scenario::{Scenario, catalog};
 
 const SHORTENED_MS_MIN: u64 = 8_000;
-/// The most names that a run gets for `--first`.
-const FIRST_MAX: usize = 3;
+/// The most fault kinds that a run gets for `--first`.
+const FIRST_KINDS_MAX: usize = 2;
 /// The runs after which a profile has enough results of its own.
 const OWN_RUNS_MIN: u64 = 4;
-/// Of so many runs of a profile, the first has all episodes.
-const FOCUS_CYCLE: u64 = 3;
+/// Of so many runs of a profile, the first has the usual conditions and all episodes.
+const USUAL_CYCLE: u64 = 12;
+/// Of so many runs, one starts with a rare episode.
+const RARE_EPISODE_CYCLE: u64 = 3;
+/// The others vary this, unless the profile says what to vary. Its author has chosen the cluster and the workload.
+const VARY_ALL_BUT_SETUP: &str =
+    "--vary=load,waits,syncs,clocks,healing,workload,episodes,faults,rate,actions";
 /// A crash test restarts the program for each state, so it gets the time of this many runs.
 const CRASH_TEST_RUNS: u64 = 4;
-const BOOST_MAX: f64 = 3.0;
 
 pub(super) struct Scheduler {
     entries: Vec<Entry>,
@@ -93,7 +95,8 @@ impl Scheduler {
             let offset_ms = if is_main || profile.has_flag("--upgrade-from") {
                 0
             } else {
-                rng.random_range(1..=settings.run_ms.max(1))
+                let runs = if profile.is_crash_test { CRASH_TEST_RUNS } else { 1 };
+                rng.random_range(1..=runs * settings.run_ms.max(1))
             };
             entries.push(Entry {
                 profile: profile.clone(),
@@ -121,7 +124,7 @@ impl Scheduler {
             let stats = tonight.profiles.get(&entry.profile.name).filter(|stats| stats.skipped.is_none())?;
             let time_ms = entry.time_ms(settings, left_ms)?;
             let spent_ms = stats.counts.time_ms + running_ms(&entry.profile.name) + entry.offset_ms;
-            let weight = entry.profile.weight * entry.boost(stats, &covered.situations);
+            let weight = entry.profile.weight;
             let is_first = entry.profile.name == DEFAULT && stats.counts.runs + running_ms(DEFAULT) == 0;
             Some((if is_first { f64::NEG_INFINITY } else { spent_ms as f64 / weight }, time_ms, entry))
         });
@@ -140,8 +143,11 @@ impl Scheduler {
             args.push(format!("--time={}", Time(time_ms)));
             let is_free =
                 ["--vary", "--nemesis", "--schedule"].iter().all(|flag| !entry.profile.has_flag(flag));
-            if is_free && !entry.draws.is_multiple_of(FOCUS_CYCLE) {
-                args.push("--vary=all".to_owned());
+            let is_usual = entry.draws.is_multiple_of(USUAL_CYCLE);
+            if is_usual && profile == DEFAULT {
+                args.retain(|arg| arg != VARY_ALL);
+            } else if is_free && !is_usual {
+                args.push(VARY_ALL_BUT_SETUP.to_owned());
             }
             entry.draws += 1;
             let first = entry.neglected(&tonight.profiles[&entry.profile.name], &covered, tonight.launched);
@@ -195,29 +201,33 @@ impl Entry {
         (left_ms >= shortest_ms).then_some(full_ms.min(left_ms))
     }
 
-    /// Returns some of the episodes and fault kinds that fewer than a tenth of this profile's runs have reached. They
-    /// take turns, since some may be out of reach. A profile with few runs goes by those of the whole `night`.
+    /// Returns names for `--first`. They take turns, since some may be out of reach. One that does not fit a run is ignored.
     fn neglected(&self, tonight: &ProfileStats, night: &ProfileStats, turn: u64) -> Vec<String> {
+        let mut rng = generator(turn, Stream::Settings);
+        // 1. The fault kinds that some role has not had tonight.
+        let cells = night.by_role.roles.values().flatten();
+        let kinds: BTreeSet<&String> = cells
+            .filter(|(kind, cell)| cell.faults == 0 && can_come_first(kind))
+            .map(|(kind, _)| kind)
+            .collect();
+        let mut names: Vec<String> = kinds.into_iter().cloned().collect();
+        names.shuffle(&mut rng);
+        names.truncate(FIRST_KINDS_MAX);
+        if !turn.is_multiple_of(RARE_EPISODE_CYCLE) {
+            return names;
+        }
+
+        // 2. An episode that under a tenth of the profile's runs have reached. With few runs, it goes by the whole night.
         let mut all = self.past.clone();
         all.add(if all.counts.runs + tonight.counts.runs < OWN_RUNS_MIN { night } else { tonight });
-        // The actions of an earlier night may be gone, but a name that does not fit a run is ignored.
-        let rare = all.situations.iter().filter(|(_, hits)| **hits * 10 < all.counts.runs);
-        let names = rare.map(|(name, _)| name.strip_suffix(" fault").unwrap_or(name));
-        let mut names = Vec::from_iter(names.filter(|name| can_come_first(name)).map(str::to_owned));
-        names.shuffle(&mut generator(turn, Stream::Settings));
-        names.truncate(FIRST_MAX);
+        let rare = all
+            .situations
+            .iter()
+            .filter(|(name, hits)| **hits * 10 < all.counts.runs && can_come_first(name));
+        if let Some((name, _)) = rare.choose(&mut rng) {
+            names.push(name.clone());
+        }
         names
-    }
-
-    fn boost(&self, tonight: &ProfileStats, covered: &BTreeMap<String, u64>) -> f64 {
-        let all = ProfileStats::sum([&self.past, tonight]);
-        let gains = all.situations.iter().map(|(name, &hits)| {
-            let likelihood = (hits as f64 + 0.5) / (all.counts.runs as f64 + 1.0);
-            likelihood / (covered.get(name).copied().unwrap_or(0) as f64 + 1.0).powi(2)
-        });
-        // A scenario run reaches exactly one goal, however many are open.
-        let gain_max = if self.scenarios.is_empty() { BOOST_MAX - 1.0 } else { 1.0 };
-        1.0 + gains.sum::<f64>().min(gain_max)
     }
 }
 
@@ -227,8 +237,6 @@ fn hits(stats: &ProfileStats, situation: &str) -> u64 {
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeSet;
-
     use super::*;
     use crate::nightly::profiles::required;
 
@@ -270,26 +278,15 @@ mod tests {
     }
 
     #[test]
-    fn a_profile_is_favoured_only_while_it_can_add_coverage() {
-        let with = |profile: &str, hits| {
-            let mut record = night([1.0, 1.0]);
-            let stats = record.profiles.entry(profile.to_owned()).or_default();
-            stats.counts.runs = 1_000;
-            stats.situations.insert("rare".to_owned(), hits);
-            record
-        };
-        assert!(share(&[with("a", 900)], with("b", 0)) > 60);
-        assert!(share(&[with("a", 900)], with("b", 50)) <= 51, "already covered");
-        assert!(share(&[with("a", 0)], with("b", 0)) <= 51, "out of reach");
-    }
-
-    #[test]
-    fn a_run_starts_with_what_earlier_nights_did_not_reach() {
+    fn a_run_starts_with_a_kind_that_tonight_lacks_and_an_episode_that_earlier_nights_did() {
         let (mut past, mut record) = (night([1.0, 0.0]), night([1.0, 0.000_001]));
         let stats = past.profiles.entry("a".to_owned()).or_default();
         stats.counts.runs = 4;
         let situations = [("figure-8", 0), ("disk fault", 0), ("kill fault", 4), ("leader change", 0)];
         stats.situations.extend(situations.map(|(name, hits)| (name.to_owned(), hits)));
+        let table = serde_json::json!({"nodes": {"disk": {"faults": 0}, "kill": {"faults": 1}}});
+        record.profiles.entry("a".to_owned()).or_default().by_role.roles =
+            serde_json::from_value(table).unwrap();
         let draw = Scheduler::new(&[past], &mut record).draw(&record, u64::MAX, |_| 0).unwrap();
         let first = draw.recipe.args.iter().find_map(|arg| arg.strip_prefix("--first=")).unwrap();
         assert_eq!(BTreeSet::from_iter(first.split(',')), ["disk", "figure-8"].into());
@@ -309,13 +306,18 @@ mod tests {
     }
 
     #[test]
-    fn two_runs_in_three_repeat_a_few_episodes() {
+    fn the_runs_after_the_first_draw_their_conditions() {
         let mut record = night([1.0, 0.000_001]);
         let mut scheduler = Scheduler::new(&[], &mut record);
         let is_focused = [(); 4].map(|()| {
-            scheduler.draw(&record, u64::MAX, |_| 0).unwrap().recipe.args.contains(&"--vary=all".to_owned())
+            scheduler
+                .draw(&record, u64::MAX, |_| 0)
+                .unwrap()
+                .recipe
+                .args
+                .contains(&VARY_ALL_BUT_SETUP.to_owned())
         });
-        assert_eq!(is_focused, [false, true, true, false]);
+        assert_eq!(is_focused, [false, true, true, true]);
     }
 
     #[test]

@@ -22,6 +22,11 @@ pub(super) struct Usage {
     pub(super) job_fault_ms: u64,
     /// The time in which runs restarted copies of their disks.
     pub(super) audit_ms: u64,
+    /// The time of all runs, and the part of it in which their clients were running.
+    pub(super) run_ms: u64,
+    pub(super) clients_ms: u64,
+    pub(super) crash_test_ms: u64,
+    pub(super) canary_ms: u64,
     /// The processor time of the runs with their nodes and of the night's process, and the part that Ordeal used.
     pub(super) cpu_ms: u64,
     pub(super) own_cpu_ms: u64,
@@ -36,6 +41,23 @@ impl Usage {
     /// serve can take minutes, and the same failure can do that in every run.
     pub(super) fn has_overspent_on_audits(&self, job_ms: u64) -> bool {
         self.audit_ms > job_ms / AUDIT_DIVISOR
+    }
+
+    /// Divides the time of all jobs among its uses. The records of earlier releases lack the figures for that.
+    pub(super) fn uses_ms(&self, job_ms: u64, triage_ms: u64) -> Vec<(&'static str, u64)> {
+        if self.run_ms + self.crash_test_ms == 0 {
+            return Vec::new();
+        }
+        let clients_ms = self.clients_ms.max(self.job_fault_ms);
+        vec![
+            ("under faults", self.job_fault_ms),
+            ("between faults", clients_ms - self.job_fault_ms),
+            ("starting and checking", self.run_ms.saturating_sub(clients_ms + self.audit_ms)),
+            ("crash states", self.audit_ms + self.crash_test_ms),
+            ("canary", self.canary_ms),
+            ("triage", triage_ms),
+            ("idle", job_ms.saturating_sub(self.run_ms + self.crash_test_ms + self.canary_ms + triage_ms)),
+        ]
     }
 
     pub(super) fn add_cpu_time(&mut self, total: Duration, own: Duration) {

@@ -1,6 +1,7 @@
 //! The report on the newest night, in the context of earlier ones. [`Report`] is also the JSON output.
 
 mod changes;
+mod coverage;
 mod finding;
 mod html;
 mod junit;
@@ -18,6 +19,7 @@ use ordeal_history::display::counted;
 use serde::Serialize;
 
 use self::changes::NightBuild;
+use self::coverage::NightCoverage;
 use self::finding::{Finding, Link, Status};
 pub(super) use self::pages::page_of;
 use self::weak::WeakProfile;
@@ -49,7 +51,7 @@ pub(crate) struct Report {
     chosen_speed: Option<u32>,
     #[serde(flatten)]
     night: Night,
-    /// The profiles that tested little or nothing.
+    /// The reasons why the night is weak.
     weak: Vec<WeakProfile>,
     canary_runs: Vec<Link>,
     groups: Vec<Finding>,
@@ -101,6 +103,9 @@ struct Night {
     /// Ordeal's own share of the processor time of the runs.
     #[serde(skip_serializing_if = "Option::is_none")]
     own_cpu_percent: Option<u64>,
+    /// The time of all jobs, by its use.
+    #[serde(skip_serializing_if = "BTreeMap::is_empty")]
+    spent_ms: BTreeMap<&'static str, u64>,
     situations_reached: usize,
     situations: usize,
     /// Runs by group id.
@@ -233,8 +238,7 @@ impl Report {
             |status| self.groups.iter().filter(|group| group.status == status && group.is_finding()).count();
         let returned = count(Status::Returned);
         let findings = match (count(Status::New) + returned, count(Status::Known)) {
-            (0, 0) if self.weak.is_empty() => "no findings".to_owned(),
-            (0, 0) => format!("no findings, {}", counted(self.weak.len(), "weak profile")),
+            (0, 0) => "no findings".to_owned(),
             (new, known) if returned > 0 => {
                 format!("{} ({returned} returned), {known} known", counted(new, "new finding"))
             }
@@ -294,8 +298,15 @@ impl Report {
         let has_runs = counts.operations > 0 || counts.crash_states == 0;
         let coverage = format!("{} of {} goals", night.situations_reached, night.situations);
         facts.extend(has_runs.then_some(("coverage", coverage)));
+        let covered = NightCoverage::of(&ProfileStats::sum(self.profiles.values())).covered();
+        if !covered.is_empty() {
+            facts.push(("covered", covered));
+        }
         facts.push(("canary", night.canary.to_owned()));
         facts.extend(night.effort().filter(|_| has_runs).map(|effort| ("effort", effort)));
+        if let Some(spent) = night.spent() {
+            facts.push(("spent", spent));
+        }
         let chosen =
             |speed| format!("times are real; the night ran the nodes' clocks up to {speed} times faster");
         facts.extend(self.chosen_speed.map(|speed| ("speed", chosen(speed))));
@@ -327,6 +338,15 @@ impl Night {
                 what: format!("shard {index}/{count} is missing"),
             });
         }
+        let is_weak = !weak::of_night(records).is_empty();
+        if is_weak
+            && records
+                .iter()
+                .any(|record| record.settings.require_coverage && record.state == State::Finished)
+        {
+            let what = "the night is weak, and coverage is required".to_owned();
+            problems.push(NightProblem { code: Cause::Requirement.code(), what });
+        }
         let mut codes = Vec::from_iter(problems.iter().map(|problem| problem.code));
         let mut failures = BTreeMap::new();
         for record in records {
@@ -344,6 +364,12 @@ impl Night {
         let fault_percent =
             percent(|record| record.usage.fault_ms, values(|record| record.usage.testing_ms).sum());
         let cpu_ms = values(|record| record.usage.cpu_ms).sum();
+        let mut spent_ms = BTreeMap::new();
+        for record in records {
+            for (name, time_ms) in record.usage.uses_ms(record.job_ms, record.triage_ms) {
+                *spent_ms.entry(name).or_default() += time_ms;
+            }
+        }
         let canaries = records.iter().filter(|record| !record.settings.config.canary().is_empty());
         Night {
             started: date(&records[0]),
@@ -358,7 +384,7 @@ impl Night {
                 Some(false) if canaries.clone().any(|record| record.canary.has_passed()) => "missed",
                 Some(false) => "unchecked",
             },
-            is_weak: !weak::of_night(records).is_empty(),
+            is_weak,
             counts,
             shards: records.len(),
             budget_ms: values(|record| record.settings.budget_ms).max().unwrap_or(0),
@@ -368,6 +394,7 @@ impl Night {
             fault_percent,
             job_fault_percent: fault_percent.and(percent(|record| record.usage.job_fault_ms, testing_ms)),
             own_cpu_percent: percent(|record| record.usage.own_cpu_ms, cpu_ms),
+            spent_ms,
             situations_reached: situations.values().filter(|runs| **runs > 0).count(),
             situations: situations.len(),
             failures,
@@ -380,6 +407,21 @@ impl Night {
         let per_job = if per_job == faults { String::new() } else { format!(" ({per_job}% per job)") };
         let cpu = self.own_cpu_percent.map(|own| format!("; Ordeal used {own}% of the processor time"));
         Some(format!("faults were active {faults}% of the time{per_job}{}", cpu.unwrap_or_default()))
+    }
+
+    /// Lists the uses of the jobs' time, the largest first.
+    fn spent(&self) -> Option<String> {
+        let total_ms: u64 = self.spent_ms.values().sum();
+        let mut uses = Vec::from_iter(&self.spent_ms);
+        uses.sort_by_key(|(_, time_ms)| Reverse(**time_ms));
+        let mut parts = Vec::new();
+        for (name, time_ms) in uses {
+            let percent = (100 * time_ms + total_ms / 2).checked_div(total_ms)?;
+            if percent > 0 {
+                parts.push(format!("{percent}% {name}"));
+            }
+        }
+        (!parts.is_empty()).then(|| parts.join(", "))
     }
 
     fn result(&self) -> &'static str {
@@ -461,10 +503,6 @@ fn problems(record: &Record) -> Vec<NightProblem> {
             .any(|profile| record.profiles.get(&profile.name).is_some_and(|stats| stats.counts.has_tested()))
     {
         problems.push(problem(Cause::Requirement, "no upgrade run finished"));
-    }
-    let weak = weak::of_night(std::slice::from_ref(record));
-    if settings.require_coverage && weak.iter().any(|profile| profile.is_required) {
-        problems.push(problem(Cause::Requirement, "a profile is weak, and coverage is required"));
     }
     problems
 }

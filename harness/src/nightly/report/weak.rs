@@ -1,26 +1,49 @@
-//! The profiles that make a night weak, with hints in terms of the night's own flags and configuration.
+//! Decides whether a night is weak, with hints in terms of the night's own flags and configuration.
+//!
+//! Each run tests only a part, so the night is judged by what they cover together. A single profile matters only if it
+//! never ran, or if all of its runs had a flaw that more runs would not cure.
 
 use std::collections::BTreeMap;
 
 use ordeal_history::display::counted;
 use serde::Serialize;
 
+use super::coverage::NightCoverage;
 use crate::nightly::config::{Profile, Time};
 use crate::nightly::record::{ProfileStats, Record, State};
 use crate::run::hint;
 
 const NOT_RUN_HINT: &str = "try a longer --budget, more --jobs, or fewer names in --profile";
+/// Stands for all profiles together.
+const WHOLE_NIGHT: &str = "*";
+/// The weaknesses of a run that other runs make up for.
+const MADE_UP_FOR: [&str; 6] = [
+    "missing-faults",
+    "missing-episodes",
+    "short-episodes",
+    "spared-roles",
+    "unreached-states",
+    "no-failover",
+];
 
-/// A profile that never ran, or of which at least half of the passed runs were weak.
+/// A profile that makes the night weak.
 #[derive(Debug, Serialize)]
 pub(super) struct WeakProfile {
     profile: String,
     weak_runs: u64,
     passed: u64,
     reasons: Vec<String>,
-    /// Whether it fails a night with `--require-coverage`.
-    #[serde(skip)]
-    pub(super) is_required: bool,
+}
+
+impl WeakProfile {
+    fn new(profile: &str, stats: &ProfileStats, reasons: Vec<String>) -> WeakProfile {
+        WeakProfile {
+            profile: profile.to_owned(),
+            weak_runs: stats.weak_runs,
+            passed: stats.counts.passed,
+            reasons,
+        }
+    }
 }
 
 /// Sums the results of each profile over the shards of a night.
@@ -36,44 +59,49 @@ pub(super) fn profiles(night: &[Record]) -> BTreeMap<String, ProfileStats> {
     profiles
 }
 
-/// Returns the weak profiles, with those that never ran last.
+/// Returns the reasons why a night is weak, the most specific first.
 pub(super) fn of_night(night: &[Record]) -> Vec<WeakProfile> {
-    let has_used_budget =
-        |it: &Record| it.state == State::Finished && !(it.settings.fail_fast && it.has_failures());
-    let (is_over, configured) = (night.iter().all(has_used_budget), &night[0].settings.config.profiles);
-    let mut weak = Vec::from_iter(profiles(night).into_iter().filter_map(|(profile, stats)| {
-        let (reasons, is_required) = if stats.is_weak() {
-            (stats.weaknesses.into_values().collect(), true)
-        } else if is_over && stats.counts.runs == 0 && stats.skipped.is_none() {
-            let is_required = configured.iter().any(|it| it.name == profile && !it.optional);
-            (vec![format!("it never ran; {NOT_RUN_HINT}")], is_required)
-        } else {
-            return None;
-        };
-        Some(WeakProfile {
-            profile,
-            weak_runs: stats.weak_runs,
-            passed: stats.counts.passed,
-            reasons,
-            is_required,
-        })
-    }));
+    let has_used_budget = |record: &Record| {
+        record.state == State::Finished && !(record.settings.fail_fast && record.has_failures())
+    };
+    let is_over = night.iter().all(has_used_budget);
+    let profiles = profiles(night);
+    let total = ProfileStats::sum(profiles.values());
+    let configured = &night[0].settings.config.profiles;
+    let mut weak = Vec::new();
+    for profile in configured {
+        let Some(stats) = profiles.get(&profile.name) else { continue };
+        // An optional profile only adds to the others, if there are any.
+        if profile.optional && configured.iter().any(|other| !other.optional) {
+            continue;
+        }
+        let is_always_weak = stats.weak_runs > 0 && stats.weak_runs >= stats.counts.passed;
+        if is_always_weak && stats.weaknesses.keys().any(|kind| !MADE_UP_FOR.contains(&kind.as_str())) {
+            weak.push(WeakProfile::new(&profile.name, stats, stats.weaknesses.values().cloned().collect()));
+        } else if is_over && stats.counts.runs == 0 && stats.skipped.is_none() && !profile.optional {
+            weak.push(WeakProfile::new(&profile.name, stats, vec![format!("it never ran; {NOT_RUN_HINT}")]));
+        }
+    }
     weak.sort_by_key(|profile| profile.passed == 0);
+    if is_over && let Some(gap) = NightCoverage::of(&total).gap() {
+        weak.push(WeakProfile::new(WHOLE_NIGHT, &total, vec![gap]));
+    }
     weak
 }
 
-/// Returns one line for each profile with weak runs, and one for all that never ran.
+/// Returns a line on the first weak profile, and one on the night's coverage. The JSON has the others.
 pub(super) fn notices(weak: &[WeakProfile]) -> Vec<String> {
-    let (idle, run): (Vec<_>, Vec<_>) = weak.iter().partition(|profile| profile.passed == 0);
-    let lines = run.iter().map(|WeakProfile { profile, weak_runs, passed, reasons, .. }| {
-        format!("{profile} was weak in {weak_runs} of {passed} passed runs: {}", reasons.join("; "))
-    });
-    let subject = match idle[..] {
-        [] => None,
-        [one] => Some(one.profile.clone()),
-        _ => Some(counted(idle.len(), "profile")),
-    };
-    lines.chain(subject.map(|subject| format!("{subject} never ran: {NOT_RUN_HINT}"))).collect()
+    let (night, profiles): (Vec<_>, Vec<_>) = weak.iter().partition(|weak| weak.profile == WHOLE_NIGHT);
+    let mut lines = Vec::new();
+    if let Some((first, others)) = profiles.split_first() {
+        let subject = match others.len() {
+            0 => format!("{} is weak", first.profile),
+            count => format!("{} is weak, like {}", first.profile, counted(count, "other profile")),
+        };
+        lines.push(format!("{subject}: {}", first.reasons.join("; ")));
+    }
+    lines.extend(night.iter().flat_map(|weak| weak.reasons.clone()));
+    lines
 }
 
 /// Rewrites any hint in the error of a canary's run.
@@ -106,6 +134,37 @@ fn argument(key: &str, flag: &str, value: Option<&str>) -> String {
 mod tests {
     use super::*;
     use crate::nightly::profiles::required;
+
+    /// Returns the notices of a night of two shards, each of whose only run lacked some of these.
+    fn notices_of(counts: [[u64; 3]; 2]) -> Vec<String> {
+        let shards = counts.map(|[kills, pauses, snapshots]| {
+            let mut record = Record { state: State::Finished, ..Record::default() };
+            let idle = Profile { optional: true, ..required("idle", 1.0, Vec::new()) };
+            record.settings.config.profiles = vec![required("a", 1.0, Vec::new()), idle];
+            record.profiles.entry("idle".to_owned()).or_default();
+            let stats = record.profiles.entry("a".to_owned()).or_default();
+            stats.counts.runs = 1;
+            stats.counts.passed = 1;
+            stats.weak_runs = 1;
+            stats.weaknesses.insert("missing-faults".to_owned(), String::new());
+            stats.states.insert("snapshot".to_owned(), snapshots);
+            let table =
+                serde_json::json!({"api": {"kill": {"faults": kills}}, "db": {"pause": {"faults": pauses}}});
+            stats.by_role.roles = serde_json::from_value(table).unwrap();
+            record
+        });
+        notices(&of_night(&shards))
+    }
+
+    #[test]
+    fn a_night_is_weak_only_for_what_all_of_its_runs_have_missed() {
+        assert_eq!(notices_of([[1, 0, 0], [0, 1, 1]]), [""; 0]);
+        assert_eq!(
+            notices_of([[1, 0, 0], [1, 0, 1]]),
+            ["no run reached these: faults (pause), roles (db); try a longer --budget"]
+        );
+        assert!(notices_of([[1, 0, 0], [0, 1, 0]])[0].contains("states (snapshot); try settings"));
+    }
 
     #[test]
     fn hints_name_what_a_night_accepts() {

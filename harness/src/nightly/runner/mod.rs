@@ -21,6 +21,7 @@ use signal_hook::consts::{SIGINT, SIGTERM};
 use super::config::{Settings, Time};
 use super::load::Load;
 use super::record::{Record, State};
+use super::repeats::Repeats;
 use super::report::{Report, duration};
 use super::retention;
 use super::scheduler::Scheduler;
@@ -52,6 +53,7 @@ struct Runner<'a> {
     records: &'a mut [Record],
     settings: Settings,
     scheduler: Scheduler,
+    repeats: Repeats,
     load: Load,
     speed: SpeedChoice,
     fault_times: FaultTimes,
@@ -89,6 +91,7 @@ pub(crate) fn run(store: &Store, records: &mut [Record], start: Instant) {
         settings: tonight.settings.clone(),
         scheduler: Scheduler::new(past, tonight),
         stored: triage::stored(past, tonight),
+        repeats: Repeats::default(),
         load: Load::new(tonight.elapsed_ms),
         speed: SpeedChoice::new(tonight.settings.chooses_speed, tonight.settings.parameters_vary),
         fault_times: FaultTimes::default(),

@@ -36,10 +36,17 @@ impl Runner<'_> {
     }
 
     fn count_real_time(&mut self, job: &Job, outcome: &ChildRun) {
+        let time_ms = self.now_ms() - job.started_ms;
         let settled_ms = self.jobs.iter().map(|job| job.started_ms).min().unwrap_or(self.now_ms());
         let usage = &mut self.records.last_mut().expect("tonight has a record").usage;
         self.fault_times.add(outcome.faults_ms(job.started_ms), settled_ms, usage);
         usage.audit_ms += outcome.audit_ms();
+        if job.task.is_crash_test() {
+            usage.crash_test_ms += time_ms;
+        } else {
+            usage.clients_ms += outcome.load_ms();
+            usage.run_ms += time_ms.saturating_sub(outcome.at_speed_1().map_or(0, |replay| replay.time_ms));
+        }
     }
 
     /// Adapts the speed and the jobs to a run of a profile or of the canary.
@@ -109,6 +116,7 @@ impl Runner<'_> {
             [Cause::Usage, Cause::BadInput].iter().any(|cause| status.code() == Some(cause.code().into()));
         match &job.task.purpose {
             Purpose::Canary => {
+                self.tonight_mut().usage.canary_ms += time_ms;
                 self.adapt_to(job, &outcome);
                 self.finish_canary(job, &outcome)?;
             }
@@ -249,9 +257,24 @@ impl Runner<'_> {
             self.overhead_ms = Some(self.overhead_ms.map_or(overhead_ms, |ms| ms.midpoint(overhead_ms)));
             self.scheduler.note_episodes(profile, &outcome.episodes_ms());
             let (operations, faults) = (stats.counts.operations, stats.counts.faults);
-            self.log(&job.task, &format!("passed{weak}, {operations} operations, {faults} faults"));
+            let conditions = outcome.conditions().map(|line| format!(" ({line})")).unwrap_or_default();
+            self.log(
+                &job.task,
+                &format!("passed{weak}, {operations} operations, {faults} faults{conditions}"),
+            );
         }
-        let unaccepted = self.record_problems(job, profile, outcome, &Vec::from_iter(&outcome.problems))?;
+        let mut problems = Vec::from_iter(&outcome.problems);
+        if let Some(signature) = outcome.known_failure() {
+            self.log(&job.task, &format!("ended early, probably by group {}", group_id(signature)));
+            // The night has asked for that, so it needs neither a group nor a retry.
+            problems.retain(|problem| problem.cause != Cause::Undecided);
+        }
+        for problem in &problems {
+            if problem.cause == Cause::Cluster && !job.task.is_crash_test() {
+                self.repeats.note(&problem.signature, &outcome.fault_kinds());
+            }
+        }
+        let unaccepted = self.record_problems(job, profile, outcome, &problems)?;
         // A busy machine can cause a set-up error, an unknown verdict or a missed limit, but none of these.
         let has_bug = unaccepted.values().any(|&code| is_bug(code) || code == Cause::OwnBug.code());
         let is_doubtful = job.task.chosen_speed().is_some() && outcome.has_unconfirmed_deadline();

@@ -1,0 +1,99 @@
+//! Drawn conditions, walks, and the checks between faults.
+
+use std::collections::BTreeSet;
+
+use serde_json::json;
+
+use super::example::Example;
+use super::{execute, json};
+
+fn replicas() -> Option<Example> {
+    let example = Example::needing("system.toml")?;
+    example.write("system.toml", include_str!("../replicas/system.toml"));
+    example.write("server.py", include_str!("../replicas/server.py"));
+    Some(example)
+}
+
+/// Returns the different values of a setting in these schedules.
+fn values<'a>(schedules: &'a [String], name: &str) -> BTreeSet<&'a str> {
+    let prefix = format!("set {name} ");
+    schedules.iter().flat_map(|text| text.lines()).filter_map(|line| line.strip_prefix(&prefix)).collect()
+}
+
+#[test]
+fn conditions_vary_with_the_seed_unless_a_flag_fixes_them() {
+    let example = Example::new();
+    let draw = |flags: &str| {
+        let run = |seed| {
+            example
+                .run(&format!("run --dry-run --net proxy --time 2s --vary all --seed {seed} {flags}"))
+                .exits(0)
+                .stdout
+        };
+        Vec::from_iter((1..=10).map(run))
+    };
+    let free = draw("");
+    let fixed = draw("--nodes 3 --rate 77 --workload bank --faults kill --mix even");
+    for name in ["nodes", "rate", "workload", "faults", "mix"] {
+        assert!(values(&free, name).len() > 1, "{name}: {:?}", values(&free, name));
+        assert_eq!(values(&fixed, name).len(), 1, "{name}");
+    }
+
+    // A schedule has the results, and draws nothing again.
+    example.write("stored", &free[0]);
+    let again = [example.run("run --dry-run --net proxy --schedule stored --seed 2").exits(0).stdout];
+    for name in ["nodes", "rate", "workload", "faults", "mix"] {
+        assert_eq!(values(&again, name), values(&free[..1], name), "{name}");
+    }
+}
+
+#[test]
+fn a_profile_that_the_draw_replaces_runs_only_by_name() {
+    let example = Example::new();
+    let profiles = example.json("nightly --dry-run", 0)["profile"].clone();
+    assert_eq!(profiles[0]["args"], json!(["--vary=all"]));
+    assert!(profiles.as_array().unwrap().iter().all(|profile| profile["name"] != "five-nodes"), "{profiles}");
+    assert_eq!(
+        example.json("nightly --dry-run --profile five-nodes", 0)["profile"][0]["args"],
+        json!(["--nodes=5"])
+    );
+}
+
+#[test]
+fn a_step_or_an_action_that_cannot_work_is_refused() {
+    let example = Example::new();
+    for (line, expected) in [
+        ("episode walk steps kill n9", "cannot target n9"),
+        ("episode walk steps action \"tidy\" n1", "no action \"tidy\""),
+        ("set action tidy=1s", "no action \"tidy\""),
+    ] {
+        example.write("schedule", line);
+        example.run("run --dry-run --net proxy --schedule schedule").exits(2).reports_error(expected);
+    }
+}
+
+#[test]
+#[ignore = "long"]
+fn a_gap_in_a_returned_node_is_found_before_a_restart_repairs_it() {
+    let Some(example) = replicas() else { return };
+    let steps = "kill n2 wait 50% writes 20 then return n2 writes 1";
+    example.write(
+        "schedule",
+        &format!("set time 1s\n0 episode walk steps {steps} for 9\n0 episode walk steps restart n2 for 9\n"),
+    );
+    let correct = example.json("run --system . --schedule schedule", 0);
+    assert_eq!(correct["coverage"]["faults"]["kill"], 2);
+    let broken = example.json("run --system . --schedule schedule --set bug=gap", 10);
+    assert_eq!(broken["coverage"]["faults"]["kill"], 1);
+}
+
+#[test]
+#[ignore = "long"]
+fn a_run_does_not_wait_in_full_for_a_failure_that_its_night_knows() {
+    let Some(example) = replicas() else { return };
+    example.write("schedule", "set time 1s\n0 episode walk steps restart n2 for 1\n");
+    let signature = "cluster failure: # did not recover within # s without faults: it answers no reads";
+    let mut command = example.command("run --system . --schedule schedule --set bug=stuck --json");
+    let output = execute(command.env("ORDEAL_KNOWN_FAILURES", format!("another\n{signature}"))).exits(11);
+    assert_eq!(json(&output.stdout)["coverage"]["known_failure"], signature);
+}
