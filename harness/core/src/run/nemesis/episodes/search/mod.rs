@@ -7,3 +7,5 @@ pub(super) mod sequence;
 mod strikes;
 mod targets;
 pub(super) mod walk;
+mod walk_choice;
+mod walker;

@@ -9,8 +9,8 @@ use rand::seq::IndexedRandom;
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
-use super::super::super::context::Context;
-use super::super::super::context::conditions::whole;
+use super::super::context::Context;
+use super::super::context::conditions::whole;
 use super::walker::Walker;
 use crate::node_id::NodeId;
 use crate::plan::{Absence, HOLD_MS_MAX, Verb, WalkStep};

@@ -9,10 +9,10 @@ use std::time::{Duration, Instant};
 use rand::RngExt;
 use rand_pcg::Pcg64Mcg;
 
-use super::super::super::context::{Context, FaultId, HOP, Halt, Step};
-use super::super::super::scripts::admin;
-use super::super::strikes::{Filter, FiredTrap, Strikes};
-use super::super::targets;
+use super::super::context::{Context, FaultId, HOP, Halt, Step};
+use super::super::scripts::admin;
+use super::strikes::{Filter, FiredTrap, Strikes};
+use super::targets;
 use crate::node_id::NodeId;
 use crate::observe::Hit;
 use crate::plan::{Absence, Fault, FaultKind, TypedFault, Verb, Victims, WalkStep};

@@ -2,18 +2,15 @@
 //!
 //! Other episodes begin with a healthy cluster, so their faults never build on each other. A walk takes nodes away and
 //! brings them back in overlapping order, moves the leader, runs actions and strikes at crash points. It knows nothing
-//! about the protocol. `choice` draws each step from the state of the cluster, and `walker` performs it. The stored
+//! about the protocol. `walk_choice` draws each step from the state of the cluster, and `walker` performs it. The stored
 //! schedule has the steps, so a replay repeats them and `shrink` can drop some.
-
-mod choice;
-mod walker;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use self::choice::Chooser;
-use self::walker::Walker;
 use super::super::context::names::WALK;
 use super::super::context::{Context, Halt, Step};
+use super::walk_choice::Chooser;
+use super::walker::Walker;
 use crate::node_id::NodeId;
 use crate::plan::{Entry, WalkStep};
 
