@@ -40,16 +40,50 @@ def test_another_failure_is_no_hit_and_does_not_end_the_trial(work, patterns):
     assert not result.hit and result.failures and result.seconds >= 2
 
 
+def matches_row(name, signature, logs, directory):
+    for number, lines in enumerate(logs, 1):
+        (directory / f"n{number}.log").write_text("\n".join([f"--- n{number} starts as pid 1 ---", *lines, ""]))
+    [bug] = [bug for bug in manifest.bugs() if bug.name == name]
+    trial = Benchmark(Results(directory / "results.json"), 600, [1]).searches(bug)[0]
+    return trial.is_hit(Failure(signature, "", [directory]))
+
+
 @pytest.mark.parametrize(
-    ("other_log", "is_hit"),
-    [("", True), ("IOException: No space left on device", False), ("IOException: Input/output error", False)],
+    ("source", "proposal", "other_log", "is_hit"),
+    [
+        ("Using", "0x100000130 expected 0x1000000a8", "", True),
+        ("Use txnlog and", "0x100000130 expected 0x1000000a8", "", False),
+        ("Using", "0x200000001 expected 0x1000000a8", "", False),
+        ("Using", "0x100000130 expected 0x1", "First digest mismatch", False),
+        ("Using", "0x100000130 expected 0x1000000a8", "No space left on device", False),
+        ("Using", "0x100000130 expected 0x1000000a8", "Input/output error", False),
+    ],
 )
-def test_a_loss_after_a_disk_error_is_not_the_gap_in_zookeepers_log(tmp_path, other_log, is_hit):
-    (tmp_path / "n1.log").write_text("started\nERROR First digest mismatch on txn\n")
-    (tmp_path / "n2.log").write_text(f"started\n{other_log}\n")
-    [bug] = [bug for bug in manifest.bugs() if bug.name == "zookeeper-4925"]
-    trial = Benchmark(Results(tmp_path / "results.json"), 600, [1]).searches(bug)[0]
-    assert trial.is_hit(Failure("violation: lost write", "", [tmp_path])) == is_hit
+def test_zookeepers_gap_must_be_in_a_diff_from_memory(tmp_path, source, proposal, other_log, is_hit):
+    follower = ["[myid=1] Getting a diff from the leader 0x200000036", f"[myid=1] Got zxid {proposal}"]
+    leader = [f"[handler] {source} committedLog for peer sid: 1", "[main] ...", "[handler] Sending DIFF zxid=0x200000036"]
+    assert matches_row("zookeeper-4925", "violation: lost write", [follower, leader, [other_log]], tmp_path) == is_hit
+
+
+@pytest.mark.parametrize(
+    ("story", "is_hit"),
+    [
+        ("begin restart compact begin finish restart", True),
+        ("begin restart compact begin compact restart", True),
+        ("begin finish restart compact begin finish restart", False),
+        ("begin restart compact begin finish compact restart", False),
+        ("begin restart compact begin finish", False),
+    ],
+)
+def test_etcds_deleted_keys_need_two_restarts_of_one_node(tmp_path, story, is_hit):
+    lines = {
+        "begin": "starting to defragment",
+        "finish": "finished defragmenting",
+        "compact": "finished scheduled compaction",
+        "restart": "--- n1 has ended: signal 9 ---\n--- n1 starts as pid 2 ---",
+    }
+    log = [lines[word] for word in story.split()]
+    assert matches_row("etcd-11613", "violation: resurrected element", [log, []], tmp_path) == is_hit
 
 
 def test_a_night_is_stopped_at_its_hit(work):
