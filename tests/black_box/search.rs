@@ -32,7 +32,7 @@ fn conditions_vary_with_the_seed_unless_a_flag_fixes_them() {
         };
         Vec::from_iter((1..=10).map(run))
     };
-    let free = draw("");
+    let free = draw("--strategy aimed");
     let fixed = draw("--nodes 3 --rate 77 --workload bank --faults kill --mix even");
     for name in ["nodes", "rate", "workload", "faults", "mix"] {
         assert!(values(&free, name).len() > 1, "{name}: {:?}", values(&free, name));

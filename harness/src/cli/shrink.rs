@@ -182,9 +182,8 @@ impl Replayer<'_> {
             BTreeMap::from([(original.options.to_string(), std::mem::take(&mut self.measured))]);
         let reduced = conditions::reduce(&original.options, shrunk.rate, |options| {
             if !by_options.contains_key(&options.to_string()) {
-                let actions =
-                    String::from_iter(options.action.iter().map(|action| format!(" --action {action}")));
-                say(&printable(&format!("trying --mix {}{actions}", options.mix.unwrap_or_default())));
+                let actions = String::from_iter(options.action.iter().map(|action| format!(", {action}")));
+                say(&printable(&format!("trying the mix {}{actions}", options.mix.unwrap_or_default())));
             }
             self.pool.set_options(options);
             self.measured = by_options.remove(&options.to_string()).unwrap_or_default();

@@ -18,6 +18,8 @@ use crate::plan::{Fault, FaultKind, Role, TypedFault, Victims};
 
 /// The share of the rare points of the lowest promise at which a trap aims.
 const RARE_SHARE: f64 = 0.1;
+/// The same for a walk, on each side of a rename. That usually commits a change, after many other calls that could win.
+const RENAME_SHARE: f64 = 0.5;
 /// A class is common if it has at least one in this many of the events of the most frequent one.
 const COMMON_DIVISOR: u64 = 8;
 /// The share of the other events at which a walk aims, so that the first does not always win.
@@ -145,7 +147,10 @@ pub(crate) fn uncommon_calls(
     let most = calls.map(|(_, class)| class.times_seen()).max().unwrap_or(0);
     Box::new(move |seen| {
         let Kind::Call(side, call) = seen.kind else { return false };
-        let mut share = RARE_SHARE * point_weight(side, call, crashes).sqrt();
+        let mut share = match call {
+            CallKind::Rename => RENAME_SHARE,
+            _ => RARE_SHARE * point_weight(side, call, crashes).sqrt(),
+        };
         if let Some(class) = memory.class(seen.class) {
             share *= class.discount();
             if class.times_seen() > most / COMMON_DIVISOR {
@@ -154,7 +159,7 @@ pub(crate) fn uncommon_calls(
         }
         // A start has many calls, which would leave none of the strikes for the catch-up after it.
         if seen.is_starting {
-            share /= 4.0;
+            share /= 10.0;
         }
         class_fraction(salt, seen) < share
     })

@@ -2,10 +2,14 @@
 //!
 //! Each walk first draws its own weights for the kinds of step, so that some are missing and others dominate. Half of the
 //! steps then return to the node of the last one, because many bugs need a second fault on a node that has just recovered.
+//!
+//! Damage often stays hidden until the node's state is used. So a strike or a catch-up may get *follow-ups*: steps that
+//! make the node maintain its files, load them again, or serve others. Drawn steps still come between them.
 
+use std::collections::VecDeque;
 use std::ops::{Range, RangeInclusive};
 
-use rand::seq::IndexedRandom;
+use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
 use rand_pcg::Pcg64Mcg;
 
@@ -37,6 +41,11 @@ const SAME_NODE_AFTER_NOVELTY: f64 = 0.7;
 const LEADER: f64 = 0.25;
 /// The probabilities from which a walk draws that of arming a step.
 const ARMED: [f64; 3] = [0.0, 0.3, 0.6];
+/// The same for an action, in every walk. Its step lasts no longer for it.
+const ARMED_ACTION: f64 = 0.6;
+/// The probability that a step gets follow-ups, and that a step is the next of those.
+const FOLLOWED_UP: f64 = 0.6;
+const NEXT_FOLLOW_UP: f64 = 0.8;
 /// The probability that a call hangs before its fault.
 const HOLD: f64 = 0.25;
 /// The probability that the next step follows at once, while the cluster still reacts to this one.
@@ -54,6 +63,8 @@ pub(super) struct Chooser {
     armed_probability: f64,
     writes_max: f64,
     last_node: Option<NodeId>,
+    last_verb: Option<Verb>,
+    follow_ups: VecDeque<WalkStep>,
     /// The number of new events before the last step.
     novelty: u64,
     rng: Pcg64Mcg,
@@ -89,6 +100,8 @@ impl Chooser {
             armed_probability: if Walker::can_strike(cx) { one_of(ARMED, &mut rng) } else { 0.0 },
             writes_max: one_of(WRITES_MAX, &mut rng),
             last_node: None,
+            last_verb: None,
+            follow_ups: VecDeque::new(),
             novelty: cx.cluster.hub.novelty(),
             rng,
         }
@@ -107,21 +120,22 @@ impl Chooser {
         }
 
         // 2. Choose what to do, and to which node.
-        let verb = self.choose_verb(cx, present.len(), away.len())?;
-        let mut candidates = if verb == Verb::Return { away } else { present };
-        if verb == Verb::Lead {
-            candidates.retain(|node| *node != cx.leader);
-        }
-        let node = self.choose_node(cx, &candidates)?;
-        let is_leader = node == cx.leader && verb != Verb::Return;
-        let mut step = WalkStep { is_leader, ..WalkStep::new(verb, node) };
+        self.plan_follow_ups(cx, &away);
+        let follow_up = self.next_follow_up(&present, &away);
+        let is_follow_up = follow_up.is_some();
+        let mut step = follow_up.or_else(|| self.draw_step(cx, &present, &away))?;
+        step.is_leader = step.node == cx.leader && step.verb != Verb::Return;
+        self.last_node = Some(step.node);
+        self.last_verb = Some(step.verb.clone());
 
         // 3. A node that starts, catches up, takes over or runs an action does rare things, which are worth a strike.
         let is_armed = match step.verb {
+            _ if is_follow_up => false,
             Verb::Watch => true,
             Verb::Leave(_) => false,
             // Its request would wait for a paused node.
             Verb::Action(_) if !Verb::Restart.is_allowed(&cx.settings.faults) => false,
+            Verb::Action(_) => self.rng.random_bool(ARMED_ACTION),
             _ => self.rng.random_bool(self.armed_probability),
         };
         if is_armed && self.rng.random_bool(HOLD) {
@@ -129,13 +143,63 @@ impl Chooser {
         }
 
         // 4. Choose the wait. The writes have a uniform order of magnitude, so nodes lag by very different amounts.
-        if !self.rng.random_bool(NO_WAIT) {
+        if is_follow_up || !self.rng.random_bool(NO_WAIT) {
             step.writes = whole(self.writes_max.powf(self.rng.random()));
             if matches!(step.verb, Verb::Leave(_)) && self.rng.random_bool(NOTICED) {
                 step.wait_percent = self.rng.random_range(NOTICED_PERCENT);
             }
         }
         Some(Choice { step, is_armed })
+    }
+
+    /// Plans the follow-ups of the step that has just been taken.
+    fn plan_follow_ups(&mut self, cx: &Context<'_>, away: &[NodeId]) {
+        let Some(last) = cx.done.walk.last() else { return };
+        if !self.follow_ups.is_empty() || !self.rng.random_bool(FOLLOWED_UP) {
+            return;
+        }
+        let step = |verb| WalkStep::new(verb, last.node);
+        let is_at_call = last.strike.as_ref().is_some_and(|strike| strike.trigger.is_of_disks());
+        if is_at_call && Verb::Restart.is_allowed(&cx.settings.faults) {
+            // Maintenance meets the files that the crash has left, and a start loads the result.
+            let mut actions = cx.allowed_actions();
+            actions.shuffle(&mut self.rng);
+            self.follow_ups.push_back(step(Verb::Return));
+            self.follow_ups.extend(actions.into_iter().map(Verb::Action).map(step));
+            self.follow_ups.push_back(step(Verb::Restart));
+        } else if last.verb == Verb::Return
+            && cx.failover.is_possible()
+            && (!away.is_empty() || self.rng.random())
+        {
+            // A node that has caught up leads, and passes on what it got to one that is still behind.
+            self.follow_ups.push_back(step(Verb::Lead));
+            if let Some(&behind) = away.choose(&mut self.rng) {
+                self.follow_ups.push_back(WalkStep::new(Verb::Return, behind));
+            }
+        }
+    }
+
+    /// Mostly returns the next follow-up, and drops those that no longer fit.
+    fn next_follow_up(&mut self, present: &[NodeId], away: &[NodeId]) -> Option<WalkStep> {
+        if !self.rng.random_bool(NEXT_FOLLOW_UP) {
+            return None;
+        }
+        while let Some(step) = self.follow_ups.pop_front() {
+            let candidates = if step.verb == Verb::Return { away } else { present };
+            if candidates.contains(&step.node) {
+                return Some(step);
+            }
+        }
+        None
+    }
+
+    fn draw_step(&mut self, cx: &Context<'_>, present: &[NodeId], away: &[NodeId]) -> Option<WalkStep> {
+        let verb = self.choose_verb(cx, present.len(), away.len())?;
+        let mut candidates = if verb == Verb::Return { away.to_vec() } else { present.to_vec() };
+        if verb == Verb::Lead {
+            candidates.retain(|node| *node != cx.leader);
+        }
+        Some(WalkStep::new(verb, self.choose_node(cx, &candidates)?))
     }
 
     fn choose_verb(&mut self, cx: &Context<'_>, present: usize, away: usize) -> Option<Verb> {
@@ -151,9 +215,11 @@ impl Chooser {
         if away > 0 {
             verbs.push((Verb::Return, if present < majority { END_OF_OUTAGE_WEIGHT } else { RETURN_WEIGHT }));
         }
-        // The other steps need a cluster that serves.
+        // The other steps need a cluster that serves. One that repeats at once would mostly find nothing to do.
         if present >= majority {
-            verbs.extend(self.optional.clone());
+            verbs.extend(
+                self.optional.iter().filter(|(verb, _)| Some(verb) != self.last_verb.as_ref()).cloned(),
+            );
         }
         let (verb, _) = verbs.choose_weighted(&mut self.rng, |(_, weight)| *weight).ok()?;
         Some(verb.clone())
@@ -170,12 +236,12 @@ impl Chooser {
         let before = std::mem::replace(&mut self.novelty, cx.cluster.hub.novelty());
         let stays =
             self.rng.random_bool(if self.novelty > before { SAME_NODE_AFTER_NOVELTY } else { SAME_NODE });
-        self.last_node = match self.last_node {
-            Some(last) if stays && candidates.contains(&last) => Some(last),
+        match self.last_node {
+            // Many steps end at the leader, and staying there would spend the walk on elections.
+            Some(last) if stays && last != cx.leader && candidates.contains(&last) => Some(last),
             _ if candidates.contains(&cx.leader) && self.rng.random_bool(LEADER) => Some(cx.leader),
             _ => candidates.choose(&mut self.rng).copied(),
-        };
-        self.last_node
+        }
     }
 }
 
