@@ -2,6 +2,7 @@
 //! hint and an exit code.
 
 mod data;
+mod peers;
 
 use std::collections::BTreeMap;
 use std::io::Write;
@@ -13,7 +14,7 @@ use std::time::Duration;
 use clap::{Args, Subcommand, ValueEnum};
 use ordeal_client::duration;
 use ordeal_client::tls::{NodeTls, NodeTlsArgs};
-use ordeal_client::wire::address::{resolve as address, resolve_member as node_address};
+use ordeal_client::wire::address::resolve as address;
 use ordeal_client::wire::{ClusterId, NodeId};
 use ordeal_wal::SyncMode;
 use tracing::warn;
@@ -104,16 +105,16 @@ struct StartArgs {
     #[arg(long, value_name = "HOST:PORT", value_parser = address)]
     listen: SocketAddr,
     /// A member and its advertised address. Repeat for every member, including this node. With --join, this
-    /// node alone is enough. Host names are resolved once, at start-up.
-    #[arg(long = "member", value_name = "NODE=HOST:PORT", value_parser = node_address, required = true)]
-    members: Vec<(NodeId, SocketAddr)>,
+    /// node alone is enough. The host name of an unreachable peer is looked up again.
+    #[arg(long = "member", value_name = "NODE=HOST:PORT", value_parser = peers::parse, required = true)]
+    members: Vec<(NodeId, String)>,
     /// Join an existing cluster: start empty and wait for `ordeal kv member add`. Use a new id; a node that
     /// lost its data must never vote under its old one.
     #[arg(long)]
     join: bool,
     /// Connect to a member at this address instead of its advertised one, such as through a proxy.
-    #[arg(long = "dial", value_name = "NODE=HOST:PORT", value_parser = node_address)]
-    dial: Vec<(NodeId, SocketAddr)>,
+    #[arg(long = "dial", value_name = "NODE=HOST:PORT", value_parser = peers::parse)]
+    dial: Vec<(NodeId, String)>,
     /// Data groups of the cluster, the same on all its nodes.
     #[arg(long, default_value_t = 1)]
     groups: u32,
@@ -196,6 +197,7 @@ fn start(args: StartArgs) -> ExitCode {
         Ok(tls) => tls,
         Err(error) => return fail(&error.to_string(), error.hint(), EXIT_SET_UP),
     };
+    let names = args.peer_names();
     let config = match args.into_config() {
         Ok(config) => config,
         Err(error) => return fail(&error, "see: ordeal node start --help", EXIT_USAGE),
@@ -212,7 +214,11 @@ fn start(args: StartArgs) -> ExitCode {
         warn!("{}", quarantine_hint(&config, generation));
     }
     disable_huge_pages();
-    match server.set_access(tls, http).and_then(|()| server.address()) {
+    match server
+        .follow_names(names)
+        .and_then(|()| server.set_access(tls, http))
+        .and_then(|()| server.address())
+    {
         Ok(address) => announce(id, address),
         Err(error) => return fail(&error.to_string(), &error.hint(), EXIT_SET_UP),
     }
@@ -268,12 +274,21 @@ fn newest_peer(config: &NodeConfig) -> NodeId {
 }
 
 impl StartArgs {
+    /// The peers that this node dials by a host name.
+    fn peer_names(&self) -> peers::Hosts {
+        let mut hosts = peers::Hosts::from_iter(self.members.clone());
+        hosts.extend(self.dial.clone());
+        hosts.retain(|&node, host| node != self.id && peers::is_name(host));
+        hosts
+    }
+
     fn into_config(self) -> Result<NodeConfig, String> {
-        let members = unique("--member", self.members)?;
+        let hosts = unique("--member", self.members)?;
+        let members = peers::resolve_members(&hosts, self.id, &self.dir, self.join)?;
         let config = NodeConfig {
             listen: self.listen,
             join: self.join,
-            dial: unique("--dial", self.dial)?,
+            dial: peers::resolve_dial(&unique("--dial", self.dial)?),
             groups: self.groups,
             replicas: self.replicas,
             shards: self.shards,
@@ -363,7 +378,7 @@ fn disable_huge_pages() {
     }
 }
 
-fn unique(flag: &str, pairs: Vec<(NodeId, SocketAddr)>) -> Result<BTreeMap<NodeId, SocketAddr>, String> {
+fn unique<T>(flag: &str, pairs: Vec<(NodeId, T)>) -> Result<BTreeMap<NodeId, T>, String> {
     let mut map = BTreeMap::new();
     for (node, address) in pairs {
         if map.insert(node, address).is_some() {
@@ -379,11 +394,11 @@ mod tests {
 
     #[test]
     fn flags_are_read_or_refused_with_an_example() {
-        assert!(node_address("n2=127.0.0.1:7102").is_ok());
-        for text in ["n2", "2=127.0.0.1:7102", "n2=localhost", "n2=127.0.0.1"] {
-            assert!(node_address(text).is_err(), "{text}");
+        assert!(peers::parse("n2=127.0.0.1:7102").is_ok());
+        for text in ["n2", "2=127.0.0.1:7102", "n2=localhost", "n2=127.0.0.1", "n2=store:port"] {
+            assert!(peers::parse(text).is_err(), "{text}");
         }
-        let twice = vec![node_address("n2=127.0.0.1:1").unwrap(), node_address("n2=127.0.0.1:2").unwrap()];
+        let twice = vec![peers::parse("n2=127.0.0.1:1").unwrap(), peers::parse("n2=127.0.0.1:2").unwrap()];
         assert_eq!(unique("--member", twice), Err("--member names n2 twice".to_owned()));
     }
     #[derive(Debug, clap::Parser)]

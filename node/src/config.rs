@@ -1,7 +1,7 @@
 //! A node's settings, validated before any file or socket is opened.
 
 use std::collections::BTreeMap;
-use std::net::SocketAddr;
+use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -22,6 +22,9 @@ pub const MEMBERS_MAX: usize = raft::MEMBERS_MAX;
 
 /// Upper limit on the changes retained per shard for watchers.
 pub const KEPT_CHANGES_MAX: u32 = 1 << 18;
+
+/// Stands in [`NodeConfig::dial`] for a host name that has no address yet. It is never dialled.
+pub(crate) const UNRESOLVED: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
 /// Settings of a node.
 #[derive(Debug, Clone, PartialEq, Eq)]

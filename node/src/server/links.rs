@@ -21,6 +21,7 @@ use super::incoming::Event;
 use super::limits::{LINKS_MAX, PEER_OUT_BYTES_MAX, READ_BYTES, REDIAL_MS};
 use super::link::{Link, LocalNode, Phase};
 use super::quarantine::Voters;
+use crate::config::UNRESOLVED;
 use crate::raft;
 use crate::storage::{InitialState, OperatorError};
 
@@ -135,6 +136,27 @@ impl Links {
         Some(&self.links[*self.by_node.get(&peer)?]).filter(|link| link.is_up()).map(Link::address)
     }
 
+    /// Whether we need a link to this peer, and have none that is up.
+    pub(super) fn is_unreachable(&self, peer: NodeId) -> bool {
+        let is_needed = self.members.contains_key(&peer) || self.inbounds.contains_key(&peer);
+        is_needed && !self.by_node.get(&peer).is_some_and(|&position| self.links[position].is_up())
+    }
+
+    /// Records the current address of the host name in a peer's `--dial`, or else in its `--member`.
+    pub(super) fn set_resolved(
+        &mut self,
+        peer: NodeId,
+        address: SocketAddr,
+        registry: &Registry,
+        now: Instant,
+    ) {
+        let addresses = if self.dial.contains_key(&peer) { &mut self.dial } else { &mut self.flags };
+        if addresses.insert(peer, address) != Some(address) {
+            info!(%peer, %address, "its host name has a new address");
+            self.sync_links(registry, now);
+        }
+    }
+
     /// Records that a peer's inbound connection ended.
     pub(super) fn gone(&mut self, inbound: NodeId, registry: &Registry, now: Instant) {
         self.inbounds.remove(&inbound);
@@ -202,6 +224,7 @@ impl Links {
         let mut wanted: BTreeMap<NodeId, Vec<SocketAddr>> = BTreeMap::new();
         for (&node, text) in self.members.iter().chain(&self.inbounds) {
             match self.dial.get(&node).copied().map_or_else(|| text.parse(), Ok) {
+                Ok(UNRESOLVED) => {}
                 Ok(address) => wanted.entry(node).or_default().push(address),
                 Err(_) => warn!(peer = %node, address = text, "no address to dial"),
             }

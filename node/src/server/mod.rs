@@ -29,6 +29,7 @@ mod log_once;
 mod losses;
 mod memory;
 mod quarantine;
+mod resolver;
 mod resources;
 mod snapshots;
 
@@ -73,6 +74,7 @@ use links::Links;
 use losses::Losses;
 use memory::Memory;
 use quarantine::{Quarantine, Voters};
+use resolver::Resolver;
 use resources::Resources;
 use snapshots::SnapshotThread;
 
@@ -91,6 +93,8 @@ pub struct Server {
     signals: Option<Signals>,
     stop: StopHandle,
     links: Links,
+    /// Present if the flags give a peer by its host name.
+    resolver: Option<Resolver>,
     incoming: Incoming,
     engine: Engine,
     /// Declared before `disk`, so that it stops writing before the directory lock is released.
@@ -190,12 +194,7 @@ impl Server {
         let quarantine = quarantine(&monitor, &engine, now);
         let losses = Losses::found(&engine.status(0, 0), now);
 
-        let poll = Poll::new().map_err(loop_error("poll"))?;
-        listener.set_nonblocking(true).map_err(loop_error("listener"))?;
-        let mut listener = TcpListener::from_std(listener);
-        let registry = poll.registry();
-        registry.register(&mut listener, LISTENER, Interest::READABLE).map_err(loop_error("listener"))?;
-        let waker = Waker::new(registry, WAKER).map_err(loop_error("waker"))?;
+        let (poll, listener, waker) = open_poll(listener)?;
 
         // Nodes that share a seed must not reconnect in lockstep.
         let rng = Pcg64::seed_from_u64(config.seed ^ (u64::from(us.node.0) << 32));
@@ -211,9 +210,8 @@ impl Server {
         };
         let admission = Admission::new(us, origin, &engine, &local, storage.known_peers()?);
         let mut links = Links::new(local, dial, flags, FIRST_LINK, rng);
-        links.set_members(engine.members(), registry, now);
+        links.set_members(engine.members(), poll.registry(), now);
         let incoming = Incoming::new(admission, FIRST_LINK + LINKS_MAX, now);
-        let waker = Arc::new(waker);
         let snapshots = SnapshotThread::start(storage.snapshots(), Arc::clone(&waker))?;
         let disk = Disk::start(storage, &waker)?;
         Ok(Server {
@@ -222,6 +220,7 @@ impl Server {
             signals: None,
             stop: StopHandle { stop: Arc::new(AtomicBool::new(false)), waker },
             links,
+            resolver: None,
             incoming,
             engine,
             disk,
@@ -278,6 +277,14 @@ impl Server {
         Ok(())
     }
 
+    /// Keeps looking up these peers, each by its `HOST:PORT`, whenever they are unreachable.
+    pub(crate) fn follow_names(&mut self, names: BTreeMap<NodeId, String>) -> Result<(), ServerError> {
+        if !names.is_empty() {
+            self.resolver = Some(Resolver::start(names).map_err(loop_error("resolver thread"))?);
+        }
+        Ok(())
+    }
+
     /// Runs until stopped.
     ///
     /// # Errors
@@ -313,6 +320,7 @@ impl Server {
         self.wait(events)?;
         let now = Instant::now();
         self.monitor.failure()?;
+        self.resolve_names(now);
         self.links.turn(self.poll.registry(), &mut self.scratch, now, &mut self.received);
         self.check_refusals()?;
         let quarantine = self.quarantine.as_mut().expect("the node is quarantined");
@@ -371,6 +379,7 @@ impl Server {
             }
             self.engine.handle(done);
         }
+        self.resolve_names(now);
         self.links.turn(self.poll.registry(), &mut self.scratch, now, &mut self.received);
         self.check_refusals()?;
         // Backpressure: unread data fills the socket buffers and then blocks the senders.
@@ -397,6 +406,13 @@ impl Server {
         self.links.flush(self.poll.registry(), now);
         self.incoming.flush(self.poll.registry(), &mut self.received);
         Ok(())
+    }
+
+    fn resolve_names(&mut self, now: Instant) {
+        let Some(resolver) = &mut self.resolver else { return };
+        while let Some((peer, address)) = resolver.poll(now, |peer| self.links.is_unreachable(peer)) {
+            self.links.set_resolved(peer, address, self.poll.registry(), now);
+        }
     }
 
     /// Reports when the memory or the disk fills up, and when the disk has space again.
@@ -612,6 +628,16 @@ impl Store for Storage {
     fn log_disk_bytes(&self) -> u64 {
         Storage::log_disk_bytes(self)
     }
+}
+
+/// Creates the event queue, with the listener and a waker in it.
+fn open_poll(listener: StdListener) -> Result<(Poll, TcpListener, Arc<Waker>), ServerError> {
+    let poll = Poll::new().map_err(loop_error("poll"))?;
+    listener.set_nonblocking(true).map_err(loop_error("listener"))?;
+    let mut listener = TcpListener::from_std(listener);
+    poll.registry().register(&mut listener, LISTENER, Interest::READABLE).map_err(loop_error("listener"))?;
+    let waker = Waker::new(poll.registry(), WAKER).map_err(loop_error("waker"))?;
+    Ok((poll, listener, Arc::new(waker)))
 }
 
 /// Returns the directory's initial members, which the flags give at its first start.

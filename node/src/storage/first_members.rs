@@ -12,7 +12,7 @@ use super::node_list::NodeList;
 const MEMBERS: NodeList = NodeList { file: "members", title: "ordeal first members" };
 
 /// The initial members, if they have been recorded.
-pub(super) fn recorded(dir: &Path) -> Result<Option<BTreeMap<NodeId, String>>, StorageError> {
+pub(crate) fn recorded(dir: &Path) -> Result<Option<BTreeMap<NodeId, String>>, StorageError> {
     MEMBERS.read(dir)
 }
 

@@ -62,6 +62,7 @@ use ordeal_wal::{Begun, SyncMode, Synced};
 pub(crate) use entry::decode as decode_entry;
 pub use error::StorageError;
 pub(crate) use error::{OperatorError, shell_quoted};
+pub(crate) use first_members::recorded as recorded_first_members;
 pub(crate) use history::Mark;
 pub(crate) use identity::of as identity_of;
 pub use identity::{FORMAT, Identity};
