@@ -154,7 +154,7 @@ struct StartArgs {
     /// Seed of the random timeouts.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// Also serve the HTTP API, /health and /metrics. A port alone means 127.0.0.1.
+    /// Also serve the HTTP API, /health, /livez and /metrics. A port alone means 127.0.0.1.
     #[arg(long, value_name = "[IP:]PORT", value_parser = http_address)]
     http: Option<SocketAddr>,
     #[command(flatten)]

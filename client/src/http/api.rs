@@ -17,9 +17,9 @@ use crate::cli::list::fields;
 use crate::cli::outcome::{Printer, line_without_key};
 use crate::cli::status::{query_statuses, usage_of};
 use crate::cli::{Exit, parse_timeout};
-use crate::client::{CasAnswer, Client, Got, TxnAnswer, Written, check_length};
+use crate::client::{CasAnswer, Client, Got, TxnAnswer, Written, check_length, welcome};
 use crate::config::ClientConfig;
-use crate::error::ClientError;
+use crate::error::{ClientError, LinkError};
 use crate::list::{ListCursor, ListOptions};
 use crate::wire::txn::{Compare, Operand, Relation, Txn, TxnOp, TxnResult};
 use crate::wire::{KEY_BYTES_MAX, NodeId, ReadLevel, RefusalReason};
@@ -76,10 +76,17 @@ impl Api {
             ("GET", None, "/health") => {
                 self.with_client(request, &[], |client| untagged(self.health(client)))
             }
+            ("GET", None, "/livez") => {
+                self.with_client(request, &[], |client| untagged(self.liveness(client.deadline)))
+            }
             ("GET", None, "/metrics") => untagged(self.metrics()),
             (_, Some(_), _) => Err(method_not_allowed("GET, HEAD, PUT, DELETE")),
-            (_, None, "/v1/kv" | "/v1/kv/" | "/health" | "/metrics") => Err(method_not_allowed("GET, HEAD")),
-            _ => Err(Response::rejected(404, "the paths are /v1/kv/KEY, /v1/kv, /health and /metrics")),
+            (_, None, "/v1/kv" | "/v1/kv/" | "/health" | "/livez" | "/metrics") => {
+                Err(method_not_allowed("GET, HEAD"))
+            }
+            _ => {
+                Err(Response::rejected(404, "the paths are /v1/kv/KEY, /v1/kv, /health, /livez and /metrics"))
+            }
         }
     }
 
@@ -125,6 +132,22 @@ impl Api {
         line.insert("healthy".into(), false.into());
         line.insert("error".into(), format!("{node} is not a member of the cluster").into());
         Response::json(503, format!("{}\n", serde_json::Value::Object(line)).into_bytes())
+    }
+
+    /// Succeeds if a node's event loop answers a handshake, even with a refusal. A restart cures neither an alarm, nor a
+    /// quarantine, nor the lack of a majority.
+    fn liveness(&self, timeout: Duration) -> Response {
+        let endpoints = &self.config.endpoints;
+        let timeout = timeout / u32::try_from(endpoints.len()).unwrap_or(u32::MAX);
+        let is_alive = endpoints.iter().any(|endpoint| match welcome(endpoint, timeout) {
+            Ok(_) | Err(ClientError::Node { reason: LinkError::Refused(_), .. }) => true,
+            Err(error) => error.is_quarantined(),
+        });
+        if !is_alive {
+            return Response::rejected(503, "no node answers");
+        }
+        let line = serde_json::Value::Object(line_without_key("livez", "done"));
+        Response::json(200, format!("{line}\n").into_bytes())
     }
 
     fn metrics(&self) -> Response {

@@ -97,6 +97,22 @@ fn curl_reads_and_writes_keys() {
 }
 
 #[test]
+fn a_node_at_its_quota_is_unhealthy_but_alive() {
+    if !require(&[Need::Program("curl")]) {
+        return;
+    }
+    let cluster = Detached::up(&["--nodes", "1", "--net", "proxy", "--node-arg=--quota-bytes=1024"]);
+    let base = cluster.variable("ORDEAL_HTTP");
+    let status = |path: &str| curl(&format!("{base}{path}"), &[]).0;
+    let append = ["-X", "PUT", "-d", &"v".repeat(400)];
+    wait_until("the quota is reached", || curl(&format!("{base}/v1/kv/k?append"), &append).0 == 507);
+    wait_until("the alarm is raised", || status("/health?timeout=30s") == 503);
+    assert_eq!(status("/livez?timeout=30s"), 200);
+    cluster.run(&["cluster", "pause", "n1"]).exits(0);
+    assert_eq!(status("/livez?timeout=200ms"), 503);
+}
+
+#[test]
 #[ignore = "long"]
 fn the_harness_finds_it_linearizable_and_stale_reads_not() {
     let system = concat!(env!("CARGO_MANIFEST_DIR"), "/examples/http/system.toml");
