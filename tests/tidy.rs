@@ -480,7 +480,9 @@ fn wire_violations(sources: &[Source]) -> Vec<String> {
             code_lines(source)
                 .filter(|(_, line)| {
                     let is_allowed = |rest: &str| {
-                        ["::wire", "::tls", "::duration", "::http"].iter().any(|it| rest.starts_with(it))
+                        ["::wire", "::tls", "::duration", "::size", "::http"]
+                            .iter()
+                            .any(|it| rest.starts_with(it))
                     };
                     !line.split("ordeal_client").skip(1).all(is_allowed)
                 })

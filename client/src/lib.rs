@@ -1,7 +1,7 @@
 //! The client side of an Ordeal cluster: the protocol ([`wire`]), a blocking [`Client`], a [`Pipeline`] for
 //! concurrent operations, and the `ordeal kv` commands ([`cli`]).
 //!
-//! The node uses only [`wire`], [`tls`] and [`duration`], and can host the [`http`] gateway. The harness
+//! The node uses only [`wire`], [`tls`], [`duration`] and [`size`], and can host the [`http`] gateway. The harness
 //! uses this crate's public API, so it sees no more of a node than any other client.
 //!
 //! ```text
@@ -37,6 +37,7 @@ mod pipe;
 mod retry;
 mod router;
 mod shards;
+pub mod size;
 mod table;
 pub mod tls;
 mod watch;

@@ -19,7 +19,7 @@ use ordeal_client::wire::{ClusterId, NodeId};
 use ordeal_wal::SyncMode;
 use tracing::warn;
 
-use crate::config::{NodeConfig, Tuning};
+use crate::config::{NodeConfig, Tuning, parse_size};
 use crate::engine::config::{SNAPSHOT_BYTES, SNAPSHOT_ENTRIES};
 use crate::inspect;
 use crate::server::{Server, ServerError};
@@ -142,7 +142,7 @@ struct StartArgs {
     /// Also take a snapshot when the log grows by this many bytes, or by a quarter of the state if that is
     /// more. Up to this much log is kept after compaction, and four times as much for a follower that is
     /// catching up.
-    #[arg(long, value_name = "BYTES", default_value_t = SNAPSHOT_BYTES)]
+    #[arg(long, value_name = "SIZE", default_value_t = SNAPSHOT_BYTES, value_parser = parse_size)]
     snapshot_bytes: u64,
     /// Whether writes are synced. With `never`, data survives a process crash but not a power failure.
     #[arg(long, value_name = "WHEN", default_value = "always")]

@@ -5,6 +5,7 @@ use std::net::{IpAddr, Ipv4Addr, SocketAddr};
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ordeal_client::size;
 use ordeal_client::wire::{ClusterId, GroupId, Layout, NodeId};
 pub use ordeal_client::wire::{GROUPS_MAX, SHARDS_MAX};
 use ordeal_wal::SyncMode;
@@ -226,21 +227,21 @@ impl NodeConfig {
 #[derive(Debug, Clone, Copy, Default, clap::Args)]
 #[command(next_help_heading = "Tuning")]
 pub(crate) struct Tuning {
-    /// Maximum bytes of entries per AppendEntries message; 1 sends one entry at a time [default: 1048576]
-    #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1..=1 << 20))]
+    /// Maximum bytes of entries per AppendEntries message; 1 sends one entry at a time [default: 1MiB]
+    #[arg(long, value_name = "SIZE", value_parser = parse_message_size)]
     append_bytes: Option<u32>,
-    /// Size of the chunks in which a snapshot is sent to a follower [default: 262144]
-    #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u32).range(1..=1 << 20))]
+    /// Size of the chunks in which a snapshot is sent to a follower [default: 256KiB]
+    #[arg(long, value_name = "SIZE", value_parser = parse_message_size)]
     snapshot_chunk_bytes: Option<u32>,
     /// Entries kept after compaction, so that a slightly lagging follower needs no snapshot [default: 1000]
     #[arg(long, value_name = "N")]
     trailing_entries: Option<u64>,
-    /// Maximum size of a WAL segment [default: 16777216]
-    #[arg(long, value_name = "BYTES", value_parser = clap::value_parser!(u64).range(64 << 10..=16 << 20))]
+    /// Maximum size of a WAL segment [default: 16MiB]
+    #[arg(long, value_name = "SIZE", value_parser = parse_segment_size)]
     segment_bytes: Option<u64>,
-    /// Size of this node's keys and values, plus 128 bytes per key, at which it refuses writes that add more
-    /// [default: a quarter of the memory limit above 192 MiB, at least 8 MiB]
-    #[arg(long, value_name = "BYTES", help_heading = None, value_parser = clap::value_parser!(u64).range(1..))]
+    /// Size of this node's keys and values, plus 128 bytes per key, at which it refuses writes that add more,
+    /// like 500MB or 2GiB [default: a quarter of the memory limit above 192 MiB, at least 8 MiB]
+    #[arg(long, value_name = "SIZE", help_heading = None, value_parser = parse_size)]
     pub(crate) quota_bytes: Option<u64>,
 }
 
@@ -263,6 +264,18 @@ impl Tuning {
             ..base
         }
     }
+}
+
+pub(crate) fn parse_size(text: &str) -> Result<u64, String> {
+    size::parse(text, 1..=u64::MAX)
+}
+
+fn parse_message_size(text: &str) -> Result<u32, String> {
+    size::parse(text, 1..=1 << 20)
+}
+
+fn parse_segment_size(text: &str) -> Result<u64, String> {
+    size::parse(text, 64 << 10..=16 << 20)
 }
 
 fn ticks(time: Duration) -> u32 {

@@ -57,8 +57,8 @@ pub(super) struct HistoryArgs {
     /// The time limit for reading, checking and explaining one file
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = time::parse)]
     timeout: Duration,
-    /// The memory limit for checking, in MiB; `check` splits a larger history by key into files in TMPDIR
-    #[arg(long, value_name = "MIB", default_value_t = 2_048)]
+    /// The memory limit for checking, in MiB or with a unit; `check` splits a larger history by key into files in TMPDIR
+    #[arg(long, value_name = "MIB", default_value_t = 2_048, value_parser = parse_mebibytes)]
     memory: usize,
     #[command(flatten)]
     pub(super) store: StoreArgs,
@@ -319,6 +319,11 @@ fn distance(left: &str, right: &str) -> usize {
         }
     }
     row[right.len()]
+}
+
+/// Parses a number of MiB, or a size with its unit.
+pub(super) fn parse_mebibytes(text: &str) -> Result<usize, String> {
+    text.parse().or_else(|_| Ok(ordeal_client::size::parse::<usize>(text, 1 << 20..=u64::MAX)? >> 20))
 }
 
 #[cfg(test)]

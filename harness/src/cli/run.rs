@@ -67,8 +67,8 @@ pub struct RunArgs {
     /// Time limit of the checker
     #[arg(long, value_name = "TIME", default_value = "60s", value_parser = time::parse, help_heading = "Checking")]
     check_time: Duration,
-    /// Memory limit of the checker, in MiB
-    #[arg(long, value_name = "MIB", default_value_t = 2_048, help_heading = "Checking")]
+    /// Memory limit of the checker, in MiB or with a unit
+    #[arg(long, value_name = "MIB", default_value_t = 2_048, value_parser = super::input::parse_mebibytes, help_heading = "Checking")]
     check_memory: usize,
     /// Exit with code 14 if fewer than N operations complete
     #[arg(long, value_name = "N", help_heading = "Checking")]

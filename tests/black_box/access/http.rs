@@ -101,7 +101,7 @@ fn a_node_at_its_quota_is_unhealthy_but_alive() {
     if !require(&[Need::Program("curl")]) {
         return;
     }
-    let cluster = Detached::up(&["--nodes", "1", "--net", "proxy", "--node-arg=--quota-bytes=1024"]);
+    let cluster = Detached::up(&["--nodes", "1", "--net", "proxy", "--node-arg=--quota-bytes=1KiB"]);
     let base = cluster.variable("ORDEAL_HTTP");
     let status = |path: &str| curl(&format!("{base}{path}"), &[]).0;
     let append = ["-X", "PUT", "-d", &"v".repeat(400)];

@@ -194,7 +194,7 @@ fn parse_depth(text: &str) -> Result<usize, String> {
 }
 
 fn parse_value_bytes(text: &str) -> Result<usize, String> {
-    count(text, 0, VALUE_BYTES_MAX)
+    crate::size::parse(text, 0..=VALUE_BYTES_MAX as u64)
 }
 
 fn count(text: &str, min: usize, max: usize) -> Result<usize, String> {
