@@ -17,6 +17,7 @@ const PRINTED_BY: &[(&str, &[&str])] = &[
     ("client/src/wire", &["node"]),
     ("client/src", &["kv"]),
     ("harness/core/src/crash_test", &["crash-test"]),
+    ("harness/core/src/system/external/reconfigure", &["cluster"]),
     ("harness/core/src/verdict/rules", &["maelstrom"]),
     ("harness/src/cli/check", &["check"]),
     ("harness/src/cli/convert", &["convert"]),

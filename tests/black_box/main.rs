@@ -49,6 +49,7 @@ mod power;
 mod rare_states;
 mod released_api;
 mod released_data;
+mod repairs;
 mod report;
 mod restarts;
 mod roles;

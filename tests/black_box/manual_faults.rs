@@ -27,27 +27,27 @@ ready = { log = "^recovered" }
 process = [{ command = ["sh", "-c", "(sleep 1; echo recovered; touch recovered) & rm -f recovered; exec python3 -Sm http.server 8001"] }]
 "#;
 
-struct Cluster(Project, User);
+pub(super) struct Cluster(pub(super) Project, User);
 
 impl Cluster {
-    fn up(project: Project, user: User, flags: &str) -> Cluster {
+    pub(super) fn up(project: Project, user: User, flags: &str) -> Cluster {
         let cluster = Cluster(project, user);
         cluster.start(flags);
         cluster
     }
 
     /// The absolute path marks the processes.
-    fn start(&self, flags: &str) -> CommandOutput {
+    pub(super) fn start(&self, flags: &str) -> CommandOutput {
         self.run(format!("up --detach --dir {}/ordeal-cluster {flags}", self.0.0.path().display()).trim_end())
             .exits(0)
     }
 
-    fn run(&self, line: &str) -> CommandOutput {
+    pub(super) fn run(&self, line: &str) -> CommandOutput {
         self.0.run(self.1, &format!("cluster {line}"))
     }
 
     #[track_caller]
-    fn prints(&self, line: &str, text: &str) {
+    pub(super) fn prints(&self, line: &str, text: &str) {
         let output = self.run(line).exits(0).stdout;
         assert!(output.contains(text), "{line}: {output}");
     }
@@ -56,7 +56,7 @@ impl Cluster {
         self.run("status --json").exits(0).stdout.lines().map(json).collect()
     }
 
-    fn states(&self) -> String {
+    pub(super) fn states(&self) -> String {
         Vec::from_iter(self.status().iter().map(|node| node["state"].as_str().unwrap().to_owned())).join(" ")
     }
 

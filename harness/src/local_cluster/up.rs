@@ -249,7 +249,9 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     let certificates = certificates.transpose()?;
     if choice.kind == LabKind::Kernel && !is_inside() {
         drop(control);
-        external.iter().try_for_each(|system| system.save(&args.dir))?;
+        if let Some(system) = &external {
+            save_system(system, &args, &manifest.node_ids())?;
+        }
         let path = args.dir.join(FORWARDED);
         let previous: Option<BTreeMap<NodeId, String>> =
             std::fs::read(&path).ok().and_then(|list| serde_json::from_slice(&list).ok());
@@ -382,6 +384,20 @@ fn external_system(args: &mut UpArgs) -> anyhow::Result<Option<ExternalSystem>> 
     system.check_installed()?;
     system.check_network(args.net)?;
     Ok(Some(system))
+}
+
+/// Stores the system file in the cluster's directory, unless the nodes could not follow its changes.
+fn save_system(system: &ExternalSystem, args: &UpArgs, nodes: &[NodeId]) -> anyhow::Result<()> {
+    let path = args.dir.join(FILE_NAME);
+    if args.system.is_some() && path.exists() {
+        let stored = ExternalSystem::load(&path.to_string_lossy(), &[])?;
+        for warning in
+            system.take_over(&stored, &args.set, &args.dir, nodes, Cluster::is_set_up(&args.dir))?
+        {
+            say(&format!("warning: {warning}"));
+        }
+    }
+    system.save(&args.dir)
 }
 
 fn options(node_bin: Option<PathBuf>, manifest: &ClusterManifest) -> anyhow::Result<OrdealOptions> {

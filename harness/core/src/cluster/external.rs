@@ -58,6 +58,7 @@ impl Lifecycle for ExternalSystem {
                 let written = self.version_of(node).write_files(&place, &place.dir);
                 written.with_context(|| format!("prepare {}", self.label(node)))?;
             }
+            self.renew_files(&place).with_context(|| format!("prepare {}", self.label(node)))?;
             if !self.initializes_late(node) {
                 self.initialize_once(cluster, node)?;
             }

@@ -1,10 +1,12 @@
 //! Operations for a local cluster: readiness, commands inside nodes, and faults that a run would refuse.
 
+use std::path::Path;
 use std::process::Command;
 use std::time::Duration;
 
 use anyhow::ensure;
 
+use super::external::MARKER;
 use super::{Cluster, NodeState, describe_state};
 use crate::lab::disk::Disk;
 use crate::lab::sandbox::command::Launch;
@@ -21,6 +23,13 @@ impl Cluster {
     #[must_use]
     pub fn can_replace_clocks() -> bool {
         crate::lab::clocks::follows_exec()
+    }
+
+    /// Returns whether the first start of the system file in this directory has succeeded.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn is_set_up(dir: &Path) -> bool {
+        dir.join(MARKER).exists()
     }
 
     /// Allows the faults that a run injects only into systems that claim to tolerate them.

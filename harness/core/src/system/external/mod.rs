@@ -20,6 +20,7 @@ mod names;
 mod probe;
 mod probe_spec;
 mod publish;
+mod reconfigure;
 mod roles;
 mod setup_report;
 mod socket;

@@ -1,0 +1,44 @@
+//! Changing and repairing an existing local cluster.
+
+use test_support::Need;
+
+use super::containers::{Project, User};
+use super::manual_faults::Cluster;
+
+const NOTES: &str = r#"
+name = "notes"
+path = ["/usr/bin"]
+ports = { client = 8000 }
+parameters = { sync = ["never", "always"], format = "v1" }
+files = { "server.conf" = "sync={{ sync }} on {{ name }}", state = "new" }
+init = [{ command = ["touch", "{{ format }}"] }]
+process = [{ command = ["sh", "-c", "test -e torn && { echo bad log; exit 1; }; exec python3 -Sm http.server 8000"] }]
+"#;
+
+fn notes(nodes: u32) -> Option<Cluster> {
+    let project = Project::without_images(&[Need::SimulatedDisks, Need::Command("ls /usr/bin/python3")])?;
+    project.write("notes.toml", NOTES);
+    Some(Cluster::up(project, User::OneId, &format!("--system notes.toml --simulated-disk --nodes {nodes}")))
+}
+
+#[test]
+fn a_new_parameter_reaches_the_files_or_is_refused() {
+    let Some(cluster) = notes(1) else { return };
+    cluster.run("exec n1 -- sed -i s/new/used/ state").exits(0);
+    cluster.run("down").exits(0);
+
+    let stored = cluster.0.read("ordeal-cluster/system.toml");
+    let dir = cluster.0.0.path().join("ordeal-cluster");
+    let refused =
+        cluster.run(&format!("up --detach --system notes.toml --set format=v2 --dir {}", dir.display()));
+    refused.exits(13).reports_error("--set format");
+    assert_eq!(cluster.0.read("ordeal-cluster/system.toml"), stored);
+
+    cluster.start("--system notes.toml --set sync=always");
+    cluster.prints("exec n1 -- cat server.conf", "sync=always on n1");
+    cluster.prints("exec n1 -- cat state", "used");
+    cluster.run("down").exits(0);
+
+    cluster.start("--system notes.toml").stderr_has("warning: sync was \"always\"");
+    cluster.prints("exec n1 -- cat server.conf", "sync=never");
+}
