@@ -42,3 +42,23 @@ fn a_new_parameter_reaches_the_files_or_is_refused() {
     cluster.start("--system notes.toml").stderr_has("warning: sync was \"always\"");
     cluster.prints("exec n1 -- cat server.conf", "sync=never");
 }
+
+#[test]
+fn a_node_that_cannot_start_leaves_the_others_running() {
+    let Some(cluster) = notes(2) else { return };
+    cluster.run("exec n2 -- touch torn").exits(0);
+    cluster.run("down").exits(0);
+    cluster.start("").stderr_has("warning: n2 did not start");
+    assert_eq!(cluster.states(), "up crashed: exit code 1");
+}
+
+#[test]
+fn the_store_serves_without_a_node_that_refuses_its_files() {
+    let Some(project) = Project::without_images(&[]) else { return };
+    let cluster = Cluster::up(project, User::Ordinary, "--net proxy");
+    cluster.run("down").exits(0);
+    cluster.0.write("ordeal-cluster/n1/data/identity", "damaged");
+    cluster.start("--net proxy").stderr_has("warning: n1 did not start");
+    assert_eq!(cluster.states(), "crashed: exit code 13 up up");
+    cluster.0.run(User::Ordinary, "kv put greeting hello --timeout 60s").exits(0);
+}

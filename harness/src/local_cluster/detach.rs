@@ -14,7 +14,7 @@ use ordeal_client::{Client, ClientConfig};
 use ordeal_harness_core::internal::FILE_NAME;
 
 use super::control::{self, Control, Request, Response};
-use super::{access, dir_flag, quarantine};
+use super::{access, dir_flag};
 use crate::exit::Cause;
 use crate::lab::is_inside;
 use crate::run::progress::say;
@@ -25,8 +25,8 @@ pub(super) const LOG: &str = "cluster.log";
 const VARIABLE: &str = "ORDEAL_CLUSTER_DETACHED";
 /// Longer than any node may take to start, so that its own error is reported.
 const SERVE_TIMEOUT: Duration = Duration::from_secs(120);
-/// Time for the other nodes to elect leaders. Waiting does not end a quarantine.
-const QUARANTINE_TIMEOUT: Duration = Duration::from_secs(10);
+/// Time for the other nodes to elect leaders. Waiting neither ends a quarantine nor starts a node that has exited.
+const IMPAIRED_TIMEOUT: Duration = Duration::from_secs(10);
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
 /// In the detached process, leaves the terminal's session and returns true.
@@ -48,7 +48,7 @@ pub(super) fn start(dir: &Path) -> anyhow::Result<u8> {
     command.args(std::env::args_os().skip(1)).env(VARIABLE, "1");
     command.stdin(Stdio::null()).stdout(log.try_clone()?).stderr(log);
     let mut child = command.spawn().context("start the cluster")?;
-    let (started, mut quarantined_since) = (Instant::now(), None);
+    let (started, mut impaired_since) = (Instant::now(), None);
     loop {
         let output = || std::fs::read_to_string(&path).unwrap_or_default();
         let repeat_warnings = || output().lines().filter(|line| line.starts_with("warning: ")).for_each(say);
@@ -60,9 +60,8 @@ pub(super) fn start(dir: &Path) -> anyhow::Result<u8> {
         // The control socket answers once all nodes have passed their readiness check.
         let ready =
             LocalCluster::find(dir)?.and_then(|it| Some((it, control::send(dir, &Request::Status).ok()?)));
-        let has_quarantine =
-            matches!(&ready, Some((_, Response::Status(nodes))) if quarantine::among(nodes).next().is_some());
-        quarantined_since = has_quarantine.then(|| quarantined_since.unwrap_or_else(Instant::now));
+        let is_impaired = matches!(&ready, Some((_, Response::Status(nodes))) if nodes.iter().any(|node| node.state != "up"));
+        impaired_since = is_impaired.then(|| impaired_since.unwrap_or_else(Instant::now));
         if let Some((cluster, _)) = ready.filter(|(cluster, _)| serves(dir, cluster)) {
             repeat_warnings();
             access::announce(dir, &cluster)?;
@@ -70,7 +69,7 @@ pub(super) fn start(dir: &Path) -> anyhow::Result<u8> {
             return Ok(0);
         }
         if started.elapsed() >= SERVE_TIMEOUT
-            || quarantined_since.is_some_and(|it| it.elapsed() >= QUARANTINE_TIMEOUT)
+            || impaired_since.is_some_and(|it| it.elapsed() >= IMPAIRED_TIMEOUT)
         {
             repeat_warnings();
             kill(Pid::from_raw(child.id().try_into()?), Signal::SIGTERM)?;

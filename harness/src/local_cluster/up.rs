@@ -22,7 +22,7 @@ use super::forwarded::{FORWARDED, Forwarded};
 use super::operator::{Message, Running};
 use super::schedule::ScheduleFile;
 use super::{detach, dir_flag, exec, forward, ports, quarantine};
-use crate::cluster::{Cluster, ClusterConfig};
+use crate::cluster::{Cluster, ClusterConfig, NodeState};
 use crate::lab::disk::{self, Disks};
 use crate::lab::{Lab, LabKind, NetChoice, choose, is_inside, reexec_inside};
 use crate::plan::Overrides;
@@ -273,6 +273,10 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     let current = manifest.with_node_args(&args.node_arg);
     let overrides = current.overrides(args.node_bin.as_deref(), external.is_none());
     let schedule = ScheduleFile::new(&args.dir, overrides, external.as_ref())?;
+    let has_run = match external {
+        Some(_) => Cluster::is_set_up(&args.dir),
+        None => manifest.node_ids().iter().any(|node| args.dir.join(node.to_string()).exists()),
+    };
     let store = OrdealSystem::new(options(args.node_bin, &current)?);
     let system: Arc<dyn System> = match (external, certificates) {
         (Some(system), _) => Arc::new(system),
@@ -290,13 +294,10 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     };
     let origin = Instant::now();
     let now_ns = move || nanos(origin.elapsed());
-    let has_run = args.dir.join(NodeId(1).to_string()).exists();
-    let mut cluster = Cluster::start(config, lab, system, Arc::new(now_ns))?;
+    let mut cluster = Cluster::start_local(config, lab, system, Arc::new(now_ns), has_run)?;
     cluster.allow_untolerated_faults();
-    // Only a first start has waited for the ports that no probe covers.
-    let is_starting = || cluster.nodes().iter().any(|&node| cluster.unready_reason(node).is_some());
-    while has_run && origin.elapsed() < PORT_TIMEOUT && is_starting() {
-        thread::sleep(Duration::from_millis(50));
+    if has_run {
+        await_nodes(&cluster, origin + PORT_TIMEOUT, &args.dir);
     }
     let cluster = Arc::new(cluster);
     if manifest.simulated_disk {
@@ -327,6 +328,28 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     ended?;
     say(&format!("down; the data is kept in {}", args.dir.display()));
     Ok(0)
+}
+
+/// Waits for the ports that no probe covers, as a first start has done, and warns of the nodes that are not back.
+fn await_nodes(cluster: &Cluster, deadline: Instant, dir: &Path) {
+    let names = NodeNames::of(&cluster.system().capabilities());
+    for &node in cluster.nodes() {
+        let problem = loop {
+            match (cluster.unready_reason(node), cluster.state(node)) {
+                (_, NodeState::Crashed { how, .. }) => break Some(format!("did not start: {how}")),
+                (_, NodeState::Down) => break Some("did not start".to_owned()),
+                (None, _) => break None,
+                (Some(reason), _) if Instant::now() >= deadline => {
+                    break Some(format!("is not ready: {reason}"));
+                }
+                (Some(_), _) => thread::sleep(Duration::from_millis(50)),
+            }
+        };
+        if let Some(problem) = problem {
+            let node = names.label(node);
+            say(&format!("warning: {node} {problem}; see: ordeal cluster logs {node}{}", dir_flag(dir)));
+        }
+    }
 }
 
 /// Warns that the simulated disks of a cluster that was killed are back at their last stop.

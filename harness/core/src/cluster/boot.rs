@@ -12,6 +12,7 @@ use super::external::{READY_INTERVAL, RETRY_PAUSE, stays_alive};
 use super::lifecycle::Lifecycle;
 use super::ports::PortWait;
 use super::process::describe;
+use super::running::Purpose;
 use crate::lab::machine::Root;
 use crate::node_id::NodeId;
 use crate::system::external::Condition;
@@ -48,7 +49,7 @@ struct Job {
     _root: Option<Root>,
 }
 
-/// Returns once every node is ready and every job has finished.
+/// Returns once every node is ready and every job has finished, or an existing local cluster has come as far as it can.
 pub(super) fn start_all(
     cluster: &Cluster,
     system: &ExternalSystem,
@@ -92,7 +93,12 @@ pub(super) fn start_all(
         if boot.reached != before {
             progress = Instant::now();
         } else if let Some(error) = error.filter(|_| progress.elapsed() >= system.start_timeout()) {
-            bail!("{error}");
+            // A node may hang in its recovery, or wait for one that has crashed.
+            let is_decided = |node: &NodeId| {
+                cluster.has_crashed(*node) || boot.reached.get(node) == Some(&Condition::Ready)
+            };
+            ensure!(cluster.may_start_partly() && cluster.nodes().iter().any(is_decided), "{error}");
+            return Ok(());
         } else {
             std::thread::sleep(READY_INTERVAL);
         }
@@ -127,7 +133,7 @@ impl Boot<'_> {
     /// Returns why a node is not ready, if it is not.
     fn poll_node(&mut self, node: NodeId) -> Option<Obstacle> {
         let (system, process) = (self.system, &self.cluster.slots[&node].process);
-        if self.reached[&node] != Condition::Started {
+        if self.reached[&node] != Condition::Started || self.cluster.has_crashed(node) {
             return None;
         }
         if let Some(ports) = self.ports.get_mut(&node) {
@@ -222,7 +228,7 @@ pub(super) fn prepare_jobs(system: &ExternalSystem) -> anyhow::Result<()> {
 }
 
 impl Cluster {
-    /// Fails if a node of a starting cluster has exited, unless it may be started again.
+    /// Fails if a node of a starting cluster has exited, unless it may be started again or left out.
     pub(crate) fn check_started(&self, system: &ExternalSystem) -> anyhow::Result<()> {
         for (&node, slot) in &self.slots {
             let Err(error) = stays_alive(&slot.process, Duration::ZERO) else { continue };
@@ -234,7 +240,13 @@ impl Cluster {
                 self.spawn_node(node, false)?;
                 continue;
             }
+            if self.has_crashed(node) && self.may_start_partly() {
+                continue;
+            }
             let hint = match has_finished && self.roles().len() > 1 {
+                _ if self.purpose == Purpose::ExistingLocal && !has_finished => {
+                    "it has run before, so its files may need repair"
+                }
                 true => "if it is meant to finish, set `once` for its role",
                 false => "check the [[process]] commands, which must stay in the foreground",
             };

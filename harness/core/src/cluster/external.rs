@@ -104,9 +104,13 @@ impl Lifecycle for ExternalSystem {
             cluster.waits.during("the [[setup]] steps", || self.set_up(&cluster.place(first)))?;
             fs::write(marker, "")?;
         }
-        if let Err(error) =
-            cluster.retry(self, "a first write to succeed", give_up, || self.check_serves())?
-        {
+        let is_missing = |&node: &NodeId| cluster.has_crashed(node) || !cluster.is_ready(node);
+        let first_write = || match self.check_serves() {
+            // The nodes that have started may be too few to serve.
+            Err(_) if cluster.may_start_partly() && cluster.nodes().iter().any(is_missing) => Ok(()),
+            served => served,
+        };
+        if let Err(error) = cluster.retry(self, "a first write to succeed", give_up, first_write)? {
             bail!(
                 "no write succeeded within {timeout:?}: {error:#}\n\
                  hint: the server must listen on the node's address, and a [client] process must flush each reply; \

@@ -57,9 +57,15 @@ pub(crate) trait Lifecycle {
 
     /// Starts all nodes and waits until they are ready, or until `give_up` returns true.
     fn boot(&self, cluster: &Cluster, _give_up: &dyn Fn() -> bool) -> anyhow::Result<()> {
-        concurrently(cluster.nodes(), |&node| {
-            cluster.start_node(node, false).with_context(|| format!("start {node}"))
+        let starts = concurrently(cluster.nodes(), |&node| {
+            anyhow::Ok(cluster.start_node(node, false).with_context(|| format!("start {node}")))
         })?;
+        let may_go_on = cluster.may_start_partly() && starts.iter().any(Result::is_ok);
+        for error in starts.into_iter().filter_map(Result::err) {
+            if !(may_go_on && error.is::<FailedStart>()) {
+                return Err(error);
+            }
+        }
         Ok(())
     }
 

@@ -76,6 +76,16 @@ pub struct Cluster {
     pub(super) closed_ports: Mutex<ClosedPorts>,
     /// Present if threads are stalled.
     pub(super) stall_budget: Option<Budget>,
+    pub(super) purpose: Purpose,
+}
+
+/// Why a cluster is started.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum Purpose {
+    Test,
+    NewLocal,
+    /// A local cluster that has run before. Faults may have left some of its nodes unable to start.
+    ExistingLocal,
 }
 
 /// The cluster's state for one node.
@@ -153,21 +163,62 @@ impl Cluster {
         waits: &Waits,
         give_up: &dyn Fn() -> bool,
     ) -> anyhow::Result<Cluster> {
-        let wait = waits.begin("the nodes' disks, files and [[init]] steps");
+        let mut cluster = Cluster::prepare_checked((config, speed), lab, system, clock, waits)?;
+        cluster.stall_budget = has_stalls.then(Budget::default);
+        cluster.boot(give_up)
+    }
+
+    /// Like [`start`](Self::start), for a local cluster. If that `has_run` before, one node that starts is enough.
+    #[doc(hidden)]
+    pub fn start_local(
+        config: ClusterConfig,
+        lab: Arc<dyn Lab>,
+        system: Arc<dyn System>,
+        clock: Clock,
+        has_run: bool,
+    ) -> anyhow::Result<Cluster> {
+        let mut cluster =
+            Cluster::prepare_checked((config, Speed::REAL), lab, system, clock, &Waits::shown(None))?;
+        cluster.purpose = if has_run { Purpose::ExistingLocal } else { Purpose::NewLocal };
+        cluster.boot(&|| false)
+    }
+
+    /// Returns whether the start of the cluster may go on without the nodes that have failed.
+    pub(super) fn may_start_partly(&self) -> bool {
+        self.purpose == Purpose::ExistingLocal && self.nodes().iter().any(|&node| !self.has_crashed(node))
+    }
+
+    pub(super) fn has_crashed(&self, node: NodeId) -> bool {
+        matches!(self.state(node), NodeState::Crashed { .. })
+    }
+
+    fn boot(mut self, give_up: &dyn Fn() -> bool) -> anyhow::Result<Cluster> {
+        let waits = self.waits.clone();
+        let _wait = waits.begin("the nodes to start");
+        self.replace_clocks()?;
+        let booted = self.lifecycle().boot(&self, give_up);
+        self.check_speed().and(booted)?;
+        // Nodes may have started one after another.
+        let wasted = self.closed_ports.locked().wasted;
+        self.start_time = self.since_last_start().saturating_sub(wasted);
+        self.slots.values().for_each(|slot| slot.process.scale_attribution(self.start_time));
+        Ok(self)
+    }
+
+    /// Like [`prepare`](Self::prepare), after the self-test of the simulated disk.
+    fn prepare_checked(
+        (config, speed): (ClusterConfig, Speed),
+        lab: Arc<dyn Lab>,
+        system: Arc<dyn System>,
+        clock: Clock,
+        waits: &Waits,
+    ) -> anyhow::Result<Cluster> {
+        let _wait = waits.begin("the nodes' disks, files and [[init]] steps");
         if config.disks == Disks::Forgetting {
             self_test::prove(&config.dir.join("self-test"))?;
         }
         let mut cluster = Cluster::prepare((config, speed), lab, system, clock)?;
         cluster.waits = waits.clone();
-        cluster.stall_budget = has_stalls.then(Budget::default);
-        wait.set("the nodes to start");
-        cluster.replace_clocks()?;
-        let booted = cluster.lifecycle().boot(&cluster, give_up);
-        cluster.check_speed().and(booted)?;
-        // Nodes may have started one after another.
-        let wasted = cluster.closed_ports.locked().wasted;
-        cluster.start_time = cluster.since_last_start().saturating_sub(wasted);
-        cluster.slots.values().for_each(|slot| slot.process.scale_attribution(cluster.start_time));
         Ok(cluster)
     }
 
@@ -217,6 +268,7 @@ impl Cluster {
             waits: Waits::default(),
             closed_ports: Mutex::default(),
             stall_budget: None,
+            purpose: Purpose::Test,
         };
         cluster.lifecycle().prepare(&cluster)?;
         if cluster.config.disks == Disks::Forgetting {

@@ -112,6 +112,9 @@ impl Cluster {
 
     fn has_settled(&self, system: &ExternalSystem, node: NodeId) -> bool {
         let process = &self.slots[&node].process;
+        if self.has_crashed(node) && self.may_start_partly() {
+            return true;
+        }
         match system.has_ports(node) {
             true => self.has_started(system, node) || process.has_stayed_up(CLOSED_UPTIME_MIN),
             false => process.has_stayed_up(UPTIME_MIN),
