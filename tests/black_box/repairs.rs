@@ -62,3 +62,13 @@ fn the_store_serves_without_a_node_that_refuses_its_files() {
     assert_eq!(cluster.states(), "crashed: exit code 13 up up");
     cluster.0.run(User::Ordinary, "kv put greeting hello --timeout 60s").exits(0);
 }
+
+#[test]
+#[ignore = "long"]
+fn a_local_postgres_can_create_a_database() {
+    let needs = [Need::KernelNetwork, Need::Command("ls /usr/lib/postgresql/*/bin/postgres")];
+    let Some(project) = Project::without_images(&needs) else { return };
+    project.write("create.sh", "psql -X -h $NODE_IP -U postgres -c 'create database app'");
+    let cluster = Cluster::up(project, User::Ordinary, "--system postgres");
+    cluster.prints("exec n1 -- sh ../../../create.sh", "CREATE DATABASE");
+}

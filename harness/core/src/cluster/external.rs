@@ -23,6 +23,7 @@ use anyhow::{Context, anyhow, bail, ensure};
 use super::failed_start::FailedStart;
 use super::lifecycle::Lifecycle;
 use super::process::{Process, describe};
+use super::running::Purpose;
 use super::{Cluster, NodeState, StopPolicy, boot};
 use crate::lab::directory;
 use crate::lab::disk::Disk;
@@ -101,7 +102,8 @@ impl Lifecycle for ExternalSystem {
         boot::start_all(cluster, self, is_new, give_up)?;
         let timeout = self.start_timeout();
         if let Some(&first) = cluster.nodes().first().filter(|_| is_new) {
-            cluster.waits.during("the [[setup]] steps", || self.set_up(&cluster.place(first)))?;
+            let is_local = cluster.purpose != Purpose::Test;
+            cluster.waits.during("the [[setup]] steps", || self.set_up(&cluster.place(first), is_local))?;
             fs::write(marker, "")?;
         }
         let is_missing = |&node: &NodeId| cluster.has_crashed(node) || !cluster.is_ready(node);

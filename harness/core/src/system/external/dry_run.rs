@@ -57,7 +57,10 @@ impl ExternalSystem {
         }
         let is_of_first_role = self.group_of(node) == 1 && !self.layout.table(node).is_job;
         for step in file.setup.iter().filter(|_| is_of_first_role) {
-            note("[[setup]]", step.command.as_ref().and_then(|it| scope.command(it, &step.env).err()));
+            for is_local in [false, true] {
+                let scope = scope.clone().with("local", is_local);
+                note("[[setup]]", step.command.as_ref().and_then(|it| scope.command(it, &step.env).err()));
+            }
         }
         note("`stop_signal`", self.stop_signals(place).err());
         note("[files]", self.render_files(place).err());

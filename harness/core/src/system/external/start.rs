@@ -173,10 +173,10 @@ impl ExternalSystem {
     }
 
     /// Runs the `[[setup]]` steps of a new cluster, with the variables of the node at `place`.
-    pub(crate) fn set_up(&self, place: &Place) -> anyhow::Result<()> {
+    pub(crate) fn set_up(&self, place: &Place, is_local: bool) -> anyhow::Result<()> {
         for step in &self.file.setup {
             let argv = step.command.as_ref().context("`command` is missing")?;
-            let command = self.node_scope(place)?.command(argv, &step.env)?;
+            let command = self.node_scope(place)?.with("local", is_local).command(argv, &step.env)?;
             let launch = Launch { non_root: self.file_of(place.node).non_root, ..Launch::default() };
             self.run_step("setup", launch.wrap(&command), command.get_program())?;
         }
