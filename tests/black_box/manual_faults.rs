@@ -60,6 +60,12 @@ impl Cluster {
         Vec::from_iter(self.status().iter().map(|node| node["state"].as_str().unwrap().to_owned())).join(" ")
     }
 
+    /// Checks that programs in a node get Ctrl-C and the window's size from a terminal.
+    pub(super) fn check_terminal(&self, node: &str) {
+        self.0.write("terminal.py", include_str!("../cases/terminal.py"));
+        self.0.shell(&format!("python3 terminal.py ./ordeal cluster exec {node} --dir ordeal-cluster --"));
+    }
+
     /// Runs the printed schedule.
     fn replay(&self, code: i32) -> Value {
         self.0.write("faults", &self.run("schedule").exits(0).stdout);
@@ -101,7 +107,8 @@ fn nodes_answer_to_their_names_and_start_waits_for_readiness() {
     assert_eq!(cluster.states(), "down paused up");
     assert_eq!(cluster.status()[0]["in_force"], serde_json::json!(["pause web2", "kill web1"]));
     cluster.run("kill web1").exits(13).reports_error("web1 is down");
-    cluster.run("exec web1 -- true").exits(13).reports_error("web1 cannot run it");
+    cluster.prints("exec web1 -- hostname", "web1");
+    cluster.run("exec web2 -- true").exits(13).reports_error("web2 cannot run it");
     cluster.prints("partition web|db", "4 of 4 cut links are silent");
     cluster.prints("partition web1>db1", "1 of 1 cut links are silent");
     cluster.run("heal").exits(0);
@@ -206,6 +213,11 @@ fn a_compose_file_publishes_its_ports_and_exec_enters_its_containers() {
     assert_ne!(ping(), format!("127.0.0.1:{port}"));
     cluster.prints("exec cache -- redis-cli PING", "PONG");
     cluster.run("exec cache -- test -e /usr/bin/dpkg-query").exits(1);
+    cluster.check_terminal("cache");
+    cluster.run("exec cache -- touch /tmp/note").exits(0);
+    cluster.run("kill cache").exits(0);
+    cluster.run("exec cache -- rm /tmp/note").exits(0);
+    cluster.check_terminal("cache");
     cluster.run("down").exits(0);
 
     drop(taken);

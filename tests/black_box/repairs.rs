@@ -4,6 +4,7 @@ use test_support::Need;
 
 use super::containers::{Project, User};
 use super::manual_faults::Cluster;
+use super::wait_until;
 
 const NOTES: &str = r#"
 name = "notes"
@@ -50,6 +51,26 @@ fn a_node_that_cannot_start_leaves_the_others_running() {
     cluster.run("down").exits(0);
     cluster.start("").stderr_has("warning: n2 did not start");
     assert_eq!(cluster.states(), "up crashed: exit code 1");
+    cluster.run("exec n2 -- rm torn").exits(0);
+    cluster.run("start n2").exits(0);
+    assert_eq!(cluster.states(), "up up");
+}
+
+#[test]
+fn exec_has_a_terminal_and_reaches_the_disk_after_a_power_loss() {
+    let Some(cluster) = notes(1) else { return };
+    cluster.check_terminal("n1");
+    // A command that uses the disk must not keep it from being unmounted, whether the node is up or down.
+    cluster.0.write("stay.sh", "echo $1 >> note; sync note .; touch ../../../$1; exec sleep 100");
+    for (state, end) in [("up", "fault power n1"), ("down", "down")] {
+        std::thread::scope(|scope| {
+            let guest = scope.spawn(|| cluster.run(&format!("exec n1 -- sh ../../../stay.sh {state}")));
+            wait_until("the command runs", || cluster.0.0.path().join(state).exists());
+            cluster.run(end).exits(0);
+            assert_ne!(guest.join().unwrap().code, Some(0));
+        });
+    }
+    assert_eq!(cluster.0.read("ordeal-cluster/n1/data/note"), "up\ndown\n");
 }
 
 #[test]

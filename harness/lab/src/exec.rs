@@ -28,12 +28,12 @@ use nix::sys::prctl;
 use nix::sys::ptrace;
 use nix::sys::signal::{SigSet, Signal};
 use nix::sys::stat::Mode as Permissions;
-use nix::unistd::{getegid, geteuid, getppid};
+use nix::unistd::{getegid, geteuid, getppid, setsid};
 
 use crate::disk::{intercept, self_test};
 use crate::machine::{Machine, container, host, user};
 use crate::procfs::status_field;
-use crate::sandbox::command::this_program;
+use crate::sandbox::command::{Session, this_program};
 use crate::sandbox::ids::map_ids;
 use crate::sandbox::pids;
 use crate::sandbox::probe::Trial;
@@ -86,6 +86,7 @@ struct Options {
     reports_writes: bool,
     first_pid: Option<u32>,
     machine: Option<Machine>,
+    session: Option<Session>,
     parent: Option<i32>,
     netns: Option<OsString>,
     /// What to run in the sandbox, if not this program.
@@ -135,6 +136,8 @@ impl Options {
             match flag.to_str() {
                 Some("--") => options.rest = arguments.drain(..).collect(),
                 Some("--no-pids") => options.no_pids = true,
+                Some("--session") => options.session = Some(Session::Plain),
+                Some("--terminal") => options.session = Some(Session::Terminal),
                 Some("--traced") => options.traced = true,
                 Some("--non-root") => options.non_root = true,
                 Some("--program") => options.program = Some(value()?),
@@ -240,6 +243,12 @@ impl Options {
     }
 
     fn exec(self) -> anyhow::Result<u8> {
+        if self.session.is_some() {
+            setsid().context("start a session")?;
+        }
+        if self.session == Some(Session::Terminal) {
+            rustix::process::ioctl_tiocsctty(std::io::stdin()).context("take the terminal")?;
+        }
         // The sockets are in the harness's network namespace.
         match &self.clock_server {
             Some((socket, is_fast)) => {

@@ -1,18 +1,17 @@
-//! `ordeal cluster exec`: the cluster starts the command, and the caller lends it its standard streams.
+//! `ordeal cluster exec`: the cluster starts the command, and the caller lends it its standard streams or a
+//! terminal.
 
-use std::io::{self, IoSlice, IoSliceMut, Read};
+use std::io::{self, IoSlice, IoSliceMut, IsTerminal, Read};
 use std::mem::MaybeUninit;
 use std::os::fd::{AsFd, OwnedFd};
 use std::os::unix::net::{UnixListener, UnixStream};
-use std::os::unix::process::{CommandExt, ExitStatusExt};
+use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::sync::{Arc, Weak};
 use std::thread;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, bail};
-use nix::sys::signal::{Signal, killpg};
-use nix::unistd::Pid;
 use ordeal_client::wire::NodeId;
 use ordeal_harness_core::internal::NodeNames;
 use rustix::net::{
@@ -21,6 +20,7 @@ use rustix::net::{
 };
 
 use super::control::{self, read_line, write_line};
+use super::terminal::Terminal;
 use super::{dir_flag, socket_path};
 use crate::cluster::Cluster;
 
@@ -32,13 +32,20 @@ pub(super) fn run(dir: &Path, node: NodeId, words: &[String]) -> anyhow::Result<
     let connected = std::fs::File::open(dir).and_then(|dir| UnixStream::connect(socket_path(&dir, SOCKET)));
     let stream = connected.map_err(|error| control::unreachable(dir, &error))?;
     let (stdin, stdout, stderr) = (io::stdin(), io::stdout(), io::stderr());
-    let streams = [stdin.as_fd(), stdout.as_fd(), stderr.as_fd()];
+    let terminal = Terminal::open().context("open a terminal\nhint: redirect the input to do without one")?;
+    let streams = match terminal.as_ref().map(Terminal::device) {
+        Some(device) => [device, device, if stderr.is_terminal() { device } else { stderr.as_fd() }],
+        None => [stdin.as_fd(), stdout.as_fd(), stderr.as_fd()],
+    };
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
     let mut rights = SendAncillaryBuffer::new(&mut space);
     rights.push(SendAncillaryMessage::ScmRights(&streams));
-    sendmsg(&stream, &[IoSlice::new(b"\0")], &mut rights, SendFlags::empty())
+    sendmsg(&stream, &[IoSlice::new(&[u8::from(terminal.is_some())])], &mut rights, SendFlags::empty())
         .context("pass the standard streams")?;
     write_line(&stream, &(node, words))?;
+    if let Some(terminal) = terminal {
+        terminal.relay(stream.as_fd()).context("relay the terminal")?;
+    }
     let result: Result<u8, String> = read_line(&stream).ok().context("the cluster has stopped")?;
     result.map_err(|error| anyhow!("{error}\nhint: see: ordeal cluster status{}", dir_flag(dir)))
 }
@@ -65,28 +72,36 @@ pub(super) fn serve(dir: &Path, cluster: &Arc<Cluster>) -> anyhow::Result<()> {
 
 /// The command ends with its caller.
 fn execute(mut stream: &UnixStream, cluster: &Weak<Cluster>) -> anyhow::Result<u8> {
-    let [stdin, stdout, stderr] = receive_streams(stream)?;
+    let (streams, has_terminal) = receive_streams(stream)?;
     let (node, words): (NodeId, Vec<String>) = read_line(stream)?;
-    let mut command = cluster.upgrade().context("the cluster has stopped")?.command_in(node, &words)?;
-    let mut child = command.stdin(stdin).stdout(stdout).stderr(stderr).process_group(0).spawn()?;
+    let guest = cluster.upgrade().context("the cluster has stopped")?.start_guest(
+        node,
+        &words,
+        streams,
+        has_terminal,
+    )?;
     stream.set_read_timeout(Some(POLL_INTERVAL))?;
     loop {
-        if let Some(status) = child.try_wait()? {
+        if let Some(status) = guest.status()? {
             return Ok(u8::try_from(status.code().unwrap_or(128 + status.signal().unwrap_or(0)))?);
         }
         if stream.read(&mut [0]).is_ok() {
-            killpg(Pid::from_raw(child.id().cast_signed()), Signal::SIGKILL)?;
-            child.wait()?;
+            guest.kill();
+            thread::sleep(POLL_INTERVAL);
         }
     }
 }
 
-fn receive_streams(stream: &UnixStream) -> anyhow::Result<[OwnedFd; 3]> {
+/// Also returns whether they are a terminal that was opened for the command.
+fn receive_streams(stream: &UnixStream) -> anyhow::Result<([OwnedFd; 3], bool)> {
+    let mut has_terminal = [0];
     let mut space = [MaybeUninit::uninit(); rustix::cmsg_space!(ScmRights(3))];
     let mut rights = RecvAncillaryBuffer::new(&mut space);
-    recvmsg(stream, &mut [IoSliceMut::new(&mut [0])], &mut rights, RecvFlags::CMSG_CLOEXEC)?;
+    recvmsg(stream, &mut [IoSliceMut::new(&mut has_terminal)], &mut rights, RecvFlags::CMSG_CLOEXEC)?;
     let Some(RecvAncillaryMessage::ScmRights(streams)) = rights.drain().next() else {
         bail!("the request has no standard streams")
     };
-    Vec::from_iter(streams).try_into().ok().context("the request has too few standard streams")
+    let streams =
+        Vec::from_iter(streams).try_into().ok().context("the request has too few standard streams")?;
+    Ok((streams, has_terminal == [1]))
 }

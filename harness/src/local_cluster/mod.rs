@@ -16,6 +16,7 @@ mod restore;
 mod schedule;
 mod split;
 mod status;
+mod terminal;
 mod up;
 
 use std::ffi::OsStr;
@@ -94,7 +95,7 @@ Examples:
   ordeal cluster exec leader -- ls -l
   ordeal cluster exec db1 -- sh -c 'psql -h $NODE_IP -U postgres'
 
-The exit code is that of the command.")]
+The node may be down. The exit code is that of the command.")]
     Exec(ExecArgs),
     /// Inject any fault, in the words of a schedule (docs/faults.md).
     ///

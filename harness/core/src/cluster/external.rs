@@ -176,6 +176,7 @@ impl Lifecycle for ExternalSystem {
 
     fn process_in(&self, cluster: &Cluster, node: NodeId, words: &[String]) -> anyhow::Result<NodeProcess> {
         if self.image_of(node).is_some() {
+            cluster.mount_root(self, node)?;
             return self.exec_process(node, words);
         }
         let main = self.node_processes(&cluster.place(node), false)?.swap_remove(0);

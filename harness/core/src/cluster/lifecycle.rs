@@ -116,7 +116,6 @@ pub(crate) trait Lifecycle {
     /// Returns a process that runs a user's command beside a node. `words` is not empty.
     fn process_in(&self, cluster: &Cluster, node: NodeId, words: &[String]) -> anyhow::Result<NodeProcess> {
         let mut command = Command::new(&words[0]);
-        // It outlives the node, so in the data directory it would keep the disk from being unmounted.
         command.args(&words[1..]).current_dir(cluster.config.dir.join(node.to_string()));
         Ok(NodeProcess { command, machine: None, non_root: false })
     }

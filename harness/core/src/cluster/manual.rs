@@ -1,19 +1,12 @@
-//! Operations for a local cluster: readiness, commands inside nodes, and faults that a run would refuse.
+//! Operations for a local cluster: readiness, and faults that a run would refuse.
 
 use std::path::Path;
-use std::process::Command;
 use std::time::Duration;
 
-use anyhow::ensure;
-
+use super::Cluster;
 use super::external::MARKER;
-use super::{Cluster, NodeState, describe_state};
-use crate::lab::disk::Disk;
-use crate::lab::sandbox::command::Launch;
 use crate::node_id::NodeId;
 
-/// Most servers listen only on the address of their node.
-const IP_VARIABLE: &str = "NODE_IP";
 /// A node that needs a quorum may never be ready while other faults last.
 const IMPAIRED_START_TIME_MIN: Duration = Duration::from_secs(5);
 
@@ -55,22 +48,5 @@ impl Cluster {
     pub fn ready_timeout(&self, has_faults: bool) -> Duration {
         let impaired = (2 * self.start_time).max(IMPAIRED_START_TIME_MIN);
         if has_faults { impaired } else { self.capabilities.start_timeout }
-    }
-
-    /// Returns a command that runs with the network, the files and the environment of a running node.
-    #[doc(hidden)]
-    pub fn command_in(&self, node: NodeId, words: &[String]) -> anyhow::Result<Command> {
-        let state = self.state(node);
-        ensure!(matches!(state, NodeState::Up { .. }), "{node} cannot run it: {}", describe_state(&state));
-        ensure!(!words.is_empty(), "there is no command");
-        let mut process = self.lifecycle().process_in(self, node, words)?;
-        self.address(node)
-            .iter()
-            .for_each(|address| process.set_variable(IP_VARIABLE, &address.ip().to_string()));
-        if process.machine.as_ref().is_some_and(|machine| machine.container.is_some()) {
-            return Ok(process.wrapped());
-        }
-        let (namespace, disk) = (self.lab.namespace(node), self.slot(node)?.disk.as_ref().map(Disk::socket));
-        Ok(Launch { namespace: namespace.as_deref(), disk, ..process.launch() }.wrap(&process.command))
     }
 }

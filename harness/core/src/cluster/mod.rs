@@ -18,6 +18,7 @@ mod external;
 mod failed_start;
 mod faults;
 mod freeze;
+mod guest;
 pub(crate) mod lifecycle;
 mod log;
 mod log_files;
@@ -55,6 +56,8 @@ pub(crate) use crash::Crash;
 pub(crate) use failed_start::FailedStart;
 pub(crate) use faults::stop::StopPolicy;
 pub use freeze::Frozen;
+#[doc(hidden)]
+pub use guest::Guest;
 pub(crate) use log::{TIMES_HEADER, TIMES_SUFFIX};
 pub(crate) use proof::until;
 pub(crate) use roles::roles_of;

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::path::PathBuf;
 use std::process::{Child, Stdio};
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::sync::{Arc, Mutex, OnceLock, mpsc};
+use std::sync::{Arc, Mutex, OnceLock, Weak, mpsc};
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
@@ -14,6 +14,7 @@ use nix::sys::signal::Signal;
 
 use super::active_limit::ActiveLimit;
 use super::crash::Crash;
+use super::guest::Guest;
 use super::log::NodeLog;
 use super::log_files::LogFiles;
 use super::ports::ClosedPorts;
@@ -113,6 +114,8 @@ pub(super) struct Slot {
     pub(super) is_abandoned: AtomicBool,
     /// Whether a graceful stop has ended in SIGKILL.
     pub(super) has_outlasted_grace: AtomicBool,
+    /// The commands of `cluster exec`.
+    pub(super) guests: Mutex<Vec<Weak<Guest>>>,
     /// The time of each start.
     start_times: Mutex<Vec<u64>>,
 }
@@ -132,6 +135,7 @@ impl Slot {
             is_lost: AtomicBool::new(false),
             is_abandoned: AtomicBool::new(false),
             has_outlasted_grace: AtomicBool::new(false),
+            guests: Mutex::default(),
             start_times: Mutex::default(),
         }
     }
@@ -558,6 +562,7 @@ impl Cluster {
     /// afterwards.
     pub fn stop(&self) {
         self.lifecycle().stop(self);
+        self.slots.values().for_each(Slot::kill_guests);
         self.spawner.end();
     }
 

@@ -26,7 +26,7 @@ use super::host::ALL_ADDRESSES;
 use super::mounts::{Tree, change_root, isolate, mount_new};
 use super::root::{MERGED, STAGE};
 use super::user::{self, Replacements, User};
-use super::{Container, Entry, Machine, sdk};
+use super::{Container, Entry, Machine, Stdin, foreground, sdk};
 use crate::net::kernel::add_default_route;
 use crate::sandbox::command::this_program;
 use crate::sandbox::signals::{Reap, SignalForwarder};
@@ -110,6 +110,9 @@ pub(crate) fn init(machine: &Machine, container: &Container, words: &[OsString])
         return Ok(forwarder.idle());
     }
     let mut command = program(machine, container, &user, words)?;
+    if container.stdin == Stdin::Interactive {
+        return foreground::run(&mut command).with_context(|| not_started(words));
+    }
     let _other_end = container.stdin.attach(&mut command)?;
     let child = command.spawn().with_context(|| not_started(words))?;
     let code = forwarder.wait(&child, Reap::All)?;
@@ -135,8 +138,11 @@ fn exec(machine: &Machine, container: &Container, words: &[OsString]) -> anyhow:
         setns(namespace?, CloneFlags::empty()).context("enter the container")?;
     }
     user::ignore_owners()?;
-    let status = program(machine, container, &User::find(&container.user)?, words)?.status();
-    let status = status.with_context(|| not_started(words))?;
+    let mut command = program(machine, container, &User::find(&container.user)?, words)?;
+    if container.stdin == Stdin::Interactive {
+        return foreground::run(&mut command).with_context(|| not_started(words));
+    }
+    let status = command.status().with_context(|| not_started(words))?;
     Ok(status.code().or(status.signal().map(|signal| 128 + signal)).unwrap_or(1).try_into()?)
 }
 

@@ -7,6 +7,7 @@
 //! A power loss has to unmount a disk everywhere, so no mount namespace may keep the disk of another node.
 
 pub(crate) mod container;
+mod foreground;
 pub(crate) mod host;
 mod mounts;
 mod root;

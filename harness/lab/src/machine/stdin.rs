@@ -11,20 +11,22 @@ use nix::fcntl::OFlag;
 use nix::pty::{posix_openpt, ptsname_r, unlockpt};
 use serde::{Deserialize, Serialize};
 
-/// The input of a program. Nothing ever writes to it.
+/// The input of a program. Nothing ever writes to it, unless it is interactive.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Stdin {
     /// It is at its end at once.
     Empty,
     Pipe,
     Terminal,
+    /// It is inherited, and is the controlling terminal, at which a user types.
+    Interactive,
 }
 
 impl Stdin {
     /// Connects it to a command. It stays open for as long as the returned end does.
     pub(super) fn attach(self, command: &mut Command) -> anyhow::Result<Option<OwnedFd>> {
         let (input, other_end) = match self {
-            Stdin::Empty => return Ok(None),
+            Stdin::Empty | Stdin::Interactive => return Ok(None),
             Stdin::Pipe => pipe(),
             // Some hosts refuse terminals in a container.
             Stdin::Terminal => terminal().or_else(|_| pipe()),

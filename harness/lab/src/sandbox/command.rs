@@ -114,6 +114,16 @@ pub struct Launch<'a> {
     pub first_pid: Option<u32>,
     /// The program's host name and files, if they are not the harness's.
     pub machine: Option<&'a Machine>,
+    /// The session that the program leads, if it gets its own.
+    pub session: Option<Session>,
+}
+
+/// A new session, in the sense of `setsid`.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Session {
+    Plain,
+    /// Its standard input becomes its controlling terminal.
+    Terminal,
 }
 
 impl Launch<'_> {
@@ -138,6 +148,9 @@ impl Launch<'_> {
         }
         outer.args(self.non_root.then_some("--non-root"));
         outer.args(self.reports_writes.then_some("--report-writes"));
+        if let Some(session) = self.session {
+            outer.arg(if session == Session::Terminal { "--terminal" } else { "--session" });
+        }
         if let Some(pid) = self.first_pid {
             outer.arg("--first-pid").arg(pid.to_string());
         }

@@ -107,7 +107,7 @@ fn reap_exited(child: Pid, reap: Reap) -> anyhow::Result<Option<u8>> {
     }
 }
 
-fn code_of(status: WaitStatus) -> u8 {
+pub(crate) fn code_of(status: WaitStatus) -> u8 {
     match status {
         WaitStatus::Exited(_, code) => u8::try_from(code).unwrap_or(SETUP_FAILED),
         WaitStatus::Signaled(_, signal, _) => 128u8.saturating_add(u8::try_from(signal as i32).unwrap_or(0)),

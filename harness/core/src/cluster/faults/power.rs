@@ -29,6 +29,7 @@ impl Cluster {
         })?;
         let applied = (self.clock)();
         let lost = self.at_once(&slots, |node, slot| {
+            slot.kill_guests();
             // Each disk loses different data.
             let loss = Loss { seed: loss.seed.wrapping_add(u64::from(node.0)), ..*loss };
             Ok(slot.disk()?.lose_power(&loss)?.to_string())
