@@ -55,7 +55,7 @@ impl Engine {
         }
     }
 
-    /// Whether a leadership transfer is in progress. One lasts at most an election timeout.
+    /// Whether a leadership transfer is in progress. On a fast disk, one lasts at most an election timeout.
     #[must_use]
     pub fn is_transferring(&self) -> bool {
         self.groups.iter().any(|group| group.raft.is_transferring())

@@ -23,8 +23,8 @@ pub struct Config {
     /// Minimum election timeout; up to a quarter is added at random. At least three heartbeats, so that one
     /// lost heartbeat causes no election.
     pub election_ticks: u32,
-    /// A replica whose pending write takes this long neither leads nor campaigns, since it could commit
-    /// nothing.
+    /// A replica whose pending write takes this long does not campaign, and leads only if no majority of the
+    /// others is much faster.
     pub stall_ticks: u32,
     /// Seed for the randomized timeouts.
     pub seed: u64,

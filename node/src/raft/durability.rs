@@ -16,10 +16,15 @@ use std::collections::{BTreeSet, VecDeque};
 use ordeal_wal::internal::mutant;
 
 use super::log::Log;
-use super::{Config, HardState, Index, Persist, Raft, Snapshot, Term, Ticket};
+use super::{Config, HardState, Index, Persist, Raft, Snapshot, Term, Ticket, WriteLatency};
 
 /// The slowest write rate that does not count as a stall: 25 MB/s with 10 ms ticks.
 const BYTES_PER_TICK: u64 = 256 << 10;
+
+/// Peers are faster if they take at most this fraction of our time. Equal disks differ by the writes that are queued ahead.
+const OUTPACED_FACTOR: u32 = 4;
+/// Peers that were slow too are faster once they have been ahead for this many stall limits.
+const BEHIND_STALLS_MAX: u32 = 40;
 
 /// Where a snapshot came from.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -38,6 +43,11 @@ pub(super) struct Durability {
     in_flight: VecDeque<Write>,
     /// Ticks spent waiting since the last completed write.
     waiting_ticks: u32,
+    /// Those of them in which a leader's peers had stored entries that it had not.
+    behind_ticks: u32,
+    /// The `peer_ticks` of the last completed write that had entries.
+    peer_ticks: u32,
+    pub(super) latency: WriteLatency,
     /// Bytes pending for all groups that share the disk.
     shared: u64,
     /// Term and vote as last handed to the driver.
@@ -65,6 +75,8 @@ struct Write {
     /// Bytes for the WAL. `aside` counts those for the snapshot file.
     bytes: u64,
     aside: u64,
+    /// For how long a leader's peers have not stored its entries either.
+    peer_ticks: u32,
     repairs: BTreeSet<Index>,
     snapshot: Option<(Snapshot, Origin)>,
 }
@@ -77,6 +89,9 @@ impl Durability {
             ticket: Ticket(0),
             in_flight: VecDeque::new(),
             waiting_ticks: 0,
+            behind_ticks: 0,
+            peer_ticks: 0,
+            latency: WriteLatency::default(),
             shared: 0,
             hard_state_issued: hard_state,
             hard_state,
@@ -215,17 +230,32 @@ impl Durability {
             self.waiting_ticks = 0;
         }
         let (ticket, upto) = (self.ticket, last);
-        self.in_flight.push_back(Write { ticket, hard_state, upto, bytes, aside, repairs, snapshot });
+        self.in_flight.push_back(Write {
+            ticket,
+            hard_state,
+            upto,
+            bytes,
+            aside,
+            peer_ticks: 0,
+            repairs,
+            snapshot,
+        });
+        self.latency.issued(ticket.0);
         Some(persist)
     }
 
     /// Marks all writes up to `ticket` as durable, and returns their latest snapshot.
     pub(super) fn persisted(&mut self, ticket: Ticket) -> Option<(Snapshot, Origin)> {
         assert!(ticket <= self.ticket, "write {ticket:?} is durable, but the last was {:?}", self.ticket);
+        self.latency.completed(ticket.0);
         let mut newest = None;
         while self.in_flight.front().is_some_and(|write| write.ticket <= ticket) {
             let Some(write) = self.in_flight.pop_front() else { break };
             self.waiting_ticks = 0;
+            self.behind_ticks = 0;
+            if write.bytes > 0 {
+                self.peer_ticks = write.peer_ticks;
+            }
             self.hard_state = write.hard_state;
             self.durable = self.durable.max(write.upto);
             write.repairs.iter().for_each(|index| {
@@ -241,9 +271,32 @@ impl Durability {
 
     /// Advances time by one tick.
     pub(super) fn tick(&mut self) {
+        self.latency.tick();
         if !self.in_flight.is_empty() {
             self.waiting_ticks = self.waiting_ticks.saturating_add(1);
         }
+    }
+
+    /// Advances a leader's comparison with its peers. A majority without it has stored the entries through `stored`.
+    pub(super) fn tick_peers(&mut self, stored: Index) {
+        for write in self.in_flight.iter_mut().rev().take_while(|write| write.upto > stored) {
+            write.peer_ticks = write.peer_ticks.saturating_add(1);
+        }
+        self.behind_ticks = if stored > self.durable { self.behind_ticks.saturating_add(1) } else { 0 };
+    }
+
+    /// Whether those peers write much faster than this disk does.
+    pub(super) fn is_outpaced(&self, stored: Index, stall_ticks: u32) -> bool {
+        let is_fast = |peer_ticks: u32| peer_ticks <= self.waiting_ticks / OUTPACED_FACTOR;
+        // The peers do not make a write without entries, such as a compaction, so the last comparison stands.
+        if self.writing() == 0 {
+            return stored >= self.durable && is_fast(self.peer_ticks);
+        }
+        self.behind_ticks / BEHIND_STALLS_MAX >= stall_ticks
+            || self
+                .in_flight
+                .iter()
+                .any(|write| write.bytes > 0 && write.upto <= stored && is_fast(write.peer_ticks))
     }
 
     /// Bytes being written to the WAL. Snapshot files are excluded, because they block no other group.
@@ -287,7 +340,7 @@ impl Raft {
         self.durability.shared = bytes;
     }
 
-    /// Whether the disk is too slow for this replica to lead.
+    /// Whether a write is overdue.
     pub(super) fn disk_stalls(&self) -> bool {
         self.durability.stalled(self.config.stall_ticks)
     }

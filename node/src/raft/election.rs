@@ -20,6 +20,7 @@ use super::quorum::Votes;
 use super::readiness::Undecided;
 use super::reads::Reads;
 use super::repair::Repairing;
+use super::slow_disk::Patience;
 use super::{Event, HardState, Leader, Lease, LogId, Message, Payload, Raft, State, Term};
 
 /// Why an election starts.
@@ -38,7 +39,8 @@ impl Raft {
         self.timer.elapsed = self.timer.elapsed.saturating_add(1);
         // A replica with lost entries lets intact replicas campaign first (`repair`, rule 4).
         let extra_ticks = if self.has_lost_entries() { 2 * self.config.election_ticks } else { 0 };
-        let timed_out = self.timer.elapsed >= self.timer.timeout.max(self.timer.not_before) + extra_ticks;
+        let timed_out = self.timer.elapsed >= self.timer.timeout.max(self.timer.not_before) + extra_ticks
+            && !self.awaits_disks();
         let is_heartbeat_tick = self.timer.elapsed.is_multiple_of(self.config.heartbeat_ticks);
         if (!timed_out && !is_heartbeat_tick) || !self.may_campaign_now() {
             return;
@@ -94,9 +96,11 @@ impl Raft {
         if pre {
             let can_vote = term > self.hard_state.term || self.may_vote_for(from);
             // With a stalled disk, the real vote would never be sent.
-            let granted = can_vote && self.is_up_to_date(last) && !self.disk_stalls();
+            let granted =
+                can_vote && self.is_up_to_date(last) && !self.disk_stalls() && !self.is_voting_slowly();
             if granted {
                 self.yield_to(from, last);
+                self.await_candidate(term);
             }
             return self.send_vote_reply(from, term, pre, granted);
         }
@@ -166,6 +170,17 @@ impl Raft {
             return self.become_follower(term, None);
         }
         let own = self.hard_state.term;
+        if !pre
+            && request_term == own
+            && term == own
+            && let Some(votes) = &mut self.late_votes
+        {
+            votes.record(from, granted);
+            if self.memberships.latest().has_majority(|voter| votes.of_voter(voter) == Some(true)) {
+                self.become_leader();
+            }
+            return;
+        }
         match &mut self.state {
             State::PreCandidate(votes) if pre && Some(request_term) == own.checked_add(1) => {
                 votes.record(from, granted);
@@ -207,7 +222,10 @@ impl Raft {
         let Some(term) = self.hard_state.term.checked_add(1) else { return };
         self.leader = None;
         self.wake();
-        self.state = State::PreCandidate(Votes::of(self.config.id));
+        let pre_candidate = State::PreCandidate(Votes::of(self.config.id));
+        if let State::Candidate(votes) = std::mem::replace(&mut self.state, pre_candidate) {
+            self.late_votes = Some(votes);
+        }
         self.request_pre_votes(term);
         self.count_votes();
     }
@@ -282,6 +300,8 @@ impl Raft {
             needs_state: None,
         });
         self.leader = Some(self.config.id);
+        self.late_votes = None;
+        self.patience = Patience::default();
         self.partial = None;
         // "each leader commits a blank no-op entry into the log at the start of its term" (§8)
         if is_intact {
@@ -309,6 +329,7 @@ impl Raft {
         }
         self.state = State::Follower;
         self.leader = leader;
+        self.late_votes = None;
         self.wake();
     }
 
@@ -316,6 +337,7 @@ impl Raft {
     fn enter_term(&mut self, term: Term, vote: Option<NodeId>) {
         assert!(term > self.hard_state.term, "term {} must not decrease to {term}", self.hard_state.term);
         self.hard_state = HardState { term, vote };
+        self.late_votes = None;
         if !mutant("partial-snapshot-blocks-next-leader") {
             self.partial = None;
         }
@@ -342,5 +364,6 @@ impl Raft {
     pub(super) fn record_leader_contact(&mut self) {
         (self.timer.elapsed, self.timer.not_before) = (0, 0);
         self.timer.since_leader = 0;
+        self.patience = Patience::default();
     }
 }

@@ -59,7 +59,9 @@
 //!
 //! * **Stable leadership** (`election`). A node asks for pre-votes before it raises its term, and a node that
 //!   has a live leader ignores vote requests, so a node that returns from a partition does not depose the
-//!   leader. A leader that cannot reach a majority, or whose disk stalls, steps down.
+//!   leader. A leader that cannot reach a majority steps down.
+//! * **Slow disks** (`slow_disk`). A leader whose disk stalls gives way to faster replicas. If there are none, it goes on,
+//!   and timeouts grow with the time that a write takes (`latency`).
 //! * **Faster failover** (`hint`). When the connection to the leader closes, a follower campaigns within a
 //!   few ticks instead of waiting for its election timeout.
 //! * **Leadership transfer** (`transfer`, thesis §3.10). A leader can bring a follower up to date and make it
@@ -91,6 +93,7 @@ mod election;
 mod follower;
 mod hint;
 mod invariants;
+mod latency;
 mod lease;
 mod log;
 mod output;
@@ -103,11 +106,13 @@ mod reads;
 mod repair;
 mod replication;
 mod shared_bytes;
+mod slow_disk;
 mod snapshot;
 mod transfer;
 
 pub use changes::{ChangeError, ChangeStatus};
 pub use config::{Config, Lost, Recovered};
+pub(crate) use latency::WriteLatency;
 pub use lease::{LATE_TICKS_MAX, lease_ticks};
 pub use log_id::{Entry, Index, LogId, Payload, Snapshot, Term};
 pub use membership::{ADDRESS_BYTES_MAX, Change, InvalidChange, MEMBERS_MAX, Membership};
@@ -139,6 +144,7 @@ use read_index::FollowerReads;
 use readiness::Undecided;
 use reads::{Confirmed, Reader, Reads};
 use repair::{Repair, Repairing};
+use slow_disk::Patience;
 use snapshot::Partial;
 use transfer::Transfer;
 
@@ -167,6 +173,9 @@ pub struct Raft {
     /// The snapshot being installed.
     installing: Option<LogId>,
     timer: Timer,
+    patience: Patience,
+    /// The votes for our candidacy in this term, if it has timed out and the term has had no leader.
+    late_votes: Option<Votes>,
     quiescence: Quiescence,
     repair: Repair,
     /// Ticks since the start.
@@ -272,6 +281,8 @@ impl Raft {
                 since_candidate: u32::MAX,
                 since_promise: 0,
             },
+            patience: Patience::default(),
+            late_votes: None,
             quiescence: Quiescence::default(),
             repair: Repair::of(&lost, state_lost),
             now: 0,
@@ -393,6 +404,9 @@ impl Raft {
         let voted = self.durability.holds(self.hard_state);
         if let Some((snapshot, origin)) = self.durability.persisted(ticket) {
             self.on_snapshot_durable(snapshot, origin);
+        }
+        if !voted && self.durability.holds(self.hard_state) && self.leader.is_none() {
+            self.await_votes();
         }
         match self.state {
             State::Candidate(_) if !voted && self.durability.holds(self.hard_state) => {

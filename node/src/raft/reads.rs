@@ -185,7 +185,7 @@ impl Raft {
     /// Fails reads that are stuck because nothing is being applied or committed, as with a stalled or full
     /// disk, so that clients can try elsewhere.
     pub(super) fn tick_waiting_reads(&mut self) {
-        let timeout_ticks = 2 * self.config.election_ticks;
+        let timeout_ticks = 2 * self.config.election_ticks + self.disk_allowance_ticks();
         for (_, token) in self.confirmed_reads.tick(timeout_ticks) {
             self.output.emit(Event::ReadFailed { token });
         }

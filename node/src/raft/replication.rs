@@ -13,7 +13,7 @@ use super::{AppendResult, Entry, LogId, Message, Payload, Raft, Snapshot, State,
 impl Raft {
     /// Sends heartbeats and runs CheckQuorum: "a leader steps down if an election timeout elapses without a
     /// successful round of heartbeats to a majority of its cluster" (thesis §6.2). A leader with a stalled
-    /// disk also steps down, since its heartbeats would only prevent an election.
+    /// disk also steps down if others can do better, since its heartbeats would prevent their election.
     pub(super) fn tick_leader(&mut self) {
         self.tick_transfer();
         self.tick_repairing();
@@ -31,7 +31,7 @@ impl Raft {
         if !has_quorum && !mutant("leader-stays-without-quorum") {
             return self.become_follower(self.hard_state.term, None);
         }
-        if self.disk_stalls() {
+        if self.should_give_way() {
             return self.step_down_stalled();
         }
         self.tick_quiesce();
@@ -216,13 +216,14 @@ impl Raft {
         if !self.accept_follower(from, term) || round > self.round {
             return;
         }
+        let timeout_ticks = self.config.election_ticks + self.disk_allowance_ticks();
         let State::Leader(leader) = &mut self.state else { return };
         let Some(follower) = leader.followers.get_mut(&from) else { return };
         let round = if mutant("read-confirmed-by-old-reply") { self.round } else { round };
         if round >= follower.acked_round {
             (follower.acked_round, follower.promise_ticks) = (round, promise);
         }
-        if follower.stalled_ticks >= self.config.election_ticks {
+        if follower.stalled_ticks >= timeout_ticks {
             self.resend(from);
         }
         self.confirm_reads();

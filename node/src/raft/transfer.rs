@@ -129,7 +129,8 @@ impl Raft {
     /// "If leadership transfer does not complete after about an election timeout, the prior leader aborts the
     /// transfer and resumes accepting client requests" (thesis §3.10).
     pub(super) fn tick_transfer(&mut self) {
-        let timeout_ticks = self.config.election_ticks;
+        // The transferee writes the last entries, and then its vote.
+        let timeout_ticks = self.config.election_ticks + 2 * self.disk_allowance_ticks();
         let State::Leader(leader) = &mut self.state else { return };
         leader.pending_transfer = leader.pending_transfer.take().and_then(|pending_transfer| {
             let elapsed = pending_transfer.elapsed + 1;

@@ -6,7 +6,8 @@
 //! * `config` and `memberships`, which are constant here.
 //! * `has_replied`, which only membership changes and leadership transfers read.
 //! * `ticket`, since writes complete in order.
-//! * `waiting_ticks`, `now`, `lease` and `since_promise`, since disk stalls and leases are off.
+//! * `waiting_ticks`, `behind_ticks`, `peer_ticks`, `latency`, `patience`, `now`, `lease` and `since_promise`,
+//!   since disk stalls and leases are off.
 //! * `since_fetch_ticks`, `idle_ticks`, `rng`, `timeout` and `elapsed`, since any timer may fire at any time.
 //!   `since_leader` is reduced to whether it is within the election timeout.
 //!
@@ -21,7 +22,7 @@ pub type Fingerprint = [u64; 6];
 /// Permutation `p` maps the member with index `i` to `PERMUTATIONS[p][i]`.
 pub const PERMUTATIONS: [[u8; 3]; 6] = [[0, 1, 2], [0, 2, 1], [1, 0, 2], [1, 2, 0], [2, 0, 1], [2, 1, 0]];
 
-const IGNORED: [&[u8]; 14] = [
+const IGNORED: [&[u8]; 18] = [
     b"config",
     b"memberships",
     b"membership",
@@ -31,6 +32,10 @@ const IGNORED: [&[u8]; 14] = [
     b"timeout",
     b"elapsed",
     b"waiting_ticks",
+    b"behind_ticks",
+    b"peer_ticks",
+    b"latency",
+    b"patience",
     b"now",
     b"lease",
     b"since_promise",

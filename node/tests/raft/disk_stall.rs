@@ -1,4 +1,4 @@
-//! A replica whose disk stalls neither leads nor campaigns.
+//! A replica whose disk stalls does not campaign, and leads only if no others can do better.
 
 use ordeal_node::raft::{Config, Event, Message, Role};
 
@@ -22,8 +22,16 @@ fn leader() -> Member {
     member
 }
 
-/// Ticks once and acknowledges the heartbeats on behalf of both followers.
+/// Ticks once, with two followers that store every entry at once.
 fn tick_with_acks(member: &mut Member) {
+    for from in [2, 3] {
+        member.step(n(from), matched(1, member.status().last.index));
+    }
+    tick_with_heartbeats(member);
+}
+
+/// Ticks once and acknowledges the heartbeats on behalf of both followers.
+fn tick_with_heartbeats(member: &mut Member) {
     member.tick();
     for to in [2, 3] {
         let heartbeats = rounds(&member.sent, to);
@@ -154,9 +162,9 @@ fn reads_time_out_when_the_no_op_never_commits() {
     let mut member = Member::lone_leader(1, 1, &[]);
     member.raft.read(7).expect("the leader has capacity");
     let failed = Event::ReadFailed { token: 7 };
-    (0..5).for_each(|_| tick_with_acks(&mut member));
+    (0..5).for_each(|_| tick_with_heartbeats(&mut member));
     assert!(!member.events.contains(&failed), "the read has not timed out yet");
-    (0..15).for_each(|_| tick_with_acks(&mut member));
+    (0..15).for_each(|_| tick_with_heartbeats(&mut member));
     assert_eq!((member.status().role, member.events.contains(&failed)), (Role::Leader, true));
 }
 
@@ -218,7 +226,7 @@ fn a_group_makes_progress_without_a_stalled_replica() {
     }
 }
 
-/// While all disks stall (a shared device, for example) there is no leader and the term does not increase.
+/// While all disks stall (a shared device, for example) the leader stays and the term does not increase.
 #[test]
 fn a_group_recovers_after_all_disks_stall() {
     let mut net = Net::with(3, short_stall_limit);
@@ -226,7 +234,7 @@ fn a_group_recovers_after_all_disks_stall() {
     net.member(1).propose("a");
     net.members.values_mut().for_each(|member| member.disk_hangs = true);
     net.ticks(100);
-    assert_eq!(net.leaders(), []);
+    assert_eq!(net.leaders(), [(n(1), 1)]);
     assert!(net.members.values().all(|member| member.status().term == 1));
     net.members.values_mut().for_each(|member| member.disk_hangs = false);
     let leader = net.await_leader();
@@ -245,4 +253,51 @@ fn writes_of_other_groups_extend_the_stall_limit() {
     assert_eq!(member.status().role, Role::Leader);
     tick_with_acks(&mut member);
     assert_eq!(member.status().role, Role::Follower);
+}
+
+#[test]
+fn a_stalled_leader_stays_if_the_others_are_no_majority() {
+    for voters in [1, 2, 3] {
+        let mut net = Net::with(voters, short_stall_limit);
+        net.elect(1);
+        net.isolate(3);
+        net.member(1).disk_hangs = true;
+        net.member(1).propose("a");
+        net.ticks(300);
+        assert_eq!(net.leaders(), [(n(1), 1)], "{voters} voters");
+    }
+}
+
+#[test]
+fn a_stalled_leader_gives_way_once_the_other_disks_recover() {
+    for has_new_write in [true, false] {
+        let mut member = leader();
+        member.propose("a");
+        (0..1_000).for_each(|_| tick_with_heartbeats(&mut member));
+        tick_with_acks(&mut member);
+        assert_eq!(member.status().role, Role::Leader, "so far, they were as slow");
+        if has_new_write {
+            member.propose("b");
+        }
+        (0..if has_new_write { 1 } else { 200 }).for_each(|_| tick_with_acks(&mut member));
+        assert_eq!(member.status().role, Role::Follower);
+    }
+}
+
+#[test]
+fn a_late_vote_counts_only_while_its_term_has_had_no_leader() {
+    for has_had_leader in [false, true] {
+        let mut member = Member::lone_with(config(1, 3), 0, &[]);
+        member.campaign();
+        member.step(n(2), pre_vote_reply(1, true));
+        member.persist_all();
+        (0..20).for_each(|_| member.tick());
+        if has_had_leader {
+            member.step(n(3), heartbeat(1, 0, 1));
+            (0..20).for_each(|_| member.tick());
+        }
+        assert_eq!((member.status().role, member.status().term), (Role::PreCandidate, 1));
+        member.step(n(2), crate::messages::vote_reply(1, true));
+        assert_eq!(member.status().role == Role::Leader, !has_had_leader);
+    }
 }

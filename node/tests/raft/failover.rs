@@ -66,6 +66,8 @@ struct Simulation {
     events: BTreeMap<(u64, u64), Event>,
     sequence: u64,
     profile: Profile,
+    /// The members up to this number sync in a millisecond, whatever the profile says.
+    fast_disks: u32,
     /// The arrival time of the last message on each link, which keeps links FIFO.
     arrivals: BTreeMap<(NodeId, NodeId), u64>,
     /// The number of writes in each member's current sync.
@@ -85,6 +87,7 @@ impl Simulation {
             events: BTreeMap::new(),
             sequence: 0,
             profile,
+            fast_disks: 0,
             arrivals: BTreeMap::new(),
             syncing: BTreeMap::new(),
             paused: BTreeMap::new(),
@@ -151,7 +154,7 @@ impl Simulation {
         if writes > 0 && !self.syncing.contains_key(&id) {
             self.syncing.insert(id, writes);
             let sync_us = self.rng.random_range(self.profile.sync_us.clone());
-            self.schedule(sync_us, Event::Synced(id, writes));
+            self.schedule(if id.0 <= self.fast_disks { MS } else { sync_us }, Event::Synced(id, writes));
         }
     }
 
@@ -161,6 +164,25 @@ impl Simulation {
             self.step();
         }
         self.now_us = until_us;
+    }
+
+    /// Proposes twice per `sync_us` at the leaders above `term`, until one has applied twenty entries of its own. Returns
+    /// that leader and its term.
+    fn await_service_above(&mut self, term: u64, sync_us: u64) -> Option<(NodeId, u64)> {
+        let mut targets = BTreeMap::new();
+        for _ in 0..100 {
+            for leader in self.net.leaders().into_iter().filter(|(_, of)| *of > term) {
+                let member = self.net.member(leader.0.0);
+                if member.status().applied
+                    >= *targets.entry(leader).or_insert(member.status().last.index + 20)
+                {
+                    return Some(leader);
+                }
+                member.propose("a");
+            }
+            self.run(sync_us / 2);
+        }
+        None
     }
 
     /// Runs until there is a leader in a term above `term`. Returns the elapsed milliseconds.
@@ -237,6 +259,24 @@ fn an_election_tolerates_two_slow_syncs() {
     check("syncs of 20 to 60 ms", &Profile { sync_us: 20 * MS..=60 * MS, ..FAST }, [340, 400, 430, 0]);
     // Two syncs take longer than competing candidates yield for, and than the minimum election timeout.
     check("syncs of 50 to 150 ms", &Profile { sync_us: 50 * MS..=150 * MS, ..FAST }, [480, 700, 1_000, 4]);
+}
+
+#[test]
+fn a_group_with_slow_disks_elects_keeps_and_replaces_a_leader() {
+    for (members, fast_disks) in [(1, 0), (3, 0), (3, 1), (3, 2), (5, 0), (5, 2), (5, 3)] {
+        for sync_us in [300 * MS, 700 * MS, 2_000 * MS] {
+            for seed in [1, 5] {
+                let case = format!("{members} members, {fast_disks} fast, {sync_us} us, seed {seed}");
+                let profile = Profile { members, sync_us: sync_us..=sync_us * 5 / 4, ..FAST };
+                let mut sim = Simulation { fast_disks, ..Simulation::new(seed, profile) };
+                let (leader, term) = sim.await_service_above(0, sync_us).expect(&case);
+                if members > 1 {
+                    sim.net.isolate(leader.0);
+                    assert!(sim.await_service_above(term, sync_us).is_some(), "no successor: {case}");
+                }
+            }
+        }
+    }
 }
 
 #[test]
