@@ -16,7 +16,7 @@ use crate::link::{CallError, Expect, Link};
 use crate::mutant::mutant;
 use crate::retry::{Next, RetryState, Stop, Target};
 use crate::router::{Destination, Router};
-use crate::wire::{ClusterId, GroupId, NodeId, Reply, Request, RequestBody, ShardId, Usage};
+use crate::wire::{ClusterId, GroupId, NodeId, Reply, Request, RequestBody, ShardId, Usage, Vitals};
 
 /// Maximum open connections, one per node.
 const LINKS_MAX: usize = 32;
@@ -87,6 +87,11 @@ impl Caller {
             Reply::Usage(usage) => Some(*usage),
             _ => None,
         }
+    }
+
+    /// The vitals that came with a node's last reply.
+    pub(crate) fn vitals(&self, node: NodeId) -> Option<Vitals> {
+        self.links.get(&node)?.vitals
     }
 
     /// Asks one node about itself, once.
@@ -175,7 +180,11 @@ impl Caller {
         self.next_id += 1;
         let link = self.links.get_mut(&node).expect("linked just now");
         let destination = Destination { address: link.address.clone(), node: Some(node) };
-        let error = match link.call(request, group, timeout, retry.deadline) {
+        let outcome = link.call(request, group, timeout, retry.deadline);
+        if let Some(vitals) = link.vitals {
+            retry.note_vitals(node, vitals);
+        }
+        let error = match outcome {
             Ok(answer) => {
                 let group = (target != Target::Any).then_some(group);
                 return match classify(&mut self.router, retry, group, &request.body, node, answer.reply) {

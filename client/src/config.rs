@@ -27,7 +27,7 @@ pub struct ClientConfig {
     pub deadline: Duration,
     /// Maximum time to connect, and again for a reply. The first attempt gets 30% of it, doubling after each
     /// timeout. Large values add 1 s per MB, and a reply that keeps arriving may use the whole deadline.
-    /// Raise it for distant nodes.
+    /// So may a request that a node reports as waiting for disks. Raise it for distant nodes.
     pub attempt_timeout: Duration,
     /// Seed of the jitter in pauses, and of the endpoint to begin with (`seed` modulo their number).
     pub seed: u64,

@@ -11,7 +11,7 @@ use crate::mutant::mutant;
 use crate::tls::{self, ClientTls, Stream};
 use crate::wire::{
     Answer, ClusterId, FrameBuilder, FrameReader, GroupId, HandshakeRefusal, Hello, Kind, Message, NodeId,
-    Request, Role, Welcome, decode,
+    Request, Role, Vitals, WANTS_VITALS, Welcome, decode,
 };
 
 /// Bytes read from the socket at a time: most replies fit.
@@ -27,6 +27,8 @@ pub(crate) struct Link {
     pub(crate) address: String,
     /// The connected node.
     pub(crate) node: NodeId,
+    /// Those that came last during the latest call.
+    pub(crate) vitals: Option<Vitals>,
     stream: Stream<TcpStream>,
     reader: FrameReader,
     /// Unprocessed messages from the last read, in order.
@@ -63,12 +65,13 @@ impl Link {
         let mut link = Link {
             address: address.to_owned(),
             node: NodeId(0),
+            vitals: None,
             stream,
             reader: FrameReader::new(),
             inbox: VecDeque::new(),
         };
         let hello = Hello::new(expect.cluster, Role::Client);
-        link.write(&FrameBuilder::single(Kind::Hello, GroupId(0), &hello), deadline, timeout)?;
+        link.write(&FrameBuilder::single(Kind::Hello, WANTS_VITALS, &hello), deadline, timeout)?;
         let message = link.next_message(deadline, timeout, deadline)?;
         // A quarantined node follows its refusal with the real reason.
         if let (Kind::Refused, Some(reason)) = (message.kind, link.inbox.front()) {
@@ -95,7 +98,7 @@ impl Link {
     }
 
     /// Sends a request and waits for its reply, skipping late replies to earlier ones. A reply that starts
-    /// within `timeout` and keeps arriving may take until `end`.
+    /// within `timeout` and keeps arriving may take until `end`, and so may one for which the node keeps sending vitals.
     pub(crate) fn call(
         &mut self,
         request: &Request,
@@ -103,6 +106,7 @@ impl Link {
         timeout: Duration,
         end: Instant,
     ) -> Result<Answer, CallError> {
+        self.vitals = None;
         if timeout.is_zero() {
             return Err(CallError::NotSent(LinkError::Timeout(timeout)));
         }
@@ -110,13 +114,18 @@ impl Link {
         let frame = FrameBuilder::single(Kind::Request, group, request);
         // Conservatively treat even a partial write as possibly received.
         self.write(&frame, deadline, timeout).map_err(CallError::Lost)?;
-        self.answer_to(request.id, deadline, timeout, end).map_err(CallError::Lost)
+        self.answer_to(request.id, deadline, timeout, end).map_err(|error| match error {
+            LinkError::Timeout(_) if self.vitals.is_some() => {
+                CallError::Lost(LinkError::Timeout(timeout + deadline.elapsed()))
+            }
+            error => CallError::Lost(error),
+        })
     }
 
     fn answer_to(
         &mut self,
         id: u64,
-        deadline: Instant,
+        mut deadline: Instant,
         timeout: Duration,
         end: Instant,
     ) -> Result<Answer, LinkError> {
@@ -125,7 +134,14 @@ impl Link {
             match message.kind {
                 Kind::Reply => {}
                 Kind::Refused => return Err(LinkError::Refused(decode::<HandshakeRefusal>(&message.body)?)),
-                Kind::Ping | Kind::Pong => continue,
+                Kind::Ping => continue,
+                Kind::Pong => {
+                    if let Some(vitals) = Vitals::of_pong(&message.body) {
+                        self.vitals = Some(vitals);
+                        deadline = deadline.max(end.min(Instant::now() + timeout));
+                    }
+                    continue;
+                }
                 other => return Err(LinkError::Protocol(format!("expected a reply, got {other:?}"))),
             }
             let answer: Answer = decode(&message.body)?;
@@ -275,6 +291,7 @@ mod tests {
         let mut link = Link {
             address: String::new(),
             node: NodeId(1),
+            vitals: None,
             stream: Stream::client(stream, None).unwrap(),
             reader: FrameReader::new(),
             inbox: VecDeque::new(),

@@ -8,7 +8,7 @@ use rand::RngExt;
 use rand_pcg::Pcg32;
 
 use crate::error::{ClientError, LinkError, Tries};
-use crate::wire::{GroupId, NodeId, RefusalReason, RequestBody, ShardId, WriteOp};
+use crate::wire::{GroupId, NodeId, RefusalReason, RequestBody, ShardId, Vitals, WriteOp};
 
 /// Initial backoff, about the time of a few syncs.
 const PAUSE_FIRST: Duration = Duration::from_millis(5);
@@ -74,6 +74,8 @@ pub(crate) struct RetryState {
     /// Hints followed since the last pause.
     hops: u32,
     last: Option<String>,
+    /// The last node that reported a slow disk.
+    slow_disk: Option<(NodeId, Vitals)>,
     /// Endpoints that turned out to be of another cluster or protocol.
     foreign: BTreeSet<String>,
     /// Whether an attempt without a definite reply may have been received.
@@ -91,6 +93,7 @@ impl RetryState {
             pauses: 0,
             hops: 0,
             last: None,
+            slow_disk: None,
             foreign: BTreeSet::new(),
             may_be_received: false,
         }
@@ -176,6 +179,13 @@ impl RetryState {
         self.last = Some(format!("{node}: {what}"));
     }
 
+    /// Remembers a slow disk, which the error then names.
+    pub(crate) fn note_vitals(&mut self, node: NodeId, vitals: Vitals) {
+        if vitals.has_slow_disk() {
+            self.slow_disk = Some((node, vitals));
+        }
+    }
+
     /// Records a connection failure.
     pub(crate) fn failed(&mut self, address: &str, error: &LinkError, attempt_timeout: Duration) {
         if error.is_foreign() {
@@ -198,6 +208,7 @@ impl RetryState {
     /// Adds the attempts that another operation made on this one's behalf.
     pub(crate) fn inherit(&mut self, other: &RetryState) {
         self.attempts += other.attempts;
+        self.slow_disk = self.slow_disk.or(other.slow_disk);
         if self.last.is_none() {
             self.last.clone_from(&other.last);
         }
@@ -212,7 +223,11 @@ impl RetryState {
             Stop::OutOfTime | Stop::Interrupted | Stop::ForeignCluster(_) => None,
         };
         let after = now.saturating_duration_since(self.started);
-        let tries = Tries { attempts: self.attempts, after, last: refusal.or(self.last) };
+        let mut last = refusal.or(self.last);
+        if let (Some(last), Some((node, vitals))) = (&mut last, self.slow_disk) {
+            last.extend(vitals.warning().map(|warning| format!("; {node} has a {warning}")));
+        }
+        let tries = Tries { attempts: self.attempts, after, last };
         if self.may_be_received {
             return ClientError::Unknown(tries);
         }

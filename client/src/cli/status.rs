@@ -15,7 +15,7 @@ use crate::config::ClientConfig;
 use crate::error::ClientError;
 use crate::table::align;
 use crate::wire::{
-    GroupStatus, MoveStage, MoveStatus, NodeId, NodeStatus, PeerMode, PeerStatus, RoleName, Usage,
+    GroupStatus, MoveStage, MoveStatus, NodeId, NodeStatus, PeerMode, PeerStatus, RoleName, Usage, Vitals,
 };
 
 const HEADINGS: [&str; 14] = [
@@ -44,6 +44,13 @@ const INTERVAL_MS_MIN: u64 = 100;
 const INTERVAL_MS_MAX: u64 = 3_600_000;
 
 pub(crate) type EndpointStatus<'a> = (&'a str, Result<NodeStatus, ClientError>);
+
+/// What a node reports besides its status. An older one reports less.
+#[derive(Default)]
+pub(crate) struct Resources {
+    pub(crate) usage: Option<Usage>,
+    pub(crate) vitals: Option<Vitals>,
+}
 
 /// Flags of `ordeal kv status`.
 #[derive(Debug, Clone, PartialEq, Args)]
@@ -94,18 +101,22 @@ fn query_and_print(
     }
     let answered = statuses.iter().any(|(_, answer)| answer.is_ok());
     let exit = if answered { Exit::Done } else { Exit::NotDone };
-    let usages: Vec<Option<Usage>> = statuses.iter().map(|statuses| usage_of(statuses, timeout)).collect();
+    let resources: Vec<Resources> = statuses.iter().map(|statuses| resources_of(statuses, timeout)).collect();
     if printer.json {
-        for (statuses, usage) in statuses.iter().zip(&usages) {
+        for (statuses, Resources { usage, vitals }) in statuses.iter().zip(&resources) {
             let mut line = json_of(statuses);
             line.extend(usage.iter().map(|usage| ("usage".to_owned(), json!(usage))));
+            line.extend(vitals.map(|vitals| ("vitals".to_owned(), json!(vitals))));
             printer.line(&line, exit);
         }
     } else {
         let mut text = text(&statuses, args);
-        for (endpoint, usage) in endpoints.iter().zip(&usages) {
+        for (endpoint, Resources { usage, vitals }) in endpoints.iter().zip(&resources) {
             let alarms = usage.iter().flat_map(|usage| &usage.alarms);
             text.extend(alarms.map(|alarm| format!("{endpoint}  ALARM: {alarm}\n")));
+            if let Some(warning) = vitals.and_then(Vitals::warning) {
+                text += &format!("{endpoint}  WARNING: {warning}\n");
+            }
         }
         printer.result(text.as_bytes(), exit);
     }
@@ -116,11 +127,12 @@ fn query_and_print(
         .diagnostic("error: no node answers\nhint: is the cluster up? `ordeal cluster up` starts one", exit)
 }
 
-/// The resource use of a node that has answered, unless it predates that request.
-pub(crate) fn usage_of((endpoint, answer): &EndpointStatus<'_>, timeout: Duration) -> Option<Usage> {
-    let node = answer.as_ref().ok()?.node;
+/// Asks a node that has answered for its resource use.
+pub(crate) fn resources_of((endpoint, answer): &EndpointStatus<'_>, timeout: Duration) -> Resources {
+    let &Ok(NodeStatus { node, .. }) = answer else { return Resources::default() };
     let dial = [(node, (*endpoint).to_owned())].into();
-    Caller::new(ClientConfig { dial, ..ClientConfig::new([*endpoint]) }).usage(node, timeout)
+    let mut caller = Caller::new(ClientConfig { dial, ..ClientConfig::new([*endpoint]) });
+    Resources { usage: caller.usage(node, timeout), vitals: caller.vitals(node) }
 }
 
 pub(crate) fn query_statuses(endpoints: &[String], timeout: Duration) -> Vec<EndpointStatus<'_>> {

@@ -15,7 +15,7 @@ use super::protocol::{Request, Response};
 use crate::cli::health::{Scope, health};
 use crate::cli::list::fields;
 use crate::cli::outcome::{Printer, line_without_key};
-use crate::cli::status::{query_statuses, usage_of};
+use crate::cli::status::{Resources, query_statuses, resources_of};
 use crate::cli::{Exit, parse_timeout};
 use crate::client::{CasAnswer, Client, Got, TxnAnswer, Written, check_length, welcome};
 use crate::config::ClientConfig;
@@ -152,8 +152,8 @@ impl Api {
 
     fn metrics(&self) -> Response {
         let nodes = query_statuses(&self.config.endpoints, STATUS_TIMEOUT).into_iter().map(|result| {
-            let usage = usage_of(&result, STATUS_TIMEOUT);
-            metrics::Endpoint { address: result.0, status: result.1.ok(), usage }
+            let Resources { usage, vitals } = resources_of(&result, STATUS_TIMEOUT);
+            metrics::Endpoint { address: result.0, status: result.1.ok(), usage, vitals }
         });
         let nodes: Vec<_> = nodes.collect();
         let text = metrics::render(&nodes, &lock(&self.responses));

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
-use crate::wire::{Alarm, GroupStatus, NodeStatus, RoleName, Usage};
+use crate::wire::{Alarm, GroupStatus, NodeStatus, RoleName, Usage, Vitals};
 
 type Gauge<T> = (&'static str, &'static str, fn(&T) -> u64);
 
@@ -37,11 +37,16 @@ const USAGE_GAUGES: &[Gauge<Usage>] = &[
     ("disk_full_alarm", "Whether the disk is full.", |usage| usage.alarms.contains(&Alarm::DiskFull).into()),
 ];
 
+/// Their values are in milliseconds, and are rendered in seconds.
+const TIME_GAUGES: &[Gauge<Vitals>] =
+    &[("disk_write_seconds", "Time that a recent write to the log took.", |vitals| vitals.disk_write_ms)];
+
 /// An endpoint and its answers, if any.
 pub(super) struct Endpoint<'a> {
     pub(super) address: &'a str,
     pub(super) status: Option<NodeStatus>,
     pub(super) usage: Option<Usage>,
+    pub(super) vitals: Option<Vitals>,
 }
 
 /// Renders the endpoints' metrics, and the number of HTTP responses by status code.
@@ -75,5 +80,14 @@ pub(super) fn render(endpoints: &[Endpoint<'_>], responses: &BTreeMap<u16, u64>)
     }
     let samples = responses.iter().map(|(code, count)| (format!("code=\"{code}\""), *count));
     family("http_responses_total", "counter", "HTTP responses by status code.", samples.collect());
+    for (name, help, value) in TIME_GAUGES {
+        text += &format!("# HELP ordeal_{name} {help}\n# TYPE ordeal_{name} gauge\n");
+        for endpoint in endpoints {
+            if let (Some(status), Some(vitals)) = (&endpoint.status, &endpoint.vitals) {
+                let seconds = value(vitals) as f64 / 1e3;
+                text += &format!("ordeal_{name}{{node=\"{}\"}} {seconds}\n", status.node);
+            }
+        }
+    }
     text
 }

@@ -16,7 +16,9 @@ use crate::config::ClientConfig;
 use crate::error::{ClientError, LinkError};
 use crate::link::{Expect, check, ended, not_an_alert, welcome_of};
 use crate::tls::{ClientTls, Stream};
-use crate::wire::{FrameReader, FrameWriter, GroupId, HandshakeRefusal, Hello, Kind, Role, Welcome, decode};
+use crate::wire::{
+    FrameReader, FrameWriter, HandshakeRefusal, Hello, Kind, Role, Vitals, WANTS_VITALS, Welcome, decode,
+};
 
 /// Timer resolution, equal to the initial backoff.
 const TICK: Duration = Duration::from_millis(5);
@@ -80,6 +82,7 @@ enum State {
 enum Incoming<'a> {
     Welcome(&'a str, Welcome),
     Answer(crate::wire::Answer),
+    Vitals(Vitals),
 }
 
 impl Pipeline {
@@ -250,6 +253,7 @@ impl Pipeline {
                     affinity.admit(address, &welcome, core.attempt_timeout / DISCOVERY_SHARE)?;
                     core.on_welcome(now, link, &welcome);
                 }
+                Incoming::Vitals(vitals) => core.on_vitals(now, link, vitals),
                 Incoming::Answer(answer) => core.answered(now, link, answer),
             }
             Ok(())
@@ -277,7 +281,7 @@ impl Socket {
         }
         self.stream.socket().set_nodelay(true).map_err(LinkError::Connect)?;
         let hello = Hello::new(self.expect.cluster, Role::Client);
-        let queued = self.hello.push(Kind::Hello, GroupId(0), &hello, usize::MAX);
+        let queued = self.hello.push(Kind::Hello, WANTS_VITALS, &hello, usize::MAX);
         assert!(queued, "there is no limit");
         write(&mut self.stream, &mut self.hello)?;
         self.state = State::Greeting;
@@ -324,7 +328,12 @@ impl Socket {
                         handle(Incoming::Welcome(&self.address, welcome))?;
                     }
                     (State::Open, Kind::Reply) => handle(Incoming::Answer(decode(message.body)?))?,
-                    (State::Open, Kind::Ping | Kind::Pong) => {}
+                    (State::Open, Kind::Ping) => {}
+                    (State::Open, Kind::Pong) => {
+                        if let Some(vitals) = Vitals::of_pong(message.body) {
+                            handle(Incoming::Vitals(vitals))?;
+                        }
+                    }
                     (State::Open, Kind::Refused) => {
                         return Err(LinkError::Refused(decode::<HandshakeRefusal>(message.body)?));
                     }

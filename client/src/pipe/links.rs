@@ -5,7 +5,7 @@ use std::time::{Duration, Instant};
 
 use super::ops::OpId;
 use crate::router::Destination;
-use crate::wire::{FrameWriter, GroupId, Kind, NodeId, RequestBody};
+use crate::wire::{FrameWriter, GroupId, Kind, NodeId, RequestBody, Vitals};
 
 /// A connection. Numbers are not used twice.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -23,6 +23,8 @@ pub(super) struct Link {
     pub(super) last_received: Instant,
     /// Whether a reply is partly received.
     pub(super) is_receiving: bool,
+    /// The node's latest vitals, and when they came.
+    pub(super) vitals: Option<(Vitals, Instant)>,
     /// Operations waiting for the handshake.
     pub(super) waiting: Vec<OpId>,
     /// Requests that were sent and neither answered nor given up.
@@ -56,6 +58,7 @@ impl Links {
             node: None,
             last_received: now,
             is_receiving: false,
+            vitals: None,
             waiting: Vec::new(),
             unanswered: 0,
             writer: FrameWriter::new(),

@@ -8,7 +8,7 @@ use super::ops::{OpId, Stage};
 use crate::classify::{Disposition, classify};
 use crate::error::LinkError;
 use crate::retry::{Next, Stop, Target};
-use crate::wire::{NodeId, RefusalReason, Reply, SessionId, ShardId};
+use crate::wire::{NodeId, RefusalReason, Reply, SessionId, ShardId, Vitals};
 
 /// On a busy but responsive connection, a request waits up to this many attempt timeouts before a retry.
 const BUSY_TIMEOUT_FACTOR: u32 = 4;
@@ -51,6 +51,14 @@ impl Core {
         }
     }
 
+    /// Records a node's sign that requests are waiting for disks.
+    pub(crate) fn on_vitals(&mut self, now: Instant, link: LinkId, vitals: Vitals) {
+        if let Some(connection) = self.links.get(link) {
+            connection.vitals = Some((vitals, now));
+            connection.last_received = now;
+        }
+    }
+
     /// An attempt was not answered in time.
     pub(super) fn silent(&mut self, id: OpId, link: LinkId, at: Instant, reply_timeout: Duration) {
         let error = LinkError::Timeout(reply_timeout);
@@ -62,6 +70,17 @@ impl Core {
         let address = connection.destination.address.clone();
         let is_busy = !connection.is_receiving && connection.last_received > at + reply_timeout / 2;
         let op = self.ops.expect(id);
+        if let (Some(node), Some((vitals, heard))) = (connection.node, connection.vitals)
+            && heard > at
+        {
+            op.retry.note_vitals(node, vitals);
+            let until = op.retry.deadline.min(heard + op.retry.attempt_time(self.attempt_timeout));
+            if self.now < until {
+                // A retry would wait for the same disks, and longer.
+                op.stage = Stage::Sent { link, at, reply_timeout: until - at };
+                return;
+            }
+        }
         let until = op.retry.deadline.min(connection.last_received + self.attempt_timeout);
         if connection.is_receiving && self.now < until {
             // A large reply is arriving and may be this one. A retry would only restart it.

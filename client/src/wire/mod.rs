@@ -17,7 +17,7 @@
 //! * [`protocol`], [`txn`] and [`changes`]: client requests, transactions and watches.
 //! * [`shards`]: the shard map and controller commands.
 //! * [`scan`] and [`backup`]: paged reads of a shard, and the backup file.
-//! * [`usage`]: quotas and alarms; [`address`]: host names.
+//! * [`usage`]: quotas and alarms; [`vitals`]: timings; [`address`]: host names.
 
 pub mod address;
 pub mod backup;
@@ -31,6 +31,7 @@ pub mod scan;
 pub mod shards;
 pub mod txn;
 pub mod usage;
+pub mod vitals;
 pub mod writer;
 
 pub use changes::{CHANGES_BYTES_MAX, Change, Interest, Mark, MarkError};
@@ -56,6 +57,7 @@ pub use shards::{
     MEMBERS_MAX, Members, Move, MoveEnd, NUMBER_FIRST, Owner, RejectReason, SHARDS_MAX,
 };
 pub use usage::{Alarm, Usage};
+pub use vitals::{Vitals, WANTS_VITALS};
 pub use writer::FrameWriter;
 
 #[doc(hidden)]

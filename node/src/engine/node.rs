@@ -1,6 +1,6 @@
 //! Dispatches inputs to groups and merges their output into one ordered stream.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use ordeal_client::wire::{Answer, GroupId, NodeId, NodeStatus, RefusalReason, Reply, Welcome};
@@ -21,7 +21,7 @@ use super::scans::Pins;
 use super::space::Space;
 use super::turn::Turn;
 use super::waiters::{Waiter, Waiters};
-use crate::raft::{self, Index, Membership, Message, Persist, Recovered, Term, Ticket};
+use crate::raft::{self, Index, Membership, Message, Persist, Recovered, Term, Ticket, WriteLatency};
 
 /// This many events take about 20 µs, longer than flushing the messages queued before them.
 const FLUSH_FIRST_EVENTS: usize = 16;
@@ -54,6 +54,7 @@ pub struct Engine {
     batches: u64,
     /// Writes given out and not yet durable, with their batches, oldest first.
     outstanding: VecDeque<(BatchTicket, GroupId, Ticket)>,
+    batch_latency: WriteLatency,
 }
 
 impl Engine {
@@ -97,6 +98,7 @@ impl Engine {
             ticks: 0,
             batches: 0,
             outstanding: VecDeque::new(),
+            batch_latency: WriteLatency::default(),
         };
         engine.create_groups();
         Ok(engine)
@@ -260,9 +262,20 @@ impl Engine {
         self.groups.get(group).map(|group| group.state.digest())
     }
 
+    /// How long a recent batch took to become durable.
+    pub(crate) fn disk_write_ms(&self) -> u64 {
+        u64::from(self.batch_latency.latest_ticks()) * self.config.tick_ms
+    }
+
+    /// The clients with a request that has been waiting for disks since before the last call.
+    pub(crate) fn delayed_clients(&mut self) -> BTreeSet<ClientKey> {
+        self.waiters.delayed_clients(!self.outstanding.is_empty())
+    }
+
     /// Ticks all groups, and sends node heartbeats for the quiesced ones.
     fn tick(&mut self) {
         self.ticks += 1;
+        self.batch_latency.tick();
         let writing = self.groups.iter().map(|group| group.raft.writing()).sum();
         for group in self.groups.iter_mut() {
             group.raft.tick(writing);
@@ -295,6 +308,7 @@ impl Engine {
 
     fn persisted(&mut self, ticket: BatchTicket) {
         assert!(ticket.0 <= self.batches, "batch {} was never given out", ticket.0);
+        self.batch_latency.completed(ticket.0);
         while let Some((_, group, write)) = self.outstanding.pop_front_if(|(batch, ..)| *batch <= ticket) {
             self.groups[group].persisted(write);
         }
@@ -328,6 +342,7 @@ impl Engine {
         }
         if !writes.is_empty() {
             self.batches += 1;
+            self.batch_latency.issued(self.batches);
             let ticket = BatchTicket(self.batches);
             self.outstanding.extend(writes.iter().map(|(group, persist)| (ticket, *group, persist.ticket)));
             self.outputs.push_back(Output::Persist(Batch { ticket, groups: writes }));

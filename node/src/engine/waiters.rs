@@ -3,7 +3,7 @@
 //! A write waits for an index **and a term**, because a different entry may eventually commit at the same
 //! index. A read waits under a token.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ordeal_client::wire::{GroupId, Mark, Scan, ShardId};
 
@@ -60,6 +60,8 @@ pub(super) struct Waiters {
     by_client: BTreeMap<ClientKey, usize>,
     by_entry: BTreeMap<(GroupId, Index, Term), u64>,
     tokens: u64,
+    /// The newest token at the last call of [`Waiters::delayed_clients`].
+    checked: u64,
 }
 
 impl Waiters {
@@ -95,6 +97,23 @@ impl Waiters {
             self.by_entry.remove(&(group, id.index, id.term));
         }
         Some(waiter)
+    }
+
+    /// The clients with a request that has been waiting for disks since before the last call. A write waits for those of
+    /// a majority. A read waits for ours to store what is committed, which counts only if that `is_writing`.
+    pub(super) fn delayed_clients(&mut self, is_writing: bool) -> BTreeSet<ClientKey> {
+        let checked = std::mem::replace(&mut self.checked, self.tokens);
+        let waits_for_disks = |waiter: &&Waiter| match waiter.awaited {
+            Awaited::Entry { .. } => true,
+            Awaited::Read { .. }
+            | Awaited::Page(_)
+            | Awaited::Position { .. }
+            | Awaited::Configuration { .. }
+            | Awaited::Members => is_writing,
+            Awaited::NewConfiguration | Awaited::Changes | Awaited::Owner => false,
+        };
+        let old = self.all.range(..=checked).map(|(_, waiter)| waiter);
+        old.filter(waits_for_disks).map(|waiter| waiter.client).collect()
     }
 
     /// Whether the request is still pending.

@@ -32,6 +32,11 @@ impl WriteLatency {
         self.pending_ticks = self.pending_ticks.map(|ticks| ticks.saturating_add(1));
     }
 
+    /// The last duration, or the age of the write that is being timed if that is more.
+    pub(crate) fn latest_ticks(&self) -> u32 {
+        self.last_ticks.max(self.pending_ticks.unwrap_or(0))
+    }
+
     /// The shorter of the last two durations. The samples do not overlap, so one stall cannot raise it.
     pub(crate) fn usual_ticks(&self) -> u32 {
         self.last_ticks.min(self.previous_ticks)

@@ -20,6 +20,8 @@ use crate::storage::Mark;
 pub(super) struct Inbound {
     pub(super) connection: Connection,
     pub(super) role: InboundRole,
+    /// Whether a client has asked for vitals.
+    pub(super) wants_vitals: bool,
     /// Whether it is in the `ready` and `unsent` lists.
     pub(super) ready: bool,
     pub(super) unsent: bool,
@@ -39,7 +41,14 @@ pub(super) enum InboundRole {
 impl Inbound {
     /// Wraps a connection that has not yet sent its handshake.
     pub(super) fn new(connection: Connection, now: Instant) -> Inbound {
-        Inbound { connection, role: InboundRole::Unidentified, ready: false, unsent: false, since: now }
+        Inbound {
+            connection,
+            role: InboundRole::Unidentified,
+            wants_vitals: false,
+            ready: false,
+            unsent: false,
+            since: now,
+        }
     }
 
     /// Whether the connection has timed out. Call it periodically.

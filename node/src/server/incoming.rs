@@ -17,7 +17,7 @@ use mio::{Registry, Token};
 use ordeal_client::tls::{NodeTls, Stream};
 use ordeal_client::wire::{
     Answer, ClusterId, GroupId, HandshakeRefusal, Hello, Kind, Message, NodeId, RefusalReason, Reply,
-    Request, Role,
+    Request, Role, Vitals, WANTS_VITALS,
 };
 use tracing::{debug, info, warn};
 
@@ -277,6 +277,16 @@ impl Incoming {
         }
     }
 
+    /// Queues vitals for a client that has asked for them and reads its replies.
+    pub(super) fn send_vitals(&mut self, to: ClientKey, vitals: Vitals) {
+        let Ok(token) = usize::try_from(to.0) else { return };
+        let Some(inbound) = self.inbounds.get_mut(&token) else { return };
+        if inbound.wants_vitals && !inbound.is_paused() {
+            let _queued = inbound.connection.send(Kind::Pong, GroupId(0), &vitals, CLIENT_OUT_BYTES_MAX);
+            inbound.list(token, &mut self.ready, &mut self.unsent);
+        }
+    }
+
     /// Writes queued output. A blocked socket raises an event when it is writable again.
     pub(super) fn flush(&mut self, registry: &Registry, events: &mut Vec<Event>) {
         for token in std::mem::take(&mut self.unsent) {
@@ -380,6 +390,7 @@ impl Incoming {
             Role::Client => {
                 inbound.connection.set_keepalive()?;
                 inbound.role = InboundRole::Client;
+                inbound.wants_vitals = message.group == WANTS_VITALS;
                 self.clients += 1;
                 debug!(%remote, "client connected");
             }

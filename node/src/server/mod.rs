@@ -32,6 +32,7 @@ mod quarantine;
 mod resolver;
 mod resources;
 mod snapshots;
+mod vitals;
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -77,6 +78,7 @@ use quarantine::{Quarantine, Voters};
 use resolver::Resolver;
 use resources::Resources;
 use snapshots::SnapshotThread;
+use vitals::VitalsReporter;
 
 const LISTENER: Token = Token(0);
 const SIGNALS: Token = Token(1);
@@ -114,6 +116,7 @@ pub struct Server {
     lacks_memory: bool,
     losses: Losses,
     leaders: Leaders,
+    vitals: VitalsReporter,
     clock: Clock,
     started: Instant,
     /// Whether connections may be waiting to be accepted.
@@ -235,6 +238,7 @@ impl Server {
             lacks_memory: false,
             losses,
             leaders: Leaders::default(),
+            vitals: VitalsReporter::new(now),
             clock: Clock::new(TICK, now),
             started: now,
             accepting: true,
@@ -398,6 +402,7 @@ impl Server {
             self.engine.handle(Input::TicksLost);
         }
         self.drive(now);
+        self.vitals.turn(&mut self.engine, &mut self.incoming, now);
         if due.ticks > 0 {
             self.leaders.log(&self.engine);
             self.engine.set_memory_available(self.memory.available());
@@ -534,7 +539,10 @@ impl Server {
                         let answer = Answer { id: request.id, node: self.engine.welcome().node, reply };
                         self.incoming.reply(from, &answer, self.poll.registry(), &mut self.received);
                     }
-                    None => self.engine.handle(Input::Request { from, request }),
+                    None => {
+                        self.vitals.on_request(from, &request, &mut self.incoming);
+                        self.engine.handle(Input::Request { from, request });
+                    }
                 },
                 Event::ClientGone(client) => self.engine.handle(Input::ClientGone(client)),
                 Event::PeerConnected { from, address } => {

@@ -9,7 +9,7 @@ use crate::shards::json;
 use crate::{ORDEAL, execute, ordeal, wait_until};
 
 /// Returns the status code, or 0 without a response, and the body.
-pub(super) fn curl(url: &str, flags: &[&str]) -> (u16, String) {
+pub(crate) fn curl(url: &str, flags: &[&str]) -> (u16, String) {
     let mut command = Command::new("curl");
     let output =
         execute(command.args(["-sg", "--noproxy", "*", "-w", "\n%{http_code}", url]).args(flags)).stdout;

@@ -1,6 +1,6 @@
 //! Reaching a local cluster: detaching, discovery, logs, HTTP and TLS.
 
-mod http;
+pub(super) mod http;
 mod http_protocol;
 mod naming;
 mod tls;
@@ -17,12 +17,12 @@ use nix::unistd::{Pid, geteuid};
 use super::{ChildGuard, CommandOutput, ORDEAL, execute, ordeal, processes_of, wait_until};
 
 /// A detached cluster in the default directory of a temporary working directory.
-struct Detached {
+pub(super) struct Detached {
     cwd: tempfile::TempDir,
 }
 
 impl Detached {
-    fn up(flags: &[&str]) -> Detached {
+    pub(super) fn up(flags: &[&str]) -> Detached {
         let cluster = Detached { cwd: tempfile::tempdir().unwrap() };
         cluster.start(flags);
         cluster
@@ -38,16 +38,16 @@ impl Detached {
         self.cwd.path().join("ordeal-cluster")
     }
 
-    fn run(&self, args: &[&str]) -> CommandOutput {
+    pub(super) fn run(&self, args: &[&str]) -> CommandOutput {
         execute(ordeal(args).current_dir(&self.cwd))
     }
 
-    fn kv(&self, args: &[&str]) -> CommandOutput {
+    pub(super) fn kv(&self, args: &[&str]) -> CommandOutput {
         self.run(&[&["kv", "--timeout", "30s"], args].concat())
     }
 
     /// A variable as a shell has it after `eval "$(ordeal cluster env)"`.
-    fn variable(&self, name: &str) -> String {
+    pub(super) fn variable(&self, name: &str) -> String {
         let script = format!("eval \"$(\"$0\" cluster env)\" && printf %s \"${name}\"");
         let mut shell = Command::new("sh");
         execute(shell.args(["-c", &script, ORDEAL]).env("ORDEAL_CLUSTER", self.dir())).exits(0).stdout

@@ -7,6 +7,7 @@ mod host_names;
 mod listing;
 mod mistakes;
 mod operating;
+mod sync_latency;
 mod volumes;
 
 use std::collections::BTreeMap;
