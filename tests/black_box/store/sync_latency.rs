@@ -14,7 +14,7 @@ fn a_node_serves_on_a_slow_disk_and_names_it() {
     }
     let cluster = Detached::up(&["--nodes", "1", "--simulated-disk"]);
     let endpoint = cluster.variable("ORDEAL_ENDPOINTS");
-    cluster.run(&["cluster", "fault", "disk n1 slow 600ms"]).exits(0);
+    cluster.run(&["cluster", "fault", "slow-disks all 600ms"]).exits(0);
     std::thread::scope(|scope| {
         scope.spawn(|| fill(&endpoint, "pipelined", 3, 10));
         client(&endpoint).put(b"k", b"v").unwrap();
@@ -22,6 +22,7 @@ fn a_node_serves_on_a_slow_disk_and_names_it() {
 
     let status = json(&cluster.kv(&["status", "--json"]).exits(0).stdout);
     assert_eq!((&status["groups"][1]["term"], &status["groups"][1]["keys"]), (&1.into(), &4.into()));
+    cluster.run(&["cluster", "heal"]).exits(0);
     cluster.run(&["cluster", "fault", "sync-stall n1"]).exits(0);
     let stuck = super::kv(&endpoint, &["put", "k", "w", "--timeout", "2s"]);
     stuck.exits(5).reports_error("n1 has a slow disk");

@@ -22,6 +22,7 @@ mod pause_process;
 pub(super) mod power;
 pub(super) mod resources;
 pub(crate) mod rollback;
+mod slow_disks;
 pub(crate) mod stalls;
 pub(crate) mod stop;
 pub(crate) mod sync_stall;
@@ -55,6 +56,7 @@ pub(crate) static KINDS: &[&Kind] = &[
     &rollback::KIND,
     &stop::KIND,
     &stalls::KIND,
+    &slow_disks::KIND,
 ];
 
 #[cfg(test)]

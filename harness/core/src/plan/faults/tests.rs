@@ -34,6 +34,7 @@ fn later_faults_survive_printing_and_json_under_their_released_kinds() {
         ("1.000 cut-clients all replies for 1.000", "partition", "cut-clients"),
         ("1.000 pause-clients odd for 1.000", "pause", "pause-clients"),
         ("1.000 stop leader for 2.000", "kill", "stop"),
+        ("1.000 slow-disks n1 n2 400ms for 1.000", "disk", "slow-disks"),
         ("1.000 sync-stall n3 for 1.000", "disk", "sync-stall"),
         ("1.000 cut leader n2 > n4 for 1.000", "partition", "partition"),
         ("1.000 packets along n1 n2 > n3 delay=5ms seed 7 for 1.000", "packets", "packets"),
