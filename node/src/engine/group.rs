@@ -11,6 +11,7 @@ use ordeal_wal::internal::mutant;
 use super::backoff::Backoff;
 use super::changes::GroupWatches;
 use super::config::{EngineConfig, EngineError};
+use super::garbage::{Garbage, Item};
 use super::io::{Output, Restored};
 use super::state::State;
 use super::tracked::Tracked;
@@ -292,7 +293,12 @@ impl Group {
     }
 
     /// Installs a decoded snapshot. Returns the waiters for entries that it covers, whose outcome is unknown.
-    pub(super) fn restored(&mut self, restored: Restored, waiters: &mut Waiters) -> Vec<Waiter> {
+    pub(super) fn restored(
+        &mut self,
+        restored: Restored,
+        waiters: &mut Waiters,
+        garbage: &mut Garbage,
+    ) -> Vec<Waiter> {
         let Restored { group: _, last, bytes, state } = restored;
         assert!(
             self.restoring.take() == Some(last),
@@ -303,7 +309,7 @@ impl Group {
         if mutant("snapshot-not-loaded") {
             (self.applied.index + 1..=last.index).for_each(|index| self.state.skip(index));
         } else {
-            self.state = *state;
+            garbage.add(Item::State(Box::new(std::mem::replace(&mut self.state, *state))));
         }
         self.applied = last;
         self.mover_due = true;

@@ -20,6 +20,7 @@ pub mod config;
 mod created;
 mod events;
 mod frozen;
+mod garbage;
 mod group;
 mod groups;
 mod intake;

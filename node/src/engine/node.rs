@@ -11,6 +11,7 @@ use super::changes::Watches;
 use super::config::{CONTROLLER, EngineConfig, EngineError};
 use super::events::EventContext;
 use super::frozen::Frozen;
+use super::garbage::{Garbage, Item};
 use super::group::Group;
 use super::groups::Groups;
 use super::intake::Intake;
@@ -41,6 +42,7 @@ pub struct Engine {
     pub(super) capacity: Capacity,
     pub(super) intake: Intake,
     pub(super) pins: Pins,
+    pub(crate) garbage: Garbage,
     pub(super) turn: Turn,
     /// Replies from groups, not yet moved to `outputs`.
     replies: VecDeque<(GroupId, Waiter, Reply)>,
@@ -91,6 +93,7 @@ impl Engine {
             capacity: Capacity::default(),
             intake: Intake::default(),
             pins: Pins::default(),
+            garbage: Garbage::default(),
             turn: Turn::default(),
             replies: VecDeque::new(),
             is_collected: false,
@@ -156,7 +159,7 @@ impl Engine {
             }
             Input::SnapshotRestored(restored) => {
                 let group = &mut self.groups[restored.group];
-                for waiter in group.restored(restored, &mut self.waiters) {
+                for waiter in group.restored(restored, &mut self.waiters, &mut self.garbage) {
                     self.reply(waiter.client, waiter.request, Reply::Unknown);
                 }
             }
@@ -278,6 +281,9 @@ impl Engine {
         self.batch_latency.tick();
         let writing = self.groups.iter().map(|group| group.raft.writing()).sum();
         for group in self.groups.iter_mut() {
+            for discarded in group.raft.take_discarded() {
+                self.garbage.add(Item::Raft(discarded));
+            }
             group.raft.tick(writing);
         }
         self.tick_moves();
@@ -285,7 +291,7 @@ impl Engine {
         self.tick_capacity();
         self.tick_intake();
         self.tick_space();
-        self.pins.tick();
+        self.pins.tick(&mut self.garbage);
         let is_heartbeat_tick = self.ticks.is_multiple_of(u64::from(self.config.heartbeat_ticks));
         if is_heartbeat_tick && !self.groups.iter().any(|group| group.raft.suppresses_node_heartbeats()) {
             let mut dependents: Vec<NodeId> =

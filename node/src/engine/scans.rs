@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 
 use ordeal_client::wire::{KEY_BYTES_MAX, Pin, RefusalReason, Reply, Scan, ShardId};
 
+use super::garbage::{Garbage, Item};
 use super::io::ClientKey;
 use super::node::Engine;
 use super::requests::check_length;
@@ -17,9 +18,12 @@ const PINS_MAX: usize = 8;
 /// An unused view is dropped after 10 s.
 const PIN_TICKS: u64 = 1_000;
 
-/// The pinned views, by reader.
+/// The pinned views.
 #[derive(Debug, Default)]
-pub(super) struct Pins(BTreeMap<u64, Pinned>);
+pub(super) struct Pins {
+    by_reader: BTreeMap<u64, Pinned>,
+    released: Vec<Pinned>,
+}
 
 #[derive(Debug)]
 struct Pinned {
@@ -29,12 +33,19 @@ struct Pinned {
 }
 
 impl Pins {
-    /// Expires unused views.
-    pub(super) fn tick(&mut self) {
-        self.0.retain(|_, pinned| {
+    /// Expires unused views, and hands over those that have been released.
+    pub(super) fn tick(&mut self, garbage: &mut Garbage) {
+        let expired = self.by_reader.extract_if(.., |_, pinned| {
             pinned.idle_ticks += 1;
-            pinned.idle_ticks < PIN_TICKS
+            pinned.idle_ticks >= PIN_TICKS
         });
+        for pinned in expired.map(|(_, pinned)| pinned).chain(self.released.drain(..)) {
+            garbage.add(Item::View(pinned.view));
+        }
+    }
+
+    fn release(&mut self, reader: u64) {
+        self.released.extend(self.by_reader.remove(&reader));
     }
 
     /// Serves a confirmed read, and pins its state if the reader needs more pages of it.
@@ -44,13 +55,13 @@ impl Pins {
             Err(reason) => return Reply::Refused(reason),
         };
         if let Some(Pin { reader, .. }) = scan.pin {
-            self.0.remove(&reader);
+            self.release(reader);
             if page.next.is_some() {
-                if self.0.len() >= PINS_MAX {
+                if self.by_reader.len() >= PINS_MAX {
                     return Reply::Refused(RefusalReason::Busy);
                 }
                 let view = machine.view(scan.shard).expect("the shard has just been read");
-                self.0.insert(reader, Pinned { shard: scan.shard, view, idle_ticks: 0 });
+                self.by_reader.insert(reader, Pinned { shard: scan.shard, view, idle_ticks: 0 });
             }
         }
         Reply::Page(Box::new(page))
@@ -65,13 +76,13 @@ impl Engine {
             return Err(Reply::Refused(RefusalReason::WrongGroup { shard: scan.shard }));
         }
         if let Some(Pin { reader, at }) = scan.pin
-            && let Some(pinned) = self.pins.0.get_mut(&reader)
+            && let Some(pinned) = self.pins.by_reader.get_mut(&reader)
             && (pinned.shard, Some(pinned.view.at())) == (scan.shard, at)
         {
             pinned.idle_ticks = 0;
             let reply = self.turn.read(|| Reply::Page(Box::new(pinned.view.page(&scan))));
             if matches!(&reply, Reply::Page(page) if page.next.is_none()) {
-                self.pins.0.remove(&reader);
+                self.pins.release(reader);
             }
             return Err(reply);
         }

@@ -2,7 +2,7 @@
 
 use std::ops::{Deref, DerefMut};
 
-use crate::raft::{Raft, Ready};
+use crate::raft::{Discarded, Raft, Ready};
 
 /// A replica with a dirty flag, which every mutable access sets.
 ///
@@ -24,6 +24,11 @@ impl Tracked {
         self.raft.disk_is_writing(writing);
         self.raft.tick();
         self.dirty |= self.raft.may_have_ready();
+    }
+
+    /// Calls [`Raft::take_discarded`], which produces no work.
+    pub(super) fn take_discarded(&mut self) -> impl Iterator<Item = Discarded> {
+        self.raft.take_discarded()
     }
 
     /// Whether the replica may have output.

@@ -302,7 +302,7 @@ impl Raft {
         self.leader = Some(self.config.id);
         self.late_votes = None;
         self.patience = Patience::default();
-        self.partial = None;
+        self.abandon_snapshot();
         // "each leader commits a blank no-op entry into the log at the start of its term" (§8)
         if is_intact {
             self.append_as_leader(Payload::Noop);
@@ -339,7 +339,7 @@ impl Raft {
         self.hard_state = HardState { term, vote };
         self.late_votes = None;
         if !mutant("partial-snapshot-blocks-next-leader") {
-            self.partial = None;
+            self.abandon_snapshot();
         }
         self.timer.since_leader = u32::MAX;
     }

@@ -8,8 +8,9 @@
 //! [`super::durability`] tracks how much of the log is on disk.
 
 use std::collections::{BTreeSet, VecDeque};
+use std::ops::Range;
 
-use super::{Config, Entry, Index, LogId, Payload, Term};
+use super::{Config, DISCARD_BYTES_MIN, Entry, Index, LogId, Payload, Term};
 
 /// Approximate size of an entry's header, so that empty commands also count towards limits.
 pub(super) const ENTRY_OVERHEAD_BYTES: usize = 32;
@@ -22,10 +23,12 @@ pub(super) struct Log {
     lost: BTreeSet<Index>,
     /// Total weight of the compacted entries. `bytes_end` is cumulative, so compaction updates no slot.
     base_bytes: u64,
+    /// Long runs of removed entries (see `discard`).
+    pub(super) discarded: Vec<VecDeque<Slot>>,
 }
 
 #[derive(Debug, Clone)]
-struct Slot {
+pub(crate) struct Slot {
     id: LogId,
     /// `None` if the entry is lost.
     payload: Option<Payload>,
@@ -42,7 +45,7 @@ impl Slot {
 impl Log {
     /// Creates an empty log after `base`.
     pub(super) fn new(base: LogId) -> Self {
-        Log { base, slots: VecDeque::new(), lost: BTreeSet::new(), base_bytes: 0 }
+        Log { base, slots: VecDeque::new(), lost: BTreeSet::new(), base_bytes: 0, discarded: Vec::new() }
     }
 
     /// The entry before the first.
@@ -143,7 +146,7 @@ impl Log {
     /// Removes everything from `index` on.
     pub(super) fn truncate_from(&mut self, index: Index) {
         assert!(index > self.base.index, "truncation from {index} reaches the base {}", self.base);
-        self.slots.truncate(to_usize(index - self.first()));
+        self.remove(to_usize(index - self.first()).min(self.slots.len())..self.slots.len());
         self.lost.split_off(&index);
     }
 
@@ -154,14 +157,32 @@ impl Log {
             panic!("compaction up to {index} is outside {}..={}", self.first(), self.last().index)
         };
         self.base_bytes = self.bytes_upto(index);
-        self.slots.drain(..=to_usize(index - self.first()));
+        self.remove(0..to_usize(index - self.base.index));
         self.lost = self.lost.split_off(&(index + 1));
         self.base = base;
     }
 
     /// Discards all entries and restarts after `base`.
     pub(super) fn reset(&mut self, base: LogId) {
-        *self = Log::new(base);
+        self.remove(0..self.slots.len());
+        *self = Log { discarded: std::mem::take(&mut self.discarded), ..Log::new(base) };
+    }
+
+    /// Removes the slots at these positions, which are at either end.
+    fn remove(&mut self, positions: Range<usize>) {
+        if positions.is_empty() {
+            return;
+        }
+        let bytes = self.slots[positions.end - 1].bytes_end - self.slots[positions.start].bytes_end;
+        if bytes < DISCARD_BYTES_MIN as u64 {
+            self.slots.drain(positions);
+        } else if positions.start == 0 && positions.end > self.slots.len() / 2 {
+            // Move the shorter part.
+            let kept = self.slots.split_off(positions.end);
+            self.discarded.push(std::mem::replace(&mut self.slots, kept));
+        } else {
+            self.discarded.push(self.slots.drain(positions).collect());
+        }
     }
 
     /// Returns the longest prefix of `from..=upto` that fits `bytes_max`, but at least one entry. Stops
@@ -267,6 +288,24 @@ mod tests {
         log.truncate_from(4);
         assert_eq!(log.last(), LogId::new(3, 2));
         assert_eq!(log.bytes_after(2), 36);
+    }
+
+    #[test]
+    fn long_runs_of_removed_entries_are_not_freed_in_place() {
+        let command: Arc<[u8]> = vec![0; 1 << 20].into();
+        let mut log = Log::new(LogId::ZERO);
+        for index in 1..=100 {
+            log.append(Entry { id: LogId::new(index, 1), payload: Payload::Command(Arc::clone(&command)) });
+        }
+        for index in [2, 20, 70] {
+            log.cut_upto(index);
+            assert_eq!(log.entry(index + 1).unwrap().id.index, index + 1);
+        }
+        log.truncate_from(91);
+        assert_eq!(log.last().index, 90);
+        log.reset(LogId::new(200, 1));
+        assert_eq!(Vec::from_iter(log.discarded.iter().map(VecDeque::len)), [18, 50, 10, 20]);
+        assert_eq!(Arc::strong_count(&command), 1 + 98);
     }
 
     #[test]

@@ -88,6 +88,7 @@ pub mod ready;
 mod bootstrap;
 mod changes;
 mod commit;
+mod discard;
 mod durability;
 mod election;
 mod follower;
@@ -112,6 +113,7 @@ mod transfer;
 
 pub use changes::{ChangeError, ChangeStatus};
 pub use config::{Config, Lost, Recovered};
+pub(crate) use discard::{DISCARD_BYTES_MIN, Discarded};
 pub(crate) use latency::WriteLatency;
 pub use lease::{LATE_TICKS_MAX, lease_ticks};
 pub use log_id::{Entry, Index, LogId, Payload, Snapshot, Term};
@@ -168,6 +170,8 @@ pub struct Raft {
     snapshot: Option<Snapshot>,
     /// The snapshot being received.
     partial: Option<Partial>,
+    /// The data of abandoned ones (see `discard`).
+    discarded_snapshots: Vec<Vec<u8>>,
     /// A durable snapshot that the state machine has yet to install.
     install: Option<Snapshot>,
     /// The snapshot being installed.
@@ -273,6 +277,7 @@ impl Raft {
             installing: None,
             snapshot,
             partial: None,
+            discarded_snapshots: Vec::new(),
             timer: Timer {
                 elapsed: 0,
                 timeout: 0,
@@ -351,6 +356,7 @@ impl Raft {
     /// Advances time by one tick.
     pub fn tick(&mut self) {
         self.now += 1;
+        self.take_discarded().for_each(drop);
         self.durability.tick();
         self.timer.since_promise = self.timer.since_promise.saturating_add(1);
         self.tick_reads();

@@ -12,7 +12,9 @@ use super::changes::Memberships;
 use super::durability::Origin;
 use super::log::Log;
 use super::progress::{Mode, Progress, Transfer};
-use super::{Entry, Index, Leader, LogId, Lost, Membership, Message, Raft, Snapshot, State, Term};
+use super::{
+    DISCARD_BYTES_MIN, Entry, Index, Leader, LogId, Lost, Membership, Message, Raft, Snapshot, State, Term,
+};
 
 /// Sanity limit on the size of a received snapshot.
 const SNAPSHOT_BYTES_MAX: u64 = 1 << 40;
@@ -157,7 +159,7 @@ impl Raft {
             return; // overtaken by a newer snapshot of this leader
         }
         if current.is_none_or(|partial| partial.last != last || partial.total_bytes != total_bytes) {
-            self.partial = None;
+            self.abandon_snapshot();
             if offset > 0 {
                 return self.reply_to_chunk(from, last, 0);
             }
@@ -187,9 +189,13 @@ impl Raft {
         self.output.send_after_persist(from, reply);
     }
 
-    /// Frees a partly received snapshot. The leader then starts it again.
+    /// Discards a partly received snapshot. The leader then starts it again.
     pub(crate) fn abandon_snapshot(&mut self) {
-        self.partial = None;
+        if let Some(Partial { data, .. }) = self.partial.take()
+            && data.len() >= DISCARD_BYTES_MIN
+        {
+            self.discarded_snapshots.push(data);
+        }
     }
 
     fn reply_to_chunk(&mut self, to: NodeId, last: LogId, received: u64) {

@@ -1,5 +1,6 @@
 //! The node's I/O: an event loop that connects the engine to sockets, the clock and the disk. Two threads
-//! write the WAL (`disk/`) and one handles snapshots (`snapshots.rs`). A *turn* is one iteration of the loop.
+//! write the WAL (`disk/`), one handles snapshots (`snapshots.rs`) and one frees large data (`reclaimer.rs`).
+//! A *turn* is one iteration of the loop.
 //!
 //! ```text
 //!   one turn:   wait ──▶ what the disk has done ──▶ read links, peers, clients ──▶ ticks ──▶ drive the engine ──▶ write
@@ -29,6 +30,7 @@ mod log_once;
 mod losses;
 mod memory;
 mod quarantine;
+mod reclaimer;
 mod resolver;
 mod resources;
 mod snapshots;
@@ -75,6 +77,7 @@ use links::Links;
 use losses::Losses;
 use memory::Memory;
 use quarantine::{Quarantine, Voters};
+use reclaimer::Reclaimer;
 use resolver::Resolver;
 use resources::Resources;
 use snapshots::SnapshotThread;
@@ -101,6 +104,7 @@ pub struct Server {
     engine: Engine,
     /// Declared before `disk`, so that it stops writing before the directory lock is released.
     snapshots: SnapshotThread,
+    reclaimer: Reclaimer,
     space: SpaceMonitor,
     monitor: DirectoryMonitor,
     memory: Memory,
@@ -182,6 +186,10 @@ impl Server {
         let (storage, recovered) =
             Storage::open(&config.dir, &us, resources.storage(tuning.storage(config.storage())))?;
 
+        let reclaimer = Reclaimer::start().map_err(loop_error("reclaimer thread"))?;
+        for snapshot in recovered.values().filter_map(|group| group.snapshot.as_ref()) {
+            reclaimer.share(snapshot);
+        }
         let initial = InitialState::open(&config.dir, &us, config.join, &recovered)?;
         let first = first_members(config, &storage)?;
         let (directory, started_empty) = (storage.directory(), recovered.is_empty());
@@ -229,6 +237,7 @@ impl Server {
             disk,
             started_empty,
             snapshots,
+            reclaimer,
             space,
             monitor,
             dir: config.dir.clone(),
@@ -381,6 +390,9 @@ impl Server {
             if let Input::SnapshotRestored(_) = &done {
                 info!("installed a snapshot from the leader");
             }
+            if let Input::SnapshotTaken(taken) = &done {
+                self.reclaimer.share(&taken.snapshot);
+            }
             self.engine.handle(done);
         }
         self.resolve_names(now);
@@ -402,6 +414,9 @@ impl Server {
             self.engine.handle(Input::TicksLost);
         }
         self.drive(now);
+        if let Some(garbage) = self.engine.garbage.take() {
+            self.reclaimer.free(garbage);
+        }
         self.vitals.turn(&mut self.engine, &mut self.incoming, now);
         if due.ticks > 0 {
             self.leaders.log(&self.engine);
@@ -594,9 +609,12 @@ impl Server {
                 // The followers' disks work while ours does (thesis §10.2.1).
                 Output::Persist(batch) => self.disk.write(batch),
                 Output::TakeSnapshot(job) => self.snapshots.take(job),
-                Output::StoreSnapshot(job) => self.snapshots.store(job),
+                Output::StoreSnapshot(job) => {
+                    self.reclaimer.share(&job.snapshot);
+                    self.snapshots.store(job);
+                }
                 Output::RestoreSnapshot(job) => self.snapshots.restore(job),
-                Output::Discard(leftover) => self.snapshots.discard(leftover),
+                Output::Discard(leftover) => self.reclaimer.free(leftover),
             }
             if self.engine.has_large_apply_pending() {
                 self.links.flush(self.poll.registry(), now);

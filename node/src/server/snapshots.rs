@@ -13,14 +13,10 @@ use super::error::{ServerError, loop_error};
 use super::limits::DISK_FULL_BACKOFF;
 use crate::config::GROUPS_MAX;
 use crate::engine::{Input, RestoreJob, SnapshotJob, StoreJob, TakenSnapshot};
-use crate::shard::Leftover;
 use crate::storage::{SnapshotFiles, Snapshots, StorageError};
 
-/// Discarded shards that may queue up while a large snapshot is written.
-const LEFTOVERS_MAX: usize = 512;
-
 /// Each group has at most one job of each kind.
-const JOBS_MAX: usize = 3 * (GROUPS_MAX as usize + 1) + LEFTOVERS_MAX;
+const JOBS_MAX: usize = 3 * (GROUPS_MAX as usize + 1);
 
 /// Lower priority than the event loop: a 100 MB state takes a core for 100 ms.
 const NICE: i32 = 10;
@@ -31,7 +27,6 @@ enum Job {
     Take(Box<SnapshotJob>),
     Store(StoreJob),
     Restore(RestoreJob),
-    Discard(Leftover),
 }
 
 /// How many jobs wait for the thread.
@@ -39,7 +34,6 @@ enum Job {
 struct Waiting {
     /// Jobs for received snapshots, which block their group.
     urgent: AtomicUsize,
-    leftovers: AtomicUsize,
     /// Whether the current job is overdue.
     is_late: AtomicBool,
     /// Whether a received snapshot waits for disk space.
@@ -51,7 +45,6 @@ impl Waiting {
         match job {
             Job::Take(_) => None,
             Job::Store(_) | Job::Restore(_) => Some(&self.urgent),
-            Job::Discard(_) => Some(&self.leftovers),
         }
     }
 }
@@ -96,14 +89,6 @@ impl SnapshotThread {
     /// Queues a snapshot for decoding.
     pub(super) fn restore(&self, job: RestoreJob) {
         self.submit(Job::Restore(job));
-    }
-
-    /// Queues data to be dropped.
-    pub(super) fn discard(&self, leftover: Leftover) {
-        // Over the limit, drop it here, which only delays the loop.
-        if self.waiting.leftovers.load(Ordering::Relaxed) < LEFTOVERS_MAX {
-            self.submit(Job::Discard(leftover));
-        }
     }
 
     /// Disables throttling while `is_late`.
@@ -172,10 +157,6 @@ fn work(
                     written.map(|()| Input::SnapshotStored(job.done()))
                 }
             },
-            Job::Discard(leftover) => {
-                drop(leftover);
-                continue;
-            }
             Job::Restore(job) => Ok(Input::SnapshotRestored(job.run())),
         };
         if done.send(result).is_err() {

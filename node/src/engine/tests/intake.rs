@@ -58,9 +58,12 @@ fn a_follower_takes_neither_entries_nor_snapshots_that_do_not_fit() {
     let engine = &rig.engines[&follower];
     assert!(engine.lacks_memory() && engine.usage().data_bytes < 7 * VALUE_BYTES, "{:?}", engine.usage());
 
+    assert!(rig.engines.get_mut(&follower).unwrap().garbage.take().is_none());
     delete(&mut rig, G1, 1..20);
     (0..10).for_each(|_| fill(&mut rig, G1, 1));
     until(&mut rig, |rig| rig.engines[&follower].digest(G1) == rig.engines[&leader].digest(G1));
+    let garbage = rig.engines.get_mut(&follower).unwrap().garbage.take();
+    assert!(garbage.is_some(), "the driver frees the state that the snapshot has replaced");
 }
 
 #[test]
