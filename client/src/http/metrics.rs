@@ -38,8 +38,10 @@ const USAGE_GAUGES: &[Gauge<Usage>] = &[
 ];
 
 /// Their values are in milliseconds, and are rendered in seconds.
-const TIME_GAUGES: &[Gauge<Vitals>] =
-    &[("disk_write_seconds", "Time that a recent write to the log took.", |vitals| vitals.disk_write_ms)];
+const TIME_GAUGES: &[Gauge<Vitals>] = &[
+    ("disk_write_seconds", "Time that a recent write to the log took.", |vitals| vitals.disk_write_ms),
+    ("longest_turn_seconds", "Longest recent turn of the event loop.", |vitals| vitals.longest_turn_ms),
+];
 
 /// An endpoint and its answers, if any.
 pub(super) struct Endpoint<'a> {

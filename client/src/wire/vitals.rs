@@ -22,6 +22,8 @@ const SLOW_WRITE_MS: u64 = 200;
 pub struct Vitals {
     /// How long a recent write to the log took, or the current one if that is longer. It counts in steps of 10 ms.
     pub disk_write_ms: u64,
+    /// The longest turn of the event loop in the last one to two minutes, rounded up. No message is handled meanwhile.
+    pub longest_turn_ms: u64,
 }
 
 impl Vitals {

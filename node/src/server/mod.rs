@@ -425,6 +425,7 @@ impl Server {
         self.snapshots.set_urgent(self.engine.has_urgent_snapshot());
         self.links.flush(self.poll.registry(), now);
         self.incoming.flush(self.poll.registry(), &mut self.received);
+        self.vitals.note_turn(now, Instant::now());
         Ok(())
     }
 

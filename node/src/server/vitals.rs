@@ -12,6 +12,8 @@ use crate::engine::{ClientKey, Engine};
 const INTERVAL: Duration = Duration::from_millis(50);
 /// Keeps a disk near the threshold from flooding the log.
 const LOG_INTERVAL: Duration = Duration::from_secs(10);
+/// A long turn is reported for one to two of these, so that a scrape every minute sees it.
+const TURN_WINDOW: Duration = Duration::from_secs(60);
 
 #[derive(Debug)]
 pub(super) struct VitalsReporter {
@@ -20,11 +22,32 @@ pub(super) struct VitalsReporter {
     /// Whether the log's last word is that the disk is slow.
     has_warned: bool,
     next_log: Instant,
+    /// The longest turn since `window_start`.
+    window_turn_ms: u64,
+    window_start: Instant,
 }
 
 impl VitalsReporter {
     pub(super) fn new(now: Instant) -> VitalsReporter {
-        VitalsReporter { vitals: Vitals::default(), next_round: now, has_warned: false, next_log: now }
+        VitalsReporter {
+            vitals: Vitals::default(),
+            next_round: now,
+            has_warned: false,
+            next_log: now,
+            window_turn_ms: 0,
+            window_start: now,
+        }
+    }
+
+    /// Records a turn of the event loop, without its wait for events.
+    pub(super) fn note_turn(&mut self, start: Instant, end: Instant) {
+        if end - self.window_start >= TURN_WINDOW {
+            self.vitals.longest_turn_ms = std::mem::take(&mut self.window_turn_ms);
+            self.window_start = end;
+        }
+        let ms = u64::try_from((end - start).as_micros()).unwrap_or(u64::MAX).div_ceil(1_000);
+        self.window_turn_ms = self.window_turn_ms.max(ms);
+        self.vitals.longest_turn_ms = self.vitals.longest_turn_ms.max(ms);
     }
 
     /// Sends the vitals ahead of a reply, if the client asks for them or its error may need them.
@@ -55,6 +78,23 @@ impl VitalsReporter {
             } else {
                 info!("the disk is no longer slow");
             }
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_long_turn_is_reported_until_the_next_window_ends() {
+        let origin = Instant::now();
+        let mut reporter = VitalsReporter::new(origin);
+        for (second, turn_ms, longest_ms) in [(1, 2, 2), (59, 80, 80), (61, 5, 80), (120, 1, 80), (122, 1, 5)]
+        {
+            let start = origin + Duration::from_secs(second);
+            reporter.note_turn(start, start + Duration::from_millis(turn_ms));
+            assert_eq!(reporter.vitals.longest_turn_ms, longest_ms, "at {second} s");
         }
     }
 }

@@ -34,5 +34,6 @@ fn a_node_serves_on_a_slow_disk_and_names_it() {
         curl(&url, &[]).1.lines().find_map(|line| line.strip_prefix(&prefix)?.parse().ok())
     };
     wait_until("it is a metric", || seconds("disk_write") >= Some(0.6));
+    wait_until("so is the longest turn", || seconds("longest_turn") > Some(0.0));
     cluster.run(&["cluster", "heal"]).exits(0);
 }
