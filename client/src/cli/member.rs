@@ -9,6 +9,7 @@ use clap::{Args, Subcommand};
 use serde_json::json;
 
 use super::outcome::{Printer, line_without_key, outcome_of};
+use super::seats::{Seat, Seats, Survey};
 use super::status::{addresses, names, query_statuses};
 use super::{Exit, STATUS_TIMEOUT_DEFAULT, with_codes};
 use crate::client::Client;
@@ -20,6 +21,9 @@ use crate::wire::{GroupId, GroupStatus, MemberChange, NodeId, NodeStatus, RoleNa
 
 /// Default timeout per group. A new voter must first receive the whole state.
 pub(super) const CHANGE_TIMEOUT_DEFAULT: Duration = Duration::from_secs(60);
+
+/// How long a node may take to report its groups before a change.
+const SURVEY_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The hint after an unknown outcome.
 const RETRY_HINT: &str = "it is safe to repeat the command, which reports when the change is done";
@@ -43,11 +47,12 @@ Examples:
   ordeal kv member list --endpoints 127.0.0.1:7101
   ordeal kv member list --json --endpoints 127.0.0.1:7101,127.0.0.1:7102"))]
     List,
-    /// Add a node to all groups; safe to repeat
+    /// Add a node to all groups, or to the named ones; safe to repeat
     #[command(after_help = with_codes("\
 Examples:
   ordeal kv member add n4=127.0.0.1:7104 --endpoints 127.0.0.1:7101
   ordeal kv member add n5=127.0.0.1:7105 --learner --endpoints 127.0.0.1:7101
+  ordeal kv member add n6=127.0.0.1:7106 --group g0 --endpoints 127.0.0.1:7101
 
 First start the node with `ordeal node start --join`, at an address that the others can reach. Nodes of
 `ordeal cluster up` reach the host only with `--net proxy`. The node votes once it has caught up. To change
@@ -59,6 +64,9 @@ a node's address, add it again."))]
         /// Add it as a non-voting learner
         #[arg(long)]
         learner: bool,
+        /// Only this group; may be repeated. g0 holds no data, and every node is at least a learner there
+        #[arg(long = "group", value_name = "GROUP", value_delimiter = ',')]
+        groups: Vec<GroupId>,
     },
     /// Remove a node from all groups; safe to repeat
     #[command(after_help = with_codes("\
@@ -71,6 +79,21 @@ without the data, it needs a new id. A group refuses if the other voters that ar
     Remove {
         /// The node
         node: NodeId,
+    },
+    /// Give a node's place in each of its groups to another node; safe to repeat
+    #[command(after_help = with_codes("\
+Examples:
+  ordeal kv member replace n1 n7=127.0.0.1:7107 --endpoints 127.0.0.1:7102
+  ordeal kv member replace n1 n7=127.0.0.1:7107 --json
+
+First start the new node with `ordeal node start --join`. The old one may be up or down, and is removed once the
+new one has caught up."))]
+    Replace {
+        /// The node that leaves
+        old: NodeId,
+        /// The new node and its address
+        #[arg(value_name = "NODE=HOST:PORT", value_parser = resolve_member)]
+        member: (NodeId, SocketAddr),
     },
 }
 
@@ -89,32 +112,127 @@ pub(super) struct TransferArgs {
     to: Option<NodeId>,
 }
 
+/// A command's name and flags.
+#[derive(Clone, Copy)]
+struct Context<'a> {
+    command: &'static str,
+    endpoints: &'a [String],
+    timeout: Option<Duration>,
+}
+
+impl Context<'_> {
+    fn config(self) -> ClientConfig {
+        ClientConfig {
+            deadline: self.timeout.unwrap_or(CHANGE_TIMEOUT_DEFAULT),
+            seed: u64::from(std::process::id()),
+            prefer: Some(Prefer::Endpoint(0)),
+            ..ClientConfig::new(self.endpoints)
+        }
+    }
+}
+
+/// The groups that a command changes.
+#[derive(PartialEq, Eq)]
+enum Scope {
+    Only(Vec<GroupId>),
+    /// Those that have not left the cluster.
+    Active,
+    /// All, in the order for a node that comes.
+    Adding,
+    /// All, in the order for a node that goes.
+    Removing,
+}
+
 pub(super) fn member(
-    endpoints: Vec<String>,
+    endpoints: &[String],
     timeout: Option<Duration>,
     args: &MemberArgs,
     printer: &mut Printer<'_>,
 ) -> Exit {
-    let (command, change) = match &args.command {
-        MemberCommand::List => {
-            return list(&endpoints, timeout.unwrap_or(STATUS_TIMEOUT_DEFAULT), printer);
+    let context = |command| Context { command, endpoints, timeout };
+    match &args.command {
+        MemberCommand::List => list(endpoints, timeout.unwrap_or(STATUS_TIMEOUT_DEFAULT), printer),
+        MemberCommand::Add { member, learner, groups } => {
+            let context = context("member add");
+            let seat = if *learner { Seat::Learner } else { Seat::Voter };
+            if groups.is_empty() {
+                return add(context, *member, Scope::Adding, |_| seat, printer);
+            }
+            add_to_some(context, *member, |survey| survey.seats_in(groups, member.0, seat), printer)
         }
-        MemberCommand::Add { member: (node, address), learner } => {
-            let (node, address) = (*node, address.to_string());
-            let add = MemberChange::Add { node, address: address.clone() };
-            ("member add", if *learner { MemberChange::AddLearner { node, address } } else { add })
+        MemberCommand::Remove { node } => remove(context("member remove"), *node, printer),
+        MemberCommand::Replace { old, member } if *old == member.0 => printer
+            .usage(&format!("{old} cannot replace itself"), "the new node needs an id that was never used"),
+        // The old node goes last, so that a repeated command still finds its groups.
+        MemberCommand::Replace { old, member } => {
+            let context = context("member replace");
+            match add_to_some(context, *member, |survey| survey.seats_of(*old, member.0), printer) {
+                Exit::Done => remove(context, *old, printer),
+                failure => failure,
+            }
         }
-        MemberCommand::Remove { node } => ("member remove", MemberChange::Remove { node: *node }),
+    }
+}
+
+/// Adds a node to the groups that `choose` finds in a survey of the cluster.
+fn add_to_some(
+    context: Context<'_>,
+    member: (NodeId, SocketAddr),
+    choose: impl FnOnce(&Survey) -> Result<Seats, String>,
+    printer: &mut Printer<'_>,
+) -> Exit {
+    let active = match Client::new(context.config()).and_then(|mut client| client.groups()) {
+        Ok(active) => active,
+        Err(error) => return failed(context.command, None, &error, RETRY_HINT, printer),
     };
-    let (goal, hint) = match &change {
-        MemberChange::Add { node, .. } => (format!("{node} is a voter"), hint_for_new_member(*node)),
-        MemberChange::AddLearner { node, .. } => (format!("{node} is a learner"), RETRY_HINT.to_owned()),
-        MemberChange::Remove { node } => (format!("{node} is not a member"), RETRY_HINT.to_owned()),
-    };
-    for_groups(endpoints, timeout, None, command, &hint, printer, |client, group, printer| {
-        let on_delay = |obstacle: Option<&str>| print_waiting(group, &goal, obstacle, printer);
-        client.change_members_with_progress(group, &change, on_delay).map(|_| goal.clone())
+    match choose(&Survey { active, groups: freshest_groups(context.endpoints, SURVEY_TIMEOUT) }) {
+        Ok(seats) => {
+            add(context, member, Scope::Only(seats.keys().copied().collect()), |group| seats[&group], printer)
+        }
+        Err(error) => printer.not_done(context.command, &error, "see: ordeal kv member list"),
+    }
+}
+
+fn add(
+    context: Context<'_>,
+    member: (NodeId, SocketAddr),
+    scope: Scope,
+    seat_in: impl Fn(GroupId) -> Seat,
+    printer: &mut Printer<'_>,
+) -> Exit {
+    let (node, address) = member;
+    for_groups(context, scope, &hint_for_new_member(node), printer, |client, group, printer| {
+        let address = address.to_string();
+        let (change, goal) = match seat_in(group) {
+            Seat::Voter => (MemberChange::Add { node, address }, format!("{node} is a voter")),
+            Seat::Learner => (MemberChange::AddLearner { node, address }, format!("{node} is a learner")),
+        };
+        change_group(client, group, &change, goal, printer)
     })
+}
+
+fn remove(context: Context<'_>, node: NodeId, printer: &mut Printer<'_>) -> Exit {
+    for_groups(context, Scope::Removing, RETRY_HINT, printer, |client, group, printer| {
+        change_group(
+            client,
+            group,
+            &MemberChange::Remove { node },
+            format!("{node} is not a member"),
+            printer,
+        )
+    })
+}
+
+fn change_group(
+    client: &mut Client,
+    group: GroupId,
+    change: &MemberChange,
+    goal: String,
+    printer: &mut Printer<'_>,
+) -> Result<String, ClientError> {
+    let on_delay = |obstacle: Option<&str>| print_waiting(group, &goal, obstacle, printer);
+    client.change_members_with_progress(group, change, on_delay)?;
+    Ok(goal)
 }
 
 /// An unreachable or rejected node never catches up, and only its own log says why.
@@ -126,51 +244,48 @@ fn hint_for_new_member(node: NodeId) -> String {
 }
 
 pub(super) fn transfer(
-    endpoints: Vec<String>,
+    endpoints: &[String],
     timeout: Option<Duration>,
     args: &TransferArgs,
     printer: &mut Printer<'_>,
 ) -> Exit {
-    for_groups(endpoints, timeout, args.group, "transfer", RETRY_HINT, printer, |client, group, printer| {
+    let context = Context { command: "transfer", endpoints, timeout };
+    let scope = args.group.map_or(Scope::Active, |group| Scope::Only(vec![group]));
+    for_groups(context, scope, RETRY_HINT, printer, |client, group, printer| {
         let on_delay =
             |obstacle: Option<&str>| print_waiting(group, "the leadership has moved", obstacle, printer);
         client.transfer_with_progress(group, args.to, on_delay).map(|leader| format!("{leader} leads"))
     })
 }
 
-/// Runs the action on every group, or the named one, and stops at the first failure.
+/// Runs the action on each group, and stops at the first failure.
 fn for_groups(
-    endpoints: Vec<String>,
-    timeout: Option<Duration>,
-    only: Option<GroupId>,
-    command: &str,
+    context: Context<'_>,
+    scope: Scope,
     hint: &str,
     printer: &mut Printer<'_>,
     action: impl Fn(&mut Client, GroupId, &mut Printer<'_>) -> Result<String, ClientError>,
 ) -> Exit {
-    let config = ClientConfig {
-        deadline: timeout.unwrap_or(CHANGE_TIMEOUT_DEFAULT),
-        seed: u64::from(std::process::id()),
-        prefer: Some(Prefer::Endpoint(0)),
-        ..ClientConfig::new(endpoints)
-    };
+    let command = context.command;
+    let config = context.config();
     let mut client = match Client::new(config.clone()) {
         Ok(client) => client,
         Err(error) => return failed(command, None, &error, hint, printer),
     };
-    let groups = match only {
-        Some(group) => Ok(vec![group]),
-        None => client.groups(),
+    let is_removal = scope == Scope::Removing;
+    let includes_left = is_removal || scope == Scope::Adding;
+    let groups = match scope {
+        Scope::Only(groups) => Ok(groups),
+        Scope::Active | Scope::Adding | Scope::Removing => client.groups(),
     };
     let mut groups = match groups {
         Ok(groups) => groups,
         Err(error) => return failed(command, None, &error, hint, printer),
     };
     // Include groups that have left, since they may rejoin. Only their members know them.
-    let left =
-        if only.is_none() && command != "transfer" { others(&config, &groups) } else { BTreeMap::new() };
+    let left = if includes_left { others(&config, &groups) } else { BTreeMap::new() };
     // A node joins the controller group first and leaves it last.
-    if command == "member remove" && groups.first() == Some(&CONTROLLER) {
+    if is_removal && groups.first() == Some(&CONTROLLER) {
         groups.rotate_left(1);
     }
     let mut done: Vec<String> = Vec::new();
@@ -276,8 +391,8 @@ fn cluster_statuses(endpoints: &[String], timeout: Duration) -> Vec<NodeStatus> 
     nodes
 }
 
-/// Prints each group as seen by its leader, or else by its most up-to-date replica.
-fn list(endpoints: &[String], timeout: Duration, printer: &mut Printer<'_>) -> Exit {
+/// Each group as seen by its leader, or else by its most up-to-date replica.
+fn freshest_groups(endpoints: &[String], timeout: Duration) -> Vec<GroupStatus> {
     let mut groups: Vec<GroupStatus> = Vec::new();
     for group in cluster_statuses(endpoints, timeout).into_iter().flat_map(|node| node.groups) {
         let freshness = |group: &GroupStatus| (group.term, group.role == RoleName::Leader, group.commit);
@@ -288,6 +403,11 @@ fn list(endpoints: &[String], timeout: Duration, printer: &mut Printer<'_>) -> E
         }
     }
     groups.sort_by_key(|group| group.group);
+    groups
+}
+
+fn list(endpoints: &[String], timeout: Duration, printer: &mut Printer<'_>) -> Exit {
+    let groups = freshest_groups(endpoints, timeout);
     if groups.is_empty() {
         if printer.json {
             let mut line = line_without_key("member list", "not_done");

@@ -11,6 +11,7 @@ mod joining;
 pub(crate) mod list;
 mod member;
 pub(crate) mod outcome;
+mod seats;
 mod shards;
 pub(crate) mod status;
 mod txn;
@@ -262,9 +263,9 @@ fn perform(args: KvArgs, terminals: Terminals, input: &mut dyn Read, printer: &m
         KvCommand::Bench(args) => {
             return bench::bench(endpoints, deadline, &args, terminals.stderr, printer);
         }
-        KvCommand::Member(command) => return member::member(endpoints, args.timeout, &command, printer),
+        KvCommand::Member(command) => return member::member(&endpoints, args.timeout, &command, printer),
         KvCommand::Transfer(command) => {
-            return member::transfer(endpoints, args.timeout, &command, printer);
+            return member::transfer(&endpoints, args.timeout, &command, printer);
         }
         KvCommand::Shards(command) => {
             return shards::shards(endpoints, args.timeout, &command, terminals.stderr, printer);

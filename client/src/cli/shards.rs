@@ -112,7 +112,7 @@ Examples:
 
 All groups join in one step, with as few migrations as possible. Their members must be reachable.
 `g2=n4,n5,n6` creates a group on existing nodes (see g0 in `ordeal kv member list`); `g2` rejoins one that left.
-Add nodes to the cluster first with `ordeal kv member add`."))]
+Add nodes to the cluster first with `ordeal kv member add --group g0`, which gives them no data."))]
     Join {
         /// g3=n4,n5,n6 creates a group on these nodes; g3 rejoins one that left
         #[arg(required = true, value_name = "GROUP[=NODE,…]")]

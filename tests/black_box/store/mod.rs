@@ -3,6 +3,7 @@
 mod backups;
 mod capacity;
 mod copies;
+mod growth;
 mod host_names;
 mod listing;
 mod mistakes;
