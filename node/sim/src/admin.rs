@@ -43,11 +43,16 @@ pub enum Outcome {
 }
 
 impl World {
-    /// Starts a request about `node` in each group.
+    /// Starts a request about `node` in each group that it concerns.
     pub fn start_admin_requests(&mut self, node: NodeId, what: AdminRequest) {
         for group in self.plan.group_ids() {
-            // Every node must stay in the controller group, or it would not learn of migrations.
-            if group != CONTROLLER || what != AdminRequest::Remove {
+            let applies = match what {
+                // Every node must stay in the controller group, or it would not learn of migrations.
+                AdminRequest::Remove => group != CONTROLLER,
+                AdminRequest::Enroll => group == CONTROLLER,
+                AdminRequest::Transfer | AdminRequest::Add | AdminRequest::Learn => true,
+            };
+            if applies {
                 self.admin_requests.push(Attempts {
                     group,
                     what,
@@ -72,7 +77,7 @@ impl World {
         let change = |change| RequestBody::ChangeMembers { group, change };
         let body = match what {
             AdminRequest::Transfer => RequestBody::Transfer { group, to: Some(node) },
-            AdminRequest::Add => change(MemberChange::Add { node, address }),
+            AdminRequest::Add | AdminRequest::Enroll => change(MemberChange::Add { node, address }),
             AdminRequest::Learn => change(MemberChange::AddLearner { node, address }),
             AdminRequest::Remove => change(MemberChange::Remove { node }),
         };

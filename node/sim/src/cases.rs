@@ -1,14 +1,15 @@
 //! The test cases for `cargo test`: a sample of seeds, and tests of the simulator itself.
 
-use ordeal_client::wire::NodeId;
+use ordeal_client::wire::{GroupId, NodeId};
 
 use crate::admin::{Outcome, admin_line};
 use crate::args::{Args, SECONDS};
 use crate::crashes::CrashMode;
 use crate::plan::{Plan, SECOND_US};
 use crate::run::{SimResult, check_on_this_thread, simulate};
-use crate::script::{AdminRequest, CrashPoint, Fault, Line, Script, ScriptAction, Target, calls};
+use crate::script::{AdminRequest, CrashPoint, Directions, Fault, Line, Script, ScriptAction, Target, calls};
 use crate::script_file;
+use crate::shards::ShardCommand;
 use crate::shrink;
 use crate::sweep;
 
@@ -20,9 +21,10 @@ const SECONDS_SLOW: u64 = 20;
 /// A test's name and body.
 type Case = (&'static str, fn(&Args));
 
-const CASES: [Case; 7] = [
+const CASES: [Case; 8] = [
     ("every_seed_is_linearizable_and_keeps_the_invariants", every_seed),
     ("only_safe_requests_are_accepted_around_an_election", requests_around_an_election),
+    ("a_cluster_grows_through_crashes_and_partitions", growth),
     ("the_same_seed_gives_the_same_trace", determinism),
     ("stale_reads_are_found", stale_reads),
     ("a_failing_seed_is_shrunk", shrinking),
@@ -136,6 +138,43 @@ fn requests_around_an_election(_: &Args) {
                 }
             }
         }
+    }
+}
+
+/// Three new nodes get a group of their own and half of the shards, while the nodes crash or are cut off in turn.
+fn growth(_: &Args) {
+    check_on_this_thread();
+    let new = vec![NodeId(4), NodeId(5), NodeId(6)];
+    for seed in 0..6_u32 {
+        let plan = Plan {
+            nodes: 6,
+            joiners: 3,
+            // Makes the checks follow the owners of shards.
+            reshape_ms: 1,
+            groups: 2,
+            late: 1,
+            shards: 6,
+            seconds: 8,
+            ..reliable_plan(seed.into())
+        };
+        let mut lines = calls(&plan);
+        // The operator repeats the commands, since a fault may swallow them.
+        for round in 1..14 {
+            let at_us = u64::from(round) * SECOND_US / 2;
+            lines.extend(new.iter().map(|&node| admin_line(at_us, AdminRequest::Enroll, node)));
+            let create = ShardCommand::Create { group: GroupId(2), nodes: new.clone() };
+            lines.push(Line { at_us, action: ScriptAction::ShardCommand(create) });
+            let target = Target::Nodes(vec![NodeId(1 + (seed + round) % 6)]);
+            let fault = match round % 2 {
+                0 => Fault::Crash { target, when: CrashPoint::Now, mode: CrashMode::AT_ONCE },
+                _ => Fault::Cut { target, directions: Directions::Both },
+            };
+            let action = ScriptAction::Fault { fault, lasts_us: 400_000 };
+            lines.push(Line { at_us: at_us + 5_000 * u64::from(seed), action });
+        }
+        lines.sort_by_key(|line| line.at_us);
+        let result = simulate(&plan, &Script(lines), false);
+        assert_eq!((result.failure, result.created, result.moved), (None, 1, 3), "seed {seed}");
     }
 }
 

@@ -37,6 +37,8 @@ plan! {
     groups,
     /// How many of the data groups, the last ones, are created during the run.
     late,
+    /// How many of the nodes, the last ones, start outside the cluster.
+    joiners,
     /// Shards of the whole cluster.
     shards,
     /// Clients, each with one operation at a time.
@@ -217,8 +219,12 @@ impl Plan {
     /// The configuration of one node. `incarnation` counts its starts, so that each start has different
     /// timeouts.
     pub fn engine(&self, node: NodeId, incarnation: u64) -> EngineConfig {
-        let members: BTreeMap<NodeId, String> =
-            self.node_ids().map(|node| (node, format!("{node}.test:4000"))).collect();
+        let is_founder = |node: &NodeId| u64::from(node.0) + self.joiners <= self.nodes;
+        let mut members = BTreeMap::new();
+        if is_founder(&node) {
+            members
+                .extend(self.node_ids().filter(is_founder).map(|node| (node, format!("{node}.test:4000"))));
+        }
         let shards = u32::try_from(self.shards).expect("a simulation is small");
         let mut config =
             EngineConfig::new(node, ClusterId(self.seed), members, shards, self.seed ^ incarnation);

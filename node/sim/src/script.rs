@@ -11,6 +11,7 @@
 //! 13.500 stall n3 for 2.000           its disk completes no writes
 //! 14.000 transfer n3                  asks all leaders to transfer leadership to n3
 //! 14.500 remove n2                    asks all leaders to remove n2; `add` adds a voter, `learn` a learner
+//! 15.000 enroll n4                    adds n4 to the controller, but to no data group
 //! ```
 //!
 //! A fault and its end share a line, so that shrinking removes both.
@@ -100,6 +101,8 @@ pub enum AdminRequest {
     Add,
     Learn,
     Remove,
+    /// Makes the node a voter of the controller only.
+    Enroll,
 }
 
 /// When a node crashes.
@@ -314,13 +317,18 @@ impl CallKind {
 }
 
 impl AdminRequest {
-    pub const ALL: [AdminRequest; 4] =
-        [AdminRequest::Transfer, AdminRequest::Add, AdminRequest::Learn, AdminRequest::Remove];
+    pub const ALL: [AdminRequest; 5] = [
+        AdminRequest::Transfer,
+        AdminRequest::Add,
+        AdminRequest::Learn,
+        AdminRequest::Remove,
+        AdminRequest::Enroll,
+    ];
 
     pub fn changes_membership(self) -> bool {
         match self {
             AdminRequest::Transfer => false,
-            AdminRequest::Add | AdminRequest::Learn | AdminRequest::Remove => true,
+            AdminRequest::Add | AdminRequest::Learn | AdminRequest::Remove | AdminRequest::Enroll => true,
         }
     }
 
@@ -331,6 +339,7 @@ impl AdminRequest {
             AdminRequest::Add => "add",
             AdminRequest::Learn => "learn",
             AdminRequest::Remove => "remove",
+            AdminRequest::Enroll => "enroll",
         }
     }
 }

@@ -63,6 +63,9 @@ fn check(plan: &Plan, script: &Script) -> Result<(), String> {
             return Err(format!("set {what} must be from 1 to 16"));
         }
     }
+    if plan.joiners >= plan.nodes {
+        return Err("set joiners must be less than the nodes".to_owned());
+    }
     let known = |line: &Line| match &line.action {
         ScriptAction::Call { client, slot, .. } => {
             (*client as u64) < plan.clients && (*slot as u64) < plan.slots

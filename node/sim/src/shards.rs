@@ -143,12 +143,11 @@ impl World {
             ShardCommand::Cancel(shard) => AdminChange::CancelMove { shard },
             ShardCommand::Leave(group) => AdminChange::Leave(BTreeSet::from([group])),
             ShardCommand::Join(group) => {
-                let members = self.plan.engine(leader, 0).first_members(CONTROLLER).addresses().clone();
+                let members = self.plan.engine(NodeId(1), 0).first_members(CONTROLLER).addresses().clone();
                 AdminChange::Join(BTreeMap::from([(group, members)]))
             }
             ShardCommand::Create { group, ref nodes } => {
-                let mut members = self.plan.engine(leader, 0).members;
-                members.retain(|node, _| nodes.contains(node));
+                let members = nodes.iter().map(|&node| (node, format!("{node}.test:4000"))).collect();
                 let directories = nodes.iter().map(|&node| (node, self.plan.engine(node, 0).directory));
                 let directories = directories.collect();
                 AdminChange::Create { groups: BTreeMap::from([(group, members)]), directories }
