@@ -16,18 +16,25 @@ const GLIBC_ARENAS: &str = "MALLOC_ARENA_MAX";
 const MIMALLOC_ARENAS: &str = "MIMALLOC_ARENA_RESERVE";
 /// From this limit on, the speed of mimalloc's arenas is worth the address space that they waste.
 const ARENAS_FROM_BYTES: u64 = 2 << 30;
+/// mimalloc maps a larger object on its own, so the thread that frees it also returns it to the kernel. Memory in an arena
+/// is returned a second later, by whichever thread allocates then. That is usually the event loop.
+const MIMALLOC_OBJECT_MAX: &str = "MIMALLOC_ARENA_MAX_OBJECT_SIZE";
 
-/// Restarts this process with allocators that reserve little, if `ulimit` counts reservations. They read their
-/// settings only from the environment, and before `main`.
+/// Restarts this process with allocators that keep snapshots out of their arenas, and that reserve little if `ulimit`
+/// counts reservations. They read their settings only from the environment, and before `main`.
 pub(crate) fn fit_allocators() {
     let limit = soft_limit(Resource::RLIMIT_AS).min(soft_limit(Resource::RLIMIT_DATA));
-    let wanted = [(GLIBC_ARENAS, "1", limit < u64::MAX), (MIMALLOC_ARENAS, "0", limit < ARENAS_FROM_BYTES)];
+    let wanted = [
+        (GLIBC_ARENAS, "1", limit < u64::MAX),
+        (MIMALLOC_ARENAS, "0", limit < ARENAS_FROM_BYTES),
+        (MIMALLOC_OBJECT_MAX, "32MiB", true),
+    ];
     let missing = wanted.iter().filter(|(name, _, applies)| *applies && std::env::var_os(name).is_none());
     let missing: Vec<_> = missing.map(|&(name, value, _)| (name, value)).collect();
     let mut args = std::env::args_os();
     if let (false, Ok(program), Some(name)) = (missing.is_empty(), std::env::current_exe(), args.next()) {
         let error = Command::new(program).arg0(name).args(args).envs(missing).exec();
-        warn!(reason = %error, "cannot restart with allocator settings for the memory limit");
+        warn!(reason = %error, "cannot restart with its allocator settings");
     }
 }
 

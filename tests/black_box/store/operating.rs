@@ -92,3 +92,15 @@ fn a_new_data_directory_is_private() {
     wait_until("there is a snapshot", || !find(&["-name", "*.snap"]).is_empty());
     assert_eq!(find(&["-perm", "/077"]), "");
 }
+
+#[test]
+fn a_node_keeps_large_buffers_out_of_the_arenas_of_its_allocator() {
+    let dir = tempfile::tempdir().unwrap();
+    let log = dir.path().join("log");
+    let mut command = single(&dir.path().join("data"), CLUSTER);
+    command.env("MIMALLOC_VERBOSE", "1").stdout(Stdio::null()).stderr(std::fs::File::create(&log).unwrap());
+    let _node = ChildGuard(command.spawn().unwrap());
+    wait_until("mimalloc reports the limit", || {
+        std::fs::read_to_string(&log).unwrap().contains("'arena_max_object_size': 32768")
+    });
+}
