@@ -12,6 +12,7 @@ use tracing::warn;
 use super::limits::clients_max;
 use super::link::LocalNode;
 use super::log_once::LogOnce;
+use super::peer_recorder::PeerRecorder;
 use super::quarantine::Voters;
 use crate::engine::Engine;
 use crate::storage::{Identity, InitialState, KnownPeers, MarkRegistry, Origin, StorageError};
@@ -32,7 +33,7 @@ pub(super) struct Admission {
     /// The marks of the other nodes.
     pub marks: MarkRegistry,
     /// The other nodes.
-    pub known_peers: KnownPeers,
+    pub known_peers: PeerRecorder,
     /// A fatal error from persisting a peer's identity.
     pub failure: Option<StorageError>,
     /// A peer whose existence shows that this node's data directory went back in time.
@@ -62,7 +63,7 @@ impl Admission {
             founders,
             initial,
             marks,
-            known_peers,
+            known_peers: PeerRecorder::new(known_peers),
             failure: None,
             outdated_by: None,
             origin,
@@ -159,8 +160,9 @@ impl Admission {
         cluster: ClusterId,
     ) -> Result<(), HandshakeRefusal> {
         match self.origin.join(cluster).and_then(|()| self.known_peers.recognize(from, directory)) {
-            Ok(true) => Ok(()),
-            Ok(false) => {
+            Ok(Some(true)) => Ok(()),
+            Ok(None) => Err(HandshakeRefusal::Full),
+            Ok(Some(false)) => {
                 warn!(
                     peer = %from,
                     "has a different data directory than before: its votes and entries are lost, so it is rejected; \

@@ -20,6 +20,8 @@ use crate::storage::Mark;
 pub(super) struct Inbound {
     pub(super) connection: Connection,
     pub(super) role: InboundRole,
+    /// Whether a peer's hello waits for its answer. What follows it is not read meanwhile.
+    pub(super) awaits_welcome: bool,
     /// Whether a client has asked for vitals.
     pub(super) wants_vitals: bool,
     /// Whether it is in the `ready` and `unsent` lists.
@@ -44,6 +46,7 @@ impl Inbound {
         Inbound {
             connection,
             role: InboundRole::Unidentified,
+            awaits_welcome: false,
             wants_vitals: false,
             ready: false,
             unsent: false,
@@ -69,7 +72,8 @@ impl Inbound {
 
     /// Backpressure: we stop reading from a client that does not read its replies.
     pub(super) fn is_paused(&self) -> bool {
-        self.role == InboundRole::Client && self.connection.waiting_bytes() > CLIENT_OUT_BYTES_PAUSE
+        self.awaits_welcome
+            || (self.role == InboundRole::Client && self.connection.waiting_bytes() > CLIENT_OUT_BYTES_PAUSE)
     }
 
     /// Adds the connection to the work lists that apply.

@@ -88,7 +88,7 @@ pub(super) struct Incoming {
     sweep_at: Instant,
     clients: usize,
     gate: ClientGate,
-    /// The hellos that wait at the gate, by token.
+    /// The hellos that wait at the gate, or until a new peer is recorded, by token.
     waiting: BTreeMap<usize, Message>,
     /// The newest connection of each peer.
     peers: BTreeMap<NodeId, usize>,
@@ -162,6 +162,10 @@ impl Incoming {
         events: &mut Vec<Event>,
     ) {
         self.gate = gate;
+        self.greet_waiting(registry, now, events);
+    }
+
+    fn greet_waiting(&mut self, registry: &Registry, now: Instant, events: &mut Vec<Event>) {
         for (token, hello) in std::mem::take(&mut self.waiting) {
             if let Err(end) = self.greet(token, &hello, registry, now, events) {
                 self.end(token, &end, registry, events);
@@ -209,6 +213,9 @@ impl Incoming {
         is_full: bool,
         events: &mut Vec<Event>,
     ) {
+        if self.admission.known_peers.poll() {
+            self.greet_waiting(registry, now, events);
+        }
         if !is_full {
             self.ready.append(&mut self.held);
         }
@@ -368,6 +375,13 @@ impl Incoming {
             }
             _ => self.admission.admit(&hello, InitialState(message.group.0), self.clients),
         };
+        inbound.awaits_welcome = hello.role != Role::Client
+            && answer == Err(HandshakeRefusal::Full)
+            && self.admission.known_peers.is_writing();
+        if inbound.awaits_welcome {
+            self.waiting.insert(token, message.clone());
+            return Ok(());
+        }
         // See `link.rs` for the extensions.
         let (remote, is_extended) = (inbound.connection.remote(), message.group != GroupId(0));
         if let Err(refusal) = answer {
@@ -416,6 +430,7 @@ impl Incoming {
 
     fn end(&mut self, token: usize, end: &End, registry: &Registry, events: &mut Vec<Event>) {
         let Some(inbound) = self.inbounds.remove(&token) else { return };
+        self.waiting.remove(&token);
         let remote = inbound.connection.remote();
         match inbound.role {
             InboundRole::Leaving => debug!(%remote, reason = %end, "refused connection ended"),

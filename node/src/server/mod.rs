@@ -29,6 +29,7 @@ mod links;
 mod log_once;
 mod losses;
 mod memory;
+mod peer_recorder;
 mod quarantine;
 mod reclaimer;
 mod resolver;

@@ -16,7 +16,7 @@ use super::node_list::NodeList;
 const PEERS: NodeList = NodeList { file: "peers", title: "ordeal data directories of peers" };
 
 /// The directory ids of known peers.
-#[derive(Debug)]
+#[derive(Debug, Clone)]
 pub struct KnownPeers {
     dir: PathBuf,
     directories: BTreeMap<NodeId, DirectoryId>,
@@ -42,6 +42,11 @@ impl KnownPeers {
     #[must_use]
     pub fn newest(&self) -> Option<NodeId> {
         self.directories.keys().next_back().copied()
+    }
+
+    /// The directory with which `node` is recorded.
+    pub(crate) fn directory_of(&self, node: NodeId) -> Option<DirectoryId> {
+        self.directories.get(&node).copied()
     }
 
     /// Whether `node` still has the same directory. An unknown node is durably recorded first.
