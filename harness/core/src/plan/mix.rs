@@ -112,7 +112,7 @@ impl Mix {
             }
             "watcher" if value == "slow" => self.has_slow_watcher = true,
             "bursts" => {
-                self.burst_period_ms = Some(with_unit(value).filter(|ms| BURST_PERIOD_MS.contains(ms))?)
+                self.burst_period_ms = Some(with_unit(value).filter(|ms| BURST_PERIOD_MS.contains(ms))?);
             }
             _ => return None,
         }

@@ -221,7 +221,7 @@ mod tests {
             let Some(op) = markers.next(&mut context, "value", may_delete) else { continue };
             match op.call() {
                 Some(Call::Write(value)) => {
-                    assert!(replica.insert(op.key_str().into(), value.clone()).is_none())
+                    assert!(replica.insert(op.key_str().into(), value.clone()).is_none());
                 }
                 _ => assert!(replica.remove(op.key_str()).is_some()),
             }

@@ -58,7 +58,7 @@ fn explore(cx: &mut Context<'_>, walker: &mut Walker) -> Step {
         }
         walker.find_leader(cx);
         let Some(choice) = chooser.next(cx, walker) else { break };
-        walker.perform(cx, choice.step, choice.is_armed)?;
+        walker.perform(cx, &choice.step, choice.is_armed)?;
     }
     Ok(())
 }
@@ -73,7 +73,7 @@ fn replay(cx: &mut Context<'_>, walker: &mut Walker) -> Step {
         if follows_leader {
             step.node = mapping.resolve(&step, cx.leader, &walker.present(cx));
         }
-        walker.perform(cx, step, false)?;
+        walker.perform(cx, &step, false)?;
     }
     Ok(())
 }

@@ -82,14 +82,14 @@ impl Walker {
     }
 
     /// Performs a step and records it. One that `is_armed` chooses its own strike.
-    pub(super) fn perform(&mut self, cx: &mut Context<'_>, step: WalkStep, is_armed: bool) -> Step {
+    pub(super) fn perform(&mut self, cx: &mut Context<'_>, step: &WalkStep, is_armed: bool) -> Step {
         cx.wait(0.0)?;
         cx.done.walk.push(step.clone());
         let candidates = if step.verb == Verb::Return { self.away() } else { self.present(cx) };
         if candidates.contains(&step.node) {
-            unless_missed(self.change_and_strike(cx, &step, is_armed))?;
+            unless_missed(self.change_and_strike(cx, step, is_armed))?;
         }
-        self.wait(cx, &step)
+        self.wait(cx, step)
     }
 
     fn change_and_strike(&mut self, cx: &mut Context<'_>, step: &WalkStep, is_armed: bool) -> Step {
