@@ -39,6 +39,10 @@ fn conditions_vary_with_the_seed_unless_a_flag_fixes_them() {
         assert_eq!(values(&fixed, name).len(), 1, "{name}");
     }
 
+    for schedule in draw("--first kill-mover") {
+        assert!(schedule.contains("episode kill-mover"), "it needs several groups: {schedule}");
+    }
+
     // A schedule has the results, and draws nothing again.
     example.write("stored", &free[0]);
     let again = [example.run("run --dry-run --net proxy --schedule stored --seed 2").exits(0).stdout];

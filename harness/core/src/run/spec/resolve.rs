@@ -31,7 +31,7 @@ use crate::terminal::progress::say;
 use crate::units::millis;
 
 /// After this many set-ups that conflict with the flags, a run takes the default one.
-const SETUP_DRAWS_MAX: u32 = 8;
+const SETUP_DRAWS_MAX: u32 = 16;
 
 /// A test as it was asked for.
 pub struct Request {
@@ -142,6 +142,8 @@ impl Request {
             return layer;
         }
         let Some(mut rng) = draw::generator_of(&layer, Variation::Setup) else { return layer };
+        let first: KindSet = layer.options.first.iter().filter_map(|name| Kind::find(name)).collect();
+        let mut fallback = None;
         for _ in 0..SETUP_DRAWS_MAX {
             let mut drawn = layer.clone();
             adapter.draw_setup(&mut drawn, &mut rng);
@@ -151,10 +153,24 @@ impl Request {
             if let Ok((mut completed, _)) = self.complete(adapter, trial, &mut None)
                 && self.plan(adapter, &mut completed, None).is_ok()
             {
-                return drawn;
+                // A night names the kinds that it still lacks, and some need a certain set-up.
+                let allowed = adapter.allowed_faults(
+                    &completed.settings(),
+                    self.environment.net,
+                    self.faults,
+                    &completed.options,
+                );
+                if self
+                    .faults
+                    .resolve(&allowed, false)
+                    .is_ok_and(|available| first.difference(available.kinds).is_empty())
+                {
+                    return drawn;
+                }
+                fallback.get_or_insert(drawn);
             }
         }
-        layer
+        fallback.unwrap_or(layer)
     }
 
     /// Returns the families that a draw of fault kinds must keep, because a flag names them or needs them.
