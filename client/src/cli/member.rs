@@ -8,8 +8,8 @@ use std::time::Duration;
 use clap::{Args, Subcommand};
 use serde_json::json;
 
+use super::memberships::{Membership, Memberships, Survey};
 use super::outcome::{Printer, line_without_key, outcome_of};
-use super::seats::{Seat, Seats, Survey};
 use super::status::{addresses, names, query_statuses};
 use super::{Exit, STATUS_TIMEOUT_DEFAULT, with_codes};
 use crate::client::Client;
@@ -154,11 +154,16 @@ pub(super) fn member(
         MemberCommand::List => list(endpoints, timeout.unwrap_or(STATUS_TIMEOUT_DEFAULT), printer),
         MemberCommand::Add { member, learner, groups } => {
             let context = context("member add");
-            let seat = if *learner { Seat::Learner } else { Seat::Voter };
+            let membership = if *learner { Membership::Learner } else { Membership::Voter };
             if groups.is_empty() {
-                return add(context, *member, Scope::Adding, |_| seat, printer);
+                return add(context, *member, Scope::Adding, |_| membership, printer);
             }
-            add_to_some(context, *member, |survey| survey.seats_in(groups, member.0, seat), printer)
+            add_to_some(
+                context,
+                *member,
+                |survey| survey.memberships_in(groups, member.0, membership),
+                printer,
+            )
         }
         MemberCommand::Remove { node } => remove(context("member remove"), *node, printer),
         MemberCommand::Replace { old, member } if *old == member.0 => printer
@@ -166,7 +171,7 @@ pub(super) fn member(
         // The old node goes last, so that a repeated command still finds its groups.
         MemberCommand::Replace { old, member } => {
             let context = context("member replace");
-            match add_to_some(context, *member, |survey| survey.seats_of(*old, member.0), printer) {
+            match add_to_some(context, *member, |survey| survey.memberships_of(*old, member.0), printer) {
                 Exit::Done => remove(context, *old, printer),
                 failure => failure,
             }
@@ -178,7 +183,7 @@ pub(super) fn member(
 fn add_to_some(
     context: Context<'_>,
     member: (NodeId, SocketAddr),
-    choose: impl FnOnce(&Survey) -> Result<Seats, String>,
+    choose: impl FnOnce(&Survey) -> Result<Memberships, String>,
     printer: &mut Printer<'_>,
 ) -> Exit {
     let active = match Client::new(context.config()).and_then(|mut client| client.groups()) {
@@ -186,9 +191,13 @@ fn add_to_some(
         Err(error) => return failed(context.command, None, &error, RETRY_HINT, printer),
     };
     match choose(&Survey { active, groups: freshest_groups(context.endpoints, SURVEY_TIMEOUT) }) {
-        Ok(seats) => {
-            add(context, member, Scope::Only(seats.keys().copied().collect()), |group| seats[&group], printer)
-        }
+        Ok(memberships) => add(
+            context,
+            member,
+            Scope::Only(memberships.keys().copied().collect()),
+            |group| memberships[&group],
+            printer,
+        ),
         Err(error) => printer.not_done(context.command, &error, "see: ordeal kv member list"),
     }
 }
@@ -197,15 +206,17 @@ fn add(
     context: Context<'_>,
     member: (NodeId, SocketAddr),
     scope: Scope,
-    seat_in: impl Fn(GroupId) -> Seat,
+    membership_in: impl Fn(GroupId) -> Membership,
     printer: &mut Printer<'_>,
 ) -> Exit {
     let (node, address) = member;
     for_groups(context, scope, &hint_for_new_member(node), printer, |client, group, printer| {
         let address = address.to_string();
-        let (change, goal) = match seat_in(group) {
-            Seat::Voter => (MemberChange::Add { node, address }, format!("{node} is a voter")),
-            Seat::Learner => (MemberChange::AddLearner { node, address }, format!("{node} is a learner")),
+        let (change, goal) = match membership_in(group) {
+            Membership::Voter => (MemberChange::Add { node, address }, format!("{node} is a voter")),
+            Membership::Learner => {
+                (MemberChange::AddLearner { node, address }, format!("{node} is a learner"))
+            }
         };
         change_group(client, group, &change, goal, printer)
     })

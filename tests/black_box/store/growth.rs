@@ -86,7 +86,7 @@ fn six_nodes_hold_nearly_twice_as_much_as_three() {
         }
     });
     let voters = [r#"["n1","n2","n3","n5","n7"]"#, r#"["n1","n2","n3"]"#, r#"["n5","n6","n7"]"#];
-    wait_until("n7 has only the seats of n4", || cluster.listed("voters") == voters);
+    wait_until("n7 is only in the groups of n4", || cluster.listed("voters") == voters);
     fill_to_quota(&endpoints, &mut contents);
     assert!(10 * contents.len() >= 18 * keys_on_three, "{keys_on_three} keys, and then {}", contents.len());
 
