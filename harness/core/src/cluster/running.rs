@@ -205,7 +205,9 @@ impl Cluster {
         // Nodes may have started one after another.
         let wasted = self.closed_ports.locked().wasted;
         self.start_time = self.since_last_start().saturating_sub(wasted);
-        self.slots.values().for_each(|slot| slot.process.scale_attribution(self.start_time));
+        for slot in self.slots.values() {
+            slot.process.scale_attribution(self.start_time);
+        }
         Ok(self)
     }
 
@@ -562,7 +564,9 @@ impl Cluster {
     /// afterwards.
     pub fn stop(&self) {
         self.lifecycle().stop(self);
-        self.slots.values().for_each(Slot::kill_guests);
+        for slot in self.slots.values() {
+            slot.kill_guests();
+        }
         self.spawner.end();
     }
 
