@@ -10,8 +10,9 @@ use super::config::{Config, Profile, flag_name};
 pub(super) const DEFAULT: &str = "default";
 /// With this argument it draws everything that it can.
 pub(super) const VARY_ALL: &str = "--vary=all";
-/// Its weight when it does.
-const DRAWING_WEIGHT: f64 = 24.0;
+/// It then takes over the weights of the profiles that it replaces. In a system with failovers, where the order of faults
+/// matters most, it gets this weight instead.
+const FAILOVER_WEIGHT: f64 = 48.0;
 /// The flags of the conditions that it draws.
 const DRAWN_FLAGS: [&str; 7] =
     ["--nodes", "--groups", "--replicas", "--workload", "--read-level", "--node-arg", "--faults"];
@@ -111,6 +112,7 @@ pub(crate) fn for_system(system: &SystemSummary, fails_over: bool) -> Config {
 /// `named` stay, as constraints on the draw. Returns the names of the others.
 pub(crate) fn draw_conditions(profiles: &mut Vec<Profile>, named: &[String]) -> Vec<String> {
     let mut replaced = Vec::new();
+    let mut replaced_weight = 0.0;
     for profile in profiles.iter_mut() {
         // A machine or a program may not allow stalls, so a draw has none.
         let is_drawn = |arg: &String| DRAWN_FLAGS.contains(&flag_name(arg)) && arg != STALLS;
@@ -118,13 +120,19 @@ pub(crate) fn draw_conditions(profiles: &mut Vec<Profile>, named: &[String]) -> 
             continue;
         }
         if profile.name == DEFAULT {
-            profile.weight = DRAWING_WEIGHT;
             profile.args.push(VARY_ALL.to_owned());
         } else if !named.contains(&profile.name) {
             replaced.push(profile.name.clone());
+            replaced_weight += profile.weight;
         }
     }
     profiles.retain(|profile| !replaced.contains(&profile.name));
+    // Only the other systems, and those with roles, have that profile.
+    let has_failovers = profiles.iter().all(|profile| profile.args != [OUTAGES]);
+    if let Some(default) = profiles.iter_mut().find(|profile| profile.name == DEFAULT) {
+        default.weight =
+            if has_failovers { FAILOVER_WEIGHT } else { (default.weight + replaced_weight).round() };
+    }
     replaced
 }
 

@@ -166,13 +166,26 @@ impl Scheduler {
         }
     }
 
-    /// Lets a profile go on without stalls, unless they are all that it has. Returns whether it does.
-    pub(super) fn give_up_stalls(&mut self, profile: &str) -> bool {
-        let entry = self.entries.iter_mut().find(|entry| entry.profile.name == profile);
-        let Some(args) = entry.map(|entry| &mut entry.profile.args).filter(|args| args.len() > 1) else {
-            return false;
-        };
-        args.extract_if(.., |arg| arg == STALLS).count() > 0
+    /// Lets the optional profiles go on without stalls. Returns the names of those that have nothing else.
+    pub(super) fn give_up_stalls(&mut self) -> Vec<String> {
+        let mut pointless = Vec::new();
+        for Entry { profile, .. } in &mut self.entries {
+            if !profile.optional {
+                continue;
+            }
+            if profile.args == [STALLS] {
+                pointless.push(profile.name.clone());
+            }
+            profile.args.retain(|arg| arg != STALLS);
+        }
+        pointless
+    }
+
+    /// Counts time against a profile's share, for a run that its results leave out.
+    pub(super) fn charge(&mut self, profile: &str, time_ms: u64) {
+        if let Some(entry) = self.entries.iter_mut().find(|entry| entry.profile.name == profile) {
+            entry.offset_ms += time_ms;
+        }
     }
 
     /// Notes the lengths of the episodes of a run that passed.
@@ -368,8 +381,11 @@ mod tests {
             required("snapshots", 1.0, vec!["--nemesis=lagging-follower".into(), STALLS.into()]),
             required("stalls", 0.000_001, vec![STALLS.into()]),
         ];
+        for profile in &mut record.settings.config.profiles {
+            profile.optional = true;
+        }
         let mut scheduler = Scheduler::new(&[], &mut record);
-        assert!(scheduler.give_up_stalls("snapshots") && !scheduler.give_up_stalls("stalls"));
+        assert_eq!(scheduler.give_up_stalls(), ["stalls"]);
         let args = scheduler.draw(&record, u64::MAX, |_| 0).unwrap().recipe.args;
         assert!(args[0] == "--nemesis=lagging-follower" && !args.contains(&STALLS.to_owned()), "{args:?}");
     }

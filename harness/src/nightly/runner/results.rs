@@ -12,6 +12,7 @@ use super::Runner;
 use super::job::{Job, Purpose, Task};
 use crate::exit::Cause;
 use crate::nightly::child_run::ChildRun;
+use crate::nightly::profiles::STALLS;
 use crate::nightly::record::{self, Example, Recipe, STORED, State, group_id, is_bug, is_inconclusive};
 use crate::nightly::retention;
 use crate::nightly::store::at;
@@ -143,11 +144,7 @@ impl Runner<'_> {
                 }) {
                     self.skip(job, profile, outcome.message());
                 } else if let Some(reason) = outcome.stall_obstacle().filter(|_| optional.is_some()) {
-                    // Each further run with stalls would be weak too.
-                    match self.scheduler.give_up_stalls(profile) {
-                        true => self.log(&job.task, &format!("not counted: {reason}")),
-                        false => self.skip(job, profile, reason),
-                    }
+                    self.give_up_stalls(job, profile, reason);
                 } else if let Some(speed) = speed.filter(|_| outcome.code == 0 && outcome.looks_starved()) {
                     // The night's own choice must not make the profile weak, which gets another run instead.
                     self.log(&job.task, &format!("not counted, because it was weak at speed {speed}"));
@@ -351,6 +348,22 @@ impl Runner<'_> {
             .and_then(|()| retention::adopt(run, &kept))
             .map_err(at(&kept))?;
         Ok(example)
+    }
+
+    /// Ends the stalls of all optional profiles, because each further run with them would be weak too.
+    fn give_up_stalls(&mut self, job: &Job, profile: &str, reason: String) {
+        let pointless = self.scheduler.give_up_stalls();
+        for name in &pointless {
+            self.tonight_mut().profiles.entry(name.clone()).or_default().skipped = Some(reason.clone());
+        }
+        // The scheduler cannot remove stalls that a configuration asks for in other words.
+        let is_removed = job.task.recipe.args.iter().any(|arg| arg == STALLS);
+        if is_removed && pointless.iter().all(|name| name != profile) {
+            self.log(&job.task, &format!("not counted: {reason}"));
+            self.scheduler.charge(profile, self.now_ms() - job.started_ms);
+        } else {
+            self.skip(job, profile, reason);
+        }
     }
 
     fn skip(&mut self, job: &Job, profile: &str, reason: String) {
