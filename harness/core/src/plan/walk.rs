@@ -30,6 +30,8 @@ pub(crate) struct WalkStep {
     pub(crate) wait_percent: u32,
     /// The writes that it waits for.
     pub(crate) writes: u32,
+    /// Whether it then fills the log, until the nodes that are away need a snapshot.
+    pub(crate) fills_log: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -105,7 +107,16 @@ impl Verb {
 
 impl WalkStep {
     pub(crate) fn new(verb: Verb, node: NodeId) -> WalkStep {
-        WalkStep { verb, node, is_leader: false, strike: None, hold_ms: 0, wait_percent: 0, writes: 0 }
+        WalkStep {
+            verb,
+            node,
+            is_leader: false,
+            strike: None,
+            hold_ms: 0,
+            wait_percent: 0,
+            writes: 0,
+            fills_log: false,
+        }
     }
 
     /// Parses steps that `then` separates.
@@ -150,6 +161,7 @@ impl WalkStep {
         if words.take("writes") {
             step.writes = words.read("a number of writes")?;
         }
+        step.fills_log = words.take("fill");
         Ok(step)
     }
 }
@@ -178,6 +190,9 @@ impl fmt::Display for WalkStep {
         }
         if self.writes > 0 {
             write!(f, " writes {}", self.writes)?;
+        }
+        if self.fills_log {
+            write!(f, " fill")?;
         }
         Ok(())
     }

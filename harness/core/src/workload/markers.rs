@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::{Duration, Instant};
 
 use ordeal_history::{Answer, Call, Value};
+use rand::seq::IndexedRandom;
 
 use super::Context;
 use crate::node_id::NodeId;
@@ -21,10 +22,12 @@ const DENSE_MARKERS_MAX: usize = 2_000;
 const SPARSE_INTERVAL: Duration = Duration::from_millis(500);
 /// The other operations between two markers, so that slow clients still contend for the hot keys.
 const OTHER_OPERATIONS_MIN: u64 = 3;
-/// Of so many markers in a row, only one may be deleted. The others must remain to show a loss.
-const DELETE_STRIDE: usize = 2;
+/// Of so many markers in a row, one is never deleted. It must remain to show a loss.
+const PERMANENT_STRIDE: usize = 2;
+/// The markers among which a delete chooses.
+const DELETE_RESERVE: usize = 6;
 /// A marker is deleted only while it is among this many of the newest.
-const DELETE_WINDOW: u64 = 64;
+const DELETE_WINDOW: usize = 64;
 /// A round reads at most this many of the markers that a node has not shown yet, and this many of those deleted last.
 const NEW_READS_MAX: usize = 24;
 const DELETED_READS_MAX: usize = 12;
@@ -83,6 +86,12 @@ impl Markers {
         self.other_operations = 0;
         self.states.push(State::Unknown);
         Some(Op::of_call(&key(number), Call::Write(value.into())))
+    }
+
+    /// Makes the next write a marker, so that even a short absence misses one.
+    pub(crate) fn make_due(&mut self) {
+        self.due = None;
+        self.other_operations = OTHER_OPERATIONS_MIN;
     }
 
     /// Takes the end of any operation of the workload.
@@ -183,12 +192,24 @@ impl Markers {
     }
 
     fn choose_deletion(&self, context: &mut Context<'_>) -> Option<usize> {
-        let age = usize::try_from(context.below(DELETE_WINDOW)).ok()? % self.states.len();
-        let number = (self.states.len() - 1 - age) / DELETE_STRIDE * DELETE_STRIDE;
-        // A delete would destroy the evidence against a node, or change the answer to a read in progress.
-        let is_needed =
-            self.nodes.values().any(|reads| reads.wrong.contains(&number) || reads.open.contains(&number));
-        (matches!(self.states[number], State::Written(_)) && !is_needed).then_some(number)
+        let window = self.states.len().saturating_sub(DELETE_WINDOW)..self.states.len();
+        let mut candidates = Vec::new();
+        for number in window {
+            // A delete would destroy the evidence against a node, or change the answer to a read in progress.
+            let is_needed = self
+                .nodes
+                .values()
+                .any(|reads| reads.wrong.contains(&number) || reads.open.contains(&number));
+            let is_written = matches!(self.states[number], State::Written(_));
+            if !number.is_multiple_of(PERMANENT_STRIDE) && is_written && !is_needed {
+                candidates.push(number);
+            }
+        }
+        // With a reserve, most deletes hit a marker from before the last few faults.
+        if candidates.len() < DELETE_RESERVE {
+            return None;
+        }
+        candidates.choose(context.rng).copied()
     }
 
     fn number_of(&self, op: &Op) -> Option<usize> {

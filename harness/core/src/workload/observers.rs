@@ -82,6 +82,16 @@ impl Observers {
         self.pacers_at(node).for_each(Pacer::burst);
     }
 
+    /// Like [`Observers::burst`], for the clients there that may write now.
+    pub(crate) fn burst_writers(&self, node: NodeId) {
+        let role = Role::Pinned(node);
+        if let Some(pacer) = self.pacers.get(&role)
+            && matches!(self.level_of(role), LoadLevel::Full | LoadLevel::Writes)
+        {
+            pacer.burst();
+        }
+    }
+
     /// Keeps the clients that are pinned to `node` idle for `time` from now.
     pub(crate) fn defer(&self, node: NodeId, time: Duration) {
         for pacer in self.pacers_at(node) {

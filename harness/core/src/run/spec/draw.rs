@@ -12,7 +12,9 @@ use rand::seq::IndexedRandom;
 use rand_pcg::Pcg64Mcg;
 
 use super::{Layer, TestSpec};
-use crate::plan::FaultKind::{self, Damage, Disk, Kill, KillMover, Packets, Partition, Pause, Power};
+use crate::plan::FaultKind::{
+    self, Damage, Disk, Kill, KillMover, Members, Packets, Partition, Pause, Power, Transfer,
+};
 use crate::plan::{ActionInterval, KindSet, Mix, RATE_MAX, SIZE_KB_MAX, Variation, WorkloadKind};
 use crate::rng::{Stream, derive, generator};
 use crate::system::{Capabilities, Feature};
@@ -135,7 +137,8 @@ pub(super) fn fault_kinds(available: KindSet, required: &[FaultKind], rng: &mut 
     // 3. Take one main kind, and up to three of any. Kills and partitions find most, and a migration needs its own kinds.
     let weight = |family: &FaultKind| match family {
         Kill | Partition => 6,
-        Power | Pause | Packets => 3,
+        Power | Pause | Disk => 3,
+        Packets | Members | Transfer => 2,
         _ => 1,
     };
     let mut main = families.clone();

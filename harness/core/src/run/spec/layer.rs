@@ -19,7 +19,7 @@ use crate::workload::registry::{self, ConsistencyOptions, Entry};
 
 const ACTION_INTERVAL_MIN: Duration = Duration::from_millis(250);
 /// Many workloads are emulated on the same few calls, so together they get fewer runs than the default one.
-const OTHER_WORKLOAD_PROBABILITY: f64 = 0.25;
+const OTHER_WORKLOAD_PROBABILITY: f64 = 0.2;
 
 /// The settings from one source. They are in two types only because [`Overrides`] cannot gain fields.
 #[derive(Debug, Clone, Default)]

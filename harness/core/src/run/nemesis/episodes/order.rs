@@ -34,7 +34,7 @@ const BASICS: [&str; 4] = [CRASH, "crash-node", "partition", "restart-all"];
 /// The number of episodes besides the walk in a round of a run with `--vary episodes`.
 const FOCUS: usize = 3;
 /// Such a run draws the number of walks in a round from these. A walk takes as long as several other episodes.
-const FOCUS_WALKS: [usize; 4] = [0, 3, 12, 12];
+const FOCUS_WALKS: [usize; 6] = [0, 3, 12, 12, 24, 24];
 const FIRST_ROLE_TIME: Duration = Duration::from_secs(30);
 const FURTHER_ROLE_TIME: Duration = Duration::from_secs(10);
 

@@ -6,13 +6,14 @@
 //! schedule has the steps, so a replay repeats them and `shrink` can drop some.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::sync::atomic::Ordering;
 
 use super::super::context::names::WALK;
 use super::super::context::{Context, Halt, Step};
 use super::walk_choice::Chooser;
 use super::walker::Walker;
 use crate::node_id::NodeId;
-use crate::plan::{Entry, WalkStep};
+use crate::plan::{Entry, LoadLevel, WalkStep};
 
 /// The failover times that a step may need.
 const STEP_FAILOVERS: f64 = 2.0;
@@ -31,7 +32,10 @@ struct NodeMapping {
 pub(crate) fn walk(cx: &mut Context<'_>) -> Step {
     cx.cluster.hub.set_situation(WALK);
     let mut walker = Walker::begin(cx)?;
+    // In a quiet walk, only the steps change anything. An action in the background could repair their damage unseen.
+    cx.run.suspends_actions.store(cx.conditions.load == LoadLevel::Reads, Ordering::Relaxed);
     let outcome = if cx.given.walk.is_empty() { explore(cx, &mut walker) } else { replay(cx, &mut walker) };
+    cx.run.suspends_actions.store(false, Ordering::Relaxed);
     match outcome {
         Err(Halt::Failed(_)) => outcome,
         // A walk has no goal but its faults, so an election that did not come is no miss.
@@ -46,7 +50,7 @@ pub(crate) fn walk(cx: &mut Context<'_>) -> Step {
 fn explore(cx: &mut Context<'_>, walker: &mut Walker) -> Step {
     let mut chooser = Chooser::new(cx);
     let is_main_episode = is_main_episode(cx);
-    for _ in 0..chooser.length {
+    while !chooser.is_done(cx.done.walk.len()) {
         // Among many other episodes, a walk gets no more time than one of them.
         if is_main_episode && cx.share().is_none() {
             cx.renew();

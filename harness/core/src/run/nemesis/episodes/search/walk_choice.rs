@@ -15,11 +15,12 @@ use rand_pcg::Pcg64Mcg;
 
 use super::super::context::Context;
 use super::super::context::conditions::whole;
+use super::super::context::filler::SHORT_LAG_MAX;
 use super::walker::Walker;
 use crate::node_id::NodeId;
 use crate::plan::{Absence, HOLD_MS_MAX, Verb, WalkStep};
 
-const LENGTH: RangeInclusive<u32> = 10..=30;
+const LENGTH: RangeInclusive<usize> = 10..=30;
 /// The weights from which a walk draws one for each optional kind of step.
 const OPTIONAL_WEIGHTS: [u32; 4] = [0, 2, 3, 8];
 const LEAVE_WEIGHT: u32 = 8;
@@ -41,11 +42,13 @@ const SAME_NODE_AFTER_NOVELTY: f64 = 0.7;
 const LEADER: f64 = 0.25;
 /// The probabilities from which a walk draws that of arming a step.
 const ARMED: [f64; 3] = [0.0, 0.3, 0.6];
-/// The same for an action, in every walk. Its step lasts no longer for it.
-const ARMED_ACTION: f64 = 0.6;
+/// The same in every walk for an action and for the installation of a snapshot, which are sure to do rare things.
+const ARMED_RARE: f64 = 0.6;
 /// The probability that a step gets follow-ups, and that a step is the next of those.
-const FOLLOWED_UP: f64 = 0.6;
-const NEXT_FOLLOW_UP: f64 = 0.8;
+const FOLLOWED_UP: f64 = 0.7;
+const NEXT_FOLLOW_UP: f64 = 0.9;
+/// The data must change between follow-ups, or stale files would do no harm.
+const FOLLOW_UP_WRITES_MIN: u32 = 6;
 /// The probability that a call hangs before its fault.
 const HOLD: f64 = 0.25;
 /// The probability that the next step follows at once, while the cluster still reacts to this one.
@@ -53,14 +56,21 @@ const NO_WAIT: f64 = 0.2;
 /// The probability that an absence lasts until the peers have noticed, and its length in percent of the failover time.
 const NOTICED: f64 = 0.7;
 const NOTICED_PERCENT: Range<u32> = 100..180;
+/// The same probability for a crash, which closes connections and so is mostly noticed at once.
+const CRASH_NOTICED: f64 = 0.2;
+/// The probabilities from which a walk draws that of filling the log during an absence.
+const FILLED: [f64; 4] = [0.0, 0.0, 0.3, 0.7];
 /// The limits from which a walk draws that of the writes between its steps.
 const WRITES_MAX: [f64; 4] = [10.0, 30.0, 100.0, 1_000.0];
 
 pub(super) struct Chooser {
-    pub(super) length: u32,
+    length: usize,
     /// The optional kinds of step that the cluster allows, with their weights.
     optional: Vec<(Verb, u32)>,
     armed_probability: f64,
+    fill_probability: f64,
+    /// The nodes that will need a snapshot when they return.
+    far_behind: Vec<NodeId>,
     writes_max: f64,
     last_node: Option<NodeId>,
     last_verb: Option<Verb>,
@@ -94,7 +104,10 @@ impl Chooser {
                 optional.push((verb, one_of(OPTIONAL_WEIGHTS, &mut rng)));
             }
         }
+        let can_fill = (1..=SHORT_LAG_MAX).contains(&cx.capabilities.snapshot_lag);
         Chooser {
+            fill_probability: if can_fill { one_of(FILLED, &mut rng) } else { 0.0 },
+            far_behind: Vec::new(),
             length: rng.random_range(LENGTH),
             optional,
             armed_probability: if Walker::can_strike(cx) { one_of(ARMED, &mut rng) } else { 0.0 },
@@ -105,6 +118,11 @@ impl Chooser {
             novelty: cx.cluster.hub.novelty(),
             rng,
         }
+    }
+
+    /// Returns whether the walk has its length, and has finished what it has begun.
+    pub(super) fn is_done(&self, steps: usize) -> bool {
+        steps >= self.length && self.follow_ups.is_empty()
     }
 
     /// Returns the next step, unless none is possible.
@@ -121,7 +139,7 @@ impl Chooser {
 
         // 2. Choose what to do, and to which node.
         self.plan_follow_ups(cx, &away);
-        let follow_up = self.next_follow_up(&present, &away);
+        let follow_up = self.next_follow_up(walker.has_majority(cx), &present, &away);
         let is_follow_up = follow_up.is_some();
         let mut step = follow_up.or_else(|| self.draw_step(cx, &present, &away))?;
         step.is_leader = step.node == cx.leader && step.verb != Verb::Return;
@@ -129,13 +147,17 @@ impl Chooser {
         self.last_verb = Some(step.verb.clone());
 
         // 3. A node that starts, catches up, takes over or runs an action does rare things, which are worth a strike.
+        self.far_behind.retain(|node| away.contains(node));
         let is_armed = match step.verb {
             _ if is_follow_up => false,
             Verb::Watch => true,
             Verb::Leave(_) => false,
             // Its request would wait for a paused node.
             Verb::Action(_) if !Verb::Restart.is_allowed(&cx.settings.faults) => false,
-            Verb::Action(_) => self.rng.random_bool(ARMED_ACTION),
+            Verb::Action(_) => self.rng.random_bool(ARMED_RARE),
+            Verb::Return if self.far_behind.contains(&step.node) && Walker::can_strike(cx) => {
+                self.rng.random_bool(ARMED_RARE)
+            }
             _ => self.rng.random_bool(self.armed_probability),
         };
         if is_armed && self.rng.random_bool(HOLD) {
@@ -145,9 +167,20 @@ impl Chooser {
         // 4. Choose the wait. The writes have a uniform order of magnitude, so nodes lag by very different amounts.
         if is_follow_up || !self.rng.random_bool(NO_WAIT) {
             step.writes = whole(self.writes_max.powf(self.rng.random()));
-            if matches!(step.verb, Verb::Leave(_)) && self.rng.random_bool(NOTICED) {
-                step.wait_percent = self.rng.random_range(NOTICED_PERCENT);
+            if is_follow_up {
+                step.writes = step.writes.max(FOLLOW_UP_WRITES_MIN);
             }
+            if let Verb::Leave(absence) = step.verb {
+                let is_crash = matches!(absence, Absence::Kill | Absence::Power);
+                if self.rng.random_bool(if is_crash { CRASH_NOTICED } else { NOTICED }) {
+                    step.wait_percent = self.rng.random_range(NOTICED_PERCENT);
+                }
+                step.fills_log = self.rng.random_bool(self.fill_probability);
+            }
+        }
+        if step.fills_log {
+            self.far_behind = away;
+            self.far_behind.push(step.node);
         }
         Some(Choice { step, is_armed })
     }
@@ -180,11 +213,18 @@ impl Chooser {
     }
 
     /// Mostly returns the next follow-up, and drops those that no longer fit.
-    fn next_follow_up(&mut self, present: &[NodeId], away: &[NodeId]) -> Option<WalkStep> {
+    fn next_follow_up(
+        &mut self,
+        has_majority: bool,
+        present: &[NodeId],
+        away: &[NodeId],
+    ) -> Option<WalkStep> {
         if !self.rng.random_bool(NEXT_FOLLOW_UP) {
             return None;
         }
-        while let Some(step) = self.follow_ups.pop_front() {
+        // Without a majority, any step but a return would only wait.
+        while has_majority || self.follow_ups.front()?.verb == Verb::Return {
+            let step = self.follow_ups.pop_front()?;
             let candidates = if step.verb == Verb::Return { away } else { present };
             if candidates.contains(&step.node) {
                 return Some(step);

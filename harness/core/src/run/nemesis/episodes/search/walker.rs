@@ -16,14 +16,18 @@ use super::targets;
 use crate::node_id::NodeId;
 use crate::observe::Hit;
 use crate::plan::{Absence, Fault, FaultKind, TypedFault, Verb, Victims, WalkStep};
+use crate::threads::Lock;
 
 /// The probability that cut links drop packets. Otherwise they deliver them late.
 const DROPS: f64 = 0.75;
 /// The probability that all links are slow throughout a walk.
 const SLOW_LINKS: f64 = 0.2;
 /// Once writes succeed, a step waits for more of them for this many failover times, or for the time below if that is longer.
-const WRITES_FAILOVERS: f64 = 1.0;
-const WRITES_TIME: Duration = Duration::from_secs(1);
+const WRITES_FAILOVERS: f64 = 0.5;
+const WRITES_TIME: Duration = Duration::from_millis(500);
+/// Up to this many of those writes are sent ahead of the run's rate, in bursts at this interval.
+const EARLY_WRITES_MAX: u64 = 30;
+const BURST_INTERVAL: Duration = Duration::from_millis(10);
 /// The failover times for which a step waits for its event, and for which only the intended leader gets new writes.
 const WATCH_FAILOVERS: f64 = 1.5;
 const HEAD_START_FAILOVERS: f64 = 0.2;
@@ -118,7 +122,12 @@ impl Walker {
                     }
                     Verb::Watch => {}
                 }
-                if has_trap { cx.with_writes(|| cx.linger(WATCH_FAILOVERS)) } else { Ok(()) }
+                if !has_trap {
+                    return Ok(());
+                }
+                // A new leader has already done most of what is rare.
+                let time = if step.verb == Verb::Lead { HEAD_START_FAILOVERS } else { WATCH_FAILOVERS };
+                cx.with_writes(|| cx.linger(time))
             };
             match strikes.during(cx, &[node], |_| filter, change)? {
                 Some(fired) => self.strike(cx, &mut strikes, fired, step),
@@ -235,17 +244,16 @@ impl Walker {
             return Ok(());
         }
 
-        // 2. The first write may need an election.
-        let before = cx.clients.writes();
-        let written = || cx.clients.writes() - before;
-        cx.with_writes(|| cx.wait_at_most(cx.timeout_failovers(), || written() > 0))?;
-        if written() == 0 {
+        // 2. Let the clients write.
+        if !self.await_writes(cx, step.writes.into())? {
             self.stalled_steps += 1;
             return Ok(());
         }
         self.stalled_steps = 0;
-        let limit = WRITES_TIME.div_duration_f64(cx.failover()).max(WRITES_FAILOVERS);
-        cx.with_writes(|| cx.wait_at_most(limit, || written() >= step.writes.into()))?;
+        if step.fills_log {
+            self.find_leader(cx);
+            unless_missed(cx.compact_log(cx.leader))?;
+        }
 
         // 3. Check the nodes that have returned, before another fault or a snapshot repairs them.
         let mut returned = self.present(cx);
@@ -260,7 +268,45 @@ impl Walker {
         Ok(())
     }
 
-    fn has_majority(&self, cx: &Context<'_>) -> bool {
+    /// Waits a short time for so many writes, and returns whether there was any.
+    fn await_writes(&self, cx: &Context<'_>, writes: u64) -> Step<bool> {
+        let before = cx.clients.writes();
+        let written = || cx.clients.writes() - before;
+        // At a low rate, a walk would spend most of its time here, so the first writes are sent early. Commands and
+        // jobs would queue up instead.
+        let mut targets = self.present(cx);
+        if cx.capabilities.runs_commands || cx.cluster.roles().len() > 1 {
+            targets.clear();
+        }
+        let mut targets = targets.into_iter().cycle();
+        let mut last_burst: Option<Instant> = None;
+        let mut has_written = |count: u64, burst_interval: Duration| {
+            if written() < count.min(EARLY_WRITES_MAX)
+                && last_burst.is_none_or(|last| last.elapsed() >= burst_interval)
+                && let Some(node) = targets.next()
+            {
+                cx.clients.burst_writers(node);
+                last_burst = Some(Instant::now());
+            }
+            written() >= count
+        };
+        cx.with_writes(|| {
+            // 1. The first write may need an election. Until then, requests hang and use up the clients.
+            let burst_interval = cx.failover().max(BURST_INTERVAL);
+            cx.clients.markers.locked().make_due();
+            cx.wait_at_most(cx.timeout_failovers(), || has_written(1, burst_interval))?;
+            if written() == 0 {
+                return Ok(false);
+            }
+            // 2. The first marker may have been lost in that election.
+            cx.clients.markers.locked().make_due();
+            let limit = WRITES_TIME.div_duration_f64(cx.failover()).max(WRITES_FAILOVERS);
+            cx.wait_at_most(limit, || has_written(writes, BURST_INTERVAL))?;
+            Ok(true)
+        })
+    }
+
+    pub(super) fn has_majority(&self, cx: &Context<'_>) -> bool {
         2 * self.present(cx).len() > cx.nodes.len()
     }
 
