@@ -2,7 +2,7 @@
 //! The default profile always gets the first run.
 //!
 //! A profile's first run has the usual conditions and all episodes. The later ones draw their conditions and repeat a
-//! few episodes, because a deep bug needs many turns of one. Each starts with something that the night has not reached.
+//! few episodes, because a deep bug needs many turns of one. Some start with what the night has not reached.
 //!
 //! Every run pays for a start, and opens with the same kinds of episodes. If episodes are slow, a short run has little
 //! else, so the profile's runs grow.
@@ -24,12 +24,16 @@ use crate::scenario::{Scenario, catalog};
 const SHORTENED_MS_MIN: u64 = 8_000;
 /// The most fault kinds that a run gets for `--first`.
 const FIRST_KINDS_MAX: usize = 2;
+/// It gets one when no more than this many runs are left for each missing kind. Starts take time too, and a try may fail.
+const RUNS_PER_MISSING_KIND: u64 = 3;
 /// The runs after which a profile has enough results of its own.
 const OWN_RUNS_MIN: u64 = 4;
 /// Of so many runs of a profile, the first has the usual conditions and all episodes.
 const USUAL_CYCLE: u64 = 12;
 /// Of so many runs, one starts with a rare episode.
 const RARE_EPISODE_CYCLE: u64 = 3;
+/// An episode is rare if fewer than one run in this many has reached it.
+const RARE_DIVISOR: u64 = 10;
 /// The others vary this, unless the profile says what to vary. Its author has chosen the cluster and the workload.
 const VARY_ALL_BUT_SETUP: &str =
     "--vary=load,waits,syncs,clocks,healing,workload,episodes,faults,rate,actions";
@@ -143,14 +147,16 @@ impl Scheduler {
             args.push(format!("--time={}", Time(time_ms)));
             let is_free =
                 ["--vary", "--nemesis", "--schedule"].iter().all(|flag| !entry.profile.has_flag(flag));
-            let is_usual = entry.draws.is_multiple_of(USUAL_CYCLE);
+            // If no program can be stalled, a usual run with stalls would only repeat that of the default profile.
+            let is_usual = entry.draws.is_multiple_of(USUAL_CYCLE) && entry.profile.args != [STALLS];
             if is_usual && profile == DEFAULT {
                 args.retain(|arg| arg != VARY_ALL);
             } else if is_free && !is_usual {
                 args.push(VARY_ALL_BUT_SETUP.to_owned());
             }
             entry.draws += 1;
-            let first = entry.neglected(&tonight.profiles[&entry.profile.name], &covered, tonight.launched);
+            let mut first = missing_kinds(&covered, left_ms / time_ms.max(1), tonight.launched);
+            first.extend(entry.rare_episode(&tonight.profiles[&profile], &covered, tonight.launched));
             args.extend((!first.is_empty()).then(|| format!("--first={}", first.join(","))));
         }
         Some(Draw { profile, recipe: Recipe::of_run(settings.config.with_speed(args)), time_ms })
@@ -214,34 +220,41 @@ impl Entry {
         (left_ms >= shortest_ms).then_some(full_ms.min(left_ms))
     }
 
-    /// Returns names for `--first`. They take turns, since some may be out of reach. One that does not fit a run is ignored.
-    fn neglected(&self, tonight: &ProfileStats, night: &ProfileStats, turn: u64) -> Vec<String> {
-        let mut rng = generator(turn, Stream::Settings);
-        // 1. The fault kinds that some role has not had tonight.
-        let cells = night.by_role.roles.values().flatten();
-        let kinds: BTreeSet<&String> = cells
-            .filter(|(kind, cell)| cell.faults == 0 && can_come_first(kind))
-            .map(|(kind, _)| kind)
-            .collect();
-        let mut names: Vec<String> = kinds.into_iter().cloned().collect();
-        names.shuffle(&mut rng);
-        names.truncate(FIRST_KINDS_MAX);
-        if !turn.is_multiple_of(RARE_EPISODE_CYCLE) {
-            return names;
-        }
-
-        // 2. An episode that under a tenth of the profile's runs have reached. With few runs, it goes by the whole night.
+    /// Now and then, returns for `--first` an episode that under a tenth of the profile's runs have reached.
+    fn rare_episode(&self, tonight: &ProfileStats, night: &ProfileStats, turn: u64) -> Option<String> {
+        // A profile with few runs goes by the whole night.
         let mut all = self.past.clone();
         all.add(if all.counts.runs + tonight.counts.runs < OWN_RUNS_MIN { night } else { tonight });
+        // At first, nearly all episodes are rare.
+        if !turn.is_multiple_of(RARE_EPISODE_CYCLE) || all.counts.runs < RARE_DIVISOR {
+            return None;
+        }
         let rare = all
             .situations
             .iter()
-            .filter(|(name, hits)| **hits * 10 < all.counts.runs && can_come_first(name));
-        if let Some((name, _)) = rare.choose(&mut rng) {
-            names.push(name.clone());
-        }
-        names
+            .filter(|(name, hits)| **hits * RARE_DIVISOR < all.counts.runs && can_come_first(name));
+        let (name, _) = rare.choose(&mut generator(turn, Stream::Settings))?;
+        Some(name.clone())
     }
+}
+
+/// Returns for `--first` some of the fault kinds that a role has not had tonight. The draws bring most kinds by
+/// themselves, so this waits until time is short. The kinds take turns, since some may be out of reach.
+fn missing_kinds(night: &ProfileStats, runs_left: u64, turn: u64) -> Vec<String> {
+    let mut kinds = BTreeSet::new();
+    let mut empty_cells = 0;
+    for (kind, cell) in night.by_role.roles.values().flatten() {
+        if cell.faults == 0 && can_come_first(kind) {
+            kinds.insert(kind.clone());
+            empty_cells += 1;
+        }
+    }
+    // The last few runs are a reserve.
+    let due = RUNS_PER_MISSING_KIND * (empty_cells + 1) / runs_left.max(1);
+    let mut kinds = Vec::from_iter(kinds);
+    kinds.shuffle(&mut generator(turn, Stream::Settings));
+    kinds.truncate(FIRST_KINDS_MAX.min(due.try_into().unwrap_or(usize::MAX)));
+    kinds
 }
 
 fn hits(stats: &ProfileStats, situation: &str) -> u64 {

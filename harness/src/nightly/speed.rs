@@ -12,6 +12,8 @@ const FIRST_MIN: u32 = 4;
 const STEP_MAX: u32 = 5;
 /// Above this speed, starts and syncs take most of an episode.
 const SPEED_MAX: u32 = 10;
+/// Two failover times that differ by more than this factor need a third.
+const SPREAD_MAX: u64 = 3;
 /// After this many good runs in a row, a speed that was too high may be tried again.
 const GOOD_RUNS: u32 = 10;
 
@@ -55,10 +57,14 @@ impl SpeedChoice {
         }
         let Some(failover_ms) = failover_ms else { return };
         self.samples += 1;
+        // A time far from the first shows that the timeouts vary, and most draws may have shorter ones.
+        let is_spread = self.samples_min > 1
+            && self.samples == self.samples_min
+            && self.shortest_ms.max(failover_ms) > SPREAD_MAX * self.shortest_ms.min(failover_ms);
         self.shortest_ms = self.shortest_ms.min(failover_ms);
         let wanted = self.shortest_ms.saturating_mul(factor.into()) / FAILOVER_MS;
         let next = u32::try_from(wanted).unwrap_or(u32::MAX).min(STEP_MAX * factor).min(self.ceiling);
-        if self.samples >= self.samples_min && next >= FIRST_MIN.max(2 * factor) {
+        if self.samples >= self.samples_min && !is_spread && next >= FIRST_MIN.max(2 * factor) {
             self.change(next, self.ceiling);
         }
     }

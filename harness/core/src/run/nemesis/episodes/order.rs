@@ -123,12 +123,16 @@ impl Planner<'_> {
                 opening.extend(kills);
             }
             // A walk measures with its first step.
-            if opening.is_empty() && focused.contains(&WALK) {
-                opening.push(WALK);
-            } else if measures
+            let opens_with_walk = opening.is_empty() && focused.contains(&WALK);
+            if measures
+                && !opens_with_walk
                 && let Some(name) = first_among(&round, &MEASURING).or(first_among(&round, &[CRASH]))
             {
                 opening.insert(0, name);
+            }
+            // A slow system may get no further.
+            if focused.contains(&WALK) && !opening.contains(&WALK) {
+                opening.push(WALK);
             }
             append(&mut plan, &opening, &mut rng);
             round = focused;

@@ -18,6 +18,7 @@ use crate::threads::Lock;
 use crate::workload::Demand;
 
 const PROBABILITY: f64 = 0.3;
+const QUIET_WALK_PROBABILITY: f64 = 0.6;
 /// The reduced loads. A silence takes long, so it is the rarest.
 const LEVELS: &[LoadLevel] = &[Reads, Reads, Writes, Writes, Silence];
 /// Those for the episodes that look for stale reads, which get them more often. Writes keep correcting a node that holds
@@ -44,8 +45,16 @@ impl Context<'_> {
     /// them, draws the same numbers for everything else.
     pub(crate) fn draw_conditions(&self, seed: u64) -> Conditions {
         let (mut rng, mut conditions) = (generator(seed, Stream::Settings), Conditions::default());
+        // Clients then write only when a step asks them to, so that nodes lag by just the drawn amounts at any rate.
+        let is_quiet_walk = self.name == WALK
+            && self.leaders.has_probe
+            && self.run.spec.options.varies(Variation::Load)
+            && rng.random_bool(QUIET_WALK_PROBABILITY);
         // The failover time is that of the usual conditions.
         if self.failover.needs_measurement() {
+            if is_quiet_walk {
+                conditions.load = Reads;
+            }
             return conditions;
         }
         let has_time = self.share().is_none_or(|share| share >= SHARE_MIN * self.failover());
@@ -77,12 +86,7 @@ impl Context<'_> {
         if self.is_outage_of_dependency() && self.run.spec.options.varies(Variation::Load) && rng.random() {
             conditions.load = Silence;
         }
-        // Clients then write only when a step asks them to, so that nodes lag by just the drawn amounts at any rate.
-        if self.name == WALK
-            && self.leaders.has_probe
-            && self.run.spec.options.varies(Variation::Load)
-            && rng.random()
-        {
+        if is_quiet_walk {
             conditions.load = Reads;
         }
         conditions.stops_clock = clocks && self.name == SLOW_CLOCK;

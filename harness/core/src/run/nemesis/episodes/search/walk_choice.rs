@@ -23,8 +23,8 @@ use crate::plan::{Absence, HOLD_MS_MAX, Verb, WalkStep};
 const LENGTH: RangeInclusive<usize> = 10..=30;
 /// The weights from which a walk draws one for each optional kind of step.
 const OPTIONAL_WEIGHTS: [u32; 4] = [0, 2, 3, 8];
-const LEAVE_WEIGHT: u32 = 8;
-const RETURN_WEIGHT: u32 = 6;
+const LEAVE_WEIGHT: u32 = 12;
+const RETURN_WEIGHT: u32 = 8;
 /// The weight of a step that takes the majority away, and of the return that restores it.
 const OUTAGE_WEIGHT: u32 = 1;
 const END_OF_OUTAGE_WEIGHT: u32 = 12;
@@ -41,7 +41,7 @@ const SAME_NODE: f64 = 0.5;
 const SAME_NODE_AFTER_NOVELTY: f64 = 0.7;
 const LEADER: f64 = 0.25;
 /// The probabilities from which a walk draws that of arming a step.
-const ARMED: [f64; 3] = [0.0, 0.3, 0.6];
+const ARMED: [f64; 3] = [0.0, 0.2, 0.5];
 /// The same in every walk for an action and for the installation of a snapshot, which are sure to do rare things.
 const ARMED_RARE: f64 = 0.6;
 /// The probability that a step gets follow-ups, and that a step is the next of those.
@@ -52,10 +52,10 @@ const FOLLOW_UP_WRITES_MIN: u32 = 6;
 /// The probability that a call hangs before its fault.
 const HOLD: f64 = 0.25;
 /// The probability that the next step follows at once, while the cluster still reacts to this one.
-const NO_WAIT: f64 = 0.2;
+const NO_WAIT: f64 = 0.15;
 /// The probability that an absence lasts until the peers have noticed, and its length in percent of the failover time.
 const NOTICED: f64 = 0.7;
-const NOTICED_PERCENT: Range<u32> = 100..180;
+const NOTICED_PERCENT: Range<u32> = 90..150;
 /// The same probability for a crash, which closes connections and so is mostly noticed at once.
 const CRASH_NOTICED: f64 = 0.2;
 /// The probabilities from which a walk draws that of filling the log during an absence.
@@ -94,7 +94,8 @@ impl Chooser {
         if cx.failover.is_possible() {
             verbs.push(Verb::Lead);
         }
-        if Walker::can_strike(cx) {
+        // A node to which nothing happens has no rare log lines, but it still rotates and compacts its files.
+        if Walker::can_strike_calls(cx) {
             verbs.push(Verb::Watch);
         }
         verbs.extend(cx.allowed_actions().into_iter().map(Verb::Action));
@@ -201,6 +202,8 @@ impl Chooser {
             self.follow_ups.extend(actions.into_iter().map(Verb::Action).map(step));
             self.follow_ups.push_back(step(Verb::Restart));
         } else if last.verb == Verb::Return
+            && last.writes > 0
+            && !away.contains(&last.node)
             && cx.failover.is_possible()
             && (!away.is_empty() || self.rng.random())
         {

@@ -60,6 +60,11 @@ impl Walker {
         can_crash(cx) || cx.allows(FaultKind::Pause)
     }
 
+    /// Returns whether it can crash a node at a file-system call.
+    pub(super) fn can_strike_calls(cx: &Context<'_>) -> bool {
+        cx.cluster.disks().next().is_some() && can_crash(cx)
+    }
+
     /// Returns an allowed absence, if possible one that closes no connections and so shows the true failover time.
     pub(super) fn silent_absence(cx: &Context<'_>) -> Absence {
         let is_allowed = |absence: &Absence| Verb::Leave(*absence).is_allowed(&cx.settings.faults);
@@ -177,7 +182,11 @@ impl Walker {
         // A leader then has writes that it cannot replicate.
         cx.clients.burst(node);
         if is_measurement && absence == Walker::silent_absence(cx) {
-            cx.leader = cx.measure_failover(since, &self.present(cx), false)?;
+            // Without writes, some systems never notice that the leader is gone.
+            cx.resume_load();
+            let successor = cx.measure_failover(since, &self.present(cx), false);
+            cx.load.set_level(cx.conditions.load);
+            cx.leader = successor?;
         }
         Ok(())
     }
@@ -323,8 +332,8 @@ fn can_crash(cx: &Context<'_>) -> bool {
 /// Chooses the events at which a step strikes: mostly file-system calls, and otherwise log lines and connections.
 fn choose_events(cx: &Context<'_>, verb: &Verb, rng: &mut Pcg64Mcg) -> Filter {
     let memory = cx.cluster.hub.memory();
-    let has_calls = cx.cluster.disks().next().is_some() && can_crash(cx);
-    if has_calls && rng.random_ratio(3, 4) {
+    let is_about_files = matches!(verb, Verb::Watch | Verb::Action(_));
+    if Walker::can_strike_calls(cx) && rng.random_bool(if is_about_files { 0.9 } else { 0.75 }) {
         return targets::uncommon_calls(memory, targets::Crashes::of(cx), *verb == Verb::Watch, rng);
     }
     targets::unusual_events(memory, rng)
