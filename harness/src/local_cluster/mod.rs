@@ -8,6 +8,7 @@ mod exec;
 mod forward;
 mod forwarded;
 mod logs;
+mod manifest;
 mod operator;
 mod pids;
 mod ports;
@@ -40,6 +41,7 @@ use crate::run::progress::say;
 use control::{Request, Response};
 pub use up::UpArgs;
 
+const WRITABLE: &str = "hint: name a directory where you may write with --dir";
 const READY_INTERVAL: Duration = Duration::from_millis(100);
 /// A longer wait for a node is announced.
 const QUIET_WAIT: Duration = Duration::from_secs(2);

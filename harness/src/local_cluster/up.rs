@@ -11,22 +11,20 @@ use std::time::{Duration, Instant};
 use anyhow::{Context, bail, ensure};
 use clap::Args;
 use nix::sys::signal::Signal;
-use ordeal_client::wire::{ClusterId, NodeId};
+use ordeal_client::wire::NodeId;
 use ordeal_harness_core::internal::{FILE_NAME, NodeNames, has_signal, nanos};
 use ordeal_harness_store::internal::Certificates;
-use serde::{Deserialize, Serialize};
 
 use super::access::{self, HttpArgs};
 use super::control::{Control, Response};
 use super::forwarded::{FORWARDED, Forwarded};
+use super::manifest::ClusterManifest;
 use super::operator::{Message, Running};
 use super::schedule::ScheduleFile;
-use super::{detach, dir_flag, exec, forward, ports, quarantine};
+use super::{WRITABLE, detach, dir_flag, exec, forward, ports, quarantine};
 use crate::cluster::{Cluster, ClusterConfig, NodeState};
 use crate::lab::disk::{self, Disks};
 use crate::lab::{Lab, LabKind, NetChoice, choose, is_inside, reexec_inside};
-use crate::plan::Overrides;
-use crate::rng::fresh_cluster_id;
 use crate::run::progress::say;
 use crate::system::{ExternalSystem, OrdealOptions, OrdealSystem, System};
 
@@ -42,26 +40,25 @@ const TLS: &str = "tls";
 const UNSAVED: &str = "unsaved";
 /// Exists once simulated disks have been written to the data directories.
 const SAVED: &str = "saved";
-const WRITABLE: &str = "hint: name a directory where you may write with --dir";
 
 /// Arguments of `ordeal cluster up`.
 #[derive(Debug, Args)]
 pub struct UpArgs {
     /// Number of nodes; an existing cluster keeps its size.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(NODES_MAX)))]
-    nodes: Option<u32>,
+    pub(super) nodes: Option<u32>,
     /// Initial number of data groups; add more with: ordeal kv groups join g2=n4,n5,n6
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=64))]
-    groups: Option<u32>,
+    pub(super) groups: Option<u32>,
     /// Nodes per data group, assigned round-robin [default: all]
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(NODES_MAX)))]
-    replicas: Option<u32>,
+    pub(super) replicas: Option<u32>,
     /// Number of shards.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=4096))]
-    shards: Option<u32>,
+    pub(super) shards: Option<u32>,
     /// Directory of the cluster: data, logs, control socket.
     #[arg(long, value_name = "DIR", default_value = "ordeal-cluster", env = "ORDEAL_CLUSTER")]
-    dir: PathBuf,
+    pub(super) dir: PathBuf,
     /// Run in the background, and return when the cluster serves.
     #[arg(long, short)]
     detach: bool,
@@ -70,7 +67,7 @@ pub struct UpArgs {
     tls: bool,
     /// Give a new cluster simulated disks, for power and disk faults. They are in memory until the cluster stops.
     #[arg(long)]
-    simulated_disk: bool,
+    pub(super) simulated_disk: bool,
     #[command(flatten)]
     http: HttpArgs,
     /// The network between the nodes.
@@ -89,125 +86,6 @@ pub struct UpArgs {
     /// Set a parameter of the system file; may be repeated.
     #[arg(long, value_name = "KEY=VALUE", requires = "system")]
     set: Vec<String>,
-}
-
-/// The settings that are stored in a cluster's directory.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-struct ClusterManifest {
-    cluster: String,
-    nodes: u32,
-    groups: u32,
-    #[serde(default)]
-    replicas: Option<u32>,
-    shards: u32,
-    #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    node_args: Vec<String>,
-    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
-    simulated_disk: bool,
-}
-
-impl ClusterManifest {
-    const FILE: &str = "cluster.json";
-
-    /// Reads or creates the manifest. Flags that contradict it are an error.
-    fn open(args: &UpArgs) -> anyhow::Result<ClusterManifest> {
-        let path = args.dir.join(ClusterManifest::FILE);
-        match std::fs::read_to_string(&path) {
-            Ok(text) => {
-                let manifest: ClusterManifest =
-                    serde_json::from_str(&text).with_context(|| format!("{} is damaged", path.display()))?;
-                manifest.check_flags(args)?;
-                Ok(manifest)
-            }
-            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
-                let manifest = ClusterManifest {
-                    cluster: ClusterId(fresh_cluster_id()).to_string(),
-                    nodes: args.nodes.unwrap_or(3),
-                    groups: args.groups.unwrap_or(1),
-                    replicas: args.replicas,
-                    shards: args.shards.unwrap_or(64),
-                    node_args: Vec::new(),
-                    simulated_disk: args.simulated_disk,
-                };
-                // Do not store settings with which no node can start.
-                if let Some(replicas) = manifest.replicas.filter(|&replicas| replicas > manifest.nodes) {
-                    let nodes = manifest.nodes;
-                    bail!(
-                        "--replicas is {replicas}, of {nodes} nodes\nhint: leave it out, or start more --nodes"
-                    );
-                }
-                manifest.write(&args.dir)?;
-                Ok(manifest)
-            }
-            Err(error) => Err(error).with_context(|| format!("read {}", path.display())),
-        }
-    }
-
-    /// Replaces the file atomically, because it alone holds the cluster's id.
-    fn write(&self, dir: &Path) -> anyhow::Result<()> {
-        let path = dir.join(ClusterManifest::FILE);
-        let (temp_path, text) = (path.with_extension("new"), serde_json::to_string_pretty(self)? + "\n");
-        std::fs::write(&temp_path, text)
-            .and_then(|()| std::fs::File::open(&temp_path)?.sync_all())
-            .and_then(|()| std::fs::rename(&temp_path, &path))
-            .with_context(|| format!("write {}\n{WRITABLE}", path.display()))
-    }
-
-    /// Returns the manifest with the node arguments of this start: those that are given, or else the stored ones.
-    fn with_node_args(&self, given: &[String]) -> ClusterManifest {
-        if given.is_empty() {
-            return self.clone();
-        }
-        let node_args: Vec<String> = given.iter().filter(|arg| !arg.is_empty()).cloned().collect();
-        if self.node_args.iter().any(|arg| !node_args.contains(arg)) {
-            say(&format!(
-                "warning: --node-arg replaces the remembered arguments: {}",
-                self.node_args.join(" ")
-            ));
-        }
-        ClusterManifest { node_args, ..self.clone() }
-    }
-
-    fn check_flags(&self, args: &UpArgs) -> anyhow::Result<()> {
-        ensure!(
-            self.simulated_disk || !args.simulated_disk,
-            "the cluster in {} has real disks\nhint: leave --simulated-disk out, or name another --dir",
-            args.dir.display()
-        );
-        let flags = [
-            ("nodes", args.nodes, self.nodes),
-            ("groups", args.groups, self.groups),
-            ("replicas", args.replicas, self.replicas.unwrap_or(self.nodes)),
-            ("shards", args.shards, self.shards),
-        ];
-        for (name, requested, stored) in flags {
-            if let Some(requested) = requested.filter(|&requested| requested != stored) {
-                bail!(
-                    "the cluster in {} has {stored} {name}, not {requested}\nhint: leave --{name} out, or name another --dir",
-                    args.dir.display()
-                );
-            }
-        }
-        Ok(())
-    }
-
-    /// Returns the settings with which a run has such a cluster.
-    fn overrides(&self, node_bin: Option<&Path>, is_store: bool) -> Overrides {
-        let of_store = |value: u32| Some(value).filter(|_| is_store);
-        Overrides {
-            nodes: Some(self.nodes),
-            groups: of_store(self.groups),
-            replicas: self.replicas,
-            shards: of_store(self.shards),
-            node_bin: node_bin.and_then(|path| std::path::absolute(path).ok()),
-            node_args: self.node_args.clone(),
-            ..Overrides::default()
-        }
-    }
-
-    fn node_ids(&self) -> Vec<NodeId> {
-        (1..=self.nodes).map(NodeId).collect()
-    }
 }
 
 /// Runs the cluster until it is stopped.

@@ -1,5 +1,7 @@
 //! Tests of a local cluster's crash reports, network and directory.
 
+use ordeal_client::wire::ClusterId;
+
 use super::*;
 use crate::cluster::Action;
 use crate::lab::{Impairment, all_links};

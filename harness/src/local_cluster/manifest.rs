@@ -1,0 +1,131 @@
+//! `cluster.json`, with the id, the layout and the nodes of a local cluster.
+
+use std::path::Path;
+
+use anyhow::{Context, bail, ensure};
+use ordeal_client::wire::{ClusterId, NodeId};
+use serde::{Deserialize, Serialize};
+
+use super::{UpArgs, WRITABLE};
+use crate::plan::Overrides;
+use crate::rng::fresh_cluster_id;
+use crate::run::progress::say;
+
+/// The settings that are stored in a cluster's directory.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(super) struct ClusterManifest {
+    pub(super) cluster: String,
+    pub(super) nodes: u32,
+    pub(super) groups: u32,
+    #[serde(default)]
+    pub(super) replicas: Option<u32>,
+    pub(super) shards: u32,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) node_args: Vec<String>,
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub(super) simulated_disk: bool,
+}
+
+impl ClusterManifest {
+    pub(super) const FILE: &str = "cluster.json";
+
+    /// Reads or creates the manifest. Flags that contradict it are an error.
+    pub(super) fn open(args: &UpArgs) -> anyhow::Result<ClusterManifest> {
+        let path = args.dir.join(ClusterManifest::FILE);
+        match std::fs::read_to_string(&path) {
+            Ok(text) => {
+                let manifest: ClusterManifest =
+                    serde_json::from_str(&text).with_context(|| format!("{} is damaged", path.display()))?;
+                manifest.check_flags(args)?;
+                Ok(manifest)
+            }
+            Err(error) if error.kind() == std::io::ErrorKind::NotFound => {
+                let manifest = ClusterManifest {
+                    cluster: ClusterId(fresh_cluster_id()).to_string(),
+                    nodes: args.nodes.unwrap_or(3),
+                    groups: args.groups.unwrap_or(1),
+                    replicas: args.replicas,
+                    shards: args.shards.unwrap_or(64),
+                    node_args: Vec::new(),
+                    simulated_disk: args.simulated_disk,
+                };
+                // Do not store settings with which no node can start.
+                if let Some(replicas) = manifest.replicas.filter(|&replicas| replicas > manifest.nodes) {
+                    let nodes = manifest.nodes;
+                    bail!(
+                        "--replicas is {replicas}, of {nodes} nodes\nhint: leave it out, or start more --nodes"
+                    );
+                }
+                manifest.write(&args.dir)?;
+                Ok(manifest)
+            }
+            Err(error) => Err(error).with_context(|| format!("read {}", path.display())),
+        }
+    }
+
+    /// Replaces the file atomically, because it alone holds the cluster's id.
+    pub(super) fn write(&self, dir: &Path) -> anyhow::Result<()> {
+        let path = dir.join(ClusterManifest::FILE);
+        let (temp_path, text) = (path.with_extension("new"), serde_json::to_string_pretty(self)? + "\n");
+        std::fs::write(&temp_path, text)
+            .and_then(|()| std::fs::File::open(&temp_path)?.sync_all())
+            .and_then(|()| std::fs::rename(&temp_path, &path))
+            .with_context(|| format!("write {}\n{WRITABLE}", path.display()))
+    }
+
+    /// Returns the manifest with the node arguments of this start: those that are given, or else the stored ones.
+    pub(super) fn with_node_args(&self, given: &[String]) -> ClusterManifest {
+        if given.is_empty() {
+            return self.clone();
+        }
+        let node_args: Vec<String> = given.iter().filter(|arg| !arg.is_empty()).cloned().collect();
+        if self.node_args.iter().any(|arg| !node_args.contains(arg)) {
+            say(&format!(
+                "warning: --node-arg replaces the remembered arguments: {}",
+                self.node_args.join(" ")
+            ));
+        }
+        ClusterManifest { node_args, ..self.clone() }
+    }
+
+    fn check_flags(&self, args: &UpArgs) -> anyhow::Result<()> {
+        ensure!(
+            self.simulated_disk || !args.simulated_disk,
+            "the cluster in {} has real disks\nhint: leave --simulated-disk out, or name another --dir",
+            args.dir.display()
+        );
+        let flags = [
+            ("nodes", args.nodes, self.nodes),
+            ("groups", args.groups, self.groups),
+            ("replicas", args.replicas, self.replicas.unwrap_or(self.nodes)),
+            ("shards", args.shards, self.shards),
+        ];
+        for (name, requested, stored) in flags {
+            if let Some(requested) = requested.filter(|&requested| requested != stored) {
+                bail!(
+                    "the cluster in {} has {stored} {name}, not {requested}\nhint: leave --{name} out, or name another --dir",
+                    args.dir.display()
+                );
+            }
+        }
+        Ok(())
+    }
+
+    /// Returns the settings with which a run has such a cluster.
+    pub(super) fn overrides(&self, node_bin: Option<&Path>, is_store: bool) -> Overrides {
+        let of_store = |value: u32| Some(value).filter(|_| is_store);
+        Overrides {
+            nodes: Some(self.nodes),
+            groups: of_store(self.groups),
+            replicas: self.replicas,
+            shards: of_store(self.shards),
+            node_bin: node_bin.and_then(|path| std::path::absolute(path).ok()),
+            node_args: self.node_args.clone(),
+            ..Overrides::default()
+        }
+    }
+
+    pub(super) fn node_ids(&self) -> Vec<NodeId> {
+        (1..=self.nodes).map(NodeId).collect()
+    }
+}
