@@ -23,7 +23,7 @@ use crate::run::progress::say;
 const HTTP_ADDRESS: &str = "http-address";
 /// Holds its own inode and creation time, which no copy preserves.
 const ADDRESS_OWNER: &str = "address-owner";
-const TLS_VARIABLES: [&str; 3] = ["ORDEAL_CACERT", "ORDEAL_CERT", "ORDEAL_KEY"];
+pub(super) const TLS_VARIABLES: [&str; 3] = ["ORDEAL_CACERT", "ORDEAL_CERT", "ORDEAL_KEY"];
 
 /// The HTTP flags of `ordeal cluster up`.
 #[derive(Debug, Default, Args)]

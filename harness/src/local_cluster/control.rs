@@ -52,8 +52,22 @@ pub enum Request {
     Packets(String, Impairment),
     /// End the faults that stop no node.
     Heal,
+    /// Report whether the faults allow a [`Request::Resize`].
+    CanResize,
+    /// Change the set of nodes. The store's own membership is the caller's job.
+    Resize(NodeChange),
     /// Stop everything.
     Down,
+}
+
+/// A change of the processes that a cluster runs.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum NodeChange {
+    /// Start nodes that wait to become members.
+    Add(Vec<NodeId>),
+    /// Stop nodes for good.
+    Remove(Vec<NodeId>),
 }
 
 /// The response to a request.

@@ -20,9 +20,9 @@ use rustix::net::{
 };
 
 use super::control::{self, read_line, write_line};
+use super::membership::SharedCluster;
 use super::terminal::Terminal;
 use super::{dir_flag, socket_path};
-use crate::cluster::Cluster;
 
 const SOCKET: &str = "exec.sock";
 const POLL_INTERVAL: Duration = Duration::from_millis(10);
@@ -51,11 +51,11 @@ pub(super) fn run(dir: &Path, node: NodeId, words: &[String]) -> anyhow::Result<
 }
 
 /// Serves such requests in the background, each on a thread of its own.
-pub(super) fn serve(dir: &Path, cluster: &Arc<Cluster>) -> anyhow::Result<()> {
+pub(super) fn serve(dir: &Path, cluster: &Arc<SharedCluster>) -> anyhow::Result<()> {
     let _stale = std::fs::remove_file(dir.join(SOCKET));
     let listener = UnixListener::bind(socket_path(&std::fs::File::open(dir)?, SOCKET))
         .with_context(|| format!("listen on {}", dir.join(SOCKET).display()))?;
-    let (names, cluster) = (NodeNames::of(&cluster.system().capabilities()), Arc::downgrade(cluster));
+    let (names, cluster) = (NodeNames::of(&cluster.read().system().capabilities()), Arc::downgrade(cluster));
     thread::Builder::new().name("exec".to_owned()).spawn(move || {
         for stream in listener.incoming().flatten() {
             let (names, cluster) = (names.clone(), Weak::clone(&cluster));
@@ -71,10 +71,10 @@ pub(super) fn serve(dir: &Path, cluster: &Arc<Cluster>) -> anyhow::Result<()> {
 }
 
 /// The command ends with its caller.
-fn execute(mut stream: &UnixStream, cluster: &Weak<Cluster>) -> anyhow::Result<u8> {
+fn execute(mut stream: &UnixStream, cluster: &Weak<SharedCluster>) -> anyhow::Result<u8> {
     let (streams, has_terminal) = receive_streams(stream)?;
     let (node, words): (NodeId, Vec<String>) = read_line(stream)?;
-    let guest = cluster.upgrade().context("the cluster has stopped")?.start_guest(
+    let guest = cluster.upgrade().context("the cluster has stopped")?.read().start_guest(
         node,
         &words,
         streams,

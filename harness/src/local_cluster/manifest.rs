@@ -7,15 +7,26 @@ use ordeal_client::wire::{ClusterId, NodeId};
 use serde::{Deserialize, Serialize};
 
 use super::{UpArgs, WRITABLE};
-use crate::plan::Overrides;
+use crate::plan::{NODES_MAX, Overrides};
 use crate::rng::fresh_cluster_id;
 use crate::run::progress::say;
+
+/// The nodes that a cluster can gain between two starts.
+const RESERVED_MAX: usize = 6;
+/// A node's id is the last byte of its address.
+const ID_MAX: u32 = 253;
 
 /// The settings that are stored in a cluster's directory.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct ClusterManifest {
     pub(super) cluster: String,
+    /// The number of nodes of its first start.
     pub(super) nodes: u32,
+    /// The nodes that have joined since, and all that have left. Their ids are never used again.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) added: Vec<NodeId>,
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub(super) removed: Vec<NodeId>,
     pub(super) groups: u32,
     #[serde(default)]
     pub(super) replicas: Option<u32>,
@@ -43,6 +54,8 @@ impl ClusterManifest {
                 let manifest = ClusterManifest {
                     cluster: ClusterId(fresh_cluster_id()).to_string(),
                     nodes: args.nodes.unwrap_or(3),
+                    added: Vec::new(),
+                    removed: Vec::new(),
                     groups: args.groups.unwrap_or(1),
                     replicas: args.replicas,
                     shards: args.shards.unwrap_or(64),
@@ -94,8 +107,10 @@ impl ClusterManifest {
             "the cluster in {} has real disks\nhint: leave --simulated-disk out, or name another --dir",
             args.dir.display()
         );
+        // The command line of the first start stays valid.
+        let size = u32::try_from(self.node_ids().len())?;
         let flags = [
-            ("nodes", args.nodes, self.nodes),
+            ("nodes", args.nodes.filter(|nodes| *nodes != self.nodes), size),
             ("groups", args.groups, self.groups),
             ("replicas", args.replicas, self.replicas.unwrap_or(self.nodes)),
             ("shards", args.shards, self.shards),
@@ -115,7 +130,7 @@ impl ClusterManifest {
     pub(super) fn overrides(&self, node_bin: Option<&Path>, is_store: bool) -> Overrides {
         let of_store = |value: u32| Some(value).filter(|_| is_store);
         Overrides {
-            nodes: Some(self.nodes),
+            nodes: Some(self.node_ids().last().map_or(self.nodes, |node| node.0)),
             groups: of_store(self.groups),
             replicas: self.replicas,
             shards: of_store(self.shards),
@@ -126,6 +141,18 @@ impl ClusterManifest {
     }
 
     pub(super) fn node_ids(&self) -> Vec<NodeId> {
-        (1..=self.nodes).map(NodeId).collect()
+        let mut nodes: Vec<NodeId> = (1..=self.nodes).map(NodeId).collect();
+        nodes.extend(&self.added);
+        nodes.retain(|node| !self.removed.contains(node));
+        nodes.sort();
+        nodes
+    }
+
+    /// Returns the ids that new nodes can take. The network is built once, so each start reserves addresses for these.
+    pub(super) fn reserved_ids(&self) -> Vec<NodeId> {
+        let unused = (self.nodes + 1..=ID_MAX).map(NodeId).filter(|node| !self.added.contains(node));
+        // Even a cluster of the largest size can replace a node.
+        let room = (NODES_MAX as usize + 1).saturating_sub(self.node_ids().len());
+        unused.take(RESERVED_MAX.min(room)).collect()
     }
 }

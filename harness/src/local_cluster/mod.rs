@@ -9,10 +9,12 @@ mod forward;
 mod forwarded;
 mod logs;
 mod manifest;
+mod membership;
 mod operator;
 mod pids;
 mod ports;
 mod quarantine;
+mod resize;
 mod restore;
 mod schedule;
 mod split;
@@ -41,6 +43,8 @@ use crate::run::progress::say;
 use control::{Request, Response};
 pub use up::UpArgs;
 
+/// The directory of the certificates. A cluster that has it always uses TLS.
+const TLS: &str = "tls";
 const WRITABLE: &str = "hint: name a directory where you may write with --dir";
 const READY_INTERVAL: Duration = Duration::from_millis(100);
 /// A longer wait for a node is announced.
@@ -73,6 +77,24 @@ Examples:
     Down(ClusterDir),
     /// Create a new cluster's directory from a backup; `ordeal cluster up` then starts it.
     Restore(restore::RestoreArgs),
+    /// Add nodes to the built-in store, as a new group that takes a share of the data.
+    #[command(after_help = "\
+Examples:
+  ordeal cluster grow n4 n5 n6
+  ordeal cluster grow n7 --group g1")]
+    Grow(resize::GrowArgs),
+    /// Remove nodes from the built-in store; a group that loses all of them first gives its data away.
+    #[command(after_help = "\
+Examples:
+  ordeal cluster shrink n4 n5 n6
+  ordeal cluster shrink n5 --dir /tmp/five")]
+    Shrink(resize::ShrinkArgs),
+    /// Give the place of one of the built-in store's nodes to a new node.
+    #[command(after_help = "\
+Examples:
+  ordeal cluster replace n1 n4
+  ordeal cluster replace n2 n6 --dir /tmp/five")]
+    Replace(resize::ReplaceArgs),
     /// Show each node's role, address and state, the leader, and the active faults.
     #[command(after_help = "\
 Examples:
@@ -252,6 +274,9 @@ pub fn run(args: ClusterArgs) -> anyhow::Result<u8> {
         }
         ClusterCommand::Logs(args) => return logs::logs(&args).map(|()| 0),
         ClusterCommand::Restore(args) => return restore::restore(&args),
+        ClusterCommand::Grow(args) => return resize::exit_code(resize::grow(&args)),
+        ClusterCommand::Shrink(args) => return resize::exit_code(resize::shrink(&args)),
+        ClusterCommand::Replace(args) => return resize::exit_code(resize::replace(&args)),
         ClusterCommand::Schedule(cluster) => return print(&schedule::read(&cluster.dir)?).map(|()| 0),
         ClusterCommand::Exec(args) => return args.run(),
         ClusterCommand::Status(args) => (args.cluster, Request::Status, args.json),

@@ -10,7 +10,7 @@ use ordeal_client::wire::NodeId;
 use ordeal_harness_core::internal::{FaultLog, InvalidWords, ManualFaults, millis};
 use regex_lite::Regex;
 
-use super::control::{NodeStatus, Request, Response};
+use super::control::{NodeChange, NodeStatus, Request, Response};
 use super::schedule::ScheduleFile;
 use super::{dir_flag, ports, quarantine, split};
 use crate::artifacts::EventLog;
@@ -28,13 +28,19 @@ pub(super) enum Message {
     Stop(anyhow::Result<()>),
 }
 
+/// A request that needs the cluster to itself.
+pub(super) struct Resize {
+    pub(super) change: NodeChange,
+    pub(super) reply: Sender<Response>,
+}
+
 /// A cluster that has started.
 pub(super) struct Running<'a> {
     pub(super) cluster: &'a Cluster,
     pub(super) dir: &'a Path,
     pub(super) disks: Disks,
     pub(super) now_ns: &'a (dyn Fn() -> u64 + Sync),
-    pub(super) schedule: ScheduleFile,
+    pub(super) schedule: &'a ScheduleFile,
 }
 
 struct Operator<'a> {
@@ -43,8 +49,8 @@ struct Operator<'a> {
 }
 
 impl Running<'_> {
-    /// Returns at the first [`Message::Stop`], with its result.
-    pub(super) fn serve(&self, messages: &Receiver<Message>) -> anyhow::Result<()> {
+    /// Returns at the first [`Message::Stop`], with its error if it has one, or at the first resize that is possible.
+    pub(super) fn serve(&self, messages: &Receiver<Message>) -> anyhow::Result<Option<Resize>> {
         let path = self.dir.join(EVENTS);
         let _stale = std::fs::remove_file(&path);
         let events = EventLog::create(&path)?;
@@ -52,9 +58,14 @@ impl Running<'_> {
         let mut operator = Operator { running: self, faults: ManualFaults::new(self.cluster, log) };
         let ended = loop {
             match messages.recv_timeout(operator.faults.next_end().unwrap_or(Duration::MAX)) {
+                Ok(Message::Request(Request::Resize(change), reply))
+                    if operator.faults.can_be_forgotten() =>
+                {
+                    break Ok(Some(Resize { change, reply }));
+                }
                 // The caller may have disconnected.
                 Ok(Message::Request(request, reply)) => _ = reply.send(operator.answer(&request)),
-                Ok(Message::Stop(result)) => break result,
+                Ok(Message::Stop(result)) => break result.map(|()| None),
                 Err(RecvTimeoutError::Timeout) => operator.end_due(),
                 Err(RecvTimeoutError::Disconnected) => break Err(anyhow!("the control thread has exited")),
             }
@@ -88,6 +99,11 @@ impl Operator<'_> {
             Request::Down => return Ok(Response::Done("stopping".to_owned())),
             Request::Nodes(words) => return Ok(Response::Nodes(self.faults.nodes(words)?)),
             Request::Ready(nodes) => return self.readiness(nodes),
+            Request::CanResize if self.faults.can_be_forgotten() => return Ok(Response::Done(String::new())),
+            Request::CanResize | Request::Resize(_) => bail!(
+                "nodes cannot be added or removed during faults: {}\nhint: end them with `heal`, `resume` or `start`; a node that was killed without `for` may stay down",
+                self.faults.descriptions().join("; ")
+            ),
             Request::SaveSchedule => Ok(()),
             Request::Fault(line) => self.inject(line),
             Request::Start(words) => self.faults.nodes(words).and_then(|nodes| self.faults.start(&nodes)),
@@ -201,7 +217,7 @@ impl Operator<'_> {
                 published: BTreeMap::from_iter(ports.map(|it| (it.port, it.address.clone()))),
             }
         };
-        cluster.lab().members().into_iter().map(line).collect()
+        cluster.addresses().into_iter().map(line).collect()
     }
 
     fn save_schedule(&self) {

@@ -4,6 +4,7 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use anyhow::{Context, anyhow};
+use ordeal_client::wire::NodeId;
 use ordeal_harness_core::internal::{CALM_MS, FILE_NAME, NodeNames};
 
 use super::control::{self, Request};
@@ -33,6 +34,11 @@ impl ScheduleFile {
             names = NodeNames::of(&system.capabilities());
         }
         Ok(ScheduleFile { path: dir.join(FILE), overrides, options, names })
+    }
+
+    /// Follows a change of the cluster's nodes. A run numbers its own without gaps.
+    pub(super) fn set_nodes(&mut self, nodes: &[NodeId]) {
+        self.overrides.nodes = nodes.last().map(|node| node.0);
     }
 
     /// The schedule of the last start stays until this one has a fault.

@@ -19,9 +19,10 @@ use super::access::{self, HttpArgs};
 use super::control::{Control, Response};
 use super::forwarded::{FORWARDED, Forwarded};
 use super::manifest::ClusterManifest;
-use super::operator::{Message, Running};
+use super::membership::{Membership, SharedCluster};
+use super::operator::{Message, Resize, Running};
 use super::schedule::ScheduleFile;
-use super::{WRITABLE, detach, dir_flag, exec, forward, ports, quarantine};
+use super::{TLS, WRITABLE, detach, dir_flag, exec, forward, ports, quarantine};
 use crate::cluster::{Cluster, ClusterConfig, NodeState};
 use crate::lab::disk::{self, Disks};
 use crate::lab::{Lab, LabKind, NetChoice, choose, is_inside, reexec_inside};
@@ -34,8 +35,6 @@ const NODES_MAX: u32 = 15;
 const READY_TIMEOUT: Duration = Duration::from_secs(30);
 /// A declared port may never open.
 const PORT_TIMEOUT: Duration = Duration::from_secs(20);
-/// The directory of the certificates. A cluster that has it always uses TLS.
-const TLS: &str = "tls";
 /// Exists while simulated disks hold changes that are only in memory.
 const UNSAVED: &str = "unsaved";
 /// Exists once simulated disks have been written to the data directories.
@@ -44,7 +43,7 @@ const SAVED: &str = "saved";
 /// Arguments of `ordeal cluster up`.
 #[derive(Debug, Args)]
 pub struct UpArgs {
-    /// Number of nodes; an existing cluster keeps its size.
+    /// Number of nodes; an existing cluster keeps its size, which `grow` and `shrink` change.
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u32).range(1..=i64::from(NODES_MAX)))]
     pub(super) nodes: Option<u32>,
     /// Initial number of data groups; add more with: ordeal kv groups join g2=n4,n5,n6
@@ -125,6 +124,12 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     let tls = args.dir.join(TLS);
     let certificates = (args.tls || tls.exists()).then(|| Certificates::open(&tls, &manifest.node_ids()));
     let certificates = certificates.transpose()?;
+    let reserved = if external.is_some() { Vec::new() } else { manifest.reserved_ids() };
+    let networked = [manifest.node_ids(), reserved.clone()].concat();
+    let publish = |mut addresses: BTreeMap<NodeId, String>| {
+        addresses.retain(|node, _| !reserved.contains(node));
+        access::publish(&args.dir, &addresses, (&args.http, name), certificates.as_ref())
+    };
     if choice.kind == LabKind::Kernel && !is_inside() {
         drop(control);
         if let Some(system) = &external {
@@ -133,24 +138,23 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
         let path = args.dir.join(FORWARDED);
         let previous: Option<BTreeMap<NodeId, String>> =
             std::fs::read(&path).ok().and_then(|list| serde_json::from_slice(&list).ok());
-        let forwarded = forward::listen(&args.dir, &manifest.node_ids(), &previous.unwrap_or_default())?;
+        let forwarded = forward::listen(&args.dir, &networked, &previous.unwrap_or_default())?;
         std::fs::write(&path, serde_json::to_string(&forwarded)?)
             .with_context(|| format!("write {}", path.display()))?;
         external.iter().try_for_each(|system| ports::listen(&args.dir, system, &manifest.node_ids()))?;
-        let _published = access::publish(&args.dir, &forwarded, (&args.http, name), certificates.as_ref())?;
+        let _published = publish(forwarded)?;
         return reexec_inside(&choice);
     }
     say(&format!("network backend: {}: {}", choice.kind, choice.why));
-    let inner = crate::lab::open(choice.kind, &manifest.node_ids())?;
+    let inner = crate::lab::open(choice.kind, &networked)?;
     let lab: Arc<dyn Lab> = match choice.kind {
         LabKind::Kernel => Arc::new(Forwarded::new(inner, &args.dir, external.as_ref())?),
         LabKind::Proxy => inner,
     };
-    let publish = || access::publish(&args.dir, &lab.members(), (&args.http, name), certificates.as_ref());
-    let _published = (!is_inside()).then(publish).transpose()?;
+    let _published = if is_inside() { None } else { Some(publish(lab.members())?) };
     let current = manifest.with_node_args(&args.node_arg);
     let overrides = current.overrides(args.node_bin.as_deref(), external.is_none());
-    let schedule = ScheduleFile::new(&args.dir, overrides, external.as_ref())?;
+    let mut schedule = ScheduleFile::new(&args.dir, overrides, external.as_ref())?;
     let has_run = match external {
         Some(_) => Cluster::is_set_up(&args.dir),
         None => manifest.node_ids().iter().any(|node| args.dir.join(node.to_string()).exists()),
@@ -172,12 +176,12 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     };
     let origin = Instant::now();
     let now_ns = move || nanos(origin.elapsed());
-    let mut cluster = Cluster::start_local(config, lab, system, Arc::new(now_ns), has_run)?;
+    let mut cluster = Cluster::start_local(config, lab, system, Arc::new(now_ns), has_run, &manifest.added)?;
     cluster.allow_untolerated_faults();
     if has_run {
         await_nodes(&cluster, origin + PORT_TIMEOUT, &args.dir);
     }
-    let cluster = Arc::new(cluster);
+    let cluster = Arc::new(SharedCluster::new(cluster));
     if manifest.simulated_disk {
         std::fs::write(args.dir.join(UNSAVED), "")
             .with_context(|| format!("write in {}", args.dir.display()))?;
@@ -189,15 +193,29 @@ pub(super) fn up(mut args: UpArgs) -> anyhow::Result<u8> {
     let (shutdown, ended) = mpsc::channel();
     stop_on_signals(shutdown.clone())?;
     exec::serve(&args.dir, &cluster)?;
-    quarantine::warn_at_start(&cluster, &args.dir);
+    quarantine::warn_at_start(&cluster.read(), &args.dir);
     access::announce(&args.dir, &access::find(&args.dir)?)?;
     if !args.detach {
         say("hint: Ctrl-C stops the cluster and keeps its data");
     }
     watch_crashes(&cluster, dir_flag(&args.dir));
     let messages = receive_messages(&control, shutdown, ended)?;
-    let ended =
-        Running { cluster: &cluster, dir: &args.dir, disks, now_ns: &now_ns, schedule }.serve(&messages);
+    let mut membership = Membership::new(&args.dir, current, reserved);
+    let ended = loop {
+        let served =
+            Running { cluster: &cluster.read(), dir: &args.dir, disks, now_ns: &now_ns, schedule: &schedule }
+                .serve(&messages);
+        match served {
+            Ok(Some(Resize { change, reply })) => {
+                // The caller may have disconnected.
+                let _sent = reply.send(membership.apply(&change, &cluster));
+                schedule.set_nodes(cluster.read().nodes());
+            }
+            Ok(None) => break Ok(()),
+            Err(error) => break Err(error),
+        }
+    };
+    let cluster = cluster.read();
     cluster.stop();
     if manifest.simulated_disk {
         cluster.close_disks()?;
@@ -327,12 +345,12 @@ fn stop_on_signals(shutdown: mpsc::Sender<anyhow::Result<()>>) -> anyhow::Result
 }
 
 /// Reports unexpected exits as they happen.
-fn watch_crashes(cluster: &Arc<Cluster>, dir_flag: String) {
-    let (names, cluster) = (NodeNames::of(&cluster.system().capabilities()), Arc::downgrade(cluster));
+fn watch_crashes(cluster: &Arc<SharedCluster>, dir_flag: String) {
+    let (names, cluster) = (NodeNames::of(&cluster.read().system().capabilities()), Arc::downgrade(cluster));
     let watch = move || {
         let mut reported = BTreeMap::new();
         while let Some(cluster) = cluster.upgrade() {
-            for (node, reason) in unreported(cluster.crashed(), &mut reported) {
+            for (node, reason) in unreported(cluster.read().crashed(), &mut reported) {
                 let node = names.label(node);
                 say(&format!(
                     "{node} exited unexpectedly: {reason}\nhint: ordeal cluster start {node}{dir_flag}"

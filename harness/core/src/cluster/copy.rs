@@ -47,7 +47,7 @@ impl ClusterCopy {
             copy.0.slots.entry(*node).and_modify(|slot| slot.disk = Some(disk));
         }
         // The files hold times of the original's clocks, which must not go back.
-        copy.0.replace_clocks()?;
+        copy.0.replace_clocks(&copy.0.all_nodes())?;
         Ok(copy)
     }
 

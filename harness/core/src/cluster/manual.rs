@@ -1,10 +1,12 @@
-//! Operations for a local cluster: readiness, and faults that a run would refuse.
+//! Operations for a local cluster: readiness, new nodes, and faults that a run would refuse.
 
 use std::path::Path;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use super::Cluster;
 use super::external::MARKER;
+use super::{Cluster, NodeState, roles_of};
+use crate::lab::disk::Disks;
 use crate::node_id::NodeId;
 
 /// A node that needs a quorum may never be ready while other faults last.
@@ -30,6 +32,37 @@ impl Cluster {
     pub fn allow_untolerated_faults(&mut self) {
         self.capabilities.tolerates_corrupt_packets = true;
         self.capabilities.allows_clock_drift = true;
+    }
+
+    /// Prepares a node that will join the others, but does not start it. The network must have an address for it.
+    #[doc(hidden)]
+    pub fn add_node(&mut self, node: NodeId) -> anyhow::Result<()> {
+        self.add_slot(node)?;
+        self.slot(node)?.has_rejoined.store(true, Ordering::Relaxed);
+        self.config.nodes.push(node);
+        self.config.nodes.sort();
+        self.roles = roles_of(&self.capabilities, &self.config.nodes);
+        if self.config.disks == Disks::Forgetting {
+            self.mount_disks(&[node])?;
+        }
+        self.replace_clocks(&[node])
+    }
+
+    /// Kills a node and forgets it. Its files stay.
+    #[doc(hidden)]
+    pub fn remove_node(&mut self, node: NodeId) -> anyhow::Result<()> {
+        if matches!(self.state(node), NodeState::Up { .. }) {
+            self.act(&super::Action::Kill { node })?;
+        }
+        let slot = self.slot(node)?;
+        slot.kill_guests();
+        if let Some(disk) = &slot.disk {
+            disk.close()?;
+        }
+        self.slots.remove(&node);
+        self.config.nodes.retain(|other| *other != node);
+        self.roles = roles_of(&self.capabilities, &self.config.nodes);
+        Ok(())
     }
 
     /// Returns why a running node is not ready, if it is not.

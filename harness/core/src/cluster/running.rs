@@ -106,7 +106,7 @@ pub(super) struct Slot {
     pub(super) starting_since: Mutex<Option<Instant>>,
     /// Whether its first start may still be repeated, although the cluster is ready.
     pub(super) is_settling: AtomicBool,
-    /// Whether it was removed and then added with new files.
+    /// Whether it was added to a running cluster, with new files.
     pub(super) has_rejoined: AtomicBool,
     /// Whether the run has given up on it. It is then never started again.
     pub(super) is_lost: AtomicBool,
@@ -173,6 +173,7 @@ impl Cluster {
     }
 
     /// Like [`start`](Self::start), for a local cluster. If that `has_run` before, one node that starts is enough.
+    /// The nodes that were `added` after its first start do not found a cluster.
     #[doc(hidden)]
     pub fn start_local(
         config: ClusterConfig,
@@ -180,10 +181,14 @@ impl Cluster {
         system: Arc<dyn System>,
         clock: Clock,
         has_run: bool,
+        added: &[NodeId],
     ) -> anyhow::Result<Cluster> {
         let mut cluster =
             Cluster::prepare_checked((config, Speed::REAL), lab, system, clock, &Waits::shown(None))?;
         cluster.purpose = if has_run { Purpose::ExistingLocal } else { Purpose::NewLocal };
+        for (node, slot) in &cluster.slots {
+            slot.has_rejoined.store(added.contains(node), Ordering::Relaxed);
+        }
         cluster.boot(&|| false)
     }
 
@@ -199,7 +204,7 @@ impl Cluster {
     fn boot(mut self, give_up: &dyn Fn() -> bool) -> anyhow::Result<Cluster> {
         let waits = self.waits.clone();
         let _wait = waits.begin("the nodes to start");
-        self.replace_clocks()?;
+        self.replace_clocks(&self.all_nodes())?;
         let booted = self.lifecycle().boot(&self, give_up);
         self.check_speed().and(booted)?;
         // Nodes may have started one after another.
@@ -235,22 +240,8 @@ impl Cluster {
         system: Arc<dyn System>,
         clock: Clock,
     ) -> anyhow::Result<Cluster> {
-        let (mut slots, capabilities) = (BTreeMap::new(), system.capabilities());
+        let capabilities = system.capabilities();
         let hub = Hub::new(Arc::clone(&clock));
-        for &node in config.nodes.iter().chain(&config.spares) {
-            let dir = config.dir.join(node.to_string());
-            std::fs::create_dir_all(dir.join("data")).with_context(|| format!("create {}", dir.display()))?;
-            let tree = capabilities.forks.then(|| {
-                ProcessTree::new(
-                    &lab.namespace(node).context("a system file needs the kernel network backend")?,
-                )
-            });
-            let path = dir.join("log");
-            let log = NodeLog::open(&path, Arc::clone(&clock))
-                .with_context(|| format!("open {}", path.display()))?;
-            let process = Process::new(node, log, Arc::clone(&system), Arc::clone(&hub), tree.transpose()?);
-            slots.insert(node, Slot::new(process));
-        }
         let spawner = Spawner::new()?;
         let (network, damage_target, start_time, completed) = Default::default();
         let mut cluster = Cluster {
@@ -264,7 +255,7 @@ impl Cluster {
             spawner,
             outer_disk: None,
             hub,
-            slots,
+            slots: BTreeMap::new(),
             network,
             damage_target,
             traffic: Mutex::default(),
@@ -276,15 +267,35 @@ impl Cluster {
             stall_budget: None,
             purpose: Purpose::Test,
         };
+        for node in [cluster.config.nodes.clone(), cluster.config.spares.clone()].concat() {
+            cluster.add_slot(node)?;
+        }
         cluster.lifecycle().prepare(&cluster)?;
         if cluster.config.disks == Disks::Forgetting {
-            cluster.mount_disks()?;
+            cluster.mount_disks(&cluster.all_nodes())?;
         }
         Ok(cluster)
     }
 
-    fn mount_disks(&mut self) -> anyhow::Result<()> {
-        for node in self.all_nodes() {
+    pub(super) fn add_slot(&mut self, node: NodeId) -> anyhow::Result<()> {
+        let dir = self.config.dir.join(node.to_string());
+        std::fs::create_dir_all(dir.join("data")).with_context(|| format!("create {}", dir.display()))?;
+        let mut tree = None;
+        if self.capabilities.forks {
+            let namespace =
+                self.lab.namespace(node).context("a system file needs the kernel network backend")?;
+            tree = Some(ProcessTree::new(&namespace)?);
+        }
+        let path = dir.join("log");
+        let log = NodeLog::open(&path, Arc::clone(&self.clock))
+            .with_context(|| format!("open {}", path.display()))?;
+        let process = Process::new(node, log, Arc::clone(&self.system), Arc::clone(&self.hub), tree);
+        self.slots.insert(node, Slot::new(process));
+        Ok(())
+    }
+
+    pub(super) fn mount_disks(&mut self, nodes: &[NodeId]) -> anyhow::Result<()> {
+        for &node in nodes {
             let disk = Disk::with_model(&self.data_dir(node), self.capabilities.disk_model)?;
             let hub = Arc::clone(&self.hub);
             disk.watch(Box::new(move |side, call: &FileCall, caller| {
@@ -368,7 +379,7 @@ impl Cluster {
             members: if self.is_spare(node) {
                 self.lab.members().into_iter().filter(|(other, _)| *other == node).collect()
             } else {
-                self.lab.members().into_iter().filter(|(other, _)| !self.is_spare(*other)).collect()
+                self.addresses().into_iter().filter(|(other, _)| !self.is_spare(*other)).collect()
             },
             dial: self.lab.dial(node),
         }
@@ -386,7 +397,18 @@ impl Cluster {
     #[must_use]
     pub fn members(&self) -> BTreeMap<NodeId, String> {
         let serves = |node: NodeId| !self.is_spare(node) && self.role_of(node).serves_clients;
-        self.lab.members().into_iter().filter(|(node, _)| serves(*node)).collect()
+        self.addresses().into_iter().filter(|(node, _)| serves(*node)).collect()
+    }
+
+    /// Returns the address of each node, including spares. The network of a local cluster has more, for future nodes.
+    #[doc(hidden)]
+    #[must_use]
+    pub fn addresses(&self) -> BTreeMap<NodeId, String> {
+        let mut addresses = self.lab.members();
+        if self.purpose != Purpose::Test {
+            addresses.retain(|node, _| self.slots.contains_key(node));
+        }
+        addresses
     }
 
     /// Returns the nodes, without spares.

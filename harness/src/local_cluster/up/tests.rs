@@ -24,6 +24,8 @@ fn empty(dir: &Path) -> (Arc<dyn Lab>, Cluster) {
     let manifest = ClusterManifest {
         cluster: ClusterId(7).to_string(),
         nodes: 2,
+        added: Vec::new(),
+        removed: Vec::new(),
         groups: 1,
         replicas: None,
         shards: 1,

@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use anyhow::Context;
 use ordeal_client::tls::{ClientTlsArgs, NodeTlsArgs};
 use ordeal_client::wire::NodeId;
-use rcgen::ExtendedKeyUsagePurpose::{ClientAuth, ServerAuth};
+use rcgen::ExtendedKeyUsagePurpose::{self, ClientAuth, ServerAuth};
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
 use tempfile::TempDir;
 
@@ -41,6 +41,18 @@ impl Certificates {
         Ok(Certificates { dir: std::path::absolute(dir)?, _temporary: None })
     }
 
+    /// Signs a certificate for a new node with the CA in `dir`, unless the node has one.
+    pub fn add_node(dir: &Path, node: NodeId) -> anyhow::Result<()> {
+        if dir.join(format!("{node}-key.pem")).exists() {
+            return Ok(());
+        }
+        let path = dir.join("ca-key.pem");
+        let key = std::fs::read_to_string(&path).with_context(|| {
+            format!("read {}\nhint: without it, put {node}.pem and {node}-key.pem there", path.display())
+        })?;
+        issue_for_node(dir, &Issuer::new(ca_parameters(), KeyPair::from_pem(&key)?), node)
+    }
+
     /// Generates certificates for one run.
     pub fn temporary(nodes: &[NodeId]) -> anyhow::Result<Certificates> {
         let parent = TempDir::with_prefix("ordeal-tls-").context("create a directory for certificates")?;
@@ -64,35 +76,54 @@ impl Certificates {
 
 fn generate(dir: &Path, nodes: &[NodeId]) -> anyhow::Result<()> {
     DirBuilder::new().recursive(true).mode(0o700).create(dir)?;
-    let write = |name: &str, certificate: &rcgen::Certificate, key: &KeyPair| {
-        let files =
-            [(format!("{name}.pem"), certificate.pem()), (format!("{name}-key.pem"), key.serialize_pem())];
-        files.iter().try_for_each(|(name, pem)| {
-            let mut file =
-                File::options().write(true).create(true).truncate(true).mode(0o600).open(dir.join(name))?;
-            file.write_all(pem.as_bytes()).and_then(|()| file.sync_all())
-        })
-    };
-    let (mut ca, ca_key) = (CertificateParams::default(), KeyPair::generate()?);
+    let key = KeyPair::generate()?;
+    write(dir, "ca", &ca_parameters().self_signed(&key)?, &key)?;
+    let issuer = Issuer::new(ca_parameters(), key);
+    issue(dir, &issuer, "client", &[], &[ClientAuth])?;
+    for &node in nodes {
+        issue_for_node(dir, &issuer, node)?;
+    }
+    Ok(())
+}
+
+/// Later certificates name their issuer by these, so they must stay as they are.
+fn ca_parameters() -> CertificateParams {
+    let mut ca = CertificateParams::default();
     ca.distinguished_name.push(DnType::CommonName, "Ordeal cluster CA");
     ca.is_ca = IsCa::Ca(BasicConstraints::Constrained(0));
     ca.key_usages = vec![KeyUsagePurpose::KeyCertSign];
-    write("ca", &ca.self_signed(&ca_key)?, &ca_key)?;
+    ca
+}
 
-    let issuer = Issuer::new(ca, ca_key);
-    let issue =
-        |name: &str, hosts: &[&str], usages: &[rcgen::ExtendedKeyUsagePurpose]| -> anyhow::Result<()> {
-            let mut params = CertificateParams::new(Vec::from_iter(hosts.iter().map(ToString::to_string)))?;
-            params.distinguished_name.push(DnType::CommonName, name);
-            params.extended_key_usages = usages.to_vec();
-            params.use_authority_key_identifier_extension = true;
-            let key = KeyPair::generate()?;
-            Ok(write(name, &params.signed_by(&key, &issuer)?, &key)?)
-        };
-    issue("client", &[], &[ClientAuth])?;
+fn issue_for_node(dir: &Path, issuer: &Issuer<'_, KeyPair>, node: NodeId) -> anyhow::Result<()> {
+    let name = node.to_string();
     // The loopback names are for HTTP clients, which verify the host.
-    let mut names = nodes.iter().map(ToString::to_string);
-    names.try_for_each(|name| {
-        issue(&name, &[&name, "localhost", "127.0.0.1", "::1"], &[ServerAuth, ClientAuth])
-    })
+    issue(dir, issuer, &name, &[&name, "localhost", "127.0.0.1", "::1"], &[ServerAuth, ClientAuth])
+}
+
+fn issue(
+    dir: &Path,
+    issuer: &Issuer<'_, KeyPair>,
+    name: &str,
+    hosts: &[&str],
+    usages: &[ExtendedKeyUsagePurpose],
+) -> anyhow::Result<()> {
+    let mut params = CertificateParams::new(Vec::from_iter(hosts.iter().map(ToString::to_string)))?;
+    params.distinguished_name.push(DnType::CommonName, name);
+    params.extended_key_usages = usages.to_vec();
+    params.use_authority_key_identifier_extension = true;
+    let key = KeyPair::generate()?;
+    write(dir, name, &params.signed_by(&key, issuer)?, &key)
+}
+
+fn write(dir: &Path, name: &str, certificate: &rcgen::Certificate, key: &KeyPair) -> anyhow::Result<()> {
+    let files =
+        [(format!("{name}.pem"), certificate.pem()), (format!("{name}-key.pem"), key.serialize_pem())];
+    for (name, pem) in files {
+        let mut file =
+            File::options().write(true).create(true).truncate(true).mode(0o600).open(dir.join(name))?;
+        file.write_all(pem.as_bytes())?;
+        file.sync_all()?;
+    }
+    Ok(())
 }

@@ -18,8 +18,8 @@ const READING_TIME_MAX: Duration = Duration::from_secs(2);
 
 impl Cluster {
     /// Creates the clocks of the nodes that need them. Their disks must be mounted.
-    pub(in crate::cluster) fn replace_clocks(&mut self) -> anyhow::Result<()> {
-        for node in self.all_nodes() {
+    pub(in crate::cluster) fn replace_clocks(&mut self, nodes: &[NodeId]) -> anyhow::Result<()> {
+        for &node in nodes {
             if self.speed.is_fast() || self.takes_clock_faults(node) {
                 let clocks = Clocks::new(self.speed, self.slot(node)?.disk.as_ref().map(Disk::handler))?;
                 self.slots.entry(node).and_modify(|slot| slot.clocks = Some(Arc::new(clocks)));

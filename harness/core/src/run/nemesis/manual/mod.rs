@@ -203,6 +203,11 @@ impl<'a> ManualFaults<'a> {
         self.end_all(self.active_where(|record| record.until_ms.unwrap_or(u64::MAX) <= now_ms))
     }
 
+    /// Returns whether the active faults only keep nodes down until they are started, which needs no record.
+    pub fn can_be_forgotten(&self) -> bool {
+        self.active().all(|record| record.kind().effect == Effect::Down && record.until_ms.is_none())
+    }
+
     /// Describes the active faults.
     pub fn descriptions(&self) -> Vec<String> {
         let mut descriptions = Vec::new();
