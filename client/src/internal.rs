@@ -1,4 +1,5 @@
 //! Items that only Ordeal's other crates use. They may change in any release.
 
 pub use crate::cli::connect::check_against_directory;
+pub use crate::shards::creation;
 pub use crate::table::align;

@@ -161,6 +161,9 @@ pub struct Capabilities {
     /// Whether a node with a new address can join. Otherwise a membership change removes a node, and adds it
     /// again with an empty data directory.
     pub admits_spares: bool,
+    /// Whether such a node can get a group of its own.
+    #[doc(hidden)]
+    pub creates_groups: bool,
     /// The names of its maintenance actions, such as a compaction.
     pub actions: Vec<String>,
     /// Its kinds of node, those that serve clients first. Empty if all nodes are alike and take every fault.
@@ -213,6 +216,7 @@ impl Default for Capabilities {
             reports_applied: false,
             fails_over: true,
             admits_spares: true,
+            creates_groups: false,
             actions: Vec::new(),
             roles: Vec::new(),
             host_names: BTreeMap::new(),

@@ -316,6 +316,31 @@ pub trait ClusterAdmin: Send + Sync {
     fn join(&self, _contact: &Contact, _group: u32) -> Result<String, String> {
         Err(NO_SHARDS.to_owned())
     }
+
+    /// Like [`ClusterAdmin::leave`], but waits until no migration needs the group's nodes.
+    #[doc(hidden)]
+    fn dissolve_group(&self, _contact: &Contact, _group: u32) -> Result<String, String> {
+        Err(NO_SHARDS.to_owned())
+    }
+
+    /// Creates a group on one node, or lets it rejoin, and returns the evidence once it has its share of the shards.
+    #[doc(hidden)]
+    fn create_group(&self, _contact: &Contact, _group: u32, _node: NodeId) -> Result<String, String> {
+        Err(NO_SHARDS.to_owned())
+    }
+}
+
+/// Removes the groups in which only `node` votes from all views. No other node joins such a group, and `node` cannot leave it.
+pub(crate) fn forget_own_groups(views: &mut BTreeMap<NodeId, NodeView>, node: NodeId) {
+    let mut shared = Vec::new();
+    for replica in views.values().flat_map(|view| &view.groups) {
+        if replica.voters.iter().any(|voter| *voter != node) {
+            shared.push(replica.group);
+        }
+    }
+    for view in views.values_mut() {
+        view.groups.retain(|replica| shared.contains(&replica.group));
+    }
 }
 
 /// The reason why a shard did not migrate.

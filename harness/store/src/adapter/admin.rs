@@ -1,8 +1,9 @@
 //! Shard migrations in the built-in store: requests them, waits, and verifies them by the controller's
 //! configuration.
 
+use ordeal_client::internal::creation;
 use ordeal_client::wire::{
-    AdminChange, CommandId, Configuration, Decision, GroupId, Owner, RejectReason, ShardId,
+    AdminChange, CommandId, Configuration, Decision, GroupId, NodeId, Owner, RejectReason, ShardId,
 };
 use ordeal_client::{Client, members_of};
 
@@ -93,6 +94,30 @@ pub(crate) fn join(client: &mut Client, group: GroupId, nodes: &[String]) -> Res
     Ok(format!("configuration {}: {group} owns {} shards", current.number, owned(&current, group)))
 }
 
+/// Creates a group on one node, and rebalances shards to it. Succeeds if the group exists, or has left.
+pub(crate) fn create(
+    client: &mut Client,
+    group: GroupId,
+    node: NodeId,
+    nodes: &[String],
+) -> Result<String, String> {
+    let before = latest_configuration(client)?;
+    if !before.groups.contains_key(&group) {
+        reconfigure(client, &before, &creation(nodes, &[(group, [node].into())].into())?)?;
+    }
+    join(client, group, nodes)
+}
+
+/// Lets a group leave, and waits until it has also deleted its shards.
+pub(crate) fn dissolve(client: &mut Client, group: GroupId) -> Result<String, String> {
+    leave(client, group)?;
+    let before = latest_configuration(client)?;
+    let current =
+        wait(client, before, |current| !current.groups.contains_key(&group) && current.moves.is_empty())
+            .map_err(|_| format!("{group} is still leaving"))?;
+    Ok(format!("configuration {}: {group} has left", current.number))
+}
+
 fn owned(configuration: &Configuration, group: GroupId) -> usize {
     configuration.owners.iter().filter(|owner| owner.group == group).count()
 }
@@ -107,7 +132,11 @@ fn reconfigure(client: &mut Client, before: &Configuration, change: &AdminChange
     match client.reconfigure(id, before.number, change).map_err(|error| error.to_string())? {
         // An earlier attempt succeeded, but its reply was lost.
         Decision::Done { .. }
-        | Decision::Refused(RejectReason::GroupThere { .. } | RejectReason::GroupLeaving { .. }) => Ok(()),
+        | Decision::Refused(
+            RejectReason::GroupThere { .. }
+            | RejectReason::GroupWasThere { .. }
+            | RejectReason::GroupLeaving { .. },
+        ) => Ok(()),
         Decision::Conflict { current } => Err(format!("conflict with the newer configuration {current}")),
         Decision::Refused(reason) => Err(reason.to_string()),
     }

@@ -253,6 +253,15 @@ impl ClusterAdmin for OrdealSystem {
         let nodes: Vec<String> = contact.members.values().cloned().collect();
         admin::join(&mut self.administrator(contact)?, GroupId(group), &nodes)
     }
+
+    fn dissolve_group(&self, contact: &Contact, group: u32) -> Result<String, String> {
+        admin::dissolve(&mut self.administrator(contact)?, GroupId(group))
+    }
+
+    fn create_group(&self, contact: &Contact, group: u32, node: NodeId) -> Result<String, String> {
+        let nodes: Vec<String> = contact.members.values().cloned().collect();
+        admin::create(&mut self.administrator(contact)?, GroupId(group), node, &nodes)
+    }
 }
 
 impl OrdealSystem {
@@ -288,6 +297,7 @@ fn capabilities() -> Capabilities {
     capabilities.features = Feature::ALL.into();
     capabilities.durable_copies = Some(Copies::Majority);
     capabilities.quarantines_copies = true;
+    capabilities.creates_groups = true;
     capabilities
 }
 

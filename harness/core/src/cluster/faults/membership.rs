@@ -11,7 +11,7 @@ use anyhow::{Context, bail, ensure};
 use super::Verification;
 use crate::cluster::Cluster;
 use crate::node_id::NodeId;
-use crate::system::{ClusterAdmin, Contact, GroupView, Moving, NodeView, leaders};
+use crate::system::{ClusterAdmin, Contact, GroupView, Moving, NodeView, forget_own_groups, leaders};
 
 /// The timeout for one change of one group: 20 times what a healthy cluster needs.
 const CHANGE_TIME_MAX: Duration = Duration::from_secs(1);
@@ -91,19 +91,27 @@ impl Cluster {
         Ok(((self.clock)(), proof))
     }
 
+    fn views_of_shared_groups(&self) -> BTreeMap<NodeId, NodeView> {
+        let mut views = self.views();
+        for &spare in &self.config.spares {
+            forget_own_groups(&mut views, spare);
+        }
+        views
+    }
+
     fn admin(&self) -> anyhow::Result<&dyn ClusterAdmin> {
         self.system.steward().with_context(|| format!("{} has no admin API", self.system.name()))
     }
 
     fn contact(&self) -> Contact {
-        Contact { members: self.lab.members(), deadline: CHANGE_TIME_MAX }
+        Contact { members: self.addresses(), deadline: CHANGE_TIME_MAX }
     }
 
     fn in_all_groups(
         &self,
         change: impl Fn(&dyn ClusterAdmin, &Contact, u32) -> Result<(), String>,
     ) -> anyhow::Result<()> {
-        let groups = groups_in(&self.views());
+        let groups = groups_in(&self.views_of_shared_groups());
         ensure!(!groups.is_empty(), "no node reports any groups");
         let (admin, contact) = (self.admin()?, self.contact());
         for group in groups {
@@ -118,7 +126,7 @@ impl Cluster {
     fn seen(&self, prove: impl Fn(&BTreeMap<NodeId, NodeView>) -> Verification) -> Verification {
         let since = Instant::now();
         loop {
-            match prove(&self.views()) {
+            match prove(&self.views_of_shared_groups()) {
                 Err(_) if since.elapsed() < VISIBLE_TIME_MAX => std::thread::sleep(POLL_INTERVAL),
                 verification => return verification,
             }

@@ -21,7 +21,7 @@ use crate::cluster::{Action, Evidence, NodeState, NotVerified};
 use crate::latch::Latch;
 use crate::node_id::NodeId;
 use crate::plan::{Fault, FaultKind, MembersChange, Plan, PlannedFault, TypedTrigger, Victims};
-use crate::system::leaders;
+use crate::system::{forget_own_groups, leaders};
 use crate::units::millis;
 use migration::MigrationKill;
 
@@ -376,7 +376,10 @@ pub fn restore(target: &dyn FaultTarget, plan: &Plan, limit: Duration) -> Option
 fn next_step(target: &dyn FaultTarget, plan: &Plan) -> Option<Result<Action, NotVerified>> {
     let refuse = |reason: String| Some(Err(NotVerified::new("restore members", reason)));
     let (first, spare) = (plan.settings.node_ids(), plan.settings.spare());
-    let views = target.views();
+    let mut views = target.views();
+    if let Some(spare) = spare {
+        forget_own_groups(&mut views, spare);
+    }
     let leaders = leaders(&views);
     let reported = views.values().flat_map(|view| &view.groups).map(|replica| replica.group);
     let groups: BTreeSet<u32> = reported.chain(1..=plan.settings.groups).collect();

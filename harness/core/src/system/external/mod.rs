@@ -549,6 +549,7 @@ impl System for ExternalSystem {
                 None => file.fails_over.unwrap_or(true) && (file.leader.is_some() || !self.runs_commands()),
             },
             admits_spares: false,
+            creates_groups: false,
             runs_commands: self.runs_commands(),
             actions: file.actions.keys().cloned().collect(),
             host_names: self.layout.host_names(),

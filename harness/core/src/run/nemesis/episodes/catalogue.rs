@@ -4,12 +4,12 @@ use std::sync::{LazyLock, Mutex};
 
 use anyhow::ensure;
 
-use super::context::names::{ACTION_PREFIX, COMPOSE, CRASH_POINT, CUT_ROLES, INTERRUPT, WALK};
+use super::context::names::{ACTION_PREFIX, COMPOSE, CRASH_POINT, CUT_ROLES, GROW, INTERRUPT, WALK};
 use super::scripts::services::DEPLOYS;
 use super::scripts::{Episode, LINKS, Nemesis, SCRIPTS, episode};
-use super::scripts::{admin, general, services, storage};
+use super::scripts::{admin, general, growth, services, storage};
 use super::search::{compose, crash_points, interrupt, walk};
-use crate::plan::FaultKind::{self, Kill, Packets, Partition, Pause, Power};
+use crate::plan::FaultKind::{self, Kill, Members, Packets, Partition, Pause, Power};
 use crate::plan::faults::{KINDS, rollback};
 use crate::plan::kind::Planned;
 use crate::plan::{KILL_POINT, Kind, KindSet};
@@ -28,11 +28,12 @@ const SEARCHES: &[Episode] = &[
 ];
 
 /// Episodes that a plan has only on request. Few systems promise to survive a rollback, and `kill-point` stands in
-/// for `crash-point` in a run without power losses. `compose` is for written chains.
+/// for `crash-point` in a run without power losses. `compose` is for written chains, and `grow` for systems that can.
 const OPTIONAL: &[Episode] = &[
     episode("rollback", 1, 3, &[&[Kill], LINKS], storage::rollback).injecting(&rollback::KIND),
     episode(KILL_POINT, 8, 1, &[&[Kill]], crash_points::crash_point),
     episode(COMPOSE, 3, 1, &[ABSENCES], compose::compose),
+    episode(GROW, 1, 3, &[&[Members], &[Kill, Partition]], growth::grow),
 ];
 
 /// The episodes whose goal includes a failover, and those that replace them in a system that has none.

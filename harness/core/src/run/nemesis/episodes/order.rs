@@ -14,7 +14,7 @@ use rand::seq::SliceRandom;
 use rand_pcg::Pcg64Mcg;
 
 use super::catalogue::{self, cell_kind, find, main_kind};
-use super::context::names::{LONG_OUTAGE, WALK, strikes_calls};
+use super::context::names::{GROW, LONG_OUTAGE, WALK, strikes_calls};
 use super::scope::{Scope, action_episodes};
 use crate::cluster::roles_of;
 use crate::plan::faults::{kill, partition};
@@ -171,6 +171,12 @@ impl Planner<'_> {
             }
         }
         names.extend(action_episodes(self.system));
+        if self.system.creates_groups
+            && let Some(episode) = find(GROW)
+            && !scope.candidates(GROW, episode).is_empty()
+        {
+            names.push(GROW.to_owned());
+        }
         if self.has_kill_points && self.kinds.contains(&kill::KIND) {
             names.push(KILL_POINT.to_owned());
         }

@@ -6,6 +6,7 @@ use crate::plan::KILL_POINT;
 pub(crate) const ACTION_PREFIX: &str = "action-";
 pub(crate) const INTERRUPT: &str = "interrupt";
 pub(crate) const WALK: &str = "walk";
+pub(crate) const GROW: &str = "grow";
 pub(crate) const SLOW_CLOCK: &str = "slow-clock";
 pub(crate) const LAGGING_FOLLOWER: &str = "lagging-follower";
 pub(crate) const LONG_OUTAGE: &str = "long-outage";

@@ -21,9 +21,9 @@ use crate::run::nemesis::target::FaultTarget;
 use crate::system::{Contact, Moving};
 
 /// How long a healed cluster may take to finish a change.
-const FINISH_TIMEOUT: Duration = Duration::from_secs(20);
+pub(super) const FINISH_TIMEOUT: Duration = Duration::from_secs(20);
 const TRANSFER_TIMEOUT_MIN: Duration = Duration::from_secs(2);
-const RETRY_PAUSE: Duration = Duration::from_millis(100);
+pub(super) const RETRY_PAUSE: Duration = Duration::from_millis(100);
 
 /// Asks a leader in the minority for changes that would give it a quorum, then completes one change for real.
 pub(crate) fn reconfigure(cx: &mut Context<'_>) -> Step {
@@ -346,7 +346,7 @@ pub(crate) fn contact(cx: &Context<'_>, failovers: f64) -> Contact {
 }
 
 /// A request may need a node that is lost, and that loss has been reported.
-fn report_stuck(cx: &Context<'_>, request: &str, reason: &str) {
+pub(super) fn report_stuck(cx: &Context<'_>, request: &str, reason: &str) {
     if cx.cluster.lost().is_empty() {
         let text = format!("{request} did not finish in a healthy cluster: {reason}");
         cx.run.session.report(Problem::new(ProblemKind::NotRecovered, text));

@@ -3,6 +3,7 @@
 pub(super) mod admin;
 mod elections;
 pub(super) mod general;
+pub(super) mod growth;
 mod reads;
 mod replication;
 pub(super) mod services;
