@@ -140,7 +140,7 @@ enum Scope {
     /// All, in the order for a node that comes.
     Adding,
     /// All, in the order for a node that goes.
-    Removing,
+    Removing(NodeId),
 }
 
 pub(super) fn member(
@@ -223,7 +223,7 @@ fn add(
 }
 
 fn remove(context: Context<'_>, node: NodeId, printer: &mut Printer<'_>) -> Exit {
-    for_groups(context, Scope::Removing, RETRY_HINT, printer, |client, group, printer| {
+    for_groups(context, Scope::Removing(node), RETRY_HINT, printer, |client, group, printer| {
         change_group(
             client,
             group,
@@ -283,18 +283,19 @@ fn for_groups(
         Ok(client) => client,
         Err(error) => return failed(command, None, &error, hint, printer),
     };
-    let is_removal = scope == Scope::Removing;
+    let removed = if let Scope::Removing(node) = scope { Some(node) } else { None };
+    let is_removal = removed.is_some();
     let includes_left = is_removal || scope == Scope::Adding;
     let groups = match scope {
         Scope::Only(groups) => Ok(groups),
-        Scope::Active | Scope::Adding | Scope::Removing => client.groups(),
+        Scope::Active | Scope::Adding | Scope::Removing(_) => client.groups(),
     };
     let mut groups = match groups {
         Ok(groups) => groups,
         Err(error) => return failed(command, None, &error, hint, printer),
     };
     // Include groups that have left, since they may rejoin. Only their members know them.
-    let left = if includes_left { others(&config, &groups) } else { BTreeMap::new() };
+    let left = if includes_left { others(&config, &groups, removed) } else { BTreeMap::new() };
     // A node joins the controller group first and leaves it last.
     if is_removal && groups.first() == Some(&CONTROLLER) {
         groups.rotate_left(1);
@@ -343,12 +344,14 @@ fn print_done(command: &str, group: GroupId, message: &str, printer: &mut Printe
     }
 }
 
-/// The groups not in `known`, each with a client for its members.
-fn others(config: &ClientConfig, known: &[GroupId]) -> BTreeMap<GroupId, Client> {
+/// The groups not in `known`, each with a client for its members. A group ends with its last member, so one that
+/// has only the `removed` node needs no change.
+fn others(config: &ClientConfig, known: &[GroupId], removed: Option<NodeId>) -> BTreeMap<GroupId, Client> {
     let mut members: BTreeMap<GroupId, BTreeSet<String>> = BTreeMap::new();
-    for group in
-        cluster_statuses(&config.endpoints, STATUS_TIMEOUT_DEFAULT).into_iter().flat_map(|node| node.groups)
-    {
+    for group in freshest_groups(&config.endpoints, STATUS_TIMEOUT_DEFAULT) {
+        if group.members.iter().all(|(node, _)| Some(*node) == removed) {
+            continue;
+        }
         let addresses = group.members.into_iter().map(|(_, address)| address);
         members.entry(group.group).or_default().extend(addresses);
     }
