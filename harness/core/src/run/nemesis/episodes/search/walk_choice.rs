@@ -25,8 +25,9 @@ const LENGTH: RangeInclusive<usize> = 10..=30;
 const OPTIONAL_WEIGHTS: [u32; 4] = [0, 2, 3, 8];
 const LEAVE_WEIGHT: u32 = 12;
 const RETURN_WEIGHT: u32 = 8;
-/// The weight of a step that takes the majority away, and of the return that restores it.
-const OUTAGE_WEIGHT: u32 = 1;
+/// The weights from which a walk draws that of a step that takes the majority away, and the weight of the return that
+/// restores it. Another majority then has to go on from the first one's unfinished writes.
+const OUTAGE_WEIGHTS: [u32; 3] = [1, 1, 8];
 const END_OF_OUTAGE_WEIGHT: u32 = 12;
 const ABSENCE_WEIGHTS: [(Absence, u32); 6] = [
     (Absence::Kill, 6),
@@ -39,7 +40,9 @@ const ABSENCE_WEIGHTS: [(Absence, u32); 6] = [
 /// The probability of staying on the last node, and the same after a step that has shown a new event.
 const SAME_NODE: f64 = 0.5;
 const SAME_NODE_AFTER_NOVELTY: f64 = 0.7;
+/// The probability of choosing the leader, and the same for a primary that never changes. Only that does a leader's work.
 const LEADER: f64 = 0.25;
+const FIXED_PRIMARY: f64 = 0.5;
 /// The probabilities from which a walk draws that of arming a step.
 const ARMED: [f64; 3] = [0.0, 0.2, 0.5];
 /// The same in every walk for an action and for the installation of a snapshot, which are sure to do rare things.
@@ -68,6 +71,7 @@ pub(super) struct Chooser {
     /// The optional kinds of step that the cluster allows, with their weights.
     optional: Vec<(Verb, u32)>,
     armed_probability: f64,
+    outage_weight: u32,
     fill_probability: f64,
     /// The nodes that will need a snapshot when they return.
     far_behind: Vec<NodeId>,
@@ -109,6 +113,7 @@ impl Chooser {
         Chooser {
             fill_probability: if can_fill { one_of(FILLED, &mut rng) } else { 0.0 },
             far_behind: Vec::new(),
+            outage_weight: one_of(OUTAGE_WEIGHTS, &mut rng),
             length: rng.random_range(LENGTH),
             optional,
             armed_probability: if Walker::can_strike(cx) { one_of(ARMED, &mut rng) } else { 0.0 },
@@ -203,6 +208,7 @@ impl Chooser {
             self.follow_ups.push_back(step(Verb::Restart));
         } else if last.verb == Verb::Return
             && last.writes > 0
+            && last.node != cx.leader
             && !away.contains(&last.node)
             && cx.failover.is_possible()
             && (!away.is_empty() || self.rng.random())
@@ -252,7 +258,7 @@ impl Chooser {
         if present > 0
             && let Some(absence) = self.choose_absence(cx)
         {
-            let weight = if present > majority || away == 0 { LEAVE_WEIGHT } else { OUTAGE_WEIGHT };
+            let weight = if present > majority || away == 0 { LEAVE_WEIGHT } else { self.outage_weight };
             verbs.push((Verb::Leave(absence), weight));
         }
         if away > 0 {
@@ -280,6 +286,12 @@ impl Chooser {
         let stays =
             self.rng.random_bool(if self.novelty > before { SAME_NODE_AFTER_NOVELTY } else { SAME_NODE });
         match self.last_node {
+            _ if !cx.role().fails_over
+                && candidates.contains(&cx.leader)
+                && self.rng.random_bool(FIXED_PRIMARY) =>
+            {
+                Some(cx.leader)
+            }
             // Many steps end at the leader, and staying there would spend the walk on elections.
             Some(last) if stays && last != cx.leader && candidates.contains(&last) => Some(last),
             _ if candidates.contains(&cx.leader) && self.rng.random_bool(LEADER) => Some(cx.leader),
