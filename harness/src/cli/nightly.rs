@@ -267,7 +267,8 @@ impl NightlyArgs {
         {
             (settings.system, defaults.canary) = (COMMANDS.to_owned(), Some(Vec::new()));
         }
-        self.select_profiles(&mut settings, defaults).map_err(usage_error)?;
+        self.select_profiles(&mut settings, defaults, file.as_ref().is_none_or(is_replicated))
+            .map_err(usage_error)?;
         Ok((settings, file))
     }
 
@@ -277,14 +278,19 @@ impl NightlyArgs {
         }
     }
 
-    fn select_profiles(&self, settings: &mut Settings, defaults: Config) -> anyhow::Result<()> {
+    fn select_profiles(
+        &self,
+        settings: &mut Settings,
+        defaults: Config,
+        is_replicated: bool,
+    ) -> anyhow::Result<()> {
         let Config { canary, profiles, .. } = &mut settings.config;
         *canary = canary.take().or(defaults.canary);
         let mut replaced = Vec::new();
         if profiles.is_empty() {
             *profiles = defaults.profiles;
             if self.target.draws_conditions() {
-                replaced = profiles::draw_conditions(profiles, &self.profile);
+                replaced = profiles::draw_conditions(profiles, &self.profile, is_replicated);
             }
         }
         for upgrade in
@@ -455,6 +461,14 @@ impl Output {
         action(path)
             .with_context(|| format!("--junit {}\nhint: name a file that you can write", path.display()))
     }
+}
+
+/// Returns whether a system has several nodes of one kind, or a role that fails over.
+fn is_replicated(file: &FileAdapter) -> bool {
+    if file.summary.roles.is_empty() {
+        return file.summary.max_nodes != Some(1);
+    }
+    file.system.capabilities().fails_over
 }
 
 /// Returns the length of a run without `--run-time`, and the length to which it may grow.

@@ -10,9 +10,9 @@ use super::config::{Config, Profile, flag_name};
 pub(super) const DEFAULT: &str = "default";
 /// With this argument it draws everything that it can.
 pub(super) const VARY_ALL: &str = "--vary=all";
-/// It then takes over the weights of the profiles that it replaces. In a system with failovers, where the order of faults
+/// It then takes over the weights of the profiles that it replaces. In a replicated system, where the order of faults
 /// matters most, it gets this weight instead.
-const FAILOVER_WEIGHT: f64 = 48.0;
+const REPLICATED_WEIGHT: f64 = 48.0;
 /// The flags of the conditions that it draws.
 const DRAWN_FLAGS: [&str; 7] =
     ["--nodes", "--groups", "--replicas", "--workload", "--read-level", "--node-arg", "--faults"];
@@ -110,7 +110,11 @@ pub(crate) fn for_system(system: &SystemSummary, fails_over: bool) -> Config {
 
 /// Lets the default profile draw its conditions, in place of the profiles that only fix some of them. Those that are
 /// `named` stay, as constraints on the draw. Returns the names of the others.
-pub(crate) fn draw_conditions(profiles: &mut Vec<Profile>, named: &[String]) -> Vec<String> {
+pub(crate) fn draw_conditions(
+    profiles: &mut Vec<Profile>,
+    named: &[String],
+    is_replicated: bool,
+) -> Vec<String> {
     let mut replaced = Vec::new();
     let mut replaced_weight = 0.0;
     for profile in profiles.iter_mut() {
@@ -127,11 +131,9 @@ pub(crate) fn draw_conditions(profiles: &mut Vec<Profile>, named: &[String]) -> 
         }
     }
     profiles.retain(|profile| !replaced.contains(&profile.name));
-    // Only the other systems, and those with roles, have that profile.
-    let has_failovers = profiles.iter().all(|profile| profile.args != [OUTAGES]);
     if let Some(default) = profiles.iter_mut().find(|profile| profile.name == DEFAULT) {
         default.weight =
-            if has_failovers { FAILOVER_WEIGHT } else { (default.weight + replaced_weight).round() };
+            if is_replicated { REPLICATED_WEIGHT } else { (default.weight + replaced_weight).round() };
     }
     replaced
 }

@@ -8,8 +8,8 @@ use std::time::Duration;
 use ordeal_harness_core::internal::millis;
 use serde::{Deserialize, Serialize};
 
-/// Audits may take a fifth of the jobs' time, which is twice the budget that each run gives them.
-const AUDIT_DIVISOR: u64 = 5;
+/// Audits may take a tenth of the jobs' time, which is the share that each run gives them.
+const AUDIT_DIVISOR: u64 = 10;
 
 /// The totals of one night on one machine.
 #[derive(Debug, Clone, Copy, Default, Serialize, Deserialize)]
@@ -95,7 +95,7 @@ mod tests {
     #[test]
     fn a_long_audit_is_paid_off_by_later_runs() {
         let usage = Usage { audit_ms: 120_000, ..Usage::default() };
-        assert_eq!([180_000, 600_000].map(|job_ms| usage.has_overspent_on_audits(job_ms)), [true, false]);
+        assert_eq!([180_000, 1_200_000].map(|job_ms| usage.has_overspent_on_audits(job_ms)), [true, false]);
     }
 
     #[test]
