@@ -9,7 +9,7 @@ use test_support::{Need, require};
 use super::example::{Example, timed_episodes};
 
 /// Every episode of a default plan, with a text that its evidence must contain.
-const EPISODES: [(&str, &str); 34] = [
+const EPISODES: [(&str, &str); 35] = [
     ("depose-leader", "leads in term"),
     ("crash-leader", "leads in term"),
     ("restart-voter", "leads in term"),
@@ -30,6 +30,7 @@ const EPISODES: [(&str, &str); 34] = [
     ("restart-all", "kill n"),
     ("disk-error", "disk fault"),
     ("corrupt-replica", "damage to files"),
+    ("grow", "has left"),
     ("reconfigure", "committed the change"),
     ("transfer", "transfer g"),
     ("interrupt-migration", "is owned by"),

@@ -22,7 +22,7 @@ impl ForegroundCluster {
         ForegroundCluster::up_in(dir, net, &[])
     }
 
-    fn up_in(dir: tempfile::TempDir, net: &str, flags: &[&str]) -> ForegroundCluster {
+    pub(super) fn up_in(dir: tempfile::TempDir, net: &str, flags: &[&str]) -> ForegroundCluster {
         let mut command = ordeal(["cluster", "up", "--net", net, "--dir"]);
         let child = command.arg(dir.path()).args(flags).stdout(Stdio::piped()).stderr(Stdio::null()).spawn();
         let mut child = ChildGuard(child.expect("up"));
@@ -37,11 +37,11 @@ impl ForegroundCluster {
     }
 
     /// Runs `kv` with a long timeout, because a busy machine may stall for seconds.
-    fn kv_with_long_timeout(&self, args: &[&str]) -> CommandOutput {
+    pub(super) fn kv_with_long_timeout(&self, args: &[&str]) -> CommandOutput {
         self.kv(&[args, &["--timeout", "20s"]].concat())
     }
 
-    fn cluster(&self, args: &[&str]) -> CommandOutput {
+    pub(super) fn cluster(&self, args: &[&str]) -> CommandOutput {
         execute(ordeal(["cluster"]).args(args).env("ORDEAL_CLUSTER", self.dir.path()))
     }
 

@@ -9,7 +9,7 @@ use crate::members::{Cluster, ports, start};
 use crate::wait_until;
 
 /// Adds keys until the first one is refused.
-fn fill_to_quota(endpoints: &str, contents: &mut Contents) {
+pub(super) fn fill_to_quota(endpoints: &str, contents: &mut Contents) {
     let mut client = client(endpoints);
     loop {
         let key = format!("k{}", contents.len()).into_bytes();

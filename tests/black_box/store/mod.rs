@@ -8,6 +8,7 @@ mod host_names;
 mod listing;
 mod mistakes;
 mod operating;
+mod resizing;
 mod sync_latency;
 mod volumes;
 
