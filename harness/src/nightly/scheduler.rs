@@ -304,25 +304,29 @@ mod tests {
     }
 
     #[test]
-    fn a_run_starts_with_a_kind_that_tonight_lacks_and_an_episode_that_earlier_nights_did() {
+    fn a_run_starts_with_an_episode_that_earlier_nights_lacked_and_late_also_with_a_missing_kind() {
         let (mut past, mut record) = (night([1.0, 0.0]), night([1.0, 0.000_001]));
         let stats = past.profiles.entry("a".to_owned()).or_default();
-        stats.counts.runs = 4;
+        stats.counts.runs = 10;
         let situations = [("figure-8", 0), ("disk fault", 0), ("kill fault", 4), ("leader change", 0)];
         stats.situations.extend(situations.map(|(name, hits)| (name.to_owned(), hits)));
         let table = serde_json::json!({"nodes": {"disk": {"faults": 0}, "kill": {"faults": 1}}});
         record.profiles.entry("a".to_owned()).or_default().by_role.roles =
             serde_json::from_value(table).unwrap();
-        let draw = Scheduler::new(&[past], &mut record).draw(&record, u64::MAX, |_| 0).unwrap();
-        let first = draw.recipe.args.iter().find_map(|arg| arg.strip_prefix("--first=")).unwrap();
-        assert_eq!(BTreeSet::from_iter(first.split(',')), ["disk", "figure-8"].into());
+        let mut scheduler = Scheduler::new(&[past], &mut record);
+        for (left_ms, expected) in [(600_000, "--first=figure-8"), (50_000, "--first=disk,figure-8")] {
+            assert_eq!(
+                scheduler.draw(&record, left_ms, |_| 0).unwrap().recipe.args.last().unwrap(),
+                expected
+            );
+        }
     }
 
     #[test]
     fn a_new_profile_starts_with_what_the_others_did_not_reach() {
         let mut record = night([1.0, 1.0]);
         let stats = record.profiles.entry("a".to_owned()).or_default();
-        (stats.counts.runs, stats.counts.time_ms) = (1, 1_000_000);
+        (stats.counts.runs, stats.counts.time_ms) = (10, 1_000_000);
         stats.situations.extend([("figure-8".to_owned(), 0), ("late-votes".to_owned(), 1)]);
         let draw = Scheduler::new(&[], &mut record).draw(&record, u64::MAX, |_| 0).unwrap();
         assert_eq!(

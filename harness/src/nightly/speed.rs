@@ -105,6 +105,8 @@ mod tests {
             (&[5_000; 4], 10),
             (&[1_700; 9], 4),
             (&[1_200; 9], 1),
+            (&[10_000, 1_900, 500], 1),
+            (&[10_000, 1_900, 1_900], 4),
             (&[5_000, 250, 5_000, 5_000], 1),
         ] {
             assert_eq!(after(&mut SpeedChoice::new(true, true), failovers_ms), expected, "{failovers_ms:?}");

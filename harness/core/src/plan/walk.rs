@@ -204,7 +204,7 @@ mod tests {
 
     #[test]
     fn a_walk_survives_printing() {
-        let text = "episode walk with load=reads steps pause leader n3 wait 150% writes 20 \
+        let text = "episode walk with load=reads steps pause leader n3 wait 150% writes 20 fill \
                     then action \"a: b\" n1 after rename \"db\" on ready: power it held 30ms writes 1 \
                     then return n3 on log \"x\": kill it then lead n2 seed 7\n";
         assert_eq!(text.parse::<Script>().unwrap().to_string(), text);

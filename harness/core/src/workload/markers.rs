@@ -277,13 +277,25 @@ mod tests {
         let (_, correct) = run(2, 1_000, true);
         let (_, without_deletes) = run(2, 1_000, false);
         let mut with_gap = correct.clone();
-        with_gap.remove("kept7").unwrap();
+        with_gap.remove("kept6").unwrap();
         for broken in [&with_gap, &without_deletes] {
             let (mut markers, _) = run(2, 1_000, true);
             for _ in 0..3 {
                 assert_eq!(round(&mut markers, [&correct, broken]), [NodeId(2)]);
             }
             assert_eq!(round(&mut markers, [&correct, &correct]), []);
+        }
+    }
+
+    #[test]
+    fn a_marker_that_is_made_due_comes_before_its_time() {
+        let mut rng = generator(1, Stream::Lane(0));
+        let mut context = Context { now: Some(Instant::now()), ..Context::new(0, 0, &mut rng) };
+        let mut markers = Markers::default();
+        for _ in 0..3 {
+            markers.make_due();
+            assert!(markers.next(&mut context, "value", false).is_some());
+            assert!(markers.next(&mut context, "value", false).is_none());
         }
     }
 
