@@ -34,7 +34,7 @@ use crate::cluster::{Cluster, NodeState};
 use crate::lab::Link;
 use crate::node_id::NodeId;
 use crate::observe::Trap;
-use crate::plan::{Conditions, FaultKind, Sequence, Settings, Variation};
+use crate::plan::{Conditions, FaultKind, LoadLevel, Sequence, Settings, Variation};
 use crate::rng::{Stream, generator};
 use crate::run::Run;
 use crate::run::nemesis::action_error::ScheduleError;
@@ -399,6 +399,10 @@ impl<'a> Context<'a> {
         let give_up = || self.run.session.stop.is_set() || self.time_left().is_zero();
         let check = self.run.recovery(self.cluster, Some(self.clients), &give_up);
         let limit = self.failover().mul_f64(TIMEOUT_FAILOVERS).max(self.timer(RECOVERY_TIME_MIN));
+        // The check needs a few writes. The full load would let the nodes that are away fall far behind. It ends the trickle.
+        if self.conditions.load == LoadLevel::Reads {
+            self.clients.trickle(true);
+        }
         self.with_writes(|| check.has_recovered(node, limit))
     }
 

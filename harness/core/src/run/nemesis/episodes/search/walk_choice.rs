@@ -62,7 +62,7 @@ const NOTICED_PERCENT: Range<u32> = 90..150;
 /// The same probability for a crash, which closes connections and so is mostly noticed at once.
 const CRASH_NOTICED: f64 = 0.2;
 /// The probabilities from which a walk draws that of filling the log during an absence.
-const FILLED: [f64; 4] = [0.0, 0.0, 0.3, 0.7];
+const FILLED: [f64; 4] = [0.0, 0.0, 0.2, 0.6];
 /// The limits from which a walk draws that of the writes between its steps.
 const WRITES_MAX: [f64; 4] = [10.0, 30.0, 100.0, 1_000.0];
 
@@ -194,15 +194,20 @@ impl Chooser {
     /// Plans the follow-ups of the step that has just been taken.
     fn plan_follow_ups(&mut self, cx: &Context<'_>, away: &[NodeId]) {
         let Some(last) = cx.done.walk.last() else { return };
-        if !self.follow_ups.is_empty() || !self.rng.random_bool(FOLLOWED_UP) {
+        let has_interrupted_action = matches!(last.verb, Verb::Action(_)) && last.strike.is_some();
+        if has_interrupted_action {
+            self.follow_ups.clear();
+        } else if !self.follow_ups.is_empty() || !self.rng.random_bool(FOLLOWED_UP) {
             return;
         }
         let step = |verb| WalkStep::new(verb, last.node);
         let is_at_call = last.strike.as_ref().is_some_and(|strike| strike.trigger.is_of_disks());
-        if is_at_call && Verb::Restart.is_allowed(&cx.settings.faults) {
+        if (is_at_call || has_interrupted_action) && Verb::Restart.is_allowed(&cx.settings.faults) {
             // Maintenance meets the files that the crash has left, and a start loads the result.
             let mut actions = cx.allowed_actions();
             actions.shuffle(&mut self.rng);
+            // An action that was interrupted is retried last, when its leftovers are most out of date.
+            actions.sort_by_key(|name| last.verb == Verb::Action(name.clone()));
             self.follow_ups.push_back(step(Verb::Return));
             self.follow_ups.extend(actions.into_iter().map(Verb::Action).map(step));
             self.follow_ups.push_back(step(Verb::Restart));
