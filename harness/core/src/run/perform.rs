@@ -341,6 +341,8 @@ impl Run<'_> {
                 return Ok(());
             }
             if tick % TICKS_PER_VIEW == 0 {
+                // A long wait for recovery does not count the time in which load keeps the nodes from a processor.
+                clients.trickle_companions(self.waiting_for.locked().is_some());
                 self.poll_status(cluster);
                 self.audit.iter().for_each(|audit| audit.calibrate(cluster));
             }

@@ -44,6 +44,12 @@ impl Clients for Load {
         self.0.iter().for_each(|clients| clients.set_level(load));
     }
 
+    fn trickle_companions(&self, enabled: bool) {
+        for clients in &self.0[1..] {
+            clients.observers().trickle(enabled);
+        }
+    }
+
     fn failed(&self) -> bool {
         self.0.iter().any(|clients| clients.failed())
     }

@@ -193,6 +193,9 @@ pub(crate) trait Witness: Send + Sync {
 pub(crate) trait Clients: Sync {
     fn observers(&self) -> &Observers;
 
+    /// Like [`Observers::trickle`], for the workloads that run beside the first.
+    fn trickle_companions(&self, _enabled: bool) {}
+
     fn tally(&self) -> &Arc<Tally> {
         &self.observers().tally
     }
