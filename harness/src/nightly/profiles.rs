@@ -12,7 +12,7 @@ pub(super) const DEFAULT: &str = "default";
 pub(super) const VARY_ALL: &str = "--vary=all";
 /// It then takes over the weights of the profiles that it replaces. In a replicated system, where the order of faults
 /// matters most, it gets this weight instead.
-const REPLICATED_WEIGHT: f64 = 48.0;
+const REPLICATED_WEIGHT: f64 = 40.0;
 /// The flags of the conditions that it draws.
 const DRAWN_FLAGS: [&str; 7] =
     ["--nodes", "--groups", "--replicas", "--workload", "--read-level", "--node-arg", "--faults"];
@@ -120,7 +120,10 @@ pub(crate) fn draw_conditions(
     for profile in profiles.iter_mut() {
         // A machine or a program may not allow stalls, so a draw has none.
         let is_drawn = |arg: &String| DRAWN_FLAGS.contains(&flag_name(arg)) && arg != STALLS;
-        if profile.is_crash_test || !profile.scenarios.is_empty() || !profile.args.iter().all(is_drawn) {
+        // Walks make nodes install snapshots, also in the runs with stalls.
+        let is_replaced =
+            profile.args.iter().all(is_drawn) || profile.args.iter().any(|arg| arg == SNAPSHOTS);
+        if profile.is_crash_test || !profile.scenarios.is_empty() || !is_replaced {
             continue;
         }
         if profile.name == DEFAULT {
