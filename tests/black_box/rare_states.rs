@@ -97,6 +97,19 @@ fn mistakes_in_the_states_are_named() {
 
 #[test]
 #[ignore = "long"]
+fn etcd_needs_a_snapshot_after_a_step_that_fills_the_log() {
+    let Some(example) = Example::needing("etcd") else { return };
+    let settings = "set system etcd\nset set election_ms=300\nset set snapshot_count=100\n\
+                    set set catch_up_entries=100\nset faults kill\nset failover 2000ms\nset time 1s";
+    let walk = "0 episode walk steps kill n2 writes 1 fill then watch n1 writes 1 fill then return n2 writes 1 for 30";
+    example.write("walk", &format!("{settings}\n{walk}\n"));
+    let coverage = &example.json("run --schedule walk --workload register --rate 20 --action-interval 0s", 0)
+        ["coverage"];
+    assert!(coverage["snapshots_installed"].as_u64() > Some(0), "{}", coverage["episodes"]);
+}
+
+#[test]
+#[ignore = "long"]
 fn searches_make_etcd_install_snapshots_and_survive_a_rotating_quorum() {
     let Some(example) = Example::needing("etcd") else { return };
     if !require(&[Need::SimulatedDisks]) {
