@@ -18,6 +18,8 @@ use super::{ClusterDir, access, dir_flag, print, usage};
 
 /// How long the controller may take to answer, which may need an election.
 const TIMEOUT: Duration = Duration::from_secs(20);
+/// One step may copy all the data, and a gigabyte can take a minute.
+const STEP_TIMEOUT: &str = "600s";
 
 #[derive(Debug, Args)]
 pub(super) struct GrowArgs {
@@ -222,6 +224,7 @@ impl<'a> Store<'a> {
     fn kv(&self, args: &[&str]) -> anyhow::Result<()> {
         let mut command = Command::new(std::env::current_exe().context("find this program's own file")?);
         command.arg("kv").args(args).env("ORDEAL_CLUSTER", self.dir).env_remove("ORDEAL_ENDPOINTS");
+        command.args(["--timeout", STEP_TIMEOUT]);
         for name in access::TLS_VARIABLES {
             command.env_remove(name);
         }
