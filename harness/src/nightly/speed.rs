@@ -2,7 +2,7 @@
 //!
 //! Episodes wait in multiples of the failover time, so a system with long timeouts gets through few of them. The night
 //! begins at speed 1, and raises the speed until a failover takes under a second of real time. It halves the speed when
-//! a run shows that the machine did not keep up.
+//! a run shows that the machine did not keep up, and takes a step back if it has not shortened the failovers.
 
 /// The real failover time that a new speed aims at. It is twice what a single run suggests, because runs share the machine.
 const FAILOVER_MS: u64 = 400;
@@ -14,6 +14,8 @@ const STEP_MAX: u32 = 5;
 const SPEED_MAX: u32 = 10;
 /// Two failover times that differ by more than this factor need a third.
 const SPREAD_MAX: u64 = 3;
+/// A step up must shorten the real failover time to this share or less.
+const HELPFUL_PERCENT_MAX: u64 = 90;
 /// After this many good runs in a row, a speed that was too high may be tried again.
 const GOOD_RUNS: u32 = 10;
 
@@ -27,6 +29,15 @@ pub(super) struct SpeedChoice {
     samples: u32,
     shortest_ms: u64,
     good_runs: u32,
+    /// The last step up, until the runs at the new speed have shown whether it helps.
+    raised_from: Option<Measured>,
+}
+
+/// A speed, and the real failover time at it.
+#[derive(Clone, Copy)]
+struct Measured {
+    factor: u32,
+    failover_ms: u64,
 }
 
 impl SpeedChoice {
@@ -39,6 +50,7 @@ impl SpeedChoice {
             samples: 0,
             shortest_ms: u64::MAX,
             good_runs: 0,
+            raised_from: None,
         }
     }
 
@@ -62,10 +74,19 @@ impl SpeedChoice {
             && self.samples == self.samples_min
             && self.shortest_ms.max(failover_ms) > SPREAD_MAX * self.shortest_ms.min(failover_ms);
         self.shortest_ms = self.shortest_ms.min(failover_ms);
+        // A failover that waits for processors and not for timers gets no shorter, and each step would lead to the next.
+        if self.samples >= self.samples_min
+            && let Some(before) = self.raised_from.take()
+            && 100 * self.shortest_ms > HELPFUL_PERCENT_MAX * before.failover_ms
+        {
+            return self.change(before.factor, before.factor);
+        }
         let wanted = self.shortest_ms.saturating_mul(factor.into()) / FAILOVER_MS;
         let next = u32::try_from(wanted).unwrap_or(u32::MAX).min(STEP_MAX * factor).min(self.ceiling);
         if self.samples >= self.samples_min && !is_spread && next >= FIRST_MIN.max(2 * factor) {
+            let measured = Measured { factor, failover_ms: self.shortest_ms };
             self.change(next, self.ceiling);
+            self.raised_from = Some(measured);
         }
     }
 
@@ -81,7 +102,15 @@ impl SpeedChoice {
     }
 
     fn change(&mut self, factor: u32, ceiling: u32) {
-        *self = SpeedChoice { factor, ceiling, samples: 0, shortest_ms: u64::MAX, good_runs: 0, ..*self };
+        *self = SpeedChoice {
+            factor,
+            ceiling,
+            samples: 0,
+            shortest_ms: u64::MAX,
+            good_runs: 0,
+            raised_from: None,
+            ..*self
+        };
     }
 }
 
@@ -113,6 +142,15 @@ mod tests {
         }
         assert_eq!(after(&mut SpeedChoice::new(true, false), &[5_000]), 5);
         assert_eq!(after(&mut SpeedChoice::new(false, false), &[5_000; 50]), 1);
+    }
+
+    #[test]
+    fn a_step_that_does_not_shorten_the_failovers_is_taken_back() {
+        let mut choice = SpeedChoice::new(true, true);
+        for expected in [1, 4, 4, 1, 1, 1] {
+            choice.note_run(choice.factor(), Some(1_700));
+            assert_eq!(choice.factor(), expected);
+        }
     }
 
     #[test]

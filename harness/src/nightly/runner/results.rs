@@ -77,7 +77,7 @@ impl Runner<'_> {
             None if outcome.looks_starved() => return,
             _ => {
                 self.speed.note_run(outcome.speed_factor(), outcome.failover_ms());
-                "failovers are slow"
+                if self.speed.factor() < before { "failovers got no shorter" } else { "failovers are slow" }
             }
         };
         if self.speed.factor() != before {
