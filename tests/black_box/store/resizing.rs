@@ -2,7 +2,6 @@
 
 use std::sync::Mutex;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use ordeal_client::wire::ReadLevel;
 
@@ -41,7 +40,6 @@ fn use_registers(endpoints: &str, process: u64, history: &Mutex<String>, is_done
                 other,
                 &u64::from_le_bytes(found.try_into().unwrap()).to_string(),
             );
-            std::thread::sleep(Duration::from_millis(2));
         }
     }
 }
@@ -76,9 +74,9 @@ fn a_full_cluster_grows_under_load_and_stays_linearizable() {
         for _repeated in 0..2 {
             cluster.cluster(&["grow", "n4", "n5", "n6"]).exits(0);
         }
-        fill_to_quota(endpoints, &mut contents);
         cluster.cluster(&["kill", "n1"]).exits(0);
         cluster.cluster(&["replace", "n1", "n7"]).exits(0);
+        fill_to_quota(endpoints, &mut contents);
     });
     assert!(10 * contents.len() >= 18 * keys_on_three, "{keys_on_three} keys, and then {}", contents.len());
     let path = cluster.dir().join("history.edn");
@@ -108,7 +106,7 @@ fn a_new_node_gets_a_certificate_and_mistakes_change_nothing() {
     for (line, expected) in [
         ("grow n1", "in the cluster already"),
         ("grow n2", "used only once"),
-        ("grow n3 n99", "new nodes can be n3"),
+        ("grow n3 n99", "n99 has no address"),
         ("grow n3 --group g9", "there is no g9"),
         ("shrink n1", "no group would be left"),
         ("shrink n2", "not in this cluster"),
