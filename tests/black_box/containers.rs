@@ -159,7 +159,7 @@ volumes: {shared: }
 
 #[test]
 #[ignore = "long"]
-fn etcd_containers_pass_and_fail_without_syncs() {
+fn slow_etcd_containers_pass_and_fail_without_syncs() {
     let needs = [Need::SimulatedDisks, Need::PacketFaults, Need::Command("test -x \"$ORDEAL_CONTROL_ETCD\"")];
     let Some(project) = Project::needing(&[&needs[..], &REGISTRY].concat()) else { return };
     project.shell("cp $EXAMPLES/etcd/compose.yaml .");

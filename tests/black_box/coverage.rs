@@ -65,7 +65,7 @@ fn weak_kinds(summary: &Value) -> Vec<&str> {
 
 #[test]
 #[ignore = "long"]
-fn every_episode_reaches_its_situation_and_shows_the_evidence() {
+fn slow_every_episode_reaches_its_situation_and_shows_the_evidence() {
     let example = Example::new();
     if !require(&[Need::PacketFaults, Need::SimulatedDisks, Need::ClockFaults]) {
         return;
@@ -173,7 +173,7 @@ fn a_short_run_names_the_kinds_that_it_never_injected_and_keeps_the_given_failov
 
 #[test]
 #[ignore = "long"]
-fn clients_alone_show_a_failover_of_etcd() {
+fn slow_clients_alone_show_a_failover_of_etcd() {
     let Some(example) = Example::needing("etcd") else { return };
     example.run("system init etcd --from etcd").exits(0);
     let file = example.read("etcd/system.toml");
@@ -207,7 +207,7 @@ fn redis_cluster_loses_writes_when_one_of_its_leaders_is_replaced() {
 
 #[test]
 #[ignore = "long"]
-fn etcd_takes_every_admin_action() {
+fn slow_etcd_takes_every_admin_action() {
     let Some(example) = Example::needing("etcd") else { return };
     let settings = "set system etcd\nset set election_ms=300\nset set snapshot_count=20\n\
                     set faults kill,partition,members,transfer\nset time 1s";

@@ -321,7 +321,7 @@ fn commands_that_fail_without_a_crash_and_bad_flags_are_explained() {
 
 #[test]
 #[ignore = "long"]
-fn git_needs_its_safest_setting() {
+fn slow_git_needs_its_safest_setting() {
     let Some(example) = Example::with_simulated_disk("git -c core.fsync=all help -c | grep -qx core.fsync")
     else {
         return;

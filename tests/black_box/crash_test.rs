@@ -45,7 +45,7 @@ fn sqlite_with_full_syncs_passes() {
 
 #[test]
 #[ignore = "long"]
-fn postgres_passes() {
+fn slow_postgres_passes() {
     let Some(example) = example_if("ls /usr/lib/postgresql/*/bin/initdb") else { return };
     assert_passes(&example, "--system postgres", 4);
 }
@@ -158,7 +158,7 @@ ordeal.serve_store(Store, sys.argv[1], int(sys.argv[2]))
 /// so that a restart on a busy machine has time.
 #[test]
 #[ignore = "long"]
-fn a_server_that_serves_without_its_data_fails_and_one_that_exits_is_weak() {
+fn slow_a_server_that_serves_without_its_data_fails_and_one_that_exits_is_weak() {
     for (after, code) in [("Store.read = unreadable", 12), ("sys.exit('damaged')", 0)] {
         let Some(example) = example_if(SQLITE) else { return };
         let fault = format!(

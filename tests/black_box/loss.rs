@@ -82,7 +82,7 @@ fn overwritten_keys_do_not_hide_a_loss() {
 
 #[test]
 #[ignore = "long"]
-fn objects_that_grow_show_a_loss() {
+fn slow_objects_that_grow_show_a_loss() {
     loses_under(&["append", "set", "log", "counter", "listing"], &OBJECT_PROMISES, Restart::Early);
     loses_under(&["queue"], &[], Restart::Early);
 }

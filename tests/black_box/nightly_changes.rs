@@ -42,7 +42,7 @@ fn label(night: &Value) -> &str {
 
 #[test]
 #[ignore = "long"]
-fn four_nights_show_a_bug_absent_added_fixed_and_returned() {
+fn slow_four_nights_show_a_bug_absent_added_fixed_and_returned() {
     let Some(fixture) = service() else { return };
     let night = |name: &str, has_bug: bool, is_done: &dyn Fn(&str) -> bool| {
         set_bug(&fixture, has_bug);
@@ -118,7 +118,7 @@ fn four_nights_show_a_bug_absent_added_fixed_and_returned() {
 
 #[test]
 #[ignore = "long"]
-fn git_bisect_finds_the_commit_of_a_bug_that_shows_in_half_of_its_runs() {
+fn slow_git_bisect_finds_the_commit_of_a_bug_that_shows_in_half_of_its_runs() {
     let Some(fixture) = service().filter(|_| require(&[Need::Program("git")])) else { return };
     let git = |line: &str| {
         let mut command = Command::new("git");
@@ -152,7 +152,7 @@ fn git_bisect_finds_the_commit_of_a_bug_that_shows_in_half_of_its_runs() {
 
 #[test]
 #[ignore = "long"]
-fn a_default_night_on_sqlite_runs_crash_tests() {
+fn slow_a_default_night_on_sqlite_runs_crash_tests() {
     if !require(&[Need::SimulatedDisks, Need::Command("/usr/bin/python3 -c 'import sqlite3'")]) {
         return;
     }

@@ -127,7 +127,7 @@ fn each_role_is_killed_first_however_slow_the_commands_are() {
 
 #[test]
 #[ignore = "long"]
-fn a_run_of_the_default_length_is_extended_until_each_kind_has_had_a_turn() {
+fn slow_a_run_of_the_default_length_is_extended_until_each_kind_has_had_a_turn() {
     let Some(example) = stack(&[]) else { return };
     // The node ignores its first stop signal, so the first episode takes longer than the default time.
     let start = r#"[ -e ran ] || trap "" TERM; touch ran; echo started; exec sleep 600"#;

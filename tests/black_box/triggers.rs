@@ -108,7 +108,7 @@ fn a_held_call_is_struck_exactly_and_the_schedule_replays() {
 
 #[test]
 #[ignore = "long"]
-fn crash_points_find_a_window_between_two_calls_and_pass_the_repair() {
+fn slow_crash_points_find_a_window_between_two_calls_and_pass_the_repair() {
     let Some(example) = example() else { return };
     // Episodes with a time all run, however slow the machine is.
     let write_schedule = |count| {

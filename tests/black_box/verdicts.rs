@@ -179,7 +179,7 @@ fn a_node_that_refuses_to_restart_hides_neither_a_crash_nor_lost_data() {
 
 #[test]
 #[ignore = "long"]
-fn time_auto_gives_each_episode_a_turn_and_a_short_run_suggests_it() {
+fn slow_time_auto_gives_each_episode_a_turn_and_a_short_run_suggests_it() {
     if !can_run() {
         return;
     }

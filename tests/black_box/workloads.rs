@@ -96,7 +96,7 @@ fn a_consistency_model_that_does_not_fit_the_workload_is_refused() {
 
 #[test]
 #[ignore = "long"]
-fn a_python_generator_and_checker_find_an_injected_bug() {
+fn slow_a_python_generator_and_checker_find_an_injected_bug() {
     let fixture = Fixture::new();
     fixture.run("system check system.toml").exits(0);
     let run = "run --system system.toml --faults partition --time 5s --seed 1";

@@ -97,7 +97,7 @@ fn address_space_bytes(node: &ChildGuard) -> u64 {
 
 #[test]
 #[ignore = "long"]
-fn a_rebalance_under_load_stays_within_a_limited_address_space() {
+fn slow_a_rebalance_under_load_stays_within_a_limited_address_space() {
     let (dir, ports) = (tempfile::tempdir().unwrap(), ports::<3>());
     let endpoints = ports.map(|port| format!("127.0.0.1:{port}"));
     let mut nodes = [1, 2, 3].map(|id| {
