@@ -25,7 +25,10 @@ const CONVERGENCE_TIME_MAX: Duration = Duration::from_secs(10);
 const ROUND_PAUSE: Duration = Duration::from_millis(250);
 /// How long the reads of [`super::Generator::final_op`] are started.
 const DEPENDENT_TIME_MAX: Duration = Duration::from_secs(10);
-const READERS_PER_NODE: usize = 3;
+/// A node gets one reader for so many reads, within the range below. A read through a replicated log can take 100 ms.
+const READS_PER_READER: usize = 50;
+const READERS_PER_NODE_MIN: usize = 3;
+const READERS_PER_NODE_MAX: usize = 9;
 
 type GiveUp<'a> = &'a (dyn Fn() -> bool + Sync);
 /// The answers by the position of their read, in a form that is equal if they agree.
@@ -51,9 +54,10 @@ impl Stopped for Vec<Worker> {
     fn finish(mut self: Box<Self>, give_up: GiveUp<'_>) -> anyhow::Result<usize> {
         let Some(first) = self.first() else { return Ok(0) };
         let reads = first.part.final_reads()?;
+        let readers = (reads.len() / READS_PER_READER).clamp(READERS_PER_NODE_MIN, READERS_PER_NODE_MAX);
         let mut replicas = match reads.is_empty() {
             true => BTreeMap::new(),
-            false => Worker::readers(&self, READERS_PER_NODE)?,
+            false => Worker::readers(&self, readers)?,
         };
         self.retain(Worker::is_roaming);
         for worker in self.iter_mut() {
