@@ -38,7 +38,7 @@ const BURST_PERIOD_MS: Range<f64> = 200.0..2_000.0;
 const ACTION_INTERVAL_MS: Range<f64> = 200.0..5_000.0;
 const ACTION_OFF_PROBABILITY: f64 = 0.25;
 const ALL_KINDS_PROBABILITY: f64 = 0.2;
-const NO_CRASHES_PROBABILITY: f64 = 0.35;
+const NO_CRASHES_PROBABILITY: f64 = 0.3;
 /// The kinds that take a node away. Every run has one of them.
 const MAIN_KINDS: [FaultKind; 4] = [Kill, Power, Partition, Pause];
 const CRASHES: [FaultKind; 5] = [Kill, Power, Disk, Damage, KillMover];
@@ -134,18 +134,24 @@ pub(super) fn fault_kinds(available: KindSet, required: &[FaultKind], rng: &mut 
         families.retain(|family| !CRASHES.contains(family));
     }
 
-    // 3. Take one main kind, and up to three of any. Kills and partitions find most, and a migration needs its own kinds.
+    // 3. Take one main kind: a crash, if the run may have one.
     let weight = |family: &FaultKind| match family {
-        Kill | Partition => 6,
-        Power | Pause | Disk => 3,
+        Kill | Partition | Disk => 6,
+        Power | Pause => 4,
         Packets | Members | Transfer => 2,
         _ => 1,
     };
     let mut main = families.clone();
     main.retain(|family| MAIN_KINDS.contains(family));
+    if main.iter().any(|family| CRASHES.contains(family)) {
+        main.retain(|family| CRASHES.contains(family));
+    }
     let Ok(&first) = main.choose_weighted(rng, weight) else { return available };
     let mut chosen = [required, &[first]].concat();
+
+    // 4. Add up to three others, and the kinds that a migration needs.
     for _ in 0..rng.random_range(1..=3) {
+        families.retain(|family| !chosen.contains(family));
         if let Ok(&family) = families.choose_weighted(rng, weight) {
             chosen.push(family);
         }
@@ -217,9 +223,9 @@ mod tests {
                 families.contains(&FaultKind::Clocks)
                     && families.iter().any(|kind| MAIN_KINDS.contains(kind))
             );
-            few += u32::from(families.len() <= 4);
+            few += u32::from(families.len() <= 5);
             without_crashes += u32::from(families.iter().all(|kind| !CRASHES.contains(kind)));
         }
-        assert!(few > 180 && (75..150).contains(&without_crashes), "{few} and {without_crashes}");
+        assert!(few > 180 && (50..100).contains(&without_crashes), "{few} and {without_crashes}");
     }
 }
