@@ -69,6 +69,7 @@ fn a_step_or_an_action_that_cannot_work_is_refused() {
     for (line, expected) in [
         ("episode walk steps kill n9", "cannot target n9"),
         ("episode walk steps action \"tidy\" n1", "no action \"tidy\""),
+        ("set faults kill,packets\nepisode walk steps degrade n1 disk it full", "cannot inject `disk`"),
         ("set action tidy=1s", "no action \"tidy\""),
     ] {
         example.write("schedule", line);

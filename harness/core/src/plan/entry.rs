@@ -105,7 +105,7 @@ impl Entry {
     pub(crate) fn faults(&self) -> Vec<&TypedFault> {
         match &self.item {
             Item::Fault(fault) => vec![fault],
-            Item::Episode(episode) => episode.sequence.strikes().map(|step| &step.fault).collect(),
+            Item::Episode(episode) => episode.sequence.faults().collect(),
         }
     }
 

@@ -221,6 +221,12 @@ impl Sequence {
         self.steps.iter().chain(self.walk.iter().filter_map(|step| step.strike.as_ref()))
     }
 
+    /// Returns every fault that it spells out.
+    pub(crate) fn faults(&self) -> impl Iterator<Item = &TypedFault> {
+        let degradations = self.walk.iter().filter_map(|step| step.degradation.as_ref());
+        self.strikes().map(|strike| &strike.fault).chain(degradations)
+    }
+
     pub(super) fn read(words: &mut Words<'_>) -> Result<Sequence, SyntaxError> {
         let mut sequence = Sequence::default();
         if words.take("with") {

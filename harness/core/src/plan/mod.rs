@@ -81,7 +81,7 @@ pub use trigger::Trigger;
 pub(crate) use trigger::TypedTrigger;
 pub(crate) use typed_fault::{Injection, TypedFault};
 pub use victims::{Role, Victims};
-pub(crate) use walk::{Absence, HOLD_MS_MAX, Verb, WalkStep};
+pub(crate) use walk::{Absence, DEGRADING_KINDS, HOLD_MS_MAX, Verb, WalkStep};
 
 #[doc(hidden)]
 pub use crate::compat::plan::*;

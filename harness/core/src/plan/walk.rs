@@ -14,6 +14,9 @@ const STEPS_MAX: usize = 200;
 const WAIT_PERCENT_MAX: u32 = 10_000;
 /// The simulated disk releases a held call after four seconds.
 pub(crate) const HOLD_MS_MAX: u64 = 3_000;
+/// The kinds of fault under which a node can go on working.
+pub(crate) const DEGRADING_KINDS: [FaultKind; 4] =
+    [FaultKind::Disk, FaultKind::Packets, FaultKind::Clocks, FaultKind::Resources];
 
 /// One change to the cluster, and the wait that follows it.
 #[derive(Debug, Clone)]
@@ -22,6 +25,8 @@ pub(crate) struct WalkStep {
     pub(crate) node: NodeId,
     /// Whether the node led. A replay then takes the node that leads, and gives it this name for the rest of the walk.
     pub(crate) is_leader: bool,
+    /// The fault of a `degrade` step.
+    pub(crate) degradation: Option<TypedFault>,
     /// A fault at an event on the node during this step. It lasts until the node's next `return`.
     pub(crate) strike: Option<Strike>,
     /// The time between that event and its fault. A file-system call hangs meanwhile.
@@ -45,6 +50,8 @@ pub(crate) enum Verb {
     Lead,
     /// Runs one of the system's actions on the node.
     Action(String),
+    /// Gives the node a fault under which it can go on working, until the end of the next step.
+    Degrade,
     /// Changes nothing, but may strike.
     Watch,
 }
@@ -63,7 +70,7 @@ pub(crate) enum Absence {
 }
 
 impl Verb {
-    const NAMED: [(&str, Verb); 10] = [
+    const NAMED: [(&str, Verb); 11] = [
         ("kill", Verb::Leave(Absence::Kill)),
         ("power", Verb::Leave(Absence::Power)),
         ("pause", Verb::Leave(Absence::Pause)),
@@ -73,6 +80,7 @@ impl Verb {
         ("return", Verb::Return),
         ("restart", Verb::Restart),
         ("lead", Verb::Lead),
+        ("degrade", Verb::Degrade),
         ("watch", Verb::Watch),
     ];
 
@@ -86,6 +94,7 @@ impl Verb {
                 &[FaultKind::Partition, FaultKind::Packets]
             }
             Verb::Restart => &[FaultKind::Kill, FaultKind::Power],
+            Verb::Degrade => &DEGRADING_KINDS,
             Verb::Return | Verb::Lead | Verb::Action(_) | Verb::Watch => return true,
         };
         alternatives.iter().any(|kind| faults.contains(kind))
@@ -111,6 +120,7 @@ impl WalkStep {
             verb,
             node,
             is_leader: false,
+            degradation: None,
             strike: None,
             hold_ms: 0,
             wait_percent: 0,
@@ -137,6 +147,16 @@ impl WalkStep {
         let not_one_node = words.error("one node, like n1 or `leader n1`");
         let [node] = words.nodes()[..] else { return Err(not_one_node) };
         let mut step = WalkStep { is_leader, ..WalkStep::new(verb, node) };
+        if step.verb == Verb::Degrade {
+            let unsuitable =
+                words.error("a disk, packet, clock or resource fault on `it`, like `disk it full`");
+            let fault = TypedFault::read(words)?;
+            let is_degrading = DEGRADING_KINDS.iter().any(|family| family.base() == fault.kind);
+            if !is_degrading || fault.victims != Some(Victims::IT) {
+                return Err(unsuitable);
+            }
+            step.degradation = Some(fault);
+        }
         if let Some(trigger) = EventTrigger::read(words)? {
             let other_victim = words.error("a fault on the step's node, like `kill it`");
             let fault = TypedFault::read(words)?;
@@ -179,6 +199,9 @@ impl fmt::Display for Verb {
 impl fmt::Display for WalkStep {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         write!(f, "{}{} {}", self.verb, if self.is_leader { " leader" } else { "" }, self.node)?;
+        if let Some(fault) = &self.degradation {
+            write!(f, " {fault}")?;
+        }
         if let Some(Strike { trigger, fault }) = &self.strike {
             write!(f, " {trigger} {fault}")?;
             if self.hold_ms > 0 {
@@ -206,6 +229,7 @@ mod tests {
     fn a_walk_survives_printing() {
         let text = "episode walk with load=reads steps pause leader n3 wait 150% writes 20 fill \
                     then action \"a: b\" n1 after rename \"db\" on ready: power it held 30ms writes 1 \
+                    then degrade leader n2 disk it full writes 3 then degrade n1 packets to it delay=5ms seed 3 \
                     then return n3 on log \"x\": kill it then lead n2 seed 7\n";
         assert_eq!(text.parse::<Script>().unwrap().to_string(), text);
     }
@@ -220,6 +244,8 @@ mod tests {
             ("action compact n1", "double quotes"),
             ("watch n1 on ack: kill all", "`kill it`"),
             ("watch n1 on ack: kill it held 9s", "at most 3000ms"),
+            ("degrade n1 kill it", "`disk it full`"),
+            ("degrade n1 disk n2 full", "`disk it full`"),
             ("kill n1 wait 2", "0% to"),
             (&["kill n1"; 201].join(" then "), "at most 200"),
         ] {

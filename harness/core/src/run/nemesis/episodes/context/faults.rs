@@ -139,7 +139,11 @@ impl Context<'_> {
             }
             fault => fault.renumbered(&self.role().nodes),
         };
-        make_tolerated(&mut fault, &self.capabilities);
+        let mut capabilities = self.capabilities.clone();
+        if self.cluster.system().assumes_bounded_drift() {
+            capabilities.allows_clock_drift = false;
+        }
+        make_tolerated(&mut fault, &capabilities);
         fault
     }
 

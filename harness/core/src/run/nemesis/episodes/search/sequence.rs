@@ -65,8 +65,8 @@ pub(crate) fn check_sequence(
             "the run has no fault for the step `{step}`\nhint: check `set faults`"
         );
     }
-    for step in sequence.strikes() {
-        let kind = step.fault.kind;
+    for fault in sequence.faults() {
+        let kind = fault.kind;
         ensure!(
             KINDS.contains(&kind.family) && kinds.can_inject(kind),
             "a step of episode {name} cannot inject `{kind}`\n\

@@ -18,7 +18,9 @@ use super::super::context::conditions::whole;
 use super::super::context::filler::SHORT_LAG_MAX;
 use super::walker::Walker;
 use crate::node_id::NodeId;
-use crate::plan::{Absence, HOLD_MS_MAX, Verb, WalkStep};
+use crate::plan::{
+    Absence, DEGRADING_KINDS, Fault, FaultKind, HOLD_MS_MAX, Reach, TypedFault, Verb, Victims, WalkStep,
+};
 
 const LENGTH: RangeInclusive<usize> = 10..=30;
 /// The weights from which a walk draws one for each optional kind of step.
@@ -37,6 +39,8 @@ const ABSENCE_WEIGHTS: [(Absence, u32); 6] = [
     (Absence::Mute, 1),
     (Absence::Deaf, 1),
 ];
+/// The weight of a disk fault among the degradations, of which the others have 1. It runs a node's error handling.
+const DISK_WEIGHT: u32 = 4;
 /// The probability of staying on the last node, and the same after a step that has shown a new event.
 const SAME_NODE: f64 = 0.5;
 const SAME_NODE_AFTER_NOVELTY: f64 = 0.7;
@@ -70,6 +74,8 @@ pub(super) struct Chooser {
     length: usize,
     /// The optional kinds of step that the cluster allows, with their weights.
     optional: Vec<(Verb, u32)>,
+    /// The kinds of fault for `degrade`, with their weights.
+    degradations: Vec<(FaultKind, u32)>,
     armed_probability: f64,
     outage_weight: u32,
     fill_probability: f64,
@@ -109,6 +115,15 @@ impl Chooser {
                 optional.push((verb, one_of(OPTIONAL_WEIGHTS, &mut rng)));
             }
         }
+        // A run has few kinds of faults, so no walk leaves these out.
+        let mut degradations = Vec::new();
+        for kind in DEGRADING_KINDS {
+            if cx.kinds().contains(kind.base()) && (kind != FaultKind::Packets || cx.nodes.len() > 1) {
+                degradations.push((kind, if kind == FaultKind::Disk { DISK_WEIGHT } else { 1 }));
+            }
+        }
+        let weight: u32 = degradations.iter().map(|(_, weight)| weight).sum();
+        optional.push((Verb::Degrade, weight * rng.random_range(1..=2)));
         let can_fill = (1..=SHORT_LAG_MAX).contains(&cx.capabilities.snapshot_lag);
         Chooser {
             fill_probability: if can_fill { one_of(FILLED, &mut rng) } else { 0.0 },
@@ -116,6 +131,7 @@ impl Chooser {
             outage_weight: one_of(OUTAGE_WEIGHTS, &mut rng),
             length: rng.random_range(LENGTH),
             optional,
+            degradations,
             armed_probability: if Walker::can_strike(cx) { one_of(ARMED, &mut rng) } else { 0.0 },
             writes_max: one_of(WRITES_MAX, &mut rng),
             last_node: None,
@@ -157,7 +173,7 @@ impl Chooser {
         let is_armed = match step.verb {
             _ if is_follow_up => false,
             Verb::Watch => true,
-            Verb::Leave(_) => false,
+            Verb::Leave(_) | Verb::Degrade => false,
             // Its request would wait for a paused node.
             Verb::Action(_) if !Verb::Restart.is_allowed(&cx.settings.faults) => false,
             Verb::Action(_) => self.rng.random_bool(ARMED_RARE),
@@ -253,7 +269,23 @@ impl Chooser {
         if verb == Verb::Lead {
             candidates.retain(|node| *node != cx.leader);
         }
-        Some(WalkStep::new(verb, self.choose_node(cx, &candidates)?))
+        let mut step = WalkStep::new(verb, self.choose_node(cx, &candidates)?);
+        if step.verb == Verb::Degrade {
+            step.degradation = Some(self.choose_degradation(cx)?);
+        }
+        Some(step)
+    }
+
+    fn choose_degradation(&mut self, cx: &Context<'_>) -> Option<TypedFault> {
+        let (kind, _) = self.degradations.choose_weighted(&mut self.rng, |(_, weight)| *weight).ok()?;
+        let mut fault = cx.sample_with(*kind, &mut self.rng);
+        // A single link would need a second node.
+        if let Fault::Packets { reach, .. } = &mut fault
+            && *reach == Reach::Along
+        {
+            *reach = Reach::Around;
+        }
+        Some(TypedFault::from(fault).with_victims(Victims::IT))
     }
 
     fn choose_verb(&mut self, cx: &Context<'_>, present: usize, away: usize) -> Option<Verb> {

@@ -37,6 +37,8 @@ pub(super) struct Walker {
     /// The faults that keep nodes away, and the nodes whose links do.
     faults: BTreeMap<NodeId, FaultId>,
     cuts: BTreeMap<NodeId, Absence>,
+    /// The node that the last step has degraded, and its fault.
+    degraded: Option<(NodeId, FaultId)>,
     /// The nodes that have returned, and whose data has not been checked since.
     unchecked: BTreeSet<NodeId>,
     /// The steps in a row in which a majority took no write.
@@ -94,11 +96,20 @@ impl Walker {
     pub(super) fn perform(&mut self, cx: &mut Context<'_>, step: &WalkStep, is_armed: bool) -> Step {
         cx.wait(0.0)?;
         cx.done.walk.push(step.clone());
+        // Two degradations never overlap, since undoing one could undo the other.
+        if step.verb == Verb::Degrade {
+            self.end_degradation(cx)?;
+        }
         let candidates = if step.verb == Verb::Return { self.away() } else { self.present(cx) };
         if candidates.contains(&step.node) {
             unless_missed(self.change_and_strike(cx, step, is_armed))?;
         }
-        self.wait(cx, step)
+        let has_written = self.wait(cx, step)?;
+        if step.verb == Verb::Degrade && cx.is_up(step.node) {
+            return Ok(());
+        }
+        self.end_degradation(cx)?;
+        if has_written { self.check_returned(cx) } else { Ok(()) }
     }
 
     fn change_and_strike(&mut self, cx: &mut Context<'_>, step: &WalkStep, is_armed: bool) -> Step {
@@ -125,6 +136,7 @@ impl Walker {
                         cx.note(format!("{name} on {node}"));
                         return cx.wait_at_most(cx.timeout_failovers(), || request.is_finished());
                     }
+                    Verb::Degrade => self.degrade(cx, step)?,
                     Verb::Watch => {}
                 }
                 if !has_trap {
@@ -204,6 +216,30 @@ impl Walker {
         }
     }
 
+    fn degrade(&mut self, cx: &mut Context<'_>, step: &WalkStep) -> Step {
+        let Some(fault) = &step.degradation else { return Ok(()) };
+        // A disk fault counts only once the node has run into it.
+        if fault.kind.family == FaultKind::Disk {
+            cx.resume_load();
+            cx.clients.burst_writers(step.node);
+        }
+        let injected = cx.try_inject(&fault.with_victims(Victims::Nodes(vec![step.node])));
+        cx.load.set_level(cx.conditions.load);
+        let id = injected?;
+        if cx.is_active(id) {
+            self.degraded = Some((step.node, id));
+            self.has_injected = true;
+        }
+        Ok(())
+    }
+
+    /// Undoes the degradation, if there is one. That restarts a node which has exited because of it.
+    fn end_degradation(&mut self, cx: &mut Context<'_>) -> Step {
+        let Some((node, fault)) = self.degraded.take() else { return Ok(()) };
+        self.unchecked.insert(node);
+        cx.undo(fault)
+    }
+
     /// Tries to make a node lead. Another may win the election.
     fn lead(&mut self, cx: &mut Context<'_>, node: NodeId) -> Step {
         let old = cx.leader;
@@ -242,29 +278,32 @@ impl Walker {
         self.bring_back(cx, old)
     }
 
-    /// Lets the cluster react to a step.
-    fn wait(&mut self, cx: &mut Context<'_>, step: &WalkStep) -> Step {
+    /// Lets the cluster react to a step. Returns whether it has waited for writes, and got some.
+    fn wait(&mut self, cx: &mut Context<'_>, step: &WalkStep) -> Step<bool> {
         // 1. The time comes first. Writes that are sent before the peers have given up on a node may still reach it.
         let time = cx.failover() * step.wait_percent / 100;
         cx.extend(time);
         cx.sleep(time)?;
-        let lacks_primary = !cx.role().fails_over && self.away().contains(&cx.leader);
+        let lacks_primary = !cx.role().fails_over && !self.present(cx).contains(&cx.leader);
         if step.writes == 0 || !self.has_majority(cx) || lacks_primary {
-            return Ok(());
+            return Ok(false);
         }
 
         // 2. Let the clients write.
         if !self.await_writes(cx, step.writes.into())? {
             self.stalled_steps += 1;
-            return Ok(());
+            return Ok(false);
         }
         self.stalled_steps = 0;
         if step.fills_log {
             self.find_leader(cx);
             unless_missed(cx.compact_log(cx.leader))?;
         }
+        Ok(true)
+    }
 
-        // 3. Check the nodes that have returned, before another fault or a snapshot repairs them.
+    /// Checks the nodes that have returned, before another fault or a snapshot repairs them.
+    fn check_returned(&mut self, cx: &mut Context<'_>) -> Step {
         let mut returned = self.present(cx);
         returned.retain(|node| self.unchecked.contains(node));
         if returned.is_empty() {
