@@ -57,5 +57,5 @@ pub use watch::{Watch, WatchEvent, WatchPosition};
 pub use crate::compat::root::*;
 
 #[cfg(doctest)]
-#[doc = include_str!("../../docs/client.md")]
+#[doc = include_str!("../../docs/store/client.md")]
 struct ClientGuide;

@@ -1,5 +1,5 @@
 //! `ordeal mr`: MapReduce (Dean and Ghemawat, 2004) for Hadoop Streaming programs, on the store's public client
-//! API. See docs/mapreduce.md.
+//! API. See docs/store/mapreduce.md.
 //!
 //! The coordinator and the workers never talk to each other. They share one record in the store, which they
 //! update by compare-and-set, and the output directory. Invariants:

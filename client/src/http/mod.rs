@@ -1,4 +1,4 @@
-//! The HTTP API (docs/http.md): a gateway that serves each connection on its own thread and talks to the
+//! The HTTP API (docs/store/http.md): a gateway that serves each connection on its own thread and talks to the
 //! cluster as an ordinary client, so that it never runs on a node's event loop.
 
 mod api;
