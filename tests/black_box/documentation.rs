@@ -162,7 +162,8 @@ fn the_crash_test_tutorial_works_as_written() {
 #[ignore = "long"]
 fn the_cluster_pages_work_as_written() {
     let can_delay = can_delay("auto");
-    follow("docs/store/cluster.md", |line| line.contains("cluster packets") && !can_delay);
+    follow("docs/store/cluster.md", |_| false);
+    follow("docs/local-cluster.md", |line| line.contains("cluster packets") && !can_delay);
     if require(&[Need::Program("curl")]) {
         follow("docs/store/http.md", |_| false);
         follow("docs/store/security.md", |_| false);
