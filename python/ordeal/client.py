@@ -1,4 +1,4 @@
-"""Runs a class as an external client (docs/systems.md)."""
+"""Runs a class as an external client (docs/external-clients.md)."""
 
 from __future__ import annotations
 

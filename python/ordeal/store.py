@@ -1,4 +1,4 @@
-"""Serves an embedded store over TCP, for a system file with `builtin = "json"` (docs/systems.md)."""
+"""Serves an embedded store over TCP, for a system file with `builtin = "json"` (docs/external-clients.md)."""
 
 from __future__ import annotations
 

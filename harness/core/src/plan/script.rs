@@ -1,4 +1,4 @@
-//! Parses and prints schedule files. docs/faults.md has the syntax.
+//! Parses and prints schedule files. docs/schedules.md has the syntax.
 
 use std::fmt;
 use std::str::FromStr;
