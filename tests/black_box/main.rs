@@ -18,6 +18,7 @@ mod crash_findings;
 mod crash_isolation;
 mod crash_test;
 mod damage;
+mod doc_tables;
 mod documentation;
 mod dry_runs;
 mod example;
