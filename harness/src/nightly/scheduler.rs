@@ -60,7 +60,8 @@ struct Entry {
     offset_ms: u64,
     /// The runs that it has had tonight.
     draws: u64,
-    /// The number of episodes in those that passed, and their total length.
+    /// Those that passed, the number of their episodes, and the total length of those.
+    passes: u64,
     episodes: u64,
     episodes_ms: u64,
     /// This shard's scenarios, least often run first.
@@ -107,6 +108,7 @@ impl Scheduler {
                 past: sum,
                 offset_ms,
                 draws: 0,
+                passes: 0,
                 episodes: 0,
                 episodes_ms: 0,
                 scenarios: scenarios.into(),
@@ -197,6 +199,7 @@ impl Scheduler {
     /// Notes the lengths of the episodes of a run that passed.
     pub(super) fn note_episodes(&mut self, profile: &str, lengths_ms: &[u64]) {
         if let Some(entry) = self.entries.iter_mut().find(|entry| entry.profile.name == profile) {
+            entry.passes += 1;
             entry.episodes += lengths_ms.len() as u64;
             entry.episodes_ms += lengths_ms.iter().sum::<u64>();
         }
@@ -210,6 +213,8 @@ impl Entry {
         let is_fixed = scenario_ms.is_some()
             || ["--schedule", "--require", "--require-ops"].iter().any(|flag| self.profile.has_flag(flag));
         let needed_ms = (Options::EPISODES_MIN as u64 * self.episodes_ms).checked_div(self.episodes);
+        // Runs grow in steps, because the first may have drawn unusually long timeouts.
+        let needed_ms = needed_ms.map(|ms| ms.min((self.passes + 1) * settings.run_ms));
         let needed_ms = needed_ms.or(self.profile.is_crash_test.then_some(CRASH_TEST_RUNS * settings.run_ms));
         let grown_ms =
             needed_ms.filter(|_| !is_fixed).unwrap_or(0).next_multiple_of(1_000).min(settings.run_ms_max);
@@ -360,7 +365,7 @@ mod tests {
     }
 
     #[test]
-    fn runs_grow_to_ten_episodes_unless_their_length_was_chosen() {
+    fn runs_grow_in_steps_to_ten_episodes_unless_their_length_was_chosen() {
         for (run_ms_max, lengths_ms, expected) in [
             (60_000, &[2_000, 4_000][..], 30_000),
             (60_000, &[9_000], 60_000),
@@ -372,6 +377,10 @@ mod tests {
             record.settings.run_ms_max = run_ms_max;
             let mut scheduler = Scheduler::new(&[], &mut record);
             scheduler.note_episodes("a", lengths_ms);
+            assert_eq!(scheduler.draw(&record, u64::MAX, |_| 0).unwrap().time_ms, u64::min(expected, 20_000));
+            for _ in 0..9 {
+                scheduler.note_episodes("a", lengths_ms);
+            }
             assert_eq!(scheduler.draw(&record, u64::MAX, |_| 0).unwrap().time_ms, expected);
         }
     }
