@@ -49,6 +49,14 @@ pub(super) fn generator_of(layer: &Layer, variation: Variation) -> Option<Pcg64M
     layer.options.varies(variation).then(|| generator(seed, Stream::Lane(variation as u32)))
 }
 
+/// Maps a seed to a number from 0 to 1, such that any few consecutive seeds spread evenly. A short night has few runs,
+/// and independent draws could all fall on one side.
+pub(super) fn evenly(seed: u64) -> f64 {
+    /// 2^64 divided by the golden ratio, as in Fibonacci hashing.
+    const STEP: u64 = 0x9E37_79B9_7F4A_7C15;
+    seed.wrapping_mul(STEP) as f64 / u64::MAX as f64
+}
+
 /// Draws the rate. Commands and jobs queue up beyond the usual one, so they get no more.
 pub(super) fn rate(usual: u32, may_rise: bool, rng: &mut Pcg64Mcg) -> u32 {
     let choice: f64 = rng.random();
@@ -209,6 +217,14 @@ mod tests {
             all.iter().any(|rate| *rate < 50) && all.iter().any(|rate| *rate > 5_000) && all.contains(&900)
         );
         assert_eq!(rates(false).iter().max(), Some(&900));
+    }
+
+    #[test]
+    fn any_three_consecutive_seeds_fall_on_both_sides_of_a_half() {
+        for first in 0..1_000 {
+            let low = (first..first + 3).filter(|seed| evenly(*seed) < 0.5).count();
+            assert!(low == 1 || low == 2, "from seed {first}");
+        }
     }
 
     #[test]

@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::{Context, anyhow, ensure};
-use rand::RngExt;
 use rand::seq::IndexedRandom;
 use rand_pcg::Pcg64Mcg;
 
 use super::adapter::machine_faults;
+use super::draw;
 use super::{Adapter, Layer, Target, TestSpec};
 use crate::exit::Cause;
 use crate::failure::Failure;
@@ -41,7 +41,7 @@ const DEFAULT_FLAGS: [&str; 12] = [
 
 /// The smallest cluster in which two nodes can lag while the others serve, and its share of the drawn runs.
 const LARGE_CLUSTER: u32 = 5;
-const LARGE_CLUSTER_PROBABILITY: f64 = 0.45;
+const LARGE_CLUSTER_SHARE: f64 = 0.5;
 
 const COMMANDS_AT_ONCE: u32 = 6;
 const COMMANDS_PER_SECOND: u32 = 100;
@@ -157,7 +157,7 @@ impl Adapter for FileAdapter {
 
     fn draw_setup(&self, layer: &mut Layer, rng: &mut Pcg64Mcg) {
         let can_grow = self.summary.roles.is_empty() && self.system.check_size(LARGE_CLUSTER).is_ok();
-        if rng.random_bool(LARGE_CLUSTER_PROBABILITY) && can_grow {
+        if draw::evenly(layer.settings().seed) < LARGE_CLUSTER_SHARE && can_grow {
             layer.overrides.nodes.get_or_insert(LARGE_CLUSTER);
         }
         let usual = self.defaults.workload_name();
