@@ -26,6 +26,8 @@ const LENGTH: RangeInclusive<usize> = 10..=30;
 /// The weights from which a walk draws one for each optional kind of step.
 const OPTIONAL_WEIGHTS: [u32; 4] = [0, 2, 3, 8];
 const LEAVE_WEIGHT: u32 = 12;
+/// The weight of a further absence that keeps the majority. Only then can two nodes lag by different amounts.
+const OVERLAP_WEIGHT: u32 = 30;
 const RETURN_WEIGHT: u32 = 8;
 /// The weights from which a walk draws that of a step that takes the majority away, and the weight of the return that
 /// restores it. Another majority then has to go on from the first one's unfinished writes.
@@ -40,7 +42,7 @@ const ABSENCE_WEIGHTS: [(Absence, u32); 6] = [
     (Absence::Deaf, 1),
 ];
 /// The weight of a disk fault among the degradations, of which the others have 1. It runs a node's error handling.
-const DISK_WEIGHT: u32 = 4;
+const DISK_WEIGHT: u32 = 5;
 /// The probability of staying on the last node, and the same after a step that has shown a new event.
 const SAME_NODE: f64 = 0.5;
 const SAME_NODE_AFTER_NOVELTY: f64 = 0.7;
@@ -123,7 +125,7 @@ impl Chooser {
             }
         }
         let weight: u32 = degradations.iter().map(|(_, weight)| weight).sum();
-        optional.push((Verb::Degrade, weight * rng.random_range(1..=2)));
+        optional.push((Verb::Degrade, weight));
         let can_fill = (1..=SHORT_LAG_MAX).contains(&cx.capabilities.snapshot_lag);
         Chooser {
             fill_probability: if can_fill { one_of(FILLED, &mut rng) } else { 0.0 },
@@ -295,7 +297,13 @@ impl Chooser {
         if present > 0
             && let Some(absence) = self.choose_absence(cx)
         {
-            let weight = if present > majority || away == 0 { LEAVE_WEIGHT } else { self.outage_weight };
+            let weight = if away == 0 {
+                LEAVE_WEIGHT
+            } else if present > majority {
+                OVERLAP_WEIGHT
+            } else {
+                self.outage_weight
+            };
             verbs.push((Verb::Leave(absence), weight));
         }
         if away > 0 {
