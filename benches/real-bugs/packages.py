@@ -60,7 +60,9 @@ class Release:
             python = prefix / "bin/python3"
             call([python if python.exists() else sys.executable, "-m", "venv", prefix / "venv"])
             install = ["install", "--quiet", "--disable-pip-version-check"]
-            call([prefix / "venv/bin/pip", *install, *(spec for entry in self.pip for spec in requirements(entry))])
+            specs = [spec for entry in self.pip for spec in requirements(entry)]
+            # pip would skip a package that it finds on that path, which a system file may replace.
+            call([prefix / "venv/bin/pip", *install, *specs], {"PYTHONPATH": ""})
         if self.npm:
             install = ["npm", "install", "--silent", "--no-audit", "--no-fund", "--no-update-notifier"]
             call([*install, "--prefix", prefix, *self.npm], self.environment(work))
