@@ -102,3 +102,27 @@ fn a_run_does_not_wait_in_full_for_a_failure_that_its_night_knows() {
     let output = execute(command.env("ORDEAL_KNOWN_FAILURES", format!("another\n{signature}"))).exits(11);
     assert_eq!(json(&output.stdout)["coverage"]["known_failure"], signature);
 }
+
+#[test]
+#[ignore = "long"]
+fn a_degradation_lasts_until_the_end_of_the_next_step() {
+    let example = Example::new();
+    let steps = "degrade n1 packets around it delay=5ms seed 1 then kill n2 then pause n3";
+    example.write(
+        "schedule",
+        &format!("set faults packets,kill,pause\nset time 1s\n0 episode walk steps {steps} for 9\n"),
+    );
+    example.run("run --net proxy --schedule schedule").exits(0);
+
+    let events = Vec::from_iter(example.read("ordeal-runs/latest/events.jsonl").lines().map(json));
+    let start_of = |name: &str| {
+        events
+            .iter()
+            .position(|event| event["name"].as_str().is_some_and(|text| text.contains(name)))
+            .unwrap()
+    };
+    let start = start_of("n1: delay=5ms");
+    let end = events.iter().rposition(|event| event["fault"] == events[start]["fault"]).unwrap();
+    assert!([start, start_of("kill n2"), end, start_of("pause n3")].is_sorted(), "{events:?}");
+    assert!(example.read("ordeal-runs/latest/schedule").contains(steps));
+}

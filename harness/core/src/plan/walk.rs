@@ -150,6 +150,8 @@ impl WalkStep {
         if step.verb == Verb::Degrade {
             let unsuitable =
                 words.error("a disk, packet, clock or resource fault on `it`, like `disk it full`");
+            // As after an event, `it` is the step's node.
+            words.has_event = true;
             let fault = TypedFault::read(words)?;
             let is_degrading = DEGRADING_KINDS.iter().any(|family| family.base() == fault.kind);
             if !is_degrading || fault.victims != Some(Victims::IT) {
@@ -231,7 +233,9 @@ mod tests {
                     then action \"a: b\" n1 after rename \"db\" on ready: power it held 30ms writes 1 \
                     then degrade leader n2 disk it full writes 3 then degrade n1 packets to it delay=5ms seed 3 \
                     then return n3 on log \"x\": kill it then lead n2 seed 7\n";
-        assert_eq!(text.parse::<Script>().unwrap().to_string(), text);
+        for text in [text, "episode walk steps degrade n1 limit it cpu=20% seed 7\n"] {
+            assert_eq!(text.parse::<Script>().unwrap().to_string(), text);
+        }
     }
 
     #[test]
