@@ -60,10 +60,9 @@ struct Entry {
     offset_ms: u64,
     /// The runs that it has had tonight.
     draws: u64,
-    /// Those that passed, the number of their episodes, and the total length of those.
+    /// Those that passed, and the lengths of their episodes in ascending order.
     passes: u64,
-    episodes: u64,
-    episodes_ms: u64,
+    episodes_ms: Vec<u64>,
     /// This shard's scenarios, least often run first.
     scenarios: VecDeque<&'static Scenario>,
 }
@@ -109,8 +108,7 @@ impl Scheduler {
                 offset_ms,
                 draws: 0,
                 passes: 0,
-                episodes: 0,
-                episodes_ms: 0,
+                episodes_ms: Vec::new(),
                 scenarios: scenarios.into(),
             });
         }
@@ -200,8 +198,8 @@ impl Scheduler {
     pub(super) fn note_episodes(&mut self, profile: &str, lengths_ms: &[u64]) {
         if let Some(entry) = self.entries.iter_mut().find(|entry| entry.profile.name == profile) {
             entry.passes += 1;
-            entry.episodes += lengths_ms.len() as u64;
-            entry.episodes_ms += lengths_ms.iter().sum::<u64>();
+            entry.episodes_ms.extend(lengths_ms);
+            entry.episodes_ms.sort_unstable();
         }
     }
 }
@@ -212,9 +210,10 @@ impl Entry {
         let scenario_ms = self.scenarios.front().map(|scenario| u64::from(scenario.seconds) * 1_000);
         let is_fixed = scenario_ms.is_some()
             || ["--schedule", "--require", "--require-ops"].iter().any(|flag| self.profile.has_flag(flag));
-        let needed_ms = (Options::EPISODES_MIN as u64 * self.episodes_ms).checked_div(self.episodes);
-        // Runs grow in steps, because the first may have drawn unusually long timeouts.
-        let needed_ms = needed_ms.map(|ms| ms.min((self.passes + 1) * settings.run_ms));
+        // A few runs draw unusually long timeouts, so the length follows the median, and grows in steps.
+        let median_ms = self.episodes_ms.get(self.episodes_ms.len() / 2);
+        let step_ms = (self.passes + 1) * settings.run_ms;
+        let needed_ms = median_ms.map(|ms| step_ms.min(Options::EPISODES_MIN as u64 * ms));
         let needed_ms = needed_ms.or(self.profile.is_crash_test.then_some(CRASH_TEST_RUNS * settings.run_ms));
         let grown_ms =
             needed_ms.filter(|_| !is_fixed).unwrap_or(0).next_multiple_of(1_000).min(settings.run_ms_max);
@@ -367,7 +366,7 @@ mod tests {
     #[test]
     fn runs_grow_in_steps_to_ten_episodes_unless_their_length_was_chosen() {
         for (run_ms_max, lengths_ms, expected) in [
-            (60_000, &[2_000, 4_000][..], 30_000),
+            (60_000, &[2_000, 3_000, 40_000][..], 30_000),
             (60_000, &[9_000], 60_000),
             (60_000, &[500], 10_000),
             (60_000, &[], 10_000),

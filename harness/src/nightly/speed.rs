@@ -14,6 +14,8 @@ const STEP_MAX: u32 = 5;
 const SPEED_MAX: u32 = 10;
 /// Two failover times that differ by more than this factor need a third.
 const SPREAD_MAX: u64 = 3;
+/// If the timeouts vary, a first step to less than twice the lowest speed needs this many runs. Other draws may be as quick.
+const MARGINAL_SAMPLES_MIN: u32 = 5;
 /// A step up must shorten the real failover time to this share or less.
 const HELPFUL_PERCENT_MAX: u64 = 90;
 /// After this many good runs in a row, a speed that was too high may be tried again.
@@ -83,7 +85,9 @@ impl SpeedChoice {
         }
         let wanted = self.shortest_ms.saturating_mul(factor.into()) / FAILOVER_MS;
         let next = u32::try_from(wanted).unwrap_or(u32::MAX).min(STEP_MAX * factor).min(self.ceiling);
-        if self.samples >= self.samples_min && !is_spread && next >= FIRST_MIN.max(2 * factor) {
+        let is_marginal = self.samples_min > 1 && factor == 1 && wanted < u64::from(2 * FIRST_MIN);
+        let samples_min = if is_marginal { MARGINAL_SAMPLES_MIN } else { self.samples_min };
+        if self.samples >= samples_min && !is_spread && next >= FIRST_MIN.max(2 * factor) {
             let measured = Measured { factor, failover_ms: self.shortest_ms };
             self.change(next, self.ceiling);
             self.raised_from = Some(measured);
@@ -135,7 +139,8 @@ mod tests {
             (&[1_700; 9], 4),
             (&[1_200; 9], 1),
             (&[10_000, 1_900, 500], 1),
-            (&[10_000, 1_900, 1_900], 4),
+            (&[10_000, 1_900, 1_900], 1),
+            (&[10_000, 1_900, 1_900, 1_900, 1_900], 4),
             (&[5_000, 250, 5_000, 5_000], 1),
         ] {
             assert_eq!(after(&mut SpeedChoice::new(true, true), failovers_ms), expected, "{failovers_ms:?}");
@@ -147,7 +152,7 @@ mod tests {
     #[test]
     fn a_step_that_does_not_shorten_the_failovers_is_taken_back() {
         let mut choice = SpeedChoice::new(true, true);
-        for expected in [1, 4, 4, 1, 1, 1] {
+        for expected in [1, 1, 1, 1, 4, 4, 1, 1, 1] {
             choice.note_run(choice.factor(), Some(1_700));
             assert_eq!(choice.factor(), expected);
         }
