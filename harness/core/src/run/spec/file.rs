@@ -41,7 +41,9 @@ const DEFAULT_FLAGS: [&str; 12] = [
 
 /// The smallest cluster in which two nodes can lag while the others serve, and its share of the drawn runs.
 const LARGE_CLUSTER: u32 = 5;
-const LARGE_CLUSTER_SHARE: f64 = 0.5;
+const LARGE_CLUSTER_SHARE: f64 = 0.6;
+/// Without elections, more nodes are only more copies.
+const LARGE_CLUSTER_SHARE_WITHOUT_FAILOVER: f64 = 0.25;
 
 const COMMANDS_AT_ONCE: u32 = 6;
 const COMMANDS_PER_SECOND: u32 = 100;
@@ -157,7 +159,12 @@ impl Adapter for FileAdapter {
 
     fn draw_setup(&self, layer: &mut Layer, rng: &mut Pcg64Mcg) {
         let can_grow = self.summary.roles.is_empty() && self.system.check_size(LARGE_CLUSTER).is_ok();
-        if draw::evenly(layer.settings().seed) < LARGE_CLUSTER_SHARE && can_grow {
+        let share = if self.system.capabilities().fails_over {
+            LARGE_CLUSTER_SHARE
+        } else {
+            LARGE_CLUSTER_SHARE_WITHOUT_FAILOVER
+        };
+        if draw::evenly(layer.settings().seed) < share && can_grow {
             layer.overrides.nodes.get_or_insert(LARGE_CLUSTER);
         }
         let usual = self.defaults.workload_name();

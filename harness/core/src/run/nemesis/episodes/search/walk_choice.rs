@@ -47,8 +47,10 @@ const DISK_WEIGHT: u32 = 5;
 const SAME_NODE: f64 = 0.5;
 const SAME_NODE_AFTER_NOVELTY: f64 = 0.7;
 /// The probability of choosing the leader, and the same for a primary that never changes. Only that does a leader's work.
-const LEADER: f64 = 0.25;
+const LEADER: f64 = 0.35;
 const FIXED_PRIMARY: f64 = 0.5;
+/// The probability that a walk takes only followers away. A deposed leader has writes to discard, and catches up in another way.
+const SPARES_LEADER: f64 = 0.45;
 /// The probabilities from which a walk draws that of arming a step.
 const ARMED: [f64; 3] = [0.0, 0.2, 0.5];
 /// The same in every walk for an action and for the installation of a snapshot, which are sure to do rare things.
@@ -80,6 +82,7 @@ pub(super) struct Chooser {
     degradations: Vec<(FaultKind, u32)>,
     armed_probability: f64,
     outage_weight: u32,
+    spares_leader: bool,
     fill_probability: f64,
     /// The nodes that will need a snapshot when they return.
     far_behind: Vec<NodeId>,
@@ -131,6 +134,7 @@ impl Chooser {
             fill_probability: if can_fill { one_of(FILLED, &mut rng) } else { 0.0 },
             far_behind: Vec::new(),
             outage_weight: one_of(OUTAGE_WEIGHTS, &mut rng),
+            spares_leader: cx.failover.is_possible() && rng.random_bool(SPARES_LEADER),
             length: rng.random_range(LENGTH),
             optional,
             degradations,
@@ -189,14 +193,22 @@ impl Chooser {
         }
 
         // 4. Choose the wait. The writes have a uniform order of magnitude, so nodes lag by very different amounts.
-        if is_follow_up || !self.rng.random_bool(NO_WAIT) {
+        // A further absence that keeps the majority is there to make the node miss writes, so it always waits.
+        let is_overlap =
+            matches!(step.verb, Verb::Leave(_)) && !away.is_empty() && present.len() > cx.nodes.len() / 2 + 1;
+        if is_follow_up || is_overlap || !self.rng.random_bool(NO_WAIT) {
             step.writes = whole(self.writes_max.powf(self.rng.random()));
-            if is_follow_up {
+            if is_follow_up || is_overlap {
                 step.writes = step.writes.max(FOLLOW_UP_WRITES_MIN);
             }
             if let Verb::Leave(absence) = step.verb {
                 let is_crash = matches!(absence, Absence::Kill | Absence::Power);
-                if self.rng.random_bool(if is_crash { CRASH_NOTICED } else { NOTICED }) {
+                let is_noticed = if is_crash {
+                    self.rng.random_bool(CRASH_NOTICED)
+                } else {
+                    is_overlap || self.rng.random_bool(NOTICED)
+                };
+                if is_noticed {
                     step.wait_percent = self.rng.random_range(NOTICED_PERCENT);
                 }
                 step.fills_log = self.rng.random_bool(self.fill_probability);
@@ -268,7 +280,8 @@ impl Chooser {
     fn draw_step(&mut self, cx: &Context<'_>, present: &[NodeId], away: &[NodeId]) -> Option<WalkStep> {
         let verb = self.choose_verb(cx, present.len(), away.len())?;
         let mut candidates = if verb == Verb::Return { away.to_vec() } else { present.to_vec() };
-        if verb == Verb::Lead {
+        let is_spared = self.spares_leader && matches!(verb, Verb::Leave(_)) && candidates.len() > 1;
+        if verb == Verb::Lead || is_spared {
             candidates.retain(|node| *node != cx.leader);
         }
         let mut step = WalkStep::new(verb, self.choose_node(cx, &candidates)?);
