@@ -55,7 +55,8 @@ pub(super) fn serve(dir: &Path, cluster: &Arc<SharedCluster>) -> anyhow::Result<
     let _stale = std::fs::remove_file(dir.join(SOCKET));
     let listener = UnixListener::bind(socket_path(&std::fs::File::open(dir)?, SOCKET))
         .with_context(|| format!("listen on {}", dir.join(SOCKET).display()))?;
-    let (names, cluster) = (NodeNames::of(&cluster.read().system().capabilities()), Arc::downgrade(cluster));
+    let names = NodeNames::of(&cluster.read().system().capabilities());
+    let cluster = Arc::downgrade(cluster);
     thread::Builder::new().name("exec".to_owned()).spawn(move || {
         for stream in listener.incoming().flatten() {
             let (names, cluster) = (names.clone(), Weak::clone(&cluster));

@@ -79,7 +79,8 @@ impl ClusterManifest {
     /// Replaces the file atomically, because it alone holds the cluster's id.
     pub(super) fn write(&self, dir: &Path) -> anyhow::Result<()> {
         let path = dir.join(ClusterManifest::FILE);
-        let (temp_path, text) = (path.with_extension("new"), serde_json::to_string_pretty(self)? + "\n");
+        let temp_path = path.with_extension("new");
+        let text = serde_json::to_string_pretty(self)? + "\n";
         std::fs::write(&temp_path, text)
             .and_then(|()| std::fs::File::open(&temp_path)?.sync_all())
             .and_then(|()| std::fs::rename(&temp_path, &path))
@@ -128,7 +129,7 @@ impl ClusterManifest {
 
     /// Returns the settings with which a run has such a cluster.
     pub(super) fn overrides(&self, node_bin: Option<&Path>, is_store: bool) -> Overrides {
-        let of_store = |value: u32| Some(value).filter(|_| is_store);
+        let of_store = |value: u32| if is_store { Some(value) } else { None };
         Overrides {
             nodes: Some(self.node_ids().last().map_or(self.nodes, |node| node.0)),
             groups: of_store(self.groups),

@@ -346,7 +346,8 @@ fn stop_on_signals(shutdown: mpsc::Sender<anyhow::Result<()>>) -> anyhow::Result
 
 /// Reports unexpected exits as they happen.
 fn watch_crashes(cluster: &Arc<SharedCluster>, dir_flag: String) {
-    let (names, cluster) = (NodeNames::of(&cluster.read().system().capabilities()), Arc::downgrade(cluster));
+    let names = NodeNames::of(&cluster.read().system().capabilities());
+    let cluster = Arc::downgrade(cluster);
     let watch = move || {
         let mut reported = BTreeMap::new();
         while let Some(cluster) = cluster.upgrade() {
