@@ -69,7 +69,7 @@ fn a_step_or_an_action_that_cannot_work_is_refused() {
     for (line, expected) in [
         ("episode walk steps kill n9", "cannot target n9"),
         ("episode walk steps action \"tidy\" n1", "no action \"tidy\""),
-        ("set faults kill,packets\nepisode walk steps degrade n1 disk it full", "cannot inject `disk`"),
+        ("set faults kill,resources\nepisode walk steps degrade n1 disk it full", "cannot inject `disk`"),
         ("set action tidy=1s", "no action \"tidy\""),
     ] {
         example.write("schedule", line);
@@ -107,10 +107,10 @@ fn a_run_does_not_wait_in_full_for_a_failure_that_its_night_knows() {
 #[ignore = "long"]
 fn a_degradation_lasts_until_the_end_of_the_next_step() {
     let example = Example::new();
-    let steps = "degrade n1 packets around it delay=5ms seed 1 then kill n2 then pause n3";
+    let steps = "degrade n1 limit it cpu=70% then kill n2 then pause n3";
     example.write(
         "schedule",
-        &format!("set faults packets,kill,pause\nset time 1s\n0 episode walk steps {steps} for 9\n"),
+        &format!("set faults resources,kill,pause\nset time 1s\n0 episode walk steps {steps} for 9\n"),
     );
     example.run("run --net proxy --schedule schedule").exits(0);
 
@@ -121,7 +121,7 @@ fn a_degradation_lasts_until_the_end_of_the_next_step() {
             .position(|event| event["name"].as_str().is_some_and(|text| text.contains(name)))
             .unwrap()
     };
-    let start = start_of("n1: delay=5ms");
+    let start = start_of("limit n1");
     let end = events.iter().rposition(|event| event["fault"] == events[start]["fault"]).unwrap();
     assert!([start, start_of("kill n2"), end, start_of("pause n3")].is_sorted(), "{events:?}");
     assert!(example.read("ordeal-runs/latest/schedule").contains(steps));
