@@ -534,6 +534,11 @@ impl Cluster {
         super::proof::cpu_times(self.slots.values().flat_map(|slot| slot.process.pids()))
     }
 
+    /// Returns the times of [`Self::cpu_times`] for each node.
+    pub(crate) fn cpu_times_by_node(&self) -> Vec<BTreeMap<PathBuf, [Duration; 2]>> {
+        self.slots.values().map(|slot| super::proof::cpu_times(slot.process.pids())).collect()
+    }
+
     /// Returns whether a running node accepts connections.
     pub(crate) fn is_listening(&self, node: NodeId) -> bool {
         self.lifecycle().is_listening(self, node)

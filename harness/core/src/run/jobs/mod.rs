@@ -247,7 +247,8 @@ impl Jobs {
             if (waiter.give_up)() {
                 return None;
             }
-            let idle = clock.read(progress, now.max(progress), || waiter.cluster.cpu_times());
+            // A job passes through the nodes one after another, so they are one group.
+            let idle = clock.read(progress, now.max(progress), || vec![waiter.cluster.cpu_times()]);
             if idle >= idle_timeout {
                 return Some(WaitEnd::Idle);
             }

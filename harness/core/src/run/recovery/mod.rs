@@ -159,7 +159,7 @@ impl Check<'_> {
                 return !nodes.is_empty() || self.cluster.has_quorum();
             }
             let limit = self.limit(&nodes, &missing);
-            let stall = clock.read(self.survey.progress, Instant::now(), || self.cluster.cpu_times());
+            let stall = clock.read(self.survey.progress, Instant::now(), || self.cluster.cpu_times_by_node());
             if stall >= limit {
                 let cores = std::thread::available_parallelism().map_or(1, usize::from);
                 return self.report(&missing, limit, clock.was_crowded_out(cores.try_into().unwrap_or(1)));

@@ -29,33 +29,47 @@ pub(in crate::run) struct StallClock {
 
 impl StallClock {
     /// Returns the time from `progress` until `now` in which the nodes could run.
+    ///
+    /// `groups` returns their threads, in groups that work side by side.
     pub(in crate::run) fn read(
         &mut self,
         progress: Instant,
         now: Instant,
-        times: impl FnOnce() -> Times,
+        groups: impl FnOnce() -> Vec<Times>,
     ) -> Duration {
         if self.since != Some(progress) {
             *self = StallClock { since: Some(progress), ..StallClock::default() };
         }
         let interval = now - self.sample.as_ref().map_or(progress, |(at, _)| *at);
         if interval >= SAMPLE_INTERVAL {
-            let times = times();
-            // Threads that pass a request on wait one after another, and the others at the same time. Summing errs
-            // towards a longer wait.
-            let [ran, waited] = [0, 1].map(|at| {
-                let spent = self.sample.iter().flat_map(|(_, before)| {
-                    times.iter().map(|(thread, time)| {
-                        time[at].saturating_sub(before.get(thread).copied().unwrap_or_default()[at])
-                    })
-                });
-                spent.sum::<Duration>()
-            });
-            self.starved += waited.min(interval.mul_f64(STARVED_SHARE_MAX));
-            (self.ran, self.waited) = (self.ran + ran, self.waited + waited);
-            self.sample = Some((now, times));
+            let groups = groups();
+            // The threads of a group may pass a request on, so their waits add up. Groups wait at the same time. With a
+            // sum over them, a larger cluster would look starved on a machine that has time to spare.
+            let mut longest_wait = Duration::ZERO;
+            for group in &groups {
+                let [ran, waited] = self.since_sample(group);
+                longest_wait = longest_wait.max(waited);
+                self.ran += ran;
+                self.waited += waited;
+            }
+            self.starved += longest_wait.min(interval.mul_f64(STARVED_SHARE_MAX));
+            self.sample = Some((now, groups.into_iter().flatten().collect()));
         }
         (now - progress).saturating_sub(self.starved)
+    }
+
+    /// Returns how long some threads have run and waited since the last sample.
+    fn since_sample(&self, threads: &Times) -> [Duration; 2] {
+        let mut ran = Duration::ZERO;
+        let mut waited = Duration::ZERO;
+        if let Some((_, sample)) = &self.sample {
+            for (thread, [ran_now, waited_now]) in threads {
+                let [ran_before, waited_before] = sample.get(thread).copied().unwrap_or_default();
+                ran += ran_now.saturating_sub(ran_before);
+                waited += waited_now.saturating_sub(waited_before);
+            }
+        }
+        [ran, waited]
     }
 
     /// Returns whether other programs kept the nodes from running for the whole stall. Nodes that spin crowd only
@@ -80,11 +94,39 @@ mod tests {
         {
             let mut clock = StallClock::default();
             let times = |at: u32| [ran_ms, waited_ms].map(|ms| Duration::from_millis(ms) * at);
-            let waits = |at: u32| Times::from([("thread".into(), times(at))]);
+            let waits = |at: u32| vec![Times::from([("thread".into(), times(at))])];
             let stalls =
                 Vec::from_iter((1..=41).map(|at| clock.read(start, start + second * at, || waits(at))));
             assert_eq!((stalls[40].as_secs(), clock.was_crowded_out(2)), (expected_s, is_crowded));
-            assert_eq!(clock.read(start + 41 * second, start + 42 * second, Times::new), second);
+            assert_eq!(clock.read(start + 41 * second, start + 42 * second, Vec::new), second);
         }
+    }
+
+    /// Returns the seconds that count out of 41, if each thread of each node waits so many milliseconds a second.
+    fn counted_seconds(nodes: &[&[u64]]) -> u64 {
+        let start = Instant::now();
+        let mut clock = StallClock::default();
+        let mut counted = Duration::ZERO;
+        for second in 1..=41 {
+            let mut groups = Vec::new();
+            for (node, threads) in nodes.iter().enumerate() {
+                let mut times = Times::new();
+                for (thread, waited_ms) in threads.iter().enumerate() {
+                    let waited = Duration::from_millis(waited_ms * second);
+                    times.insert(format!("{node}/{thread}").into(), [Duration::ZERO, waited]);
+                }
+                groups.push(times);
+            }
+            counted = clock.read(start, start + Duration::from_secs(second), || groups);
+        }
+        counted.as_secs()
+    }
+
+    #[test]
+    fn more_nodes_do_not_slow_the_clock_but_one_starved_node_does() {
+        let light: &[u64] = &[100, 100];
+        assert_eq!(counted_seconds(&[light]), 33);
+        assert_eq!(counted_seconds(&[light; 5]), 33);
+        assert_eq!(counted_seconds(&[light, &[400, 400], light]), 9);
     }
 }
