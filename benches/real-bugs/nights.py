@@ -4,6 +4,7 @@ import json
 import shlex
 import shutil
 import time
+import zlib
 from dataclasses import dataclass
 from pathlib import Path
 
@@ -84,6 +85,11 @@ class Night:
         temporary.write_text(json.dumps({"key": key, "runs": runs}, indent=1))
         temporary.replace(self.record)
 
+    def first_run_seed(self) -> int:
+        """Differs between systems. They would otherwise all draw the same conditions, and share good or bad luck."""
+        offset = zlib.crc32(self.system.name.encode()) % ATTEMPTS_PER_SEED
+        return (self.seed * ATTEMPTS_PER_SEED + offset) * SEEDS_PER_ATTEMPT
+
     def command(self, work: Path) -> list[str]:
         return [
             str(self.side.binary),
@@ -95,7 +101,7 @@ class Night:
             "--jobs=1",
             "--max-disk=2GiB",
             f"--budget={self.minutes}m",
-            f"--seed={self.seed * ATTEMPTS_PER_SEED * SEEDS_PER_ATTEMPT}",
+            f"--seed={self.first_run_seed()}",
             f"--config={self.dir / 'config.toml'}",
             f"--store={self.dir / 'store'}",
         ]

@@ -10,6 +10,7 @@ import ratios
 import sides
 import timelines
 from manifest import ManifestError
+from nights import Night
 from packages import HERE
 from ratios import Pair, Run
 from timelines import Event, Source
@@ -142,3 +143,13 @@ def test_kept_nights_are_not_mixed_with_those_of_another_build(tmp_path):
         sides.define(text, tmp_path, None, again=False)
     assert sides.define(text, tmp_path, None, again=True).build != side.build
     assert not record.exists()
+
+
+def test_sides_share_their_seeds_but_systems_and_nights_do_not(tmp_path):
+    def first_seeds(name):
+        side = sides.Side(tmp_path / name, "build", [], {})
+        return [Night(side, system, 12, seed).first_run_seed() for system in ladders.load() for seed in (1, 2)]
+
+    seeds = first_seeds("search")
+    assert seeds == first_seeds("random")
+    assert len(set(seeds)) == len(seeds)
