@@ -80,7 +80,13 @@ pub fn closed() {
     // The node restarts. It had unread data, so it sends a reset, which is lost.
     client.write_all(&[3]).unwrap();
     drop((server, listener));
-    let listener = within(lab, 2, || TcpListener::bind(address).unwrap());
+    // A program that another thread is starting has a copy of the old listener until it executes.
+    let mut listener = None;
+    wait_until("the port is free", || {
+        listener = within(lab, 2, || TcpListener::bind(address).ok());
+        listener.is_some()
+    });
+    let listener = listener.unwrap();
     within(lab, 1, || UdpSocket::bind("10.77.0.1:0").unwrap().send_to(&[4], address).unwrap());
     verify_cut(lab, &links);
     heal(lab, PROMPT_SEED, "prompt");
