@@ -1,8 +1,8 @@
 //! Keeps a failure that comes again and again from taking the night's time.
 //!
 //! A node that is stuck or does not start costs a long wait, and often the rest of its run. Once the night has seen such a
-//! failure twice, most runs stop waiting for it early, and some leave out a fault kind that it seems to need. The others
-//! change nothing, because another bug may have the same signature or need the same kind.
+//! failure, most runs stop waiting for it early. From the second time, some leave out a fault kind that it seems to need.
+//! The others change nothing, because another bug may have the same signature or need the same kind.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -12,8 +12,8 @@ use rand::seq::IteratorRandom;
 use crate::rng::{Stream, generator};
 
 const RUNS_MIN: u32 = 2;
-/// One run in this many waits in full.
-const FULL_WAIT_CYCLE: u64 = 5;
+/// The last run of this many waits in full.
+const FULL_WAIT_CYCLE: u64 = 10;
 const AVOIDING_PROBABILITY: f64 = 1.0 / 3.0;
 
 /// Tonight's failures of the cluster, by signature.
@@ -34,12 +34,12 @@ impl Repeats {
         repeat.common_kinds.retain(|kind| kinds.contains(kind));
     }
 
-    /// Returns the signatures for which the run with this number need not wait in full.
-    pub(super) fn known(&self, run: u64) -> Vec<&str> {
-        if run.is_multiple_of(FULL_WAIT_CYCLE) {
-            return Vec::new();
+    /// Returns the known signatures, unless the run with this number must wait in full.
+    pub(super) fn known(&self, run: u64) -> Option<Vec<&str>> {
+        if (run + 1).is_multiple_of(FULL_WAIT_CYCLE) {
+            return None;
         }
-        self.repeated().map(|(signature, _)| signature.as_str()).collect()
+        Some(self.0.keys().map(String::as_str).collect())
     }
 
     /// Returns a kind that the run with this number should leave out.
@@ -48,11 +48,8 @@ impl Repeats {
         if !rng.random_bool(AVOIDING_PROBABILITY) {
             return None;
         }
-        self.repeated().flat_map(|(_, repeat)| &repeat.common_kinds).choose(&mut rng).map(String::as_str)
-    }
-
-    fn repeated(&self) -> impl Iterator<Item = (&String, &Repeat)> {
-        self.0.iter().filter(|(_, repeat)| repeat.runs >= RUNS_MIN)
+        let repeated = self.0.values().filter(|repeat| repeat.runs >= RUNS_MIN);
+        repeated.flat_map(|repeat| &repeat.common_kinds).choose(&mut rng).map(String::as_str)
     }
 }
 
@@ -61,13 +58,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_second_sighting_makes_some_runs_avoid_the_common_kind_and_most_stop_waiting() {
+    fn most_runs_stop_waiting_after_one_sighting_and_some_avoid_the_common_kind_after_two() {
         let mut repeats = Repeats::default();
         repeats.note("stuck", &["kill", "disk"].map(str::to_owned).into());
-        assert!((0..100).all(|run| repeats.known(run).is_empty() && repeats.avoided_kind(run).is_none()));
+        assert!((0..100).all(|run| repeats.avoided_kind(run).is_none()));
+        assert_eq!(Vec::from_iter((0..100).filter_map(|run| repeats.known(run))), [["stuck"]; 90]);
 
         repeats.note("stuck", &["pause", "disk"].map(str::to_owned).into());
-        assert_eq!((0..100).filter(|run| repeats.known(*run) == ["stuck"]).count(), 80);
         let avoided = Vec::from_iter((0..100).filter_map(|run| repeats.avoided_kind(run)));
         assert!(
             (20..50).contains(&avoided.len()) && avoided.iter().all(|kind| *kind == "disk"),

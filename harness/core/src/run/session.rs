@@ -296,6 +296,13 @@ impl<'a> Session<'a> {
         self.problems.locked().iter().any(|problem| problem.cause == cause)
     }
 
+    /// Returns the signature of the first problem with this cause.
+    pub(crate) fn first_signature(&self, cause: Cause) -> Option<String> {
+        let problems = self.problems.locked();
+        let problem = problems.iter().find(|problem| problem.cause == cause)?;
+        Some(problem.signature.clone())
+    }
+
     pub(crate) fn has_problems(&self) -> bool {
         !self.problems.locked().is_empty()
     }

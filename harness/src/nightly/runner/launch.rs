@@ -162,8 +162,10 @@ impl Runner<'_> {
                 command.env(SKIP_REPLAY_VARIABLE, skipped_replays::list(self.tonight()));
             }
             // Replays and retries must be able to show the failure.
-            if matches!(task.purpose, Purpose::Explore { retry_of: None, .. }) {
-                command.env(KNOWN_FAILURES_VARIABLE, self.repeats.known(self.tonight().launched).join("\n"));
+            if matches!(task.purpose, Purpose::Explore { retry_of: None, .. })
+                && let Some(known) = self.repeats.known(self.tonight().launched)
+            {
+                command.env(KNOWN_FAILURES_VARIABLE, known.join("\n"));
             }
             if let Some(schedule) = &task.recipe.schedule {
                 let path = dir.join("schedule");

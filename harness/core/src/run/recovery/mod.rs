@@ -165,7 +165,7 @@ impl Check<'_> {
                 return self.report(&missing, limit, clock.was_crowded_out(cores.try_into().unwrap_or(1)));
             }
             if self.abandon_if_known(&missing, stall, limit) {
-                return false;
+                return self.survey.takes_writes;
             }
             if began.elapsed() >= STALLS_MAX * limit.max(STALL_MIN) {
                 let description = "the cluster was still recovering when the wait for it ended";
