@@ -19,7 +19,7 @@ use self::effects::Effects;
 pub use self::trial::try_jobs;
 use super::Run;
 use super::progress::Screen;
-use super::recovery::StallClock;
+use super::recovery::{StallClock, Usage};
 use super::session::Session;
 use crate::artifacts::RunDir;
 use crate::artifacts::jobs::{JOBS_VERSION, JobWait, JobsRecord, WaitEnd};
@@ -248,7 +248,8 @@ impl Jobs {
                 return None;
             }
             // A job passes through the nodes one after another, so they are one group.
-            let idle = clock.read(progress, now.max(progress), || vec![waiter.cluster.cpu_times()]);
+            let idle =
+                clock.read(progress, now.max(progress), || Usage::of(vec![waiter.cluster.cpu_times()]));
             if idle >= idle_timeout {
                 return Some(WaitEnd::Idle);
             }

@@ -28,7 +28,7 @@ use crate::workload::Observers;
 use abilities::{Abilities, Ability};
 pub(super) use probes::client_setup;
 use probes::{Probes, Survey};
-pub(super) use stall::{STARVED_SHARE_MAX, StallClock, Times};
+pub(super) use stall::{STARVED_SHARE_MAX, StallClock, Times, Usage};
 
 /// A cluster is stuck if nothing gets better for the longest of this time, so many failovers and so many starts.
 const STALL_MIN: Duration = Duration::from_secs(30);
@@ -159,7 +159,8 @@ impl Check<'_> {
                 return !nodes.is_empty() || self.cluster.has_quorum();
             }
             let limit = self.limit(&nodes, &missing);
-            let stall = clock.read(self.survey.progress, Instant::now(), || self.cluster.cpu_times_by_node());
+            let stall = clock
+                .read(self.survey.progress, Instant::now(), || Usage::of(self.cluster.cpu_times_by_node()));
             if stall >= limit {
                 let cores = std::thread::available_parallelism().map_or(1, usize::from);
                 return self.report(&missing, limit, clock.was_crowded_out(cores.try_into().unwrap_or(1)));

@@ -16,6 +16,15 @@ const CROWDED_SHARE_MAX: f64 = 0.6;
 /// The time that each thread has run, and the time that it has waited for a processor.
 pub(in crate::run) type Times = BTreeMap<PathBuf, [Duration; 2]>;
 
+/// The use of the processors until one moment.
+#[derive(Default)]
+pub(in crate::run) struct Usage {
+    /// The threads of the nodes, in groups that work side by side.
+    groups: Vec<Times>,
+    /// The idle time, summed over the processors.
+    idle: Duration,
+}
+
 #[derive(Default)]
 pub(in crate::run) struct StallClock {
     /// The progress from which it counts.
@@ -25,24 +34,46 @@ pub(in crate::run) struct StallClock {
     ran: Duration,
     waited: Duration,
     sample: Option<(Instant, Times)>,
+    /// The idle time at that sample.
+    idle: Duration,
+}
+
+impl Usage {
+    pub(in crate::run) fn of(groups: Vec<Times>) -> Usage {
+        let stat = std::fs::read_to_string("/proc/stat").unwrap_or_default();
+        let usable = std::thread::available_parallelism().map_or(0, usize::from);
+        Usage { groups, idle: idle_time(&stat, usable).unwrap_or_default() }
+    }
+}
+
+/// Reads the idle time from `/proc/stat`, unless a quota or an affinity makes only some of the processors usable.
+fn idle_time(stat: &str, usable: usize) -> Option<Duration> {
+    const MS_PER_TICK: u64 = 10;
+    let mut lines = stat.lines().filter(|line| line.starts_with("cpu"));
+    let ticks: u64 = lines.next()?.split_whitespace().nth(4)?.parse().ok()?;
+    if lines.count() != usable {
+        return None;
+    }
+    Some(Duration::from_millis(ticks * MS_PER_TICK))
 }
 
 impl StallClock {
     /// Returns the time from `progress` until `now` in which the nodes could run.
-    ///
-    /// `groups` returns their threads, in groups that work side by side.
     pub(in crate::run) fn read(
         &mut self,
         progress: Instant,
         now: Instant,
-        groups: impl FnOnce() -> Vec<Times>,
+        usage: impl FnOnce() -> Usage,
     ) -> Duration {
         if self.since != Some(progress) {
             *self = StallClock { since: Some(progress), ..StallClock::default() };
         }
         let interval = now - self.sample.as_ref().map_or(progress, |(at, _)| *at);
         if interval >= SAMPLE_INTERVAL {
-            let groups = groups();
+            let Usage { groups, idle } = usage();
+            // Threads that wake together queue briefly on any machine. Nothing starves while a processor is idle.
+            let saturated = interval.saturating_sub(idle.saturating_sub(self.idle));
+            self.idle = idle;
             // The threads of a group may pass a request on, so their waits add up. Groups wait at the same time. With a
             // sum over them, a larger cluster would look starved on a machine that has time to spare.
             let mut longest_wait = Duration::ZERO;
@@ -50,9 +81,9 @@ impl StallClock {
                 let [ran, waited] = self.since_sample(group);
                 longest_wait = longest_wait.max(waited);
                 self.ran += ran;
-                self.waited += waited;
+                self.waited += waited.mul_f64(saturated.div_duration_f64(interval));
             }
-            self.starved += longest_wait.min(interval.mul_f64(STARVED_SHARE_MAX));
+            self.starved += longest_wait.min(saturated).min(interval.mul_f64(STARVED_SHARE_MAX));
             self.sample = Some((now, groups.into_iter().flatten().collect()));
         }
         (now - progress).saturating_sub(self.starved)
@@ -95,10 +126,11 @@ mod tests {
             let mut clock = StallClock::default();
             let times = |at: u32| [ran_ms, waited_ms].map(|ms| Duration::from_millis(ms) * at);
             let waits = |at: u32| vec![Times::from([("thread".into(), times(at))])];
-            let stalls =
-                Vec::from_iter((1..=41).map(|at| clock.read(start, start + second * at, || waits(at))));
+            let stalls = Vec::from_iter((1..=41).map(|at| {
+                clock.read(start, start + second * at, || Usage { groups: waits(at), ..Usage::default() })
+            }));
             assert_eq!((stalls[40].as_secs(), clock.was_crowded_out(2)), (expected_s, is_crowded));
-            assert_eq!(clock.read(start + 41 * second, start + 42 * second, Vec::new), second);
+            assert_eq!(clock.read(start + 41 * second, start + 42 * second, Usage::default), second);
         }
     }
 
@@ -117,7 +149,8 @@ mod tests {
                 }
                 groups.push(times);
             }
-            counted = clock.read(start, start + Duration::from_secs(second), || groups);
+            counted = clock
+                .read(start, start + Duration::from_secs(second), || Usage { groups, ..Usage::default() });
         }
         counted.as_secs()
     }
@@ -128,5 +161,26 @@ mod tests {
         assert_eq!(counted_seconds(&[light]), 33);
         assert_eq!(counted_seconds(&[light; 5]), 33);
         assert_eq!(counted_seconds(&[light, &[400, 400], light]), 9);
+    }
+
+    #[test]
+    fn waits_do_not_count_while_a_processor_is_idle() {
+        let start = Instant::now();
+        let second = Duration::from_secs(1);
+        let mut clock = StallClock::default();
+        let mut stall = Duration::ZERO;
+        for at in 1..=41 {
+            let groups = vec![Times::from([("thread".into(), [Duration::ZERO, 2 * at * second])])];
+            stall = clock.read(start, start + at * second, || Usage { groups, idle: at * second * 3 / 4 });
+        }
+        assert_eq!(stall, 31 * second);
+        assert!(!clock.was_crowded_out(2));
+    }
+
+    #[test]
+    fn idle_time_counts_only_if_all_processors_are_usable() {
+        let stat = "cpu  8 0 4 300 2\ncpu0 4 0 2 100 1\ncpu1 4 0 2 200 1\nintr 7\n";
+        assert_eq!(idle_time(stat, 2), Some(Duration::from_secs(3)));
+        assert_eq!(idle_time(stat, 1), None);
     }
 }
