@@ -39,6 +39,9 @@ const ACTION_INTERVAL_MS: Range<f64> = 200.0..5_000.0;
 const ACTION_OFF_PROBABILITY: f64 = 0.25;
 const ALL_KINDS_PROBABILITY: f64 = 0.2;
 const NO_CRASHES_PROBABILITY: f64 = 0.3;
+const SURVIVABLE_PROBABILITY: f64 = 0.7;
+/// The most kinds that a run draws, unless it gets all.
+const KINDS_MAX: usize = 4;
 /// The kinds that take a node away. Every run has one of them.
 const MAIN_KINDS: [FaultKind; 4] = [Kill, Power, Partition, Pause];
 const CRASHES: [FaultKind; 5] = [Kill, Power, Disk, Damage, KillMover];
@@ -157,8 +160,20 @@ pub(super) fn fault_kinds(available: KindSet, required: &[FaultKind], rng: &mut 
     let Ok(&first) = main.choose_weighted(rng, weight) else { return available };
     let mut chosen = [required, &[first]].concat();
 
-    // 4. Add up to three others, and the kinds that a migration needs.
-    for _ in 0..rng.random_range(1..=3) {
+    // 4. Mostly add one that a node survives. It then catches up by other code, and no start takes the run's time.
+    let mut survivable = families.clone();
+    survivable.retain(|family| [Partition, Pause].contains(family));
+    if CRASHES.contains(&first)
+        && families.contains(&Partition)
+        && rng.random_bool(SURVIVABLE_PROBABILITY)
+        && let Ok(&family) = survivable.choose_weighted(rng, weight)
+    {
+        chosen.push(family);
+    }
+
+    // 5. Add a few others, and the kinds that a migration needs.
+    let others_max = KINDS_MAX - (chosen.len() - required.len());
+    for _ in 0..rng.random_range(1..=others_max) {
         families.retain(|family| !chosen.contains(family));
         if let Ok(&family) = families.choose_weighted(rng, weight) {
             chosen.push(family);

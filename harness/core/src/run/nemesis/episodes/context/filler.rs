@@ -38,15 +38,21 @@ impl Context<'_> {
         let left_at = self.view(node).map_or(0, |view| view.last);
         let writes_before = self.clients.writes();
         self.commit(TRAILING_ENTRIES)?;
-        let lag = self.capabilities.snapshot_lag;
-        if lag > 0 && self.capabilities.takes_probe_writes && self.can_outrun_log() {
-            // A node may take its snapshot a few entries late.
-            let needed = lag + lag.min(TRAILING_ENTRIES) / 4;
-            if self.fill_log(node, needed.saturating_sub(self.clients.writes() - writes_before))? {
-                return Ok(());
-            }
+        if self.outrun_log(node, self.clients.writes() - writes_before)? {
+            return Ok(());
         }
         self.await_snapshot(node, left_at)
+    }
+
+    /// Adds to the `missed` writes until they exceed the declared lag. Returns whether that was possible.
+    pub(crate) fn outrun_log(&mut self, node: NodeId, missed: u64) -> Step<bool> {
+        let lag = self.capabilities.snapshot_lag;
+        if lag == 0 || !self.capabilities.takes_probe_writes || !self.can_outrun_log() {
+            return Ok(false);
+        }
+        // A node may take its snapshot a few entries late.
+        let needed = lag + lag.min(TRAILING_ENTRIES) / 4;
+        self.fill_log(node, needed.saturating_sub(missed))
     }
 
     /// Returns whether there is time for the writes after which a follower needs a snapshot.

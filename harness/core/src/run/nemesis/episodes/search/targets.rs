@@ -1,6 +1,7 @@
 //! Chooses crash points and their faults: the least struck first, and of those the rarest.
 
 use std::collections::BTreeSet;
+use std::time::Instant;
 
 use rand::RngExt;
 use rand::seq::IndexedRandom;
@@ -22,6 +23,8 @@ const RARE_SHARE: f64 = 0.1;
 const RENAME_SHARE: f64 = 0.5;
 /// A class is common if it has at least one in this many of the events of the most frequent one.
 const COMMON_DIVISOR: u64 = 8;
+/// The share of all calls at which a step aims once it has waited for an uncommon one in vain.
+const LATE_SHARE: f64 = 0.5;
 /// The share of the other events at which a walk aims, so that the first does not always win.
 const UNUSUAL_SHARE: f64 = 0.2;
 
@@ -41,6 +44,14 @@ pub(crate) struct Aim {
     pub(crate) regular: usize,
     /// `None` leaves a start alone, even at its rare points.
     pub(crate) starting: Option<usize>,
+}
+
+/// The calls at which a step of a walk aims besides the uncommon ones of a running node.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct ExtraCalls {
+    /// From this moment on, any call may be struck.
+    pub(crate) common_from: Option<Instant>,
+    pub(crate) starting: bool,
 }
 
 /// The crashes that a run can inject.
@@ -132,12 +143,12 @@ pub(crate) fn filter(
     })
 }
 
-/// Returns a filter for some of the calls that a node makes only now and then, and for a few others if `takes_common`.
+/// Returns a filter for some of the calls that a node makes only now and then, and for a few `extra` ones.
 /// A point that was struck before still counts, because a walk reaches it with another past.
 pub(crate) fn uncommon_calls(
     memory: Memory,
     crashes: Crashes,
-    takes_common: bool,
+    extra: ExtraCalls,
     rng: &mut Pcg64Mcg,
 ) -> Filter {
     let salt = rng.random();
@@ -154,12 +165,15 @@ pub(crate) fn uncommon_calls(
         if let Some(class) = memory.class(seen.class) {
             share *= class.discount();
             if class.times_seen() > most / COMMON_DIVISOR {
-                share *= if takes_common { 0.3 } else { 0.0 };
+                share = 0.0;
+            }
+            if extra.common_from.is_some_and(|from| Instant::now() >= from) {
+                share = share.max(LATE_SHARE * class.discount());
             }
         }
         // A start has many calls, which would leave none of the strikes for the catch-up after it.
         if seen.is_starting {
-            share /= 10.0;
+            share /= if extra.starting { 2.0 } else { 10.0 };
         }
         class_fraction(salt, seen) < share
     })

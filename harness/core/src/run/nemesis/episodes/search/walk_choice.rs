@@ -15,7 +15,6 @@ use rand_pcg::Pcg64Mcg;
 
 use super::super::context::Context;
 use super::super::context::conditions::whole;
-use super::super::context::filler::SHORT_LAG_MAX;
 use super::walker::Walker;
 use crate::node_id::NodeId;
 use crate::plan::{
@@ -33,6 +32,8 @@ const RETURN_WEIGHT: u32 = 8;
 /// restores it. Another majority then has to go on from the first one's unfinished writes.
 const OUTAGE_WEIGHTS: [u32; 3] = [1, 1, 8];
 const END_OF_OUTAGE_WEIGHT: u32 = 12;
+/// The weight of a further absence during an outage, in which a node misses nothing.
+const DURING_OUTAGE_WEIGHT: u32 = 2;
 const ABSENCE_WEIGHTS: [(Absence, u32); 6] = [
     (Absence::Kill, 6),
     (Absence::Power, 4),
@@ -70,7 +71,12 @@ const NOTICED_PERCENT: Range<u32> = 90..150;
 /// The same probability for a crash, which closes connections and so is mostly noticed at once.
 const CRASH_NOTICED: f64 = 0.2;
 /// The probabilities from which a walk draws that of filling the log during an absence.
-const FILLED: [f64; 4] = [0.0, 0.0, 0.2, 0.6];
+const FILLED: [f64; 5] = [0.0, 0.0, 0.4, 0.7, 0.9];
+/// The probabilities from which a walk draws that of a crash taking all other nodes with it. They return one by one.
+const SPREADS: [f64; 3] = [0.0, 0.1, 0.3];
+/// If a start takes longer than this many failovers, crashes at no special moment get rarer, down to the share below.
+const CHEAP_START_FAILOVERS: f64 = 3.0;
+const CRASH_SHARE_MIN: f64 = 0.25;
 /// The limits from which a walk draws that of the writes between its steps.
 const WRITES_MAX: [f64; 4] = [10.0, 30.0, 100.0, 1_000.0];
 
@@ -84,8 +90,11 @@ pub(super) struct Chooser {
     outage_weight: u32,
     spares_leader: bool,
     fill_probability: f64,
-    /// The nodes that will need a snapshot when they return.
-    far_behind: Vec<NodeId>,
+    spread_probability: f64,
+    /// The remaining steps of a crash that takes all nodes away.
+    spreading: Vec<WalkStep>,
+    /// Whether the last step brought back a node that needed a snapshot.
+    has_installed: bool,
     writes_max: f64,
     last_node: Option<NodeId>,
     last_verb: Option<Verb>,
@@ -129,10 +138,12 @@ impl Chooser {
         }
         let weight: u32 = degradations.iter().map(|(_, weight)| weight).sum();
         optional.push((Verb::Degrade, weight));
-        let can_fill = (1..=SHORT_LAG_MAX).contains(&cx.capabilities.snapshot_lag);
+        let can_fill = cx.capabilities.snapshot_lag > 0;
         Chooser {
             fill_probability: if can_fill { one_of(FILLED, &mut rng) } else { 0.0 },
-            far_behind: Vec::new(),
+            spread_probability: one_of(SPREADS, &mut rng),
+            spreading: Vec::new(),
+            has_installed: false,
             outage_weight: one_of(OUTAGE_WEIGHTS, &mut rng),
             spares_leader: cx.failover.is_possible() && rng.random_bool(SPARES_LEADER),
             length: rng.random_range(LENGTH),
@@ -165,17 +176,29 @@ impl Chooser {
             return Some(Choice { step: WalkStep { is_leader: true, writes: 1, ..step }, is_armed: false });
         }
 
-        // 2. Choose what to do, and to which node.
+        // 2. A crash that spreads takes the other nodes without a pause.
+        if let Some(step) = self.spreading.pop() {
+            return Some(Choice { step, is_armed: false });
+        }
+
+        // 3. Choose what to do, and to which node.
         self.plan_follow_ups(cx, &away);
-        let follow_up = self.next_follow_up(walker.has_majority(cx), &present, &away);
+        let follow_up = self.next_follow_up(walker.can_serve(cx), &present, &away);
         let is_follow_up = follow_up.is_some();
-        let mut step = follow_up.or_else(|| self.draw_step(cx, &present, &away))?;
+        let mut step = follow_up.or_else(|| self.draw_step(cx, walker))?;
         step.is_leader = step.node == cx.leader && step.verb != Verb::Return;
         self.last_node = Some(step.node);
         self.last_verb = Some(step.verb.clone());
+        self.has_installed = step.verb == Verb::Return && walker.far_behind.contains(&step.node);
+        let is_crash = matches!(step.verb, Verb::Leave(Absence::Kill | Absence::Power));
+        if is_crash && self.rng.random_bool(self.spread_probability * crash_share(cx)) {
+            for &node in present.iter().filter(|node| **node != step.node) {
+                self.spreading.push(WalkStep::new(step.verb.clone(), node));
+            }
+            return Some(Choice { step, is_armed: false });
+        }
 
-        // 3. A node that starts, catches up, takes over or runs an action does rare things, which are worth a strike.
-        self.far_behind.retain(|node| away.contains(node));
+        // 4. A node that starts, catches up, takes over or runs an action does rare things, which are worth a strike.
         let is_armed = match step.verb {
             _ if is_follow_up => false,
             Verb::Watch => true,
@@ -183,40 +206,33 @@ impl Chooser {
             // Its request would wait for a paused node.
             Verb::Action(_) if !Verb::Restart.is_allowed(&cx.settings.faults) => false,
             Verb::Action(_) => self.rng.random_bool(ARMED_RARE),
-            Verb::Return if self.far_behind.contains(&step.node) && Walker::can_strike(cx) => {
-                self.rng.random_bool(ARMED_RARE)
-            }
+            Verb::Return if self.has_installed && Walker::can_strike(cx) => self.rng.random_bool(ARMED_RARE),
             _ => self.rng.random_bool(self.armed_probability),
         };
         if is_armed && self.rng.random_bool(HOLD) {
             step.hold_ms = whole((HOLD_MS_MAX as f64).powf(self.rng.random_range(0.5..1.0))).into();
         }
 
-        // 4. Choose the wait. The writes have a uniform order of magnitude, so nodes lag by very different amounts.
+        // 5. Choose the wait. The writes have a uniform order of magnitude, so nodes lag by very different amounts.
         // A further absence that keeps the majority is there to make the node miss writes, so it always waits.
         let is_overlap =
             matches!(step.verb, Verb::Leave(_)) && !away.is_empty() && present.len() > cx.nodes.len() / 2 + 1;
         if is_follow_up || is_overlap || !self.rng.random_bool(NO_WAIT) {
             step.writes = whole(self.writes_max.powf(self.rng.random()));
-            if is_follow_up || is_overlap {
-                step.writes = step.writes.max(FOLLOW_UP_WRITES_MIN);
-            }
-            if let Verb::Leave(absence) = step.verb {
-                let is_crash = matches!(absence, Absence::Kill | Absence::Power);
+            if let Verb::Leave(_) = step.verb {
+                step.fills_log = cx.can_outrun_log() && self.rng.random_bool(self.fill_probability);
                 let is_noticed = if is_crash {
                     self.rng.random_bool(CRASH_NOTICED)
                 } else {
-                    is_overlap || self.rng.random_bool(NOTICED)
+                    is_overlap || step.fills_log || self.rng.random_bool(NOTICED)
                 };
                 if is_noticed {
                     step.wait_percent = self.rng.random_range(NOTICED_PERCENT);
                 }
-                step.fills_log = self.rng.random_bool(self.fill_probability);
             }
-        }
-        if step.fills_log {
-            self.far_behind = away;
-            self.far_behind.push(step.node);
+            if is_follow_up || is_overlap || step.fills_log {
+                step.writes = step.writes.max(FOLLOW_UP_WRITES_MIN);
+            }
         }
         Some(Choice { step, is_armed })
     }
@@ -246,7 +262,7 @@ impl Chooser {
             && last.node != cx.leader
             && !away.contains(&last.node)
             && cx.failover.is_possible()
-            && (!away.is_empty() || self.rng.random())
+            && (self.has_installed || !away.is_empty() || self.rng.random())
         {
             // A node that has caught up leads, and passes on what it got to one that is still behind.
             self.follow_ups.push_back(step(Verb::Lead));
@@ -257,17 +273,12 @@ impl Chooser {
     }
 
     /// Mostly returns the next follow-up, and drops those that no longer fit.
-    fn next_follow_up(
-        &mut self,
-        has_majority: bool,
-        present: &[NodeId],
-        away: &[NodeId],
-    ) -> Option<WalkStep> {
+    fn next_follow_up(&mut self, can_serve: bool, present: &[NodeId], away: &[NodeId]) -> Option<WalkStep> {
         if !self.rng.random_bool(NEXT_FOLLOW_UP) {
             return None;
         }
-        // Without a majority, any step but a return would only wait.
-        while has_majority || self.follow_ups.front()?.verb == Verb::Return {
+        // During an outage, any step but a return would only wait.
+        while can_serve || self.follow_ups.front()?.verb == Verb::Return {
             let step = self.follow_ups.pop_front()?;
             let candidates = if step.verb == Verb::Return { away } else { present };
             if candidates.contains(&step.node) {
@@ -277,9 +288,9 @@ impl Chooser {
         None
     }
 
-    fn draw_step(&mut self, cx: &Context<'_>, present: &[NodeId], away: &[NodeId]) -> Option<WalkStep> {
-        let verb = self.choose_verb(cx, present.len(), away.len())?;
-        let mut candidates = if verb == Verb::Return { away.to_vec() } else { present.to_vec() };
+    fn draw_step(&mut self, cx: &Context<'_>, walker: &Walker) -> Option<WalkStep> {
+        let verb = self.choose_verb(cx, walker)?;
+        let mut candidates = if verb == Verb::Return { walker.away() } else { walker.present(cx) };
         let is_spared = self.spares_leader && matches!(verb, Verb::Leave(_)) && candidates.len() > 1;
         if verb == Verb::Lead || is_spared {
             candidates.retain(|node| *node != cx.leader);
@@ -303,7 +314,10 @@ impl Chooser {
         Some(TypedFault::from(fault).with_victims(Victims::IT))
     }
 
-    fn choose_verb(&mut self, cx: &Context<'_>, present: usize, away: usize) -> Option<Verb> {
+    fn choose_verb(&mut self, cx: &Context<'_>, walker: &Walker) -> Option<Verb> {
+        let present = walker.present(cx).len();
+        let away = walker.away().len();
+        let can_serve = walker.can_serve(cx);
         let majority = cx.nodes.len() / 2 + 1;
         let mut verbs = Vec::new();
         // Mostly keep a majority, so that the nodes that are away fall behind.
@@ -312,6 +326,8 @@ impl Chooser {
         {
             let weight = if away == 0 {
                 LEAVE_WEIGHT
+            } else if !can_serve {
+                DURING_OUTAGE_WEIGHT
             } else if present > majority {
                 OVERLAP_WEIGHT
             } else {
@@ -320,10 +336,10 @@ impl Chooser {
             verbs.push((Verb::Leave(absence), weight));
         }
         if away > 0 {
-            verbs.push((Verb::Return, if present < majority { END_OF_OUTAGE_WEIGHT } else { RETURN_WEIGHT }));
+            verbs.push((Verb::Return, if can_serve { RETURN_WEIGHT } else { END_OF_OUTAGE_WEIGHT }));
         }
         // The other steps need a cluster that serves. One that repeats at once would mostly find nothing to do.
-        if present >= majority {
+        if can_serve {
             verbs.extend(
                 self.optional.iter().filter(|(verb, _)| Some(verb) != self.last_verb.as_ref()).cloned(),
             );
@@ -335,7 +351,11 @@ impl Chooser {
     fn choose_absence(&mut self, cx: &Context<'_>) -> Option<Absence> {
         let mut allowed = ABSENCE_WEIGHTS.to_vec();
         allowed.retain(|(absence, _)| Verb::Leave(*absence).is_allowed(&cx.settings.faults));
-        let (absence, _) = allowed.choose_weighted(&mut self.rng, |(_, weight)| *weight).ok()?;
+        let weight = |&(absence, weight): &(Absence, u32)| match absence {
+            Absence::Kill | Absence::Power => f64::from(weight) * crash_share(cx),
+            _ => f64::from(weight),
+        };
+        let (absence, _) = allowed.choose_weighted(&mut self.rng, weight).ok()?;
         Some(*absence)
     }
 
@@ -356,6 +376,16 @@ impl Chooser {
             _ => candidates.choose(&mut self.rng).copied(),
         }
     }
+}
+
+/// Returns the factor on the weight of a crash. Slow starts would otherwise take most of a walk's time.
+fn crash_share(cx: &Context<'_>) -> f64 {
+    let cheap = cx.failover().mul_f64(CHEAP_START_FAILOVERS);
+    // Without failovers, the other absences change little.
+    if !cx.failover.is_possible() || cx.cluster.start_time <= cheap {
+        return 1.0;
+    }
+    cheap.div_duration_f64(cx.cluster.start_time).max(CRASH_SHARE_MIN)
 }
 
 fn one_of<T: Copy, const COUNT: usize>(choices: [T; COUNT], rng: &mut Pcg64Mcg) -> T {

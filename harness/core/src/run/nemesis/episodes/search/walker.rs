@@ -16,6 +16,7 @@ use super::targets;
 use crate::node_id::NodeId;
 use crate::observe::Hit;
 use crate::plan::{Absence, Fault, FaultKind, TypedFault, Verb, Victims, WalkStep};
+use crate::run::monitor::snapshots_installed;
 use crate::threads::Lock;
 
 /// The probability that cut links drop packets. Otherwise they deliver them late.
@@ -28,9 +29,14 @@ const WRITES_TIME: Duration = Duration::from_millis(500);
 /// Up to this many of those writes are sent ahead of the run's rate, in bursts at this interval.
 const EARLY_WRITES_MAX: u64 = 30;
 const BURST_INTERVAL: Duration = Duration::from_millis(10);
+/// The number of such bursts during a `watch`.
+const WATCH_BURSTS: u32 = 20;
 /// The failover times for which a step waits for its event, and for which only the intended leader gets new writes.
 const WATCH_FAILOVERS: f64 = 1.5;
 const HEAD_START_FAILOVERS: f64 = 0.2;
+/// A step that waits for its event first waits this long for a snapshot that is due, and reads the log at this interval.
+const TRANSFER_TIME: Duration = Duration::from_secs(2);
+const LOG_INTERVAL: Duration = Duration::from_millis(50);
 
 #[derive(Default)]
 pub(super) struct Walker {
@@ -41,6 +47,8 @@ pub(super) struct Walker {
     degraded: Option<(NodeId, FaultId)>,
     /// The nodes that have returned, and whose data has not been checked since.
     unchecked: BTreeSet<NodeId>,
+    /// The nodes that will need a snapshot when they return.
+    pub(super) far_behind: BTreeSet<NodeId>,
     /// The steps in a row in which a majority took no write.
     pub(super) stalled_steps: u32,
     pub(super) has_injected: bool,
@@ -116,8 +124,15 @@ impl Walker {
         let node = step.node;
         let mut strikes = Strikes::single(cx, step.strike.clone(), is_armed);
         let has_trap = !strikes.is_done();
-        let filter: Filter =
-            if is_armed { choose_events(cx, &step.verb, &mut strikes.rng) } else { Box::new(|_| false) };
+        let needs_snapshot = self.far_behind.remove(&node);
+        let cluster = cx.cluster;
+        let installed = || snapshots_installed(cluster, &[node]);
+        let installed_before = if needs_snapshot && has_trap { installed() } else { None };
+        let filter: Filter = if is_armed {
+            choose_events(cx, &step.verb, needs_snapshot, &mut strikes.rng)
+        } else {
+            Box::new(|_| false)
+        };
         // The trap is for the start, and not for the crash before it.
         if step.verb == Verb::Restart {
             self.faults.insert(node, cx.crash(&[node])?);
@@ -142,8 +157,19 @@ impl Walker {
                 if !has_trap {
                     return Ok(());
                 }
+                // A transfer takes a time that has nothing to do with elections.
+                if installed_before.is_some() && self.has_majority(cx) {
+                    let limit = TRANSFER_TIME.div_duration_f64(cx.failover());
+                    cx.wait_at_most(limit, || {
+                        installed() > installed_before || cx.sleep(LOG_INTERVAL).is_err()
+                    })?;
+                }
                 // A new leader has already done most of what is rare.
                 let time = if step.verb == Verb::Lead { HEAD_START_FAILOVERS } else { WATCH_FAILOVERS };
+                if step.verb == Verb::Watch {
+                    // At a low rate, the node would have little to do.
+                    return self.write_for(cx, time);
+                }
                 cx.with_writes(|| cx.linger(time))
             };
             match strikes.during(cx, &[node], |_| filter, change)? {
@@ -284,22 +310,32 @@ impl Walker {
         let time = cx.failover() * step.wait_percent / 100;
         cx.extend(time);
         cx.sleep(time)?;
-        let lacks_primary = !cx.role().fails_over && !self.present(cx).contains(&cx.leader);
-        if step.writes == 0 || !self.has_majority(cx) || lacks_primary {
+        if step.writes == 0 || !self.can_serve(cx) {
             return Ok(false);
         }
 
         // 2. Let the clients write.
+        let writes_before = cx.clients.writes();
         if !self.await_writes(cx, step.writes.into())? {
             self.stalled_steps += 1;
             return Ok(false);
         }
         self.stalled_steps = 0;
         if step.fills_log {
-            self.find_leader(cx);
-            unless_missed(cx.compact_log(cx.leader))?;
+            let missed = cx.clients.writes() - writes_before;
+            unless_missed(self.fill_log(cx, missed))?;
         }
         Ok(true)
+    }
+
+    /// Writes until the nodes that are away need a snapshot. They have already `missed` some writes.
+    fn fill_log(&mut self, cx: &mut Context<'_>, missed: u64) -> Step {
+        self.find_leader(cx);
+        self.far_behind.extend(self.away());
+        if cx.capabilities.snapshot_lag > 0 && cx.capabilities.takes_probe_writes {
+            return cx.outrun_log(cx.leader, missed).map(drop);
+        }
+        cx.compact_log(cx.leader)
     }
 
     /// Checks the nodes that have returned, before another fault or a snapshot repairs them.
@@ -316,17 +352,32 @@ impl Walker {
         Ok(())
     }
 
+    /// Keeps the clients writing ahead of the run's rate for some failover times.
+    fn write_for(&self, cx: &Context<'_>, time: f64) -> Step {
+        let mut targets = self.burst_targets(cx).into_iter().cycle();
+        for _ in 0..WATCH_BURSTS {
+            if let Some(node) = targets.next() {
+                cx.clients.burst_writers(node);
+            }
+            cx.with_writes(|| cx.linger(time / f64::from(WATCH_BURSTS)))?;
+        }
+        Ok(())
+    }
+
+    /// Returns the nodes whose clients may write ahead of the run's rate. Commands and jobs would queue up instead.
+    fn burst_targets(&self, cx: &Context<'_>) -> Vec<NodeId> {
+        if cx.capabilities.runs_commands || cx.cluster.roles().len() > 1 {
+            return Vec::new();
+        }
+        self.present(cx)
+    }
+
     /// Waits a short time for so many writes, and returns whether there was any.
     fn await_writes(&self, cx: &Context<'_>, writes: u64) -> Step<bool> {
         let before = cx.clients.writes();
         let written = || cx.clients.writes() - before;
-        // At a low rate, a walk would spend most of its time here, so the first writes are sent early. Commands and
-        // jobs would queue up instead.
-        let mut targets = self.present(cx);
-        if cx.capabilities.runs_commands || cx.cluster.roles().len() > 1 {
-            targets.clear();
-        }
-        let mut targets = targets.into_iter().cycle();
+        // At a low rate, a walk would spend most of its time here, so the first writes are sent early.
+        let mut targets = self.burst_targets(cx).into_iter().cycle();
         let mut last_burst: Option<Instant> = None;
         let mut has_written = |count: u64, burst_interval: Duration| {
             if written() < count.min(EARLY_WRITES_MAX)
@@ -354,7 +405,12 @@ impl Walker {
         })
     }
 
-    pub(super) fn has_majority(&self, cx: &Context<'_>) -> bool {
+    /// Returns whether the nodes that are present should take writes.
+    pub(super) fn can_serve(&self, cx: &Context<'_>) -> bool {
+        self.has_majority(cx) && (cx.role().fails_over || self.present(cx).contains(&cx.leader))
+    }
+
+    fn has_majority(&self, cx: &Context<'_>) -> bool {
         2 * self.present(cx).len() > cx.nodes.len()
     }
 
@@ -369,11 +425,17 @@ fn can_crash(cx: &Context<'_>) -> bool {
 }
 
 /// Chooses the events at which a step strikes: mostly file-system calls, and otherwise log lines and connections.
-fn choose_events(cx: &Context<'_>, verb: &Verb, rng: &mut Pcg64Mcg) -> Filter {
+fn choose_events(cx: &Context<'_>, verb: &Verb, needs_snapshot: bool, rng: &mut Pcg64Mcg) -> Filter {
     let memory = cx.cluster.hub.memory();
-    let is_about_files = matches!(verb, Verb::Watch | Verb::Action(_));
+    let is_about_files = needs_snapshot || matches!(verb, Verb::Watch | Verb::Action(_));
     if Walker::can_strike_calls(cx) && rng.random_bool(if is_about_files { 0.9 } else { 0.75 }) {
-        return targets::uncommon_calls(memory, targets::Crashes::of(cx), *verb == Verb::Watch, rng);
+        // Some nodes fetch their snapshot before they count as started.
+        let mut extra = targets::ExtraCalls { starting: needs_snapshot, common_from: None };
+        // If no rare call comes, a crash at a common one is better than none.
+        if *verb == Verb::Watch {
+            extra.common_from = Some(Instant::now() + cx.failover());
+        }
+        return targets::uncommon_calls(memory, targets::Crashes::of(cx), extra, rng);
     }
     targets::unusual_events(memory, rng)
 }
