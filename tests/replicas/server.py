@@ -1,4 +1,7 @@
-"""Replicas that apply one shared log. With a bug, the second start of a node goes wrong, and the third repairs it."""
+"""Replicas that apply one shared log. With a bug, the second start of a node goes wrong, and the third repairs it.
+
+After a `crash`, the third start is stuck instead.
+"""
 
 import fcntl
 import json
@@ -10,7 +13,9 @@ from pathlib import Path
 
 ip, shared_log, bug = sys.argv[1:]
 with open("starts", "a") as starts:
-    if starts.tell() != 1:
+    if starts.tell() == 2 and bug == "crash":
+        bug = "stuck"
+    elif starts.tell() != 1:
         bug = "none"
     starts.write("x")
 data = {}
@@ -32,6 +37,8 @@ def perform(op):
 
 def serve(connection):
     for line in connection.makefile():
+        if bug == "crash":
+            os._exit(1)
         op = json.loads(line)
         reply = {"id": op.get("id"), "type": "fail", "error": "stuck"}
         if bug != "stuck":

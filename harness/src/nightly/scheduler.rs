@@ -155,7 +155,11 @@ impl Scheduler {
                 args.push(VARY_ALL_BUT_SETUP.to_owned());
             }
             entry.draws += 1;
-            let mut first = missing_kinds(&covered, left_ms / time_ms.max(1), tonight.launched);
+            // The first half of even a short night is left to the draws.
+            let mut first = Vec::new();
+            if left_ms <= settings.budget_ms / 2 {
+                first = missing_kinds(&covered, left_ms / time_ms.max(1), tonight.launched);
+            }
             first.extend(entry.rare_episode(&tonight.profiles[&profile], &covered, tonight.launched));
             args.extend((!first.is_empty()).then(|| format!("--first={}", first.join(","))));
         }
@@ -318,7 +322,12 @@ mod tests {
         record.profiles.entry("a".to_owned()).or_default().by_role.roles =
             serde_json::from_value(table).unwrap();
         let mut scheduler = Scheduler::new(&[past], &mut record);
-        for (left_ms, expected) in [(600_000, "--first=figure-8"), (50_000, "--first=disk,figure-8")] {
+        for (budget_ms, left_ms, expected) in [
+            (3_600_000, 600_000, "--first=figure-8"),
+            (3_600_000, 50_000, "--first=disk,figure-8"),
+            (90_000, 50_000, "--first=figure-8"),
+        ] {
+            record.settings.budget_ms = budget_ms;
             assert_eq!(
                 scheduler.draw(&record, left_ms, |_| 0).unwrap().recipe.args.last().unwrap(),
                 expected

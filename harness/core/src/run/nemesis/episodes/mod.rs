@@ -34,8 +34,8 @@ use crate::workload::Clients;
 pub use catalogue::register;
 pub(in crate::run) use catalogue::{needed_families, registered};
 pub(in crate::run) use context::filler::SHORT_LAG_MAX;
-use context::names::LAGGING_FOLLOWER;
 pub(super) use context::names::STEADY;
+use context::names::{LAGGING_FOLLOWER, WALK};
 pub use context::{Context, FaultId, Halt, Step};
 pub(crate) use order::Planner;
 pub use order::{can_come_first, time_for_roles};
@@ -71,6 +71,7 @@ pub(super) fn run(
     let mut entries = Vec::new();
     // The runs of a night cover the fault kinds between them, so a focused one saves no time for each.
     let is_focused = run.spec.options.varies(Variation::Episodes);
+    let is_replicated = cluster.roles().len() == 1 && cluster.nodes().len() >= 3;
     let mut priorities = order::priorities(&run.spec.options, cluster.roles().len());
     for Found { entry, planned, script } in &plan {
         // Only the first turn that a name stands for has priority.
@@ -80,6 +81,7 @@ pub(super) fn run(
         entries.push(scheduler::Entry {
             name: &planned.name,
             has_priority,
+            is_main: is_focused && is_replicated && planned.name == WALK,
             kind: if is_focused && !has_priority { None } else { catalogue::main_kind(*script) },
             start: if entry.is_untimed_episode() { None } else { Some(Duration::from_millis(entry.at_ms)) },
             recorded: Duration::from_millis(entry.for_ms),
@@ -123,6 +125,10 @@ pub(super) fn run(
         let began = Instant::now();
         cx.with_role(attack.position, |cx| run_one(cx, planned, script, turn))?;
         scheduler.finish(turn, began.elapsed());
+        // With a node lost, most faults only take the majority away. The next run has a whole cluster.
+        if is_focused && is_replicated && turn.allowance.must_fit && !cluster.lost().is_empty() {
+            session.stop.set();
+        }
     }
     cx.remember_failover();
     upgrade::finish(&mut cx)?;

@@ -35,6 +35,8 @@ const BASICS: [&str; 4] = [CRASH, "crash-node", "partition", "restart-all"];
 const FOCUS: usize = 3;
 /// Such a run draws the number of walks in a round from these. A walk takes as long as several other episodes.
 const FOCUS_WALKS: [usize; 6] = [0, 3, 12, 12, 24, 24];
+/// Such a run draws these only if `--nemesis` names them. Runs without them catch their mutants too.
+const NOT_DRAWN: [&str; 4] = ["competing-candidates", "stale-candidate", "swap-quorum", "late-acks"];
 const FIRST_ROLE_TIME: Duration = Duration::from_secs(30);
 const FURTHER_ROLE_TIME: Duration = Duration::from_secs(10);
 
@@ -112,7 +114,11 @@ impl Planner<'_> {
         if is_focused {
             let kills = column(&round, &kill::KIND, &scope);
             round.shuffle(&mut rng);
-            let focused = focus(&round, &mut rng);
+            let mut candidates = round.clone();
+            if options.nemesis.is_empty() {
+                candidates.retain(|name| !NOT_DRAWN.contains(name));
+            }
+            let focused = focus(&candidates, &mut rng);
             let mut opening = Vec::new();
             for wanted in &first {
                 if let Some(&name) = round.iter().find(|name| is_named(name, wanted)) {
@@ -435,6 +441,22 @@ mod tests {
             firsts.push(names[0].clone());
         }
         assert_eq!(std::collections::BTreeSet::from_iter(firsts).len(), 3);
+    }
+
+    #[test]
+    fn a_focused_plan_has_a_redundant_episode_only_on_request() {
+        let has_one = |seed, options: &Options| {
+            let settings = Overrides::default().settings(seed, FaultKind::ALL.to_vec());
+            let plan = draw(&settings, options, &Capabilities::default(), false);
+            plan.iter().any(|entry| NOT_DRAWN.contains(&entry.episode().unwrap().name.as_str()))
+        };
+        let focused = Options { vary: vec![Variation::All], ..Options::default() };
+        let names = vec!["swap-quorum".to_owned()];
+        for seed in 0..50 {
+            assert!(!has_one(seed, &focused));
+            assert!(has_one(seed, &Options { first: names.clone(), ..focused.clone() }));
+            assert!(has_one(seed, &Options { nemesis: names.clone(), ..focused.clone() }));
+        }
     }
 
     #[test]

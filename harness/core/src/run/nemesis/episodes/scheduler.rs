@@ -7,7 +7,8 @@
 //!    such share.
 //! 4. An episode that brings no new kind is skipped if that share is shorter than an average episode, or if it has had
 //!    more of the time than of the plan's entries and the later entries can fill the rest. The second reason
-//!    does not apply to one that fills an empty cell of the table of roles against kinds, and neither to an essential one.
+//!    does not apply to the main episode or to one that fills an empty cell of the table of roles against kinds, and
+//!    neither does to an essential one.
 //! 5. Nothing is skipped while the failover time is still sought, and nothing is divided or skipped with `--time auto`.
 //! 6. If the run has a limit beyond its time, episodes that bring a new kind and essential ones may begin until then.
 //! 7. A run without a fault decides nothing. While it has none, its first few episodes begin even if the time is over.
@@ -31,6 +32,8 @@ pub(super) struct Entry<'a> {
     pub(super) name: &'a str,
     /// Whether it is one of the basic episodes, or `--first` names it.
     pub(super) has_priority: bool,
+    /// Whether the run is mainly for this episode.
+    pub(super) is_main: bool,
     /// The fault kind that it certainly injects.
     pub(super) kind: Option<FaultKind>,
     pub(super) start: Option<Duration>,
@@ -157,7 +160,7 @@ impl<'a> Scheduler<'a> {
         // Some of the later entries will be skipped too.
         let can_fill = mean * count(self.entries.len() - index - 1) > 2 * left;
         allowance.share(left).is_some_and(|share| share < mean)
-            || (is_ahead && can_fill && gain == Gain::Nothing)
+            || (is_ahead && can_fill && gain == Gain::Nothing && !self.entries[index].is_main)
     }
 }
 
@@ -193,6 +196,7 @@ mod tests {
         let entries = words.iter().map(|&(name, _)| Entry {
             name,
             has_priority: name == "first",
+            is_main: name == "main",
             kind: kind(name),
             start: (name == "timed").then_some(Duration::ZERO),
             recorded: Duration::ZERO,
@@ -276,6 +280,13 @@ mod tests {
         let plan = "kill4 a4 kill4 pause2 power2";
         assert_eq!(names(plan, 10, false), "kill pause power");
         assert_eq!(names(plan, 60, false), "kill a kill pause power");
+    }
+
+    #[test]
+    fn the_main_episode_is_not_skipped_for_being_long() {
+        let rest = "a1 ".repeat(30);
+        assert_eq!(names(&format!("kill1 main4 main4 {rest}"), 8, false), "kill main main");
+        assert_eq!(names(&format!("kill1 long4 long4 {rest}"), 8, false), "kill long a a a");
     }
 
     #[test]
