@@ -71,7 +71,7 @@ pub(super) fn run(
     let mut entries = Vec::new();
     // The runs of a night cover the fault kinds between them, so a focused one saves no time for each.
     let is_focused = run.spec.options.varies(Variation::Episodes);
-    let is_replicated = cluster.roles().len() == 1 && cluster.nodes().len() >= 3;
+    let is_replicated = order::is_replicated(cluster.roles());
     let mut priorities = order::priorities(&run.spec.options, cluster.roles().len());
     for Found { entry, planned, script } in &plan {
         // Only the first turn that a name stands for has priority.

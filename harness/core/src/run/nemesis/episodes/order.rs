@@ -22,7 +22,7 @@ use crate::plan::{
     Entry, FaultKind, Item, KILL_POINT, Kind, KindSet, Options, PlannedEpisode, Sequence, Settings, Variation,
 };
 use crate::rng::{Stream, generator};
-use crate::system::Capabilities;
+use crate::system::{Capabilities, NodeRole};
 
 /// A plan has one episode for each such interval, which is more than can run.
 const EPISODE_MS_MIN: u64 = 250;
@@ -35,6 +35,8 @@ const BASICS: [&str; 4] = [CRASH, "crash-node", "partition", "restart-all"];
 const FOCUS: usize = 3;
 /// Such a run draws the number of walks in a round from these. A walk takes as long as several other episodes.
 const FOCUS_WALKS: [usize; 6] = [0, 3, 12, 12, 24, 24];
+/// The same in a replicated system, where the order of faults matters most.
+const REPLICATED_WALKS: [usize; 6] = [1, 6, 12, 24, 24, 24];
 /// Such a run draws these only if `--nemesis` names them. Runs without them catch their mutants too.
 const NOT_DRAWN: [&str; 4] = ["competing-candidates", "stale-candidate", "swap-quorum", "late-acks"];
 const FIRST_ROLE_TIME: Duration = Duration::from_secs(30);
@@ -67,6 +69,11 @@ pub fn time_for_roles(capabilities: &Capabilities) -> Option<Duration> {
         return None;
     }
     Some(FIRST_ROLE_TIME + u32::try_from(attacked - 1).ok()? * FURTHER_ROLE_TIME)
+}
+
+/// Returns whether all nodes are alike, and a majority outlasts the loss of one.
+pub(super) fn is_replicated(roles: &[NodeRole]) -> bool {
+    matches!(roles, [role] if role.nodes.len() >= 3)
 }
 
 /// Returns whether `--first` accepts a name.
@@ -118,7 +125,8 @@ impl Planner<'_> {
             if options.nemesis.is_empty() {
                 candidates.retain(|name| !NOT_DRAWN.contains(name));
             }
-            let focused = focus(&candidates, &mut rng);
+            let walks = if is_replicated(&roles) { REPLICATED_WALKS } else { FOCUS_WALKS };
+            let focused = focus(&candidates, walks[rng.random_range(0..walks.len())]);
             let mut opening = Vec::new();
             for wanted in &first {
                 if let Some(&name) = round.iter().find(|name| is_named(name, wanted)) {
@@ -339,8 +347,7 @@ fn column<'a>(round: &[&'a str], kind: &Kind, scope: &Scope<'_>) -> Vec<&'a str>
 }
 
 /// Narrows a shuffled round to walks and a few other episodes. One with more weight is more likely to stay.
-fn focus<'a>(round: &[&'a str], rng: &mut Pcg64Mcg) -> Vec<&'a str> {
-    let walks = FOCUS_WALKS[rng.random_range(0..FOCUS_WALKS.len())];
+fn focus<'a>(round: &[&'a str], walks: usize) -> Vec<&'a str> {
     let mut chosen = Vec::new();
     // In a run without power losses, this episode brings the simulated disk, on which a walk finds its crash points.
     if walks > 0 && round.contains(&KILL_POINT) {
@@ -382,7 +389,6 @@ mod tests {
     use crate::node_id::NodeId;
     use crate::plan::released::{to_entries, to_planned};
     use crate::plan::{Overrides, PlannedFault, Script};
-    use crate::system::NodeRole;
 
     fn draw(
         settings: &Settings,

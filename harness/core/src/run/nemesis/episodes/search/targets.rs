@@ -21,6 +21,8 @@ use crate::plan::{Fault, FaultKind, Role, TypedFault, Victims};
 const RARE_SHARE: f64 = 0.1;
 /// The same for a walk, on each side of a rename. That usually commits a change, after many other calls that could win.
 const RENAME_SHARE: f64 = 0.5;
+/// The same before each other call of an action or of the installation of a snapshot.
+const BEFORE_RARE_WORK_SHARE: f64 = 0.2;
 /// A class is common if it has at least one in this many of the events of the most frequent one.
 const COMMON_DIVISOR: u64 = 8;
 /// The share of all calls at which a step aims once it has waited for an uncommon one in vain.
@@ -46,12 +48,16 @@ pub(crate) struct Aim {
     pub(crate) starting: Option<usize>,
 }
 
-/// The calls at which a step of a walk aims besides the uncommon ones of a running node.
-#[derive(Debug, Clone, Copy)]
-pub(crate) struct ExtraCalls {
-    /// From this moment on, any call may be struck.
-    pub(crate) common_from: Option<Instant>,
-    pub(crate) starting: bool,
+/// The kind of step of a walk that aims at a call.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum Purpose {
+    /// It waits for any uncommon call, and after `patience` also for a common one.
+    Watch {
+        patience: Instant,
+    },
+    /// It runs an action or installs a snapshot. That takes time to bring about, so it should not go without a strike.
+    RareWork,
+    Other,
 }
 
 /// The crashes that a run can inject.
@@ -143,12 +149,12 @@ pub(crate) fn filter(
     })
 }
 
-/// Returns a filter for some of the calls that a node makes only now and then, and for a few `extra` ones.
+/// Returns a filter for some of the calls that a node makes only now and then.
 /// A point that was struck before still counts, because a walk reaches it with another past.
 pub(crate) fn uncommon_calls(
     memory: Memory,
     crashes: Crashes,
-    extra: ExtraCalls,
+    purpose: Purpose,
     rng: &mut Pcg64Mcg,
 ) -> Filter {
     let salt = rng.random();
@@ -160,6 +166,8 @@ pub(crate) fn uncommon_calls(
         let Kind::Call(side, call) = seen.kind else { return false };
         let mut share = match call {
             CallKind::Rename => RENAME_SHARE,
+            // Only before a call can a disk fault make it fail.
+            _ if purpose == Purpose::RareWork && side == Side::Before => BEFORE_RARE_WORK_SHARE,
             _ => RARE_SHARE * point_weight(side, call, crashes).sqrt(),
         };
         if let Some(class) = memory.class(seen.class) {
@@ -167,13 +175,20 @@ pub(crate) fn uncommon_calls(
             if class.times_seen() > most / COMMON_DIVISOR {
                 share = 0.0;
             }
-            if extra.common_from.is_some_and(|from| Instant::now() >= from) {
+            if let Purpose::Watch { patience } = purpose
+                && Instant::now() >= patience
+            {
                 share = share.max(LATE_SHARE * class.discount());
             }
         }
-        // A start has many calls, which would leave none of the strikes for the catch-up after it.
-        if seen.is_starting {
-            share /= if extra.starting { 2.0 } else { 10.0 };
+        // A start has many calls, which would leave none of the strikes for the catch-up after it. But some nodes
+        // fetch their snapshot before they count as started, with calls that they also make at other times.
+        let is_seen_later =
+            |class: &Class| class.seen.keys().any(|phase| phase != Hub::BOOT && phase != Hub::START_UP);
+        let may_be_rare_work =
+            purpose == Purpose::RareWork && memory.class(seen.class).is_none_or(is_seen_later);
+        if seen.is_starting && !may_be_rare_work {
+            share /= 10.0;
         }
         class_fraction(salt, seen) < share
     })

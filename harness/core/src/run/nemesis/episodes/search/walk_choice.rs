@@ -8,6 +8,7 @@
 
 use std::collections::VecDeque;
 use std::ops::{Range, RangeInclusive};
+use std::time::Duration;
 
 use rand::seq::{IndexedRandom, SliceRandom};
 use rand::{RngExt, SeedableRng};
@@ -24,6 +25,8 @@ use crate::plan::{
 const LENGTH: RangeInclusive<usize> = 10..=30;
 /// The weights from which a walk draws one for each optional kind of step.
 const OPTIONAL_WEIGHTS: [u32; 4] = [0, 2, 3, 8];
+/// The same for an action, which the system file declares because it runs rare code.
+const ACTION_WEIGHTS: [u32; 4] = [0, 4, 6, 12];
 const LEAVE_WEIGHT: u32 = 12;
 /// The weight of a further absence that keeps the majority. Only then can two nodes lag by different amounts.
 const OVERLAP_WEIGHT: u32 = 30;
@@ -54,13 +57,13 @@ const FIXED_PRIMARY: f64 = 0.5;
 const SPARES_LEADER: f64 = 0.45;
 /// The probabilities from which a walk draws that of arming a step.
 const ARMED: [f64; 3] = [0.0, 0.2, 0.5];
-/// The same in every walk for an action and for the installation of a snapshot, which are sure to do rare things.
+/// The same for an action and for the installation of a snapshot, which are sure to do rare things.
 const ARMED_RARE: f64 = 0.6;
 /// The probability that a step gets follow-ups, and that a step is the next of those.
 const FOLLOWED_UP: f64 = 0.7;
 const NEXT_FOLLOW_UP: f64 = 0.9;
-/// The data must change between follow-ups, or stale files would do no harm.
-const FOLLOW_UP_WRITES_MIN: u32 = 6;
+/// Enough writes to change the data. Without that between follow-ups, stale files would do no harm.
+const FEW_WRITES: u32 = 6;
 /// The probability that a call hangs before its fault.
 const HOLD: f64 = 0.25;
 /// The probability that the next step follows at once, while the cluster still reacts to this one.
@@ -71,10 +74,11 @@ const NOTICED_PERCENT: Range<u32> = 90..150;
 /// The same probability for a crash, which closes connections and so is mostly noticed at once.
 const CRASH_NOTICED: f64 = 0.2;
 /// The probabilities from which a walk draws that of filling the log during an absence.
-const FILLED: [f64; 5] = [0.0, 0.0, 0.4, 0.7, 0.9];
+const FILLED: [f64; 5] = [0.0, 0.0, 0.6, 0.9, 0.9];
 /// The probabilities from which a walk draws that of a crash taking all other nodes with it. They return one by one.
-const SPREADS: [f64; 3] = [0.0, 0.1, 0.3];
-/// If a start takes longer than this many failovers, crashes at no special moment get rarer, down to the share below.
+const SPREADS: [f64; 3] = [0.0, 0.2, 0.5];
+/// If a start takes longer than both of these, crashes at no special moment get rarer, down to the share below.
+const CHEAP_START: Duration = Duration::from_secs(2);
 const CHEAP_START_FAILOVERS: f64 = 3.0;
 const CRASH_SHARE_MIN: f64 = 0.25;
 /// The limits from which a walk draws that of the writes between its steps.
@@ -126,7 +130,8 @@ impl Chooser {
         let mut optional = Vec::new();
         for verb in verbs {
             if verb.is_allowed(&cx.settings.faults) {
-                optional.push((verb, one_of(OPTIONAL_WEIGHTS, &mut rng)));
+                let weights = if matches!(verb, Verb::Action(_)) { ACTION_WEIGHTS } else { OPTIONAL_WEIGHTS };
+                optional.push((verb, one_of(weights, &mut rng)));
             }
         }
         // A run has few kinds of faults, so no walk leaves these out.
@@ -189,9 +194,8 @@ impl Chooser {
         step.is_leader = step.node == cx.leader && step.verb != Verb::Return;
         self.last_node = Some(step.node);
         self.last_verb = Some(step.verb.clone());
-        self.has_installed = step.verb == Verb::Return && walker.far_behind.contains(&step.node);
-        let is_crash = matches!(step.verb, Verb::Leave(Absence::Kill | Absence::Power));
-        if is_crash && self.rng.random_bool(self.spread_probability * crash_share(cx)) {
+        self.has_installed = step.verb == Verb::Return && walker.needs_snapshot(cx, step.node);
+        if is_crash(&step.verb) && self.rng.random_bool(self.spread_probability * crash_share(cx)) {
             for &node in present.iter().filter(|node| **node != step.node) {
                 self.spreading.push(WalkStep::new(step.verb.clone(), node));
             }
@@ -206,35 +210,54 @@ impl Chooser {
             // Its request would wait for a paused node.
             Verb::Action(_) if !Verb::Restart.is_allowed(&cx.settings.faults) => false,
             Verb::Action(_) => self.rng.random_bool(ARMED_RARE),
-            Verb::Return if self.has_installed && Walker::can_strike(cx) => self.rng.random_bool(ARMED_RARE),
+            // Some walks let every installation finish.
+            Verb::Return if self.has_installed && self.armed_probability > 0.0 => {
+                self.rng.random_bool(ARMED_RARE)
+            }
             _ => self.rng.random_bool(self.armed_probability),
         };
         if is_armed && self.rng.random_bool(HOLD) {
             step.hold_ms = whole((HOLD_MS_MAX as f64).powf(self.rng.random_range(0.5..1.0))).into();
         }
 
-        // 5. Choose the wait. The writes have a uniform order of magnitude, so nodes lag by very different amounts.
-        // A further absence that keeps the majority is there to make the node miss writes, so it always waits.
-        let is_overlap =
-            matches!(step.verb, Verb::Leave(_)) && !away.is_empty() && present.len() > cx.nodes.len() / 2 + 1;
-        if is_follow_up || is_overlap || !self.rng.random_bool(NO_WAIT) {
-            step.writes = whole(self.writes_max.powf(self.rng.random()));
-            if let Verb::Leave(_) = step.verb {
-                step.fills_log = cx.can_outrun_log() && self.rng.random_bool(self.fill_probability);
-                let is_noticed = if is_crash {
-                    self.rng.random_bool(CRASH_NOTICED)
-                } else {
-                    is_overlap || step.fills_log || self.rng.random_bool(NOTICED)
-                };
-                if is_noticed {
-                    step.wait_percent = self.rng.random_range(NOTICED_PERCENT);
-                }
-            }
-            if is_follow_up || is_overlap || step.fills_log {
-                step.writes = step.writes.max(FOLLOW_UP_WRITES_MIN);
+        // 5. Choose the wait.
+        let mut choice = Choice { step, is_armed };
+        self.choose_wait(cx, walker, &mut choice, is_follow_up);
+        Some(choice)
+    }
+
+    fn choose_wait(&mut self, cx: &Context<'_>, walker: &Walker, choice: &mut Choice, is_follow_up: bool) {
+        let step = &mut choice.step;
+        let away = walker.away();
+        let is_leave = matches!(step.verb, Verb::Leave(_));
+
+        // 1. A further absence that keeps the majority is there to make the node miss writes, so it always waits.
+        let is_overlap = is_leave && !away.is_empty() && walker.present(cx).len() > cx.nodes.len() / 2 + 1;
+        if !is_follow_up && !is_overlap && self.rng.random_bool(NO_WAIT) {
+            return;
+        }
+
+        // 2. An absence may last until the peers have noticed, and until the node needs a snapshot.
+        if is_leave {
+            step.fills_log = cx.can_outrun_log() && self.rng.random_bool(self.fill_probability);
+            let is_noticed = if is_crash(&step.verb) {
+                self.rng.random_bool(CRASH_NOTICED)
+            } else {
+                is_overlap || step.fills_log || self.rng.random_bool(NOTICED)
+            };
+            if is_noticed {
+                step.wait_percent = self.rng.random_range(NOTICED_PERCENT);
             }
         }
-        Some(Choice { step, is_armed })
+
+        // 3. The writes have a uniform order of magnitude, so nodes lag by very different amounts. A few are enough if
+        // no node will miss them.
+        step.writes = whole(self.writes_max.powf(self.rng.random()));
+        if is_follow_up || is_overlap || step.fills_log {
+            step.writes = step.writes.max(FEW_WRITES);
+        } else if !is_leave && !choice.is_armed && away.iter().all(|node| *node == step.node) {
+            step.writes = step.writes.min(FEW_WRITES);
+        }
     }
 
     /// Plans the follow-ups of the step that has just been taken.
@@ -378,9 +401,13 @@ impl Chooser {
     }
 }
 
+fn is_crash(verb: &Verb) -> bool {
+    matches!(verb, Verb::Leave(Absence::Kill | Absence::Power))
+}
+
 /// Returns the factor on the weight of a crash. Slow starts would otherwise take most of a walk's time.
 fn crash_share(cx: &Context<'_>) -> f64 {
-    let cheap = cx.failover().mul_f64(CHEAP_START_FAILOVERS);
+    let cheap = cx.failover().mul_f64(CHEAP_START_FAILOVERS).max(CHEAP_START);
     // Without failovers, the other absences change little.
     if !cx.failover.is_possible() || cx.cluster.start_time <= cheap {
         return 1.0;

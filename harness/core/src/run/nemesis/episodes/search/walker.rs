@@ -12,7 +12,7 @@ use rand_pcg::Pcg64Mcg;
 use super::super::context::{Context, FaultId, HOP, Halt, Step};
 use super::super::scripts::admin;
 use super::strikes::{Filter, FiredTrap, Strikes};
-use super::targets;
+use super::targets::{self, Purpose};
 use crate::node_id::NodeId;
 use crate::observe::Hit;
 use crate::plan::{Absence, Fault, FaultKind, TypedFault, Verb, Victims, WalkStep};
@@ -47,8 +47,8 @@ pub(super) struct Walker {
     degraded: Option<(NodeId, FaultId)>,
     /// The nodes that have returned, and whose data has not been checked since.
     unchecked: BTreeSet<NodeId>,
-    /// The nodes that will need a snapshot when they return.
-    pub(super) far_behind: BTreeSet<NodeId>,
+    /// The writes that each node has missed since it left.
+    missed: BTreeMap<NodeId, u64>,
     /// The steps in a row in which a majority took no write.
     pub(super) stalled_steps: u32,
     pub(super) has_injected: bool,
@@ -92,6 +92,19 @@ impl Walker {
         nodes
     }
 
+    /// Returns whether a node that is away has missed more than the others keep in their logs.
+    pub(super) fn needs_snapshot(&self, cx: &Context<'_>, node: NodeId) -> bool {
+        let lag = cx.capabilities.snapshot_lag;
+        lag > 0 && self.missed.get(&node).is_some_and(|missed| *missed >= lag)
+    }
+
+    fn count_missed(&mut self, writes: u64) {
+        for node in self.away() {
+            let missed = self.missed.entry(node).or_default();
+            *missed = missed.saturating_add(writes);
+        }
+    }
+
     /// Updates the episode's leader, if a node that is present claims to be one.
     pub(super) fn find_leader(&self, cx: &mut Context<'_>) {
         let claims = cx.claims(&self.present(cx));
@@ -112,7 +125,9 @@ impl Walker {
         if candidates.contains(&step.node) {
             unless_missed(self.change_and_strike(cx, step, is_armed))?;
         }
+        let writes = cx.clients.writes();
         let has_written = self.wait(cx, step)?;
+        self.count_missed(cx.clients.writes() - writes);
         if step.verb == Verb::Degrade && cx.is_up(step.node) {
             return Ok(());
         }
@@ -124,7 +139,7 @@ impl Walker {
         let node = step.node;
         let mut strikes = Strikes::single(cx, step.strike.clone(), is_armed);
         let has_trap = !strikes.is_done();
-        let needs_snapshot = self.far_behind.remove(&node);
+        let needs_snapshot = self.needs_snapshot(cx, node);
         let cluster = cx.cluster;
         let installed = || snapshots_installed(cluster, &[node]);
         let installed_before = if needs_snapshot && has_trap { installed() } else { None };
@@ -231,6 +246,7 @@ impl Walker {
 
     fn bring_back(&mut self, cx: &mut Context<'_>, node: NodeId) -> Step {
         self.unchecked.insert(node);
+        self.missed.remove(&node);
         // Requests reach it before it has heard what it missed.
         cx.clients.burst(node);
         if self.cuts.remove(&node).is_some() {
@@ -331,7 +347,7 @@ impl Walker {
     /// Writes until the nodes that are away need a snapshot. They have already `missed` some writes.
     fn fill_log(&mut self, cx: &mut Context<'_>, missed: u64) -> Step {
         self.find_leader(cx);
-        self.far_behind.extend(self.away());
+        self.count_missed(cx.capabilities.snapshot_lag);
         if cx.capabilities.snapshot_lag > 0 && cx.capabilities.takes_probe_writes {
             return cx.outrun_log(cx.leader, missed).map(drop);
         }
@@ -429,13 +445,12 @@ fn choose_events(cx: &Context<'_>, verb: &Verb, needs_snapshot: bool, rng: &mut 
     let memory = cx.cluster.hub.memory();
     let is_about_files = needs_snapshot || matches!(verb, Verb::Watch | Verb::Action(_));
     if Walker::can_strike_calls(cx) && rng.random_bool(if is_about_files { 0.9 } else { 0.75 }) {
-        // Some nodes fetch their snapshot before they count as started.
-        let mut extra = targets::ExtraCalls { starting: needs_snapshot, common_from: None };
-        // If no rare call comes, a crash at a common one is better than none.
-        if *verb == Verb::Watch {
-            extra.common_from = Some(Instant::now() + cx.failover());
-        }
-        return targets::uncommon_calls(memory, targets::Crashes::of(cx), extra, rng);
+        let purpose = match verb {
+            Verb::Watch => Purpose::Watch { patience: Instant::now() + cx.failover() },
+            _ if is_about_files => Purpose::RareWork,
+            _ => Purpose::Other,
+        };
+        return targets::uncommon_calls(memory, targets::Crashes::of(cx), purpose, rng);
     }
     targets::unusual_events(memory, rng)
 }
