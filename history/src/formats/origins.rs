@@ -1,7 +1,7 @@
 //! Leads from the id of an operation back to its entries in a file that another tool wrote.
 //!
-//! Checkers number the operations by their invocations, and keep no positions, which a valid history never needs. So
-//! the file is read again when somebody asks.
+//! Checkers number the operations by their invocations, and keep no positions. Loading a key-value history into memory
+//! notes them in a compact list. For any other check, the file is read again when somebody asks.
 
 use std::collections::{BTreeMap, HashSet};
 
@@ -9,7 +9,7 @@ use serde::Serialize;
 
 use super::jepsen::line::Line;
 use super::jepsen::operations::Step;
-use super::{Form, Format, FormatError, Input, Place};
+use super::{Caveats, Form, Format, FormatError, Input, Place};
 use crate::check::Pipeline;
 
 /// Where the operations of a history are in its file. It is empty for Ordeal's formats, whose files have the ids.
@@ -32,7 +32,62 @@ pub struct Origin {
     pub completed: Option<u64>,
 }
 
+/// The numbers of the entries that have been loaded, in eight bytes for each operation.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub(crate) struct EntryNumbers {
+    has_indices: Option<bool>,
+    /// Indexed by the operation's id. It ends before the first operation that is numbered out of turn.
+    operations: Vec<PackedOrigin>,
+}
+
+/// An [`Origin`] in which `u32::MAX` stands for a number that is unknown or too large.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct PackedOrigin {
+    invoked: u32,
+    completed: u32,
+}
+
+impl EntryNumbers {
+    /// Returns the number of a line. The first line decides whether the numbers are indices.
+    pub(super) fn of_line(&mut self, line: &Line) -> Option<u64> {
+        number(line, *self.has_indices.get_or_insert(line.index.is_some()))
+    }
+
+    /// Notes the step that the line with this number took.
+    pub(super) fn note(&mut self, step: &Step<'_>, number: Option<u64>) {
+        let number = number.and_then(|number| u32::try_from(number).ok()).unwrap_or(u32::MAX);
+        match step {
+            Step::Invoke(op) if op.id == self.operations.len() as u64 => {
+                self.operations.push(PackedOrigin { invoked: number, completed: u32::MAX });
+            }
+            Step::Complete(op, _) => {
+                if let Some(origin) = usize::try_from(op.id).ok().and_then(|id| self.operations.get_mut(id)) {
+                    origin.completed = number;
+                }
+            }
+            Step::Invoke(_) | Step::Fault(_) => {}
+        }
+    }
+}
+
 impl Origins {
+    /// Returns the origins that were noted while a history was loaded, unless one of them is incomplete.
+    #[must_use]
+    pub fn noted(caveats: &Caveats, ids: &[u64]) -> Option<Origins> {
+        let numbers = &caveats.entry_numbers;
+        let mut origins = Origins { has_indices: numbers.has_indices?, by_id: BTreeMap::new() };
+        for &id in ids {
+            let &PackedOrigin { invoked, completed } = numbers.operations.get(usize::try_from(id).ok()?)?;
+            if invoked == u32::MAX || completed == u32::MAX {
+                return None;
+            }
+            origins
+                .by_id
+                .insert(id, Origin { invoked: Some(invoked.into()), completed: Some(completed.into()) });
+        }
+        Some(origins)
+    }
+
     /// Finds the operations with ids up to `id_max`, as `pipeline` numbers them.
     ///
     /// # Errors
@@ -73,10 +128,10 @@ fn scan(
 ) -> Result<Origins, FormatError> {
     let mut matcher = input.matcher(is_transactional)?;
     let mut found: BTreeMap<u64, (Origin, Option<String>)> = BTreeMap::new();
-    let mut has_indices = None;
+    let mut numbers = EntryNumbers::default();
     let mut completed = 0;
     while completed <= id_max && matcher.advance().map_err(|error| error.in_file(&input.file()))? {
-        let number = number(&matcher.line, *has_indices.get_or_insert(matcher.line.index.is_some()));
+        let number = numbers.of_line(&matcher.line);
         let step = matcher.step().map_err(|error| error.in_file(&input.file()))?;
         let (Step::Invoke(op) | Step::Complete(op, _)) = &step else { continue };
         if op.id > id_max {
@@ -97,7 +152,7 @@ fn scan(
         keys.extend(has_initial_writes.then_some(key));
         (id + keys.len() as u64, origin)
     });
-    Ok(Origins { has_indices: has_indices.unwrap_or_default(), by_id: by_id.collect() })
+    Ok(Origins { has_indices: numbers.has_indices.unwrap_or_default(), by_id: by_id.collect() })
 }
 
 fn number(line: &Line, has_indices: bool) -> Option<u64> {
@@ -137,6 +192,23 @@ mod tests {
         assert_eq!(described(HISTORY, u64::MAX), [":index 11→14", ":index 12→13", ":index 15"]);
         assert_eq!(described(HISTORY, 0), [":index 11→14"]);
         assert_eq!(described(&HISTORY.replace(":index", ":x"), 9), ["line 2→5", "line 3→4", "line 6"]);
+    }
+
+    #[test]
+    fn loading_notes_the_origins_that_a_second_reading_finds() {
+        let dir = tempfile::tempdir().unwrap();
+        for text in [HISTORY.to_owned(), HISTORY.replace(":index", ":x")] {
+            let mut pipeline = pipeline(&dir, &text);
+            let (_, caveats) = pipeline.load().unwrap();
+            assert_eq!(Origins::noted(&caveats, &[0, 1]), Some(Origins::read(&pipeline, 1).unwrap()));
+            assert_eq!(Origins::noted(&caveats, &[0, 2]), None, "it has no completion");
+            pipeline.input.initial = Some("0".to_owned());
+            assert_eq!(
+                Origins::noted(&pipeline.load().unwrap().1, &[1]),
+                None,
+                "initial writes shift the ids"
+            );
+        }
     }
 
     #[test]

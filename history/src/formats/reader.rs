@@ -129,7 +129,9 @@ impl Reader {
         let history = builder.finish();
         self.notes.extend(history.operations.is_empty().then(|| "the history has no operations".to_owned()));
         let loaded = Loaded { header: self.header(), history, warnings: self.warnings() };
-        Ok((Imported { format: self.format, loaded, faults }, self.caveats()))
+        let entry_numbers = Box::new(self.source.take_entry_numbers());
+        let caveats = Caveats { entry_numbers, ..self.caveats() };
+        Ok((Imported { format: self.format, loaded, faults }, caveats))
     }
 
     fn new(input: &Input, path: &Path, detected: Detected) -> Result<Self, FormatError> {

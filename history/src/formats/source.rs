@@ -2,6 +2,7 @@
 
 use super::error::{ParseError, Place};
 use super::jsonl::Header;
+use super::origins::EntryNumbers;
 use super::record::{FaultNote, Record};
 use crate::history::{HistoryBuilder, HistoryError};
 
@@ -25,6 +26,11 @@ pub(crate) trait Source {
             record.add_to(builder, faults)?;
         }
         Ok(())
+    }
+
+    /// Takes the numbers of the entries, if [`Source::collect`] has noted them.
+    fn take_entry_numbers(&mut self) -> EntryNumbers {
+        EntryNumbers::default()
     }
 
     /// Returns the position of the last record.
@@ -72,6 +78,8 @@ pub struct Caveats {
     pub(crate) has_initial_writes: bool,
     /// The invocation times of the operations that the file marks as final, in ascending order.
     pub(crate) final_times: Vec<u64>,
+    /// Where the file has each operation, which the history does not say.
+    pub(crate) entry_numbers: Box<EntryNumbers>,
 }
 
 impl Caveats {

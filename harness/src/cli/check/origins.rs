@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ordeal_history::formats::{Origin, Origins};
+use ordeal_history::formats::{Caveats, Origin, Origins};
 use serde::Serialize;
 
 use crate::cli::input::Subject;
@@ -22,9 +22,15 @@ pub(super) struct CitedOrigins {
 }
 
 impl CitedOrigins {
-    pub(super) fn of(subject: &Subject, cited: impl Iterator<Item = u64>) -> Option<CitedOrigins> {
+    /// `caveats` are those of the loaded history, and may save reading the file again.
+    pub(super) fn of(
+        subject: &Subject,
+        caveats: &Caveats,
+        cited: impl Iterator<Item = u64>,
+    ) -> Option<CitedOrigins> {
         let ids = Vec::from_iter(cited.take(CITED_MAX));
-        let origins: Origins = subject.origins(ids.iter().copied().max());
+        let noted = if subject.run.is_none() { Origins::noted(caveats, &ids) } else { None };
+        let origins = noted.unwrap_or_else(|| subject.origins(ids.iter().copied().max()));
         let mut found =
             CitedOrigins { unit: origins.unit(), operations: BTreeMap::new(), descriptions: Vec::new() };
         for id in ids {

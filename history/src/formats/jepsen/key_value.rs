@@ -12,6 +12,7 @@ use super::txn::{MicroOp, element, list_text, version};
 use crate::display::Status;
 use crate::formats::edn::value::Form;
 use crate::formats::error::{ParseError, Place};
+use crate::formats::origins::EntryNumbers;
 use crate::formats::record::{FaultNote, Record};
 use crate::formats::source::{Caveats, Halt, Source};
 use crate::history::HistoryBuilder;
@@ -38,6 +39,8 @@ pub(crate) struct KeyValue {
     pending: FxHashMap<OpId, usize>,
     released: usize,
     place: Place,
+    /// Only for a history that is loaded whole, because a stream must not grow with its file.
+    entry_numbers: Option<EntryNumbers>,
 }
 
 /// The key and call that a completion puts in place of those of its invocation.
@@ -82,6 +85,7 @@ impl KeyValue {
             pending: FxHashMap::default(),
             released: 0,
             place: Place::START,
+            entry_numbers: None,
         }
     }
 
@@ -93,7 +97,12 @@ impl KeyValue {
     fn read(&mut self) -> Result<Option<(Record, Amendment)>, ParseError> {
         while self.matcher.advance()? {
             self.place = self.matcher.line.place;
-            let decoded = self.decoder.decode(self.matcher.step()?);
+            let number = self.entry_numbers.as_mut().and_then(|numbers| numbers.of_line(&self.matcher.line));
+            let step = self.matcher.step()?;
+            if let Some(numbers) = &mut self.entry_numbers {
+                numbers.note(&step, number);
+            }
+            let decoded = self.decoder.decode(step);
             if !self.decoder.is_porcupine && self.matcher.rules.values() != self.decoder.values {
                 let detail = "this line changes the meaning of earlier values";
                 return Err(ParseError::at(
@@ -164,6 +173,7 @@ impl Source for KeyValue {
     /// another thread adds each batch while this one decodes the next.
     fn collect(&mut self, builder: &mut HistoryBuilder, faults: &mut Vec<FaultNote>) -> Result<(), Halt> {
         self.held.drain(..).try_for_each(|(record, _)| record.add_to(builder, faults))?;
+        self.entry_numbers = Some(EntryNumbers::default());
         let mut decoded = Batch::default();
         let mut next = Batch::default();
         let mut has_more = self.fill(&mut decoded);
@@ -180,6 +190,10 @@ impl Source for KeyValue {
         self.place = failed_at.unwrap_or(self.place);
         // An impossible record comes before the line that could not be decoded.
         added.and(has_more.map(drop).map_err(Halt::Parse))
+    }
+
+    fn take_entry_numbers(&mut self) -> EntryNumbers {
+        self.entry_numbers.take().unwrap_or_default()
     }
 
     fn place(&self) -> Place {
@@ -319,7 +333,8 @@ impl Decoder {
             Function::Other if op.f.name() == Some("etcd") => return needs("`--model etcd`"),
             Function::Txn | Function::Other => {
                 return Err(format!(
-                    "unknown operation {}, expected read, write, cas, append, delete, get or put",
+                    "unknown operation {}, expected read, write, cas, append, delete, get or put; \
+                     others need a model of your own, such as `--model model.py:step`",
                     op.f
                 ));
             }
