@@ -1,21 +1,28 @@
 //! The part of HTTP/1.1 that a browser needs to read from a server on loopback: one `GET` or `HEAD` for each connection.
 
+use std::collections::VecDeque;
 use std::ffi::OsString;
 use std::fs::File;
 use std::io::{self, BufWriter, Read, Write};
 use std::net::{Shutdown, TcpListener, TcpStream};
+use std::os::fd::AsRawFd;
 use std::os::unix::ffi::OsStringExt;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::path::PathBuf;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::{Arc, Mutex};
 use std::thread;
 use std::time::{Duration, Instant};
 
+use nix::sys::socket::{MsgFlags, recv};
+use ordeal_harness_core::internal::Lock;
 use percent_encoding::percent_decode_str;
 
 const HEAD_BYTES_MAX: usize = 32 << 10;
 const HEADERS_MAX: usize = 100;
 const CONNECTIONS_MAX: usize = 128;
+/// The most connections whose requests have not arrived. They must leave room for those that do ask for something.
+const IDLE_MAX: usize = 64;
 /// The time for a request to arrive, and for each part of a response to be read.
 const TIMEOUT: Duration = Duration::from_secs(20);
 /// How long a refused request may keep arriving. Closing earlier would reset the connection, and lose the response.
@@ -31,6 +38,7 @@ pub(super) struct Request {
     /// Decoded, and without its first slash.
     pub path: PathBuf,
     query: Vec<(OsString, OsString)>,
+    socket: Arc<TcpStream>,
 }
 
 pub(super) struct Response {
@@ -62,9 +70,14 @@ pub(super) struct Error {
     pub message: String,
 }
 
+/// The connections whose requests have not arrived, the oldest first.
+#[derive(Default)]
+struct IdleConnections(Mutex<VecDeque<Arc<TcpStream>>>);
+
 /// Answers each connection on a thread of its own.
 pub(super) fn serve(listener: &TcpListener, respond: &(dyn Fn(&Request) -> Response + Sync)) -> ! {
     let open = AtomicUsize::new(0);
+    let idle = &IdleConnections::default();
     thread::scope(|scope| {
         loop {
             let accepted = (open.load(Ordering::Relaxed) < CONNECTIONS_MAX).then(|| listener.accept());
@@ -72,11 +85,14 @@ pub(super) fn serve(listener: &TcpListener, respond: &(dyn Fn(&Request) -> Respo
                 thread::sleep(ACCEPT_BACKOFF);
                 continue;
             };
+            let socket = Arc::new(socket);
+            idle.insert(&socket);
             let open = &open;
             open.fetch_add(1, Ordering::Relaxed);
             let work = move || {
                 // A browser may leave at any time, and a panic has printed its message.
-                let _ = catch_unwind(AssertUnwindSafe(|| answer(&socket, respond)));
+                let _ = catch_unwind(AssertUnwindSafe(|| answer(&socket, idle, respond)));
+                idle.remove(&socket);
                 open.fetch_sub(1, Ordering::Relaxed);
             };
             if thread::Builder::new().spawn_scoped(scope, work).is_err() {
@@ -96,7 +112,15 @@ impl Request {
         self.query.iter().filter(move |(found, _)| found == name).map(|(_, value)| value)
     }
 
-    fn of(parsed: &httparse::Request<'_, '_>) -> Result<Request, Error> {
+    /// Whether the visitor has closed the connection.
+    pub fn is_abandoned(&self) -> bool {
+        match recv(self.socket.as_raw_fd(), &mut [0], MsgFlags::MSG_PEEK | MsgFlags::MSG_DONTWAIT) {
+            Ok(count) => count == 0,
+            Err(error) => error == nix::Error::ECONNRESET,
+        }
+    }
+
+    fn of(parsed: &httparse::Request<'_, '_>, socket: &Arc<TcpStream>) -> Result<Request, Error> {
         let mut hosts = parsed.headers.iter().filter(|header| header.name.eq_ignore_ascii_case("host"));
         if !hosts.next().is_some_and(|host| is_local(host.value)) || hosts.next().is_some() {
             return Err(Error::new(403, "the Host header must name localhost or 127.0.0.1"));
@@ -111,7 +135,28 @@ impl Request {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             (decode(name), decode(&value.replace('+', " ")))
         };
-        Ok(Request { path: decode(path).into(), query: query.split('&').map(pair).collect() })
+        Ok(Request {
+            path: decode(path).into(),
+            query: query.split('&').map(pair).collect(),
+            socket: Arc::clone(socket),
+        })
+    }
+}
+
+impl IdleConnections {
+    /// Adds a connection, and ends the oldest if they are too many. A request that has arrived there is still answered.
+    fn insert(&self, socket: &Arc<TcpStream>) {
+        let mut sockets = self.0.locked();
+        sockets.push_back(Arc::clone(socket));
+        if sockets.len() > IDLE_MAX
+            && let Some(oldest) = sockets.pop_front()
+        {
+            let _ = oldest.shutdown(Shutdown::Read);
+        }
+    }
+
+    fn remove(&self, socket: &Arc<TcpStream>) {
+        self.0.locked().retain(|other| !Arc::ptr_eq(other, socket));
     }
 }
 
@@ -171,7 +216,12 @@ impl Error {
     }
 }
 
-fn answer(mut socket: &TcpStream, respond: &dyn Fn(&Request) -> Response) -> io::Result<()> {
+fn answer(
+    connection: &Arc<TcpStream>,
+    idle: &IdleConnections,
+    respond: &dyn Fn(&Request) -> Response,
+) -> io::Result<()> {
+    let mut socket: &TcpStream = connection;
     socket.set_write_timeout(Some(TIMEOUT))?;
     let deadline = Instant::now() + TIMEOUT;
     let mut head = Vec::new();
@@ -187,7 +237,8 @@ fn answer(mut socket: &TcpStream, respond: &dyn Fn(&Request) -> Response) -> io:
         let mut parsed = httparse::Request::new(&mut headers);
         break match parsed.parse(&head) {
             Ok(httparse::Status::Complete(_)) => {
-                Request::of(&parsed).map_or_else(Error::plain, |it| respond(&it))
+                idle.remove(connection);
+                Request::of(&parsed, connection).map_or_else(Error::plain, |it| respond(&it))
             }
             Ok(httparse::Status::Partial) if head.len() < HEAD_BYTES_MAX => continue,
             Ok(httparse::Status::Partial) => Error::new(431, "the request is too long").plain(),

@@ -6,7 +6,7 @@
 //!   /                     the list of results (`catalog`, `index`)
 //!   /?compare=A&compare=B two runs side by side
 //!   /DIR/                 the files of a directory (`files`); the top one is /?files
-//!   /RUN/report.html      the page of a run, a crash test or a Jepsen test (`pages`)
+//!   /RUN/report.html      the page of a run, a crash test or a Jepsen test (`pages`, `jepsen`)
 //!   /NIGHTS/index.html    the page of a night
 //!   /FILE                 any other file, as plain text
 //! ```
@@ -15,30 +15,38 @@
 //! is followed out of it, and a page that is stored in it runs in a sandbox that can read nothing else.
 
 mod catalog;
+mod drawing;
 mod files;
 mod http;
 mod index;
+mod jepsen;
 mod layout;
 mod pages;
 
 use std::net::TcpListener;
 use std::path::PathBuf;
-use std::sync::Mutex;
 
 use catalog::Catalog;
+use drawing::{Drawing, QUICK_TIME};
 use files::Root;
 use http::{Request, Response};
+use jepsen::SlowPages;
 
 struct Server {
     root: Root,
     catalog: Catalog,
-    /// Held while a history is in memory, so that several tabs cannot exhaust it.
-    drawing: Mutex<()>,
+    drawing: Drawing,
+    slow_pages: SlowPages,
 }
 
 /// Serves `dir`, which must be canonical, until the process ends.
 pub(crate) fn run(listener: &TcpListener, dir: PathBuf) -> ! {
-    let server = Server { root: Root::new(dir), catalog: Catalog::default(), drawing: Mutex::new(()) };
+    let server = Server {
+        root: Root::new(dir),
+        catalog: Catalog::default(),
+        drawing: Drawing::new(QUICK_TIME),
+        slow_pages: SlowPages::default(),
+    };
     http::serve(listener, &|request| {
         server.respond(request).unwrap_or_else(|error| layout::error_page(&error))
     })

@@ -6,17 +6,14 @@ use std::os::unix::ffi::{OsStrExt, OsStringExt};
 use std::path::{Path, PathBuf};
 
 use ordeal_harness_core::internal::crash_test::StoredTest;
-use ordeal_harness_core::internal::escape::Escaped;
-use ordeal_harness_core::internal::{Comparison, Lock, PAGE_VERSION, file_page, live, unchecked_page};
-use ordeal_history::Budget;
-use ordeal_history::check::Pipeline;
-use ordeal_history::check::isolation::ConsistencyModel;
-use ordeal_history::formats::{Input, jepsen_verdict};
+use ordeal_harness_core::internal::{Comparison, PAGE_VERSION, live};
+use ordeal_history::formats::Input;
 use percent_encoding::percent_decode;
 
 use super::catalog::Kind;
+use super::drawing::Demand;
 use super::http::{Body, Error, Request, Response, Trust};
-use super::{Server, layout};
+use super::{Server, jepsen, layout};
 use crate::artifacts::{RunDir, RunState, Store};
 use crate::nightly::report::Report;
 use crate::nightly::store::{PAGES, read_records};
@@ -38,9 +35,10 @@ impl Server {
             return Ok(None);
         };
         self.root.confine(&dir)?;
-        let _drawing = self.drawing.locked();
         if kind == Kind::Run && request.parameter("update").is_some() {
-            let body = Body::Text(live::update(&run_at(&dir)?).map_err(Error::unreadable)?);
+            let run = run_at(&dir)?;
+            let body =
+                Body::Text(self.draw(request, &[&run], || live::update(&run).map_err(Error::unreadable))?);
             return Ok(Some(Response {
                 status: 200,
                 content_type: "application/json",
@@ -50,13 +48,20 @@ impl Server {
         }
         let mut links = layout::links(&self.root, &dir);
         let (trust, page) = match kind {
-            Kind::Run => run_page(&run_at(&dir)?)?,
-            Kind::CrashTest => (Trust::Drawn, StoredTest::at(&dir).page().map_err(Error::unreadable)?),
-            Kind::Night => night_page(&dir, request.parameter("night").as_deref())?,
+            Kind::Run => {
+                let run = run_at(&dir)?;
+                self.draw(request, &[&run], || run_page(&run))?
+            }
+            Kind::CrashTest => {
+                let page = || StoredTest::at(&dir).page().map_err(Error::unreadable);
+                (Trust::Drawn, self.draw(request, &[], page)?)
+            }
+            Kind::Night => {
+                self.draw(request, &[], || night_page(&dir, request.parameter("night").as_deref()))?
+            }
             Kind::Jepsen => {
-                links += &check_form(&dir, request);
-                let name = self.root.relative(&dir).display().to_string();
-                (Trust::Drawn, jepsen_page(&dir, &name, request)?)
+                links += &jepsen::check_form(&dir, request);
+                (Trust::Drawn, self.jepsen_page(&dir, request)?)
             }
         };
         Ok(Some(Response::page(trust, layout::with_links(&page, &links))))
@@ -88,12 +93,27 @@ impl Server {
             run_at(&dir)
         };
         let runs = [open(older)?, open(newer)?];
-        let _drawing = self.drawing.locked();
-        let comparison = Comparison::of(runs.each_ref()).map_err(Error::unreadable)?;
+        let compare = || Comparison::of(runs.each_ref()).map_err(Error::unreadable);
+        let comparison = self.draw(request, &runs.each_ref(), compare)?;
         let link = |run: RunDir| {
             (self.root.relative(run.path()).display().to_string(), self.root.address(&run.report()))
         };
         Ok(Response::page(Trust::Drawn, layout::with_links(&comparison.html(&runs.map(link)), "")))
+    }
+
+    /// Draws a page that may read the histories of `runs`, when there is room for them.
+    fn draw<T>(
+        &self,
+        request: &Request,
+        runs: &[&RunDir],
+        draw: impl FnOnce() -> Result<T, Error>,
+    ) -> Result<T, Error> {
+        let mut memory_bytes = 0;
+        for run in runs {
+            memory_bytes += Input::new(&run.history(), None).bytes_in_memory().unwrap_or(0);
+        }
+        self.drawing
+            .run(&Demand { memory_bytes, check: None, has_visitor_left: &|| request.is_abandoned() }, draw)
     }
 }
 
@@ -131,39 +151,6 @@ fn night_report(dir: &Path, id: Option<&str>) -> Result<Report, Error> {
     let records = read_records(dir).map_err(Error::unreadable)?;
     let mut nights = Report::of_each_night(dir, &records).rev();
     nights.find(|report| id.is_none_or(|id| report.has_record(id))).ok_or_else(Error::not_found)
-}
-
-/// Jepsen does not store its model. A history that does not fit the chosen one is drawn without a check.
-fn jepsen_page(dir: &Path, name: &str, request: &Request) -> Result<String, Error> {
-    let given = |name: &str| request.parameter(name).filter(|value| !value.is_empty());
-    let invalid = |error: String| Error::new(400, error);
-    let model = given("model").map(|model| model.parse()).transpose().map_err(invalid)?;
-    let level = given("level").map(|level| level.parse::<ConsistencyModel>()).transpose();
-    let mut input = Input::new(dir, None);
-    input.initial = given("initial");
-    if input.bytes_in_memory().map_err(Error::unreadable)? > Budget::default().memory_bytes {
-        return Err(Error::new(422, "the history is too large to draw\nhint: use `ordeal check`"));
-    }
-    let mut pipeline = Pipeline::new(input, model).map_err(Error::unreadable)?;
-    pipeline.consistency_models.extend(level.map_err(|error| invalid(format!("{error}")))?);
-    match pipeline.run(&|_| {}) {
-        Ok(checked) => file_page(name, &pipeline, &checked),
-        Err(error) => unchecked_page(name, &pipeline, &error.to_string()),
-    }
-    .map_err(Error::unreadable)
-}
-
-fn check_form(dir: &Path, request: &Request) -> String {
-    let fields = [("model", "key-value"), ("level", "the strongest"), ("initial", "absent")];
-    let inputs = String::from_iter(fields.map(|(name, default)| {
-        let value = request.parameter(name).unwrap_or_default();
-        format!(
-            "<label>{name} <input name={name} placeholder='{default}' value='{}'></label>",
-            Escaped(&value)
-        )
-    }));
-    let verdict = jepsen_verdict(dir).map(|it| format!("Jepsen said :valid? {}. ", Escaped(&it)));
-    format!("<form>{}Ordeal checks with {inputs}<button>check</button></form>", verdict.unwrap_or_default())
 }
 
 fn stored(page: &Path) -> Option<String> {

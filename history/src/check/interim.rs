@@ -1,19 +1,23 @@
 //! The findings of a check that is still running, for a caller that may have to end it early.
 
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::sync::{Arc, Mutex, PoisonError};
 
 use super::Analysis;
 use super::report::Verdict;
 
-/// The violation found so far. Clones share it.
+/// The violation found so far, and whether the check is still wanted. Clones share both.
 #[derive(Debug, Clone, Default)]
-pub struct Interim(Arc<Mutex<Option<String>>>);
+pub struct Interim {
+    violation: Arc<Mutex<Option<String>>>,
+    is_cancelled: Arc<AtomicBool>,
+}
 
 impl Interim {
     /// Returns a sentence such as `invalid: …`, once a violation is proven.
     #[must_use]
     pub fn violation(&self) -> Option<String> {
-        self.0.lock().unwrap_or_else(PoisonError::into_inner).clone()
+        self.violation.lock().unwrap_or_else(PoisonError::into_inner).clone()
     }
 
     /// Records the sentence of an invalid verdict. Later ones replace it, because they explain more.
@@ -23,11 +27,26 @@ impl Interim {
         }
     }
 
+    /// Ends the search for a linearization, which leaves the undecided keys unknown.
+    pub fn cancel(&self) {
+        self.is_cancelled.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether [`Interim::cancel`] has been called.
+    #[must_use]
+    pub fn is_cancelled(&self) -> bool {
+        self.is_cancelled.load(Ordering::Relaxed)
+    }
+
+    pub(super) fn stop_flag(&self) -> &AtomicBool {
+        &self.is_cancelled
+    }
+
     pub(super) fn note_analysis(&self, analysis: &Analysis) {
         self.note(analysis.verdict, || analysis.sentence.clone());
     }
 
     pub(super) fn set(&self, sentence: Option<String>) {
-        *self.0.lock().unwrap_or_else(PoisonError::into_inner) = sentence;
+        *self.violation.lock().unwrap_or_else(PoisonError::into_inner) = sentence;
     }
 }

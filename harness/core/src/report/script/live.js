@@ -9,6 +9,8 @@ import { setHistory, state } from "./state.js";
 const PAUSE_MIN_MS = 1_000;
 /** The server shares the machine with the run, so the pause is this many times longer than an update. */
 const PAUSE_FACTOR = 10;
+/** One slow update on a busy machine must not freeze the page. */
+const PAUSE_MAX_MS = 15_000;
 
 /** @param {Progress} progress */
 function show({ isRunning, phase, faults, log }) {
@@ -41,7 +43,8 @@ async function poll() {
   } catch {
     byId("live-faults").textContent = "No update could be read. Trying again.";
   }
-  setTimeout(poll, Math.max(PAUSE_MIN_MS, PAUSE_FACTOR * (performance.now() - begin)));
+  const pause = PAUSE_FACTOR * (performance.now() - begin);
+  setTimeout(poll, Math.min(PAUSE_MAX_MS, Math.max(PAUSE_MIN_MS, pause)));
 }
 
 const initial = /** @type {Progress} */ (embedded("live-data"));
