@@ -3,6 +3,7 @@
 use ordeal_history::display::{self, Access, Excerpts, Row, Status, txn};
 use ordeal_history::{Answer, Call, History, OpId, Operation, Outcome, Value};
 
+use super::errors::error_excerpt;
 use super::escape::head;
 use crate::verdict::Failing;
 
@@ -157,7 +158,8 @@ impl Entry for Operation {
     }
 
     fn result_with(&self, excerpts: &Excerpts<'_>) -> String {
-        let unsuccessful = |sign, reason: &str| format!("{sign} ({})", head(reason, excerpts.chars_max()));
+        let unsuccessful =
+            |sign, reason: &str| format!("{sign} ({})", error_excerpt(reason, excerpts.chars_max()));
         let answer = match &self.returned {
             None => return unsuccessful('?', NEVER_RETURNED),
             Some((_, Outcome::Unknown(reason))) => return unsuccessful('?', reason),
@@ -220,19 +222,19 @@ impl Entry for Row {
     }
 
     fn result_with(&self, excerpts: &Excerpts<'_>) -> String {
-        let sign = match self.status {
-            Status::Ok if self.result.is_empty() || self.result == self.argument => return "✓".to_owned(),
-            Status::Ok => '=',
-            Status::Failed => '✗',
-            Status::Unknown => '?',
-        };
-        format!("{sign} {}", excerpts.cut(&self.result))
+        match self.status {
+            Status::Ok if self.result.is_empty() || self.result == self.argument => "✓".to_owned(),
+            Status::Ok => format!("= {}", excerpts.cut(&self.result)),
+            Status::Failed => format!("✗ {}", error_excerpt(&self.result, excerpts.chars_max())),
+            Status::Unknown => format!("? {}", error_excerpt(&self.result, excerpts.chars_max())),
+        }
     }
 }
 
-/// A history records the node only with a success. An error has it as a prefix, as in `n2: timed out`.
+/// A history records the node only with a success. One part of an error begins with it, as in `n2: timed out` or
+/// `n2 refuses: the disk is full`.
 fn node_in(error: &str) -> Option<&str> {
-    error.split(": ").find(|part| is_node(part))
+    error.split(": ").filter_map(|part| part.split(' ').next()).find(|word| is_node(word))
 }
 
 fn optional(value: Option<&Value>, excerpts: &Excerpts<'_>) -> String {

@@ -11,11 +11,13 @@ use ordeal_history::display::{Status, moment};
 use serde::Serialize;
 
 use super::entry::{Entry, is_node};
-use super::escape::head;
+use super::escape::ends;
 use crate::mask;
 use crate::text::one_line;
 
 const REASON_CHARS: usize = 160;
+/// An error is a sentence, so it gets this much room even where a value gets less.
+const ERROR_CHARS_MIN: usize = 100;
 /// More errors with one template become one reason.
 const VARIANTS_MAX: usize = 3;
 /// The reasons that a summary lists.
@@ -115,13 +117,26 @@ impl ErrorCount {
     }
 }
 
+/// Shortens an error without losing its reason. Some programs put that first, and others after all their context.
+#[must_use]
+pub fn error_excerpt(error: &str, chars_max: usize) -> String {
+    let chars_max = chars_max.max(ERROR_CHARS_MIN);
+    if error.chars().count() <= chars_max {
+        return error.to_owned();
+    }
+    ends(last_attempt(error), chars_max)
+}
+
+/// The store's client sums up its attempts before it quotes the last error.
+fn last_attempt(error: &str) -> &str {
+    error.split_once("; last: ").map_or(error, |(_, last)| last)
+}
+
 fn without_node(error: &str) -> String {
-    // The store's client sums up its attempts before it quotes the last error.
-    let error = error.split_once("; last: ").map_or(error, |(_, last)| last);
     let parts = Vec::from_iter(
-        error.split(": ").filter(|part| !is_node(part) && part.parse::<SocketAddr>().is_err()),
+        last_attempt(error).split(": ").filter(|part| !is_node(part) && part.parse::<SocketAddr>().is_err()),
     );
-    match head(one_line(&parts.join(": ")).trim(), REASON_CHARS) {
+    match ends(one_line(&parts.join(": ")).trim(), REASON_CHARS) {
         reason if reason.is_empty() => "no reason was recorded".to_owned(),
         reason => reason,
     }
@@ -133,6 +148,25 @@ mod tests {
 
     use super::*;
     use crate::report::listing::entries;
+
+    #[test]
+    fn a_long_error_keeps_its_reason_at_either_end() {
+        let context = "while sending the request to the server: ".repeat(10);
+        let errors = [
+            format!("{context}disk is full"),
+            format!("disk is full, {context}"),
+            format!("not done: 13 attempts in 491 ms; last: n3: disk is full; {context}"),
+        ];
+        for error in errors {
+            let excerpt = error_excerpt(&error, 32);
+            assert!(
+                excerpt.contains("disk is full") && excerpt.chars().count() == ERROR_CHARS_MIN,
+                "{excerpt}"
+            );
+            assert!(without_node(&error).contains("disk is full"));
+            assert_eq!(error_excerpt(&error, 4_096), error);
+        }
+    }
 
     #[test]
     fn nodes_and_many_numbers_are_ignored_but_few_numbers_are_not() {

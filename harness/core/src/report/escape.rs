@@ -38,6 +38,15 @@ pub fn markdown_block(lines: impl IntoIterator<Item = impl AsRef<str>>) -> Strin
     Vec::from_iter(lines.into_iter().map(|it| line(it.as_ref()))).join("\n")
 }
 
+/// Keeps the first and the last characters, `chars_max` in all.
+pub(crate) fn ends(text: &str, chars_max: usize) -> String {
+    if text.chars().count() <= chars_max {
+        return text.to_owned();
+    }
+    let first_chars = chars_max / 2;
+    String::from_iter(text.chars().take(first_chars)) + &tail(text, chars_max - first_chars)
+}
+
 /// Keeps the last `chars_max` characters, where appended values differ.
 pub(crate) fn tail(text: &str, chars_max: usize) -> String {
     if text.len() <= chars_max {

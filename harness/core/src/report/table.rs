@@ -11,7 +11,7 @@ use serde::Serialize;
 
 use super::bands::Band;
 use super::entry::Entry;
-use super::errors::Reasons;
+use super::errors::{Reasons, error_excerpt};
 use super::escape::{head, tail};
 use crate::plan::NodeNames;
 
@@ -112,7 +112,7 @@ impl Table {
                 node: nodes.index(facts.node.unwrap_or_default()),
                 argument,
                 result,
-                error: table.texts.index(&head(op.error().unwrap_or_default(), NAME_CHARS)),
+                error: table.texts.index(&error_excerpt(op.error().unwrap_or_default(), NAME_CHARS)),
                 reason: reasons.get(op).map(|reason| table.reasons.index(reason)),
                 accesses: start..table.accesses.len(),
             });

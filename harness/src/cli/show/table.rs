@@ -1,11 +1,29 @@
 //! The table of operations that `ordeal show` prints, and its lines of JSON.
 
 use ordeal_client::internal::align;
-use ordeal_harness_core::internal::{Entry, HistoryContext};
+use ordeal_harness_core::internal::{Entry, HistoryContext, error_excerpt};
 use ordeal_history::display::{self, Status, moment, printable, shortened};
 use ordeal_history::formats::Caveats;
 use ordeal_history::{ClientId, Operation};
 use serde::Serialize;
+
+/// An error in a line of JSON is shortened to this many characters.
+const ERROR_CHARS_MAX: usize = 4_096;
+
+/// An operation of any model, with the finished texts of its call and its result.
+pub(super) struct Listed {
+    pub id: u64,
+    pub client: u32,
+    pub keys: Vec<String>,
+    pub function: String,
+    pub call: String,
+    pub result: String,
+    pub status: Status,
+    pub error: Option<String>,
+    pub invoked_ns: u64,
+    pub returned_ns: Option<u64>,
+    pub node: Option<String>,
+}
 
 /// An operation as a row of the table, or as a line of JSON.
 #[derive(Serialize)]
@@ -17,6 +35,10 @@ pub(super) struct Row {
     returned_ns: Option<u64>,
     client: u32,
     key: String,
+    function: String,
+    /// `ok`, `fail` or `unknown`, as in a filter.
+    outcome: &'static str,
+    error: Option<String>,
     #[serde(rename = "asked")]
     argument: String,
     #[serde(rename = "answered")]
@@ -32,40 +54,44 @@ pub(super) struct Row {
     open: bool,
 }
 
-/// Returns a row whose `argument` and `result` are the finished cells of the table.
-pub(super) fn key_value_row(op: &Operation, call: String, result: String, caveats: &Caveats) -> display::Row {
-    display::Row {
-        id: op.id.0,
-        client: op.client.0,
+/// Lists a key-value operation with these texts.
+pub(super) fn key_value_row(op: &Operation, call: String, result: String, caveats: &Caveats) -> Listed {
+    let facts = op.facts();
+    Listed {
+        id: facts.id,
+        client: facts.client,
         keys: vec![op.key.to_string()],
-        function: String::new(),
-        argument: call,
+        function: facts.function.to_owned(),
+        call,
         result,
-        status: match op.answer() {
-            Some(_) => Status::Ok,
-            None if op.is_failed() => Status::Failed,
-            None => Status::Unknown,
-        },
-        invoked_ns: caveats.written_ns(op.invoked_ns),
-        returned_ns: op.returned.as_ref().map(|(time_ns, _)| caveats.written_ns(*time_ns)),
-        node: op.facts().node.map(str::to_owned),
+        status: facts.status,
+        error: op.error().map(str::to_owned),
+        invoked_ns: caveats.written_ns(facts.invoked_ns),
+        returned_ns: facts.returned_ns.map(|time_ns| caveats.written_ns(time_ns)),
+        node: facts.node.map(str::to_owned),
     }
 }
 
-/// The same for an operation of any other model, whose values `cut` shortens.
-pub(super) fn generic_row(row: &display::Row, cut: impl Fn(&str) -> String) -> display::Row {
-    let sign = match row.status {
-        Status::Ok if row.result.is_empty() => "✓",
-        Status::Ok => "=",
-        Status::Failed => "✗",
-        Status::Unknown => "?",
+/// Lists an operation of any other model. `cut` shortens its values, and its error gets about `chars_max` characters.
+pub(super) fn generic_row(row: &display::Row, chars_max: usize, cut: impl Fn(&str) -> String) -> Listed {
+    let result = match row.status {
+        Status::Ok if row.result.is_empty() => "✓".to_owned(),
+        Status::Ok => format!("= {}", cut(&row.result)),
+        Status::Failed => format!("✗ {}", error_excerpt(&row.result, chars_max)),
+        Status::Unknown => format!("? {}", error_excerpt(&row.result, chars_max)),
     };
-    let cell = |first: &str, rest: &str| format!("{} {}", cut(first), cut(rest)).trim_end().to_owned();
-    display::Row {
-        argument: cell(&row.function, &row.argument),
-        result: cell(sign, &row.result),
+    Listed {
+        id: row.id,
+        client: row.client,
+        keys: row.keys.clone(),
+        function: row.function.clone(),
+        call: format!("{} {}", cut(&row.function), cut(&row.argument)).trim_end().to_owned(),
+        result: result.trim_end().to_owned(),
+        status: row.status,
+        error: row.error().map(str::to_owned),
+        invoked_ns: row.invoked_ns,
+        returned_ns: row.returned_ns,
         node: row.facts().node.map(str::to_owned),
-        ..row.clone()
     }
 }
 
@@ -96,7 +122,7 @@ pub(super) fn aligned(rows: &[Row]) -> String {
 
 impl Row {
     /// `named` and `open` have the ids of the operations that get a mark.
-    pub(super) fn new(row: display::Row, context: &HistoryContext, named: &[u64], open: &[u64]) -> Row {
+    pub(super) fn new(row: Listed, context: &HistoryContext, named: &[u64], open: &[u64]) -> Row {
         let faults = context.bands.iter().filter(|band| band.overlaps(row.invoked_ns, row.returned_ns));
         Row {
             version: 1,
@@ -106,7 +132,14 @@ impl Row {
             returned_ns: row.returned_ns,
             client: row.client,
             key: row.keys.join(" "),
-            argument: row.argument,
+            function: row.function,
+            outcome: match row.status {
+                Status::Ok => "ok",
+                Status::Failed => "fail",
+                Status::Unknown => "unknown",
+            },
+            error: row.error.map(|error| error_excerpt(&error, ERROR_CHARS_MAX)),
+            argument: row.call,
             result: row.result,
             node: row.node.map(|node| context.names.label_of(&node)),
             faults: faults.map(|band| band.name.clone()).collect(),

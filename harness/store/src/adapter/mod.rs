@@ -145,6 +145,8 @@ impl System for OrdealSystem {
         routing: Routing,
     ) -> anyhow::Result<Box<dyn crate::op::Client>> {
         let config = self.config(&setup);
+        let mut addresses = setup.members.clone();
+        addresses.extend(setup.dial.clone());
         let transactions = (routing == Routing::Replica).then(|| self.client(setup.clone())).transpose()?;
         let transactions = transactions.map(KeyValueClient::new);
         if routing == Routing::Replica && setup.read_level == ReadLevel::Linearizable {
@@ -155,6 +157,7 @@ impl System for OrdealSystem {
             keys: KeyValueClient::new(client?),
             transactions,
             config,
+            addresses,
             streams: None,
             watch: None,
         }))

@@ -1,5 +1,6 @@
 //! The client of the listing and watch workloads, whose operations are more than key-value calls.
 
+use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
 use anyhow::Context;
@@ -23,6 +24,8 @@ pub(super) struct Operations {
     /// Takes the transactions of a final reader, which only a leader serves.
     pub(super) transactions: Option<KeyValueClient>,
     pub(super) config: ClientConfig,
+    /// The address at which this client reaches each node.
+    pub(super) addresses: BTreeMap<NodeId, String>,
     /// Only a leader serves listings and watches, so this client is never pinned. It is created on first use.
     pub(super) streams: Option<StoreClient>,
     pub(super) watch: Option<OpenWatch>,
@@ -38,7 +41,7 @@ pub(super) struct OpenWatch {
 
 impl Client for Operations {
     fn invoke(&mut self, op: &Op, deadline: Instant) -> Completion {
-        match op.workload() {
+        let mut completion = match op.workload() {
             "listing" | "watch" => {
                 self.perform(op).map_or_else(|error| Completion::of_error(&error), Completion::Ok)
             }
@@ -48,7 +51,14 @@ impl Client for Operations {
                 .filter(|_| op.f == "txn")
                 .unwrap_or(&mut self.keys)
                 .invoke(op, deadline),
+        };
+        if let Completion::Failed(error) | Completion::Unknown(error) = &mut completion {
+            // The client knows a node that it cannot reach only by its address, which means nothing after the run.
+            for (node, address) in &self.addresses {
+                *error = error.replace(&format!("{address}: "), &format!("{node}: "));
+            }
         }
+        completion
     }
 
     fn node(&self) -> Option<NodeId> {
