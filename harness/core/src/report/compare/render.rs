@@ -5,8 +5,9 @@ use std::fmt::Write;
 
 use ordeal_history::display::{moment, printable};
 
+use super::difference::MarkedText;
 use super::{Comparison, Latency, Template};
-use crate::report::escape::head;
+use crate::report::escape::{ends, head};
 use crate::report::markup::{self, cell};
 use crate::report::page::{END, Heading};
 
@@ -17,6 +18,12 @@ const PAGE_ROWS_MAX: usize = 100;
 /// The width of the last column in the terminal, and of the others.
 const TEXT_CHARS: usize = 140;
 const CELL_CHARS: usize = 40;
+/// The most characters of a stretch that two settings have in common, in the terminal and on a page.
+const TEXT_COMMON_CHARS: usize = 30;
+const PAGE_COMMON_CHARS: usize = 200;
+/// The difference between two values that are no longer than this is plain without a mark.
+const UNMARKED_CHARS_MAX: usize = 16;
+const SETTINGS_TITLE: &str = "Settings that differ";
 
 struct Section {
     title: String,
@@ -35,10 +42,11 @@ impl Comparison {
             let headline = head(headline.lines().next().unwrap_or_default(), 2 * TEXT_CHARS);
             let _ = writeln!(text, "{side}  {}\n   {}", printable(run), printable(&headline));
         }
+        text += &self.settings_text();
         for Section { title, header, rows, is_whole } in self.sections() {
             let count = if is_whole { rows.len() } else { rows.len().min(TEXT_ROWS_MAX) };
             let shorten = |[one, other, last]: &[String; 3]| {
-                let cells = [head(one, CELL_CHARS), head(other, CELL_CHARS), head(last, TEXT_CHARS)];
+                let cells = [head(one, CELL_CHARS), head(other, CELL_CHARS), ends(last, TEXT_CHARS)];
                 cells.map(|cell| printable(&cell))
             };
             let table = std::iter::once(header.map(str::to_owned)).chain(rows[..count].iter().map(shorten));
@@ -72,6 +80,7 @@ impl Comparison {
         }
         markup::list(&mut page, "Warnings", &self.warnings);
         page.push_str("<div class=\"pairs\">");
+        page += &self.settings_html();
         for Section { title, header, rows, .. } in self.sections() {
             let _ = writeln!(page, "<h2>{}</h2>", cell(&title));
             if rows.is_empty() {
@@ -84,6 +93,51 @@ impl Comparison {
         page + "</div>" + END
     }
 
+    /// Short values are a table. Long ones stand one above the other, with their differences underlined.
+    fn settings_text(&self) -> String {
+        let mut table = vec![[SIDES[0], SIDES[1], "setting"].map(str::to_owned)];
+        let mut long_values = String::new();
+        for (name, values) in &self.settings {
+            let name = printable(name);
+            let values = shown(values).map(printable);
+            if values.iter().all(|value| value.chars().count() <= UNMARKED_CHARS_MAX) {
+                table.push(row(values, &name));
+                continue;
+            }
+            let _ = writeln!(long_values, "  {name}");
+            let marked = MarkedText::pair(values.each_ref().map(String::as_str), TEXT_COMMON_CHARS);
+            for (side, value) in SIDES.iter().zip(marked) {
+                let _ = writeln!(long_values, "    {side}  {}", value.text());
+                let underline = value.underline();
+                // Under a value that differs as a whole, the line would say nothing.
+                if !underline.is_empty() && underline != "^".repeat(value.text().chars().count()) {
+                    let _ = writeln!(long_values, "       {underline}");
+                }
+            }
+        }
+        let mut text =
+            format!("\n{SETTINGS_TITLE}{}\n", if self.settings.is_empty() { ": none" } else { "" });
+        for line in ordeal_client::internal::align(&table, 0..0).lines() {
+            let _ = writeln!(text, "  {line}");
+        }
+        text + &long_values
+    }
+
+    fn settings_html(&self) -> String {
+        let mut html = format!("<h2>{SETTINGS_TITLE}</h2>\n");
+        if self.settings.is_empty() {
+            markup::note(&mut html, "None.");
+            return html;
+        }
+        html +=
+            "<table class=\"settings\"><thead><tr><th>A</th><th>B</th><th>setting</th></tr></thead><tbody>\n";
+        for (name, values) in &self.settings {
+            let [one, other] = MarkedText::pair(shown(values), PAGE_COMMON_CHARS).map(|value| value.html());
+            let _ = writeln!(html, "<tr><td>{one}</td><td>{other}</td><td>{}</td></tr>", cell(name));
+        }
+        html + "</tbody></table>\n"
+    }
+
     fn sections(&self) -> Vec<Section> {
         let section = |title: &str, last, is_whole, rows: Vec<[String; 3]>| Section {
             title: title.to_owned(),
@@ -91,9 +145,6 @@ impl Comparison {
             rows,
             is_whole,
         };
-        let settings = self.settings.iter().map(|(name, values)| {
-            row(values.clone().map(|value| value.unwrap_or_else(|| "-".to_owned())), name)
-        });
         let operations = [
             ("completed operations", self.operations.map(|it| it.completed)),
             ("failed operations", self.operations.map(|it| it.failed)),
@@ -104,10 +155,7 @@ impl Comparison {
             .faults
             .iter()
             .map(|(kind, counts)| row(counts.map(|count| count.to_string()), &format!("{kind} faults")));
-        let mut sections = vec![
-            section("Settings that differ", "setting", true, settings.collect()),
-            section("Counts", "", true, operations.into_iter().chain(faults).collect()),
-        ];
+        let mut sections = vec![section("Counts", "", true, operations.into_iter().chain(faults).collect())];
         if !self.latency.is_empty() || !self.errors.is_empty() {
             let latency = self.latency.iter().map(|(function, sides)| row(sides.map(quantiles), function));
             sections.push(section(
@@ -147,6 +195,11 @@ impl Comparison {
             .map(|(reason, counts)| row([0, 1].map(|side| share(side, counts[side])), reason))
             .collect()
     }
+}
+
+/// Returns the values of a setting, with a dash for one that is absent.
+fn shown(values: &[Option<String>; 2]) -> [&str; 2] {
+    values.each_ref().map(|value| value.as_deref().unwrap_or("-"))
 }
 
 fn row([one, other]: [String; 2], name: &str) -> [String; 3] {
