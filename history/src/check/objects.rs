@@ -10,11 +10,13 @@ use std::str::FromStr;
 
 use rayon::prelude::*;
 
+use super::etcd::watches::Received;
 use super::observed::{self, NOTHING_OBSERVED};
 use super::report::{Counts, Verdict};
 use super::search::{Found, search};
 use super::{Analysis, Budget, CheckError, Pipeline, Violation, etcd};
 use crate::display::{counted, is_or_are, moment, printable};
+use crate::formats::etcd::watch::{Delivery, is_delivery};
 use crate::formats::jepsen::line::Function;
 use crate::formats::jepsen::objects as decode;
 use crate::formats::jepsen::operations::Op;
@@ -140,7 +142,7 @@ pub(super) struct Objects<'a> {
     pub(super) limits: Limits<'a>,
 }
 
-/// The result for one object; `None` if it is valid.
+/// The result for one object; `None` if it is valid and there is no more to say.
 type Problem = Result<Option<Analysis>, CheckError>;
 
 /// The entries of a trace, and the operation behind each.
@@ -153,7 +155,9 @@ impl<'a> Objects<'a> {
         for op in self.ops {
             objects.entry(op.key.as_ref().map(Form::to_value)).or_default().push(op);
         }
-        if !self.pipeline.keys.is_empty() && !matches!(model, ModelKind::Txn | ModelKind::Etcd) {
+        if !self.pipeline.keys.is_empty()
+            && !matches!(model, ModelKind::Txn | ModelKind::Etcd | ModelKind::Watch)
+        {
             self.pipeline.require_keys(objects.keys().flatten().cloned())?;
             objects.retain(|key, _| key.as_ref().is_some_and(|key| self.pipeline.selects(key)));
         }
@@ -164,7 +168,9 @@ impl<'a> Objects<'a> {
             problem.iter().flatten().for_each(|it| self.pipeline.interim.note_analysis(it));
         };
         let problems: Vec<Problem> = match model {
-            ModelKind::Etcd => objects.values().map(|ops| self.etcd(ops, &mut warnings)).collect(),
+            ModelKind::Etcd | ModelKind::Watch => {
+                objects.values().map(|ops| self.etcd(ops, &mut warnings)).collect()
+            }
             _ => objects.par_iter().map(|(_, ops)| shared.object(ops)).inspect(note).collect(),
         };
         let operations = objects.values().map(Vec::len).sum();
@@ -311,14 +317,38 @@ impl<'a> Objects<'a> {
         Ok(search(&Draining::new(initial), &trace, &self.limits, true).problem(&ops, self.caveats))
     }
 
+    /// Checks the requests and then the watches of an etcd report. The model `watch` checks only the watches.
     fn etcd(&self, ops: &[&'a Op], warnings: &mut Vec<String>) -> Problem {
         if self.pipeline.input.initial.is_some() {
             return Err(CheckError::Options(
                 "the etcd model starts with an empty store\nhint: leave out --initial".to_owned(),
             ));
         }
-        let (trace, ops) = self.trace(ops, |op| Ok([formats::etcd::decode(op)?]))?;
-        Ok(etcd::check(&trace, &self.limits, warnings).problem(&ops, self.caveats))
+        let (responses, requests): (Vec<&Op>, Vec<&Op>) = ops.iter().partition(|op| is_delivery(op));
+        let (trace, requests) = self.trace(&requests, |op| Ok([formats::etcd::decode(op)?]))?;
+        let mut received = Vec::new();
+        for op in responses {
+            let delivery =
+                Delivery::of(op).map_err(|detail| self.pipeline.input.invalid(op.place, detail))?;
+            received.push(Received { delivery, op });
+        }
+        let events: usize = received.iter().map(|it| it.delivery.events.len()).sum();
+        let mut reason = format!("the watches returned {} in order", counted(events, "event"));
+
+        let mut undecided = None;
+        if self.pipeline.model == ModelKind::Etcd {
+            let problem = etcd::check(&trace, &self.limits, warnings).problem(&requests, self.caveats);
+            if received.is_empty() || problem.as_ref().is_some_and(|it| it.verdict == Verdict::Invalid) {
+                return Ok(problem);
+            }
+            undecided = problem;
+            let (subject, verb) = (counted(requests.len(), "operation"), is_or_are(requests.len()));
+            reason = format!("{subject} {verb} linearizable under the etcd model, and {reason}");
+        } else if events == 0 {
+            undecided = Some(Analysis::new(Verdict::Unknown, "no watch returned an event"));
+        }
+        let problem = etcd::watches::check(&trace, &requests, &received).or(undecided);
+        Ok(Some(problem.unwrap_or_else(|| Analysis::new(Verdict::Valid, &reason))))
     }
 
     /// Searches each group of keys that transactions tie together.

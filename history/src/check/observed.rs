@@ -23,7 +23,7 @@ pub(super) fn by_op(op: &Op, model: &ModelKind) -> bool {
     op.status == Status::Ok
         && match op.function {
             // Every reply holds a version.
-            _ if matches!(model, ModelKind::Etcd | ModelKind::VersionedRegister) => true,
+            _ if matches!(model, ModelKind::Etcd | ModelKind::Watch | ModelKind::VersionedRegister) => true,
             Function::Read | Function::Cas | Function::Dequeue | Function::Drain => true,
             Function::Acquire | Function::Release => true,
             // A transaction that is no list of micro-operations has guards.

@@ -6,7 +6,6 @@
 //! If an initial value would make an invalid history valid, a hint names it.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::atomic::AtomicBool;
 use std::time::Instant;
 
 use super::isolation::ConsistencyModel;
@@ -17,7 +16,7 @@ use super::report::{Report, Verdict};
 use super::{Analysis, Budget, Consistency, Interim, Progress, Strictness, maelstrom, transactions};
 use crate::cold_sort::ColdSort;
 use crate::display::{self, Excerpts, Status, moment, printable, shell_word};
-use crate::formats::{Caveats, Format, FormatError, Imported, Input};
+use crate::formats::{Caveats, FormatError, Imported, Input};
 use crate::history::History;
 use crate::models::ModelKind;
 use crate::operation::{Call, ClientId, OpId, Operation, Value};
@@ -94,7 +93,7 @@ impl Pipeline {
         let rules = input.rules()?;
         let model = match model.unwrap_or(ModelKind::KeyValue) {
             model if !model.is_key_value() => model,
-            _ if rules.layout.etcd || input.detected_format()? == Format::Etcd => ModelKind::Etcd,
+            _ if input.is_etcd()? => ModelKind::Etcd,
             _ if rules.is_versioned => ModelKind::VersionedRegister,
             model => model,
         };
@@ -167,7 +166,7 @@ impl Pipeline {
             return Ok(Checked::Other(Box::new(analysis)));
         }
         let mut report =
-            super::check_noting(history, &self.budget, progress, &AtomicBool::new(false), &self.interim);
+            super::check_noting(history, &self.budget, progress, self.interim.stop_flag(), &self.interim);
         caveats.apply(history, &mut report);
         self.interim.note(report.verdict, || report.sentence());
         if !observed::in_history(history) {
@@ -247,6 +246,8 @@ impl Pipeline {
 
     pub(super) fn analyze(&self) -> Result<Analysis, CheckError> {
         let started = Instant::now();
+        let is_etcd =
+            self.model == ModelKind::Etcd || (self.model == ModelKind::Watch && self.input.is_etcd()?);
         let by_graph = self.model.is_transactional().then(|| transactions::check(self));
         // The search also handles guards and repeated values, but knows only strict serializability.
         let may_search = self.model == ModelKind::Txn && self.is_strict();
@@ -255,7 +256,7 @@ impl Pipeline {
         };
         let (mut analysis, remarks, candidates) = match by_graph.filter(is_final) {
             Some(result) => result?,
-            None if self.model.has_rules() => {
+            None if self.model.has_rules() && !is_etcd => {
                 let (analysis, remarks) = maelstrom::check(self)?;
                 (analysis, remarks, Vec::new())
             }
@@ -263,8 +264,8 @@ impl Pipeline {
                 let (mut ops, remarks) = self.input.operations(self.model.is_transactional())?;
                 ops.retain(|op| op.status != Status::Failed);
                 let budget = self.after(started).budget;
-                let objects =
-                    Objects { pipeline: self, ops: &ops, caveats: &remarks.caveats, limits: budget.limits() };
+                let limits = crate::linear::Limits { stop: self.interim.stop_flag(), ..budget.limits() };
+                let objects = Objects { pipeline: self, ops: &ops, caveats: &remarks.caveats, limits };
                 let (analysis, candidates) = (objects.check()?, objects.initial_candidates());
                 (analysis, remarks, candidates)
             }
@@ -277,7 +278,7 @@ impl Pipeline {
         } else if analysis.counts.ok == 0 {
             analysis.mark_unknown(NOTHING_OBSERVED);
         }
-        if !self.keys.is_empty() && (self.model.is_transactional() || self.model == ModelKind::Etcd) {
+        if !self.keys.is_empty() && (self.model.is_transactional() || is_etcd) {
             analysis.warnings.push("transactions tie the keys together, so all keys were checked".to_owned());
         }
         analysis.warnings.splice(..0, remarks.warnings);

@@ -123,7 +123,7 @@ impl Row {
                 .filter(|result| op.function.has_result() || !(result.is_nil() || **result == op.argument));
             (op.keys(), function, argument, result.map(Form::to_string))
         };
-        Row {
+        let row = Row {
             id: op.id,
             client: op.client,
             keys,
@@ -134,6 +134,12 @@ impl Row {
             invoked_ns: op.invoked_ns.or(op.returned_ns).unwrap_or_default(),
             returned_ns: op.returned_ns,
             node: None,
+        };
+        if etcd::watch::is_delivery(op)
+            && let Ok(delivery) = etcd::watch::Delivery::of(op)
+        {
+            return delivery.describe(row);
         }
+        row
     }
 }

@@ -92,6 +92,9 @@ fn unsupported(path: &Path, sample: &[u8]) -> Option<(&'static str, &'static str
         () if path.ends_with("test.fressian") => {
             ("this is Jepsen's binary test.fressian, which Ordeal cannot read", JEPSEN)
         }
+        () if path.ends_with("watch.json") && starts(b"{\"Request\"") => {
+            ("these are the watches of one client of an etcd test", "name the directory of the whole report")
+        }
         () if starts(b"PK\x03\x04") => ("this is a zip archive", UNPACK),
         () if starts(b"\x28\xb5\x2f\xfd") => ("the file is compressed with zstd", UNPACK),
         () if starts(b"\xfd7zXZ") => ("the file is compressed with xz", UNPACK),

@@ -29,6 +29,8 @@ pub struct Input {
     pub initial: Option<String>,
     /// The layout of the whole file, once its beginning has proved misleading.
     layout: Option<Layout>,
+    /// Whether the functions of a Jepsen history have no known meaning.
+    pub(super) is_untyped: bool,
 }
 
 /// Everything in a file besides its operations.
@@ -48,7 +50,14 @@ impl Input {
     /// Names a history, with default options.
     #[must_use]
     pub fn new(path: &Path, format: Option<Format>) -> Input {
-        Input { path: path.to_owned(), format, independent: None, initial: None, layout: None }
+        Input {
+            path: path.to_owned(),
+            format,
+            independent: None,
+            initial: None,
+            layout: None,
+            is_untyped: false,
+        }
     }
 
     /// Returns the given or detected format.
@@ -64,7 +73,7 @@ impl Input {
     /// # Errors
     /// If the file is unreadable or its format unknown.
     pub fn is_key_value(&self) -> Result<bool, FormatError> {
-        Ok(!self.rules()?.layout.has_non_key_value_ops)
+        Ok(!self.is_untyped && !self.rules()?.layout.has_non_key_value_ops)
     }
 
     /// Reads a whole key-value history.
@@ -162,6 +171,12 @@ impl Input {
         self.initial.as_deref().map_or(Form::Nil, parse)
     }
 
+    /// Whether it is the report of an etcd test, or was converted from one.
+    pub(crate) fn is_etcd(&self) -> Result<bool, FormatError> {
+        let detected = self.open()?;
+        Ok(detected.layout.etcd || detected.format == Format::Etcd)
+    }
+
     pub(crate) fn rules(&self) -> Result<Rules, FormatError> {
         Ok(self.rules_for(&self.open()?))
     }
@@ -174,6 +189,7 @@ impl Input {
             is_versioned: self.format == Some(Format::JepsenVersions)
                 || (may_infer && detected.layout.is_versioned()),
             is_transactional: false,
+            is_untyped: self.is_untyped,
         }
     }
 
@@ -198,7 +214,7 @@ impl Input {
 
     /// Returns remarks on the other files of a directory.
     pub(super) fn notes(&self) -> Vec<String> {
-        store::recorded_verdict(&self.path).into_iter().chain(etcd::unchecked_watches(&self.path)).collect()
+        store::recorded_verdict(&self.path).into_iter().collect()
     }
 
     pub(super) fn warnings(&self, matcher: &Matcher) -> Vec<String> {
@@ -210,7 +226,10 @@ impl Input {
         let detected = self.open()?;
         let rules = Rules { is_transactional, ..self.rules_for(&detected) };
         let lines: Box<dyn Lines> = match detected.format {
-            Format::Etcd => Box::new(etcd::lines(etcd::read(&self.file(), detected.stream)?).into_iter()),
+            Format::Etcd => {
+                let entries = etcd::read_with_watches(&self.file(), detected.stream)?;
+                Box::new(etcd::lines(entries).into_iter())
+            }
             Format::Ordeal | Format::Binary => {
                 let mut reader = Reader::open(&self.path, self.format)?;
                 let records =

@@ -20,6 +20,7 @@ mod read_ahead;
 mod reader;
 mod record;
 mod source;
+mod untyped;
 mod utf16;
 mod write;
 
@@ -40,6 +41,8 @@ pub use origins::{Origin, Origins};
 pub use reader::{Imported, Reader, collect, load};
 pub use record::{FaultNote, Record};
 pub use source::Caveats;
+#[doc(hidden)]
+pub use untyped::{UntypedHistory, UntypedOperation};
 pub use write::Writer;
 
 /// A history file format.

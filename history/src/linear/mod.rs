@@ -103,6 +103,13 @@ pub trait Model: Clone + Eq + Hash + Send + Sync {
         None
     }
 
+    /// Whether a new step costs far more than the search around it, as a request to another process does.
+    #[doc(hidden)]
+    #[must_use]
+    fn has_slow_steps() -> bool {
+        false
+    }
+
     /// Returns the heap size of a state, for the memory budget.
     #[must_use]
     fn heap_bytes(&self) -> usize {

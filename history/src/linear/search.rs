@@ -27,6 +27,9 @@ const STEPS_PER_CHECK: u64 = 1024;
 /// The number of configurations in the first dive, in addition to one per level.
 const FIRST_DIVE: u64 = 4096;
 
+/// The same for a model with slow steps. It cannot afford the many states that the other strategies try.
+const FIRST_SLOW_DIVE: u64 = 1 << 18;
+
 /// The beam width of the first sweep. A width of one would mostly repeat the first dive.
 const FIRST_SWEEP: u64 = 4;
 
@@ -65,7 +68,7 @@ pub(super) fn search<M: Model>(
     limits: &Limits<'_>,
 ) -> (Decision, u64) {
     let plan = Plan::new(classes, members);
-    let first = FIRST_DIVE + plan.levels.len() as u64;
+    let first = if M::has_slow_steps() { FIRST_SLOW_DIVE } else { FIRST_DIVE } + plan.levels.len() as u64;
     let mut search = Search::new(&plan, states, limits, Turn::of(&Strategy::ALL, first));
     match search.resume(SOLO_STEPS) {
         Some(decision) => (decision, search.steps),

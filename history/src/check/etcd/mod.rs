@@ -17,6 +17,7 @@ mod guided;
 mod revisions;
 #[cfg(test)]
 mod tests;
+pub(super) mod watches;
 
 use self::facts::{Facts, Violation};
 use self::guided::Guided;

@@ -6,6 +6,7 @@
 //! that is set is an error, because the model would ignore it.
 
 pub(super) mod projection;
+pub(crate) mod watch;
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -49,18 +50,22 @@ pub(super) fn read(path: &Path, stream: impl Read) -> Result<Vec<Entry>, FormatE
     Ok(entries)
 }
 
+/// Like [`read`], with the responses of the watches in a directory.
+pub(super) fn read_with_watches(path: &Path, stream: impl Read) -> Result<Vec<Entry>, FormatError> {
+    let mut entries = read(path, stream)?;
+    if path.is_dir() {
+        watch::read_into(&mut entries, path)?;
+        entries.sort_by_key(|entry| (entry.call_ns, entry.return_ns));
+    }
+    Ok(entries)
+}
+
 pub(super) fn client_files(directory: &Path) -> io::Result<Vec<PathBuf>> {
     let files = files_named(directory, "operations.json")?;
     if files.is_empty() {
         return Err(io::Error::other("the directory has no history.edn and no client-<id>/operations.json"));
     }
     Ok(files)
-}
-
-pub(super) fn unchecked_watches(directory: &Path) -> Option<String> {
-    let has_watches = !files_named(directory, "watch.json").ok()?.is_empty();
-    has_watches
-        .then(|| "watch.json is not checked: the verdict covers the key-value and lease requests".to_owned())
 }
 
 /// Presents a report as Jepsen entries with `:f :etcd`. At equal times, invocations come first.

@@ -62,7 +62,7 @@ impl Source for Projection {
     }
 
     fn caveats(&self) -> Caveats {
-        let omitted = "the revisions, guards, ranges and atomicity of an etcd report are left out";
+        let omitted = "the revisions, guards, ranges, watches and atomicity of an etcd report are left out";
         Caveats { omitted: vec![omitted.to_owned()], ..Caveats::default() }
     }
 }

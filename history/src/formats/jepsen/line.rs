@@ -182,7 +182,7 @@ impl Line {
     }
 
     /// Rewrites a cas of `[key old new]` as `[key [old new]]`.
-    pub(super) fn nest_cas(&mut self, function: Function) {
+    pub(crate) fn nest_cas(&mut self, function: Function) {
         if let (Function::Cas, Some(Form::Vector(parts))) = (function, &mut self.value)
             && parts.len() == 3
         {
@@ -212,7 +212,7 @@ impl Line {
     }
 }
 
-pub(super) fn is_nemesis(process: &Form) -> bool {
+pub(crate) fn is_nemesis(process: &Form) -> bool {
     !matches!(process, Form::Int(_)) && process.to_string().contains("nemesis")
 }
 

@@ -10,7 +10,7 @@ use rustc_hash::FxHashMap;
 
 use super::Lines;
 use super::layout::{Layout, Values, tuple};
-use super::line::{CLIENT_FIELD, Function, ID_FIELD, Kind, Line, is_nemesis};
+use super::line::{CLIENT_FIELD, FOUND_FIELD, Function, ID_FIELD, Kind, Line, is_nemesis};
 use crate::cold_sort::ColdSort;
 use crate::display::{Status, moment};
 use crate::formats::edn::value::Form;
@@ -108,6 +108,8 @@ pub(crate) struct Rules {
     pub(crate) is_versioned: bool,
     /// Every client operation is a transaction, whatever its `:f`.
     pub(crate) is_transactional: bool,
+    /// No function but a read has a known meaning, so arguments and results stay as they are.
+    pub(crate) is_untyped: bool,
 }
 
 impl Rules {
@@ -228,6 +230,13 @@ impl Matcher {
         };
         if self.rules.is_transactional {
             function = Function::Txn;
+        } else if self.rules.is_untyped {
+            if self.rules.has_keys() {
+                self.line.nest_cas(function);
+            }
+            if function != Function::Read {
+                function = Function::Other;
+            }
         } else {
             let had_keys = self.rules.has_keys();
             self.line.nest_cas(function);
@@ -293,7 +302,8 @@ impl Matcher {
             _ if *kind == Kind::Info => known.is_some_and(|known| self.pending.contains_key(&known)),
             Function::Read | Function::Write | Function::Cas | Function::Txn => true,
             _ if is_nemesis(process) => false,
-            Function::Other => known.is_some() || process.name().is_none() || self.rules.is_transactional,
+            Function::Other if self.rules.is_transactional || self.rules.is_untyped => true,
+            Function::Other => known.is_some() || process.name().is_none(),
             _ => true,
         };
         let next = FIRST_NAMED.saturating_add(u32::try_from(self.names.len()).unwrap_or(u32::MAX));
@@ -344,6 +354,10 @@ impl Matcher {
         let (is_ok, function) = (self.line.kind == Kind::Ok, op.function);
         if self.line.kind == Kind::Fail {
             op.status = Status::Failed;
+            // A cas that is known to have found another value has a result.
+            if self.rules.is_untyped && self.line.other(FOUND_FIELD).is_some() {
+                (op.status, op.result) = (Status::Ok, Form::Bool(false));
+            }
             return Ok(());
         }
         let needs_value = (is_ok && function.has_result()) || (function.has_argument() && !op.has_value);
