@@ -8,11 +8,12 @@ from typing import TYPE_CHECKING
 from .client import serve_client
 from .dispatch import perform
 from .errors import Error, Failed, Unknown, Violation
-from .operation import Op, Operation
+from .operation import Op, Operation, Step
 from .store import Store, serve_store
 
 __all__ = [
     "ANY",
+    "CheckResult",
     "Context",
     "Error",
     "Failed",
@@ -20,12 +21,14 @@ __all__ = [
     "Operation",
     "Outcome",
     "Result",
+    "Step",
     "Store",
     "System",
     "Unknown",
     "Violation",
     "Weakness",
     "Workload",
+    "check",
     "crash_test",
     "find_binary",
     "perform",
@@ -41,8 +44,8 @@ __all__ = [
 if TYPE_CHECKING:
     from .binary import find_binary
     from .history import read_history
-    from .result import Outcome, Result, Weakness
-    from .runner import crash_test, run
+    from .result import CheckResult, Outcome, Result, Weakness
+    from .runner import check, crash_test, run
     from .system import System, Workload
     from .workload import ANY, Context, serve_checker, serve_generator, serve_model
 else:
@@ -50,8 +53,8 @@ else:
     _LAZY = {
         "binary": ["find_binary"],
         "history": ["read_history"],
-        "result": ["Outcome", "Result", "Weakness"],
-        "runner": ["crash_test", "run"],
+        "result": ["CheckResult", "Outcome", "Result", "Weakness"],
+        "runner": ["check", "crash_test", "run"],
         "system": ["System", "Workload"],
         "workload": ["ANY", "Context", "serve_checker", "serve_generator", "serve_model"],
     }

@@ -4,7 +4,7 @@ usage: python -m ordeal store FILE:CLASS HOST PORT [NAME=VALUE ...]
        python -m ordeal client FILE:CLASS HOST PORT TIMEOUT_MS [NAME=VALUE ...]
        python -m ordeal generator FILE:FUNCTION [final_reads=FILE:FUNCTION] [on_complete=FILE:FUNCTION]
        python -m ordeal checker FILE:FUNCTION
-       python -m ordeal model FILE:CLASS
+       python -m ordeal model FILE:CLASS|FUNCTION
 """
 
 from __future__ import annotations

@@ -39,7 +39,7 @@ def channel() -> Channel:
 def encode(message: object) -> bytes:
     """Returns one line. Equal messages give equal lines."""
     try:
-        return json.dumps(message, default=_plain, sort_keys=True, allow_nan=False).encode() + b"\n"
+        return _ENCODER.encode(message).encode() + b"\n"
     except (TypeError, ValueError) as error:
         raise TypeError(f"cannot send {message!r:.200} as JSON: {error}") from None
 
@@ -51,3 +51,6 @@ def _plain(value: object) -> object:
     if isinstance(value, (set, frozenset)):
         return sorted(value)
     raise TypeError(f"it has a value of type {type(value).__name__}")
+
+
+_ENCODER = json.JSONEncoder(default=_plain, sort_keys=True, allow_nan=False)

@@ -1,4 +1,4 @@
-"""An operation before it is sent, and in a history."""
+"""An operation before it is sent, in a step of a model, and in a history."""
 
 from __future__ import annotations
 
@@ -11,6 +11,16 @@ class Op(NamedTuple):
     f: str
     key: Any = None
     value: Any = None
+
+
+class Step(NamedTuple):
+    """An operation as a model's step function gets it. Unless it is `ok`, its result is unknown."""
+
+    f: str
+    key: Any
+    value: Any
+    ok: bool
+    result: Any
 
 
 class Operation(NamedTuple):

@@ -150,6 +150,28 @@ class Result:
             yield f"report: {self.report}"
 
 
+class CheckResult(Result):
+    """The verdict on a history that was checked by itself."""
+
+    @property
+    def counterexample(self) -> list[int]:
+        """The ids of the operations that show a violation, the offending one first."""
+        return list(self.summary.get("counterexample", []))
+
+    def history(self) -> list[Operation]:
+        """Returns the operations that were checked."""
+        return read_history(self.summary["file"])
+
+    def __repr__(self) -> str:
+        return f"<ordeal.CheckResult {self.outcome.name}, {self.summary['file']}>"
+
+    def _lines(self) -> Iterator[str]:
+        summary = self.summary
+        yield summary.get("sentence") or f"{self.outcome.value}: {_without_protocol(summary['error'])}"
+        yield from (f"  {line}" for line in summary.get("core", []))
+        yield from (f"warning: {warning}" for warning in summary.get("warnings", []))
+
+
 def _without_protocol(headline: str) -> str:
     """Ordeal sees an exception as a bad reply, and explains its protocol. That distracts from the quoted traceback."""
     lines = headline.splitlines()

@@ -1,10 +1,11 @@
-"""Starts a run or a crash test. Keyword arguments are the flags of the command, with `_` for `-`."""
+"""Starts a run, a crash test or a check. Keyword arguments are the flags of the command, with `_` for `-`."""
 
 from __future__ import annotations
 
 import hashlib
 import json
 import os
+import shlex
 import tempfile
 import warnings
 from collections.abc import Iterator, Mapping, Sequence
@@ -13,18 +14,20 @@ from typing import Union
 
 from .binary import error_text, execute
 from .errors import Error
+from .model import Model
 from .parameters import Scalar, format_scalar
-from .result import Result
-from .system import System
+from .result import CheckResult, Result
+from .system import System, command_of
+from .workload import Checker
 
 Target = Union[System, type, str, "os.PathLike[str]", None]
 Flag = Union[Scalar, "os.PathLike[str]", Sequence[str], None]
 
-DURATIONS = {"time", "op_timeout", "failover", "audit_time", "check_time", "recovery_timeout"}
+DURATIONS = {"time", "op_timeout", "failover", "audit_time", "check_time", "recovery_timeout", "timeout"}
 # The others take a list as one argument with commas.
-REPEATED = {"set", "node_arg", "require"}
+REPEATED = {"set", "node_arg", "require", "key"}
 # The others take `=false`.
-SWITCHES = {"fail_fast", "skip_first_start", "stop_at_violation", "pcap", "verbose"}
+SWITCHES = {"fail_fast", "skip_first_start", "stop_at_violation", "pcap", "verbose", "strict", "negative_balances"}
 # These print something other than one result.
 UNSUPPORTED = {"dry_run", "scenario", "json", "help", "version"}
 WRONG_USAGE, BAD_INPUT = 2, 3
@@ -70,6 +73,32 @@ def crash_test(
     return _test("crash-test", system, set, flags)
 
 
+def check(
+    history: str | os.PathLike[str] = "latest",
+    *,
+    model: Model | str | Sequence[str | os.PathLike[str]] | None = None,
+    checker: Checker | str | Sequence[str | os.PathLike[str]] | None = None,
+    **flags: Flag,
+) -> CheckResult:
+    """Runs `ordeal check` on a history file of any format, or on a run.
+
+    `model` and `checker` are as for a `Workload`, or a command as a list of words. Wrong flags and bad files raise `Error`.
+    """
+    __tracebackhide__ = True
+    for role, program in (("model", model), ("checker", checker)):
+        if program is None or isinstance(program, (str, os.PathLike)):
+            flags[role] = program
+        elif isinstance(program, Sequence):
+            flags[role] = shlex.join(["env", *(os.fspath(word) for word in program)])
+        else:
+            flags[role] = shlex.join(command_of(role, program))
+    arguments = [argument for name, value in flags.items() for argument in _arguments(name, value)]
+    process = execute(["check", "--json", *arguments, "--", os.fspath(history)])
+    if process.returncode in (WRONG_USAGE, BAD_INPUT) or not process.stdout.endswith("\n"):
+        raise Error(error_text(process))
+    return CheckResult(process.returncode, json.loads(process.stdout))
+
+
 def _test(command: str, system: Target, parameters: Mapping[str, object] | None, flags: dict[str, Flag]) -> Result:
     __tracebackhide__ = True
     if not isinstance(parameters, (Mapping, type(None))):
@@ -99,7 +128,7 @@ def _arguments(name: str, value: Flag) -> Iterator[str]:
         return
     if name in UNSUPPORTED:
         raise Error(f"{name} is not available from Python\nhint: run the ordeal command with {flag}")
-    if value is True:
+    if value is True and name != "independent":
         yield flag
     elif isinstance(value, (int, float)) and name in DURATIONS:
         yield f"{flag}={round(value * 1000)}ms"

@@ -15,6 +15,7 @@ from pathlib import Path
 from typing import Any
 
 from .errors import Error
+from .model import Model
 from .parameters import declared_parameters, format_scalar
 from .reference import locate, split
 from .store import Store
@@ -37,12 +38,12 @@ INTERPRETER = re.compile(r"(python|pypy|node|java|ruby|perl|php|sh|bash|env)[0-9
 
 @dataclass(frozen=True)
 class Workload:
-    """A generator, and either a checker or a model. A model is a class, or the name of a built-in one."""
+    """A generator, and either a checker or a model. A model is a class, a step function, or the name of a built-in one."""
 
     name: str
     generator: Generator
     checker: Checker | None = None
-    model: type | str | None = None
+    model: Model | str | None = None
     final_reads: FinalReads | None = None
     on_complete: OnComplete | None = None
 
@@ -106,6 +107,13 @@ class System:
         """Writes the system file, for commands such as `ordeal nightly --system PATH`."""
         Path(path).write_text(self.toml(), encoding="utf-8")
         return Path(path)
+
+
+def command_of(role: str, definition: object) -> list[str]:
+    """Returns the command that runs a model or a checker outside a system file."""
+    file, name = locate(definition)
+    variables = [f"{key}={value}" for key, value in _Commands(split(file)[0]).env.items()]
+    return ["env", *variables, sys.executable, "-m", "ordeal", role, f"{file}:{name}"]
 
 
 class _Commands:

@@ -2,21 +2,19 @@
 
 from __future__ import annotations
 
-import json
 import sys
 from collections.abc import Callable, Iterable, Iterator
 from contextlib import contextmanager
 from itertools import count
 from random import Random
-from typing import Any, Final
+from typing import Any
 
-from .channel import Channel, channel, encode
-from .dispatch import find_method
-from .errors import Failed, Unknown, Violation, log_exception
+from .channel import Channel, channel
+from .errors import Unknown, Violation, log_exception
+from .model import ANY, Model, answerer
 from .operation import Op, Operation
 
-ANY: Final = object()
-"""Returned by a method of a model to accept any result."""
+__all__ = ["ANY", "Context", "serve_checker", "serve_generator", "serve_model"]
 
 
 class Context:
@@ -78,16 +76,18 @@ def serve_checker(checker: Checker) -> None:
             lines.send({"valid": True})
 
 
-def serve_model(model: Callable[[], object]) -> None:
-    """Answers the linearizability search with a class that models one key. Its attributes are the state.
+def serve_model(model: Model) -> None:
+    """Answers the linearizability search with a model of one key (docs/own-models.md).
 
-    Each method gets the operation's value, if it has one, and returns the expected result or `ANY`. It raises `Failed`
-    if the operation cannot take effect in this state.
+    The attributes of a class are the state. Each method gets the operation's value, if it has one, and returns the
+    expected result or `ANY`. It raises `Failed` if the operation cannot take effect in this state.
+
+    A generator function `step(op, state=INITIAL)` gets a `Step` with its result, and yields every possible next state.
     """
     with _serving() as messages:
+        answer = answerer(model)
         for message in messages:
-            instance = model()
-            messages.send({"state": _state(instance)} if message["type"] == "init" else _step(instance, message))
+            messages.send(answer(message))
 
 
 @contextmanager
@@ -115,26 +115,3 @@ def _failed_assertion(error: AssertionError) -> str:
 
     frame = traceback.extract_tb(error.__traceback__)[-1]
     return f"`{frame.line}` failed in {frame.name}"
-
-
-def _step(instance: object, message: dict[str, Any]) -> dict[str, object] | None:
-    vars(instance).clear()
-    vars(instance).update(message["state"])
-    fields = [] if message.get("value") is None else ["value"]
-    try:
-        result = find_method(instance, message["f"], None, fields)(*(message[field] for field in fields))
-    except Failed:
-        return None
-    return {"state": _state(instance)} if result is ANY else {"state": _state(instance), "result": result}
-
-
-def _state(instance: object) -> dict[str, Any]:
-    """The next step gets the state back from JSON, which must not change it."""
-    state = vars(instance)
-    for name, value in state.items():
-        if json.loads(encode(value)) != value:
-            raise TypeError(
-                f"{type(instance).__name__}.{name} is not JSON: {value!r:.100}\n"
-                "hint: use lists instead of tuples and sets, and strings as the keys of a dict"
-            )
-    return state

@@ -167,3 +167,8 @@ def gives_up(history):
 
 def returns_false(history):
     return False
+
+
+def increasing(op, state=0):
+    """Tickets may skip a number."""
+    yield from (ticket for ticket in (state + 1, state + 2) if not op.ok or op.result == ticket)

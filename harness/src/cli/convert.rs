@@ -32,6 +32,7 @@ Read only: jepsen-log, jepsen-versions, porcupine-kv, etcd.
 
 Exit codes: 0 converted, 3 the input is missing or damaged, 2 a flag is wrong or a key does not occur, 13 the \
 output cannot be written.")]
+#[command(mut_arg("checker", |checker| checker.hide(true)))]
 pub struct ConvertArgs {
     /// A history file, or a run by its name or path
     #[arg(value_name = "IN")]
@@ -66,6 +67,12 @@ struct ConversionSummary {
 
 pub(super) fn execute(args: &ConvertArgs) -> CommandResult {
     let to = target(args)?;
+    if let Some((role, _)) = args.history.program() {
+        let role = role.name();
+        return Err(usage_error(anyhow::anyhow!(
+            "converting does not run your own {role}\nhint: leave out --{role}"
+        )));
+    }
     let subject = args.history.open(&args.input)?;
     let from = subject.pipeline.input.detected_format().map_err(input_error)?;
     let totals = write_atomically(&args.output, |part| write(args, &subject, part, to))?;
@@ -121,7 +128,7 @@ fn write(args: &ConvertArgs, subject: &Subject, part: &Path, to: Format) -> Resu
     };
     let faults: Vec<FaultNote> = subject.spans.iter().flat_map(notes).collect();
     let conversion =
-        Conversion { model: args.history.model.as_ref(), keys, faults: &faults, to, output: part };
+        Conversion { model: args.history.built_in_model(), keys, faults: &faults, to, output: part };
     let mut converted = conversion
         .run_with_final_reads(&subject.pipeline.input, subject.pipeline.final_from_ns)
         .map_err(failed)?;

@@ -6,20 +6,21 @@ use std::io;
 use std::os::fd::IntoRawFd;
 use std::os::unix::fs::FileTypeExt;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use anyhow::{Context, anyhow};
 use clap::Args;
 use clap::builder::BoolishValueParser;
 use ordeal_harness_core::internal::histories::{self, RunHistory};
-use ordeal_harness_core::internal::{FILE_NAME, FileListing};
+use ordeal_harness_core::internal::{FILE_NAME, FileListing, JepsenTest, OwnHistory};
 use ordeal_history::check::isolation::ConsistencyModel;
-use ordeal_history::check::{Analysis, CheckError, Checked, Pipeline, Strictness};
+use ordeal_history::check::{Analysis, CheckError, Checked, Consistency, Pipeline, Strictness};
 use ordeal_history::display::{printable, shell_word};
 use ordeal_history::formats::{Format, Input, Origins, is_report};
 use ordeal_history::models::ModelKind;
 use ordeal_history::{Budget, Verdict};
 
+use super::own_program::{ModelChoice, Program, Role};
 use super::watchdog::Watchdog;
 use super::{Failure, StoreArgs, input_error, set_up_error, time, usage_error};
 use crate::artifacts::{FaultSpan, RunDir, RunState, Store, spans};
@@ -29,9 +30,13 @@ use crate::verdict::Observations;
 
 #[derive(Debug, Args)]
 pub(super) struct HistoryArgs {
-    /// The model of the system; `ordeal check --help` lists them [default: key-value]
+    /// The model of the system: one that `ordeal check --help` lists, or your own as FILE.py:NAME or a command
+    /// [default: key-value]
     #[arg(short, long, value_name = "MODEL")]
-    pub(super) model: Option<ModelKind>,
+    model: Option<ModelChoice>,
+    /// Your own checker of the whole history, as FILE.py:NAME or a command
+    #[arg(long, value_name = "PROGRAM", conflicts_with = "model")]
+    checker: Option<Program>,
     /// The consistency model: linearizable, sequential, durable or acknowledged, or for transactions an
     /// isolation level [default: linearizable; strict-serializable]
     #[arg(short, long, value_name = "LEVEL,…", value_delimiter = ',')]
@@ -75,13 +80,34 @@ pub(super) struct Subject {
     pub(super) own: Option<RunHistory>,
     /// Whether that checker is run again. It is the user's program, so otherwise its stored answer is used.
     pub(super) runs_checker: bool,
+    /// The model or the checker that the flags name, which replaces every other check.
+    pub(super) program: Option<(Role, Program)>,
+    /// A warning that only such a program needs.
+    pub(super) key_guess: Option<&'static str>,
     pub(super) watchdog: Watchdog,
+}
+
+/// A directory with the logs and the result of a test.
+pub(super) enum Recorded {
+    Run(RunDir),
+    Jepsen(JepsenTest),
+}
+
+impl Recorded {
+    pub(super) fn find(name: &str, store: &Path) -> anyhow::Result<Recorded> {
+        super::night::refuse(name, store)?;
+        match Store::at(store).find(name) {
+            Ok(run) => Ok(Recorded::Run(run)),
+            Err(error) => JepsenTest::find(store, name).map(Recorded::Jepsen).ok_or_else(|| error.into()),
+        }
+    }
 }
 
 impl HistoryArgs {
     /// Whether the flags ask for a different check than the one that the run stored.
     pub(super) fn is_custom(&self) -> bool {
         self.model.is_some()
+            || self.checker.is_some()
             || self.strict
             || self.negative_balances
             || self.initial.is_some()
@@ -89,15 +115,34 @@ impl HistoryArgs {
             || !self.consistency_models.is_empty()
     }
 
+    /// Returns the model that `--model` names, if it is a built-in one.
+    pub(super) fn built_in_model(&self) -> Option<&ModelKind> {
+        match &self.model {
+            Some(ModelChoice::BuiltIn(model)) => Some(model),
+            Some(ModelChoice::Own(_)) | None => None,
+        }
+    }
+
+    /// Returns the user's own model or checker.
+    pub(super) fn program(&self) -> Option<(Role, &Program)> {
+        match &self.model {
+            Some(ModelChoice::Own(program)) => Some((Role::Model, program)),
+            _ => self.checker.as_ref().map(|program| (Role::Checker, program)),
+        }
+    }
+
     /// Opens a file, a directory, a stream or a run.
     pub(super) fn open(&self, what: &str) -> Result<Subject, Failure> {
+        if let Some((role, program)) = self.program() {
+            return self.open_for_program(what, role, program);
+        }
         let (path, run) = locate(what, &self.store.store).map_err(input_error)?;
         let watchdog = Watchdog::new(self.timeout, self.memory);
         let budget = watchdog.budget();
         let stored = run.as_ref().map(|run| self.history_of(run, &budget)).transpose();
         let stored = stored.map_err(input_error)?;
         let own = stored.as_ref().map(RunHistory::pipeline).transpose().map_err(input_error)?.flatten();
-        let (mut model, mut levels) = (self.model.clone(), self.consistency_models.clone());
+        let (mut model, mut levels) = (self.built_in_model().cloned(), self.consistency_models.clone());
         if let Some(own) = &own
             && *model.get_or_insert_with(|| own.model.clone()) == own.model
             && (levels.is_empty() || own.input.path != path)
@@ -130,18 +175,50 @@ impl HistoryArgs {
         let recorded = run.clone().or_else(parent).filter(|dir| dir.events().exists());
         pipeline.final_from_ns = recorded.as_ref().map(histories::final_from_ns);
         (pipeline.budget, pipeline.negative_balances) = (budget, self.negative_balances);
-        let events = run.as_ref().and_then(|run| run.read_events().ok());
-        let spans = events.map(|events| spans(&events)).unwrap_or_default();
-        let name = if run.is_some() { path.display().to_string() } else { what.to_owned() };
-        Ok(Subject {
-            name,
-            pipeline,
-            run,
-            spans,
-            own: stored.filter(|_| is_own),
-            runs_checker: false,
-            watchdog,
-        })
+        Ok(Subject { own: stored.filter(|_| is_own), ..Subject::new(what, pipeline, run, watchdog) })
+    }
+
+    /// Opens a history for the user's own model or checker.
+    fn open_for_program(&self, what: &str, role: Role, program: &Program) -> Result<Subject, Failure> {
+        self.refuse_unused_flags(role).map_err(usage_error)?;
+        let (path, run) = locate(what, &self.store.store).map_err(input_error)?;
+        if let Some(file) = program.missing_file() {
+            let (role, file) = (role.name(), printable(file));
+            return Err(usage_error(anyhow!("--{role}: there is no file {file}\nhint: check the path")));
+        }
+        let watchdog = Watchdog::new(self.timeout, self.memory);
+        let mut input = Input::new(&path, None);
+        if let Some(run) = &run {
+            input = histories::of_run(run, &watchdog.budget()).map_err(input_error)?[0].recording.input();
+        }
+        input.format = self.format.or(input.format);
+        input.independent = self.independent.or(input.independent);
+        let key_guess = input.forget_functions().map_err(input_error)?;
+        let mut pipeline = Pipeline::new(input, None).map_err(input_error)?;
+        pipeline.keys.clone_from(&self.key);
+        pipeline.consistency_models.clone_from(&self.consistency_models);
+        pipeline.final_from_ns = run.as_ref().map(histories::final_from_ns);
+        pipeline.budget = watchdog.budget();
+        let program = Some((role, program.clone()));
+        Ok(Subject { program, key_guess, ..Subject::new(what, pipeline, run, watchdog) })
+    }
+
+    /// Refuses the flags that the user's program would not get.
+    fn refuse_unused_flags(&self, role: Role) -> anyhow::Result<()> {
+        let is_linearizable =
+            |level: &ConsistencyModel| level.consistency() == Some(Consistency::Linearizable);
+        let (flag, hint) = if self.initial.is_some() {
+            ("--initial", "put the initial state into its code")
+        } else if self.strict {
+            ("--strict", "leave it out")
+        } else if self.negative_balances {
+            ("--negative-balances", "leave it out")
+        } else if role == Role::Model && !self.consistency_models.iter().all(is_linearizable) {
+            ("--consistency-models", "a model is checked for linearizability; --checker gets the flag")
+        } else {
+            return Ok(());
+        };
+        Err(anyhow!("{flag} does not apply to your own {}\nhint: {hint}", role.name()))
     }
 
     /// Returns the history of a run to work on: its workload's, unless only another one has a violation.
@@ -176,6 +253,23 @@ impl HistoryArgs {
 }
 
 impl Subject {
+    fn new(what: &str, pipeline: Pipeline, run: Option<RunDir>, watchdog: Watchdog) -> Subject {
+        let events = run.as_ref().and_then(|run| run.read_events().ok());
+        let spans = events.map(|events| spans(&events)).unwrap_or_default();
+        let name = if run.is_some() { pipeline.input.path.display().to_string() } else { what.to_owned() };
+        Subject {
+            name,
+            pipeline,
+            run,
+            spans,
+            own: None,
+            runs_checker: false,
+            program: None,
+            key_guess: None,
+            watchdog,
+        }
+    }
+
     /// Checks the history for a command that has nothing to print without it. Past a limit, the process exits.
     pub(super) fn check(&self) -> Result<Checked, Failure> {
         let (name, interim) = (&self.name, &self.pipeline.interim);
@@ -191,6 +285,15 @@ impl Subject {
 
     /// Checks the history in memory, with a progress line.
     pub(super) fn check_in_memory(&self) -> Result<Checked, Failure> {
+        if let Some((role, program)) = &self.program {
+            let started = Instant::now();
+            let history = OwnHistory::read(&self.pipeline).map_err(|error| self.failure(error))?;
+            let mut analysis = program.check(*role, history, &self.pipeline, started)?;
+            analysis
+                .warnings
+                .extend(self.key_guess.map(|guess| format!("{}: {guess}", printable(&self.name))));
+            return Ok(Checked::Other(Box::new(analysis)));
+        }
         if let Some((history, run)) = self.own.as_ref().zip(self.run.as_ref()) {
             return Ok(Checked::Other(Box::new(self.check_own(history, run)?)));
         }
@@ -276,6 +379,7 @@ fn locate(what: &str, store: &Path) -> anyhow::Result<(PathBuf, Option<RunDir>)>
     if is_history(what) {
         return Ok((what.into(), None));
     }
+    super::night::refuse(what, store)?;
     let run = Store::at(store).find(what).map_err(|_| {
         anyhow!("`{what}` is not a history, a directory with one, or a run\nhint: check the path; `ordeal list` shows the runs in {}", store.display())
     })?;

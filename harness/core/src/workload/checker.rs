@@ -67,6 +67,8 @@ pub struct Operation {
     pub is_final: bool,
     /// Whether its error does not count against the system.
     pub(crate) is_error_expected: bool,
+    /// Whether its result only repeats its argument, which is how Jepsen acknowledges a write.
+    pub(crate) is_echo: bool,
 }
 
 impl Recording {
@@ -169,6 +171,7 @@ fn read(path: &Path) -> anyhow::Result<Vec<Operation>> {
                 node: None,
                 is_final: line["final?"] == true,
                 is_error_expected: false,
+                is_echo: false,
             });
             continue;
         }

@@ -8,13 +8,14 @@ use std::process::Command;
 use std::time::Instant;
 
 use anyhow::{Context as _, anyhow, bail, ensure};
-use ordeal_history::Verdict;
 use ordeal_history::check::Analysis;
+use ordeal_history::check::isolation::ConsistencyModel;
+use ordeal_history::{Budget, Verdict};
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
 
 use super::process_model::ProcessModel;
-use super::{Checker, Context, Generator, Recording, Setup, Workload};
+use super::{Checker, Context, Generator, Operation, Recording, Setup, Workload};
 use crate::lab::clocks::Speed;
 use crate::op::{Completion, Op, Value, json};
 use crate::system::external::child::{
@@ -148,57 +149,70 @@ impl Request {
 
 impl Checker for ProcessChecker {
     fn check(&self, history: &Recording) -> anyhow::Result<Analysis> {
-        self.run(history).map_err(|error| anyhow!("the checker {error:#}\n{CHECKER_HINT}"))
+        check(&self.0, &history.operations()?, &history.consistency_models, history.budget)
+            .map_err(|error| anyhow!("{error:#}\n{CHECKER_HINT}"))
     }
 }
 
-impl ProcessChecker {
-    fn run(&self, history: &Recording) -> anyhow::Result<Analysis> {
-        let (mut input, mut output, log) =
-            (write_input(history).context("has no input")?, tempfile::tempfile()?, tempfile::tempfile()?);
-        input.rewind()?;
-        let models = Vec::from_iter(history.consistency_models.iter().map(ToString::to_string));
-        let mut command = copy(&self.0);
-        command.env("ORDEAL_CONSISTENCY_MODELS", models.join(",")).stdin(input).stdout(output.try_clone()?);
-        let within_limit = || {
-            ensure!(
-                output.metadata()?.len().max(log.metadata()?.len()) <= OUTPUT_TOTAL_BYTES_MAX,
-                "it printed over 16 MiB"
-            );
-            Ok(())
-        };
-        let status =
-            child::wait(&mut command, &log, history.budget.time, &within_limit).context("was stopped")?;
-        within_limit().context("was stopped")?;
-        let (mut bytes, tail) = (Vec::new(), quote_tail(&read_end(&log)));
-        output.rewind().and_then(|()| output.read_to_end(&mut bytes))?;
-        let text = String::from_utf8_lossy(&bytes);
-        let reply = match serde_json::from_str::<Reply>(text.trim_start_matches('\u{feff}')) {
-            // A checker may exit with an error to mark a violation, but never to mark success.
-            Ok(reply) if status.success() || reply.valid == false => reply,
-            _ if !status.success() => bail!("failed with {status}{tail}"),
-            Ok(_) => unreachable!("it has succeeded"),
-            Err(error) => bail!("printed {}: {}{tail}", excerpt(&text), printable(&error.to_string())),
-        };
-        let (verdict, default) = match reply.valid {
-            Value::Bool(true) => (Verdict::Valid, "the checker found no violation"),
-            Value::Bool(false) => (Verdict::Invalid, "the checker found a violation"),
-            valid if valid == "unknown" => (Verdict::Unknown, "the checker could not decide"),
-            _ => bail!("printed {}: `valid` must be true, false or \"unknown\"", excerpt(&text)),
-        };
-        let mut analysis =
-            Analysis::new(verdict, if reply.reason.is_empty() { default } else { &reply.reason });
-        analysis.counterexample = reply.operations;
-        Ok(analysis)
-    }
+/// Checks operations with this program as the checker.
+pub(super) fn check(
+    command: &Command,
+    operations: &[Operation],
+    models: &[ConsistencyModel],
+    budget: Budget,
+) -> anyhow::Result<Analysis> {
+    run_checker(command, operations, models, budget).map_err(|error| anyhow!("the checker {error:#}"))
+}
+
+fn run_checker(
+    command: &Command,
+    operations: &[Operation],
+    models: &[ConsistencyModel],
+    budget: Budget,
+) -> anyhow::Result<Analysis> {
+    let (mut input, mut output, log) =
+        (write_input(operations).context("has no input")?, tempfile::tempfile()?, tempfile::tempfile()?);
+    input.rewind()?;
+    let models = Vec::from_iter(models.iter().map(ToString::to_string));
+    let mut command = copy(command);
+    command.env("ORDEAL_CONSISTENCY_MODELS", models.join(",")).stdin(input).stdout(output.try_clone()?);
+    let within_limit = || {
+        ensure!(
+            output.metadata()?.len().max(log.metadata()?.len()) <= OUTPUT_TOTAL_BYTES_MAX,
+            "it printed over 16 MiB"
+        );
+        Ok(())
+    };
+    let status = child::wait(&mut command, &log, budget.time, &within_limit).context("was stopped")?;
+    within_limit().context("was stopped")?;
+    let (mut bytes, tail) = (Vec::new(), quote_tail(&read_end(&log)));
+    output.rewind().and_then(|()| output.read_to_end(&mut bytes))?;
+    let text = String::from_utf8_lossy(&bytes);
+    let reply = match serde_json::from_str::<Reply>(text.trim_start_matches('\u{feff}')) {
+        // A checker may exit with an error to mark a violation, but never to mark success.
+        Ok(reply) if status.success() || reply.valid == false => reply,
+        _ if !status.success() => bail!("failed with {status}{tail}"),
+        Ok(_) => unreachable!("it has succeeded"),
+        Err(error) => bail!("printed {}: {}{tail}", excerpt(&text), printable(&error.to_string())),
+    };
+    let (verdict, default) = match reply.valid {
+        Value::Bool(true) => (Verdict::Valid, "the checker found no violation"),
+        Value::Bool(false) => (Verdict::Invalid, "the checker found a violation"),
+        valid if valid == "unknown" => (Verdict::Unknown, "the checker could not decide"),
+        _ => bail!("printed {}: `valid` must be true, false or \"unknown\"", excerpt(&text)),
+    };
+    let mut analysis = Analysis::new(verdict, if reply.reason.is_empty() { default } else { &reply.reason });
+    analysis.counterexample = reply.operations;
+    Ok(analysis)
 }
 
 /// Writes one line for each operation, with its invocation and its completion.
-fn write_input(history: &Recording) -> anyhow::Result<File> {
+fn write_input(operations: &[Operation]) -> anyhow::Result<File> {
     let mut input = BufWriter::new(tempfile::tempfile()?);
-    for it in history.operations()? {
+    for it in operations {
         let mut line = describe(&it.op, &it.completion);
-        (line["id"], line["process"], line["node"]) = (it.id.into(), it.process.into(), it.node.into());
+        (line["id"], line["process"], line["node"]) =
+            (it.id.into(), it.process.into(), it.node.clone().into());
         (line["invoked"], line["returned"], line["final"]) =
             (it.invoked_ns.into(), it.returned_ns.into(), it.is_final.into());
         writeln!(input, "{line}")?;

@@ -1,4 +1,6 @@
-//! A sequential model that is the user's program, for the search of [`Linearizable`] (docs/workloads.md).
+//! A sequential model that is the user's program, for the linearizability search (docs/own-models.md).
+//!
+//! A step of the program may have several next states, so a state of the search is the set of those that are possible.
 //!
 //! The search cannot handle an error in a step. So once the program fails or the time is up, every step is refused
 //! and a flag tells the search to disregard what it finds. A failure is never a verdict.
@@ -16,11 +18,13 @@ use anyhow::{Context, anyhow, bail, ensure};
 use ordeal_history::Budget;
 use ordeal_history::check::Analysis;
 use ordeal_history::linear::Model;
+use serde::Deserialize;
 use serde_json::value::RawValue;
 
-use super::{Checker, Linearizable, Recording};
+use super::linearizable::{Expectation, Specification, check_until};
+use super::{Checker, Operation, Recording};
 use crate::lab::clocks::Speed;
-use crate::op::{Op, Value, json};
+use crate::op::{Value, json};
 use crate::system::external::child::{self, LineProcess, OUTPUT_TOTAL_BYTES_MAX, REPLY_TIMEOUT, read_end};
 use crate::system::external::excerpt;
 use crate::system::{printable, quote_tail};
@@ -40,18 +44,50 @@ pub(super) struct ProcessModel(pub(super) Command);
 /// JSON in a canonical form, so that equal values have equal text.
 type Text = Arc<str>;
 
-/// A state of the model.
+/// The initial state of a running program, and what the program wants to know.
+struct Session<'a> {
+    initial: State<'a>,
+    sees_process: bool,
+}
+
+/// The states that the model may be in.
 #[derive(Clone)]
 struct State<'a> {
-    text: Text,
+    /// Sorted, and never empty.
+    texts: Vec<Text>,
     program: &'a Program,
 }
 
-/// The effect of an operation that is possible.
-#[derive(Clone)]
+/// What a client got.
+#[derive(Debug, Clone, PartialEq, Eq, Hash)]
+struct Returned {
+    text: Text,
+    /// Whether that only acknowledges the operation.
+    is_echo: bool,
+}
+
+/// A reply of the program.
+#[derive(Clone, Default)]
 struct Transition {
-    state: Text,
+    /// None if the operation is impossible.
+    states: Vec<Text>,
     /// `None` accepts any result.
+    result: Option<Text>,
+}
+
+/// A part of an operation that a step gets only if the reply to `init` asks for it. Each makes more steps differ.
+#[derive(Deserialize, PartialEq, Eq)]
+#[serde(rename_all = "lowercase")]
+enum Seen {
+    Result,
+    Process,
+}
+
+/// A step. The result is absent if the outcome is unknown, or if the program does not see it.
+#[derive(PartialEq, Eq, Hash)]
+struct Question {
+    state: Text,
+    op: Text,
     result: Option<Text>,
 }
 
@@ -59,6 +95,7 @@ struct Transition {
 struct Program {
     connection: Mutex<Connection>,
     cache: Mutex<Cache>,
+    sees_result: bool,
     /// Set when a step was refused because the program has failed or the time is up.
     stop: AtomicBool,
 }
@@ -72,10 +109,10 @@ struct Connection {
     error: Option<anyhow::Error>,
 }
 
-/// The answers by state and operation. It is emptied when it is full.
+/// The answers so far. It is emptied when it is full.
 #[derive(Default)]
 struct Cache {
-    answers: HashMap<(Text, Text), Option<Transition>>,
+    answers: HashMap<Question, Transition>,
     /// The interned states.
     states: HashSet<Text>,
     bytes: usize,
@@ -84,54 +121,108 @@ struct Cache {
 
 impl Checker for ProcessModel {
     fn check(&self, history: &Recording) -> anyhow::Result<Analysis> {
-        self.run(history).map_err(|error| anyhow!("the model {error:#}\n{HINT}"))
+        check(&self.0, &history.operations()?, history.budget).map_err(|error| anyhow!("{error:#}\n{HINT}"))
     }
 }
 
-impl ProcessModel {
-    fn run(&self, history: &Recording) -> anyhow::Result<Analysis> {
-        let Budget { time, memory_bytes } = history.budget;
-        let mut connection = Connection::start(&self.0, time).context("did not start")?;
-        let initial = connection.init().map_err(|error| connection.with_stderr(&error))?;
-        let cache = Cache { bytes_max: memory_bytes / CACHE_DIVISOR, ..Cache::default() };
-        let mut history = history.clone();
-        history.budget.time = connection.end.saturating_duration_since(Instant::now());
-        history.budget.memory_bytes -= cache.bytes_max;
-        let program =
-            Program { connection: connection.into(), cache: cache.into(), stop: AtomicBool::new(false) };
-        let initial = State { text: initial, program: &program };
-        let analysis = Linearizable::new(initial, op_text, |_, result| result_text(result))
-            .check_until(&history, &program.stop)
-            .context("has no input")?;
-        let mut connection = program.connection.locked();
-        let ended = match connection.error.take() {
-            Some(error) => Err(error),
-            // The last request may still be open.
-            None if program.stop.load(Ordering::Relaxed) => Ok(()),
-            None => connection.close(),
+/// Checks operations with this program as the model.
+pub(super) fn check(command: &Command, operations: &[Operation], budget: Budget) -> anyhow::Result<Analysis> {
+    run(command, operations, budget).map_err(|error| anyhow!("the model {error:#}"))
+}
+
+fn run(command: &Command, operations: &[Operation], budget: Budget) -> anyhow::Result<Analysis> {
+    let mut connection = Connection::start(command, budget.time).context("did not start")?;
+    let (texts, seen) = connection.init().map_err(|error| connection.with_stderr(&error))?;
+    let cache = Cache { bytes_max: budget.memory_bytes / CACHE_DIVISOR, ..Cache::default() };
+    let budget = Budget {
+        time: connection.end.saturating_duration_since(Instant::now()),
+        memory_bytes: budget.memory_bytes - cache.bytes_max,
+    };
+    let program = Program {
+        connection: connection.into(),
+        cache: cache.into(),
+        sees_result: seen.contains(&Seen::Result),
+        stop: AtomicBool::new(false),
+    };
+    let session =
+        Session { initial: State { texts, program: &program }, sees_process: seen.contains(&Seen::Process) };
+    let analysis = check_until(&session, operations, budget, &program.stop);
+    let mut connection = program.connection.locked();
+    let ended = match connection.error.take() {
+        Some(error) => Err(error),
+        // The last request may still be open.
+        None if program.stop.load(Ordering::Relaxed) => Ok(()),
+        None => connection.close(),
+    };
+    ended.map(|()| analysis).map_err(|error| connection.with_stderr(&error))
+}
+
+impl<'a> Specification for Session<'a> {
+    type State = State<'a>;
+
+    fn initial(&self) -> &State<'a> {
+        &self.initial
+    }
+
+    /// Returns the fields that an operation adds to a request.
+    fn call(&self, operation: &Operation) -> Text {
+        let op = &operation.op;
+        let mut fields = format!(r#""f":{},"key":{},"value":{}"#, json!(op.f), op.key, op.value);
+        if self.sees_process {
+            fields += &format!(r#","process":{}"#, operation.process);
+        }
+        fields.into()
+    }
+
+    fn result(&self, operation: &Operation, result: &Value) -> Returned {
+        Returned { text: result_text(result), is_echo: operation.is_echo }
+    }
+
+    fn expectation(&self, state: &State<'a>, call: &Text) -> Option<Expectation> {
+        let result = match &state.texts[..] {
+            [only] => state.program.step(only, call, None).result,
+            _ => None,
         };
-        ended.map(|()| analysis).map_err(|error| connection.with_stderr(&error))
+        Some(Expectation { state: state.texts.join(" or "), result: result.map(|text| text.to_string()) })
     }
 }
 
 impl Model for State<'_> {
     type Op = Text;
-    type Ret = Text;
+    type Ret = Returned;
 
-    fn step(&self, op: &Text, ret: Option<&Text>) -> Option<Self> {
-        let Transition { state, result } = self.program.step(&self.text, op)?;
-        let is_match = ret.zip(result).is_none_or(|(ret, result)| *ret == result);
-        is_match.then_some(State { text: state, program: self.program })
+    fn step(&self, op: &Text, returned: Option<&Returned>) -> Option<Self> {
+        let mut texts = Vec::new();
+        for state in &self.texts {
+            let Transition { states, result } = self.program.step(state, op, returned);
+            if returned.zip(result).is_none_or(|(returned, expected)| returned.matches(&expected)) {
+                texts.extend(states);
+            }
+        }
+        texts.sort_unstable();
+        texts.dedup();
+        (!texts.is_empty()).then_some(State { texts, program: self.program })
+    }
+
+    fn has_slow_steps() -> bool {
+        true
     }
 
     fn heap_bytes(&self) -> usize {
-        self.text.len()
+        self.texts.capacity() * size_of::<Text>() + self.texts.iter().map(|text| text.len()).sum::<usize>()
+    }
+}
+
+impl Returned {
+    /// A model need not know how a file spells its acknowledgements.
+    fn matches(&self, expected: &str) -> bool {
+        *self.text == *expected || (self.is_echo && matches!(expected, "null" | "true"))
     }
 }
 
 impl PartialEq for State<'_> {
     fn eq(&self, other: &Self) -> bool {
-        self.text == other.text
+        self.texts == other.texts
     }
 }
 
@@ -139,26 +230,32 @@ impl Eq for State<'_> {}
 
 impl Hash for State<'_> {
     fn hash<H: Hasher>(&self, hasher: &mut H) {
-        self.text.hash(hasher);
+        self.texts.hash(hasher);
     }
 }
 
 impl Program {
-    fn step(&self, state: &Text, op: &Text) -> Option<Transition> {
-        let question = (Arc::clone(state), Arc::clone(op));
+    fn step(&self, state: &Text, op: &Text, returned: Option<&Returned>) -> Transition {
+        let result = returned.filter(|_| self.sees_result).map(|it| Arc::clone(&it.text));
+        let question = Question { state: Arc::clone(state), op: Arc::clone(op), result };
         if let Some(answer) = self.cache.locked().answers.get(&question) {
             return answer.clone();
         }
         let mut connection = self.connection.locked();
         if self.stop.load(Ordering::Relaxed) {
-            return None;
+            return Transition::default();
         }
-        match connection.step(state, op) {
+        let outcome = match &question.result {
+            Some(result) => format!(r#","outcome":"ok","result":{result}"#),
+            None if self.sees_result => r#","outcome":"unknown","result":null"#.to_owned(),
+            None => String::new(),
+        };
+        match connection.ask(&format!(r#"{{"type":"step","state":{state},{op}{outcome}}}"#), parse_step) {
             Ok(answer) => self.cache.locked().insert(question, answer),
             Err(error) => {
                 connection.error = (!error.is::<OutOfTime>()).then_some(error);
                 self.stop.store(true, Ordering::Relaxed);
-                None
+                Transition::default()
             }
         }
     }
@@ -177,15 +274,11 @@ impl Connection {
         Ok(Connection { process, log, reply_timeout, end: Instant::now() + time, error: None })
     }
 
-    fn init(&mut self) -> anyhow::Result<Text> {
-        Ok(self.ask(r#"{"type":"init"}"#)?.context("answered `init` with null")?.state)
+    fn init(&mut self) -> anyhow::Result<(Vec<Text>, Vec<Seen>)> {
+        self.ask(r#"{"type":"init"}"#, parse_init)
     }
 
-    fn step(&mut self, state: &str, op: &str) -> anyhow::Result<Option<Transition>> {
-        self.ask(&format!(r#"{{"type":"step","state":{state},{op}}}"#))
-    }
-
-    fn ask(&mut self, request: &str) -> anyhow::Result<Option<Transition>> {
+    fn ask<T>(&mut self, request: &str, parse: fn(&str) -> anyhow::Result<T>) -> anyhow::Result<T> {
         ensure!(Instant::now() < self.end, OutOfTime);
         let deadline = Instant::now() + self.reply_timeout;
         let line = match self.process.request_reply(&request, deadline.min(self.end)) {
@@ -218,18 +311,19 @@ impl Connection {
 }
 
 impl Cache {
-    /// Stores an answer, and returns it with its state interned.
-    fn insert(&mut self, question: (Text, Text), mut answer: Option<Transition>) -> Option<Transition> {
+    /// Stores an answer, and returns it with its states interned.
+    fn insert(&mut self, question: Question, mut answer: Transition) -> Transition {
         if self.bytes >= self.bytes_max {
             *self = Cache { bytes_max: self.bytes_max, ..Cache::default() };
         }
-        let (state, op) = (self.intern(question.0), question.1);
-        self.bytes += ANSWER_BYTES + op.len();
-        if let Some(Transition { state, result }) = &mut answer {
+        let question = Question { state: self.intern(question.state), ..question };
+        self.bytes +=
+            ANSWER_BYTES + question.op.len() + answer.result.as_ref().map_or(0, |result| result.len());
+        for state in &mut answer.states {
             *state = self.intern(Arc::clone(state));
-            self.bytes += result.as_ref().map_or(0, |result| result.len());
+            self.bytes += size_of::<Text>();
         }
-        self.answers.insert((state, op), answer.clone());
+        self.answers.insert(question, answer.clone());
         answer
     }
 
@@ -243,21 +337,53 @@ impl Cache {
     }
 }
 
-fn parse(line: &str) -> anyhow::Result<Option<Transition>> {
+/// The fields of a reply.
+type Fields<'a> = BTreeMap<String, &'a RawValue>;
+
+/// Returns the initial states, and what the steps are to see.
+fn parse_init(line: &str) -> anyhow::Result<(Vec<Text>, Vec<Seen>)> {
+    let mut fields = parse_fields(line)?.context("expected the initial state")?;
+    let seen = fields.remove("sees").map(|list| serde_json::from_str(list.get())).transpose()?;
+    let mut states = transition(fields)?.states;
+    ensure!(!states.is_empty(), "expected at least one initial state");
+    states.sort_unstable();
+    states.dedup();
+    Ok((states, seen.unwrap_or_default()))
+}
+
+fn parse_step(line: &str) -> anyhow::Result<Transition> {
+    parse_fields(line)?.map_or(Ok(Transition::default()), transition)
+}
+
+fn parse_fields(line: &str) -> anyhow::Result<Option<Fields<'_>>> {
     // This also limits the depth of the recursions below.
-    let mut fields = match serde_json::from_str(line)? {
-        Value::Null => return Ok(None),
-        Value::Object(fields) => fields,
+    match serde_json::from_str(line)? {
+        Value::Null => Ok(None),
+        Value::Object(_) => Ok(Some(serde_json::from_str(line)?)),
         _ => bail!("expected an object or null"),
-    };
-    let result = fields.remove("result").map(|result| result_text(&result));
-    // A misspelled `result` would accept every history.
-    if let Some(name) = fields.keys().find(|name| *name != "state") {
-        bail!("unknown field `{name}`, expected `state` or `result`");
     }
-    let raw: BTreeMap<String, &RawValue> = serde_json::from_str(line)?;
-    let state = state_text(raw.get("state").context("missing field `state`")?)?.into();
-    Ok(Some(Transition { state, result }))
+}
+
+fn transition(mut fields: Fields<'_>) -> anyhow::Result<Transition> {
+    let result = fields.remove("result").map(|raw| serde_json::from_str::<Value>(raw.get())).transpose()?;
+    let (one, several) = (fields.remove("state"), fields.remove("states"));
+    // A misspelled `result` would accept every history.
+    if let Some(name) = fields.keys().next() {
+        bail!("unknown field `{name}`, expected `state`, `states` or `result`");
+    }
+    let raw: Vec<&RawValue> = match (one, several) {
+        (Some(state), None) => vec![state],
+        (None, Some(states)) => {
+            serde_json::from_str(states.get()).map_err(|_| anyhow!("`states` is not a list"))?
+        }
+        (None, None) => bail!("missing field `state`"),
+        (Some(_), Some(_)) => bail!("expected either `state` or `states`"),
+    };
+    let mut states = Vec::with_capacity(raw.len());
+    for state in raw {
+        states.push(Text::from(state_text(state)?));
+    }
+    Ok(Transition { states, result: result.as_ref().map(result_text) })
 }
 
 /// Sorts the fields of objects. Numbers keep their digits, since the program gets the state back.
@@ -273,11 +399,6 @@ fn state_text(state: &RawValue) -> serde_json::Result<String> {
     } else {
         text.to_owned()
     })
-}
-
-/// Returns the fields that an operation adds to a request.
-fn op_text(op: &Op) -> Text {
-    format!(r#""f":{},"key":{},"value":{}"#, json!(op.f), op.key, op.value).into()
 }
 
 /// Sorts the fields of objects, and writes whole numbers without a fraction.
