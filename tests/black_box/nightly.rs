@@ -291,6 +291,13 @@ fn a_merge_fails_for_a_shard_that_has_not_run_and_can_be_repeated() {
         assert_fields(&fixture.report("nightly merge a b --store all"), &json!({"exit": 0, "shards": 2}));
     }
 
+    // The commands that read a run take the results of nights too, or say where their runs are.
+    fs::remove_file(fixture.path("all/index.html")).unwrap();
+    assert_eq!(fixture.run("report all").exits(0).stdout, "all/index.html\n");
+    assert!(fixture.read("all/index.html").contains("</html>"));
+    assert!(fixture.run("show --store all").exits(0).stdout.contains("all/index.html"));
+    fixture.run("logs all").exits(3).stderr_has("all/failures");
+
     // The next night's shards get copies, and none starts. Their merge may not have the earlier results either.
     fixture.copy("all", "c");
     fixture.copy("all", "d");
@@ -298,6 +305,8 @@ fn a_merge_fails_for_a_shard_that_has_not_run_and_can_be_repeated() {
         let report = fixture.report(&format!("nightly merge c d --store {store}"));
         assert_eq!((&report["exit"], report["problems"].as_array().unwrap().len()), (&json!(13), 2));
         assert!(!fixture.read(&format!("{store}/index.html")).contains("Passed:"));
+        let shown = json(&fixture.run(&format!("show {store} --json")).exits(0).stdout);
+        assert_eq!((&shown["exit"], &shown["problems"]), (&report["exit"], &report["problems"]));
     }
     assert_eq!(fixture.report("nightly merge all --store all")["exit"], 0);
     // The directory may also have run that night itself.

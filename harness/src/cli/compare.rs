@@ -1,11 +1,12 @@
 //! `ordeal compare`.
 
 use clap::Args;
-use ordeal_harness_core::internal::Comparison;
+use ordeal_harness_core::internal::{Comparison, Side};
 
+use super::input::Recorded;
 use super::output::{print, print_json};
 use super::{CommandResult, StoreArgs, input_error};
-use crate::artifacts::{LATEST, Store};
+use crate::artifacts::LATEST;
 
 /// Flags of `ordeal compare`.
 #[derive(Debug, Args)]
@@ -14,12 +15,14 @@ use crate::artifacts::{LATEST, Store};
       compare that run with the newest one
   ordeal compare before/latest after/latest --json
       compare two runs by their paths, with every row
+  ordeal compare store/etcd/20240106T150018.000Z store/latest
+      compare two tests of a Jepsen store
 
 `ordeal serve` shows the same as a page.
 
 Exit codes: 0 compared, 3 a run is missing, damaged or unfinished.")]
 pub struct CompareArgs {
-    /// The name or path of a run
+    /// The name or path of a run, or the directory of a Jepsen test
     #[arg(value_name = "A")]
     first: String,
     /// The run to compare it with
@@ -33,7 +36,11 @@ pub struct CompareArgs {
 }
 
 pub(super) fn execute(args: &CompareArgs) -> CommandResult {
-    let find = |name: &str| Store::at(&args.store.store).find(name).map_err(input_error);
-    let comparison = Comparison::of([&find(&args.first)?, &find(&args.second)?]).map_err(input_error)?;
+    let read = |name: &str| match Recorded::find(name, &args.store.store)? {
+        Recorded::Run(run) => Side::of_run(&run),
+        Recorded::Jepsen(test) => Side::of_jepsen(&test),
+    };
+    let sides = [read(&args.first).map_err(input_error)?, read(&args.second).map_err(input_error)?];
+    let comparison = Comparison::between(sides);
     if args.json { print_json(&comparison, 0) } else { print(&comparison.text(), 0) }
 }

@@ -1,19 +1,21 @@
-//! `ordeal logs`: the output of a run's nodes, merged with its faults and leader changes.
+//! `ordeal logs`: the output of the nodes of a run or a Jepsen test, merged with its faults and leader changes.
 
 use std::io::{self, BufWriter, Write};
+use std::ops::RangeInclusive;
 use std::process::ExitCode;
 use std::time::Duration;
 
-use anyhow::{Context, anyhow, bail};
+use anyhow::{Context, anyhow};
 use clap::Args;
-use ordeal_harness_core::internal::{Listing, LogFollower, NodeNames, histories, recorded};
-use ordeal_history::display::printable;
+use ordeal_harness_core::internal::{JepsenTest, Listing, LogFollower, NodeNames, histories, recorded};
+use ordeal_history::display::{Row, printable, shortened};
 use ordeal_history::{Budget, OpId};
 use regex_lite::Regex;
 
+use super::input::Recorded;
 use super::output::ignore_closed_pipe;
 use super::{CommandResult, Failure, StoreArgs, input_error, set_up_error, time, usage_error};
-use crate::artifacts::{LATEST, LogLine, RunDir, RunState, Store};
+use crate::artifacts::{LATEST, LogLine, RunDir, RunState};
 use crate::report::{call_text, result_text};
 use crate::run::progress::say;
 
@@ -32,13 +34,15 @@ const POLL_INTERVAL: Duration = Duration::from_millis(200);
       print the matching lines from 1 s before operation #6761 until 1 s after it
   ordeal logs --follow --node n1
       print the lines of a run in progress as they come, until it ends
+  ordeal logs store/latest --around 57
+      print the logs of a Jepsen test, ordered by their own timestamps
 
 Each line is `TIME  NODE  TEXT`, where TIME is when it arrived, on the clock of the history. Ordeal's own lines have \
 `--` as their node. Logs of earlier releases have `?` as their time, and come last.
 
 Exit codes: 0 printed, even if no line matched, 3 the run is missing or damaged, 2 a flag is wrong.")]
 pub struct LogsArgs {
-    /// The name or path of a run
+    /// The name or path of a run, or the directory of a Jepsen test
     #[arg(value_name = "RUN", default_value = LATEST)]
     run: String,
     /// Print only these nodes, roles or services, and the faults; can be repeated
@@ -79,8 +83,33 @@ struct JsonLine<'a> {
     name: Option<String>,
 }
 
+/// Prints the lines that the flags select.
+struct Printer<'a> {
+    args: &'a LogsArgs,
+    /// All nodes if empty.
+    nodes: Vec<String>,
+    interval: Option<RangeInclusive<u64>>,
+    /// The pattern of `--grep` if it is plain text, for which a search is far faster.
+    plain: Option<&'a str>,
+    names: NodeNames,
+}
+
+/// An operation in words.
+struct Described {
+    invoked_ns: u64,
+    call: String,
+    returned_ns: Option<u64>,
+    result: String,
+}
+
 pub(super) fn execute(args: &LogsArgs) -> CommandResult {
-    let run = Store::at(&args.store.store).find(&args.run).map_err(input_error)?;
+    match Recorded::find(&args.run, &args.store.store).map_err(input_error)? {
+        Recorded::Run(run) => print_run(args, &run),
+        Recorded::Jepsen(test) => print_jepsen_test(args, &test),
+    }
+}
+
+fn print_run(args: &LogsArgs, run: &RunDir) -> CommandResult {
     if run.events().exists() {
         run.read_events().map_err(input_error)?;
     }
@@ -90,25 +119,21 @@ pub(super) fn execute(args: &LogsArgs) -> CommandResult {
     let is_running = || matches!(run.state(), Ok(RunState::Running));
     let follows = args.follow && is_running();
     // A node has no log before it starts.
-    while follows && chosen_nodes(&run, &names, &args.node).is_err() && is_running() && is_starting(&run) {
+    while follows && chosen_nodes(run, &names, &args.node).is_err() && is_running() && is_starting(run) {
         std::thread::sleep(POLL_INTERVAL);
     }
-    let nodes = chosen_nodes(&run, &names, &args.node).map_err(usage_error)?;
+    let nodes = chosen_nodes(run, &names, &args.node).map_err(usage_error)?;
     let nodes = Vec::from_iter(nodes.iter().map(|node| shown.label_of(node)));
-    let (added, interval) = match args.around {
-        None => (Vec::new(), None),
-        Some(Around::Time(at_ns)) => (Vec::new(), Some((at_ns, at_ns))),
-        Some(Around::Operation(id)) => {
-            let lines = operation_lines(&run, id)?;
-            let bounds = lines[0].at_ns.zip(lines[lines.len() - 1].at_ns);
-            (lines, bounds)
-        }
+    let added = match args.around {
+        Some(Around::Operation(id)) => operation_lines(id, find_operation(run, id).map_err(input_error)?)?,
+        Some(Around::Time(_)) | None => Vec::new(),
     };
+    let printer = Printer::new(args, nodes, &added, names);
     if run.logged_nodes().is_empty() && !follows {
         say("warning: the run has no logs of nodes");
     } else if !run.has_log_times() && !follows {
         let effect =
-            if interval.is_some() { "--around leaves them out" } else { "they come last, node by node" };
+            if args.around.is_some() { "--around leaves them out" } else { "they come last, node by node" };
         say(&format!("warning: the logs of this run were recorded without times, so {effect}"));
     }
     if let Some(speed) = run.read_options().ok().map(|it| it.speed()).filter(|speed| speed.is_fast()) {
@@ -116,26 +141,75 @@ pub(super) fn execute(args: &LogsArgs) -> CommandResult {
             "note: Ordeal's times are real; those that nodes print are on clocks {speed} times faster"
         ));
     }
-    let half_ns = u64::try_from(args.window.as_nanos() / 2).unwrap_or(u64::MAX);
-    let interval = interval.map(|(from, until)| from.saturating_sub(half_ns)..=until.saturating_add(half_ns));
-    // The regular expression is far slower than a search for plain text.
-    let plain = args.grep.as_ref().map(Regex::as_str).filter(|text| regex_lite::escape(text) == *text);
-    let is_selected = |line: &LogLine| {
-        line.node.as_ref().is_none_or(|node| nodes.is_empty() || nodes.iter().any(|it| **it == **node))
-            && interval
-                .as_ref()
-                .is_none_or(|interval| line.at_ns.is_some_and(|at_ns| interval.contains(&at_ns)))
-            && match (plain, &args.grep) {
-                (Some(text), _) => line.text.contains(text),
-                (None, pattern) => pattern.as_ref().is_none_or(|pattern| pattern.is_match(&line.text)),
-            }
+    let written = match follows {
+        true => follow(LogFollower::new(run.clone(), shown), is_running, &printer),
+        false => printer.print(run.named_log_lines(added, &shown)),
     };
-    let mut out = BufWriter::new(io::stdout().lock());
-    let mut write = |lines: &mut dyn Iterator<Item = LogLine>| {
-        for line in lines.filter(is_selected) {
-            if args.json {
-                let name =
-                    line.node.as_deref().filter(|_| !names.is_empty()).map(|node| names.label_of(node));
+    finish(written)
+}
+
+fn print_jepsen_test(args: &LogsArgs, test: &JepsenTest) -> CommandResult {
+    if args.follow {
+        return Err(usage_error(anyhow!(
+            "--follow: Jepsen collects the logs of its nodes only when a test ends\nhint: leave it out"
+        )));
+    }
+    let history = test.history().map_err(input_error)?.unwrap_or_default();
+    let logs = test.logs(&history);
+    let logged = logs.nodes();
+    if let Some(word) = args.node.iter().find(|word| !logged.contains(word)) {
+        return Err(usage_error(no_such_node(word, &logged)));
+    }
+    let added = match args.around {
+        Some(Around::Operation(id)) if !history.has_times && !history.timeline.rows.is_empty() => {
+            return Err(usage_error(anyhow!(
+                "--around {id}: the test has only history.txt, which has no times\nhint: name a time, such as 12.5s"
+            )));
+        }
+        Some(Around::Operation(id)) => {
+            operation_lines(id, history.timeline.rows.iter().find(|row| row.id == id).map(Described::of))?
+        }
+        Some(Around::Time(_)) | None => Vec::new(),
+    };
+    if logged.is_empty() {
+        say("warning: the test has no logs, so only the faults of its history are shown");
+    }
+    for warning in &logs.warnings {
+        say(&format!("warning: {}", printable(warning)));
+    }
+    finish(Printer::new(args, args.node.clone(), &added, NodeNames::default()).print(logs.lines(added)))
+}
+
+fn finish(written: io::Result<()>) -> CommandResult {
+    ignore_closed_pipe(written).context("write the logs").map_err(set_up_error)?;
+    Ok(ExitCode::SUCCESS)
+}
+
+impl<'a> Printer<'a> {
+    /// `operation` has the lines of the operation that `--around` names.
+    fn new(args: &'a LogsArgs, nodes: Vec<String>, operation: &[LogLine], names: NodeNames) -> Self {
+        let bounds = match args.around {
+            Some(Around::Time(at_ns)) => Some((at_ns, at_ns)),
+            _ => {
+                operation.first().zip(operation.last()).and_then(|(first, last)| first.at_ns.zip(last.at_ns))
+            }
+        };
+        let half_ns = u64::try_from(args.window.as_nanos() / 2).unwrap_or(u64::MAX);
+        let interval =
+            bounds.map(|(from, until)| from.saturating_sub(half_ns)..=until.saturating_add(half_ns));
+        let plain = args.grep.as_ref().map(Regex::as_str).filter(|text| regex_lite::escape(text) == *text);
+        Printer { args, nodes, interval, plain, names }
+    }
+
+    fn print(&self, lines: impl Iterator<Item = LogLine>) -> io::Result<()> {
+        let mut out = BufWriter::new(io::stdout().lock());
+        for line in lines.filter(|line| self.is_selected(line)) {
+            if self.args.json {
+                let name = line
+                    .node
+                    .as_deref()
+                    .filter(|_| !self.names.is_empty())
+                    .map(|node| self.names.label_of(node));
                 let json = serde_json::to_string(&JsonLine { version: 1, line: &line, name })?;
                 writeln!(out, "{}", printable(&json))?;
             } else {
@@ -143,25 +217,29 @@ pub(super) fn execute(args: &LogsArgs) -> CommandResult {
             }
         }
         out.flush()
-    };
-    let written = match follows {
-        true => follow(LogFollower::new(run.clone(), shown), is_running, write),
-        false => write(&mut run.named_log_lines(added, &shown)),
-    };
-    ignore_closed_pipe(written).context("write the logs").map_err(set_up_error)?;
-    Ok(ExitCode::SUCCESS)
+    }
+
+    fn is_selected(&self, line: &LogLine) -> bool {
+        line.node
+            .as_ref()
+            .is_none_or(|node| self.nodes.is_empty() || self.nodes.iter().any(|it| **it == **node))
+            && self
+                .interval
+                .as_ref()
+                .is_none_or(|interval| line.at_ns.is_some_and(|at_ns| interval.contains(&at_ns)))
+            && match (self.plain, &self.args.grep) {
+                (Some(text), _) => line.text.contains(text),
+                (None, pattern) => pattern.as_ref().is_none_or(|pattern| pattern.is_match(&line.text)),
+            }
+    }
 }
 
-fn follow(
-    mut follower: LogFollower,
-    is_running: impl Fn() -> bool,
-    mut write: impl FnMut(&mut dyn Iterator<Item = LogLine>) -> io::Result<()>,
-) -> io::Result<()> {
+fn follow(mut follower: LogFollower, is_running: impl Fn() -> bool, printer: &Printer<'_>) -> io::Result<()> {
     while is_running() {
-        write(&mut follower.poll().into_iter())?;
+        printer.print(follower.poll().into_iter())?;
         std::thread::sleep(POLL_INTERVAL);
     }
-    write(&mut follower.poll().into_iter())
+    printer.print(follower.poll().into_iter())
 }
 
 /// Whether the run has yet to record an operation.
@@ -189,31 +267,46 @@ fn chosen_nodes(run: &RunDir, names: &NodeNames, requested: &[String]) -> anyhow
             chosen.extend(nodes.iter().map(ToString::to_string));
         } else {
             let labels = Vec::from_iter(logged.iter().map(|node| names.label_of(node)));
-            let nodes = if logged.is_empty() { "none".to_owned() } else { printable(&labels.join(", ")) };
-            bail!("--node {word:?}: no such node\nhint: the nodes with a log are {nodes}");
+            return Err(no_such_node(word, &labels));
         }
     }
     Ok(chosen)
 }
 
-/// Returns the invocation and any completion of an operation, in the history that decided the verdict.
-fn operation_lines(run: &RunDir, id: u64) -> Result<Vec<LogLine>, Failure> {
-    let find = || {
-        let blamed = run.read_workload()?.and_then(|record| record.result).map_or(0, |result| result.history);
-        let history = histories::of_run(run, &Budget::default())?.swap_remove(blamed);
-        if blamed == 0 && history.record.key_value {
-            return Ok(recorded(run)?.0.operation(OpId(id)).map(|op| {
-                let call = format!("{} on {}: {}", op.client, op.key, call_text(op, VALUE_CHARS));
-                (op.invoked_ns, call, op.returned.as_ref().map(|it| it.0), result_text(op, VALUE_CHARS))
-            }));
+fn no_such_node(word: &str, logged: &[String]) -> anyhow::Error {
+    let nodes = if logged.is_empty() { "none".to_owned() } else { printable(&logged.join(", ")) };
+    anyhow!("--node {word:?}: no such node\nhint: the nodes with a log are {nodes}")
+}
+
+/// Finds an operation in the history that decided the verdict.
+fn find_operation(run: &RunDir, id: u64) -> anyhow::Result<Option<Described>> {
+    let blamed = run.read_workload()?.and_then(|record| record.result).map_or(0, |result| result.history);
+    let history = histories::of_run(run, &Budget::default())?.swap_remove(blamed);
+    if blamed == 0 && history.record.key_value {
+        return Ok(recorded(run)?.0.operation(OpId(id)).map(|op| Described {
+            invoked_ns: op.invoked_ns,
+            call: format!("{} on {}: {}", op.client, op.key, call_text(op, VALUE_CHARS)),
+            returned_ns: op.returned.as_ref().map(|it| it.0),
+            result: result_text(op, VALUE_CHARS),
+        }));
+    }
+    Ok(history.rows()?.iter().find(|row| row.id == id).map(Described::of))
+}
+
+impl Described {
+    fn of(row: &Row) -> Described {
+        Described {
+            invoked_ns: row.invoked_ns,
+            call: format!("c{}: {} {}", row.client, row.function, shortened(&row.argument, VALUE_CHARS)),
+            returned_ns: row.returned_ns,
+            result: format!("{:?} {}", row.status, shortened(&row.result, VALUE_CHARS)),
         }
-        let shorten = |text: &str| ordeal_history::display::shortened(text, VALUE_CHARS);
-        anyhow::Ok(history.rows()?.into_iter().find(|row| row.id == id).map(|row| {
-            let call = format!("c{}: {} {}", row.client, row.function, shorten(&row.argument));
-            (row.invoked_ns, call, row.returned_ns, format!("{:?} {}", row.status, shorten(&row.result)))
-        }))
-    };
-    let Some((invoked_ns, call, returned_ns, result)) = find().map_err(input_error)? else {
+    }
+}
+
+/// Returns the invocation and any completion of an operation.
+fn operation_lines(id: u64, operation: Option<Described>) -> Result<Vec<LogLine>, Failure> {
+    let Some(Described { invoked_ns, call, returned_ns, result }) = operation else {
         return Err(usage_error(anyhow!(
             "--around {id}: the run has no operation #{id}\nhint: a time needs its unit, as in {id}s"
         )));

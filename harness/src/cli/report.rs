@@ -13,7 +13,7 @@ use ordeal_history::Budget;
 use super::input::{HistoryArgs, is_history, stream};
 use super::outfile::{is_stdout, write_atomically};
 use super::output::print;
-use super::{CommandResult, input_error, set_up_error, time, usage_error};
+use super::{CommandResult, input_error, night, set_up_error, time, usage_error};
 use crate::artifacts::{LATEST, RunDir, RunState, Store};
 use crate::exit::Cause;
 use crate::report::GENERATOR;
@@ -33,7 +33,7 @@ const HEAD_BYTES: u64 = 512;
         check and draw a history file; without -o, as report.html next to it\n\n\
     Exit codes: 0 the report exists (whatever its verdict), 3 the run or file is missing or damaged, 2 the output already exists.")]
 pub struct ReportArgs {
-    /// The name or path of a run or a crash test, or a history file of any format
+    /// The name or path of a run, a crash test or the results of nights, or a history file of any format
     #[arg(value_name = "RUN|FILE", default_value = LATEST)]
     run: String,
     /// Output for a history file, or `-` for standard output. Replaces an older report, but no other file
@@ -61,8 +61,12 @@ pub(super) fn execute(args: &ReportArgs) -> CommandResult {
     if let Some(test) = test.as_ref().filter(|_| args.output.is_none()) {
         return present(args, &test.report(args.again).map_err(input_error)?);
     }
+    let night = night::find(&args.run, store);
+    if let Some(dir) = night.as_ref().filter(|_| args.output.is_none()) {
+        return present(args, &night::page(dir, args.again)?);
+    }
     let run = Store::at(store).find(&args.run).map_err(input_error);
-    if let Some(output) = args.output.as_ref().filter(|_| run.is_ok() || test.is_some()) {
+    if let Some(output) = args.output.as_ref().filter(|_| run.is_ok() || test.is_some() || night.is_some()) {
         return Err(usage_error(anyhow::anyhow!(
             "-o {}: {} is not a history file, and the report of a run stays in its directory\nhint: leave -o out",
             output.display(),

@@ -12,7 +12,7 @@ use serde::Serialize;
 use self::view::View;
 use super::input::{HistoryArgs, is_history};
 use super::output::{print, print_json};
-use super::{CommandResult, input_error, time};
+use super::{CommandResult, input_error, night, time};
 use crate::artifacts::{Event, LATEST, Operations, RunDir, RunState, Store, spans};
 use crate::plan::Plan;
 use crate::report::text;
@@ -28,7 +28,9 @@ use crate::verdict::{metrics, window};
   ordeal show latest --failing
       show the counterexample, and why no order explains it
   ordeal show history.edn --model queue --failing
-      the same for a file
+      the same for a file; --model also takes your own (docs/own-models.md)
+  ordeal show ordeal-nightly
+      show the result of the newest night
   ordeal show latest --where 'f:cas outcome:fail node:n2'
       list the operations that match a filter, as the report does
   ordeal show history.edn --where 'key:7 latency:>100ms' --limit 1000
@@ -45,7 +47,7 @@ In a table, ▶ marks the operations that the headline names, and * those that t
 Exit codes: 0 shown, 3 the file or run is missing or damaged, 2 a flag is wrong or a key does not occur, 11 the \
 verdict of --failing is unknown.")]
 pub struct ShowArgs {
-    /// The name or path of a run or a crash test, or a history file of any format
+    /// The name or path of a run, a crash test or the results of nights, or a history file of any format
     #[arg(value_name = "RUN|FILE", default_value = LATEST)]
     what: String,
     /// Check the history and show its counterexample
@@ -93,6 +95,11 @@ pub(super) fn execute(args: &ShowArgs) -> CommandResult {
         }
         let summary = test.summary().map_err(input_error)?;
         return if args.json { print_json(&summary, 0) } else { print(&summary.to_string(), 0) };
+    }
+    if let Some(dir) = night::find(&args.what, &args.history.store.store)
+        && !lists_operations
+    {
+        return night::show(&dir, args.json);
     }
     if args.failing || lists_operations || is_history(&args.what) {
         let view = View::new(args, args.history.open(&args.what)?);

@@ -6,6 +6,7 @@ mod finding;
 mod html;
 mod junit;
 mod pages;
+mod stored;
 mod text;
 mod weak;
 
@@ -113,7 +114,7 @@ struct Night {
 }
 
 /// A reason to fail that belongs to the night as a whole, and to none of its runs.
-#[derive(Debug, Clone, Serialize)]
+#[derive(Debug, Clone, Serialize, serde::Deserialize)]
 pub(super) struct NightProblem {
     pub(super) code: u8,
     pub(super) what: String,

@@ -1,20 +1,22 @@
 //! Compares two runs, such as those before and after a fix. Every pair has the first run's value first.
 
+mod difference;
 mod render;
+mod side;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-use anyhow::bail;
 use ordeal_history::display::Status;
 use serde::Serialize;
 
+pub use self::side::Side;
 use super::entry::Entry;
 use super::errors::Reasons;
 use super::escape::head;
 use super::listing::Listing;
-use crate::artifacts::{LogLine, Operations, RunDir, RunOutcome, RunResult, RunState};
-use crate::verdict::rare;
+use crate::artifacts::{LogLine, Operations, RunDir, RunOutcome};
+use crate::verdict::log_templates;
 
 const LINE_CHARS: usize = 400;
 
@@ -56,13 +58,16 @@ struct Template {
 
 impl Comparison {
     pub fn of(runs: [&RunDir; 2]) -> anyhow::Result<Comparison> {
-        let results = [result(runs[0])?, result(runs[1])?];
-        let templates = runs.map(templates);
+        Ok(Comparison::between([Side::of_run(runs[0])?, Side::of_run(runs[1])?]))
+    }
+
+    #[must_use]
+    pub fn between(mut sides: [Side; 2]) -> Comparison {
         let mut comparison = Comparison {
             version: 1,
-            runs: runs.map(|run| run.path().display().to_string()),
-            outcomes: results.each_ref().map(RunResult::outcome),
-            operations: results.each_ref().map(|result| result.summary.operations),
+            runs: sides.each_ref().map(|side| side.path.display().to_string()),
+            outcomes: sides.each_ref().map(|side| side.outcome.clone()),
+            operations: sides.each_ref().map(|side| side.operations),
             settings: BTreeMap::new(),
             faults: BTreeMap::new(),
             errors: BTreeMap::new(),
@@ -70,28 +75,33 @@ impl Comparison {
             templates: [Vec::new(), Vec::new()],
             warnings: Vec::new(),
         };
-        for (side, result) in results.iter().enumerate() {
-            for (name, value) in settings(result) {
-                comparison.settings.entry(name).or_default()[side] = Some(value);
+        for (at, side) in sides.iter().enumerate() {
+            for (name, value) in &side.settings {
+                comparison.settings.entry(name.clone()).or_default()[at] = Some(value.clone());
             }
-            for count in result.verified_faults() {
-                comparison.faults.entry(count.kind.to_string()).or_default()[side] = count.verified;
+            for (kind, count) in &side.faults {
+                comparison.faults.entry(kind.clone()).or_default()[at] = *count;
             }
         }
         comparison.settings.retain(|_, [one, other]| one != other);
-        match runs.iter().find(|run| !run.history().exists()) {
-            Some(run) => comparison.warnings.push(format!("{} has no history to compare", run.name())),
-            None => comparison.add_operations(&[Listing::of_run(runs[0])?, Listing::of_run(runs[1])?]),
+        if let Some(side) = sides.iter().find(|side| side.history.is_none()) {
+            comparison.warnings.push(format!("{} has no history to compare", side.name()));
+        } else if let [Some(one), Some(other)] = sides.each_ref().map(|side| side.history.as_ref()) {
+            comparison.add_operations([one, other]);
+            if let Some(side) = sides.iter().find(|side| !side.has_times) {
+                comparison.latency.clear();
+                comparison.warnings.push(format!("the history of {} has no times to compare", side.name()));
+            }
         }
-        match runs.iter().find(|run| run.logged_nodes().is_empty()) {
-            Some(run) => comparison.warnings.push(format!("{} has no logs to compare", run.name())),
-            None => comparison.add_templates(templates),
+        match sides.iter().find(|side| side.logs.is_none()) {
+            Some(side) => comparison.warnings.push(format!("{} has no logs to compare", side.name())),
+            None => comparison.add_templates(sides.each_mut().map(templates)),
         }
-        Ok(comparison)
+        comparison
     }
 
-    fn add_operations(&mut self, listings: &[Listing; 2]) {
-        let entries = listings.each_ref().map(Listing::entries);
+    fn add_operations(&mut self, listings: [&Listing; 2]) {
+        let entries = listings.map(Listing::entries);
         // Both runs must group their errors alike.
         let reasons = Reasons::of(&entries.concat());
         for (side, entries) in entries.iter().enumerate() {
@@ -109,7 +119,7 @@ impl Comparison {
         let shared = BTreeSet::from_iter(shared.cloned());
         // A line without a space is a frame of a stack trace.
         let weight =
-            |it: &Template| if it.template.contains(' ') { rare::weight(&it.template) } else { -1.0 };
+            |it: &Template| if it.template.contains(' ') { log_templates::weight(&it.template) } else { -1.0 };
         self.templates = templates.map(|all| {
             let mut own = Vec::from_iter(all.into_values().filter(|it| !shared.contains(&it.template)));
             own.sort_by_key(|it| (Reverse(it.count), it.first.at_ns, it.template.clone()));
@@ -117,32 +127,6 @@ impl Comparison {
             own
         });
     }
-}
-
-fn result(run: &RunDir) -> anyhow::Result<RunResult> {
-    match run.state()? {
-        RunState::Judged(summary) => Ok(RunResult::of(&summary).named()),
-        RunState::Running => bail!("run {} is still in progress\nhint: wait for it", run.name()),
-        RunState::Interrupted => {
-            bail!("run {} has no verdict\nhint: `ordeal list` shows the runs that have one", run.name())
-        }
-    }
-}
-
-/// Returns the settings by the names that they have in the run's schedule.
-fn settings(result: &RunResult) -> BTreeMap<String, String> {
-    let summary = &result.summary;
-    let mut settings = BTreeMap::new();
-    let schedule = std::fs::read_to_string(result.dir.schedule()).unwrap_or_default();
-    for (name, value) in schedule.lines().filter_map(|line| line.strip_prefix("set ")?.split_once(' ')) {
-        let (name, value) = value.split_once('=').filter(|_| name == "set").unwrap_or((name, value));
-        let joined = settings.entry(name.to_owned());
-        joined.and_modify(|all: &mut String| all.extend([" ", value])).or_insert_with(|| value.to_owned());
-    }
-    settings.insert("system".to_owned(), summary.system.clone());
-    settings.insert("seed".to_owned(), summary.settings.seed.to_string());
-    settings.extend(summary.scenario.clone().map(|name| ("scenario".to_owned(), name)));
-    settings
 }
 
 fn latencies(entries: &[&dyn Entry]) -> BTreeMap<String, Latency> {
@@ -158,16 +142,16 @@ fn latencies(entries: &[&dyn Entry]) -> BTreeMap<String, Latency> {
     by_function.into_iter().map(summarize).collect()
 }
 
-fn templates(run: &RunDir) -> HashMap<String, Template> {
+fn templates(side: &mut Side) -> HashMap<String, Template> {
     let mut templates: HashMap<String, Template> = HashMap::new();
-    let path = run.recorded_path().display().to_string();
-    for mut line in run.named_log_lines(Vec::new(), &run.names()) {
+    let path = side.recorded_path.display().to_string();
+    for mut line in side.logs.take().into_iter().flatten() {
         // Each run has a directory of its own.
         line.text = line.text.replace(&path, "RUN");
-        let Some(template) = rare::template(&line) else { continue };
+        let Some(template) = log_templates::template(&line) else { continue };
         if let Some(known) = templates.get_mut(&template) {
             known.count += 1;
-        } else if templates.len() < rare::TEMPLATES_MAX {
+        } else if templates.len() < log_templates::TEMPLATES_MAX {
             line.text = head(&line.text, LINE_CHARS);
             templates.insert(template.clone(), Template { template, count: 1, first: line });
         }

@@ -1,0 +1,34 @@
+//! The report of a results directory, for the commands that only read it.
+
+use std::path::Path;
+
+use anyhow::ensure;
+use serde::Deserialize;
+
+use super::{NightProblem, Report};
+use crate::nightly::store::{JSON, read_records};
+
+/// The part of `report.json` that the records may lack.
+#[derive(Deserialize)]
+struct Stored {
+    started: String,
+    problems: Vec<NightProblem>,
+}
+
+impl Report {
+    /// Returns the report on the newest night in a directory, which need not be locked.
+    pub(crate) fn read(dir: &Path) -> anyhow::Result<Report> {
+        let records = read_records(dir)?;
+        ensure!(!records.is_empty(), "{} has no night yet\nhint: `ordeal nightly` starts one", dir.display());
+        let mut report = Report::new(dir, &records, false);
+        // Only a merge knows that a shard is missing.
+        let json = std::fs::read(dir.join(JSON)).unwrap_or_default();
+        if let Ok(Stored { started, mut problems }) = serde_json::from_slice(&json)
+            && started == report.night.started
+        {
+            problems.retain(|problem| report.night.problems.iter().all(|own| own.what != problem.what));
+            report.add_problems(problems);
+        }
+        Ok(report)
+    }
+}
